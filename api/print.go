@@ -110,18 +110,11 @@ func WriteStatus(w io.Writer, s Status) error {
 	if s.DiskUnlock != "" {
 		rows = append(rows, []string{"disk opens", s.DiskUnlock}, []string{"recovery key", s.RecoveryKeyLocation})
 	}
-	for _, conflict := range s.Conflicts {
-		rows = append(rows, []string{"CONFLICT", conflict})
+	if s.Healthy() {
+		rows = append(rows, []string{"health", "healthy"})
 	}
-	for _, warning := range s.Warnings {
-		rows = append(rows, []string{"warning", warning})
-	}
-	for i, message := range waitingMessages(s.WaitingFor) {
-		label := ""
-		if i == 0 {
-			label = "why"
-		}
-		rows = append(rows, []string{label, message})
+	for _, c := range s.Conditions {
+		rows = append(rows, []string{string(c.Severity), string(c.Code) + ": " + c.String()})
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, r := range rows {
@@ -130,11 +123,23 @@ func WriteStatus(w io.Writer, s Status) error {
 	return t.Flush()
 }
 
-// WriteWhy writes what a node waits for, a sentence each, and what its owner may want to change though it waits for nothing.
+// WriteWhy writes the node's conditions, and then its fault tolerance and disk protection where they are not obvious.
+// Lines are not wrapped, so that commands can be copied from them.
 func WriteWhy(w io.Writer, s Status) error {
 	var b printer
-	for _, message := range waitingMessages(s.WaitingFor) {
-		b.line("%s", oneLine.Replace(message))
+	if s.Healthy() {
+		b.line("This node is healthy.")
+	}
+	for _, c := range s.Conditions {
+		b.paragraph()
+		heading := fmt.Sprintf("%s: %s", c.Severity, c.Code)
+		if c.Hostname != "" {
+			heading += " (" + c.Hostname + ")"
+		}
+		b.line("%s\n  %s", oneLine.Replace(heading), oneLine.Replace(c.Message))
+		if c.Remedy != "" {
+			b.line("  %s", oneLine.Replace(c.Remedy))
+		}
 	}
 	if s.Masters == 2 { // the number alone does not tell people whether either of the two may fail
 		b.line("may fail now: %s", oneLine.Replace(s.FaultTolerance))
@@ -155,6 +160,13 @@ type printer struct{ strings.Builder }
 
 func (p *printer) line(format string, args ...any) { fmt.Fprintf(p, format+"\n", args...) }
 
+// paragraph separates what follows from any text before it.
+func (p *printer) paragraph() {
+	if p.Len() > 0 {
+		p.line("")
+	}
+}
+
 func (p *printer) list(items []string) {
 	for _, item := range items {
 		p.line("  - %s", item)
@@ -164,13 +176,6 @@ func (p *printer) list(items []string) {
 func (p *printer) flush(w io.Writer) error {
 	_, err := io.WriteString(w, p.String())
 	return err
-}
-
-func waitingMessages(waiting []string) []string {
-	if len(waiting) == 0 {
-		return []string{"nothing: this node is healthy in its role"}
-	}
-	return waiting
 }
 
 // WriteEvents writes what happened on this node.

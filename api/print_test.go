@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -34,8 +35,12 @@ var testStatus = Status{
 	ID: "12D3KooWA", Hostname: "n1", Site: "5a17e", Phase: PhaseRunning, Role: roles.MasterInit, Address: "10.1.0.1",
 	Coordinator: "12D3KooWA", CoordinatorHostname: "n1",
 	Voters: []string{"12D3KooWA", "12D3KooWB", "12D3KooWC"}, Quorum: true, FaultTolerance: "one master of 3", Members: 4, Generation: 0, Index: 42,
-	Masters: 3, Version: "v0.1.0", VPN: "user", WaitingFor: []string{"n3: it is not Ready yet", "n4 waits too"},
-	Conflicts: []string{}, Drift: []string{}, Warnings: []string{"p2p.dns has no effect"},
+	Masters: 3, Version: "v0.1.0", VPN: "user",
+	Conditions: condition.List{
+		condition.ConfigWarning.New("warning", "p2p.dns has no effect"),
+		condition.NodeUnreachable.New("duration", 250*time.Second).About("12D3KooWC"),
+		condition.CoordinatorElection.New(),
+	}.Report(func(string) string { return "n3" }),
 }
 
 var testConfiguration = Configuration{
@@ -64,9 +69,15 @@ func TestTablesForPeople(t *testing.T) {
 		"nodes.txt":  func(w io.Writer) error { return WriteNodes(w, testNodes) },
 		"roles.txt":  func(w io.Writer) error { return WriteRoles(w, testNodes) },
 		"status.txt": func(w io.Writer) error { return WriteStatus(w, testStatus) },
+		"why.txt":    func(w io.Writer) error { return WriteWhy(w, testStatus) },
+		"why_unhealthy.txt": func(w io.Writer) error {
+			lost := condition.QuorumLost.New("required", 2, "total", 3, "missing", 1, "nodes", []string{"n2", "n3"})
+			return WriteWhy(w, Status{Phase: PhaseRunning, Conditions: lost.List().Report(nil)})
+		},
 		"status_starting.txt": func(w io.Writer) error {
 			return WriteStatus(w, Status{
-				ID: "12D3KooWA", Hostname: "n1", Phase: PhaseStarting, WaitingFor: []string{PhaseDescriptions[PhaseStarting]},
+				ID: "12D3KooWA", Hostname: "n1", Phase: PhaseStarting,
+				Conditions: PhaseStarting.Condition().List().Report(nil),
 			})
 		},
 		"events.txt": func(w io.Writer) error {
@@ -151,7 +162,7 @@ func TestFieldsThatScriptsReadAreAlwaysThere(t *testing.T) {
 		}},
 		"status": {Status{}, []string{
 			"id", "hostname", "site", "phase", "role", "address", "coordinator", "voters", "quorum", "members",
-			"waiting_for",
+			"conditions",
 		}},
 		"ledger get": {Entry{}, []string{"key", "value", "index"}},
 	} {
@@ -169,11 +180,11 @@ func TestFieldsThatScriptsReadAreAlwaysThere(t *testing.T) {
 
 func TestWhySaysWhatMayFailOfTwoMasters(t *testing.T) {
 	for want, s := range map[string]Status{
-		"nothing: this node is healthy in its role\nmay fail now: either master\n": {Masters: 2, FaultTolerance: "either master"},
-		"n2 is dead\nmay fail now: no master\n": {
-			Masters: 2, FaultTolerance: "no master", WaitingFor: []string{"n2 is dead"},
+		"may fail now: either master\n": {Masters: 2, FaultTolerance: "either master"},
+		"may fail now: no master\n": {
+			Masters: 2, FaultTolerance: "no master",
 		},
-		"nothing: this node is healthy in its role\n": {Masters: 3, FaultTolerance: "one master of 3"},
+		"": {Masters: 3, FaultTolerance: "one master of 3"},
 	} {
 		var out bytes.Buffer
 		require.NoError(t, WriteWhy(&out, s))
@@ -183,15 +194,12 @@ func TestWhySaysWhatMayFailOfTwoMasters(t *testing.T) {
 
 func TestWhyIsPrintedAsSentences(t *testing.T) {
 	var out bytes.Buffer
-	require.NoError(t, WriteWhy(&out, Status{WaitingFor: []string{"n2: it is not Ready yet", "waiting for n3"}}))
-	require.Equal(t, "n2: it is not Ready yet\nwaiting for n3\n", out.String())
-	out.Reset()
 	require.NoError(t, WriteWhy(&out, Status{DiskUnlock: "with its TPM and n2 or n3"}))
-	require.Equal(t, "nothing: this node is healthy in its role\nits disk opens with its TPM and n2 or n3\n", out.String())
+	require.Equal(t, "its disk opens with its TPM and n2 or n3\n", out.String())
 	out.Reset()
 	require.NoError(t, WriteWhy(&out, Status{DiskUnlockHint: "give it a TPM"}))
-	require.Equal(t, "nothing: this node is healthy in its role\nits disk is not encrypted: give it a TPM\n", out.String())
+	require.Equal(t, "its disk is not encrypted: give it a TPM\n", out.String())
 	out.Reset()
 	require.NoError(t, WriteWhy(&out, Status{DiskUnlock: "with its TPM alone", DiskUnlockHint: "have a witness"}))
-	require.Equal(t, "nothing: this node is healthy in its role\nits disk opens with its TPM alone; have a witness\n", out.String())
+	require.Equal(t, "its disk opens with its TPM alone; have a witness\n", out.String())
 }

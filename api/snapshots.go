@@ -82,7 +82,7 @@ func (c *Client) WaitForRestore(ctx context.Context, snapshot string, progress f
 			return nil, false, errors.New("the restore was called off")
 		}
 		status, _ := Call(ctx, c, GetStatus, nil) // a master that restarts is back soon
-		return status.WaitingFor, last.Step == roles.RestoreDone, nil
+		return status.Conditions.Blocking().Strings(), last.Step == roles.RestoreDone, nil
 	})
 	return last, err
 }

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -75,7 +76,9 @@ type Node struct {
 	// LastSeen is when this node last had word of the other; now, while it is
 	// seen alive; the zero time if it had none since its agent started.
 	LastSeen time.Time `json:"last_seen"`
-	Reason   string    `json:"reason"`
+	// Condition is what the node reports about its phase, or why it cannot be reached. Reason is its text.
+	Condition condition.Report `json:"condition,omitzero"`
+	Reason    string           `json:"reason"`
 	// Unapproved is set for a node that cannot be promoted to master before `muster node approve`.
 	Unapproved bool `json:"unapproved,omitempty"`
 }
@@ -108,7 +111,6 @@ type Status struct {
 	RecoveryKeyLocation string     `json:"recovery_at"` // where the disk's recovery key is, in the same way
 	Members             int        `json:"members"`
 	Masters             int        `json:"masters"` // those that are away, too
-	WaitingFor          []string   `json:"waiting_for"`
 	Generation          uint64     `json:"generation"`
 	Index               uint64     `json:"index"`
 	Version             string     `json:"version"`
@@ -122,14 +124,17 @@ type Status struct {
 	ImageVersion string  `json:"image_version"`
 	Verdict      Verdict `json:"verdict"`
 
-	// Conflicts are other sites with this token in sight, a sentence each.
-	Conflicts []string `json:"conflicts"`
-	Warnings  []string `json:"warnings"`
-	// Drift is what of them this node's own configuration wants of the site and does not get.
-	Drift []string `json:"drift"`
+	// Conditions is what is wrong or pending on the node and, as far as it can see, in its site.
+	Conditions condition.Reports `json:"conditions"`
+
 	// DiskUnlockHint says what would protect the disk from a thief of the whole machine. It is "" if the disk is protected, or
 	// the machine keeps its own operating system.
 	DiskUnlockHint string `json:"disk_advice"`
+}
+
+// Healthy reports whether the node is running and has no condition that is an error.
+func (s Status) Healthy() bool {
+	return s.Phase == PhaseRunning && len(s.Conditions.WithSeverity(condition.Error)) == 0
 }
 
 // RecoveryKey is that of a node's encrypted disk.
@@ -169,16 +174,17 @@ const (
 	LogBad       = "the image is bad" // and what comes of it
 )
 
-// PhaseDescriptions say what goes on in a phase while nothing in particular is waited
-// for.
-var PhaseDescriptions = map[Phase]string{
-	PhaseStarting:   "this node reads its identity and its state",
-	PhaseSearching:  "this node looks for others with the same token and network_id",
-	PhaseFounding:   "this node founds a site with others",
-	PhaseEnrolling:  "this node asks a site to let it in",
-	PhaseJoining:    "this node has no role and no address yet: the coordinator decides them",
-	PhaseConnecting: "this node brings its end of the mesh up",
-	PhaseInstalling: "Kubernetes starts on this node",
-	PhaseUnready:    "Kubernetes has to be Ready again on this node",
-	PhaseBlocked:    "this node cannot go on by itself",
+// Condition describes the phase in general. It is zero for [PhaseRunning].
+func (p Phase) Condition() condition.Condition { return condition.Condition{Code: phaseCodes[p]} }
+
+var phaseCodes = map[Phase]condition.Code{
+	PhaseStarting:   condition.PhaseStarting,
+	PhaseSearching:  condition.PhaseSearching,
+	PhaseFounding:   condition.PhaseFounding,
+	PhaseEnrolling:  condition.PhaseEnrolling,
+	PhaseJoining:    condition.PhaseJoining,
+	PhaseConnecting: condition.PhaseConnecting,
+	PhaseInstalling: condition.PhaseInstalling,
+	PhaseUnready:    condition.PhaseUnready,
+	PhaseBlocked:    condition.PhaseBlocked,
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -81,8 +82,8 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, "box", status.Hostname)
 		require.Equal(t, "box", status.CoordinatorHostname)
-		require.Empty(t, status.WaitingFor)
-		require.NotNil(t, status.WaitingFor, "[] in JSON")
+		require.Empty(t, status.Conditions.Blocking())
+		require.NotNil(t, status.Conditions, "[] in JSON")
 		nodes, err := api.Call(ctx, c, api.GetNodes, nil)
 		require.NoError(t, err)
 		require.Len(t, nodes, 1)
@@ -107,7 +108,7 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 		require.Equal(t, 30*time.Minute, policy.ReplaceAfter)
 		status, err := api.Call(ctx, c, api.GetStatus, nil)
 		require.NoError(t, err)
-		require.NotContains(t, strings.Join(status.Warnings, "\n"), "replace_after", "this node's own file says nothing of it")
+		require.NotContains(t, fmt.Sprint(status.Conditions), "replace_after", "this node's own file says nothing of it")
 	})
 	t.Run("the policy does not change where it may not", func(t *testing.T) {
 		_, err := api.Call(ctx, c, api.SetPolicy, map[string]any{"range": "10.9.0.0/16"})

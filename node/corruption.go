@@ -1,35 +1,34 @@
 package node
 
 import (
-	"log/slog"
 	"sync/atomic"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 )
 
-// corruptionReporter is what was found damaged on this node's disk. The agent guesses nothing and overwrites nothing, leaves what
-// runs alone, and says so.
+// corruptionReporter holds the condition for a corrupt state file. The agent never repairs or overwrites such a file.
 type corruptionReporter struct {
-	log     *slog.Logger
-	event   func(kind, what, reason string)
-	changed func()
+	controller.Env
 
-	last atomic.Value // about the last one, a string; "" once it was mended
+	last atomic.Pointer[condition.Condition] // nil while no file is corrupt
 }
 
-// report reports a damaged file, and what comes of it, once.
-func (r *corruptionReporter) report(corrupt *durable.CorruptError, consequence string) {
-	msg := corrupt.Error() + "; " + consequence
-	if r.last.Swap(msg) == msg {
+// report sets the condition for a corrupt file. It logs each one once.
+func (r *corruptionReporter) report(corrupt *durable.CorruptError, c condition.Condition) {
+	if previous := r.last.Swap(&c); previous != nil && previous.Equal(c) {
 		return
 	}
-	r.log.Error("damaged file", "error", corrupt)
-	r.event("damaged", corrupt.File, corrupt.Reason)
-	r.changed()
+	r.Log.Error("damaged file", "error", corrupt)
+	r.Event("damaged", corrupt.File, corrupt.Reason)
+	r.Changed()
 }
 
-// message is the sentence about the last one, "" without one.
-func (r *corruptionReporter) message() string {
-	msg, _ := r.last.Load().(string)
-	return msg
+// get returns the last reported condition, or zero.
+func (r *corruptionReporter) get() condition.Condition {
+	if c := r.last.Load(); c != nil {
+		return *c
+	}
+	return condition.Condition{}
 }

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -36,7 +37,7 @@ func TestADamagedFileIsNamedByAnAgentThatStaysUp(t *testing.T) {
 		}
 		require.NoError(t, os.WriteFile(path, spoiled, 0o600))
 		a.start()
-		a.waitUntil(file+" is named", func() bool { return strings.Contains(strings.Join(a.waitingFor(), "\n"), "is damaged") })
+		a.waitUntil(file+" is named", func() bool { return strings.Contains(fmt.Sprint(a.conditions()), file) })
 		if blocked {
 			a.waitUntil("blocked", func() bool { return a.phase().Phase == api.PhaseBlocked })
 			answer, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // mountSmallDisk mounts a file system of that many bytes and returns what fills it.
@@ -52,11 +52,11 @@ func TestANodeComesUpOnAFullDiskAndSaysSo(t *testing.T) {
 	a.waitUntil("it runs again and says what is wrong", func() bool {
 		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
 		return err == nil && s.Phase == api.PhaseRunning &&
-			strings.Contains(strings.Join(s.WaitingFor, "\n"), "no space left on device")
+			s.Conditions.Has(condition.DiskFull)
 	})
 	require.NoError(t, os.Remove(filepath.Join(a.opts.StateDir, "rubbish")))
 	a.waitUntil("it is well when there is room again", func() bool {
 		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)
-		return err == nil && s.Phase == api.PhaseRunning && len(s.WaitingFor) == 0
+		return err == nil && s.Phase == api.PhaseRunning && len(s.Conditions.Blocking()) == 0
 	})
 }

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/release"
@@ -24,8 +27,17 @@ type factPublisher struct {
 	reporters  []func(*site.Facts)
 }
 
-// publish says what this node is and how it does, when that changed.
-func (a factPublisher) publish(context.Context) ([]string, error) {
+// Info implements [controller.Controller].
+func (factPublisher) Info() controller.Info {
+	return controller.Info{
+		Name: "facts", Description: "Publishes this node's facts to its peers when they change.",
+		Scope: controller.Machine, Period: time.Minute,
+		MinInterval: controller.Debounce, // the site waits for these facts, most of all while the machine is busy
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (a factPublisher) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
 	f := site.Facts{Conflict: a.factCache.InConflict(a.self)}
 	if err := a.localAddrs.ReportFacts(&f); err != nil {
 		return nil, fmt.Errorf("observe this node: %w", err)
@@ -37,12 +49,10 @@ func (a factPublisher) publish(context.Context) ([]string, error) {
 		return nil, fmt.Errorf("publish facts: %w", err)
 	}
 	if f.Conflict {
-		return []string{
-			"IdentityConflict: another live machine holds this node's key; end it, or wipe one of the two",
-		}, nil
+		return condition.IdentityConflict.New().List(), nil
 	}
 	lan, err := a.localAddrs.Interfaces().CheckLAN()
-	return api.OptionalMessage(lan.String()), err
+	return lan.List(), err
 }
 
 // reportFacts puts into this node's facts what it is by itself, without a site.
@@ -50,7 +60,7 @@ func (a *Agent) reportFacts(f *site.Facts) {
 	phase, c := a.phases.get(), a.opts.Config
 	f.Hostname, f.StaticRole, f.Version, f.FeatureLevel = a.enrolRequest.Hostname, staticRole(c), api.Version, FeatureLevel
 	f.JoinOnly, f.Policy = c.P2P.JoinOnly || isTokenReplaced(a.sharedHost.Load()), a.localAddrs.LocalPolicy
-	f.Phase, f.Ready, f.Reason = phase.Phase, phase.Phase == api.PhaseRunning, phase.Reason
+	f.Phase, f.Ready, f.Condition = phase.Phase, phase.Phase == api.PhaseRunning, phase.Condition
 	kubernetes := a.distro.State()
 	f.Kubernetes = site.KubernetesFacts{
 		Version: kubernetes.Version, Serving: kubernetes.Serving, NodeReady: kubernetes.NodeReady,

@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/planner"
@@ -48,17 +49,16 @@ func sanitizeHostname(hostname string, id peer.ID) string {
 	return cmp.Or(roles.ToLabel(hostname), identity.DefaultHostname(id))
 }
 
-// RenameWarning says that another hostname does nothing in the site, which calls this node name; "" where that is no other.
-// Etcd's members, Kubernetes's Nodes and the volumes on this machine's disk are found by the name that they began with.
-func RenameWarning(hostname, id, name string) string {
+// RenameWarning returns a condition if hostname differs from the name that the site gave the node with this ID. The name
+// cannot change, because it identifies the etcd member, the Kubernetes Node and the local volumes.
+func RenameWarning(hostname, id, name string) condition.Condition {
 	if hostname == "" || name == "" || planner.IsDerivedName(name, hostname, roles.NodeID(id)) {
-		return ""
+		return condition.Condition{}
 	}
 	if self, err := peer.Decode(id); err == nil && hostname == identity.DefaultHostname(self) {
-		return "" // nobody chose it: the site's configuration no longer says how machines are called
+		return condition.Condition{} // the user did not choose it: the configuration no longer sets a hostname
 	}
-	return fmt.Sprintf("the hostname %s changes nothing in the site, in Kubernetes and in DNS, where this node stays %s; "+
-		"`muster reset` has it join anew under the new name, without its data", hostname, name)
+	return condition.HostnameIgnored.New("hostname", hostname, "name", name)
 }
 
 // isPlaceholderHostname are the names of a machine that nobody named: the kernel's, and those

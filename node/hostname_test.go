@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
@@ -36,7 +37,5 @@ func TestAMachineThatIsCalledSomethingElseSaysThatItsSiteStaysWithItsName(t *tes
 	}
 	require.Empty(t, RenameWarning("till", self, ""), "it has no name yet")
 	require.Empty(t, RenameWarning(identity.DefaultHostname(id.ID()), self, "n1"), "nobody gave it another name")
-	msg := RenameWarning("till", self, "n1")
-	require.Contains(t, msg, "the hostname till changes nothing")
-	require.Contains(t, msg, "this node stays n1")
+	require.Equal(t, condition.HostnameIgnored.New("hostname", "till", "name", "n1"), RenameWarning("till", self, "n1"))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/controller"
@@ -45,7 +46,7 @@ type joiner struct {
 	sites     *merge.Detector         // in sight
 	factCache *site.FactCache
 	changed   *notify.Notifier
-	setPhase  func(p api.Phase, reason string)
+	setPhase  func(p api.Phase, reason condition.Condition)
 	// founding is the one that this node takes part in, and begin has it take part anew.
 	founding       func() *founding.Founding
 	resetFounding  func(founding.Config) error
@@ -66,7 +67,7 @@ type joiner struct {
 
 // foundOrJoinSite has this node found a site with others, or be let into one that exists, and returns its ledger.
 func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
-	a.setPhase(api.PhaseSearching, "")
+	a.setPhase(api.PhaseSearching, condition.Condition{})
 	// The membership stays until the node has another one to be seen in.
 	gossip, err := membership.Join(membership.Config{
 		Host: a.host, Label: foundingLabel, Access: p2p.AccessAdmitted, Facts: a.facts, Candidates: a.unjoinedPeers,
@@ -145,7 +146,7 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 			return nil, err
 		}
 		if cert != nil {
-			j.setPhase(api.PhaseFounding, "")
+			j.setPhase(api.PhaseFounding, condition.Condition{})
 			j.sites.Event("founding", "site "+cert.Genesis.Site, fmt.Sprintf("%d founders, %d masters",
 				len(cert.Genesis.Founders), len(cert.Genesis.Masters)))
 			return ledger.Found(j.ledger, *cert)
@@ -305,7 +306,7 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 	if !j.canJoin() {
 		return nil, errors.New("this node has just promised itself to a site that is being founded")
 	}
-	j.setPhase(api.PhaseEnrolling, "asking site "+site.ID)
+	j.setPhase(api.PhaseEnrolling, untypedCondition("asking site "+site.ID))
 	var all error
 	for _, p := range j.host.Peers() {
 		if p.Info.Site != site.ID || p.Info.Generation != site.Generation {
@@ -340,7 +341,7 @@ func (j *joiner) updatePhase(context.Context) ([]string, error) {
 	case len(sites) > 1:
 		reason := j.sites.Conflicts()
 		j.sites.Report(reason)
-		j.setPhase(api.PhaseBlocked, strings.Join(reason, " "))
+		j.setPhase(api.PhaseBlocked, untypedCondition(strings.Join(reason, " ")))
 		return reason, nil
 	case len(sites) == 1 && j.canJoin():
 		reason, _ := j.lastRefusal.Load().(string)
@@ -351,9 +352,9 @@ func (j *joiner) updatePhase(context.Context) ([]string, error) {
 		reason = append(reason, j.noPeersMessage)
 	}
 	if j.canJoin() {
-		j.setPhase(api.PhaseSearching, "")
+		j.setPhase(api.PhaseSearching, condition.Condition{})
 	} else {
-		j.setPhase(api.PhaseFounding, "")
+		j.setPhase(api.PhaseFounding, condition.Condition{})
 	}
 	return reason, nil
 }

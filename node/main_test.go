@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/p2p/token"
@@ -98,11 +100,20 @@ type testAgent struct {
 	done   chan error
 }
 
-func (a *testAgent) isRunning() bool      { return a.sharedHost.Load() != nil }
-func (a *testAgent) phase() phaseRecord   { return a.phases.get() }
-func (a *testAgent) status() api.Status   { return a.view.status() }
-func (a *testAgent) nodes() []api.Node    { return a.view.nodes() }
-func (a *testAgent) waitingFor() []string { return a.view.waitingFor() }
+func (a *testAgent) isRunning() bool    { return a.sharedHost.Load() != nil }
+func (a *testAgent) phase() phaseRecord { return a.phases.get() }
+func (a *testAgent) status() api.Status { return a.view.status() }
+func (a *testAgent) nodes() []api.Node  { return a.view.nodes() }
+
+// conditions returns the agent's conditions, except for the warnings about the test's configuration.
+func (a *testAgent) conditions() condition.Reports {
+	return slices.DeleteFunc(a.view.conditions(), func(r condition.Report) bool {
+		return r.Code == condition.ConfigWarning || r.Code == condition.PolicyDrift
+	})
+}
+
+func (a *testAgent) has(code condition.Code) bool { return a.view.conditions().Has(code) }
+func (a *testAgent) waitingFor() []string         { return a.conditions().Strings() }
 
 // newTestAgent makes an agent that has not begun to run.
 func newTestAgent(t *testing.T, hostname, text string) *testAgent {

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/configuration"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/disk"
@@ -77,7 +79,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	a.member.Store(m)
 	defer m.tiebreaker.Close()
 	defer func() { err = errors.Join(err, l.Close()) }()
-	a.setPhase(api.PhaseJoining, "")
+	a.setPhase(api.PhaseJoining, condition.Condition{})
 	if corrupt, was := l.Corruption(); was {
 		a.events.add("damaged", corrupt.File+" is set aside and fetched again", corrupt.Reason)
 	}
@@ -88,7 +90,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	var corrupt *durable.CorruptError
 	switch err := a.resetFounding(founding.Config{Alive: a.alivePeers}); {
 	case errors.As(err, &corrupt): // a member takes part in no other founding
-		a.corruption.report(corrupt, "a founder of this site that was away cannot ask this node how the founding ended")
+		a.corruption.report(corrupt, condition.FoundingRecordCorrupt.New("file", corrupt.File, "reason", corrupt.Reason))
 	case err != nil:
 		return err
 	}
@@ -136,41 +138,53 @@ func (m *siteMember) advertiseSite() {
 
 func (m *siteMember) self() roles.NodeID { return site.NodeID(m.agent.identity.ID()) }
 
-// updatePhase derives this node's phase from what it has and what it waits for.
-func (m *siteMember) updatePhase(_ context.Context, s *site.Snapshot) ([]string, error) {
-	a := m.agent
-	address, role := s.State.Addresses[s.Self], s.State.Roles[s.Self]
-	var waiting []string
+// phaseController derives the phase of a member.
+type phaseController struct{ member *siteMember }
+
+// Info implements [controller.Controller].
+func (phaseController) Info() controller.Info {
+	return controller.Info{
+		Name: "phase", Description: "Derives the node's phase from its role, its mesh address and the state of K3s.",
+		Scope: controller.Member, Period: 20 * time.Second,
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c phaseController) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+	phase, reason := c.phase(s)
+	c.member.agent.setPhase(phase, reason)
+	if phase == api.PhaseJoining && s.IsFounded() {
+		return planner.Explain(s.InputSince(c.member.startedAt, time.Now()), s.Self), nil
+	}
+	return nil, nil
+}
+
+func (c phaseController) phase(s *site.Snapshot) (api.Phase, condition.Condition) {
+	var none condition.Condition
+	a := c.member.agent
+	address, role, k3s := s.State.Addresses[s.Self], s.State.Roles[s.Self], a.distro.State()
 	switch {
 	case roles.IsRemoved(s.View, s.Self):
-		a.setPhase(api.PhaseBlocked, kubernetes.RemovedMessage)
+		return api.PhaseBlocked, untypedCondition(kubernetes.RemovedMessage)
 	case roles.IsRevoked(s.View, s.Self):
-		a.setPhase(api.PhaseBlocked, "this node was revoked")
+		return api.PhaseBlocked, condition.NodeRevoked.New()
 	case !s.IsFounded() || !address.IsValid() || role == roles.None:
-		if s.IsFounded() {
-			for _, msg := range planner.Explain(s.InputSince(m.startedAt, time.Now()), s.Self) {
-				waiting = append(waiting, api.WithNodeSubject(msg.String()))
-			}
-		}
-		a.setPhase(api.PhaseJoining, "")
+		return api.PhaseJoining, none
 	case !a.mesh.HasAddress(address):
-		a.setPhase(api.PhaseConnecting, "")
+		return api.PhaseConnecting, none
 	case !s.State.Policy.Kubernetes:
-		a.setPhase(api.PhaseRunning, "")
-	case isKubernetesReady(a.distro.State(), role):
-		a.setPhase(api.PhaseRunning, a.distro.State().Degraded.String())
-	default:
-		reason := a.distro.State().Unready.String()
-		if s.EtcdFull {
-			reason = etcdFullMessage
-		}
-		if m.k3s.WasReady() {
-			a.setPhase(api.PhaseUnready, reason)
-		} else {
-			a.setPhase(api.PhaseInstalling, reason)
-		}
+		return api.PhaseRunning, none
+	case isKubernetesReady(k3s, role):
+		return api.PhaseRunning, k3s.Warning
 	}
-	return waiting, nil
+	reason := k3s.Waiting
+	if s.EtcdFull {
+		reason = condition.EtcdFull.New()
+	}
+	if c.member.k3s.WasReady() {
+		return api.PhaseUnready, reason
+	}
+	return api.PhaseInstalling, reason
 }
 
 func (m *siteMember) nodeName(id roles.NodeID) string { return site.NameOf(id, m.agent.nameOf) }

@@ -13,7 +13,7 @@ import (
 func (s *siteState) observation(ctx context.Context) assessment.Observation {
 	m, joining := s.member.Load(), s.joining.Load()
 	if m == nil || !m.isFounded() {
-		return assessment.Observation{Loading: m == nil && !joining, StateError: s.corruption.message()}
+		return assessment.Observation{Loading: m == nil && !joining, StateError: s.corruption.get().String()}
 	}
 	if _, merged := m.conflicts.Merged(); merged {
 		return assessment.Observation{} // like a newcomer: the other site will say what it is to be

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
@@ -46,7 +47,7 @@ func TestAnImageIsNotJudgedBeforeTheNodeHasReadItsState(t *testing.T) {
 	a.joining.Store(true)
 	require.Equal(t, assessment.Healthy, how())
 	a.joining.Store(false)
-	a.corruption.last.Store("ledger.json is of a newer version")
+	a.corruption.last.Store(&condition.Condition{Code: condition.LedgerCorrupt})
 	require.Equal(t, assessment.Unhealthy, how())
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -38,9 +39,9 @@ var ErrInvalidTransition = errors.New("phase may not follow")
 
 // phaseRecord is the content of phase.json.
 type phaseRecord struct {
-	Phase  api.Phase `json:"phase"`
-	Since  time.Time `json:"since"`
-	Reason string    `json:"reason,omitempty"`
+	Phase     api.Phase           `json:"phase"`
+	Since     time.Time           `json:"since"`
+	Condition condition.Condition `json:"condition,omitzero"`
 }
 
 // phaseTracker keeps the present phase and its file. It has a lock of its own because
@@ -79,23 +80,23 @@ func openPhaseTracker(path string, now func() time.Time) (*phaseTracker, api.Pha
 // set makes next the present phase, on disk first. Entering the present
 // phase again only renews its reason. A disk that takes nothing more costs the
 // memory of it, not the phase: the error is returned beside the change.
-func (p *phaseTracker) set(next api.Phase, reason string) (phaseChange, error) {
+func (p *phaseTracker) set(next api.Phase, reason condition.Condition) (phaseChange, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	previous := p.current
-	if previous.Phase == next && previous.Reason == reason {
+	if previous.Phase == next && previous.Condition.Equal(reason) {
 		if p.writeErr != nil {
 			_ = p.write(previous) // it was reported, and unwritten says so until it succeeds
 		}
 		return phaseUnchanged, nil
 	}
 	if previous.Phase == next {
-		return phaseReasonChanged, p.write(phaseRecord{Phase: next, Since: previous.Since, Reason: reason})
+		return phaseReasonChanged, p.write(phaseRecord{Phase: next, Since: previous.Since, Condition: reason})
 	}
 	if next != api.PhaseBlocked && next != api.PhaseStarting && !slices.Contains(phaseTransitions[previous.Phase], next) {
 		return phaseUnchanged, fmt.Errorf("enter phase %s from %s: %w", next, previous.Phase, ErrInvalidTransition)
 	}
-	return phaseEntered, p.write(phaseRecord{Phase: next, Since: p.now(), Reason: reason})
+	return phaseEntered, p.write(phaseRecord{Phase: next, Since: p.now(), Condition: reason})
 }
 
 func (p *phaseTracker) get() phaseRecord {

@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 )
 
 func TestAnUndisturbedStartGoesThroughThePhasesInOrder(t *testing.T) {
@@ -31,7 +32,7 @@ func TestAnUndisturbedStartGoesThroughThePhasesInOrder(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, api.PhaseStarting, p.get().Phase)
 			for _, next := range path {
-				change, err := p.set(next, "")
+				change, err := p.set(next, condition.Condition{})
 				require.NoError(t, err)
 				require.Equal(t, phaseEntered, change)
 			}
@@ -48,7 +49,7 @@ func TestAMemberNeverTurnsBackIntoANewcomer(t *testing.T) {
 			p := &phaseTracker{
 				path: filepath.Join(t.TempDir(), "phase.json"), now: time.Now, current: phaseRecord{Phase: member},
 			}
-			change, err := p.set(next, "")
+			change, err := p.set(next, condition.Condition{})
 			require.ErrorIs(t, err, ErrInvalidTransition, "%s after %s", next, member)
 			require.Equal(t, phaseUnchanged, change)
 			require.Equal(t, member, p.get().Phase)
@@ -60,24 +61,24 @@ func TestAPhaseKeepsItsTimeAndRenewsItsReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _, err := openPhaseTracker(filepath.Join(t.TempDir(), "phase.json"), time.Now)
 		require.NoError(t, err)
-		_, err = p.set(api.PhaseSearching, "alone")
+		_, err = p.set(api.PhaseSearching, condition.PhaseSearching.New())
 		require.NoError(t, err)
 		since := p.get().Since
 		time.Sleep(time.Minute)
 
-		change, err := p.set(api.PhaseSearching, "alone")
+		change, err := p.set(api.PhaseSearching, condition.PhaseSearching.New())
 		require.NoError(t, err)
 		require.Equal(t, phaseUnchanged, change)
 
-		change, err = p.set(api.PhaseSearching, "two are here")
+		change, err = p.set(api.PhaseSearching, condition.IdentityConflict.New())
 		require.NoError(t, err)
 		require.Equal(t, phaseReasonChanged, change)
-		require.Equal(t, phaseRecord{Phase: api.PhaseSearching, Since: since, Reason: "two are here"}, p.get())
+		require.Equal(t, phaseRecord{Phase: api.PhaseSearching, Since: since, Condition: condition.IdentityConflict.New()}, p.get())
 
-		_, err = p.set(api.PhaseFounding, "")
+		_, err = p.set(api.PhaseFounding, condition.Condition{})
 		require.NoError(t, err)
 		require.Equal(t, since.Add(time.Minute), p.get().Since)
-		require.Empty(t, p.get().Reason)
+		require.Empty(t, p.get().Condition)
 	})
 }
 
@@ -87,7 +88,7 @@ func TestARestartRemembersWhereTheNodeWas(t *testing.T) {
 	require.NoError(t, err)
 	require.Empty(t, before)
 	for _, next := range []api.Phase{api.PhaseSearching, api.PhaseFounding} {
-		_, err = p.set(next, "")
+		_, err = p.set(next, condition.Condition{})
 		require.NoError(t, err)
 	}
 	p, before, err = openPhaseTracker(path, time.Now)
@@ -117,7 +118,7 @@ func TestADiskThatTakesNothingDoesNotHoldAPhaseBack(t *testing.T) {
 	p, _, err := openPhaseTracker(filepath.Join(dir, "phase.json"), time.Now)
 	require.NoError(t, err)
 	require.NoError(t, os.RemoveAll(dir))
-	change, err := p.set(api.PhaseSearching, "")
+	change, err := p.set(api.PhaseSearching, condition.Condition{})
 	require.Error(t, err)
 	require.Equal(t, phaseEntered, change)
 	require.Equal(t, api.PhaseSearching, p.get().Phase)
@@ -150,7 +151,7 @@ func TestPhasesAreOnDiskBeforeTheyAreActedOn(t *testing.T) {
 		for range rapid.IntRange(1, 10).Draw(t, "steps") {
 			was := p.get().Phase
 			next := rapid.SampledFrom(all).Draw(t, "next")
-			change, err := p.set(next, rapid.StringN(0, 3, -1).Draw(t, "reason"))
+			change, err := p.set(next, condition.Condition{Code: condition.Code(rapid.StringN(0, 3, -1).Draw(t, "reason"))})
 			if err != nil {
 				require.ErrorIs(t, err, ErrInvalidTransition)
 				require.Equal(t, was, p.get().Phase)

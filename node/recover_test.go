@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/recovery"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
@@ -149,17 +150,10 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	for _, a := range []*testAgent{survivor, worker} {
 		a.waitUntil("it says who is missing", func() bool {
 			s := a.status()
-			if s.Quorum || len(s.WaitingFor) == 0 {
-				return false
-			}
-			for _, part := range []string{
-				lost[0].opts.Hostname, lost[1].opts.Hostname, "muster ledger recover", "not been seen for",
-			} {
-				if !containsAny(s.WaitingFor, part) {
-					return false
-				}
-			}
-			return true
+			quorum, isLost := s.Conditions.Find(condition.QuorumLost)
+			namesAll := strings.Contains(quorum.Message, lost[0].opts.Hostname) &&
+				strings.Contains(quorum.Message, lost[1].opts.Hostname)
+			return !s.Quorum && isLost && namesAll && s.Conditions.Has(condition.NodeUnreachable)
 		})
 	}
 	require.Error(t, setDNS(survivor.client(), "nobody", []string{"192.0.2.1"}), "nothing is decided")

@@ -26,8 +26,8 @@ func (s *siteState) asMember() (*siteMember, error) {
 	switch m := s.member.Load(); {
 	case m != nil:
 		return m, nil
-	case s.corruption.message() != "":
-		return nil, errors.New(s.corruption.message())
+	case !s.corruption.get().IsZero():
+		return nil, errors.New(s.corruption.get().String())
 	case s.joining.Load():
 		return nil, commands.ErrNoSite
 	}

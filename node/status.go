@@ -9,11 +9,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/disk"
-	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/server/webhook"
@@ -27,6 +27,7 @@ import (
 
 // statusView is this node and those whom it knows, as it shows them to whoever asks.
 type statusView struct {
+	agent        controller.Agent
 	state        *siteState
 	self         peer.ID
 	hostname     string // this machine's own; the site may have given it another
@@ -48,8 +49,7 @@ type statusView struct {
 func (v *statusView) status() api.Status {
 	s := api.Status{
 		ID: v.self.String(), Hostname: v.hostname, Phase: v.phases.get().Phase, Version: api.Version,
-		Voters: []string{}, Conflicts: []string{}, Drift: []string{}, WaitingFor: v.waitingFor(),
-		Warnings: append(append([]string{}, v.warnings...), api.OptionalMessage(v.notifier.Failure().String())...),
+		Voters: []string{}, Conditions: v.conditions(),
 	}
 	var own site.Facts
 	v.bootAssessor.ReportFacts(&own)
@@ -57,7 +57,6 @@ func (v *statusView) status() api.Status {
 	if v.host() == nil {
 		return s
 	}
-	s.Conflicts = append(s.Conflicts, v.sites.Conflicts()...)
 	rows := v.nodes()
 	s.Members = len(rows)
 	s.VPN = v.mesh.Mode()
@@ -67,12 +66,9 @@ func (v *statusView) status() api.Status {
 	}
 	l := m.ledger
 	s.Site, s.Generation, s.Index = l.Site().ID, generations.Number(l.Site().Generation), l.Index()
-	s.Drift = append(s.Drift, v.drift()...)
-	s.Warnings = append(append(s.Warnings, s.Drift...), api.OptionalMessage(v.localAddrs.RangeConflict().String())...)
 	ls := l.Status()
 	if snapshot, err := m.watch.Snapshot(); err == nil {
 		s.FaultTolerance, s.Masters = snapshot.FaultTolerance(ls), len(snapshot.State.Masters())
-		s.Warnings = append(s.Warnings, api.OptionalMessage(member.LostMasterSettingsWarning(snapshot, v.config))...)
 	}
 	s.DiskUnlock, s.DiskUnlockHint = m.peerUnlock.Method(), m.peerUnlock.Advice()
 	if v.bootAssessor.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
@@ -130,9 +126,10 @@ func (v *statusView) nodes() []api.Node {
 		r := api.Node{
 			ID: id.String(), Hostname: cmp.Or(state.Names[node], f.Hostname), Role: state.Roles[node],
 			Phase: f.Phase, Ready: f.Ready, Version: f.Version, K3sVersion: f.Kubernetes.Version,
-			Slot: f.Slot, Image: f.Image, ImageVersion: f.ImageVersion, Reason: f.Reason, Path: api.PathSelf,
+			Slot: f.Slot, Image: f.Image, ImageVersion: f.ImageVersion, Path: api.PathSelf,
 			LastSeen: time.Now().UTC(),
 		}
+		reported := f.Condition
 		if member, enrolled := state.Member(node); enrolled {
 			r.Unapproved = !state.IsTrusted(member)
 		}
@@ -142,7 +139,7 @@ func (v *statusView) nodes() []api.Node {
 		if id == v.self {
 			// This node's own phase is newer here than in its facts.
 			phase := v.phases.get()
-			r.Phase, r.Ready, r.Reason = phase.Phase, phase.Phase == api.PhaseRunning, phase.Reason
+			r.Phase, r.Ready, reported = phase.Phase, phase.Phase == api.PhaseRunning, phase.Condition
 		} else {
 			s, known := seen[id]
 			alive := known && s.Status == membership.Alive
@@ -150,15 +147,19 @@ func (v *statusView) nodes() []api.Node {
 			if r.Path == api.PathDirect {
 				var problem vpn.PathProblem
 				r.Path, problem = v.mesh.Path(state.Addresses[node])
-				r.Reason = cmp.Or(r.Reason, network.PathCondition(problem, r.ID).String())
+				if reported.IsZero() {
+					reported = network.PathCondition(problem, r.ID)
+				}
 			}
 			if !alive {
-				r.LastSeen, r.Ready, r.Reason = s.Since.UTC(), false, "not seen since this agent started"
+				r.LastSeen, r.Ready, reported = s.Since.UTC(), false, condition.NodeNotSeen.New()
 				if known {
-					r.Reason = "not seen for " + time.Since(s.Since).Truncate(time.Second).String()
+					reported = condition.NodeUnreachable.New("duration", time.Since(s.Since))
 				}
 			}
 		}
+		r.Condition = reported.Report(v.nodeName)
+		r.Reason = r.Condition.Text()
 		all = append(all, r)
 	}
 	slices.SortFunc(all, func(x, y api.Node) int {

@@ -21,3 +21,10 @@ func noSnapshot(run func(context.Context) ([]string, error)) func(context.Contex
 }
 
 func (a *Agent) raiseText(text string) { a.loop.Raise(condition.FromText(text)[0]) }
+
+func untypedCondition(text string) condition.Condition {
+	if text == "" {
+		return condition.Condition{}
+	}
+	return condition.FromText(text)[0]
+}

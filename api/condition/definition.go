@@ -58,6 +58,9 @@ func Definitions() []Definition {
 // Severity returns the code's severity. A code that only a newer version knows is a warning.
 func (code Code) Severity() Severity { return cmp.Or(definitions[code].Severity, Warning) }
 
+// IsSiteWide reports whether the code is about the site, and not about one node.
+func (code Code) IsSiteWide() bool { return definitions[code].SiteWide }
+
 // ArgNames returns the sorted names of the placeholders in the message and the remedy.
 func (d Definition) ArgNames() []string {
 	var names []string

@@ -15,7 +15,67 @@ var (
 		Message: "The disk is full: {error}.",
 		Remedy:  "Free some disk space.",
 	})
+	StateWriteFailed = define(Definition{
+		Code: "StateWriteFailed", Severity: Error,
+		Message: "The state directory cannot be written: {error}.",
+	})
+	LedgerCorrupt = define(Definition{
+		Code: "LedgerCorrupt", Severity: Error,
+		Message: "{file} is corrupt: {reason}. The node does not take part in its site, because its votes may be " +
+			"lost. Running workloads are not affected.",
+		Remedy: "If the disk is healthy, stop the agent and wipe {directory}, so that the machine joins as a new node. " +
+			"If it was a master, run `muster node replace NAME --yes` on another master.",
+	})
+	FoundingRecordCorrupt = define(Definition{
+		Code: "FoundingRecordCorrupt", Severity: Warning,
+		Message: "{file} is corrupt: {reason}. A founder that was offline cannot learn the result of the founding " +
+			"from this node.",
+	})
+	IdentityConflict = define(Definition{
+		Code: "IdentityConflict", Severity: Error,
+		Message: "Another running machine has this node's key.",
+		Remedy:  "Shut down one of the two machines, or wipe its state directory.",
+	})
+	NodeRevoked = define(Definition{
+		Code: "NodeRevoked", Severity: Error,
+		Message: "The node was revoked.",
+	})
+	HostnameIgnored = define(Definition{
+		Code: "HostnameIgnored", Severity: Warning,
+		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +
+			"and in DNS.",
+		Remedy: "To join under the new name, run `muster reset`, which deletes the node's data.",
+	})
+	ConfigWarning = define(Definition{
+		Code: "ConfigWarning", Severity: Warning,
+		Message: "Configuration: {warning}",
+	})
+	PolicyDrift = define(Definition{
+		Code: "PolicyDrift", Severity: Warning,
+		Message: "The node's configuration differs from the site's policy, which takes precedence: {difference}.",
+		Remedy:  "See `muster policy show`.",
+	})
 )
+
+// Conditions that describe a phase, for when no more specific condition explains why the node is not running.
+var (
+	PhaseStarting   = definePhase("PhaseStarting", "The agent is loading its identity and its state.")
+	PhaseSearching  = definePhase("PhaseSearching", "Searching for nodes with the same token and network_id.")
+	PhaseFounding   = definePhase("PhaseFounding", "Founding a site with other nodes.")
+	PhaseEnrolling  = definePhase("PhaseEnrolling", "Asking a site for admission.")
+	PhaseJoining    = definePhase("PhaseJoining", "Waiting for the coordinator to assign a role and an address.")
+	PhaseConnecting = definePhase("PhaseConnecting", "Connecting to the mesh.")
+	PhaseInstalling = definePhase("PhaseInstalling", "Kubernetes is starting.")
+	PhaseUnready    = definePhase("PhaseUnready", "Waiting for Kubernetes to become Ready again.")
+	PhaseBlocked    = define(Definition{
+		Code: "PhaseBlocked", Severity: Error,
+		Message: "The node cannot continue without intervention.",
+	})
+)
+
+func definePhase(code Code, message string) Code {
+	return define(Definition{Code: code, Severity: Pending, Message: message})
+}
 
 // Conditions of other nodes.
 var (
@@ -23,5 +83,20 @@ var (
 		Code: "NodeUnreachable", Severity: Warning,
 		Message: "The node has been unreachable for {duration}.",
 		Remedy:  "Check its power and its network.",
+	})
+	NodeNotSeen = define(Definition{
+		Code: "NodeNotSeen", Severity: Warning,
+		Message: "The node has been unreachable since this agent started.",
+		Remedy:  "Check its power and its network.",
+	})
+	FounderUnreachable = define(Definition{
+		Code: "FounderUnreachable", Severity: Warning,
+		Message: "The founding master has not taken its role yet, and has been unreachable for {duration}.",
+		Remedy:  "Check its power and its network.",
+	})
+	// PeerK3sFailing quotes the peer's condition, so that a peer cannot make this node unhealthy or hide its conditions.
+	PeerK3sFailing = define(Definition{
+		Code: "PeerK3sFailing", Severity: Warning,
+		Message: "K3s keeps failing. The node reports: {report}",
 	})
 )

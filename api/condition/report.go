@@ -118,3 +118,15 @@ func (rs Reports) Has(code Code) bool {
 func (rs Reports) WithSeverity(severities ...Severity) Reports {
 	return slices.DeleteFunc(slices.Clone(rs), func(r Report) bool { return !slices.Contains(severities, r.Severity) })
 }
+
+// Blocking returns the errors and the pending conditions: what the node is waiting for.
+func (rs Reports) Blocking() Reports { return rs.WithSeverity(Error, Pending) }
+
+// Strings returns each report as one line of text.
+func (rs Reports) Strings() []string {
+	var lines []string
+	for _, r := range rs {
+		lines = append(lines, r.String())
+	}
+	return lines
+}

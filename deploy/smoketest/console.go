@@ -195,7 +195,7 @@ func (c *console) readMuster(msg string) {
 		c.Phase = api.Phase(logValue(msg, "phase"))
 		c.stage = reason
 		if reason == "" {
-			c.stage = api.PhaseDescriptions[c.Phase]
+			c.stage = c.Phase.Condition().String()
 		}
 		c.lastError = ""
 		switch c.Phase {

@@ -83,7 +83,7 @@ func TestLongHAWithTooFewNodesWaitsForTheRest(t *testing.T) {
 		status, err := s.status(name)
 		require.NoError(t, err)
 		require.Empty(t, status.Site, "site of %s", name)
-		require.NotEmpty(t, status.WaitingFor)
+		require.NotEmpty(t, status.Conditions.Blocking())
 		require.NoDirExists(t, filepath.Join(s.NodeDir(name), "var-lib-rancher", "k3s", "server"))
 	}
 

@@ -68,7 +68,7 @@ func (s *testSite) checkMembership(site string, names []string) error {
 			return err
 		}
 		if status.Site != site {
-			return fmt.Errorf("%s belongs to site %q: %v", name, status.Site, status.WaitingFor)
+			return fmt.Errorf("%s belongs to site %q: %v", name, status.Site, status.Conditions)
 		}
 	}
 	return nil

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // readyTimeout is what a first K3s server may take on a busy machine.
@@ -42,7 +44,7 @@ type status struct {
 	Phase      string
 	Role       string
 	Address    string
-	WaitingFor []string `json:"waiting_for"`
+	Conditions condition.Reports `json:"conditions"`
 }
 
 func (c *container) status() status {
@@ -60,7 +62,7 @@ func (c *container) waitReady() {
 	c.t.Helper()
 	c.eventually(readyTimeout, "the node to be ready", func() bool {
 		s := c.status()
-		return s.Phase == "running" && len(s.WaitingFor) == 0
+		return s.Phase == "running" && len(s.Conditions.Blocking()) == 0
 	})
 }
 

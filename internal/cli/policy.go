@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/roles"
 )
@@ -25,8 +26,10 @@ site was founded with, and from then on changed here and nowhere else.`,
 	// Beside the policy, which scripts read, and not within.
 	showPolicy.PostRunE = func(c *cobra.Command, _ []string) error {
 		status, err := cmdutil.Call(c, api.GetStatus, nil)
-		for _, sentence := range status.Drift {
-			fmt.Fprintln(c.ErrOrStderr(), sentence)
+		for _, report := range status.Conditions {
+			if report.Code == condition.PolicyDrift {
+				fmt.Fprintln(c.ErrOrStderr(), report.Message)
+			}
 		}
 		return err
 	}

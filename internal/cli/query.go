@@ -58,7 +58,7 @@ func newWhyCommand() *cobra.Command {
 			return err
 		}
 		if *asJSON {
-			return api.WriteJSON(c.OutOrStdout(), s.WaitingFor)
+			return api.WriteJSON(c.OutOrStdout(), s.Conditions)
 		}
 		return api.WriteWhy(c.OutOrStdout(), s)
 	}

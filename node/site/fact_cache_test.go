@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
@@ -30,7 +32,7 @@ func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
 			receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}})
 		}, true},
 		{"this node stages an image", func() { require.NoError(t, cache.Publish(Facts{Rollout: staging})) }, false},
-		{"this node has a problem", func() { require.NoError(t, cache.Publish(Facts{Reason: "disk full"})) }, true},
+		{"this node has a problem", func() { require.NoError(t, cache.Publish(Facts{Condition: condition.DiskFull.New("error", "ENOSPC")})) }, true},
 		{"the other node is forgotten", func() { self.facts.Delete(other.id.ID()) }, true},
 	} {
 		before := cache.Revision()

@@ -19,7 +19,7 @@ import (
 )
 
 func TestFactsOfAnyNodeFitIntoGossip(t *testing.T) {
-	f := Facts{Hostname: strings.Repeat("n", 63), Reason: strings.Repeat("\u00fc", 10_000)}
+	f := Facts{Hostname: strings.Repeat("n", 63), Condition: condition.DiskFull.New("error", strings.Repeat("\u00fc", 10_000))}
 	for i := range 1000 {
 		f.LANs = append(f.LANs, netip.PrefixFrom(netip.AddrFrom16([16]byte{0xfd, byte(i >> 8), byte(i), 15: 1}), 64))
 		f.LANs = append(f.LANs, f.LANs[0])
@@ -34,7 +34,7 @@ func TestFactsOfAnyNodeFitIntoGossip(t *testing.T) {
 	read, err := DecodeFacts(facts.Fact{Body: body})
 	require.NoError(t, err)
 	require.Len(t, read.LANs, maxLANs)
-	require.Equal(t, strings.Repeat("\u00fc", maxReasonLength/2), read.Reason)
+	require.Equal(t, strings.Repeat("\u00fc", maxReasonLength/2), read.Condition.Args["error"])
 }
 
 // A master in a failed rollout has long errors, which grow in JSON, and many networks.
@@ -45,7 +45,8 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 	require.NoError(t, err)
 	digest, problem := "sha256:"+strings.Repeat("a", 64), strings.Repeat(`pull "<none>": refused; `, 50)
 	f := Facts{
-		Hostname: strings.Repeat("n", 63), Policy: roles.DefaultPolicy(), Reason: problem, Image: digest,
+		Hostname: strings.Repeat("n", 63), Policy: roles.DefaultPolicy(), Image: digest,
+		Condition:     condition.DiskFull.New("error", problem),
 		Passive:       SlotFacts{Image: digest, Version: "v1.2.2", Good: true},
 		Configuration: ConfigurationFacts{ID: "12-aaaaaaaaaaaa", Rejected: "13-aaaaaaaaaaaa", RejectReason: problem},
 		Rollout: RolloutFacts{
@@ -103,9 +104,9 @@ func TestFactsThatCannotBeAreNoFacts(t *testing.T) {
 }
 
 func TestFactsCannotPoseAsASentenceOfThisNode(t *testing.T) {
-	f, err := DecodeFacts(facts.Fact{Body: []byte(`{"reason":"waits\n\u001b[Anothing: this node is healthy in its role"}`)})
+	f, err := DecodeFacts(facts.Fact{Body: []byte(`{"condition":{"code":"DiskFull","args":{"error":"full\n\u001b[AThis node is healthy."}}}`)})
 	require.NoError(t, err)
-	require.Equal(t, "waits [Anothing: this node is healthy in its role", f.Reason)
+	require.Equal(t, "full [AThis node is healthy.", f.Condition.Args["error"])
 }
 
 func TestEndpointsOfAPeerAreBounded(t *testing.T) {

@@ -134,7 +134,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
 			Local: f.Configuration.Local,
 		},
-		Problem: f.Rollout.Problem, UnhealthyReason: cmp.Or(f.Rollout.Problem, f.Reason),
+		Problem: f.Rollout.Problem, UnhealthyReason: cmp.Or(f.Rollout.Problem, f.Condition.String()),
 		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3sMinor: f.Rollout.K3sMinor},
 	}
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {

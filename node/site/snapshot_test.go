@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -160,7 +161,7 @@ func BenchmarkNow(b *testing.B) {
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				b.StopTimer()
-				_, err := self.facts.Merge(authors[0].signFacts(b, Facts{Hostname: "n1", Reason: fmt.Sprint(i)}))
+				_, err := self.facts.Merge(authors[0].signFacts(b, Facts{Hostname: "n1", Condition: condition.DiskFull.New("error", i)}))
 				require.NoError(b, err)
 				b.StartTimer()
 				s, err := w.Snapshot()

@@ -158,7 +158,7 @@ type status struct {
 	Role       string
 	Address    string
 	Verdict    string
-	WaitingFor []string `json:"waiting_for"`
+	Conditions condition.Reports `json:"conditions"`
 }
 
 // tryJSON fills answer from a command of muster's that prints JSON; false while it fails.
@@ -219,7 +219,7 @@ func (m *machine) waitReady() {
 	m.t.Helper()
 	m.eventually(readyTimeout, "the node to be ready", func() bool {
 		s := m.status()
-		return s.Phase == "running" && len(s.WaitingFor) == 0
+		return s.Phase == "running" && len(s.Conditions.Blocking()) == 0
 	})
 }
 

@@ -45,7 +45,7 @@ func requireOneSite(t *testing.T, machines []*machine) (master *machine) {
 	for _, m := range machines {
 		m.eventually(time.Duration(len(machines))*readyTimeout, "the node to be ready", func() bool {
 			s := m.status()
-			return s.Phase == "running" && len(s.WaitingFor) == 0
+			return s.Phase == "running" && len(s.Conditions.Blocking()) == 0
 		})
 		s := m.status()
 		require.Equal(t, machines[0].status().Site, s.Site)

@@ -87,8 +87,8 @@ func validateFile(c *cobra.Command, name string) error {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
 	}
 	if here, err := cmdutil.Call(c, api.GetStatus, nil); err == nil && here.Site != "" { // else this machine is in no site
-		if warning := node.RenameWarning(cfg.Hostname, here.ID, here.Hostname); warning != "" {
-			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine", warning)
+		if warning := node.RenameWarning(cfg.Hostname, here.ID, here.Hostname); !warning.IsZero() {
+			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine:", warning)
 		}
 	}
 	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.UsesMesh() {

@@ -9,36 +9,10 @@ import (
 	"unicode/utf8"
 )
 
-// message is what a machine says, taken apart for the eye: first what is the matter, then what it comes to or what
-// helps.
-type message struct{ Headline, Rest []span }
-
 // span is a piece of a sentence: words, a command to type, or the name of a machine.
 type span struct {
 	Text          string
 	Code, Machine bool
-}
-
-// Message takes a sentence apart at its first colon or full stop.
-func (s siteState) Message(text string) message {
-	if name, what, found := strings.Cut(text, ": it "); found && s.hasMachine(name) {
-		text = name + " " + what // what is the matter is not the name
-	}
-	headline, rest := text, ""
-	for _, end := range []string{": ", ". "} {
-		if before, _, found := strings.Cut(headline, end); found {
-			headline, rest = before, text[len(before)+len(end):]
-		}
-	}
-	if strings.Count(headline, "`")%2 == 1 { // that was part of a command
-		headline, rest = text, ""
-	}
-	return message{s.Spans(headline), s.Spans(rest)}
-}
-
-func (s siteState) hasMachine(name string) bool {
-	_, err := s.findMachine(name)
-	return err == nil
 }
 
 // Spans are those of a text that stays in one piece.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -92,7 +93,7 @@ func (s *Server) view(r *http.Request, title string) view {
 	site := s.site.get(r.Context(), s.ctx, &s.queries)
 	v := view{siteState: site.Value, UpdatedAt: site.UpdatedAt, Err: site.Err, Title: title, Root: s.auth.root}
 	v.Path, v.URL = strings.TrimPrefix(r.URL.Path, "/"), strings.TrimPrefix(r.URL.RequestURI(), "/")
-	v.Waiting = union(v.Waiting, s.coordinatorWaiting(r.Context(), v.Status))
+	v.Status.Conditions = mergeConditions(v.Status, s.coordinatorStatus(r.Context(), v.Status))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if result, err := strconv.Atoi(r.FormValue("said")); err == nil && result >= 0 && result < len(s.notices) {
@@ -107,25 +108,19 @@ func (s *Server) view(r *http.Request, title string) view {
 // optionalQueryTimeout is for how long a page waits for what it can do without.
 const optionalQueryTimeout = 300 * time.Millisecond
 
-// coordinatorWaiting is what the coordinator waits for: it alone knows what it plans. It may be the machine that was asked, or
-// there may be no way to it.
-func (s *Server) coordinatorWaiting(ctx context.Context, member api.Status) []string {
+// coordinatorStatus returns the status of the coordinator, which alone has the planner's conditions. It is zero if member
+// is the coordinator, or if the coordinator is unreachable.
+func (s *Server) coordinatorStatus(ctx context.Context, member api.Status) api.Status {
 	if member.Coordinator == "" || member.Coordinator == member.ID {
-		return nil
+		return api.Status{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, optionalQueryTimeout)
 	defer cancel()
 	result := s.detailsQuery(member.Coordinator).get(ctx, s.ctx, &s.queries)
 	if result.Err != nil {
-		return nil
+		return api.Status{}
 	}
-	return result.Value.Waiting
-}
-
-// union adds to sentences those that they lack.
-func union(a, b []string) []string {
-	value := func(msg string) bool { return slices.Contains(a, msg) }
-	return append(slices.Clone(a), slices.DeleteFunc(slices.Clone(b), value)...)
+	return result.Value.Status
 }
 
 func render(w http.ResponseWriter, name string, v view) {
@@ -155,15 +150,11 @@ func (s *Server) handleMachine(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	result := s.detailsQuery(m.ID).get(r.Context(), s.ctx, &s.queries)
-	others := slices.DeleteFunc(slices.Clone(v.Waiting), func(msg string) bool {
-		subject, _, _ := strings.Cut(msg, " ")
-		return strings.TrimSuffix(subject, ":") != m.Name()
-	})
 	v.Body = struct {
 		machine
-		Details queryResult[nodeDetails]
-		Waiting []string
-	}{m, result, union(result.Value.Waiting, others)}
+		Details    queryResult[nodeDetails]
+		Conditions condition.Reports
+	}{m, result, m.conditions(result.Value.Status, v.Status)}
 	render(w, "machine", v)
 }
 

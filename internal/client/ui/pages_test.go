@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/client/ui/uitest"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -37,7 +38,7 @@ func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
 	b := open(t, uitest.MidRollout().Start(t))
 	home := b.get("")
 	require.Equal(t, []string{"kiosk-2 is not seen"}, home.texts("h1"))
-	require.Contains(t, home.texts("strong"), "kiosk-2 has been dead for 4m10s")
+	require.Contains(t, home.texts("small"), "warning NodeUnreachable on kiosk-2")
 	require.Contains(t, home.text(), "kiosk-1 restarts into v8 in its turn", "the subject has a name")
 	require.Contains(t, home.texts("table")[0], "not seen for 4 min")
 	image := b.get("image")
@@ -46,7 +47,7 @@ func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
 	require.Contains(t, b.get("machines").texts("a"), "kiosk-2 is not seen", "all screens say what is wrong")
 	dead := b.get("machines/kiosk-2")
 	require.Contains(t, dead.text(), "What happened there is known on that machine alone")
-	require.Contains(t, dead.text(), "Power it on, or its place goes to another node after 15m0s", "the others know more of it")
+	require.Contains(t, dead.text(), "Check its power and its network.", "the others know more of it")
 	require.Contains(t, dead.texts("a"), "Remove…")
 	require.NotContains(t, dead.texts("a"), "Restart…")
 }
@@ -56,7 +57,7 @@ func TestWhatTheCoordinatorPlansIsShownWhoeverAnswers(t *testing.T) {
 	site.Update(func(s *uitest.Site) { s.Status.Coordinator = s.Nodes[2].ID })
 	b := open(t, site.Start(t))
 	require.Eventually(t, func() bool {
-		return strings.Contains(b.get("").text(), "kiosk-2 has been dead")
+		return strings.Contains(b.get("").text(), string(condition.NodeUnreachable))
 	}, 10*time.Second, time.Millisecond)
 }
 
@@ -68,7 +69,7 @@ func TestTheVerdictNamesWhatIsWorst(t *testing.T) {
 			s.Config.State = api.ConfigurationHalted
 		},
 		"There is another site with the same token": func(s *uitest.Site) {
-			s.Status.Conflicts = []string{"SiteConflict: kiosk-9 belongs to site 77"}
+			s.Status.Conditions = condition.List{{Code: "SiteConflict"}}.Report(nil)
 		},
 		"2 machines are not seen": func(s *uitest.Site) {
 			s.Nodes[1].LastSeen, s.Nodes[2].LastSeen = time.Time{}, s.Nodes[2].LastSeen.Add(-time.Hour)
@@ -137,7 +138,7 @@ func TestAMachineThatIsNotThereAnyMore(t *testing.T) {
 	require.Equal(t, http.StatusNotFound, b.request(http.MethodGet, "machines/kiosk-77").StatusCode)
 }
 
-func TestASentenceIsTakenApart(t *testing.T) {
+func TestSpans_MarkCommandsAndMachines(t *testing.T) {
 	now := siteState{Machines: []machine{{Node: api.Node{Hostname: "kiosk"}}, {Node: api.Node{Hostname: "kiosk-2"}}}}
 	now.names = namesPattern(now.Machines)
 	format := func(parts []span) string {
@@ -154,17 +155,13 @@ func TestASentenceIsTakenApart(t *testing.T) {
 		}
 		return text.String()
 	}
-	for _, c := range []struct{ text, headline, rest string }{
-		{"the masters are electing a coordinator", "The masters are electing a coordinator", ""},
-		{"master kiosk-2 is gone: power it on", "Master [kiosk-2] is gone", "Power it on"},
-		{"kiosk: it is dead: run `a: b`", "[kiosk] is dead", "Run `a: b`"},
-		{"kiosk left. It says: no", "[kiosk] left", "It says: no"},
-		{"run `x: y` there", "Run `x: y` there", ""},
-		{"`muster why` tells more", "`muster why` tells more", ""},
-		{"", "", ""},
+	for text, want := range map[string]string{
+		"the masters are electing a coordinator": "The masters are electing a coordinator",
+		"master kiosk-2 is gone: power it on":    "Master [kiosk-2] is gone: power it on",
+		"kiosk left. Run `a: kiosk`":             "[kiosk] left. Run `a: kiosk`",
+		"`muster why` tells more":                "`muster why` tells more",
+		"":                                       "",
 	} {
-		s := now.Message(c.text)
-		require.Equal(t, c.headline, format(s.Headline))
-		require.Equal(t, c.rest, format(s.Rest))
+		require.Equal(t, want, format(now.Spans(text)))
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -24,8 +25,6 @@ type siteState struct {
 	Config   api.Configuration // the site's
 	Users    []api.User
 	Me       api.Me // who asks with this page
-	// Waiting is what `muster why` says there.
-	Waiting []string
 
 	names *regexp.Regexp // of the machines, for links
 }
@@ -73,7 +72,7 @@ func fetchSiteState(ctx context.Context, member *api.Client) (now siteState, err
 		return now, err
 	}
 	now.Machines = machinesOf(rows)
-	now.names, now.Waiting = namesPattern(now.Machines), waitingMessages(now.Status)
+	now.names = namesPattern(now.Machines)
 	return now, nil
 }
 
@@ -81,16 +80,6 @@ func fetchSiteState(ctx context.Context, member *api.Client) (now siteState, err
 func (s siteState) CanCall(method, path string) bool {
 	need, open := api.RequiredLevel(method, path)
 	return open && s.Me.Role.Includes(need)
-}
-
-// waitingMessages are the sentences of a machine about itself, for people who sit elsewhere.
-func waitingMessages(s api.Status) []string {
-	name := strings.NewReplacer("this node", s.Hostname, "this machine", s.Hostname)
-	var all []string
-	for _, msg := range s.WaitingFor {
-		all = append(all, name.Replace(msg))
-	}
-	return all
 }
 
 // nodeClient returns how one machine itself is asked. There may be no way to it but that it answers for the site.
@@ -112,9 +101,8 @@ func (s *Server) nodeClient(ctx context.Context, id string) (*api.Client, error)
 
 // nodeDetails is what a machine says of itself.
 type nodeDetails struct {
-	Status  api.Status
-	Waiting []string
-	Events  []api.Event // the latest first
+	Status api.Status
+	Events []api.Event // the latest first
 }
 
 // maxEvents is how many lines a page shows of what happened.
@@ -142,7 +130,6 @@ func (s *Server) fetchDetails(ctx context.Context, id string) (details nodeDetai
 	if details.Status, err = api.Call(ctx, client, api.GetStatus, nil); err != nil {
 		return details, err
 	}
-	details.Waiting = waitingMessages(details.Status)
 	details.Events, err = api.Call(ctx, client, api.GetEvents, nil)
 	details.Events = latest(details.Events)
 	return details, err
@@ -287,7 +274,7 @@ func (s siteState) Summary() badge {
 	switch {
 	case s.Status.Site != "" && !s.Status.Quorum:
 		return badge{"Nothing can be decided", toneBad}
-	case len(s.Status.Conflicts) > 0:
+	case s.Status.Conditions.Has("SiteConflict"):
 		return badge{"There is another site with the same token", toneBad}
 	case s.Rollout.State == rollout.PhaseHalted:
 		return badge{"The rollout has halted", toneBad}
@@ -299,7 +286,9 @@ func (s siteState) Summary() badge {
 		return badge{countMachines(unhealthy, "is", "are") + " not ready", toneBusy}
 	case s.Status.Site == "":
 		return badge{"There is no site yet", toneBusy}
-	case len(s.Waiting) > 0:
+	case len(s.Status.Conditions.WithSeverity(condition.Error)) > 0:
+		return badge{"The site reports an error", toneBad}
+	case len(s.Status.Conditions.Blocking()) > 0:
 		return badge{"Nothing is wrong, and something is under way", toneGood}
 	}
 	return badge{"Nothing is wrong", toneGood}

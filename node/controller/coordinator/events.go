@@ -50,7 +50,7 @@ func (e *EventEmitter) Run(_ context.Context, s *site.Snapshot) ([]string, error
 		case !h.Alive:
 			what = fmt.Sprintf("has not been seen for %s", offlineEventDelay)
 		case f.Phase == api.PhaseBlocked:
-			what, reason = "cannot go on by itself", f.Reason
+			what, reason = "cannot go on by itself", f.Condition.String()
 		}
 		if e.machines[m.ID] != what && !first {
 			e.Event("site", e.Name(m.ID)+" "+cmp.Or(what, "is back"), reason)

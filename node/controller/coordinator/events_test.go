@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -47,7 +48,7 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 		time.Sleep(time.Second)
 		run("b has not been seen for 5m0s: ")
 
-		b.Publish(func(f *site.Facts) { f.Phase, f.Reason = api.PhaseBlocked, "the disk is damaged" })
+		b.Publish(func(f *site.Facts) { f.Phase, f.Condition = api.PhaseBlocked, condition.NodeRevoked.New() })
 		run("box cannot go on by itself: the disk is damaged")
 		b.Publish(func(*site.Facts) {})
 		run("box is back: ")

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
@@ -33,7 +34,7 @@ func BenchmarkWake(b *testing.B) {
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				b.StopTimer()
-				all[0].mergeFacts(b, all[1], site.Facts{Hostname: "n1", Reason: fmt.Sprint(i)})
+				all[0].mergeFacts(b, all[1], site.Facts{Hostname: "n1", Condition: condition.DiskFull.New("error", i)})
 				b.StartTimer()
 				wake()
 			}
@@ -53,7 +54,7 @@ func BenchmarkPowerOn(b *testing.B) {
 				b.StartTimer()
 				for n, other := range all[1:] {
 					b.StopTimer()
-					all[0].mergeFacts(b, other, site.Facts{Hostname: fmt.Sprintf("n%d", n+1), Reason: fmt.Sprint(i)})
+					all[0].mergeFacts(b, other, site.Facts{Hostname: fmt.Sprintf("n%d", n+1), Condition: condition.DiskFull.New("error", i)})
 					b.StartTimer()
 					wake()
 				}

@@ -97,8 +97,7 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descReady, boolToFloat(s.Phase == api.PhaseRunning))
 	gauge(descPhase, 1, string(s.Phase))
 	gauge(descPhaseSeconds, time.Since(s.PhaseSince).Seconds())
-	gauge(descWaiting, float64(len(s.WaitingFor)))
-	gauge(descConflicts, float64(len(s.Conflicts)))
+	gauge(descWaiting, float64(len(s.Conditions.Blocking())))
 	gauge(descPeers, float64(s.Connected))
 	for reason, n := range s.Refused {
 		emit(prometheus.CounterValue, descRefused, float64(n), reason)

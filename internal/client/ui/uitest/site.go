@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -29,11 +30,11 @@ type Site struct {
 
 	// Status is that of the first machine, which answers for the site.
 	Status api.Status
-	// CoordinatorWaiting is what the coordinator alone waits for.
-	CoordinatorWaiting []string
-	Nodes              []api.Node
-	Events             []api.Event // on every machine
-	Rollout            api.Rollout
+	// CoordinatorConditions are the conditions that only the coordinator reports.
+	CoordinatorConditions condition.Reports
+	Nodes                 []api.Node
+	Events                []api.Event // on every machine
+	Rollout               api.Rollout
 	// Config is the site's configuration, and ConfigText what is in it.
 	Config     api.Configuration
 	ConfigText string
@@ -95,10 +96,10 @@ func (s *Site) routes(node api.Node, first bool) http.Handler {
 	status := func(context.Context, api.Empty) (api.Status, error) {
 		status := s.Status
 		if !first {
-			status.ID, status.Hostname, status.Role, status.WaitingFor = node.ID, node.Hostname, node.Role, nil
+			status.ID, status.Hostname, status.Role, status.Conditions = node.ID, node.Hostname, node.Role, nil
 		}
 		if node.ID == status.Coordinator {
-			status.WaitingFor = slices.Concat(s.CoordinatorWaiting, status.WaitingFor)
+			status.Conditions = slices.Concat(s.CoordinatorConditions, status.Conditions)
 		}
 		return status, nil
 	}
@@ -324,9 +325,11 @@ func MidRollout() *Site {
 		m.Step, m.Reason, m.RestartScope = now.Step, now.Reason, now.RestartScope
 	}
 	dead := &s.Nodes[1]
-	dead.Ready, dead.Path, dead.Reason = false, api.PathNone, "not seen for 4m10s"
+	unreachable := condition.NodeUnreachable.New("duration", 250*time.Second).About(dead.ID)
+	dead.Condition = unreachable.Report(func(string) string { return dead.Hostname })
+	dead.Ready, dead.Path, dead.Reason = false, api.PathNone, dead.Condition.Text()
 	dead.LastSeen = dead.LastSeen.Add(-250 * time.Second)
-	s.CoordinatorWaiting = []string{"kiosk-2: it has been dead for 4m10s: power it on, or its place goes to another node after 15m0s"}
-	s.Status.WaitingFor = []string{"this node restarts into v8 in its turn: " + blocked}
+	s.CoordinatorConditions = condition.Reports{dead.Condition}
+	s.Status.Conditions = condition.CoordinatorElection.New().List().Report(nil)
 	return s
 }

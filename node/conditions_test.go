@@ -1,9 +1,8 @@
 package node
 
 import (
-	"errors"
-	"fmt"
-	"strings"
+	"slices"
+	"syscall"
 	"testing"
 	"time"
 
@@ -16,23 +15,22 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
 )
 
 func TestWhyNamesWhatASiteLacks(t *testing.T) {
 	var voters []peer.ID
-	name := map[roles.NodeID]string{}
 	state := roles.State{Roles: map[roles.NodeID]roles.Role{}}
-	for i := range 3 {
+	for range 3 {
 		id := test.RandPeerIDFatal(t)
 		voters = append(voters, id)
-		name[site.NodeID(id)] = fmt.Sprintf("n%d", i+1)
 		state.Roles[site.NodeID(id)] = roles.MasterHA
 		state.Members = append(state.Members, roles.Member{ID: site.NodeID(id)})
 	}
 	worker := test.RandPeerIDFatal(t)
-	name[site.NodeID(worker)], state.Roles[site.NodeID(worker)] = "n4", roles.Worker
+	state.Roles[site.NodeID(worker)] = roles.Worker
 	n := func(i int) roles.NodeID { return site.NodeID(voters[i-1]) }
 	// alive is a health in which only the given masters are seen.
 	alive := func(seen ...int) map[roles.NodeID]roles.Health {
@@ -45,99 +43,105 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 		}
 		return h
 	}
+	ids := func(numbers ...int) (all []string) {
+		for _, i := range numbers {
+			all = append(all, string(n(i)))
+		}
+		return all
+	}
+	unreachable := func(i int) condition.Condition {
+		return condition.NodeUnreachable.New("duration", "12s").About(string(n(i)))
+	}
+	planned := condition.List{condition.PhaseInstalling.New().About(string(n(1))), condition.PhaseJoining.New()}
 	voter := ledger.Status{Voter: true, Voters: voters, HasQuorum: true}
 	undecided := ledger.Status{Voter: true, Voters: voters}
 
 	for what, c := range map[string]struct {
 		siteView
-		want []string
+		want condition.List
 	}{
 		"all is well": {siteView: siteView{self: n(1), founded: true, status: voter, health: alive(1, 2, 3)}},
 		"a master that is down is named, with what helps": {
 			siteView: siteView{self: n(1), founded: true, status: voter, health: alive(1, 3)},
-			want:     []string{"master n2 has not been seen for 12s: power it on, or look at its network"},
+			want:     condition.List{unreachable(2)},
 		},
 		"a lost majority names who is missing and how many must come": {
 			siteView: siteView{self: n(1), founded: true, status: undecided, health: alive(1)},
-			want: []string{"nothing can be decided: 2 of 3 masters must be up, and n2 has not been seen for 12s and n3 has not been seen for 12s; what runs goes on. " +
-				"Start 1 of n2 and n3, or, if they never return, run `muster ledger recover` on a master that is left"},
+			want:     condition.List{condition.QuorumLost.New("required", 2, "total", 3, "missing", 1, "nodes", ids(2, 3)), unreachable(2), unreachable(3)},
 		},
 		"a master that has yet to hear who votes names the masters": {
 			siteView: siteView{self: n(1), founded: true, status: ledger.Status{Voter: true}, health: alive(1, 2)},
-			want:     []string{"the masters are electing a coordinator without n3, which cannot be seen"},
+			want:     condition.List{condition.CoordinatorElection.New(), unreachable(3)},
 		},
 		"all masters lost leave it to any node": {
 			siteView: siteView{
 				self: site.NodeID(worker), founded: true,
 				status: ledger.Status{Voters: voters[:1], Upstream: voters[0]}, health: alive(),
 			},
-			want: []string{"nothing can be decided: 1 of 1 masters must be up, and n1 has not been seen for 12s; what runs goes on. " +
-				"Start n1, or, if it never returns, run `muster ledger recover` on any node"},
+			want: condition.List{condition.QuorumLost.New("required", 1, "total", 1, "missing", 1, "nodes", ids(1)), unreachable(1)},
 		},
 		"an election with everybody there says just that": {
 			siteView: siteView{self: n(1), founded: true, status: undecided, health: alive(2, 3)},
-			want:     []string{"the masters are electing a coordinator"},
+			want:     condition.List{condition.CoordinatorElection.New()},
 		},
 		"an election names who is not part of it": {
 			siteView: siteView{self: n(1), founded: true, status: undecided, health: alive(1, 2)},
-			want:     []string{"the masters are electing a coordinator without n3, which cannot be seen"},
+			want:     condition.List{condition.CoordinatorElection.New(), unreachable(3)},
 		},
 		"a follower without a feed names who could feed it": {
 			siteView: siteView{
 				self: site.NodeID(worker), founded: true, status: ledger.Status{Voters: voters, HasQuorum: true},
 				health: alive(1, 2, 3),
 			},
-			want: []string{
-				"no master can be reached to hear the site's decisions: n1, n2 and n3 should be; what runs goes on",
-			},
+			want: condition.List{condition.LedgerUnreachable.New("masters", condition.IDs(state.Masters()))},
 		},
 		"what the planner waits for names whom it is about": {
 			siteView: siteView{
 				self: n(1), founded: true, status: voter, health: alive(1, 2),
-				waiting: condition.List{
-					condition.Untyped.New("text", "it has been dead for 5s").About(string(n(3))),
-					condition.Untyped.New("text", "it is not Ready yet").About(string(n(1))),
-					condition.Untyped.New("text", "1 more master must come"),
-				},
+				waiting: planned,
 			},
-			want: []string{"n3: it has been dead for 5s", "this node: it is not Ready yet", "1 more master must come"},
+			want: planned,
 		},
 		"a K3s that ends again and again is said by all": {
 			siteView: siteView{
 				self: n(1), founded: true, status: voter, health: alive(1, 2, 3),
 				failing: map[roles.NodeID]string{n(2): "K3s has ended 5 times in a row"},
 			},
-			want: []string{"n2: K3s has ended 5 times in a row"},
+			want: condition.List{condition.PeerK3sFailing.New("report", "K3s has ended 5 times in a row").About(string(n(2)))},
 		},
 		"a full etcd is said, with what helps": {
 			siteView: siteView{self: n(1), founded: true, status: voter, health: alive(1, 2, 3), etcdFull: true},
-			want: []string{"nothing can be written to Kubernetes: etcd is full; the masters make room in it every two minutes, and if it fills up again, delete what nobody needs, " +
-				"or allow for more by k3s.args `--etcd-arg=quota-backend-bytes=8589934592` on all masters"},
+			want:     condition.List{condition.EtcdFull.New()},
 		},
 		"an etcd without a majority names the masters without K3s": {
 			siteView: siteView{self: n(1), founded: true, status: voter, health: map[roles.NodeID]roles.Health{
 				n(1): {Alive: true, EtcdVoters: 3}, n(2): {Alive: true, Stopped: true}, n(3): {Alive: true, Stopped: true},
 			}},
-			want: []string{"nothing can be written to Kubernetes: etcd needs 2 of its 3 members, and K3s does not run on n2 and n3; " +
-				"`muster why` there says what it waits for"},
+			want: condition.List{condition.EtcdQuorumLost.New("needed", 2, "total", 3, "nodes", slices.Sorted(slices.Values(ids(2, 3))))},
 		},
 		"a full disk is said": {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
-				Voter: true, Voters: voters, HasQuorum: true, WriteErr: errors.New("no space left on device"),
+				Voter: true, Voters: voters, HasQuorum: true, WriteErr: syscall.ENOSPC,
 			}},
-			want: []string{"the copy of the decisions cannot be written, is the disk full? (no space left on device)"},
+			want: condition.List{condition.DiskFull.New("error", syscall.ENOSPC)},
+		},
+		"another write error is not blamed on the disk's space": {
+			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
+				Voter: true, Voters: voters, HasQuorum: true, WriteErr: syscall.EIO,
+			}},
+			want: condition.List{condition.StateWriteFailed.New("error", syscall.EIO)},
 		},
 		"a site that went on without this node is said": {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
 				Voter: true, Voters: voters, HasQuorum: true, Superseded: 2 << 32, Site: ledger.Site{Generation: 1 << 32},
 			}},
-			want: []string{"the site was recovered as generation 2-00000000, and this node is of generation 1-00000000: it follows as soon as it reaches a master of the new generation"},
+			want: condition.List{condition.LedgerSuperseded.New("new", "2-00000000", "current", "1-00000000")},
 		},
 		"a master that hears only workers is told what to do": {
 			siteView: siteView{self: n(1), founded: true, health: alive(1, 2, 3), status: ledger.Status{
 				Voter: true, Voters: voters, HasQuorum: true, Index: 7, UnverifiedIndex: 9,
 			}},
-			want: []string{"workers have decisions up to 9, and this node has 7. It accepts decisions only from masters, and none is reachable"},
+			want: condition.List{condition.LedgerBehind.New("available", 9, "index", 7)},
 		},
 		"before the first decision the founding explains": {
 			siteView: siteView{self: n(1), status: undecided, health: alive(1, 2, 3)},
@@ -145,8 +149,8 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			v := c.siteView
-			v.state, v.name = state, func(id roles.NodeID) string { return name[id] }
-			require.Equal(t, c.want, v.problems())
+			v.state = state
+			require.Equal(t, c.want, v.conditions())
 		})
 	}
 }
@@ -163,11 +167,10 @@ func TestWhoLostTheOnlyMasterIsSentToTheCopyOfItsData(t *testing.T) {
 			Roles:   map[roles.NodeID]roles.Role{lost: roles.Master, site.NodeID(worker): roles.Worker},
 		},
 		health: map[roles.NodeID]roles.Health{lost: {DeadFor: time.Minute}, site.NodeID(worker): {Alive: true}},
-		name:   func(roles.NodeID) string { return "n1" },
 	}
-	require.Contains(t, strings.Join(view.problems(), "\n"), "if it never returns, go on from a copy of its data")
+	require.True(t, view.conditions().Has(condition.DatastoreUnreachable))
 	view.state.Epoch = nil
-	require.Contains(t, strings.Join(view.problems(), "\n"), "if it never returns, run `muster ledger recover`", "there were no data")
+	require.Equal(t, []condition.Code{condition.QuorumLost, condition.NodeUnreachable}, view.conditions().Codes(), "there was no data")
 }
 
 func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
@@ -180,19 +183,16 @@ func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
 		health: map[roles.NodeID]roles.Health{
 			self: {Alive: true}, lost: {DeadFor: 12 * time.Second}, online: {Alive: true},
 		},
-		name: func(roles.NodeID) string { return "n2" },
 	}
-	require.Equal(t, []string{
-		"founding master n2 has not taken its role yet, and has not been seen for 12s: power it on, or look at its network",
-	}, view.problems())
+	require.Equal(t, condition.FounderUnreachable.New("duration", "12s").About(string(lost)).List(), view.conditions())
 	view.state.Members = append(view.state.Members, roles.Member{ID: lost})
-	require.Empty(t, view.problems())
+	require.Empty(t, view.conditions())
 }
 
 func TestEveryPhaseButRunningSaysSomething(t *testing.T) {
 	for phase := range phaseTransitions {
 		if phase != api.PhaseRunning {
-			require.NotEmpty(t, api.PhaseDescriptions[phase], phase)
+			require.NotEmpty(t, phase.Condition().List().Report(nil).Blocking(), phase)
 		}
 	}
 }
@@ -201,7 +201,7 @@ func TestTheUnhappyAreNeverWithoutASentence(t *testing.T) {
 	a := newTestAgent(t, "lonely", loopbackConfig(testToken(t), "", 2))
 	agent, err := New(a.opts)
 	require.NoError(t, err)
-	require.Equal(t, []string{api.PhaseDescriptions[api.PhaseStarting]}, agent.view.status().WaitingFor, "before it runs")
+	require.Equal(t, condition.PhaseStarting.New().List().Report(nil), agent.view.conditions().Blocking(), "before it runs")
 	require.NoError(t, agent.close())
 
 	a.start()
@@ -216,19 +216,22 @@ func TestPeerIDsAreWrittenAsHostnames(t *testing.T) {
 	a.start()
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
 	id := a.identity.ID().String()
-	require.Equal(t, "founder box has not promised", a.view.replacePeerIDs("founder "+id+" has not promised"))
-	other := test.RandPeerIDFatal(t).String()
-	require.Equal(t, "founder "+other, a.view.replacePeerIDs("founder "+other), "nothing is known of it")
+	require.Equal(t, "box", a.view.nodeName(id))
+	other := test.RandPeerIDFatal(t)
+	require.Equal(t, identity.ShortID(other), a.view.nodeName(other.String()), "nothing is known of it")
+	a.loop.Raise(condition.NodeRevoked.New().About(id))
+	own, _ := a.conditions().Find(condition.NodeRevoked)
+	require.Equal(t, condition.NodeRevoked.New().Report(nil), own, "a node does not name itself")
 }
 
 func TestDriftIsAWarningForEachDifference(t *testing.T) {
 	own, site := roles.DefaultPolicy(), roles.DefaultPolicy()
-	require.Empty(t, driftWarnings(own, site))
+	require.Empty(t, policyDrift(own, site))
 	own.Kubernetes, own.MinimumNodes = false, 5
-	warnings := driftWarnings(own, site)
-	require.Equal(t, []string{
-		"this node's configuration differs from the site's policy, which counts: minimum_nodes is 5 instead of 2 (`muster policy show`)",
-		"this node's configuration differs from the site's policy, which counts: k3s.enabled is false instead of true (`muster policy show`)",
+	warnings := policyDrift(own, site)
+	require.Equal(t, condition.List{
+		condition.PolicyDrift.New("difference", "minimum_nodes is 5 instead of 2"),
+		condition.PolicyDrift.New("difference", "k3s.enabled is false instead of true"),
 	}, warnings)
 }
 
@@ -242,6 +245,6 @@ func TestWhatNobodyHasWrittenIsNoDrift(t *testing.T) {
 		site := member.PolicyOf(c)
 		site.MinimumNodes, site.ReplaceAfter, site.DynamicRoles = 2, 30*time.Minute, false
 		site.HA, site.AdditionalMasters, site.Witness = true, 1, "witness1-x@192.0.2.9:4849"
-		require.Len(t, driftWarnings(desiredPolicy(c, site), site), want, text)
+		require.Len(t, policyDrift(desiredPolicy(c, site), site), want, text)
 	}
 }

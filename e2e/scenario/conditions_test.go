@@ -1,0 +1,50 @@
+package scenario
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+)
+
+// conditions returns the conditions that a node reports.
+func (s *testSite) conditions(name string) (condition.Reports, error) {
+	status, err := s.status(name)
+	return status.Conditions, err
+}
+
+// waitCondition waits until a node reports a condition with this code whose text contains every part, and returns it.
+// The text includes the hostname of the node that the condition is about. Parts should be arguments, not wording.
+func (s *testSite) waitCondition(timeout time.Duration, name string, code condition.Code, parts ...string) condition.Report {
+	s.t.Helper()
+	var found condition.Report
+	s.eventually(timeout, fmt.Sprintf("%s reports %s %q", name, code, parts), func() error {
+		all, err := s.conditions(name)
+		if err != nil {
+			return err
+		}
+		for _, found = range all {
+			isMissing := func(part string) bool { return !strings.Contains(found.String(), part) }
+			if found.Code == code && !slices.ContainsFunc(parts, isMissing) {
+				return nil
+			}
+		}
+		return fmt.Errorf("it reports %v", all)
+	})
+	return found
+}
+
+// waitNoCondition waits until a node no longer reports this code.
+func (s *testSite) waitNoCondition(timeout time.Duration, name string, code condition.Code) {
+	s.t.Helper()
+	s.eventually(timeout, fmt.Sprintf("%s no longer reports %s", name, code), func() error {
+		all, err := s.conditions(name)
+		if report, found := all.Find(code); found {
+			return errors.New(report.String())
+		}
+		return err
+	})
+}

@@ -1,0 +1,63 @@
+package ui
+
+import (
+	"slices"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+)
+
+// mergeConditions returns the conditions of several nodes, most severe first. Each one names its node unless it is
+// site-wide. If two nodes report the same code about the same node, the first one's reports are kept.
+func mergeConditions(statuses ...api.Status) condition.Reports {
+	var all condition.Reports
+	for _, status := range statuses {
+		earlier := all
+		for _, r := range status.Conditions {
+			if r.Node == "" && !r.Code.IsSiteWide() {
+				r.Node, r.Hostname = status.ID, status.Hostname
+			}
+			isSame := func(other condition.Report) bool { return other.Code == r.Code && other.Node == r.Node }
+			if !slices.ContainsFunc(earlier, isSame) {
+				all = append(all, r)
+			}
+		}
+	}
+	return slices.Concat(
+		all.WithSeverity(condition.Error), all.WithSeverity(condition.Pending), all.WithSeverity(condition.Warning))
+}
+
+// conditions returns those that the machine reports in own, and those that the site reports about it.
+func (m machine) conditions(own, site api.Status) condition.Reports {
+	site.Conditions = slices.DeleteFunc(slices.Clone(site.Conditions), func(r condition.Report) bool {
+		return r.Node != m.ID
+	})
+	row := api.Status{ID: m.ID, Hostname: m.Name()}
+	if !m.IsOffline() && !m.Condition.IsZero() {
+		row.Conditions = condition.Reports{m.Condition}
+	}
+	return mergeConditions(own, site, row)
+}
+
+// conditionView is a condition as the template "conditions" shows it.
+type conditionView struct {
+	condition.Report
+	Badge                              badge
+	Subject, MessageSpans, RemedySpans []span
+}
+
+var severityTones = map[condition.Severity]tone{
+	condition.Error: toneBad, condition.Pending: toneBusy, condition.Warning: toneBusy,
+}
+
+// ConditionViews prepares reports for the template "conditions".
+func (s siteState) ConditionViews(reports condition.Reports) []conditionView {
+	var all []conditionView
+	for _, r := range reports {
+		all = append(all, conditionView{
+			Report: r, Badge: badge{string(r.Severity), severityTones[r.Severity]},
+			Subject: s.Spans(r.Hostname), MessageSpans: s.Spans(r.Message), RemedySpans: s.Spans(r.Remedy),
+		})
+	}
+	return all
+}

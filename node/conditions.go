@@ -1,0 +1,251 @@
+package node
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller/member"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/p2p/ledger/generations"
+	"github.com/muster-edge/muster/roles"
+)
+
+// conditions returns what is wrong or pending on this node and, as far as it can see, in its site. A node that is not
+// running always has an error or a pending condition.
+func (v *statusView) conditions() condition.Reports {
+	all := condition.List{writeFailure(v.phases.writeError()), v.state.corruption.get()}
+	if host := v.host(); host != nil {
+		all = append(all, condition.FromText(refusalMessages(host)...)...)
+		if host.Refusals().IdentityConflict() != nil {
+			all = append(all, condition.IdentityConflict.New())
+		}
+		all = append(all, condition.FromText(v.sites.Conflicts()...)...)
+	}
+	all = append(all, v.loop.Conditions()...)
+	for _, warning := range v.warnings {
+		all = append(all, condition.ConfigWarning.New("warning", warning))
+	}
+	all = append(all, v.notifier.Failure())
+	if m := v.state.member.Load(); m != nil {
+		all = append(all, v.memberConditions(m)...)
+	}
+	for i := range all {
+		if all[i].Node == v.self.String() {
+			all[i].Node = ""
+		}
+	}
+	reports := all.Report(v.nodeName)
+	if phase := v.phases.get(); phase.Phase != api.PhaseRunning && len(reports.Blocking()) == 0 {
+		if phase.Condition.IsZero() || phase.Condition.Code.Severity() == condition.Warning {
+			all = append(all, phase.Phase.Condition())
+		}
+		return append(all, phase.Condition).Report(v.nodeName)
+	}
+	return reports
+}
+
+// nodeName implements [condition.Names].
+func (v *statusView) nodeName(id string) string { return v.agent.NodeName(roles.NodeID(id)) }
+
+// writeFailure returns the condition for the result of a write to the state directory.
+func writeFailure(err error) condition.Condition {
+	switch {
+	case err == nil:
+		return condition.Condition{}
+	case errors.Is(err, syscall.ENOSPC):
+		return condition.DiskFull.New("error", err)
+	}
+	return condition.StateWriteFailed.New("error", err)
+}
+
+// memberConditions returns the conditions that only a member of a site can have.
+func (v *statusView) memberConditions(m *siteMember) condition.List {
+	s, err := m.watch.Snapshot()
+	if err != nil {
+		return condition.LedgerRecordUnreadable.New("error", err).List()
+	}
+	failing := map[roles.NodeID]string{}
+	for _, other := range s.State.Members {
+		if f, alive := s.LiveFacts(other.ID); alive && f.Kubernetes.Failing && other.ID != s.Self {
+			failing[other.ID] = f.Condition.Report(v.nodeName).Text()
+		}
+	}
+	view := siteView{
+		self: s.Self, founded: s.IsFounded(), status: m.ledger.Status(), state: s.State, health: s.Health(time.Now()),
+		etcdFull: s.EtcdFull, waiting: m.coordinator.Waiting(), failing: failing,
+	}
+	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
+	if len(s.State.Members) > 0 {
+		all = append(all, policyDrift(desiredPolicy(v.config, s.State.Policy), s.State.Policy)...)
+	}
+	return append(all, v.localAddrs.RangeConflict(), untypedCondition(member.LostMasterSettingsWarning(s, v.config)))
+}
+
+// siteView is what a member sees of its site.
+type siteView struct {
+	self     roles.NodeID
+	founded  bool
+	status   ledger.Status
+	state    roles.State
+	health   map[roles.NodeID]roles.Health
+	etcdFull bool
+	// waiting is the planner's result, on the coordinator.
+	waiting condition.List
+	// failing has the reports of other nodes whose K3s is in a crash loop.
+	failing map[roles.NodeID]string
+}
+
+func (v siteView) conditions() condition.List {
+	all := v.ledgerConditions()
+	for _, id := range slices.Sorted(maps.Keys(v.failing)) {
+		all = append(all, condition.PeerK3sFailing.New("report", v.failing[id]).About(string(id)))
+	}
+	all = append(all, v.waiting...)
+	if v.founded && !v.status.HasQuorum {
+		return append(all, v.quorumConditions()...)
+	}
+	all = append(all, v.etcdCondition().List()...)
+	if len(v.waiting) == 0 { // otherwise the planner reports them, with what it will do
+		all = append(all, v.describeUnreachable(v.unreachable(v.state.Masters()))...)
+	}
+	// A founding master that was lost before it enrolled is a voter without a role.
+	for _, id := range v.unreachable(v.state.FoundingMasters) {
+		if _, enrolled := v.state.Member(id); !enrolled {
+			all = append(all, condition.FounderUnreachable.New("duration", v.health[id].DeadFor).About(string(id)))
+		}
+	}
+	return all
+}
+
+// ledgerConditions returns the conditions of this node's copy of the ledger.
+func (v siteView) ledgerConditions() condition.List {
+	s := v.status
+	all := writeFailure(s.WriteErr).List()
+	if s.Superseded > 0 {
+		all = append(all, condition.LedgerSuperseded.New(
+			"new", generations.Format(s.Superseded), "current", generations.Format(s.Site.Generation)))
+	}
+	if s.UnverifiedIndex > 0 {
+		all = append(all, condition.LedgerBehind.New("available", s.UnverifiedIndex, "index", s.Index))
+	}
+	if v.founded && !s.Voter && s.Upstream == "" {
+		all = append(all, condition.LedgerUnreachable.New("masters", condition.IDs(v.state.Masters())))
+	}
+	return all
+}
+
+// quorumConditions explains why there is no coordinator.
+func (v siteView) quorumConditions() condition.List {
+	var voters []roles.NodeID
+	for _, id := range v.status.Voters {
+		voters = append(voters, site.NodeID(id))
+	}
+	if len(voters) == 0 { // this master is about to become a voter, and does not know the others yet
+		voters = v.state.Masters()
+	}
+	down := v.unreachable(voters)
+	required := len(voters)/2 + 1
+	missing := required - (len(voters) - len(down))
+	if missing <= 0 {
+		return append(condition.CoordinatorElection.New().List(), v.describeUnreachable(down)...)
+	}
+	all := condition.QuorumLost.New(
+		"required", required, "total", len(voters), "missing", missing, "nodes", condition.IDs(down)).List()
+	hadDatastore := site.NeedsDatastoreBackup(v.state, v.health) && v.state.CAHash() != ""
+	if len(down) == len(voters) && hadDatastore {
+		all = append(all, condition.DatastoreUnreachable.New())
+	}
+	return append(all, v.describeUnreachable(down)...)
+}
+
+// etcdCondition returns why Kubernetes accepts no writes, if the facts of the masters show it.
+func (v siteView) etcdCondition() condition.Condition {
+	if v.etcdFull {
+		return condition.EtcdFull.New()
+	}
+	var voters int
+	var down []roles.NodeID
+	for _, id := range v.state.Masters() {
+		h := v.health[id]
+		if h.EtcdServing {
+			return condition.Condition{}
+		}
+		voters = max(voters, h.EtcdVoters)
+		if !h.Alive || h.Stopped {
+			down = append(down, id)
+		}
+	}
+	if voters == 0 || len(down) == 0 { // there is no etcd, or its members are electing a leader
+		return condition.Condition{}
+	}
+	return condition.EtcdQuorumLost.New("needed", voters/2+1, "total", voters, "nodes", condition.IDs(down))
+}
+
+// unreachable returns those of ids that are other nodes and not alive.
+func (v siteView) unreachable(ids []roles.NodeID) []roles.NodeID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id roles.NodeID) bool { return id == v.self || v.health[id].Alive })
+}
+
+func (v siteView) describeUnreachable(ids []roles.NodeID) condition.List {
+	var all condition.List
+	for _, id := range ids {
+		all = append(all, condition.NodeUnreachable.New("duration", v.health[id].DeadFor).About(string(id)))
+	}
+	return all
+}
+
+// desiredPolicy is what somebody has written into a configuration. `muster policy set` changes more settings, of which most
+// configurations say nothing.
+func desiredPolicy(c *config.Config, site roles.Policy) roles.Policy {
+	own := member.PolicyOf(c)
+	own.MinimumNodes = site.MinimumNodes // which counted when the site was founded
+	if c.Origin("p2p.replace_after").IsDefault() {
+		own.ReplaceAfter = site.ReplaceAfter
+	}
+	if c.Origin("p2p.dynamic_roles").IsDefault() {
+		own.DynamicRoles = site.DynamicRoles
+	}
+	if c.Origin("p2p.promote_unapproved").IsDefault() {
+		own.PromoteUnapproved = site.PromoteUnapproved
+	}
+	if c.Origin("p2p.auto.ha.enable").IsDefault() && c.Origin("p2p.auto.ha.master_nodes").IsDefault() {
+		own.HA, own.AdditionalMasters = site.HA, site.AdditionalMasters
+	}
+	if c.Origin("p2p.witness").IsDefault() {
+		own.Witness = site.Witness
+	}
+	return own
+}
+
+// policyDrift returns a condition for each setting in which this node's configuration differs from the site's policy.
+func policyDrift(own, site roles.Policy) condition.List {
+	var all condition.List
+	for _, difference := range own.Drift(site) {
+		all = append(all, condition.PolicyDrift.New("difference", difference))
+	}
+	return all
+}
+
+// nameOf is how a person knows a node: by the name that its site gave it, else its
+// hostname, which others may have too, else the end of its ID.
+func (a *Agent) nameOf(id peer.ID) string {
+	if m := a.member.Load(); m != nil {
+		if name := roles.AssignedName(m.ledger.View(), site.NodeID(id)); name != "" {
+			return name
+		}
+	}
+	if f, ok := a.factCache.Get(id); ok && f.Hostname != "" {
+		return f.Hostname
+	}
+	return identity.ShortID(id)
+}
