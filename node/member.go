@@ -175,9 +175,9 @@ func (c phaseController) phase(s *site.Snapshot) (api.Phase, condition.Condition
 	case !s.State.Policy.Kubernetes:
 		return api.PhaseRunning, none
 	case isKubernetesReady(k3s, role):
-		return api.PhaseRunning, k3s.Warning
+		return api.PhaseRunning, k3s.Degraded
 	}
-	reason := k3s.Waiting
+	reason := k3s.Unready
 	if s.EtcdFull {
 		reason = condition.EtcdFull.New()
 	}
