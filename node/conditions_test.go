@@ -219,9 +219,9 @@ func TestPeerIDsAreWrittenAsHostnames(t *testing.T) {
 	require.Equal(t, "box", a.view.nodeName(id))
 	other := test.RandPeerIDFatal(t)
 	require.Equal(t, identity.ShortID(other), a.view.nodeName(other.String()), "nothing is known of it")
-	a.loop.Raise(condition.NodeRevoked.New().About(id))
-	own, _ := a.conditions().Find(condition.NodeRevoked)
-	require.Equal(t, condition.NodeRevoked.New().Report(nil), own, "a node does not name itself")
+	a.loop.Raise(condition.IdentityConflict.New().About(id))
+	own, _ := a.conditions().Find(condition.IdentityConflict)
+	require.Equal(t, condition.IdentityConflict.New().Report(nil), own, "a node does not name itself")
 }
 
 func TestDriftIsAWarningForEachDifference(t *testing.T) {

@@ -167,7 +167,7 @@ func (c phaseController) phase(s *site.Snapshot) (api.Phase, condition.Condition
 	case roles.IsRemoved(s.View, s.Self):
 		return api.PhaseBlocked, untypedCondition(kubernetes.RemovedMessage)
 	case roles.IsRevoked(s.View, s.Self):
-		return api.PhaseBlocked, condition.NodeRevoked.New()
+		return api.PhaseBlocked, network.OwnRevocation(s)
 	case !s.IsFounded() || !address.IsValid() || role == roles.None:
 		return api.PhaseJoining, none
 	case !a.mesh.HasAddress(address):

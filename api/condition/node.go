@@ -36,10 +36,6 @@ var (
 		Message: "Another running machine has this node's key.",
 		Remedy:  "Shut down one of the two machines, or wipe its state directory.",
 	})
-	NodeRevoked = define(Definition{
-		Code: "NodeRevoked", Severity: Error,
-		Message: "The node was revoked.",
-	})
 	HostnameIgnored = define(Definition{
 		Code: "HostnameIgnored", Severity: Warning,
 		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +

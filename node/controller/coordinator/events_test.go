@@ -48,7 +48,7 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 		time.Sleep(time.Second)
 		run("b has not been seen for 5m0s: ")
 
-		b.Publish(func(f *site.Facts) { f.Phase, f.Condition = api.PhaseBlocked, condition.NodeRevoked.New() })
+		b.Publish(func(f *site.Facts) { f.Phase, f.Condition = api.PhaseBlocked, condition.IdentityConflict.New() })
 		run("box cannot go on by itself: the disk is damaged")
 		b.Publish(func(*site.Facts) {})
 		run("box is back: ")

@@ -35,14 +35,22 @@ func (e *RevocationEnforcer) Reconcile(_ context.Context, s *site.Snapshot) (con
 	for _, id := range e.Mesh.RevokedUsers() {
 		e.Mesh.Disconnect(id)
 	}
-	var conditions condition.List
 	for _, revoked := range site.RevokedNodes(s.View) {
 		if site.NodeID(revoked.ID) == s.Self {
-			conditions = condition.NodeRevoked.New("reason", cmp.Or(revoked.Record.Reason, "none given")).List()
 			continue
 		}
 		e.Mesh.Disconnect(revoked.ID)
 		e.Facts.Delete(revoked.ID)
 	}
-	return conditions, nil
+	return OwnRevocation(s).List(), nil
+}
+
+// OwnRevocation returns a condition if this node was revoked.
+func OwnRevocation(s *site.Snapshot) condition.Condition {
+	for _, revoked := range site.RevokedNodes(s.View) {
+		if site.NodeID(revoked.ID) == s.Self {
+			return condition.NodeRevoked.New("reason", cmp.Or(revoked.Record.Reason, "none given"))
+		}
+	}
+	return condition.Condition{}
 }
