@@ -1,12 +1,9 @@
 package node
 
 import (
-	"context"
 	"net/http"
 
-	"github.com/muster-edge/muster/node/controller/imageshare"
-	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/node/staging"
 )
 
 // serveImages answers the process that fetches an image on this machine with what the site's other members have of it.
@@ -18,16 +15,5 @@ func (s *siteState) serveImages(w http.ResponseWriter, r *http.Request) {
 	http.Error(w, "this machine belongs to no site", http.StatusNotFound)
 }
 
-// openImageStream begins to ask a member for image data. One that is not connected is so at the next try.
-func (m *siteMember) openImageStream(ctx context.Context, id roles.NodeID) (imageshare.Stream, error) {
-	to, err := site.PeerOf(id)
-	if err != nil {
-		return nil, err
-	}
-	s, err := m.agent.host.Open(ctx, to, imageshare.Protocol)
-	if err != nil {
-		m.agent.discovery.RequestConn(to)
-		return nil, err
-	}
-	return s, nil
-}
+// stager returns the client of the staging worker.
+func (a *Agent) stager() staging.Client { return staging.Client{Log: a.log} }

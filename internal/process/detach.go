@@ -3,41 +3,33 @@
 package process
 
 import (
+	"context"
 	"log/slog"
 	"os"
-	"os/exec"
 	"os/signal"
 	"syscall"
 )
 
-const (
-	// inheritedFD is where the process finds the file that it was started with.
-	inheritedFD = 3
-	// maxLogSize is the size in bytes at which the log begins anew. It lies in memory on most machines.
-	maxLogSize = 256 << 10
-)
+// maxLogSize is the size in bytes at which the log is truncated. It is in memory on most machines.
+const maxLogSize = 256 << 10
 
-// StartDetached starts the process. It gets the words and the file, and nothing else of this one: no environment, no folder, and
-// no pipe that might fill or close. What it says is appended to a log.
+// StartDetached runs this binary with args. The process inherits file and nothing else: no environment, no working
+// directory, and no pipe that could fill up or close. Its output is appended to a log.
 func StartDetached(logPath string, file *os.File, args ...string) (*os.Process, error) {
-	executable, err := os.Executable()
+	cmd, err := selfCommand(context.Background(), nil, args...)
 	if err != nil {
 		return nil, err
 	}
-	out, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
 	}
-	defer out.Close()
-	if info, err := out.Stat(); err == nil && info.Size() > maxLogSize { // of many that ended soon
-		_ = out.Truncate(0)
+	defer log.Close()
+	if info, err := log.Stat(); err == nil && info.Size() > maxLogSize { // after many short-lived processes
+		_ = log.Truncate(0)
 	}
-	cmd := exec.Command(executable, args...)
 	cmd.Env, cmd.Dir = []string{}, "/"
-	cmd.Stdout, cmd.Stderr = out, out
-	cmd.ExtraFiles = []*os.File{file}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
+	if err := startInNewSession(cmd, log, file); err != nil {
 		return nil, err
 	}
 	return cmd.Process, nil

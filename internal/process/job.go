@@ -10,19 +10,13 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-const (
-	// jobLockFD is the descriptor on which a job's process inherits its lock. The lock is released when it exits.
-	jobLockFD       = 3
-	jobPollInterval = 200 * time.Millisecond
-)
+const jobPollInterval = 200 * time.Millisecond
 
 // A Job is a run of this program that outlives the session that started it. At most one job of each name runs at a time.
 // Its output goes to a log file, whose first line must be a JSON object with the job's "pid".
@@ -33,7 +27,7 @@ type Job struct {
 
 // EnterJob is the first call in a job's process. It keeps child processes, which may outlive the job, from inheriting
 // the lock.
-func EnterJob() { unix.CloseOnExec(jobLockFD) }
+func EnterJob() { unix.CloseOnExec(inheritedFD) }
 
 func (j Job) path(suffix string) string { return filepath.Join(j.Dir, "background-"+j.Name+suffix) }
 
@@ -68,20 +62,17 @@ func (j Job) Start(args []string, input []byte) error {
 		return err
 	}
 	defer stdin.Close()
-	executable, err := os.Executable()
+	var wrapper []string
+	if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
+		// logind may kill a session's processes (KillUserProcesses), except those in a scope of their own.
+		wrapper = []string{"systemd-run", "--scope", "--quiet", "--description=muster " + j.Name}
+	}
+	cmd, err := selfCommand(context.Background(), wrapper, args...)
 	if err != nil {
 		return err
 	}
-	argv := append([]string{executable}, args...)
-	if _, err := os.Stat("/run/systemd/system"); err == nil { // sd_booted(3)
-		// logind may end whatever a session has started (KillUserProcesses), but for what has a scope of its own.
-		argv = append([]string{"systemd-run", "--scope", "--quiet", "--description=muster " + j.Name}, argv...)
-	}
-	cmd := exec.Command(argv[0], argv[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, log, log
-	cmd.ExtraFiles = []*os.File{lock}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
+	cmd.Stdin = stdin
+	if err := startInNewSession(cmd, log, lock); err != nil {
 		return err
 	}
 	return cmd.Process.Release() // it may live longer than this command

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -36,7 +36,7 @@ func PolicyFromConfig(cfg *config.Config, withKey bool) (p Policy, err error) {
 		Reboot   config.Bool
 	}
 	if _, err := cfg.Block("upgrade", &block); err != nil {
-		return p, usageError(err)
+		return p, invalid(err)
 	}
 	p = Policy{
 		source: block.System.Source, recovery: block.Recovery.Source, caCerts: cfg.CACerts,
@@ -61,7 +61,7 @@ func LoadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, 
 	if err == nil {
 		p, err := PolicyFromConfig(cfg, withKey)
 		if err == nil && withKey && p.key == nil && cfg.Incomplete() {
-			err = usageError(errors.New("what config_url names cannot be had, so that it is not known whether a signature is demanded: --key FILE says who must have signed; " +
+			err = invalid(errors.New("what config_url names cannot be had, so that it is not known whether a signature is demanded: --key FILE says who must have signed; " +
 				"--config FILE, a file with the lines \"#cloud-config\" and \"cosign: false\", that nobody must"))
 		}
 		return p, err
@@ -70,8 +70,11 @@ func LoadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, 
 		// source and key are on the command line: a broken configuration must not keep it from being repaired
 		return Policy{}, nil
 	}
-	return Policy{},
-		fmt.Errorf("whether a signature is demanded cannot be read (--key FILE says so in its place): %w", err)
+	err = fmt.Errorf("whether a signature is demanded cannot be read (--key FILE says so in its place): %w", err)
+	if errors.As(err, new(*config.InvalidError)) || errors.Is(err, fs.ErrNotExist) {
+		err = invalid(err)
+	}
+	return Policy{}, err
 }
 
 // Source returns the configured image reference of the system, or of the recovery system.
@@ -81,14 +84,21 @@ func (p Policy) Source(recovery bool) (string, error) {
 		source, key = p.recovery, "upgrade.recovery-system.source"
 	}
 	if source == "" {
-		return "", usageError(fmt.Errorf("which image? --source REF, or %s in the cloud-config; see `muster upgrade --help`",
+		return "", invalid(fmt.Errorf("which image? --source REF, or %s in the cloud-config; see `muster upgrade --help`",
 			key))
 	}
 	if _, err := image.Parse(source); err != nil {
-		return "", usageError(fmt.Errorf("%s of the cloud-config: %w", key, err))
+		return "", invalid(fmt.Errorf("%s of the cloud-config: %w", key, err))
 	}
 	return source, nil
 }
 
-// usageError marks err as a mistake in the request or the configuration.
-func usageError(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }
+// applyPolicy adds the policy of the machine's own configuration to o.
+func (s Stager) applyPolicy(ctx context.Context, o *image.Options) error {
+	policy, err := LoadPolicy(ctx, s.Config, o.Key == nil)
+	if err != nil {
+		return err
+	}
+	policy.Apply(o)
+	return nil
+}

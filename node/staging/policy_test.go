@@ -8,7 +8,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 )
@@ -44,9 +43,7 @@ func TestTheKeyOfTheCloudConfigCountsAsKairosSays(t *testing.T) {
 			require.Equal(t, c.signed || c.want != "", VerifyConfig(cfg, trial.Document{Text: []byte("#cloud-config\n")}) != nil)
 			if c.want != "" {
 				require.ErrorContains(t, err, c.want)
-				var exit *api.ExitError
-				require.ErrorAs(t, err, &exit)
-				require.Equal(t, api.ExitUsage, exit.Code)
+				require.ErrorIs(t, err, ErrInvalid)
 				return
 			}
 			require.NoError(t, err)

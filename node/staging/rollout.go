@@ -5,12 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -18,18 +16,40 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Share copies an image into the cache, from which the peers fetch it, and returns the source and options to stage it
-// with. If the cache has no room it writes a warning, and every machine needs the original source. That is an error for
-// a directory, from which no other machine builds the same image.
-func (s Stager) Share(
-	ctx context.Context, source image.Source, o image.Options, warnings io.Writer,
+// StageTarget stages the image that ref names, which verifies it, and describes it as the target of a rollout. The image
+// stays in the cache, from which the peers fetch it.
+func (s Stager) StageTarget(ctx context.Context, ref string, o image.Options, r Reporter) (rollout.Image, error) {
+	source, err := image.Parse(ref)
+	if err != nil {
+		return rollout.Image{}, invalid(err)
+	}
+	boot, err := s.Machine.Booted()
+	if err != nil {
+		return rollout.Image{}, err
+	}
+	if err := s.applyPolicy(ctx, &o); err != nil {
+		return rollout.Image{}, err
+	}
+	if source, err = source.Pin(ctx, o); err != nil {
+		return rollout.Image{}, err
+	}
+	if source, o, err = s.share(ctx, source, o, r); err != nil {
+		return rollout.Image{}, err
+	}
+	return s.stagePinned(ctx, source, boot.Image, o, r)
+}
+
+// share copies an image into the cache, and returns the source and options to stage it with. If the cache has no space
+// it warns, and every machine needs the original source. That is an error for a directory, from which no other machine
+// builds the same image.
+func (s Stager) share(
+	ctx context.Context, source image.Source, o image.Options, r Reporter,
 ) (image.Source, image.Options, error) {
 	cached := o
 	cached.Cache, cached.MinFree = s.Cache, minFreeBytes
 	switch shared, err := source.Import(ctx, cached); {
 	case errors.Is(err, unix.ENOSPC) && !strings.HasPrefix(source.String(), "dir:"):
-		fmt.Fprintf(warnings, "warning: other machines cannot have the image from this one, and need %s themselves: %v\n",
-			source, err)
+		r.Warn(fmt.Sprintf("other machines cannot have the image from this one, and need %s themselves: %v", source, err))
 	case err != nil:
 		return source, o, err
 	case shared.String() != source.String():
@@ -38,9 +58,8 @@ func (s Stager) Share(
 	return source, o, nil
 }
 
-// Stage writes an image to the staged slot, which verifies it, and describes it as the target of a rollout. running is
-// the ID of the booted image.
-func (s Stager) Stage(
+// stagePinned stages a source that names a digest. running is the ID of the booted image.
+func (s Stager) stagePinned(
 	ctx context.Context, source image.Source, running string, imageOptions image.Options, r Reporter,
 ) (found rollout.Image, err error) {
 	minor := 0 // an image without K3s is one for a site without Kubernetes
@@ -50,7 +69,7 @@ func (s Stager) Stage(
 	result, err := s.install(ctx, o, imageOptions, r, func(i *image.Image) {
 		found.Digest, found.Platforms = i.Platforms()
 		// If the agent does not hear of it, the others fetch the image later, when it is the target.
-		_ = imageshare.Announce(ctx, peerSocket, "sha256:"+i.Identity().ID, source.String(), int64(imageOptions.Rate))
+		_ = imageshare.Announce(ctx, s.PeerSocket, "sha256:"+i.Identity().ID, source.String(), int64(imageOptions.Rate))
 	})
 	if err != nil {
 		return found, err
@@ -59,17 +78,27 @@ func (s Stager) Stage(
 	case result.Unchanged && result.ID == running:
 		minor = k3s.MinorIn(ctx, "/")
 	case result.Unchanged:
-		return found, &api.ExitError{Code: api.ExitRefused, Err: errors.New(
-			"this machine tries that image at its next start, as somebody asked: `muster reboot` first, or start the rollout on another master")}
+		return found, fmt.Errorf("%w: this machine already tries that image at its next boot; run `muster reboot` first, "+
+			"or start the rollout on another master", upgrade.ErrRefused)
 	}
 	found.Version, found.K3sMinor, found.Source = cmp.Or(result.Version, fmt.Sprintf("%.12s", result.ID)), minor, source.String()
 	return found, nil
 }
 
-// Inspect returns the image that a pinned source names, with the claims that the holder of o.Key has signed.
-func Inspect(ctx context.Context, source image.Source, o image.Options) (published rollout.PublishedTag, err error) {
+// resolveTag implements [Client.ResolveTag].
+func (s Stager) resolveTag(ctx context.Context, tag string, o image.Options) (published rollout.PublishedTag, err error) {
+	source, err := image.Parse(tag)
+	if err != nil {
+		return published, invalid(err)
+	}
+	if err := s.applyPolicy(ctx, &o); err != nil {
+		return published, err
+	}
+	if source, err = source.Pin(ctx, o); err != nil {
+		return published, err
+	}
 	if o.Key == nil {
-		return published, usageError(errors.New("what a site runs by itself has to be signed, and the configuration switches that off (cosign: false)"))
+		return published, invalid(errors.New("what a site runs by itself has to be signed, and the configuration switches that off (cosign: false)"))
 	}
 	found, err := source.Open(ctx, o)
 	if err != nil {

@@ -18,28 +18,28 @@ func cosignKey(cfg *config.Config) ([]byte, error) {
 	var required config.Bool
 	isSet, err := cfg.Block("cosign", &required)
 	if err != nil {
-		return nil, usageError(err)
+		return nil, invalid(err)
 	}
 	var keyRef string
 	if _, err := cfg.Block("cosign-key", &keyRef); err != nil {
-		return nil, usageError(err)
+		return nil, invalid(err)
 	}
 	switch {
 	case !bool(required) && (isSet || keyRef == ""):
 		return nil, nil
 	case keyRef == "":
-		return nil, usageError(errors.New("the configuration demands signatures (cosign: true) and names no cosign-key; signatures without a key cannot be checked, for that takes a transparency log"))
+		return nil, invalid(errors.New("the configuration demands signatures (cosign: true) and names no cosign-key; signatures without a key cannot be checked, for that takes a transparency log"))
 	case strings.Contains(keyRef, "-----BEGIN"):
 		if err := checkKey("cosign-key", []byte(keyRef)); err != nil {
-			return nil, usageError(err)
+			return nil, invalid(err)
 		}
 		return []byte(keyRef), nil
 	case strings.Contains(keyRef, "://"):
-		return nil, usageError(fmt.Errorf("cosign-key %q: Muster reads a file on this machine, or the key itself", keyRef))
+		return nil, invalid(fmt.Errorf("cosign-key %q: Muster reads a file on this machine, or the key itself", keyRef))
 	}
 	key, err := ReadKey(keyRef)
 	if err != nil {
-		return nil, usageError(fmt.Errorf("cosign-key of the configuration: %w; --key FILE names another", err))
+		return nil, invalid(fmt.Errorf("cosign-key of the configuration: %w; --key FILE names another", err))
 	}
 	return key, nil
 }

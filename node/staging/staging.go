@@ -2,6 +2,11 @@
 //
 // A [Policy] is the part of the cloud-config that names the image and the key that must have signed it. A [Stager]
 // pulls, verifies and installs an image, for one machine or as the first step of a rollout.
+//
+// The CLI calls a Stager directly. The agent uses a [Client], which runs each operation in a worker process
+// ([Stager.ServeWorker]): unpacking an untrusted image takes much memory and CPU time, and must neither slow down nor
+// crash the agent. The worker reads one JSON request from its standard input, and writes JSON lines: progress, warnings,
+// and finally a result or an error. It loads the policy from the machine's configuration, never from the request.
 package staging
 
 import (
@@ -9,11 +14,9 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 
-	"github.com/muster-edge/muster/node"
-	"github.com/muster-edge/muster/node/controller/imageshare"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/release"
 	"github.com/muster-edge/muster/node/memory"
@@ -21,33 +24,31 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// DefaultCache is the directory that images are pulled to. It is on disk because /tmp is in memory, and so that a pull
-// resumes after a power cut.
-var DefaultCache = filepath.Join(node.DefaultStateDir, "images")
-
-// peerSocket is where the agent serves the parts of an image that its peers have.
-var peerSocket = filepath.Join(node.DefaultRunDir, imageshare.SocketName)
-
 // minFreeBytes is how many bytes a pull leaves free: etcd, K3s and the agent write to the same disk.
 const minFreeBytes = 256 << 20
 
 // A Reporter receives the progress and the warnings of an operation.
 type Reporter interface {
 	ShowProgress(image.Progress)
-	Println(line string)
+	Warn(text string)
 }
 
 // A Stager writes images to the slots of a machine.
 type Stager struct {
 	Machine *upgrade.Machine
-	Cache   string // the machine's image cache, usually DefaultCache
+	// Config is the machine's own configuration, which has its [Policy].
+	Config config.Sources
+	// Cache is the directory that images are pulled to. It is on disk, so that a pull resumes after a power cut.
+	Cache string
+	// PeerSocket is where the agent serves the parts of an image that its peers have.
+	PeerSocket string
 }
 
 // Open opens the image that ref names. The caller closes it.
 func Open(ctx context.Context, ref string, o image.Options) (*image.Image, error) {
 	source, err := image.Parse(ref)
 	if err != nil {
-		return nil, usageError(err)
+		return nil, invalid(err)
 	}
 	return source.Open(ctx, o)
 }
@@ -71,7 +72,7 @@ func (s Stager) install(
 			imageOptions.MinFree = minFreeBytes
 		}
 	}
-	imageOptions.PeerSocket = peerSocket
+	imageOptions.PeerSocket = s.PeerSocket
 	imageOptions.Progress, o.Progress = r.ShowProgress, r.ShowProgress
 	r.ShowProgress(image.Progress{Step: "look at " + o.Source})
 	img, err := Open(ctx, o.Source, imageOptions)
@@ -85,9 +86,11 @@ func (s Stager) install(
 		return upgrade.Result{}, err
 	}
 	warn()
-	if _, err := os.Stat(peerSocket); defaultCache && !o.Stage && err != nil { // the agent does so when no other machine needs it
+	_, err = os.Stat(s.PeerSocket)
+	agentPrunes := err == nil // it does so when no peer needs the image
+	if defaultCache && !o.Stage && !agentPrunes {
 		if err := image.Prune(imageOptions.Cache); err != nil {
-			r.Println("warning: " + err.Error()) // the upgrade is done all the same
+			r.Warn(err.Error()) // the upgrade is done all the same
 		}
 	}
 	return result, nil
@@ -136,7 +139,7 @@ func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter
 	}
 	return func() {
 		if skew != "" {
-			r.Println("warning: " + skew + " (`muster upgrade --source …` replaces this one)")
+			r.Warn(skew + " (`muster upgrade --source …` replaces this one)")
 		}
 	}
 }

@@ -17,15 +17,21 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// ImportUSB copies the newest image on a USB drive into the cache. It returns the zero Image if there is none, or if
-// its ID is running.
-func (s Stager) ImportUSB(ctx context.Context, running string, o image.Options) (found rollout.Image, err error) {
+// importUSB implements [Client.ImportUSB].
+func (s Stager) importUSB(ctx context.Context, o image.Options) (found rollout.Image, err error) {
+	if err := s.applyPolicy(ctx, &o); err != nil {
+		return found, err
+	}
+	boot, err := s.Machine.Booted()
+	if err != nil {
+		return found, err
+	}
 	o.Cache, o.MinFree = s.Cache, minFreeBytes
 	for _, drive := range upgrade.USBDrives() {
 		// A drive that cannot be mounted, or is in use, holds no image for this site.
 		_ = drive.Mount(func(dir string) error {
 			var problem error
-			found, problem = importNewest(ctx, dir, running, o)
+			found, problem = importNewest(ctx, dir, boot.Image, o)
 			err = cmp.Or(err, problem)
 			return nil
 		})

@@ -46,7 +46,7 @@ func WrapInvalid(err error) error {
 // IsInvalid reports whether err is a mistake in a configuration, or a missing file.
 func IsInvalid(err error) bool {
 	var invalid *config.InvalidError
-	return errors.As(err, &invalid) || errors.Is(err, os.ErrNotExist)
+	return errors.As(err, &invalid) || errors.Is(err, staging.ErrInvalid) || errors.Is(err, os.ErrNotExist)
 }
 
 // ReadConfig reads a cloud-config, "-" for standard input, and returns how to call it. What is too long for one is cut
@@ -88,7 +88,7 @@ func ParseConfig(c *cobra.Command, name string, data []byte) (*config.Config, er
 		return nil, WrapInvalid(err)
 	}
 	if _, err := staging.PolicyFromConfig(cfg, false); err != nil { // a machine could take no image with it
-		return nil, err
+		return nil, WrapInvalid(err)
 	}
 	for _, w := range warnings {
 		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -84,6 +85,9 @@ func OSError(err error) error {
 	var exitErr *api.ExitError
 	if err == nil || errors.As(err, &exitErr) {
 		return err
+	}
+	if errors.Is(err, staging.ErrInvalid) {
+		return UsageError(err)
 	}
 	code := api.ExitFailed
 	for _, denied := range refusalErrors {

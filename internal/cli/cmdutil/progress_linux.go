@@ -163,6 +163,9 @@ func (m *Meter) Println(text string) {
 	fmt.Fprintln(m.w, text)
 }
 
+// Warn prints a warning on a line of its own.
+func (m *Meter) Warn(text string) { m.Println("warning: " + text) }
+
 // Pause leaves the screen to others until the next report.
 func (m *Meter) Pause() {
 	m.mu.Lock()

@@ -94,7 +94,9 @@ Kubernetes running.`,
 				cfg, _, err := config.Load(ctx, src)
 				return cfg, err
 			}
-			opts.VerifyConfig = func(given trial.Document) error { return staging.VerifyConfig(cfg, given) }
+			opts.VerifyConfig = func(given trial.Document) error {
+				return cmdutil.WrapInvalid(staging.VerifyConfig(cfg, given))
+			}
 			opts.Supervisor, err = newSupervisor(log)
 			if err != nil {
 				return err

@@ -10,14 +10,12 @@ func AddCommands(root *cobra.Command) {
 		newAgentCommand(), newRelayCommand(), newVPNDeviceCommand(), newTiebreakerCommand(), newJoinCommand(),
 		newWithdrawCommand(), newPairCommand(), newUpgradeCommand(), newRollbackCommand(), newResetCommand(),
 		newStateCommand(), newDriftCommand(), newStagesCommand(), newHealthCommand(), newRetryCommand(),
-		newBackgroundCommand(), newFeaturesCommand(), newDiskCommand(),
+		newBackgroundCommand(), newFeaturesCommand(), newDiskCommand(), newStagingWorkerCommand(),
 	)
 	for _, group := range root.Commands() {
 		switch group.Name() {
 		case "config":
 			group.AddCommand(newConfigValidateCommand(), newConfigSchemaCommand(), newConfigWorkerPartCommand())
-		case "rollout":
-			group.AddCommand(newRolloutStageCommand(), newRolloutPublishedCommand(), newRolloutUSBCommand())
 		case "site":
 			group.AddCommand(newSiteOpenCommand(), newSiteCloseCommand())
 		}

@@ -71,7 +71,7 @@ func CheckSiteConfig(name string, text []byte) error {
 	if err == nil {
 		_, err = staging.PolicyFromConfig(cfg, false) // a machine could take no image with it
 	}
-	return err
+	return cmdutil.WrapInvalid(err)
 }
 
 func validateFile(c *cobra.Command, name string) error {

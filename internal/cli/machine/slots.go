@@ -1,7 +1,11 @@
 package machine
 
 import (
+	"path/filepath"
+
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
@@ -9,7 +13,7 @@ import (
 
 // Tests replace these.
 var (
-	upgradeCache   = staging.DefaultCache
+	upgradeCache   = filepath.Join(node.DefaultStateDir, "images")
 	localMachine   = upgrade.Local
 	restartMachine = restart.Machine
 )
@@ -23,5 +27,8 @@ func bootedMachine() (*upgrade.Machine, upgrade.Boot, error) {
 }
 
 func newStager(m *upgrade.Machine) staging.Stager {
-	return staging.Stager{Machine: m, Cache: upgradeCache}
+	return staging.Stager{
+		Machine: m, Config: cmdutil.ConfigSources(nil), Cache: upgradeCache,
+		PeerSocket: filepath.Join(node.DefaultRunDir, imageshare.SocketName),
+	}
 }

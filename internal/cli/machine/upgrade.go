@@ -99,13 +99,13 @@ at work.`,
 		if err != nil {
 			return err
 		}
-		policy, err := machinePolicy(c, files, imageOptions.Key == nil && !arm)
+		policy, err := staging.LoadPolicy(c.Context(), cmdutil.ConfigSources(files), imageOptions.Key == nil && !arm)
 		if err != nil {
-			return err
+			return cmdutil.WrapInvalid(err)
 		}
 		if o.Source == "" && !arm {
 			if o.Source, err = policy.Source(o.Recovery); err != nil {
-				return err
+				return cmdutil.WrapInvalid(err)
 			}
 		}
 		policy.Apply(&imageOptions)
@@ -134,12 +134,6 @@ at work.`,
 	}
 	c.AddCommand(newUnquarantineCommand())
 	return c
-}
-
-// machinePolicy returns the image policy of this machine's cloud-config, or of files.
-func machinePolicy(c *cobra.Command, files []string, withKey bool) (staging.Policy, error) {
-	policy, err := staging.LoadPolicy(c.Context(), cmdutil.ConfigSources(files), withKey)
-	return policy, cmdutil.WrapInvalid(err)
 }
 
 // writeUpgrade says what was done; pending: another image runs than the slot holds.

@@ -79,7 +79,7 @@ func (f *deployFlags) read(
 	}
 	policy, err := staging.PolicyFromConfig(cfg, o.Options.Key == nil)
 	if err != nil {
-		return o, nil, err
+		return o, nil, cmdutil.WrapInvalid(err)
 	}
 	policy.Apply(&o.Options)
 	o.Config, o.Sizes = text, installer.PartitionSizes(cfg.Install.Partitions)

@@ -9,15 +9,18 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/flock"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Cache tells the site what this machine's cache has of its next image, and empties the cache when nobody needs that
-// any more.
+// Cache publishes which image this node can serve to its peers, and prunes the image cache when no node needs it.
 type Cache struct {
+	controller.Env
+
 	Dir   string // the cache
 	Store interface {
 		// HasImage tells whether there is something of an image, and whether all of it is there.
@@ -25,21 +28,33 @@ type Cache struct {
 		// LastModified is when the last blob came, the zero time for an empty cache.
 		LastModified() time.Time
 	}
-	// FreeBytes is the room on a folder's disk, in bytes; image.FreeBytes is one.
-	FreeBytes func(dir string) (int64, error)
-	Changed   func()
+	// MinFree is the free disk space in bytes below which the node stops keeping blobs for others.
+	MinFree int64
 
-	mu    sync.Mutex
-	facts site.RolloutFacts // only what is told here
+	mu     sync.Mutex
+	cached cachedImage
+}
+
+type cachedImage struct {
+	digest  string
+	partial bool
 }
 
 // cacheRetention is for how long blobs stay when no rollout is under way: `muster rollout start` fetches before there is one,
 // and a machine that was off may be back.
 const cacheRetention = time.Hour
 
-// Run looks what the cache has.
-func (c *Cache) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
-	var next site.RolloutFacts
+// Info implements [controller.Controller].
+func (c *Cache) Info() controller.Info {
+	return controller.Info{
+		Name: "image-cache", Description: "Publishes which OS image the node can share, and prunes the image cache.",
+		Scope: controller.Member, Period: time.Minute, WatchesStaging: true,
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Cache) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+	var next cachedImage
 	// Nobody else may have these: an image on a stick here, the next one while it still comes, and one that is in no
 	// registry, for machines that come to the site later.
 	var pinned []string
@@ -57,21 +72,18 @@ func (c *Cache) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	wanted := append(rollout.PendingDigests(s.Rollout(time.Now())), pinned...)
 	for _, digest := range wanted {
 		if some, whole := c.Store.HasImage(digest); some {
-			next.Cached, next.Partial = digest, !whole
+			next = cachedImage{digest: digest, partial: !whole}
 			break
 		}
 	}
 	c.mu.Lock()
-	changed := next.Cached != c.facts.Cached || next.Partial != c.facts.Partial
-	c.facts = next
+	changed := next != c.cached
+	c.cached = next
 	c.mu.Unlock()
 	if changed {
 		c.Changed()
 	}
-	if len(pinned) > 0 || len(wanted) > 0 && !c.needsSpace(s) {
-		return nil, nil
-	}
-	if newest := c.Store.LastModified(); newest.IsZero() || len(wanted) == 0 && time.Since(newest) < cacheRetention {
+	if len(pinned) > 0 || !c.isPrunable(s, len(wanted) > 0) {
 		return nil, nil
 	}
 	if err := image.Prune(c.Dir); err != nil && !errors.Is(err, flock.ErrHeld) {
@@ -80,19 +92,29 @@ func (c *Cache) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	return nil, nil
 }
 
-// minFreeBytes is what K3s needs of the disk to unpack itself and what it brings.
-const minFreeBytes = 1 << 30
+// isPrunable reports whether the cache has blobs that should be removed. wanted means that a node still needs an image.
+func (c *Cache) isPrunable(s *site.Snapshot, wanted bool) bool {
+	if wanted && !c.needsSpace(s) {
+		return false
+	}
+	newest := c.Store.LastModified()
+	return !newest.IsZero() && (wanted || time.Since(newest) >= cacheRetention)
+}
 
-// needsSpace tells whether this machine has done with its image, and needs the room more than others need a copy.
+// DefaultMinFree is the disk space in bytes that K3s needs to unpack itself and its images.
+const DefaultMinFree = 1 << 30
+
+// needsSpace reports whether this node has finished fetching, and is short of disk space.
 func (c *Cache) needsSpace(s *site.Snapshot) bool {
 	step := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step
-	free, err := c.FreeBytes(c.Dir)
-	return err == nil && free < minFreeBytes && step != rollout.Staging && step != rollout.CatchingUp
+	fetching := step == rollout.Staging || step == rollout.CatchingUp
+	free, err := image.FreeBytes(c.Dir)
+	return !fetching && err == nil && free < c.MinFree
 }
 
 // ReportFacts puts into this node's facts which image it can give others.
 func (c *Cache) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	f.Rollout.Cached, f.Rollout.Partial = c.facts.Cached, c.facts.Partial
+	f.Rollout.Cached, f.Rollout.Partial = c.cached.digest, c.cached.partial
 }

@@ -2,6 +2,7 @@ package imageshare
 
 import (
 	"log/slog"
+	"math"
 	"os"
 	"path/filepath"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
@@ -105,20 +107,16 @@ func TestACacheIsKeptForAsLongAsAMachineMayNeedIt(t *testing.T) {
 			if c.fresh {
 				held.newest = time.Now()
 			}
-			free := int64(minFreeBytes)
+			var agent controllertest.Agent
+			i := &Cache{Env: agent.Env(nil), Dir: t.TempDir(), Store: held}
 			if c.full {
-				free--
-			}
-			changes := 0
-			i := &Cache{
-				Dir: t.TempDir(), Store: held, Changed: func() { changes++ },
-				FreeBytes: func(string) (int64, error) { return free, nil },
+				i.MinFree = math.MaxInt64
 			}
 			blob := filepath.Join(i.Dir, "blobs/sha256", hexOf(nil))
 			require.NoError(t, os.MkdirAll(filepath.Dir(blob), 0o700))
 			require.NoError(t, os.WriteFile(blob, nil, 0o600))
 			now := twoNodeSite(t, c.target, c.own, c.other)
-			_, err := i.Run(t.Context(), now)
+			_, err := i.Reconcile(t.Context(), now)
 			require.NoError(t, err)
 			_, err = os.Stat(blob)
 			require.Equal(t, c.kept, err == nil, "the blob is kept")
@@ -129,7 +127,7 @@ func TestACacheIsKeptForAsLongAsAMachineMayNeedIt(t *testing.T) {
 			}
 			i.ReportFacts(&msg)
 			require.Equal(t, want, msg)
-			require.Equal(t, c.announced, changes > 0)
+			require.Equal(t, c.announced, agent.Changes() > 0)
 		})
 	}
 }

@@ -1,6 +1,6 @@
 // Package imageshare has the machines of a site give each other image data, so that it comes over the site's uplink once.
 //
-// A machine fetches an image in a process of its own (osupgrade.Fetch), which asks its agent before it asks a
+// A machine fetches an image in a worker process (package staging), which asks its agent before it asks a
 // registry ([Proxy], on a socket). The agent reads from the members that say in their facts that they hold the image,
 // whole or in part, over the mesh's control plane: it needs neither Kubernetes nor the VPN. Each member gives what its
 // cache has, also while it still downloads ([BlobServer]).

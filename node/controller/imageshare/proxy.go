@@ -10,29 +10,35 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
-	"log/slog"
 	"net/http"
 	"path"
 	"slices"
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
 
-// Proxy answers the process that fetches an image on this machine with what other members have of it, as a registry
-// would. It answers 503 when the registry is to be asked.
+// Mesh is how a [Proxy] reaches the other members; [Peers] implements it.
+type Mesh interface {
+	// Swarm returns the members that have or fetch the image.
+	Swarm() (Swarm, error)
+	// Open opens a [Protocol] stream to a member.
+	Open(ctx context.Context, to roles.NodeID) (Stream, error)
+}
+
+// Proxy acts as a registry for the local process that fetches an image, and serves it the data of other members. It
+// responds with 503 if the process should use the real registry.
 type Proxy struct {
-	Swarm func() (Swarm, error)
-	// Open begins to speak [Protocol] with a member.
-	Open func(ctx context.Context, to roles.NodeID) (Stream, error)
-	// BlobStarted is called when this machine begins with another blob: others may want to know that it holds some of it.
-	BlobStarted func()
-	// Changed is called when [Proxy.ReportFacts] has something else to tell.
-	Changed func()
-	Log     *slog.Logger
+	controller.Env
+
+	Mesh Mesh
+	// Staging is notified when a new blob is requested, so that the facts can announce what the cache has.
+	Staging *notify.Notifier
 
 	mu sync.Mutex
 	// image is the one that this machine fetches, and came when a member last gave something of it.
@@ -111,7 +117,7 @@ var (
 
 // fetchFromPeers answers with what members have. It returns errUseRegistry when this machine is to use its uplink.
 func (p *Proxy) fetchFromPeers(ctx context.Context, resp *response) error {
-	swarm, err := p.Swarm()
+	swarm, err := p.Mesh.Swarm()
 	if err != nil {
 		return err
 	}
@@ -163,7 +169,7 @@ func (p *Proxy) fetchFromPeers(ctx context.Context, resp *response) error {
 			return ctx.Err()
 		case <-ticker.C:
 		}
-		if swarm, err = p.Swarm(); err != nil {
+		if swarm, err = p.Mesh.Swarm(); err != nil {
 			return err
 		}
 	}
@@ -185,7 +191,7 @@ func (p *Proxy) begin(image string, req request) (registryTried, skipPeers bool)
 	if p.currentBlob != req.Blob {
 		p.currentBlob = req.Blob
 		clear(p.contributors)
-		p.BlobStarted()
+		p.Staging.Notify()
 	}
 	if registryTried = p.registryTried[req]; registryTried {
 		p.lastProgress = time.Now() // the others have their turns
@@ -297,7 +303,7 @@ type Stream interface {
 
 // fetchFrom has one member give what is still missing of an answer.
 func (p *Proxy) fetchFrom(ctx context.Context, h Seeder, resp *response) error {
-	s, err := p.Open(ctx, h.ID)
+	s, err := p.Mesh.Open(ctx, h.ID)
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,9 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/notify"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -86,22 +89,37 @@ type fakeSwarm struct {
 }
 
 func (n *fakeSwarm) proxy() *Proxy {
-	return &Proxy{
-		Swarm: func() (Swarm, error) { return n.site, nil }, BlobStarted: func() {}, Log: slog.New(slog.DiscardHandler),
-		Open: func(_ context.Context, to roles.NodeID) (Stream, error) {
-			n.requests = append(n.requests, to)
-			local, other := net.Pipe()
-			n.done.Go(func() {
-				defer other.Close()
-				n.serve[to](pipe{other})
-			})
-			return pipe{local}, nil
-		},
-	}
+	return &Proxy{Env: controllertest.Env(nil), Mesh: n, Staging: new(notify.Notifier)}
 }
 
+func (n *fakeSwarm) Swarm() (Swarm, error) { return n.site, nil }
+
+func (n *fakeSwarm) Open(_ context.Context, to roles.NodeID) (Stream, error) {
+	n.requests = append(n.requests, to)
+	local, other := net.Pipe()
+	n.done.Go(func() {
+		defer other.Close()
+		n.serve[to](pipe{other})
+	})
+	return pipe{local}, nil
+}
+
+// privateLAN consists of all private addresses.
+type privateLAN struct{}
+
+func (privateLAN) IsLocal(a netip.Addr) bool { return a.IsPrivate() }
+
+// changeSignal is an agent that sends each call of Changed to a channel.
+type changeSignal struct {
+	controller.Agent
+
+	changed chan<- struct{}
+}
+
+func (s changeSignal) Changed() { s.changed <- struct{}{} }
+
 func servesFrom(held BlobStore) func(Stream) {
-	g := NewBlobServer(held, func(netip.Addr) bool { return true }, slog.New(slog.DiscardHandler))
+	g := NewBlobServer(held, privateLAN{}, slog.New(slog.DiscardHandler))
 	return func(s Stream) { _ = g.serve(s, g.lan) }
 }
 
@@ -429,7 +447,7 @@ func TestTwoMembersAreGivenToAtATime(t *testing.T) {
 
 func TestTheSiteKnowsTheNextImageWhileSomebodyFetchesIt(t *testing.T) {
 	changed := make(chan struct{}, 9)
-	m := &Proxy{Changed: func() { changed <- struct{}{} }}
+	m := &Proxy{Env: controller.Env{Agent: changeSignal{changed: changed}}}
 	socket := filepath.Join(t.TempDir(), SocketName)
 	listener, err := net.Listen("unix", socket)
 	require.NoError(t, err)

@@ -8,7 +8,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"net/netip"
 	"time"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -31,9 +30,9 @@ type BlobStore interface {
 
 // BlobServer gives other members of the site what this machine's cache has.
 type BlobServer struct {
-	store   BlobStore
-	isLocal func(netip.Addr) bool
-	log     *slog.Logger
+	store BlobStore
+	local LAN
+	log   *slog.Logger
 
 	uploads  chan struct{}
 	lan, wan *rate.Limiter
@@ -50,10 +49,10 @@ const (
 	cachePollInterval = 100 * time.Millisecond
 )
 
-// NewBlobServer gives from held. near tells whether an address is on a LAN of this machine's.
-func NewBlobServer(store BlobStore, isLocal func(netip.Addr) bool, log *slog.Logger) *BlobServer {
+// NewBlobServer returns a server for store. Members outside lan get a lower rate.
+func NewBlobServer(store BlobStore, lan LAN, log *slog.Logger) *BlobServer {
 	return &BlobServer{
-		store: store, isLocal: isLocal, log: log, uploads: make(chan struct{}, maxUploads),
+		store: store, local: lan, log: log, uploads: make(chan struct{}, maxUploads),
 		lan: rate.NewLimiter(lanRate, chunkSize), wan: rate.NewLimiter(wanRate, chunkSize),
 	}
 }
@@ -61,7 +60,7 @@ func NewBlobServer(store BlobStore, isLocal func(netip.Addr) bool, log *slog.Log
 // HandleStream answers one request of a member.
 func (b *BlobServer) HandleStream(s network.Stream) {
 	limit := b.wan
-	if b.isLocal(address.IP(s.Conn().RemoteMultiaddr())) {
+	if b.local.IsLocal(address.IP(s.Conn().RemoteMultiaddr())) {
 		limit = b.lan
 	}
 	if err := b.serve(s, limit); err != nil {

@@ -4,7 +4,6 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"net/netip"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -56,7 +55,7 @@ func TestMembersOnTheLANShareOneLimitAndThoseElsewhereAnother(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				g := NewBlobServer(newFakeStore(text, int64(len(text))), netip.Addr.IsPrivate, slog.New(slog.DiscardHandler))
+				g := NewBlobServer(newFakeStore(text, int64(len(text))), privateLAN{}, slog.New(slog.DiscardHandler))
 				start := time.Now()
 				var done sync.WaitGroup
 				var mu sync.Mutex

@@ -27,9 +27,8 @@ type Seeder struct {
 	Partial, Local bool
 }
 
-// SwarmOf reads that in a snapshot. near tells whether an address is on a LAN of this machine's: a line that is paid by
-// the byte leads elsewhere.
-func SwarmOf(s *site.Snapshot, isLocal func(netip.Addr) bool) Swarm {
+// swarmOf derives the swarm from a snapshot.
+func swarmOf(s *site.Snapshot, isLocal func(netip.Addr) bool) Swarm {
 	swarm := Swarm{Self: s.Self}
 	for _, m := range s.State.ActiveMembers() {
 		if f, alive := s.LiveFacts(m.ID); alive && m.ID != s.Self && f.Rollout.Cached != "" {
@@ -38,7 +37,7 @@ func SwarmOf(s *site.Snapshot, isLocal func(netip.Addr) bool) Swarm {
 	}
 	input := s.Rollout(time.Now())
 	fetchers := rollout.Fetchers(input)
-	if next := NextImage(s, isLocal); next.Digest != "" && len(fetchers) == 0 {
+	if next := nextImage(s, isLocal); next.Digest != "" && len(fetchers) == 0 {
 		return swarm.forPrefetch(s, next.Digest, isLocal)
 	}
 	for _, id := range fetchers {
@@ -56,9 +55,8 @@ func SwarmOf(s *site.Snapshot, isLocal func(netip.Addr) bool) Swarm {
 	return swarm
 }
 
-// NextImage is the image that a master on a LAN of this machine's fetches for the site's next rollout, the zero value if none
-// does. A master with another processor fetches what is of no use here.
-func NextImage(s *site.Snapshot, isLocal func(netip.Addr) bool) site.NextImage {
+// nextImage implements [Peers.NextImage]. It ignores a master with another architecture.
+func nextImage(s *site.Snapshot, isLocal func(netip.Addr) bool) site.NextImage {
 	next, by := s.NextImage()
 	f, _ := s.LiveFacts(by)
 	own, _ := s.Facts(s.Self)

@@ -2,62 +2,91 @@ package imageshare
 
 import (
 	"context"
-	"fmt"
 	"sync"
+	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// USBWatcher tells the site which image is on a stick in this machine. Only an admin has the site run it: old images are
+// USBDrives are the USB drives in this machine; staging.Client implements it.
+type USBDrives interface {
+	// USBFingerprint changes whenever a drive is plugged in or removed, and is empty without one.
+	USBFingerprint() string
+	// ImportUSB copies the newest image on the drives into the cache. It returns the zero value if there is none.
+	ImportUSB(context.Context) (rollout.Image, error)
+}
+
+// USBWatcher offers the image on a USB drive to the site. Only an admin can start its rollout, because old images are
 // signed, too.
 type USBWatcher struct {
-	// Drives names the sticks in this machine. Another one has another name.
-	Drives func() string
-	// Import copies the newest image of the sticks to this machine's cache, and returns the zero value if there is none.
-	Import  func(context.Context) (rollout.Image, error)
-	Changed func()
+	controller.Env
 
-	// Only Run touches the fields below.
-	lastDrives string // the sticks that were looked at
-	importErr  error  // with what is on them
+	Drives USBDrives
+	// HostOS marks a package installation, whose drives belong to the machine's owner and are ignored.
+	HostOS bool
+
+	// Only Reconcile uses these.
+	fingerprint string // of the drives that were imported last
+	rejected    condition.Condition
 
 	mu      sync.Mutex
 	offered site.OfferedImage
 }
 
-// Run looks at other sticks than before. On that machine and on masters it says what can be done with an image.
-func (w *USBWatcher) Run(ctx context.Context, s *site.Snapshot) (messages []string, err error) {
-	if drives := w.Drives(); drives != w.lastDrives {
-		var found rollout.Image
-		w.lastDrives, w.importErr = drives, nil // whatever comes of it: to read a stick is a lot of work
-		if drives != "" {
-			if found, err = w.Import(ctx); err != nil {
-				found = rollout.Image{}
-				w.importErr = fmt.Errorf("the stick in this machine has an image that the site cannot have, and is looked at again "+
-					"when you plug it in again: %w", err)
-			}
-		}
-		w.mu.Lock()
-		w.offered = site.OfferedImage{Digest: found.Digest, Version: found.Version, Source: found.Source}
-		w.mu.Unlock()
-		w.Changed()
+// Info implements [controller.Controller].
+func (w *USBWatcher) Info() controller.Info {
+	return controller.Info{
+		Name: "usb-image", Description: "Imports the OS image on a USB drive and offers it to the site.",
+		Scope: controller.Member, Period: 10 * time.Second, MinInterval: controller.ProbeInterval,
 	}
-	for _, offer := range s.Offers() {
-		switch {
-		case offer.Node != s.Self && !s.State.Roles[s.Self].IsMaster():
-		case offer.Source == "":
-			messages = append(messages, fmt.Sprintf("%s reports an image on a USB drive (%s). A master cannot verify a "+
-				"worker's report. To install the image, plug the drive into a master", offer.Node, offer.Version))
-		default:
-			messages = append(messages, fmt.Sprintf("a stick in %s has the image %s: `muster rollout start %s` on a master brings the "+
-				"site to it, and nothing else does", offer.Node, offer.Version, offer.Source))
-		}
-	}
-	return messages, w.importErr
 }
 
-// ReportFacts puts into this node's facts which image is on its stick.
+// Reconcile imports from drives that are new. It reports an offer on the node that has the drive, and on masters.
+func (w *USBWatcher) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if !w.HostOS {
+		w.importIfChanged(ctx)
+	}
+	conditions := w.rejected.List()
+	isMaster := s.State.Roles[s.Self].IsMaster()
+	for _, offer := range s.Offers() {
+		switch {
+		case offer.Node != s.Self && !isMaster:
+		case offer.Source == "":
+			conditions = append(conditions, condition.USBImageUnverified.New("node", offer.Node, "image", offer.Version))
+		default:
+			conditions = append(conditions,
+				condition.USBImageAvailable.New("node", offer.Node, "image", offer.Version, "source", offer.Source))
+		}
+	}
+	return conditions, nil
+}
+
+// importIfChanged reads each set of drives only once, even if that fails, because it is expensive.
+func (w *USBWatcher) importIfChanged(ctx context.Context) {
+	fingerprint := w.Drives.USBFingerprint()
+	if fingerprint == w.fingerprint {
+		return
+	}
+	w.fingerprint, w.rejected = fingerprint, condition.Condition{}
+	var offered site.OfferedImage
+	if fingerprint != "" {
+		if found, err := w.Drives.ImportUSB(ctx); err != nil {
+			w.Log.Warn("cannot import the image on the USB drive", "error", err)
+			w.rejected = condition.USBImageRejected.New("error", err)
+		} else {
+			offered = site.OfferedImage{Digest: found.Digest, Version: found.Version, Source: found.Source}
+		}
+	}
+	w.mu.Lock()
+	w.offered = offered
+	w.mu.Unlock()
+	w.Changed()
+}
+
+// ReportFacts adds the image on this node's USB drive to its facts.
 func (w *USBWatcher) ReportFacts(f *site.Facts) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -7,50 +7,65 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestAStickIsLookedAtOnce(t *testing.T) {
-	plugged, looks, changes := "", 0, 0
-	failure := errors.New("image is not signed")
-	o := &USBWatcher{
-		Drives: func() string { return plugged }, Changed: func() { changes++ },
-		Import: func(context.Context) (rollout.Image, error) {
-			looks++
-			return rollout.Image{Digest: "sha256:1", Version: "v2", Source: "site:sha256:1"}, failure
-		},
-	}
+type fakeDrives struct {
+	fingerprint string
+	err         error
+	imports     int
+}
+
+func (d *fakeDrives) USBFingerprint() string { return d.fingerprint }
+
+func (d *fakeDrives) ImportUSB(context.Context) (rollout.Image, error) {
+	d.imports++
+	return rollout.Image{Digest: "sha256:1", Version: "v2", Source: "site:sha256:1"}, d.err
+}
+
+func TestUSBWatcher_ImportsEachDriveOnce(t *testing.T) {
+	var agent controllertest.Agent
+	drives := &fakeDrives{err: errors.New("image is not signed")}
+	rejected := condition.USBImageRejected.New("error", drives.err).List()
+	w := &USBWatcher{Env: agent.Env(nil), Drives: drives}
 	reported := func() site.OfferedImage {
 		var f site.Facts
-		o.ReportFacts(&f)
+		w.ReportFacts(&f)
 		return f.Rollout.Offered
 	}
-	run := func() error {
-		_, err := o.Run(t.Context(), &site.Snapshot{})
-		return err
+	run := func() condition.List {
+		conditions, err := w.Reconcile(t.Context(), &site.Snapshot{})
+		require.NoError(t, err)
+		return conditions
 	}
-	require.NoError(t, run())
-	require.Zero(t, looks)
+	require.Empty(t, run())
+	require.Zero(t, drives.imports)
 
-	plugged = "/dev/sdb1 17"
-	require.ErrorIs(t, run(), failure)
-	require.ErrorIs(t, run(), failure, "it is said for as long as the stick is there")
-	require.Equal(t, 1, looks)
+	drives.fingerprint = "/dev/sdb1 17"
+	require.Equal(t, rejected, run())
+	require.Equal(t, rejected, run(), "the condition lasts while the drive is plugged in")
+	require.Equal(t, 1, drives.imports)
 	require.Empty(t, reported())
 
-	failure, plugged = nil, "/dev/sdb1 18"
-	require.NoError(t, run())
-	require.NoError(t, run())
-	require.Equal(t, 2, looks)
+	drives.err, drives.fingerprint = nil, "/dev/sdb1 18"
+	require.Empty(t, run())
+	require.Empty(t, run())
+	require.Equal(t, 2, drives.imports)
 	require.Equal(t, site.OfferedImage{Digest: "sha256:1", Version: "v2", Source: "site:sha256:1"}, reported())
 
-	failure, plugged = errors.New("image is not signed"), "/dev/sdb1 19"
-	require.Error(t, run())
-	require.Empty(t, reported(), "the stick before is gone")
+	drives.err, drives.fingerprint = errors.New("image is not signed"), "/dev/sdb1 19"
+	require.Equal(t, rejected, run())
+	require.Empty(t, reported(), "the previous drive is gone")
 
-	plugged = ""
-	require.NoError(t, run())
+	drives.fingerprint = ""
+	require.Empty(t, run())
 	require.Empty(t, reported())
-	require.Equal(t, 4, changes)
+	require.Equal(t, 4, agent.Changes())
+
+	w.HostOS, drives.fingerprint = true, "/dev/sdb1 20"
+	require.Empty(t, run())
+	require.Equal(t, 3, drives.imports, "a package installation ignores drives")
 }

@@ -146,8 +146,7 @@ func (c *Controller) describeProgress(at rollout.Progress) []string {
 	case rollout.Done:
 		return nil
 	case rollout.Staging, rollout.CatchingUp:
-		progress, problem := c.Fetch.Status()
-		return []string{fmt.Sprintf("this node fetches %s: %s", at.Image.Version, cmp.Or(progress, problem, "it begins"))}
+		return []string{c.Fetch.Status(at.Image.Version).String()}
 	case rollout.Skipped:
 		return []string{"this node stays with its image: " + at.Reason}
 	case rollout.Waiting:
@@ -336,7 +335,7 @@ func (c *Controller) updateState(change func(*persistedState)) error {
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	_, fetchErr := c.Fetch.Status()
+	fetchErr := c.Fetch.Problem().String()
 	if c.completedFence > 0 {
 		f.CompletedFence = c.completedFence
 	}

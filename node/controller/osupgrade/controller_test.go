@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
@@ -25,6 +26,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // errPowerCut is what everything returns after the power has failed.
@@ -137,17 +139,10 @@ func (r *fixture) start() {
 		Warn: func(string) {}, Event: event, Changed: nothing, Log: log,
 	})
 	inventory := r.assessor.Inventory()
+	env := controllertest.Env(nil)
 	r.fetch = &Fetcher{
-		Assessor: r.assessor, Inventory: inventory, Slots: r, Snapshot: r.watch.Snapshot, Changed: nothing, Log: log,
-		Next:    func(*site.Snapshot) site.NextImage { return r.next },
-		Preload: &Preloader{Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir, Event: event, Changed: nothing},
-		Stage: func(_ context.Context, source string, _ int64, _ func(string)) (upgrade.Result, error) {
-			id, exists := r.sources[source]
-			if !exists {
-				return upgrade.Result{}, errors.New("no such image")
-			}
-			return upgrade.Result{Slot: upgrade.Staged, ID: id}, r.step(func() { r.slots[upgrade.Staged] = id })
-		},
+		Env: env, Assessor: r.assessor, Inventory: inventory, Slots: r, Site: r.watch, Stager: r, Peers: r,
+		Preload: &Preloader{Env: env, Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir},
 	}
 	r.rollout = &Controller{
 		Assessor: r.assessor, Inventory: inventory, Slots: r,
@@ -171,6 +166,24 @@ func (r *fixture) step(effect func()) error {
 	r.cut--
 	effect()
 	return nil
+}
+
+func (r *fixture) NextImage(*site.Snapshot) site.NextImage { return r.next }
+
+func (r *fixture) Stage(_ context.Context, source string, _ int64, _ func(image.Progress)) (upgrade.Result, error) {
+	id, exists := r.sources[source]
+	if !exists {
+		return upgrade.Result{}, image.ErrNotFound
+	}
+	return upgrade.Result{Slot: upgrade.Staged, ID: id}, r.step(func() { r.slots[upgrade.Staged] = id })
+}
+
+// failingStager reports some progress, and fails with the function's error.
+type failingStager func() error
+
+func (s failingStager) Stage(_ context.Context, _ string, _ int64, show func(image.Progress)) (upgrade.Result, error) {
+	show(image.Progress{Step: "pull"})
+	return upgrade.Result{}, s()
 }
 
 type nodeState struct{ NodeReady bool }
@@ -275,7 +288,7 @@ func (r *fixture) advance() {
 	}
 	for _, run := range []func() error{
 		func() error { _, err := r.assessor.Run(r.t.Context()); return err },
-		func() error { _, err := r.fetch.Run(r.t.Context(), s); return err },
+		func() error { _, err := r.fetch.Reconcile(r.t.Context(), s); return err },
 		func() error { _, err := r.rollout.Run(r.t.Context(), s); return err },
 	} {
 		if err := run(); r.died {
@@ -460,13 +473,12 @@ func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
 		for range 10 {
 			r.advance()
 		}
-		_, problem := r.fetch.Status()
-		require.Empty(t, problem, "nobody waits for it")
+		require.Zero(t, r.fetch.Problem(), "nobody waits for it")
 
 		r.next.Source = "oci:v2"
 		r.runUntil("the next image", func() bool { return r.slots[upgrade.Staged] == v2 })
 		require.Equal(t, v1, r.boot.Image)
-		r.fetch.Stage = nil
+		r.fetch.Stager = nil
 		r.decide(target)
 		r.runUntil("the target", func() bool { return r.boot.Image == v2 })
 	})
@@ -489,7 +501,7 @@ func TestAMachineFetchesNothingThatIsStagedAlready(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.slots[upgrade.Staged] = v2
-		r.fetch.Stage = nil
+		r.fetch.Stager = nil
 		r.decide(target)
 		r.runUntil("the target", func() bool { return r.boot.Image == v2 })
 	})
@@ -515,25 +527,25 @@ func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
-		tries, notified := 0, 0
-		r.fetch.Changed = func() { notified++ }
-		r.fetch.Stage = func(_ context.Context, _ string, _ int64, progress func(string)) (upgrade.Result, error) {
+		tries, agent := 0, new(controllertest.Agent)
+		r.fetch.Env = agent.Env(nil)
+		r.fetch.Stager = failingStager(func() error {
 			tries++
-			progress("read the image")
-			return upgrade.Result{}, errors.New("no route to host")
-		}
+			return image.ErrUnreachable
+		})
 		r.decide(target)
 		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
 		for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Second) {
-			_, err := r.fetch.Run(t.Context(), s)
+			_, err := r.fetch.Reconcile(t.Context(), s)
 			require.NoError(t, err)
 		}
 		require.Equal(t, 3, tries)
-		require.Equal(t, 1, notified)
+		require.Equal(t, 1, agent.Changes())
 		msg, err := r.rollout.Run(t.Context(), s)
 		require.NoError(t, err)
-		require.Equal(t, []string{"this node fetches v2: no route to host"}, msg)
+		unreachable := condition.RegistryUnreachable.New("image", "v2", "error", image.ErrUnreachable)
+		require.Equal(t, []string{unreachable.String()}, msg)
 	})
 }
 
@@ -556,14 +568,14 @@ func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
 func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
-		r.fetch.Stage = func(context.Context, string, int64, func(string)) (upgrade.Result, error) {
+		r.fetch.Stager = failingStager(func() error {
 			r.bad = []upgrade.QuarantineEntry{{ID: v2}}
-			return upgrade.Result{}, errors.New("image cannot be booted: /bin/sh: is missing")
-		}
+			return fmt.Errorf("%w: /bin/sh: is missing", upgrade.ErrContract)
+		})
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
 		r.runUntil("the end of the rollout", func() bool { return r.state().HaltReason != "" })
-		require.Contains(t, r.state().HaltReason, "box does not take v2: image cannot be booted: /bin/sh: is missing. ")
+		require.Contains(t, r.state().HaltReason, "image cannot be booted: /bin/sh: is missing")
 		require.Zero(t, r.state().Fence, "somebody had a turn")
 		require.Equal(t, v1, r.boot.Image)
 	})

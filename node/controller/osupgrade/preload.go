@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/upgrade"
@@ -17,13 +18,13 @@ import (
 // It never blocks a rollout, which may be the cure for the node: it is postponed while the Node is not Ready, and a
 // failure is only reported. The result is kept in memory, so the step is repeated after a crash or a reboot.
 type Preloader struct {
+	controller.Env
+
 	Inventory *assessment.Inventory
 	Slots     assessment.Slots
 	K3s       interface{ State() k3s.State }
-	// Root is before the paths of K3s's files; "" except in tests.
-	Root    string
-	Event   func(kind, what, reason string)
-	Changed func()
+	// Root prefixes the paths of K3s's files. It is empty except in tests.
+	Root string
 
 	mu   sync.Mutex
 	done string // digest

@@ -1,4 +1,6 @@
-package osupgrade
+//go:build linux
+
+package process
 
 import (
 	"os/exec"
@@ -9,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAFetchGivesWayFromItsFirstMomentAndTheAgentDoesNot(t *testing.T) {
+func TestStartLowPriority_AffectsOnlyTheChild(t *testing.T) {
 	query := func(start func(*exec.Cmd) error) []string {
 		var msg strings.Builder
 		cmd := exec.Command("sh", "-c", "nice; cat /proc/self/timerslack_ns")
@@ -21,6 +23,6 @@ func TestAFetchGivesWayFromItsFirstMomentAndTheAgentDoesNot(t *testing.T) {
 	before := query((*exec.Cmd).Start)
 	for range 20 {
 		require.Equal(t, []string{strconv.Itoa(niceValue), strconv.Itoa(int(timerSlack))}, query(startLowPriority))
-		require.Equal(t, before, query((*exec.Cmd).Start), "the thread that started the fetch is not used again")
+		require.Equal(t, before, query((*exec.Cmd).Start), "the thread that started the worker is not used again")
 	}
 }

@@ -1,0 +1,85 @@
+package staging
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+// Client is the agent's access to staging. Each call runs a worker process, and returns after it has exited. If the
+// context is cancelled, the worker first undoes its incomplete work. [Condition] describes the errors.
+type Client struct {
+	Log *slog.Logger
+}
+
+// Stage writes an image to the staged slot. rate limits the pull in bytes per second; zero is no limit.
+func (c Client) Stage(
+	ctx context.Context, source string, rate int64, progress func(image.Progress),
+) (result upgrade.Result, err error) {
+	err = c.call(ctx, request{Operation: opStage, Source: source, Rate: rate}, &result, progress)
+	return result, err
+}
+
+// StageTarget runs [Stager.StageTarget].
+func (c Client) StageTarget(ctx context.Context, source string, rate int64) (target rollout.Image, err error) {
+	err = c.call(ctx, request{Operation: opStageTarget, Source: source, Rate: rate}, &target, nil)
+	return target, err
+}
+
+// ResolveTag returns the image that a tag names now, with the claims that the holder of the cosign-key has signed.
+func (c Client) ResolveTag(ctx context.Context, tag string) (published rollout.PublishedTag, err error) {
+	err = c.call(ctx, request{Operation: opResolveTag, Source: tag}, &published, nil)
+	return published, err
+}
+
+// ImportUSB copies the newest image on a USB drive into the cache. It returns the zero Image if there is none, or if
+// the machine runs it.
+func (c Client) ImportUSB(ctx context.Context) (found rollout.Image, err error) {
+	err = c.call(ctx, request{Operation: opImportUSB}, &found, nil)
+	return found, err
+}
+
+// USBFingerprint changes whenever a USB drive is plugged in or removed, and is empty without one. It needs no worker.
+func (Client) USBFingerprint() string { return upgrade.USBFingerprint() }
+
+// call runs a worker and decodes its result. progress may be nil.
+func (c Client) call(ctx context.Context, req request, result any, progress func(image.Progress)) error {
+	input, err := json.Marshal(req)
+	if err != nil {
+		return err
+	}
+	var last message
+	err = process.RunWorker(ctx, WorkerCommand, input, func(line []byte) (err error) {
+		if last.isFinal() {
+			return fmt.Errorf("%w: output after the result", ErrProtocol)
+		}
+		if last, err = decodeMessage(line); err != nil {
+			return err
+		}
+		if last.Progress != nil && progress != nil {
+			progress(*last.Progress)
+		}
+		if last.Warning != "" {
+			c.Log.Warn("staging worker", "operation", req.Operation, "warning", last.Warning)
+		}
+		return nil
+	})
+	switch {
+	case err != nil:
+		return err
+	case last.Error != nil:
+		return last.Error
+	case last.Result == nil:
+		return fmt.Errorf("%w: no result", ErrProtocol)
+	}
+	if err := json.Unmarshal(last.Result, result); err != nil {
+		return fmt.Errorf("%w: %w", ErrProtocol, err)
+	}
+	return nil
+}
