@@ -83,8 +83,8 @@ func Start(ctx context.Context, tree sandbox.Tree, platform string) (missing []V
 		return nil, nil, err
 	}
 	for i, result := range results {
-		reason, skipped := s.evaluate(s.probes[i], result, tree.Emulator != "")
-		s.addFailure(s.probes[i], reason, skipped)
+		reason, kind := s.evaluate(s.probes[i], result, tree.Emulator != "")
+		s.addFailure(s.probes[i], reason, kind)
 	}
 	s.report()
 	return s.violations, s.notes, nil
@@ -109,27 +109,37 @@ type probe struct {
 
 // failure is why programs do not start. A library that is gone may keep all from it, and is said once.
 type failure struct {
-	reason  string
-	skipped bool
-	probes  []probe
+	reason string
+	kind   failureKind
+	probes []probe
 }
+
+// failureKind classifies the result of a probe.
+type failureKind int
+
+const (
+	noFailure         failureKind = iota
+	missingDependency             // the image lacks a library or an interpreter
+	imageFault                    // any other fault of the image
+	untested                      // this machine could not test the program
+)
 
 func (s *startChecker) skip(name, reason string) {
 	s.notes = append(s.notes, Note{Path: "/" + name, Text: "was not tried: " + reason, Skipped: true})
 }
 
-// addFailure notes why a program does not start; an empty reason says that it does.
-func (s *startChecker) addFailure(p probe, reason string, skipped bool) {
+// addFailure records why a program does not start. It ignores an empty reason.
+func (s *startChecker) addFailure(p probe, reason string, kind failureKind) {
 	if reason == "" {
 		return
 	}
 	for _, f := range s.failures {
-		if f.reason == reason && f.skipped == skipped {
+		if f.reason == reason && f.kind == kind {
 			f.probes = append(f.probes, p)
 			return
 		}
 	}
-	s.failures = append(s.failures, &failure{reason, skipped, []probe{p}})
+	s.failures = append(s.failures, &failure{reason, kind, []probe{p}})
 }
 
 func (s *startChecker) report() {
@@ -144,11 +154,11 @@ func (s *startChecker) report() {
 		case p.unit != "":
 			reason += " (" + p.unit + ")"
 		}
-		if p.path == analyzerPath && !strings.HasPrefix(reason, "needs ") && !f.skipped {
+		if p.path == analyzerPath && f.kind == imageFault {
 			p.path = unitDir // it works, and what it looked at does not
 		}
 		switch {
-		case f.skipped:
+		case f.kind == untested:
 			s.skip(p.path, reason)
 		case p.critical:
 			s.failf(p.path, "%s", reason)
@@ -186,57 +196,56 @@ func (s *startChecker) collect() {
 	}
 }
 
-// evaluate says what came of starting a program, "" if it went well. What is the fault of this machine, or nobody's that is
-// known, says nothing about the program: it is untried.
-func (s *startChecker) evaluate(p probe, r sandbox.Result, emulated bool) (reason string, skipped bool) {
+// evaluate returns why a program did not start. A fault of this machine, or an unknown one, leaves it untested.
+func (s *startChecker) evaluate(p probe, r sandbox.Result, emulated bool) (reason string, kind failureKind) {
 	if emulated {
 		if err := s.checkPlatform(image.ELFPlatform(s.root.head(p.path))); err != nil {
-			return err.Error(), false
+			return err.Error(), imageFault
 		}
 	}
 	switch {
 	case emulated && bytes.HasPrefix(s.root.head(p.path), scriptMagic): // qemu runs none
-		return "", false
+		return "", noFailure
 	case r.Errno == unix.ENOENT: // the program is there
-		return "needs " + cmp.Or(s.root.missingInterpreter(p.path), "something") + ", which is missing", false
+		return "needs " + cmp.Or(s.root.missingInterpreter(p.path), "something") + ", which is missing", missingDependency
 	case r.Errno == unix.ENOEXEC:
 		if reason := s.describeExecError(p.path); reason != "" {
-			return reason, false
+			return reason, imageFault
 		}
-		return fmt.Sprintf("this machine runs no programs for %s; install qemu-user-static", s.want.String()), true
+		return fmt.Sprintf("this machine runs no programs for %s; install qemu-user-static", s.want.String()), untested
 	case r.Errno == unix.EACCES && os.Geteuid() != 0:
-		return "only its owner may start it; run this as root", true
+		return "only its owner may start it; run this as root", untested
 	case r.Errno == unix.EACCES, r.Errno == unix.EINVAL, r.Errno == unix.ELIBBAD:
-		return "does not start: " + r.Errno.Error(), false
+		return "does not start: " + r.Errno.Error(), imageFault
 	case r.Errno != 0, r.Signal == unix.SIGKILL && r.KillReason == "":
-		return "this machine lacks memory or processes", true
+		return "this machine lacks memory or processes", untested
 	case r.KillReason != "":
-		return r.KillReason + "; this machine may be too busy", true
+		return r.KillReason + "; this machine may be too busy", untested
 	}
 	if missing := linkerErrorPattern.FindStringSubmatch(r.Output); missing != nil && (r.Code != 0 || p.env != nil) {
 		switch {
 		case missing[3] != "":
-			return "was built for a newer system: it needs a newer " + missing[3] + " than the image has", false
+			return "was built for a newer system: it needs a newer " + missing[3] + " than the image has", imageFault
 		case missing[4] != "":
-			return "does not start: " + sanitize.Truncate(missing[4]), false
+			return "does not start: " + sanitize.Truncate(missing[4]), imageFault
 		}
-		return "needs " + missing[1] + missing[2] + ", which is missing", false
+		return "needs " + missing[1] + missing[2] + ", which is missing", missingDependency
 	}
 	switch {
 	case r.Signal != 0:
-		return fmt.Sprintf("does not work: it ends with the signal %q", r.Signal), false
+		return fmt.Sprintf("does not work: it ends with the signal %q", r.Signal), imageFault
 	case p.path == analyzerPath && strings.Contains(r.Output, "Failed to initialize manager"): // it has looked at no unit
-		return lastLines(r.Output), true
+		return lastLines(r.Output), untested
 	case p.path == analyzerPath && r.Code != 0:
-		return lastLines(r.Output), false
+		return lastLines(r.Output), imageFault
 	case r.Code != 0 && emulated && strings.Contains(r.Output, "Protocol not supported"): // iptables asks for netfilter's sockets
-		return "the emulator does not know all of Linux", true
+		return "the emulator does not know all of Linux", untested
 	case r.Code != 0:
-		return "does not work: " + cmp.Or(lastLines(r.Output), fmt.Sprintf("it ends with exit code %d", r.Code)), false
+		return "does not work: " + cmp.Or(lastLines(r.Output), fmt.Sprintf("it ends with exit code %d", r.Code)), imageFault
 	case p.env == nil && p.path != analyzerPath && strings.HasPrefix(r.Output, "true ("): // builds link systemctl and others to /bin/true
-		return "does nothing: it is not the program of that name", false
+		return "does nothing: it is not the program of that name", imageFault
 	}
-	return "", false
+	return "", noFailure
 }
 
 // linkerErrorPattern is how the dynamic linker names what it lacks: when it starts a program, when it lists the libraries, when one

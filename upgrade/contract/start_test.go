@@ -65,12 +65,12 @@ func TestAnEmulatorIsNoJudgeOfItself(t *testing.T) {
 	require.NoError(t, err)
 	defer r.Close()
 	s := &startChecker{checker: checker{root: r, want: v1.Platform{OS: "linux", Architecture: "arm64"}}}
-	output, skipped := s.evaluate(probe{path: "usr/bin/k3s"}, sandbox.Result{Code: 255, Output: "emulator: Invalid ELF image"}, true)
+	output, kind := s.evaluate(probe{path: "usr/bin/k3s"}, sandbox.Result{Code: 255, Output: "emulator: Invalid ELF image"}, true)
 	require.Equal(t, "is for linux/amd64, wanted is linux/arm64", output)
-	require.False(t, skipped)
-	_, skipped = s.evaluate(probe{path: "sbin/iptables"},
+	require.Equal(t, imageFault, kind)
+	_, kind = s.evaluate(probe{path: "sbin/iptables"},
 		sandbox.Result{Code: 1, Output: "iptables: Failed to initialize nft: Protocol not supported"}, true)
-	require.True(t, skipped)
+	require.Equal(t, untested, kind)
 }
 
 // runStart is what Start says of a tree. It skips the test where no program can be started.
@@ -192,8 +192,8 @@ func TestWhatAMachineDoesWithoutIsNotHeldAgainstAnImage(t *testing.T) {
 	require.Empty(t, missing)
 	require.Empty(t, notes)
 
-	reason, skipped := (&startChecker{}).evaluate(probe{}, sandbox.Result{Code: -1, KillReason: "it did not end within 2m0s"}, false)
-	require.True(t, skipped)
+	reason, kind := (&startChecker{}).evaluate(probe{}, sandbox.Result{Code: -1, KillReason: "it did not end within 2m0s"}, false)
+	require.Equal(t, untested, kind)
 	require.Equal(t, "it did not end within 2m0s; this machine may be too busy", reason)
 
 	r, err := openRootDir(root)

@@ -7,6 +7,7 @@ package support
 import (
 	"archive/zip"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,17 +134,19 @@ func (m Machine) collect(ctx context.Context) (results map[string][]byte, failed
 	ctx, cancel := context.WithTimeout(ctx, machineTimeout)
 	defer cancel()
 	results = map[string][]byte{}
+	var firstError string
 	for _, f := range files {
 		var text bytes.Buffer
 		if err := f.collect(ctx, m.Client, &text); err != nil {
-			failed = append(failed, fmt.Sprintf("%s/%s: %s", m.dirName(), f.name, sanitize.Line(err.Error())))
+			reason := sanitize.Line(err.Error())
+			firstError = cmp.Or(firstError, reason)
+			failed = append(failed, fmt.Sprintf("%s/%s: %s", m.dirName(), f.name, reason))
 			continue
 		}
 		results[f.name] = text.Bytes()
 	}
 	if len(results) == 0 {
-		_, reason, _ := strings.Cut(failed[0], ": ")
-		failed = []string{m.dirName() + ": " + reason}
+		failed = []string{m.dirName() + ": " + firstError}
 	}
 	return results, failed
 }

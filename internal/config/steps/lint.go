@@ -79,30 +79,37 @@ var musterUnitPattern = regexp.MustCompile(`^` + musterUnits)
 
 const runOnceHint = ": a step with a condition (if, if_files) can do it once"
 
-// harmfulCommands are commands, most by their beginnings, and what they do.
+// harmfulCommands are patterns of commands, and what those commands do.
 var harmfulCommands = []struct {
 	command         *regexp.Regexp
 	message         string
-	okIfConditional bool // it does no harm in a script, or in a step with a condition
+	severe          bool
+	okIfConditional bool // it is harmless in a script, or in a step with a condition
 }{
 	{
-		regexp.MustCompile(`^(systemctl )?(reboot|poweroff|halt|shutdown)( [^|&;]*)?$`),
-		"restarts the machine with each start" + runOnceHint, true,
-	},
-	{regexp.MustCompile(`^systemctl (--now )?(mask|disable) (--now )?` + musterUnits), disablesMusterMessage, false},
-	{
-		regexp.MustCompile(`^(apt|apt-get|dnf|yum|zypper|apk|pacman|snap)( -\S+)* (install|add|update|upgrade|-S)`),
-		"cannot install anything: " + BuildIntoImageHint, false,
+		command: regexp.MustCompile(`^(systemctl )?(reboot|poweroff|halt|shutdown)( [^|&;]*)?$`),
+		message: "restarts the machine with each start" + runOnceHint, severe: true, okIfConditional: true,
 	},
 	{
-		regexp.MustCompile(`\bget\.k3s\.io\b`),
-		"installs another K3s beside that of the image, which the blocks k3s and k3s-agent set up", false,
+		command: regexp.MustCompile(`^systemctl (--now )?(mask|disable) (--now )?` + musterUnits),
+		message: disablesMusterMessage, severe: true,
 	},
 	{
-		regexp.MustCompile(`^(kairos-agent|elemental)\b`),
-		"calls a program of Kairos's; `muster --help` has what stands in for it", false,
+		command: regexp.MustCompile(`^(apt|apt-get|dnf|yum|zypper|apk|pacman|snap)( -\S+)* (install|add|update|upgrade|-S)`),
+		message: "cannot install anything: " + BuildIntoImageHint,
 	},
-	{regexp.MustCompile(`^(read|passwd|vi|vim|nano) \S+$`), "finds no terminal to read from", false},
+	{
+		command: regexp.MustCompile(`\bget\.k3s\.io\b`),
+		message: "installs another K3s beside that of the image, which the blocks k3s and k3s-agent set up",
+	},
+	{
+		command: regexp.MustCompile(`^(kairos-agent|elemental)\b`),
+		message: "calls a program of Kairos's; `muster --help` has what stands in for it",
+	},
+	{
+		command: regexp.MustCompile(`^(read|passwd|vi|vim|nano) \S+$`),
+		message: "finds no terminal to read from",
+	},
 }
 
 // checkCommands looks at the lines of a list of commands. asked: the step has a condition.
@@ -118,7 +125,7 @@ func (l linter) checkCommands(keyPath string, list *tree.Node, conditional bool)
 			for _, bad := range harmfulCommands {
 				if bad.command.MatchString(line) && !(bad.okIfConditional && (conditional || len(lines) > 1)) {
 					warn := l.Warnf
-					if bad.okIfConditional || bad.message == disablesMusterMessage {
+					if bad.severe {
 						warn = l.WarnSeveref
 					}
 					warn(item.Origin, fmt.Sprintf("%s[%d]", keyPath, i), "%s", bad.message)

@@ -56,6 +56,8 @@ type Snapshot struct {
 	Reason string `json:"reason"`
 	// Pinned is set where only a person may remove it.
 	Pinned bool `json:"keep,omitempty"`
+	// Manual is set if a user requested the snapshot.
+	Manual bool `json:"manual,omitempty"`
 	// Corrupt says that K3s could not start with the data.
 	Corrupt bool `json:"damaged,omitempty"`
 	// Sealed says that it takes a key to read it.

@@ -73,7 +73,7 @@ func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot,
 		return api.Snapshot{}, err
 	}
 	now := c.Distro.State()
-	req := snapshot.Snapshot{Cluster: now.CAHash, K3s: now.Version, Reason: reasonManual, Pinned: true}
+	req := snapshot.Snapshot{Cluster: now.CAHash, K3s: now.Version, Reason: "asked here", Pinned: true, Manual: true}
 	snap, err := snapshotStore.Save(ctx, req, func(w io.Writer) error { return c.Cluster.SaveEtcd(ctx, w) })
 	// A K3s that does not run gives nothing, nor does an etcd that has lost its majority. Then nothing is lost when K3s
 	// stops; its controller starts it again.
@@ -91,18 +91,16 @@ func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot,
 // else fill the disks of all masters, on which etcd, Kubernetes and the audit log write.
 const maxManualSnapshots = 10
 
-const reasonManual = "asked here"
-
 func checkManualSnapshotLimit(all []snapshot.Snapshot) error {
-	req := 0
+	manual := 0
 	for _, snap := range all {
-		if snap.Pinned && snap.Reason == reasonManual {
-			req++
+		if snap.Pinned && snap.Manual {
+			manual++
 		}
 	}
-	if req >= maxManualSnapshots {
+	if manual >= maxManualSnapshots {
 		return fmt.Errorf("%w: this machine has %d snapshots that somebody asked for: copy what you need, and remove them "+
-			"(`muster cluster snapshot rm NAME`)", api.ErrRefused, req)
+			"(`muster cluster snapshot rm NAME`)", api.ErrRefused, manual)
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func TestARestoreIsRefusedWhereItWouldNotWork(t *testing.T) {
 }
 
 func TestNobodyFillsTheDiskOfAMasterWithSnapshots(t *testing.T) {
-	req := snapshot.Snapshot{Reason: reasonManual, Pinned: true}
+	req := snapshot.Snapshot{Manual: true, Pinned: true}
 	all := append(slices.Repeat([]snapshot.Snapshot{req}, maxManualSnapshots-1), snapshot.Snapshot{Reason: "before a restore", Pinned: true})
 	require.NoError(t, checkManualSnapshotLimit(all))
 	require.ErrorIs(t, checkManualSnapshotLimit(append(all, req)), api.ErrRefused)
