@@ -4,41 +4,39 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
 // planAddress reports whether the member has an address, or has one now. The first node of a site gets the first one.
 func (p *planner) planAddress(m roles.Member, masters []roles.NodeID) bool {
 	if p.Health[m.ID].Conflict {
-		p.wait(m.ID, "two live machines hold its key: end one of them, or give one a new identity")
+		p.wait(m.ID, condition.IdentityConflict.New())
 		return false
 	}
 	lan, overlaps := roles.FindOverlap(p.State.Policy.Range, p.Health[m.ID].LANs)
 	if _, has := p.State.Addresses[m.ID]; has {
 		if overlaps {
-			p.wait(m.ID, "its network %s now overlaps the mesh range %s: addresses in both are unreachable for it", lan,
-				p.State.Policy.Range)
+			p.wait(m.ID, condition.MeshRangeOverlap.New("network", lan, "range", p.State.Policy.Range))
 		}
 		return true
 	}
 	if overlaps {
-		p.wait(m.ID, "blocked: its network %s overlaps the mesh range %s, which was chosen when the site was founded; move it to another network",
-			lan, p.State.Policy.Range)
+		p.wait(m.ID, condition.AddressBlockedByOverlap.New("network", lan, "range", p.State.Policy.Range))
 		return false
 	}
 	// The masters' networks were checked at genesis.
 	if h, watched := p.Health[m.ID]; (!watched || h.NoFacts) && m.ID != p.Self && !slices.Contains(masters, m.ID) {
-		p.wait(m.ID, "nothing was heard of it yet, so its networks are not known")
+		p.wait(m.ID, condition.FactsPending.New())
 		return false
 	}
 	number, addr, err := nextAddress(p.State)
 	if err != nil {
-		p.wait(m.ID, "no address: %s", err)
+		p.wait(m.ID, condition.AddressUnavailable.New("error", err))
 		return false
 	}
 	if roles.IsReservedForApproved(p.State.Policy.Range, number) && !p.State.IsTrusted(m) {
-		p.wait(m.ID, "no address: the rest of %s is reserved for approved nodes. If the machine is yours, run "+
-			"`muster node approve %s` on a master", p.State.Policy.Range, m.ID)
+		p.wait(m.ID, condition.AddressRequiresApproval.New("range", p.State.Policy.Range, "id", m.ID))
 		return false
 	}
 	p.decide(roles.AssignAddress{ID: m.ID, Addr: addr, Counter: number + 1})

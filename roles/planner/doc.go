@@ -2,14 +2,14 @@
 // and which name each has, who initialises the Kubernetes cluster, who follows a master that is lost, and who holds the
 // virtual address. What a site can decide at all, and what that means, is package roles.
 //
-// It is pure. Facts, decisions and a duration go in, proposed decisions and reasons come out; it does no I/O, has no
-// clock, no goroutine and no randomness, and imports nothing of Muster but roles. The same input gives the same output
-// on every machine, whatever the order of its slices.
+// It is pure. Facts, decisions and a duration go in, proposed decisions and conditions come out; it does no I/O, has no
+// clock, no goroutine and no randomness, and imports nothing of Muster but roles and api/condition. The same input gives
+// the same output on every machine, whatever the order of its slices.
 //
 // # How it is driven
 //
 // Before there is a site, [PlanFounding] turns the nodes that see each other into the one record that genesis agrees
-// on, or into the sentences that say what is missing. Afterwards the coordinator calls [Next] with the state that the
+// on, or into the conditions that say what is missing. Afterwards the coordinator calls [Next] with the state that the
 // ledger holds and the health that it observed itself, proposes the decisions in their order, and calls again
 // whenever something changes. Next is idempotent: once its decisions are applied ([roles.Apply]) it has none left. A
 // plan may also be applied only up to some decision, because every prefix is a state that Next carries on from.

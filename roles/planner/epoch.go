@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -69,7 +70,7 @@ func (p *planner) planEpoch(masters []roles.NodeID) {
 		if _, addressed := p.State.Addresses[init]; addressed && isUsable(p.Input, init) {
 			p.decide(roles.StartEpoch{N: 1, Init: init})
 		} else {
-			p.wait("", "no master can initialise the cluster now, of %s", roles.JoinNames(displayNames(p.State, masters)))
+			p.wait("", condition.InitMasterUnavailable.New("masters", condition.IDs(masters)))
 		}
 		return
 	}
@@ -86,12 +87,11 @@ func (p *planner) superviseInit(epoch roles.Epoch, masters []roles.NodeID) {
 		return
 	}
 	if !p.State.Policy.HA {
-		p.wait(epoch.Init, "the only master, which initialises the cluster, is gone: nothing takes its place by itself; power it on, or found the site anew")
+		p.wait(epoch.Init, condition.OnlyMasterLost.New())
 		return
 	}
 	if !gone && dead < FormationGracePeriod {
-		p.wait(epoch.Init, "it initialises the cluster and has been dead for %s: another master takes over after %s",
-			wholeSeconds(dead), FormationGracePeriod)
+		p.wait(epoch.Init, condition.InitMasterUnreachable.New("duration", dead, "timeout", FormationGracePeriod))
 		return
 	}
 	for _, id := range masters {
@@ -100,5 +100,5 @@ func (p *planner) superviseInit(epoch roles.Epoch, masters []roles.NodeID) {
 			return
 		}
 	}
-	p.wait(epoch.Init, "it initialises the cluster and is gone, and no other master is alive to take over")
+	p.wait(epoch.Init, condition.InitMasterLost.New())
 }

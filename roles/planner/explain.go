@@ -1,62 +1,46 @@
 package planner
 
 import (
+	"slices"
+
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
-// Explain returns what member id waits for as far as roles are concerned, a sentence each; nothing when it is what it
-// should be. Any node may ask it about any other, from its own copy of the state and its own observations.
+// Explain returns what keeps member id from running in its role. The member's own conditions name no node. Any node may
+// call it for any other, with its own copy of the state and its own observations.
 func Explain(in roles.Input, id roles.NodeID) condition.List {
-	return condition.FromText(explain(in, id)...)
-}
-
-func explain(in roles.Input, id roles.NodeID) []string {
-	m, known := in.State.Member(id)
-	if !known || m.Removed {
-		_, reason := roles.CanStart(in.State, id)
-		return []string{reason.String()}
+	canStart, startBlocker := roles.CanStart(in.State, id)
+	if !in.State.IsMember(id) {
+		return startBlocker.List()
 	}
-	var messages []string
 	plan := Next(in)
-	for _, w := range plan.Waiting {
-		if w.Node == string(id) || w.Node == "" {
-			messages = append(messages, w.Args["text"])
-		}
+	var own condition.List
+	for _, c := range plan.waitingOf(id) {
+		own = append(own, c.About(""))
 	}
 	var pending []string
 	for _, d := range plan.Decisions {
-		if who, what := d.Describe(in.State); who == id {
-			pending = append(pending, what)
+		if subject, description := d.Describe(in.State); subject == id {
+			pending = append(pending, description)
 		}
 	}
-	if len(pending) > 0 {
-		return append(messages, "the coordinator has to commit its "+roles.JoinNames(pending))
-	}
-	if !in.State.Policy.Kubernetes || in.State.Roles[id] == roles.None {
-		return messages
-	}
-
-	may, reason := roles.CanStart(in.State, id)
-	switch {
-	case !may:
-		messages = append(messages, reason.String())
-		if in.State.Epoch != nil && in.State.Epoch.Init != id {
-			messages = append(messages, explainInitMaster(plan, in.State)...)
+	switch epoch := in.State.Epoch; {
+	case len(pending) > 0:
+		own = append(own, condition.DecisionPending.New("decisions", pending))
+	case !in.State.Policy.Kubernetes || in.State.Roles[id] == roles.None:
+	case !canStart:
+		own = append(own, startBlocker)
+		if epoch != nil && epoch.Init != id {
+			own = append(own, plan.waitingOf(epoch.Init)...)
 		}
-	case len(messages) == 0 && !in.Health[id].K8sReady:
-		messages = append(messages, "it may start Kubernetes, and is not Ready yet")
+	case len(own) == 0 && !in.Health[id].K8sReady:
+		own = append(own, condition.ReadinessPending.New())
 	}
-	return messages
+	return append(own, plan.waitingOf("")...)
 }
 
-// explainInitMaster returns what the plan says about the init master, named.
-func explainInitMaster(plan Plan, s roles.State) []string {
-	var messages []string
-	for _, w := range plan.Waiting {
-		if w.Node == string(s.Epoch.Init) {
-			messages = append(messages, s.DisplayName(s.Epoch.Init)+": "+w.Args["text"])
-		}
-	}
-	return messages
+// waitingOf returns the conditions about a member, or about the site if id is empty.
+func (p Plan) waitingOf(id roles.NodeID) condition.List {
+	return slices.DeleteFunc(slices.Clone(p.Waiting), func(c condition.Condition) bool { return c.Node != string(id) })
 }

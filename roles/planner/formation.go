@@ -1,8 +1,7 @@
 package planner
 
 import (
-	"fmt"
-
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -16,9 +15,9 @@ func (p *planner) planControlPlane() {
 	formed := p.State.Epoch.Formed
 	masters := desiredMasters(p.State)
 	wanted, ready := p.State.Policy.MasterCount(), 0
-	absent := make(map[roles.NodeID]string)
+	absent := make(map[roles.NodeID]condition.Condition)
 	for _, id := range masters {
-		if absent[id] = notReadyReason(p.Input, id); absent[id] == "" {
+		if absent[id] = notReadyReason(p.Input, id); absent[id].IsZero() {
 			ready++
 		}
 	}
@@ -29,41 +28,43 @@ func (p *planner) planControlPlane() {
 		p.decide(roles.MarkFormed{N: p.State.Epoch.N})
 		return
 	}
-	status := "has formed"
-	if !formed {
-		status = "is forming"
-	}
+	reported := len(p.Waiting)
 	for _, id := range masters {
-		// Of a master that is lost superviseMaster says more, unless a replacement is under way.
-		if _, lost := p.slot(id).assessLoss(); absent[id] != "" && (lost == "" || p.State.Replacement != nil) {
-			p.wait(id, "%s; the control plane %s, %d of %d masters are Ready", absent[id], status, ready, wanted)
+		// superviseMaster reports a lost master in more detail, unless a replacement is in progress.
+		if _, lost := p.slot(id).assessLoss(); !absent[id].IsZero() && (len(lost) == 0 || p.State.Replacement != nil) {
+			p.wait(id, absent[id])
 		}
 	}
-	if missing := wanted - len(masters); missing > 0 {
-		help := ""
-		if missingNodes > 0 {
-			help = ", and " + pluralize(missingNodes, "more node") + " must come to fill them"
-		}
-		p.wait("", "%d of %d masters' places are open%s: the control plane %s, %d of %d masters are Ready", missing,
-			wanted, help, status, ready, wanted)
+	switch open := wanted - len(masters); {
+	case open > 0 && missingNodes > 0:
+		p.wait("", condition.MasterSlotsRequireNodes.New("open", open, "total", wanted, "missing", missingNodes))
+	case open > 0:
+		p.wait("", condition.MasterSlotsOpen.New("open", open, "total", wanted))
+	}
+	switch {
+	case len(p.Waiting) == reported:
+	case formed:
+		p.wait("", condition.ControlPlaneDegraded.New("ready", ready, "total", wanted))
+	default:
+		p.wait("", condition.ControlPlaneForming.New("ready", ready, "total", wanted))
 	}
 }
 
-// notReadyReason returns "" for a master that runs the site's cluster and is Ready.
-func notReadyReason(in roles.Input, id roles.NodeID) string {
+// notReadyReason returns no condition for a master that runs the site's cluster and is Ready.
+func notReadyReason(in roles.Input, id roles.NodeID) condition.Condition {
 	h, watched := in.Health[id]
+	generation := in.State.RoleGenerations[id]
 	switch {
 	case h.Conflict:
-		return "two live machines hold its key"
+		return condition.IdentityConflict.New()
 	case !in.IsAlive(id) && watched:
-		return fmt.Sprintf("it has been dead for %s", wholeSeconds(in.DeadFor(id)))
+		return condition.NodeUnreachable.New("duration", in.DeadFor(id))
 	case !in.IsAlive(id):
-		return "nothing was heard of it yet"
+		return condition.FactsPending.New()
 	case h.CAHash != "" && in.State.CAHash() != "" && h.CAHash != in.State.CAHash():
-		return "it runs a Kubernetes cluster with another CA than the site's: reset the node"
-	case !h.K8sReady || !in.State.Roles[id].IsMaster() || in.State.RoleGenerations[id].Cleared < in.State.RoleGenerations[id].N:
-		return "it is not Ready yet"
-	default:
-		return ""
+		return condition.ClusterCAMismatch.New()
+	case !h.K8sReady || !in.State.Roles[id].IsMaster() || generation.Cleared < generation.N:
+		return condition.ReadinessPending.New()
 	}
+	return condition.Condition{}
 }

@@ -2,11 +2,10 @@ package planner
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -35,48 +34,47 @@ type Founding struct {
 	Range  netip.Prefix
 }
 
-// PlanFounding returns what the candidates would found together, or else sentences that say what is missing. It
+// PlanFounding returns what the candidates would found together, or else conditions that say what is missing. It
 // depends on the candidates alone: nodes that see each other propose the same, whoever proposes and in whatever
 // order they were seen.
 //
 // All that are here found, not just as many as must be: who is there at the beginning need not join. Masters are nodes
 // with that static role first, never static workers, and otherwise the lowest IDs, which are random. Nobody founds
 // while the policies of the candidates differ: to go on with those that agree would make two sites of one.
-func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, []string) {
+func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, condition.List) {
 	eligible, exclusions := eligibleCandidates(candidates)
 	own := slices.IndexFunc(eligible, func(c Candidate) bool { return c.ID == self })
 	if own < 0 {
-		return Founding{}, []string{notFounderReason(self, candidates)}
+		return Founding{}, notFounderReason(self, candidates).List()
 	}
 	policy := withNetworksOf(eligible[own].Policy, eligible)
 	eligible[own].Policy = policy
 	if err := policy.Validate(); err != nil {
-		return Founding{}, []string{fmt.Sprintf("this node's policy is impossible: %s",
-			strings.ReplaceAll(err.Error(), "\n", "; "))}
+		return Founding{}, invalidPolicy(err).List()
 	}
 	if mismatches := policyMismatches(eligible[own], eligible); len(mismatches) > 0 {
 		return Founding{}, mismatches
 	}
 	if missing := policy.FoundingSize() - len(eligible); missing > 0 {
-		return Founding{}, append([]string{tooFewNodesReason(policy, eligible, missing)}, exclusions...)
+		tooFew := condition.TooFewNodes.New("required", policy.FoundingSize(), "minimum", policy.MinimumNodes,
+			"masters", policy.MasterCount(), "names", displayNames(eligible), "missing", missing)
+		return Founding{}, append(tooFew.List(), exclusions...)
 	}
 
 	masters, reason := chooseMasters(policy, eligible)
-	if reason != "" {
-		return Founding{}, append([]string{reason}, exclusions...)
+	if !reason.IsZero() {
+		return Founding{}, append(reason.List(), exclusions...)
 	}
 	founders := chooseFounders(masters, eligible)
 	if !slices.ContainsFunc(founders, func(c Candidate) bool { return c.ID == self }) {
-		return Founding{}, []string{
-			fmt.Sprintf("%d other nodes found the site, the most that can: this node joins it then", roles.MaxFounders),
-		}
+		return Founding{}, condition.FounderLimitReached.New("limit", roles.MaxFounders).List()
 	}
-	if reason := networkConflictReason(policy, founders); reason != "" {
-		return Founding{}, []string{reason}
+	if reason := networkConflictReason(policy, founders); !reason.IsZero() {
+		return Founding{}, reason.List()
 	}
-	chosen, reason := chooseRange(policy, founders)
-	if reason != "" {
-		return Founding{}, []string{reason}
+	chosen, conflicts := chooseRange(policy, founders)
+	if len(conflicts) > 0 {
+		return Founding{}, conflicts
 	}
 	policy.Range = chosen
 	return Founding{
@@ -84,62 +82,49 @@ func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, []string
 	}, nil
 }
 
-// eligibleCandidates returns those that may found, sorted by ID, and a sentence for each that may not. An ID listed
+// eligibleCandidates returns those that may found, sorted by ID, and a condition for each that may not. An ID listed
 // twice is a key with two holders.
-func eligibleCandidates(candidates []Candidate) (eligible []Candidate, exclusions []string) {
+func eligibleCandidates(candidates []Candidate) (eligible []Candidate, exclusions condition.List) {
 	sorted := slices.SortedFunc(slices.Values(candidates), func(a, b Candidate) int { return cmp.Compare(a.ID, b.ID) })
 	for i, c := range sorted {
-		twice := i > 0 && sorted[i-1].ID == c.ID || i+1 < len(sorted) && sorted[i+1].ID == c.ID
+		twice := (i > 0 && sorted[i-1].ID == c.ID) || (i+1 < len(sorted) && sorted[i+1].ID == c.ID)
 		switch {
 		case c.Conflict || twice:
-			exclusions = append(exclusions, fmt.Sprintf("%s does not count: two live machines hold its key",
-				roles.DisplayName(c.Hostname, c.ID)))
+			exclusions = append(exclusions, condition.ConflictingNodeExcluded.New("name", c.displayName()))
 		case c.JoinOnly:
-			exclusions = append(exclusions, fmt.Sprintf("%s does not count: it is join_only", roles.DisplayName(c.Hostname, c.ID)))
+			exclusions = append(exclusions, condition.JoinOnlyNodeExcluded.New("name", c.displayName()))
 		default:
 			eligible = append(eligible, c)
 		}
 	}
-	return eligible, slices.Compact(exclusions)
+	return eligible, slices.CompactFunc(exclusions, condition.Condition.Equal)
 }
 
-func notFounderReason(self roles.NodeID, candidates []Candidate) string {
+func notFounderReason(self roles.NodeID, candidates []Candidate) condition.Condition {
 	for _, c := range candidates {
 		switch {
 		case c.ID != self:
 		case c.JoinOnly && !c.Conflict:
-			return "this node is join_only: it waits for a site that others found"
+			return condition.JoinOnly.New()
 		default:
-			return "another live machine holds this node's key: end one of them, or give one a new identity"
+			return condition.IdentityConflict.New()
 		}
 	}
-	return "this node's own facts are not published yet"
+	return condition.FactsPending.New()
 }
 
 // policyMismatches compares all policies with the planning node's own.
-func policyMismatches(own Candidate, eligible []Candidate) []string {
-	var messages []string
+func policyMismatches(own Candidate, eligible []Candidate) (mismatches condition.List) {
 	for _, c := range eligible {
 		if diffs := c.Policy.Diff(own.Policy); len(diffs) > 0 {
-			messages = append(messages, fmt.Sprintf(
-				"%s wants another site than this node: %s; correct one of the two configurations",
-				roles.DisplayName(c.Hostname, c.ID), strings.Join(diffs, ", ")))
+			mismatches = append(mismatches, condition.PolicyMismatch.New("name", c.displayName(), "differences", diffs))
 		}
 	}
-	return messages
-}
-
-func tooFewNodesReason(policy roles.Policy, eligible []Candidate, missing int) string {
-	reason := fmt.Sprintf("minimum_nodes is %d", policy.MinimumNodes)
-	if policy.MasterCount() > policy.MinimumNodes {
-		reason = fmt.Sprintf("%s are wanted", pluralize(policy.MasterCount(), "master"))
-	}
-	return fmt.Sprintf("%s must come to found the site: %d of %d here, %s (%s)",
-		pluralize(missing, "more node"), len(eligible), policy.FoundingSize(), roles.JoinNames(hostnames(eligible)), reason)
+	return mismatches
 }
 
 // chooseMasters returns exactly policy.MasterCount() of the eligible, or why not.
-func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, string) {
+func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, condition.Condition) {
 	var masters, others []Candidate
 	for _, c := range eligible {
 		switch {
@@ -150,14 +135,15 @@ func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, stri
 		}
 	}
 	if masters = append(masters, others...); len(masters) >= policy.MasterCount() {
-		return masters[:policy.MasterCount()], ""
+		return masters[:policy.MasterCount()], condition.Condition{}
 	}
-	cause := "the others are static workers"
+	names := roles.JoinNames(displayNames(masters))
 	if !policy.Auto {
-		cause = "the others have no static role master, and automatic roles are off"
+		return nil, condition.TooFewStaticMasters.New(
+			"required", policy.MasterCount(), "eligible", len(masters), "names", names, "present", len(eligible))
 	}
-	return nil, fmt.Sprintf("%s wanted, but of the %s here %d can be one (%s): %s",
-		pluralize(policy.MasterCount(), "master"), pluralize(len(eligible), "node"), len(masters), roles.JoinNames(hostnames(masters)), cause)
+	return nil, condition.TooFewMasters.New(
+		"required", policy.MasterCount(), "eligible", len(masters), "names", names, "present", len(eligible))
 }
 
 // chooseFounders returns the masters and as many others as there is room for.
@@ -187,39 +173,39 @@ var meshRanges = []netip.Prefix{
 
 // chooseRange returns the policy's range, or the first of meshRanges that is clear of every founder's networks, of what
 // founders are told to reach, of the virtual address, and of Kubernetes's networks.
-func chooseRange(policy roles.Policy, founders []Candidate) (netip.Prefix, string) {
-	overlaps := func(r netip.Prefix) string {
-		if taken, found := roles.FindOverlap(r, policy.KubernetesNetworks()); found {
-			return fmt.Sprintf("range %s overlaps %s, which K3s uses for pods or services", r, taken)
+func chooseRange(policy roles.Policy, founders []Candidate) (netip.Prefix, condition.List) {
+	if r := policy.Range; r.IsValid() {
+		if conflict := rangeConflict(r, policy, founders); !conflict.IsZero() {
+			return netip.Prefix{}, condition.List{condition.MeshRangeRejected.New("range", r), conflict}
 		}
-		if r.Contains(policy.VIP) {
-			return fmt.Sprintf("range %s has the virtual address %s", r, policy.VIP)
-		}
-		for _, c := range founders {
-			if lan, found := roles.FindOverlap(r, c.LANs); found {
-				return fmt.Sprintf("range %s overlaps %s, a network of %s", r, lan, roles.DisplayName(c.Hostname, c.ID))
-			}
-			if i := slices.IndexFunc(c.Addresses, r.Contains); i >= 0 {
-				return fmt.Sprintf("range %s has the address %s, which %s is told to reach",
-					r, c.Addresses[i], roles.DisplayName(c.Hostname, c.ID))
-			}
-		}
-		return ""
+		return r, nil
 	}
-	if policy.Range.IsValid() {
-		if reason := overlaps(policy.Range); reason != "" {
-			return netip.Prefix{}, reason + ": choose another range, or leave it out"
-		}
-		return policy.Range, ""
-	}
-	var reason string
 	for _, r := range meshRanges {
-		if reason = overlaps(r); reason == "" {
-			return r, ""
+		if rangeConflict(r, policy, founders).IsZero() {
+			return r, nil
 		}
 	}
-	return netip.Prefix{}, fmt.Sprintf("no mesh range is clear of the founders' networks (the last tried: %s): set one",
-		reason)
+	last := meshRanges[len(meshRanges)-1]
+	return netip.Prefix{}, condition.List{condition.NoMeshRange.New("range", last), rangeConflict(last, policy, founders)}
+}
+
+// rangeConflict returns why r cannot be the mesh range, if it cannot.
+func rangeConflict(r netip.Prefix, policy roles.Policy, founders []Candidate) condition.Condition {
+	if taken, found := roles.FindOverlap(r, policy.KubernetesNetworks()); found {
+		return condition.RangeOverlapsCluster.New("range", r, "network", taken)
+	}
+	if r.Contains(policy.VIP) {
+		return condition.RangeContainsVIP.New("range", r, "address", policy.VIP)
+	}
+	for _, c := range founders {
+		if lan, found := roles.FindOverlap(r, c.LANs); found {
+			return condition.RangeOverlapsLAN.New("range", r, "network", lan, "name", c.displayName())
+		}
+		if i := slices.IndexFunc(c.Addresses, r.Contains); i >= 0 {
+			return condition.RangeContainsAddress.New("range", r, "address", c.Addresses[i], "name", c.displayName())
+		}
+	}
+	return condition.Condition{}
 }
 
 func sortedIDs(candidates []Candidate) []roles.NodeID {
@@ -231,6 +217,8 @@ func sortedIDs(candidates []Candidate) []roles.NodeID {
 	return ids
 }
 
-func hostnames(candidates []Candidate) []string {
-	return roles.SortedNames(candidates, func(c Candidate) string { return roles.DisplayName(c.Hostname, c.ID) })
+func (c Candidate) displayName() string { return roles.DisplayName(c.Hostname, c.ID) }
+
+func displayNames(candidates []Candidate) []string {
+	return roles.SortedNames(candidates, Candidate.displayName)
 }

@@ -1,10 +1,10 @@
 package planner
 
 import (
-	"fmt"
 	"net/netip"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -22,21 +22,21 @@ func withNetworksOf(p roles.Policy, candidates []Candidate) roles.Policy {
 	return p
 }
 
-// networkConflictReason says which founder would lose its network by K3s, and what to set instead; nothing when none would.
-func networkConflictReason(policy roles.Policy, founders []Candidate) string {
+// networkConflictReason returns a condition if the pod or service network would cut a founder off from an address.
+func networkConflictReason(policy roles.Policy, founders []Candidate) condition.Condition {
 	for _, c := range founders {
 		address, flag, network := policy.FindNetworkConflict(c.Addresses)
 		if flag == "" {
 			continue
 		}
-		message := fmt.Sprintf("%s is or reaches %s, and K3s would take %s for itself: no site is founded like this",
-			roles.DisplayName(c.Hostname, c.ID), address, network)
+		suggestion := "CIDR"
 		if free, found := findFreeNetwork(policy, founders); found {
-			return fmt.Sprintf("%s; set k3s.args: [%s=%s] on all machines", message, flag, free)
+			suggestion = free.String()
 		}
-		return fmt.Sprintf("%s; set %s in k3s.args on all machines to a network that nobody uses", message, flag)
+		return condition.FounderNetworkConflict.New(
+			"name", c.displayName(), "address", address, "network", network, "flag", flag, "free", suggestion)
 	}
-	return ""
+	return condition.Condition{}
 }
 
 // findFreeNetwork is one for pods or services that is clear of all that the founders are on or reach.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -22,57 +23,57 @@ func lossTimeout(s roles.State) time.Duration {
 	return min(FormationGracePeriod, s.Policy.ReplaceAfter)
 }
 
-// assessLoss returns the replacement of a master that is lost, or else why a dead one is not replaced now: "" for one that is
-// alive, and where somebody else says so.
-func (p masterSlot) assessLoss() (*roles.Replacement, string) {
+// assessLoss returns the replacement of a lost master, or else why an unreachable one is not replaced now. It returns
+// neither for a master that is alive, or whose state another step reports.
+func (p masterSlot) assessLoss() (*roles.Replacement, condition.List) {
 	dead, after := p.DeadFor(p.holder), lossTimeout(p.State)
 	if dead == 0 {
-		return nil, ""
+		return nil, nil
 	}
-	h, name := p.Health[p.holder], p.State.DisplayName(p.holder)
+	h := p.Health[p.holder]
 	successor, survivor := p.successor(), p.survivor(false)
-	reason := ""
+	blocked := condition.ReplacementBlocked.New().List()
 	switch {
 	case h.Conflict:
-		// planAddress says so.
+		return nil, nil // planAddress reports it
 	case p.State.Policy.MasterCount() == 1 || !p.State.Policy.HA:
-		reason = "it is the only master: nothing takes its place by itself; power it on, or found the site anew"
+		return nil, condition.OnlyMasterLost.New().List()
 	case h.HoldsLease:
-		reason = fmt.Sprintf("it has restarted and is not back yet; if it never will be, `muster node replace %s --yes` gives its place on", name)
-	case p.State.Epoch != nil && p.State.Epoch.Init == p.holder && p.State.CAHash() == "":
-		// superviseInit has its say first.
+		return nil, condition.RebootedMasterMissing.New("node", p.holder).List()
+	case p.isInitialising():
+		return nil, nil // superviseInit acts first
 	case !p.State.Policy.DynamicRoles && successor == "":
-		reason = fmt.Sprintf(
-			"it is dead; it would be replaced after %s, but %s, and p2p.dynamic_roles: false only reports",
-			after, p.noSuccessorReason())
+		return nil, append(condition.ReplacementDisabled.New("timeout", after).List(), p.noSuccessorReasons()...)
 	case !p.State.Policy.DynamicRoles:
-		reason = fmt.Sprintf("it is dead; %s would take its place after %s, but p2p.dynamic_roles: false only reports: `muster node replace %s --yes` does it",
-			p.State.DisplayName(successor), after, name)
+		return nil, condition.ReplacementManual.New("node", p.holder, "successor", successor, "timeout", after).List()
 	case p.restartingPeer() != "":
-		reason = fmt.Sprintf("it is dead, and is not replaced while %s restarts", p.State.DisplayName(p.restartingPeer()))
+		return nil, append(blocked, condition.MasterRebooting.New("master", p.restartingPeer()))
 	case dead < after:
-		reason = fmt.Sprintf("it has been dead for %s: power it on, or its place goes to another node after %s", wholeSeconds(dead), after)
-	case survivor == "" && p.otherVoter(true) != "" && p.ledgerQuorumBlocker() == "":
-		reason = fmt.Sprintf("it and %s were all of etcd, which stores nothing while one is missing: power it on, or `muster node remove %s --yes` lets the other go on alone",
-			p.State.DisplayName(p.otherVoter(true)), name)
-	case p.etcdBlocker() != "":
-		reason = "it is not replaced: " + p.etcdBlocker()
-	case p.removalBlocker(false) != "":
-		reason = "it is not replaced: " + p.removalBlocker(false)
+		return nil, condition.ReplacementScheduled.New("duration", dead, "timeout", after).List()
+	case survivor == "" && p.otherVoter(true) != "" && p.ledgerQuorumBlocker().IsZero():
+		return nil, condition.EtcdPairBroken.New("node", p.holder, "other", p.otherVoter(true)).List()
+	case !p.etcdBlocker().IsZero():
+		return nil, append(blocked, p.etcdBlocker())
+	case !p.removalBlocker(false).IsZero():
+		return nil, append(blocked, p.removalBlocker(false))
 	case successor == "" && survivor == "":
-		reason = "it is dead, and " + p.noSuccessorReason()
-	default:
-		return &roles.Replacement{
-			Old: p.holder, EtcdMember: h.EtcdMember, Survivor: survivor, Successor: successor, Step: roles.StepRemove,
-			Reason: fmt.Sprintf("dead for %s", after),
-		}, ""
+		return nil, append(blocked, p.noSuccessorReasons()...)
 	}
-	return nil, reason
+	return &roles.Replacement{
+		Old: p.holder, EtcdMember: h.EtcdMember, Survivor: survivor, Successor: successor, Step: roles.StepRemove,
+		Reason: fmt.Sprintf("dead for %s", after),
+	}, nil
+}
+
+// isInitialising reports whether the holder initialises the cluster and has not committed a CA hash yet.
+func (p masterSlot) isInitialising() bool {
+	return p.State.Epoch != nil && p.State.Epoch.Init == p.holder && p.State.CAHash() == ""
 }
 
 // isReplacementDue tells whether the place would be given on now if no replacement were open.
 func (p masterSlot) isReplacementDue() bool {
-	if request, requested := p.State.Requests[p.holder]; requested && RefusalReason(p.Input, p.holder, request) == "" {
+	request, requested := p.State.Requests[p.holder]
+	if requested && len(RequestBlockers(p.Input, p.holder, request)) == 0 {
 		return !p.isWaitingForTiebreaker()
 	}
 	lost, _ := p.assessLoss()
@@ -90,29 +91,25 @@ func (p masterSlot) restartingPeer() roles.NodeID {
 	return ""
 }
 
-const reasonNoEtcdQuorum = "etcd has no majority: bring another master back; if none will be, `muster ledger recover` on one with good data says what to do"
-
-// etcdBlocker says why etcd's view does not allow to call a master dead (history S13), or "".
-func (p masterSlot) etcdBlocker() string {
+// etcdBlocker returns why etcd's view does not confirm that the master is lost, if it does not. A master that only
+// gossip misses may still be a working etcd member.
+func (p masterSlot) etcdBlocker() condition.Condition {
 	h, after := p.Health[p.holder], lossTimeout(p.State)
-	switch {
-	case !p.State.HasEtcd() || h.EtcdMember == "":
-		return "" // it never was one, or was removed already and died before it came back
+	switch deadFor := min(h.EtcdDeadFor, p.ObservedFor); {
+	case !p.State.HasEtcd() || h.EtcdMember == "": // it never was a member, or was removed and has not rejoined
 	case p.survivor(false) != "":
-		return ""
 	case !h.EtcdDead && !isEtcdServing(p.Input):
-		return reasonNoEtcdQuorum
+		return condition.EtcdQuorumRequired.New()
 	case !h.EtcdDead:
-		return "etcd on another master still reaches it, or has not said"
-	case min(h.EtcdDeadFor, p.ObservedFor) < after && p.State.IsFormed():
-		return fmt.Sprintf("etcd on all other live masters has called it dead for %s, and must for %s",
-			wholeSeconds(min(h.EtcdDeadFor, p.ObservedFor)), after)
+		return condition.EtcdMemberReachable.New()
+	case deadFor < after && p.State.IsFormed():
+		return condition.EtcdLossUnconfirmed.New("duration", deadFor, "timeout", after)
 	}
-	return ""
+	return condition.Condition{}
 }
 
-// ledgerQuorumBlocker says that the masters can decide nothing with the holder, or nothing without it; "" if they can.
-func (p masterSlot) ledgerQuorumBlocker() string {
+// ledgerQuorumBlocker returns a condition if the ledger has no quorum now, or would have none without the holder.
+func (p masterSlot) ledgerQuorumBlocker() condition.Condition {
 	masters, tiebreaker := slotHolders(p.State), p.State.TiebreakerVotes()
 	others, all := tiebreaker, tiebreaker
 	for _, id := range masters {
@@ -122,23 +119,22 @@ func (p masterSlot) ledgerQuorumBlocker() string {
 			}
 		}
 	}
-	const remedy = "which is no majority: `muster ledger recover` is the way out"
 	switch {
 	case others < (len(masters)-1+tiebreaker)/2+1:
-		return fmt.Sprintf("of the %d other masters %d are alive, %s", len(masters)-1, others-tiebreaker, remedy)
+		return condition.RemovalLosesQuorum.New("online", others-tiebreaker, "total", len(masters)-1)
 	case all < (len(masters)+tiebreaker)/2+1:
-		return fmt.Sprintf("of the %d masters %d are alive, %s", len(masters), all-tiebreaker, remedy)
+		return condition.RemovalRequiresQuorum.New("online", all-tiebreaker, "total", len(masters))
 	}
-	return ""
+	return condition.Condition{}
 }
 
-// removalBlocker says why the cluster cannot do without the master now, whether somebody asks for that or not, or "".
-func (p masterSlot) removalBlocker(requested bool) string {
-	if reason := p.ledgerQuorumBlocker(); reason != "" {
-		return reason
+// removalBlocker returns why the cluster cannot do without the master now, if it cannot.
+func (p masterSlot) removalBlocker(requested bool) condition.Condition {
+	if blocker := p.ledgerQuorumBlocker(); !blocker.IsZero() {
+		return blocker
 	}
 	if !p.State.HasEtcd() || p.survivor(requested) != "" {
-		return ""
+		return condition.Condition{}
 	}
 	members, serving := 0, 0
 	for id, h := range p.Health {
@@ -155,16 +151,13 @@ func (p masterSlot) removalBlocker(requested bool) string {
 	// Its Kubernetes stops first, so the others decide the removal.
 	switch {
 	case requested && serving == 0 && p.otherVoter(true) != "":
-		return fmt.Sprintf("it and %s were all of etcd: the other goes on alone once it has been dead for %s",
-			p.State.DisplayName(p.otherVoter(true)), lossTimeout(p.State))
+		return condition.EtcdSurvivorPending.New("other", p.otherVoter(true), "timeout", lossTimeout(p.State))
 	case serving == 0:
-		return "no other master's etcd answers, so its data may be the only copy: power it on; if its disk is lost, " +
-			"`muster ledger recover` on another master says what is left"
+		return condition.LastEtcdCopy.New()
 	case p.Health[p.holder].EtcdMember != "" && serving < members/2+1:
-		return fmt.Sprintf("of the %d members of etcd %d others answer, which is no majority without it",
-			members, serving)
+		return condition.RemovalLosesEtcdQuorum.New("serving", serving, "total", members)
 	}
-	return ""
+	return condition.Condition{}
 }
 
 // survivor returns who goes on alone without a master that is dead for long enough, "" if nobody does.

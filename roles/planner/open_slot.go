@@ -3,6 +3,7 @@ package planner
 import (
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -35,11 +36,11 @@ func (p *planner) planOpenSlot() {
 	due := promotionBatchSize(p.State, len(masters))
 	switch {
 	case len(workers) < due:
-		if reason := open.describeIneligible(); reason != "" {
-			p.wait("", "a master's place is open: %s", reason)
+		if blockers := open.workerBlockers(); len(blockers) > 0 {
+			p.wait("", append(condition.MasterSlotUnfilled.New().List(), blockers...)...)
 		}
 	case !p.State.Policy.DynamicRoles:
-		p.wait("", "%s could take a master's place that is open, but p2p.dynamic_roles: false only reports: `muster reset` on it does it", p.State.DisplayName(workers[0]))
+		p.wait("", condition.PromotionDisabled.New("worker", workers[0]))
 	case slices.ContainsFunc(masters, func(id roles.NodeID) bool { return !hasJoined(p.Input, id) }):
 		// planControlPlane names it.
 	default:

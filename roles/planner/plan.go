@@ -1,7 +1,6 @@
 package planner
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -70,11 +69,11 @@ func runPass(in roles.Input) *planner {
 	in.State = in.State.Clone()
 	p := &planner{Input: in}
 	if err := in.State.Policy.Validate(); err != nil {
-		p.wait("", "the site's policy is impossible: %s", strings.ReplaceAll(err.Error(), "\n", "; "))
+		p.wait("", invalidPolicy(err))
 		return p
 	}
 	if !in.State.Policy.Range.IsValid() {
-		p.wait("", "the site's policy has no address range")
+		p.wait("", condition.PolicyWithoutRange.New())
 		return p
 	}
 	masters := desiredMasters(p.State)
@@ -95,6 +94,10 @@ func runPass(in roles.Input) *planner {
 	return p
 }
 
+func invalidPolicy(err error) condition.Condition {
+	return condition.PolicyInvalid.New("error", strings.ReplaceAll(err.Error(), "\n", "; "))
+}
+
 // planner is one pass of Next: who decides is its method, who only asks is a function of what is known. State takes
 // every decision as it is made, so that later ones build on it.
 type planner struct {
@@ -107,8 +110,11 @@ func (p *planner) decide(d roles.Decision) {
 	p.State.ApplyInPlace(d)
 }
 
-func (p *planner) wait(id roles.NodeID, format string, args ...any) {
-	p.Waiting = append(p.Waiting, condition.Untyped.New("text", fmt.Sprintf(format, args...)).About(string(id)))
+// wait records conditions about a member, or about the site if id is empty.
+func (p *planner) wait(id roles.NodeID, conditions ...condition.Condition) {
+	for _, c := range conditions {
+		p.Waiting = append(p.Waiting, c.About(string(id)))
+	}
 }
 
 func (p *planner) slot(holder roles.NodeID) masterSlot { return masterSlot{p.Input, holder} }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -46,14 +47,13 @@ func (p *planner) continueReplacement(r roles.Replacement) {
 		case p.State.CAHash() == "":
 			p.decide(roles.AdvanceReplacement{Old: r.Old})
 		case p.IsAlive(r.Old) && !p.Health[r.Old].Stopped:
-			p.wait(r.Old, "it leaves its place (%s): its Kubernetes has to stop first", r.Reason)
+			p.wait(r.Old, condition.RemovalAwaitsStop.New("reason", r.Reason))
 		case r.Survivor == "" && survivor != "":
 			p.decide(roles.SetEtcdMember{Old: r.Old, EtcdMember: p.Health[r.Old].EtcdMember, Survivor: survivor})
 		case r.Survivor != "" && !p.IsAlive(r.Survivor):
-			p.wait(r.Old, "it leaves its place (%s), and %s, which alone has etcd's data, is dead: power it on",
-				r.Reason, p.State.DisplayName(r.Survivor))
+			p.wait(r.Old, condition.SurvivorUnreachable.New("reason", r.Reason, "survivor", r.Survivor))
 		default:
-			p.wait(r.Old, "it leaves its place (%s): a master takes it out of the cluster", r.Reason)
+			p.wait(r.Old, condition.RemovalInProgress.New("reason", r.Reason))
 		}
 	case roles.StepRemoved:
 		p.transferRole(r)
@@ -73,8 +73,7 @@ func (p *planner) continueReplacement(r roles.Replacement) {
 		}
 		for _, id := range slotHolders(p.State) {
 			if id != r.Successor && p.DeadFor(id) > 0 && p.Health[id].EtcdMember != "" {
-				p.wait(id, "%s cannot join etcd while it is away: power it on, or `muster node remove %s --yes`",
-					p.State.DisplayName(r.Successor), p.State.DisplayName(id))
+				p.wait(id, condition.SuccessorBlocked.New("successor", r.Successor, "node", id))
 			}
 		}
 	}
@@ -110,21 +109,29 @@ func (p *planner) surplusMaster() (last roles.NodeID) {
 }
 
 func (p *planner) planSurplus() {
-	last, wanted := p.surplusMaster(), pluralize(p.State.Policy.MasterCount(), "master")
+	last, wanted := p.surplusMaster(), p.State.Policy.MasterCount()
 	if last == "" {
 		return
 	}
-	switch reason := RefusalReason(p.Input, last, roles.RequestRemove); {
+	blocked := condition.DemotionBlocked.New("total", wanted)
+	switch blockers := RequestBlockers(p.Input, last, roles.RequestRemove); {
 	case p.slot(last).isWaitingForTiebreaker():
-		p.wait(last, "it becomes a worker, for the site is to have %s, once the others have a third vote", wanted)
-	case reason != "":
-		p.wait(last, "it is to become a worker, for the site is to have %s: %s", wanted, reason)
+		p.wait(last, blocked, condition.TiebreakerRequired.New())
+	case len(blockers) > 0:
+		p.wait(last, append(blocked.List(), blockers...)...)
 	default:
 		p.decide(roles.OpenReplacement{Replacement: roles.Replacement{
 			Old: last, EtcdMember: p.Health[last].EtcdMember, Step: roles.StepRemove,
-			Reason: fmt.Sprintf("the site has %s now", wanted),
+			Reason: fmt.Sprintf("the site has %s now", pluralize(wanted, "master")),
 		}})
 	}
+}
+
+func pluralize(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // superviseMaster gives the place of a dead master on, when both views call it dead and nothing is at risk, and else
@@ -137,25 +144,23 @@ func (p *planner) superviseMaster(id roles.NodeID) {
 		p.repairMaster(id)
 		return
 	}
-	switch lost, reason := p.slot(id).assessLoss(); {
-	case lost != nil:
+	lost, reasons := p.slot(id).assessLoss()
+	if lost != nil {
 		p.decide(roles.OpenReplacement{Replacement: *lost})
-	case reason != "":
-		p.wait(id, "%s", reason)
 	}
+	p.wait(id, reasons...)
 }
 
 // repairMaster has a master whose datastore is damaged join anew, where the others have the data and can decide without it.
 // The only master says itself what helps.
 func (p *planner) repairMaster(id roles.NodeID) {
-	const corrupt = "its datastore is damaged"
 	generation := p.State.RoleGenerations[id]
 	switch {
 	case len(slotHolders(p.State)) == 1 || generation.Cleared < generation.N:
-	case p.slot(id).removalBlocker(false) != "":
-		p.wait(id, "%s, and it joins anew once the others serve: %s", corrupt, reasonNoEtcdQuorum)
+	case !p.slot(id).removalBlocker(false).IsZero():
+		p.wait(id, condition.RejoinBlocked.New(), condition.EtcdQuorumRequired.New())
 	default:
-		p.decide(roles.RejoinMaster{ID: id, Reason: corrupt})
+		p.decide(roles.RejoinMaster{ID: id, Reason: "its datastore is damaged"})
 	}
 }
 
@@ -167,8 +172,7 @@ func (p *planner) superviseSuccessor(r roles.Replacement) {
 	case p.DeadFor(r.Successor) > 0:
 		p.superviseMaster(r.Successor)
 	default:
-		p.wait(r.Successor, "it takes the place of %s, and is not a Ready master yet (`muster node replace %s --yes` gives the place to another)",
-			p.State.DisplayName(r.Old), p.State.DisplayName(r.Successor))
+		p.wait(r.Successor, condition.SuccessorJoining.New("old", r.Old, "node", r.Successor))
 	}
 }
 
@@ -209,7 +213,8 @@ func isEtcdServing(in roles.Input) bool {
 
 // isReadyVoter tells whether a master is all that a master is: a voter, and Ready.
 func isReadyVoter(in roles.Input, id roles.NodeID) bool {
-	return in.Health[id].Voter && (!in.State.Policy.Kubernetes || in.State.CAHash() != "" && notReadyReason(in, id) == "")
+	ready := in.State.CAHash() != "" && notReadyReason(in, id).IsZero()
+	return in.Health[id].Voter && (ready || !in.State.Policy.Kubernetes)
 }
 
 // isJoinBlocked tells whether another master is lost for good while a successor joins. Nobody joins an etcd that misses a

@@ -2,9 +2,9 @@ package planner
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -18,12 +18,13 @@ func (p *planner) planRequest(id roles.NodeID) {
 		p.decide(roles.DropRequest{ID: id})
 		return
 	}
+	blocked := condition.RequestBlocked.New("request", request)
 	if p.State.Roles[id].IsMaster() && p.slot(id).isWaitingForTiebreaker() {
-		p.wait(id, "a request to %s it waits until the other master has the third vote", request)
+		p.wait(id, blocked, condition.TiebreakerRequired.New())
 		return
 	}
-	if reason := RefusalReason(p.Input, id, request); reason != "" {
-		p.wait(id, "a request to %s it is refused: %s", request, reason)
+	if blockers := RequestBlockers(p.Input, id, request); len(blockers) > 0 {
+		p.wait(id, append(blocked.List(), blockers...)...)
 		return
 	}
 	if r := p.State.Replacement; r != nil && (r.Step != roles.StepJoin || r.Successor != id) {
@@ -42,29 +43,29 @@ func (p *planner) planRequest(id roles.NodeID) {
 	p.decide(roles.OpenReplacement{Replacement: r})
 }
 
-// RefusalReason says why what is asked for a node cannot be done now, "" if it can.
-func RefusalReason(in roles.Input, id roles.NodeID, request roles.Request) string {
+// RequestBlockers returns why a request for a node cannot be carried out now, or nothing if it can.
+func RequestBlockers(in roles.Input, id roles.NodeID, request roles.Request) condition.List {
 	s, role, p := in.State, in.State.Roles[id], masterSlot{in, id}
 	holds := slices.Contains(slotHolders(s), id)
 	switch {
 	case !s.IsMember(id):
-		return "it is not a member of the site"
+		return condition.NotMember.New().List()
 	case in.Health[id].HoldsLease && in.IsAlive(id) && holds:
-		return "it restarts now: wait until it is back"
+		return condition.MasterRebooting.New("master", id).List()
 	case holds && p.restartingPeer() != "":
-		return fmt.Sprintf("%s restarts: wait until it is back", s.DisplayName(p.restartingPeer()))
+		return condition.MasterRebooting.New("master", p.restartingPeer()).List()
 	case request == roles.RequestReplace && !role.IsMaster():
-		return fmt.Sprintf("it is %s, and only a master is replaced", cmp.Or(string(role), "without a role"))
+		return condition.NotMaster.New("role", cmp.Or(role, "none")).List()
 	case !holds:
-		return ""
+		return nil
 	case len(slotHolders(s)) == 1:
-		return "it is the only master: the cluster would go with it"
-	case s.Epoch != nil && s.Epoch.Init == id && s.CAHash() == "":
-		return "it is initialising the cluster"
-	case p.removalBlocker(true) != "":
-		return p.removalBlocker(true)
+		return condition.LastMaster.New().List()
+	case p.isInitialising():
+		return condition.InitMasterBusy.New().List()
+	case !p.removalBlocker(true).IsZero():
+		return p.removalBlocker(true).List()
 	case request == roles.RequestReplace && p.successor() == "" && p.survivor(true) == "":
-		return p.noSuccessorReason()
+		return p.noSuccessorReasons()
 	}
-	return ""
+	return nil
 }

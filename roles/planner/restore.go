@@ -1,6 +1,9 @@
 package planner
 
-import "github.com/muster-edge/muster/roles"
+import (
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
+)
 
 // planRestore ends a restore that is through, and reports whether one is under way.
 func (p *planner) planRestore() bool {
@@ -11,11 +14,9 @@ func (p *planner) planRestore() bool {
 	case r.Step == roles.RestoreCancelling, r.Step == roles.RestoreServing && p.IsAlive(r.Node): // else it may be lost
 		p.decide(roles.FinishRestore{N: r.N})
 	case p.IsAlive(r.Node):
-		p.wait("", "the cluster goes back to the snapshot %s of %s (`muster cluster restore --cancel` calls that off)",
-			r.Snapshot, p.State.DisplayName(r.Node))
+		p.wait("", condition.ClusterRestoring.New("snapshot", r.Snapshot, "master", r.Node))
 	default:
-		p.wait("", "the cluster goes back to a snapshot of %s, which is away: power it on, or `muster cluster restore --cancel` on another master",
-			p.State.DisplayName(r.Node))
+		p.wait("", condition.RestoreSourceUnreachable.New("master", r.Node))
 	}
 	return true
 }

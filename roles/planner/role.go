@@ -1,9 +1,9 @@
 package planner
 
 import (
-	"fmt"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -71,26 +71,26 @@ func (p *planner) planRoles(members []roles.Member, masters []roles.NodeID) {
 }
 
 func (p *planner) planRole(m roles.Member, masters []roles.NodeID, init roles.NodeID) {
+	if blockers := roleBlockers(p.Input, m, masters); len(blockers) > 0 {
+		p.wait(m.ID, blockers...)
+		return
+	}
 	current := p.State.Roles[m.ID]
 	wanted, reason := desiredRole(p.Input, m, masters, init)
 	switch {
-	case wanted == roles.None:
-		p.wait(m.ID, "%s", reason)
 	case current == roles.None, current == roles.MasterHA && wanted == roles.MasterInit:
 		p.decide(roles.AssignRole{ID: m.ID, From: current, Role: wanted, Reason: reason})
 	case current == roles.Master && wanted == roles.MasterInit:
 		p.planEtcdMigration(m.ID)
 	case current != wanted:
-		p.wait(m.ID,
-			"it is %s and should be %s (%s), but no role changes while a node holds cluster data: reset the node",
-			current, wanted, reason)
+		p.wait(m.ID, condition.RoleChangeRequiresReset.New("role", current, "wanted", wanted, "reason", reason))
 	}
 }
 
 // planEtcdMigration lets others join the only master once its K3s has turned SQLite into etcd.
 func (p *planner) planEtcdMigration(id roles.NodeID) {
 	if p.State.IsMigratingToEtcd() && !p.Health[id].EtcdServing {
-		p.wait(id, "other masters join once its K3s has turned SQLite into etcd, for which it restarts in its turn")
+		p.wait(id, condition.EtcdMigrationPending.New())
 		return
 	}
 	p.decide(roles.AssignRole{
@@ -98,61 +98,78 @@ func (p *planner) planEtcdMigration(id roles.NodeID) {
 	})
 }
 
-// desiredRole returns the role that a member should have and why, or None and why it gets none. A master's place is its
-// own for as long as it is a member, whatever its configuration says later.
-func desiredRole(in roles.Input, m roles.Member, masters []roles.NodeID, init roles.NodeID) (roles.Role, string) {
+// roleBlockers returns why a member gets no role, or not its static role. A master keeps its slot for as long as it is
+// a member, even if its configuration changes.
+func roleBlockers(in roles.Input, m roles.Member, masters []roles.NodeID) condition.List {
 	s := in.State
-	current := s.Roles[m.ID]
-	holds := slices.Contains(masters, m.ID)
+	current, holds := s.Roles[m.ID], slices.Contains(masters, m.ID)
+	unassignedFounder := current == roles.None && slices.Contains(s.FoundingMasters, m.ID)
 	switch {
 	case m.StaticRole == roles.Worker && current.IsMaster():
-		return roles.None,
-			fmt.Sprintf("static role worker refused: it is %s and holds cluster data; reset the node", current)
-	case m.StaticRole == roles.Worker && slices.Contains(s.FoundingMasters, m.ID) && current == roles.None:
-		return roles.None, "static role worker refused: it founded the site as a master"
-	case m.StaticRole != roles.None && m.StaticRole != roles.Worker && m.StaticRole != roles.Master:
-		return roles.None, fmt.Sprintf("static role %q refused: there are master and worker", m.StaticRole)
-	case !s.Policy.Auto && m.StaticRole == roles.None && !holds && current == roles.None:
-		return roles.None, "no role: automatic roles are off (p2p.auto.enable: false) and it has no static role"
+		return condition.StaticWorkerIsMaster.New("role", current).List()
+	case m.StaticRole == roles.Worker && unassignedFounder:
+		return condition.StaticWorkerIsFounder.New().List()
+	case !slices.Contains([]roles.Role{roles.None, roles.Worker, roles.Master}, m.StaticRole):
+		return condition.StaticRoleUnknown.New("role", m.StaticRole).List()
+	case holds:
+		return nil
+	case m.StaticRole == roles.Master:
+		return staticMasterBlockers(in, m, masters)
+	case !s.Policy.Auto && m.StaticRole == roles.None && current == roles.None:
+		return condition.StaticRoleRequired.New().List()
+	case isLastChance(s, m) && !s.IsTrusted(m):
+		return append(condition.MasterSlotUnfilled.New().List(), promotionBlockers(in, m)...)
+	case isLastChance(s, m) && isEligible(in, m):
+		return nil
+	case unassignedFounder:
+		return condition.FoundingMasterSurplus.New("total", s.Policy.MasterCount()).List()
 	}
+	return nil
+}
 
+// staticMasterBlockers returns why a member with the static role master cannot fill a master slot now.
+func staticMasterBlockers(in roles.Input, m roles.Member, masters []roles.NodeID) condition.List {
+	s := in.State
+	switch isWorker := s.Roles[m.ID] == roles.Worker; {
+	case isWorker && s.Policy.DynamicRoles && s.Policy.HA:
+		return condition.StaticMasterStandby.New().List()
+	case isWorker:
+		return condition.StaticMasterIsWorker.New().List()
+	case !hasOpenSlot(s):
+		return condition.StaticMasterSurplus.New("total", s.Policy.MasterCount(), "masters", condition.IDs(masters)).List()
+	case !isEligible(in, m):
+		return append(condition.MasterSlotUnfilled.New().List(), promotionBlockers(in, m)...)
+	case s.Policy.Kubernetes && s.CAHash() == "":
+		return condition.StaticMasterAwaitsInit.New().List()
+	}
+	return nil
+}
+
+// isLastChance reports whether a new member must fill an open master slot now or never: without dynamic roles, a worker
+// is not promoted later.
+func isLastChance(s roles.State, m roles.Member) bool {
+	return s.Roles[m.ID] == roles.None && m.StaticRole == roles.None && !s.Policy.DynamicRoles && canFillSlot(s)
+}
+
+// desiredRole returns the role of a member that has no [roleBlockers], and the reason to record with it.
+func desiredRole(in roles.Input, m roles.Member, masters []roles.NodeID, init roles.NodeID) (roles.Role, string) {
 	reasonOr := func(automatic string) string {
 		if m.StaticRole != roles.None {
 			return "static role"
 		}
 		return automatic
 	}
-	// Without dynamic roles a worker stays one, so only a new node can fill an open place.
-	lastChance := current == roles.None && m.StaticRole == roles.None && !s.Policy.DynamicRoles && canFillSlot(s)
-	switch {
-	case holds && !s.Policy.HA:
+	switch holds := slices.Contains(masters, m.ID); {
+	case holds && !in.State.Policy.HA:
 		return roles.Master, reasonOr("the only master")
 	case holds && m.ID == init:
 		return roles.MasterInit, reasonOr("initialises the cluster")
 	case holds:
 		return roles.MasterHA, reasonOr("founding master")
-	case current == roles.Worker && m.StaticRole == roles.Master && s.Policy.DynamicRoles && s.Policy.HA:
-		return roles.None,
-			"static role master: it is a worker, and is the first to take a master's place that comes free"
-	case current == roles.Worker && m.StaticRole == roles.Master:
-		return roles.None, "static role master refused: it is a worker already; reset the node"
-	case m.StaticRole == roles.Master && hasOpenSlot(s) && ineligibleReason(in, m) != "":
-		return roles.None, "static role master: a place is open, but " + ineligibleReason(in, m)
-	case m.StaticRole == roles.Master && hasOpenSlot(s) && s.Policy.Kubernetes && s.CAHash() == "":
-		return roles.None, "static role master: a place is open, and is given once the cluster is initialised"
-	case m.StaticRole == roles.Master && hasOpenSlot(s):
-		return roles.MasterHA, "static role, a master's place was open"
-	case lastChance && !s.IsTrusted(m):
-		return roles.None, "a master's place is open, but " + reasonUnapproved
-	case lastChance && ineligibleReason(in, m) == "":
-		return roles.MasterHA, "a master's place was open"
 	case m.StaticRole == roles.Master:
-		return roles.None, fmt.Sprintf("static role master refused: the site has its %s (%s)",
-			pluralize(s.Policy.MasterCount(), "master"), roles.JoinNames(displayNames(s, masters)))
-	case current == roles.None && slices.Contains(s.FoundingMasters, m.ID):
-		return roles.None, fmt.Sprintf("it founded the site as a master, but only %s asked",
-			pluralize(s.Policy.MasterCount(), "master"))
-	default:
-		return roles.Worker, reasonOr("masters are chosen at genesis")
+		return roles.MasterHA, "static role, a master's place was open"
+	case isLastChance(in.State, m) && isEligible(in, m):
+		return roles.MasterHA, "a master's place was open"
 	}
+	return roles.Worker, reasonOr("masters are chosen at genesis")
 }

@@ -2,11 +2,9 @@ package planner
 
 import (
 	"cmp"
-	"fmt"
-	"maps"
 	"slices"
-	"strings"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -61,49 +59,45 @@ func canPromote(in roles.Input, m roles.Member) bool {
 	_, overlaps := roles.FindOverlap(s.Policy.Range, h.LANs)
 	return !m.Removed && s.Roles[m.ID] == roles.Worker && addressed && s.Names[m.ID] != "" && !requested && !overlaps &&
 		m.StaticRole != roles.Worker && (s.Policy.Auto || m.StaticRole == roles.Master) &&
-		in.IsAlive(m.ID) && !h.Conflict && !h.HoldsLease && !h.NoFacts && ineligibleReason(in, m) == ""
+		in.IsAlive(m.ID) && !h.Conflict && !h.HoldsLease && !h.NoFacts && isEligible(in, m)
 }
 
-// ineligibleReason says what keeps a member from serving beside the masters that there are, "" if nothing does.
-func ineligibleReason(in roles.Input, m roles.Member) string {
-	switch h := in.Health[m.ID]; {
-	case !in.State.IsTrusted(m):
-		return reasonUnapproved
-	case h.SettingsMismatch || h.DatastoreMismatch:
-		return reasonSettingsMismatch
-	case h.Outdated:
-		return reasonOutdated
-	}
-	return ""
-}
+func isEligible(in roles.Input, m roles.Member) bool { return len(promotionBlockers(in, m)) == 0 }
 
-const (
-	reasonUnapproved       = "it is not approved for promotion. If the machine is yours, run `muster node approve NODE` on a master"
-	reasonSettingsMismatch = "its configuration gives K3s other settings than all servers share, or another datastore (docs/operations.md)"
-	reasonOutdated         = "one of its two images has a version of Muster that this site is past: bring it to a newer image"
-)
-
-// describeIneligible says which live workers could be masters if they were as those are, "" if there are none.
-func (p masterSlot) describeIneligible() string {
-	all := map[string][]roles.NodeID{}
-	for _, m := range p.State.ActiveMembers() {
-		if m.ID != p.holder && p.State.Roles[m.ID] == roles.Worker && p.IsAlive(m.ID) {
-			if reason := ineligibleReason(p.Input, m); reason != "" {
-				all[reason] = append(all[reason], m.ID)
-			}
+// promotionBlockers returns what keeps members from serving alongside the current masters, one condition per cause.
+func promotionBlockers(in roles.Input, members ...roles.Member) (blockers condition.List) {
+	var unapproved, mismatched, outdated []string
+	for _, m := range members {
+		switch h := in.Health[m.ID]; {
+		case !in.State.IsTrusted(m):
+			unapproved = append(unapproved, string(m.ID))
+		case h.SettingsMismatch || h.DatastoreMismatch:
+			mismatched = append(mismatched, string(m.ID))
+		case h.Outdated:
+			outdated = append(outdated, string(m.ID))
 		}
 	}
-	var messages []string
-	for _, reason := range slices.Sorted(maps.Keys(all)) {
-		messages = append(messages, fmt.Sprintf("%s: %s", roles.JoinNames(displayNames(p.State, all[reason])), reason))
+	if len(unapproved) > 0 {
+		blockers = append(blockers, condition.PromotionRequiresApproval.New("nodes", unapproved))
 	}
-	return strings.Join(messages, "; ")
+	if len(mismatched) > 0 {
+		blockers = append(blockers, condition.PromotionRequiresSettings.New("nodes", mismatched))
+	}
+	if len(outdated) > 0 {
+		blockers = append(blockers, condition.PromotionRequiresUpgrade.New("nodes", outdated))
+	}
+	return blockers
 }
 
-// noSuccessorReason says that no worker may take the place.
-func (p masterSlot) noSuccessorReason() string {
-	if reason := p.describeIneligible(); reason != "" {
-		return "no live worker may take its place: " + reason
-	}
-	return "no live worker may take its place"
+// workerBlockers returns the [promotionBlockers] of the live workers.
+func (p masterSlot) workerBlockers() condition.List {
+	workers := slices.DeleteFunc(p.State.ActiveMembers(), func(m roles.Member) bool {
+		return m.ID == p.holder || p.State.Roles[m.ID] != roles.Worker || !p.IsAlive(m.ID)
+	})
+	return promotionBlockers(p.Input, workers...)
+}
+
+// noSuccessorReasons returns that no worker can fill the slot, and why.
+func (p masterSlot) noSuccessorReasons() condition.List {
+	return append(condition.NoSuccessor.New().List(), p.workerBlockers()...)
 }

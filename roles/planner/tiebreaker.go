@@ -3,6 +3,7 @@ package planner
 import (
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -27,10 +28,11 @@ func (p *planner) planTiebreaker() {
 	switch {
 	case sameStore && !now.Exposed:
 	case sameStore && needed:
-		p.wait("", "a former master knows the key of the third vote. The vote is replaced once both masters are online")
+		p.wait("", condition.TiebreakerKeyExposed.New())
+	case needed && next.Witness != "":
+		p.wait("", condition.TiebreakerMovesToWitness.New())
 	case needed:
-		_, what := next.Describe(p.State)
-		p.wait("", "%s once both masters are there", what)
+		p.wait("", condition.TiebreakerMovesToMaster.New("master", next.StoreNode))
 	default:
 		p.decide(next)
 	}

@@ -1,0 +1,149 @@
+package condition
+
+// Conditions of a master that is unreachable.
+var (
+	OnlyMasterLost = define(Definition{
+		Code: "OnlyMasterLost", Severity: Error,
+		Message: "The only master is lost, and is not replaced automatically.",
+		Remedy:  "Power it on, or found the site again.",
+	})
+	RebootedMasterMissing = define(Definition{
+		Code: "RebootedMasterMissing", Severity: Pending,
+		Message: "The master has rebooted and is not back yet.",
+		Remedy:  "If it is permanently lost, run `muster node replace {@node} --yes`.",
+	})
+	ReplacementScheduled = define(Definition{
+		Code: "ReplacementScheduled", Severity: Warning,
+		Message: "The master has been unreachable for {duration}. After {timeout} another node is promoted to " +
+			"replace it.",
+		Remedy: "Check its power and its network.",
+	})
+	ReplacementManual = define(Definition{
+		Code: "ReplacementManual", Severity: Warning,
+		Message: "The master is unreachable. {@successor} would replace it after {timeout}, but p2p.dynamic_roles is " +
+			"false.",
+		Remedy: "Run `muster node replace {@node} --yes`.",
+	})
+	ReplacementDisabled = define(Definition{
+		Code: "ReplacementDisabled", Severity: Warning,
+		Message: "The master is unreachable. It would be replaced after {timeout}, but p2p.dynamic_roles is false.",
+	})
+	ReplacementBlocked = define(Definition{
+		Code: "ReplacementBlocked", Severity: Warning,
+		Message: "The master is unreachable and cannot be replaced now.",
+	})
+	EtcdPairBroken = define(Definition{
+		Code: "EtcdPairBroken", Severity: Error,
+		Message: "The master is unreachable. It and {@other} were the only etcd members, so etcd accepts no writes.",
+		Remedy:  "Power it on, or run `muster node remove {@node} --yes` to continue with the other master alone.",
+	})
+)
+
+// Conditions of a replacement or removal that is requested or in progress.
+var (
+	RequestBlocked = define(Definition{
+		Code: "RequestBlocked", Severity: Warning,
+		Message: "The {request} request for the node is blocked.",
+	})
+	DemotionBlocked = define(Definition{
+		Code: "DemotionBlocked", Severity: Warning,
+		Message: "The master is to become a worker, because the site's master count is {total}. That is blocked.",
+	})
+	RejoinBlocked = define(Definition{
+		Code: "RejoinBlocked", Severity: Error,
+		Message: "The master's datastore is corrupt. It rejoins the cluster once the other masters serve it.",
+	})
+	RemovalAwaitsStop = define(Definition{
+		Code: "RemovalAwaitsStop", Severity: Pending,
+		Message: "The node is leaving its role ({reason}). Kubernetes must stop on it first.",
+	})
+	RemovalInProgress = define(Definition{
+		Code: "RemovalInProgress", Severity: Pending,
+		Message: "The node is leaving its role ({reason}). A master is removing it from the cluster.",
+	})
+	SurvivorUnreachable = define(Definition{
+		Code: "SurvivorUnreachable", Severity: Error,
+		Message: "The node is leaving its role ({reason}), but {@survivor} has the only copy of etcd's data and is " +
+			"unreachable.",
+		Remedy: "Power {@survivor} on.",
+	})
+	SuccessorJoining = define(Definition{
+		Code: "SuccessorJoining", Severity: Pending,
+		Message: "The node replaces {@old}, and is not a Ready master yet.",
+		Remedy:  "To promote another node instead, run `muster node replace {@node} --yes`.",
+	})
+	SuccessorBlocked = define(Definition{
+		Code: "SuccessorBlocked", Severity: Error,
+		Message: "{@successor} cannot join etcd while this master is unreachable.",
+		Remedy:  "Power it on, or run `muster node remove {@node} --yes`.",
+	})
+)
+
+// Reasons why a node cannot be replaced or removed now. They accompany a condition above, or explain a refusal.
+var (
+	NotMaster = define(Definition{
+		Code: "NotMaster", Severity: Warning,
+		Message: "Only a master can be replaced, and the node's role is {role}.",
+	})
+	LastMaster = define(Definition{
+		Code: "LastMaster", Severity: Warning,
+		Message: "The node is the only master, so the cluster would be lost with it.",
+	})
+	InitMasterBusy = define(Definition{
+		Code: "InitMasterBusy", Severity: Pending,
+		Message: "The node is initialising the cluster.",
+	})
+	MasterRebooting = define(Definition{
+		Code: "MasterRebooting", Severity: Pending,
+		Message: "{@master} is rebooting.",
+		Remedy:  "Wait until it is back.",
+	})
+	NoSuccessor = define(Definition{
+		Code: "NoSuccessor", Severity: Warning,
+		Message: "No online worker can replace the master.",
+	})
+	TiebreakerRequired = define(Definition{
+		Code: "TiebreakerRequired", Severity: Pending,
+		Message: "The remaining masters need a tiebreaker first.",
+	})
+	EtcdQuorumRequired = define(Definition{
+		Code: "EtcdQuorumRequired", Severity: Error,
+		Message: "The etcd cluster has no quorum.",
+		Remedy: "Bring another master back. If none will return, run `muster ledger recover` on a master with " +
+			"intact data.",
+	})
+	EtcdMemberReachable = define(Definition{
+		Code: "EtcdMemberReachable", Severity: Pending,
+		Message: "The etcd member on another master still reaches the node, or has not reported yet.",
+	})
+	EtcdLossUnconfirmed = define(Definition{
+		Code: "EtcdLossUnconfirmed", Severity: Pending,
+		Message: "The etcd members on all other online masters have reported the node unreachable for {duration}. " +
+			"{timeout} is required.",
+	})
+	EtcdSurvivorPending = define(Definition{
+		Code: "EtcdSurvivorPending", Severity: Pending,
+		Message: "The node and {@other} were the only etcd members. The other master continues alone once the node " +
+			"has been unreachable for {timeout}.",
+	})
+	LastEtcdCopy = define(Definition{
+		Code: "LastEtcdCopy", Severity: Error,
+		Message: "No other master's etcd responds, so the node may have the only copy of the data.",
+		Remedy: "Power it on. If its disk is lost, run `muster ledger recover` on another master to see what " +
+			"remains.",
+	})
+	RemovalRequiresQuorum = define(Definition{
+		Code: "RemovalRequiresQuorum", Severity: Error,
+		Message: "{online} of {total} masters are online, which is not a quorum.",
+		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
+	})
+	RemovalLosesQuorum = define(Definition{
+		Code: "RemovalLosesQuorum", Severity: Error,
+		Message: "{online} of the {total} other masters are online, which is not a quorum.",
+		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
+	})
+	RemovalLosesEtcdQuorum = define(Definition{
+		Code: "RemovalLosesEtcdQuorum", Severity: Warning,
+		Message: "Without the node, {serving} of {total} etcd members respond, which is not a quorum.",
+	})
+)

@@ -1,0 +1,275 @@
+package condition
+
+// Conditions of the site's policy, and of the assignment of addresses and names.
+var (
+	PolicyInvalid = define(Definition{
+		Code: "PolicyInvalid", Severity: Error,
+		Message: "The site policy is invalid: {error}.",
+	})
+	PolicyWithoutRange = define(Definition{
+		Code: "PolicyWithoutRange", Severity: Error,
+		Message: "The site policy has no mesh range.",
+	})
+	IdentityConflict = define(Definition{
+		Code: "IdentityConflict", Severity: Error,
+		Message: "Two running machines use the node's identity key.",
+		Remedy:  "Stop one of them, or wipe its state directory to give it a new identity.",
+	})
+	FactsPending = define(Definition{
+		Code: "FactsPending", Severity: Pending,
+		Message: "No facts have been received from the node yet.",
+	})
+	MeshRangeOverlap = define(Definition{
+		Code: "MeshRangeOverlap", Severity: Warning,
+		Message: "The node's network {network} overlaps the mesh range {range}. It cannot reach addresses that are " +
+			"in both.",
+	})
+	AddressBlockedByOverlap = define(Definition{
+		Code: "AddressBlockedByOverlap", Severity: Error,
+		Message: "The node gets no address, because its network {network} overlaps the mesh range {range}. The range " +
+			"was chosen when the site was founded.",
+		Remedy: "Move the node to another network.",
+	})
+	AddressUnavailable = define(Definition{
+		Code: "AddressUnavailable", Severity: Error,
+		Message: "The node gets no address: {error}.",
+	})
+	AddressRequiresApproval = define(Definition{
+		Code: "AddressRequiresApproval", Severity: Error,
+		Message: "The node gets no address, because the rest of {range} is reserved for approved nodes.",
+		Remedy:  "If the machine is yours, run `muster node approve {id}` on a master.",
+	})
+	DecisionPending = define(Definition{
+		Code: "DecisionPending", Severity: Pending,
+		Message: "The coordinator has not yet committed the node's {decisions}.",
+		Causes:  []Code{QuorumLost},
+	})
+)
+
+// Conditions of the assignment of roles.
+var (
+	StaticRoleUnknown = define(Definition{
+		Code: "StaticRoleUnknown", Severity: Error,
+		Message: "The static role \"{role}\" is unknown.",
+		Remedy:  "Use master or worker.",
+	})
+	StaticRoleRequired = define(Definition{
+		Code: "StaticRoleRequired", Severity: Error,
+		Message: "The node gets no role, because p2p.auto.enable is false and it has no static role.",
+	})
+	StaticWorkerIsMaster = define(Definition{
+		Code: "StaticWorkerIsMaster", Severity: Warning,
+		Message: "The static role worker is refused, because the node has the role {role} and holds cluster data.",
+		Remedy:  "Run `muster reset` on it.",
+	})
+	StaticWorkerIsFounder = define(Definition{
+		Code: "StaticWorkerIsFounder", Severity: Error,
+		Message: "The static role worker is refused, because the node founded the site as a master.",
+	})
+	StaticMasterIsWorker = define(Definition{
+		Code: "StaticMasterIsWorker", Severity: Warning,
+		Message: "The static role master is refused, because the node is already a worker.",
+		Remedy:  "Run `muster reset` on it.",
+	})
+	StaticMasterStandby = define(Definition{
+		Code: "StaticMasterStandby", Severity: Warning,
+		Message: "The node has the static role master, but is a worker. It is promoted first when a master slot " +
+			"opens.",
+	})
+	StaticMasterAwaitsInit = define(Definition{
+		Code: "StaticMasterAwaitsInit", Severity: Pending,
+		Message: "The node has the static role master. It fills an open master slot once the cluster is initialised.",
+	})
+	StaticMasterSurplus = define(Definition{
+		Code: "StaticMasterSurplus", Severity: Error,
+		Message: "The static role master is refused, because all master slots ({total}) are filled by {@masters}.",
+	})
+	FoundingMasterSurplus = define(Definition{
+		Code: "FoundingMasterSurplus", Severity: Error,
+		Message: "The node founded the site as a master, but all master slots ({total}) are filled.",
+	})
+	RoleChangeRequiresReset = define(Definition{
+		Code: "RoleChangeRequiresReset", Severity: Warning,
+		Message: "The node has the role {role} and should have {wanted} ({reason}). A role cannot change while the " +
+			"node holds cluster data.",
+		Remedy: "Run `muster reset` on it.",
+	})
+	EtcdMigrationPending = define(Definition{
+		Code: "EtcdMigrationPending", Severity: Pending,
+		Message: "Other masters can join once this master has migrated its datastore from SQLite to etcd. K3s " +
+			"restarts for that when it gets the restart lease.",
+	})
+	MasterSlotUnfilled = define(Definition{
+		Code: "MasterSlotUnfilled", Severity: Warning,
+		Message: "A master slot is open, but a node that could fill it is not eligible.",
+	})
+	PromotionRequiresApproval = define(Definition{
+		Code: "PromotionRequiresApproval", Severity: Warning,
+		Message: "Promotion of {@nodes} requires approval.",
+		Remedy:  "If the machine is yours, run `muster node approve NODE` on a master.",
+	})
+	PromotionRequiresSettings = define(Definition{
+		Code: "PromotionRequiresSettings", Severity: Warning,
+		Message: "Promotion of {@nodes} requires the same K3s server settings and the same datastore as on the " +
+			"masters.",
+		Remedy: "See docs/operations.md.",
+	})
+	PromotionRequiresUpgrade = define(Definition{
+		Code: "PromotionRequiresUpgrade", Severity: Warning,
+		Message: "Promotion of {@nodes} requires a newer version of Muster in both OS slots.",
+		Remedy:  "Upgrade to a newer image.",
+	})
+	PromotionDisabled = define(Definition{
+		Code: "PromotionDisabled", Severity: Warning,
+		Message: "{@worker} could fill an open master slot, but p2p.dynamic_roles is false.",
+		Remedy:  "Run `muster reset` on that node to promote it.",
+	})
+)
+
+// Conditions of the initialisation of the cluster, and of its control plane.
+var (
+	InitMasterUnavailable = define(Definition{
+		Code: "InitMasterUnavailable", Severity: Error,
+		Message: "No master can initialise the cluster now. The masters are {@masters}.",
+	})
+	InitMasterUnreachable = define(Definition{
+		Code: "InitMasterUnreachable", Severity: Pending,
+		Message: "The master that initialises the cluster has been unreachable for {duration}. Another master takes " +
+			"over after {timeout}.",
+	})
+	InitMasterLost = define(Definition{
+		Code: "InitMasterLost", Severity: Error,
+		Message: "The master that initialises the cluster is lost, and no other master is online to take over.",
+	})
+	ControlPlaneForming = define(Definition{
+		Code: "ControlPlaneForming", Severity: Pending,
+		Message: "The control plane is forming: {ready} of {total} masters are Ready.",
+	})
+	ControlPlaneDegraded = define(Definition{
+		Code: "ControlPlaneDegraded", Severity: Warning,
+		Message: "The control plane is degraded: {ready} of {total} masters are Ready.",
+		Causes:  []Code{QuorumLost},
+	})
+	MasterSlotsOpen = define(Definition{
+		Code: "MasterSlotsOpen", Severity: Warning,
+		Message: "{open} of {total} master slots are open.",
+	})
+	MasterSlotsRequireNodes = define(Definition{
+		Code: "MasterSlotsRequireNodes", Severity: Warning,
+		Message: "{open} of {total} master slots are open, and too few workers can fill them.",
+		Remedy:  "Add nodes to the site: {missing} more.",
+	})
+	ReadinessPending = define(Definition{
+		Code: "ReadinessPending", Severity: Pending,
+		Message: "The node is not Ready in Kubernetes yet.",
+	})
+	ClusterCAMismatch = define(Definition{
+		Code: "ClusterCAMismatch", Severity: Error,
+		Message: "The node runs a Kubernetes cluster whose CA is not the site's.",
+		Remedy:  "Run `muster reset` on it.",
+	})
+	ClusterRestoring = define(Definition{
+		Code: "ClusterRestoring", Severity: Pending,
+		Message: "The cluster is being restored from snapshot {snapshot} on {@master}.",
+		Remedy:  "To stop that, run `muster cluster restore --cancel`.",
+	})
+	RestoreSourceUnreachable = define(Definition{
+		Code: "RestoreSourceUnreachable", Severity: Error,
+		Message: "The cluster is being restored from a snapshot on {@master}, which is unreachable.",
+		Remedy:  "Power it on, or run `muster cluster restore --cancel` on another master.",
+	})
+	TiebreakerKeyExposed = define(Definition{
+		Code: "TiebreakerKeyExposed", Severity: Pending,
+		Message: "A former master knows the tiebreaker's key. The tiebreaker is replaced once both masters are " +
+			"online.",
+	})
+	TiebreakerMovesToWitness = define(Definition{
+		Code: "TiebreakerMovesToWitness", Severity: Pending,
+		Message: "The tiebreaker moves to the witness once both masters are online.",
+	})
+	TiebreakerMovesToMaster = define(Definition{
+		Code: "TiebreakerMovesToMaster", Severity: Pending,
+		Message: "The tiebreaker moves to {@master} once both masters are online.",
+	})
+	VIPWithoutCandidate = define(Definition{
+		Code: "VIPWithoutCandidate", Severity: Error,
+		Message: "No master can hold the virtual IP {address}, because no online master has a network interface for " +
+			"it.",
+		Remedy: "Check kubevip.interface.",
+	})
+	VIPMovePending = define(Definition{
+		Code: "VIPMovePending", Severity: Pending,
+		Message: "The virtual IP {address} moves in {remaining}, when the lease of its last holder has expired.",
+	})
+)
+
+// Reasons why a node may not start Kubernetes, or must wipe its data.
+var (
+	NotMember = define(Definition{
+		Code: "NotMember", Severity: Error,
+		Message: "The node is not a member of the site.",
+	})
+	MemberRemoved = define(Definition{
+		Code: "MemberRemoved", Severity: Error,
+		Message: "The node was removed from the site.",
+	})
+	KubernetesDisabled = define(Definition{
+		Code: "KubernetesDisabled", Severity: Warning,
+		Message: "Kubernetes is disabled (k3s.enabled: false).",
+	})
+	AddressPending = define(Definition{
+		Code: "AddressPending", Severity: Pending,
+		Message: "The node has no address yet.",
+	})
+	NamePending = define(Definition{
+		Code: "NamePending", Severity: Pending,
+		Message: "The node has no name yet.",
+	})
+	RolePending = define(Definition{
+		Code: "RolePending", Severity: Pending,
+		Message: "The node has no role yet.",
+	})
+	EpochPending = define(Definition{
+		Code: "EpochPending", Severity: Pending,
+		Message: "No master has been chosen to initialise the cluster yet.",
+	})
+	ClusterInitPending = define(Definition{
+		Code: "ClusterInitPending", Severity: Pending,
+		Message: "The cluster is not initialised: {@master} has not committed its CA hash (epoch {epoch}).",
+	})
+	InitRolePending = define(Definition{
+		Code: "InitRolePending", Severity: Pending,
+		Message: "The node is chosen to initialise the cluster (epoch {epoch}), but still has the role {role}.",
+	})
+	InitMasterChanged = define(Definition{
+		Code: "InitMasterChanged", Severity: Pending,
+		Message: "{@master} now initialises the cluster (epoch {epoch}).",
+	})
+	ClusterCleanupPending = define(Definition{
+		Code: "ClusterCleanupPending", Severity: Pending,
+		Message: "The node has the new role {role}. It starts Kubernetes once the masters have removed its old state " +
+			"from the cluster.",
+	})
+	StoppedForReplacement = define(Definition{
+		Code: "StoppedForReplacement", Severity: Pending,
+		Message: "Kubernetes does not run on the node, because it is being replaced ({reason}).",
+	})
+	StoppedForRestore = define(Definition{
+		Code: "StoppedForRestore", Severity: Pending,
+		Message: "Kubernetes does not run on the node, because the cluster is being restored from snapshot " +
+			"{snapshot} on {@master} ({reason}).",
+	})
+	WipeAfterRemoval = define(Definition{
+		Code: "WipeAfterRemoval", Severity: Pending,
+		Message: "The node was removed from the site, so it wipes its cluster data.",
+	})
+	WipeAfterNewEpoch = define(Definition{
+		Code: "WipeAfterNewEpoch", Severity: Pending,
+		Message: "The node's data is from cluster epoch {old}, which epoch {epoch} superseded. It wipes the data " +
+			"before it joins.",
+	})
+	WipeAfterRoleChange = define(Definition{
+		Code: "WipeAfterRoleChange", Severity: Pending,
+		Message: "The node has the new role {role}. It wipes the data of its previous role before it joins.",
+	})
+)
