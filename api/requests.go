@@ -1,6 +1,9 @@
 package api
 
-import "github.com/muster-edge/muster/roles"
+import (
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
+)
 
 // AbandonRequest asks to leave a founding that can neither be finished nor given
 // up.
@@ -50,8 +53,8 @@ type Change struct {
 	// Effects are what it comes to, in sentences.
 	Effects []string `json:"effects"`
 	// State is planned, requested, running, done or cancelled; Waiting says for what.
-	State   string `json:"state"`
-	Waiting string `json:"waiting,omitempty"`
+	State   string            `json:"state"`
+	Waiting condition.Reports `json:"waiting,omitempty"`
 }
 
 // The states of a Change.

@@ -1,7 +1,6 @@
 package api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,8 +29,10 @@ func (c *Client) WaitForChange(
 		switch {
 		case err == nil:
 			last = current
-			what := cmp.Or(current.Waiting, fmt.Sprintf("%s: %s, %s", current.Hostname, current.Action, current.State))
-			return []string{what}, current.State == ChangeDone, nil
+			if waiting = current.Waiting.Strings(); len(waiting) == 0 {
+				waiting = []string{fmt.Sprintf("%s: %s, %s", current.Hostname, current.Action, current.State)}
+			}
+			return waiting, current.State == ChangeDone, nil
 		case ctx.Err() == nil && errors.As(err, &exit) && exit.Code != ExitFailed:
 			return nil, false, err
 		}

@@ -217,7 +217,7 @@ func (j *joiner) propose(present []string) (*founding.Genesis, []string) {
 		}
 	}
 	if len(plan.Founders) == 0 {
-		return nil, append(reason, j.missingFacts...)
+		return nil, append(reason.Report(nil).Strings(), j.missingFacts...)
 	}
 	policy, err := json.Marshal(plan.Policy)
 	if err != nil {

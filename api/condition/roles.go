@@ -10,11 +10,6 @@ var (
 		Code: "PolicyWithoutRange", Severity: Error,
 		Message: "The site policy has no mesh range.",
 	})
-	IdentityConflict = define(Definition{
-		Code: "IdentityConflict", Severity: Error,
-		Message: "Two running machines use the node's identity key.",
-		Remedy:  "Stop one of them, or wipe its state directory to give it a new identity.",
-	})
 	FactsPending = define(Definition{
 		Code: "FactsPending", Severity: Pending,
 		Message: "No facts have been received from the node yet.",
@@ -185,7 +180,7 @@ var (
 	})
 	TiebreakerMovesToWitness = define(Definition{
 		Code: "TiebreakerMovesToWitness", Severity: Pending,
-		Message: "The tiebreaker moves to the witness once both masters are online.",
+		Message: "The tiebreaker moves to the witness {witness} once both masters are online.",
 	})
 	TiebreakerMovesToMaster = define(Definition{
 		Code: "TiebreakerMovesToMaster", Severity: Pending,

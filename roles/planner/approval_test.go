@@ -1,13 +1,13 @@
 package planner
 
 import (
-	"fmt"
 	"net/netip"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -52,7 +52,7 @@ func TestPromotion_RequiresApproval(t *testing.T) {
 				return roles.Apply(try.State, Next(try).Decisions...).Roles["n"].IsMaster()
 			}
 			require.False(t, promoted(func(*roles.State) {}))
-			require.Contains(t, fmt.Sprint(Next(in).Waiting), "muster node approve")
+			require.Contains(t, Next(in).Waiting.Codes(), condition.PromotionRequiresApproval)
 			require.True(t, promoted(func(s *roles.State) { s.Members[3].Approved = true }))
 			require.True(t, promoted(func(s *roles.State) { s.Policy.PromoteUnapproved = true }))
 		})

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -24,8 +25,8 @@ func TestField09NoSiteIsFoundedWhoseMachinesK3sWouldCutOff(t *testing.T) {
 		[]Candidate{founderAt("a", policy, "10.42.0.11/23"), founderAt("b", policy, "10.42.0.12/23")})
 	require.Zero(t, founded)
 	require.Len(t, reasons, 1)
-	require.Contains(t, reasons[0], "10.42.0.11")
-	require.Contains(t, reasons[0], "--cluster-cidr=10.44.0.0/16", "and that it can be")
+	require.Equal(t, condition.FounderNetworkConflict.New("name", "box-a (a)", "address", "10.42.0.11",
+		"network", "10.42.0.0/16", "flag", "--cluster-cidr", "free", "10.44.0.0/16"), reasons[0])
 
 	policy.Pods = netip.MustParsePrefix("10.44.0.0/16")
 	founded, reasons = PlanFounding("a",
@@ -74,6 +75,7 @@ func TestAStaticWorkerTakesTheMastersNetworks(t *testing.T) {
 	for _, self := range []roles.NodeID{"a", "b", "c"} {
 		_, reasons = PlanFounding(self, append(candidates[:2:2], founderAt("c", other)))
 		require.Len(t, reasons, 1, "%s: all masters need the same", self)
-		require.Contains(t, reasons[0], "--cluster-cidr")
+		require.Equal(t, condition.PolicyMismatch, reasons[0].Code)
+		require.Contains(t, reasons[0].Args["differences"], "--cluster-cidr")
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -101,45 +102,51 @@ func TestFoundingSaysWhyNot(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		candidates []Candidate
-		says       []string
+		want       condition.List
 	}{
-		"nobody": {nil, []string{"this node's own facts are not published yet"}},
+		"nobody": {nil, condition.FactsPending.New().List()},
 		"own key held twice": {
 			[]Candidate{node("a", func(c *Candidate) { c.Conflict = true }), node("b", nil)},
-			[]string{"another live machine holds this node's key: end one of them, or give one a new identity"},
+			condition.IdentityConflict.New().List(),
 		},
 		"own ID seen twice": {
 			[]Candidate{node("a", nil), node("a", nil), node("b", nil)},
-			[]string{"another live machine holds this node's key: end one of them, or give one a new identity"},
+			condition.IdentityConflict.New().List(),
 		},
 		"another's key held twice": {
 			[]Candidate{node("a", nil), node("12D3KooWbbbb2222", nil), node("12D3KooWbbbb2222", nil)},
-			[]string{
-				"1 more node must come to found the site: 1 of 2 here, kairos (a) (minimum_nodes is 2)",
-				"kairos (…bbbb2222) does not count: two live machines hold its key",
+			condition.List{
+				condition.TooFewNodes.New("required", 2, "minimum", 2, "masters", 1, "names", "kairos (a)", "missing", 1),
+				condition.ConflictingNodeExcluded.New("name", "kairos (…bbbb2222)"),
 			},
 		},
 		"impossible policy": {
 			[]Candidate{node("a", func(c *Candidate) { c.Policy.MinimumNodes, c.Policy.ReplaceAfter = 0, 0 })},
-			[]string{"this node's policy is impossible: minimum_nodes is 0: at least 1; replace_after is 0s: from 1s to 720h"},
+			condition.PolicyInvalid.New("error", "minimum_nodes is 0: at least 1; replace_after is 0s: from 1s to 720h").List(),
 		},
 		"range of one's own in a LAN": {
 			[]Candidate{
 				node("a", chosen("10.7.0.0/16")),
 				node("b", func(c *Candidate) { chosen("10.7.0.0/16")(c); lan("10.7.1.0/24")(c) }),
 			},
-			[]string{"range 10.7.0.0/16 overlaps 10.7.1.0/24, a network of kairos (b): choose another range, or leave it out"},
+			condition.List{
+				condition.MeshRangeRejected.New("range", "10.7.0.0/16"),
+				condition.RangeOverlapsLAN.New("range", "10.7.0.0/16", "network", "10.7.1.0/24", "name", "kairos (b)"),
+			},
 		},
 		"no range left": {
 			[]Candidate{
 				node("a", lan("10.0.0.0/8", "172.16.0.0/12")), node("b", lan("192.168.0.0/16", "100.64.0.0/10")),
 			},
-			[]string{"no mesh range is clear of the founders' networks (the last tried: range 100.101.0.0/16 overlaps 100.64.0.0/10, a network of kairos (b)): set one"},
+			condition.List{
+				condition.NoMeshRange.New("range", "100.101.0.0/16"),
+				condition.RangeOverlapsLAN.New("range", "100.101.0.0/16", "network", "100.64.0.0/10", "name", "kairos (b)"),
+			},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			founding, reasons := PlanFounding("a", test.candidates)
-			require.Equal(t, test.says, reasons)
+			require.Equal(t, test.want, reasons)
 			require.Zero(t, founding)
 		})
 	}
@@ -160,7 +167,7 @@ func TestMoreNodesThanCanFoundJoinAfterwards(t *testing.T) {
 	require.Equal(t, []roles.NodeID{"id65"}, founding.Masters,
 		"a static master is among the founders wherever it sorts")
 	_, reasons = PlanFounding("id64", candidates)
-	require.Equal(t, []string{"64 other nodes found the site, the most that can: this node joins it then"}, reasons)
+	require.Equal(t, condition.FounderLimitReached.New("limit", 64).List(), reasons)
 }
 
 func TestRangesToChooseFromArePossible(t *testing.T) {
@@ -182,7 +189,7 @@ func TestAFoundingHasNoCredentialsOfADatastore(t *testing.T) {
 	require.Equal(t, "mysql://tcp(db:3306)/k3s", founding.Policy.ExternalDB)
 	_, mismatches := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: roles.DefaultPolicy()}})
 	require.Len(t, mismatches, 1)
-	require.NotContains(t, mismatches[0], "s3cr3t")
+	require.NotContains(t, fmt.Sprint(mismatches[0].Args), "s3cr3t")
 }
 
 // The planner of a site whose policy is impossible decides nothing, and only a master can change the policy.

@@ -2,6 +2,7 @@ package planner
 
 import (
 	"bytes"
+	"cmp"
 	"flag"
 	"fmt"
 	"maps"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -145,7 +147,7 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		fmt.Fprintf(w, "done: %t\n", s.execute(*s.state.Replacement))
 	case "wipe":
 		wiped, reason := s.wipe(names[0], *s.state)
-		fmt.Fprintf(w, "%t %s\n", wiped, reason)
+		fmt.Fprintf(w, "%t %s\n", wiped, describe(reason))
 	case "damage":
 		s.corrupt(names[0])
 	case "clear":
@@ -170,15 +172,15 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 	case "must-wipe":
 		epoch, err := strconv.Atoi(options["epoch"])
 		if wipe, reason := roles.MustWipe(*s.state, "", roles.DataMarker{Epoch: epoch}); wipe {
-			fmt.Fprintf(w, "yes: %s\n", reason)
+			fmt.Fprintf(w, "yes: %s\n", describe(reason))
 		} else {
 			fmt.Fprintln(w, "no")
 		}
 		return err
 	case "why":
 		for _, id := range names {
-			for _, message := range Explain(s.input(), id) {
-				fmt.Fprintf(w, "%s: %s\n", id, message)
+			for _, c := range Explain(s.input(), id) {
+				fmt.Fprintf(w, "%s: %s\n", id, describe(c))
 			}
 		}
 	case "site":
@@ -243,8 +245,8 @@ func (s *script) runPowerOn(names []roles.NodeID, options map[string]string) err
 
 func (s *script) runFound(w *bytes.Buffer, by roles.NodeID) {
 	founding, reason := PlanFounding(by, s.visible())
-	for _, message := range reason {
-		fmt.Fprintf(w, "waits: %s\n", message)
+	for _, c := range reason {
+		fmt.Fprintf(w, "waits: %s\n", describe(c))
 	}
 	if len(reason) == 0 {
 		fmt.Fprintf(w, "founders %v, masters %v, range %s\n", founding.Founders, founding.Masters, founding.Range)
@@ -273,11 +275,7 @@ func (s *script) runPlan(w *bytes.Buffer, options map[string]string) error {
 		}
 	}
 	for _, waiting := range plan.Waiting {
-		id := waiting.Node
-		if id == "" {
-			id = "site"
-		}
-		fmt.Fprintf(w, "%s waits: %s\n", id, waiting)
+		fmt.Fprintf(w, "%s waits: %s\n", cmp.Or(waiting.Node, "site"), describe(waiting.About("")))
 	}
 	if len(plan.Decisions)+len(plan.Waiting) == 0 {
 		fmt.Fprintln(w, "nothing to decide")
@@ -293,7 +291,7 @@ func (s *script) runCanStart(w *bytes.Buffer) {
 		if may, reason := roles.CanStart(*s.state, m.ID); may {
 			fmt.Fprintf(w, "%s yes\n", m.ID)
 		} else {
-			fmt.Fprintf(w, "%s no: %s\n", m.ID, reason)
+			fmt.Fprintf(w, "%s no: %s\n", m.ID, describe(reason))
 		}
 	}
 }
@@ -336,6 +334,14 @@ func (s *script) runSite(w *bytes.Buffer) {
 	if e := s.state.Epoch; e != nil {
 		fmt.Fprintf(w, "epoch %d: init %s, CA %s, formed %t\n", e.N, e.Init, orDash(e.CAHash), e.Formed)
 	}
+}
+
+// describe returns a condition's code and text. Nodes appear as their IDs.
+func describe(c condition.Condition) string {
+	if c.IsZero() {
+		return ""
+	}
+	return fmt.Sprintf("[%s] %s", c.Code, c.Report(nil))
 }
 
 func orDash(s string) string {

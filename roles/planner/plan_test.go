@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -25,16 +26,6 @@ func smallSite() roles.State {
 	return s
 }
 
-func reasons(plan Plan, id roles.NodeID) []string {
-	var messages []string
-	for _, w := range plan.Waiting {
-		if w.Node == string(id) {
-			messages = append(messages, w.String())
-		}
-	}
-	return messages
-}
-
 func alive(ids ...roles.NodeID) map[roles.NodeID]roles.Health {
 	health := make(map[roles.NodeID]roles.Health)
 	for _, id := range ids {
@@ -47,97 +38,97 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 	for name, test := range map[string]struct {
 		prepare func(*roles.Input)
 		id      roles.NodeID
-		says    string
+		want    condition.Condition
 	}{
 		"no range": {
 			func(in *roles.Input) { in.State.Policy.Range = netip.Prefix{} }, "",
-			"the site's policy has no address range",
+			condition.PolicyWithoutRange.New(),
 		},
 		"impossible policy": {
 			func(in *roles.Input) { in.State.Policy.AdditionalMasters = 3 }, "",
-			"the site's policy is impossible: ha.master_nodes is 3: it counts the masters beside the first, so there would be 4, and an even number survives no more failures than 3 do; use 0, 1, 2 or 4",
+			condition.PolicyInvalid.New("error", "ha.master_nodes is 3: it counts the masters beside the first, so there would be 4, and an even number survives no more failures than 3 do; use 0, 1, 2 or 4"),
 		},
 		"range exhausted": {
 			func(in *roles.Input) { in.State.NextAddress = 65535 }, "n",
-			"no address: address 65535 of 10.1.0.0/16: address range exhausted (65534 addresses, never reused)",
+			condition.AddressUnavailable.New("error", "address 65535 of 10.1.0.0/16: address range exhausted (65534 addresses, never reused)"),
 		},
 		"never heard": {
 			func(in *roles.Input) { delete(in.Health, "n") },
-			"n", "nothing was heard of it yet, so its networks are not known",
+			"n", condition.FactsPending.New(),
 		},
 		"facts not come yet": {
 			func(in *roles.Input) { in.Health["n"] = roles.Health{Alive: true, NoFacts: true} }, "n",
-			"nothing was heard of it yet, so its networks are not known",
+			condition.FactsPending.New(),
 		},
 		"key held twice": {
 			func(in *roles.Input) { in.Health["n"] = roles.Health{Alive: true, Conflict: true} }, "n",
-			"two live machines hold its key: end one of them, or give one a new identity",
+			condition.IdentityConflict.New(),
 		},
 		"network moved into the mesh range": {
 			func(in *roles.Input) {
 				in.Health["w"] = roles.Health{Alive: true, LANs: []netip.Prefix{netip.MustParsePrefix("10.1.9.0/24")}}
 			}, "w",
-			"its network 10.1.9.0/24 now overlaps the mesh range 10.1.0.0/16: addresses in both are unreachable for it",
+			condition.MeshRangeOverlap.New("network", "10.1.9.0/24", "range", "10.1.0.0/16"),
 		},
 		"unknown static role": {
 			func(in *roles.Input) { in.State.Members[4].StaticRole = "boss" },
-			"n", `static role "boss" refused: there are master and worker`,
+			"n", condition.StaticRoleUnknown.New("role", "boss"),
 		},
 		"master too many": {
 			func(in *roles.Input) { in.State.Members[4].StaticRole = roles.Master }, "n",
-			"static role master refused: the site has its 3 masters (a, b and c)",
+			condition.StaticMasterSurplus.New("total", 3, "masters", "a, b, c"),
 		},
 		"master before the cluster": {
 			func(in *roles.Input) {
 				in.State.Members[4].StaticRole = roles.Master
 				in.State.Members[2].Removed = true
 			}, "n",
-			"static role master: a place is open, and is given once the cluster is initialised",
+			condition.StaticMasterAwaitsInit.New(),
 		},
 		"worker told to be a master": {
 			func(in *roles.Input) { in.State.Members[3].StaticRole = roles.Master }, "w",
-			"static role master: it is a worker, and is the first to take a master's place that comes free",
+			condition.StaticMasterStandby.New(),
 		},
 		"worker told to be a master where roles stay": {
 			func(in *roles.Input) {
 				in.State.Members[3].StaticRole = roles.Master
 				in.State.Policy.DynamicRoles = false
 			}, "w",
-			"static role master refused: it is a worker already; reset the node",
+			condition.StaticMasterIsWorker.New(),
 		},
 		"master told to be a worker": {
 			func(in *roles.Input) { in.State.Members[1].StaticRole = roles.Worker }, "b",
-			"static role worker refused: it is master/ha and holds cluster data; reset the node",
+			condition.StaticWorkerIsMaster.New("role", roles.MasterHA),
 		},
 		"founding master enrolled as a worker": {
 			func(in *roles.Input) { in.State.Members[1].StaticRole = roles.Worker; delete(in.State.Roles, "b") }, "b",
-			"static role worker refused: it founded the site as a master",
+			condition.StaticWorkerIsFounder.New(),
 		},
 		"fewer masters asked than founded": {
 			func(in *roles.Input) { in.State.Policy.AdditionalMasters = 0; delete(in.State.Roles, "b") }, "b",
-			"it founded the site as a master, but only 1 master asked",
+			condition.FoundingMasterSurplus.New("total", 1),
 		},
 		"HA switched off afterwards": {
 			func(in *roles.Input) { in.State.Policy.HA, in.State.Policy.AdditionalMasters = false, 0 }, "b",
-			"it is master/ha and should be master (the only master), but no role changes while a node holds cluster data: reset the node",
+			condition.RoleChangeRequiresReset.New("role", roles.MasterHA, "wanted", roles.Master, "reason", "the only master"),
 		},
 		"another cluster": {
 			func(in *roles.Input) {
 				in.State.Epoch.CAHash = "c0ffee"
 				in.Health["b"] = roles.Health{Alive: true, K8sReady: true, CAHash: "badbad"}
 			}, "b",
-			"it runs a Kubernetes cluster with another CA than the site's: reset the node; the control plane is forming, 0 of 3 masters are Ready",
+			condition.ClusterCAMismatch.New(),
 		},
 		"a master never heard": {
 			func(in *roles.Input) { in.State.Epoch.CAHash = "c0ffee"; delete(in.Health, "b") }, "b",
-			"nothing was heard of it yet; the control plane is forming, 0 of 3 masters are Ready",
+			condition.FactsPending.New(),
 		},
 		"a master's key held twice": {
 			func(in *roles.Input) {
 				in.State.Epoch.CAHash = "c0ffee"
 				in.Health["b"] = roles.Health{Alive: true, Conflict: true}
 			}, "b",
-			"two live machines hold its key; the control plane is forming, 0 of 3 masters are Ready",
+			condition.IdentityConflict.New(),
 		},
 		"everybody who could take over is dead": {
 			func(in *roles.Input) {
@@ -146,7 +137,7 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 				in.State.Members[1].Removed, in.State.Members[2].Removed = true, true
 				in.Health["a"] = roles.Health{DeadFor: time.Hour}
 			}, "a",
-			"it initialises the cluster and is gone, and no other master is alive to take over",
+			condition.InitMasterLost.New(),
 		},
 		"the sole master dead before its first commit": {
 			func(in *roles.Input) {
@@ -154,7 +145,7 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 				in.State.Policy.HA, in.State.Policy.AdditionalMasters = false, 0
 				in.Health["a"] = roles.Health{DeadFor: time.Hour}
 			}, "a",
-			"the only master, which initialises the cluster, is gone: nothing takes its place by itself; power it on, or found the site anew",
+			condition.OnlyMasterLost.New(),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -162,9 +153,12 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 			in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2, Approved: true})
 			test.prepare(&in)
 			plan := Next(in)
-			require.Contains(t, reasons(plan, test.id), test.says)
+			require.Contains(t, plan.Waiting, test.want.About(string(test.id)))
+			if in.State.CAHash() != "" {
+				require.Contains(t, plan.Waiting, condition.ControlPlaneForming.New("ready", 0, "total", 3))
+			}
 			if test.id != "" {
-				require.Contains(t, explain(in, test.id), test.says)
+				require.Contains(t, Explain(in, test.id), test.want)
 			}
 		})
 	}
@@ -182,7 +176,7 @@ func TestNobodyInitialisesWhileEveryMasterIsInConflict(t *testing.T) {
 		roles.AssignRole{ID: "w", Role: roles.Worker, Reason: "masters are chosen at genesis"},
 	},
 		plan.Decisions)
-	require.Equal(t, []string{"no master can initialise the cluster now, of a, b and c"}, reasons(plan, ""))
+	require.Equal(t, condition.InitMasterUnavailable.New("masters", "a, b, c").List(), plan.waitingOf(""))
 }
 
 // TestACounterThatFellBehindGivesNoAddressTwice: a ledger recovered from an old copy may know of addresses that its
@@ -231,20 +225,20 @@ func TestMayStartNamesEveryMissingDecision(t *testing.T) {
 	for name, test := range map[string]struct {
 		prepare func(*roles.State)
 		id      roles.NodeID
-		says    string
+		want    condition.Condition
 	}{
-		"stranger":   {nil, "x", "it is not a member of the site"},
-		"removed":    {func(s *roles.State) { s.Members[3].Removed = true }, "w", "it was removed from the site"},
-		"no address": {func(s *roles.State) { delete(s.Addresses, "w") }, "w", "it has no address yet"},
-		"no name":    {func(s *roles.State) { delete(s.Names, "w") }, "w", "it has no name yet"},
-		"no role":    {func(s *roles.State) { delete(s.Roles, "w") }, "w", "it has no role yet"},
-		"no epoch":   {func(s *roles.State) { s.Epoch = nil }, "a", "no master was told to initialise the cluster yet"},
+		"stranger":   {nil, "x", condition.NotMember.New()},
+		"removed":    {func(s *roles.State) { s.Members[3].Removed = true }, "w", condition.MemberRemoved.New()},
+		"no address": {func(s *roles.State) { delete(s.Addresses, "w") }, "w", condition.AddressPending.New()},
+		"no name":    {func(s *roles.State) { delete(s.Names, "w") }, "w", condition.NamePending.New()},
+		"no role":    {func(s *roles.State) { delete(s.Roles, "w") }, "w", condition.RolePending.New()},
+		"no epoch":   {func(s *roles.State) { s.Epoch = nil }, "a", condition.EpochPending.New()},
 		"no Kubernetes": {
 			func(s *roles.State) { s.Policy.Kubernetes = false }, "a",
-			"Kubernetes is switched off (k3s.enabled: false)",
+			condition.KubernetesDisabled.New(),
 		},
-		"no CA hash":  {nil, "w", "the cluster is not initialised: a has not committed its CA hash (epoch 1)"},
-		"init master": {nil, "a", ""},
+		"no CA hash":  {nil, "w", condition.ClusterInitPending.New("master", "a", "epoch", 1)},
+		"init master": {nil, "a", condition.Condition{}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := smallSite()
@@ -252,8 +246,8 @@ func TestMayStartNamesEveryMissingDecision(t *testing.T) {
 				test.prepare(&s)
 			}
 			may, reason := roles.CanStart(s, test.id)
-			require.Equal(t, test.says, reason.String())
-			require.Equal(t, test.says == "", may)
+			require.Equal(t, test.want, reason)
+			require.Equal(t, test.want.IsZero(), may)
 			if !may && test.id == "x" {
 				require.Equal(t, reason.List(), Explain(roles.Input{State: s, Self: "a"}, test.id))
 			}
@@ -287,18 +281,18 @@ func TestAWorkerThatWouldNotFitTakesNoMastersPlace(t *testing.T) {
 	require.Equal(t, roles.NodeID("w"), Successor(in, "b"))
 	in.Health["w"] = roles.Health{Alive: true, SettingsMismatch: true}
 	require.Empty(t, Successor(in, "b"))
-	require.Contains(t, reasons(Next(in), "b"),
-		"it is dead, and no live worker may take its place: w: "+reasonSettingsMismatch)
+	blocked := condition.List{condition.ReplacementBlocked.New(), condition.NoSuccessor.New()}
+	require.Subset(t, Explain(in, "b"), append(blocked, condition.PromotionRequiresSettings.New("nodes", "w")))
 	in.Health["w"] = roles.Health{Alive: true, Outdated: true}
 	require.Empty(t, Successor(in, "b"))
-	require.Contains(t, reasons(Next(in), "b"),
-		"it is dead, and no live worker may take its place: w: "+reasonOutdated)
+	require.Subset(t, Explain(in, "b"), append(blocked, condition.PromotionRequiresUpgrade.New("nodes", "w")))
 
 	in.State.Members = append(in.State.Members,
 		roles.Member{ID: "n", Hostname: "n", JoinIndex: 2, StaticRole: roles.Master, Approved: true})
 	in.State.Members[1].Removed = true
 	in.Health["n"] = roles.Health{Alive: true, SettingsMismatch: true}
-	require.Contains(t, reasons(Next(in), "n"), "static role master: a place is open, but "+reasonSettingsMismatch)
+	require.Subset(t, Explain(in, "n"),
+		condition.List{condition.MasterSlotUnfilled.New(), condition.PromotionRequiresSettings.New("nodes", "n")})
 }
 
 func TestFirstPart_EndsWithAPlacementOfTheThirdVote(t *testing.T) {

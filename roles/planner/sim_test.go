@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -182,13 +183,13 @@ func (s *simulation) corrupt(id roles.NodeID) {
 }
 
 // wipe has a node wipe if it must, and says why.
-func (s *simulation) wipe(id roles.NodeID, state roles.State) (bool, string) {
+func (s *simulation) wipe(id roles.NodeID, state roles.State) (bool, condition.Condition) {
 	m := s.nodes[id]
 	must, reason := roles.MustWipe(state, id, m.data)
 	if must {
 		m.data, m.ready, m.corrupt = roles.DataMarker{}, false, false
 	}
-	return must, reason.String()
+	return must, reason
 }
 
 // etcdPeersDownFor is for how long the coordinator has seen no other etcd than a machine's answer.

@@ -30,7 +30,7 @@ func (p *planner) planTiebreaker() {
 	case sameStore && needed:
 		p.wait("", condition.TiebreakerKeyExposed.New())
 	case needed && next.Witness != "":
-		p.wait("", condition.TiebreakerMovesToWitness.New())
+		p.wait("", condition.TiebreakerMovesToWitness.New("witness", next.Witness))
 	case needed:
 		p.wait("", condition.TiebreakerMovesToMaster.New("master", next.StoreNode))
 	default:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/roles"
@@ -60,7 +61,7 @@ func previewMemberChange(do roles.Request) func(context.Context, *Server, action
 			p.CancelLabel = "Take the request back"
 			fallthrough
 		default:
-			p.Effects = []string{cmp.Or(plan.Waiting, "this is "+plan.State)}
+			p.Effects = []string{cmp.Or(strings.Join(plan.Waiting.Strings(), " "), "this is "+plan.State)}
 		}
 		return p, nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -38,8 +39,9 @@ func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
 	if done := c.updateChangeState(s, in, &change, req.SinceGeneration); done {
 		return change, checkLeaveWiped(c.StateDir, &change)
 	}
-	if reason := planner.RefusalReason(in, id, req.Action); reason != "" && change.State == api.ChangePlanned {
-		return change, fmt.Errorf("%w to %s %s: %s", api.ErrRefused, req.Action, change.Hostname, reason)
+	if blockers := planner.RequestBlockers(in, id, req.Action); len(blockers) > 0 && change.State == api.ChangePlanned {
+		reasons := strings.Join(c.report(blockers).Strings(), " ")
+		return change, fmt.Errorf("%w to %s %s: %s", api.ErrRefused, req.Action, change.Hostname, reasons)
 	}
 	if change.Role.IsMaster() {
 		if successor := planner.Successor(in, id); successor != "" {
@@ -58,7 +60,7 @@ func checkLeaveWiped(stateDir string, change *api.Change) error {
 	}
 	marker, err := kubernetes.ReadDataMarker(filepath.Join(stateDir, kubernetes.DataMarkerFile))
 	if err == nil && marker.Epoch != 0 {
-		change.State, change.Waiting = api.ChangeRunning, "this node wipes what it had of Kubernetes"
+		change.State, change.Waiting = api.ChangeRunning, condition.WipeAfterRemoval.New().List().Report(nil)
 	}
 	return err
 }
@@ -146,13 +148,17 @@ func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *a
 		return true
 	}
 	if change.State != api.ChangePlanned {
-		for _, w := range planner.Next(in).Waiting {
-			if roles.NodeID(w.Node) == id || r != nil && roles.NodeID(w.Node) == r.Successor {
-				change.Waiting = c.NodeName(roles.NodeID(w.Node)) + ": " + w.String()
-			}
-		}
+		change.Waiting = c.report(slices.DeleteFunc(planner.Next(in).Waiting, func(w condition.Condition) bool {
+			aboutSuccessor := r != nil && w.Node == string(r.Successor)
+			return w.Node != change.ID && !aboutSuccessor
+		}))
 	}
 	return false
+}
+
+// report renders conditions with the names of the nodes.
+func (c *Commands) report(conditions condition.List) condition.Reports {
+	return conditions.Report(func(id string) string { return c.NodeName(roles.NodeID(id)) })
 }
 
 // isReplaced tells whether a place was given on, or begun anew by the same node where
