@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/k3s"
@@ -11,18 +12,18 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// k3sBlockedReason says why this node may not start Kubernetes yet, "" if it may.
-func (m *siteMember) k3sBlockedReason(s *site.Snapshot) string {
-	if wait := m.generation.K3sBlockedReason(); wait != "" {
+// K3sBlockedReason implements [kubernetes.Gate].
+func (m *siteMember) K3sBlockedReason(s *site.Snapshot) condition.Condition {
+	if wait := untypedCondition(m.generation.K3sBlockedReason()); !wait.IsZero() {
 		return wait
 	}
-	if wait := m.startupGate.BlockedReason(s); wait != "" || m.agent.distro.State().Running {
+	if wait := m.startupGate.BlockedReason(s); !wait.IsZero() || m.agent.distro.State().Running {
 		return wait
 	}
 	if epoch := s.State.Epoch; epoch != nil && epoch.Init == s.Self && s.State.CAHash() == "" {
-		return checks.TimeSyncWaitReason(time.Since(m.startedAt))
+		return untypedCondition(checks.TimeSyncWaitReason(time.Since(m.startedAt)))
 	}
-	return cmp.Or(m.rollout.K3sBlockedReason(s), m.configuration.K3sBlockedReason(s))
+	return untypedCondition(cmp.Or(m.rollout.K3sBlockedReason(s), m.configuration.K3sBlockedReason(s)))
 }
 
 // isFirstK3sStart tells whether Kubernetes has never run on this node, and is to.

@@ -165,7 +165,7 @@ func (c phaseController) phase(s *site.Snapshot) (api.Phase, condition.Condition
 	address, role, k3s := s.State.Addresses[s.Self], s.State.Roles[s.Self], a.distro.State()
 	switch {
 	case roles.IsRemoved(s.View, s.Self):
-		return api.PhaseBlocked, untypedCondition(kubernetes.RemovedMessage)
+		return api.PhaseBlocked, condition.NodeRemoved.New()
 	case roles.IsRevoked(s.View, s.Self):
 		return api.PhaseBlocked, network.OwnRevocation(s)
 	case !s.IsFounded() || !address.IsValid() || role == roles.None:

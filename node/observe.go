@@ -33,7 +33,7 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 		DNSFailure: a.resolverMonitor.Failure(snapshot).String(),
 	}
 	if attempt := m.k3s.LastAttempt(); attempt != nil {
-		input.BlockedReason, input.NoBackupSpace = attempt.BlockedReason, attempt.NoBackupSpace
+		input.BlockedReason, input.NoBackupSpace = attempt.BlockedReason.String(), attempt.NoBackupSpace
 		if attempt.Err != nil {
 			input.StartError = attempt.Err.Error()
 		}

@@ -96,7 +96,7 @@ func (m *siteMember) planRecovery(
 	m.connectAll(ctx)
 	in := recovery.Input{
 		Self: a.identity.ID(), Status: m.ledger.Status(), Survey: m.ledger.Survey(ctx), LoseNewer: req.LoseNewer,
-		Own: m.ledger.View(), Serving: a.cluster.IsServing(ctx), EtcdVoters: site.CountEtcdVoters(m.k3s.Data.Etcd()),
+		Own: m.ledger.View(), Serving: a.cluster.IsServing(ctx), EtcdVoters: site.CountEtcdVoters(m.k3s.Etcd.Members()),
 		KnownCA: k3s.KnownCAHash(), HasDatastore: k3s.HasDatastore(),
 		DatastoreCorrupt: a.distro.State().Datastore.Corruption != nil, Facts: map[peer.ID]site.Facts{}, Name: a.nameOf,
 		Backup: backup, Behind: m.tiebreaker.IsBehind(), LastInSync: kubernetes.EtcdLastInSync(a.opts.StateDir),

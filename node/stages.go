@@ -106,8 +106,8 @@ func markStageDone(marker string) error {
 	return nil
 }
 
-// aroundK3sStart runs start between the stages of the role.
-func (s *stageRunner) aroundK3sStart(ctx context.Context, role roles.Role, start func() error) error {
+// AroundK3sStart runs start between the stages of the role.
+func (s *stageRunner) AroundK3sStart(ctx context.Context, role roles.Role, start func() error) error {
 	s.runOnce(ctx, stageBefore+string(role))
 	if err := start(); err != nil {
 		return err

@@ -49,16 +49,16 @@ stages:
 	started := 0
 	start := func() error { started++; return nil }
 	failed := errors.New("no k3s binary")
-	require.ErrorIs(t, a.stages.aroundK3sStart(t.Context(), roles.MasterHA, func() error { return failed }), failed)
+	require.ErrorIs(t, a.stages.AroundK3sStart(t.Context(), roles.MasterHA, func() error { return failed }), failed)
 	require.Equal(t, "bootstrap before", ran())
 	for range 3 {
-		require.NoError(t, a.stages.aroundK3sStart(t.Context(), roles.MasterHA, start))
+		require.NoError(t, a.stages.AroundK3sStart(t.Context(), roles.MasterHA, start))
 	}
 	require.Equal(t, 3, started)
 	require.Equal(t, "bootstrap before after", ran())
 
 	for range 2 {
-		require.NoError(t, a.stages.aroundK3sStart(t.Context(), roles.Worker, start), "a failed stage does not stop the node")
+		require.NoError(t, a.stages.AroundK3sStart(t.Context(), roles.Worker, start), "a failed stage does not stop the node")
 	}
 	require.Equal(t, "bootstrap before after broken", ran(), "nor is it run again")
 	require.Contains(t, strings.Join(a.waitingFor(), "\n"),

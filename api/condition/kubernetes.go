@@ -20,6 +20,123 @@ var (
 // etcdOutage lists the conditions that make API servers fail on every node.
 var etcdOutage = []Code{EtcdFull, EtcdQuorumLost}
 
+// Reasons why the agent does not start K3s.
+var (
+	NodeRemoved = define(Definition{
+		Code: "NodeRemoved", Severity: Error,
+		Message: "The node was removed from the site and runs none of its services.",
+		Remedy:  "Run `muster reset` on it to make it a new node.",
+	})
+	K3sNotRequested = define(Definition{
+		Code: "K3sNotRequested", Severity: Pending,
+		Message: "K3s is not due to start on this node yet.",
+	})
+	K3sStartFailed = define(Definition{
+		Code: "K3sStartFailed", Severity: Error,
+		Message: "K3s cannot be started: {error}.",
+	})
+	RoleUnconfirmed = define(Definition{
+		Code: "RoleUnconfirmed", Severity: Pending,
+		Message: "This node waits for a master ({@masters}) to confirm that its role is still current. " +
+			"It continues without confirmation after {timeout}.",
+	})
+	K3sTokenPending = define(Definition{
+		Code: "K3sTokenPending", Severity: Pending,
+		Message: "This node waits for the coordinator ({@coordinator}) to seal the K3s {token} token to it.",
+	})
+	APIServerPending = define(Definition{
+		Code: "APIServerPending", Severity: Pending,
+		Message: "This node waits for the API server of a master ({@masters}), so that it can join the cluster.",
+	})
+	MasterAddressChanged = define(Definition{
+		Code: "MasterAddressChanged", Severity: Error,
+		Message: "This master joined etcd with the address {previous} and now has {current}. " +
+			"The other masters still use the previous address.",
+		Remedy: "Give it the previous address with a DHCP reservation or the previous p2p.vpn.use, " +
+			"or run `muster node replace {name} --yes` on another master.",
+	})
+	DatastoreMismatch = define(Definition{
+		Code: "DatastoreMismatch", Severity: Error,
+		Message: "This node's configuration selects a different datastore than the site's: {difference}.",
+		Remedy:  "Set p2p.auto.ha.external_db as on the other masters.",
+	})
+	DatastoreMissing = define(Definition{
+		Code: "DatastoreMissing", Severity: Error,
+		Message: "This master's Kubernetes data is missing, and no other master has the site's cluster.",
+		Remedy:  "Restore /var/lib/rancher/k3s from a backup.",
+	})
+	RestoreWaitingForMaster = define(Definition{
+		Code: "RestoreWaitingForMaster", Severity: Pending,
+		Message: "This master restores the snapshot {snapshot} once K3s has stopped on {@masters}.",
+	})
+)
+
+// Conditions of a master's datastore and its backups.
+var (
+	DatastoreCorruptRejoining = define(Definition{
+		Code: "DatastoreCorruptRejoining", Severity: Error,
+		Message: "K3s cannot start: {error}. This master will discard its data and rejoin the other masters.",
+	})
+	DatastoreCorruptRestorable = define(Definition{
+		Code: "DatastoreCorruptRestorable", Severity: Error,
+		Message: "K3s cannot start: {error}. No other master is serving.",
+		Remedy:  "Run `muster cluster restore {snapshot} --yes` to restore the newest snapshot, taken at {time}.",
+	})
+	DatastoreCorruptNoSnapshot = define(Definition{
+		Code: "DatastoreCorruptNoSnapshot", Severity: Error,
+		Message: "K3s cannot start: {error}. No other master is serving, and this master has no snapshot.",
+		Remedy: "Look for a snapshot on the other masters, " +
+			"or run `muster cluster restore FILE --yes` with one that you keep elsewhere.",
+	})
+	DatastoreTooNew = define(Definition{
+		Code: "DatastoreTooNew", Severity: Error,
+		Message: datastoreTooNewMessage,
+		Remedy:  "Boot an image with that version by running `muster rollback` or `muster upgrade`.",
+	})
+	DatastoreTooNewRestorable = define(Definition{
+		Code: "DatastoreTooNewRestorable", Severity: Error,
+		Message: datastoreTooNewMessage,
+		Remedy: "Boot an image with that version, " +
+			"or run `muster cluster restore {snapshot}` to return the whole cluster to its state before the upgrade.",
+	})
+	BackupNodeUnapproved = define(Definition{
+		Code: "BackupNodeUnapproved", Severity: Warning,
+		Message: "No other node keeps a backup of this master's datastore, because none is approved ({@nodes}).",
+		Remedy:  "If a machine is yours, run `muster node approve NODE`.",
+	})
+	BackupStale = define(Definition{
+		Code: "BackupStale", Severity: Warning,
+		Message: "{@store} keeps a backup of this master's datastore from {time} and accepts no newer one.",
+		Remedy:  "Check the free disk space on {@store}.",
+	})
+)
+
+const datastoreTooNewMessage = "K3s is not serving, and may be unable to read a datastore that a newer version changed."
+
+// Conditions of the tiebreaker of a site with two masters.
+var (
+	TiebreakerStateLost = define(Definition{
+		Code: "TiebreakerStateLost", Severity: Warning,
+		Message: "The tiebreaker on {@store} lost its state. It is recreated some time after both masters are serving.",
+	})
+	EtcdBehindOfflineMaster = define(Definition{
+		Code: "EtcdBehindOfflineMaster", Severity: Error,
+		Message: "{@master} accepted Kubernetes writes alone, and this master does not have them.",
+		Remedy:  "Power on {@master}. If it is lost for good, run `muster ledger recover` to see what can be recovered.",
+	})
+	WitnessRequired = define(Definition{
+		Code: "WitnessRequired", Severity: Error,
+		Message: "Without {@master}, this master needs the witness at {address}, which does not respond: {error}.",
+		Remedy:  "Bring {@master} or the witness back online.",
+	})
+	WitnessUnreachable = define(Definition{
+		Code: "WitnessUnreachable", Severity: Warning,
+		Message: "The witness at {address} has not responded for {duration}: {error}. " +
+			"If a master fails now, writes stop until the master or the witness is back.",
+		Remedy: "Check the witness, or run `muster policy set witness=LINE` to use another one.",
+	})
+)
+
 // Reasons why K3s on a node is not ready.
 var (
 	K3sUnmanaged = define(Definition{
@@ -110,6 +227,7 @@ var (
 	})
 	DatastoreCorrupt = define(Definition{
 		Code: "DatastoreCorrupt", Severity: Error,
+		Causes:  []Code{DatastoreCorruptRejoining, DatastoreCorruptRestorable, DatastoreCorruptNoSnapshot},
 		Message: "K3s cannot start: {error}. Its last error: {exit_error}.",
 	})
 )

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -29,14 +29,14 @@ const (
 	actionReinitialize  actionKind = "start anew"  // the same, and what an earlier start left of etcd goes first
 )
 
-// action is the next thing that becomes of this node's K3s and its data. After everything but rests, departs, begins and
-// founds, the node looks again.
+// action is the next step for this node's K3s and its data. After a wipe, a reset, a restore or a restart, the
+// controller immediately decides again.
 type action struct {
 	kind actionKind
 	// reason is the reason, for the log and for events.
 	reason string
-	// waiting says what K3s waits for on this node.
-	waiting string
+	// waiting is the reason why K3s does not start.
+	waiting condition.Condition
 	// marker is what the data is of from then on. It is written before K3s begins, and after anything else, so that what a
 	// power cut interrupts begins again.
 	marker DataMarker
@@ -47,7 +47,7 @@ type action struct {
 	confirmKey string
 }
 
-// dataState are all that a fate depends on.
+// dataState is the input of [nextAction].
 type dataState struct {
 	self       roles.NodeID
 	state      roles.State
@@ -71,16 +71,16 @@ type dataState struct {
 	// meshReady says that the mesh carries this node's address.
 	meshReady bool
 	// blockedReason and networkConflict say why K3s may not start yet, networkConflict only where it never ran.
-	blockedReason, networkConflict string
+	blockedReason, networkConflict condition.Condition
 	// hasDatastore reports that this node's disk holds the datastore of a server.
 	hasDatastore bool
-	// nodeIP is the address that Kubernetes is to know this node by, initialises says that its spec founds the cluster,
-	// and unclear what is missing of that spec.
+	// nodeIP is this node's address in Kubernetes. clusterInit reports that its spec initialises the cluster, and
+	// specPending is the reason why the spec is incomplete.
 	nodeIP      netip.Addr
 	clusterInit bool
-	specPending string
-	// runningMasters are the other masters whose K3s still runs, by their names.
-	runningMasters []string
+	specPending condition.Condition
+	// runningMasters are the other masters whose K3s still runs.
+	runningMasters []roles.NodeID
 }
 
 // nextAction says what becomes of this node's K3s and its data now. The order counts: first what the site has gone on
@@ -93,27 +93,29 @@ func nextAction(s dataState) action {
 	case s.revoked:
 		return action{}
 	case s.removed && wipe.kind == actionNone:
-		return action{waiting: RemovedMessage}
+		return action{waiting: condition.NodeRemoved.New()}
 	case s.removed:
 		return wipe
 	case !s.state.Policy.Kubernetes || role == roles.None || !s.meshReady:
 		return action{} // others explain
-	case s.blockedReason != "":
+	case !s.blockedReason.IsZero():
 		return action{waiting: s.blockedReason}
 	case wipe.kind != actionNone:
 		return wipe
 	}
 	if ok, reason := roles.CanStart(s.state, s.self); !ok {
-		return s.stopIfForbidden(role, reason.String())
+		return s.stopIfForbidden(role, reason)
 	}
 	switch {
-	case s.networkConflict != "" && !s.hasDatastore: // one that has a cluster says so and goes on
+	case !s.networkConflict.IsZero() && !s.hasDatastore: // one that has a cluster says so and goes on
 		return action{waiting: s.networkConflict}
-	case s.specPending != "":
+	case !s.specPending.IsZero():
 		return action{waiting: s.specPending}
 	}
-	for _, step := range []func() action{s.restoreIfRequested, s.resetIfRecovered, s.resetIfSoleSurvivor, s.waitIfAddressChanged, s.restartIfMigrated} {
-		if act := step(); act.kind != actionNone || act.waiting != "" {
+	for _, step := range []func() action{
+		s.restoreIfRequested, s.resetIfRecovered, s.resetIfSoleSurvivor, s.waitIfAddressChanged, s.restartIfMigrated,
+	} {
+		if act := step(); act.kind != actionNone || !act.waiting.IsZero() {
 			return act
 		}
 	}
@@ -142,8 +144,8 @@ func (s dataState) wipeIfSuperseded() action {
 }
 
 // stopIfForbidden ends a K3s that must not go on where its role does not let it start.
-func (s dataState) stopIfForbidden(role roles.Role, reason string) action {
-	act := action{waiting: api.WithNodeSubject(reason), reason: reason, marker: s.marker}
+func (s dataState) stopIfForbidden(role roles.Role, reason condition.Condition) action {
+	act := action{waiting: reason, reason: reason.String(), marker: s.marker}
 	r := s.state.Replacement
 	switch {
 	case role.IsMaster() && s.state.Restore.InProgress() && s.k3s.Running:
@@ -175,8 +177,8 @@ func (s dataState) restoreIfRequested() action {
 	case last.Node != s.self || last.Step != roles.RestoreStarted:
 		return action{}
 	case len(s.runningMasters) > 0:
-		return action{waiting: fmt.Sprintf("the cluster goes back to the snapshot %s here once %s has stopped its Kubernetes",
-			last.Snapshot, s.runningMasters[0])}
+		masters := condition.IDs(s.runningMasters)
+		return action{waiting: condition.RestoreWaitingForMaster.New("snapshot", last.Snapshot, "masters", masters)}
 	}
 	after.Address = netip.Addr{}
 	return action{kind: actionRestore, marker: after, reason: last.Snapshot, confirmKey: roles.KeyRestore}
@@ -211,16 +213,16 @@ func (s dataState) resetIfSoleSurvivor() action {
 	return action{kind: actionResetEtcd, marker: after, reason: s.state.DisplayName(r.Old) + " was the only other member: " + r.Reason}
 }
 
-// waitIfAddressChanged says, of a master whose etcd the others look for at an address that it no longer has, what helps.
+// waitIfAddressChanged keeps a master from starting with another address than the one by which etcd knows it.
 func (s dataState) waitIfAddressChanged() action {
 	previous := s.marker.Address
-	if !s.hasDatastore || !previous.IsValid() || previous == s.nodeIP || !s.marker.Server || !s.state.Roles[s.self].IsMaster() ||
-		!s.state.UsesEtcd() {
+	hasServerData := s.hasDatastore && s.marker.Server
+	isEtcdMember := hasServerData && s.state.Roles[s.self].IsMaster() && s.state.UsesEtcd()
+	if !isEtcdMember || !previous.IsValid() || previous == s.nodeIP {
 		return action{}
 	}
-	return action{waiting: fmt.Sprintf("this master's address was %s when it joined etcd and is %s now, and the other masters look for it at the old one: "+
-		"give it that back (a reservation in DHCP; p2p.vpn.use as it was), or run `muster node replace %s --yes` on another master",
-		previous, s.nodeIP, s.state.Names[s.self])}
+	name := s.state.Names[s.self]
+	return action{waiting: condition.MasterAddressChanged.New("previous", previous, "current", s.nodeIP, "name", name)}
 }
 
 // restartIfMigrated has an agent's K3s start again when the cluster has gone from SQLite to etcd, where revisions are counted

@@ -4,14 +4,17 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"log/slog"
+	"maps"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -50,6 +53,7 @@ func TestFates(t *testing.T) {
 			c.etcd = []site.EtcdFacts{{ID: "a1", Reachable: reachable}, {ID: "b1", Reachable: reachable}}
 		}
 	}
+	tokenPending := condition.K3sTokenPending.New("token", "agent", "coordinator", "init")
 	all := func(changes ...func(*dataState)) []func(*dataState) { return changes }
 
 	var out strings.Builder
@@ -60,9 +64,9 @@ func TestFates(t *testing.T) {
 		{"a master joins the cluster", nil},
 		{"it starts again after a power cut", all(ran)},
 		{"its K3s runs, and is looked at again", all(running)},
-		{"a network of Kubernetes would cut it off", all(func(c *dataState) { c.networkConflict = "10.42.0.0/16 is its LAN" })},
-		{"it has not heard yet whether it is still what it was", all(ran, func(c *dataState) { c.blockedReason = "it asks its peers" })},
-		{"no token is sealed to it yet", all(func(c *dataState) { c.specPending = "waiting for the agent token" })},
+		{"a network of Kubernetes would cut it off", all(func(c *dataState) { c.networkConflict = condition.Condition{Code: "RangeConflict"} })},
+		{"it has not heard yet whether it is still what it was", all(ran, func(c *dataState) { c.blockedReason = condition.Condition{Code: condition.RoleUnconfirmed} })},
+		{"no token is sealed to it yet", all(func(c *dataState) { c.specPending = tokenPending })},
 
 		{"the init master's first start", all(func(c *dataState) { c.clusterInit, c.state.Epoch.Init = true, self; c.state.Epoch.CAHash = "" }, func(c *dataState) { c.state.Roles[self] = roles.MasterInit })},
 		{
@@ -77,7 +81,7 @@ func TestFates(t *testing.T) {
 			c.state.Roles[self], c.state.RoleGenerations = roles.Worker, map[roles.NodeID]roles.RoleGeneration{self: {N: 1, Cleared: 1}}
 		})},
 		{"what is missing of its spec holds up no wipe", all(ran, func(c *dataState) {
-			c.state.Epoch.N, c.specPending = 2, "waiting for the agent token"
+			c.state.Epoch.N, c.specPending = 2, tokenPending
 		})},
 		{"S19: it comes back with another address", all(ran, func(c *dataState) { c.marker.Address = netip.MustParseAddr("192.168.1.5") })},
 
@@ -97,7 +101,7 @@ func TestFates(t *testing.T) {
 		{"S16: the other half of its etcd is lost", all(running, etcd(false), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
 		{"S16: but its etcd has a leader", all(running, etcd(true), lost(roles.Replacement{Old: "init", Survivor: self, EtcdMember: "b1", Step: roles.StepRemove}))},
 
-		{"the cluster goes back to a snapshot that it has, and another master still runs", all(running, restore(self, roles.RestoreStarted), func(c *dataState) { c.runningMasters = []string{"init"} })},
+		{"the cluster goes back to a snapshot that it has, and another master still runs", all(running, restore(self, roles.RestoreStarted), func(c *dataState) { c.runningMasters = []roles.NodeID{"init"} })},
 		{"the cluster goes back to a snapshot that it has", all(running, restore(self, roles.RestoreStarted))},
 		{"S25: it has done that, and loses its power", all(ran, restore(self, roles.RestoreStarted), func(c *dataState) { c.marker.Restored = 7 })},
 		{"the cluster goes back to a snapshot of another master", all(running, restore("init", roles.RestoreStarted))},
@@ -105,9 +109,6 @@ func TestFates(t *testing.T) {
 	} {
 		c := dataState{
 			self: self, state: siteOfThree(testCAHash), meshReady: true, nodeIP: netip.MustParseAddr("10.1.0.2"),
-		}
-		for _, id := range []roles.NodeID{"init", self, "ha2", "worker"} {
-			c.state.Members = append(c.state.Members, roles.Member{ID: id})
 		}
 		for _, change := range tc.changes {
 			change(&c)
@@ -135,7 +136,10 @@ func (c dataState) transcript(t *testing.T) string {
 		line := strings.Trim(string(f.kind)+": "+f.reason, ": ")
 		switch f.kind {
 		case actionNone:
-			line = strings.TrimSuffix("rests: "+f.waiting, ": ")
+			line = strings.TrimSuffix("waits: "+string(f.waiting.Code), ": ")
+			for _, name := range slices.Sorted(maps.Keys(f.waiting.Args)) {
+				line += fmt.Sprintf(" %s=%q", name, f.waiting.Args[name])
+			}
 		case actionStart, actionReinitialize:
 			line = fmt.Sprintf("%s, with data of epoch %d, tenure %d, generation %d, restore %d", f.kind, f.marker.Epoch,
 				f.marker.RoleGeneration, f.marker.Generation>>32, f.marker.Restored)
@@ -160,7 +164,7 @@ func (c dataState) transcript(t *testing.T) string {
 func TestWhatAPowerCutInterruptsBeginsAgain(t *testing.T) {
 	for _, do := range []actionKind{actionWipe, actionResetEtcd, actionRestore, actionRestart} {
 		broken := &fakeK3s{fails: errors.New("power cut")}
-		d := &DataManager{StateDir: t.TempDir(), Distro: broken, Log: slog.New(slog.DiscardHandler), Event: func(_, _, _ string) {}}
+		d := &DataManager{Env: controllertest.Env(nil), StateDir: t.TempDir(), Distro: broken}
 		before, after := DataMarker{Epoch: 1, Server: true}, DataMarker{Epoch: 2, Restored: 3}
 		require.NoError(t, WriteDataMarker(d.markerPath(), before))
 		f := action{kind: do, marker: after}

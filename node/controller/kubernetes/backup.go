@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/netip"
 	"slices"
 	"sync"
@@ -17,7 +16,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
@@ -29,8 +30,11 @@ import (
 // DatastoreBackup has the datastore of a site's only master survive the loss of its disk: the master seals a copy every few
 // minutes, and hands it to another machine on its LAN. All of them keep the last few.
 type DatastoreBackup struct {
+	controller.Env
+
+	Site      controller.Site
 	Snapshots snapshot.Store
-	Distro    interface{ State() k3s.State }
+	K3s       K3s
 	Cluster   interface {
 		// SaveEtcd writes a snapshot of etcd.
 		SaveEtcd(ctx context.Context, w io.Writer) error
@@ -41,14 +45,10 @@ type DatastoreBackup struct {
 	Mesh    interface {
 		Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 	}
-	// IsLocal tells whether an address is on a LAN of this machine's. A line that is paid by the byte leads elsewhere.
-	IsLocal func(netip.Addr) bool
-	// Snapshot is the site as this node sees it.
-	Snapshot func() (*site.Snapshot, error)
-	Name     func(roles.NodeID) string
-	Event    func(kind, what, reason string)
-	Changed  func()
-	Log      *slog.Logger
+	Network interface {
+		// IsLocal reports whether an address is on one of this machine's LANs. Other routes may be metered.
+		IsLocal(netip.Addr) bool
+	}
 
 	lastCheck  time.Time // when this master last asked whether anything has changed
 	writes     uint64    // what it heard before it took the newest copy
@@ -82,11 +82,20 @@ const (
 	maxBackupMessageSize = 4 << 10 // bytes
 )
 
-// Run takes the next copy, on the only master, and hands it on.
-func (b *DatastoreBackup) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	now := b.Distro.State()
-	if !site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) || !s.State.Roles[s.Self].IsMaster() || s.State.Restore.InProgress() ||
-		!now.Serving || now.CAHash == "" || now.CAHash != s.State.CAHash() {
+// Info implements [controller.Controller].
+func (*DatastoreBackup) Info() controller.Info {
+	return controller.Info{
+		Name: "datastore-backup", Scope: controller.Member, Period: time.Minute,
+		Description: "Copies the datastore of a site's only master to another node on its LAN.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	now := b.K3s.State()
+	isOnlyMaster := site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) && s.State.Roles[s.Self].IsMaster()
+	servesSiteCluster := now.Serving && now.CAHash != "" && now.CAHash == s.State.CAHash()
+	if !isOnlyMaster || !servesSiteCluster || s.State.Restore.InProgress() {
 		return nil, nil
 	}
 	if time.Since(b.lastCheck) >= backupInterval {
@@ -104,8 +113,7 @@ func (b *DatastoreBackup) Run(ctx context.Context, s *site.Snapshot) ([]string, 
 	}
 	to, unapproved := b.storeCandidates(s)
 	if len(to) == 0 && len(unapproved) > 0 {
-		return []string{fmt.Sprintf("no other node keeps a backup of this master's datastore, because none is approved (%s). "+
-			"If a machine is yours, run `muster node approve NODE`", roles.JoinNames(roles.SortedNames(unapproved, b.Name)))}, nil
+		return condition.BackupNodeUnapproved.New("nodes", condition.IDs(unapproved)).List(), nil
 	}
 	if len(to) > 0 && b.newest.Name != "" && !b.replicated && time.Since(b.lastAttempt) >= replicateRetryInterval {
 		b.replicate(ctx, to)
@@ -114,15 +122,14 @@ func (b *DatastoreBackup) Run(ctx context.Context, s *site.Snapshot) ([]string, 
 	return b.warnings(s), nil
 }
 
-// warnings is what people have to know of a machine that takes no copy any more.
-func (b *DatastoreBackup) warnings(s *site.Snapshot) []string {
+// warnings detects a node that keeps an old backup and accepts no newer one.
+func (b *DatastoreBackup) warnings(s *site.Snapshot) condition.List {
 	_, alive := s.LiveFacts(b.storeNode)
 	facts := b.facts.Load()
 	if b.replicated || !alive || facts == nil || b.newest.Taken.Sub(facts.CreatedAt) < backupStaleAfter {
 		return nil
 	}
-	return []string{fmt.Sprintf("%s keeps a copy of this master's datastore of %s and takes no newer one: make room on its disk",
-		b.Name(b.storeNode), facts.CreatedAt.Local().Format(time.DateTime))}
+	return condition.BackupStale.New("store", b.storeNode, "time", facts.CreatedAt.Local().Format(time.DateTime)).List()
 }
 
 // create makes a copy, unless all that has changed since the last one is what programs say about themselves.
@@ -132,7 +139,7 @@ func (b *DatastoreBackup) create(ctx context.Context, s *site.Snapshot, now k3s.
 		return err
 	}
 	snap := snapshot.Snapshot{
-		Cluster: now.CAHash, K3s: now.Version, Reason: "a copy of " + b.Name(s.Self) + "'s datastore",
+		Cluster: now.CAHash, K3s: now.Version, Reason: "a copy of " + b.NodeName(s.Self) + "'s datastore",
 	}
 	snap, err = b.Snapshots.Seal(ctx, snap, key, func(w io.Writer) error { return b.Cluster.SaveEtcd(ctx, w) })
 	if err != nil {
@@ -155,7 +162,7 @@ func (b *DatastoreBackup) replicate(ctx context.Context, candidates []roles.Node
 			continue
 		}
 		if id != b.storeNode {
-			b.Event("snapshot", b.Name(id)+" keeps copies of this master's datastore", "it is on the same LAN")
+			b.Event("snapshot", b.NodeName(id)+" keeps copies of this master's datastore", "it is on the same LAN")
 		}
 		b.replicated, b.storeNode = true, id
 		b.facts.Store(&site.BackupFacts{CreatedAt: b.newest.Taken, Node: id})
@@ -169,7 +176,7 @@ func (b *DatastoreBackup) replicate(ctx context.Context, candidates []roles.Node
 func (b *DatastoreBackup) storeCandidates(s *site.Snapshot) (all, unapproved []roles.NodeID) {
 	for _, m := range s.State.ActiveMembers() {
 		switch f, alive := s.LiveFacts(m.ID); {
-		case !alive || m.ID == s.Self || !slices.ContainsFunc(f.Addresses(), b.IsLocal):
+		case !alive || m.ID == s.Self || !slices.ContainsFunc(f.Addresses(), b.Network.IsLocal):
 		case s.State.IsTrusted(m):
 			all = append(all, m.ID)
 		default:
@@ -200,7 +207,7 @@ func (b *DatastoreBackup) send(ctx context.Context, to peer.ID) (err error) {
 		}
 		_ = s.Close() // it has said that it keeps the copy
 	}()
-	if !b.IsLocal(address.IP(s.Conn().RemoteMultiaddr())) {
+	if !b.Network.IsLocal(address.IP(s.Conn().RemoteMultiaddr())) {
 		return errNotOnLAN // another LAN has the same addresses
 	}
 	file, err := b.Snapshots.OpenSealed(b.newest)
@@ -235,7 +242,7 @@ func (b *DatastoreBackup) HandleStream(s network.Stream) {
 }
 
 func (b *DatastoreBackup) receive(from roles.NodeID, r *bufio.Reader) error {
-	now, err := b.Snapshot()
+	now, err := b.Site.Snapshot()
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io"
-	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"testing"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -60,11 +61,10 @@ func newSoleMasterBackup(t *testing.T, self *identity.Identity) (*DatastoreBacku
 	l := sitetest.NewLedger(self.ID(), now.View)
 	secrets := &member.Secrets{Ledger: l, Identity: self}
 	c := &DatastoreBackup{
-		Snapshots: snapshot.Store{Root: root}, Distro: servingK3s{}, Cluster: cluster, Secrets: secrets,
-		Snapshot: func() (*site.Snapshot, error) { return now, nil }, Name: func(roles.NodeID) string { return "kiosk-1" },
-		Log: slog.New(slog.DiscardHandler),
+		Env: controllertest.Env(l), Site: fixedSite{now}, Snapshots: snapshot.Store{Root: root}, K3s: servingK3s{},
+		Cluster: cluster, Secrets: secrets, Network: noLAN{},
 	}
-	_, err := c.Run(t.Context(), now)
+	_, err := c.Reconcile(t.Context(), now)
 	require.NoError(t, err)
 	require.Empty(t, c.newest.Name, "there is no key yet")
 	coordinating := *now
@@ -74,6 +74,14 @@ func newSoleMasterBackup(t *testing.T, self *identity.Identity) (*DatastoreBacku
 	now.View = l.View()
 	return c, cluster, now
 }
+
+type fixedSite struct{ snapshot *site.Snapshot }
+
+func (s fixedSite) Snapshot() (*site.Snapshot, error) { return s.snapshot, nil }
+
+type noLAN struct{}
+
+func (noLAN) IsLocal(netip.Addr) bool { return false }
 
 type servingK3s struct{}
 
@@ -86,7 +94,7 @@ func TestTheOnlyMasterCopiesItsDatastoreWhenSomethingHasChanged(t *testing.T) {
 	c, cluster, now := newSoleMasterBackup(t, self)
 	copies := func() int {
 		c.lastCheck = time.Time{} // five minutes later
-		_, err := c.Run(t.Context(), now)
+		_, err := c.Reconcile(t.Context(), now)
 		require.NoError(t, err)
 		all, err := c.Snapshots.List()
 		require.NoError(t, err)
@@ -114,13 +122,13 @@ func TestTheOnlyMasterCopiesItsDatastoreWhenSomethingHasChanged(t *testing.T) {
 func TestPeopleHearOfAMachineThatTakesNoNewerCopy(t *testing.T) {
 	now, taken := controllertest.NewSingleNodeSite(t).Snapshot(), time.Now()
 	c := &DatastoreBackup{
-		Name: func(roles.NodeID) string { return "kiosk-2" }, storeNode: now.Self, newest: snapshot.Snapshot{Taken: taken},
+		storeNode: now.Self, newest: snapshot.Snapshot{Taken: taken},
 	}
 	require.Empty(t, c.warnings(now), "nobody has had one")
 	c.facts.Store(&site.BackupFacts{CreatedAt: taken.Add(-backupInterval)})
 	require.Empty(t, c.warnings(now))
 	c.facts.Store(&site.BackupFacts{CreatedAt: taken.Add(-backupStaleAfter)})
-	require.Len(t, c.warnings(now), 1)
+	require.Equal(t, []condition.Code{condition.BackupStale}, c.warnings(now).Codes())
 	c.replicated = true
 	require.Empty(t, c.warnings(now))
 }
@@ -128,7 +136,7 @@ func TestPeopleHearOfAMachineThatTakesNoNewerCopy(t *testing.T) {
 func TestOnlyTheSitesMasterHasCopiesKept(t *testing.T) {
 	self := controllertest.NewIdentity(t)
 	master, _, now := newSoleMasterBackup(t, self)
-	_, err := master.Run(t.Context(), now)
+	_, err := master.Reconcile(t.Context(), now)
 	require.NoError(t, err)
 	file, err := master.Snapshots.OpenSealed(master.newest)
 	require.NoError(t, err)
@@ -137,7 +145,7 @@ func TestOnlyTheSitesMasterHasCopiesKept(t *testing.T) {
 	require.NoError(t, err)
 
 	worker := &DatastoreBackup{
-		Snapshots: snapshot.Store{Root: t.TempDir()}, Snapshot: func() (*site.Snapshot, error) { return now, nil },
+		Snapshots: snapshot.Store{Root: t.TempDir()}, Site: fixedSite{now},
 	}
 	receive := func(from roles.NodeID, one snapshot.Snapshot) error {
 		var sent bytes.Buffer

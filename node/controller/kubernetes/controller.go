@@ -1,22 +1,21 @@
 package kubernetes
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/k3s"
@@ -26,15 +25,15 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// RemovedMessage is what a node waits for that is no member any more.
-const RemovedMessage = "this node was removed from the site and runs nothing of it; `muster reset` makes it a new node"
-
 // Controller keeps K3s running on this node in the role that the site decided.
 type Controller struct {
+	controller.Env
+
 	Config  *config.Config
-	Ledger  Ledger
+	Replica Replica
 	Distro  k3s.Distro
 	Data    *DataManager
+	Etcd    *EtcdMonitor
 	Secrets *member.Secrets
 	Leases  *restart.LeaseClient
 	Pods    *NodeDrainer
@@ -42,18 +41,10 @@ type Controller struct {
 	MasterSettings *member.MasterSettings
 	// MoveEtcdLeader has another master lead etcd, before K3s stops here.
 	MoveEtcdLeader func(context.Context) error
-	// Connected tells whether the mesh carries that address.
-	Connected func(netip.Addr) bool
-	// BlockedReason says why this node may not start Controller yet: it has to give way to another generation of the site, or
-	// nobody has told it whether it is still what it was.
-	BlockedReason func(*site.Snapshot) string
-	// WithStages runs start between the stages of the cloud-config that belong to the start of a role.
-	WithStages func(ctx context.Context, role roles.Role, start func() error) error
-	Network    LocalNetwork
-	Name       func(roles.NodeID) string
-	Event      func(kind, what, reason string)
-	Changed    func()
-	Log        *slog.Logger
+	Mesh           Mesh
+	Network        LocalNetwork
+	Gate           Gate
+	Stages         Stages
 
 	startedAt    time.Time // when this agent last had K3s begin
 	renewedAt    time.Time // when K3s was last restarted for its certificates
@@ -66,37 +57,61 @@ type Controller struct {
 	lastAttempt    atomic.Pointer[Attempt] // nil before the first look
 }
 
-// Ledger is what of the ledger it needs; *ledger.Ledger is one.
-type Ledger interface {
-	site.Proposer
+// Replica is this node's copy of the ledger; *ledger.Ledger implements it.
+type Replica interface {
 	site.LedgerReader
 	IsCoordinator() bool
 	Coordinator() (peer.ID, bool)
 	Status() ledger.Status
 }
 
-// LocalNetwork is where this machine stands among its networks; *network.Position knows.
+// Mesh is the VPN between the nodes.
+type Mesh interface {
+	// HasAddress reports whether the mesh interface has this address.
+	HasAddress(netip.Addr) bool
+}
+
+// Gate collects the reasons of other controllers to delay K3s.
+type Gate interface {
+	// K3sBlockedReason returns the reason why K3s must not start yet.
+	K3sBlockedReason(*site.Snapshot) condition.Condition
+}
+
+// Stages runs the stages of the cloud-config.
+type Stages interface {
+	// AroundK3sStart calls start between the stages of a role.
+	AroundK3sStart(ctx context.Context, role roles.Role, start func() error) error
+}
+
+// K3s reports the state of K3s on this node; [k3s.Distro] implements it.
+type K3s interface {
+	State() k3s.State
+}
+
+// LocalNetwork describes this machine's networks; *network.LocalAddresses implements it.
 type LocalNetwork interface {
-	// RangeConflict says that K3s would take a network for itself in which this node has an address or reaches somebody.
+	// RangeConflict detects a Kubernetes range that overlaps a network that this node uses.
 	RangeConflict() condition.Condition
-	// LANAddress is where Controller finds this node off the mesh, and the link with it, "" while that is down.
+	// LANAddress returns this node's address off the mesh, and its link. The link is "" while it is down.
 	LANAddress() (address netip.Addr, link string, err error)
 }
 
-// Attempt is what came of the last look at this node's K3s.
+// Attempt is the result of the last attempt to run K3s.
 type Attempt struct {
-	BlockedReason string // K3s is not to be started yet, or not through the image's fault
-	Err           error  // it cannot be started
-	// NoBackupSpace: it is held up by want of room for a copy of its datastore, which the K3s of before does not need.
+	// BlockedReason is set if K3s must not start yet, or fails for a reason other than the OS image.
+	BlockedReason condition.Condition
+	// Err is set if K3s cannot be started, and the OS image may be at fault.
+	Err error
+	// NoBackupSpace reports that there is no space for the snapshot that a newer K3s needs. The previous K3s needs none.
 	NoBackupSpace bool
 }
 
-// LastAttempt returns what came of the last look, nil before the first.
+// LastAttempt returns the result of the last attempt, or nil before the first.
 func (c *Controller) LastAttempt() *Attempt { return c.lastAttempt.Load() }
 
 // ReportFacts puts into this node's facts what its data is of, and what its etcd says.
 func (c *Controller) ReportFacts(f *site.Facts) {
-	f.Kubernetes.RoleGeneration, f.Kubernetes.Etcd = int(c.roleGeneration.Load()), c.Data.Etcd()
+	f.Kubernetes.RoleGeneration, f.Kubernetes.Etcd = int(c.roleGeneration.Load()), c.Etcd.Members()
 }
 
 // WasReady tells whether this node has been Ready with the data that it has.
@@ -105,40 +120,50 @@ func (c *Controller) WasReady() bool {
 	return err == nil && marker.Address.IsValid()
 }
 
-// Run takes the next step.
-func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "k3s", Scope: controller.Member, Period: 10 * time.Second,
+		Description: "Runs K3s in this node's role, and wipes, resets or restores its data when the site requires it.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	attempted := false
-	waiting, err := c.run(ctx, s, &attempted)
+	conditions, err := c.run(ctx, s, &attempted)
 	attempt := &Attempt{}
+	downloadsK3s := c.Config.K3s.URL != ""
 	switch {
 	case errors.Is(err, k3s.ErrIncomplete): // K3s runs
 	case errors.Is(err, k3s.ErrCorrupt):
-		attempt.BlockedReason = corruptionRemedy(s, err)
-		waiting, err = []string{attempt.BlockedReason}, nil
-	case err != nil && attempted && c.Config.K3s.URL == "" && isImageFault(err):
+		attempt.BlockedReason = corruptionCondition(s, cmp.Or(c.Distro.State().Datastore.Corruption, err))
+		conditions, err = attempt.BlockedReason.List(), nil
+	case err != nil && attempted && !downloadsK3s && isImageFault(err):
 		attempt.Err = err
 	case err != nil:
-		attempt.BlockedReason, attempt.NoBackupSpace = err.Error(), errors.Is(err, k3s.ErrNoRollbackSnapshot)
+		attempt.BlockedReason = condition.K3sStartFailed.New("error", err)
+		attempt.NoBackupSpace = errors.Is(err, k3s.ErrNoRollbackSnapshot)
 	case !attempted:
-		attempt.BlockedReason = strings.Join(append(waiting, "K3s is not to run on this node yet")[:1], "")
+		attempt.BlockedReason = condition.First(condition.First(conditions...), condition.K3sNotRequested.New())
 	}
 	c.lastAttempt.Store(attempt)
-	return waiting, err
+	return conditions, err
 }
 
-// corruptionRemedy says what becomes of a master whose datastore is damaged.
-func corruptionRemedy(s *site.Snapshot, damaged error) string {
+// corruptionCondition returns the condition of a master with a corrupt datastore. It depends on how it can recover.
+func corruptionCondition(s *site.Snapshot, corruption error) condition.Condition {
 	for _, id := range roles.Masters(s.View) {
 		if f, alive := s.LiveFacts(id); id != s.Self && alive && f.Kubernetes.Serving {
-			return damaged.Error() + "; this master joins the others anew"
+			return condition.DatastoreCorruptRejoining.New("error", corruption)
 		}
 	}
 	name, taken, err := snapshot.Store{}.Newest()
 	if err != nil {
-		return damaged.Error() + "; no other master serves, and this one has no snapshot: look on the others, or run `muster cluster restore FILE --yes` with one that you have elsewhere"
+		return condition.DatastoreCorruptNoSnapshot.New("error", corruption)
 	}
-	return fmt.Sprintf("%v; no other master serves: `muster cluster restore %s --yes` goes back to the newest snapshot, of %s",
-		damaged, name, taken.Local().Format(time.DateTime))
+	return condition.DatastoreCorruptRestorable.New(
+		"error", corruption, "snapshot", name, "time", taken.Local().Format(time.DateTime))
 }
 
 // isImageFault tells whether an error of starting K3s may be the image's: not one of the configuration, or of a disk
@@ -150,8 +175,8 @@ func isImageFault(err error) bool {
 	return !slices.ContainsFunc(others, func(other error) bool { return errors.Is(err, other) })
 }
 
-// run sets asked once K3s is to be started.
-func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool) ([]string, error) {
+// run applies actions until K3s runs or has to wait. It sets attempted once it tries to start K3s.
+func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool) (condition.List, error) {
 	leaseWait := "" // for which K3s waits to restart
 	defer func() {
 		c.Leases.SetK3sRequested(leaseWait != "")
@@ -170,29 +195,28 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 		}
 		next := nextAction(state)
 		if next.confirmKey != "" {
-			if err := site.UnchangedCheck(c.Ledger, s.View, next.confirmKey)(ctx); err != nil {
+			if err := site.UnchangedCheck(c.Replica, s.View, next.confirmKey)(ctx); err != nil {
 				return nil, fmt.Errorf("ask whether what this node's K3s was told still counts: %w", err)
 			}
 		}
 		switch next.kind {
 		case actionNone:
-			return api.OptionalMessage(next.waiting), nil
+			return next.waiting.List(), nil
 		case actionStart, actionReinitialize:
 			spec.DiscardEtcd = next.kind == actionReinitialize
 			leaseWait, err = c.start(ctx, s, spec, next.marker, attempted)
-			state := c.Distro.State()
-			return slices.Concat(api.OptionalMessage(state.Unready.String()), api.OptionalMessage(state.Degraded.String()), api.OptionalMessage(leaseWait)), err
+			return append(c.Distro.State().Conditions(), condition.FromText(leaseWait)...), err
 		case actionDrainAndStop:
 			if wait := c.Pods.Drain(ctx, s, &c.drainStart); wait != "" {
-				return []string{next.waiting, api.WithNodeSubject(wait)}, nil
+				return append(next.waiting.List(), condition.FromText(wait)...), nil
 			}
 		}
 		if err := c.Data.apply(ctx, s, next, spec); err != nil {
-			return api.OptionalMessage(next.waiting), err
+			return next.waiting.List(), err
 		}
 		if next.kind == actionStop || next.kind == actionDrainAndStop || next.kind == actionBackUpAndStop {
 			c.stopped = true
-			return api.OptionalMessage(next.waiting), nil
+			return next.waiting.List(), nil
 		}
 	}
 }
@@ -212,21 +236,23 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, 
 	}
 	state := dataState{
 		self: s.Self, state: s.State, revoked: roles.IsRevoked(s.View, s.Self), removed: roles.IsRemoved(s.View, s.Self),
-		generation: c.Data.Ledger.Site().Generation, recoveries: ledger.Recoveries(s.View), marker: marker,
-		k3s: c.Distro.State(), resetWithout: c.Data.resetWithout, stopped: c.stopped, initTimedOut: time.Since(c.startedAt) >= clusterInitTimeout,
-		meshReady: c.Connected(s.State.Addresses[s.Self]),
+		generation: c.Data.Replica.Site().Generation, recoveries: ledger.Recoveries(s.View), marker: marker,
+		k3s: c.Distro.State(), resetWithout: c.Data.resetWithout, stopped: c.stopped,
+		initTimedOut: time.Since(c.startedAt) >= clusterInitTimeout,
+		meshReady:    c.Mesh.HasAddress(s.State.Addresses[s.Self]),
 	}
 	if !state.meshReady {
 		return state, k3s.Spec{}, nil
 	}
-	state.blockedReason = c.BlockedReason(s)
-	if ok, _ := roles.CanStart(s.State, s.Self); !ok || state.blockedReason != "" || state.wipeIfSuperseded().kind != actionNone {
-		return state, k3s.Spec{}, nil // what is missing of a spec holds up no wipe
+	state.blockedReason = c.Gate.K3sBlockedReason(s)
+	canStart, _ := roles.CanStart(s.State, s.Self)
+	if !canStart || !state.blockedReason.IsZero() || state.wipeIfSuperseded().kind != actionNone {
+		return state, k3s.Spec{}, nil // an incomplete spec must not delay a wipe
 	}
-	state.networkConflict, state.hasDatastore, state.etcd = c.Network.RangeConflict().String(), k3s.HasDatastore(), c.Data.Etcd()
+	state.networkConflict, state.hasDatastore, state.etcd = c.Network.RangeConflict(), k3s.HasDatastore(), c.Etcd.Members()
 	for _, id := range roles.Masters(s.View) {
 		if f, alive := s.LiveFacts(id); id != s.Self && alive && !f.Kubernetes.Stopped {
-			state.runningMasters = append(state.runningMasters, c.Name(id))
+			state.runningMasters = append(state.runningMasters, id)
 		}
 	}
 	spec, reason, err := c.spec(ctx, s)
@@ -253,7 +279,7 @@ func (c *Controller) start(
 		spec.AgentTokenReplaced = spec.TokenEpoch > 0 || marker.Generation > 0
 	}
 	var incomplete error // told last: it holds nothing else up
-	if err := c.WithStages(ctx, role, func() error {
+	if err := c.Stages.AroundK3sStart(ctx, role, func() error {
 		*attempted = true
 		err := c.Distro.Apply(ctx, spec)
 		if errors.Is(err, k3s.ErrIncomplete) {
@@ -286,46 +312,45 @@ func (c *Controller) start(
 	return leaseWait, incomplete
 }
 
-// spec is what K3s is to be on this node, or why it cannot be said yet.
-func (c *Controller) spec(ctx context.Context, s *site.Snapshot) (k3s.Spec, string, error) {
+// spec returns the spec of K3s on this node, or the reason why it is not known yet.
+func (c *Controller) spec(ctx context.Context, s *site.Snapshot) (k3s.Spec, condition.Condition, error) {
 	complete, wait, err := c.MasterSettings.Complete(ctx, s, c.Config)
 	if err != nil || wait != "" {
-		return k3s.Spec{}, wait, err
+		return k3s.Spec{}, condition.First(condition.FromText(wait)...), err
 	}
 	in := specInput{
 		self: s.Self, state: s.State, config: complete, nodeIP: s.State.Addresses[s.Self],
 		serverURL: s.LiveServer(), running: c.Distro.State().Running, hasDatastore: k3s.HasDatastore(),
-		masters: MasterNames(s.State, c.Name), coordinator: c.coordinatorName(),
-		vip: s.State.Policy.VIP,
+		coordinator: c.coordinator(), vip: s.State.Policy.VIP,
 	}
 	if !s.OnMesh {
 		if in.nodeIP, err = c.address.resolve(c.Network); err != nil {
-			return k3s.Spec{}, "", err
+			return k3s.Spec{}, condition.Condition{}, err
 		}
 		in.lanLink, in.lans = c.address.link, noProxyLANs(s)
 	}
 	if in.agentToken, err = c.Secrets.Open(s.View, roles.SecretAgentToken); err != nil {
-		return k3s.Spec{}, "", err
+		return k3s.Spec{}, condition.Condition{}, err
 	}
 	// A worker never holds the server token: it could make itself a master.
 	if s.State.Roles[s.Self].IsMaster() {
 		if in.serverToken, err = c.Secrets.Open(s.View, roles.SecretServerToken); err != nil {
-			return k3s.Spec{}, "", err
+			return k3s.Spec{}, condition.Condition{}, err
 		}
 	}
 	spec, reason := in.spec()
 	return spec, reason, nil
 }
 
-// coordinatorName names the coordinator in a sentence.
-func (c *Controller) coordinatorName() string {
-	if id, known := c.Ledger.Coordinator(); known {
-		return c.Name(site.NodeID(id))
+// coordinator returns the ID of the coordinator, or "" while none is elected.
+func (c *Controller) coordinator() roles.NodeID {
+	if id, known := c.Replica.Coordinator(); known {
+		return site.NodeID(id)
 	}
-	return "(none is elected)"
+	return ""
 }
 
-// nodeAddress is the address that Controller knows this node by: in the mesh or, off it, on the LAN. Etcd knows a master by
+// nodeAddress is the address that Kubernetes knows this node by: in the mesh or, off it, on the LAN. Etcd knows a master by
 // the one that it joined with, and K3s refuses to start under another (history S19).
 type nodeAddress struct {
 	link       string // with the address on the LAN
@@ -342,7 +367,7 @@ func (a *nodeAddress) resolve(network LocalNetwork) (netip.Addr, error) {
 	return address, err
 }
 
-// addressSettleDelay is how long a node must be Ready under an address before it is the one that Controller knows it by. While
+// addressSettleDelay is how long a node must be Ready under an address before it is the one that Kubernetes knows it by. While
 // a machine starts it may have another for a moment.
 const addressSettleDelay = 20 * time.Second
 

@@ -4,38 +4,29 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 )
 
-// DataManager is what this disk holds of Kubernetes. It carries out what becomes of that (see nextAction), and keeps the note which
-// says what the data is of.
+// DataManager applies the actions of [nextAction] to the Kubernetes data on this disk, and maintains its [DataMarker].
 type DataManager struct {
+	controller.Env
+
 	StateDir string
 	Distro   k3s.Distro
-	Ledger   DataLedger
-	// Etcd is what this node's etcd last said of its members.
-	Etcd  func() []site.EtcdFacts
-	Event func(kind, event, reason string)
-	Log   *slog.Logger
+	Replica  interface{ Site() ledger.Site }
 
 	resetWithout string // the etcd member that this node's etcd was made to go on without
 	flushed      bool   // what K3s wrote until it was Ready, in this life
 	keysFlushed  bool   // the keys of a master's K3s, in this life
-}
-
-// DataLedger knows what became of the site's ledger; *ledger.Ledger does.
-type DataLedger interface {
-	site.LedgerReader
-	Site() ledger.Site
 }
 
 func (d *DataManager) markerPath() string { return filepath.Join(d.StateDir, DataMarkerFile) }
@@ -161,7 +152,7 @@ func (d *DataManager) Detach(ctx context.Context, site string) error {
 // archiveMergedSiteData sets aside what is here of the cluster of a site that has ended.
 func (d *DataManager) archiveMergedSiteData(ctx context.Context) error {
 	marker, err := ReadDataMarker(d.markerPath())
-	if err != nil || marker.Site == "" || marker.Site == d.Ledger.Site().ID {
+	if err != nil || marker.Site == "" || marker.Site == d.Replica.Site().ID {
 		return err
 	}
 	data, volumes, err := ArchiveData(ctx, d.Distro)

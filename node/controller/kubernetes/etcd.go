@@ -6,14 +6,15 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
@@ -31,15 +32,14 @@ const (
 
 // EtcdMonitor keeps what this master's etcd says of its members, for its facts, and makes room in it when it is full.
 type EtcdMonitor struct {
-	Dir     string // the state directory
-	Cluster interface {
+	controller.Env
+
+	StateDir string
+	K3s      K3s
+	Cluster  interface {
 		Members(ctx context.Context) ([]admin.EtcdMember, error)
 		CompactAndDefragment(ctx context.Context, again bool) error
 	}
-	Running func() bool // K3s, on this node
-	Changed func()
-	Event   func(kind, what, reason string)
-	Log     *slog.Logger
 
 	lastPoll, lastDefrag, lastEvent time.Time
 	members                         atomic.Value // []site.EtcdFacts
@@ -51,8 +51,16 @@ func (e *EtcdMonitor) Members() []site.EtcdFacts {
 	return members
 }
 
-// Run asks etcd, which takes a moment, and not at each change.
-func (e *EtcdMonitor) Run(ctx context.Context, s *site.Snapshot) (_ []string, err error) {
+// Info implements [controller.Controller].
+func (*EtcdMonitor) Info() controller.Info {
+	return controller.Info{
+		Name: "etcd", Scope: controller.Member, Period: 10 * time.Second,
+		Description: "Polls the members of this master's etcd, and compacts and defragments it when it is full.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (e *EtcdMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (_ condition.List, err error) {
 	var members []site.EtcdFacts
 	if s.State.Roles[s.Self].IsMaster() && s.State.Policy.UsesEtcd() {
 		if time.Since(e.lastPoll) < etcdPollInterval {
@@ -76,11 +84,11 @@ func (e *EtcdMonitor) Run(ctx context.Context, s *site.Snapshot) (_ []string, er
 		e.Changed()
 	}
 	full := slices.ContainsFunc(members, func(m site.EtcdFacts) bool { return m.Full && m.Reachable })
-	if !full || !e.lastDefrag.IsZero() && time.Since(e.lastDefrag) < defragInterval {
+	if !full || time.Since(e.lastDefrag) < defragInterval {
 		return nil, nil
 	}
-	again := !e.lastDefrag.IsZero() && time.Since(e.lastDefrag) < 2*defragInterval
-	if e.lastEvent.IsZero() || time.Since(e.lastEvent) >= defragEventInterval {
+	again := time.Since(e.lastDefrag) < 2*defragInterval
+	if time.Since(e.lastEvent) >= defragEventInterval {
 		e.lastEvent = time.Now()
 		e.Event("etcd", "etcd is full, and gives back what old revisions take", "")
 	}
@@ -93,11 +101,11 @@ func (e *EtcdMonitor) Run(ctx context.Context, s *site.Snapshot) (_ []string, er
 // disk: without a majority etcd does not even list its members once it was started
 // again, and who they were is what the site has to know then (history S16).
 func (e *EtcdMonitor) poll(ctx context.Context, s *site.Snapshot) ([]site.EtcdFacts, error) {
-	marker, err := ReadDataMarker(filepath.Join(e.Dir, DataMarkerFile))
+	marker, err := ReadDataMarker(filepath.Join(e.StateDir, DataMarkerFile))
 	if err != nil || marker.Epoch == 0 {
 		return nil, err
 	}
-	if e.Running() {
+	if e.K3s.State().Running {
 		listed, err := e.Cluster.Members(ctx)
 		switch {
 		case err == nil && len(listed) > 0:
@@ -106,7 +114,7 @@ func (e *EtcdMonitor) poll(ctx context.Context, s *site.Snapshot) ([]site.EtcdFa
 			if isInSync(s, members) {
 				record.LastInSync = time.Now()
 			}
-			return members, writeEtcdRecord(filepath.Join(e.Dir, EtcdFile), record)
+			return members, writeEtcdRecord(filepath.Join(e.StateDir, EtcdFile), record)
 		case errors.Is(err, admin.ErrNoEtcd):
 			return nil, nil
 		default:
@@ -114,7 +122,7 @@ func (e *EtcdMonitor) poll(ctx context.Context, s *site.Snapshot) ([]site.EtcdFa
 			e.Log.Debug("look at etcd", "error", err)
 		}
 	}
-	return readEtcdRecord(filepath.Join(e.Dir, EtcdFile), marker).Members, nil
+	return readEtcdRecord(filepath.Join(e.StateDir, EtcdFile), marker).Members, nil
 }
 
 // isInSync tells whether this master's etcd has what the others have: it votes, it knows a leader, and no other one goes on

@@ -3,7 +3,6 @@ package kubernetes
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -13,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -102,25 +103,23 @@ func (e *fullEtcd) CompactAndDefragment(_ context.Context, again bool) error {
 
 func TestAMasterMakesRoomInAFullEtcdAndLeavesItTimeToAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir, full, events := t.TempDir(), &fullEtcd{}, 0
+		dir, full, agent := t.TempDir(), &fullEtcd{}, &controllertest.Agent{}
 		require.NoError(t, WriteDataMarker(filepath.Join(dir, DataMarkerFile), DataMarker{Epoch: 1, Server: true}))
-		e := &EtcdMonitor{
-			Dir: dir, Cluster: full, Running: func() bool { return true }, Changed: func() {},
-			Event: func(string, string, string) { events++ }, Log: slog.New(slog.DiscardHandler),
-		}
+		distro := &fakeK3s{state: k3s.State{Running: true}}
+		e := &EtcdMonitor{Env: agent.Env(nil), StateDir: dir, Cluster: full, K3s: distro}
 		now := &site.Snapshot{Self: "a", State: roles.State{
 			Policy: roles.Policy{Kubernetes: true, HA: true}, Roles: map[roles.NodeID]roles.Role{"a": roles.Master},
 		}}
 		for range 12 {
-			_, err := e.Run(t.Context(), now)
+			_, err := e.Reconcile(t.Context(), now)
 			require.NoError(t, err)
 			time.Sleep(defragInterval / 10)
 		}
 		require.True(t, e.Members()[0].Full)
 		require.Equal(t, 2, full.defrags)
-		require.Equal(t, 1, events, "people know")
-		e.Running = func() bool { return false }
-		_, err := e.Run(t.Context(), now)
+		require.Len(t, agent.Events(), 1, "people know")
+		distro.state.Running = false
+		_, err := e.Reconcile(t.Context(), now)
 		require.NoError(t, err)
 		require.True(t, e.Members()[0].Full, "it may be why K3s has ended")
 	})

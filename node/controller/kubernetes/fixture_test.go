@@ -14,7 +14,6 @@ import (
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -38,7 +37,6 @@ func newFixture(t *testing.T) *fixture {
 		k3s: &fakeK3s{state: k3s.State{Running: true, Serving: true, NodeReady: true}},
 	}
 	log := slog.New(slog.DiscardHandler)
-	name := func(roles.NodeID) string { return "box" }
 	event := func(string, string, string) {}
 	f.leases = &restart.LeaseClient{
 		Ledger: f.Ledger, Request: func() (rollout.RestartRequest, uint64) { return f.request, f.fence },
@@ -48,7 +46,7 @@ func newFixture(t *testing.T) *fixture {
 	f.rollout = &coordinator.Rollout{Ledger: f.Ledger, Event: event, Log: log}
 	f.own = &Controller{
 		MoveEtcdLeader: func(context.Context) error { return nil },
-		Ledger:         f.Ledger, Distro: f.k3s, Leases: f.leases, Name: name, Event: event, Changed: func() {}, Log: log,
+		Env:            controllertest.Env(f.Ledger), Replica: f.Ledger, Distro: f.k3s, Leases: f.leases,
 	}
 	return f
 }

@@ -23,7 +23,7 @@ func (c *Controller) publishCluster(ctx context.Context, s *site.Snapshot, state
 		return c.commitCAHash(ctx, s, state.CAHash)
 	case state.CAHash != epoch.CAHash:
 		return nil
-	case !isInit && !c.Ledger.IsCoordinator():
+	case !isInit && !c.Replica.IsCoordinator():
 		// The init master may be a master no more: then whoever coordinates shares.
 		return nil
 	}

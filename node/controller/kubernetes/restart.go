@@ -81,7 +81,7 @@ func (c *Controller) acquireLease(ctx context.Context, s *site.Snapshot) (begun 
 	lease := s.RolloutState.Leases[string(s.Self)]
 	unhealthy := lease.Started && lease.Kind != rollout.KindK3sRestart && !c.Leases.AssessmentPassed()
 	switch {
-	case !c.Ledger.Status().HasQuorum:
+	case !c.Replica.Status().HasQuorum:
 		return false, "the masters cannot decide who is next; it goes on as it is until they can", nil
 	case unhealthy:
 	case lease.Kind != rollout.KindK3sRestart || lease.Started:
@@ -91,7 +91,7 @@ func (c *Controller) acquireLease(ctx context.Context, s *site.Snapshot) (begun 
 	}
 	c.setStable(false) // before anybody knows of the lease: what this node has said of K3s must not end it
 	if unhealthy {
-		err := site.UnchangedCheck(c.Ledger, s.View, roles.KeyRollout)(ctx)
+		err := site.UnchangedCheck(c.Replica, s.View, roles.KeyRollout)(ctx)
 		return err == nil, "", err
 	}
 	begun, err = c.Leases.Begin(ctx, s, lease)

@@ -2,12 +2,12 @@ package kubernetes
 
 import (
 	"context"
-	"fmt"
-	"log/slog"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -17,21 +17,20 @@ import (
 // Restore has the cluster go back to a snapshot that this master has. Data puts the snapshot in the datastore's place;
 // what comes before and after that is done here.
 type Restore struct {
+	controller.Env
+
 	StateDir string
-	Ledger   interface {
-		site.Proposer
-		site.LedgerReader
-	}
-	Distro interface {
+	Replica  site.LedgerReader
+	Distro   interface {
 		State() k3s.State
 		CommitUpgrade() error
 	}
-	// ImagePassed tells whether the image that runs is good.
-	ImagePassed func() bool
+	Image interface {
+		// HasPassed reports whether the running OS image has passed its boot assessment.
+		HasPassed() bool
+	}
 	// Cluster forgets what the snapshot knows of nodes that are others by now.
 	Cluster NodeDeleter
-	Event   func(kind, what, reason string)
-	Log     *slog.Logger
 
 	downgradedSince time.Time // since when K3s here is one that may not read its datastore
 }
@@ -49,8 +48,16 @@ const (
 	notServingTimeout = 10 * time.Minute
 )
 
-// Run takes the next step.
-func (r *Restore) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Restore) Info() controller.Info {
+	return controller.Info{
+		Name: "datastore-restore", Scope: controller.Member, Period: 10 * time.Second,
+		Description: "Completes the restore of a snapshot, and starts one if K3s cannot read its data after a rollback.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *Restore) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	last := s.State.Restore
 	if !last.InProgress() {
 		return r.restoreAfterRollback(ctx, s)
@@ -93,7 +100,7 @@ func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error 
 	for _, revoked := range site.RevokedNodes(s.View) {
 		stale = append(stale, revoked.Record.Hostname)
 	}
-	precondition := site.UnchangedCheck(r.Ledger, s.View, roles.KeyRestore)
+	precondition := site.UnchangedCheck(r.Replica, s.View, roles.KeyRestore)
 	for _, name := range stale {
 		if name == "" || slices.Contains(members, name) {
 			continue
@@ -112,9 +119,9 @@ func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error 
 
 // restoreAfterRollback has the cluster go back by itself in one case: this machine fell back from an image that never proved
 // good, its old K3s does not read what the new one made of the datastore, and no other master has it (history S25).
-func (r *Restore) restoreAfterRollback(ctx context.Context, s *site.Snapshot) ([]string, error) {
+func (r *Restore) restoreAfterRollback(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	now := r.Distro.State()
-	if now.Serving && !now.Datastore.Downgraded && now.Datastore.OnTrial && r.ImagePassed() {
+	if now.Serving && !now.Datastore.Downgraded && now.Datastore.OnTrial && r.Image.HasPassed() {
 		return nil, r.Distro.CommitUpgrade()
 	}
 	if !now.Datastore.Downgraded || now.Serving || !s.State.Roles[s.Self].IsMaster() {
@@ -124,18 +131,19 @@ func (r *Restore) restoreAfterRollback(ctx context.Context, s *site.Snapshot) ([
 	if r.downgradedSince.IsZero() {
 		r.downgradedSince = time.Now()
 	}
-	if since := time.Since(r.downgradedSince); since < crashLoopTimeout || (now.Running && since < notServingTimeout+now.Datastore.RewriteTime) {
+	since := time.Since(r.downgradedSince)
+	mayStillServe := now.Running && since < notServingTimeout+now.Datastore.RewriteTime
+	if since < crashLoopTimeout || mayStillServe {
 		return nil, nil
 	}
-	const reason = "K3s does not serve, and may not read a datastore that a newer version has changed"
 	former, last := now.Datastore.RollbackSnapshot, s.State.Restore
 	switch {
 	case former == "":
-		return []string{reason + ": start an image with that version (`muster rollback`, `muster upgrade`)"}, nil
+		return condition.DatastoreTooNew.New().List(), nil
 	case !now.Datastore.OnTrial, len(roles.Masters(s.View)) > 1, last != nil && last.Snapshot == former:
-		return []string{fmt.Sprintf("%s: start an image with that version, or have the whole cluster go back (`muster cluster restore %s`)",
-			reason, former)}, nil
+		return condition.DatastoreTooNewRestorable.New("snapshot", former).List(), nil
 	}
+	const reason = "K3s is not serving, and may be unable to read a datastore that a newer version changed"
 	record, _, err := roles.Read[roles.Restore](s.View, roles.KeyRestore)
 	if err != nil {
 		return nil, err

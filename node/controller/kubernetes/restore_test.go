@@ -2,12 +2,13 @@ package kubernetes
 
 import (
 	"context"
-	"log/slog"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -27,6 +28,10 @@ func (c *fakeNodeDeleter) DeleteNodePassword(_ context.Context, name string) err
 	return nil
 }
 
+type passedImage struct{}
+
+func (passedImage) HasPassed() bool { return true }
+
 // newRestoreFixture is a box whose cluster can go back to a snapshot.
 func newRestoreFixture(t *testing.T) (*fixture, *Restore, *DataManager, *fakeNodeDeleter) {
 	b, cluster := newFixture(t), &fakeNodeDeleter{}
@@ -40,19 +45,19 @@ func newRestoreFixture(t *testing.T) (*fixture, *Restore, *DataManager, *fakeNod
 	}
 	_, err := b.Ledger.Propose(t.Context(), decided)
 	require.NoError(t, err)
+	env := controllertest.Env(b.Ledger)
 	r := &Restore{
-		StateDir: t.TempDir(), Ledger: b.Ledger, Distro: b.k3s, Cluster: cluster, Event: b.own.Event,
-		ImagePassed: b.leases.AssessmentPassed, Log: slog.New(slog.DiscardHandler),
+		Env: env, StateDir: t.TempDir(), Replica: b.Ledger, Distro: b.k3s, Cluster: cluster, Image: passedImage{},
 	}
-	d := &DataManager{StateDir: r.StateDir, Distro: b.k3s, Ledger: b.Ledger, Event: b.own.Event, Log: r.Log}
+	d := &DataManager{Env: env, StateDir: r.StateDir, Distro: b.k3s, Replica: b.Ledger}
 	return b, r, d, cluster
 }
 
 func TestS25TheOnlyMasterGoesBackToWhatItsK3sReads(t *testing.T) {
 	b, r, d, cluster := newRestoreFixture(t)
-	run := func() []string {
+	run := func() condition.List {
 		t.Helper()
-		waiting, err := r.Run(t.Context(), b.Snapshot())
+		waiting, err := r.Reconcile(t.Context(), b.Snapshot())
 		require.NoError(t, err)
 		return waiting
 	}

@@ -1,11 +1,12 @@
 package kubernetes
 
 import (
-	"fmt"
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/roles"
@@ -32,13 +33,12 @@ type specInput struct {
 	running, hasDatastore bool
 	// vip is the API server's address beside the masters' own, the zero one for none.
 	vip netip.Addr
-	// masters and coordinator name nodes in sentences.
-	masters, coordinator string
+	// coordinator is empty while none is elected.
+	coordinator roles.NodeID
 }
 
-// spec returns what K3s is to be on this node, or else a sentence that says why
-// it cannot be said yet.
-func (s specInput) spec() (k3s.Spec, string) {
+// spec returns the spec of K3s on this node, or the reason why it is not known yet.
+func (s specInput) spec() (k3s.Spec, condition.Condition) {
 	role := s.state.Roles[s.self]
 	settings := s.config.K3s
 	if role == roles.Worker {
@@ -57,17 +57,17 @@ func (s specInput) spec() (k3s.Spec, string) {
 		spec.FlannelInterface = vpn.InterfaceName
 	}
 	if s.agentToken == "" {
-		return spec, "waiting for the coordinator " + s.coordinator + " to seal the agent token to this node"
+		return spec, s.tokenPending(k3s.Agent)
 	}
 	if role == roles.Worker {
 		spec.Role, spec.ServerURL = k3s.Agent, s.serverURL
 		if s.serverURL == "" {
-			return spec, "waiting for a master whose API server answers: one of " + s.masters
+			return spec, s.apiServerPending()
 		}
-		return spec, ""
+		return spec, condition.Condition{}
 	}
 	if s.serverToken == "" {
-		return spec, "waiting for the coordinator " + s.coordinator + " to seal the server token to this node"
+		return spec, s.tokenPending(k3s.Server)
 	}
 	spec.ServerToken = s.serverToken
 	if s.vip.IsValid() {
@@ -75,6 +75,14 @@ func (s specInput) spec() (k3s.Spec, string) {
 	}
 	spec.EmbeddedRegistry = s.config.K3s.EmbeddedRegistry
 	return spec, s.configureDatastore(&spec, role)
+}
+
+func (s specInput) tokenPending(role k3s.Role) condition.Condition {
+	return condition.K3sTokenPending.New("token", role, "coordinator", cmp.Or(s.coordinator, "none"))
+}
+
+func (s specInput) apiServerPending() condition.Condition {
+	return condition.APIServerPending.New("masters", condition.IDs(s.state.Masters()))
 }
 
 // noProxy are the networks and domains of the site, which no proxy knows.
@@ -101,8 +109,8 @@ func (s specInput) noProxy() []string {
 // disk holds. cluster-init stands in the configuration until the cluster's CA is
 // committed and never again: a server that founds twice is a second cluster
 // (history S12).
-func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) string {
-	if reason := s.datastoreMismatch(); reason != "" {
+func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) condition.Condition {
+	if reason := s.datastoreMismatch(); !reason.IsZero() {
 		return reason
 	}
 	spec.DatastoreEndpoint = s.config.P2P.Auto.HA.ExternalDB.Reveal()
@@ -118,7 +126,7 @@ func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) string {
 		// The only master keeps its data in SQLite and has nobody to join, until the site wants more of them.
 		spec.MigrateToEtcd = spec.CAHash != "" && s.state.IsMigratingToEtcd()
 	case role == roles.Master:
-		return "this node's Kubernetes data is gone, and the site's cluster was nowhere else: restore /var/lib/rancher/k3s from a backup"
+		return condition.DatastoreMissing.New()
 	case isInit && spec.CAHash == "":
 		spec.ClusterInit = true
 	case s.serverURL != "":
@@ -127,21 +135,20 @@ func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) string {
 		// Nobody to name: after a power failure of the whole site the servers
 		// find each other by what etcd has on disk.
 	default:
-		return "waiting for a master whose API server answers, to join its cluster: one of " + s.masters
+		return s.apiServerPending()
 	}
-	return ""
+	return condition.Condition{}
 }
 
 // datastoreMismatch refuses to start a server on another datastore than the
 // site's: it would be a cluster of its own. The policy names the datastore
 // without its credentials, which every master has in its own configuration.
-func (s specInput) datastoreMismatch() string {
+func (s specInput) datastoreMismatch() condition.Condition {
 	own := s.state.Policy
 	own.ExternalDB = s.config.P2P.Auto.HA.ExternalDB.Reveal()
 	drift := own.Drift(s.state.Policy)
 	if len(drift) == 0 {
-		return ""
+		return condition.Condition{}
 	}
-	return fmt.Sprintf("this node's configuration leads to another datastore than the site's (%s): set p2p.auto.ha.external_db as on the other masters",
-		strings.Join(drift, ", "))
+	return condition.DatastoreMismatch.New("difference", drift)
 }

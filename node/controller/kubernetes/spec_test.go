@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/roles"
@@ -30,6 +31,7 @@ func siteOfThree(ca string) roles.State {
 	for i, id := range []roles.NodeID{"init", "ha1", "ha2", "worker"} {
 		s.Addresses[id] = netip.AddrFrom4([4]byte{10, 1, 0, byte(i + 1)})
 		s.Names[id] = string(id)
+		s.Members = append(s.Members, roles.Member{ID: id})
 	}
 	return s
 }
@@ -60,10 +62,11 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		s.Policy.HA, s.Policy.AdditionalMasters, s.Members = true, 1, []roles.Member{{ID: "init"}}
 		return s
 	}
+	noServer := condition.APIServerPending.New("masters", []string{"init", "ha1", "ha2"})
 	for name, c := range map[string]struct {
 		specInput
 		want func(t *testing.T, s k3s.Spec)
-		why  string
+		why  condition.Condition
 	}{
 		"the only master of a site that is to have more leaves SQLite": {
 			specInput: specInput{self: "init", state: grown(), hasDatastore: true},
@@ -86,11 +89,11 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		},
 		"the init master that lost its disk waits for a server like any other": {
 			specInput: specInput{self: "init", state: siteOfThree(testCAHash)},
-			why:       "waiting for a master whose API server answers, to join its cluster: one of init, ha2",
+			why:       noServer,
 		},
 		"the only master that lost its disk founds no second cluster": {
 			specInput: specInput{self: "init", state: single(testCAHash)},
-			why:       "this node's Kubernetes data is gone, and the site's cluster was nowhere else: restore /var/lib/rancher/k3s from a backup",
+			why:       condition.DatastoreMissing.New(),
 		},
 		"the only master goes on from its disk": {
 			specInput: specInput{self: "init", state: single(testCAHash), hasDatastore: true},
@@ -115,7 +118,7 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		},
 		"another master waits for a server when its disk holds nothing of the cluster": {
 			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash)},
-			why:       "waiting for a master whose API server answers, to join its cluster: one of init, ha2",
+			why:       noServer,
 		},
 		"after a power failure of the whole site a master goes on from its disk": {
 			specInput: specInput{self: "ha1", state: siteOfThree(testCAHash), hasDatastore: true},
@@ -143,7 +146,7 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		},
 		"a worker waits for a master by name": {
 			specInput: specInput{self: "worker", state: siteOfThree(testCAHash), running: true},
-			why:       "waiting for a master whose API server answers: one of init, ha2",
+			why:       noServer,
 		},
 		"Kubernetes on the mesh uses its interface": {
 			specInput: specInput{self: "init", state: siteOfThree("")},
@@ -166,13 +169,11 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		},
 		"a master without the site's datastore in its configuration does not found its own": {
 			specInput: specInput{self: "init", state: externalSite("")},
-			why: "this node's configuration leads to another datastore than the site's (ha.external_db is unset instead of postgres://db/k3s): " +
-				"set p2p.auto.ha.external_db as on the other masters",
+			why:       condition.DatastoreMismatch.New("difference", "ha.external_db is unset instead of postgres://db/k3s"),
 		},
 		"a master with a datastore that the site does not have does not use it": {
 			specInput: specInput{self: "init", state: siteOfThree(""), config: external},
-			why: "this node's configuration leads to another datastore than the site's (ha.external_db is postgres://db/k3s instead of unset): " +
-				"set p2p.auto.ha.external_db as on the other masters",
+			why:       condition.DatastoreMismatch.New("difference", "ha.external_db is postgres://db/k3s instead of unset"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -182,10 +183,9 @@ func TestWhatK3sIsToBe(t *testing.T) {
 			}
 			s.nodeIP = s.state.Addresses[s.self]
 			s.agentToken, s.serverToken = "agent", "server"
-			s.masters, s.coordinator = "init, ha2", "ha2"
 			spec, reason := s.spec()
 			require.Equal(t, c.why, reason)
-			if c.why != "" {
+			if !c.why.IsZero() {
 				return
 			}
 			require.NoError(t, spec.Validate())
@@ -200,10 +200,10 @@ func TestAMissingTokenIsWaitedForByName(t *testing.T) {
 		serverURL: liveServerURL,
 	}
 	_, reason := s.spec()
-	require.Equal(t, "waiting for the coordinator init to seal the agent token to this node", reason)
+	require.Equal(t, condition.K3sTokenPending.New("token", "agent", "coordinator", "init"), reason)
 	s.agentToken = "agent"
 	_, reason = s.spec()
-	require.Equal(t, "waiting for the coordinator init to seal the server token to this node", reason)
+	require.Equal(t, condition.K3sTokenPending.New("token", "server", "coordinator", "init"), reason)
 }
 
 func TestUserArgumentsAreThoseOfTheRole(t *testing.T) {

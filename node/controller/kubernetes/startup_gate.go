@@ -2,12 +2,12 @@ package kubernetes
 
 import (
 	"cmp"
-	"fmt"
-	"log/slog"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -25,10 +25,9 @@ const (
 // StartupGate lets a node that came back hear whether it is still what it was, before it starts what another cluster
 // might trip over. With nobody there to ask it goes on after a bounded time.
 type StartupGate struct {
-	Ledger  StartupLedger
-	Name    func(roles.NodeID) string
-	Changed func()
-	Log     *slog.Logger
+	controller.Env
+
+	Replica StartupLedger
 
 	mu        sync.Mutex
 	startedAt time.Time
@@ -41,16 +40,16 @@ type StartupLedger interface {
 	Status() ledger.Status
 }
 
-// BlockedReason says what this node waits for, "" once it may go on.
-func (g *StartupGate) BlockedReason(s *site.Snapshot) string {
+// BlockedReason returns a condition until the node is confirmed or the timeout expires.
+func (g *StartupGate) BlockedReason(s *site.Snapshot) condition.Condition {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.startedAt.IsZero() {
 		g.startedAt = time.Now()
 	}
-	status := g.Ledger.Status()
-	if g.confirmed = g.confirmed || g.Ledger.IsCoordinator() || isCaughtUp(status); g.confirmed {
-		return ""
+	status := g.Replica.Status()
+	if g.confirmed = g.confirmed || g.Replica.IsCoordinator() || isCaughtUp(status); g.confirmed {
+		return condition.Condition{}
 	}
 	timeout := confirmTimeout
 	if status.UnverifiedIndex > 0 {
@@ -60,11 +59,10 @@ func (g *StartupGate) BlockedReason(s *site.Snapshot) string {
 	if left <= 0 {
 		g.confirmed = true
 		g.Log.Warn("nobody answered whether this node is still what it was, going on", "waited", timeout)
-		return ""
+		return condition.Condition{}
 	}
 	time.AfterFunc(left, g.Changed)
-	return fmt.Sprintf("waiting for one of the masters %s to confirm that this node is still what it was (%s more, then it goes on alone)",
-		MasterNames(s.State, g.Name), left.Round(time.Second))
+	return condition.RoleUnconfirmed.New("masters", condition.IDs(s.State.Masters()), "timeout", timeout)
 }
 
 // isCaughtUp tells whether another node has said that this copy lacks nothing. A voter that merely hears its coordinator

@@ -23,7 +23,9 @@ type MeshController struct {
 	K3s       interface{ State() k3s.State }
 	// Gate delays the VPN until the ledger has caught up over the control plane, because a peer may have been revoked
 	// while this node was offline.
-	Gate interface{ BlockedReason(*site.Snapshot) string }
+	Gate interface {
+		BlockedReason(*site.Snapshot) condition.Condition
+	}
 }
 
 // Info implements [controller.Controller].
@@ -47,8 +49,8 @@ func (c *MeshController) Reconcile(_ context.Context, s *site.Snapshot) (conditi
 	if !assigned {
 		return nil, nil // the planner reports why
 	}
-	if reason := c.Gate.BlockedReason(s); reason != "" {
-		return condition.FromText(reason), nil
+	if reason := c.Gate.BlockedReason(s); !reason.IsZero() {
+		return reason.List(), nil
 	}
 	if err := m.open(); err != nil {
 		return nil, err

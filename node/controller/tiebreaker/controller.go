@@ -5,13 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/netip"
 	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/k3s/thirdmember"
 	"github.com/muster-edge/muster/node/site"
@@ -22,19 +23,18 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Tiebreaker gives two masters the vote that decides which of them goes on when they lose each other: in the ledger, and
-// in their etcd. A witness keeps what the vote has promised (package witness).
+// Controller gives two masters a third vote, in the ledger and in etcd. It decides which master continues when they
+// lose contact. A witness stores the vote's state (package witness).
 type Controller struct {
-	Ledger  Ledger
+	controller.Env
+
+	Replica Replica
 	Secrets *member.Secrets
 	Cluster EtcdCluster
 	// Store are kept by this master where no witness does.
 	Store *VoteStore
 	// Proxy answers in the third member's name to the etcd of this node.
-	Proxy   *Proxy
-	Changed func()
-	Event   func(kind, what, reason string)
-	Log     *slog.Logger
+	Proxy *Proxy
 
 	voteNumber    int // of the vote that this node counts with
 	ledgerVote    *voteClient
@@ -67,9 +67,8 @@ func (b *voteClient) Do(ctx context.Context, q witness.Request) (witness.Respons
 	return a, err
 }
 
-// Ledger is what of the ledger it needs; *ledger.Ledger is one.
-type Ledger interface {
-	site.Proposer
+// Replica is this node's copy of the ledger; *ledger.Ledger implements it.
+type Replica interface {
 	// SetTiebreaker has a third server vote beside two masters. 0 is for none.
 	SetTiebreaker(n int, ask func(context.Context, witness.Request) (witness.Response, error))
 	Status() ledger.Status
@@ -97,17 +96,25 @@ const (
 
 // ReportFacts puts into this node's facts whether its etcd, or its ledger, goes on without the other master's.
 func (c *Controller) ReportFacts(f *site.Facts) {
-	f.Kubernetes.Degraded = c.alone.Load() || c.Ledger.Status().Solo
+	f.Kubernetes.Degraded = c.alone.Load() || c.Replica.Status().Solo
 }
 
 // IsBehind tells whether the other master's etcd goes on alone, and this one lacks what was written since.
 func (c *Controller) IsBehind() bool { return c.behind.Load() }
 
-// Close ends what the agent does for the third vote. Nobody may call Run any more. The voice goes on.
+// Close stops the vote store. The proxy keeps running. Reconcile must not be called afterwards.
 func (c *Controller) Close() { c.Store.Close() }
 
-// Run has this master vote with the third, and on the coordinator makes the third what it has to be.
-func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "tiebreaker", Scope: controller.Member, Period: 10 * time.Second,
+		Description: "Maintains the third vote that lets one of two masters continue alone, in the ledger and in etcd.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	vote := s.State.Tiebreaker
 	if !s.State.Roles[s.Self].IsMaster() {
 		c.detach()
@@ -145,7 +152,7 @@ func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	if !vote.Stored {
 		return nil, advanceErr
 	}
-	c.Ledger.SetTiebreaker(vote.N, c.ledgerVote.Do)
+	c.Replica.SetTiebreaker(vote.N, c.ledgerVote.Do)
 	settled := vote.EtcdMember != "" || !s.State.UsesEtcd()
 	if settled && c.dropRetired(ctx, vote) && vote.StoreNode != s.Self {
 		// Nobody counts any more with a vote that this master has kept before.
@@ -204,7 +211,7 @@ func (c *Controller) detach() {
 	if c.voteNumber == 0 {
 		return
 	}
-	c.Ledger.SetTiebreaker(0, nil)
+	c.Replica.SetTiebreaker(0, nil)
 	c.retired = append(c.retired, [2]*voteClient{c.ledgerVote, c.etcdVote})
 	c.voteNumber, c.nextPoll, c.unlistedSince, c.witnessErr = 0, time.Time{}, time.Time{}, nil
 	c.behind.Store(false)
@@ -218,7 +225,7 @@ func (c *Controller) detach() {
 // keeps what it has: it may have been replaced because it is broken.
 func (c *Controller) dropRetired(ctx context.Context, now *roles.Tiebreaker) bool {
 	isFormer := func(n int) bool { return !now.IsAssigned() || n != now.N }
-	if now.IsAssigned() && now.PreviousMember != "" || slices.ContainsFunc(c.Ledger.Status().Tiebreakers, isFormer) {
+	if now.IsAssigned() && now.PreviousMember != "" || slices.ContainsFunc(c.Replica.Status().Tiebreakers, isFormer) {
 		return false
 	}
 	for _, f := range c.retired {
@@ -259,7 +266,7 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 		if err := c.createVote(ctx, s, vote); err != nil {
 			return err
 		}
-		c.Ledger.SetTiebreaker(vote.N, c.ledgerVote.Do) // before anybody takes a seat beside the only master
+		c.Replica.SetTiebreaker(vote.N, c.ledgerVote.Do) // before anybody takes a seat beside the only master
 		next.Stored = true
 	case etcd && c.isLearner(s, vote.EtcdMember):
 		id, err := strconv.ParseUint(vote.EtcdMember, 16, 64)
@@ -396,25 +403,34 @@ func (c *Controller) areServing(s *site.Snapshot, masters []roles.NodeID) bool {
 	})
 }
 
-// monitor asks the witness now and then who goes on alone, and says what people have to know.
-func (c *Controller) monitor(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) (_ []string, err error) {
+// monitor polls the witness, and recreates a vote whose state is lost.
+func (c *Controller) monitor(
+	ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker,
+) (_ condition.List, err error) {
 	allServing := c.allMastersServing(s)
-	lost := func() bool { return c.etcdVote.lost.Load() || c.ledgerVote.lost.Load() }
-	if now := time.Now(); !lost() && (!now.Before(c.nextPoll) || (!allServing || c.alone.Load()) && c.nextPoll.Sub(now) > witnessFastPollInterval) {
+	// A poll is also due if the interval has become shorter than the remaining wait.
+	wait := time.Until(c.nextPoll)
+	if due := wait <= 0 || wait > c.pollInterval(allServing); due && !c.isStateLost() {
 		c.poll(ctx, s)
-		c.nextPoll = time.Now().Add(witnessPollInterval)
-		if !allServing || c.alone.Load() {
-			c.nextPoll = time.Now().Add(witnessFastPollInterval)
-		}
+		c.nextPoll = time.Now().Add(c.pollInterval(allServing))
 	}
-	if !lost() {
-		return c.warnings(s, vote), nil
+	if !c.isStateLost() {
+		return c.checkWitness(s, vote).List(), nil
 	}
-	reason := describeStore(s, vote) + " lost what it had promised"
 	if allServing && s.IsCoordinator() {
-		err = c.recreate(ctx, s, vote, reason)
+		err = c.recreate(ctx, s, vote, describeStore(s, vote)+" lost what it had promised")
 	}
-	return []string{reason + ": there is a third vote again some time after both masters serve"}, err
+	store := cmp.Or(string(vote.StoreNode), vote.WitnessAddress())
+	return condition.TiebreakerStateLost.New("store", store).List(), err
+}
+
+func (c *Controller) isStateLost() bool { return c.etcdVote.lost.Load() || c.ledgerVote.lost.Load() }
+
+func (c *Controller) pollInterval(allServing bool) time.Duration {
+	if !allServing || c.alone.Load() {
+		return witnessFastPollInterval
+	}
+	return witnessPollInterval
 }
 
 func (c *Controller) poll(ctx context.Context, s *site.Snapshot) {
@@ -462,29 +478,24 @@ func describeStore(s *site.Snapshot, vote roles.Tiebreaker) string {
 	return "the witness at " + vote.WitnessAddress()
 }
 
-// warnings is what people have to know: of a witness that does not answer at once where a master is away, and else when that
-// lasts. Of a master that keeps the vote others say so.
-func (c *Controller) warnings(s *site.Snapshot, vote roles.Tiebreaker) []string {
-	offline, silence := "", time.Since(c.lastResponse)
+// checkWitness reports an unresponsive witness: immediately while the other master is offline, and otherwise after
+// witnessWarningDelay. A master that stores the vote is reported like any other offline master.
+func (c *Controller) checkWitness(s *site.Snapshot, vote roles.Tiebreaker) condition.Condition {
+	var offline roles.NodeID
 	for _, id := range s.State.Masters() {
 		if _, alive := s.LiveFacts(id); !alive && id != s.Self {
-			offline = s.State.DisplayName(id)
+			offline = id
 		}
 	}
-	switch {
-	case c.alone.Load():
-		return nil // it needs nobody
+	switch silence := time.Since(c.lastResponse).Truncate(time.Minute); {
+	case c.alone.Load(): // this master needs neither
 	case offline != "" && c.witnessErr == nil && c.behind.Load():
-		return []string{fmt.Sprintf("%s has written to Kubernetes alone, and this master lacks that: power %s on; if it never returns, `muster ledger recover` says what is left",
-			offline, offline)}
+		return condition.EtcdBehindOfflineMaster.New("master", offline)
 	case vote.StoreNode != "" || c.witnessErr == nil:
-		return nil
 	case offline != "":
-		return []string{fmt.Sprintf("without %s this master needs the witness at %s, which does not answer: bring either of them back (%s)",
-			offline, vote.WitnessAddress(), c.witnessErr)}
+		return condition.WitnessRequired.New("master", offline, "address", vote.WitnessAddress(), "error", c.witnessErr)
 	case silence >= witnessWarningDelay:
-		return []string{fmt.Sprintf("the witness at %s has not answered for %s (%s): if a master is lost now, nothing can be written until one of them is back; look at the witness, or set another one by `muster policy set witness=…`",
-			vote.WitnessAddress(), silence.Truncate(time.Minute), c.witnessErr)}
+		return condition.WitnessUnreachable.New("address", vote.WitnessAddress(), "duration", silence, "error", c.witnessErr)
 	}
-	return nil
+	return condition.Condition{}
 }

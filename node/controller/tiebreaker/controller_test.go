@@ -19,6 +19,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
@@ -78,7 +79,7 @@ func TestAThirdVoteComesBeforeASecondMasterJoinsTheOnlyOne(t *testing.T) {
 
 	etcd := &fakeEtcdCluster{}
 	tiebreaker := &Controller{
-		Ledger: votingLedger{b.Ledger}, Cluster: etcd, Changed: func() {}, Event: func(string, string, string) {},
+		Env: controllertest.Env(b.Ledger), Replica: votingLedger{b.Ledger}, Cluster: etcd,
 	}
 	for _, step := range []struct {
 		third *site.EtcdFacts
@@ -103,7 +104,7 @@ func TestAThirdVoteComesBeforeASecondMasterJoinsTheOnlyOne(t *testing.T) {
 
 func TestAWitnessThatForgetsAllTheTimeIsNotReplacedAllTheTime(t *testing.T) {
 	b := controllertest.NewSingleNodeSite(t)
-	tiebreaker := &Controller{Ledger: votingLedger{b.Ledger}, Event: func(string, string, string) {}}
+	tiebreaker := &Controller{Env: controllertest.Env(b.Ledger), Replica: votingLedger{b.Ledger}}
 	vote := func() roles.Tiebreaker {
 		now := b.Snapshot().State.Tiebreaker
 		require.NotNil(t, now)
@@ -132,14 +133,14 @@ func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
 		away bool // the other master
 		vote *Controller
 		kept roles.Tiebreaker
-		want string // a part of it
+		want condition.Code
 	}{
 		"all is well":                           {kept: witnessed},
 		"the witness is away for a moment":      {kept: witnessed, vote: &Controller{witnessErr: witnessErr, lastResponse: time.Now()}},
-		"the witness is away for long":          {kept: witnessed, vote: &Controller{witnessErr: witnessErr}, want: "if a master is lost now, nothing can be written"},
+		"the witness is away for long":          {kept: witnessed, vote: &Controller{witnessErr: witnessErr}, want: condition.WitnessUnreachable},
 		"a master is lost":                      {kept: witnessed, away: true},
-		"a master is lost and the witness, too": {kept: witnessed, away: true, vote: &Controller{witnessErr: witnessErr}, want: "bring either of them back"},
-		"the other master has written alone":    {kept: witnessed, away: true, vote: behind, want: "this master lacks that: power b on"},
+		"a master is lost and the witness, too": {kept: witnessed, away: true, vote: &Controller{witnessErr: witnessErr}, want: condition.WitnessRequired},
+		"the other master has written alone":    {kept: witnessed, away: true, vote: behind, want: condition.EtcdBehindOfflineMaster},
 		"others speak of a master that keeps it": {
 			kept: roles.Tiebreaker{N: 1, StoreNode: other, Stored: true}, away: true, vote: &Controller{witnessErr: witnessErr},
 		},
@@ -153,9 +154,11 @@ func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
 				s.State.Roles[other], s.State.Names[other] = roles.MasterHA, "b"
 			}
 			vote := cmp.Or(c.vote, &Controller{})
-			msg := strings.Join(vote.warnings(&s, c.kept), " ")
-			require.Equal(t, c.want == "", msg == "", msg)
-			require.Contains(t, msg, c.want)
+			got := vote.checkWitness(&s, c.kept)
+			require.Equal(t, c.want, got.Code)
+			if c.away && c.want != "" {
+				require.EqualValues(t, other, got.Args["master"])
+			}
 		})
 	}
 }
@@ -192,7 +195,7 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 			for _, b := range ballots {
 				require.NoError(t, b.Create(t.Context()))
 			}
-			tiebreaker := &Controller{Ledger: ledgerWithTiebreakers{}, Changed: func() {}, Log: slog.New(slog.DiscardHandler)}
+			tiebreaker := &Controller{Env: controllertest.Env(nil), Replica: ledgerWithTiebreakers{}}
 			if !restarts {
 				tiebreaker.attach(spec, secret, roles.Tiebreaker{N: 1, Witness: spec.String()})
 				tiebreaker.detach()
@@ -200,13 +203,13 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 			next := *next
 			tiebreaker.attach(spec, secret, next)
 			require.False(t, tiebreaker.dropRetired(t.Context(), &next), "etcd counts with the former member")
-			next.PreviousMember, tiebreaker.Ledger = "", ledgerWithTiebreakers{tiebreakers: []int{1, 2}}
+			next.PreviousMember, tiebreaker.Replica = "", ledgerWithTiebreakers{tiebreakers: []int{1, 2}}
 			require.False(t, tiebreaker.dropRetired(t.Context(), &next), "Raft does")
 			for _, b := range ballots {
 				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
 				require.NoError(t, err)
 			}
-			tiebreaker.Ledger = ledgerWithTiebreakers{tiebreakers: []int{2}}
+			tiebreaker.Replica = ledgerWithTiebreakers{tiebreakers: []int{2}}
 			require.True(t, tiebreaker.dropRetired(t.Context(), &next))
 			for _, b := range ballots {
 				_, err := b.Do(t.Context(), witness.Request{Op: witness.OpPreVote})
