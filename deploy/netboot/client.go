@@ -17,6 +17,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -71,9 +72,11 @@ func reportRestart(ctx context.Context, server string, m Machine, reason string)
 
 // State is what an installed system says of itself.
 type State struct {
-	Hostname   string   `json:"hostname"`
-	Joined     bool     `json:"joined"`      // it is a node, healthy in its role
-	WaitingFor []string `json:"waiting_for"` // sentences
+	Hostname string `json:"hostname"`
+	Joined   bool   `json:"joined"` // it is a node, healthy in its role
+	// Conditions are the agent's errors and pending conditions. They are rendered, because the server may be of
+	// another version and does not know the hostnames.
+	Conditions condition.Reports `json:"conditions"`
 }
 
 const (

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // runReport runs a report in virtual time, and returns what the server heard and how long it took.
@@ -41,7 +43,7 @@ func runReport(t *testing.T, getState func(at time.Duration) State, resp func(at
 func TestAnInstalledSystemReportsUntilItHasJoined(t *testing.T) {
 	received, took := runReport(t, func(at time.Duration) State {
 		if at < 10*time.Minute {
-			return State{Hostname: "n1", WaitingFor: []string{"one more machine"}}
+			return State{Hostname: "n1", Conditions: condition.Reports{{Message: "one more machine"}}}
 		}
 		return State{Hostname: "n1", Joined: true}
 	}, func(at time.Duration) error {
@@ -51,7 +53,7 @@ func TestAnInstalledSystemReportsUntilItHasJoined(t *testing.T) {
 		return nil
 	})
 	require.Len(t, received, 2, "once for each thing that is new")
-	require.Equal(t, []string{"one more machine"}, received[0].WaitingFor)
+	require.Equal(t, []string{"one more machine"}, received[0].Conditions.Strings())
 	require.True(t, received[1].Joined)
 	require.Equal(t, 10*time.Minute, took)
 }

@@ -299,10 +299,11 @@ func (w *Window) recordInstalled(m Machine, secret []byte, s State) error {
 	} else {
 		w.advance(e, StepInstalled, "is installed, and has started from its disk")
 	}
-	if !slices.Equal(e.WaitingFor, s.WaitingFor) && len(s.WaitingFor) > 0 {
-		w.notifyOnce(e, "waits: "+strings.Join(s.WaitingFor, "; "))
+	waitingFor := s.Conditions.Strings()
+	if !slices.Equal(e.WaitingFor, waitingFor) && len(waitingFor) > 0 {
+		w.notifyOnce(e, "waits: "+strings.Join(waitingFor, "; "))
 	}
-	e.WaitingFor = s.WaitingFor
+	e.WaitingFor = waitingFor
 	return w.save()
 }
 

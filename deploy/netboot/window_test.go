@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // fixture is the laptop on which the server runs: what stays when that is started again.
@@ -159,7 +161,9 @@ func TestAMachineThatIsInstalledStartsFromItsDisk(t *testing.T) {
 	require.False(t, w.offer(biosClient(0)), "its disk has a finished system, and it takes minutes to come to it")
 
 	fx.takeMessages()
-	require.NoError(t, w.recordInstalled(m, m.secret, State{Hostname: "n1", WaitingFor: []string{"2 more machines"}}))
+	require.NoError(t, w.recordInstalled(m, m.secret, State{
+		Hostname: "n1", Conditions: condition.Reports{{Message: "2 more machines"}},
+	}))
 	require.Equal(t, "n1 is installed, and has started from its disk\nn1 waits: 2 more machines", fx.takeMessages())
 	require.False(t, w.poll(""), "it goes on until the machines have joined")
 	for range 3 { // each time the laptop starts; the last two are new windows

@@ -7,6 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Two networks with a router between them, and no multicast: n2 knows n1 by an address in what K3s
@@ -88,5 +90,5 @@ func TestLongField11TheCardThatTheKeyNamesIsTheMachines(t *testing.T) {
 	require.NoError(t, s.Configure(t.Context(), "n2", config.yaml(t)))
 	require.NoError(t, s.KillAgent(t.Context(), "n2", unix.SIGKILL))
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	s.waitWhy(shortTimeout, "n2", "p2p.lan is 10.9.0.0/24", "nat0 10.0.2.15/24")
+	s.waitCondition(shortTimeout, "n2", condition.LANNotFound, "10.9.0.0/24", "nat0 10.0.2.15/24")
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // freezeDuration is shorter than what makes a node dead, and longer than what a
@@ -137,8 +139,8 @@ func TestLongASiteOutlivesItsRouter(t *testing.T) {
 	require.NoError(t, s.StopDHCP(t.Context(), true))
 	require.NoError(t, s.Start(t.Context()))
 	require.NotContains(t, s.run(one, "ip", "-4", "-o", "address", "show", "eth0"), previous.String())
-	s.waitWhy(readyTimeout, one, "eth0 has no address: in ")
-	s.waitWhy(readyTimeout, one, "this node goes on with "+previous.String()+", which it had")
+	s.waitCondition(readyTimeout, one, condition.DHCPPending, "eth0")
+	s.waitCondition(readyTimeout, one, condition.DHCPFallbackActive, previous.String())
 	require.Equal(t, before, s.waitConverged(readyTimeout, 3, true))
 	s.requireCommit(one, "alone")
 	require.Contains(t, s.run(one, "ip", "route", "get", "10.43.0.1"), "dev muster0",

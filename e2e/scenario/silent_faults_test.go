@@ -117,7 +117,7 @@ func TestLongWhatLooksWellAndIsNotIsSaidWithTheWayOut(t *testing.T) {
 				s.run(two, append([]string{"iptables", "-t", "mangle", "-A"}, lossRule...)...)
 				s.startPing(two, assignments[one].Address, "-s", "1300")
 			},
-			runStep(two, append([]string{"iptables", "-t", "mangle", "-D"}, lossRule...)...), two, "some of the large packets to",
+			runStep(two, append([]string{"iptables", "-t", "mangle", "-D"}, lossRule...)...), two, "loses some large packets",
 		},
 	}, {
 		{
@@ -131,7 +131,7 @@ func TestLongWhatLooksWellAndIsNotIsSaidWithTheWayOut(t *testing.T) {
 		},
 		{
 			"two machines have one address", runStep(two, "ip", "address", "add", lan.String()+"/16", "dev", "eth0"),
-			runStep(two, "ip", "address", "del", lan.String()+"/16", "dev", "eth0"), two, "has the address " + lan.String() + ", too",
+			runStep(two, "ip", "address", "del", lan.String()+"/16", "dev", "eth0"), two, "also uses the address " + lan.String() + ",",
 		},
 	}} {
 		for _, fault := range round {

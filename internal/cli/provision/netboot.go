@@ -231,7 +231,7 @@ func newNetbootReportCommand() *cobra.Command {
 					s.Hostname = name
 				}
 				if status, err := api.Call(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil {
-					s.Hostname, s.WaitingFor = status.Hostname, status.Conditions.Blocking().Strings()
+					s.Hostname, s.Conditions = status.Hostname, status.Conditions.Blocking()
 					s.Joined = status.Phase == api.PhaseRunning
 				}
 				return s
