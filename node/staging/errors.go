@@ -29,49 +29,69 @@ type invalidError struct{ error }
 
 func (e invalidError) Unwrap() []error { return []error{ErrInvalid, e.error} }
 
-// A cause is a sentinel error that survives the process boundary, where it travels by name.
-type cause struct {
-	name string
-	err  error
-	code condition.Code
-}
-
-// causes are ordered by precedence: an error may have several, and the first one decides its condition.
-var causes = []cause{
-	{"killed", process.ErrKilled, condition.StagingWorkerKilled},
-	{"invalid", ErrInvalid, condition.ImagePolicyInvalid},
-	{"disk-full", unix.ENOSPC, condition.ImageCacheFull},
-	{"busy", upgrade.ErrBusy, condition.StagingBusy},
-	{"contract", upgrade.ErrContract, condition.ImageUnbootable},
-	{"slot-full", upgrade.ErrNoSpace, condition.ImageTooLarge},
-	{"unsigned", image.ErrUnsigned, condition.ImageSignatureRejected},
-	{"signature", image.ErrSignature, condition.ImageSignatureRejected},
-	{"platform", image.ErrPlatform, condition.ImageUnbootable},
-	{"no-tls", image.ErrNoTLS, condition.RegistryUntrusted},
-	{"unknown-ca", image.ErrUnknownAuthority, condition.RegistryUntrusted},
-	{"certificate", image.ErrCertificate, condition.RegistryUntrusted},
-	{"denied", image.ErrDenied, condition.RegistryAccessDenied},
-	{"unreachable", image.ErrUnreachable, condition.RegistryUnreachable},
-	{"truncated", image.ErrTruncated, condition.ImageCorrupt},
-	{"digest", image.ErrDigest, condition.ImageCorrupt},
-	{"not-found", image.ErrNotFound, condition.ImageNotFound},
-	{"refused", upgrade.ErrRefused, condition.StagingFailed},
+// sentinels are the errors that survive the process boundary, by the names under which they travel.
+var sentinels = map[string]error{
+	"invalid":     ErrInvalid,
+	"disk-full":   unix.ENOSPC,
+	"busy":        upgrade.ErrBusy,
+	"refused":     upgrade.ErrRefused,
+	"contract":    upgrade.ErrContract,
+	"slot-full":   upgrade.ErrNoSpace,
+	"unsigned":    image.ErrUnsigned,
+	"signature":   image.ErrSignature,
+	"platform":    image.ErrPlatform,
+	"no-tls":      image.ErrNoTLS,
+	"unknown-ca":  image.ErrUnknownAuthority,
+	"certificate": image.ErrCertificate,
+	"denied":      image.ErrDenied,
+	"unreachable": image.ErrUnreachable,
+	"truncated":   image.ErrTruncated,
+	"digest":      image.ErrDigest,
+	"not-found":   image.ErrNotFound,
 }
 
 // Condition describes why the image with this version could not be staged.
 func Condition(version string, err error) condition.Condition {
-	text := err.Error()
+	var text string
 	if remote := new(workerError); errors.As(err, &remote) {
-		text = remote.Message // the condition has its own remedy
+		text = remote.Message // without the remedy, which the condition has, too
+	} else {
+		text = err.Error()
 	}
-	c := condition.StagingFailed.New("image", version, "error", text)
-	if i := slices.IndexFunc(causes, func(c cause) bool { return errors.Is(err, c.err) }); i >= 0 {
-		c.Code = causes[i].code // all of them have the same arguments
+	is := func(targets ...error) bool {
+		return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
 	}
-	return c
+	// An error may have several causes. For example, a mirror's refusal matters more than an unreachable registry.
+	switch {
+	case is(process.ErrKilled):
+		return condition.StagingWorkerKilled.New("image", version, "error", text)
+	case is(ErrInvalid):
+		return condition.ImagePolicyInvalid.New("image", version, "error", text)
+	case is(unix.ENOSPC):
+		return condition.ImageCacheFull.New("image", version, "error", text)
+	case is(upgrade.ErrBusy):
+		return condition.StagingBusy.New("image", version, "error", text)
+	case is(upgrade.ErrContract, image.ErrPlatform):
+		return condition.ImageUnbootable.New("image", version, "error", text)
+	case is(upgrade.ErrNoSpace):
+		return condition.ImageTooLarge.New("image", version, "error", text)
+	case is(image.ErrUnsigned, image.ErrSignature):
+		return condition.ImageSignatureRejected.New("image", version, "error", text)
+	case is(image.ErrNoTLS, image.ErrUnknownAuthority, image.ErrCertificate):
+		return condition.RegistryUntrusted.New("image", version, "error", text)
+	case is(image.ErrDenied):
+		return condition.RegistryAccessDenied.New("image", version, "error", text)
+	case is(image.ErrUnreachable):
+		return condition.RegistryUnreachable.New("image", version, "error", text)
+	case is(image.ErrTruncated, image.ErrDigest):
+		return condition.ImageCorrupt.New("image", version, "error", text)
+	case is(image.ErrNotFound):
+		return condition.ImageNotFound.New("image", version, "error", text)
+	}
+	return condition.StagingFailed.New("image", version, "error", text)
 }
 
-// workerError is an error that occurred in the worker. It matches the same [causes] as the original.
+// workerError is an error that occurred in the worker. It matches the same [sentinels] as the original.
 type workerError struct {
 	Message string   `json:"message"`
 	Causes  []string `json:"causes,omitempty"`
@@ -83,9 +103,9 @@ func newWorkerError(err error) *workerError {
 		e.Message += "; " + skew
 	}
 	e.Message = sanitize.Line(e.Message) // it may quote a registry, or a file name in an image
-	for _, c := range causes {
-		if errors.Is(err, c.err) {
-			e.Causes = append(e.Causes, c.name)
+	for name, sentinel := range sentinels {
+		if errors.Is(err, sentinel) {
+			e.Causes = append(e.Causes, name)
 		}
 	}
 	return e
@@ -93,20 +113,14 @@ func newWorkerError(err error) *workerError {
 
 // Error returns the message, and the remedy if there is one.
 func (e *workerError) Error() string {
-	for _, c := range causes {
-		if slices.Contains(e.Causes, c.name) {
-			remedy := condition.Condition{Code: c.code}.Report(nil).Remedy
-			return strings.TrimSuffix(strings.TrimSpace(e.Message+". "+remedy), ".")
-		}
+	remedy := Condition("", e).Report(nil).Remedy
+	if remedy == "" {
+		return e.Message
 	}
-	return e.Message
+	return e.Message + ". " + strings.TrimSuffix(remedy, ".")
 }
 
-func (e *workerError) Unwrap() (sentinels []error) {
-	for _, c := range causes {
-		if slices.Contains(e.Causes, c.name) {
-			sentinels = append(sentinels, c.err)
-		}
-	}
-	return sentinels
+// Is implements the interface of [errors.Is].
+func (e *workerError) Is(target error) bool {
+	return slices.ContainsFunc(e.Causes, func(name string) bool { return errors.Is(sentinels[name], target) })
 }
