@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -19,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/time/rate"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles/rollout"
 	osimage "github.com/muster-edge/muster/upgrade/image"
@@ -56,9 +56,9 @@ func TestLongRolloutOfAnImageOnAStick(t *testing.T) {
 		require.NoError(t, exec.Command("losetup", "--detach", strings.TrimSpace(device.String())).Run())
 	})
 
-	require.NotContains(t, s.waitWhy(shortTimeout, master, "reports an image on a USB drive (v2)"), "site:sha256:")
-	offer := s.waitWhy(shortTimeout, worker, "has the image v2")
-	source := regexp.MustCompile("site:sha256:[0-9a-f]{64}").FindString(offer)
+	s.waitCondition(shortTimeout, master, condition.USBImageUnverified, "v2")
+	require.NotContains(t, s.waitWhy(shortTimeout, master, "v2"), "site:sha256:")
+	source := s.waitCondition(shortTimeout, worker, condition.USBImageAvailable, "v2").Args["source"]
 	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "4")
 	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
@@ -227,7 +227,7 @@ func TestLongRolloutWithWrongBytesAndAFullDisk(t *testing.T) {
 	s.run(master, "sh", "-c", "for f in $(find "+cache+"/blobs -size +4096); do "+
 		"printf wrong | dd of=$f bs=1 seek=5000000 conv=notrunc; done")
 	s.startRollout(master, source, "--soak", "1s")
-	t.Log(s.waitWhy(readyTimeout, full, "no space left on device"))
+	t.Log(s.waitCondition(readyTimeout, full, condition.ImageCacheFull, "v2"))
 	s.run(full, "umount", cache)
 	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {

@@ -165,7 +165,7 @@ func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 	for _, m := range now.Machines {
 		require.Equal(t, "v1", m.ImageVersion, m.Hostname)
 	}
-	t.Logf("%d tries", strings.Count(s.agentLog(workers[0]), "reconciler=fetch"))
+	t.Logf("%d distinct failures", strings.Count(s.agentLog(workers[0]), "cannot stage the site's image"))
 
 	for _, name := range without {
 		s.run(name, "mv", "/run/muster/away", "/run/muster/images.sock")
