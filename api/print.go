@@ -97,7 +97,7 @@ func WriteStatus(w io.Writer, s Status) error {
 		{"members", fmt.Sprint(s.Members)},
 		{"coordinator", cmp.Or(s.CoordinatorHostname, s.Coordinator)},
 		{"quorum", fmt.Sprintf("%s (%d voters)", YesNo(s.Quorum), len(s.Voters))},
-		{"may fail", s.FaultTolerance},
+		{"fault tolerance", s.FaultTolerance.String()},
 		{"version", s.Version},
 	}
 	if s.Slot != "" {
@@ -107,8 +107,10 @@ func WriteStatus(w io.Writer, s Status) error {
 		}
 		rows = append(rows, []string{"image", image})
 	}
-	if s.DiskUnlock != "" {
-		rows = append(rows, []string{"disk opens", s.DiskUnlock}, []string{"recovery key", s.RecoveryKeyLocation})
+	if s.DiskUnlock != nil {
+		rows = append(rows,
+			[]string{"disk unlock", s.DiskUnlock.String()},
+			[]string{"recovery key", s.RecoveryKeyLocation.describe(s.Hostname)})
 	}
 	if s.Healthy() {
 		rows = append(rows, []string{"health", "healthy"})
@@ -141,16 +143,19 @@ func WriteWhy(w io.Writer, s Status) error {
 			b.line("  %s", oneLine.Replace(c.Remedy))
 		}
 	}
-	if s.Masters == 2 { // the number alone does not tell people whether either of the two may fail
-		b.line("may fail now: %s", oneLine.Replace(s.FaultTolerance))
+	var notes []string
+	if s.Masters == 2 { // the number alone does not show whether either of the two may fail
+		notes = append(notes, "Fault tolerance: "+s.FaultTolerance.String())
 	}
-	switch unlock, hint := oneLine.Replace(s.DiskUnlock), oneLine.Replace(s.DiskUnlockHint); {
-	case unlock != "" && hint != "":
-		b.line("its disk opens %s; %s", unlock, hint)
-	case unlock != "":
-		b.line("its disk opens %s", unlock)
-	case hint != "":
-		b.line("its disk is not encrypted: %s", hint)
+	if s.DiskUnlock != nil {
+		notes = append(notes, "Disk unlock: "+s.DiskUnlock.String())
+	}
+	if hint, known := diskUnlockHints[s.DiskUnlockHint]; known {
+		notes = append(notes, hint)
+	}
+	for _, note := range notes {
+		b.paragraph()
+		b.line("%s", oneLine.Replace(note))
 	}
 	return b.flush(w)
 }

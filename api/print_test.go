@@ -34,7 +34,9 @@ var testNodes = []Node{
 var testStatus = Status{
 	ID: "12D3KooWA", Hostname: "n1", Site: "5a17e", Phase: PhaseRunning, Role: roles.MasterInit, Address: "10.1.0.1",
 	Coordinator: "12D3KooWA", CoordinatorHostname: "n1",
-	Voters: []string{"12D3KooWA", "12D3KooWB", "12D3KooWC"}, Quorum: true, FaultTolerance: "one master of 3", Members: 4, Generation: 0, Index: 42,
+	Voters: []string{"12D3KooWA", "12D3KooWB", "12D3KooWC"}, Quorum: true, Members: 4, Generation: 0, Index: 42,
+	FaultTolerance: FaultTolerance{Failures: 1, Masters: 3, Online: 3},
+	DiskUnlock:     &DiskUnlock{TPM: true}, DiskUnlockHint: HintAddPeers, RecoveryKeyLocation: RecoveryKeyInSite,
 	Masters: 3, Version: "v0.1.0", VPN: "user",
 	Conditions: condition.List{
 		condition.ConfigWarning.New("warning", "p2p.dns has no effect"),
@@ -178,28 +180,38 @@ func TestFieldsThatScriptsReadAreAlwaysThere(t *testing.T) {
 	}
 }
 
-func TestWhySaysWhatMayFailOfTwoMasters(t *testing.T) {
-	for want, s := range map[string]Status{
-		"may fail now: either master\n": {Masters: 2, FaultTolerance: "either master"},
-		"may fail now: no master\n": {
-			Masters: 2, FaultTolerance: "no master",
-		},
-		"": {Masters: 3, FaultTolerance: "one master of 3"},
+func TestWriteWhy_DescribesFaultToleranceAndDiskProtection(t *testing.T) {
+	var out bytes.Buffer
+	for _, tolerance := range []FaultTolerance{
+		{Masters: 1, Online: 1},
+		{Masters: 1, Online: 1, BackupNode: "n2", BackupTime: at},
+		{Masters: 2, Online: 1},
+		{Masters: 2, Online: 1, Lagging: "n2"},
+		{Masters: 2, Online: 2},
+		{Masters: 2, Online: 2, Failures: 1, Witness: "192.0.2.9:4849"},
+		{Masters: 2, Online: 2, Failures: 1, TiebreakerNode: "n1", Expendable: "n2"},
+		{Masters: 5, Online: 5, Failures: 2},
 	} {
-		var out bytes.Buffer
-		require.NoError(t, WriteWhy(&out, s))
-		require.Equal(t, want, out.String())
+		require.NoError(t, WriteWhy(&out, Status{Masters: 2, FaultTolerance: tolerance}))
 	}
+	for _, s := range []Status{
+		{Masters: 3, FaultTolerance: FaultTolerance{Masters: 3, Online: 3, Failures: 1}}, // prints nothing
+		{DiskUnlockHint: HintEncrypt},
+		{DiskUnlock: &DiskUnlock{}, DiskUnlockHint: HintResetLock},
+		{DiskUnlock: &DiskUnlock{TPM: true}, DiskUnlockHint: HintAddWitness},
+		{DiskUnlock: &DiskUnlock{TPM: true}, DiskUnlockHint: HintMoveWitness},
+		{DiskUnlock: &DiskUnlock{TPM: true, Peers: []string{"n2"}}},
+		{DiskUnlock: &DiskUnlock{TPM: true, Peers: []string{"n2", "n3", "n4"}}},
+		{DiskUnlock: &DiskUnlock{TPM: true, Peers: []string{"n2", "n3", "n4", "n5"}}},
+		{DiskUnlock: &DiskUnlock{Peers: []string{"n2", "n3"}}},
+	} {
+		require.NoError(t, WriteWhy(&out, s))
+	}
+	golden(t, "why_protection.txt", out.String())
 }
 
-func TestWhyIsPrintedAsSentences(t *testing.T) {
-	var out bytes.Buffer
-	require.NoError(t, WriteWhy(&out, Status{DiskUnlock: "with its TPM and n2 or n3"}))
-	require.Equal(t, "its disk opens with its TPM and n2 or n3\n", out.String())
-	out.Reset()
-	require.NoError(t, WriteWhy(&out, Status{DiskUnlockHint: "give it a TPM"}))
-	require.Equal(t, "its disk is not encrypted: give it a TPM\n", out.String())
-	out.Reset()
-	require.NoError(t, WriteWhy(&out, Status{DiskUnlock: "with its TPM alone", DiskUnlockHint: "have a witness"}))
-	require.Equal(t, "its disk opens with its TPM alone; have a witness\n", out.String())
+func TestStatus_IsHealthyWhenRunningWithoutErrors(t *testing.T) {
+	require.True(t, testStatus.Healthy(), "warnings and pending conditions do not count")
+	require.False(t, Status{Phase: PhaseInstalling}.Healthy())
+	require.False(t, Status{Phase: PhaseRunning, Conditions: condition.List{{Code: condition.DiskFull}}.Report(nil)}.Healthy())
 }

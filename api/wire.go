@@ -97,24 +97,21 @@ const (
 
 // Status is a node as `muster status -o json` shows it.
 type Status struct {
-	ID                  string     `json:"id"`
-	Hostname            string     `json:"hostname"`
-	Site                string     `json:"site"`
-	Phase               Phase      `json:"phase"`
-	Role                roles.Role `json:"role"`
-	Address             string     `json:"address"`
-	Coordinator         string     `json:"coordinator"`
-	Voters              []string   `json:"voters"`
-	Quorum              bool       `json:"quorum"`
-	FaultTolerance      string     `json:"may_fail"`    // which failure the site survives now, for people
-	DiskUnlock          string     `json:"disk_opens"`  // with what, for people; "" where it is not encrypted
-	RecoveryKeyLocation string     `json:"recovery_at"` // where the disk's recovery key is, in the same way
-	Members             int        `json:"members"`
-	Masters             int        `json:"masters"` // those that are away, too
-	Generation          uint64     `json:"generation"`
-	Index               uint64     `json:"index"`
-	Version             string     `json:"version"`
-	VPN                 string     `json:"vpn"`
+	ID          string     `json:"id"`
+	Hostname    string     `json:"hostname"`
+	Site        string     `json:"site"`
+	Phase       Phase      `json:"phase"`
+	Role        roles.Role `json:"role"`
+	Address     string     `json:"address"`
+	Coordinator string     `json:"coordinator"`
+	Voters      []string   `json:"voters"`
+	Quorum      bool       `json:"quorum"`
+	Members     int        `json:"members"`
+	Masters     int        `json:"masters"` // those that are away, too
+	Generation  uint64     `json:"generation"`
+	Index       uint64     `json:"index"`
+	Version     string     `json:"version"`
+	VPN         string     `json:"vpn"`
 	// CoordinatorHostname is for people; Coordinator is its ID.
 	CoordinatorHostname string `json:"coordinator_hostname"`
 	// Slot, Image and ImageVersion are what this machine was started from, and
@@ -127,9 +124,12 @@ type Status struct {
 	// Conditions is what is wrong or pending on the node and, as far as it can see, in its site.
 	Conditions condition.Reports `json:"conditions"`
 
-	// DiskUnlockHint says what would protect the disk from a thief of the whole machine. It is "" if the disk is protected, or
-	// the machine keeps its own operating system.
-	DiskUnlockHint string `json:"disk_advice"`
+	FaultTolerance FaultTolerance `json:"fault_tolerance"`
+	// DiskUnlock is nil, and RecoveryKeyLocation empty, if the disk is not encrypted.
+	DiskUnlock          *DiskUnlock         `json:"disk_unlock"`
+	RecoveryKeyLocation RecoveryKeyLocation `json:"recovery_key_location"`
+	// DiskUnlockHint is empty if the disk is protected, or if the machine runs its own operating system.
+	DiskUnlockHint DiskUnlockHint `json:"disk_unlock_hint"`
 }
 
 // Healthy reports whether the node is running and has no condition that is an error.

@@ -70,9 +70,9 @@ func (v *statusView) status() api.Status {
 	if snapshot, err := m.watch.Snapshot(); err == nil {
 		s.FaultTolerance, s.Masters = snapshot.FaultTolerance(ls), len(snapshot.State.Masters())
 	}
-	s.DiskUnlock, s.DiskUnlockHint = m.peerUnlock.Method(), m.peerUnlock.Advice()
+	s.DiskUnlock, s.DiskUnlockHint = m.peerUnlock.Method(), m.peerUnlock.Hint()
 	if v.bootAssessor.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
-		s.DiskUnlock, s.DiskUnlockHint = "", disk.UnencryptedAdvice
+		s.DiskUnlock, s.DiskUnlockHint = nil, api.HintEncrypt
 	}
 	s.Quorum = ls.HasQuorum
 	for _, id := range ls.Voters {
@@ -86,7 +86,7 @@ func (v *statusView) status() api.Status {
 			s.Hostname, s.Role, s.Address = r.Hostname, r.Role, r.Address
 		}
 	}
-	if snapshot, err := m.watch.Snapshot(); err == nil && s.DiskUnlock != "" {
+	if snapshot, err := m.watch.Snapshot(); err == nil && s.DiskUnlock != nil {
 		s.RecoveryKeyLocation = disk.RecoveryKeyLocation(snapshot)
 	}
 	return s

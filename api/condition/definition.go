@@ -58,6 +58,12 @@ func Definitions() []Definition {
 // Severity returns the code's severity. A code that only a newer version knows is a warning.
 func (code Code) Severity() Severity { return cmp.Or(definitions[code].Severity, Warning) }
 
+// IsDefined reports whether this version knows the code.
+func (code Code) IsDefined() bool {
+	_, defined := definitions[code]
+	return defined
+}
+
 // IsSiteWide reports whether the code is about the site, and not about one node.
 func (code Code) IsSiteWide() bool { return definitions[code].SiteWide }
 

@@ -148,6 +148,7 @@ func fakeAPI() (publish func([]api.Node), err error) {
 
 func fakeWhy([]string) error {
 	fmt.Println("waiting for a second node")
+	os.Exit(api.ExitFailed) // as for every unhealthy node
 	return nil
 }
 

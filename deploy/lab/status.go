@@ -145,11 +145,16 @@ func (l *Lab) Client(ctx context.Context, id string) (*api.Client, error) {
 	return nil, ErrNodeDown
 }
 
-// Why returns what `muster why` prints in a node.
+// Why returns what `muster why` prints in a node. An unhealthy node is not an error.
 func (l *Lab) Why(ctx context.Context, name string) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, agentTimeout, errors.New("the agent does not answer"))
 	defer cancel()
-	return l.Exec(ctx, name, agentPath, "why")
+	out, err := l.Exec(ctx, name, agentPath, "why")
+	var exit *ExitError
+	if errors.As(err, &exit) && exit.Code == api.ExitFailed && out != "" { // without an agent it prints only an error
+		return out, nil
+	}
+	return out, err
 }
 
 func selfRow(rows []api.Node) *api.Node {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -200,7 +201,7 @@ func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
 
 	require.NoError(t, s.Partition(t.Context(), small, large))
 	for _, name := range small {
-		s.waitWhy(shortTimeout, name, "nothing can be decided")
+		s.waitCondition(shortTimeout, name, condition.QuorumLost)
 	}
 	s.requireCommitAmong(large, large[0], "during")
 	s.eventually(readyTimeout, "the API of the larger side answers", func() error {
@@ -218,7 +219,7 @@ func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
 		s.cutPower(name)
 	}
 	for _, name := range small {
-		s.waitWhy(shortTimeout, name, "nothing can be decided", "muster ledger recover")
+		s.waitCondition(shortTimeout, name, condition.QuorumLost)
 	}
 	s.eventually(readyTimeout, "a plan that nothing speaks against", func() error {
 		out, err := s.Exec(t.Context(), small[0], "muster", "ledger", "recover")

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/muster-edge/muster/api/condition"
 )
 
@@ -47,4 +49,29 @@ func (s *testSite) waitNoCondition(timeout time.Duration, name string, code cond
 		}
 		return err
 	})
+}
+
+// checkNoConditions returns an error if one of these nodes has a condition. Warnings about the test's configuration do
+// not count.
+func (s *testSite) checkNoConditions(names ...string) error {
+	for _, name := range names {
+		all, err := s.conditions(name)
+		if err != nil {
+			return err
+		}
+		for _, r := range all {
+			if r.Code != condition.ConfigWarning && r.Code != condition.PolicyDrift {
+				return fmt.Errorf("%s reports %s: %s", name, r.Code, r)
+			}
+		}
+	}
+	return nil
+}
+
+// why returns what `muster why` prints in a node, healthy or not.
+func (s *testSite) why(name string) string {
+	s.t.Helper()
+	out, err := s.Why(s.t.Context(), name)
+	require.NoError(s.t, err)
+	return out
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -48,7 +49,7 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 	s.eventually(readyTimeout, "the worker's K3s runs with its arguments", func() error {
 		return s.checkNodeArg(s.rows()[worker].Hostname, "red")
 	})
-	s.waitWhy(shortTimeout, worker, "the hostname renamed changes nothing")
+	s.waitCondition(shortTimeout, worker, condition.HostnameIgnored, "renamed")
 
 	// A reserved argument is refused where it stands, before anything is started with it.
 	refused := strings.Replace(text, "--node-label=edge.test/color=red", "--server=https://10.9.9.9:6443", 1)

@@ -53,8 +53,8 @@ func TestTheDisksOfTwoMastersOpenBesideTheWitnessOnTheirLink(t *testing.T) {
 		}
 		return nil
 	})
-	s.waitOutput(readyTimeout, "by itself, for everybody", "n1", "muster", "status")
-	require.Contains(t, s.run("n1", "muster", "why"), "a thief of this machine would need another one")
+	s.waitOutput(readyTimeout, "unprotected", "n1", "muster", "status")
+	require.Contains(t, s.why("n1"), "would then need a second one")
 }
 
 func TestTheDiskOfAMachineThatHasLeftItsSiteNeedsNoNeighbour(t *testing.T) {
@@ -70,13 +70,13 @@ func TestTheDiskOfAMachineThatHasLeftItsSiteNeedsNoNeighbour(t *testing.T) {
 		s.serveUnlock(name)
 	}
 	for _, name := range s.names() {
-		s.waitOutput(readyTimeout, "on its link: a thief", name, "muster", "why")
+		s.waitWhy(readyTimeout, name, "on the same link")
 	}
 	s.waitReady(readyTimeout)
 	leaver := s.byRole()["worker"][0]
 	s.run(leaver, "muster", "node", "leave", "--yes")
 	for _, name := range s.names() {
-		s.waitOutput(shortTimeout, "by itself, for everybody", name, "muster", "why")
+		s.waitWhy(shortTimeout, name, "unprotected")
 	}
 }
 

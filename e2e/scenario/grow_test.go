@@ -121,7 +121,7 @@ func TestLongAPowerCutWhileSQLiteBecomesEtcd(t *testing.T) {
 	})
 	s.waitReady(readyTimeout)
 	s.eventually(shortTimeout, "it waits for a second machine alone", func() error {
-		if why := s.run("n1", "muster", "why"); !strings.Contains(why, "1 more node must come") || strings.Contains(why, "SQLite") {
+		if why := s.why("n1"); !strings.Contains(why, "1 more node must come") || strings.Contains(why, "SQLite") {
 			return errors.New(why)
 		}
 		return nil

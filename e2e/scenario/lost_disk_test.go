@@ -5,12 +5,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 )
 
@@ -27,13 +28,14 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 		_, err := s.Exec(t.Context(), "n1", "muster", "policy", "set", "witness="+witnessSpec)
 		return err
 	})
-	s.waitFaultTolerance("n1", "either master")
-	s.waitWhy(shortTimeout, "n2", "nothing: ", "may fail now: either master")
+	s.waitFaultTolerance("n1", eitherMayFail)
+	s.eventually(shortTimeout, "n2 has no conditions", func() error { return s.checkNoConditions("n2") })
+	s.waitWhy(shortTimeout, "n2", "Fault tolerance: either master")
 
 	vote := func() string { return s.run("n1", "muster", "ledger", "get", "third_vote") }
 	former, formerVote := s.rows()["n2"].Hostname, vote()
 	require.NoError(t, s.Wipe(t.Context(), "n2"))
-	s.waitFaultTolerance("n1", "no master: 1 of 2")
+	s.waitFaultTolerance("n1", func(t api.FaultTolerance) bool { return t == api.FaultTolerance{Masters: 2, Online: 1} })
 	s.eventually(shortTimeout, former+" is removed", func() error {
 		_, err := s.Exec(t.Context(), "n1", "muster", "node", "remove", former, "--yes")
 		return err
@@ -42,7 +44,7 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	t.Log(s.waitWhy(shortTimeout, "n1", "muster node approve"))
 	require.Contains(t, s.run("n1", "muster", "nodes"), "worker,unapproved")
 	s.approve("n1", "n2")
-	s.waitFaultTolerance("n1", "either master")
+	s.waitFaultTolerance("n1", eitherMayFail)
 	require.NotEqual(t, formerVote, vote(), "the removed master knows the key of that vote")
 	require.NotContains(t, vote(), "exposed")
 
@@ -53,10 +55,10 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	})
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	s.waitWhy(shortTimeout, "n2", "nothing can be decided", "`muster ledger recover`")
+	s.waitCondition(shortTimeout, "n2", condition.QuorumLost)
 	s.run("n2", "muster", "ledger", "recover", "--yes")
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.waitFaultTolerance("n2", "either master")
+	s.waitFaultTolerance("n2", eitherMayFail)
 	s.waitReady(shortTimeout)
 	for _, name := range s.names() {
 		alone, err := s.ledger(name, "dns/")
@@ -65,13 +67,16 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	}
 }
 
-// waitFaultTolerance waits until a node says what may fail.
-func (s *testSite) waitFaultTolerance(name, want string) {
+func eitherMayFail(t api.FaultTolerance) bool { return t.Witness != "" }
+func noneMayFail(t api.FaultTolerance) bool   { return t.Masters > 0 && t.Failures == 0 }
+
+// waitFaultTolerance waits until a node reports a fault tolerance that matches.
+func (s *testSite) waitFaultTolerance(name string, matches func(api.FaultTolerance) bool) {
 	s.t.Helper()
-	s.eventually(readyTimeout, name+" says that it may fail: "+want, func() error {
+	s.eventually(readyTimeout, name+" reports the expected fault tolerance", func() error {
 		status, err := s.status(name)
-		if err == nil && !strings.HasPrefix(status.FaultTolerance, want) {
-			err = errors.New(status.FaultTolerance)
+		if err == nil && !matches(status.FaultTolerance) {
+			err = errors.New(status.FaultTolerance.String())
 		}
 		return err
 	})
@@ -88,7 +93,7 @@ func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	before := w.count()
 	s.eventually(shortTimeout, "n1 writes alone", func() error { return w.checkCountAbove(before + 20) })
-	s.waitFaultTolerance("n1", "no master: ")
+	s.waitFaultTolerance("n1", noneMayFail)
 	s.createConfigMap("alone")
 	months := time.Now().AddDate(0, -3, 0)
 	require.NoError(t, s.setLastInSync("n2", months))
@@ -103,7 +108,7 @@ func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 	s.eventually(readyTimeout, "writes go on without n1", func() error { return w.checkCountAbove(before + 10) })
 
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.waitFaultTolerance("n2", "either master")
+	s.waitFaultTolerance("n2", eitherMayFail)
 	s.waitReady(readyTimeout)
 	require.True(t, s.hasLogged("n1", "Kubernetes data wiped"))
 	known, err := s.configMaps("both", "alone")
@@ -119,7 +124,7 @@ func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	w := s.startWriter("n1", "n2")
 	former := s.rows()["n2"].Hostname
 	require.NoError(t, s.Wipe(t.Context(), "n2"))
-	s.waitFaultTolerance("n1", "no master: ")
+	s.waitFaultTolerance("n1", noneMayFail)
 	s.eventually(shortTimeout, former+" is removed", func() error {
 		_, err := s.Exec(t.Context(), "n1", "muster", "node", "remove", former, "--yes")
 		return err
@@ -134,9 +139,10 @@ func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	why := ""
 	s.eventually(shortTimeout, "n2 says what it waits for", func() error {
-		if why = s.run("n2", "muster", "why"); strings.HasPrefix(why, "nothing: ") {
-			return errors.New(why)
+		if s.checkNoConditions("n2") == nil {
+			return errors.New("it has no conditions")
 		}
+		why = s.why("n2")
 		return nil
 	})
 	t.Log(why)
@@ -145,7 +151,7 @@ func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	require.Equal(t, before, w.count(), "somebody wrote without the only one who has everything")
 
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.waitFaultTolerance("n1", "either master")
+	s.waitFaultTolerance("n1", eitherMayFail)
 	s.waitReady(readyTimeout)
 	for _, lost := range []string{"n1", "n2"} {
 		t.Logf("without %s nothing was written for %.1f s", lost, w.cutPower(lost).Seconds())

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -73,7 +74,7 @@ func TestACutOfTwoAndThreeAndBack(t *testing.T) {
 	rows, err := s.ledger(small[1], "dns/cut")
 	require.NoError(t, err)
 	require.Empty(t, rows, "a decision crossed the cut")
-	s.waitWhy(shortTimeout, small[0], "nothing can be decided: 2 of 3 masters must be up")
+	s.waitCondition(shortTimeout, small[0], condition.QuorumLost, "2 of 3")
 
 	require.NoError(t, s.Heal(t.Context()))
 	s.eventually(2*shortTimeout, "the smaller side has what was decided", func() error {

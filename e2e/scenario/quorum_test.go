@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // recoveryPlan is what `muster ledger recover -o json` shows.
@@ -42,7 +44,7 @@ func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 		s.cutPower(name)
 	}
 	for _, name := range []string{survivor, worker} {
-		s.waitWhy(shortTimeout, name, "nothing can be decided", before[lost[0]].Hostname, before[lost[1]].Hostname,
+		s.waitCondition(shortTimeout, name, condition.QuorumLost, before[lost[0]].Hostname, before[lost[1]].Hostname,
 			"muster ledger recover")
 		status, err := s.status(name)
 		require.NoError(t, err)

@@ -46,8 +46,8 @@ func TestAfterAPowerCutOfTheWholeSiteItIsWhatItWas(t *testing.T) {
 
 	// A minority knows from its own disk who and where it is, and says what
 	// decisions lack.
-	s.waitWhy(shortTimeout, first, before.Assignments[init].Hostname, before.Assignments[ha[1]].Hostname,
-		"nothing can be decided")
+	s.waitCondition(shortTimeout, first, condition.QuorumLost,
+		before.Assignments[init].Hostname, before.Assignments[ha[1]].Hostname)
 	s.eventually(shortTimeout, "the mesh address is back", func() error {
 		out, err := s.Exec(t.Context(), first, "ip", "-o", "addr", "show", "muster0")
 		if err == nil && !strings.Contains(out, before.Assignments[first].Address+"/") {

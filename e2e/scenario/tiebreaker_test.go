@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
 )
 
 // One of two masters hosts the third vote, and the other one is replaced. The former master knows the vote's key.
@@ -29,11 +31,11 @@ func TestThirdVote_IsReplacedAfterAMasterLeaves(t *testing.T) {
 	}
 	host, leaving, successor := masters[0], masters[1], s.byRole()["worker"][0]
 	hostnames := s.rows()
-	s.waitFaultTolerance(host, hostnames[leaving].Hostname+", and not")
+	s.waitFaultTolerance(host, func(t api.FaultTolerance) bool { return t.Expendable == hostnames[leaving].Hostname })
 	before := vote()
 
 	s.run(host, "muster", "node", "replace", hostnames[leaving].Hostname, "--yes")
-	s.waitFaultTolerance(host, hostnames[successor].Hostname+", and not")
+	s.waitFaultTolerance(host, func(t api.FaultTolerance) bool { return t.Expendable == hostnames[successor].Hostname })
 	require.NotEqual(t, before, vote())
 	require.NotContains(t, vote(), "exposed")
 

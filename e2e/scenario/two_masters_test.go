@@ -166,7 +166,7 @@ func TestLongTwoMastersWithoutAWitness(t *testing.T) {
 	s.eventually(shortTimeout, "both have everything again", func() error { return s.checkNoConditions("n1", "n2") })
 
 	require.NoError(t, s.Kill(t.Context(), storeNode))
-	s.waitOutput(shortTimeout, "`muster ledger recover`", other, "muster", "why")
+	s.waitWhy(shortTimeout, other, "`muster ledger recover`")
 	before = w.count()
 	s.run(other, "muster", "ledger", "recover", "--yes")
 	s.eventually(readyTimeout, "writes go on without "+storeNode, func() error { return w.checkCountAbove(before + 10) })
@@ -223,16 +223,6 @@ func (s *testSite) checkTiebreakerActive() error {
 		return errors.New(out)
 	}
 	return s.checkNoConditions("n1", "n2")
-}
-
-// checkNoConditions returns what `muster why` says on these nodes, if it says anything.
-func (s *testSite) checkNoConditions(names ...string) error {
-	for _, name := range names {
-		if why := s.run(name, "muster", "why"); !strings.HasPrefix(why, "nothing: ") {
-			return errors.New(name + ": " + why)
-		}
-	}
-	return nil
 }
 
 // writer writes ConfigMaps through one API server after another, and remembers which were acknowledged.

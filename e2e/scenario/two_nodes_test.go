@@ -71,13 +71,12 @@ func (s *testSite) checkBasics(config cloudConfig) {
 		// Kubernetes is asked again and again, and may once be slow to answer.
 		s.eventually(shortTimeout, name+" says that all is well", func() error {
 			metrics := s.run(name, "curl", "-sf", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
-			why := s.run(name, "muster", "why")
 			if !strings.Contains(metrics, "\nmuster_ready 1\n") || !strings.Contains(
 				metrics, "\nmuster_members{status=\"alive\"} 2\n",
-			) || !strings.HasPrefix(why, "nothing: ") {
-				return fmt.Errorf("it waits for %q, and its metrics are\n%s", why, metrics)
+			) {
+				return fmt.Errorf("its metrics are\n%s", metrics)
 			}
-			return nil
+			return s.checkNoConditions(name)
 		})
 	}
 	s.requireNoSecrets(s.secrets(config, master))

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -46,10 +47,19 @@ func removeCommand(e api.Endpoint[string, api.Empty], short string, names cobra.
 	})
 }
 
+// errUnhealthy sets the exit code of `muster why`. It has no text, because the conditions have been printed.
+var errUnhealthy = &api.ExitError{Code: api.ExitFailed, Err: errors.New("")}
+
 func newWhyCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "why", Args: cobra.NoArgs,
-		Short: "Say what this node waits for, who it sees, and what would unblock it",
+		Short: "Show what is wrong or pending on this node, and what to do about it",
+		Long: `Show the conditions of this node and of its site, each with its severity, code,
+message and remedy. docs/conditions.md lists the codes.
+
+The exit code is 0 if the node is healthy, and 1 if it is not running or has a
+condition with the severity "error".`,
+		Example: "  muster why -o json | jq -r '.[].code'",
 	}
 	asJSON := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
 	c.RunE = func(c *cobra.Command, _ []string) error {
@@ -58,9 +68,14 @@ func newWhyCommand() *cobra.Command {
 			return err
 		}
 		if *asJSON {
-			return api.WriteJSON(c.OutOrStdout(), s.Conditions)
+			err = api.WriteJSON(c.OutOrStdout(), s.Conditions)
+		} else {
+			err = api.WriteWhy(c.OutOrStdout(), s)
 		}
-		return api.WriteWhy(c.OutOrStdout(), s)
+		if err == nil && !s.Healthy() {
+			return errUnhealthy
+		}
+		return err
 	}
 	return c
 }

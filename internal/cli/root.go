@@ -31,7 +31,7 @@ Start with:
   muster join TOKEN                make this machine a node; it keeps its operating system
   muster pair SIX WORDS            let in the machine that shows these words
 On a node:
-  muster why                       what this node waits for, in sentences
+  muster why                       what is wrong or pending on this node
   muster nodes                     who is here, in which role, under which address
   muster rollout start REF         bring the whole site to another image
   muster config apply FILE         give the whole site another configuration

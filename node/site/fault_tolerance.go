@@ -1,68 +1,70 @@
 package site
 
 import (
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
 )
 
-// FaultTolerance says which failure the site survives now, for people: Kubernetes goes on, and so do its own decisions. Who votes on
-// those only masters know.
-func (s *Snapshot) FaultTolerance(status ledger.Status) string {
-	masters, online, lagging := s.State.Masters(), 0, roles.NodeID("")
+// FaultTolerance returns which failures of masters the site survives now. Only a master's status lists the voters.
+func (s *Snapshot) FaultTolerance(status ledger.Status) api.FaultTolerance {
+	masters := s.State.Masters()
+	t := api.FaultTolerance{Masters: len(masters)}
 	for _, id := range masters {
-		switch f, live := s.LiveFacts(id); {
-		case !live || s.State.Policy.Kubernetes && !f.Kubernetes.Serving:
-		case IsJoiningEtcd(s.State, s.nodes[id].health) || s.IsLagging(id) || status.Voter && !slices.ContainsFunc(
-			status.Voters, func(voter peer.ID) bool { return NodeID(voter) == id },
-		):
-			lagging = id
-		default:
-			online++
+		f, live := s.LiveFacts(id)
+		if serving := f.Kubernetes.Serving || !s.State.Policy.Kubernetes; !live || !serving {
+			continue
+		}
+		isThisNode := func(voter peer.ID) bool { return NodeID(voter) == id }
+		votes := !status.Voter || slices.ContainsFunc(status.Voters, isThisNode)
+		if !votes || IsJoiningEtcd(s.State, s.nodes[id].health) || s.IsLagging(id) {
+			t.Lagging = s.State.DisplayName(id)
+		} else {
+			t.Online++
 		}
 	}
-	tiebreaker := 0
-	if t := s.State.Tiebreaker; t != nil && t.Stored && !t.Exposed && (t.EtcdMember != "" || !s.State.UsesEtcd()) &&
-		(!status.Voter || slices.Contains(status.Tiebreakers, t.N)) {
-		tiebreaker = 1
-	}
-	spare := online + tiebreaker - ((len(masters)+tiebreaker)/2 + 1)
-	switch {
-	case len(masters) == 0:
-		return ""
-	case len(masters) == 1:
-		only := fmt.Sprintf("no master: %s is the only one", s.State.DisplayName(masters[0]))
+	if len(masters) == 1 {
 		if f, _ := s.Facts(masters[0]); f.Kubernetes.Backup.Node != "" {
-			only += fmt.Sprintf("; %s keeps a copy of its datastore, of %s",
-				s.State.DisplayName(f.Kubernetes.Backup.Node), f.Kubernetes.Backup.CreatedAt.Local().Format(time.DateTime))
+			t.BackupNode, t.BackupTime = s.State.DisplayName(f.Kubernetes.Backup.Node), f.Kubernetes.Backup.CreatedAt
 		}
-		return only
-	case spare <= 0 && lagging != "":
-		return fmt.Sprintf("no master: %s does not have everything yet", s.State.DisplayName(lagging))
-	case spare <= 0 && online < len(masters):
-		return fmt.Sprintf("no master: %d of %d are there", online, len(masters))
-	case spare <= 0:
-		return "no master: their third vote does not count yet"
-	case tiebreaker > 0 && s.State.Tiebreaker.StoreNode != "":
-		for _, id := range masters {
-			if id != s.State.Tiebreaker.StoreNode {
-				return fmt.Sprintf("%s, and not %s, which keeps the third vote: with `muster witness` on another machine either may fail",
-					s.State.DisplayName(id), s.State.DisplayName(s.State.Tiebreaker.StoreNode))
-			}
-		}
-		return ""
-	case tiebreaker > 0:
-		return "either master, while the witness at " + s.State.Tiebreaker.WitnessAddress() + " answers"
-	case spare == 1:
-		return fmt.Sprintf("one master of %d", len(masters))
-	default:
-		return fmt.Sprintf("%d masters of %d", spare, len(masters))
+		return t
 	}
+	tiebreakers := 0
+	if s.hasActiveTiebreaker(status) {
+		tiebreakers = 1
+	}
+	quorum := (len(masters)+tiebreakers)/2 + 1
+	t.Failures = max(0, t.Online+tiebreakers-quorum)
+	if t.Failures == 0 || tiebreakers == 0 {
+		return t
+	}
+	store := s.State.Tiebreaker.StoreNode
+	if store == "" {
+		t.Witness = s.State.Tiebreaker.WitnessAddress()
+		return t
+	}
+	t.TiebreakerNode = s.State.DisplayName(store)
+	for _, id := range masters {
+		if id != store {
+			t.Expendable = s.State.DisplayName(id)
+		}
+	}
+	return t
+}
+
+// hasActiveTiebreaker reports whether a tiebreaker votes in both etcd and the ledger.
+func (s *Snapshot) hasActiveTiebreaker(status ledger.Status) bool {
+	t := s.State.Tiebreaker
+	if t == nil || !t.Stored || t.Exposed {
+		return false
+	}
+	inEtcd := t.EtcdMember != "" || !s.State.UsesEtcd()
+	inLedger := !status.Voter || slices.Contains(status.Tiebreakers, t.N)
+	return inEtcd && inLedger
 }
 
 // IsLagging tells whether another master writes without this one, which lacks that.

@@ -6,6 +6,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
 )
@@ -16,38 +17,41 @@ func TestPeopleAreToldWhatMayFail(t *testing.T) {
 		masters int
 		serve   int // the first so many
 		third   *roles.Tiebreaker
-		want    string
+		want    api.FaultTolerance
 		but     func(b *nodeState) // what is different about the second one
 	}{
-		"one master": {1, 1, nil, "no master: a is the only one", nil},
+		"one master": {1, 1, nil, api.FaultTolerance{Masters: 1, Online: 1}, nil},
 		"two masters and a witness": {
-			2, 2, witnessed, "either master, while the witness at 192.0.2.9:4849 answers", nil,
+			2, 2, witnessed, api.FaultTolerance{Failures: 1, Masters: 2, Online: 2, Witness: "192.0.2.9:4849"}, nil,
 		},
 		"two masters, one of which keeps the vote": {
 			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true, EtcdMember: "f"},
-			"b, and not a, which keeps the third vote: with `muster witness` on another machine either may fail", nil,
+			api.FaultTolerance{Failures: 1, Masters: 2, Online: 2, TiebreakerNode: "a", Expendable: "b"},
+			nil,
 		},
 		"the third member is not in etcd yet": {
-			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true}, "no master: their third vote does not count yet",
+			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true},
+			api.FaultTolerance{Masters: 2, Online: 2},
 			nil,
 		},
 		"a former master knows the key of the vote": {
 			2, 2, &roles.Tiebreaker{N: 1, StoreNode: "a", Stored: true, EtcdMember: "f", Exposed: true},
-			"no master: their third vote does not count yet", nil,
+			api.FaultTolerance{Masters: 2, Online: 2},
+			nil,
 		},
-		"one of two is lost": {2, 1, witnessed, "no master: 1 of 2 are there", nil},
+		"one of two is lost": {2, 1, witnessed, api.FaultTolerance{Masters: 2, Online: 1}, nil},
 		"the second one joins with a new disk": {
-			2, 2, witnessed, "no master: b does not have everything yet", func(b *nodeState) { b.health.EtcdLearner = true },
+			2, 2, witnessed, api.FaultTolerance{Masters: 2, Online: 1, Lagging: "b"}, func(b *nodeState) { b.health.EtcdLearner = true },
 		},
 		"its Kubernetes answers, and it is not in etcd yet": {
-			2, 2, witnessed, "no master: b does not have everything yet", func(b *nodeState) { b.health.EtcdMember = "" },
+			2, 2, witnessed, api.FaultTolerance{Masters: 2, Online: 1, Lagging: "b"}, func(b *nodeState) { b.health.EtcdMember = "" },
 		},
 		"the second one has written alone": {
-			2, 2, witnessed, "no master: a does not have everything yet", func(b *nodeState) { b.facts.Kubernetes.Degraded = true },
+			2, 2, witnessed, api.FaultTolerance{Masters: 2, Online: 1, Lagging: "a"}, func(b *nodeState) { b.facts.Kubernetes.Degraded = true },
 		},
-		"three masters":              {3, 3, nil, "one master of 3", nil},
-		"three, of which one is off": {3, 2, nil, "no master: 2 of 3 are there", nil},
-		"five masters":               {5, 5, nil, "2 masters of 5", nil},
+		"three masters":              {3, 3, nil, api.FaultTolerance{Failures: 1, Masters: 3, Online: 3}, nil},
+		"three, of which one is off": {3, 2, nil, api.FaultTolerance{Masters: 3, Online: 2}, nil},
+		"five masters":               {5, 5, nil, api.FaultTolerance{Failures: 2, Masters: 5, Online: 5}, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			policy := roles.DefaultPolicy()
@@ -84,7 +88,7 @@ func TestNobodyMayFailBeforeAllVotesCount(t *testing.T) {
 		s.State.Members, s.State.Roles[id] = append(s.State.Members, roles.Member{ID: id}), roles.MasterHA
 		s.nodes[id] = &nodeState{hasFacts: true, health: roles.Health{Alive: true}}
 	}
-	require.Contains(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{2}}), "either master")
-	require.Contains(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{1}}), "third vote does not count yet")
-	require.Contains(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters[:1], Tiebreakers: []int{2}}), "does not have everything yet")
+	require.Equal(t, 1, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{2}}).Failures)
+	require.Zero(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters, Tiebreakers: []int{1}}).Failures)
+	require.NotEmpty(t, s.FaultTolerance(ledger.Status{Voter: true, Voters: voters[:1], Tiebreakers: []int{2}}).Lagging)
 }

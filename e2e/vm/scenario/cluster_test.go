@@ -125,7 +125,7 @@ func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
 	require.Equal(t, "active", s.Booted)
 	require.False(t, s.Slots["active"].Good)
 	require.Empty(t, s.Quarantined)
-	why, err := worker.try("muster why")
+	why, err := worker.try(whyCommand)
 	require.NoError(t, err)
 	require.Regexp(t, "(?i)on trial: .*(API server|master)", why)
 

@@ -71,7 +71,7 @@ func TestEncryption_IsOffByDefault(t *testing.T) {
 	m.waitReady()
 	require.Empty(t, m.bootReport().Problems)
 	require.NotEqual(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
-	require.Contains(t, m.sh("muster why"), "its disk is not encrypted")
+	require.Contains(t, m.sh(whyCommand), "The disk is not encrypted")
 }
 
 func TestAnEncryptedDiskOpensByItselfAndForItsOwner(t *testing.T) {
@@ -254,8 +254,8 @@ func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 	})
 	for _, m := range site {
 		m.eventually(readyTimeout, "its disk to open beside all others", func() bool {
-			out, err := m.try("muster why")
-			return err == nil && strings.Contains(out, "its disk opens with its TPM and one of 4 machines on its link")
+			out, err := m.try(whyCommand)
+			return err == nil && strings.Contains(out, "TPM and one of 4 machines on the same link")
 		})
 		const locks = `dd if=/dev/disk/by-label/COS_OEM bs=1M iflag=direct status=none | grep -ao '"disk_key":"' | wc -l`
 		require.Equal(t, "1", m.sh(locks), "a thief finds no lock from before the neighbours came")
@@ -299,7 +299,7 @@ func TestOfTwoEncryptedMastersEachStartsBesideTheWitnessUntilItIsRevoked(t *test
 		m.waitReady()
 		m.eventually(readyTimeout, "its disk to open beside the other master or the witness", func() bool {
 			out, err := m.try("muster status")
-			return err == nil && regexp.MustCompile(`disk opens +with its TPM and \S+ or the witness on its link`).MatchString(out)
+			return err == nil && regexp.MustCompile(`disk unlock +TPM and \S+ or the witness on the same link`).MatchString(out)
 		})
 	}
 	stolen, survivor := site[0], site[1]
@@ -319,7 +319,7 @@ func TestOfTwoEncryptedMastersEachStartsBesideTheWitnessUntilItIsRevoked(t *test
 	requireEncrypted(t, survivor)
 	survivor.eventually(readyTimeout, "its disk to need no machine that is gone", func() bool {
 		out, err := survivor.try("muster status")
-		return err == nil && strings.Contains(out, "with its TPM alone")
+		return err == nil && strings.Contains(out, "TPM only")
 	})
 
 	stolen.powerOn()

@@ -336,3 +336,6 @@ func (m *machine) dumpDiagnostics() {
 		}
 	}
 }
+
+// whyCommand runs `muster why`, and succeeds also on an unhealthy node.
+const whyCommand = "muster why || test $? = 1"

@@ -70,7 +70,7 @@ func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad
 	require.Contains(t, status, "halted: "+rolledBack)
 	for _, m := range machines {
 		require.Equal(t, old, m.version())
-		why := m.sh("muster why")
+		why := m.sh(whyCommand)
 		require.Contains(t, why, "this node stays with its image: "+version+" is in quarantine: "+rolledBack)
 	}
 	requireQuarantined(t, tried[0], old, bad, reasons...)

@@ -9,10 +9,10 @@ import (
 	"log/slog"
 	"os"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -53,8 +53,8 @@ type PeerUnlock struct {
 	mu       sync.Mutex
 	identity unlock.Identity
 	claim    roles.Disk
-	method   string // for people
-	advice   string
+	method   *api.DiskUnlock // nil until the lock has been read
+	hint     api.DiskUnlockHint
 }
 
 // Lock keeps the key of the disk (unlock.Lock).
@@ -118,10 +118,10 @@ func (u *PeerUnlock) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	if isLeaving(s) { // nobody helps a machine that has left
 		peers = nil
 	}
-	advice := adviceFor(s)
+	hint := hintFor(s)
 	// The machine has a new identity, and its former one was revoked. No member would help it at the next boot.
 	if revoked[u.lock.Identity().ID()] && !roles.IsRevoked(s.View, s.Self) {
-		peers, advice = nil, revokedLockAdvice
+		peers, hint = nil, api.HintResetLock
 	}
 	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that
 	// copy.
@@ -138,7 +138,7 @@ func (u *PeerUnlock) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 		err = errors.Join(err, u.selectPeers(ctx, peers, witness))
 		err = errors.Join(err, u.checkPeers(ctx, liveLocks(s), witness.Identity))
 	}
-	u.updateStatus(names, advice)
+	u.updateStatus(names, hint)
 	if errors.Is(err, unlock.ErrNoResponse) {
 		u.Log.Info("no neighbour helps to change who opens the disk: it stays as it is", "error", err)
 		err = nil
@@ -341,8 +341,8 @@ func (m *silenceTimer) observe(silent bool) bool {
 	return silent && time.Since(m.since) >= silenceWarningDelay
 }
 
-// updateStatus keeps what others and people are told. Advice is for a disk without neighbours.
-func (u *PeerUnlock) updateStatus(names map[string]string, advice string) {
+// updateStatus stores what peers and users see. The hint applies only to a disk without neighbours.
+func (u *PeerUnlock) updateStatus(names map[string]string, hint api.DiskUnlockHint) {
 	var peers []string
 	for _, id := range u.lock.Peers() {
 		if name, known := names[id]; known {
@@ -350,66 +350,33 @@ func (u *PeerUnlock) updateStatus(names map[string]string, advice string) {
 		}
 	}
 	slices.Sort(peers)
-	method := describeUnlock(u.lock.HasTPM(), peers)
+	method := &api.DiskUnlock{TPM: u.lock.HasTPM(), Peers: peers}
 	if len(peers) > 0 {
-		advice = ""
+		hint = ""
 	}
 	u.mu.Lock()
-	changed, current := u.method != method || u.identity.ID() != u.lock.Identity().ID(), u.method
-	u.identity, u.method, u.advice = u.lock.Identity(), method, advice
+	previous := u.method
+	sameMethod := previous != nil && previous.TPM == method.TPM && slices.Equal(previous.Peers, peers)
+	changed := !sameMethod || u.identity.ID() != u.lock.Identity().ID()
+	u.identity, u.method, u.hint = u.lock.Identity(), method, hint
 	u.mu.Unlock()
-	if changed && current != "" {
-		u.Event("disk", "this machine's disk opens in another way", method)
+	if changed && previous != nil {
+		u.Event("disk", "this machine's disk opens in another way", method.String())
 	}
 	if changed {
 		u.Changed()
 	}
 }
 
-// maxNamedPeers is how many neighbours a sentence names.
-const maxNamedPeers = 3
-
-// describeUnlock says what opens the disk, and who therefore gets at its data.
-func describeUnlock(hasTPM bool, peerIDs []string) string {
-	peers := ""
-	switch {
-	case len(peerIDs) > maxNamedPeers:
-		peers = fmt.Sprintf("one of %d machines on its link", len(peerIDs))
-	case len(peerIDs) == 1:
-		peers = peerIDs[0] + " on its link"
-	case len(peerIDs) > 1:
-		last := len(peerIDs) - 1
-		peers = strings.Join(peerIDs[:last], ", ") + " or " + peerIDs[last] + " on its link"
-	}
-	switch {
-	case hasTPM && peers != "":
-		return "with its TPM and " + peers + ": a thief needs two machines"
-	case hasTPM:
-		return "with its TPM alone: a thief needs the whole machine, and not only the disk"
-	case peers != "":
-		return "with " + peers + ": a thief of the disk needs a way to them, since this machine has no TPM"
-	}
-	return "by itself, for everybody: this machine has no TPM, and fewer than two neighbours whose disks are encrypted"
-}
-
-// UnencryptedAdvice is for a machine whose disk is not encrypted.
-const UnencryptedAdvice = "a thief of the disk has its data; " +
-	"install.encrypted_partitions turns encryption on (docs/encryption.md)"
-
-const revokedLockAdvice = "no other machine helps, because the lock belonged to a revoked node. " +
-	"`muster reset` wipes the data and creates a new lock"
-
-// adviceFor says what would help a machine whose disk has no neighbours.
-func adviceFor(s *site.Snapshot) string {
-	const gain = "and a thief of this machine would need another one, too (docs/encryption.md)"
+// hintFor returns what would protect a disk that has no neighbours.
+func hintFor(s *site.Snapshot) api.DiskUnlockHint {
 	switch masters := s.State.Masters(); {
 	case len(masters) != 2 || !slices.Contains(masters, s.Self):
-		return "have two approved nodes (`muster node approve`) with encrypted disks on its link, " +
-			"by cable and without VLAN tags or LACP, " + gain
+		return api.HintAddPeers
 	case s.State.Policy.Witness == "":
-		return "have `muster witness` run on the link of both masters, " + gain
+		return api.HintAddWitness
 	}
-	return "the site's witness does not answer on this machine's link: have it run there, " + gain
+	return api.HintMoveWitness
 }
 
 // Identity is what others need to help this machine open its disk; the zero value before that is known, or where no disk is
@@ -428,18 +395,18 @@ func (u *PeerUnlock) Claim() roles.Disk {
 	return u.claim
 }
 
-// Method says what opens this machine's disk, for people; "" where it is not encrypted.
-func (u *PeerUnlock) Method() string {
+// Method returns what unlocks this machine's disk, or nil if it is not encrypted.
+func (u *PeerUnlock) Method() *api.DiskUnlock {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.method
 }
 
-// Advice says what would protect the data of this machine against a thief, "" where it is protected or not encrypted.
-func (u *PeerUnlock) Advice() string {
+// Hint returns what would protect the disk from a thief. It is empty if the disk is protected or not encrypted.
+func (u *PeerUnlock) Hint() api.DiskUnlockHint {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.advice
+	return u.hint
 }
 
 // OpenLock returns the lock of this machine's disk, with its TPM. The error is fs.ErrNotExist where the disk is not

@@ -16,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
@@ -110,23 +111,6 @@ func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
 	})
 }
 
-func TestPeopleReadWhatOpensADisk(t *testing.T) {
-	for _, tt := range []struct {
-		tpm        bool
-		neighbours []string
-		want       string
-	}{
-		{true, nil, "with its TPM alone: a thief needs the whole machine, and not only the disk"},
-		{true, []string{"a"}, "with its TPM and a on its link: a thief needs two machines"},
-		{true, []string{"a", "b", "c"}, "with its TPM and a, b or c on its link: a thief needs two machines"},
-		{true, []string{"a", "b", "c", "d"}, "with its TPM and one of 4 machines on its link: a thief needs two machines"},
-		{false, []string{"a", "b"}, "with a or b on its link: a thief of the disk needs a way to them, since this machine has no TPM"},
-		{false, nil, "by itself, for everybody: this machine has no TPM, and fewer than two neighbours whose disks are encrypted"},
-	} {
-		require.Equal(t, tt.want, describeUnlock(tt.tpm, tt.neighbours))
-	}
-}
-
 // A machine without an encrypted disk has nothing to do with this, and says nothing.
 func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "unlock.json")
@@ -147,11 +131,11 @@ func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 	}
 	run()
 	require.Zero(t, n.Identity())
-	require.Empty(t, n.Method())
+	require.Nil(t, n.Method())
 	require.NoError(t, os.WriteFile(path, nil, 0o600))
 	run()
 	require.Equal(t, l.identity, n.Identity())
-	require.NotEmpty(t, n.Method())
+	require.NotNil(t, n.Method())
 }
 
 func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
@@ -238,17 +222,17 @@ func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
 	}
 	run()
 	require.Empty(t, l.Peers())
-	require.Contains(t, n.Advice(), "`muster witness`")
+	require.Equal(t, api.HintAddWitness, n.Hint())
 
 	s.State.Policy.Witness, self = "witness1-…@192.0.2.1:4849", helper // somewhere on the Internet
 	run()
 	require.Empty(t, l.Peers())
-	require.Contains(t, n.Advice(), "does not answer on this machine's link")
+	require.Equal(t, api.HintMoveWitness, n.Hint())
 	n.lastDiscovery, l.present = time.Time{}, membersOf(other, helper)
 	run()
 	require.ElementsMatch(t, ids(membersOf(other, helper)), l.Peers())
-	require.Equal(t, "with its TPM and n2 or the witness on its link: a thief needs two machines", n.Method())
-	require.Empty(t, n.Advice())
+	require.Equal(t, &api.DiskUnlock{TPM: true, Peers: []string{"n2", "the witness"}}, n.Method())
+	require.Empty(t, n.Hint())
 
 	failed = errors.New("the disk does not answer")
 	_, err := n.Run(t.Context(), s)
@@ -329,7 +313,7 @@ func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.
 	_, err := n.Run(t.Context(), s)
 	require.NoError(t, err)
 	require.Empty(t, l.Peers())
-	require.Equal(t, revokedLockAdvice, n.Advice())
+	require.Equal(t, api.HintResetLock, n.Hint())
 }
 
 func TestNeighbours_NeverDependOnUnapprovedNodes(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"reflect"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -70,10 +71,10 @@ func revokedLocks(v roles.View) map[string]bool {
 	return revoked
 }
 
-// RecoveryKeyLocation says where the recovery key of this machine's disk is, for people.
-func RecoveryKeyLocation(s *site.Snapshot) string {
+// RecoveryKeyLocation returns where the recovery key of this machine's disk is stored.
+func RecoveryKeyLocation(s *site.Snapshot) api.RecoveryKeyLocation {
 	if s.Disks[s.Self].RecoveryKey == "" || s.IsSingleNode() {
-		return "on this machine alone, in /oem/muster-disk/recovery.age: keep a copy elsewhere"
+		return api.RecoveryKeyOnNode
 	}
-	return "on every machine of the site: muster node recovery-key " + roles.AssignedName(s.View, s.Self)
+	return api.RecoveryKeyInSite
 }

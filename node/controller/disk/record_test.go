@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
@@ -49,7 +50,7 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 		return record.Value.RecoveryKey
 	}
 	require.Empty(t, stored(), "the disk is not encrypted")
-	require.Contains(t, RecoveryKeyLocation(now()), "on this machine alone")
+	require.Equal(t, api.RecoveryKeyOnNode, RecoveryKeyLocation(now()))
 	for _, step := range []struct{ file, want string }{
 		{strings.Repeat("x", roles.MaxRecoveryKeySize+1), ""}, {"one", "one"}, {"another", "one"},
 	} {
@@ -57,7 +58,7 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 		require.Equal(t, step.want, stored())
 		require.Equal(t, step.file != step.want, len(waiting) > 0, "a key that the site does not have is reported")
 	}
-	require.Equal(t, "on every machine of the site: muster node recovery-key a", RecoveryKeyLocation(now()))
+	require.Equal(t, api.RecoveryKeyInSite, RecoveryKeyLocation(now()))
 
 	first, second := newDisk(t), newDisk(t)
 	for _, step := range []struct {

@@ -228,8 +228,9 @@ func Healthy() *Site {
 	s.Status = api.Status{
 		ID: nodeID(0), Hostname: "kiosk-1", Site: "da4ceba41999a572", Phase: api.PhaseRunning, Role: roles.MasterInit,
 		Coordinator: nodeID(0), CoordinatorHostname: "kiosk-1", Voters: []string{nodeID(0), nodeID(1), nodeID(2)}, Quorum: true,
-		FaultTolerance: "one master of 3", DiskUnlock: "with its TPM and kiosk-2 or kiosk-3 on its link: a thief needs two machines",
-		Members: len(nodeRoles), Verdict: api.VerdictGood,
+		FaultTolerance: api.FaultTolerance{Failures: 1, Masters: 3, Online: 3},
+		DiskUnlock:     &api.DiskUnlock{TPM: true, Peers: []string{"kiosk-2", "kiosk-3"}},
+		Members:        len(nodeRoles), Verdict: api.VerdictGood,
 	}
 	ago := func(d time.Duration) time.Time { return now.Add(-d) }
 	historyEntry := func(version, digest string, at time.Duration) rollout.HistoryEntry {

@@ -1,0 +1,127 @@
+package api
+
+import (
+	"fmt"
+	"strings"
+	"time"
+)
+
+// FaultTolerance describes which failures of masters the site survives now, with Kubernetes and the ledger. Nodes are
+// given by hostname. The zero value means that the site has no masters.
+type FaultTolerance struct {
+	// Failures is the number of masters that may fail.
+	Failures int `json:"failures"`
+	Masters  int `json:"masters"`
+	// Online counts the masters that are serving and up to date.
+	Online int `json:"online"`
+	// Lagging is a master that is serving, but does not have all data yet.
+	Lagging string `json:"lagging,omitempty"`
+	// Witness is the address of the witness that breaks the tie between two masters.
+	Witness string `json:"witness,omitempty"`
+	// TiebreakerNode is the one of two masters that stores the tiebreaker. Only the other one, Expendable, may fail.
+	TiebreakerNode string `json:"tiebreaker_node,omitempty"`
+	Expendable     string `json:"expendable,omitempty"`
+	// BackupNode stores a backup of the only master's datastore, which was taken at BackupTime.
+	BackupNode string    `json:"backup_node,omitempty"`
+	BackupTime time.Time `json:"backup_time,omitzero"`
+}
+
+func (t FaultTolerance) String() string {
+	switch {
+	case t.Masters == 0:
+		return ""
+	case t.BackupNode != "":
+		return fmt.Sprintf("none. The site has one master. %s stores a backup of its datastore from %s.",
+			t.BackupNode, t.BackupTime.Local().Format(time.DateTime))
+	case t.Masters == 1:
+		return "none. The site has one master."
+	case t.TiebreakerNode != "":
+		return fmt.Sprintf("only %s may fail, because %s stores the tiebreaker. "+
+			"With `muster witness` on another machine, either master may fail.", t.Expendable, t.TiebreakerNode)
+	case t.Witness != "":
+		return "either master may fail while the witness at " + t.Witness + " is reachable."
+	case t.Failures > 0:
+		return fmt.Sprintf("%d of %d masters may fail.", t.Failures, t.Masters)
+	case t.Lagging != "":
+		return "none. " + t.Lagging + " is still catching up."
+	case t.Online < t.Masters:
+		return fmt.Sprintf("none. Masters online: %d of %d.", t.Online, t.Masters)
+	}
+	return "none. The tiebreaker is not active yet."
+}
+
+// DiskUnlock describes what unlocks an encrypted disk.
+type DiskUnlock struct {
+	TPM bool `json:"tpm"`
+	// Peers are the names of the machines on the same link of which one must respond.
+	Peers []string `json:"peers,omitempty"`
+}
+
+// maxNamedPeers is the most peers that [DiskUnlock.String] lists.
+const maxNamedPeers = 3
+
+func (u DiskUnlock) String() string {
+	var peers string
+	switch last := len(u.Peers) - 1; {
+	case len(u.Peers) > maxNamedPeers:
+		peers = fmt.Sprintf("one of %d machines", len(u.Peers))
+	case len(u.Peers) > 1:
+		peers = strings.Join(u.Peers[:last], ", ") + " or " + u.Peers[last]
+	case len(u.Peers) == 1:
+		peers = u.Peers[0]
+	}
+	switch {
+	case u.TPM && peers != "":
+		return "TPM and " + peers + " on the same link. A thief needs two machines."
+	case u.TPM:
+		return "TPM only. A thief needs the whole machine, not just the disk."
+	case peers != "":
+		return peers + " on the same link, without a TPM. A thief needs the disk and access to that link."
+	}
+	return "unprotected. The machine has no TPM, and fewer than two neighbours with encrypted disks."
+}
+
+// DiskUnlockHint identifies what would protect a disk from the theft of the whole machine.
+type DiskUnlockHint string
+
+// The hints.
+const (
+	HintEncrypt     DiskUnlockHint = "encrypt"
+	HintAddPeers    DiskUnlockHint = "add-peers"
+	HintAddWitness  DiskUnlockHint = "add-witness"
+	HintMoveWitness DiskUnlockHint = "move-witness"
+	HintResetLock   DiskUnlockHint = "reset-lock"
+)
+
+const secondMachineGain = "A thief of this machine would then need a second one (docs/encryption.md)."
+
+var diskUnlockHints = map[DiskUnlockHint]string{
+	HintEncrypt: "The disk is not encrypted, so a thief can read it. " +
+		"Set install.encrypted_partitions to encrypt it (docs/encryption.md).",
+	HintAddPeers: "Connect two approved nodes (`muster node approve`) with encrypted disks to the same link, " +
+		"by cable and without VLAN tags or LACP. " + secondMachineGain,
+	HintAddWitness:  "Run `muster witness` on the link of both masters. " + secondMachineGain,
+	HintMoveWitness: "The witness does not respond on this machine's link. Run it there. " + secondMachineGain,
+	HintResetLock: "No other machine helps to unlock the disk, because its lock belonged to a revoked node. " +
+		"`muster reset` wipes the data and creates a new lock.",
+}
+
+// RecoveryKeyLocation tells where the recovery key of an encrypted disk is stored.
+type RecoveryKeyLocation string
+
+// The locations.
+const (
+	RecoveryKeyOnNode RecoveryKeyLocation = "node"
+	RecoveryKeyInSite RecoveryKeyLocation = "site"
+)
+
+// describe returns the location for the node with this hostname.
+func (l RecoveryKeyLocation) describe(hostname string) string {
+	switch l {
+	case RecoveryKeyOnNode:
+		return "only on this machine, in /oem/muster-disk/recovery.age. Keep a copy elsewhere."
+	case RecoveryKeyInSite:
+		return "on every node of the site: muster node recovery-key " + hostname
+	}
+	return ""
+}
