@@ -21,6 +21,7 @@ import (
 	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/server/metrics"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -38,7 +39,7 @@ func readFile(t *testing.T, path string) string {
 func servedMetrics(t *testing.T) []string {
 	t.Helper()
 	sample := metrics.Sample{
-		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active"},
+		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active", Conditions: condition.List{{Code: condition.DiskFull}}.Report(nil)},
 		Rollout: rollout.PhaseDone, Refused: map[string]uint64{"not_proved": 1}, Gossip: map[string]int{"alive": 1},
 		Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
 	}
@@ -71,6 +72,14 @@ func TestWhatRulesAndDashboardAskForIsServedAndDocumented(t *testing.T) {
 	require.ElementsMatch(t, declared, documented, "docs/monitoring.md")
 	for _, file := range []string{"prometheus.yaml", "kubernetes.yaml"} {
 		require.Contains(t, readFile(t, file), fmt.Sprintf("$1:%d\n", metrics.Port))
+	}
+}
+
+func TestQueries_NameOnlyDefinedCodes(t *testing.T) {
+	codes := findAll(`code=\\?"(\w+)`, readFile(t, "rules.yaml")+readFile(t, "dashboard.json"))
+	require.NotEmpty(t, codes)
+	for _, code := range codes {
+		require.True(t, condition.Code(code).IsDefined(), code)
 	}
 }
 

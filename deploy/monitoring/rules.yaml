@@ -1,56 +1,60 @@
-# What a person has to know of a Muster site. `muster why` on a machine says the rest.
+# Alerts for a Muster site. docs/conditions.md explains the codes that they name.
 # kubernetes.yaml has the same for the Prometheus Operator: `go test ./deploy/monitoring -update` writes it.
 groups:
   - name: muster
     rules:
-      - alert: MusterSiteCannotDecide
+      # A disconnected node reports QuorumLost, too. The site has lost quorum only if no node has it.
+      - alert: MusterQuorumLost
         expr: max without (instance, node) (muster_ledger_quorum) == 0
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: Most masters are missing, and the site decides nothing any more.
-          description: What runs goes on, but nobody joins, no lost master is replaced and no image is rolled out. Mostly Kubernetes's API is away, too.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#nothing-can-be-decided-2-of-3-masters-must-be-up-
+          summary: The site has lost quorum (QuorumLost).
+          description: Running workloads are not affected, but no node can join, no master is replaced and no image is rolled out. The Kubernetes API is usually unavailable, too.
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#quorumlost-quorum-is-lost-2-of-3-masters-are-required-
 
-      - alert: MusterMachineDown
+      - alert: MusterNodeDown
         expr: up{job="muster"} == 0
         for: 15m
         labels:
           severity: warning
         annotations:
-          summary: "{{ or $labels.node $labels.instance }} does not answer."
-          description: It is off, or cut off from the others. If it is a master, a worker takes its place about now.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#master--has-not-been-seen-for-
+          summary: "{{ or $labels.node $labels.instance }} is unreachable (NodeUnreachable)."
+          description: It is powered off or disconnected. If it is a master, a worker is about to replace it.
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#nodeunreachable-the-node-has-been-unreachable-for-
 
-      - alert: MusterMachineBlocked
+      - alert: MusterNodeBlocked
         expr: muster_phase{phase="blocked"} == 1
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: "{{ or $labels.node $labels.instance }} cannot go on by itself."
-          description: "`muster why` on it says what it needs."
+          summary: "{{ or $labels.node $labels.instance }} cannot continue without intervention."
+          description: &conditions >-
+            Run `muster why` on it. Its conditions:
+            {{- range query (printf "muster_condition{instance=%q,severity!='warning'}" $labels.instance) | sortByLabel "code" }}
+            {{ .Labels.code }}{{ end }}
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#what-the-phase-says
 
-      - alert: MusterMachineNotReady
+      - alert: MusterNodeNotReady
         expr: muster_ready == 0 unless on (instance) muster_phase{phase="blocked"}
         for: 15m
         labels:
           severity: warning
         annotations:
           summary: "{{ or $labels.node $labels.instance }} is not healthy in its role."
-          description: "`muster why` on it says what it waits for."
+          description: *conditions
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#what-the-phase-says
 
       - alert: MusterSiteConflict
-        expr: max without (instance, node) (muster_site_conflicts) > 0
+        expr: max without (instance, node) (muster_condition{code="SiteConflict"}) > 0
         for: 5m
         labels:
           severity: critical
         annotations:
-          summary: Two sites have the same token.
-          description: New machines join neither. Decide which one ends.
+          summary: Two sites have the same token (SiteConflict).
+          description: New machines join neither. Choose the site to keep.
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#siteconflict-
 
       - alert: MusterRolloutHalted
@@ -59,8 +63,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The rollout of an image has stopped by itself.
-          description: A machine did not stay with the image, or is not back. `muster rollout status` on a master says which, and what to do.
+          summary: The image rollout has halted.
+          description: A node rolled back, or did not return after its reboot. Run `muster rollout status` on a master.
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#fell-back-active-
 
       - alert: MusterImageOnTrial
@@ -69,8 +73,8 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "The image of {{ or $labels.node $labels.instance }} has not proved good for an hour."
-          description: Each restart counts, and after two the machine goes back to the image before.
+          summary: "The image of {{ or $labels.node $labels.instance }} has not passed its health check for an hour (ImageOnTrial)."
+          description: Each boot is an attempt. After two attempts the node rolls back to the previous image.
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#the-image--is-on-trial--for-a-long-time
 
       - alert: MusterNoMetrics
@@ -79,6 +83,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Prometheus reads metrics of no machine.
-          description: Then none of the other alerts can fire. Look at Prometheus's targets, job muster.
+          summary: Prometheus scrapes no Muster node.
+          description: No other Muster alert can fire. Check the Prometheus targets of the job muster.
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#prometheus-reads-no-metrics

@@ -14,29 +14,29 @@ tests:
       - {series: 'up{job="muster",instance="10.1.0.3:4848",node="m3"}', values: "1x70"}
       - {series: 'up{job="muster",instance="10.1.0.4:4848",node="w1"}', values: "1x70"}
     alert_rule_test:
-      - {eval_time: 9m, alertname: MusterSiteCannotDecide}
+      - {eval_time: 9m, alertname: MusterQuorumLost}
       - eval_time: 20m
-        alertname: MusterSiteCannotDecide
+        alertname: MusterQuorumLost
         exp_alerts:
           - exp_labels: {severity: critical, job: muster}
             exp_annotations:
-              summary: Most masters are missing, and the site decides nothing any more.
-              description: What runs goes on, but nobody joins, no lost master is replaced and no image is rolled out. Mostly Kubernetes's API is away, too.
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#nothing-can-be-decided-2-of-3-masters-must-be-up-
-      - {eval_time: 20m, alertname: MusterMachineDown}
+              summary: The site has lost quorum (QuorumLost).
+              description: Running workloads are not affected, but no node can join, no master is replaced and no image is rolled out. The Kubernetes API is usually unavailable, too.
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#quorumlost-quorum-is-lost-2-of-3-masters-are-required-
+      - {eval_time: 20m, alertname: MusterNodeDown}
       - eval_time: 40m
-        alertname: MusterMachineDown
+        alertname: MusterNodeDown
         exp_alerts:
           - exp_labels: {severity: warning, job: muster, instance: "10.1.0.1:4848", node: m1}
             exp_annotations:
-              summary: m1 does not answer.
-              description: &down It is off, or cut off from the others. If it is a master, a worker takes its place about now.
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#master--has-not-been-seen-for-
+              summary: m1 is unreachable (NodeUnreachable).
+              description: &down It is powered off or disconnected. If it is a master, a worker is about to replace it.
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#nodeunreachable-the-node-has-been-unreachable-for-
           - exp_labels: {severity: warning, job: muster, instance: "10.1.0.2:4848", node: m2}
             exp_annotations:
-              summary: m2 does not answer.
+              summary: m2 is unreachable (NodeUnreachable).
               description: *down
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#master--has-not-been-seen-for-
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#nodeunreachable-the-node-has-been-unreachable-for-
 
   - name: one machine is cut off, and the others decide
     interval: 1m
@@ -44,22 +44,26 @@ tests:
       - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.1:4848",node="m1"}', values: "1x60"}
       - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.4:4848",node="w1"}', values: "0x60"}
     alert_rule_test:
-      - {eval_time: 30m, alertname: MusterSiteCannotDecide}
+      - {eval_time: 30m, alertname: MusterQuorumLost}
 
   - name: a blocked machine is told of once
     interval: 1m
     input_series:
       - {series: 'muster_phase{job="muster",instance="10.1.0.4:4848",phase="blocked"}', values: "1x60"}
       - {series: 'muster_ready{job="muster",instance="10.1.0.4:4848"}', values: "0x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",code="LedgerCorrupt",severity="error"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",code="DiskFull",severity="error"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",code="PolicyDrift",severity="warning"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",code="EtcdFull",severity="error"}', values: "1x60"}
     alert_rule_test:
-      - {eval_time: 30m, alertname: MusterMachineNotReady}
+      - {eval_time: 30m, alertname: MusterNodeNotReady}
       - eval_time: 30m
-        alertname: MusterMachineBlocked
+        alertname: MusterNodeBlocked
         exp_alerts:
           - exp_labels: {severity: critical, job: muster, instance: "10.1.0.4:4848", phase: blocked}
             exp_annotations:
-              summary: 10.1.0.4:4848 cannot go on by itself.
-              description: "`muster why` on it says what it needs."
+              summary: 10.1.0.4:4848 cannot continue without intervention.
+              description: "Run `muster why` on it. Its conditions: DiskFull LedgerCorrupt"
               runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#what-the-phase-says
 
   - name: a healthy site is quiet while it rolls out an image
@@ -70,15 +74,30 @@ tests:
       - {series: 'muster_image_good{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x10 1x60"}
       - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x0 1x60"}
       - {series: 'muster_rollout{job="muster",instance="10.1.0.1:4848",state="masters"}', values: "1x70"}
-      - {series: 'muster_site_conflicts{job="muster",instance="10.1.0.1:4848"}', values: "0x70"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",code="ImageOnTrial",severity="pending"}', values: "_x15 1x10"}
     alert_rule_test:
-      - {eval_time: 30m, alertname: MusterSiteCannotDecide}
-      - {eval_time: 30m, alertname: MusterMachineDown}
-      - {eval_time: 30m, alertname: MusterMachineNotReady}
+      - {eval_time: 30m, alertname: MusterQuorumLost}
+      - {eval_time: 30m, alertname: MusterNodeDown}
+      - {eval_time: 30m, alertname: MusterNodeNotReady}
       - {eval_time: 30m, alertname: MusterImageOnTrial}
       - {eval_time: 30m, alertname: MusterRolloutHalted}
       - {eval_time: 30m, alertname: MusterSiteConflict}
       - {eval_time: 30m, alertname: MusterNoMetrics}
+
+  - name: a site conflict that two nodes report is one alert
+    interval: 1m
+    input_series:
+      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",code="SiteConflict",severity="error"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.2:4848",code="SiteConflict",severity="error"}', values: "1x60"}
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: MusterSiteConflict
+        exp_alerts:
+          - exp_labels: {severity: critical, job: muster, code: SiteConflict}
+            exp_annotations:
+              summary: Two sites have the same token (SiteConflict).
+              description: New machines join neither. Choose the site to keep.
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#siteconflict-
 
   - name: nobody is asked
     interval: 1m
@@ -88,6 +107,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: Prometheus reads metrics of no machine.
-              description: Then none of the other alerts can fire. Look at Prometheus's targets, job muster.
+              summary: Prometheus scrapes no Muster node.
+              description: No other Muster alert can fire. Check the Prometheus targets of the job muster.
               runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#prometheus-reads-no-metrics

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -59,20 +60,18 @@ var (
 	descPhase        = prometheus.NewDesc("muster_phase", "1 for the phase that the node is in.", []string{"phase"}, nil)
 	descPhaseSeconds = prometheus.NewDesc("muster_phase_seconds", "Time in the present phase.", nil, nil)
 	descMembers      = prometheus.NewDesc("muster_members", "Nodes of the site by gossip status.", []string{"status"}, nil)
-	descQuorum       = prometheus.NewDesc("muster_ledger_quorum", "1 while decisions can be made.", nil, nil)
-	descIndex        = prometheus.NewDesc("muster_ledger_index", "Index of the last decision that this node has.", nil, nil)
+	descQuorum       = prometheus.NewDesc("muster_ledger_quorum", "1 while the ledger has quorum.", nil, nil)
+	descIndex        = prometheus.NewDesc("muster_ledger_index", "Index of this node's last ledger entry.", nil, nil)
 	descGeneration   = prometheus.NewDesc("muster_ledger_generation", "How often the site's ledger was recovered.", nil, nil)
-	descConflicts    = prometheus.NewDesc("muster_site_conflicts",
-		"Other sites with this token in sight; `muster why` names them.", nil, nil)
-	descCoordinator = prometheus.NewDesc("muster_coordinator", "1 while this node coordinates the site.", nil, nil)
-	descWaiting     = prometheus.NewDesc("muster_waiting",
-		"Things that the node waits for; `muster why` names them.", nil, nil)
+	descCoordinator  = prometheus.NewDesc("muster_coordinator", "1 while this node coordinates the site.", nil, nil)
+	descCondition    = prometheus.NewDesc("muster_condition",
+		"Number of conditions that the node reports, by code; see docs/conditions.md.", []string{"code", "severity"}, nil)
 	descRollout = prometheus.NewDesc("muster_rollout",
-		"1 for how far the site is on its way to its image, as in `muster rollout status`.", []string{"state"}, nil)
+		"1 for the state of the rollout, as in `muster rollout status`.", []string{"state"}, nil)
 	descImage = prometheus.NewDesc("muster_image_info",
 		"1 for the image that the machine was started from; no value on a machine without slots.",
 		[]string{"slot", "image", "version"}, nil)
-	descImageGood = prometheus.NewDesc("muster_image_good", "1 once that image has proved good.", nil, nil)
+	descImageGood = prometheus.NewDesc("muster_image_good", "1 once that image has passed its health check.", nil, nil)
 	descVPNIn     = prometheus.NewDesc("muster_vpn_received_bytes_total",
 		"What WireGuard received from a peer, as its own counter says.", []string{"peer"}, nil)
 	descVPNOut = prometheus.NewDesc("muster_vpn_sent_bytes_total",
@@ -97,7 +96,9 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descReady, boolToFloat(s.Phase == api.PhaseRunning))
 	gauge(descPhase, 1, string(s.Phase))
 	gauge(descPhaseSeconds, time.Since(s.PhaseSince).Seconds())
-	gauge(descWaiting, float64(len(s.Conditions.Blocking())))
+	for code, n := range countByCode(s.Conditions) {
+		gauge(descCondition, float64(n), string(code), string(code.Severity()))
+	}
 	gauge(descPeers, float64(s.Connected))
 	for reason, n := range s.Refused {
 		emit(prometheus.CounterValue, descRefused, float64(n), reason)
@@ -123,6 +124,21 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	if s.Rollout != "" {
 		gauge(descRollout, 1, string(s.Rollout))
 	}
+}
+
+// unknownCode replaces the codes that this version does not define, so that a peer cannot create label values.
+const unknownCode condition.Code = "Unknown"
+
+func countByCode(reports condition.Reports) map[condition.Code]int {
+	counts := map[condition.Code]int{}
+	for _, r := range reports {
+		if r.Code.IsDefined() {
+			counts[r.Code]++
+		} else {
+			counts[unknownCode]++
+		}
+	}
+	return counts
 }
 
 func boolToFloat(b bool) float64 {
