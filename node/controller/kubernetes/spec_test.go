@@ -62,7 +62,7 @@ func TestWhatK3sIsToBe(t *testing.T) {
 		s.Policy.HA, s.Policy.AdditionalMasters, s.Members = true, 1, []roles.Member{{ID: "init"}}
 		return s
 	}
-	noServer := condition.APIServerPending.New("masters", []string{"init", "ha1", "ha2"})
+	noServer := condition.APIServerPending.New("masters", []string{"ha1", "ha2", "init"})
 	for name, c := range map[string]struct {
 		specInput
 		want func(t *testing.T, s k3s.Spec)
