@@ -16,77 +16,59 @@ import (
 )
 
 const (
-	// agentGracePeriod is what the agent has beyond the deadline to judge by itself.
+	// agentGracePeriod is the time after an image's deadline in which the agent can still reach its own verdict.
 	agentGracePeriod = time.Minute
-	// agentUnresponsiveTimeout is for how long the agent must not answer to count as dead, so
-	// that one that is just being restarted does not.
+	// agentUnresponsiveTimeout is how long the agent must fail to respond. It is longer than a restart takes.
 	agentUnresponsiveTimeout = 30 * time.Second
 	agentPollInterval        = 3 * time.Second
-	// crashLoopThreshold are more than an agent that lives needs in one boot.
+	// crashLoopThreshold is more restarts than a working agent needs in one boot.
 	crashLoopThreshold = 10
 )
 
-// AgentCheck is what CheckAgent needs.
+// AgentCheck fails an overdue trial on behalf of an agent that is unresponsive or crash-looping.
 type AgentCheck struct {
-	Slots    Slots
-	RunDir   string
-	Deadline time.Duration // upgrade.health_deadline
-	Log      *slog.Logger
-
-	// Uptime is that of the machine, Restarts those of the agent by its supervisor.
-	Uptime   func() (time.Duration, error)
-	Restarts func(context.Context) (int, error)
-	Reboot   func(context.Context) error
+	Host   Supervisor
+	RunDir string
+	Log    *slog.Logger
 }
 
-// CheckAgent judges in the place of an agent that is dead: an image on trial
-// whose agent does not answer, or ends again and again, past the deadline is bad.
-func CheckAgent(ctx context.Context, c AgentCheck) error {
-	boot, err := c.Slots.Booted()
-	if errors.Is(err, upgrade.ErrNotBooted) {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	onTrial, err := c.Slots.IsOnTrial()
-	if err != nil {
-		return fmt.Errorf("look whether the image is on trial: %w", err)
-	}
-	if !onTrial {
-		// The agent says so, too, unless it is dead: then the machine has started all the same.
-		if err := c.Slots.MarkBooted(0); err != nil {
-			c.Log.Warn("the boot loader counts this start as one that failed", "error", err)
-		}
-		return markAssessed(c.RunDir) // for this boot, it need not be asked again
-	}
-	up, err := c.Uptime()
-	if err != nil || up < c.Deadline+agentGracePeriod {
-		return err
-	}
-	reason, err := c.failureReason(ctx)
-	if err != nil || reason == "" {
-		return err
-	}
-	record := func() error { return c.Slots.RecordBad(condition.Untyped.New("text", reason), upgrade.Options{}) }
-	err = rejectAndReboot(ctx, c.Slots, boot, record, func(ctx context.Context) error {
-		c.Log.Error(api.LogBad+", the machine restarts", "image", boot.Image, "reason", reason)
-		return c.Reboot(ctx)
-	})
-	if errors.Is(err, errNoFallback) {
-		return fmt.Errorf("%s: %s, and the machine is not restarted: %w", api.LogBad, reason, err)
-	}
-	return err
+// Supervisor is the init system that runs the agent.
+type Supervisor interface {
+	Rebooter
+	Uptime() (time.Duration, error)
+	// AgentRestarts returns how often the agent was restarted automatically in this boot.
+	AgentRestarts(context.Context) (int, error)
 }
 
-// failureReason says in which way the agent is, "" if it lives.
-func (c AgentCheck) failureReason(ctx context.Context) (string, error) {
-	restarts, err := c.Restarts(ctx)
+// Trial is an [ImageTrial] or a [ConfigTrial].
+type Trial interface {
+	// isOverdue reports whether a trial is in progress and past its deadline.
+	isOverdue(AgentCheck) (bool, error)
+	// fail records the reason and reboots the machine.
+	fail(context.Context, AgentCheck, condition.Condition) error
+}
+
+// Run fails the trial if it is overdue and the agent is dead.
+func (c AgentCheck) Run(ctx context.Context, t Trial) error {
+	overdue, err := t.isOverdue(c)
+	if err != nil || !overdue {
+		return err
+	}
+	reason, err := c.agentFailure(ctx)
+	if err != nil || reason.IsZero() {
+		return err
+	}
+	return t.fail(ctx, c, reason)
+}
+
+// agentFailure returns the zero condition if the agent is alive.
+func (c AgentCheck) agentFailure(ctx context.Context) (condition.Condition, error) {
+	restarts, err := c.Host.AgentRestarts(ctx)
 	if err != nil {
-		c.Log.Warn("the agent's restarts are not known", "error", err)
+		c.Log.Warn("cannot read the agent's restart count", "error", err)
 	}
 	if restarts >= crashLoopThreshold {
-		return fmt.Sprintf("the agent ended %d times", restarts), nil
+		return condition.AgentCrashLooping.New("count", restarts), nil
 	}
 	client := api.NewClient(c.RunDir)
 	for start := time.Now(); ; {
@@ -94,18 +76,82 @@ func (c AgentCheck) failureReason(ctx context.Context) (string, error) {
 		_, err := api.Call(callCtx, client, api.GetStatus, nil)
 		cancel()
 		if err == nil {
-			return "", nil
+			return condition.Condition{}, nil
 		}
 		if time.Since(start) >= agentUnresponsiveTimeout {
-			c.Log.Warn("the agent does not answer", "error", err)
-			return "the agent does not answer", nil
+			c.Log.Warn("agent does not respond", "error", err)
+			return condition.AgentUnresponsive.New(), nil
 		}
 		select {
 		case <-time.After(agentPollInterval):
 		case <-ctx.Done():
-			return "", ctx.Err()
+			return condition.Condition{}, ctx.Err()
 		}
 	}
+}
+
+// ImageTrial is the trial of the running image.
+type ImageTrial struct {
+	Slots    Slots
+	Deadline time.Duration // upgrade.health_deadline
+}
+
+func (t ImageTrial) isOverdue(c AgentCheck) (bool, error) {
+	onTrial, err := t.Slots.IsOnTrial()
+	if errors.Is(err, upgrade.ErrNotBooted) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("check whether the image is on trial: %w", err)
+	}
+	if !onTrial {
+		// The agent records the boot too, but a good image has booted even if its agent is dead.
+		if err := t.Slots.MarkBooted(0); err != nil {
+			c.Log.Warn("cannot record the boot as successful", "error", err)
+		}
+		return false, markAssessed(c.RunDir)
+	}
+	uptime, err := c.Host.Uptime()
+	return uptime >= t.Deadline+agentGracePeriod, err
+}
+
+func (t ImageTrial) fail(ctx context.Context, c AgentCheck, reason condition.Condition) error {
+	boot, err := t.Slots.Booted()
+	if err != nil {
+		return err
+	}
+	err = rejectImage(ctx, t.Slots, boot, reason, c.Log)
+	if errors.Is(err, errNoFallback) {
+		// This line goes to the console, where the smoke test reads the same fields as in the log.
+		return fmt.Errorf("the image failed its health check, but %w: code=%s reason=%q", err, reason.Code, reason)
+	}
+	if err != nil {
+		return err
+	}
+	logImage(ctx, c.Log, slog.LevelError, condition.ImageFailed, boot, reason)
+	return c.Host.Reboot(ctx)
+}
+
+// ConfigTrial is the trial of a configuration.
+type ConfigTrial struct{ Store *trial.Store }
+
+func (t ConfigTrial) isOverdue(AgentCheck) (bool, error) {
+	state, err := t.Store.Read()
+	if err != nil || state.Trial == nil {
+		return false, err
+	}
+	if !t.Store.Started() && !state.Trial.IsRollingBack() {
+		return false, nil
+	}
+	elapsed, err := t.Store.SinceStart()
+	return elapsed >= state.Trial.Deadline, err
+}
+
+func (t ConfigTrial) fail(ctx context.Context, c AgentCheck, reason condition.Condition) error {
+	if _, err := t.Store.Rollback(reason); err != nil {
+		return err
+	}
+	return c.Host.Reboot(ctx) // the cause may be outside the agent
 }
 
 // Units of stages that run while the machine starts.

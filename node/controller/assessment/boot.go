@@ -19,63 +19,76 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// BootConfig is what a BootAssessor needs to know, and to be able to do.
+// BootConfig holds the settings and dependencies of a BootAssessor.
 type BootConfig struct {
+	controller.Env
+
 	Slots            Slots
 	StateDir, RunDir string
 	// Deadline and MaxTries are upgrade.health_deadline and upgrade.tries of the configuration.
 	Deadline time.Duration
 	MaxTries int
-	// Observe looks at this node and at the others.
-	Observe func(context.Context) Observation
-	Check   *HealthCheck
-	Reboot  func(context.Context) error // the machine
-	// Warn adds a sentence to what this node says of itself until its agent ends.
-	Warn    func(msg string)
-	Event   func(kind, what, reason string)
-	Changed func()
-	Log     *slog.Logger
+	Node     Observer
+	Host     Rebooter
+	Check    *HealthCheck
 }
 
-// BootAssessor decides whether the image that runs is good, and knows which one it is. A nil *Judge is that of a machine that
-// was not started from a slot.
+// Observer observes the node and its peers.
+type Observer interface {
+	Observe(context.Context) Observation
+}
+
+// Rebooter reboots the machine.
+type Rebooter interface {
+	Reboot(context.Context) error
+}
+
+// BootAssessor marks the running image as good, or reboots the machine so that GRUB falls back. A machine that did not
+// boot from a slot has a nil *BootAssessor.
 type BootAssessor struct {
 	BootConfig
 	inventory *Inventory
 	startedAt time.Time
 
-	// Only Run touches the fields below.
-	bootRecorded bool // who started, and how often it may be tried
-	trialChecked bool // at whether it is on trial
+	// Only Reconcile uses the fields below.
+	bootRecorded bool
+	bootProblems condition.List
+	trialChecked bool // onTrial has been read
 	onTrial      bool
-	tracker      healthTracker
-	lastReason   string // how the node did, when that was last logged
-	excused      bool   // in this boot
+	assessor     assessor
+	lastReason   condition.Condition // as last logged
+	excused      bool                // the image has been marked as inconclusive in this boot
 	rebootedAt   time.Time
-	noFallbackAt time.Time // when the image was last bad and none was there to go back to
+	noFallbackAt time.Time // when the slots were last searched in vain for a good image
 
 	mu      sync.Mutex
 	verdict api.Verdict
-	passed  bool // it is good, and this machine was well with it in this boot
-	settled bool // there is nothing more to say in this boot
+	passed  bool // the image is good, and the node has been healthy with it in this boot
+	settled bool // nothing is left to do in this boot
 }
 
-// NewBootAssessor finds out whether this machine runs from a slot, and returns nil if not.
-func NewBootAssessor(cfg BootConfig) *BootAssessor {
+// NewBootAssessor returns nil if the machine did not boot from a slot.
+func NewBootAssessor(cfg BootConfig) (*BootAssessor, error) {
 	if cfg.Slots == nil {
-		return nil
+		return nil, nil
 	}
 	boot, err := cfg.Slots.Booted()
 	if errors.Is(err, upgrade.ErrNotBooted) {
-		return nil
+		return nil, nil
 	}
 	if err != nil {
-		cfg.Log.Error("the image that runs is not judged", "error", err)
-		cfg.Warn("it is not known which image runs, so it is not judged: " + sanitize.Line(err.Error()))
-		return nil
+		return nil, err
 	}
 	inventory := &Inventory{slots: cfg.Slots, boot: boot, log: cfg.Log}
-	return &BootAssessor{BootConfig: cfg, inventory: inventory, startedAt: time.Now()}
+	return &BootAssessor{BootConfig: cfg, inventory: inventory, startedAt: time.Now()}, nil
+}
+
+// Info implements [controller.Controller].
+func (*BootAssessor) Info() controller.Info {
+	return controller.Info{
+		Name: "boot-assessment", Scope: controller.Machine, Period: assessmentPeriod,
+		Description: "Marks the running image as good once the node is healthy with it, or rolls it back.",
+	}
 }
 
 // Inventory returns the slot inventory, which the BootAssessor refreshes at startup and after a good verdict. It returns nil
@@ -87,20 +100,24 @@ func (a *BootAssessor) Inventory() *Inventory {
 	return a.inventory
 }
 
-// Run observes, judges, and acts on what it finds. An image that is good already
-// is only confirmed, which tells the boot loader that it may forget what fell
-// back before.
-func (a *BootAssessor) Run(ctx context.Context) ([]string, error) {
-	if err := a.recordBoot(ctx); err != nil {
-		return nil, err
+// Reconcile assesses the running image. An image that is already good is only confirmed, which quarantines the image
+// that fell back before it, if any.
+func (a *BootAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+	if !a.bootRecorded {
+		a.recordBoot(ctx)
 	}
 	if a.IsSettled() {
-		return nil, nil
+		return a.bootProblems, nil
 	}
+	conditions, err := a.assess(ctx)
+	return slices.Concat(a.bootProblems, conditions), err
+}
+
+func (a *BootAssessor) assess(ctx context.Context) (condition.List, error) {
 	if !a.trialChecked {
 		onTrial, err := a.Slots.IsOnTrial()
 		if err != nil {
-			return nil, fmt.Errorf("look whether the image is on trial: %w", err)
+			return nil, fmt.Errorf("check whether the image is on trial: %w", err)
 		}
 		a.trialChecked, a.onTrial = true, onTrial
 		if !onTrial {
@@ -110,49 +127,53 @@ func (a *BootAssessor) Run(ctx context.Context) ([]string, error) {
 			a.setVerdict(api.VerdictGood)
 		}
 	}
-	deadline := a.Deadline
-	obs := a.Observe(ctx)
+	o := a.Node.Observe(ctx)
 	if a.onTrial {
-		obs = a.Check.Apply(ctx, obs)
+		o = a.Check.Apply(ctx, o)
 	}
-	verdict, reason := a.tracker.observe(time.Since(a.startedAt), obs, deadline)
-	if _, health := obs.Health(); a.onTrial && health != a.lastReason {
-		a.lastReason = health
-		a.Log.Info(api.LogAssessing, "image", a.inventory.boot.Image, "reason", health)
+	r := a.assessor.assess(imagePolicy(a.Deadline), time.Since(a.startedAt), o)
+	if a.onTrial {
+		a.recordProgress(ctx, r.reason)
 	}
-	if a.onTrial && a.tracker.inconclusive >= deadline && !a.excused {
+	switch {
+	case r.verdict == api.VerdictGood:
+		return a.markGood(ctx, r.reason)
+	case !a.onTrial:
+		return nil, nil
+	case r.verdict == api.VerdictBad:
+		return a.rollBack(ctx, r)
+	}
+	a.setVerdict(api.VerdictUndecided)
+	return r.explain(condition.ImageOnTrial.New("image", a.version(), "slot", a.inventory.boot.Slot)), nil
+}
+
+// recordProgress logs a new reason. Once the image has waited for others for its whole deadline, it is marked as
+// inconclusive, so that it is not quarantined if the machine uses up its boot attempts meanwhile.
+func (a *BootAssessor) recordProgress(ctx context.Context, reason condition.Condition) {
+	if !reason.Equal(a.lastReason) {
+		a.lastReason = reason
+		logImage(ctx, a.Log, slog.LevelInfo, condition.ImageOnTrial, a.inventory.boot, reason)
+	}
+	if a.assessor.excused >= a.Deadline && !a.excused {
 		err := a.Slots.MarkInconclusive(upgrade.Options{})
 		a.excused = !errors.Is(err, upgrade.ErrBusy)
 		if err != nil && a.excused {
-			a.Log.Warn("it is not noted that the image is not to blame", "error", err)
+			a.Log.Warn("cannot record that the image is not at fault", "error", err)
 		}
 	}
-	switch {
-	case verdict == api.VerdictGood:
-		return a.markGood(ctx, reason)
-	case !a.onTrial:
-		return nil, nil
-	case verdict == api.VerdictBad:
-		return a.rollBack(ctx, reason)
-	}
-	a.setVerdict(api.VerdictUndecided)
-	return []string{a.imageName() + " is on trial: " + reason}, nil
 }
 
-// recordBoot says once in a boot which image was started, and tells the boot
-// loader how often it may try one.
-func (a *BootAssessor) recordBoot(ctx context.Context) error {
-	if a.bootRecorded {
-		return nil
-	}
-	// While an upgrade or a reset is at work it goes without saying: the judge says it again.
+// recordBoot tells the boot loader that the image has booted and how many attempts a new one gets. It adds an event if
+// the image differs from that of the last boot.
+func (a *BootAssessor) recordBoot(ctx context.Context) {
+	// If an upgrade or a reset holds the lock, MarkGood resets the count later.
 	if err := a.Slots.MarkBooted(a.MaxTries); err != nil && !errors.Is(err, upgrade.ErrBusy) {
-		a.Log.Warn("the boot loader counts this start as one that failed", "error", err)
-		a.Warn("the boot loader could not be told that this machine has started, and takes the other slot after some more starts: " + sanitize.Line(err.Error()))
+		a.Log.Warn("cannot record the boot as successful", "error", err)
+		a.bootProblems = append(a.bootProblems, condition.BootNotRecorded.New("error", sanitize.Line(err.Error())))
 	}
 	a.inventory.Refresh(ctx)
 	for _, problem := range a.inventory.boot.Problems {
-		a.Warn("while this machine started: " + sanitize.Line(problem))
+		a.bootProblems = append(a.bootProblems, condition.EarlyBootProblem.New("problem", sanitize.Line(problem)))
 	}
 	path := filepath.Join(a.StateDir, "booted")
 	previous, err := os.ReadFile(path)
@@ -164,24 +185,24 @@ func (a *BootAssessor) recordBoot(ctx context.Context) error {
 	}
 	a.bootRecorded = true
 	a.Changed()
-	return nil
 }
 
-func (a *BootAssessor) markGood(ctx context.Context, reason string) ([]string, error) {
+func (a *BootAssessor) markGood(ctx context.Context, reason condition.Condition) (condition.List, error) {
 	err := a.Slots.MarkGood(upgrade.Options{})
 	if errors.Is(err, upgrade.ErrBusy) {
 		if !a.onTrial { // the site waits for that, and a fetch may take hours
 			a.markPassed()
 		}
-		return []string{a.imageName() + " proved good, which is noted when the upgrade at work is done"}, nil
+		passed := condition.ImagePassed.New("image", a.version(), "slot", a.inventory.boot.Slot)
+return condition.List{passed, condition.ImageResultDeferred.New()}, nil
 	}
 	if err != nil && a.onTrial {
-		// The boot loader may know it already, and only the story of it be missing.
+		// The boot loader may have the result, and only the history be missing.
 		if onTrial, trialErr := a.Slots.IsOnTrial(); trialErr == nil {
 			a.onTrial = onTrial
 		}
 	}
-	if !a.onTrial { // others need not wait for the story
+	if !a.onTrial { // other nodes need not wait for the history
 		a.markPassed()
 	}
 	if err == nil {
@@ -191,8 +212,8 @@ func (a *BootAssessor) markGood(ctx context.Context, reason string) ([]string, e
 		return nil, err
 	}
 	if a.onTrial {
-		a.Log.Info(api.LogGood, "image", a.inventory.boot.Image, "reason", reason)
-		a.Event("image", a.imageName()+" proved good", reason)
+		logImage(ctx, a.Log, slog.LevelInfo, condition.ImagePassed, a.inventory.boot, reason)
+		a.Event("image", a.imageName()+" proved good", reason.String())
 	}
 	a.inventory.Refresh(ctx)
 	a.mu.Lock()
@@ -209,7 +230,7 @@ func (a *BootAssessor) markPassed() {
 	a.setVerdict(api.VerdictGood)
 }
 
-// IsSettled tells whether the image that runs needs no judge any more.
+// IsSettled reports whether the assessment of the running image is complete.
 func (a *BootAssessor) IsSettled() bool {
 	if a == nil || a.inventory.boot.Slot == upgrade.Recovery {
 		return true
@@ -219,7 +240,7 @@ func (a *BootAssessor) IsSettled() bool {
 	return a.settled
 }
 
-// HasPassed tells whether this machine is well with the image that runs, as far as that is judged.
+// HasPassed reports whether the node has been healthy with the running image, or needs no assessment.
 func (a *BootAssessor) HasPassed() bool {
 	if a == nil || a.inventory.boot.Slot == upgrade.Recovery {
 		return true
@@ -229,35 +250,38 @@ func (a *BootAssessor) HasPassed() bool {
 	return a.passed
 }
 
-func (a *BootAssessor) rollBack(ctx context.Context, reason string) ([]string, error) {
-	if !a.rebootedAt.IsZero() && time.Since(a.rebootedAt) < restart.RetryInterval {
-		return []string{a.imageName() + " is bad, the machine restarts: " + reason}, nil
+// rollBack reboots the machine, which uses up one of the image's boot attempts.
+func (a *BootAssessor) rollBack(ctx context.Context, r result) (condition.List, error) {
+	boot := a.inventory.boot
+	rebooting := r.explain(condition.ImageFailed.New("image", a.version(), "slot", boot.Slot))
+	noFallback := r.explain(condition.ImageFailedWithoutFallback.New("image", a.version(), "slot", boot.Slot))
+	if isRecent(a.rebootedAt) {
+		return rebooting, nil
 	}
 	a.setVerdict(api.VerdictBad)
-	noFallback := a.imageName() + " is bad, and no other image that proved good is there to go back to: " + reason
-	if !a.noFallbackAt.IsZero() && time.Since(a.noFallbackAt) < restart.RetryInterval {
-		return []string{noFallback}, nil // to look means to mount all slots
+	if isRecent(a.noFallbackAt) {
+		return noFallback, nil // a search mounts all slots
 	}
-	record := func() error { return a.Slots.RecordBad(condition.Untyped.New("text", reason), upgrade.Options{}) }
-	if a.tracker.inconclusive > 0 { // it goes, and nothing is held against it
-		record = func() error { return a.Slots.MarkInconclusive(upgrade.Options{}) }
+	fault := r.reason
+	if a.assessor.excused > 0 {
+		fault = condition.Condition{}
 	}
-	err := rejectAndReboot(ctx, a.Slots, a.inventory.boot, record, func(ctx context.Context) error {
-		// Before the restart, which ends the agent.
-		a.Log.Error(api.LogBad+", the machine restarts", "image", a.inventory.boot.Image, "reason", reason)
-		a.Event("image", a.imageName()+" is bad, the machine restarts", reason)
-		return a.Reboot(ctx)
-	})
+	err := rejectImage(ctx, a.Slots, boot, fault, a.Log)
 	if errors.Is(err, errNoFallback) {
 		a.noFallbackAt = time.Now()
-		a.Log.Error(api.LogBad+", and no other that proved good is there to go back to", "image", a.inventory.boot.Image, "reason", reason)
-		return []string{noFallback}, nil
+		logImage(ctx, a.Log, slog.LevelError, condition.ImageFailedWithoutFallback, boot, r.reason)
+		return noFallback, nil
 	}
 	if err != nil {
 		return nil, err
 	}
+	logImage(ctx, a.Log, slog.LevelError, condition.ImageFailed, boot, r.reason)
+	a.Event("image", a.imageName()+" is bad, the machine restarts", r.reason.String())
+	if err := a.Host.Reboot(ctx); err != nil {
+		return nil, err
+	}
 	a.rebootedAt = time.Now()
-	return []string{a.imageName() + " is bad, the machine restarts: " + reason}, nil
+	return rebooting, nil
 }
 
 // setVerdict changes what others are shown.
@@ -271,13 +295,14 @@ func (a *BootAssessor) setVerdict(v api.Verdict) {
 	}
 }
 
-// imageName is how a person knows the image.
+// version returns the version of the running image, or the start of its ID if it has none.
+func (a *BootAssessor) version() string {
+	return cmp.Or(a.inventory.runningVersion(), fmt.Sprintf("%.12s", a.inventory.boot.Image))
+}
+
+// imageName names the running image in events.
 func (a *BootAssessor) imageName() string {
-	version := a.inventory.runningVersion()
-	if version == "" {
-		version = a.inventory.boot.Image[:min(12, len(a.inventory.boot.Image))]
-	}
-	return fmt.Sprintf("the image %s in the %s slot", version, a.inventory.boot.Slot)
+	return fmt.Sprintf("the image %s in the %s slot", a.version(), a.inventory.boot.Slot)
 }
 
 // ReportFacts adds the contents of the slots and the verdict to the node's facts.

@@ -37,7 +37,7 @@ type fakeSlots struct {
 	busy       bool
 	marked     int
 	excused    int
-	bad        []string
+	bad condition.List
 	up         bool
 	tries      int
 	otherLevel int
@@ -51,7 +51,7 @@ func newSlots() *fakeSlots {
 }
 
 func (f *fakeSlots) Booted() (upgrade.Boot, error)          { return f.boot, f.bootErr }
-func (f *fakeSlots) IsOnTrial() (bool, error)               { return f.onTrial, nil }
+func (f *fakeSlots) IsOnTrial() (bool, error)               { return f.onTrial, f.bootErr }
 func (f *fakeSlots) MarkInconclusive(upgrade.Options) error { f.excused++; return nil }
 
 func (f *fakeSlots) Arm(_ context.Context, id string, _ upgrade.Options) (upgrade.Result, error) {
@@ -84,41 +84,59 @@ func (f *fakeSlots) MarkGood(upgrade.Options) error {
 }
 
 func (f *fakeSlots) RecordBad(reason condition.Condition, _ upgrade.Options) error {
-	f.bad = append(f.bad, reason.String())
+	f.bad = append(f.bad, reason)
 	return nil
 }
 
-// assessorFixture is a BootAssessor whose node sees of itself what sees says.
+// fakeHost is a machine that counts its reboots.
+type fakeHost struct {
+	reboots     int
+	uptime      time.Duration
+	restarts    int
+	restartsErr error
+}
+
+func (h *fakeHost) Reboot(context.Context) error               { h.reboots++; return nil }
+func (h *fakeHost) Uptime() (time.Duration, error)             { return h.uptime, nil }
+func (h *fakeHost) AgentRestarts(context.Context) (int, error) { return h.restarts, h.restartsErr }
+
+// assessorFixture is a BootAssessor whose node reports a given observation.
 type assessorFixture struct {
 	*BootAssessor
+	fakeHost
 	t           *testing.T
 	slots       *fakeSlots
+	agent       controllertest.Agent
 	observation Observation
-	reboots     int
-	events      []string
 }
 
 func newAssessorFixture(t *testing.T, slots *fakeSlots) *assessorFixture {
 	dir := t.TempDir()
 	f := &assessorFixture{t: t, slots: slots}
-	f.BootAssessor = NewBootAssessor(BootConfig{
-		Slots: slots, StateDir: dir, RunDir: dir, Deadline: testDeadline, MaxTries: 4,
-		Observe: func(context.Context) Observation { return f.observation },
-		Reboot:  func(context.Context) error { f.reboots++; return nil },
-		Warn:    func(string) {},
-		Event:   func(_, what, _ string) { f.events = append(f.events, what) },
-		Changed: func() {},
-		Log:     slog.New(slog.DiscardHandler),
+	var err error
+	f.BootAssessor, err = NewBootAssessor(BootConfig{
+		Env: f.agent.Env(nil), Slots: slots, StateDir: dir, RunDir: dir, Deadline: testDeadline, MaxTries: 4,
+		Node: f, Host: f,
 	})
+	require.NoError(t, err)
 	require.NotNil(t, f.BootAssessor)
 	return f
 }
 
-// advance lets the judge look for so long, and returns its last sentences.
-func (f *assessorFixture) advance(d time.Duration) (last []string) {
-	for end := time.Now().Add(d); !time.Now().After(end); time.Sleep(5 * time.Second) {
+func (f *assessorFixture) Observe(context.Context) Observation { return f.observation }
+
+func (f *assessorFixture) events() (messages []string) {
+	for _, e := range f.agent.Events() {
+		messages = append(messages, e.Message)
+	}
+	return messages
+}
+
+// advance runs the assessor for d, and returns its last conditions.
+func (f *assessorFixture) advance(d time.Duration) (last condition.List) {
+	for end := time.Now().Add(d); !time.Now().After(end); time.Sleep(assessmentPeriod) {
 		var err error
-		last, err = f.Run(f.t.Context())
+		last, err = f.Reconcile(f.t.Context(), nil)
 		require.NoError(f.t, err)
 	}
 	return last
@@ -130,8 +148,10 @@ func TestAnImageThatProvesGoodIsMarkedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = healthyWorker
-		require.Equal(t, []string{
-			"the image v2 in the active slot is on trial: the node is healthy in its role for 10s, and must be for 20s",
+		require.Equal(t, condition.List{
+condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active),
+condition.NodeHealthy.New(),
+condition.TrialStabilizing.New("elapsed", 10*time.Second, "required", minHealthyDuration),
 		}, f.advance(14*time.Second))
 		require.Equal(t, api.VerdictUndecided, f.Verdict())
 		require.NoFileExists(t, filepath.Join(f.RunDir, assessedFile))
@@ -143,7 +163,7 @@ func TestAnImageThatProvesGoodIsMarkedOnce(t *testing.T) {
 		require.FileExists(t, filepath.Join(f.RunDir, assessedFile))
 		require.Equal(t, []string{
 			"booted the image v2 in the active slot", "the image v2 in the active slot proved good",
-		}, f.events)
+		}, f.events())
 
 		f.observation = deadWorker
 		require.Empty(t, f.advance(time.Hour), "good images are not judged again")
@@ -174,7 +194,7 @@ func TestAnImageUnderWhichNobodyIsHeardIsLeftAndNotBlamed(t *testing.T) {
 		})
 		f.advance(testDeadline - 10*time.Second)
 		require.Zero(t, f.reboots)
-		require.Contains(t, f.advance(time.Minute)[0], "no other node was heard")
+		require.Contains(t, f.advance(time.Minute).Codes(), condition.NoPeerSinceBoot)
 		require.Equal(t, 1, f.reboots)
 		require.Equal(t, 2, f.slots.excused)
 		require.Empty(t, f.slots.bad)
@@ -185,7 +205,7 @@ func TestAMarkWaitsForAnUpgradeThatIsAtWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation, f.slots.busy = healthyWorker, true
-		require.Len(t, f.advance(time.Minute), 1)
+		require.Equal(t, []condition.Code{condition.ImagePassed, condition.ImageResultDeferred}, f.advance(time.Minute).Codes())
 		f.slots.busy = false
 		require.Empty(t, f.advance(time.Minute))
 		require.Equal(t, 1, f.slots.marked)
@@ -198,11 +218,10 @@ func TestAnImageThatIsBadIsRecordedAndTheMachineRestarts(t *testing.T) {
 		f.observation = deadWorker
 		f.advance(testDeadline - 10*time.Second)
 		require.Zero(t, f.reboots)
-		require.Contains(t, f.advance(time.Minute)[0], "is bad, the machine restarts: this node's K3s does not run")
+		require.Equal(t, []condition.Code{condition.ImageFailed, condition.ComponentFailed}, f.advance(time.Minute).Codes())
 		require.Equal(t, 1, f.reboots, "once")
-		require.Len(t, f.slots.bad, 1)
-		require.Contains(t, f.slots.bad[0], "K3s does not run")
-		require.Contains(t, f.events, "the image v2 in the active slot is bad, the machine restarts")
+		require.Equal(t, condition.ComponentFailed.New("component", "K3s").List(), f.slots.bad)
+		require.Contains(t, f.events(), "the image v2 in the active slot is bad, the machine restarts")
 		require.Zero(t, f.slots.marked)
 		f.advance(restart.RetryInterval)
 		require.Equal(t, 2, f.reboots, "a restart that did not come is asked for again")
@@ -213,7 +232,7 @@ func TestAMachineWithNothingBetterIsNotRestarted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation, f.slots.otherGood = deadWorker, false
-		require.Contains(t, f.advance(time.Hour)[0], "no other image that proved good is there")
+		require.Contains(t, f.advance(time.Hour).Codes(), condition.ImageFailedWithoutFallback)
 		require.Zero(t, f.reboots)
 		f.observation = healthyWorker
 		require.Empty(t, f.advance(time.Minute))
@@ -232,7 +251,7 @@ func TestAnImageThatIsGoodAlreadyIsConfirmedAndNeverBad(t *testing.T) {
 		f.observation = healthyWorker
 		require.Empty(t, f.advance(time.Minute))
 		require.Equal(t, 1, f.slots.marked)
-		require.Equal(t, []string{"booted the image v2 in the active slot"}, f.events)
+		require.Equal(t, []string{"booted the image v2 in the active slot"}, f.events())
 	})
 }
 
@@ -249,14 +268,13 @@ func TestRecoveryIsNeverJudged(t *testing.T) {
 
 func TestTheImageThatWasBootedIsToldWhenItIsAnother(t *testing.T) {
 	f := newAssessorFixture(t, newSlots())
-	require.NoError(t, f.recordBoot(t.Context()))
-	f.bootRecorded = false // as if the agent had started again
-	require.NoError(t, f.recordBoot(t.Context()))
-	require.Equal(t, []string{"booted the image v2 in the active slot"}, f.events)
-	f.bootRecorded, f.inventory.boot.Image, f.inventory.boot.Slot = false, imageOne, upgrade.Passive
-	require.NoError(t, f.recordBoot(t.Context()))
+	f.recordBoot(t.Context())
+	f.recordBoot(t.Context()) // as if the agent had started again
+	require.Equal(t, []string{"booted the image v2 in the active slot"}, f.events())
+	f.inventory.boot.Image, f.inventory.boot.Slot = imageOne, upgrade.Passive
+	f.recordBoot(t.Context())
 	require.Equal(t, []string{"booted the image v2 in the active slot", "booted the image v1 in the passive slot"},
-		f.events)
+		f.events())
 	recorded, err := os.ReadFile(filepath.Join(f.StateDir, "booted"))
 	require.NoError(t, err)
 	require.Equal(t, imageOne, string(recorded))
@@ -301,20 +319,31 @@ func TestADiskIsCalledPlainOnlyWhereThatWasSeen(t *testing.T) {
 }
 
 func TestAMachineWithoutSlotsHasNothingToJudge(t *testing.T) {
-	var warnings []string
-	cfg := BootConfig{Warn: func(s string) { warnings = append(warnings, s) }, Log: slog.New(slog.DiscardHandler)}
-	require.Nil(t, NewBootAssessor(cfg))
-	cfg.Slots = &fakeSlots{bootErr: upgrade.ErrNotBooted}
-	require.Nil(t, NewBootAssessor(cfg))
-	f := site.Facts{FeatureLevel: 7}
-	NewBootAssessor(cfg).ReportFacts(&f)
-	require.Equal(t, site.Facts{FeatureLevel: 7}, f)
-	require.NoError(t, MarkGoodWithoutSite(cfg.Slots, t.TempDir()))
-	require.Empty(t, warnings)
+	notBooted := &fakeSlots{bootErr: upgrade.ErrNotBooted}
+	for _, slots := range []Slots{nil, notBooted} {
+		a, err := NewBootAssessor(BootConfig{Slots: slots})
+		require.NoError(t, err)
+		require.Nil(t, a)
+		f := site.Facts{FeatureLevel: 7}
+		a.ReportFacts(&f)
+		require.Equal(t, site.Facts{FeatureLevel: 7}, f)
+	}
+	require.NoError(t, MarkGoodWithoutSite(notBooted, t.TempDir()))
 
-	cfg.Slots = &fakeSlots{bootErr: errors.New("torn")}
-	require.Nil(t, NewBootAssessor(cfg))
-	require.Contains(t, warnings[0], "torn")
+	torn := errors.New("torn")
+	a, err := NewBootAssessor(BootConfig{Slots: &fakeSlots{bootErr: torn}})
+	require.ErrorIs(t, err, torn)
+	require.Nil(t, a)
+}
+
+func TestBootAssessor_KeepsReportingBootProblems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slots := newSlots()
+		slots.boot.Problems = []string{"COS_PERSISTENT cannot be mounted"}
+		f := newAssessorFixture(t, slots)
+		require.Equal(t, condition.EarlyBootProblem.New("problem", slots.boot.Problems[0]).List(), f.advance(time.Hour))
+		require.True(t, f.IsSettled())
+	})
 }
 
 func TestAMachineWithoutASiteHasAGoodImage(t *testing.T) {
@@ -326,61 +355,63 @@ func TestAMachineWithoutASiteHasAGoodImage(t *testing.T) {
 
 func TestADeadAgentIsJudgedInItsPlace(t *testing.T) {
 	for name, c := range map[string]struct {
-		change   func(*fakeSlots, *AgentCheck)
-		reboots  int
-		complain string
+		change  func(*fakeSlots, *fakeHost)
+		reasons []condition.Code // one for each reboot
+		err     error
 	}{
-		"dead": {reboots: 1},
-		"not yet": {
-			change: func(_ *fakeSlots, c *AgentCheck) {
-				c.Uptime = fixedUptime(testDeadline + agentGracePeriod - time.Second)
-			},
-		},
-		"good already":    {change: func(s *fakeSlots, _ *AgentCheck) { s.onTrial = false }},
-		"not from a slot": {change: func(s *fakeSlots, _ *AgentCheck) { s.bootErr = upgrade.ErrNotBooted }},
-		"nothing better": {
-			change: func(s *fakeSlots, _ *AgentCheck) { s.otherGood = false }, complain: "no other slot",
-		},
+		"dead":            {reasons: []condition.Code{condition.AgentUnresponsive}},
+		"not yet":         {change: func(_ *fakeSlots, h *fakeHost) { h.uptime -= time.Second }},
+		"good already":    {change: func(s *fakeSlots, _ *fakeHost) { s.onTrial = false }},
+		"not from a slot": {change: func(s *fakeSlots, _ *fakeHost) { s.bootErr = upgrade.ErrNotBooted }},
+		"nothing better":  {change: func(s *fakeSlots, _ *fakeHost) { s.otherGood = false }, err: errNoFallback},
 		"ends again and again": {
-			change: func(_ *fakeSlots, c *AgentCheck) { c.Restarts = fixedRestarts(crashLoopThreshold) }, reboots: 1,
+			change:  func(_ *fakeSlots, h *fakeHost) { h.restarts = crashLoopThreshold },
+			reasons: []condition.Code{condition.AgentCrashLooping},
 		},
 		"restarts that are not known": {
-			change: func(_ *fakeSlots, c *AgentCheck) { c.Restarts = unknownRestarts }, reboots: 1,
+			change:  func(_ *fakeSlots, h *fakeHost) { h.restartsErr = errors.New("no systemd") },
+			reasons: []condition.Code{condition.AgentUnresponsive},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				slots, reboots := newSlots(), 0
-				check := AgentCheck{
-					Slots: slots, RunDir: t.TempDir(), Deadline: testDeadline, Log: slog.New(slog.DiscardHandler),
-					Uptime: fixedUptime(testDeadline + agentGracePeriod), Restarts: fixedRestarts(0),
-					Reboot: func(context.Context) error { reboots++; return nil },
-				}
+				slots, host := newSlots(), &fakeHost{uptime: testDeadline + agentGracePeriod}
 				if c.change != nil {
-					c.change(slots, &check)
+					c.change(slots, host)
 				}
-				err := CheckAgent(t.Context(), check)
-				if c.complain == "" {
-					require.NoError(t, err)
-				} else {
-					require.ErrorContains(t, err, c.complain)
-				}
-				require.Equal(t, c.reboots, reboots)
-				require.Len(t, slots.bad, c.reboots)
+				check := AgentCheck{Host: host, RunDir: t.TempDir(), Log: slog.New(slog.DiscardHandler)}
+				require.ErrorIs(t, check.Run(t.Context(), ImageTrial{Slots: slots, Deadline: testDeadline}), c.err)
+				require.Len(t, c.reasons, host.reboots)
+				require.Equal(t, c.reasons, slots.bad.Codes())
 			})
 		})
 	}
 }
 
-func fixedUptime(d time.Duration) func() (time.Duration, error) {
-	return func() (time.Duration, error) { return d, nil }
+func TestAgentCheck_RollsBackAnOverdueConfiguration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir, host := t.TempDir(), &fakeHost{}
+		file := filepath.Join(dir, "90_custom.yaml")
+		require.NoError(t, os.WriteFile(file, []byte("old"), 0o600))
+		store := trial.New(filepath.Join(dir, "store"), dir, host.Uptime)
+		require.NoError(t, store.Prepare(false))
+		require.NoError(t, store.Begin(file, []byte("new"), nil, trial.Version{}, trial.Options{Deadline: time.Minute}))
+		check := AgentCheck{Host: host, RunDir: dir, Log: slog.New(slog.DiscardHandler)}
+		rebootsAfter := func(d time.Duration) int {
+			host.uptime += d
+			require.NoError(t, check.Run(t.Context(), ConfigTrial{Store: store}))
+			return host.reboots
+		}
+		require.Zero(t, rebootsAfter(time.Hour), "the trial has not started")
+		require.NoError(t, store.RecordStart(trial.StartedByAgent))
+		require.Zero(t, rebootsAfter(time.Minute-time.Second))
+		require.Equal(t, 1, rebootsAfter(time.Second))
+		state, err := store.Read()
+		require.NoError(t, err)
+		require.Equal(t, condition.AgentUnresponsive, state.Rejected.Reason.Code)
+		require.Equal(t, 1, rebootsAfter(time.Hour), "the trial is over")
+	})
 }
-
-func fixedRestarts(n int) func(context.Context) (int, error) {
-	return func(context.Context) (int, error) { return n, nil }
-}
-
-func unknownRestarts(context.Context) (int, error) { return 0, errors.New("no systemd") }
 
 func TestARestartThatTriesAnImageSaysWhich(t *testing.T) {
 	slots := newSlots()
@@ -411,8 +442,8 @@ func TestTheLogSaysHowAnImageOnTrialDoes(t *testing.T) {
 			msg = append(msg, message)
 		}
 		require.Len(t, msg, 4, log.String())
-		for i, want := range []string{api.LogAssessing, api.LogBad, api.LogAssessing, api.LogGood} {
-			require.Regexp(t, `^"`+want+`[^"]*" image=`+imageTwo+` reason="`, msg[i])
+		for i, want := range []string{"ImageOnTrial", "ImageFailedWithoutFallback", "ImageOnTrial", "ImagePassed"} {
+			require.Contains(t, msg[i], " code="+want+" image="+imageTwo+` reason="`)
 		}
 	})
 }

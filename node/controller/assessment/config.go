@@ -2,42 +2,61 @@ package assessment
 
 import (
 	"context"
-	"log/slog"
 	"maps"
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/site"
 )
 
-// ConfigAssessor judges a configuration that this machine tries, by what its users would notice, and takes it back. It goes on
-// also where the machine finds no way into its site: that is what a configuration may be bad at.
+// ConfigAssessor commits or rolls back a configuration on trial. It also runs while the node cannot reach its site,
+// because the configuration may be the cause.
 type ConfigAssessor struct {
-	Store   *trial.Store
-	Observe func(context.Context) Observation
-	// PeerReachability are the members that gossip sees, and whether packets reach them.
-	PeerReachability func() map[string]bool
-	Check            *HealthCheck
-	// ProbeDNS tells whether this machine's resolver answers.
-	ProbeDNS func(context.Context) bool
-	// Reconcile runs stage reconcile, and waits for its end. A step that is new and fails takes the configuration back.
-	Reconcile    func(context.Context) error
-	Reboot       func(context.Context) error // the machine
-	RestartAgent func(context.Context) error
-	Event        func(kind, what, reason string)
-	Changed      func()
-	Log          *slog.Logger
+	controller.Env
 
-	settled      bool          // nothing is on trial: another one begins with another agent
-	healthySince time.Duration // since when, by the clock of the trial; 0 while it is not
-	reconciled   bool          // stage reconcile has run
-	restartedAt  time.Time     // when this machine was last told to restart
+	Store *trial.Store
+	Node  NetworkObserver
+	Host  ConfigHost
+	Check *HealthCheck
+
+	assessor    assessor
+	settled     bool      // nothing is on trial; the next trial begins with another agent process
+	reconciled  bool      // the reconcile stage has run
+	restartedAt time.Time // when a restart was last requested
 }
 
-// Run judges. It has nothing to say once a configuration proved good.
-func (a *ConfigAssessor) Run(ctx context.Context) ([]string, error) {
+// NetworkObserver also observes what a configuration can break in the node's network.
+type NetworkObserver interface {
+	Observer
+	// PeerReachability reports for each live member whether packets reach it.
+	PeerReachability() map[string]bool
+	// ProbeDNS reports whether the machine's resolver responds.
+	ProbeDNS(context.Context) bool
+}
+
+// ConfigHost restarts the parts of the machine that read the configuration.
+type ConfigHost interface {
+	Rebooter
+	RestartAgent(context.Context) error
+	// ReconcileStage runs the reconcile stage and waits for it. If a new step fails, the stage rolls back.
+	ReconcileStage(context.Context) error
+}
+
+// Info implements [controller.Controller].
+func (*ConfigAssessor) Info() controller.Info {
+	return controller.Info{
+		Name: "config-assessment", Scope: controller.Machine, Period: assessmentPeriod,
+		Description: "Commits a new configuration once the node is healthy with it, or rolls it back.",
+	}
+}
+
+// Reconcile assesses the configuration on trial, if there is one.
+func (a *ConfigAssessor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
 	if a.settled {
 		return nil, nil
 	}
@@ -51,131 +70,106 @@ func (a *ConfigAssessor) Run(ctx context.Context) ([]string, error) {
 		a.settled = true
 		return nil, nil
 	case a.Store.RestartPending() && t.IsRollingBack():
-		return []string{"this machine goes back to the configuration before: " + t.RollbackReason.String()}, a.restart(ctx, true)
+		return condition.List{condition.ConfigFailed.New(), t.RollbackReason}, a.restart(ctx, true)
 	case !a.Store.Started():
-		return nil, nil // it is to begin with the next start
+		return nil, nil // the trial begins with the next start
 	}
 	elapsed, err := a.Store.SinceStart()
 	if err != nil {
 		return nil, err
 	}
-	reason := a.unhealthyReason(ctx, *t)
+	o := a.observe(ctx, t.Options)
+	r := a.assessor.assess(configPolicy(t.Deadline), elapsed, o)
+	if health, _ := o.nodeHealth(); health != Healthy && !o.Running && !o.Waiting.IsZero() {
+		r.reason = o.Waiting // it has K3s's own error, which may name the wrong setting
+	}
 	switch {
-	case reason != "":
-		a.healthySince = 0
-	case a.healthySince == 0:
-		a.healthySince = max(elapsed, 1)
+	case r.verdict == api.VerdictBad:
+		return nil, a.rollBack(ctx, t, r.reason)
+	case r.verdict == api.VerdictUndecided:
+		return r.explain(condition.ConfigOnTrial.New()), nil
+	case t.Reconciles && !a.reconciled:
+		a.reconciled, a.assessor = true, assessor{} // the node must be healthy after the stage, too
+		return nil, a.Host.ReconcileStage(ctx)
 	}
-	if reason == "" && elapsed-a.healthySince >= minHealthyDuration {
-		if t.Reconciles && !a.reconciled { // and then the machine has to be well again
-			a.reconciled, a.healthySince = true, 0
-			return nil, a.Reconcile(ctx)
-		}
-		return nil, a.commit(*t)
-	}
-	if reason != "" && elapsed >= t.Deadline {
-		return nil, a.rollBack(ctx, *t, reason)
-	}
-	if reason == "" {
-		reason = "it is well, and has to stay so for a moment"
-	}
-	return []string{"this node tries another configuration: " + reason}, nil
+	return nil, a.commit(t)
 }
 
-// unhealthyReason says what this machine is not well in, "" if it is. Of others nobody is excused: a wrong alarm costs a second try.
-func (a *ConfigAssessor) unhealthyReason(ctx context.Context, t trial.Trial) string {
-	if t.Reboot && IsUnitActivating(ctx, NetworkStageUnit) {
-		return "stage network still runs"
+// observe also checks that the network works as it did before the trial.
+func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Observation {
+	if before.Reboot && IsUnitActivating(ctx, NetworkStageUnit) {
+		return Observation{FailedCheck: condition.NetworkStageRunning.New()}
 	}
-	obs := a.Check.Apply(ctx, a.Observe(ctx))
-	if condition, reason := obs.Health(); condition != Healthy {
-		if !obs.Running && obs.Waiting != "" { // K3s itself said why it ends
-			return obs.Waiting
-		}
-		return reason
+	o := a.Check.Apply(ctx, a.Node.Observe(ctx))
+	if health, _ := o.Health(); health != Healthy {
+		return o
 	}
-	if t.Resolves && !a.ProbeDNS(ctx) {
-		return "names no longer resolve"
+	if before.Resolves && !a.Node.ProbeDNS(ctx) {
+		o.FailedCheck = condition.ConfigBrokeDNS.New()
+	} else {
+		o.FailedCheck = lostConnectivity(before, a.Node.PeerReachability())
 	}
-	return lostConnectivity(t.Options, a.PeerReachability())
+	return o
 }
 
-// lostConnectivity describes how this node is cut off since the trial began, or returns "". paths reports for each live
+// lostConnectivity returns how this node has been cut off since the trial began, if it has. paths reports for each live
 // member whether packets reach it.
 //
 // Any token holder can run a worker and drop packets, so a single worker's path never counts against a configuration.
 // The masters are the reference. A node that reached none, such as the only master, needs a path to any one member.
-func lostConnectivity(before trial.Options, paths map[string]bool) string {
+func lostConnectivity(before trial.Options, paths map[string]bool) condition.Condition {
 	if len(before.Masters) == 0 {
 		if before.Connected && !slices.Contains(slices.Collect(maps.Values(paths)), true) {
-			return "packets no longer reach any other node"
+			return condition.ConfigLostAllPeers.New()
 		}
-		return ""
+		return condition.Condition{}
 	}
 	masterSeen := false
 	for _, id := range before.Masters {
 		path, alive := paths[id]
 		if alive && !path {
-			return "packets no longer reach " + id
+			return condition.ConfigLostMaster.New("master", id)
 		}
 		masterSeen = masterSeen || alive
 	}
 	if !masterSeen {
-		return "no master was heard"
+		return condition.ConfigLostAllMasters.New()
 	}
-	return ""
+	return condition.Condition{}
 }
 
-func (a *ConfigAssessor) commit(t trial.Trial) error {
+func (a *ConfigAssessor) commit(t *trial.Trial) error {
 	if err := a.Store.Commit(); err != nil {
 		return err
 	}
 	a.settled = true
-	a.Log.Info("the configuration proved good", "digest", t.Version.Digest)
+	a.Log.Info("configuration passed its health check", "digest", t.Version.Digest)
 	a.Event("configuration", "this machine stays with its new configuration", t.Version.ID())
 	a.Changed()
 	return nil
 }
 
-func (a *ConfigAssessor) rollBack(ctx context.Context, t trial.Trial, reason string) error {
-	from, err := a.Store.Rollback(condition.Untyped.New("text", reason))
+func (a *ConfigAssessor) rollBack(ctx context.Context, t *trial.Trial, reason condition.Condition) error {
+	from, err := a.Store.Rollback(reason)
 	if err != nil || from == nil {
 		return err
 	}
-	a.Log.Error("the configuration is bad, and the one before comes back", "digest", t.Version.Digest, "reason", reason)
-	a.Event("configuration", "this machine goes back to the configuration before", reason)
+	a.Log.Error("configuration failed its health check", "digest", t.Version.Digest, "reason", reason.String())
+	a.Event("configuration", "this machine goes back to the configuration before", reason.String())
 	return a.restart(ctx, from.RunsStages())
 }
 
-// restart has the text before be read.
+// restart restarts the agent or the machine, so that it reads the previous configuration.
 func (a *ConfigAssessor) restart(ctx context.Context, machine bool) error {
-	if !a.restartedAt.IsZero() && time.Since(a.restartedAt) < restart.RetryInterval {
+	if isRecent(a.restartedAt) {
 		return nil
 	}
 	a.restartedAt = time.Now()
 	if machine {
-		return a.Reboot(ctx)
+		return a.Host.Reboot(ctx)
 	}
-	return a.RestartAgent(ctx)
+	return a.Host.RestartAgent(ctx)
 }
 
-// RollBackIfOverdue takes a configuration back whose machine should have been well for a while, and whose agent is dead or does not
-// start.
-func RollBackIfOverdue(ctx context.Context, store *trial.Store, c AgentCheck) error {
-	state, err := store.Read()
-	if err != nil || state.Trial == nil || !store.Started() && !state.Trial.IsRollingBack() {
-		return err
-	}
-	elapsed, err := store.SinceStart()
-	if err != nil || elapsed < state.Trial.Deadline {
-		return err
-	}
-	reason, err := c.failureReason(ctx)
-	if err != nil || reason == "" {
-		return err
-	}
-	if _, err := store.Rollback(condition.Untyped.New("text", reason)); err != nil {
-		return err
-	}
-	return c.Reboot(ctx) // whatever keeps the agent from speaking may be the whole machine's
-}
+// isRecent reports whether it is too early to repeat an attempt that was made at t. The zero time is no attempt.
+func isRecent(t time.Time) bool { return !t.IsZero() && time.Since(t) < restart.RetryInterval }

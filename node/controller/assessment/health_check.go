@@ -5,38 +5,44 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
-// HealthCheck is what the owner of a machine says has to work on it: a camera, a share, the page of a program. Whoever judges
-// an image asks it. It is safe for concurrent use, and nil asks nothing.
+// HealthCheck runs the user's own check of a machine, such as that of a camera or an application, and caches its result.
+// It is safe for concurrent use. A nil *HealthCheck checks nothing.
 type HealthCheck struct {
-	// Run returns what fails.
-	Run func(context.Context) error
+	Stage CheckStage
 
 	mu      sync.Mutex
 	lastRun time.Time
-	failure string
+	failure condition.Condition
 }
 
-// healthCheckInterval is between two runs.
+// CheckStage runs the muster.check stage of the cloud-config.
+type CheckStage interface {
+	Check(context.Context) error
+}
+
+// healthCheckInterval is the least time between two runs, because a check may be expensive.
 const healthCheckInterval = 10 * time.Second
 
-// Apply adds the answer to what was seen of a node that is well in its role. Before that the check has nothing to work
-// with. An answer counts for a while, for a check may cost something.
+// Apply adds the result of the check to the observation of a node that is healthy in its role. Before that, the check
+// could only fail.
 func (c *HealthCheck) Apply(ctx context.Context, o Observation) Observation {
-	if health, _ := o.nodeHealth(); c == nil || health != Healthy || !o.Member || o.AwaitingUpgrade || o.Kubernetes && o.Role == roles.None {
+	awaitsRole := !o.Member || (o.Kubernetes && o.Role == roles.None)
+	if health, _ := o.nodeHealth(); c == nil || health != Healthy || awaitsRole || o.AwaitingUpgrade {
 		return o
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.lastRun.IsZero() || time.Since(c.lastRun) >= healthCheckInterval {
-		c.failure = ""
-		if err := c.Run(ctx); err != nil {
-			c.failure = err.Error()
+		c.failure = condition.Condition{}
+		if err := c.Stage.Check(ctx); err != nil {
+			c.failure = condition.CustomCheckFailed.New("error", err)
 		}
 		c.lastRun = time.Now()
 	}
-	o.CheckFailure = c.failure
+	o.FailedCheck = c.failure
 	return o
 }

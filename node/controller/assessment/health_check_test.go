@@ -13,28 +13,34 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
+type fakeStage struct {
+err error
+calls int
+}
+
+func (s *fakeStage) Check(context.Context) error { s.calls++; return s.err }
+
 func TestAnImageIsBadWhileTheOwnersCheckFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var fails error
-		calls := 0
-		check := &HealthCheck{Run: func(context.Context) error { calls++; return fails }}
-		assess := func(duration time.Duration) (v api.Verdict, reason string) {
-			var tr healthTracker
+stage := &fakeStage{}
+check := &HealthCheck{Stage: stage}
+		assess := func(duration time.Duration) (r result) {
+			var tr assessor
 			for start := time.Now(); time.Since(start) <= duration; time.Sleep(5 * time.Second) {
-				v, reason = tr.observe(time.Since(start), check.Apply(t.Context(), healthyWorker), testDeadline)
+				r = tr.assess(imagePolicy(testDeadline), time.Since(start), check.Apply(t.Context(), healthyWorker))
 			}
-			return v, reason
+			return r
 		}
-		v, _ := assess(minHealthyDuration)
-		require.Equal(t, api.VerdictGood, v)
-		require.Equal(t, 3, calls, "an answer counts for ten seconds")
+		r := assess(minHealthyDuration)
+		require.Equal(t, api.VerdictGood, r.verdict)
+		require.Equal(t, 3, stage.calls, "an answer counts for ten seconds")
 
-		fails = errors.New("stage muster.check: no camera")
-		v, reason := assess(testDeadline - time.Minute)
-		require.Equal(t, api.VerdictUndecided, v)
-		require.Contains(t, reason, "its own check fails: stage muster.check: no camera")
-		v, _ = assess(testDeadline + healthCheckInterval)
-		require.Equal(t, api.VerdictBad, v)
+		stage.err = errors.New("stage muster.check: no camera")
+		r = assess(testDeadline - time.Minute)
+		require.Equal(t, api.VerdictUndecided, r.verdict)
+		require.Equal(t, condition.CustomCheckFailed.New("error", stage.err), r.reason)
+		r = assess(testDeadline + healthCheckInterval)
+		require.Equal(t, api.VerdictBad, r.verdict)
 	})
 }
 
@@ -46,11 +52,9 @@ func TestTheOwnersCheckIsAskedOnceANodeIsWellInItsRole(t *testing.T) {
 		"no role":          healthyWorker.with(func(o *Observation) { o.Role = roles.None }),
 		"K3s is held back": healthyWorker.with(func(o *Observation) { o.AwaitingUpgrade = true }),
 	} {
-		check := &HealthCheck{Run: func(context.Context) error {
-			require.Fail(t, "asked", name)
-			return nil
-		}}
-		require.Equal(t, o, check.Apply(t.Context(), o))
+stage := &fakeStage{}
+require.Equal(t, o, (&HealthCheck{Stage: stage}).Apply(t.Context(), o))
+require.Zero(t, stage.calls, name)
 	}
 	require.Equal(t, healthyWorker, (*HealthCheck)(nil).Apply(t.Context(), healthyWorker))
 }

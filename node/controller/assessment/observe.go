@@ -17,16 +17,17 @@ import (
 // HealthInput is what a member knows of itself when its image is judged.
 type HealthInput struct {
 	Site *site.Snapshot
-	// Connected: the mesh carries this node's address. Heard: another node was seen since the agent started.
+	// Connected is set if the mesh carries the node's address, and PeerSeen if a peer was seen since the agent started.
 	Connected, PeerSeen bool
-	// DNSFailure says that the machine has lost its resolver.
-	DNSFailure string
+	// DNSFailure is set if the machine has lost its resolver.
+	DNSFailure condition.Condition
 	// Age is for how long the agent has worked in the site.
 	Age time.Duration
 
 	K3s k3s.State
-	// BlockedReason and StartError are what came of the last look at K3s (Observation).
-	BlockedReason, StartError string
+	// The remaining fields are the result of the last attempt to start K3s, as in [Observation].
+	BlockedReason condition.Condition
+	StartError error
 	NoBackupSpace             bool
 }
 
@@ -49,22 +50,22 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 		}
 	}
 	holdsLease := a.Inventory().IsRunning(s.LeasedImage(s.Self))
-	o.Isolated = (o.Masters > 1 || o.Role == roles.Worker) && !in.PeerSeen && holdsLease
-	if !o.Kubernetes || o.Role == roles.None {
+	o.Isolated = o.dependsOnOthers() && !in.PeerSeen && holdsLease
+	if !o.needsK3s() {
 		return o
 	}
 	o.BlockedReason, o.StartError, o.NoBackupSpace = in.BlockedReason, in.StartError, in.NoBackupSpace
-	o.AwaitingUpgrade = o.BlockedReason != "" && !in.K3s.Running &&
+	o.AwaitingUpgrade = !o.BlockedReason.IsZero() && !in.K3s.Running &&
 		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Unready.String()
 	o.Running = in.K3s.Running && !in.K3s.CrashLooping // the next end is seconds away
-	o.Kubelet = o.NodeReady || o.Running && k3s.ProbeKubelet(ctx) == nil
-	if o.Running && !o.Kubelet && o.BlockedReason == "" {
+	o.Kubelet = o.NodeReady || (o.Running && k3s.ProbeKubelet(ctx) == nil)
+	if o.Running && !o.Kubelet && o.BlockedReason.IsZero() {
 		switch {
 		case in.Age < in.K3s.Datastore.RewriteTime:
-			o.BlockedReason = "K3s may still be compacting its datastore, which it does before it starts the kubelet"
+			o.BlockedReason = condition.KubeletAwaitsCompaction.New()
 		case in.Age < imageImportTimeout && k3s.IsImportingImages():
-			o.BlockedReason = "K3s reads images from this machine's disk before it starts its kubelet"
+			o.BlockedReason = condition.KubeletAwaitsImageImport.New()
 		}
 	}
 	o.observePeers(s)

@@ -51,28 +51,39 @@ func hasGoodFallback(s upgrade.State, boot upgrade.Boot) bool {
 	return false
 }
 
-// rejectAndReboot records why the running image is bad and restarts the machine, for the
-// boot loader to count. It does not restart a machine that has nothing better:
-// that would only end in recovery, which helps nobody.
-func rejectAndReboot(
-	ctx context.Context, slots Slots, boot upgrade.Boot, record func() error, reboot func(context.Context) error,
+// rejectImage prepares the reboot that gives the running image up. It records the reason, or with a zero reason, that
+// the image is not at fault. It returns errNoFallback if no other image is good: rebooting would only end in recovery.
+func rejectImage(
+	ctx context.Context, slots Slots, boot upgrade.Boot, reason condition.Condition, log *slog.Logger,
 ) error {
 	state, err := slots.State(ctx, false)
 	if err != nil {
-		return fmt.Errorf("look for an image to go back to: %w", err)
+		return fmt.Errorf("find an image to roll back to: %w", err)
 	}
 	if !hasGoodFallback(state, boot) {
 		return errNoFallback
 	}
-	// Best effort: a reason that cannot be written must not keep a dead image running.
-	recordErr := record()
-	if errors.Is(recordErr, upgrade.ErrBusy) {
-		return recordErr // an upgrade of recovery or a reset is at work, which ends
+	if reason.IsZero() {
+		err = slots.MarkInconclusive(upgrade.Options{})
+	} else {
+		err = slots.RecordBad(reason, upgrade.Options{})
 	}
-	if err := reboot(ctx); err != nil {
-		return errors.Join(err, recordErr)
+	if errors.Is(err, upgrade.ErrBusy) {
+		return err // a recovery upgrade or a reset is in progress
+	}
+	if err != nil { // that must not keep a dead image running
+		log.Warn("cannot record the reason for the rollback", "error", err)
 	}
 	return nil
+}
+
+// logImage logs the state of an image's trial. Package deploy/smoketest reads the code and the reason from the console
+// of a machine that may run another version, so the names of these fields are stable.
+func logImage(
+	ctx context.Context, log *slog.Logger, level slog.Level, state condition.Code, boot upgrade.Boot,
+	reason condition.Condition,
+) {
+	log.Log(ctx, level, "boot assessment", "code", state, "image", boot.Image, "reason", reason.String())
 }
 
 // errNoFallback says that no other slot holds an image that proved good.

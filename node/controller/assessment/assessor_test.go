@@ -17,6 +17,19 @@ var healthyWorker = Observation{
 	Masters: 3, OthersServing: 3, APIReachable: true, OthersReady: 2,
 }
 
+// Conditions that other packages contribute to an observation.
+var (
+unreadableState = condition.LedgerRecordUnreadable.New("error", "unknown record")
+blocked = condition.KubeletAwaitsCompaction.New()
+dnsLost = condition.Condition{Code: condition.DNSResolutionLost}
+notReady = condition.Condition{Code: condition.KubeNodeNotReady}
+)
+
+// assessImage returns the verdict under the policy for images.
+func (a *assessor) assessImage(now time.Duration, o Observation) api.Verdict {
+return a.assess(imagePolicy(testDeadline), now, o).verdict
+}
+
 func (o Observation) with(change func(*Observation)) Observation {
 	change(&o)
 	return o
@@ -29,68 +42,74 @@ func TestTheConditionOfANodeNamesWhoIsToBlame(t *testing.T) {
 	for name, c := range map[string]struct {
 		Observation
 		want Health
-		why  string
+		why condition.Code
 	}{
-		"worker":        {healthyWorker, Healthy, "healthy in its role"},
-		"master":        {master, Healthy, "healthy in its role"},
-		"no site":       {Observation{}, Healthy, "reads its state"},
-		"no Kubernetes": {Observation{Member: true, Role: roles.Worker}, Healthy, "reads its state"},
-		"no role yet":   {Observation{Member: true, Kubernetes: true}, Healthy, "reads its state"},
+		"worker":        {healthyWorker, Healthy, condition.NodeHealthy},
+		"master":        {master, Healthy, condition.NodeHealthy},
+		"no site":       {Observation{}, Healthy, condition.AgentHealthy},
+		"no Kubernetes": {Observation{Member: true, Role: roles.Worker}, Healthy, condition.AgentHealthy},
+		"no role yet":   {Observation{Member: true, Kubernetes: true}, Healthy, condition.AgentHealthy},
 		"state": {
-			healthyWorker.with(func(o *Observation) { o.StateError = "a record of tomorrow" }), Unhealthy,
-			"a record of tomorrow",
+			healthyWorker.with(func(o *Observation) { o.StateError = unreadableState }), Unhealthy,
+condition.LedgerRecordUnreadable,
 		},
 		"mesh": {
-			healthyWorker.with(func(o *Observation) { o.Connected = false; dead(o) }), Inconclusive, "mesh",
+			healthyWorker.with(func(o *Observation) { o.Connected = false; dead(o) }), Inconclusive, condition.MeshAddressPending,
 		},
 		"may not start": {
-			healthyWorker.with(func(o *Observation) { o.BlockedReason = "waits for n1"; dead(o) }), Inconclusive, "n1",
+			healthyWorker.with(func(o *Observation) { o.BlockedReason = blocked; dead(o) }), Inconclusive, blocked.Code,
 		},
 		"no K3s in the image": {
-			healthyWorker.with(func(o *Observation) { o.StartError = "no k3s binary"; dead(o) }), Unhealthy, "no k3s binary",
+			healthyWorker.with(func(o *Observation) { o.StartError = errors.New("no k3s binary"); dead(o) }), Unhealthy,
+condition.ComponentStartFailed,
 		},
-		"worker's K3s": {healthyWorker.with(dead), Unhealthy, "an API server answers"},
+		"worker's K3s": {healthyWorker.with(dead), Unhealthy, condition.ComponentFailed},
 		"only this one is apart": {
 			healthyWorker.with(func(o *Observation) { dead(o); o.APIReachable = false }), Unhealthy,
-			"other workers reach one",
+			condition.ComponentCannotReachAPIServer,
 		},
-		"master's K3s": {master.with(dead), Unhealthy, "another master serves"},
+		"master's K3s": {master.with(dead), Unhealthy, condition.ComponentFailed},
 		"the only master's K3s": {
-			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.Masters = 1 }), Unhealthy, "only master",
+			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.Masters = 1 }), Unhealthy,
+condition.ComponentFailedOnOnlyMaster,
 		},
 		"all workers are apart": {
-			healthyWorker.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, "no other worker",
+			healthyWorker.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, condition.ComponentAwaitsAPIServer,
 		},
 		"no majority": {
-			master.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, "majority",
+			master.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, condition.ComponentAwaitsQuorum,
 		},
 		"a driver is missing": {
 			healthyWorker.with(func(o *Observation) { o.NoNIC = true; dead(o); nobodyServes(o) }), Unhealthy,
-			"network card",
+			condition.NoNetworkInterface,
 		},
 		"all try an image": {
-			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.AllMastersOnTrial = true }), Unhealthy, "all try an image",
+			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.AllMastersOnTrial = true }), Unhealthy,
+condition.ComponentFailedOnAllMasters,
 		},
-		"names":     {master.with(func(o *Observation) { o.DNSFailure = "names do not resolve" }), Unhealthy, "names do not resolve"},
-		"full etcd": {master.with(func(o *Observation) { dead(o); o.EtcdFull = true }), Inconclusive, "etcd is full"},
+		"names":     {master.with(func(o *Observation) { o.DNSFailure = dnsLost }), Unhealthy, dnsLost.Code},
+		"full etcd": {master.with(func(o *Observation) { dead(o); o.EtcdFull = true }), Inconclusive, condition.ComponentAwaitsEtcdSpace},
 		"datastore": {
 			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.ExternalDB, o.Masters = true, 1 }), Inconclusive,
-			"datastore",
+condition.ComponentAwaitsDatastore,
 		},
 		"kubelet": {
-			healthyWorker.with(func(o *Observation) { o.Kubelet, o.NodeReady = false, false }), Unhealthy, "kubelet",
+			healthyWorker.with(func(o *Observation) { o.Kubelet, o.NodeReady = false, false }), Unhealthy, condition.ComponentFailed,
 		},
 		"not Ready": {
-			healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, "cni" }), Inconclusive, "cni",
+			healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, notReady }), Inconclusive, notReady.Code,
 		},
 		"own API server is apart": {
-			master.with(func(o *Observation) { o.Serving, o.Waiting = false, "etcd" }), Inconclusive, "etcd",
+			master.with(func(o *Observation) { o.Serving, o.Waiting = false, notReady }), Inconclusive, notReady.Code,
+},
+"not Ready for no known reason": {
+healthyWorker.with(func(o *Observation) { o.NodeReady = false }), Inconclusive, condition.ComponentNotReady,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			got, reason := c.Health()
 			require.Equal(t, c.want, got, reason)
-			require.Contains(t, reason, c.why)
+			require.Equal(t, c.why, reason.Code)
 		})
 	}
 }
@@ -99,10 +118,10 @@ const testDeadline = 10 * time.Minute
 
 // verdictFor is the verdict on a node that was seen like this, every ten seconds.
 func verdictFor(o Observation, lasts time.Duration) api.Verdict {
-	var tr healthTracker
+	var tr assessor
 	v := api.VerdictUndecided
 	for now := time.Duration(0); now <= lasts; now += 10 * time.Second {
-		v, _ = tr.observe(now, o, testDeadline)
+		v = tr.assessImage(now, o)
 	}
 	return v
 }
@@ -114,17 +133,17 @@ func TestS23aAMasterThatIsDownDuringAWorkersTrialIsNotTheImagesFault(t *testing.
 	require.Equal(t, api.VerdictUndecided, verdictFor(down, 24*time.Hour))
 
 	// When the API is back, the worker has its own time from then on.
-	var tr healthTracker
+	var tr assessor
 	for now := time.Duration(0); now < time.Hour; now += 10 * time.Second {
-		v, _ := tr.observe(now, down, testDeadline)
+		v := tr.assessImage(now, down)
 		require.Equal(t, api.VerdictUndecided, v)
 	}
 	recovered := down.with(func(o *Observation) { o.APIReachable, o.OthersServing = true, 1 })
-	v, reason := tr.observe(time.Hour, recovered, testDeadline)
-	require.Equal(t, api.VerdictUndecided, v, reason)
-	v, _ = tr.observe(time.Hour+testDeadline-time.Second, recovered, testDeadline)
+	v := tr.assessImage(time.Hour, recovered)
 	require.Equal(t, api.VerdictUndecided, v)
-	v, _ = tr.observe(time.Hour+testDeadline, recovered, testDeadline)
+	v = tr.assessImage(time.Hour+testDeadline-time.Second, recovered)
+	require.Equal(t, api.VerdictUndecided, v)
+	v = tr.assessImage(time.Hour+testDeadline, recovered)
 	require.Equal(t, api.VerdictBad, v)
 }
 
@@ -145,7 +164,7 @@ func TestAMachineThatHearsNobodySinceItsTurnGoesBack(t *testing.T) {
 
 // The others may not know yet that names resolve nowhere.
 func TestAnImageWithoutAResolverIsBadOnceTheOthersHaveLookedAnew(t *testing.T) {
-	o := healthyWorker.with(func(o *Observation) { o.DNSFailure = "names do not resolve" })
+	o := healthyWorker.with(func(o *Observation) { o.DNSFailure = dnsLost })
 	require.Equal(t, api.VerdictUndecided, verdictFor(o, dnsFailureTimeout-10*time.Second))
 	require.Equal(t, api.VerdictBad, verdictFor(o, dnsFailureTimeout))
 }
@@ -155,9 +174,9 @@ func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
 	unhealthy := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 	down := unhealthy.with(func(o *Observation) { o.APIReachable, o.OthersServing, o.OthersReady = false, 0, 0 })
 	verdict := func(looks ...Observation) (api.Verdict, time.Duration) {
-		var tr healthTracker
+		var tr assessor
 		for now := time.Duration(0); now < 24*time.Hour; now += 10 * time.Second {
-			v, _ := tr.observe(now, looks[int(now/(10*time.Second))%len(looks)], testDeadline)
+			v := tr.assessImage(now, looks[int(now/(10*time.Second))%len(looks)])
 			if v != api.VerdictUndecided {
 				return v, now
 			}
@@ -176,7 +195,7 @@ func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
 }
 
 func TestS23bAnImageOfTheCNIThatCannotBePulledIsNotTheImagesFault(t *testing.T) {
-	o := healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, "network plugin not ready" })
+	o := healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, notReady })
 	require.Equal(t, api.VerdictUndecided, verdictFor(o, 24*time.Hour))
 }
 
@@ -193,28 +212,30 @@ func TestS23dANodeThatLostItsStateAndItsSiteWithItIsNotIll(t *testing.T) {
 }
 
 func TestHealthForAMomentIsNotGood(t *testing.T) {
-	var tr healthTracker
+	var tr assessor
 	unhealthy := healthyWorker.with(func(o *Observation) { o.Running = false })
 	for now := time.Duration(0); now < time.Hour; now += minHealthyDuration {
-		v, _ := tr.observe(now, healthyWorker, testDeadline)
+		v := tr.assessImage(now, healthyWorker)
 		require.NotEqual(t, api.VerdictGood, v)
-		v, _ = tr.observe(now+minHealthyDuration/2, unhealthy, testDeadline)
+		v = tr.assessImage(now+minHealthyDuration/2, unhealthy)
 		require.NotEqual(t, api.VerdictGood, v)
 	}
 }
 
 func anyObservation(t *rapid.T) Observation {
 	flag := func(name string) bool { return rapid.Bool().Draw(t, name) }
-	text := func(name string) string { return rapid.SampledFrom([]string{"", "", "something"}).Draw(t, name) }
+	maybe := func(name string, c condition.Condition) condition.Condition {
+return rapid.SampledFrom([]condition.Condition{{}, {}, c}).Draw(t, name)
+}
 	count := func(name string) int { return rapid.IntRange(0, 4).Draw(t, name) }
 	return Observation{
-		StateError: text("state"), Member: flag("member"), Kubernetes: flag("kubernetes"),
+		StateError: maybe("state", unreadableState), Member: flag("member"), Kubernetes: flag("kubernetes"),
 		Connected: flag("connected"),
 		Role: rapid.SampledFrom([]roles.Role{
 			roles.None, roles.Worker, roles.MasterHA, roles.MasterInit, roles.Master,
 		}).Draw(t, "role"),
-		BlockedReason: text("held"),
-		StartError:    text("failed"),
+		BlockedReason: maybe("held", blocked),
+		StartError:    rapid.SampledFrom([]error{nil, nil, errors.New("no k3s binary")}).Draw(t, "failed"),
 		Running:       flag("running"), Kubelet: flag("kubelet"), Serving: flag("serving"), NodeReady: flag("ready"),
 		Masters: rapid.SampledFrom([]int{1, 3, 5}).Draw(t, "masters"), ExternalDB: flag("external"),
 		OthersServing: count("serving"), APIReachable: flag("api"), OthersReady: count("others"),
@@ -223,14 +244,14 @@ func anyObservation(t *rapid.T) Observation {
 
 // finalVerdict is the verdict after many looks at random times, and what was seen last.
 func finalVerdict(t *rapid.T, change func(*Observation)) (api.Verdict, Observation) {
-	var tr healthTracker
+	var tr assessor
 	var v api.Verdict
 	var o Observation
 	now := time.Duration(0)
 	for range rapid.IntRange(1, 20).Draw(t, "looks") {
 		o = anyObservation(t)
 		change(&o)
-		v, _ = tr.observe(now, o, testDeadline)
+		v = tr.assessImage(now, o)
 		now += time.Duration(rapid.Int64Range(0, int64(time.Hour)).Draw(t, "pause"))
 	}
 	return v, o
@@ -240,14 +261,14 @@ func TestAnImageIsNeverBadWhileOnlyOthersAreIll(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v, o := finalVerdict(t, func(o *Observation) {
 			// All that is this node's own works.
-			o.StateError, o.StartError, o.Running, o.Kubelet = "", "", true, true
+			o.StateError, o.StartError, o.Running, o.Kubelet = condition.Condition{}, nil, true, true
 		})
 		require.NotEqual(t, api.VerdictBad, v, "%+v", o)
 	})
 	rapid.Check(t, func(t *rapid.T) {
 		v, o := finalVerdict(t, func(o *Observation) {
 			// The whole site is ill, so that no node can be well.
-			o.StateError, o.StartError, o.APIReachable, o.OthersServing, o.OthersReady = "", "", false, 0, 0
+			o.StateError, o.StartError, o.APIReachable, o.OthersServing, o.OthersReady = condition.Condition{}, nil, false, 0, 0
 			if o.Role.IsMaster() {
 				o.Masters = max(o.Masters, 3)
 			}
@@ -273,12 +294,12 @@ func TestAnImageIsNeverGoodWhileOwnUnitsAreDead(t *testing.T) {
 
 func TestNoVerdictComesBeforeItsTime(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var tr healthTracker
+		var tr assessor
 		o := anyObservation(t)
 		at := time.Duration(rapid.Int64Range(0, int64(24*time.Hour)).Draw(t, "at"))
-		v, _ := tr.observe(at, o, testDeadline)
+		v := tr.assessImage(at, o)
 		require.Equal(t, api.VerdictUndecided, v, "the first look")
-		v, _ = tr.observe(at+testDeadline-1, o, testDeadline)
+		v = tr.assessImage(at+testDeadline-1, o)
 		require.NotEqual(t, api.VerdictBad, v)
 	})
 }
@@ -288,8 +309,41 @@ func TestCondition_WorkerCannotBlameImageDuringAPIOutage(t *testing.T) {
 		o.Running, o.Kubelet, o.NodeReady, o.APIReachable = false, false, false, false
 		o.OthersServing, o.OthersReady = 0, 100
 	})
-	condition, _ := outage.Health()
-	require.Equal(t, Inconclusive, condition)
-	condition, _ = outage.with(func(o *Observation) { o.OthersServing = 1 }).Health()
-	require.Equal(t, Unhealthy, condition, "a master confirms that the API is up")
+	health, _ := outage.Health()
+	require.Equal(t, Inconclusive, health)
+	health, _ = outage.with(func(o *Observation) { o.OthersServing = 1 }).Health()
+	require.Equal(t, Unhealthy, health, "a master confirms that the API is up")
+}
+
+func TestAssessor_PoliciesDiffer(t *testing.T) {
+	siteDown := deadWorker.with(func(o *Observation) { o.APIReachable, o.OthersServing, o.OthersReady = false, 0, 0 })
+	noDNS := healthyWorker.with(func(o *Observation) { o.DNSFailure = dnsLost })
+	for name, c := range map[string]struct {
+		before, last  Observation // until the deadline, and at the deadline
+		image, config api.Verdict
+	}{
+		"healthy":                 {healthyWorker, healthyWorker, api.VerdictGood, api.VerdictGood},
+		"unhealthy":               {deadWorker, deadWorker, api.VerdictBad, api.VerdictBad},
+		"healthy at the deadline": {deadWorker, healthyWorker, api.VerdictUndecided, api.VerdictUndecided},
+		"others at fault":         {siteDown, siteDown, api.VerdictUndecided, api.VerdictBad},
+		"unhealthy only briefly":  {siteDown, deadWorker, api.VerdictUndecided, api.VerdictBad},
+		"DNS fails":               {noDNS, noDNS, api.VerdictUndecided, api.VerdictBad},
+	} {
+		for p, want := range map[policy]api.Verdict{
+			imagePolicy(testDeadline): c.image, configPolicy(testDeadline): c.config,
+		} {
+			var a assessor
+			for now := time.Duration(0); now < testDeadline; now += assessmentPeriod {
+				require.NotEqual(t, api.VerdictBad, a.assess(p, now, c.before).verdict, "%s: %+v", name, p)
+			}
+			require.Equal(t, want, a.assess(p, testDeadline, c.last).verdict, "%s: %+v", name, p)
+		}
+	}
+}
+
+func TestHealth_NamesTheFailedComponent(t *testing.T) {
+	_, reason := deadWorker.Health()
+	require.Equal(t, condition.ComponentFailed.New("component", "K3s"), reason)
+	_, reason = deadWorker.with(func(o *Observation) { o.Running = true }).Health()
+	require.Equal(t, condition.ComponentFailed.New("component", "kubelet"), reason)
 }

@@ -1,0 +1,123 @@
+package assessment
+
+import (
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+)
+
+const (
+	// minHealthyDuration is how long a node must be healthy without a break. A crash loop is healthy for moments.
+	minHealthyDuration = 20 * time.Second
+	// dnsFailureTimeout is how long DNS must fail before an image is at fault. Other nodes probe their resolvers every
+	// ten minutes, and until then they report working DNS even if the site's uplink is down.
+	dnsFailureTimeout = 15 * time.Minute
+	// assessmentPeriod is the time between two observations.
+	assessmentPeriod = 5 * time.Second
+)
+
+// policy holds the differences between the assessment of an image and that of a configuration.
+type policy struct {
+	// deadline is the unhealthy time after which the trial fails.
+	deadline time.Duration
+	// dnsDeadline replaces a shorter deadline while DNS fails.
+	dnsDeadline time.Duration
+	// sinceStart counts all time since the start against the deadline, not only unhealthy time.
+	sinceStart bool
+	// inconclusiveFails treats a node as unhealthy even if others may be at fault.
+	inconclusiveFails bool
+}
+
+// imagePolicy never blames an image for a failure of other nodes, because a bad image is quarantined (docs/OS.md).
+func imagePolicy(deadline time.Duration) policy {
+	return policy{deadline: deadline, dnsDeadline: dnsFailureTimeout}
+}
+
+// configPolicy is strict, because a false alarm only costs a second attempt.
+func configPolicy(deadline time.Duration) policy {
+	return policy{deadline: deadline, sinceStart: true, inconclusiveFails: true}
+}
+
+// assessor turns a series of observations into a verdict. It has no clock and no side effects. The zero value has
+// observed nothing.
+//
+// Healthy time must be continuous. Unhealthy time accumulates, so that an API server that responds intermittently
+// cannot keep an image whose K3s never runs. Inconclusive time is subtracted from it, so that a node gets its full
+// deadline after an outage of others.
+type assessor struct {
+	started            bool
+	health             Health        // at the last observation
+	observedAt         time.Duration // the time of the last observation
+	healthy, unhealthy time.Duration
+	// excused is the time that the node has waited for a site that is down, or for disk space, since it was last
+	// unhealthy.
+	excused time.Duration
+}
+
+// result is the state of a trial after an observation.
+type result struct {
+	verdict api.Verdict
+	reason  condition.Condition
+	// progress is how close an undecided trial is to a verdict. It is zero while the health is inconclusive.
+	progress condition.Condition
+}
+
+// explain returns the state of the trial, followed by the reason and the progress.
+func (r result) explain(state condition.Condition) condition.List {
+	return append(condition.List{state, r.reason}, r.progress.List()...)
+}
+
+// assess adds an observation. now is the time since the start of the trial, and never decreases.
+func (a *assessor) assess(p policy, now time.Duration, o Observation) result {
+	health, reason := o.Health()
+	if health == Inconclusive && p.inconclusiveFails {
+		health = Unhealthy
+	}
+	a.advance(now, health, o)
+
+	deadline, used := p.deadline, a.unhealthy
+	if !o.DNSFailure.IsZero() {
+		deadline = max(deadline, p.dnsDeadline)
+	}
+	if p.sinceStart {
+		used = now
+	}
+	// The image may not be at fault, but the machine is usable with the previous one.
+	previousWorks := o.Isolated || o.NoBackupSpace
+
+	r := result{verdict: api.VerdictUndecided, reason: reason}
+	switch {
+	case health == Healthy && a.healthy >= minHealthyDuration:
+		r.verdict = api.VerdictGood
+	case health == Healthy:
+		r.progress = condition.TrialStabilizing.New("elapsed", a.healthy, "required", minHealthyDuration)
+	case health == Unhealthy && used >= deadline:
+		r.verdict = api.VerdictBad
+	case health == Unhealthy:
+		r.progress = condition.TrialFailing.New("elapsed", used, "deadline", deadline)
+	case previousWorks && a.excused >= deadline:
+		r.verdict = api.VerdictBad
+	}
+	return r
+}
+
+// advance updates the timers. The time between two observations counts only if both found the same health.
+func (a *assessor) advance(now time.Duration, health Health, o Observation) {
+	var elapsed time.Duration
+	if a.started && health == a.health {
+		elapsed = now - a.observedAt
+	}
+	a.started, a.health, a.observedAt = true, health, now
+	switch health {
+	case Healthy:
+		a.healthy, a.unhealthy = a.healthy+elapsed, 0
+	case Unhealthy:
+		a.healthy, a.unhealthy, a.excused = 0, a.unhealthy+elapsed, 0
+	case Inconclusive:
+		a.healthy, a.unhealthy = 0, max(0, a.unhealthy-elapsed)
+		if o.isSiteDown() || o.NoBackupSpace {
+			a.excused += elapsed
+		}
+	}
+}

@@ -1,0 +1,151 @@
+package assessment
+
+import (
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Observation is what a node knows about itself and the others, as far as it is needed to attribute a failure.
+type Observation struct {
+	// StateError is why the node's own state cannot be read.
+	StateError condition.Condition
+	// Loading is set until the node knows whether it is in a site.
+	Loading bool
+	// Member is set in a site that has formed, and Kubernetes while the site runs it.
+	Member, Kubernetes bool
+	// Role is the node's assigned role, if it has one yet.
+	Role roles.Role
+	// Connected is set while the mesh carries the node's address.
+	Connected bool
+	// NoNIC is set while a node that is not alone in its site has no network interface: the image lacks the driver.
+	NoNIC bool
+	// Isolated is set while no peer has been seen since the machine rebooted into this image under a lease, which
+	// another node had granted.
+	Isolated bool
+	// DNSFailure is set if names resolved on this machine before, and still do on others.
+	DNSFailure condition.Condition
+	// BlockedReason is what K3s waits for before it can start.
+	BlockedReason condition.Condition
+	// NoBackupSpace is set if it waits for disk space for a datastore backup, which the previous image does not need.
+	NoBackupSpace bool
+	// AwaitingUpgrade is set while K3s is held back until the node has the masters' image.
+	AwaitingUpgrade bool
+	// StartError is why K3s cannot be started.
+	StartError error
+
+	// Running is set while the K3s process is alive, Kubelet while the kubelet responds, and Serving while the node's
+	// API server does. NodeReady is the Ready condition of the Node object.
+	Running, Kubelet, Serving, NodeReady bool
+	// Waiting is what the K3s driver reports.
+	Waiting condition.Condition
+
+	// EtcdFull is set while the datastore rejects writes, without which K3s may not start.
+	EtcdFull bool
+	// Masters is the number of masters, including this node. ExternalDB is set if they use an external datastore.
+	Masters    int
+	ExternalDB bool
+	// AllMastersOnTrial is set while a quorum of masters is reachable, none serves, and each has an image on trial, as
+	// after a power cut during an upgrade.
+	AllMastersOnTrial bool
+	// OthersServing is the number of other masters that are reachable and serve the API.
+	OthersServing int
+	// APIReachable is set while the API server of another master accepts connections from this node.
+	APIReachable bool
+	// OthersReady is the number of other workers that are reachable and Ready, and so reach the API.
+	OthersReady int
+
+	// FailedCheck is the failure of an additional check, which applies only to an otherwise healthy node.
+	FailedCheck condition.Condition
+}
+
+// Health is the state of a node at one moment.
+type Health int
+
+const (
+	Healthy      Health = iota // in its role
+	Unhealthy                  // because of a fault of its own
+	Inconclusive               // others are at fault, or the cause is unknown
+)
+
+// Health returns the node's health and the reason for it.
+func (o Observation) Health() (Health, condition.Condition) {
+	health, reason := o.nodeHealth()
+	if health == Healthy && !o.FailedCheck.IsZero() {
+		return Unhealthy, o.FailedCheck
+	}
+	return health, reason
+}
+
+// nodeHealth is Health without the additional checks.
+func (o Observation) nodeHealth() (Health, condition.Condition) {
+	switch {
+	case !o.StateError.IsZero():
+		return Unhealthy, o.StateError
+	case o.Loading:
+		return Inconclusive, condition.AgentLoading.New()
+	case o.NoNIC:
+		return Unhealthy, condition.NoNetworkInterface.New()
+	case o.Isolated && o.StartError == nil:
+		return Inconclusive, condition.NoPeerSinceBoot.New()
+	case !o.DNSFailure.IsZero():
+		return Unhealthy, o.DNSFailure
+	case !o.needsK3s():
+		return Healthy, condition.AgentHealthy.New()
+	case !o.Connected:
+		return Inconclusive, condition.MeshAddressPending.New()
+	case o.AwaitingUpgrade: // an image on trial could not be replaced
+		return Healthy, condition.NodeAwaitsUpgrade.New()
+	case !o.BlockedReason.IsZero():
+		return Inconclusive, o.BlockedReason
+	case o.StartError != nil:
+		return Unhealthy, condition.ComponentStartFailed.New("error", o.StartError)
+	case !o.Running:
+		return o.attributeFailure("K3s")
+	case !o.Kubelet:
+		return o.attributeFailure("kubelet")
+	case o.isReady():
+		return Healthy, condition.NodeHealthy.New()
+	case !o.Waiting.IsZero():
+		return Inconclusive, o.Waiting
+	}
+	return Inconclusive, condition.ComponentNotReady.New()
+}
+
+func (o Observation) needsK3s() bool { return o.Member && o.Kubernetes && o.Role != roles.None }
+
+func (o Observation) isReady() bool { return o.NodeReady && (o.Serving || !o.Role.IsMaster()) }
+
+// isSiteDown reports whether the node depends on others, and none of them is known to work.
+func (o Observation) isSiteDown() bool {
+	return o.dependsOnOthers() && o.OthersServing == 0 && o.OthersReady == 0
+}
+
+func (o Observation) dependsOnOthers() bool { return o.Role == roles.Worker || o.Masters > 1 }
+
+// attributeFailure decides whether other nodes can be the reason that a component is not running. K3s starts no kubelet
+// before it reaches an API server, and may exit if it finds none, or no etcd quorum.
+func (o Observation) attributeFailure(component string) (Health, condition.Condition) {
+	if o.EtcdFull {
+		return Inconclusive, condition.ComponentAwaitsEtcdSpace.New("component", component)
+	}
+	if o.Role.IsMaster() {
+		switch {
+		case o.OthersServing > 0:
+			return Unhealthy, condition.ComponentFailed.New("component", component)
+		case o.ExternalDB:
+			return Inconclusive, condition.ComponentAwaitsDatastore.New("component", component)
+		case o.AllMastersOnTrial:
+			return Unhealthy, condition.ComponentFailedOnAllMasters.New("component", component)
+		case o.Masters > 1:
+			return Inconclusive, condition.ComponentAwaitsQuorum.New("component", component)
+		}
+		return Unhealthy, condition.ComponentFailedOnOnlyMaster.New("component", component)
+	}
+	switch {
+	case o.APIReachable:
+		return Unhealthy, condition.ComponentFailed.New("component", component)
+	case o.OthersReady > 0 && o.OthersServing > 0: // any token holder can run a worker that claims to be Ready
+		return Unhealthy, condition.ComponentCannotReachAPIServer.New("component", component)
+	}
+	return Inconclusive, condition.ComponentAwaitsAPIServer.New("component", component)
+}
