@@ -166,14 +166,6 @@ const (
 	VerdictUndecided Verdict = "undecided"
 )
 
-// What an agent logs of the image that it judges, each with a reason. `muster image try` reads it on the console of a
-// machine, whose Muster may be older or newer: these words stay.
-const (
-	LogAssessing = "the image is on trial"
-	LogGood      = "the image proved good"
-	LogBad       = "the image is bad" // and what comes of it
-)
-
 // Condition describes the phase in general. It is zero for [PhaseRunning].
 func (p Phase) Condition() condition.Condition { return condition.Condition{Code: phaseCodes[p]} }
 

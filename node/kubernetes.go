@@ -21,7 +21,7 @@ func (m *siteMember) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 		return wait
 	}
 	if epoch := s.State.Epoch; epoch != nil && epoch.Init == s.Self && s.State.CAHash() == "" {
-		return untypedCondition(checks.TimeSyncWaitReason(time.Since(m.startedAt)))
+		return checks.TimeSyncWaitReason(time.Since(m.startedAt))
 	}
 	return untypedCondition(cmp.Or(m.rollout.K3sBlockedReason(s), m.configuration.K3sBlockedReason(s)))
 }

@@ -2,25 +2,52 @@ package node
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/p2p/membership"
 )
 
-// observation is what the verdict on the image needs to know of this node and of the others.
+// observer implements [assessment.NetworkObserver].
+type observer struct{ agent *Agent }
+
+func (o observer) Observe(ctx context.Context) assessment.Observation {
+	return o.agent.observation(ctx)
+}
+func (o observer) PeerReachability() map[string]bool { return o.agent.view.peerReachability() }
+func (o observer) ProbeDNS(ctx context.Context) bool { return o.agent.resolverMonitor.Probe(ctx) }
+
+// machine is the real machine, unless [Options.Reboot] replaces its reboots.
+type machine struct {
+	restart.Systemd
+	agent *Agent
+}
+
+func (m machine) Reboot(ctx context.Context) error { return m.agent.reboot(ctx) }
+
+func (m machine) ForceReboot() error {
+	if m.agent.opts.Reboot != nil {
+		return errors.ErrUnsupported
+	}
+	return m.Systemd.ForceReboot()
+}
+
+// observation returns the health of this node and its peers, for the assessment of an image or a configuration.
 func (s *siteState) observation(ctx context.Context) assessment.Observation {
 	m, joining := s.member.Load(), s.joining.Load()
 	if m == nil || !m.isFounded() {
-		return assessment.Observation{Loading: m == nil && !joining, StateError: s.corruption.get().String()}
+		return assessment.Observation{Loading: m == nil && !joining, StateError: s.corruption.get()}
 	}
 	if _, merged := m.conflicts.Merged(); merged {
 		return assessment.Observation{} // like a newcomer: the other site will say what it is to be
 	}
 	snapshot, err := m.watch.Snapshot()
 	if err != nil {
-		return assessment.Observation{StateError: err.Error()}
+		return assessment.Observation{StateError: condition.LedgerRecordUnreadable.New("error", err)}
 	}
 	a, gossip := m.agent, m.gossip.Load()
 	input := assessment.HealthInput{
@@ -29,14 +56,12 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 		PeerSeen: gossip != nil && slices.ContainsFunc(gossip.Members(), func(s membership.Member) bool {
 			return s.ID != a.identity.ID()
 		}),
-		Age: time.Since(m.startedAt), K3s: a.distro.State(), BlockedReason: "K3s has not been asked for yet",
-		DNSFailure: a.resolverMonitor.Failure(snapshot).String(),
+		Age: time.Since(m.startedAt), K3s: a.distro.State(), BlockedReason: condition.ComponentNotStarted.New(),
+		DNSFailure: a.resolverMonitor.Failure(snapshot),
 	}
 	if attempt := m.k3s.LastAttempt(); attempt != nil {
-		input.BlockedReason, input.NoBackupSpace = attempt.BlockedReason.String(), attempt.NoBackupSpace
-		if attempt.Err != nil {
-			input.StartError = attempt.Err.Error()
-		}
+		input.BlockedReason, input.NoBackupSpace = attempt.BlockedReason, attempt.NoBackupSpace
+		input.StartError = attempt.Err
 	}
 	return a.bootAssessor.BuildObservation(ctx, input)
 }

@@ -76,8 +76,8 @@ func (s *stageRunner) beforeRestart(ctx context.Context) error {
 	return s.runWithTimeout(ctx, stageRestart, restartStageTimeout)
 }
 
-// check returns what fails of the owner's own check.
-func (s *stageRunner) check(ctx context.Context) error {
+// Check runs the user's custom health check.
+func (s *stageRunner) Check(ctx context.Context) error {
 	return s.runWithTimeout(ctx, stageCheck, checkStageTimeout)
 }
 

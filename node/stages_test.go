@@ -68,5 +68,5 @@ stages:
 	require.ErrorContains(t, a.stages.beforeRestart(t.Context()), `run stage "muster.restart": a command failed`)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "backup"), nil, 0o600))
 	require.NoError(t, a.stages.beforeRestart(t.Context()), "it is run each time")
-	require.ErrorContains(t, a.stages.check(t.Context()), `step "camera": a command failed`)
+	require.ErrorContains(t, a.stages.Check(t.Context()), `step "camera": a command failed`)
 }

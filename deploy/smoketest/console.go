@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -170,24 +171,23 @@ func (c *console) readSystemd(msg string) {
 
 // readMuster takes a line of the agent's log, or what a command of muster's complained.
 func (c *console) readMuster(msg string) {
+	code, reason := condition.Code(logValue(msg, "code")), logValue(msg, "reason")
 	match := logLineRE.FindStringSubmatch(msg)
 	if match == nil {
-		msg = strings.TrimPrefix(msg, "muster: ")
-		// `muster health` says so in the place of a dead agent. One on a slow machine may be late, and still come.
-		if reason, ok := strings.CutPrefix(msg, api.LogBad+": "); ok {
+		// `muster health` reports a dead agent. On a slow machine, the agent may only be late.
+		if code == condition.AgentUnresponsive || code == condition.AgentCrashLooping {
 			c.lastError = reason
 		} else {
-			c.agentOutput = msg
+			c.agentOutput = strings.TrimPrefix(msg, "muster: ")
 		}
 		return
 	}
-	reason := logValue(msg, "reason")
 	switch message := unquote(match[1]); {
-	case message == api.LogGood:
+	case code == condition.ImagePassed:
 		c.GoodReason = reason
-	case message == api.LogAssessing:
+	case code == condition.ImageOnTrial:
 		c.stage = reason
-	case strings.HasPrefix(message, api.LogBad):
+	case code == condition.ImageFailed || code == condition.ImageFailedWithoutFallback:
 		c.failure = reason
 	case message == "reconcile failed":
 		c.lastError = logValue(msg, "error")

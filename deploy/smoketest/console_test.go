@@ -1,6 +1,7 @@
 package smoketest
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -73,7 +74,7 @@ MUSTER-GRUB pass over active refused`,
 		},
 		"a bad image": {
 			`
-[  300.1] muster[444]: time=2026-12-22T14:10:12.180Z level=ERROR msg="the image is bad, and no other is there" image=1e reason="this node's K3s does not run: \"exit\x1b[2J 1\", for 3m0s"`,
+[  300.1] muster[444]: time=2026-12-22T14:10:12.180Z level=ERROR msg="boot assessment" code=ImageFailedWithoutFallback image=1e reason="this node's K3s does not run: \"exit\x1b[2J 1\", for 3m0s"`,
 			`this node's K3s does not run: "exit[2J 1", for 3m0s`,
 		},
 	} {
@@ -88,7 +89,7 @@ MUSTER-GRUB pass over active refused`,
 func TestWhatGoesOnIsNotOver(t *testing.T) {
 	c := parseConsole(`
 [   30.1] muster[400]: muster: stage boot: a command failed
-[   30.2] muster[900]: muster: the image is bad: the agent does not answer, and the machine is not restarted: …
+[   30.2] muster[900]: muster: the image failed its health check, but …: code=AgentUnresponsive reason="The agent does not respond."
 [   31.0] systemd[1]: muster.service: Scheduled restart job, restart counter is at 1.
 [   32.0] muster[444]: time=2026-12-22T14:11:56.694Z level=INFO msg=phase node=12D3 phase=installing reason=""
 [   33.0] muster[444]: time=2026-12-22T14:11:59.183Z level=WARN msg="reconcile failed" node=12D3 reconciler=kubernetes error="no k3s binary: looked at /usr/bin/k3s" retry=1s`)
@@ -99,7 +100,7 @@ func TestWhatGoesOnIsNotOver(t *testing.T) {
 // On a slow machine the agent runs for long enough before its site is founded.
 func TestASiteOfOneIsGoodOnceItIsHealthyInItsRole(t *testing.T) {
 	const (
-		good    = "[ 1] muster[4]: time=2026 level=INFO msg=\"the image proved good\" image=1e reason=\"the agent runs\"\n"
+		good    = "[ 1] muster[4]: time=2026 level=INFO msg=\"boot assessment\" code=ImagePassed image=1e reason=\"the agent runs\"\n"
 		running = "[ 2] muster[4]: time=2026 level=INFO msg=phase phase=running reason=\"\"\n"
 	)
 	for text, want := range map[string]bool{good: false, running: false, good + running: true, running + good: true} {
@@ -109,6 +110,18 @@ func TestASiteOfOneIsGoodOnceItIsHealthyInItsRole(t *testing.T) {
 	}
 	require.True(t, parseConsole(good).isGood())
 	require.Equal(t, api.PhaseRunning, parseConsole(running).Phase)
+}
+
+func TestConsole_ReadsTheVerdictFromTheCode(t *testing.T) {
+	const line = `[ 1] muster[4]: time=2026 level=INFO msg="any wording" code=%s image=1e reason="Why."`
+	require.True(t, parseConsole(fmt.Sprintf(line, "ImagePassed")).isGood())
+	require.Equal(t, "Why.", parseConsole(fmt.Sprintf(line, "ImageFailed")).failure)
+	require.Equal(t, "Why.", parseConsole(fmt.Sprintf(line, "ImageOnTrial")).stage)
+	require.False(t, parseConsole(fmt.Sprintf(line, "FromTheFuture")).isDone())
+
+	c := parseConsole(`[ 1] muster[9]: muster: any wording: code=AgentUnresponsive reason="Why."`)
+	require.Equal(t, "Why.", c.lastError)
+	require.Empty(t, c.agentOutput)
 }
 
 func TestAServiceThatStartsLaterIsNotNoted(t *testing.T) {

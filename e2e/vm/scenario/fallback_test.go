@@ -163,7 +163,7 @@ func requireFailedAssessment(t *testing.T, variant, line string) {
 	defer cancel()
 	_, err := m.WaitFor(ctx, regexp.MustCompile(line))
 	require.NoError(t, err)
-	requireFallback(t, m, "v1", bad, condition.BootAttemptsExhausted)
+	requireFallback(t, m, "v1", bad, condition.BootAttemptsExhausted, condition.AgentUnresponsive)
 }
 
 func TestRecoveryBootsWhenBothSlotsAreDestroyed(t *testing.T) {

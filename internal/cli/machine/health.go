@@ -9,9 +9,9 @@ import (
 
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/upgrade"
 )
 
@@ -31,22 +31,22 @@ image proved good, nor one that has no other good image to go back to. A configu
 whose machine says nothing for longer than a start takes goes back to the one before.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			check := assessment.AgentCheck{
-				Slots: upgrade.Local(), RunDir: cmdutil.RunDir(c), Deadline: defaultDeadline,
-				Uptime: host.Uptime, Restarts: assessment.AgentRestarts, Reboot: restartMachine,
+				Host: restart.Systemd{}, RunDir: cmdutil.RunDir(c),
 				Log: slog.New(slog.NewTextHandler(c.ErrOrStderr(), nil)),
 			}
-			if err := assessment.RollBackIfOverdue(c.Context(), newConfigStore(c), check); err != nil {
+			if err := check.Run(c.Context(), assessment.ConfigTrial{Store: newConfigStore(c)}); err != nil {
 				return err
 			}
 			if assessment.IsUnitActivating(c.Context(), assessment.BootStageUnit) {
 				return nil // the agent waits for that, however long it takes
 			}
+			image := assessment.ImageTrial{Slots: upgrade.Local(), Deadline: defaultDeadline}
 			src := stageSources(nil)
 			src.Fetcher = nil
 			if cfg, _, err := config.Load(c.Context(), src); err == nil {
-				check.Deadline = cfg.Upgrade.HealthDeadline
+				image.Deadline = cfg.Upgrade.HealthDeadline
 			}
-			return assessment.CheckAgent(c.Context(), check)
+			return check.Run(c.Context(), image)
 		},
 	}
 }

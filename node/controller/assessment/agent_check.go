@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -160,21 +160,8 @@ const (
 	NetworkStageUnit = "cos-setup-network.service"
 )
 
-// IsUnitActivating tells whether the unit of a stage is at work.
+// IsUnitActivating reports whether the unit of a stage is running.
 func IsUnitActivating(ctx context.Context, unit string) bool {
 	out, _ := host.Systemctl(ctx, "is-active", unit) // fails unless it is active
 	return strings.TrimSpace(out) == "activating"
-}
-
-// AgentRestarts is how often systemd started the agent again by itself.
-func AgentRestarts(ctx context.Context) (int, error) {
-	out, err := host.Systemctl(ctx, "show", "--property=NRestarts", "--value", "muster.service")
-	if err != nil {
-		return 0, fmt.Errorf("ask systemd for restarts: %w", err)
-	}
-	n, err := strconv.Atoi(strings.TrimSpace(out))
-	if err != nil {
-		return 0, fmt.Errorf("ask systemd for restarts: %w", err)
-	}
-	return n, nil
 }

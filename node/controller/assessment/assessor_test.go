@@ -1,6 +1,7 @@
 package assessment
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -19,15 +21,15 @@ var healthyWorker = Observation{
 
 // Conditions that other packages contribute to an observation.
 var (
-unreadableState = condition.LedgerRecordUnreadable.New("error", "unknown record")
-blocked = condition.KubeletAwaitsCompaction.New()
-dnsLost = condition.Condition{Code: condition.DNSResolutionLost}
-notReady = condition.Condition{Code: condition.KubeNodeNotReady}
+	unreadableState = condition.LedgerRecordUnreadable.New("error", "unknown record")
+	blocked         = condition.KubeletAwaitsCompaction.New()
+	dnsLost         = condition.Condition{Code: condition.DNSResolutionLost}
+	notReady        = condition.Condition{Code: condition.KubeNodeNotReady}
 )
 
 // assessImage returns the verdict under the policy for images.
 func (a *assessor) assessImage(now time.Duration, o Observation) api.Verdict {
-return a.assess(imagePolicy(testDeadline), now, o).verdict
+	return a.assess(imagePolicy(testDeadline), now, o).verdict
 }
 
 func (o Observation) with(change func(*Observation)) Observation {
@@ -42,7 +44,7 @@ func TestTheConditionOfANodeNamesWhoIsToBlame(t *testing.T) {
 	for name, c := range map[string]struct {
 		Observation
 		want Health
-		why condition.Code
+		why  condition.Code
 	}{
 		"worker":        {healthyWorker, Healthy, condition.NodeHealthy},
 		"master":        {master, Healthy, condition.NodeHealthy},
@@ -51,7 +53,7 @@ func TestTheConditionOfANodeNamesWhoIsToBlame(t *testing.T) {
 		"no role yet":   {Observation{Member: true, Kubernetes: true}, Healthy, condition.AgentHealthy},
 		"state": {
 			healthyWorker.with(func(o *Observation) { o.StateError = unreadableState }), Unhealthy,
-condition.LedgerRecordUnreadable,
+			condition.LedgerRecordUnreadable,
 		},
 		"mesh": {
 			healthyWorker.with(func(o *Observation) { o.Connected = false; dead(o) }), Inconclusive, condition.MeshAddressPending,
@@ -61,7 +63,7 @@ condition.LedgerRecordUnreadable,
 		},
 		"no K3s in the image": {
 			healthyWorker.with(func(o *Observation) { o.StartError = errors.New("no k3s binary"); dead(o) }), Unhealthy,
-condition.ComponentStartFailed,
+			condition.ComponentStartFailed,
 		},
 		"worker's K3s": {healthyWorker.with(dead), Unhealthy, condition.ComponentFailed},
 		"only this one is apart": {
@@ -71,7 +73,7 @@ condition.ComponentStartFailed,
 		"master's K3s": {master.with(dead), Unhealthy, condition.ComponentFailed},
 		"the only master's K3s": {
 			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.Masters = 1 }), Unhealthy,
-condition.ComponentFailedOnOnlyMaster,
+			condition.ComponentFailedOnOnlyMaster,
 		},
 		"all workers are apart": {
 			healthyWorker.with(func(o *Observation) { dead(o); nobodyServes(o) }), Inconclusive, condition.ComponentAwaitsAPIServer,
@@ -85,13 +87,13 @@ condition.ComponentFailedOnOnlyMaster,
 		},
 		"all try an image": {
 			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.AllMastersOnTrial = true }), Unhealthy,
-condition.ComponentFailedOnAllMasters,
+			condition.ComponentFailedOnAllMasters,
 		},
 		"names":     {master.with(func(o *Observation) { o.DNSFailure = dnsLost }), Unhealthy, dnsLost.Code},
 		"full etcd": {master.with(func(o *Observation) { dead(o); o.EtcdFull = true }), Inconclusive, condition.ComponentAwaitsEtcdSpace},
 		"datastore": {
 			master.with(func(o *Observation) { dead(o); nobodyServes(o); o.ExternalDB, o.Masters = true, 1 }), Inconclusive,
-condition.ComponentAwaitsDatastore,
+			condition.ComponentAwaitsDatastore,
 		},
 		"kubelet": {
 			healthyWorker.with(func(o *Observation) { o.Kubelet, o.NodeReady = false, false }), Unhealthy, condition.ComponentFailed,
@@ -101,9 +103,9 @@ condition.ComponentAwaitsDatastore,
 		},
 		"own API server is apart": {
 			master.with(func(o *Observation) { o.Serving, o.Waiting = false, notReady }), Inconclusive, notReady.Code,
-},
-"not Ready for no known reason": {
-healthyWorker.with(func(o *Observation) { o.NodeReady = false }), Inconclusive, condition.ComponentNotReady,
+		},
+		"not Ready for no known reason": {
+			healthyWorker.with(func(o *Observation) { o.NodeReady = false }), Inconclusive, condition.ComponentNotReady,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -225,8 +227,8 @@ func TestHealthForAMomentIsNotGood(t *testing.T) {
 func anyObservation(t *rapid.T) Observation {
 	flag := func(name string) bool { return rapid.Bool().Draw(t, name) }
 	maybe := func(name string, c condition.Condition) condition.Condition {
-return rapid.SampledFrom([]condition.Condition{{}, {}, c}).Draw(t, name)
-}
+		return rapid.SampledFrom([]condition.Condition{{}, {}, c}).Draw(t, name)
+	}
 	count := func(name string) int { return rapid.IntRange(0, 4).Draw(t, name) }
 	return Observation{
 		StateError: maybe("state", unreadableState), Member: flag("member"), Kubernetes: flag("kubernetes"),

@@ -1,12 +1,14 @@
 package assessment
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -14,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/sanitize"
-	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/upgrade"
 )
@@ -194,7 +196,7 @@ func (a *BootAssessor) markGood(ctx context.Context, reason condition.Condition)
 			a.markPassed()
 		}
 		passed := condition.ImagePassed.New("image", a.version(), "slot", a.inventory.boot.Slot)
-return condition.List{passed, condition.ImageResultDeferred.New()}, nil
+		return condition.List{passed, condition.ImageResultDeferred.New()}, nil
 	}
 	if err != nil && a.onTrial {
 		// The boot loader may have the result, and only the history be missing.

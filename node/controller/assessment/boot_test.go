@@ -17,6 +17,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/upgrade"
@@ -37,7 +39,7 @@ type fakeSlots struct {
 	busy       bool
 	marked     int
 	excused    int
-	bad condition.List
+	bad        condition.List
 	up         bool
 	tries      int
 	otherLevel int
@@ -149,9 +151,9 @@ func TestAnImageThatProvesGoodIsMarkedOnce(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = healthyWorker
 		require.Equal(t, condition.List{
-condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active),
-condition.NodeHealthy.New(),
-condition.TrialStabilizing.New("elapsed", 10*time.Second, "required", minHealthyDuration),
+			condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active),
+			condition.NodeHealthy.New(),
+			condition.TrialStabilizing.New("elapsed", 10*time.Second, "required", minHealthyDuration),
 		}, f.advance(14*time.Second))
 		require.Equal(t, api.VerdictUndecided, f.Verdict())
 		require.NoFileExists(t, filepath.Join(f.RunDir, assessedFile))

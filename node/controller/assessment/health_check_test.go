@@ -10,20 +10,21 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
 type fakeStage struct {
-err error
-calls int
+	err   error
+	calls int
 }
 
 func (s *fakeStage) Check(context.Context) error { s.calls++; return s.err }
 
 func TestAnImageIsBadWhileTheOwnersCheckFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-stage := &fakeStage{}
-check := &HealthCheck{Stage: stage}
+		stage := &fakeStage{}
+		check := &HealthCheck{Stage: stage}
 		assess := func(duration time.Duration) (r result) {
 			var tr assessor
 			for start := time.Now(); time.Since(start) <= duration; time.Sleep(5 * time.Second) {
@@ -52,9 +53,9 @@ func TestTheOwnersCheckIsAskedOnceANodeIsWellInItsRole(t *testing.T) {
 		"no role":          healthyWorker.with(func(o *Observation) { o.Role = roles.None }),
 		"K3s is held back": healthyWorker.with(func(o *Observation) { o.AwaitingUpgrade = true }),
 	} {
-stage := &fakeStage{}
-require.Equal(t, o, (&HealthCheck{Stage: stage}).Apply(t.Context(), o))
-require.Zero(t, stage.calls, name)
+		stage := &fakeStage{}
+		require.Equal(t, o, (&HealthCheck{Stage: stage}).Apply(t.Context(), o))
+		require.Zero(t, stage.calls, name)
 	}
 	require.Equal(t, healthyWorker, (*HealthCheck)(nil).Apply(t.Context(), healthyWorker))
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -27,8 +28,8 @@ type HealthInput struct {
 	K3s k3s.State
 	// The remaining fields are the result of the last attempt to start K3s, as in [Observation].
 	BlockedReason condition.Condition
-	StartError error
-	NoBackupSpace             bool
+	StartError    error
+	NoBackupSpace bool
 }
 
 // imageImportTimeout is for K3s to read images; one that still does may begin again and again.
@@ -57,7 +58,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	o.BlockedReason, o.StartError, o.NoBackupSpace = in.BlockedReason, in.StartError, in.NoBackupSpace
 	o.AwaitingUpgrade = !o.BlockedReason.IsZero() && !in.K3s.Running &&
 		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
-	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Unready.String()
+	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Unready
 	o.Running = in.K3s.Running && !in.K3s.CrashLooping // the next end is seconds away
 	o.Kubelet = o.NodeReady || (o.Running && k3s.ProbeKubelet(ctx) == nil)
 	if o.Running && !o.Kubelet && o.BlockedReason.IsZero() {

@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 const (
@@ -13,16 +15,18 @@ const (
 	timeSyncTimeout = 30 * time.Second
 )
 
-// TimeSyncWaitReason says that this machine's clock may be wrong still, "" if nobody has to wait for it any more. K3s dates the
-// authority of a new cluster by the clock: if that goes ahead and is corrected later, everything refuses the cluster.
-func TimeSyncWaitReason(waited time.Duration) string { return timeSyncWaitReason("", waited) }
+// TimeSyncWaitReason returns a condition while a new cluster should wait for the clock. K3s dates the cluster's CA by
+// the clock, and if that is ahead and corrected later, no client accepts the certificates.
+func TimeSyncWaitReason(waited time.Duration) condition.Condition {
+	return timeSyncWaitReason("", waited)
+}
 
-func timeSyncWaitReason(root string, waited time.Duration) string {
+func timeSyncWaitReason(root string, waited time.Duration) condition.Condition {
 	if _, err := os.Stat(root + timesyncDir); err != nil || waited >= timeSyncTimeout {
-		return "" // somebody else sets the clock, or nobody does
+		return condition.Condition{} // another service sets the clock, or none does
 	}
 	if _, err := os.Stat(filepath.Join(root+timesyncDir, "synchronized")); err == nil {
-		return ""
+		return condition.Condition{}
 	}
-	return "K3s begins a new cluster when this machine's clock is set, or in half a minute"
+	return condition.TimeSyncPending.New("timeout", timeSyncTimeout)
 }

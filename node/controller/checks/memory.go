@@ -2,10 +2,10 @@ package checks
 
 import (
 	"context"
-	"fmt"
 	"time"
 
-	"github.com/muster-edge/muster/internal/host"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 )
 
@@ -17,17 +17,19 @@ const (
 	lowMemoryGracePeriod = 5 * time.Minute
 )
 
-// Memory says when this machine has too little of it, as a board with 1 GB has for a master of K3s.
+// Memory reports a lasting memory shortage, such as that of a master with 1 GB.
 type Memory struct {
-	// Read returns what there is, and what programs could still have of it, in bytes.
-	Read func() (total, free uint64)
+	Host Host
 
-	lowSince time.Time // since when, zero if it is not
+	lowSince time.Time // zero while there is enough
 }
 
-// Run looks at the memory.
-func (m *Memory) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
-	total, free := m.Read()
+// Info implements [controller.Controller].
+func (*Memory) Info() controller.Info { return info("memory", "Reports a lasting shortage of memory.") }
+
+// Reconcile reads the available memory.
+func (m *Memory) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+	total, free := m.Host.Memory()
 	switch {
 	case free >= total/lowMemoryDivisor:
 		m.lowSince = time.Time{}
@@ -37,13 +39,8 @@ func (m *Memory) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
 	if m.lowSince.IsZero() || time.Since(m.lowSince) < lowMemoryGracePeriod {
 		return nil, nil
 	}
-	advice := "let fewer pods run here"
-	if s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster() {
-		advice = "give the master's place to a machine with 2 GiB or more"
+	if isKubernetesMaster(s) {
+		return condition.MasterMemoryLow.New("free_mib", free>>20, "total_mib", total>>20).List(), nil
 	}
-	return []string{fmt.Sprintf("this machine is short of memory: of %d MiB, %d are free. Programs hang or are ended: %s",
-		total>>20, free>>20, advice)}, nil
+	return condition.MemoryLow.New("free_mib", free>>20, "total_mib", total>>20).List(), nil
 }
-
-// ReadMemory is Memory.Read for this machine; zeros if the kernel does not say.
-func ReadMemory() (total, free uint64) { return host.Memory("/") }

@@ -35,7 +35,7 @@ func Stats(ctx context.Context, slots slotReader, dirs ...string) api.NodeStats 
 	if load, err := os.ReadFile("/proc/loadavg"); err == nil {
 		stats.Load = strings.Join(strings.Fields(string(load))[:3], " ")
 	}
-	stats.Memory.Total, stats.Memory.Free = ReadMemory()
+	stats.Memory.Total, stats.Memory.Free = host.Memory("/")
 	for _, dir := range dirs {
 		var disk unix.Statfs_t
 		if unix.Statfs(dir, &disk) == nil {

@@ -14,9 +14,11 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -87,19 +89,28 @@ func (b *fixture) start() {
 	require.NoError(b.t, err)
 	b.Reader.Current = present
 	b.assessor = &assessment.ConfigAssessor{
-		Store: b.Store, PeerReachability: func() map[string]bool { return b.others },
-		Observe: func(context.Context) assessment.Observation {
-			if b.healthy == assessment.Healthy {
-				return assessment.Observation{Member: true}
-			}
-			return assessment.Observation{StateError: "it has none"}
-		},
-		Check: &assessment.HealthCheck{Run: func(context.Context) error { return b.check }}, RestartAgent: b.RestartAgent,
-		Reboot:    func(context.Context) error { b.restarted++; b.machine++; return nil },
-		Reconcile: func(context.Context) error { b.reconcile(); return nil },
-		Event:     b.Event, Changed: b.Changed, Log: b.Log,
+		Env: controllertest.Env(nil), Store: b.Store, Node: machine{b}, Host: machine{b},
+		Check: &assessment.HealthCheck{Stage: machine{b}},
 	}
 }
+
+// machine is the fixture as the assessor sees it.
+type machine struct{ *fixture }
+
+func (m machine) Observe(context.Context) assessment.Observation {
+	if m.healthy == assessment.Healthy {
+		return assessment.Observation{Member: true}
+	}
+	return assessment.Observation{StateError: unreadableState}
+}
+func (m machine) PeerReachability() map[string]bool    { return m.others }
+func (m machine) ProbeDNS(context.Context) bool        { return true }
+func (m machine) Check(context.Context) error          { return m.check }
+func (m machine) RestartAgent(context.Context) error   { m.restarted++; return nil }
+func (m machine) Reboot(context.Context) error         { m.restarted++; m.machine++; return nil }
+func (m machine) ReconcileStage(context.Context) error { m.reconcile(); return nil }
+
+var unreadableState = condition.LedgerRecordUnreadable.New("error", "unknown record")
 
 // decide gives the site another configuration.
 func (b *fixture) decide(number uint64, text string) {
@@ -143,7 +154,7 @@ func (b *fixture) facts() site.ConfigurationFacts {
 func (b *fixture) assess(most time.Duration) time.Duration {
 	start, restarted := time.Now(), b.restarted
 	for b.Store.OnTrial() && time.Since(start) < most && b.restarted == restarted {
-		_, err := b.assessor.Run(b.t.Context())
+		_, err := b.assessor.Reconcile(b.t.Context(), nil)
 		require.NoError(b.t, err)
 		time.Sleep(time.Second)
 	}
@@ -191,12 +202,15 @@ func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		do   func(*fixture)
-		why  string
+		why  condition.Condition
 	}{
-		{"it is ill", func(b *fixture) { b.healthy = assessment.Unhealthy }, "this node's state cannot be read: it has none"},
-		{"nobody hears it", func(b *fixture) { b.others = nil }, "no master was heard"},
-		{"no packet arrives", func(b *fixture) { b.others["b"] = false }, "packets no longer reach b"},
-		{"a person's check fails", func(b *fixture) { b.check = errors.New("the till is shut") }, "the node is healthy, and its own check fails: the till is shut"},
+		{"it is ill", func(b *fixture) { b.healthy = assessment.Unhealthy }, unreadableState},
+		{"nobody hears it", func(b *fixture) { b.others = nil }, condition.ConfigLostAllMasters.New()},
+		{"no packet arrives", func(b *fixture) { b.others["b"] = false }, condition.ConfigLostMaster.New("master", "b")},
+		{
+			"a person's check fails", func(b *fixture) { b.check = errors.New("the till is shut") },
+			condition.CustomCheckFailed.New("error", "the till is shut"),
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -214,7 +228,7 @@ func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
 				require.True(t, b.Store.HasCompleted(1))
 				msg := b.facts()
 				require.Equal(t, b.site.Configuration.TargetRevision().ID(), msg.Rejected)
-				require.Equal(t, c.why, msg.RejectReason)
+				require.Equal(t, c.why.String(), msg.RejectReason)
 				require.Empty(t, b.Controller.RestartRequest(), "it does not try the same again")
 				b.decide(2, newText)
 				b.step()

@@ -4,15 +4,16 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
 )
 
 // minRebootInterval is between two restarts of a machine whose disk had an error: one that is worn has them again and again.
@@ -21,22 +22,37 @@ const minRebootInterval = 24 * time.Hour
 // writeProbeInterval is between two looks at whether the disk can be written: each costs it a write.
 const writeProbeInterval = time.Minute
 
-// ErrorMonitor restarts this machine when the file system of its state had an error.
+// ErrorMonitor reboots the machine after an error in the file system of its state.
 type ErrorMonitor struct {
+	controller.Env
+
 	StateDir, OEMDir string
-	Reboot           func(context.Context) error
-	// ForceReboot restarts it without any program, which are on that disk; nil where that is not to be tried.
-	ForceReboot func() error
-	Uptime      func() (time.Duration, error) // of the machine
-	Log         *slog.Logger
+	Host             Host
 
 	lastProbe time.Time
 	failed    bool
 }
 
-// Run looks at the disk. ext4 takes no write after an error, and looks as before otherwise; muster-init checks and
-// repairs it (package upgrade/boot). Nobody may be there to do it, and without its disk the node can ask for no turn.
-func (m *ErrorMonitor) Run(ctx context.Context) ([]string, error) {
+// Host reboots the machine.
+type Host interface {
+	Reboot(context.Context) error
+	// ForceReboot reboots without running a program, which would be read from the failed disk.
+	ForceReboot() error
+	Uptime() (time.Duration, error)
+}
+
+// Info implements [controller.Controller].
+func (*ErrorMonitor) Info() controller.Info {
+	return controller.Info{
+		Name: "disk-errors", Scope: controller.Machine, Period: writeProbeInterval,
+		Description: "Reboots the machine to repair a file system that has become read-only after an error.",
+	}
+}
+
+// Reconcile tests whether the disk is writable. After an error, ext4 rejects writes and otherwise looks normal;
+// muster-init repairs it at boot (package upgrade/boot). The reboot takes no lease: without its disk, the node cannot
+// request one.
+func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
 	if !m.failed && time.Since(m.lastProbe) < writeProbeInterval {
 		return nil, nil
 	}
@@ -50,30 +66,27 @@ func (m *ErrorMonitor) Run(ctx context.Context) ([]string, error) {
 	if !m.failed {
 		return nil, nil
 	}
-	failed := fmt.Sprintf("the disk of %s had an error (`dmesg`) and cannot be written", m.StateDir)
 	marker := filepath.Join(m.OEMDir, "muster", "disk-restart") // on another file system
 	if last, err := os.Stat(marker); err == nil {
 		if ago := time.Since(last.ModTime()); ago >= 0 && ago < minRebootInterval {
-			return []string{fmt.Sprintf(
-				"%s; this machine restarted for that %s ago: replace the disk, or try `systemctl reboot` again",
-				failed, ago.Truncate(time.Minute))}, nil
+			return condition.FilesystemFailedAgain.New("path", m.StateDir, "ago", ago.Truncate(time.Minute)).List(), nil
 		}
 	}
 	markErr := cmp.Or(os.MkdirAll(filepath.Dir(marker), 0o700), durable.WriteFile(marker, nil, 0o600))
 	if markErr != nil {
 		// All of the disk may be gone, which a restart often cures.
-		if up, err := m.Uptime(); err != nil || up < minRebootInterval {
-			return []string{failed + ", nor can that of /oem: this machine restarts a day after its last start; `systemctl reboot` is sooner"}, nil
+		if up, err := m.Host.Uptime(); err != nil || up < minRebootInterval {
+			return condition.DiskFailed.New("path", m.StateDir).List(), nil
 		}
 	}
-	m.Log.Error("the machine restarts, which checks its disk", "reason", failed)
+	m.Log.Error("rebooting to check the file system after an error", "path", m.StateDir, "error", err)
 	// The restart ends the agent, which must not pass for one that failed.
-	err = m.Reboot(context.WithoutCancel(ctx))
-	if err != nil && markErr != nil && m.ForceReboot != nil {
-		err = m.ForceReboot()
+	err = m.Host.Reboot(context.WithoutCancel(ctx))
+	if err != nil && markErr != nil {
+		err = m.Host.ForceReboot()
 	}
 	if err != nil {
 		return nil, errors.Join(err, os.Remove(marker))
 	}
-	return []string{failed + ": the machine restarts, which checks it"}, nil
+	return condition.FilesystemFailed.New("path", m.StateDir).List(), nil
 }

@@ -3,7 +3,6 @@ package disk
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"testing"
@@ -11,22 +10,37 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 )
+
+type fakeHost struct {
+	reboots int
+	uptime  time.Duration
+	err     error
+}
+
+func (h *fakeHost) Reboot(context.Context) error {
+	if h.err == nil {
+		h.reboots++
+	}
+	return h.err
+}
+func (h *fakeHost) ForceReboot() error             { return errors.ErrUnsupported }
+func (h *fakeHost) Uptime() (time.Duration, error) { return h.uptime, nil }
 
 func TestAMachineWhoseDiskCanOnlyBeReadRestartsOnceADay(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}
-	restarts := 0
-	d := &ErrorMonitor{
-		StateDir: t.TempDir(), OEMDir: t.TempDir(), Reboot: func(context.Context) error { restarts++; return nil },
-		Log: slog.New(slog.DiscardHandler),
-	}
-	check := func() string {
+	host := &fakeHost{}
+	d := &ErrorMonitor{Env: controllertest.Env(nil), StateDir: t.TempDir(), OEMDir: t.TempDir(), Host: host}
+	check := func() []condition.Code {
 		t.Helper()
-		msg, err := d.Run(t.Context())
+		conditions, err := d.Reconcile(t.Context(), nil)
 		require.NoError(t, err)
-		return append(msg, "")[0]
+		return conditions.Codes()
 	}
 	require.Empty(t, check())
 	left, err := os.ReadDir(d.StateDir)
@@ -36,30 +50,28 @@ func TestAMachineWhoseDiskCanOnlyBeReadRestartsOnceADay(t *testing.T) {
 	d.StateDir, d.lastProbe = t.TempDir(), time.Time{}
 	require.NoError(t, unix.Mount("tmpfs", d.StateDir, "tmpfs", unix.MS_RDONLY, ""))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(d.StateDir, 0)) })
-	require.Contains(t, check(), "the machine restarts")
-	require.Contains(t, check(), "replace the disk")
-	require.Equal(t, 1, restarts)
+	require.Contains(t, check(), condition.FilesystemFailed)
+	require.Contains(t, check(), condition.FilesystemFailedAgain)
+	require.Equal(t, 1, host.reboots)
 
 	marker := filepath.Join(d.OEMDir, "muster", "disk-restart")
 	long := time.Now().Add(-minRebootInterval)
 	require.NoError(t, os.Chtimes(marker, long, long))
-	require.Contains(t, check(), "the machine restarts")
-	require.Equal(t, 2, restarts)
+	require.Contains(t, check(), condition.FilesystemFailed)
+	require.Equal(t, 2, host.reboots)
 
-	d.Reboot = func(context.Context) error { return errors.New("no") }
+	host.err = errors.New("no")
 	require.NoError(t, os.Remove(marker))
-	_, err = d.Run(t.Context())
+	_, err = d.Reconcile(t.Context(), nil)
 	require.ErrorContains(t, err, "no")
 	require.NoFileExists(t, marker, "it is tried again")
 
 	// All of the disk is gone, and nothing tells when the machine restarted for it but how long it has run.
 	d.OEMDir = d.StateDir
-	d.Reboot = func(context.Context) error { restarts++; return nil }
-	up := minRebootInterval - time.Minute
-	d.Uptime = func() (time.Duration, error) { return up, nil }
-	require.Contains(t, check(), "a day after its last start")
-	require.Equal(t, 2, restarts)
-	up = minRebootInterval
-	require.Contains(t, check(), "the machine restarts")
-	require.Equal(t, 3, restarts)
+	host.err, host.uptime = nil, minRebootInterval-time.Minute
+	require.Contains(t, check(), condition.DiskFailed)
+	require.Equal(t, 2, host.reboots)
+	host.uptime = minRebootInterval
+	require.Contains(t, check(), condition.FilesystemFailed)
+	require.Equal(t, 3, host.reboots)
 }

@@ -6,14 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade"
@@ -23,22 +24,19 @@ import (
 // PeerUnlock has this machine's encrypted disk open only beside others of its site, and has this machine help them. A
 // machine that was thrown out of the site is helped by nobody.
 type PeerUnlock struct {
+	controller.Env
+
 	// Path is where the lock lies if the disk is encrypted, and Open reads it.
 	Path string
 	Open func(path string) (Lock, error)
 	// KeyPath is the file with the disk's key, among what this machine encrypts. Where there is none, a neighbour has to help
 	// whenever neighbours change.
 	KeyPath string
-	Name    func(roles.NodeID) string
-	// Witness returns the site's witness.
-	Witness func() (WitnessPeer, error)
+	Witness WitnessSource
 	// WitnessMarkerPath is the file that holds the witness's line once that witness has been a neighbour.
 	WitnessMarkerPath string
-	Event             func(kind, what, reason string)
-	Changed           func()
-	Log               *slog.Logger
 
-	// Only Run touches these.
+	// Only Reconcile uses these.
 	lock Lock
 	// needsWitness is set while the site's witness is one that has been a neighbour, whatever it answers now.
 	needsWitness bool
@@ -48,13 +46,18 @@ type PeerUnlock struct {
 	// lastPeerCheck is when it last looked whether its neighbours still answer, and waits what people have to know of that.
 	lastPeerCheck               time.Time
 	witnessSilence, linkSilence silenceTimer
-	warnings                    []string
+	warnings                    condition.List
 
 	mu       sync.Mutex
 	identity unlock.Identity
 	claim    roles.Disk
 	method   *api.DiskUnlock // nil until the lock has been read
 	hint     api.DiskUnlockHint
+}
+
+// WitnessSource returns the site's witness. *Witness implements it.
+type WitnessSource interface {
+	Peer() (WitnessPeer, error)
 }
 
 // Lock keeps the key of the disk (unlock.Lock).
@@ -75,7 +78,7 @@ const (
 	// minPeers is how many neighbours a disk has at least, the witness among them. With a single one the loss of either machine
 	// would keep the other from starting.
 	minPeers = 2
-	// discoveryInterval is between two looks for the same machines. Some may be on another link for good, and Run is called whenever
+	// discoveryInterval is between two looks for the same machines. Some may be on another link for good, and Reconcile is called whenever
 	// something changes in the site.
 	discoveryInterval = 50 * time.Second
 	// discoveryTimeout is for all machines of the link to answer.
@@ -88,8 +91,16 @@ const (
 	rekeyTimeout = 20 * time.Second
 )
 
-// Run looks who belongs to the site, and who of them is on the same link.
-func (u *PeerUnlock) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*PeerUnlock) Info() controller.Info {
+	return controller.Info{
+		Name: "disk-unlock", Scope: controller.Member, Period: time.Minute,
+		Description: "Selects the peers that unlock the encrypted disk at boot, and those that this machine helps.",
+	}
+}
+
+// Reconcile selects the unlock peers among the members on the same link.
+func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	err := u.open()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -99,7 +110,7 @@ func (u *PeerUnlock) Run(ctx context.Context, s *site.Snapshot) ([]string, error
 	}
 	revoked := revokedLocks(s.View)
 	members, names := u.membersWithLocks(s, revoked)
-	witness, err := u.Witness()
+	witness, err := u.Witness.Peer()
 	if err != nil {
 		return nil, err
 	}
@@ -211,7 +222,7 @@ func (u *PeerUnlock) membersWithLocks(
 			continue
 		}
 		all = append(all, lock)
-		names[lock.ID()] = u.Name(m.ID)
+		names[lock.ID()] = u.NodeName(m.ID)
 	}
 	return all, names
 }
@@ -232,7 +243,7 @@ func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
 // locked.
 func isLeaving(s *site.Snapshot) bool {
 	r := s.State.Replacement
-	leaving := s.State.Requests[s.Self] == roles.RequestLeave || r != nil && r.Old == s.Self && r.RemoveNode
+	leaving := s.State.Requests[s.Self] == roles.RequestLeave || (r != nil && r.Old == s.Self && r.RemoveNode)
 	return (leaving || roles.IsRemoved(s.View, s.Self)) && !roles.IsRevoked(s.View, s.Self)
 }
 
@@ -316,11 +327,9 @@ func (u *PeerUnlock) checkPeers(ctx context.Context, running []unlock.Identity, 
 	noWitness := u.witnessSilence.observe(witnessExpected && !slices.Contains(present, witness.ID()))
 	switch {
 	case noLink:
-		u.warnings = []string{"no neighbour answers on this machine's link any more, so its disk stays locked at its next start: " +
-			"give them a link without VLAN tags again, and let UDP port 4850 in; or have the recovery key at hand (docs/encryption.md)"}
+		u.warnings = condition.UnlockPeersUnreachable.New().List()
 	case noWitness:
-		u.warnings = []string{"the witness does not answer on this machine's link any more: if the other master is lost, this machine's " +
-			"disk stays locked at its next start; switch the witness on, there, and let UDP port 4850 in"}
+		u.warnings = condition.UnlockWitnessUnreachable.New().List()
 	}
 	return nil
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
@@ -29,7 +30,7 @@ import (
 func TestADiskOpensBesideMembersOnItsLink(t *testing.T) {
 	a, b, c, d := newDisk(t), newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t)}
-	n := &PeerUnlock{lock: l, Log: slog.New(slog.DiscardHandler)}
+	n := &PeerUnlock{Env: controllertest.Env(nil), lock: l}
 	for _, step := range []struct {
 		what          string
 		members, here []unlock.Identity
@@ -55,7 +56,7 @@ func TestADiskOpensBesideMembersOnItsLink(t *testing.T) {
 func TestADiskKeepsItsNeighboursWhenNobodyHelpsToChangeThem(t *testing.T) {
 	a, b, c := newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b)}
-	n := &PeerUnlock{lock: l, Log: slog.New(slog.DiscardHandler)}
+	n := &PeerUnlock{Env: controllertest.Env(nil), lock: l}
 	require.NoError(t, n.selectPeers(t.Context(), membersOf(a, b), WitnessPeer{}))
 	require.NoError(t, n.selectPeers(t.Context(), membersOf(a, b), WitnessPeer{}))
 	require.Equal(t, 1, l.keyRequests)
@@ -85,25 +86,21 @@ func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
 			what                      string
 			after                     time.Duration
 			neighbours, running, here []unlock.Identity
-			want                      string
+			want                      condition.Code
 		}{
 			{"all are here", 0, both, membersOf(other), both, ""},
 			{"the witness has just gone", peerCheckInterval, both, membersOf(other), membersOf(other), ""},
-			{"it stays away", silenceWarningDelay, both, membersOf(other), membersOf(other), "the witness does not answer"},
+			{"it stays away", silenceWarningDelay, both, membersOf(other), membersOf(other), condition.UnlockWitnessUnreachable},
 			{"it is back, and the other master is off", 0, both, nil, membersOf(helper), ""},
 			{"the link has just become a VLAN", peerCheckInterval, both, membersOf(other), nil, ""},
-			{"it stays one", silenceWarningDelay, both, membersOf(other), nil, "no neighbour answers"},
+			{"it stays one", silenceWarningDelay, both, membersOf(other), nil, condition.UnlockPeersUnreachable},
 			{"the only neighbour is off, which the site says itself", silenceWarningDelay, membersOf(other), nil, nil, ""},
 			{"the disk counts on nobody", silenceWarningDelay, nil, membersOf(other), nil, ""},
 		} {
 			time.Sleep(step.after)
 			l.peers, l.present = step.neighbours, step.here
 			require.NoError(t, n.checkPeers(t.Context(), step.running, helper), step.what)
-			if step.want == "" {
-				require.Empty(t, n.warnings, step.what)
-			} else {
-				require.Contains(t, strings.Join(n.warnings, "\n"), step.want, step.what)
-			}
+			require.Equal(t, condition.Condition{Code: step.want}.List(), n.warnings, step.what)
 		}
 		greeted := l.discoveries
 		require.NoError(t, n.checkPeers(t.Context(), nil, helper))
@@ -116,16 +113,15 @@ func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "unlock.json")
 	l := &fakeLock{identity: newDisk(t)}
 	n := &PeerUnlock{
-		Path: path, Changed: func() {},
+		Env: controllertest.Env(nil), Path: path, Witness: &fakeWitness{},
 		Open: func(path string) (Lock, error) {
 			_, err := os.Stat(path)
 			return l, err
 		},
-		Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler), Witness: noWitness,
 	}
 	now := siteWithDisks(t)
 	run := func() {
-		waiting, err := n.Run(t.Context(), now)
+		waiting, err := n.Reconcile(t.Context(), now)
 		require.NoError(t, err)
 		require.Empty(t, waiting)
 	}
@@ -143,7 +139,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b)}
 	n, s := newPeerUnlock(l), siteWithDisks(t, a, b, elsewhere)
 	for range 3 { // whenever something changes in the site
-		_, err := n.Run(t.Context(), s)
+		_, err := n.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 	}
 	require.Len(t, l.Peers(), 2)
@@ -152,7 +148,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 		now := *s
 		now.State = s.State.Clone()
 		change(&now)
-		_, err := n.Run(t.Context(), &now)
+		_, err := n.Reconcile(t.Context(), &now)
 		require.NoError(t, err)
 		return len(l.Peers())
 	}
@@ -179,7 +175,7 @@ func TestAMachineWithoutItsDecisionsGoesOnHelpingTheOthers(t *testing.T) {
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b)}
 	n, s := newPeerUnlock(l), siteWithDisks(t, a, b)
 	for _, now := range []*site.Snapshot{s, {Self: s.Self, View: decisions.NewView(0)}} {
-		_, err := n.Run(t.Context(), now)
+		_, err := n.Reconcile(t.Context(), now)
 		require.NoError(t, err)
 		require.ElementsMatch(t, membersOf(a, b), l.answered)
 	}
@@ -188,43 +184,44 @@ func TestAMachineWithoutItsDecisionsGoesOnHelpingTheOthers(t *testing.T) {
 func TestTwoNodesWithOneLockAreOneNeighbour(t *testing.T) {
 	own, other := newDisk(t), newDisk(t)
 	l := &fakeLock{identity: own, present: membersOf(own, other)}
-	_, err := newPeerUnlock(l).Run(t.Context(), siteWithDisks(t, other, other, own))
+	_, err := newPeerUnlock(l).Reconcile(t.Context(), siteWithDisks(t, other, other, own))
 	require.NoError(t, err)
 	require.Empty(t, l.Peers(), "the loss of the only other machine would keep this one from starting")
 }
 
 func newPeerUnlock(l Lock) *PeerUnlock {
 	return &PeerUnlock{
-		Open: func(string) (Lock, error) { return l, nil }, Changed: func() {},
-		Name: func(id roles.NodeID) string { return string(id) }, Event: func(string, string, string) {},
-		Log: slog.New(slog.DiscardHandler), Witness: noWitness,
+		Env: controllertest.Env(nil), Open: func(string) (Lock, error) { return l, nil }, Witness: &fakeWitness{},
 	}
 }
+
+type fakeWitness struct {
+	WitnessPeer
+	err error
+}
+
+func (w *fakeWitness) Peer() (WitnessPeer, error) { return w.WitnessPeer, w.err }
 
 func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
 	other, helper := newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(other)}
-	self, failed := unlock.Identity{}, error(nil)
-	n := &PeerUnlock{
-		Open: func(string) (Lock, error) { return l, nil }, Changed: func() {},
-		Name: func(roles.NodeID) string { return "n2" }, Event: func(string, string, string) {},
-		Log: slog.New(slog.DiscardHandler), WitnessMarkerPath: filepath.Join(t.TempDir(), "on-link"),
-		Witness: func() (WitnessPeer, error) { return WitnessPeer{"line", self}, failed },
-	}
+	witness, n := &fakeWitness{WitnessPeer: WitnessPeer{Spec: "line"}}, newPeerUnlock(l)
+	n.Agent = &controllertest.Agent{Names: func(roles.NodeID) string { return "n2" }}
+	n.Witness, n.WitnessMarkerPath = witness, filepath.Join(t.TempDir(), "on-link")
 	s := siteWithDisks(t, other)
 	s.State.Roles = map[roles.NodeID]roles.Role{}
 	for _, m := range s.State.Members {
 		s.State.Roles[m.ID] = roles.Master
 	}
 	run := func() {
-		_, err := n.Run(t.Context(), s)
+		_, err := n.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 	}
 	run()
 	require.Empty(t, l.Peers())
 	require.Equal(t, api.HintAddWitness, n.Hint())
 
-	s.State.Policy.Witness, self = "witness1-…@192.0.2.1:4849", helper // somewhere on the Internet
+	s.State.Policy.Witness, witness.Identity = "witness1-…@192.0.2.1:4849", helper // somewhere on the Internet
 	run()
 	require.Empty(t, l.Peers())
 	require.Equal(t, api.HintMoveWitness, n.Hint())
@@ -234,11 +231,11 @@ func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
 	require.Equal(t, &api.DiskUnlock{TPM: true, Peers: []string{"n2", "the witness"}}, n.Method())
 	require.Empty(t, n.Hint())
 
-	failed = errors.New("the disk does not answer")
-	_, err := n.Run(t.Context(), s)
-	require.ErrorIs(t, err, failed)
+	witness.err = errors.New("the disk does not answer")
+	_, err := n.Reconcile(t.Context(), s)
+	require.ErrorIs(t, err, witness.err)
 	require.Len(t, l.Peers(), 2, "it is not known whether there is a witness")
-	failed, self = nil, other
+	witness.err, witness.Identity = nil, other
 	run()
 	require.Len(t, l.Peers(), 1, "a witness that passes itself off as the other master is no second neighbour")
 }
@@ -256,8 +253,8 @@ func TestNeighbours_WitnessCannotReduceADiskToItsTPM(t *testing.T) {
 			// Each call restarts the agent.
 			run := func(witness WitnessPeer) *PeerUnlock {
 				n := newPeerUnlock(l)
-				n.WitnessMarkerPath, n.Witness = path, func() (WitnessPeer, error) { return witness, nil }
-				_, err := n.Run(t.Context(), s)
+				n.WitnessMarkerPath, n.Witness = path, &fakeWitness{WitnessPeer: witness}
+				_, err := n.Reconcile(t.Context(), s)
 				require.NoError(t, err)
 				return n
 			}
@@ -290,14 +287,14 @@ func TestNeighbours_IgnoreTheLockOfARevokedNode(t *testing.T) {
 	a, b, stolen := newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b, stolen)}
 	n, s := newPeerUnlock(l), siteWithDisks(t, a, b, stolen)
-	_, err := n.Run(t.Context(), s)
+	_, err := n.Reconcile(t.Context(), s)
 	require.NoError(t, err)
 	require.Len(t, l.answered, 3)
 
 	s.View = decisions.NewView(10, append(s.View.List(""),
 		sitetest.Record(t, roles.DiskKey("stolen"), 10, roles.Disk{SigningKey: stolen.Sign, SealingKey: stolen.Seal}),
 		sitetest.Record(t, roles.RevokedKey("stolen"), 10, roles.Revoked{}))...)
-	_, err = n.Run(t.Context(), s)
+	_, err = n.Reconcile(t.Context(), s)
 	require.NoError(t, err)
 	require.ElementsMatch(t, membersOf(a, b), l.answered)
 	require.ElementsMatch(t, ids(membersOf(a, b)), l.Peers())
@@ -310,7 +307,7 @@ func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.
 	s.View = decisions.NewView(10, append(s.View.List(""),
 		sitetest.Record(t, roles.DiskKey("former"), 10, roles.Disk{SigningKey: own.Sign, SealingKey: own.Seal}),
 		sitetest.Record(t, roles.RevokedKey("former"), 10, roles.Revoked{}))...)
-	_, err := n.Run(t.Context(), s)
+	_, err := n.Reconcile(t.Context(), s)
 	require.NoError(t, err)
 	require.Empty(t, l.Peers())
 	require.Equal(t, api.HintResetLock, n.Hint())
@@ -323,7 +320,7 @@ func TestNeighbours_NeverDependOnUnapprovedNodes(t *testing.T) {
 		for i := range s.State.Members {
 			s.State.Members[i].Approved = approved
 		}
-		_, err := newPeerUnlock(l).Run(t.Context(), s)
+		_, err := newPeerUnlock(l).Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		require.Equal(t, approved, len(l.Peers()) > 0)
 		require.ElementsMatch(t, disks, l.answered, "every member is helped")
@@ -336,7 +333,7 @@ func TestNeighbours_OfferEarlierMembersFirst(t *testing.T) {
 	for range 2 {
 		slices.Reverse(s.State.Members)
 		l.peers = nil
-		_, err := newPeerUnlock(l).Run(t.Context(), s)
+		_, err := newPeerUnlock(l).Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		require.Equal(t, disks, l.peers)
 	}
@@ -348,15 +345,13 @@ func TestNeighbours_ClaimTheLockForThisNode(t *testing.T) {
 	require.Zero(t, n.Claim())
 	for range 2 { // typing the recovery key creates a new lock
 		l.identity = newDisk(t)
-		_, err := n.Run(t.Context(), s)
+		_, err := n.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		claim := n.Claim()
 		digest := claim.ProofDigest(s.Self)
 		require.Equal(t, roles.Disk{SigningKey: l.identity.Sign, SealingKey: l.identity.Seal, Proof: digest[:]}, claim)
 	}
 }
-
-func noWitness() (WitnessPeer, error) { return WitnessPeer{}, nil }
 
 func newDisk(t *testing.T) unlock.Identity {
 	chip, err := unlock.OpenSealer(filepath.Join(t.TempDir(), "none"))

@@ -6,8 +6,11 @@ import (
 	"io/fs"
 	"os"
 	"reflect"
+	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -17,14 +20,31 @@ import (
 // KeyRecorder keeps among the decisions of the site what it takes to open this machine's disk. The other machines learn
 // whom to help, and the owner gets the recovery key from any of them when this one does not start.
 type KeyRecorder struct {
+	controller.Env
+
 	RecoveryKey string // the file, if the disk is encrypted
-	// Claim returns the public keys of the disk's lock with their proof; the zero value until the lock has been read.
-	Claim  func() roles.Disk
-	Ledger site.Proposer
+	Disk        LocalDisk
 }
 
-// Run writes the record once, and again when the disk gets another lock. What it cannot read now stays as it is.
-func (r *KeyRecorder) Run(ctx context.Context, s *site.Snapshot) (warnings []string, err error) {
+// LocalDisk is this machine's disk. *PeerUnlock implements it.
+type LocalDisk interface {
+	// Claim returns the public keys of the disk's lock with their proof. It is zero until the lock has been read, and
+	// if the disk is not encrypted.
+	Claim() roles.Disk
+	// Identity returns the same keys, even if they could not be signed.
+	Identity() unlock.Identity
+}
+
+// Info implements [controller.Controller].
+func (*KeyRecorder) Info() controller.Info {
+	return controller.Info{
+		Name: "disk-keys", Scope: controller.Member, Period: time.Minute,
+		Description: "Records the disk's public keys and its encrypted recovery key in the ledger.",
+	}
+}
+
+// Reconcile writes the record once, and again when the disk gets a new lock. Values that it cannot read are kept.
+func (r *KeyRecorder) Reconcile(ctx context.Context, s *site.Snapshot) (warnings condition.List, err error) {
 	record, _, err := roles.Read[roles.Disk](s.View, roles.DiskKey(s.Self))
 	if err != nil {
 		return nil, err
@@ -38,11 +58,10 @@ func (r *KeyRecorder) Run(ctx context.Context, s *site.Snapshot) (warnings []str
 	case before.RecoveryKey == "" && len(text) <= roles.MaxRecoveryKeySize:
 		record.Value.RecoveryKey = string(text)
 	default:
-		warnings = []string{"The site does not have this disk's recovery key. The file is too large, or differs from the " +
-			"one that this node registered. Keep a copy of " + r.RecoveryKey + " elsewhere."}
+		warnings = condition.RecoveryKeyNotStored.New("path", r.RecoveryKey).List()
 	}
 	// Signatures are randomised, so only the keys are compared.
-	if own := r.Claim(); own.SigningKey != nil && !identityOf(own).Equal(identityOf(before)) {
+	if own := r.Disk.Claim(); own.SigningKey != nil && !identityOf(own).Equal(identityOf(before)) {
 		record.Value.SigningKey, record.Value.SealingKey, record.Value.Proof = own.SigningKey, own.SealingKey, own.Proof
 	}
 	if reflect.DeepEqual(record.Value, before) {

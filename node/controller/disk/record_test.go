@@ -11,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/facts"
@@ -18,6 +20,14 @@ import (
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
+
+type fakeDisk struct{ lock unlock.Identity }
+
+func (d *fakeDisk) Identity() unlock.Identity { return d.lock }
+
+func (d *fakeDisk) Claim() roles.Disk {
+	return roles.Disk{SigningKey: d.lock.Sign, SealingKey: d.lock.Seal, Proof: []byte(rand.Text())}
+}
 
 func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
@@ -28,22 +38,17 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	store, err := facts.Open(t.TempDir(), own)
 	require.NoError(t, err)
 	factCache := site.NewFactCache(self, store, slog.New(slog.DiscardHandler))
-	var lock unlock.Identity
-	k := &KeyRecorder{
-		RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Ledger: made,
-		Claim: func() roles.Disk {
-			return roles.Disk{SigningKey: lock.Sign, SealingKey: lock.Seal, Proof: []byte(rand.Text())}
-		},
-	}
+	disk := &fakeDisk{}
+	k := &KeyRecorder{Env: controllertest.Env(made), RecoveryKey: filepath.Join(t.TempDir(), "recovery.age"), Disk: disk}
 	now := func() *site.Snapshot {
 		s, err := site.NewWatcher(self, made, factCache, nil, true).Snapshot()
 		require.NoError(t, err)
 		return s
 	}
-	var waiting []string
+	var waiting condition.List
 	stored := func() string {
 		t.Helper()
-		waiting, err = k.Run(t.Context(), now())
+		waiting, err = k.Reconcile(t.Context(), now())
 		require.NoError(t, err)
 		record, _, err := roles.Read[roles.Disk](made.View(), roles.DiskKey(sitetest.A))
 		require.NoError(t, err)
@@ -56,7 +61,7 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 	} {
 		require.NoError(t, os.WriteFile(k.RecoveryKey, []byte(step.file), 0o600))
 		require.Equal(t, step.want, stored())
-		require.Equal(t, step.file != step.want, len(waiting) > 0, "a key that the site does not have is reported")
+		require.Equal(t, step.file != step.want, waiting.Has(condition.RecoveryKeyNotStored))
 	}
 	require.Equal(t, api.RecoveryKeyInSite, RecoveryKeyLocation(now()))
 
@@ -69,7 +74,7 @@ func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
 		{"the agent starts, and has not read it yet", unlock.Identity{}, first},
 		{"somebody typed the recovery key", second, second},
 	} {
-		lock = step.read
+		disk.lock = step.read
 		require.Equal(t, "one", stored(), step.what)
 		require.NotEmpty(t, now().Disks[sitetest.A].Proof, step.what)
 		index := made.View().Index()

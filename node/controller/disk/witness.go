@@ -8,15 +8,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"reflect"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
@@ -24,31 +24,34 @@ import (
 )
 
 // Witness has the site's witness help this master to open its disk, as a neighbour does: two masters have one neighbour
-// each, and need another one. Whether the witness is on the same link is for [Peers] to find out.
+// each, and need another one. Whether the witness is on the same link is for [PeerUnlock] to find out.
 //
 // The witness has a key for each master. A master asks for its own, and any of them has the witness destroy the keys of
 // those that left the site. So no order of messages counts, and a revoked machine never gets its key back.
 type Witness struct {
+	controller.Env
+
 	// Path keeps what the witness heard last, and who it is to this machine. While the witness is away, the disk goes on to
 	// need it.
-	Path string
-	// Secret returns the one that the masters share for their witness, "" before there is one.
-	Secret func(*site.Snapshot) (string, error)
-	// Spec returns the line of the site's witness including its pass, or "" while this node does not have the pass.
-	Spec func(*site.Snapshot) (string, error)
-	// Disk is this machine's, the zero value where it is not encrypted or nobody has looked yet.
-	Disk    func() unlock.Identity
-	Name    func(roles.NodeID) string
-	Changed func()
-	Log     *slog.Logger
+	Path    string
+	Secrets WitnessSecrets
+	Disk    LocalDisk
 
-	// Only Run touches these: what it told last, when to tell it again, and why the witness did not answer.
+	// Only Reconcile uses these.
 	lastSent witnessUpdate
 	nextSync time.Time
 	lastErr  error
 
 	mu    sync.Mutex
 	state *witnessState // nil until it is read
+}
+
+// WitnessSecrets opens the secrets that masters need for the witness. Each is "" until this node has it.
+type WitnessSecrets interface {
+	// DiskSecret returns the secret from which the key for each master's disk is derived.
+	DiskSecret(*site.Snapshot) (string, error)
+	// WitnessSpec returns the address of the site's witness, including its pass.
+	WitnessSpec(*site.Snapshot) (string, error)
 }
 
 // witnessUpdate is what a master says to a witness.
@@ -74,21 +77,29 @@ const (
 	witnessTimeout = 5 * time.Second
 )
 
-// Run tells the witness what is new.
-func (w *Witness) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Witness) Info() controller.Info {
+	return controller.Info{
+		Name: "disk-witness", Scope: controller.Member, Period: time.Minute,
+		Description: "Registers a master's disk with the witness, and deletes the keys of nodes that have left.",
+	}
+}
+
+// Reconcile sends changes to the witness.
+func (w *Witness) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	role := s.State.Roles[s.Self]
-	if s.State.Policy.Witness == "" || role != roles.None && !role.IsMaster() {
+	if s.State.Policy.Witness == "" || (role != roles.None && !role.IsMaster()) {
 		return nil, w.save(witnessState{})
 	}
-	secret, err := w.Secret(s)
+	secret, err := w.Secrets.DiskSecret(s)
 	if err != nil || secret == "" {
 		return nil, err
 	}
-	spec, err := w.Spec(s)
+	spec, err := w.Secrets.WitnessSpec(s)
 	if err != nil || spec == "" {
 		return nil, err
 	}
-	update := witnessUpdate{spec: spec, secret: secret, disk: w.Disk(), departed: departedNodes(s)}
+	update := witnessUpdate{spec: spec, secret: secret, disk: w.Disk.Identity(), departed: departedNodes(s)}
 	if time.Now().Before(w.nextSync) && (w.lastErr != nil || reflect.DeepEqual(update, w.lastSent)) {
 		return w.warnings(update)
 	}
@@ -170,7 +181,7 @@ func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (s
 }
 
 // warnings is what somebody has to do when the witness does not hear of those who left.
-func (w *Witness) warnings(update witnessUpdate) ([]string, error) {
+func (w *Witness) warnings(update witnessUpdate) (condition.List, error) {
 	state, err := w.load()
 	// Disks are encrypted in all of a site, or in none. Another witness has never helped them.
 	if err != nil || w.lastErr == nil || update.disk.Validate() != nil || state.Witness != update.spec {
@@ -179,14 +190,13 @@ func (w *Witness) warnings(update witnessUpdate) ([]string, error) {
 	var pending []string
 	for _, id := range update.departed {
 		if !slices.Contains(state.Departed, id) {
-			pending = append(pending, w.Name(id))
+			pending = append(pending, string(id))
 		}
 	}
 	if pending == nil {
 		return nil, nil
 	}
-	return []string{fmt.Sprintf("the witness has not heard yet that %s left the site, and would still help to open that disk: "+
-		"switch the witness on, or delete its folder (%s)", strings.Join(pending, ", "), w.lastErr)}, nil
+	return condition.WitnessKeyRevocationPending.New("nodes", pending, "error", w.lastErr).List(), nil
 }
 
 // WitnessPeer is the site's witness as a neighbour of this machine's disk.

@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/witness"
 	"github.com/muster-edge/muster/roles"
@@ -52,16 +54,15 @@ func startWitness(t *testing.T, dir, listen string) (line string, stop func()) {
 	return line, stop
 }
 
+type fakeSecrets struct{}
+
+func (fakeSecrets) DiskSecret(*site.Snapshot) (string, error)    { return "the masters'", nil }
+func (fakeSecrets) WitnessSpec(s *site.Snapshot) (string, error) { return s.State.Policy.Witness, nil }
+
 func newMasterWithWitness(t *testing.T) *Witness {
-	disk := newDisk(t)
 	return &Witness{
-		Path:    filepath.Join(t.TempDir(), "disk-witness.json"),
-		Secret:  func(*site.Snapshot) (string, error) { return "the masters'", nil },
-		Spec:    func(s *site.Snapshot) (string, error) { return s.State.Policy.Witness, nil },
-		Disk:    func() unlock.Identity { return disk },
-		Name:    func(id roles.NodeID) string { return string(id) },
-		Changed: func() {},
-		Log:     slog.New(slog.DiscardHandler),
+		Env: controllertest.Env(nil), Path: filepath.Join(t.TempDir(), "disk-witness.json"),
+		Secrets: fakeSecrets{}, Disk: &fakeDisk{newDisk(t)},
 	}
 }
 
@@ -78,10 +79,10 @@ func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snap
 }
 
 // runOnce has a master look at its site an hour later, and returns who the witness is to it.
-func (w *Witness) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waiting []string) {
+func (w *Witness) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waiting condition.List) {
 	t.Helper()
 	w.nextSync = time.Time{}
-	waiting, err := w.Run(t.Context(), s)
+	waiting, err := w.Reconcile(t.Context(), s)
 	require.NoError(t, err)
 	helper, err := w.Peer()
 	require.NoError(t, err)
@@ -127,8 +128,8 @@ func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
 		require.Empty(t, waiting, "who keeps the third vote says that it is away")
 		still, waiting = w.runOnce(t, twoMasters("n1", line, "n2"))
 		require.Equal(t, self, still)
-		require.Len(t, waiting, 1)
-		require.Contains(t, waiting[0], "has not heard yet that n2 left the site")
+		require.Equal(t, []condition.Code{condition.WitnessKeyRevocationPending}, waiting.Codes())
+		require.Equal(t, "n2", waiting[0].Args["nodes"])
 	}
 	_, _ = startWitness(t, dir, spec.Address)
 	_, waiting := restarted.runOnce(t, twoMasters("n1", line, "n2"))
@@ -169,11 +170,11 @@ func TestAWitnessIsToldNothingTwiceAnHour(t *testing.T) {
 	_, _ = w.runOnce(t, twoMasters("n1", line))
 	stop()
 	for range 3 { // whenever something changes in the site
-		_, err := w.Run(t.Context(), twoMasters("n1", line))
+		_, err := w.Reconcile(t.Context(), twoMasters("n1", line))
 		require.NoError(t, err)
 		require.NoError(t, w.lastErr)
 	}
-	_, err := w.Run(t.Context(), twoMasters("n1", line, "n2"))
+	_, err := w.Reconcile(t.Context(), twoMasters("n1", line, "n2"))
 	require.NoError(t, err)
 	require.Error(t, w.lastErr, "it hears at once who left")
 }

@@ -124,20 +124,12 @@ func (r *fixture) start() {
 	r.runDir, r.rebooting = r.t.TempDir(), false
 	log, nothing := slog.New(slog.DiscardHandler), func() {}
 	event := func(string, string, string) {}
-	reboot := func(context.Context) error { return r.step(func() { r.rebooting = true }) }
-	r.assessor = assessment.NewBootAssessor(assessment.BootConfig{
-		Slots: r, StateDir: r.dir, RunDir: r.runDir, Deadline: time.Minute, MaxTries: 2, Reboot: reboot,
-		Observe: func(context.Context) assessment.Observation {
-			if r.broken[r.boot.Image] {
-				return assessment.Observation{StateError: "the image is broken"}
-			}
-			if r.down {
-				return assessment.Observation{Member: true, Kubernetes: true, Role: roles.Master, Masters: 1, Connected: true}
-			}
-			return assessment.Observation{}
-		},
-		Warn: func(string) {}, Event: event, Changed: nothing, Log: log,
+	var err error
+	r.assessor, err = assessment.NewBootAssessor(assessment.BootConfig{
+		Env: controllertest.Env(nil), Slots: r, StateDir: r.dir, RunDir: r.runDir, Deadline: time.Minute, MaxTries: 2,
+		Node: r, Host: r,
 	})
+	require.NoError(r.t, err)
 	inventory := r.assessor.Inventory()
 	env := controllertest.Env(nil)
 	r.fetch = &Fetcher{
@@ -148,10 +140,22 @@ func (r *fixture) start() {
 		Assessor: r.assessor, Inventory: inventory, Slots: r,
 		StateDir: r.dir, RunDir: r.runDir, Ledger: r, Fetch: r.fetch, Event: event,
 		Sequence: restart.Sequence{
-			RunHook: func(context.Context) error { return nil }, Pods: noPods{}, Leadership: r.ledger, Restart: reboot,
+			RunHook: func(context.Context) error { return nil }, Pods: noPods{}, Leadership: r.ledger, Restart: r.Reboot,
 		},
 		Changed: nothing, Log: log,
 	}
+}
+
+func (r *fixture) Reboot(context.Context) error { return r.step(func() { r.rebooting = true }) }
+
+func (r *fixture) Observe(context.Context) assessment.Observation {
+	if r.broken[r.boot.Image] {
+		return assessment.Observation{StateError: condition.LedgerRecordUnreadable.New("error", "the image is broken")}
+	}
+	if r.down {
+		return assessment.Observation{Member: true, Kubernetes: true, Role: roles.Master, Masters: 1, Connected: true}
+	}
+	return assessment.Observation{}
 }
 
 // step is an effect outside of the agent, the last one when the power fails.
@@ -287,7 +291,7 @@ func (r *fixture) advance() {
 		require.NoError(r.t, err)
 	}
 	for _, run := range []func() error{
-		func() error { _, err := r.assessor.Run(r.t.Context()); return err },
+		func() error { _, err := r.assessor.Reconcile(r.t.Context(), nil); return err },
 		func() error { _, err := r.fetch.Reconcile(r.t.Context(), s); return err },
 		func() error { _, err := r.rollout.Run(r.t.Context(), s); return err },
 	} {

@@ -21,15 +21,6 @@ func Agent(ctx context.Context) error {
 	return nil
 }
 
-// ReconcileStage runs stage reconcile as its timer does, and waits for the end. A run that goes on already may be of another
-// configuration, and ends.
-func ReconcileStage(ctx context.Context) error {
-	if _, err := host.Systemctl(ctx, "restart", "cos-setup-reconcile.service"); err != nil {
-		return fmt.Errorf("run stage reconcile: %w", err)
-	}
-	return nil
-}
-
 // PowerOff switches the machine off, and ends what runs on it in order.
 func PowerOff(ctx context.Context) error { return shutdown(ctx, "poweroff") }
 

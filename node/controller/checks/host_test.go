@@ -1,0 +1,33 @@
+package checks
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+)
+
+// fakeHost is a machine with 906 MiB of memory.
+type fakeHost struct {
+	latency time.Duration
+	free    uint64
+	log     string
+	booted  time.Time
+	err     error
+}
+
+func (h *fakeHost) SyncLatency(string) (time.Duration, error) { return h.latency, h.err }
+func (h *fakeHost) Memory() (total, free uint64)              { return 906 << 20, h.free }
+func (h *fakeHost) KernelLog() ([]byte, error)                { return []byte(h.log), h.err }
+func (h *fakeHost) Uptime() (time.Duration, error)            { return time.Since(h.booted), nil }
+
+func reconcile(t *testing.T, c controller.Controller, s *site.Snapshot) condition.List {
+	t.Helper()
+	conditions, err := c.Reconcile(t.Context(), s)
+	require.NoError(t, err)
+	return conditions
+}
