@@ -47,8 +47,8 @@ func (a *Agent) checkConfig(ctx context.Context, c *config.Config, master bool) 
 	if master {
 		role, args = k3s.Server, c.K3s.Args
 	}
-	if refusal := k3s.CheckArgs(ctx, "", role, args); refusal != "" {
-		return "the K3s of this machine refuses its arguments: " + sanitize.Line(refusal)
+	if err := k3s.CheckArgs(ctx, "", role, args); err != nil {
+		return "the K3s of this machine refuses its arguments: " + sanitize.Line(err.Error())
 	}
 	return ""
 }

@@ -22,8 +22,8 @@ func (n NodeVersion) CheckK3sUpgrade(version string, others []NodeVersion) strin
 		if release.IsOlder(version, n.K3s) {
 			return fmt.Sprintf("this master runs K3s %s, and %s may not read its data", n.K3s, version)
 		}
-		if reason := release.CheckVersionSkew(n.K3s, version); reason != "" {
-			return reason
+		if err := release.CheckVersionSkew(n.K3s, version); err != nil {
+			return err.Error()
 		}
 	}
 	for _, o := range others {

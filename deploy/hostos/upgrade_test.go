@@ -15,7 +15,7 @@ func TestANodeTakesNoK3sThatItsSiteCannotHaveYet(t *testing.T) {
 	}{
 		{master, "v1.35.4+k3s1", ""},
 		{master, "v1.36.3+k3s1", ""},
-		{master, "v1.37.1+k3s1", "leaves out no minor version"},
+		{master, "v1.37.1+k3s1", "skips a minor version"},
 		{master, "v1.35.1+k3s1", "may not read its data"},
 		{NodeVersion{"m1", "v1.36.3+k3s1", true}, "v1.37.1+k3s1", "m2, a master, runs K3s v1.35.2+k3s1: renew it there first"},
 		{worker, "v1.35.4+k3s1", ""},

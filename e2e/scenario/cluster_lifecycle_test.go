@@ -96,7 +96,7 @@ func TestLongAnOperatorReplacesRemovesAndRevokesNodesOfACluster(t *testing.T) {
 	require.Contains(t, s.requireExit(4, via, "muster", "node", "revoke", before[gone].Hostname, "--yes"),
 		"takes it out of etcd first")
 	s.run(via, "muster", "node", "remove", before[gone].Hostname, "--yes")
-	s.waitWhy(shortTimeout, gone, "removed from the site")
+	s.waitCondition(shortTimeout, gone, condition.NodeRemoved)
 	s.waitRows(replaceTimeout, "the former master is one again",
 		func(row lab.NodeStatus) bool { return row.Role == "master/ha" && row.Ready }, old)
 	s.waitEtcdMembers(shortTimeout, s.others(gone)...)
@@ -170,14 +170,14 @@ func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
 	}
 
 	change(lease, other)
-	s.waitWhy(shortTimeout, moved, lease.String(), other.String(), "muster node replace "+hostname)
+	s.waitCondition(shortTimeout, moved, condition.MasterAddressChanged, lease.String(), other.String(), "muster node replace "+hostname)
 	s.createConfigMap("meanwhile") // the others go on
 	change(other, lease)
 	s.waitReady(readyTimeout)
 	s.waitKubeReady(readyTimeout)
 
 	change(lease, other)
-	s.waitWhy(shortTimeout, moved, "muster node replace "+hostname)
+	s.waitCondition(shortTimeout, moved, condition.MasterAddressChanged, "muster node replace "+hostname)
 	s.run(via, "muster", "node", "replace", hostname, "--yes", "--timeout", "0")
 	s.waitRows(replaceTimeout, "it works where it is",
 		func(row lab.NodeStatus) bool { return row.Role == "worker" && row.Ready }, moved)

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Before anybody has a role there is a coordinator for a moment only, so these
@@ -92,7 +94,7 @@ func TestLongAMasterWithTheCAAndNoDataWaitsForTheCluster(t *testing.T) {
 	require.NoError(t, s.Kill(t.Context(), s.names()...))
 	require.False(t, s.hasEtcdLog(joiner))
 	require.NoError(t, s.Start(t.Context(), s.others(init)...))
-	s.waitWhy(shortTimeout, joiner, "waiting for a master whose API server answers, to join its cluster")
+	s.waitCondition(shortTimeout, joiner, condition.APIServerPending)
 	require.NoError(t, s.Start(t.Context(), init))
 	outcome := s.waitConverged(readyTimeout, 3, true)
 	require.Len(t, s.etcdMemberIDs(s.nodeWith(outcome.Epoch.Init)), 3)

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 	"gopkg.in/yaml.v3"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
 )
@@ -109,8 +110,7 @@ func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 	first := ""
 	s.eventually(readyTimeout, "one master tries the new arguments", func() error {
 		for name, row := range s.rows() {
-			if why, err := s.Why(t.Context(), name); err == nil && !row.Ready &&
-				strings.Contains(why, "K3s is not running") {
+			if all, err := s.conditions(name); err == nil && !row.Ready && all.Has(condition.K3sNotRunning) {
 				first = name
 				return nil
 			}
@@ -132,7 +132,7 @@ func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 	s.configure("--debug=perhaps")
 	require.NoError(t, s.Restart(t.Context()))
 	for _, name := range s.names() {
-		s.waitWhy(readyTimeout, name, "K3s is not running")
+		s.waitCondition(readyTimeout, name, condition.K3sNotRunning)
 	}
 	s.applyArgs("--node-label=edge.test/color=blue")
 	s.waitAllK3sArg("blue")

@@ -41,7 +41,7 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 		return err
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	t.Log(s.waitWhy(shortTimeout, "n1", "muster node approve"))
+	t.Log(s.waitCondition(shortTimeout, "n1", condition.BackupNodeUnapproved))
 	require.Contains(t, s.run("n1", "muster", "nodes"), "worker,unapproved")
 	s.approve("n1", "n2")
 	s.waitFaultTolerance("n1", eitherMayFail)
@@ -100,7 +100,7 @@ func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 	require.NoError(t, s.Kill(t.Context(), "n1"))
 	require.NoError(t, s.Start(t.Context(), "n2"))
 
-	s.waitWhy(readyTimeout, "n2", "has written to Kubernetes alone", "`muster ledger recover`")
+	s.waitCondition(readyTimeout, "n2", condition.EtcdBehindOfflineMaster)
 	out := s.run("n2", "muster", "ledger", "recover")
 	require.Contains(t, out, "which had everything until "+months.Local().Format(time.DateTime))
 	before = w.count()

@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -218,7 +219,7 @@ func TestLongWithDynamicRolesOffALostMasterIsOnlyReportedUntilAnOperatorAsks(t *
 	require.Equal(t, "done", removed.State)
 	require.NotContains(t, s.run(via, "muster", "nodes"), before[lost].Hostname)
 	require.NoError(t, s.Start(t.Context(), lost))
-	s.waitWhy(shortTimeout, lost, "removed from the site")
+	s.waitCondition(shortTimeout, lost, condition.NodeRemoved)
 }
 
 // The coordinator itself leaves: it hands over first, and nothing is lost.
@@ -232,7 +233,7 @@ func TestTheCoordinatorLeavesOnRequest(t *testing.T) {
 	worker := s.byRole()["worker"][0]
 	leaver := s.coordinator()
 	require.Contains(t, s.run(leaver, "muster", "node", "leave", "--yes"), "leave, done")
-	s.waitWhy(shortTimeout, leaver, "removed from the site")
+	s.waitCondition(shortTimeout, leaver, condition.NodeRemoved)
 	s.waitRows(shortTimeout, "the worker took its place",
 		func(row lab.NodeStatus) bool { return row.Role.IsMaster() && row.Ready }, worker)
 	s.eventually(shortTimeout, "three voters without it", func() error {

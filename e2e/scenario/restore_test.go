@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -227,7 +228,7 @@ func TestLongADamagedDatastoreMendsItself(t *testing.T) {
 
 	s.corruptEtcd("member/snap/db", 0, masters...)
 	command := "muster cluster restore " + snapshot.Name + " --yes"
-	s.waitWhy(readyTimeout, masters[0], "the datastore is damaged", command)
+	s.waitCondition(readyTimeout, masters[0], condition.DatastoreCorruptRestorable, command)
 	s.run(masters[0], strings.Fields(command)...)
 	s.waitReady(readyTimeout)
 	s.waitConfigMapExists("before")

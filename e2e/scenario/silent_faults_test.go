@@ -1,13 +1,13 @@
 package scenario
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // detectionTimeout is for a trial of what pods do to come, twice where it fails, and for what it finds to be said.
@@ -17,8 +17,9 @@ const detectionTimeout = 4 * time.Minute
 type silentFault struct {
 	name           string
 	inject, repair func(*testSite)
-	node           string // the node that says so
-	message        string
+	node           string // the node that reports it
+	code           condition.Code
+	arg            string // a part of the condition's arguments
 }
 
 func runStep(node string, args ...string) func(*testSite) {
@@ -78,25 +79,32 @@ func TestLongWhatLooksWellAndIsNotIsSaidWithTheWayOut(t *testing.T) {
 	for _, round := range [][]silentFault{{
 		{
 			"the firewall was flushed", runStep(one, "iptables", "-t", "nat", "-F"),
-			runStep(one, "systemctl", "restart", "k3s-agent"), one, "the firewall rules of kube-proxy are gone",
+			runStep(one, "systemctl", "restart", "k3s-agent"), one,
+			condition.KubeProxyRulesMissing, "k3s-agent",
 		},
 		{
 			"the kernel forwards nothing", runStep(two, "sysctl", "-w", "net.ipv4.ip_forward=0"),
-			runStep(two, "sysctl", "-w", "net.ipv4.ip_forward=1"), two, "it forwards no packets",
+			runStep(two, "sysctl", "-w", "net.ipv4.ip_forward=1"), two,
+			condition.IPForwardingDisabled, "",
 		},
 		{
 			"a webhook keeps pods away", func(s *testSite) {
 				unreachableWebhook("pods", "", "pods")(s)
 				kubectlStep("create", "deployment", "late", "--image=muster.test/pod:1")(s)
 			},
-			kubectlStep("delete", "validatingwebhookconfiguration", "pods"), master, "no pod can be made in namespace default",
+			kubectlStep("delete", "validatingwebhookconfiguration", "pods"), master,
+			condition.PodAdmissionFailed, "default",
 		},
 	}, {
 		{
 			"the routes of pods are gone", runStep(one, "ip", "route", "flush", "dev", "flannel.1"),
-			runStep(one, "systemctl", "restart", "k3s-agent"), one, "pods on this machine do not reach those on",
+			runStep(one, "systemctl", "restart", "k3s-agent"), one,
+			condition.PodNetworkUnreachable, "k3s-agent",
 		},
-		{"a node is cordoned", kubectlStep("cordon", hostname), kubectlStep("uncordon", hostname), two, "somebody cordoned it"},
+		{
+			"a node is cordoned", kubectlStep("cordon", hostname), kubectlStep("uncordon", hostname), two,
+			condition.KubeNodeCordoned, hostname,
+		},
 		{
 			"a machine has no address left for pods", func(s *testSite) {
 				s.run(two, "sh", "-c", exhaustPodIPsScript)
@@ -104,53 +112,50 @@ func TestLongWhatLooksWellAndIsNotIsSaidWithTheWayOut(t *testing.T) {
 					fmt.Sprintf(`{"spec": {"nodeName": %q}}`, hostname), "--", "serve")(s)
 			},
 			func(s *testSite) { require.NoError(s.t, s.Restart(s.t.Context(), two)) }, master,
-			"pods do not start on " + hostname,
+			condition.PodAddressesExhausted, hostname,
 		},
 	}, {
 		{
 			"CoreDNS does not run", kubectlStep("scale", "-n", "kube-system", coreDNS, "--replicas=0"),
 			kubectlStep("scale", "-n", "kube-system", coreDNS, "--replicas=1"), one,
-			"no pod of the Service kube-system/kube-dns is ready",
+			condition.ClusterDNSNotReady, "kube-system/kube-dns",
 		},
 		{
 			"a card loses each tenth large packet", func(s *testSite) {
 				s.run(two, append([]string{"iptables", "-t", "mangle", "-A"}, lossRule...)...)
 				s.startPing(two, assignments[one].Address, "-s", "1300")
 			},
-			runStep(two, append([]string{"iptables", "-t", "mangle", "-D"}, lossRule...)...), two, "loses some large packets",
+			runStep(two, append([]string{"iptables", "-t", "mangle", "-D"}, lossRule...)...), two,
+			condition.PathPacketLoss, "",
 		},
 	}, {
 		{
 			"a webhook keeps all writes away", unreachableWebhook("all", "*", "*"),
-			kubectlStep("delete", "validatingwebhookconfiguration", "all"), one, `failed calling webhook "all.example.com"`,
+			kubectlStep("delete", "validatingwebhookconfiguration", "all"), one,
+			condition.AdmissionWebhookFailed, "all.example.com",
 		},
 	}, {
 		{
 			"K3s hangs", runStep(one, "sh", "-c", "kill -STOP $(cat /run/k3s-agent.service.pid)"),
-			runStep(one, "systemctl", "restart", "k3s-agent"), one, "K3s hangs",
+			runStep(one, "systemctl", "restart", "k3s-agent"), one, condition.K3sUnresponsive, "k3s-agent",
 		},
 		{
 			"two machines have one address", runStep(two, "ip", "address", "add", lan.String()+"/16", "dev", "eth0"),
-			runStep(two, "ip", "address", "del", lan.String()+"/16", "dev", "eth0"), two, "also uses the address " + lan.String() + ",",
+			runStep(two, "ip", "address", "del", lan.String()+"/16", "dev", "eth0"), two,
+			condition.DuplicateAddress, lan.String() + ",",
 		},
 	}} {
 		for _, fault := range round {
 			fault.inject(s)
 		}
 		for _, fault := range round {
-			t.Logf("%s: %s", fault.name, s.waitWhy(detectionTimeout, fault.node, fault.message))
+			t.Logf("%s: %s", fault.name, s.waitCondition(detectionTimeout, fault.node, fault.code, fault.arg))
 		}
 		for _, fault := range round {
 			fault.repair(s)
 		}
 		for _, fault := range round {
-			s.eventually(detectionTimeout, "nobody says any more that "+fault.name, func() error {
-				why, err := s.Why(t.Context(), fault.node)
-				if err == nil && strings.Contains(why, fault.message) {
-					err = errors.New(why)
-				}
-				return err
-			})
+			s.waitNoCondition(detectionTimeout, fault.node, fault.code)
 		}
 		s.waitReady(readyTimeout)
 		s.waitPodConnectivity()

@@ -119,7 +119,7 @@ func (l *lastStart) restartReason(wanted startConfig) condition.Condition {
 	versionChanged := l.version != "" && l.version != wanted.version
 	isAgent := wanted.agentTokenHash == "" // a server has data, which not every version can read
 	isSupportedUpgrade := release.IsOlder(l.version, wanted.version) &&
-		release.CheckVersionSkew(l.version, wanted.version) == ""
+		release.CheckVersionSkew(l.version, wanted.version) == nil
 	switch {
 	case versionChanged && (isAgent || isSupportedUpgrade):
 		return condition.K3sVersionChanged.New("version", wanted.version)

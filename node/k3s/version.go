@@ -2,6 +2,7 @@ package k3s
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"slices"
@@ -54,17 +55,17 @@ func probeArguments(role Role, words []string) []string {
 	return append(args, "--"+undefinedFlag)
 }
 
-// CheckArgs returns what the K3s in a system's tree says of arguments that it does not take, such as "flag provided but
-// not defined: -kublet-arg". It is empty when K3s takes them, and where there is none. It executes K3s, so it is for a
-// configuration that this node is about to use, not for an untrusted file.
-func CheckArgs(ctx context.Context, root string, role Role, args []string) string {
+// CheckArgs returns the error with which the K3s under root rejects these arguments, such as "flag provided but not
+// defined: -kublet-arg". It returns nil if there is no K3s. It executes K3s, so it is for a configuration that this
+// node is about to use, not for an untrusted file.
+func CheckArgs(ctx context.Context, root string, role Role, args []string) error {
 	words, err := flags.SplitArgs(args)
 	if err != nil || len(words) == 0 {
-		return ""
+		return nil
 	}
 	path, err := release.NewFinder(release.Source{}, "", root, nil, nil).Find(ctx)
 	if err != nil {
-		return ""
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, argsProbeTimeout)
 	defer cancel()
@@ -74,7 +75,7 @@ func CheckArgs(ctx context.Context, root string, role Role, args []string) strin
 	line, _, _ := strings.Cut(string(output), "\n")
 	message, rejected := strings.CutPrefix(line, upstream.UsageError)
 	if !rejected || strings.Contains(message, undefinedFlag) {
-		return ""
+		return nil
 	}
-	return strings.TrimSpace(message)
+	return errors.New(strings.TrimSpace(message))
 }

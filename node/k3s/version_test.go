@@ -22,10 +22,10 @@ func TestTheVersionInATree(t *testing.T) {
 
 func TestTheK3sOfAMachineJudgesArguments(t *testing.T) {
 	m := newMachine(t)
-	require.Equal(t, "flag provided but not defined: -kublet-arg",
-		CheckArgs(t.Context(), m.root, Server, []string{"--disable traefik", "--kublet-arg=v=1"}))
-	require.Empty(t, CheckArgs(t.Context(), m.root, Agent, []string{"--kubelet-arg=v=1"}))
-	require.Empty(t, CheckArgs(t.Context(), t.TempDir(), Server, []string{"--kublet-arg=v=1"}))
+	require.EqualError(t, CheckArgs(t.Context(), m.root, Server, []string{"--disable traefik", "--kublet-arg=v=1"}),
+		"flag provided but not defined: -kublet-arg")
+	require.NoError(t, CheckArgs(t.Context(), m.root, Agent, []string{"--kubelet-arg=v=1"}))
+	require.NoError(t, CheckArgs(t.Context(), t.TempDir(), Server, []string{"--kublet-arg=v=1"}))
 }
 
 // K3s parses its arguments with urfave/cli, and so with package flag. It runs only if that succeeds.

@@ -124,7 +124,7 @@ func (s Stager) Arm(ctx context.Context, o upgrade.Options, r Reporter) (upgrade
 // checkK3sSkew makes the upgrade o compare the image's K3s version with the running one. Afterwards, warn reports
 // a version that has to run in between.
 func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter) (warn func()) {
-	skew := ""
+	var skew error
 	if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery && !o.Recovery {
 		before := o.Inspect
 		o.Inspect = func(root string) {
@@ -138,8 +138,8 @@ func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter
 		}
 	}
 	return func() {
-		if skew != "" {
-			r.Warn(skew + " (`muster upgrade --source …` replaces this one)")
+		if skew != nil {
+			r.Warn(skew.Error() + " (`muster upgrade --source …` replaces this one)")
 		}
 	}
 }

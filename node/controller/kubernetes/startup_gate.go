@@ -1,8 +1,6 @@
 package kubernetes
 
 import (
-	"cmp"
-	"strings"
 	"sync"
 	"time"
 
@@ -10,7 +8,6 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
-	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -68,8 +65,3 @@ func (g *StartupGate) BlockedReason(s *site.Snapshot) condition.Condition {
 // isCaughtUp tells whether another node has said that this copy lacks nothing. A voter that merely hears its coordinator
 // has not caught up yet, and may find that it was replaced.
 func isCaughtUp(s ledger.Status) bool { return s.HasQuorum && s.Lag == 0 && s.Upstream != "" }
-
-// MasterNames names the masters in a sentence.
-func MasterNames(state roles.State, name func(roles.NodeID) string) string {
-	return cmp.Or(strings.Join(roles.SortedNames(state.Masters(), name), ", "), "none is known")
-}

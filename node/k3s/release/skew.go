@@ -75,21 +75,23 @@ func (s etcdStep) skippedBy(from, to release) bool {
 	return takesStep && (!found || from.before(ready))
 }
 
-// CheckVersionSkew says what has to run between two versions of K3s, in a sentence, and "" if nothing.
-func CheckVersionSkew(from, to string) string {
-	a, known := parseRelease(from)
-	b, also := parseRelease(to)
-	if !known || !also {
-		return ""
+// CheckVersionSkew returns an error if another version of K3s has to run between these two.
+func CheckVersionSkew(from, to string) error {
+	a, knownFrom := parseRelease(from)
+	b, knownTo := parseRelease(to)
+	if !knownFrom || !knownTo {
+		return nil
 	}
 	if b.minor > a.minor+1 {
-		return fmt.Sprintf("K3s goes from %s to %s, and Kubernetes leaves out no minor version: first K3s v1.%d on all machines", from, to, a.minor+1)
+		return fmt.Errorf("K3s %s to %s skips a minor version of Kubernetes: upgrade all machines to K3s v1.%d first",
+			from, to, a.minor+1)
 	}
 	for _, step := range etcdSteps {
 		if step.skippedBy(a, b) {
-			return fmt.Sprintf("K3s goes from %s to %s, which takes etcd to %s, and etcd %s has to run before: where there are several masters, first K3s %s on all of them",
+			return fmt.Errorf("K3s %s to %s upgrades etcd to %s, which requires etcd %s: "+
+				"if there are several masters, upgrade all of them to K3s %s first",
 				from, to, step.version, step.requires, step.via)
 		}
 	}
-	return ""
+	return nil
 }

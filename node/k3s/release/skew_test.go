@@ -7,9 +7,9 @@ import (
 )
 
 func TestWhatHasToRunBetweenTwoVersionsIsSaid(t *testing.T) {
-	const minor, etcd = "leaves out no minor version", "etcd 3.5.26 has to run before"
+	const minor, etcd = "skips a minor version", "etcd 3.5.26"
 	for _, c := range []struct{ from, to, says string }{
-		{"v1.32.5+k3s1", "v1.34.1+k3s1", "first K3s v1.33 on all machines"},
+		{"v1.32.5+k3s1", "v1.34.1+k3s1", "K3s v1.33 first"},
 		{"v1.30.5+k3s1", "v1.36.3+k3s1", minor},
 		{"v1.33.5+k3s1", "v1.34.1+k3s1", etcd},
 		{"v1.33.7+k3s1", "v1.34.1+k3s1", etcd},
@@ -22,8 +22,8 @@ func TestWhatHasToRunBetweenTwoVersionsIsSaid(t *testing.T) {
 		{"v1.34.1+k3s1", "v1.35.0-rc1+k3s1", ""},
 		{"v1.34.1+k3s1", "v1.33.1+k3s1", ""},
 		{"v1.36.3+k3s1", "v1.36.3+k3s1", ""},
-		{"v1.36.0+k3s1", "v1.37.0+k3s1", "etcd 3.6.11 has to run before"},
-		{"v1.36.1+k3s1", "v1.37.1+k3s1", "first K3s v1.36.2+k3s1"},
+		{"v1.36.0+k3s1", "v1.37.0+k3s1", "etcd 3.6.11"},
+		{"v1.36.1+k3s1", "v1.37.1+k3s1", "K3s v1.36.2+k3s1 first"},
 		{"v1.36.2+k3s1", "v1.37.0+k3s1", ""},
 		{"v1.36.0+k3s1", "v1.36.4+k3s1", ""},
 		{"v1.37.0+k3s1", "v1.38.0+k3s1", ""},
@@ -31,9 +31,9 @@ func TestWhatHasToRunBetweenTwoVersionsIsSaid(t *testing.T) {
 		{"v1.30.1+k3s1", "dev", ""},
 	} {
 		if c.says == "" {
-			require.Empty(t, CheckVersionSkew(c.from, c.to), "%s to %s", c.from, c.to)
+			require.NoError(t, CheckVersionSkew(c.from, c.to), "%s to %s", c.from, c.to)
 		} else {
-			require.Contains(t, CheckVersionSkew(c.from, c.to), c.says)
+			require.ErrorContains(t, CheckVersionSkew(c.from, c.to), c.says)
 		}
 	}
 }

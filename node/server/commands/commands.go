@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -12,7 +13,6 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/controller"
-	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
@@ -134,7 +134,7 @@ func (c *Commands) requireMaster(action string) (*site.Snapshot, error) {
 	}
 	if role := s.State.Roles[s.Self]; !role.IsMaster() {
 		return nil, fmt.Errorf("%w: %s: only a master may, this node is a %s; ask one of the masters %s",
-			api.ErrRefused, action, cmp.Or(string(role), "node without a role"), kubernetes.MasterNames(s.State, c.NodeName))
+			api.ErrRefused, action, cmp.Or(string(role), "node without a role"), c.masterNames(s.State))
 	}
 	return s, nil
 }
@@ -168,4 +168,9 @@ func wrapLedgerError(err error) error {
 		return fmt.Errorf("%w; it may still be decided: look at `muster ledger get` before you ask again", err)
 	}
 	return err
+}
+
+// masterNames lists the masters for an error message.
+func (c *Commands) masterNames(state roles.State) string {
+	return cmp.Or(strings.Join(roles.SortedNames(state.Masters(), c.NodeName), ", "), "none is known")
 }

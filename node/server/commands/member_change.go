@@ -82,7 +82,7 @@ func (c *Commands) resolveSubject(s *site.Snapshot, req api.ChangeRequest) (role
 	// It may have been one when it was asked, and have given its own place on.
 	if role := s.State.Roles[s.Self]; req.SinceGeneration == nil && !role.IsMaster() {
 		return "", fmt.Errorf("%w: this node is no master; ask on one of the masters %s",
-			api.ErrRefused, kubernetes.MasterNames(s.State, c.NodeName))
+			api.ErrRefused, c.masterNames(s.State))
 	}
 	found, err := findNode(s, req.Node, c.peerName)
 	return site.NodeID(found), err
