@@ -13,6 +13,10 @@ var (
 		Message: "This node has or must reach the address {address}, but K3s uses {range} for itself ({flag}).",
 		Remedy:  "Give that machine another address. A site keeps the {flag} in k3s.args with which it was founded.",
 	})
+	KubernetesRangeBlocksK3s = define(Definition{
+		Code: "KubernetesRangeBlocksK3s", Severity: Error,
+		Message: "K3s is not started, because its range {range} would make the address {address} unreachable.",
+	})
 	DHCPPending = define(Definition{
 		Code: "DHCPPending", Severity: Pending,
 		Message: "{interface} has no address. In {remaining} this node falls back to its previous address {address}.",

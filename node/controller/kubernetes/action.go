@@ -107,8 +107,9 @@ func nextAction(s dataState) action {
 		return s.stopIfForbidden(role, reason)
 	}
 	switch {
-	case !s.networkConflict.IsZero() && !s.hasDatastore: // one that has a cluster says so and goes on
-		return action{waiting: s.networkConflict}
+	case !s.networkConflict.IsZero() && !s.hasDatastore: // with a datastore, the conflict is only a warning
+		args := s.networkConflict.Args
+		return action{waiting: condition.KubernetesRangeBlocksK3s.New("range", args["range"], "address", args["address"])}
 	case !s.specPending.IsZero():
 		return action{waiting: s.specPending}
 	}

@@ -64,7 +64,10 @@ func TestFates(t *testing.T) {
 		{"a master joins the cluster", nil},
 		{"it starts again after a power cut", all(ran)},
 		{"its K3s runs, and is looked at again", all(running)},
-		{"a network of Kubernetes would cut it off", all(func(c *dataState) { c.networkConflict = condition.Condition{Code: "RangeConflict"} })},
+		{"a network of Kubernetes would cut it off", all(func(c *dataState) {
+			c.networkConflict = condition.KubernetesRangeConflict.New(
+				"address", "10.42.0.11", "range", "10.42.0.0/16", "flag", "--cluster-cidr")
+		})},
 		{"it has not heard yet whether it is still what it was", all(ran, func(c *dataState) { c.blockedReason = condition.Condition{Code: condition.RoleUnconfirmed} })},
 		{"no token is sealed to it yet", all(func(c *dataState) { c.specPending = tokenPending })},
 

@@ -105,8 +105,8 @@ func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 	left := dhcpTimeout - time.Since(f.unaddressedSince)
 	for _, x := range unaddressed {
 		if left > 0 {
-			conditions = append(conditions,
-				condition.DHCPPending.New("interface", x.Link, "address", x.Prefix.Addr(), "remaining", left.Round(time.Second)))
+			conditions = append(conditions, condition.DHCPPending.New(
+				"interface", x.Link, "address", x.Prefix.Addr(), "remaining", left.Round(time.Second)))
 			continue
 		}
 		taken, restoreErr := f.restore(ctx, x)
@@ -140,7 +140,8 @@ func (f *DHCPFallback) releaseRestored(ctx context.Context, current, assigned []
 			release, reason = holder != nil, "it is another machine's now"
 		}
 		if !release {
-			conditions = append(conditions, condition.DHCPFallbackActive.New("interface", x.Link, "address", x.Prefix.Addr()))
+			conditions = append(conditions,
+				condition.DHCPFallbackActive.New("interface", x.Link, "address", x.Prefix.Addr()))
 			continue
 		}
 		if err := iface.Release(x); err != nil {

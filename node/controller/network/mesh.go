@@ -67,7 +67,8 @@ func (m *Mesh) apply(self roles.NodeID, config vpn.Config) (problems condition.L
 			return nil, err
 		}
 	}
-	config.Peers, problems = dropDuplicateKeys(config.Peers, previous, vpn.Peer{ID: string(self), PublicKey: m.publicKey})
+	own := vpn.Peer{ID: string(self), PublicKey: m.publicKey}
+	config.Peers, problems = dropDuplicateKeys(config.Peers, previous, own)
 	if err := m.applied.ensure(config, m.device.Apply); err != nil {
 		return problems, err
 	}
