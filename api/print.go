@@ -304,13 +304,13 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 		b.line("This node is now the master. It was a worker, so the other nodes follow it only after you confirm the")
 		b.line("recovery. Run one of these:\n")
 		b.line("  On an admin's laptop:\n    muster --site SITE ledger confirm %s", p.NodeID)
-		b.line("  With an SSH key of the cloud-config:\n    %s", sshConfirmCommand(p.Statement, p.Node))
+		b.line("  With an SSH key of the cloud-config:\n    %s", SSHConfirmCommand(p.Statement, p.Node))
 		b.line("  As root on each of the other nodes:\n    muster ledger confirm %s", p.NodeID)
 	case p.Done:
 		b.line("Done. `muster why` says what the site still waits for.")
 	case len(p.Blockers) > 0:
 		b.line("Refused, nothing was changed:")
-		b.list(p.Blockers)
+		b.list(p.Blockers.Strings())
 	case p.NeedsConfirmation:
 		b.line("Nothing was changed. Add --yes to do this. This node is a worker, so you will have to confirm the recovery")
 		b.line("afterwards: see `muster ledger confirm --help`.")

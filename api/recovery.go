@@ -25,12 +25,8 @@ type FollowRequest struct {
 
 func (r FollowRequest) auditTarget() string { return r.Node }
 
-// ConfirmationHint says how to confirm the recovery on a node. statement is the text to sign.
-func ConfirmationHint(statement, hostname string) string {
-	return fmt.Sprintf("Confirm it with an SSH key (`%s`), or see `muster ledger confirm --help`", sshConfirmCommand(statement, hostname))
-}
-
-func sshConfirmCommand(statement, hostname string) string {
+// SSHConfirmCommand returns the shell command that confirms the recovery on a node. statement is the text to sign.
+func SSHConfirmCommand(statement, hostname string) string {
 	return fmt.Sprintf("echo '%s' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
 		"ssh %s sudo muster ledger confirm --signature -", statement, hostname)
 }

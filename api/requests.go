@@ -130,8 +130,8 @@ type RecoveryPlan struct {
 	Kubernetes  string   `json:"kubernetes"`
 	LostData    []string `json:"loses"`
 	// Blockers says what speaks against it; empty when nothing does.
-	Blockers []string `json:"refused"`
-	Done     bool     `json:"done"`
+	Blockers condition.Reports `json:"refused"`
+	Done     bool              `json:"done"`
 	// NeedsConfirmation reports that Node is a worker, whose generation other nodes follow only once it is confirmed.
 	NeedsConfirmation bool `json:"needs_confirmation"`
 	// Statement is the text that a confirmation signs, once the recovery is done.

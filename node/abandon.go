@@ -6,31 +6,22 @@ import (
 	"fmt"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/roles"
 )
 
-// abandonHandler is the way out of a founding whose masters are gone.
-type abandonHandler struct {
-	state    *siteState
-	sites    *merge.Detector // in sight
-	founding func() *founding.Founding
-	changed  func()
-}
-
-// handle takes this node out of the founding, once the risk was read and accepted.
-func (a abandonHandler) handle(_ context.Context, req api.AbandonRequest) (api.AbandonPlan, error) {
-	switch _, err := a.state.asMember(); {
+// abandonFounding takes this node out of a founding whose masters are lost, once the user has accepted the risk.
+func (a *Agent) abandonFounding(_ context.Context, req api.AbandonRequest) (api.AbandonPlan, error) {
+	switch _, err := a.asMember(); {
 	case err == nil:
 		return api.AbandonPlan{}, fmt.Errorf("%w: this node is a member of a site; `muster reset` takes it out",
 			api.ErrRefused)
 	case !errors.Is(err, commands.ErrNoSite):
 		return api.AbandonPlan{}, err
 	}
-	f := a.founding()
+	f := a.founding.Load()
 	if f == nil {
 		return api.AbandonPlan{}, fmt.Errorf("%w: %w", api.ErrRefused, founding.ErrNotPromised)
 	}
@@ -38,14 +29,14 @@ func (a abandonHandler) handle(_ context.Context, req api.AbandonRequest) (api.A
 	if err != nil {
 		return api.AbandonPlan{}, fmt.Errorf("%w: %w", api.ErrRefused, err)
 	}
-	for _, p := range a.sites.Peers() {
+	for _, p := range a.Peers() {
 		if p.Info.Site == b.Site {
 			return api.AbandonPlan{}, fmt.Errorf(
 				"%w: site %s exists, %s is in it: this node joins as soon as it hears how it was founded",
-				api.ErrRefused, b.Site, a.sites.Name(p.ID))
+				api.ErrRefused, b.Site, a.nameOf(p.ID))
 		}
 	}
-	name := func(id string) string { return site.NameOf(roles.NodeID(id), a.sites.Name) }
+	name := func(id string) string { return site.NameOf(roles.NodeID(id), a.nameOf) }
 	offline := roles.JoinNames(roles.SortedNames(b.Unreachable, name))
 	p := api.AbandonPlan{
 		Site: b.Site, Proposer: name(b.Proposer), Founders: roles.SortedNames(b.Founders, name),
@@ -63,8 +54,8 @@ func (a abandonHandler) handle(_ context.Context, req api.AbandonRequest) (api.A
 		return p, fmt.Errorf("abandon site %s: %w", b.Site, err)
 	}
 	p.Done = true
-	a.sites.Log.Warn("a founding was abandoned", "site", b.Site, "reason", "an operator ran `muster site abandon` here")
-	a.sites.Event("founding", "abandoned site "+b.Site, "without "+offline)
-	a.changed()
+	a.log.Warn("a founding was abandoned", "site", b.Site, "reason", "an operator ran `muster site abandon` here")
+	a.events.add("founding", "abandoned site "+b.Site, "without "+offline)
+	a.changed.Notify()
 	return p, nil
 }

@@ -25,11 +25,11 @@ import (
 func (v *statusView) conditions() condition.Reports {
 	all := condition.List{writeFailure(v.phases.writeError()), v.state.corruption.get()}
 	if host := v.host(); host != nil {
-		all = append(all, condition.FromText(refusalMessages(host)...)...)
+		all = append(all, refusalByPeers(host))
 		if host.Refusals().IdentityConflict() != nil {
 			all = append(all, condition.IdentityConflict.New())
 		}
-		all = append(all, condition.FromText(v.sites.Conflicts()...)...)
+		all = append(all, v.sites.Conflicts()...)
 	}
 	all = append(all, v.loop.Conditions()...)
 	for _, warning := range v.warnings {
@@ -82,13 +82,13 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 	}
 	view := siteView{
 		self: s.Self, founded: s.IsFounded(), status: m.ledger.Status(), state: s.State, health: s.Health(time.Now()),
-		etcdFull: s.EtcdFull, waiting: m.coordinator.Waiting(), failing: failing,
+		etcdFull: s.EtcdFull, waiting: m.coordinator.Waiting(s), failing: failing,
 	}
 	all := append(view.conditions(), RenameWarning(v.hostname, string(s.Self), roles.AssignedName(s.View, s.Self)))
 	if len(s.State.Members) > 0 {
 		all = append(all, policyDrift(desiredPolicy(v.config, s.State.Policy), s.State.Policy)...)
 	}
-	return append(all, v.localAddrs.RangeConflict(), untypedCondition(member.LostMasterSettingsWarning(s, v.config)))
+	return append(all, v.localAddrs.RangeConflict(), member.LostMasterSettingsWarning(s, v.config))
 }
 
 // siteView is what a member sees of its site.

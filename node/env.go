@@ -15,7 +15,7 @@ func (e agentEnv) NodeName(id roles.NodeID) string    { return site.NameOf(id, e
 
 // Names implements [webhook.Node].
 func (e agentEnv) Names() (siteID, node string) {
-	own, _, _ := e.agent.site()
+	own, _, _ := e.agent.OwnSite()
 	return own.ID, e.agent.nameOf(e.agent.identity.ID())
 }
 

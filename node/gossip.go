@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/membership"
@@ -16,16 +20,27 @@ import (
 // leaveTimeout bounds the farewell of a membership.
 const leaveTimeout = 2 * time.Second
 
-// joinGossip moves this node from the founding gossip to the site's, once the site
-// exists, and tells the ledger whom the site's has lost.
-func (m *siteMember) joinGossip(ctx context.Context) ([]string, error) {
-	a := m.agent
+// gossipController moves this node from the gossip of unjoined nodes to its site's, once the site exists. Then it reports
+// unreachable nodes to the ledger.
+type gossipController struct{ member *siteMember }
+
+// Info implements [controller.Controller].
+func (gossipController) Info() controller.Info {
+	return controller.Info{
+		Name: "gossip", Scope: controller.Member, Period: time.Minute, Input: controller.NoSnapshot,
+		Description: "Joins the site's gossip, and reports unreachable nodes to the ledger.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, error) {
+	m, a := c.member, c.member.agent
 	if !m.isFounded() {
 		return m.waitingForFounding(), nil
 	}
 	own := m.ledger.Site()
 	label := fmt.Sprintf("site-%s-%s", own.ID, generations.Format(own.Generation))
-	m.advertiseSite()
+	m.AdvertiseSite()
 	if known := m.gossip.Load(); known != nil {
 		for _, s := range known.Members() {
 			if s.Status == membership.Dead {
@@ -66,13 +81,11 @@ func (m *siteMember) leaveGossip(ctx context.Context, from *membership.Membershi
 	}
 }
 
-func (m *siteMember) waitingForFounding() []string {
+func (m *siteMember) waitingForFounding() condition.List {
 	s := m.ledger.Status()
-	masters := strings.Join(roles.SortedNames(s.Voters, m.agent.nameOf), ", ")
+	masters := roles.SortedNames(s.Voters, peer.ID.String)
 	if s.Voter {
-		return []string{
-			"waiting for the site's first decision, for which a majority of the masters " + masters + " must be up",
-		}
+		return condition.FirstEntryPending.New("masters", masters).List()
 	}
-	return []string{"waiting for the site's decisions, from one of the masters " + masters}
+	return condition.LedgerSyncPending.New("masters", masters).List()
 }

@@ -67,8 +67,8 @@ func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 	return identity.StatusUnknown
 }
 
-// peers are who is connected; nobody before the control plane is there.
-func (a *Agent) peers() []p2p.Peer {
+// Peers are who is connected; nobody before the control plane is there.
+func (a *Agent) Peers() []p2p.Peer {
 	if host := a.sharedHost.Load(); host != nil {
 		return host.Peers()
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,14 +15,11 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/controller"
-	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/founding"
-	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
@@ -37,24 +33,14 @@ const (
 	foundingLabel = "founding"
 )
 
-// joiner is this node's life before it belongs to a site.
+// joiner founds a site with other nodes, or joins an existing one.
 type joiner struct {
-	host      *p2p.Host
-	ledger    ledger.Config
-	request   ledger.EnrolmentRequest // what this node says of itself where it asks to be let in
-	gossip    *membership.Membership  // of all who have no site either
-	sites     *merge.Detector         // in sight
-	factCache *site.FactCache
-	changed   *notify.Notifier
-	setPhase  func(p api.Phase, reason condition.Condition)
-	// founding is the one that this node takes part in, and begin has it take part anew.
-	founding       func() *founding.Founding
-	resetFounding  func(founding.Config) error
-	noPeersMessage string // what a node says that sees nobody
+	agent  *Agent
+	gossip *membership.Membership // of the nodes without a site
 
 	// Of the founding alone, which asks ten times a second.
 	candidates   []planner.Candidate
-	missingFacts []string
+	missingFacts condition.List
 	stale        <-chan struct{} // closed when the two above are to be read again
 
 	mu          sync.Mutex
@@ -62,7 +48,7 @@ type joiner struct {
 	settleTimer planner.SettleTimer
 	startedAt   time.Time
 
-	lastRefusal atomic.Value // why the site did not let this node in the last time, a string
+	lastRefusal atomic.Value // why the site did not let this node in the last time, a condition.Condition
 }
 
 // foundOrJoinSite has this node found a site with others, or be let into one that exists, and returns its ledger.
@@ -77,11 +63,7 @@ func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 		return nil, err
 	}
 	a.gossip.Store(gossip)
-	j := &joiner{
-		host: a.host, ledger: a.ledgerConfig, request: a.enrolRequest, gossip: gossip, sites: a.sites, factCache: a.factCache,
-		changed: &a.changed, setPhase: a.setPhase, founding: a.founding.Load, resetFounding: a.resetFounding, noPeersMessage: a.noPeersMessage(),
-		startedAt: time.Now(),
-	}
+	j := &joiner{agent: a, gossip: gossip, startedAt: time.Now()}
 	if err := j.openFounding(); err != nil {
 		return nil, err
 	}
@@ -91,7 +73,7 @@ func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	defer cancel()
-	a.loop.Start(ctx, &waiting, nil, untyped(controller.Info{Name: "founding", Scope: controller.Machine, Period: time.Second}, noSnapshot(j.updatePhase)))
+	a.loop.Start(ctx, &waiting, nil, j)
 	return j.run(ctx)
 }
 
@@ -106,26 +88,17 @@ func (a *Agent) unjoinedPeers() []peer.ID {
 	return all
 }
 
-// noPeersMessage is what a node says that sees nobody: where it has looked.
-func (a *Agent) noPeersMessage() string {
+// noPeers returns the condition of a node that has discovered no other, with the methods that it uses.
+func (a *Agent) noPeers() condition.Condition {
 	c := a.opts.Config.P2P
-	where := "by mDNS on this machine's links"
-	if a.opts.NoMDNS {
-		where = "with mDNS off"
-	}
-	if !c.DisableDHT {
-		where += ", in the DHT"
-	}
-	if j := len(c.Bootstrap) + len(a.tokens.Networks().Current.Bootstrap()); j > 0 {
-		where += fmt.Sprintf(" and at the bootstrap addresses (%d)", j)
-	}
-	return fmt.Sprintf("no other node with this token and network_id %q answers, %s: the same token, a LAN in common or a p2p.bootstrap address that can be reached brings nodes together", c.NetworkID, where)
+	bootstrap := len(c.Bootstrap) + len(a.tokens.Networks().Current.Bootstrap())
+	return condition.NoPeers.New("network_id", c.NetworkID, "mdns", !a.opts.NoMDNS, "dht", !c.DisableDHT, "bootstrap", bootstrap)
 }
 
 // run founds a site or joins one.
 func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 	for {
-		changed := j.changed.Changed()
+		changed := j.agent.changed.Changed()
 		site, ok := j.soleSite()
 		if ok && j.canJoin() {
 			l, err := j.join(ctx, site)
@@ -135,9 +108,8 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
-			reason, _, _ := strings.Cut(err.Error(), "\n")
-			j.lastRefusal.Store(reason)
-			j.ledger.Log.Info("not let in yet", "site", site.ID, "error", err, "retry", enrolRetryInterval)
+			j.lastRefusal.Store(condition.EnrolmentRefused.New("error", err))
+			j.agent.log.Info("not admitted yet", "site", site.ID, "error", err, "retry", enrolRetryInterval)
 			_ = process.Sleep(ctx, enrolRetryInterval)
 			continue
 		}
@@ -146,10 +118,10 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 			return nil, err
 		}
 		if cert != nil {
-			j.setPhase(api.PhaseFounding, condition.Condition{})
-			j.sites.Event("founding", "site "+cert.Genesis.Site, fmt.Sprintf("%d founders, %d masters",
+			j.agent.setPhase(api.PhaseFounding, condition.Condition{})
+			j.agent.events.add("founding", "site "+cert.Genesis.Site, fmt.Sprintf("%d founders, %d masters",
 				len(cert.Genesis.Founders), len(cert.Genesis.Masters)))
-			return ledger.Found(j.ledger, *cert)
+			return ledger.Found(j.agent.ledgerConfig, *cert)
 		}
 	}
 }
@@ -167,7 +139,7 @@ func (j *joiner) runFounding(ctx context.Context, changed <-chan struct{}) (*fou
 		err  error
 	}
 	done := make(chan outcome, 1)
-	founding := j.founding()
+	founding := j.agent.founding.Load()
 	// A founding that is given up elsewhere frees this node, and tells nobody.
 	ticker := time.NewTicker(sitePollInterval)
 	defer ticker.Stop()
@@ -183,7 +155,7 @@ func (j *joiner) runFounding(ctx context.Context, changed <-chan struct{}) (*fou
 			}
 			return &o.cert, nil
 		case <-changed:
-			changed = j.changed.Changed()
+			changed = j.agent.changed.Changed()
 		case <-ticker.C:
 		}
 		if _, ok := j.soleSite(); ok && j.canJoin() {
@@ -198,8 +170,8 @@ func (j *joiner) runFounding(ctx context.Context, changed <-chan struct{}) (*fou
 
 // propose is what a founder would found right now with those who are present,
 // or with everybody. It is asked by the founding whenever there is none under way.
-func (j *joiner) propose(present []string) (*founding.Genesis, []string) {
-	if sites := j.sites.Current(); len(sites) > 0 || isTokenReplaced(j.host) {
+func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
+	if sites := j.agent.sites.Current(); len(sites) > 0 || isTokenReplaced(j.agent.host) {
 		return nil, nil
 	}
 	j.refreshCandidates()
@@ -209,22 +181,22 @@ func (j *joiner) propose(present []string) (*founding.Genesis, []string) {
 			return !slices.Contains(present, string(c.ID))
 		})
 	}
-	plan, reason := planner.PlanFounding(site.NodeID(j.host.ID()), candidates)
+	plan, reason := planner.PlanFounding(site.NodeID(j.agent.host.ID()), candidates)
 	if present == nil {
 		if remaining := j.settleDelay(plan); remaining > 0 {
-			return nil, []string{fmt.Sprintf("%d nodes are here; waiting %s for more before they found the site",
-				len(plan.Founders), remaining.Round(100*time.Millisecond))}
+			return nil, condition.FoundingSettling.New(
+				"present", len(plan.Founders), "remaining", remaining.Round(100*time.Millisecond)).List()
 		}
 	}
 	if len(plan.Founders) == 0 {
-		return nil, append(reason.Report(nil).Strings(), j.missingFacts...)
+		return nil, append(reason, j.missingFacts...)
 	}
 	policy, err := json.Marshal(plan.Policy)
 	if err != nil {
-		return nil, []string{err.Error()}
+		return nil, condition.FoundingProposalInvalid.New("error", err).List()
 	}
 	return &founding.Genesis{
-		Founders: idStrings(plan.Founders), Masters: idStrings(plan.Masters), Policy: policy, Range: plan.Range.String(),
+		Founders: condition.IDs(plan.Founders), Masters: condition.IDs(plan.Masters), Policy: policy, Range: plan.Range.String(),
 	}, nil
 }
 
@@ -237,7 +209,7 @@ func (j *joiner) refreshCandidates() {
 			return
 		}
 	}
-	j.stale = j.changed.Changed()
+	j.stale = j.agent.changed.Changed()
 	j.candidates, j.missingFacts = j.listCandidates()
 }
 
@@ -257,20 +229,20 @@ func (j *joiner) settleDelay(plan planner.Founding) time.Duration {
 
 // listCandidates returns this node and everybody alive without a site, as far
 // as their facts have come.
-func (j *joiner) listCandidates() (known []planner.Candidate, unknown []string) {
+func (j *joiner) listCandidates() (known []planner.Candidate, unknown condition.List) {
 	for _, m := range j.gossip.Members() {
-		if m.Status != membership.Alive && m.ID != j.host.ID() {
+		if m.Status != membership.Alive && m.ID != j.agent.host.ID() {
 			continue
 		}
-		f, ok := j.factCache.Get(m.ID)
+		f, ok := j.agent.factCache.Get(m.ID)
 		if !ok {
-			unknown = append(unknown, fmt.Sprintf("node %s has not told its facts yet", identity.ShortID(m.ID)))
+			unknown = append(unknown, condition.FactsPending.New().About(m.ID.String()))
 			continue
 		}
 		known = append(known, planner.Candidate{
 			ID: roles.NodeID(m.ID.String()), Hostname: f.Hostname, StaticRole: f.StaticRole, JoinOnly: f.JoinOnly,
 			LANs: f.LANs, Addresses: f.Addresses(), Policy: f.Policy,
-			Conflict: f.Conflict || j.factCache.InConflict(m.ID),
+			Conflict: f.Conflict || j.agent.factCache.InConflict(m.ID),
 		})
 	}
 	return known, unknown
@@ -278,7 +250,7 @@ func (j *joiner) listCandidates() (known []planner.Candidate, unknown []string) 
 
 // soleSite returns the one site in sight; with two this node joins neither.
 func (j *joiner) soleSite() (ledger.Site, bool) {
-	all := j.sites.Current()
+	all := j.agent.sites.Current()
 	if len(all) != 1 {
 		return ledger.Site{}, false
 	}
@@ -291,13 +263,13 @@ func (j *joiner) openFounding() error {
 	now := make(chan struct{})
 	close(now)
 	j.stale = now
-	return j.resetFounding(founding.Config{Alive: j.alivePeers, Propose: j.propose})
+	return j.agent.resetFounding(founding.Config{Alive: j.alivePeers, Propose: j.propose})
 }
 
 // join asks the members in sight, one after another, to let this node in. While
 // it asks it promises nothing to anybody else.
 func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, err error) {
-	j.founding().Close()
+	j.agent.founding.Load().Close()
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, j.openFounding())
@@ -306,57 +278,65 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 	if !j.canJoin() {
 		return nil, errors.New("this node has just promised itself to a site that is being founded")
 	}
-	j.setPhase(api.PhaseEnrolling, untypedCondition("asking site "+site.ID))
-	var all error
-	for _, p := range j.host.Peers() {
+	j.agent.setPhase(api.PhaseEnrolling, condition.EnrolmentPending.New("site", site.ID))
+	var first error
+	for _, p := range j.agent.host.Peers() {
 		if p.Info.Site != site.ID || p.Info.Generation != site.Generation {
 			continue
 		}
-		joined, err := ledger.Enrol(ctx, j.host, p.ID, j.ledger.Identity, j.request)
+		joined, err := ledger.Enrol(ctx, j.agent.host, p.ID, j.agent.identity, j.agent.enrolRequest)
 		if err == nil {
-			j.sites.Event("enrolled", "site "+joined.ID, "through "+j.sites.Name(p.ID))
-			return ledger.Join(j.ledger, joined)
+			j.agent.events.add("enrolled", "site "+joined.ID, "through "+j.agent.nameOf(p.ID))
+			return ledger.Join(j.agent.ledgerConfig, joined)
 		}
-		all = errors.Join(all, fmt.Errorf("asked %s to let this node in: %w", j.sites.Name(p.ID), err))
+		j.agent.log.Debug("enrolment failed", "peer", p.ID, "error", err)
+		first = cmp.Or(first, fmt.Errorf("enrol through %s: %w", j.agent.nameOf(p.ID), err))
 	}
-	return nil, all
+	return nil, first
 }
 
 // canJoin tells whether this node may join a site: it is neither bound to a
 // founding without an outcome, nor one of the founders of a site whose ledger it
 // has yet to start. A founding master that enrolled instead would never vote.
 func (j *joiner) canJoin() bool {
-	founding := j.founding()
+	founding := j.agent.founding.Load()
 	_, founded := founding.Certificate()
 	return !founded && !founding.HasPromised()
 }
 
-// updatePhase keeps the phase true and says what a newcomer waits for.
-func (j *joiner) updatePhase(context.Context) ([]string, error) {
-	sites := j.sites.Current()
-	if len(sites) < 2 {
-		j.sites.Report(nil)
+// Info implements [controller.Controller].
+func (*joiner) Info() controller.Info {
+	return controller.Info{
+		Name: "join", Scope: controller.Machine, Period: time.Second,
+		Description: "Reports what a node without a site waits for, and sets its phase.",
 	}
-	switch {
-	case len(sites) > 1:
-		reason := j.sites.Conflicts()
-		j.sites.Report(reason)
-		j.setPhase(api.PhaseBlocked, untypedCondition(strings.Join(reason, " ")))
-		return reason, nil
-	case len(sites) == 1 && j.canJoin():
-		reason, _ := j.lastRefusal.Load().(string)
-		return []string{cmp.Or(reason, "waiting for site "+sites[0].ID+" to let this node in")}, nil
+}
+
+// Reconcile implements [controller.Controller].
+func (j *joiner) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
+	a := j.agent
+	sites := a.sites.Current()
+	if len(sites) > 1 {
+		conflicts := a.sites.Conflicts()
+		a.sites.Report(conflicts)
+		a.setPhase(api.PhaseBlocked, condition.First(conflicts...))
+		return conflicts, nil
 	}
-	reason := j.founding().WaitReasons()
-	if len(reason) > 0 && len(j.host.Peers()) == 0 && len(refusalMessages(j.host)) == 0 {
-		reason = append(reason, j.noPeersMessage)
+	a.sites.Report(nil)
+	if len(sites) == 1 && j.canJoin() {
+		refusal, _ := j.lastRefusal.Load().(condition.Condition)
+		return condition.First(refusal, condition.EnrolmentPending.New("site", sites[0].ID)).List(), nil
+	}
+	waiting := a.founding.Load().WaitReasons()
+	if len(waiting) > 0 && len(a.host.Peers()) == 0 {
+		waiting = append(waiting, a.noPeers())
 	}
 	if j.canJoin() {
-		j.setPhase(api.PhaseSearching, condition.Condition{})
+		a.setPhase(api.PhaseSearching, condition.Condition{})
 	} else {
-		j.setPhase(api.PhaseFounding, condition.Condition{})
+		a.setPhase(api.PhaseFounding, condition.Condition{})
 	}
-	return reason, nil
+	return waiting, nil
 }
 
 // alivePeers is who a founding may count on: the nodes without a site, and the
@@ -364,18 +344,10 @@ func (j *joiner) updatePhase(context.Context) ([]string, error) {
 // when its site was founded hears the outcome from those.
 func (j *joiner) alivePeers() []peer.ID {
 	all := j.gossip.Alive()
-	for _, p := range j.host.Peers() {
+	for _, p := range j.agent.host.Peers() {
 		if p.Info.Site != "" && !p.UsesPreviousToken && !slices.Contains(all, p.ID) {
 			all = append(all, p.ID)
 		}
-	}
-	return all
-}
-
-func idStrings(nodes []roles.NodeID) []string {
-	all := make([]string, len(nodes))
-	for i, j := range nodes {
-		all[i] = string(j)
 	}
 	return all
 }

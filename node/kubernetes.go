@@ -14,7 +14,7 @@ import (
 
 // K3sBlockedReason implements [kubernetes.Gate].
 func (m *siteMember) K3sBlockedReason(s *site.Snapshot) condition.Condition {
-	if wait := untypedCondition(m.generation.K3sBlockedReason()); !wait.IsZero() {
+	if wait := m.generation.K3sBlockedReason(); !wait.IsZero() {
 		return wait
 	}
 	if wait := m.startupGate.BlockedReason(s); !wait.IsZero() || m.agent.distro.State().Running {

@@ -126,8 +126,8 @@ func (m *siteMember) isFounded() bool {
 	return ok
 }
 
-// advertiseSite tells the others to which site this node belongs. One that has ended is in nobody's way any more.
-func (m *siteMember) advertiseSite() {
+// AdvertiseSite tells the others to which site this node belongs. One that has ended is in nobody's way any more.
+func (m *siteMember) AdvertiseSite() {
 	var info p2p.PeerInfo
 	if _, merged := m.conflicts.Merged(); !merged {
 		own := m.ledger.Site()

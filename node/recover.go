@@ -46,7 +46,7 @@ func (s *siteState) RecoverFrom(
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoverTimeout)
 	defer cancel()
 	var next ledger.Site
-	err = m.reopen(ctx, func(cfg ledger.Config) (err error) {
+	err = m.Reopen(ctx, func(cfg ledger.Config) (err error) {
 		next, err = ledger.Recover(cfg, order)
 		return err
 	})

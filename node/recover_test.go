@@ -107,10 +107,10 @@ func requireReachableMastersRejoin(t *testing.T, a *testAgent) {
 	}
 	in.State.Epoch = &roles.Epoch{N: 1, CAHash: "c0ffee"}
 	in.Facts = map[peer.ID]site.Facts{other: {Kubernetes: site.KubernetesFacts{CAHash: "c0ffee"}}}
-	require.True(t, containsAny(in.Plan().Blockers, a.nameOf(other)+" answers, and holds what Kubernetes has stored"),
-		in.Plan().Blockers)
+	blocker, _ := in.Plan().Blockers.Find(condition.DatastoreElsewhere)
+	require.Equal(t, other.String(), blocker.Args["master"], in.Plan().Blockers)
 	in.Facts = nil
-	require.False(t, containsAny(in.Plan().Blockers, "holds what Kubernetes has stored"))
+	require.False(t, in.Plan().Blockers.Has(condition.DatastoreElsewhere))
 	require.Contains(t, in.Plan().Kubernetes, "EMPTY")
 	order, err = in.Order(in.Plan())
 	require.NoError(t, err)
@@ -161,7 +161,7 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	// A worker sends the operator to the master that is left.
 	plan, err = api.Call(t.Context(), worker.client(), api.RecoverLedger, api.RecoveryRequest{})
 	require.NoError(t, err)
-	require.True(t, containsAny(plan.Blockers, survivor.opts.Hostname), plan.Blockers)
+	require.True(t, containsAny(plan.Blockers.Strings(), survivor.opts.Hostname), plan.Blockers)
 
 	// The plan first, and nothing changes.
 	plan, err = api.Call(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{})
@@ -282,7 +282,7 @@ func requireClusterPreserved(t *testing.T, heir, lost *testAgent) {
 	require.NoError(t, err)
 	in.State.Policy.Kubernetes, in.State.Policy.HA = true, true // it was about to have more masters
 	in.State.Epoch = &roles.Epoch{N: 3, Init: site.NodeID(lost.identity.ID()), CAHash: "another"}
-	require.True(t, containsAny(in.Plan().Blockers, "another cluster"))
+	require.True(t, in.Plan().Blockers.Has(condition.SnapshotOfOtherCluster))
 	in.State.Epoch.CAHash = "c0ffee"
 	plan := in.Plan()
 	require.Empty(t, plan.Blockers)

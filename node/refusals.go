@@ -2,27 +2,23 @@ package node
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p"
 )
 
-// refusalMessages says what others said when they refused this node.
-func refusalMessages(host *p2p.Host) []string {
-	var all []string
+// refusalByPeers returns why peers refuse this node, if they do. They all have the same reason, so the latest is enough.
+func refusalByPeers(host *p2p.Host) condition.Condition {
 	for _, r := range host.Refusals().ByPeers() {
 		switch {
 		case errors.Is(r.Reason, p2p.ErrRevokedByPeer):
-			all = append(all, fmt.Sprintf("node %s says that this node was revoked: `muster ledger get revoked/` on a master says why; to use the machine again, wipe its state directory and give it the site's new token", r.Peer))
+			return condition.RevokedByPeer.New("peer", r.Peer)
 		case errors.Is(r.Reason, p2p.ErrTokenReplaced):
-			all = append(all, fmt.Sprintf("this token was replaced: node %s knows it, and lets nobody in by it any more; put the site's present token into the cloud-config (`muster token show` on a master)", r.Peer))
-		}
-		if len(all) == 1 {
-			break // they all say the same
+			return condition.TokenReplaced.New("peer", r.Peer)
 		}
 	}
-	return all
+	return condition.Condition{}
 }
 
 // isTokenReplaced tells that a site has replaced the token that this node was given: to found another with it

@@ -32,8 +32,8 @@ func (m *siteMember) requestReopen(ctx context.Context, mutate func(ledger.Confi
 	}
 }
 
-// reopen is succeed that waits for the outcome. A controller does not get one: its context ends first.
-func (m *siteMember) reopen(ctx context.Context, mutate func(ledger.Config) error) error {
+// Reopen calls requestReopen and waits for the outcome. A controller does not get one: its context ends first.
+func (m *siteMember) Reopen(ctx context.Context, mutate func(ledger.Config) error) error {
 	outcome, err := m.requestReopen(ctx, mutate)
 	if err != nil {
 		return err
@@ -48,6 +48,11 @@ func (m *siteMember) reopen(ctx context.Context, mutate func(ledger.Config) erro
 
 // moveTimeout is for K3s to stop.
 const moveTimeout = 2 * time.Minute
+
+// MoveToSite implements [merge.Member].
+func (m *siteMember) MoveToSite(ctx context.Context, from string, to ledger.Site) error {
+	return m.Reopen(ctx, func(cfg ledger.Config) error { return m.changeSite(cfg, from, to) })
+}
 
 // changeSite takes this node from a site that has ended to another. It is called while no controller runs.
 func (m *siteMember) changeSite(cfg ledger.Config, from string, to ledger.Site) error {

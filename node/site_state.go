@@ -44,8 +44,8 @@ func (s *siteState) LedgerState() roles.State {
 	return state
 }
 
-// site is this node's, false while it has none; over says that it has ended.
-func (s *siteState) site() (own ledger.Site, member, merged bool) {
+// OwnSite is this node's, false while it has none; over says that it has ended.
+func (s *siteState) OwnSite() (own ledger.Site, member, merged bool) {
 	m := s.member.Load()
 	if m == nil {
 		return own, false, false

@@ -79,7 +79,7 @@ func (v *statusView) status() api.Status {
 		s.Voters = append(s.Voters, id.String())
 	}
 	if id, ok := l.Coordinator(); ok {
-		s.Coordinator, s.CoordinatorHostname = id.String(), v.sites.Name(id)
+		s.Coordinator, s.CoordinatorHostname = id.String(), v.nodeName(id.String())
 	}
 	for _, r := range rows {
 		if r.ID == s.ID {

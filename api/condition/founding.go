@@ -73,3 +73,89 @@ var (
 		Message: "The range {range} contains the address {address}, which {name} is configured to reach.",
 	})
 )
+
+// Conditions of a founding in progress.
+var (
+	NoPeers = define(Definition{
+		Code: "NoPeers", Severity: Pending,
+		Message: "No other node with this token and network_id \"{network_id}\" responds (mDNS: {mdns}, DHT: {dht}, " +
+			"bootstrap addresses: {bootstrap}).",
+		Remedy: "Check that the nodes have the same token, and share a LAN or a reachable p2p.bootstrap address.",
+		Causes: []Code{TokenReplaced, RevokedByPeer},
+	})
+	FoundingSettling = define(Definition{
+		Code: "FoundingSettling", Severity: Pending,
+		Message: "{present} nodes are present. They wait {remaining} for more before they found the site.",
+	})
+	FoundingRollCall = define(Definition{
+		Code: "FoundingRollCall", Severity: Pending,
+		Message: "Of {total} nodes that were invited to found the site, {pending} have not responded. They are left " +
+			"out if they do not.",
+	})
+	FoundingProposalInvalid = define(Definition{
+		Code: "FoundingProposalInvalid", Severity: Error,
+		Message: "The node's own founding proposal is invalid: {error}.",
+	})
+	PromisePending = define(Definition{
+		Code: "PromisePending", Severity: Pending,
+		Message: "The founder has not promised to take part yet.",
+	})
+	PromiseRefused = define(Definition{
+		Code: "PromiseRefused", Severity: Pending,
+		Message: "The founder refuses to take part. Its response is \"{reason}\".",
+	})
+	PromiserUnreachable = define(Definition{
+		Code: "PromiserUnreachable", Severity: Pending,
+		Message: "The founder has not promised to take part, and is unreachable. The attempt is aborted if it does " +
+			"not return.",
+	})
+	ProposerUnreachable = define(Definition{
+		Code: "ProposerUnreachable", Severity: Pending,
+		Message: "The proposer is unreachable. The other founders finish or abort its attempt.",
+	})
+	FoundingVotesPending = define(Definition{
+		Code: "FoundingVotesPending", Severity: Pending,
+		Message: "The founding masters are voting on site {site}.",
+	})
+	FoundingStalled = define(Definition{
+		Code: "FoundingStalled", Severity: Error,
+		Message: "The founding of site {site} can be neither finished nor aborted: {online} of {total} founding " +
+			"masters are online, and {required} are required. Unreachable: {@masters}.",
+		Remedy: "Bring them back. If they are permanently lost, run `muster site abandon` on the other founders.",
+	})
+	FoundedWithoutNode = define(Definition{
+		Code: "FoundedWithoutNode", Severity: Pending,
+		Message: "Site {site} was founded without this node, which waits to be admitted.",
+	})
+)
+
+// Conditions of a node that joins a site.
+var (
+	EnrolmentPending = define(Definition{
+		Code: "EnrolmentPending", Severity: Pending,
+		Message: "The node waits for site {site} to admit it.",
+	})
+	EnrolmentRefused = define(Definition{
+		Code: "EnrolmentRefused", Severity: Pending,
+		Message: "The node has not been admitted yet: {error}.",
+	})
+	RevokedByPeer = define(Definition{
+		Code: "RevokedByPeer", Severity: Error,
+		Message: "{@peer} reports that this node was revoked.",
+		Remedy: "Run `muster ledger get revoked/` on a master to see why. To use the machine again, wipe its state " +
+			"directory and give it the site's new token.",
+	})
+	TokenReplaced = define(Definition{
+		Code: "TokenReplaced", Severity: Error,
+		Message: "{@peer} reports that this node's token was replaced, and admits no node with it.",
+		Remedy:  "Run `muster token show` on a master, and put the current token into the cloud-config.",
+	})
+	FirstEntryPending = define(Definition{
+		Code: "FirstEntryPending", Severity: Pending,
+		Message: "The ledger has no entry yet. A quorum of the masters {@masters} must be online.",
+	})
+	LedgerSyncPending = define(Definition{
+		Code: "LedgerSyncPending", Severity: Pending,
+		Message: "The node waits for the ledger from one of the masters {@masters}.",
+	})
+)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/notify"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -54,8 +55,9 @@ func drawBehaviour(t *rapid.T) behaviour {
 func (w *world) enrol(t *rapid.T) {
 	a := &attacker{node: w.newNode(t, fmt.Sprint("attacker-", len(w.attackers))), behaviour: drawBehaviour(t)}
 	a.request.StaticRole = rapid.SampledFrom([]string{"", "master"}).Draw(t, "static role")
-	a.controllers = func(running *agent) []controller {
-		return []controller{func(ctx context.Context, s *site.Snapshot) ([]string, error) { return nil, a.report(ctx, running, s) }}
+	a.controllers = func(running *agent) []controller.Controller {
+		report := func(ctx context.Context, s *site.Snapshot) error { return a.report(ctx, running, s) }
+		return []controller.Controller{periodic(report)}
 	}
 	via := w.nodes()[rapid.IntRange(0, len(w.nodes())-1).Draw(t, "via")]
 	w.attackers = append(w.attackers, a)

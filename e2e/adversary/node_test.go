@@ -13,6 +13,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -32,7 +34,12 @@ import (
 
 var discardLog = slog.New(slog.DiscardHandler)
 
-type controller = func(context.Context, *site.Snapshot) ([]string, error)
+// periodic returns a controller that calls step.
+func periodic(step func(context.Context, *site.Snapshot) error) controller.Controller {
+	return controller.Func(controller.Info{}, func(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+		return nil, step(ctx, s)
+	})
+}
 
 // node is a machine. Its agent runs from start to stop.
 type node struct {
@@ -42,7 +49,7 @@ type node struct {
 	identity *identity.Identity
 	request  ledger.EnrolmentRequest
 	// controllers returns what runs on the node besides its ledger and gossip.
-	controllers func(*agent) []controller
+	controllers func(*agent) []controller.Controller
 
 	agent atomic.Pointer[agent] // nil while the node is off
 	stop  func()
@@ -125,8 +132,8 @@ func (n *node) run(ctx context.Context) error {
 
 	ctx, cancel := context.WithCancel(ctx)
 	var controllers sync.WaitGroup
-	for _, run := range n.controllers(a) {
-		controllers.Go(func() { a.reconcile(ctx, run) })
+	for _, c := range n.controllers(a) {
+		controllers.Go(func() { a.reconcile(ctx, c) })
 	}
 	n.agent.Store(a)
 	change := func(ledger.Config) error { return nil }
@@ -141,10 +148,11 @@ func (n *node) run(ctx context.Context) error {
 	return errors.Join(gossip.Close(), a.ledger.Close(), change(n.config(a.host)))
 }
 
-func (a *agent) reconcile(ctx context.Context, run controller) {
+func (a *agent) reconcile(ctx context.Context, c controller.Controller) {
 	for {
-		if snap, _ := a.watch.Snapshot(); snap.IsFounded() {
-			_, _ = run(ctx, snap) // the agent retries every error, too
+		snap, _ := a.watch.Snapshot()
+		if inScope := c.Info().Scope != controller.Coordinator || snap.IsCoordinator(); inScope && snap.IsFounded() {
+			_, _ = c.Reconcile(ctx, snap) // the agent retries every error, too
 		}
 		select {
 		case <-ctx.Done():
@@ -154,37 +162,33 @@ func (a *agent) reconcile(ctx context.Context, run controller) {
 	}
 }
 
-func ignoreEvent(_, _, _ string) {}
+// Reopen implements [recovery.Reopener].
+func (a *agent) Reopen(ctx context.Context, change func(ledger.Config) error) error {
+	a.reopen <- change
+	<-ctx.Done()
+	return nil
+}
 
 // honestControllers are wired as in package node.
-func (n *node) honestControllers(a *agent) []controller {
-	l := a.ledger
-	generation := &recovery.Follower{
-		Ledger: l, Host: a.host, Name: identity.ShortID, Event: ignoreEvent, Log: discardLog,
-		Reopen: func(ctx context.Context, change func(ledger.Config) error) error {
-			a.reopen <- change
-			<-ctx.Done()
-			return nil
-		},
-	}
-	return []controller{
-		generation.Run,
-		(&member.Enrolment{Ledger: l, Request: n.request, Log: discardLog}).Run,
-		(&coordinator.Controller{Ledger: l, Event: ignoreEvent, Log: discardLog}).Run,
-		(&member.Secrets{Ledger: l, Identity: n.identity}).Run,
-		(&member.VoterController{Ledger: l, Event: ignoreEvent}).Run,
-		(&coordinator.Replacement{
-			Ledger: l, Snapshot: a.watch.Snapshot, Serving: func() bool { return false },
-			Name: func(id roles.NodeID) string { return string(id) }, Event: ignoreEvent, Log: discardLog,
-		}).Run,
-		(&coordinator.Rollout{Ledger: l, Event: ignoreEvent, Log: discardLog}).Run,
-		(&coordinator.ConfigPromoter{Ledger: l, Event: ignoreEvent}).Run,
-		(&coordinator.FeatureLevel{Ledger: l, Event: ignoreEvent}).Run,
-		func(ctx context.Context, s *site.Snapshot) ([]string, error) { return nil, n.upgrade(ctx, a, s) },
-		func(_ context.Context, s *site.Snapshot) ([]string, error) {
+func (n *node) honestControllers(a *agent) []controller.Controller {
+	l, env := a.ledger, controllertest.Env(a.ledger)
+	rollouts := &coordinator.Rollout{Ledger: l, Event: env.Event, Log: env.Log}
+	promoter := &coordinator.ConfigPromoter{Ledger: l, Event: env.Event}
+	return []controller.Controller{
+		&recovery.Follower{Env: env, Generations: l, Host: a.host, Member: a},
+		&member.Enrolment{Env: env, Registrar: l, Request: n.request},
+		&coordinator.Controller{Env: env},
+		&member.Secrets{Env: env, Identity: n.identity},
+		&member.VoterController{Env: env, Raft: l},
+		&coordinator.Replacement{Env: env, Raft: l, Site: a.watch, K3s: &controllertest.K3s{}},
+		periodic(func(ctx context.Context, s *site.Snapshot) error { _, err := rollouts.Run(ctx, s); return err }),
+		periodic(func(ctx context.Context, s *site.Snapshot) error { _, err := promoter.Run(ctx, s); return err }),
+		&coordinator.FeatureLevel{Env: env},
+		periodic(func(ctx context.Context, s *site.Snapshot) error { return n.upgrade(ctx, a, s) }),
+		periodic(func(_ context.Context, s *site.Snapshot) error {
 			n.world.checkInvariants(n, a, s)
-			return nil, nil
-		},
+			return nil
+		}),
 	}
 }
 
@@ -221,7 +225,7 @@ func healthyFacts(name string) site.Facts {
 func (n *node) commands(a *agent) *commands.Commands {
 	tokens, _ := network.OpenTokenStore(n.world.token, "")
 	return &commands.Commands{
-		Ledger: a.ledger, Watch: a.watch, Secrets: &member.Secrets{Ledger: a.ledger, Identity: n.identity},
+		Ledger: a.ledger, Watch: a.watch, Secrets: &member.Secrets{Env: controllertest.Env(a.ledger), Identity: n.identity},
 		Tokens: tokens, Agent: new(controllertest.Agent),
 	}
 }

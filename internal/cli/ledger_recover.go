@@ -49,7 +49,7 @@ seen somewhere. A power cut leaves either the old generation or the new one.`,
 		if err == nil && len(plan.Blockers) > 0 {
 			err = &api.ExitError{
 				Code: api.ExitRefused,
-				Err:  errors.New("recover the ledger: refused: " + strings.Join(plan.Blockers, "; ")),
+				Err:  errors.New("recover the ledger: refused: " + strings.Join(plan.Blockers.Strings(), " ")),
 			}
 		}
 		return err

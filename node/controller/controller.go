@@ -77,6 +77,11 @@ type Env struct {
 	Ledger site.Proposer
 }
 
+// Names returns the names of nodes, for rendering conditions in events and errors.
+func (e Env) Names() condition.Names {
+	return func(id string) string { return e.NodeName(roles.NodeID(id)) }
+}
+
 // Agent is the part of the agent that every controller may use. Its methods are safe for concurrent use.
 type Agent interface {
 	// Event adds to the node's event log, and notifies webhooks. The kinds are listed in package config.

@@ -4,10 +4,11 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // newSoleMasterSim is a site of A, B and C that A alone would vote for, and A gone with
@@ -27,7 +28,7 @@ func newSoleMasterSim(t *testing.T) (*sim, BlockedAttempt) {
 	b, err := s.nodes["B"].blocked()
 	require.NoError(t, err)
 	require.Equal(t, []string{simID("A")}, b.Unreachable)
-	require.Contains(t, strings.Join(s.nodes["B"].WaitReasons(nil), "\n"), "muster site abandon")
+	require.Contains(t, s.nodes["B"].WaitReasons(nil).Codes(), condition.FoundingStalled)
 	return s, b
 }
 

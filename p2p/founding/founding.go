@@ -16,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -36,7 +37,7 @@ type Founding struct {
 
 	mu       sync.Mutex
 	stepper  *Stepper
-	blockers []string
+	blockers condition.List
 }
 
 // Host is the part of *p2p.Host that a founding uses.
@@ -58,12 +59,12 @@ type Config struct {
 	Alive func() []peer.ID
 
 	// Propose returns the record that this node would found a site with now, or
-	// nil and why not, in sentences. Present are those who may found with it,
+	// nil and why not. Present are those who may found with it,
 	// nil as long as they have not been asked. Version, Site and Proposer are filled in,
 	// Founders and Masters sorted. It is called on every tick, must not block,
 	// and gives the same on every node that sees the same. It is nil on a node
 	// that belongs to a site: that node only helps others to an outcome.
-	Propose func(present []string) (*Genesis, []string)
+	Propose func(present []string) (*Genesis, condition.List)
 
 	Log *slog.Logger // nil: slog.Default
 
@@ -122,9 +123,9 @@ func (f *Founding) Run(ctx context.Context) (Certificate, error) {
 	}
 }
 
-// WaitReasons says in sentences what the founding waits for; empty when a site is
+// WaitReasons returns what the founding waits for; empty when a site is
 // founded or this node takes no part.
-func (f *Founding) WaitReasons() []string {
+func (f *Founding) WaitReasons() condition.List {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.stepper.WaitReasons(f.blockers)
@@ -237,7 +238,7 @@ func (s *peerNameCache) names(peers []peer.ID) []string {
 	return s.cached
 }
 
-func (f *Founding) propose() (*Genesis, []string) {
+func (f *Founding) propose() (*Genesis, condition.List) {
 	if f.cfg.Propose == nil {
 		return nil, nil
 	}
@@ -257,7 +258,7 @@ func (f *Founding) propose() (*Genesis, []string) {
 	slices.Sort(offer.Founders)
 	slices.Sort(offer.Masters)
 	if err := offer.validate(); err != nil {
-		return nil, append(blockers, fmt.Sprintf("this node's own proposal is refused: %v", err))
+		return nil, append(blockers, condition.FoundingProposalInvalid.New("error", err))
 	}
 	return &offer, blockers
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -122,7 +123,7 @@ func newFixture(t *testing.T, n int) *fixture {
 	return fx
 }
 
-func (fx *fixture) propose([]string) (*Genesis, []string) {
+func (fx *fixture) propose([]string) (*Genesis, condition.List) {
 	g := &Genesis{Range: "10.1.0.0/16", Policy: json.RawMessage(`{"ha": true}`)}
 	alive := fx.net.alive()
 	for _, id := range fx.ids {
@@ -131,7 +132,7 @@ func (fx *fixture) propose([]string) (*Genesis, []string) {
 		}
 	}
 	if len(g.Founders) < len(fx.ids) {
-		return nil, []string{fmt.Sprintf("%d of %d nodes are seen", len(g.Founders), len(fx.ids))}
+		return nil, condition.TooFewNodes.New("missing", len(fx.ids)-len(g.Founders)).List()
 	}
 	g.Masters = g.Founders[:min(3, (len(g.Founders)-1)|1)]
 	return g, nil
@@ -212,7 +213,7 @@ func TestFoundingWaitsForWhatProposeSays(t *testing.T) {
 		defer cancel()
 		_, err := fx.nodes[0].Run(ctx)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Equal(t, []string{"2 of 3 nodes are seen"}, fx.nodes[0].WaitReasons())
+		require.Equal(t, condition.TooFewNodes.New("missing", 1).List(), fx.nodes[0].WaitReasons())
 		fx.start(2, nil)
 		fx.requireOneSite(2 * time.Second)
 	})

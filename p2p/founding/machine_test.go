@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Each transcript is what goes over the wire in one history. With UPDATE=1 they
@@ -282,9 +284,9 @@ func TestSoleMasterThatIsGoneIsNamed(t *testing.T) {
 	s.kill("A")
 	s.runRounds(2 * simTicks.Stall)
 	require.Empty(t, s.aborted, "one founder must not decide without the only master")
-	reason := strings.Join(s.nodes["B"].WaitReasons(nil), "\n")
-	require.Contains(t, reason, simID("A"))
-	require.Contains(t, reason, "can neither be finished nor given up")
+	stalled, found := s.nodes["B"].WaitReasons(nil).Report(nil).Find(condition.FoundingStalled)
+	require.True(t, found)
+	require.Equal(t, simID("A"), stalled.Args["masters"])
 	s.start("A")
 	s.runRounds(4)
 	s.requireOneSite(t, "AB")
@@ -299,7 +301,7 @@ func TestMemberNeverPromises(t *testing.T) {
 	s.nodes["D"].discovery.waitTicks = 100
 	s.runRounds(2 * simTicks.Stall)
 	require.Equal(t, map[string]Certificate{first.Genesis.Site: first}, s.founded)
-	require.Contains(t, s.nodes["D"].WaitReasons(nil)[0], "was founded without this node")
+	require.Equal(t, condition.FoundedWithoutNode, s.nodes["D"].WaitReasons(nil)[0].Code)
 }
 
 func TestWitnessHelpsToAbortAndNeverPromises(t *testing.T) {

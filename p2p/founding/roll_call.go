@@ -1,9 +1,10 @@
 package founding
 
 import (
-	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Before anybody promises anything, who is about to propose calls the roll: everybody in sight says whether it is free,
@@ -132,13 +133,11 @@ func (d *discovery) present() []string {
 	return present
 }
 
-func (d *discovery) waitReasons() []string {
+func (d *discovery) waitReasons() condition.List {
 	if d.roll == nil || d.roll.pending() == 0 {
 		return nil
 	}
-	return []string{fmt.Sprintf(
-		"asked %d nodes whether they found the site with this one; %d have yet to answer, and are left out if they do not",
-		len(d.roll.entries), d.roll.pending())}
+	return condition.FoundingRollCall.New("total", len(d.roll.entries), "pending", d.roll.pending()).List()
 }
 
 // rollCall is what this node has heard since it began to call.

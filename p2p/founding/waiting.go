@@ -1,15 +1,14 @@
 package founding
 
 import (
-	"fmt"
 	"slices"
-	"strings"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
-// WaitReasons says in sentences what this node waits for before there is a site:
-// blockers is why it has nothing to propose itself. Empty means founded, or that
-// the next step is being taken.
-func (m *machine) WaitReasons(blockers []string) []string {
+// WaitReasons returns what this node waits for before there is a site. blockers are the reasons why it has nothing to
+// propose itself. The result is empty if the site is founded, or if the next step is being taken.
+func (m *machine) WaitReasons(blockers condition.List) condition.List {
 	if m.state.Founded != nil || m.node.IsMember {
 		return nil
 	}
@@ -17,40 +16,36 @@ func (m *machine) WaitReasons(blockers []string) []string {
 		return a.waitReasons()
 	}
 	if m.otherSite != "" {
-		return []string{fmt.Sprintf("site %s was founded without this node; waiting to be let in", m.otherSite)}
+		return condition.FoundedWithoutNode.New("site", m.otherSite).List()
 	}
-	return append(slices.Clone(blockers), m.discovery.waitReasons()...)
+	return slices.Concat(blockers, m.discovery.waitReasons())
 }
 
-func (a *attempt) waitReasons() []string {
+func (a *attempt) waitReasons() condition.List {
 	g := a.Genesis
-	var out []string
+	var all condition.List
 	for _, id := range g.Founders {
 		if _, ok := a.promises[id]; ok {
 			continue
 		}
-		switch reason := a.refusals[id]; {
+		switch reason, refused := a.refusals[id]; {
 		case !a.node.alive[id]:
-			out = append(out, fmt.Sprintf(
-				"founder %s has not promised and is not seen; the attempt is given up if it stays away", id))
-		case reason != "":
-			out = append(out, fmt.Sprintf("founder %s refuses to promise: it %s", id, reason))
+			all = append(all, condition.PromiserUnreachable.New().About(id))
+		case refused: // the peer's text is only quoted; decodeMessage has sanitized and bounded it
+			all = append(all, condition.PromiseRefused.New("reason", reason).About(id))
 		default:
-			out = append(out, fmt.Sprintf("waiting for the promise of founder %s", id))
+			all = append(all, condition.PromisePending.New().About(id))
 		}
 	}
 	unreachable := a.node.unreachable(g.Masters)
-	switch {
-	case len(g.Masters)-len(unreachable) < g.quorum():
-		out = append(out, fmt.Sprintf(
-			"the founding of site %s can neither be finished nor given up without founding master %s, which is away: "+
-				"bring it back, or, if it never returns, run `muster site abandon` on the other founders "+
-				"(%d of %d founding masters are seen, %d needed)",
-			g.Site, strings.Join(unreachable, ", "), len(g.Masters)-len(unreachable), len(g.Masters), g.quorum()))
+	switch online := len(g.Masters) - len(unreachable); {
+	case online < g.quorum():
+		all = append(all, condition.FoundingStalled.New(
+			"site", g.Site, "online", online, "total", len(g.Masters), "required", g.quorum(), "masters", unreachable))
 	case !a.node.alive[g.Proposer]:
-		out = append(out, fmt.Sprintf("proposer %s is away; finishing or giving up its attempt", g.Proposer))
-	case len(out) == 0:
-		out = append(out, fmt.Sprintf("waiting for the votes of the founding masters on site %s", g.Site))
+		all = append(all, condition.ProposerUnreachable.New().About(g.Proposer))
+	case len(all) == 0:
+		all = append(all, condition.FoundingVotesPending.New("site", g.Site))
 	}
-	return out
+	return all
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/founding"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
@@ -69,7 +70,7 @@ func (n *raftNode) TransferLeadership(ctx context.Context, to peer.ID) error {
 }
 
 // ReconcileVoters makes the masters the voters, as [voter.Voter.Reconcile] does.
-func (n *raftNode) ReconcileVoters(ctx context.Context, masters []peer.ID) (waiting map[peer.ID]string, err error) {
+func (n *raftNode) ReconcileVoters(ctx context.Context, masters []peer.ID) (waiting map[peer.ID]condition.Condition, err error) {
 	v := n.currentVoter()
 	if v == nil || len(masters) == 0 {
 		return nil, nil

@@ -4,46 +4,54 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// Controller runs the planner while this node coordinates the site, and makes its decisions.
+// Controller runs the role planner and commits its decisions.
 type Controller struct {
-	Ledger site.Proposer
-	Event  func(kind, what, reason string)
-	Log    *slog.Logger
+	controller.Env
 
-	leaderSince time.Time    // of the last look
-	plan        atomic.Value // the last one, a planner.Plan
+	last atomic.Pointer[planResult]
 }
 
-// Waiting is what the plan waits for; nothing on a node that does not coordinate.
-func (c *Controller) Waiting() condition.List {
-	plan, _ := c.plan.Load().(planner.Plan)
-	return plan.Waiting
+// planResult is what a plan waits for, and the start of the term in which it was made.
+type planResult struct {
+	term    time.Time
+	waiting condition.List
 }
 
-// Run plans once.
-func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	newTerm := s.IsCoordinator() && !s.LeaderSince.Equal(c.leaderSince)
-	c.leaderSince = s.LeaderSince
-	if !s.IsCoordinator() {
-		c.plan.Store(planner.Plan{})
-		return nil, nil
+// Waiting returns what the latest plan of the current term waits for, or nothing if this node is not the coordinator.
+// The status merges it with the node's own observations, so Reconcile does not return it.
+func (c *Controller) Waiting(s *site.Snapshot) condition.List {
+	if last := c.last.Load(); last != nil && last.term.Equal(s.LeaderSince) {
+		return last.waiting
 	}
-	if newTerm {
+	return nil
+}
+
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "role-planner", Scope: controller.Coordinator, Period: 5 * time.Second,
+		Description: "Assigns addresses, names and roles, and replaces lost masters.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if last := c.last.Load(); last == nil || !last.term.Equal(s.LeaderSince) {
 		c.Event("coordinator", "this node coordinates the site", "")
 	}
 	plan := planner.Next(s.Input(time.Now()))
-	c.plan.Store(plan)
+	c.last.Store(&planResult{term: s.LeaderSince, waiting: plan.Waiting})
 	decisions := plan.FirstBatch(s.State)
 	if len(decisions) == 0 {
 		return nil, nil

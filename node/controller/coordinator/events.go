@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -16,62 +18,88 @@ import (
 // before, mostly.
 const offlineEventDelay = 5 * time.Minute
 
-// EventEmitter says in the coordinator's events what people want to hear of a site: which machines are missing or stuck, which
-// are back, how the rollout goes. The coordinator alone says it, so it is said once.
+// EventEmitter records an event when a node goes offline, is blocked or returns, and when the rollout changes its phase.
+// It runs only on the coordinator, so that each change is reported once.
 type EventEmitter struct {
-	Name  func(roles.NodeID) string
-	Event func(kind, what, reason string)
+	controller.Env
 
-	// machines and rollout are what was last said, "" while all is well. machines is nil without the office.
-	machines map[roles.NodeID]string
-	rollout  string
+	term    time.Time
+	nodes   map[roles.NodeID]nodeState // as last reported
+	rollout rolloutState
 }
 
-// Run says what is new. What a coordinator finds in its first look its predecessor has said.
-func (e *EventEmitter) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.IsCoordinator() {
-		e.machines = nil
-		return nil, nil
+type nodeState int
+
+const (
+	nodeOnline nodeState = iota
+	nodeOffline
+	nodeBlocked
+)
+
+// rolloutState has no phase while the rollout is in progress, and is zero if there is none.
+type rolloutState struct {
+	target string
+	phase  rollout.Phase
+}
+
+// Info implements [controller.Controller].
+func (*EventEmitter) Info() controller.Info {
+	return controller.Info{
+		Name: "site-events", Scope: controller.Coordinator, Period: time.Minute,
+		Description: "Records events when nodes go offline or return, and when the rollout changes its phase.",
 	}
-	first := e.machines == nil
-	if first {
-		e.machines = map[roles.NodeID]string{}
+}
+
+// Reconcile implements [controller.Controller].
+func (e *EventEmitter) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
+	// The previous coordinator has reported the state at the start of a term.
+	newTerm := !s.LeaderSince.Equal(e.term)
+	if newTerm {
+		e.term, e.nodes = s.LeaderSince, map[roles.NodeID]nodeState{}
 	}
-	now := time.Now()
-	health := s.Health(now)
+	e.observeNodes(s, newTerm)
+	e.observeRollout(s, newTerm)
+	return nil, nil
+}
+
+func (e *EventEmitter) observeNodes(s *site.Snapshot, silent bool) {
+	health := s.Health(time.Now())
 	for _, m := range s.State.Members {
 		h := health[m.ID]
-		if m.Removed || !h.Alive && h.DeadFor < offlineEventDelay {
-			continue // nobody misses it, or not yet
+		if m.Removed || (!h.Alive && h.DeadFor < offlineEventDelay) {
+			continue
 		}
 		f, _ := s.Facts(m.ID)
-		what, reason := "", ""
+		state, what, reason := nodeOnline, "is back", ""
 		switch {
 		case !h.Alive:
-			what = fmt.Sprintf("has not been seen for %s", offlineEventDelay)
+			state, what = nodeOffline, fmt.Sprintf("has not been seen for %s", offlineEventDelay)
 		case f.Phase == api.PhaseBlocked:
-			what, reason = "cannot go on by itself", f.Condition.String()
+			state, what, reason = nodeBlocked, "cannot go on by itself", f.Condition.Report(e.Names()).Text()
 		}
-		if e.machines[m.ID] != what && !first {
-			e.Event("site", e.Name(m.ID)+" "+cmp.Or(what, "is back"), reason)
+		if state != e.nodes[m.ID] && !silent {
+			e.Event("site", e.NodeName(m.ID)+" "+what, reason)
 		}
-		e.machines[m.ID] = what
+		e.nodes[m.ID] = state
 	}
-	what, reason := "", ""
-	if target := s.RolloutState.Target; target.Digest != "" {
-		report := rollout.Status(s.Rollout(now))
-		what, reason = "is under way", report.Reason
-		switch report.Phase {
-		case rollout.PhaseDone, rollout.PhasePaused:
-			what = "is " + string(report.Phase)
-		case rollout.PhaseHalted:
-			what = "has halted"
-		}
-		what = fmt.Sprintf("the rollout of %s %s", cmp.Or(target.Version, target.Digest), what)
+}
+
+func (e *EventEmitter) observeRollout(s *site.Snapshot, silent bool) {
+	target := s.RolloutState.Target
+	if target.Digest == "" {
+		e.rollout = rolloutState{}
+		return
 	}
-	if what != e.rollout && what != "" && !first {
-		e.Event("site", what, reason)
+	report := rollout.Status(s.Rollout(time.Now()))
+	state, what := rolloutState{target: cmp.Or(target.Version, target.Digest)}, "is under way"
+	switch report.Phase {
+	case rollout.PhaseDone, rollout.PhasePaused:
+		state.phase, what = report.Phase, "is "+string(report.Phase)
+	case rollout.PhaseHalted:
+		state.phase, what = report.Phase, "has halted"
 	}
-	e.rollout = what
-	return nil, nil
+	if state != e.rollout && !silent {
+		e.Event("site", fmt.Sprintf("the rollout of %s %s", state.target, what), report.Reason)
+	}
+	e.rollout = state
 }

@@ -25,22 +25,25 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 		require.NoError(t, err)
 		_, err = b.Ledger.Propose(t.Context(), decisions.Txn{}.Set(roles.MemberKey(other), member))
 		require.NoError(t, err)
-		var msg []string
-		news := &EventEmitter{
-			Name: func(id roles.NodeID) string { return map[bool]string{true: "b", false: "box"}[id == other] },
-			Event: func(kind, what, reason string) {
-				require.Equal(t, "site", kind)
-				msg = append(msg, what+": "+reason)
-			},
+		agent := &controllertest.Agent{
+			Names: func(id roles.NodeID) string { return map[bool]string{true: "b", false: "box"}[id == other] },
+		}
+		emitter := &EventEmitter{Env: agent.Env(nil)}
+		newEvents := func() (messages []string) {
+			before := len(agent.Events())
+			for range 2 { // the second run must add nothing
+				_, err := emitter.Reconcile(t.Context(), b.Snapshot())
+				require.NoError(t, err)
+			}
+			for _, e := range agent.Events()[before:] {
+				require.Equal(t, "site", e.Kind)
+				messages = append(messages, e.Message+": "+e.Reason)
+			}
+			return messages
 		}
 		run := func(want ...string) {
 			t.Helper()
-			for range 2 { // once is enough
-				_, err := news.Run(t.Context(), b.Snapshot())
-				require.NoError(t, err)
-			}
-			require.Equal(t, want, msg)
-			msg = nil
+			require.Equal(t, want, newEvents())
 		}
 		run()
 		time.Sleep(offlineEventDelay - time.Second)
@@ -49,7 +52,7 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 		run("b has not been seen for 5m0s: ")
 
 		b.Publish(func(f *site.Facts) { f.Phase, f.Condition = api.PhaseBlocked, condition.IdentityConflict.New() })
-		run("box cannot go on by itself: the disk is damaged")
+		run("box cannot go on by itself: " + condition.IdentityConflict.New().String())
 		b.Publish(func(*site.Facts) {})
 		run("box is back: ")
 
@@ -58,11 +61,9 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 		_, err = b.Snapshot().CommitRollout(t.Context(), b.Ledger, start)
 		require.NoError(t, err)
 		b.Publish(func(f *site.Facts) { f.Image, f.ImageVersion = "sha256:7", "v7" })
-		_, err = news.Run(t.Context(), b.Snapshot())
-		require.NoError(t, err)
+		msg := newEvents()
 		require.Len(t, msg, 1)
 		require.Contains(t, msg[0], "the rollout of v8 is under way")
-		msg = nil
 
 		// Whoever has the office next says nothing twice.
 		b.Ledger.NoQuorum = true

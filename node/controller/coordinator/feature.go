@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
@@ -14,13 +16,20 @@ import (
 // FeatureLevel raises the site's feature level to what every member knows, on the coordinator. Until then nobody writes what
 // a member could not read. It is never lowered: what was written since stays.
 type FeatureLevel struct {
-	Ledger site.Proposer
-	Event  func(kind, what, reason string)
+	controller.Env
 }
 
-// Run looks at what the members know.
-func (f *FeatureLevel) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.IsCoordinator() || len(s.State.Members) == 0 {
+// Info implements [controller.Controller].
+func (*FeatureLevel) Info() controller.Info {
+	return controller.Info{
+		Name: "feature-level", Scope: controller.Coordinator, Period: time.Minute,
+		Description: "Raises the site's feature level to the highest one that all members support.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (f *FeatureLevel) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if len(s.State.Members) == 0 {
 		return nil, nil
 	}
 	record, _, err := roles.Read[roles.Feature](s.View, roles.KeyFeature)
@@ -48,18 +57,21 @@ func (f *FeatureLevel) Run(ctx context.Context, s *site.Snapshot) ([]string, err
 	return nil, nil
 }
 
-// offlineBlockers names members that have been away for a day, if they keep the site from what this version knows.
-func offlineBlockers(s *site.Snapshot, members []roles.Member, current int) (waiting []string) {
-	own, _ := s.Facts(s.Self)
-	for id, h := range s.Health(time.Now()) {
-		in := slices.ContainsFunc(members, func(m roles.Member) bool { return m.ID == id && !m.Removed })
-		if f, _ := s.Facts(id); in && own.FeatureLevel > current && f.FeatureLevel <= current && h.DeadFor >= 24*time.Hour {
-			waiting = append(waiting, fmt.Sprintf("what is new in this version of Muster waits for %s, which is off: "+
-				"`muster node remove %[1]s --yes` if it never comes back", s.State.DisplayName(id)))
+// offlineBlockerAge is how long a member must be offline before it is reported as blocking the feature level.
+const offlineBlockerAge = 24 * time.Hour
+
+// offlineBlockers returns the members that keep the site below this node's feature level by being offline.
+func offlineBlockers(s *site.Snapshot, members []roles.Member, current int) (blockers condition.List) {
+	if own, _ := s.Facts(s.Self); own.FeatureLevel <= current {
+		return nil
+	}
+	health := s.Health(time.Now())
+	for _, m := range members {
+		if f, _ := s.Facts(m.ID); !m.Removed && f.FeatureLevel <= current && health[m.ID].DeadFor >= offlineBlockerAge {
+			blockers = append(blockers, condition.FeatureLevelBlocked.New("node", m.ID).About(string(m.ID)))
 		}
 	}
-	slices.Sort(waiting)
-	return waiting
+	return blockers
 }
 
 // commonLevel returns the highest feature level that all members know, or false

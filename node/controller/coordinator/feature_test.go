@@ -55,7 +55,7 @@ func TestTheFeatureLevelIsRaisedWithTheLastNodeThatKnowsIt(t *testing.T) {
 		_, err := b.Ledger.Propose(t.Context(),
 			decisions.Txn{}.Set(roles.KeyGenesis, sitetest.Record(t, roles.KeyGenesis, 0, genesis).Value))
 		require.NoError(t, err)
-		_, err = (&FeatureLevel{Ledger: b.Ledger, Event: func(string, string, string) {}}).Run(t.Context(), b.Snapshot())
+		_, err = (&FeatureLevel{Env: controllertest.Env(b.Ledger)}).Reconcile(t.Context(), b.Snapshot())
 		require.NoError(t, err)
 		return roles.AllSupport(b.Ledger.View(), 2)
 	}

@@ -5,39 +5,46 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 )
 
 // pendingPodsInterval is between two looks at pods that do not begin. Each takes two questions to the API server of this machine.
 const pendingPodsInterval = time.Minute
 
-// PendingPodMonitor says, while this node coordinates, why pods do not begin, where that is none of their own fault.
+// PendingPodMonitor reports why pods do not start, if the cause is in the cluster and not in the pods.
 type PendingPodMonitor struct {
-	Serving func() bool // this node's API server answers
+	K3s     K3s
 	Cluster interface {
 		DiagnosePendingPods(context.Context) (condition.List, error)
 	}
 
+	term      time.Time
 	lastCheck time.Time
-	messages  []string
+	causes    condition.List
 }
 
-// Run asks Kubernetes from time to time.
-func (p *PendingPodMonitor) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.IsCoordinator() || !s.State.Policy.Kubernetes || !p.Serving() {
-		p.lastCheck, p.messages = time.Time{}, nil
-		return nil, nil
+// Info implements [controller.Controller].
+func (*PendingPodMonitor) Info() controller.Info {
+	return controller.Info{
+		Name: "pending-pods", Scope: controller.Coordinator, Period: time.Minute,
+		Description: "Reports problems of the cluster that keep pods from starting.",
 	}
-	if time.Since(p.lastCheck) < pendingPodsInterval {
-		return p.messages, nil
+}
+
+// Reconcile implements [controller.Controller].
+func (p *PendingPodMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	serving := s.State.Policy.Kubernetes && p.K3s.State().Serving
+	if !serving || !s.LeaderSince.Equal(p.term) {
+		p.term, p.lastCheck, p.causes = s.LeaderSince, time.Time{}, nil
 	}
-	messages, err := p.Cluster.DiagnosePendingPods(ctx)
-	p.lastCheck = time.Now() // an API server that is too busy to answer is not asked at once again
+	if !serving || time.Since(p.lastCheck) < pendingPodsInterval {
+		return p.causes, nil
+	}
+	causes, err := p.Cluster.DiagnosePendingPods(ctx)
+	p.lastCheck = time.Now() // also after an error, so that a busy API server is not queried again at once
 	if err == nil {
-		p.messages = nil
-		for _, c := range messages {
-			p.messages = append(p.messages, c.String())
-		}
+		p.causes = causes
 	}
-	return p.messages, err
+	return p.causes, err
 }

@@ -14,6 +14,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
+var pendingCause = condition.Condition{Code: "PodsDoNotStart", Node: "b"}
+
 type fakePendingPods struct {
 	calls int
 	err   error
@@ -24,36 +26,36 @@ func (p *fakePendingPods) DiagnosePendingPods(context.Context) (condition.List, 
 	if p.err != nil {
 		return nil, p.err
 	}
-	return condition.FromText("pods do not start on b"), nil
+	return pendingCause.List(), nil
 }
 
 func TestTheCoordinatorAsksOnceAMinuteWhichPodsDoNotBegin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := controllertest.NewSingleNodeSite(t)
-		pods, serves := &fakePendingPods{}, false
-		stuck := &PendingPodMonitor{Cluster: pods, Serving: func() bool { return serves }}
+		pods, k3s := &fakePendingPods{}, &controllertest.K3s{}
+		stuck := &PendingPodMonitor{Cluster: pods, K3s: k3s}
 		var fails error
-		run := func(calls int, msg ...string) {
+		run := func(calls int, want ...condition.Condition) {
 			t.Helper()
 			now := b.Snapshot()
 			now.State.Policy = roles.Policy{Kubernetes: true}
-			all, err := stuck.Run(t.Context(), now)
+			all, err := stuck.Reconcile(t.Context(), now)
 			require.ErrorIs(t, err, fails)
-			require.Equal(t, msg, all)
+			require.Equal(t, condition.List(want), all)
 			require.Equal(t, calls, pods.calls)
 		}
 		run(0)
-		serves = true
-		run(1, "pods do not start on b")
-		run(1, "pods do not start on b")
+		k3s.Serving = true
+		run(1, pendingCause)
+		run(1, pendingCause)
 		time.Sleep(pendingPodsInterval)
-		run(2, "pods do not start on b")
+		run(2, pendingCause)
 
 		time.Sleep(pendingPodsInterval)
 		fails = errors.New("busy")
 		pods.err = fails
-		run(3, "pods do not start on b")
+		run(3, pendingCause)
 		fails = nil
-		run(3, "pods do not start on b")
+		run(3, pendingCause)
 	})
 }

@@ -3,11 +3,12 @@ package coordinator
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"reflect"
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -16,12 +17,13 @@ import (
 // RBACSync has Kubernetes allow the site's operators what their roles say, while this node coordinates. Their
 // certificates only say who they are: a role that ends or changes does so in Kubernetes, too.
 type RBACSync struct {
-	Ledger  Leadership
-	Serving func() bool // this node's API server answers
-	Cluster RBACCluster
-	Event   func(kind, what, reason string)
-	Log     *slog.Logger
+	controller.Env
 
+	Leadership Leadership
+	K3s        K3s
+	Cluster    RBACCluster
+
+	term      time.Time
 	applied   map[string][]admin.User // what this coordinator last told Kubernetes
 	nextSync  time.Time               // when to look whether it is still so
 	changedAt time.Time               // when it last was not
@@ -44,10 +46,21 @@ const (
 	maxReportedAdmins = 20
 )
 
-// Run tells Kubernetes what changed, and says what somebody who is no admin any more may have left there.
-func (r *RBACSync) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.IsCoordinator() || !s.State.Policy.Kubernetes || s.State.CAHash() == "" {
-		r.applied, r.nextSync = nil, time.Time{}
+// Info implements [controller.Controller].
+func (*RBACSync) Info() controller.Info {
+	return controller.Info{
+		Name: "rbac", Scope: controller.Coordinator, Period: 5 * time.Second,
+		Description: "Keeps the Kubernetes role bindings of the site's users in line with their access levels.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	hasCluster := s.State.Policy.Kubernetes && s.State.CAHash() != ""
+	if !hasCluster || !s.LeaderSince.Equal(r.term) {
+		r.term, r.applied, r.nextSync = s.LeaderSince, nil, time.Time{}
+	}
+	if !hasCluster {
 		return nil, nil
 	}
 	if last := s.State.Restore; last != nil && last.Step == roles.RestoreServing {
@@ -56,12 +69,12 @@ func (r *RBACSync) Run(ctx context.Context, s *site.Snapshot) ([]string, error) 
 	bindings := desiredBindings(s)
 	same := reflect.DeepEqual(bindings, r.applied)
 	// Until this node has begun its place anew, the API server here belongs to a cluster that the site has given up.
-	if roleGen := s.State.RoleGenerations[s.Self]; !r.Serving() || roleGen.Cleared < roleGen.N {
+	if roleGen := s.State.RoleGenerations[s.Self]; !r.K3s.State().Serving || roleGen.Cleared < roleGen.N {
 		r.nextSync = time.Time{}
-		if same || len(bindings) == 0 && r.applied == nil { // a site without operators keeps its coordinator
+		if same || (len(bindings) == 0 && r.applied == nil) { // a site without operators keeps its coordinator
 			return nil, nil
 		}
-		return transferToServingMaster(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before Kubernetes hears what operators may")
+		return transferToServingMaster(ctx, s, r.Leadership, condition.RBACAwaitsAPIServer.New()), nil
 	}
 	if same && time.Now().Before(r.nextSync) {
 		return nil, nil
@@ -75,7 +88,8 @@ func (r *RBACSync) Run(ctx context.Context, s *site.Snapshot) ([]string, error) 
 		return nil, err
 	}
 	r.applied, r.nextSync = bindings, time.Now().Add(rbacResyncInterval)
-	if propagated := r.changedAt.Add(rbacPropagationDelay); len(changed) > 0 || len(former) > 0 && time.Now().Before(propagated) {
+	propagated := r.changedAt.Add(rbacPropagationDelay)
+	if len(changed) > 0 || (len(former) > 0 && time.Now().Before(propagated)) {
 		r.nextSync = propagated
 		return nil, nil
 	}

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"log/slog"
 	"net/http"
 	"testing"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/admin"
@@ -43,11 +43,14 @@ func newRBACFixture(t *testing.T) *rbacFixture {
 func (f *rbacFixture) run() {
 	c := &admin.Cluster{Root: f.t.TempDir()}
 	f.kubernetes.Serve(f.t, c.Root+k3s.KubeconfigPath(k3s.Server))
-	f.RBACSync = &RBACSync{
-		Ledger: f, Serving: func() bool { return !f.apiDown }, Cluster: c, Log: slog.New(slog.DiscardHandler),
-		Event: func(_, what, reason string) { f.events = append(f.events, what+": "+reason) },
-	}
+	env := controllertest.Env(nil)
+	env.Agent = f
+	f.RBACSync = &RBACSync{Env: env, Leadership: f, K3s: f, Cluster: c}
 }
+
+func (f *rbacFixture) State() k3s.State { return k3s.State{Serving: !f.apiDown} }
+
+func (f *rbacFixture) Event(_, what, reason string) { f.events = append(f.events, what+": "+reason) }
 
 func (f *rbacFixture) TransferLeadership(context.Context, peer.ID) error { return nil }
 
@@ -70,7 +73,7 @@ func (f *rbacFixture) removeUser(name string) {
 func (f *rbacFixture) settle() {
 	f.t.Helper()
 	for range 3 {
-		_, err := f.Run(f.t.Context(), f.Snapshot())
+		_, err := f.Reconcile(f.t.Context(), f.Snapshot())
 		require.NoError(f.t, err)
 		f.nextSync, f.changedAt = time.Time{}, time.Time{}
 	}
@@ -104,7 +107,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	f.settle()
 	require.Empty(t, f.kubernetes.Changes())
 	f.addUser("anna", roles.LevelOperator)
-	_, err := f.Run(t.Context(), f.Snapshot())
+	_, err := f.Reconcile(t.Context(), f.Snapshot())
 	require.NoError(t, err)
 	require.Equal(t, map[string][]string{"operator": {anna}, "viewer": {anna, bert}}, f.bindings())
 	require.Empty(t, f.events, "another API server may have yet to hear of it, and still take what she makes")
@@ -127,7 +130,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	// The cluster goes back to yesterday's snapshot, and who was an admin then is named once more.
 	f.events = nil
 	run := func() {
-		_, err := f.Run(t.Context(), f.Snapshot())
+		_, err := f.Reconcile(t.Context(), f.Snapshot())
 		require.NoError(t, err)
 	}
 	run()
@@ -154,7 +157,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
 	f := newRBACFixture(t)
 	f.apiDown = true
-	waiting, err := f.Run(t.Context(), f.Snapshot())
+	waiting, err := f.Reconcile(t.Context(), f.Snapshot())
 	require.NoError(t, err)
 	require.Empty(t, waiting, "a site without operators")
 	f.apiDown = false
@@ -164,14 +167,14 @@ func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
 	f.apiDown = true
 	f.settle()
 	f.removeUser("anna")
-	waiting, err = f.Run(t.Context(), f.Snapshot())
+	waiting, err = f.Reconcile(t.Context(), f.Snapshot())
 	require.NoError(t, err)
 	require.Len(t, waiting, 1)
-	require.Contains(t, waiting[0], "its own API server has to answer before Kubernetes hears what operators may")
+	require.Equal(t, condition.RBACAwaitsAPIServer, waiting[0].Code)
 
 	f.apiDown = false
 	f.kubernetes.FailWrites(http.StatusForbidden) // by an admission policy that she made
-	_, err = f.Run(t.Context(), f.Snapshot())
+	_, err = f.Reconcile(t.Context(), f.Snapshot())
 	require.ErrorContains(t, err, "have Kubernetes allow operators what their roles say, and no more")
 	require.Equal(t, []string{anna}, f.bindings()["admin"])
 	f.kubernetes.FailWrites(0)

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -11,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
@@ -65,22 +65,23 @@ func BenchmarkPowerOn(b *testing.B) {
 
 // newReconcileFunc returns a wake of the first of them, who coordinates a site of all that runs an image.
 func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
-	log, self := slog.New(slog.DiscardHandler), all[0]
+	self := all[0]
 	l := sitetest.NewLedger(self.id, newSiteWith(b, all))
 	watch := site.NewWatcher(self.id, l, self.factCache, nil, true)
-	quiet := func(string, string, string) {}
-	planning := &Controller{Ledger: l, Event: quiet, Log: log}
-	voter, feature := &member.VoterController{Ledger: soleVoterLedger{l}, Event: quiet}, &FeatureLevel{Ledger: l, Event: quiet}
-	rollout := &Rollout{Ledger: l, Event: quiet, Log: log}
+	env := controllertest.Env(l)
+	rollout := &Rollout{Ledger: l, Event: env.Event, Log: env.Log}
+	controllers := []controller.Controller{
+		&Controller{Env: env}, &member.VoterController{Env: env, Raft: soleVoterLedger{l}}, &FeatureLevel{Env: env},
+	}
 	return func() {
 		s, err := watch.Snapshot()
 		require.NoError(b, err)
-		for _, run := range []func(context.Context, *site.Snapshot) ([]string, error){
-			planning.Run, voter.Run, feature.Run, rollout.Run,
-		} {
-			_, err := run(b.Context(), s)
+		for _, c := range controllers {
+			_, err := c.Reconcile(b.Context(), s)
 			require.NoError(b, err)
 		}
+		_, err = rollout.Run(b.Context(), s)
+		require.NoError(b, err)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"strconv"
@@ -12,6 +11,9 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -25,25 +27,25 @@ import (
 // says so by compare-and-set, so that one that was frozen in between does no harm
 // (history S14).
 type Replacement struct {
-	Ledger  ReplacementLedger
+	controller.Env
+
+	Raft    Raft
 	Cluster EtcdCluster
-	Serving func() bool // this node's API server answers
-	// Snapshot returns the site anew: what nodes say may change while somebody is waited for, and what is
-	// removed does not come back.
-	Snapshot func() (*site.Snapshot, error)
-	Name     func(roles.NodeID) string
-	Event    func(kind, what, reason string)
-	Log      *slog.Logger
+	K3s     K3s
+	// Site supplies a fresh snapshot after a slow step, because a removal cannot be undone.
+	Site controller.Site
 }
 
-// ReplacementLedger is what of the ledger it needs; *ledger.Ledger is one.
-type ReplacementLedger interface {
-	site.Proposer
+// Raft is the part of the ledger that changes the voters; *ledger.Ledger implements it.
+type Raft interface {
 	site.LedgerReader
-	// ReconcileVoters lets the masters vote, and says who cannot yet, and why.
-	ReconcileVoters(ctx context.Context, voters []peer.ID) (lagging map[peer.ID]string, err error)
 	Leadership
+	// ReconcileVoters makes these nodes the voters, and returns those that it waits for.
+	ReconcileVoters(ctx context.Context, voters []peer.ID) (map[peer.ID]condition.Condition, error)
 }
+
+// K3s reports the state of K3s on this node.
+type K3s interface{ State() k3s.State }
 
 // Leadership is the coordinator's, which another master can take over.
 type Leadership interface {
@@ -58,31 +60,34 @@ type EtcdCluster interface {
 	DeleteNode(ctx context.Context, name string, precondition func(context.Context) error) error
 }
 
-// Run takes the next step.
-func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.IsCoordinator() {
-		return nil, nil
+// Info implements [controller.Controller].
+func (*Replacement) Info() controller.Info {
+	return controller.Info{
+		Name: "replacement", Scope: controller.Coordinator, Period: 3 * time.Second,
+		Description: "Makes the masters the ledger's voters, and removes former nodes from etcd and Kubernetes.",
 	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	voters, err := site.PeersOf(s.State.Voters())
 	if err != nil {
 		return nil, err
 	}
-	lagging, err := r.Ledger.ReconcileVoters(ctx, voters)
+	lagging, err := r.Raft.ReconcileVoters(ctx, voters)
 	if err != nil {
 		return nil, err
 	}
-	var waiting []string
-	for id, reason := range lagging {
-		waiting = append(waiting, r.Name(site.NodeID(id))+": "+reason)
+	var waiting condition.List
+	for _, id := range slices.Sorted(maps.Keys(lagging)) {
+		waiting = append(waiting, lagging[id].About(id.String()))
 	}
-	slices.Sort(waiting)
-	if s, err = r.Snapshot(); err != nil || !s.IsCoordinator() {
+	if s, err = r.Site.Snapshot(); err != nil || !s.IsCoordinator() {
 		return waiting, err
 	}
 	if pending := s.State.Replacement; pending != nil && pending.Old == s.Self && pending.Step != roles.StepJoin {
-		if err := r.Ledger.TransferLeadership(ctx, ""); err != nil {
-			return append(waiting,
-				"this node leaves its place, and no other master takes over the coordination yet: "+err.Error()), nil
+		if err := r.Raft.TransferLeadership(ctx, ""); err != nil {
+			return append(waiting, condition.LeadershipTransferFailed.New("error", err)), nil
 		}
 		return waiting, nil
 	}
@@ -92,9 +97,9 @@ func (r *Replacement) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 
 // reconcileCluster takes the old node of a replacement out of the cluster, and forgets
 // what nodes were that begin another tenure.
-func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	state := s.State
-	if state.Restore.InProgress() || state.RoleGenerations[s.Self].Cleared < state.RoleGenerations[s.Self].N && r.Serving() {
+func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	state, serving := s.State, r.K3s.State().Serving
+	if own := state.RoleGenerations[s.Self]; state.Restore.InProgress() || (own.Cleared < own.N && serving) {
 		return nil, nil // what serves here, if anything, is not the site's cluster any more
 	}
 	if !state.Policy.Kubernetes {
@@ -102,28 +107,24 @@ func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) ([
 	}
 	clusterExists := state.Epoch != nil && state.Epoch.CAHash != ""
 	if pending := state.Replacement; pending != nil && pending.Step == roles.StepRemove && clusterExists {
-		if !r.Serving() {
+		if !serving {
 			if pending.Survivor != "" && pending.Survivor != s.Self {
-				return []string{
-					fmt.Sprintf("%s has to go on alone with etcd's data before %s is taken out of the cluster",
-						r.Name(pending.Survivor), r.Name(pending.Old)),
-				}, nil
+				return condition.RemovalAwaitsSurvivor.New("survivor", pending.Survivor).About(string(pending.Old)).List(), nil
 			}
-			return transferToServingMaster(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before it can take "+
-				r.Name(pending.Old)+" out of the cluster")
+			return transferToServingMaster(ctx, s, r.Raft, condition.RemovalAwaitsAPIServer.New("node", pending.Old)), nil
 		}
 		// A removal that has begun cannot be cancelled. A worker that retracts Stopped then would block it forever.
 		committed := pending.Started && state.CountsAsWorker(pending.Old)
 		if h := s.Health(time.Now())[pending.Old]; h.Alive && !h.Stopped && !committed {
-			return []string{r.Name(pending.Old) + " has to stop its Kubernetes before it is taken out of the cluster"}, nil
+			return condition.RemovalAwaitsStop.New("reason", pending.Reason).About(string(pending.Old)).List(), nil
 		}
 		return nil, r.removeOldMaster(ctx, s, *pending)
 	}
-	if clusterExists && !r.Serving() {
+	if clusterExists && !serving {
 		if len(r.wipedNodes(s)) == 0 && !slices.ContainsFunc(site.RevokedNodes(s.View), site.RevokedNode.InCluster) {
 			return nil, nil
 		}
-		return transferToServingMaster(ctx, s, r.Ledger, "this node coordinates, and its own API server has to answer before the cluster forgets who was revoked or begins a place anew")
+		return transferToServingMaster(ctx, s, r.Raft, condition.CleanupAwaitsAPIServer.New()), nil
 	}
 	err := r.clearAll(ctx, s, clusterExists)
 	if clusterExists {
@@ -151,7 +152,9 @@ func (r *Replacement) wipedNodes(s *site.Snapshot) (all []roles.NodeID) {
 
 // transferToServingMaster hands the coordination to another master when one has what this one lacks, an
 // API server that answers. This one's may wait for the very thing that it would do.
-func transferToServingMaster(ctx context.Context, s *site.Snapshot, leadership Leadership, reason string) ([]string, error) {
+func transferToServingMaster(
+	ctx context.Context, s *site.Snapshot, leadership Leadership, reason condition.Condition,
+) condition.List {
 	for id, role := range s.State.Roles {
 		if f, alive := s.LiveFacts(id); id == s.Self || !role.IsMaster() || !alive || !f.Kubernetes.Serving {
 			continue
@@ -161,11 +164,11 @@ func transferToServingMaster(ctx context.Context, s *site.Snapshot, leadership L
 			err = leadership.TransferLeadership(ctx, node)
 		}
 		if err != nil {
-			return []string{reason + "; no other master takes over: " + err.Error()}, nil
+			return condition.List{reason, condition.LeadershipTransferFailed.New("error", err)}
 		}
-		return nil, nil
+		return nil
 	}
-	return []string{reason}, nil
+	return reason.List()
 }
 
 // deleteRevokedNodes takes what nodes were that were revoked out of the cluster. A member has such a name
@@ -176,13 +179,13 @@ func (r *Replacement) deleteRevokedNodes(ctx context.Context, s *site.Snapshot) 
 		if !o.InCluster() {
 			continue
 		}
-		now, err := r.Snapshot()
+		now, err := r.Site.Snapshot()
 		if err != nil {
 			return err
 		}
 		if !slices.Contains(slices.Collect(maps.Values(now.State.Names)), o.Record.Hostname) {
 			if err := r.Cluster.DeleteNode(
-				ctx, o.Record.Hostname, site.UnchangedCheck(r.Ledger, s.View, roles.RevokedKey(site.NodeID(o.ID))),
+				ctx, o.Record.Hostname, site.UnchangedCheck(r.Raft, s.View, roles.RevokedKey(site.NodeID(o.ID))),
 			); err != nil {
 				all = errors.Join(all, err)
 				continue
@@ -205,7 +208,9 @@ func (r *Replacement) deleteRevokedNodes(ctx context.Context, s *site.Snapshot) 
 // the Node. A member that the old node came to be after the replacement was planned
 // is named in it first, so that what is removed is always what was committed.
 func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pending roles.Replacement) error {
-	fail := func(err error) error { return fmt.Errorf("take %s out of the cluster: %w", r.Name(pending.Old), err) }
+	fail := func(err error) error {
+		return fmt.Errorf("take %s out of the cluster: %w", r.NodeName(pending.Old), err)
+	}
 	if !pending.Started {
 		// There is no way back from here, and etcd may have lost its majority since the old master began to stop.
 		if s.State.UsesEtcd() {
@@ -234,7 +239,7 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 		}
 	}
 	if name := s.State.Names[pending.Old]; name != "" {
-		if err := r.Cluster.DeleteNode(ctx, name, site.UnchangedCheck(r.Ledger, s.View, roles.KeyReplacement)); err != nil {
+		if err := r.Cluster.DeleteNode(ctx, name, site.UnchangedCheck(r.Raft, s.View, roles.KeyReplacement)); err != nil {
 			return fail(err)
 		}
 	}
@@ -242,7 +247,7 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 		return err
 	}
 	r.Log.Info("taken out of the cluster", "peer", string(pending.Old), "member", pending.EtcdMember)
-	r.Event("replacement", r.Name(pending.Old)+" is out of the cluster", pending.Reason)
+	r.Event("replacement", r.NodeName(pending.Old)+" is out of the cluster", pending.Reason)
 	return nil
 }
 
@@ -275,7 +280,7 @@ func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, clusterExi
 	for _, node := range r.wipedNodes(s) {
 		if clusterExists {
 			if err := r.clearCluster(ctx, s, node); err != nil {
-				all = errors.Join(all, fmt.Errorf("forget what %s was: %w", r.Name(node), err))
+				all = errors.Join(all, fmt.Errorf("forget what %s was: %w", r.NodeName(node), err))
 				continue
 			}
 		}
@@ -296,7 +301,7 @@ func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, clusterExi
 // clearCluster removes etcd members by their IDs, which were listed while the node
 // had yet to join: what it is after somebody else has let it is not among them.
 func (r *Replacement) clearCluster(ctx context.Context, s *site.Snapshot, node roles.NodeID) error {
-	unchanged := site.UnchangedCheck(r.Ledger, s.View, roles.RoleKey(node))
+	unchanged := site.UnchangedCheck(r.Raft, s.View, roles.RoleKey(node))
 	if s.State.UsesEtcd() {
 		members, err := r.membersOf(ctx, s, node)
 		if err != nil {

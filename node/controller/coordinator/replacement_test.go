@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"testing"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
@@ -28,17 +28,23 @@ func newLANSite(t *testing.T) *lanSite {
 	return &lanSite{LANSite: controllertest.NewLANSite(t), t: t, cluster: &fakeEtcdCluster{}}
 }
 
-func (s *lanSite) ReconcileVoters(context.Context, []peer.ID) (map[peer.ID]string, error) {
+func (s *lanSite) ReconcileVoters(context.Context, []peer.ID) (map[peer.ID]condition.Condition, error) {
 	return nil, nil
 }
 
-// reconcileCluster runs one step of the replacement controller on a node's snapshot.
+// nodeView is the site as one node sees it.
+type nodeView struct {
+	site *lanSite
+	node string
+}
+
+func (v nodeView) Snapshot() (*site.Snapshot, error) { return v.site.SnapshotOf(v.node), nil }
+
+// changeCluster runs one step of the replacement controller on a node's snapshot.
 func (s *lanSite) changeCluster(on string) {
 	r := &Replacement{
-		Ledger: s, Cluster: s.cluster, Serving: func() bool { return true },
-		Snapshot: func() (*site.Snapshot, error) { return s.SnapshotOf(on), nil },
-		Name:     func(id roles.NodeID) string { return string(id) },
-		Event:    func(string, string, string) {}, Log: slog.New(slog.DiscardHandler),
+		Env: controllertest.Env(s), Raft: s, Cluster: s.cluster, K3s: &controllertest.K3s{Serving: true},
+		Site: nodeView{s, on},
 	}
 	_, err := r.reconcileCluster(s.t.Context(), s.SnapshotOf(on))
 	require.NoError(s.t, err)

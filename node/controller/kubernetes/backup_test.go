@@ -59,7 +59,7 @@ func newSoleMasterBackup(t *testing.T, self *identity.Identity) (*DatastoreBacku
 	now.State.Policy.Kubernetes = true
 	cluster := &fakeDatastore{text: "pods", writes: 7}
 	l := sitetest.NewLedger(self.ID(), now.View)
-	secrets := &member.Secrets{Ledger: l, Identity: self}
+	secrets := &member.Secrets{Env: controllertest.Env(l), Identity: self}
 	c := &DatastoreBackup{
 		Env: controllertest.Env(l), Site: fixedSite{now}, Snapshots: snapshot.Store{Root: root}, K3s: servingK3s{},
 		Cluster: cluster, Secrets: secrets, Network: noLAN{},
@@ -69,7 +69,7 @@ func newSoleMasterBackup(t *testing.T, self *identity.Identity) (*DatastoreBacku
 	require.Empty(t, c.newest.Name, "there is no key yet")
 	coordinating := *now
 	coordinating.LeaderSince = time.Unix(1, 0)
-	_, err = secrets.Run(t.Context(), &coordinating)
+	_, err = secrets.Reconcile(t.Context(), &coordinating)
 	require.NoError(t, err)
 	now.View = l.View()
 	return c, cluster, now

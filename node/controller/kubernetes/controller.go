@@ -315,8 +315,8 @@ func (c *Controller) start(
 // spec returns the spec of K3s on this node, or the reason why it is not known yet.
 func (c *Controller) spec(ctx context.Context, s *site.Snapshot) (k3s.Spec, condition.Condition, error) {
 	complete, wait, err := c.MasterSettings.Complete(ctx, s, c.Config)
-	if err != nil || wait != "" {
-		return k3s.Spec{}, condition.First(condition.FromText(wait)...), err
+	if err != nil || !wait.IsZero() {
+		return k3s.Spec{}, wait, err
 	}
 	in := specInput{
 		self: s.Self, state: s.State, config: complete, nodeIP: s.State.Addresses[s.Self],

@@ -47,7 +47,7 @@ func TestKubernetes_PromotedWorkerStartsServerWithMasterSettings(t *testing.T) {
 	self, l := site.NodeID(key.ID()), sealedSettings(t, key.ID())
 	k := newFixture(t).own
 	k.Config = controllertest.LoadConfig(t, "p2p.network_token: x\nk3s.from_site: true\n")
-	k.Secrets = &member.Secrets{Ledger: l, Identity: key}
+	k.Secrets = &member.Secrets{Env: controllertest.Env(l), Identity: key}
 	k.MasterSettings = &member.MasterSettings{Secrets: k.Secrets, Loader: parsingLoader{}}
 	spec, wait, err := k.spec(t.Context(), &site.Snapshot{
 		Self: self, View: l.View(), OnMesh: true,

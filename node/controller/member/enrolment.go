@@ -2,24 +2,35 @@ package member
 
 import (
 	"context"
-	"log/slog"
+	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
 )
 
-// Enrolment keeps this node's own record in the ledger what it says of itself.
+// Enrolment creates and updates this node's member record.
 type Enrolment struct {
-	Ledger interface {
+	controller.Env
+
+	Registrar interface {
 		Enrol(context.Context, ledger.EnrolmentRequest) error
 	}
-	Request ledger.EnrolmentRequest // what it says
-	Log     *slog.Logger
+	Request ledger.EnrolmentRequest
 }
 
-// Run asks to be entered, or to be entered anew.
-func (e *Enrolment) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Enrolment) Info() controller.Info {
+	return controller.Info{
+		Name: "enrolment", Scope: controller.Member, Period: 10 * time.Second, Input: controller.PartialSnapshot,
+		Description: "Keeps the node's member record in line with its hostname and static role.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (e *Enrolment) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if !s.IsFounded() || roles.IsRemoved(s.View, s.Self) {
 		return nil, nil
 	}
@@ -31,12 +42,12 @@ func (e *Enrolment) Run(ctx context.Context, s *site.Snapshot) ([]string, error)
 	if enrolled && own.Value.Hostname == req.Hostname && string(own.Value.StaticRole) == req.StaticRole {
 		return nil, nil
 	}
-	switch err := e.Ledger.Enrol(ctx, req); {
+	switch err := e.Registrar.Enrol(ctx, req); {
 	case err == nil:
 	case enrolled: // a member that merely changed its name works on without
 		e.Log.Debug("renew own record", "error", err)
 	default:
-		return []string{"waiting to be entered as a member: " + err.Error()}, nil
+		return condition.EnrolmentRefused.New("error", err).List(), nil
 	}
 	return nil, nil
 }

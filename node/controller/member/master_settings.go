@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/site"
@@ -35,34 +35,33 @@ type ConfigLoader interface {
 }
 
 // Complete returns the configuration from which this node starts K3s, given the one that its agent has loaded. If wait
-// is not empty, K3s must not start, and wait says why. It is not safe for concurrent use.
+// is set, K3s must not start. It is not safe for concurrent use.
 func (m *MasterSettings) Complete(
 	ctx context.Context, s *site.Snapshot, own *config.Config,
-) (complete *config.Config, wait string, err error) {
+) (complete *config.Config, wait condition.Condition, err error) {
 	slot := masterSettingsSlot(s.Configuration)
 	revision := s.Configuration.Slots[slot]
 	if !lacksMasterSettings(s, own) || revision.Number == 0 {
-		return own, "", nil
+		return own, condition.Condition{}, nil
 	}
 	if m.revision == revision.ID() {
-		return own.WithMasterSettings(m.full), "", nil
+		return own.WithMasterSettings(m.full), condition.Condition{}, nil
 	}
 	doc, err := m.Secrets.Configuration(s.View, slot, true)
 	switch {
 	case err != nil:
-		return nil, "", err
+		return nil, condition.Condition{}, err
 	case doc.Text == nil:
-		return nil, "waiting for another master to seal the masters' K3s settings to this node", nil
+		return nil, condition.MasterSettingsPending.New(), nil
 	case config.IsWorkerPart(doc.Text): // they are lost, see LostMasterSettingsWarning
-		return own, "", nil
+		return own, condition.Condition{}, nil
 	}
 	full, err := m.Loader.LoadWith(ctx, doc)
 	if err != nil {
-		return nil, fmt.Sprintf("K3s does not start: this node cannot use the masters' settings of configuration %d. "+
-			"Cause: %v. Run `muster config apply` with a corrected file", revision.Number, err), ctx.Err()
+		return nil, condition.MasterSettingsInvalid.New("revision", revision.Number, "error", err), ctx.Err()
 	}
 	m.revision, m.full = revision.ID(), full
-	return own.WithMasterSettings(full), "", nil
+	return own.WithMasterSettings(full), condition.Condition{}, nil
 }
 
 // masterSettingsSlot is the slot whose settings a promoted master uses. It does not try them first, so it prefers the
@@ -73,18 +72,17 @@ func lacksMasterSettings(s *site.Snapshot, own *config.Config) bool {
 	return s.State.Roles[s.Self].IsMaster() && own.K3s.FromSite
 }
 
-// LostMasterSettingsWarning returns a warning if this node is a master that runs without the masters' settings because no
-// master can read them, as after a recovery on a worker. Otherwise it returns "".
-func LostMasterSettingsWarning(s *site.Snapshot, own *config.Config) string {
+// LostMasterSettingsWarning returns a condition if this node is a master that runs without the masters' settings because no
+// master can read them, as after a recovery on a worker.
+func LostMasterSettingsWarning(s *site.Snapshot, own *config.Config) condition.Condition {
 	if !lacksMasterSettings(s, own) {
-		return ""
+		return condition.Condition{}
 	}
 	name := roles.SecretMasterConfiguration + masterSettingsSlot(s.Configuration)
 	if secret, err := secrets.Read(s.View, name); err != nil || !secret.Exists() || mastersCanRead(s.View, secret) {
-		return ""
+		return condition.Condition{}
 	}
-	return "this master runs without k3s.env and most of k3s.args. They were sealed to masters that are lost. " +
-		"Run `muster config apply` with your copy of the site's file"
+	return condition.MasterSettingsLost.New()
 }
 
 // UnreadableMasterSettings returns the entry for a recovery plan's losses if a node cannot read the masters' settings.

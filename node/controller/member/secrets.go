@@ -11,6 +11,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -27,14 +29,23 @@ const secretBytes = 32
 // different agent token to every node. They are chosen by the coordinator beforehand, so that nothing has to be read
 // from a node that may be dead (history S4).
 type Secrets struct {
-	Ledger   site.Proposer
+	controller.Env
+
 	Identity *identity.Identity
 	// ConfiguredWitness is p2p.witness of this node's configuration, including the pass; "" if unset.
 	ConfiguredWitness string
 }
 
-// Run seals anew what somebody lacks, on the coordinator.
-func (k *Secrets) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Secrets) Info() controller.Info {
+	return controller.Info{
+		Name: "secrets", Scope: controller.Member, Period: time.Minute,
+		Description: "Creates the site's secrets, and seals them to the nodes that need them.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	err := errors.Join(k.ensureWitnessSpec(ctx, s), k.sealMasterConfigurations(ctx, s))
 	if err != nil || !s.IsCoordinator() {
 		return nil, err

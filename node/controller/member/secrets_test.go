@@ -59,11 +59,11 @@ func TestTheMasterThatIsLeftReadsTheKeyOfTheSnapshots(t *testing.T) {
 		{a: roles.MasterInit, b: roles.Worker}, {a: roles.MasterInit, b: roles.MasterHA},
 	} {
 		state.Roles = held
-		_, err := (&Secrets{Ledger: l, Identity: first}).Run(
+		_, err := (&Secrets{Env: controllertest.Env(l), Identity: first}).Reconcile(
 			t.Context(), &site.Snapshot{Self: a, LeaderSince: time.Unix(1, 0), View: l.View(), State: state})
 		require.NoError(t, err)
 	}
-	key, err := (&Secrets{Ledger: l, Identity: second}).Open(l.View(), roles.SecretSnapshotKey)
+	key, err := (&Secrets{Env: controllertest.Env(l), Identity: second}).Open(l.View(), roles.SecretSnapshotKey)
 	require.NoError(t, err)
 	require.NotEmpty(t, key)
 }

@@ -54,7 +54,7 @@ func (s *secretsSite) setMasters(masters ...*identity.Identity) {
 }
 
 func (s *secretsSite) secrets(node *identity.Identity) *Secrets {
-	return &Secrets{Ledger: s.ledger, Identity: node}
+	return &Secrets{Env: controllertest.Env(s.ledger), Identity: node}
 }
 
 // snapshot returns the site as node sees it while it is the coordinator.
@@ -66,7 +66,7 @@ func (s *secretsSite) snapshot(node *identity.Identity) *site.Snapshot {
 }
 
 func (s *secretsSite) coordinate(node *identity.Identity) {
-	_, err := s.secrets(node).Run(s.t.Context(), s.snapshot(node))
+	_, err := s.secrets(node).Reconcile(s.t.Context(), s.snapshot(node))
 	require.NoError(s.t, err)
 }
 
@@ -151,7 +151,7 @@ func TestBallotKeys_StaleRotationDoesNotChangeAPlacedVote(t *testing.T) {
 			s.setMasters(s.a, s.c)
 			stale := s.snapshot(s.a)
 			s.set(roles.KeyTiebreaker, witnessedVote(2))
-			_, err := s.secrets(s.a).Run(t.Context(), stale)
+			_, err := s.secrets(s.a).Reconcile(t.Context(), stale)
 			require.NoError(t, err)
 			s.coordinate(s.a)
 			require.Equal(t, before.forVote(2), s.keys(s.a).forVote(2))

@@ -8,6 +8,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -16,8 +18,9 @@ import (
 // VoterController makes this node a voter when it is a master, and none when it is not and the other voters have let it go. One
 // that is no member leaves at once: as coordinator it could let nobody in, since members talk to members only.
 type VoterController struct {
-	Ledger VoterLedger
-	Event  func(kind, what, reason string)
+	controller.Env
+
+	Raft VoterLedger
 }
 
 // VoterLedger is what of the ledger it needs; *ledger.Ledger is one.
@@ -27,19 +30,31 @@ type VoterLedger interface {
 	SetVoter(bool) error
 }
 
-// Run takes the seat or leaves it.
-func (c *VoterController) Run(_ context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*VoterController) Info() controller.Info {
+	return controller.Info{
+		Name: "voter", Scope: controller.Member, Period: 10 * time.Second,
+		Description: "Runs a Raft voter on the node while it is a master.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
 	if !s.IsFounded() {
 		return nil, nil // the founding masters vote before there is a role
 	}
 	wanted := slices.Contains(s.State.Voters(), s.Self)
-	if wanted == c.Ledger.Status().Voter || !wanted && !roles.IsRemoved(s.View, s.Self) && c.Ledger.InRaftConfig() {
+	if wanted == c.Raft.Status().Voter {
 		return nil, nil
 	}
-	if tiebreaker := s.State.Tiebreaker; wanted && tiebreaker.IsAssigned() && !tiebreaker.Stored && len(s.State.Masters()) == 2 {
-		return []string{"this master votes on decisions once there is a third vote"}, nil
+	if !wanted && !roles.IsRemoved(s.View, s.Self) && c.Raft.InRaftConfig() {
+		return nil, nil
 	}
-	if err := c.Ledger.SetVoter(wanted); err != nil {
+	tiebreakerPending := s.State.Tiebreaker.IsAssigned() && !s.State.Tiebreaker.Stored
+	if wanted && tiebreakerPending && len(s.State.Masters()) == 2 {
+		return condition.VoterAwaitsTiebreaker.New().List(), nil
+	}
+	if err := c.Raft.SetVoter(wanted); err != nil {
 		return nil, err
 	}
 	what := "this node votes on decisions"
@@ -53,8 +68,9 @@ func (c *VoterController) Run(_ context.Context, s *site.Snapshot) ([]string, er
 // LeaderHandover gives the office of coordinator to another master while this node cannot write: Raft's log has room that was
 // set aside, so a leader with a full disk goes on leading, and could not carry out what it decides (history S9).
 type LeaderHandover struct {
-	Ledger HandoverLedger
-	Event  func(kind, what, reason string)
+	controller.Env
+
+	Raft HandoverLedger
 
 	attempts int
 }
@@ -70,11 +86,19 @@ type HandoverLedger interface {
 // handoverTimeout bounds one try.
 const handoverTimeout = 10 * time.Second
 
-// Run hands over if need be.
-func (h *LeaderHandover) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	h.Ledger.RetryWrite()
-	status := h.Ledger.Status()
-	if status.WriteErr == nil || !h.Ledger.IsLeader() || len(status.Voters) < 2 {
+// Info implements [controller.Controller].
+func (*LeaderHandover) Info() controller.Info {
+	return controller.Info{
+		Name: "leader-handover", Scope: controller.Member, Period: 5 * time.Second, Input: controller.PartialSnapshot,
+		Description: "Retries failed ledger writes, and transfers the leadership while the node cannot write.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (h *LeaderHandover) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	h.Raft.RetryWrite()
+	status := h.Raft.Status()
+	if status.WriteErr == nil || !h.Raft.IsLeader() || len(status.Voters) < 2 {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
@@ -82,7 +106,7 @@ func (h *LeaderHandover) Run(ctx context.Context, s *site.Snapshot) ([]string, e
 	// By turns: two with full disks would hand it to each other for ever.
 	others := slices.DeleteFunc(slices.Clone(status.Voters), func(id peer.ID) bool { return site.NodeID(id) == s.Self })
 	h.attempts++
-	if err := h.Ledger.TransferLeadership(ctx, others[h.attempts%len(others)]); err != nil {
+	if err := h.Raft.TransferLeadership(ctx, others[h.attempts%len(others)]); err != nil {
 		return nil, fmt.Errorf("this node cannot write (%w) and nobody takes its office over: %w", status.WriteErr, err)
 	}
 	h.Event("coordinator", "this node handed its office over", status.WriteErr.Error())

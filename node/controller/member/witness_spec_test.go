@@ -29,7 +29,7 @@ func newWitnessSite(t *testing.T) *secretsSite {
 func (s *secretsSite) runWithWitness(node *identity.Identity, line string) {
 	secrets, now := s.secrets(node), s.snapshot(node)
 	secrets.ConfiguredWitness, now.LeaderSince = line, time.Time{}
-	_, err := secrets.Run(s.t.Context(), now)
+	_, err := secrets.Reconcile(s.t.Context(), now)
 	require.NoError(s.t, err)
 }
 

@@ -1,10 +1,9 @@
 package merge
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -13,6 +12,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -20,22 +21,24 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Detector are those with this node's token that it sees, its own among them. Two sites with one token are a SiteConflict
-// (history S28), and so are two generations of one site of which neither ends the other. Neither side changes: an
-// operator has to end one.
+// Detector finds the sites that have this node's token. Two sites with one token are a conflict, and so are two
+// generations of one site if neither supersedes the other. It only reports them; see [ConflictResolver].
 type Detector struct {
-	// Peers are who is connected; each says to which site it belongs.
-	Peers func() []p2p.Peer
-	// Own is this node's site, false while it has none. Over says that it has ended: then nothing
-	// stands against another.
-	Own   func() (own ledger.Site, member, merged bool)
-	Name  func(peer.ID) string
-	Event func(kind, what, reason string)
-	Log   *slog.Logger
+	controller.Env
+
+	Node Node
 
 	mu         sync.Mutex
-	reported   []string
+	reported   condition.List
 	reportedAt time.Time
+}
+
+// Node is this node, before and after it has joined a site.
+type Node interface {
+	// Peers returns the connected peers. Each announces its site.
+	Peers() []p2p.Peer
+	// OwnSite returns the node's site, whether it has one, and whether that was merged into another.
+	OwnSite() (own ledger.Site, member, merged bool)
 }
 
 // ConflictingSite is another site with this node's token, and who of it is in sight.
@@ -46,7 +49,7 @@ type ConflictingSite struct {
 
 func (s *Detector) discovered() map[ledger.Site][]peer.ID {
 	seen := map[ledger.Site][]peer.ID{}
-	for _, p := range s.Peers() {
+	for _, p := range s.Node.Peers() {
 		if p.Info.Site != "" && !p.UsesPreviousToken {
 			own := ledger.Site{ID: p.Info.Site, Generation: p.Info.Generation}
 			seen[own] = append(seen[own], p.ID)
@@ -62,7 +65,7 @@ func (s *Detector) Current() []ledger.Site {
 
 // Conflicting returns the other sites in sight, sorted.
 func (s *Detector) Conflicting() []ConflictingSite {
-	own, _, _ := s.Own()
+	own, _, _ := s.Node.OwnSite()
 	seen := s.discovered()
 	maps.DeleteFunc(seen, func(other ledger.Site, _ []peer.ID) bool { return other.ID == own.ID })
 	var all []ConflictingSite
@@ -89,67 +92,57 @@ func currentSites(all []ledger.Site) []ledger.Site {
 	return current
 }
 
-// Conflicts says in a sentence each which sites stand against each other.
-func (s *Detector) Conflicts() []string {
-	own, member, merged := s.Own()
-	seen := map[ledger.Site][]string{}
-	for other, nodes := range s.discovered() {
-		if member && other == own {
-			continue // they are many, and no conflict
-		}
-		for _, id := range nodes {
-			seen[other] = append(seen[other], s.Name(id))
-		}
-	}
-	switch {
+// Conflicts returns the conflicts between the discovered sites and this node's.
+func (s *Detector) Conflicts() condition.List {
+	switch own, member, merged := s.Node.OwnSite(); {
 	case merged:
 		return nil
 	case member:
-		return memberConflicts(own, seen)
+		return memberConflicts(own, s.discovered())
 	}
-	return joinerConflict(seen)
+	return joinerConflict(s.discovered(), s.Names()).List()
 }
 
-// joinerConflict is what a node without a site says of more than one.
-func joinerConflict(seen map[ledger.Site][]string) []string {
+// joinerConflict returns a condition if a node without a site has discovered more than one.
+func joinerConflict(seen map[ledger.Site][]peer.ID, names condition.Names) condition.Condition {
 	current := currentSites(slices.Collect(maps.Keys(seen)))
 	if len(current) < 2 {
-		return nil
+		return condition.Condition{}
 	}
-	var sites []string
-	for _, s := range current {
-		slices.Sort(seen[s])
-		sites = append(sites, formatSite(s)+" of "+roles.JoinNames(seen[s]))
-	}
-	slices.Sort(sites)
-	return []string{fmt.Sprintf("SiteConflict: %d sites with this token are in sight (%s), and this node joins none of them: end all but one",
-		len(sites), roles.JoinNames(sites))}
+	sites := roles.SortedNames(current, func(s ledger.Site) string {
+		nodes := roles.SortedNames(sortedIDs(seen[s]), names)
+		return fmt.Sprintf("%s (%s)", formatSite(s), strings.Join(nodes, ", "))
+	})
+	return condition.SiteConflictBlocksJoin.New("count", len(sites), "sites", sites)
 }
 
-func memberConflicts(own ledger.Site, seen map[ledger.Site][]string) []string {
-	var all []string
-	for s, nodes := range seen {
-		slices.Sort(nodes)
+func memberConflicts(own ledger.Site, seen map[ledger.Site][]peer.ID) condition.List {
+	var all condition.List
+	for _, s := range slices.SortedFunc(maps.Keys(seen), compareSites) {
+		superseded := generations.Supersedes(s.Generation, own.Generation) ||
+			generations.Supersedes(own.Generation, s.Generation)
 		switch {
 		case s.ID != own.ID:
-			all = append(all, fmt.Sprintf("SiteConflict: %s belong to %s, which has the same token, this node belongs to %s, and newcomers join neither. "+
-				"A site that is young and that nobody uses ends by itself within a minute; else `muster site merge` on a master of the one that is to go",
-				roles.JoinNames(nodes), formatSite(s), formatSite(own)))
-		case s != own && !generations.Supersedes(s.Generation, own.Generation) &&
-			!generations.Supersedes(own.Generation, s.Generation):
-			all = append(all, fmt.Sprintf("SiteConflict: the site was recovered twice, and %s belong to generation %s beside this node's %s: reset the nodes of one of the two",
-				roles.JoinNames(nodes), generations.Format(s.Generation), generations.Format(own.Generation)))
+			all = append(all, condition.SiteConflict.New("site", formatSite(own), "other", formatSite(s), "nodes", sortedIDs(seen[s])))
+		case s != own && !superseded:
+			all = append(all, condition.SiteConflictAfterRecovery.New("generation", generations.Format(own.Generation),
+				"other", generations.Format(s.Generation), "nodes", sortedIDs(seen[s])))
 		}
 	}
-	slices.Sort(all)
 	return all
 }
 
+func compareSites(a, b ledger.Site) int {
+	return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Generation, b.Generation))
+}
+
+func sortedIDs(nodes []peer.ID) []string { return roles.SortedNames(nodes, peer.ID.String) }
+
 func formatSite(s ledger.Site) string {
 	if s.Generation == 0 {
-		return "site " + s.ID
+		return s.ID
 	}
-	return "site " + s.ID + " generation " + generations.Format(s.Generation)
+	return s.ID + " generation " + generations.Format(s.Generation)
 }
 
 // Admit refuses newcomers while another site with this token is in sight: one may ask before it sees both, and is to
@@ -159,13 +152,21 @@ func (s *Detector) Admit(_ peer.ID, _ ledger.EnrolmentRequest, left string) erro
 		return nil
 	}
 	if conflicts := s.Conflicts(); len(conflicts) > 0 {
-		return errors.New(conflicts[0])
+		return fmt.Errorf("%s: %s", conflicts[0].Code, conflicts[0].Report(s.Names()))
 	}
 	return nil
 }
 
-// Run reports conflicts, for a member.
-func (s *Detector) Run(context.Context, *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Detector) Info() controller.Info {
+	return controller.Info{
+		Name: "site-conflict", Scope: controller.Member, Period: time.Minute, Input: controller.PartialSnapshot,
+		Description: "Reports other sites that have the same token.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (s *Detector) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
 	conflicts := s.Conflicts()
 	s.Report(conflicts)
 	return conflicts, nil
@@ -174,8 +175,8 @@ func (s *Detector) Run(context.Context, *site.Snapshot) ([]string, error) {
 // conflictReportInterval is the least time between two reports.
 const conflictReportInterval = 10 * time.Second
 
-// Report says what is new among the conflicts, once, in log and events.
-func (s *Detector) Report(conflicts []string) {
+// Report logs new conflicts, and records an event for each.
+func (s *Detector) Report(conflicts condition.List) {
 	s.mu.Lock()
 	before := s.reported
 	if len(conflicts) > 0 {
@@ -187,8 +188,9 @@ func (s *Detector) Report(conflicts []string) {
 	}
 	s.reported = conflicts
 	s.mu.Unlock()
-	for _, msg := range conflicts {
-		if !slices.Contains(before, msg) {
+	for _, c := range conflicts {
+		if !slices.ContainsFunc(before, c.Equal) {
+			msg := c.Report(s.Names()).Text()
 			s.Log.Error("site conflict", "reason", msg)
 			s.Event("conflict", "SiteConflict", msg)
 		}

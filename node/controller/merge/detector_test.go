@@ -1,11 +1,13 @@
 package merge
 
 import (
-	"strings"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/p2p/ledger"
 )
 
@@ -13,25 +15,34 @@ func TestS28TwoSitesAreSaidOnBothSidesAndByNewcomers(t *testing.T) {
 	red, blue := ledger.Site{ID: "red"}, ledger.Site{ID: "blue"}
 	newer := ledger.Site{ID: "red", Generation: 1<<32 | 1}
 	twin := ledger.Site{ID: "red", Generation: 1<<32 | 2}
-	seen := func(sites ...ledger.Site) map[ledger.Site][]string {
-		all := map[ledger.Site][]string{}
+	seen := func(sites ...ledger.Site) map[ledger.Site][]peer.ID {
+		all := map[ledger.Site][]peer.ID{}
 		for _, s := range sites {
-			all[s] = []string{"n9", "n8"}
+			all[s] = []peer.ID{"n9", "n8"}
 		}
 		return all
 	}
 	require.Empty(t, memberConflicts(red, seen(red)))
 	require.Empty(t, memberConflicts(red, seen(red, newer)), "it gives way")
 	require.Empty(t, memberConflicts(newer, seen(red, newer)), "the others give way")
-	for _, c := range []struct{ own, other ledger.Site }{{red, blue}, {blue, red}, {newer, twin}, {twin, newer}} {
+	for _, c := range []struct {
+		own, other ledger.Site
+		want       condition.Code
+	}{
+		{red, blue, condition.SiteConflict},
+		{blue, red, condition.SiteConflict},
+		{newer, twin, condition.SiteConflictAfterRecovery},
+		{twin, newer, condition.SiteConflictAfterRecovery},
+	} {
 		reason := memberConflicts(c.own, seen(c.own, c.other))
 		require.Len(t, reason, 1)
-		require.True(t, strings.HasPrefix(reason[0], "SiteConflict: "), reason)
-		require.Contains(t, reason[0], "n8 and n9")
+		require.Equal(t, c.want, reason[0].Code)
+		require.Equal(t, peer.ID("n8").String()+", "+peer.ID("n9").String(), reason[0].Args["nodes"])
 	}
-	require.Empty(t, joinerConflict(seen(red, newer)))
-	require.Contains(t, joinerConflict(seen(red, blue))[0], "joins none of them")
-	require.Contains(t, joinerConflict(seen(newer, twin))[0], "SiteConflict")
+	names := controllertest.Env(nil).Names()
+	require.Zero(t, joinerConflict(seen(red, newer), names))
+	require.Equal(t, condition.SiteConflictBlocksJoin, joinerConflict(seen(red, blue), names).Code)
+	require.Equal(t, condition.SiteConflictBlocksJoin, joinerConflict(seen(newer, twin), names).Code)
 }
 
 func TestANewcomerAsksTheNewestGenerationAndNoneOfTwoThatAreEqual(t *testing.T) {

@@ -8,7 +8,10 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -24,11 +27,11 @@ const apiFreezeDelay = 3 * time.Second
 // (histories S30 to S34). A site that carries nothing loses nothing. What is done can be done again, by this
 // coordinator or the next one, up to the decision itself.
 type Merger struct {
-	Ledger    MergerLedger
-	Cluster   Cluster
-	Serving   func() bool      // whether this node's API server answers
-	OnSettled func(why string) // is told once that the site never ends by itself
-	Changed   func()           // has it look again
+	controller.Env
+
+	Merges  MergerLedger
+	Cluster Cluster
+	K3s     interface{ State() k3s.State }
 
 	term         time.Time     // when this coordinator's term began
 	graceElapsed time.Duration // of it, that were counted down
@@ -54,7 +57,7 @@ type Cluster interface {
 
 // AdvanceGracePeriod counts down how long the site may still end by itself. office is how long this node has been the coordinator.
 func (m *Merger) AdvanceGracePeriod(ctx context.Context, leaderFor time.Duration) error {
-	view := m.Ledger.View()
+	view := m.Merges.View()
 	grace, inGrace, err := roles.Read[roles.MergeGracePeriod](view, roles.KeyMergeGracePeriod)
 	if err != nil || !inGrace {
 		return err
@@ -77,10 +80,10 @@ func (m *Merger) AdvanceGracePeriod(ctx context.Context, leaderFor time.Duration
 }
 
 func (m *Merger) settle(ctx context.Context, why string) error {
-	if err := m.Ledger.EndMergeGracePeriod(ctx); err != nil {
+	if err := m.Merges.EndMergeGracePeriod(ctx); err != nil {
 		return fmt.Errorf("settle the site: %w", err)
 	}
-	m.OnSettled(why)
+	m.Event("ending", "this site never ends by itself from now on", why)
 	return nil
 }
 
@@ -92,59 +95,59 @@ func (m *Merger) BeginTerm(term time.Time) {
 	}
 }
 
-// TryMerge compares this site with another one and ends it if that one stands. It returns what is missing until then, ""
-// when this site stays.
+// TryMerge compares this site with another one and ends it if that one stands. It returns what the merge waits
+// for, or nothing if this site stays.
 func (m *Merger) TryMerge(
 	ctx context.Context, s *site.Snapshot, via peer.ID, other ledger.Claim,
-) (waiting string, err error) {
+) (condition.List, error) {
 	state := s.State
-	if m.Ledger.Claim().Outranks(other) {
-		return "", m.UnfreezeAPI(ctx, state)
+	if m.Merges.Claim().Outranks(other) {
+		return nil, m.UnfreezeAPI(ctx, state)
 	}
-	why := func(what string) string {
-		return fmt.Sprintf("this site is about to end: nobody uses it yet, and its machines join site %s, which has the same token; %s", other.Site.ID, what)
+	pending := func(step condition.Condition) condition.List {
+		return condition.List{condition.MergePending.New("site", other.Site.ID), step}
 	}
-	target, _, err := roles.Read[rollout.State](m.Ledger.View(), roles.KeyRollout)
+	target, _, err := roles.Read[rollout.State](m.Merges.View(), roles.KeyRollout)
 	if err != nil {
-		return "", err
+		return nil, err
 	}
 	frozen := !m.frozenAt.IsZero() && time.Since(m.frozenAt) >= apiFreezeDelay
 	switch hasCluster := HasCluster(state); {
 	case state.Replacement != nil:
-		return why("a change of members has to be done first"), m.UnfreezeAPI(ctx, state)
+		return pending(condition.MergeAwaitsReplacement.New()), m.UnfreezeAPI(ctx, state)
 	case len(target.Value.Leases) > 0:
-		return why("a machine that restarts has to be back first"), m.UnfreezeAPI(ctx, state)
-	case MissingSigners(s) != "":
-		return why(MissingSigners(s)), m.UnfreezeAPI(ctx, state)
+		return pending(condition.MergeAwaitsReboot.New()), m.UnfreezeAPI(ctx, state)
+	case !MissingSigners(s).IsZero():
+		return pending(MissingSigners(s)), m.UnfreezeAPI(ctx, state)
 	case hasCluster && state.Policy.ExternalDB != "":
-		return "", m.settle(ctx, "its cluster is in a database that outlives it")
-	case hasCluster && !m.Serving():
-		return why("this node's Kubernetes has to say first whether somebody does"), nil
+		return nil, m.settle(ctx, "its cluster is in a database that outlives it")
+	case hasCluster && !m.K3s.State().Serving:
+		return pending(condition.MergeAwaitsAPIServer.New()), nil
 	case hasCluster:
 		resources, err := m.Cluster.UserResources(ctx)
 		if err != nil {
-			return why("it has to be seen whether somebody uses its cluster: " + sanitize.Line(err.Error())), nil
+			return pending(condition.MergeUsageCheckFailed.New("error", sanitize.Line(err.Error()))), nil
 		}
 		if len(resources) > 0 {
-			return "", errors.Join(m.settle(ctx, "somebody uses its cluster: "+roles.JoinNames(resources)), m.UnfreezeAPI(ctx, state))
+			return nil, errors.Join(m.settle(ctx, "somebody uses its cluster: "+roles.JoinNames(resources)), m.UnfreezeAPI(ctx, state))
 		}
 	}
-	if err := m.Ledger.RequestMerge(ctx, via, false); err != nil {
-		return why("that site has to agree: " + sanitize.Line(err.Error())), m.UnfreezeAPI(ctx, state)
+	if err := m.Merges.RequestMerge(ctx, via, false); err != nil {
+		return pending(condition.MergeAwaitsConsent.New("error", sanitize.Line(err.Error()))), m.UnfreezeAPI(ctx, state)
 	}
 	if HasCluster(state) && !frozen {
-		return why("its Kubernetes API takes nothing from people any more"), m.freezeAPI(ctx)
+		return pending(condition.MergeFreezesAPI.New()), m.freezeAPI(ctx)
 	}
-	if err := Commit(ctx, m.Ledger, other.Site.ID, false); err != nil &&
+	if err := Commit(ctx, m.Merges, other.Site.ID, false); err != nil &&
 		!errors.Is(err, ledger.ErrConflict) { // looked at again at once
-		return "", errors.Join(err, m.UnfreezeAPI(ctx, state))
+		return nil, errors.Join(err, m.UnfreezeAPI(ctx, state))
 	}
-	return why("its masters sign that"), nil
+	return pending(condition.MergeAwaitsSignatures.New()), nil
 }
 
-// MissingSigners says why the end of the site would not count: a majority of its masters has to sign that. It is "" when they
-// are there. Two masters have a third vote, by which one of them decides alone, and the third cannot sign.
-func MissingSigners(s *site.Snapshot) string {
+// MissingSigners returns a condition unless a majority of the masters is online to sign a merge. One of two masters can
+// commit with the tiebreaker, but the tiebreaker cannot sign.
+func MissingSigners(s *site.Snapshot) condition.Condition {
 	masters := roles.Masters(s.View)
 	var offline []roles.NodeID
 	for _, id := range masters {
@@ -154,11 +157,9 @@ func MissingSigners(s *site.Snapshot) string {
 	}
 	online := len(masters) - len(offline)
 	if online > len(masters)/2 {
-		return ""
+		return condition.Condition{}
 	}
-	name := s.State.DisplayName(offline[0])
-	return fmt.Sprintf("%d of %d masters there, and more than half have to sign the site's end: power %s on, or `muster node remove %s --yes`",
-		online, len(masters), name, name)
+	return condition.MergeLacksSigners.New("online", online, "total", len(masters), "master", offline[0])
 }
 
 // Commit commits the site's last decision. Nothing may have begun since the state was looked at that would be lost.
@@ -189,7 +190,7 @@ func (m *Merger) freezeAPI(ctx context.Context) error {
 
 // UnfreezeAPI undoes close, and what a coordinator before this one may have left: once in a term.
 func (m *Merger) UnfreezeAPI(ctx context.Context, state roles.State) error {
-	if m.unfrozen || !HasCluster(state) || !m.Serving() {
+	if m.unfrozen || !HasCluster(state) || !m.K3s.State().Serving {
 		return nil
 	}
 	if err := m.Cluster.SetWriteFreeze(ctx, false); err != nil {

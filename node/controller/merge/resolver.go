@@ -3,16 +3,15 @@ package merge
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -26,25 +25,32 @@ const (
 // ConflictResolver is what happens when sites with one token meet: a young one that nobody uses ends, and its
 // machines join the other.
 type ConflictResolver struct {
-	Ledger ResolverLedger
+	controller.Env
+
+	Merges ResolverLedger
 	Merger *Merger
 	Sites  *Detector
-	// ImageSettled tells that the image which runs is not on trial.
-	ImageSettled func() bool
-	// AdvertiseSite says anew to which site this node belongs.
-	AdvertiseSite func()
-	// EnrolRequest is what this node says of itself when it asks to be let in, Move takes it from a site to
-	// another that has done so.
+	Member Member
+	// Site reports ledger records that cannot be decoded.
+	Site controller.Site
+	// Boot reports whether the running image needs no more health check.
+	Boot interface{ IsSettled() bool }
+	// EnrolRequest is this node's request for admission to the other site.
 	EnrolRequest ledger.EnrolmentRequest
-	Move         func(ctx context.Context, from string, to ledger.Site) error
-	Changed      func()
-	Log          *slog.Logger
 
 	remoteMerge atomic.Pointer[roles.Merge] // of this site, from another one
 
-	lastPoll time.Time // when other sites were last asked
-	polls    int       // how often
-	waiting  []string  // what that is waiting for
+	lastPoll time.Time      // when other sites were last asked
+	polls    int            // how often
+	waiting  condition.List // what that is waiting for
+}
+
+// Member is this node's membership of its site.
+type Member interface {
+	// AdvertiseSite updates the site that the node announces to its peers.
+	AdvertiseSite()
+	// MoveToSite takes the node from a merged site to the one that has admitted it. All controllers stop for that.
+	MoveToSite(ctx context.Context, from string, to ledger.Site) error
 }
 
 // ResolverLedger is what of the ledger it needs; *ledger.Ledger is one.
@@ -62,11 +68,19 @@ func (r *ConflictResolver) Merged() (roles.Merge, bool) {
 	if remote := r.remoteMerge.Load(); remote != nil {
 		return *remote, true
 	}
-	return r.Ledger.Merged()
+	return r.Merges.Merged()
 }
 
-// Run takes the next step.
-func (r *ConflictResolver) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*ConflictResolver) Info() controller.Info {
+	return controller.Info{
+		Name: "site-merge", Scope: controller.Member, Period: 10 * time.Second, Input: controller.PartialSnapshot,
+		Description: "Merges a new, unused site into another one with the same token, and moves the node there.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if roles.IsRemoved(s.View, s.Self) {
 		return nil, nil
 	}
@@ -74,8 +88,12 @@ func (r *ConflictResolver) Run(ctx context.Context, s *site.Snapshot) ([]string,
 	if end, merged := r.Merged(); merged {
 		return r.joinTarget(ctx, end, others)
 	}
+	// Only the move above works without all records: the node must leave even if it cannot decode those of a newer version.
+	if _, err := r.Site.Snapshot(); err != nil {
+		return condition.LedgerRecordUnreadable.New("error", err).List(), nil
+	}
 	if s.View.IndexOf(roles.KeyMerge) > 0 {
-		return []string{"this site has ended; a majority of its masters has to sign that"}, r.Ledger.SignMerge(ctx)
+		return condition.MergeAwaitsSignatures.New().List(), r.Merges.SignMerge(ctx)
 	}
 	isLeader := s.IsCoordinator()
 	inGrace := isLeader && s.View.IndexOf(roles.KeyMergeGracePeriod) > 0
@@ -108,23 +126,22 @@ func (r *ConflictResolver) Run(ctx context.Context, s *site.Snapshot) ([]string,
 	return r.pollSites(ctx, s, others, inGrace)
 }
 
-func (r *ConflictResolver) pollSites(ctx context.Context, s *site.Snapshot, others []ConflictingSite, inGrace bool) ([]string, error) {
+func (r *ConflictResolver) pollSites(ctx context.Context, s *site.Snapshot, others []ConflictingSite, inGrace bool) (condition.List, error) {
 	for _, other := range others {
 		via := other.Nodes[r.polls%len(other.Nodes)] // not always the same, which may not answer
-		claim, end, err := r.Ledger.QuerySite(ctx, via)
+		claim, end, err := r.Merges.QuerySite(ctx, via)
 		switch {
 		case err != nil:
 			r.Log.Debug("ask another site", "site", other.Site.ID, "error", err)
-		case end != nil && r.Ledger.VerifyMerge(*end):
+		case end != nil && r.Merges.VerifyMerge(*end):
 			r.remoteMerge.Store(end)
 			return r.joinTarget(ctx, *end, others)
 		case end != nil:
-			r.waiting = append(r.waiting, fmt.Sprintf("site %s says that this site has ended in it, and this node knows too few of those who signed that: "+
-				"`muster reset` makes it a new node", other.Site.ID))
+			r.waiting = append(r.waiting, condition.MergeUnverified.New("site", other.Site.ID))
 		case inGrace:
 			waiting, err := r.Merger.TryMerge(ctx, s, via, claim)
-			if err != nil || waiting != "" {
-				r.waiting = api.OptionalMessage(waiting)
+			if err != nil || len(waiting) > 0 {
+				r.waiting = waiting
 				return r.waiting, err
 			}
 		}
@@ -135,33 +152,29 @@ func (r *ConflictResolver) pollSites(ctx context.Context, s *site.Snapshot, othe
 
 // joinTarget takes this node from a site that has ended into the other one: that one lets it in first, then one rename
 // changes its site, and then it wipes what was Kubernetes's (history S33).
-func (r *ConflictResolver) joinTarget(ctx context.Context, end roles.Merge, others []ConflictingSite) ([]string, error) {
-	r.AdvertiseSite()
+func (r *ConflictResolver) joinTarget(ctx context.Context, end roles.Merge, others []ConflictingSite) (condition.List, error) {
+	r.Member.AdvertiseSite()
 	to := slices.IndexFunc(others, func(f ConflictingSite) bool { return f.Site.ID == end.Into })
 	if to < 0 { // that one may have ended as well
-		to = slices.IndexFunc(others, func(f ConflictingSite) bool { return r.Ledger.HasAbsorbed(ctx, f.Nodes[0], end.Into) })
+		to = slices.IndexFunc(others, func(f ConflictingSite) bool { return r.Merges.HasAbsorbed(ctx, f.Nodes[0], end.Into) })
 	}
 	switch {
 	case to < 0:
-		return []string{
-			fmt.Sprintf("this site has ended, and this node joins site %s as soon as it sees one of its nodes; "+
-				"`muster reset` makes it a new node instead", end.Into),
-		}, nil
-	case !r.ImageSettled():
-		return []string{"this node joins site " + end.Into + " once its image has proved good"}, nil
+		return condition.MergeTargetUnreachable.New("site", end.Into).List(), nil
+	case !r.Boot.IsSettled():
+		return condition.MergeAwaitsHealthCheck.New("site", end.Into).List(), nil
 	}
 	joined, err := r.enrolAt(ctx, others[to], end)
 	if err != nil {
-		return []string{fmt.Sprintf("this site has ended, and site %s has yet to let this node in: %s",
-			others[to].Site.ID, sanitize.Line(err.Error()))}, nil
+		return condition.MergeEnrolmentRefused.New("site", others[to].Site.ID, "error", sanitize.Line(err.Error())).List(), nil
 	}
-	return nil, r.Move(ctx, end.Site, joined)
+	return nil, r.Member.MoveToSite(ctx, end.Site, joined)
 }
 
 func (r *ConflictResolver) enrolAt(ctx context.Context, other ConflictingSite, end roles.Merge) (ledger.Site, error) {
 	var all error
 	for _, id := range other.Nodes {
-		joined, err := r.Ledger.EnrolAfterMerge(ctx, id, r.EnrolRequest, end)
+		joined, err := r.Merges.EnrolAfterMerge(ctx, id, r.EnrolRequest, end)
 		if err == nil || ctx.Err() != nil {
 			return joined, err
 		}

@@ -3,7 +3,6 @@ package merge
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +10,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p"
@@ -42,15 +43,21 @@ func (o outrankedLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, 
 	return o.Ledger.Propose(ctx, t)
 }
 
-// tryMerge has a young site look at the other one.
-func (o outrankedLedger) tryMerge(self peer.ID, otherPeers *[]p2p.Peer) *ConflictResolver {
+// fakeNode is a member of a site whose records can all be decoded.
+type fakeNode struct {
+	site  ledger.Site
+	peers *[]p2p.Peer
+}
+
+func (n fakeNode) Peers() []p2p.Peer                  { return *n.peers }
+func (n fakeNode) OwnSite() (ledger.Site, bool, bool) { return n.site, true, false }
+func (fakeNode) Snapshot() (*site.Snapshot, error)    { return &site.Snapshot{}, nil }
+
+// resolver returns the resolver of a new site that has discovered the other one.
+func (o outrankedLedger) resolver(otherPeers *[]p2p.Peer) *ConflictResolver {
+	env, node := controllertest.Env(o), fakeNode{o.Site(), otherPeers}
 	return &ConflictResolver{
-		Ledger: o, Changed: func() {}, Log: slog.New(slog.DiscardHandler),
-		Merger: &Merger{Ledger: o, Changed: func() {}, OnSettled: func(string) {}},
-		Sites: &Detector{
-			Peers: func() []p2p.Peer { return *otherPeers },
-			Own:   func() (ledger.Site, bool, bool) { return o.Site(), true, false },
-		},
+		Env: env, Merges: o, Site: node, Merger: &Merger{Env: env, Merges: o}, Sites: &Detector{Env: env, Node: node},
 	}
 }
 
@@ -61,16 +68,15 @@ func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
 		l := outrankedLedger{agrees: errors.New("no coordinator"), Ledger: sitetest.NewLedger(self, decisions.NewView(2,
 			sitetest.Genesis(t), sitetest.Record(t, roles.KeyMergeGracePeriod, 2, roles.MergeGracePeriod{StepsLeft: roles.MergeGraceSteps})))}
 		otherPeers := []p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}}
-		m := l.tryMerge(self, &otherPeers)
+		m := l.resolver(&otherPeers)
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
-		waiting, err := m.Run(t.Context(), s)
+		waiting, err := m.Reconcile(t.Context(), s)
 		require.NoError(t, err)
-		require.Len(t, waiting, 1)
-		require.Contains(t, waiting[0], "this site is about to end")
+		require.Equal(t, []condition.Code{condition.MergePending, condition.MergeAwaitsConsent}, waiting.Codes())
 
 		otherPeers = nil
-		waiting, err = m.Run(t.Context(), s)
+		waiting, err = m.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		require.Empty(t, waiting)
 	})
@@ -85,13 +91,15 @@ func TestASiteEndsOnlyWhileAMajorityOfItsMastersCanSignThat(t *testing.T) {
 		l := outrankedLedger{Ledger: sitetest.NewLedger(self, decisions.NewView(2,
 			sitetest.Record(t, roles.KeyGenesis, 1, roles.Genesis{Site: "5a17e", Masters: []string{sitetest.A, sitetest.B}}),
 			sitetest.Record(t, roles.KeyMergeGracePeriod, 2, roles.MergeGracePeriod{StepsLeft: roles.MergeGraceSteps})))}
-		m := l.tryMerge(self, &[]p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}})
+		m := l.resolver(&[]p2p.Peer{{ID: "stranger", Info: p2p.PeerInfo{Site: "other"}}})
 		s := &site.Snapshot{Self: site.NodeID(self), View: l.View(), LeaderSince: time.Now()}
 		time.Sleep(time.Minute)
-		waiting, err := m.Run(t.Context(), s)
+		waiting, err := m.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		require.Zero(t, l.View().IndexOf(roles.KeyMerge))
-		require.Len(t, waiting, 1)
-		require.Contains(t, waiting[0], "1 of 2 masters there")
+		require.Equal(t, condition.List{
+			condition.MergePending.New("site", "other"),
+			condition.MergeLacksSigners.New("online", 1, "total", 2, "master", sitetest.B),
+		}, waiting)
 	})
 }

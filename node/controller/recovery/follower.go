@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
@@ -20,23 +21,27 @@ import (
 // Follower moves this node to a higher generation of its site's ledger, if a master started it or it is confirmed.
 // From then on the node neither votes nor decides in its own. It only reports any other generation.
 type Follower struct {
-	Ledger Ledger
-	// Host tells who is connected and which generation each peer claims.
-	Host ledger.Host
-	// Reopen closes the ledger, calls change, and opens the ledger again. Controllers stop meanwhile.
-	Reopen func(ctx context.Context, change func(ledger.Config) error) error
-	Name   func(peer.ID) string
-	Event  func(kind, what, reason string)
-	Log    *slog.Logger
+	controller.Env
 
-	// The result of the last probe. Only Run uses these fields.
+	Generations Ledger
+	// Host tells who is connected and which generation each peer claims.
+	Host   ledger.Host
+	Member Reopener
+
+	// The result of the last probe. Only Reconcile uses these fields.
 	probed   []peer.ID
 	probedAt time.Time
-	waiting  []string
+	waiting  condition.List
 }
 
-// ProbeInterval is how often a generation that this node does not follow is checked for a confirmation.
-const ProbeInterval = 5 * time.Second
+// Reopener changes the ledger on disk.
+type Reopener interface {
+	// Reopen closes the ledger, calls change, and opens the ledger again. Controllers stop meanwhile.
+	Reopen(ctx context.Context, change func(ledger.Config) error) error
+}
+
+// probeInterval is how often a generation that this node does not follow is checked for a confirmation.
+const probeInterval = 5 * time.Second
 
 // Ledger is what of the ledger it needs; *ledger.Ledger is one.
 type Ledger interface {
@@ -45,22 +50,31 @@ type Ledger interface {
 	Successors(ctx context.Context, peers []peer.ID, confirmed peer.ID) []ledger.Successor
 }
 
-// Run looks for a higher generation.
-func (f *Follower) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Follower) Info() controller.Info {
+	return controller.Info{
+		Name: "recovery", Scope: controller.Member, Period: probeInterval, Input: controller.PartialSnapshot,
+		Description: "Moves the node to the ledger generation that a recovery has started.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (f *Follower) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	ahead, behind := f.peers()
 	if len(ahead) == 0 {
 		return f.pendingConfirmations(s, behind), nil
 	}
-	if slices.Equal(ahead, f.probed) && time.Since(f.probedAt) < ProbeInterval {
+	if slices.Equal(ahead, f.probed) && time.Since(f.probedAt) < probeInterval {
 		return f.waiting, nil
 	}
 	f.probed, f.probedAt, f.waiting = ahead, time.Now(), nil
-	switch all := f.Ledger.Successors(ctx, ahead, ""); {
+	switch all := f.Generations.Successors(ctx, ahead, ""); {
 	case len(all) == 0:
 	case all[0].Valid:
 		return nil, f.follow(ctx, all[0])
 	default:
-		f.waiting = []string{f.describeUnconfirmed(all[0])}
+		// The generation may be an attacker's, so the remedy has no command that could be pasted to confirm it.
+		f.waiting = condition.RecoveryUnconfirmed.New("node", all[0].By, "generation", generations.Format(all[0].Generation)).List()
 	}
 	return f.waiting, nil
 }
@@ -70,7 +84,7 @@ func (f *Follower) Run(ctx context.Context, s *site.Snapshot) ([]string, error) 
 // cannot be fetched, the node goes on in its own generation.
 func (f *Follower) Confirm(ctx context.Context, by peer.ID) (uint64, error) {
 	ahead, _ := f.peers()
-	for _, next := range f.Ledger.Successors(ctx, ahead, by) {
+	for _, next := range f.Generations.Successors(ctx, ahead, by) {
 		if next.By == by && len(next.Masters) > 0 {
 			decisions, err := f.fetch(ctx, next)
 			if err != nil {
@@ -80,12 +94,12 @@ func (f *Follower) Confirm(ctx context.Context, by peer.ID) (uint64, error) {
 		}
 	}
 	return 0, fmt.Errorf("%w: %s is not connected, or has not started a generation above this node's. "+
-		"`muster why` shows recoveries that wait for a confirmation", api.ErrRefused, f.Name(by))
+		"`muster why` shows recoveries that wait for a confirmation", api.ErrRefused, f.NodeName(site.NodeID(by)))
 }
 
 // peers returns the connected peers of this site that claim a higher and a lower generation, sorted.
 func (f *Follower) peers() (ahead, behind []peer.ID) {
-	own := f.Ledger.Site()
+	own := f.Generations.Site()
 	for _, p := range f.Host.Peers() {
 		switch {
 		case p.Info.Site != own.ID:
@@ -109,14 +123,14 @@ func (f *Follower) follow(ctx context.Context, next ledger.Successor) error {
 			return f.adopt(ctx, next, decisions)
 		}
 	}
-	if f.Ledger.Status().Yielded {
+	if f.Generations.Status().Yielded {
 		return err
 	}
-	return errors.Join(err, f.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Yield(cfg, f.siteOf(next)) }))
+	return errors.Join(err, f.Member.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Yield(cfg, f.siteOf(next)) }))
 }
 
 func (f *Follower) siteOf(next ledger.Successor) ledger.Site {
-	return ledger.Site{ID: f.Ledger.Site().ID, Generation: next.Generation}
+	return ledger.Site{ID: f.Generations.Site().ID, Generation: next.Generation}
 }
 
 // fetch returns the copy of the first master of next that supplies one. next must have a master.
@@ -132,25 +146,16 @@ func (f *Follower) fetch(ctx context.Context, next ledger.Successor) (_ ledger.S
 }
 
 func (f *Follower) adopt(ctx context.Context, next ledger.Successor, decisions ledger.Snapshot) error {
-	own := f.Ledger.Site()
+	own := f.Generations.Site()
 	what := fmt.Sprintf("generation %s replaces %s", generations.Format(next.Generation), generations.Format(own.Generation))
 	f.Log.Warn("this node follows a recovered ledger", "site", own.ID, "reason", what)
-	f.Event("generation", what, "started by "+f.Name(next.By))
-	return f.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Adopt(cfg, decisions) })
-}
-
-// describeUnconfirmed reports a generation that this node does not follow. It may be an attacker's, so the message offers no
-// command that could be pasted to confirm it.
-func (f *Follower) describeUnconfirmed(next ledger.Successor) string {
-	return fmt.Sprintf("%s has started generation %s of the ledger. It is not a master, so this node does not follow it. "+
-		"If you ran `muster ledger recover` there, see `muster ledger confirm --help`. "+
-		"Otherwise treat that node as compromised and run `muster node revoke` on a master",
-		f.Name(next.By), generations.Format(next.Generation))
+	f.Event("generation", what, "started by "+f.NodeName(site.NodeID(next.By)))
+	return f.Member.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Adopt(cfg, decisions) })
 }
 
 // pendingConfirmations tells the worker that started a generation which members do not follow it. A stored confirmation is
 // not enough for a member whose copy is older than the key.
-func (f *Follower) pendingConfirmations(s *site.Snapshot, behind []peer.ID) []string {
+func (f *Follower) pendingConfirmations(s *site.Snapshot, behind []peer.ID) condition.List {
 	behind = slices.DeleteFunc(behind, func(id peer.ID) bool { return !ledger.IsMember(s.View, id) })
 	if len(behind) == 0 {
 		return nil
@@ -159,16 +164,15 @@ func (f *Follower) pendingConfirmations(s *site.Snapshot, behind []peer.ID) []st
 	if !recovery.ByWorker || recovery.By != string(s.Self) {
 		return nil
 	}
-	return []string{fmt.Sprintf("the recovery on this node is not followed by %s, for lack of a confirmation with a key known there. %s",
-		roles.JoinNames(roles.SortedNames(behind, f.Name)), api.ConfirmationHint(recovery.Statement().String(), f.Name(f.Host.ID())))}
+	command := api.SSHConfirmCommand(recovery.Statement().String(), f.NodeName(s.Self))
+	return condition.RecoveryNotFollowed.New("nodes", roles.SortedNames(behind, peer.ID.String), "command", command).List()
 }
 
-// K3sBlockedReason says that this node has to give way to another generation before it may start Kubernetes, "" if not.
-func (f *Follower) K3sBlockedReason() string {
-	superseded := f.Ledger.Status().Superseded
+// K3sBlockedReason returns a condition if this node must follow another generation before it may start Kubernetes.
+func (f *Follower) K3sBlockedReason() condition.Condition {
+	superseded := f.Generations.Status().Superseded
 	if superseded == 0 {
-		return ""
+		return condition.Condition{}
 	}
-	return fmt.Sprintf("Kubernetes is not started here before this node has the decisions of generation %s",
-		generations.Format(superseded))
+	return condition.GenerationPending.New("generation", generations.Format(superseded))
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
@@ -158,7 +160,7 @@ func (in Input) Plan() api.RecoveryPlan {
 		Generation: fmt.Sprint(generations.Number(in.highestGeneration()) + 1),
 		Node:       in.Name(in.Self), NodeID: in.Self.String(), Source: in.Name(in.Source()), Index: in.From.View().Index(),
 		Copies: []api.RecoveryCopy{}, Masters: []string{in.Name(in.Self)}, LostMasters: []string{}, LostData: []string{},
-		Blockers: []string{}, NeedsConfirmation: in.Backup == nil && !slices.Contains(ledger.Masters(in.Own), in.Self),
+		NeedsConfirmation: in.Backup == nil && !slices.Contains(ledger.Masters(in.Own), in.Self),
 	}
 	for _, s := range in.Survey {
 		p.Copies = append(p.Copies, api.RecoveryCopy{
@@ -177,7 +179,7 @@ func (in Input) Plan() api.RecoveryPlan {
 	}
 	p.Kubernetes = in.describeKubernetes()
 	p.LostData = in.losses(p)
-	p.Blockers = in.refusals()
+	p.Blockers = in.refusals().Report(func(id string) string { return site.NameOf(roles.NodeID(id), in.Name) })
 	return p
 }
 
@@ -204,66 +206,75 @@ func (in Input) highestGeneration() uint64 {
 	return highest
 }
 
-// refusals are what speaks against a recovery, a sentence each.
-func (in Input) refusals() []string {
-	var all []string
+// refusals returns the reasons against a recovery.
+func (in Input) refusals() condition.List {
+	var all condition.List
 	own := in.Status.Site
 	voting := 0
 	for _, s := range in.Survey {
+		generation := generations.Format(s.Site.Generation)
 		switch {
 		case s.Site != own && in.LoseNewer && !in.isTrusted(s.Node):
 		case generations.Supersedes(s.Site.Generation, own.Generation):
-			all = append(all, fmt.Sprintf("%s is in generation %s already: `muster why` says what keeps this node from following it",
-				in.Name(s.Node), generations.Format(s.Site.Generation)))
+			all = append(all, condition.NewerGenerationExists.New("node", s.Node, "generation", generation))
 		case s.Site != own:
-			all = append(all, fmt.Sprintf("%s is in generation %s, which was recovered beside this node's %s: reset the nodes of the one that is to end",
-				in.Name(s.Node), generations.Format(s.Site.Generation), generations.Format(own.Generation)))
+			all = append(all, condition.RivalGenerationExists.New(
+				"node", s.Node, "other", generation, "generation", generations.Format(own.Generation)))
 		case s.Coordinator == in.Self.String() && in.isStranded():
 		case s.Coordinator != "":
-			coordinator := site.NameOf(roles.NodeID(s.Coordinator), in.Name)
-			all = append(all, "there is a quorum: "+in.Name(s.Node)+" knows "+coordinator+" as the coordinator (if etcd has lost its majority for good, run `systemctl stop muster` on the masters without good data first)")
+			all = append(all, condition.QuorumExists.New("node", s.Node, "coordinator", s.Coordinator))
 		case s.Voter && slices.Contains(in.Status.Voters, s.Node):
 			voting++
 		}
 	}
 	if total := len(in.Status.Voters); total > 0 && voting > total/2 {
-		all = append(all, fmt.Sprintf(
-			"%d of %d masters answer, which is a majority: they elect a coordinator by themselves", voting, total))
+		all = append(all, condition.QuorumReachable.New("online", voting, "total", total))
 	}
 	if !in.LoseNewer {
 		all = append(all, in.unreachableNewerCopies()...)
 	}
-	if what := in.unverifiedChanges(); len(what) > 0 {
-		all = append(all, fmt.Sprintf("the newest copy is that of the worker %s, and no master confirms its changes to %s: bring a master with it in reach, or say --lose-newer to go on from what masters have",
-			in.Name(in.Source()), roles.JoinNames(what)))
+	if keys := in.unverifiedChanges(); len(keys) > 0 {
+		all = append(all, condition.NewestCopyUnverified.New("node", in.Source(), "keys", keys))
 	}
 	if in.holdsClusterData(in.Self) {
-		if in.DatastoreCorrupt {
-			for _, id := range in.masters() {
-				if id != in.Self && in.isReachable(id) && in.holdsClusterData(id) && !in.Facts[id].Kubernetes.Corrupt {
-					all = append(all, fmt.Sprintf("this master's datastore is damaged, and that of %s is not: run `muster ledger recover` there", in.Name(id)))
-				}
-			}
-		}
-		if in.Serving && in.EtcdVoters != 1 && in.State.UsesEtcd() && len(in.masters()) > 1 {
-			all = append(all, "this node's Kubernetes API answers, so etcd has its majority and the other masters' machines run: start their agents instead")
-		}
-		return slices.Compact(all)
+		return append(all, in.refusalsWithData()...)
 	}
-	for _, id := range in.masters() {
-		if id != in.Self && in.isReachable(id) && (in.holdsClusterData(id) || !in.isMaster()) {
-			all = append(all, fmt.Sprintf(
-				"master %s answers, and holds what Kubernetes has stored: run `muster ledger recover` there",
-				in.Name(id)))
+	return append(all, in.refusalsWithoutData()...)
+}
+
+// refusalsWithData returns the reasons against continuing from this node's datastore.
+func (in Input) refusalsWithData() (all condition.List) {
+	for _, id := range in.reachableMasters() {
+		if in.DatastoreCorrupt && in.holdsClusterData(id) && !in.Facts[id].Kubernetes.Corrupt {
+			all = append(all, condition.IntactDatastoreElsewhere.New("master", id))
+		}
+	}
+	sharesEtcd := in.EtcdVoters != 1 && in.State.UsesEtcd() && len(in.masters()) > 1
+	if in.Serving && sharesEtcd {
+		all = append(all, condition.EtcdQuorumExists.New())
+	}
+	return all
+}
+
+// refusalsWithoutData returns the reasons against continuing on a node that has no datastore.
+func (in Input) refusalsWithoutData() (all condition.List) {
+	for _, id := range in.reachableMasters() {
+		if in.holdsClusterData(id) || !in.isMaster() {
+			all = append(all, condition.DatastoreElsewhere.New("master", id))
 		}
 	}
 	if in.Backup != nil && in.State.CAHash() != in.Backup.CAHash {
-		all = append(all, "the snapshot is of another cluster than this site's")
+		all = append(all, condition.SnapshotOfOtherCluster.New())
 	}
 	if in.State.Policy.ExternalDB != "" && !in.isMaster() {
-		all = append(all, "this node is a worker and cannot read the server token, without which nobody reads the external datastore: bring one of the masters back")
+		all = append(all, condition.ServerTokenUnreadable.New())
 	}
-	return slices.Compact(all)
+	return all
+}
+
+// reachableMasters returns the other masters that responded to the survey.
+func (in Input) reachableMasters() []peer.ID {
+	return slices.DeleteFunc(in.masters(), func(id peer.ID) bool { return id == in.Self || !in.isReachable(id) })
 }
 
 // isStranded tells whether this master decides with the third vote alone, and its Kubernetes waits for what only the other
@@ -276,24 +287,20 @@ func (in Input) isStranded() bool {
 	})
 }
 
-// unreachableNewerCopies are the nodes out of reach that were seen with more than was found.
-func (in Input) unreachableNewerCopies() []string {
-	var all []string
+// unreachableNewerCopies returns the unreachable nodes that were last seen with a newer ledger than any that was found.
+func (in Input) unreachableNewerCopies() (all condition.List) {
 	index := in.From.View().Index()
-	for id, f := range in.Facts {
+	for _, id := range slices.Sorted(maps.Keys(in.Facts)) {
 		if in.isReachable(id) || !ledger.IsMember(in.From.View(), id) {
 			continue
 		}
-		switch l := f.Ledger; {
+		switch l := in.Facts[id].Ledger; {
 		case generations.Supersedes(l.Generation, in.Status.Site.Generation):
-			all = append(all, fmt.Sprintf(
-				"%s, which cannot be reached, was seen in generation %s: bring it in reach, or say --lose-newer",
-				in.Name(id), generations.Format(l.Generation)))
+			all = append(all, condition.NewerGenerationUnreachable.New("node", id, "generation", generations.Format(l.Generation)))
 		case l.Generation == in.Status.Site.Generation && l.Index > index:
-			all = append(all, fmt.Sprintf("%s, which cannot be reached, was seen with decision %d, and the newest here is %d: bring it in reach, or say --lose-newer", in.Name(id), l.Index, index))
+			all = append(all, condition.NewerCopyUnreachable.New("node", id, "index", l.Index, "available", index))
 		}
 	}
-	slices.Sort(all)
 	return all
 }
 
@@ -342,8 +349,8 @@ func (in Input) losses(p api.RecoveryPlan) []string {
 			roles.JoinNames(p.LostMasters), in.LastInSync.Local().Format(time.DateTime)))
 	}
 	if len(in.masters()) > 1 && in.State.UsesEtcd() && in.holdsClusterData(in.Self) {
-		for _, id := range in.masters() {
-			if id != in.Self && in.isReachable(id) && in.holdsClusterData(id) {
+		for _, id := range in.reachableMasters() {
+			if in.holdsClusterData(id) {
 				all = append(all, fmt.Sprintf("what only %s's etcd has stored: if this master was cut off while the others still had a majority, run `muster ledger recover` there instead", in.Name(id)))
 			}
 		}

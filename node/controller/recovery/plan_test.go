@@ -6,6 +6,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -81,7 +82,7 @@ func TestARecoveryBesideAQuorumIsRefused(t *testing.T) {
 	require.Empty(t, in.refusals())
 	in.Survey[1].Coordinator = self.String() // a worker's word is enough
 	require.Len(t, in.refusals(), 1)
-	require.Contains(t, in.refusals()[0], "there is a quorum: kiosk-2 knows")
+	require.Equal(t, condition.QuorumExists.New("node", other, "coordinator", self), in.refusals()[0])
 }
 
 // The agent of the second master has run all the time, and its K3s has not. Then the disk of the first one dies. With the
@@ -101,11 +102,11 @@ func TestAMasterWhoseEtcdWaitsForALostDiskMayGoOn(t *testing.T) {
 	}
 	require.Empty(t, in.refusals())
 	in.Serving = true
-	require.Contains(t, in.refusals()[0], "there is a quorum")
+	require.Equal(t, condition.QuorumExists, in.refusals()[0].Code)
 	in.Serving, in.Behind = false, false
-	require.Contains(t, in.refusals()[0], "there is a quorum", "its etcd elects a leader by itself")
+	require.Equal(t, condition.QuorumExists, in.refusals()[0].Code, "its etcd elects a leader by itself")
 	in.Behind, in.Survey = true, append(in.Survey, ledger.SurveyResult{Node: other, Coordinator: self.String()})
-	require.Contains(t, in.refusals()[0], "there is a quorum", "the other master is there")
+	require.Equal(t, condition.QuorumExists, in.refusals()[0].Code, "the other master is there")
 
 	in.Behind, in.Survey = false, in.Survey[:1]
 	require.False(t, in.isStranded())

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/controller/controllertest"
@@ -74,7 +75,7 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 	store := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"),
 		func() (time.Duration, error) { return time.Second, nil })
 	n.Commands = &Commands{
-		Ledger: fakeLedger{proposed: s.ledger}, Secrets: &member.Secrets{Ledger: s.ledger, Identity: key},
+		Ledger: fakeLedger{proposed: s.ledger}, Secrets: &member.Secrets{Env: controllertest.Env(s.ledger), Identity: key},
 		Watch: siteFunc(func() (*site.Snapshot, error) { return s.snapshot(n), nil }),
 		Agent: new(controllertest.Agent), ConfigStore: store,
 		ConfigReader: &trial.Planner{
@@ -149,7 +150,7 @@ func (s *configSite) seal(n *configNode, coordinator bool) {
 	if coordinator {
 		now.LeaderSince = time.Unix(1, 0)
 	}
-	_, err := n.Secrets.Run(s.t.Context(), now)
+	_, err := n.Secrets.Reconcile(s.t.Context(), now)
 	require.NoError(s.t, err)
 }
 
@@ -161,7 +162,7 @@ func (s *configSite) displayedText(n *configNode) api.ConfigurationText {
 }
 
 // serverConfig is what a node would start a K3s server with, or why it waits.
-func (s *configSite) serverConfig(n *configNode) (*config.Config, string) {
+func (s *configSite) serverConfig(n *configNode) (*config.Config, condition.Condition) {
 	s.t.Helper()
 	settings := member.MasterSettings{Secrets: n.Secrets, Loader: n.ConfigReader}
 	c, wait, err := settings.Complete(s.t.Context(), s.snapshot(n), n.ConfigReader.Current)
@@ -286,7 +287,8 @@ func TestChangeConfiguration_EachRoleVerifiesItsOwnSignature(t *testing.T) {
 	s.setRole(s.worker, roles.MasterHA)
 	s.seal(s.master, true)
 	_, wait := s.serverConfig(s.worker)
-	require.Contains(t, wait, "wrong signature", "a promoted worker verifies the masters' settings too")
+	require.Equal(t, condition.MasterSettingsInvalid, wait.Code)
+	require.Contains(t, wait.Args["error"], "wrong signature", "a promoted worker verifies the masters' settings too")
 }
 
 func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T) {
@@ -299,7 +301,7 @@ func TestMasterSettings_PromotedWorkerWaitsForAndUsesProvedSettings(t *testing.T
 
 	s.setRole(s.worker, roles.MasterHA)
 	_, wait := s.serverConfig(s.worker)
-	require.NotEmpty(t, wait)
+	require.Equal(t, condition.MasterSettingsPending, wait.Code)
 	s.seal(s.master, true)
 	c, wait := s.serverConfig(s.worker)
 	require.Empty(t, wait)

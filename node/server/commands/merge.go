@@ -27,8 +27,8 @@ func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePl
 	if end, exists, err := roles.Read[roles.Merge](view, roles.KeyMerge); err != nil || exists {
 		return p, fmt.Errorf("%w: this site has ended already, in site %s", api.ErrRefused, end.Value.Into)
 	}
-	if reason := merge.MissingSigners(s); reason != "" {
-		return p, fmt.Errorf("%w: end the site: %s", api.ErrRefused, reason)
+	if missing := merge.MissingSigners(s); !missing.IsZero() {
+		return p, fmt.Errorf("%w: end the site: %s", api.ErrRefused, c.report(missing.List())[0])
 	}
 	others := c.Sites.Conflicting()
 	to := slices.IndexFunc(others, func(f merge.ConflictingSite) bool { return f.Site.ID == req.Into })

@@ -69,7 +69,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 	found := &recovery.Backup{Snapshot: backup.snapshot.Name, Kind: backup.snapshot.Kind, CAHash: backup.snapshot.Cluster, Now: time.Now()}
 	plan, err := c.Recoverer.RecoverFrom(ctx, api.RecoveryRequest{LoseNewer: req.LoseNewer}, found)
 	if err == nil && len(plan.Blockers) > 0 {
-		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers, "; "))
+		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers.Strings(), " "))
 	}
 	if err != nil {
 		return fail(err)
@@ -92,7 +92,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 	found.Snapshot, found.Kind, found.CAHash = opened.Name, opened.Kind, opened.Cluster
 	found.Key = strings.TrimSpace(req.Key)
 	if plan, err = c.Recoverer.RecoverFrom(ctx, api.RecoveryRequest{Confirm: true, LoseNewer: req.LoseNewer}, found); err == nil && !plan.Done {
-		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers, "; "))
+		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers.Strings(), " "))
 	}
 	if err != nil {
 		return fail(err)

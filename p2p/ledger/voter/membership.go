@@ -9,13 +9,15 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Reconcile makes the masters the voters, one change at a time, on the coordinator; elsewhere it does nothing. A new master is
 // let in to listen, gets its vote when it has caught up, and only then is one that is no master any more sent away
-// (history S9). It returns what it waits for, in sentences without a subject's name: the peer, and the sentence.
-func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[peer.ID]string, err error) {
-	waiting = map[peer.ID]string{}
+// (history S9). It returns the peers that it waits for, and why.
+func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[peer.ID]condition.Condition, err error) {
+	waiting = map[peer.ID]condition.Condition{}
 	for range maxChanges {
 		if !v.IsReadyLeader() {
 			return waiting, nil
@@ -76,9 +78,9 @@ func (v *Voter) applyStep(step Step, index uint64) error {
 func probeCandidates(
 	ctx context.Context, probe func(context.Context, peer.ID) (hello, error), masters []peer.ID,
 	servers []raft.Server, unreachable map[raft.ServerID]time.Time, last uint64,
-) ([]Candidate, map[peer.ID]string) {
+) ([]Candidate, map[peer.ID]condition.Condition) {
 	voters := slices.DeleteFunc(slices.Clone(servers), func(s raft.Server) bool { return s.Suffrage != raft.Voter })
-	absent := map[peer.ID]string{}
+	absent := map[peer.ID]condition.Condition{}
 	var all []Candidate
 	for _, id := range masters {
 		server, isVoter := findServer(voters, id)
@@ -97,7 +99,7 @@ func probeCandidates(
 			all = append(all, Candidate{ID: id, Server: server.ID, CaughtUp: true})
 		default:
 			all = append(all, Candidate{ID: id})
-			absent[id] = "it is to vote on decisions, and does not answer as a voter yet"
+			absent[id] = condition.VoterNotResponding.New()
 		}
 	}
 	return all, absent

@@ -6,6 +6,8 @@ import (
 
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Candidate is a master, with the storage that it votes with; an empty server
@@ -27,12 +29,11 @@ const (
 	TransferLeadership Action = "hand over from"
 )
 
-// Step is the next change of the voters. Waiting is what stands in the way of
-// others, in sentences without the peer's name.
+// Step is the next change of the voters. Waiting has the peers that block further changes, and why.
 type Step struct {
 	Action  Action
 	Server  raft.ServerID
-	Waiting map[peer.ID]string
+	Waiting map[peer.ID]condition.Condition
 }
 
 // Plan returns the next change that makes the candidates the voters. It is
@@ -49,7 +50,7 @@ func Plan(
 func planMasters(
 	servers []raft.Server, self raft.ServerID, candidates []Candidate, unreachable map[raft.ServerID]time.Time,
 ) Step {
-	step := Step{Waiting: map[peer.ID]string{}}
+	step := Step{Waiting: map[peer.ID]condition.Condition{}}
 	server := func(id raft.ServerID) (raft.Server, bool) {
 		i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == id })
 		if i < 0 {
@@ -72,7 +73,7 @@ func planMasters(
 			return step
 		case s.Suffrage != raft.Voter && !c.CaughtUp:
 			complete = false
-			step.Waiting[c.ID] = "it is to vote on decisions, and has not caught up with them yet"
+			step.Waiting[c.ID] = condition.VoterCatchingUp.New()
 		}
 	}
 	voters, live := 0, 0
@@ -108,7 +109,7 @@ func planMasters(
 			// Its vote may be needed until there is another one.
 		case s.ID == self:
 		case live-1 <= (voters-1)/2:
-			step.Waiting[id] = "it is no master any more, and its vote is still needed for a majority"
+			step.Waiting[id] = condition.VoterStillRequired.New()
 		case deferred.Action == NoChange:
 			deferred.Action, deferred.Server = Remove, s.ID
 		}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // maxMastersWithTiebreaker is with how many masters a third may vote. With four of them a decision could count that two masters
@@ -80,9 +82,9 @@ func votersAfter(next Step, masters []raft.Server, before int) int {
 
 // waitForTiebreaker has a step wait for the third's ballot to answer.
 func waitForTiebreaker(next Step) Step {
-	reason := "it is to vote on decisions once the witness answers"
+	reason := condition.VoterAwaitsWitness.New()
 	if next.Action == Remove {
-		reason = "it is no master any more, and its vote is needed until the witness answers"
+		reason = condition.VoterRemovalAwaitsWitness.New()
 	}
 	waiting := maps.Clone(next.Waiting)
 	if id, ok := PeerOf(next.Server); ok {

@@ -50,7 +50,7 @@ func runPlan(t *testing.T, from, masters string, tb Candidate) string {
 		switch step.Action {
 		case NoChange:
 			for _, reason := range step.Waiting {
-				steps = append(steps, reason)
+				steps = append(steps, string(reason.Code))
 			}
 			return strings.Join(steps, " ")
 		case AddNonvoter:
@@ -105,10 +105,10 @@ func TestTwoMastersVoteWithAThirdAndOthersWithout(t *testing.T) {
 		{"another witness", "AB1", "AB", second, "AB1 AB AB2"},
 		{"another witness, and one master is away", "Ab1", "AB", second, "Ab1"},
 		{"the site has no witness any more", "AB1", "AB", Candidate{}, "AB1"},
-		{"one becomes two, and the witness is silent", "A", "AB", silent, "A it is to vote on decisions once the witness answers"},
+		{"one becomes two, and the witness is silent", "A", "AB", silent, "A VoterAwaitsWitness"},
 		{
 			"three become two, and the witness is silent", "ABC", "AB", silent,
-			"ABC it is no master any more, and its vote is needed until the witness answers",
+			"ABC VoterRemovalAwaitsWitness",
 		},
 		{"two become one, and the witness is silent", "AB1", "A", silent, "AB1 AB A"},
 		{"three without a witness", "A", "ABC", Candidate{}, "A AB ABC"},

@@ -1,0 +1,89 @@
+package condition
+
+// Conditions after a recovery of the ledger.
+var (
+	RecoveryUnconfirmed = define(Definition{
+		Code: "RecoveryUnconfirmed", Severity: Warning,
+		Message: "{@node} has started ledger generation {generation}. It is not a master, so this node does not " +
+			"follow it.",
+		Remedy: "If you ran `muster ledger recover` there, see `muster ledger confirm --help`. Otherwise treat that " +
+			"node as compromised, and run `muster node revoke` on a master.",
+	})
+	RecoveryNotFollowed = define(Definition{
+		Code: "RecoveryNotFollowed", Severity: Error,
+		Message: "The recovery on this node is not followed by {@nodes}, because it is not confirmed with a key that " +
+			"is known there.",
+		Remedy: "Confirm it with an SSH key (`{command}`), or see `muster ledger confirm --help`.",
+	})
+	GenerationPending = define(Definition{
+		Code: "GenerationPending", Severity: Pending,
+		Message: "Kubernetes does not start until the node has the ledger of generation {generation}.",
+	})
+)
+
+// Reasons why `muster ledger recover` refuses.
+var (
+	QuorumExists = define(Definition{
+		Code: "QuorumExists", Severity: Error,
+		Message: "There is a quorum: {@node} reports {@coordinator} as the coordinator.",
+		Remedy: "If etcd has permanently lost its quorum, first run `systemctl stop muster` on the masters without " +
+			"intact data.",
+	})
+	QuorumReachable = define(Definition{
+		Code: "QuorumReachable", Severity: Error,
+		Message: "{online} of {total} masters respond, which is a quorum. They elect a coordinator automatically.",
+	})
+	NewerGenerationExists = define(Definition{
+		Code: "NewerGenerationExists", Severity: Error,
+		Message: "{@node} is already in generation {generation}.",
+		Remedy:  "Run `muster why` to see why this node does not follow it.",
+	})
+	RivalGenerationExists = define(Definition{
+		Code: "RivalGenerationExists", Severity: Error,
+		Message: "{@node} is in generation {other}, which was recovered independently of this node's generation " +
+			"{generation}.",
+		Remedy: "Reset the nodes of the generation to give up.",
+	})
+	NewerGenerationUnreachable = define(Definition{
+		Code: "NewerGenerationUnreachable", Severity: Error,
+		Message: "{@node} is unreachable, and was last seen in generation {generation}.",
+		Remedy:  "Make it reachable, or add --lose-newer.",
+	})
+	NewerCopyUnreachable = define(Definition{
+		Code: "NewerCopyUnreachable", Severity: Error,
+		Message: "{@node} is unreachable, and was last seen with ledger index {index}. The newest available index is " +
+			"{available}.",
+		Remedy: "Make it reachable, or add --lose-newer.",
+	})
+	NewestCopyUnverified = define(Definition{
+		Code: "NewestCopyUnverified", Severity: Error,
+		Message: "The worker {@node} has the newest copy of the ledger, and no master confirms its changes to " +
+			"{keys}.",
+		Remedy: "Make a master with that copy reachable, or add --lose-newer to continue from the masters' copy.",
+	})
+	IntactDatastoreElsewhere = define(Definition{
+		Code: "IntactDatastoreElsewhere", Severity: Error,
+		Message: "This master's datastore is corrupt, but the one on {@master} is intact.",
+		Remedy:  "Run `muster ledger recover` there.",
+	})
+	DatastoreElsewhere = define(Definition{
+		Code: "DatastoreElsewhere", Severity: Error,
+		Message: "The master {@master} responds and has the Kubernetes datastore.",
+		Remedy:  "Run `muster ledger recover` there.",
+	})
+	EtcdQuorumExists = define(Definition{
+		Code: "EtcdQuorumExists", Severity: Error,
+		Message: "This node's Kubernetes API responds, so etcd has a quorum and the other masters' machines are " +
+			"running.",
+		Remedy: "Start their agents instead.",
+	})
+	SnapshotOfOtherCluster = define(Definition{
+		Code: "SnapshotOfOtherCluster", Severity: Error,
+		Message: "The snapshot does not belong to this site's cluster.",
+	})
+	ServerTokenUnreadable = define(Definition{
+		Code: "ServerTokenUnreadable", Severity: Error,
+		Message: "This node is a worker and cannot read the server token, which the external datastore requires.",
+		Remedy:  "Bring one of the masters back.",
+	})
+)
