@@ -301,8 +301,8 @@ var (
 	})
 	ClusterDNSUnresponsive = define(Definition{
 		Code: "ClusterDNSUnresponsive", Severity: Error,
-		Message: "Pods on this node cannot resolve names because {server} does not respond, although its pod runs here. " +
-			"Either a firewall on this node drops its packets, or the pod hangs.",
+		Message: "Pods on this node cannot resolve names because {server} does not respond, " +
+			"although its pod runs here. Either a firewall on this node drops its packets, or the pod hangs.",
 	})
 	PodNetworkUnreachable = define(Definition{
 		Code: "PodNetworkUnreachable", Severity: Error,

@@ -102,7 +102,7 @@ func (l *lastStart) compare(
 	}
 	if first {
 		if l.startConfig, err = l.load(); err != nil {
-			return true, condition.Condition{}, nil // the note was not written, or is damaged: what K3s runs with counts from now on
+			return true, condition.Condition{}, nil // the file is missing or damaged, so assume that K3s is current
 		}
 		l.reconfigured = l.settingsHash != wanted.settingsHash
 	}

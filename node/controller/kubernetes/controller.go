@@ -249,7 +249,8 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, 
 	if !canStart || !state.blockedReason.IsZero() || state.wipeIfSuperseded().kind != actionNone {
 		return state, k3s.Spec{}, nil // an incomplete spec must not delay a wipe
 	}
-	state.networkConflict, state.hasDatastore, state.etcd = c.Network.RangeConflict(), k3s.HasDatastore(), c.Etcd.Members()
+	state.networkConflict = c.Network.RangeConflict()
+	state.hasDatastore, state.etcd = k3s.HasDatastore(), c.Etcd.Members()
 	for _, id := range roles.Masters(s.View) {
 		if f, alive := s.LiveFacts(id); id != s.Self && alive && !f.Kubernetes.Stopped {
 			state.runningMasters = append(state.runningMasters, id)
@@ -350,8 +351,8 @@ func (c *Controller) coordinator() roles.NodeID {
 	return ""
 }
 
-// nodeAddress is the address that Kubernetes knows this node by: in the mesh or, off it, on the LAN. Etcd knows a master by
-// the one that it joined with, and K3s refuses to start under another (history S19).
+// nodeAddress is this node's address in Kubernetes: on the mesh, or else on the LAN. Etcd knows a master by the address
+// with which it joined, and K3s refuses to start with another (history S19).
 type nodeAddress struct {
 	link       string // with the address on the LAN
 	address    netip.Addr
@@ -367,8 +368,8 @@ func (a *nodeAddress) resolve(network LocalNetwork) (netip.Addr, error) {
 	return address, err
 }
 
-// addressSettleDelay is how long a node must be Ready under an address before it is the one that Kubernetes knows it by. While
-// a machine starts it may have another for a moment.
+// addressSettleDelay is how long a node must be Ready with an address before that address is recorded. A booting
+// machine can briefly have another one.
 const addressSettleDelay = 20 * time.Second
 
 // isStable tells whether this node has been Ready under that address for long enough.

@@ -487,15 +487,16 @@ func (c *Controller) checkWitness(s *site.Snapshot, vote roles.Tiebreaker) condi
 			offline = id
 		}
 	}
+	address := vote.WitnessAddress()
 	switch silence := time.Since(c.lastResponse).Truncate(time.Minute); {
 	case c.alone.Load(): // this master needs neither
 	case offline != "" && c.witnessErr == nil && c.behind.Load():
 		return condition.EtcdBehindOfflineMaster.New("master", offline)
 	case vote.StoreNode != "" || c.witnessErr == nil:
 	case offline != "":
-		return condition.WitnessRequired.New("master", offline, "address", vote.WitnessAddress(), "error", c.witnessErr)
+		return condition.WitnessRequired.New("master", offline, "address", address, "error", c.witnessErr)
 	case silence >= witnessWarningDelay:
-		return condition.WitnessUnreachable.New("address", vote.WitnessAddress(), "duration", silence, "error", c.witnessErr)
+		return condition.WitnessUnreachable.New("address", address, "duration", silence, "error", c.witnessErr)
 	}
 	return condition.Condition{}
 }
