@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -37,8 +38,9 @@ const (
 
 // Configuration says which configuration the site has, without its text.
 type Configuration struct {
-	State  ConfigurationState `json:"state"`
-	Reason string             `json:"reason,omitempty"` // why it halted, and what to do
+	State ConfigurationState `json:"state"`
+	// Conditions explain why it has halted.
+	Conditions condition.Reports `json:"conditions,omitempty"`
 	// Revision is the one that the machines take. Before is what `config undo` goes back to; nil if there is none.
 	Revision *roles.Revision        `json:"revision,omitempty"`
 	Previous *roles.Revision        `json:"before,omitempty"`
@@ -53,7 +55,8 @@ type ConfigurationMachine struct {
 	Step     ConfigurationStep `json:"step"`
 	// RestartScope is what has to start anew on it: "", "agent", "k3s" or "machine". A plan says it beforehand.
 	RestartScope string `json:"needs,omitempty"`
-	Reason       string `json:"reason,omitempty"`
+	// Conditions explain what the node waits for, or why it does not apply the configuration.
+	Conditions condition.Reports `json:"conditions,omitempty"`
 	// Current is the ID of the text that it has, and Rejected that of the last one that it did not stay with.
 	Current  string `json:"has,omitempty"`
 	Rejected string `json:"refused,omitempty"`
@@ -195,10 +198,7 @@ func (m ConfigurationMachine) Describe() string {
 		ConfigurationApplied: "has it", ConfigurationWaiting: "waits", ConfigurationTesting: "tries it",
 		ConfigurationRejected: "does not take it", ConfigurationLocal: "stays as it is", ConfigurationOffline: "is off or cut off",
 	}[m.Step]
-	if m.Reason != "" {
-		text += ": " + m.Reason
-	}
-	return text
+	return WithConditions(text, m.Conditions)
 }
 
 // DescribeRevision is how people call a revision.
@@ -212,11 +212,7 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 	if c.Revision == nil {
 		b.line("this site has no configuration of its own yet, and each machine keeps its file: `muster config apply FILE` gives it one")
 	} else {
-		state := string(c.State)
-		if c.Reason != "" {
-			state += ": " + c.Reason
-		}
-		b.line("%s: %s", DescribeRevision(*c.Revision), state)
+		b.line("%s: %s", DescribeRevision(*c.Revision), WithConditions(string(c.State), c.Conditions))
 		if c.Previous != nil {
 			b.line("`muster config undo` goes back to %s", DescribeRevision(*c.Previous))
 		}
@@ -228,7 +224,7 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 	b.line("")
 	header := []string{"NODE", "ROLE", "STEP", "RESTARTS", "REASON"}
 	if err := WriteTable(&b, header, c.Machines, func(m ConfigurationMachine) []string {
-		return []string{cmp.Or(m.Hostname, m.ID), string(m.Role), string(m.Step), m.RestartScope, m.Reason}
+		return []string{cmp.Or(m.Hostname, m.ID), string(m.Role), string(m.Step), m.RestartScope, m.Conditions.Paragraph()}
 	}); err != nil {
 		return err
 	}

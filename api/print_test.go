@@ -46,16 +46,21 @@ var testStatus = Status{
 }
 
 var testConfiguration = Configuration{
-	State: ConfigurationHalted, Reason: "n1 does not stay with it: nobody hears it",
-	Revision: &roles.Revision{Number: 4, Digest: "51d07a5c31d09be2", Author: "anna", CreatedAt: at},
-	Previous: &roles.Revision{Number: 3, Digest: "9be251d07a5c31d0", Author: "the installation", CreatedAt: at.Add(-time.Hour)},
+	State:      ConfigurationHalted,
+	Conditions: condition.List{condition.ConfigHalted.New("node", "n1"), condition.ConfigLostAllMasters.New()}.Explain(nil),
+	Revision:   &roles.Revision{Number: 4, Digest: "51d07a5c31d09be2", Author: "anna", CreatedAt: at},
+	Previous:   &roles.Revision{Number: 3, Digest: "9be251d07a5c31d0", Author: "the installation", CreatedAt: at.Add(-time.Hour)},
 	Machines: []ConfigurationMachine{
 		{
-			Hostname: "n1", ID: "12D3KooWA", Role: roles.Worker, Step: ConfigurationRejected, Reason: "nobody hears it",
-			Current: "3-9be251d07a5c", Rejected: "4-51d07a5c31d0",
+			Hostname: "n1", ID: "12D3KooWA", Role: roles.Worker, Step: ConfigurationRejected,
+			Conditions: condition.ConfigLostAllMasters.New().List().Explain(nil),
+			Current:    "3-9be251d07a5c", Rejected: "4-51d07a5c31d0",
 		},
 		{Hostname: "n2", ID: "12D3KooWB", Role: roles.MasterInit, Step: ConfigurationWaiting, RestartScope: "k3s"},
-		{Hostname: "n3", ID: "12D3KooWC", Role: roles.Worker, Step: ConfigurationLocal, Reason: "a person changed it there"},
+		{
+			Hostname: "n3", ID: "12D3KooWC", Role: roles.Worker, Step: ConfigurationLocal,
+			Conditions: condition.ConfigOverridden.New().List().Explain(nil),
+		},
 		{Hostname: "n4", ID: "12D3KooWD", Role: roles.Worker, Step: ConfigurationOffline},
 	},
 }

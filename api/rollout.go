@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -15,15 +16,23 @@ import (
 type Rollout struct {
 	Target RolloutTarget `json:"target"`
 	State  rollout.Phase `json:"state"`
-	// Reason says why it pauses or has halted, and what to do.
-	Reason   string           `json:"reason"`
-	Machines []RolloutMachine `json:"machines"`
+	// Conditions explain why the rollout is paused, halted, blocked or rolling back.
+	Conditions condition.Reports `json:"conditions"`
+	Machines   []RolloutMachine  `json:"machines"`
 	// History are the targets until now, the present one last.
 	History []rollout.HistoryEntry `json:"past"`
 	// Followed is the tag that the site follows, if it does.
-	Followed *rollout.TagState `json:"follow,omitempty"`
+	Followed *RolloutTag `json:"follow,omitempty"`
 	// Offers are images on sticks, which an admin may have the site run.
 	Offers []RolloutOffer `json:"offers,omitempty"`
+}
+
+// RolloutTag is the tag that a site follows.
+type RolloutTag struct {
+	rollout.TagState
+
+	// Reason is set if the site does not take the image that the tag names.
+	Reason condition.Report `json:"reason,omitzero"`
 }
 
 // RolloutOffer is an image on a stick in a machine.
@@ -46,9 +55,12 @@ type RolloutMachine struct {
 	ID       string       `json:"id"`
 	Role     roles.Role   `json:"role"`
 	Step     rollout.Step `json:"step"`
+	// Held means that the rollout skips the node until `muster rollout resume NODE`, or until its hold expires.
+	Held bool `json:"held"`
 	// ImageVersion is what the machine runs.
 	ImageVersion string `json:"image_version"`
-	Reason       string `json:"reason"`
+	// Conditions explain what the node waits for, or why it is skipped.
+	Conditions condition.Reports `json:"conditions"`
 	// Snapshot names the one on a master's disk from before its newer K3s changed the cluster's datastore.
 	Snapshot string `json:"snapshot,omitempty"`
 }
@@ -88,19 +100,24 @@ type RolloutRequest struct {
 	Digest string `json:"digest,omitempty"`
 }
 
+// WithConditions returns a state, followed by the conditions that explain it.
+func WithConditions(state string, conditions condition.Reports) string {
+	if len(conditions) == 0 {
+		return state
+	}
+	return state + ": " + conditions.Paragraph()
+}
+
 // WriteRollout writes what `muster rollout status` shows a person.
 func WriteRollout(w io.Writer, r Rollout) error {
 	var b printer
-	if r.Followed != nil {
-		b.line("%s", rollout.ObserveTag{State: *r.Followed}.Describe(nil))
+	if tag := r.Followed; tag != nil {
+		b.line("%s", tag.Describe(tag.Reason))
 	}
 	if r.Target.Digest == "" {
 		b.line("this site has no target: `muster rollout start` gives it one")
 	} else {
-		state := string(r.State)
-		if r.Reason != "" {
-			state += ": " + r.Reason
-		}
+		state := WithConditions(string(r.State), r.Conditions)
 		b.line("%s (%s): %s\n", cmp.Or(r.Target.Version, "the target"), shortImage(r.Target.Digest), state)
 	}
 	pending := func(m RolloutMachine) bool { return m.Step != rollout.Done }
@@ -109,7 +126,7 @@ func WriteRollout(w io.Writer, r Rollout) error {
 	}
 	header := []string{"NODE", "ROLE", "IMAGE", "STEP", "REASON"}
 	if err := WriteTable(&b, header, r.Machines, func(m RolloutMachine) []string {
-		return []string{m.Hostname, string(m.Role), m.ImageVersion, string(m.Step), m.Reason}
+		return []string{m.Hostname, string(m.Role), m.ImageVersion, string(m.Step), m.Conditions.Paragraph()}
 	}); err != nil {
 		return err
 	}

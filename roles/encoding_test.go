@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -23,7 +24,7 @@ func TestWhatIsJudgedIsWhatIsKept(t *testing.T) {
 			Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7"}), Staged: true, Fence: 1,
 			History:    []rollout.HistoryEntry{{Origin: "a"}, {Image: rollout.Image{Version: "v7"}}},
 			Leases:     map[string]rollout.Lease{"node-w1": {Fence: 1}},
-			Holds:      map[string]rollout.HoldInfo{"": {Reason: "a"}},
+			Holds:      map[string]rollout.HoldInfo{"": {Reason: condition.PausedByUser.New("reason", "a").List()}},
 			Quarantine: []rollout.QuarantineEntry{{Digest: "b"}},
 		})),
 	}
@@ -192,7 +193,7 @@ func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
 func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
 	c := newFixture(t)
 	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7", Version: "v7"})},
-		rollout.Hold{ID: string(c.w1), HoldInfo: rollout.HoldInfo{Reason: "a"}})
+		rollout.Hold{ID: string(c.w1), HoldInfo: rollout.HoldInfo{Reason: condition.PausedByUser.New("reason", "a").List()}})
 	unknown := strings.NewReplacer(`"digest":"sha256:7"`, `"digest":"sha256:7","platform":"arm64"`,
 		`"reason":"a"`, `"reason":"a","by":"anna"`).Replace(string(c.json(now)))
 	unknown = `{"waves":2,` + unknown[1:]
@@ -211,7 +212,7 @@ func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
 	// An older version changes another field: it carries them along, and cannot drop them if it is a worker.
 	r, _, err := Read[rollout.State](c, KeyRollout)
 	require.NoError(t, err)
-	r.Value = rollout.Apply(r.Value, rollout.Hold{ID: string(c.w2), HoldInfo: rollout.HoldInfo{Reason: "by hand"}})
+	r.Value = rollout.Apply(r.Value, rollout.Hold{ID: string(c.w2), HoldInfo: rollout.HoldInfo{Reason: condition.PausedByUser.New("reason", "by hand").List()}})
 	text, err := r.Encode()
 	require.NoError(t, err)
 	for _, field := range []string{`"waves":2`, `"platform":"arm64"`, `"by":"anna"`} {

@@ -93,6 +93,29 @@ func (l List) Report(names Names) Reports {
 	return reports
 }
 
+// Explain renders a list that explains one thing: a condition, followed by its causes. Unlike [List.Report], it keeps
+// the order and drops nothing. The result is never nil.
+func (l List) Explain(names Names) Reports {
+	reports := Reports{}
+	for _, c := range l {
+		reports = append(reports, c.Report(names))
+	}
+	return reports
+}
+
+// Paragraph returns all messages, followed by all remedies.
+func (rs Reports) Paragraph() string {
+	var messages, remedies []string
+	for _, r := range rs {
+		if r.Remedy != "" {
+			remedies = append(remedies, r.Remedy)
+		}
+		r.Remedy = ""
+		messages = append(messages, r.String())
+	}
+	return strings.Join(append(messages, remedies...), " ")
+}
+
 func (c Condition) isCausedBy(cause Condition) bool {
 	applies := cause.Node == c.Node || definitions[cause.Code].SiteWide
 	return applies && slices.Contains(definitions[c.Code].Causes, cause.Code)

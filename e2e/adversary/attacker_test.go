@@ -163,7 +163,8 @@ func (a *attacker) propose(t *rapid.T) {
 		txns = append(txns, decisions.Txn{Ops: []decisions.Op{op}}, decisions.Txn{}.Delete(op.Key))
 	}
 	current, _, _ := roles.Read[rollout.State](view, roles.KeyRollout) // its own copy may be forged
-	held := rollout.Apply(current.Value, rollout.Hold{ID: a.id().String(), HoldInfo: rollout.HoldInfo{Reason: drawBehaviour(t).Text}})
+	reason := condition.PausedByUser.New("reason", drawBehaviour(t).Text).List()
+	held := rollout.Apply(current.Value, rollout.Hold{ID: a.id().String(), HoldInfo: rollout.HoldInfo{Reason: reason}})
 	allowed := recordOp(t, roles.KeyRollout, held)
 	if rapid.Bool().Draw(t, "leaves") {
 		allowed = recordOp(t, roles.RequestKey(a.nodeID()), roles.RequestRecord{Action: roles.RequestLeave})

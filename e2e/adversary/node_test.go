@@ -172,8 +172,6 @@ func (a *agent) Reopen(ctx context.Context, change func(ledger.Config) error) er
 // honestControllers are wired as in package node.
 func (n *node) honestControllers(a *agent) []controller.Controller {
 	l, env := a.ledger, controllertest.Env(a.ledger)
-	rollouts := &coordinator.Rollout{Ledger: l, Event: env.Event, Log: env.Log}
-	promoter := &coordinator.ConfigPromoter{Ledger: l, Event: env.Event}
 	return []controller.Controller{
 		&recovery.Follower{Env: env, Generations: l, Host: a.host, Member: a},
 		&member.Enrolment{Env: env, Registrar: l, Request: n.request},
@@ -181,8 +179,8 @@ func (n *node) honestControllers(a *agent) []controller.Controller {
 		&member.Secrets{Env: env, Identity: n.identity},
 		&member.VoterController{Env: env, Raft: l},
 		&coordinator.Replacement{Env: env, Raft: l, Site: a.watch, K3s: &controllertest.K3s{}},
-		periodic(func(ctx context.Context, s *site.Snapshot) error { _, err := rollouts.Run(ctx, s); return err }),
-		periodic(func(ctx context.Context, s *site.Snapshot) error { _, err := promoter.Run(ctx, s); return err }),
+		&coordinator.Rollout{Env: env},
+		&coordinator.ConfigPromoter{Env: env},
 		&coordinator.FeatureLevel{Env: env},
 		periodic(func(ctx context.Context, s *site.Snapshot) error { return n.upgrade(ctx, a, s) }),
 		periodic(func(_ context.Context, s *site.Snapshot) error {

@@ -28,6 +28,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/static"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -156,7 +157,7 @@ func TestLongRolloutOfWhatATagNames(t *testing.T) {
 	require.NoError(t, s.Restart(t.Context()))
 	s.eventually(readyTimeout, "the site knows why it does not take v3", func() error {
 		now, err := s.rollout(master)
-		if err == nil && (now.Followed == nil || !strings.Contains(now.Followed.Reason, "it is for later")) {
+		if err == nil && (now.Followed == nil || !now.Followed.Reason.Equal(condition.ReleaseHeld.New("reason", "it is for later"))) {
 			err = fmt.Errorf("it is %+v", now.Followed)
 		}
 		return err

@@ -102,11 +102,11 @@ func (s *testSite) waitVersion(via, version string) {
 		}
 		for _, m := range now.Machines {
 			if m.ImageVersion != version || m.Step != rollout.Done {
-				err = errors.Join(err, fmt.Errorf("%s runs %s: %s: %s", m.Hostname, m.ImageVersion, m.Step, m.Reason))
+				err = errors.Join(err, fmt.Errorf("%s runs %s: %s: %s", m.Hostname, m.ImageVersion, m.Step, m.Conditions))
 			}
 		}
 		if err == nil && now.State != rollout.PhaseDone {
-			err = fmt.Errorf("it is %s: %s", now.State, now.Reason)
+			err = fmt.Errorf("it is %s: %s", now.State, now.Conditions)
 		}
 		return err
 	})
@@ -223,7 +223,7 @@ func TestLongRolloutFollowsPeople(t *testing.T) {
 		now, err := s.rollout(master)
 		for _, m := range now.Machines {
 			if m.ID != s.id(workers[1]) && m.ImageVersion != "v3" {
-				err = errors.Join(err, fmt.Errorf("%s runs %s: %s", m.Hostname, m.ImageVersion, m.Reason))
+				err = errors.Join(err, fmt.Errorf("%s runs %s: %s", m.Hostname, m.ImageVersion, m.Conditions))
 			}
 		}
 		return err

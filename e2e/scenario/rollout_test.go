@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -106,7 +107,8 @@ func TestRolloutOfABadImageStopsAtTheFirstMachine(t *testing.T) {
 	s.requireExit(api.ExitRefused, s.byRole()["worker"][0], "muster", "rollout", "start", bad)
 	s.startRollout(master, bad, "--soak", "1s")
 	halted, versions := s.waitRollout(master, rollout.PhaseHalted)
-	require.Contains(t, halted.Reason, "did not stay with v2 and runs v1")
+	rolledBack, _ := halted.Conditions.Find(condition.NodeRolledBack)
+	require.Subset(t, rolledBack.Args, map[string]string{"image": "v2", "previous": "v1"}, halted.Conditions)
 	for _, name := range s.names() {
 		require.Equal(t, "v1", versions[name], name)
 	}
@@ -155,7 +157,7 @@ func TestLongRolloutOfAnImageThatOnlyAMachineFindsBad(t *testing.T) {
 			return nil
 		})
 		now, versions := s.waitRollout(master, rollout.PhaseHalted)
-		t.Log(now.Reason)
+		t.Log(now.Conditions)
 		require.Len(t, tried, 1, "one machine tries it")
 		for name, starts := range tried {
 			require.Equal(t, []string{"active", "active", "passive"}, starts, "%s: upgrade.tries is 2", name)

@@ -301,7 +301,7 @@ func watchConfig(c *cobra.Command, id string, local, asJSON bool) error {
 	case isSuperseded(current, id):
 		return fmt.Errorf("%s has taken the place of this one", api.DescribeRevision(*current.Revision))
 	case current.State == api.ConfigurationHalted:
-		return errors.New(current.Reason)
+		return errors.New(current.Conditions.Paragraph())
 	}
 	return nil
 }
@@ -320,7 +320,7 @@ func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id st
 			m = current.Machines[i]
 		}
 		if m.Step != api.ConfigurationTesting && m.Current != id && m.Rejected != id { // what it says is about the text before
-			m.Step, m.Reason = api.ConfigurationWaiting, ""
+			m.Step, m.Conditions = api.ConfigurationWaiting, nil
 		}
 		return m
 	}
@@ -338,7 +338,7 @@ func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id st
 	case err != nil:
 		return err
 	case m.Current != id:
-		return fmt.Errorf("%s went back to the configuration before: %s", m.Hostname, m.Reason)
+		return fmt.Errorf("%s went back to the configuration before: %s", m.Hostname, m.Conditions.Paragraph())
 	case asJSON:
 		return api.WriteJSON(c.OutOrStdout(), m)
 	}

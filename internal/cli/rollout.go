@@ -130,17 +130,11 @@ func watchRollout(c *cobra.Command, asJSON bool) error {
 }
 
 func printRolloutProgress(w io.Writer, current api.Rollout, printed map[string]string) error {
-	state := string(current.State)
-	if current.Reason != "" {
-		state += ": " + current.Reason
-	}
+	state := api.WithConditions(string(current.State), current.Conditions)
 	err := printChange(w, printed, "", fmt.Sprintf("%s: %s", current.Target.Version, state))
 	for _, m := range current.Machines {
 		msg := fmt.Sprintf("%s (%s): %s", m.Hostname, m.ImageVersion, m.Step)
-		if m.Reason != "" {
-			msg += ": " + m.Reason
-		}
-		err = errors.Join(err, printChange(w, printed, m.ID, msg))
+		err = errors.Join(err, printChange(w, printed, m.ID, api.WithConditions(msg, m.Conditions)))
 	}
 	return err
 }
@@ -149,5 +143,5 @@ func printRolloutResult(c *cobra.Command, r api.Rollout, asJSON bool) error {
 	if err := cmdutil.Print(c, asJSON, r, api.WriteRollout); err != nil || r.State == rollout.PhaseDone {
 		return err
 	}
-	return &api.ExitError{Code: api.ExitFailed, Err: fmt.Errorf("the rollout has halted: %s", r.Reason)}
+	return &api.ExitError{Code: api.ExitFailed, Err: fmt.Errorf("the rollout has halted: %s", r.Conditions.Paragraph())}
 }

@@ -3,19 +3,19 @@ package site
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"regexp"
 	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// FactsSettleDelay is for how long a node must be seen before its word counts that it is well. After its restart, facts from
-// before may still circulate.
+// FactsSettleDelay is how long a node must be visible before its claim to be healthy is believed. After a restart, its
+// earlier facts may still circulate.
 const FactsSettleDelay = 5 * time.Second
 
 // Rollout is the site as the planner of rollouts sees it.
@@ -39,16 +39,18 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Site {
 		m.Master = m.Master || slices.Contains(voters, id)
 		m.Untrusted = i < len(s.State.Members) && !s.State.IsTrusted(s.State.Members[i])
 		m.Alive = n.health.Alive && !n.health.Conflict
-		m.Serving = f.Kubernetes.Serving && seenFor >= FactsSettleDelay
-		// A machine that does not start from a slot has no image to judge.
-		if m.Alive && seenFor >= FactsSettleDelay && f.Ready && (f.Verdict == api.VerdictGood || f.Verdict == "" && f.Slot == "") {
+		settled := seenFor >= FactsSettleDelay
+		m.Serving = f.Kubernetes.Serving && settled
+		// A node that does not boot from a slot has no image to assess.
+		imageIsGood := f.Verdict == api.VerdictGood || (f.Verdict == "" && f.Slot == "")
+		if m.Alive && settled && f.Ready && imageIsGood {
 			m.HealthyFor = time.Second
 			if lease := s.RolloutState.Leases[m.ID]; lease.Started && f.Rollout.SoakedFence == lease.Fence {
 				m.HealthyFor = max(m.HealthyFor, s.RolloutState.Target.Soak)
 			}
 		}
-		if m.Alive && m.Problem == "" && m.UnhealthyReason == "" && seenFor < FactsSettleDelay {
-			m.UnhealthyReason = "it has just come into sight"
+		if m.Alive && !settled && m.Problem.IsZero() && m.UnhealthyReason.IsZero() {
+			m.UnhealthyReason = condition.NodeJustDiscovered.New()
 		}
 		p.Machines = append(p.Machines, m)
 	}
@@ -126,15 +128,16 @@ func isDisruptive(d rollout.Decision) bool {
 
 // machine is what a member says of itself. It names its labels itself, too.
 func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
+	problem := condition.First(condition.FromText(f.Rollout.Problem)...)
 	m := &rollout.Machine{
 		ID: string(id), Name: cmp.Or(s.State.Names[id], f.Hostname, string(id)), Master: s.State.Roles[id].IsMaster(),
-		Model: f.Rollout.Model, Platform: f.Rollout.Platform, CompletedFence: f.CompletedFence, Staged: f.Rollout.Staged, Request: f.RestartRequest,
-		Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason.String(),
+		Model: f.Rollout.Model, Platform: f.Rollout.Platform, Request: f.RestartRequest, CompletedFence: f.CompletedFence,
+		Staged: f.Rollout.Staged, Rejected: f.Rollout.Rejected, RollbackReason: f.Rollout.RollbackReason,
 		Configuration: rollout.ConfigurationStatus{
 			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
 			Local: f.Configuration.Local,
 		},
-		Problem: f.Rollout.Problem, UnhealthyReason: cmp.Or(f.Rollout.Problem, f.Condition.String()),
+		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),
 		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3sMinor: f.Rollout.K3sMinor},
 	}
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {
@@ -149,8 +152,8 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	if f.Passive.Good && (f.Passive.K3sMinor > 0 || !s.State.Policy.Kubernetes) {
 		m.Previous = rollout.Image{Digest: f.Passive.Image, Version: f.Passive.Version, K3sMinor: f.Passive.K3sMinor}
 	}
-	if m.Problem == "" && f.Verdict == api.VerdictUndecided {
-		m.Problem = "its image has to prove good first"
+	if m.Problem.IsZero() && f.Verdict == api.VerdictUndecided {
+		m.Problem = condition.ImageOnTrial.New("image", cmp.Or(f.ImageVersion, f.Image), "slot", f.Slot)
 	}
 	if target := s.RolloutState.Target; len(target.Only)+len(target.First) > 0 {
 		role := "worker"
@@ -162,20 +165,18 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	return m
 }
 
-// restartBlocker says why nobody may begin to restart, "" if nothing speaks against it.
-func (s *Snapshot) restartBlocker() string {
+// restartBlocker returns why no node may begin a restart now, if that is so.
+func (s *Snapshot) restartBlocker() condition.Condition {
 	switch r := s.State.Replacement; {
 	case s.State.Restore.InProgress():
-		return "the cluster goes back to a snapshot, and nobody restarts before that is done"
+		return condition.WaitingForRestore.New()
 	case s.State.IsReplacingMaster():
-		return fmt.Sprintf("%s leaves its place (%s), and nobody restarts before that is done",
-			cmp.Or(s.State.Names[r.Old], string(r.Old)), r.Reason)
+		return condition.WaitingForReplacement.New("node", r.Old, "reason", r.Reason)
 	}
 	for _, id := range s.State.Masters() {
 		if f, alive := s.LiveFacts(id); alive && f.Kubernetes.Degraded {
-			return fmt.Sprintf("%s alone has what was written to Kubernetes last, and nobody restarts before both masters have it",
-				cmp.Or(s.State.Names[id], string(id)))
+			return condition.WaitingForReplication.New("node", id)
 		}
 	}
-	return ""
+	return condition.Condition{}
 }

@@ -34,7 +34,7 @@ func Check(before, after State, by Author) error {
 	if by.Master {
 		return nil
 	}
-	if hold, held := after.Holds[by.ID]; held && Truncate(hold.Reason, MaxReasonLength) == hold.Reason {
+	if hold, held := after.Holds[by.ID]; held && jsonSize(hold.Reason) <= MaxReasonLength {
 		own = Apply(own, Hold{ID: by.ID, HoldInfo: hold})
 	}
 	if size := own.holdsSize(); size > before.holdsSize() && size > maxWorkerHoldsSize {

@@ -6,6 +6,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 func requestsC2(m *Machine) { m.Request = RestartRequest{Subject: Configuration("c2")} }
@@ -94,4 +96,5 @@ func TestNext_WorkersCannotProlongTheMastersWait(t *testing.T) {
 func TestNext_WorkerCannotForceItsWayPastTheCanary(t *testing.T) {
 	s := testSite(withC2("w2"), withMachine("w1", requestsC2, func(m *Machine) { m.Request.Force = true }))
 	require.Empty(t, Next(s))
+	require.Equal(t, waitingFor(condition.WaitingForConfigTrial, "w2"), RequestWaitReason(s, "w1"))
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Decision is a change to the state of a site.
@@ -74,7 +76,10 @@ type (
 	ForgetNode struct{ ID string }
 	// Halt stops the rollout until a person has looked. Who is away comes back, and nobody else begins.
 	// By is the ID of the node that caused it.
-	Halt struct{ Reason, By string }
+	Halt struct {
+		Reason condition.List
+		By     string
+	}
 )
 
 // GrantUpgrade returns the decision that lets a node reboot into an image.
@@ -94,10 +99,10 @@ func (d Start) apply(s *State) {
 		return
 	}
 	setKey(&s.OriginRevisions, d.Origin, d.Revision)
-	if f := s.Followed; d.Origin != f.Tag && f.Reason == "" && f.Image.Digest != "" {
+	if f := s.Followed; d.Origin != f.Tag && f.Reason.IsZero() && f.Image.Digest != "" {
 		setKey(&s.OriginRevisions, f.Tag, f.Image.Digest) // a person knows better than a tag what the site is to run
 	}
-	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, "", "", false
+	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false
 	// Only a new target makes room in these lists: a worker's report must not push out that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == KindReboot })
@@ -111,7 +116,7 @@ func (d Hold) apply(s *State)          { setKey(&s.Holds, d.ID, d.HoldInfo) }
 func (d Resume) apply(s *State) {
 	delete(s.Holds, d.ID)
 	if d.ID == "" {
-		s.HaltReason, s.HaltedBy, s.Undo = "", "", false
+		s.HaltReason, s.HaltedBy, s.Undo = nil, "", false
 	}
 }
 
@@ -134,7 +139,6 @@ func (d ReleaseLease) apply(s *State) { delete(s.Leases, d.ID) }
 func (d Quarantine) apply(s *State) {
 	known := slices.ContainsFunc(s.Quarantine, func(m QuarantineEntry) bool { return m.Digest == d.Digest && m.Model == d.Model })
 	if !known && len(s.Quarantine) < maxQuarantine {
-		d.Reason = Truncate(d.Reason, maxQuarantineReason)
 		s.Quarantine = append(s.Quarantine, d.QuarantineEntry)
 	}
 }
@@ -161,13 +165,13 @@ func (d ForgetNode) apply(s *State) {
 	if s.HaltedBy == d.ID {
 		s.HaltedBy = ""
 		if !s.Undo {
-			s.HaltReason = ""
+			s.HaltReason = nil
 		}
 	}
 }
 
 func (d Halt) apply(s *State) {
-	if s.HaltReason == "" {
+	if !s.IsHalted() {
 		s.HaltReason, s.HaltedBy = d.Reason, d.By
 	} else if s.HaltedBy != d.By {
 		s.HaltedBy = "" // removing the first node must not hide the second cause
@@ -192,9 +196,9 @@ func (d ObserveOrigin) Describe(func(string) string) string { return "the site h
 
 func (d Hold) Describe(name func(string) string) string {
 	if d.ID == "" {
-		return "the rollout pauses: " + d.Reason
+		return "the rollout pauses: " + d.Reason.Explain(name).Paragraph()
 	}
-	return name(d.ID) + " stays as it is: " + d.Reason
+	return name(d.ID) + " stays as it is: " + d.Reason.Explain(name).Paragraph()
 }
 
 func (d Resume) Describe(name func(string) string) string {
@@ -208,7 +212,10 @@ func (Undo) Describe(func(string) string) string { return "who has moved goes ba
 func (MarkStaged) Describe(func(string) string) string {
 	return "the image lies on every machine, and restarts may begin"
 }
-func (d Halt) Describe(func(string) string) string { return "the rollout halts: " + d.Reason }
+
+func (d Halt) Describe(name func(string) string) string {
+	return "the rollout halts: " + d.Reason.Explain(name).Paragraph()
+}
 
 func (d ForgetNode) Describe(name func(string) string) string {
 	return "the holds and failures of " + name(d.ID) + " are deleted because it is no longer a member"
@@ -234,12 +241,12 @@ func (d ReleaseLease) Describe(name func(string) string) string {
 	return name(d.ID) + "'s turn is over"
 }
 
-func (d Quarantine) Describe(func(string) string) string {
+func (d Quarantine) Describe(name func(string) string) string {
 	on := d.Model
 	if on == "" {
 		on = "machines without a model"
 	}
-	return fmt.Sprintf("quarantine on %s: %s", on, d.Reason)
+	return fmt.Sprintf("quarantine on %s: %s", on, d.Reason.Report(name))
 }
 
 func (d RecordFailure) Describe(name func(string) string) string {

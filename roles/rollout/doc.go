@@ -18,6 +18,12 @@
 // restart one after another, and then the workers, as many at once as the target allows. From Grant to End a machine
 // holds a lease, and the site does without it.
 //
+// # Requested restarts
+//
+// Nodes request the other kinds of restart ([Subject]) as soon as they need them, and the planner alone orders them. For
+// a configuration the order is: the canary that the user chose, the workers, the masters, the coordinator. A node that
+// needs no restart for a configuration applies it at once, without a lease.
+//
 // # How it is driven
 //
 // The coordinator calls [Timers.Advance] and then [Next] whenever something changes, and at least every minute. It commits

@@ -10,7 +10,7 @@ func Fetchers(s Site) []string {
 	for _, m := range s.queue() {
 		switch step, _ := s.step(m); {
 		case !m.Alive || step != Staging && step != CatchingUp:
-		case m.Problem != "":
+		case !m.Problem.IsZero():
 			failed = append(failed, m.ID)
 		default:
 			ids = append(ids, m.ID)

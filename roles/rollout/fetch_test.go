@@ -14,7 +14,7 @@ func TestWhoHasItsTurnFirstFetchesForAll(t *testing.T) {
 
 	s.commit(Start{Target: Target{Image: v2}})
 	require.Equal(t, []string{"w1", "w2", "w3", "m2", "m1"}, Fetchers(s.Site), "the canary is a worker")
-	s.node("w1").Problem = "the registry is out of reach"
+	s.node("w1").Problem = reported("the registry is unreachable")
 	s.node("w2").Staged = "v2"
 	s.node("w3").Alive = false
 	require.Equal(t, []string{"m2", "m1", "w1"}, Fetchers(s.Site))
@@ -34,7 +34,7 @@ func TestWhoHasItsTurnFirstFetchesForAll(t *testing.T) {
 func TestAllMachinesFetchAnImageWhileKubernetesIsDown(t *testing.T) {
 	s := newSimulation(3, 2, Image{Digest: "v1", Version: "v1"})
 	for _, m := range s.Machines {
-		m.HealthyFor, m.Serving, m.UnhealthyReason = 0, false, "K3s has ended 9 times in a row"
+		m.HealthyFor, m.Serving, m.UnhealthyReason = 0, false, reported("K3s crashed 9 times")
 	}
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
 	require.ElementsMatch(t, []string{"m1", "m2", "m3", "w1", "w2"}, Fetchers(s.Site))

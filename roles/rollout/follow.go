@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // TagState is what a site knows of the tag that it follows. It is part of the record: so every machine can say it, and
@@ -21,17 +23,17 @@ type TagState struct {
 	Sequence uint64 `json:"sequence"`
 	// StartAt is when this site's turn is; the zero time is at once.
 	StartAt time.Time `json:"begins,omitzero"`
-	// Reason says why the site does not take the image, "" if it does.
-	Reason string `json:"reason,omitempty"`
-	// HeldDigest is the digest of an image that the publisher holds, and HoldReason what he says: no machine begins with it, also
-	// where others run it already. It stays so whatever the tag names since, until he signs that image anew.
-	HeldDigest string `json:"held,omitempty"`
-	HoldReason string `json:"why,omitempty"`
+	// Reason is set if the site does not take the image.
+	Reason condition.Condition `json:"reason,omitzero"`
+	// HeldDigest is the digest of an image that the publisher holds, for HoldReason. No node upgrades to it, even if
+	// others run it already. The hold lasts until the publisher signs that image again, whatever the tag names meanwhile.
+	HeldDigest string              `json:"held,omitempty"`
+	HoldReason condition.Condition `json:"why,omitzero"`
 }
 
 // hold notes that an image is held. The one that the site is on its way to matters more than what the tag names now:
 // that does not begin in any case.
-func (f *TagState) hold(digest, reason string, target Target) {
+func (f *TagState) hold(digest string, reason condition.Condition, target Target) {
 	if f.HeldDigest == "" || f.HeldDigest == digest || f.HeldDigest != target.Digest {
 		f.HeldDigest, f.HoldReason = digest, reason
 	}
@@ -126,28 +128,28 @@ func (s Site) EvaluateTag(site, tag string, found PublishedTag) TagState {
 	}
 	switch old := oldestMachine(s.Machines); {
 	case parseErr != nil:
-		now.Reason = fmt.Sprintf("what is signed cannot be read: %s; `cosign clean` and sign anew", parseErr)
+		now.Reason = bounded(condition.ReleasePolicyInvalid.New("error", parseErr), MaxReasonLength)
 		now.hold(found.Image.Digest, now.Reason, s.State.Target) // it may say so
 		return now
 	case policy.Sequence == 0:
-		now.Reason = fmt.Sprintf("nobody has signed it for %q: `cosign sign -a channel=%s -a seq=1`", channel, channel)
+		now.Reason = condition.ReleasePolicyMissing.New("channel", channel)
 		return now
 	case policy.Sequence < before.Sequence:
-		now.Reason = fmt.Sprintf("its policy %d is older than %d, which this site has seen", policy.Sequence, before.Sequence)
+		now.Reason = condition.ReleasePolicyOutdated.New("sequence", policy.Sequence, "latest", before.Sequence)
 		return now
 	case policy.HoldReason != "":
-		now.Reason = "held by its publisher: " + policy.HoldReason
+		now.Reason = bounded(condition.ReleaseHeld.New("reason", policy.HoldReason), MaxReasonLength)
 	case !policy.Expires.IsZero() && !s.Now.Before(policy.Expires):
-		now.Reason = "its policy ended on " + policy.Expires.UTC().Format(time.DateOnly)
+		now.Reason = condition.ReleasePolicyExpired.New("date", policy.Expires.UTC().Format(time.DateOnly))
 	case old != nil && compareVersions(old.Running.Version, policy.MinVersion) < 0:
-		now.Reason = fmt.Sprintf("it is for machines from %s on, and %s runs %s: `muster rollout start` an image between them",
-			policy.MinVersion, old.Name, old.Running.Version)
+		now.Reason = condition.ReleaseNeedsNewerImage.New(
+			"minimum", policy.MinVersion, "node", old.ID, "current", old.Running.Version)
 	}
 	switch {
 	case policy.HoldReason != "":
 		now.hold(found.Image.Digest, now.Reason, s.State.Target)
 	case now.HeldDigest == found.Image.Digest:
-		now.HeldDigest, now.HoldReason = "", ""
+		now.HeldDigest, now.HoldReason = "", condition.Condition{}
 	}
 	now.Sequence, now.StartAt = policy.Sequence, policy.StartTime(site, found.Image.Digest)
 	return now
@@ -195,7 +197,7 @@ func leadingNumber(text string) (digits, rest string) {
 // something else since the tag names it (history S41).
 func (s Site) IsTagDue() bool {
 	f := s.State.Followed
-	return f.Image.Digest != "" && f.Reason == "" && !s.Now.Before(f.StartAt) &&
+	return f.Image.Digest != "" && f.Reason.IsZero() && !s.Now.Before(f.StartAt) &&
 		s.State.OriginRevisions[f.Tag] != f.Image.Digest && s.State.Target.Digest != f.Image.Digest
 }
 
@@ -220,15 +222,19 @@ type ObserveTag struct{ State TagState }
 
 func (d ObserveTag) apply(s *State) { s.Followed = d.State }
 
-// Describe tells it in a sentence.
-func (d ObserveTag) Describe(func(string) string) string {
-	f := d.State
-	if f.Tag == "" {
+// Describe implements [Decision].
+func (d ObserveTag) Describe(name func(string) string) string {
+	if d.State.Tag == "" {
 		return "the site follows no tag any more"
 	}
+	return d.State.Describe(d.State.Reason.Report(name))
+}
+
+// Describe returns what the tag names and when the site takes it. reason is the rendered [TagState.Reason].
+func (f TagState) Describe(reason condition.Report) string {
 	what := fmt.Sprintf("%s names %s", f.Tag, cmp.Or(f.Image.Version, f.Image.Digest))
-	if f.Reason != "" {
-		return what + ", which this site does not take: " + f.Reason
+	if !reason.IsZero() {
+		return what + ", which this site does not take: " + reason.Text()
 	}
 	if f.StartAt.IsZero() {
 		return what

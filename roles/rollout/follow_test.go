@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 const stable = "oci:registry.example/box:stable"
@@ -48,26 +50,31 @@ func TestASiteTakesWhatItsTagNamesInItsTurn(t *testing.T) {
 
 func TestWhyASiteDoesNotTakeWhatItsTagNames(t *testing.T) {
 	entry := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)
+	missing := condition.ReleasePolicyMissing.New("channel", "stable")
+	invalid := func(err string) condition.Condition { return condition.ReleasePolicyInvalid.New("error", err) }
 	for name, c := range map[string]struct {
 		found PublishedTag
-		why   string
+		want  condition.Condition
 	}{
-		"nobody signed a policy":      {PublishedTag{Image: Image{Digest: "sha256:8"}, Claims: []map[string]string{{}}}, "cosign sign -a channel=stable"},
-		"the image of another tag":    {signed("sha256:8", "v8", "channel", "test"), "nobody has signed it"},
-		"it is held":                  {signed("sha256:8", "v8", "seq", "6", "hold", "it breaks NUC7"), "it breaks NUC7"},
-		"its time is over":            {signed("sha256:8", "v8", "seq", "6", "until", entry), "ended on 2026-12-01"},
-		"it leaves out a version":     {signed("sha256:8", "v12", "seq", "6", "from", "v10"), "from v10 on, and m1 runs v9"},
-		"somebody shows an older one": {signed("sha256:6", "v6", "seq", "4"), "older than 5"},
-		"no number":                   {signed("sha256:8", "v8", "seq", "new"), `seq="new"`},
-		"no time":                     {signed("sha256:8", "v8", "seq", "6", "start", "tomorrow"), `start="tomorrow"`},
-		"too slow":                    {signed("sha256:8", "v8", "seq", "6", "hours", "99999"), `hours="99999"`},
-		"hours of what":               {signed("sha256:8", "v8", "seq", "6", "hours", "48"), "needs a start"},
+		"nobody signed a policy":      {PublishedTag{Image: Image{Digest: "sha256:8"}, Claims: []map[string]string{{}}}, missing},
+		"the image of another tag":    {signed("sha256:8", "v8", "channel", "test"), missing},
+		"it is held":                  {signed("sha256:8", "v8", "seq", "6", "hold", "it breaks NUC7"), condition.ReleaseHeld.New("reason", "it breaks NUC7")},
+		"its time is over":            {signed("sha256:8", "v8", "seq", "6", "until", entry), condition.ReleasePolicyExpired.New("date", "2026-12-01")},
+		"it leaves out a version":     {signed("sha256:8", "v12", "seq", "6", "from", "v10"), condition.ReleaseNeedsNewerImage.New("minimum", "v10", "node", "m1", "current", "v9")},
+		"somebody shows an older one": {signed("sha256:6", "v6", "seq", "4"), condition.ReleasePolicyOutdated.New("sequence", 4, "latest", 5)},
+		"no number":                   {signed("sha256:8", "v8", "seq", "new"), invalid(`seq="new"`)},
+		"no time":                     {signed("sha256:8", "v8", "seq", "6", "start", "tomorrow"), invalid(`start="tomorrow"`)},
+		"too slow":                    {signed("sha256:8", "v8", "seq", "6", "hours", "99999"), invalid(`hours="99999"`)},
+		"hours of what":               {signed("sha256:8", "v8", "seq", "6", "hours", "48"), invalid("needs a start")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newSimulation(1, 1, Image{Digest: "sha256:9", Version: "v9"})
 			s.State.Followed = TagState{Tag: stable, Sequence: 5}
 			s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, c.found)})
-			require.Contains(t, s.State.Followed.Reason, c.why)
+			require.Equal(t, c.want.Code, s.State.Followed.Reason.Code)
+			for name, value := range c.want.Args {
+				require.Contains(t, s.State.Followed.Reason.Args[name], value)
+			}
 			require.GreaterOrEqual(t, s.State.Followed.Sequence, uint64(5), "an older policy counts no more")
 			require.False(t, s.IsTagDue())
 		})
@@ -94,7 +101,7 @@ func TestAHoldThatCannotBeReadHolds(t *testing.T) {
 		v8 := signed("sha256:8", "v8")
 		v8.Claims = append(v8.Claims, typo)
 		s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
-		require.Contains(t, s.State.Followed.Reason, "cannot be read")
+		require.Equal(t, condition.ReleasePolicyInvalid, s.State.Followed.Reason.Code)
 		require.False(t, s.IsTagDue())
 	}
 }
@@ -113,7 +120,7 @@ func TestAHoldReachesASiteThatWaitsForItsWindow(t *testing.T) {
 		s.tick()
 	}
 	require.Equal(t, "v7", s.node("w1").Running.Version)
-	require.Contains(t, MachineProgress(s.Site, "w1").Reason, "it is bad")
+	require.Equal(t, condition.ReleaseHeld.New("reason", "it is bad").List(), MachineProgress(s.Site, "w1").Conditions)
 
 	// The mended image is for later, and whoever serves the tag may show what was there before.
 	later := s.Now.Add(1000 * time.Hour).Format(time.RFC3339)
@@ -127,7 +134,7 @@ func TestAHoldReachesASiteThatWaitsForItsWindow(t *testing.T) {
 			s.tick()
 		}
 		require.Equal(t, "v7", s.node("w1").Running.Version)
-		require.Contains(t, MachineProgress(s.Site, "w1").Reason, "it is bad")
+		require.Equal(t, condition.ReleaseHeld.New("reason", "it is bad").List(), MachineProgress(s.Site, "w1").Conditions)
 	}
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:8", "v8", "seq", "4"))})
 	for range 24 * 60 {
@@ -199,7 +206,7 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 		}
 		s.commit(s.State.StartFromOrigin(stable, bad, s.Now))
 		for range 24 * 60 {
-			if s.tick(); s.State.HaltReason != "" {
+			if s.tick(); s.State.IsHalted() {
 				return o, s.Now
 			}
 			if Status(s.Site).Phase == PhaseDone {

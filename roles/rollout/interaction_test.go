@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 var update = flag.Bool("update", false, "write the transcripts in testdata anew")
@@ -132,7 +134,7 @@ func (s *script) run(words []string) error {
 	case "start":
 		return s.start(s.images[one], options)
 	case "pause":
-		s.commit(Hold{one, HoldInfo{Reason: strings.ReplaceAll(options["reason"], "_", " ")}})
+		s.commit(Hold{one, HoldInfo{Reason: byUser(strings.ReplaceAll(options["reason"], "_", " "))}})
 	case "resume":
 		s.commit(Resume{one})
 	case "undo":
@@ -153,8 +155,8 @@ func (s *script) run(words []string) error {
 		s.Coordinator, s.Timers = one, StepTimers{}
 	case "rollback": // by hand, at the machine
 		node := s.node(one)
+		s.commit(Hold{one, HoldInfo{Reason: condition.ImageRolledBackManually.New("image", node.Running.Version).List()}})
 		node.Running, node.Previous = node.Previous, Image{}
-		s.commit(Hold{one, HoldInfo{Reason: "it was rolled back by hand"}})
 	case "run":
 		d, err := time.ParseDuration(one)
 		for range int(d / time.Minute) {
@@ -212,13 +214,13 @@ func (s *script) log(line string) {
 func (s *script) status() {
 	report := Status(s.Site)
 	fmt.Fprintf(&s.out, "%s", report.Phase)
-	if report.Reason != "" {
-		fmt.Fprintf(&s.out, ": %s", report.Reason)
+	if report.Conditions != nil {
+		fmt.Fprintf(&s.out, ": %s", report.Conditions.Explain(s.Name).Paragraph())
 	}
 	fmt.Fprintln(&s.out)
 	table := tabwriter.NewWriter(&s.out, 0, 0, 2, ' ', 0)
 	for i, p := range report.Machines {
-		row := fmt.Sprintf("%s\t%s\t%s\t%s", p.ID, s.Machines[i].Running.Version, p.Step, p.Reason)
+		row := fmt.Sprintf("%s\t%s\t%s\t%s", p.ID, s.Machines[i].Running.Version, p.Step, p.Conditions.Explain(s.Name).Paragraph())
 		fmt.Fprintln(table, strings.TrimRight(row, "\t"))
 	}
 	_ = table.Flush()

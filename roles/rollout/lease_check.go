@@ -2,35 +2,40 @@ package rollout
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
-// leaseBlocker says why a machine cannot be spared now, "" if it can. It is asked before a machine gets a lease, and
-// again until it begins.
-func (s *Site) leaseBlocker(m *Machine, image Image) string {
+// leaseBlocker explains why a node cannot be spared for an upgrade now, and returns nil if it can. It is called before
+// the node gets a lease, and again until the node starts its restart.
+func (s *Site) leaseBlocker(m *Machine, image Image) condition.List {
 	pause, paused := s.activeHold("")
 	switch {
 	case paused:
-		return "the rollout pauses: " + pause.String()
+		return append(condition.RolloutPaused.New().List(), pause.conditions()...)
 	case s.State.Undo:
-	case s.State.HaltReason != "":
-		return "the rollout has halted"
+	case s.State.IsHalted():
+		return condition.RolloutHalted.New().List()
 	case s.State.isHeldByPublisher():
-		return s.State.Followed.HoldReason
+		return s.State.Followed.HoldReason.List()
 	case !s.State.Staged:
-		return "the image is not on every machine yet"
+		return condition.WaitingForStaging.New().List()
 	}
-	if reason := cmp.Or(s.BlockedReason, s.requestedLeaseBlocker()); reason != "" {
-		return reason
+	if !s.BlockedReason.IsZero() {
+		return s.BlockedReason.List()
+	}
+	if holder, lease, has := s.requestedLease(); has {
+		return s.waitingForHolder(holder, lease).List()
 	}
 	c := leaseCheck{s, m, image}
-	for _, check := range []func() string{c.checkQuorum, c.checkVersionSkew, c.checkCanary, c.checkOrder, c.checkMaxUnavailable} {
-		if reason := check(); reason != "" {
+	checks := []func() condition.List{c.checkQuorum, c.checkVersionSkew, c.checkCanary, c.checkOrder, c.checkMaxUnavailable}
+	for _, check := range checks {
+		if reason := check(); reason != nil {
 			return reason
 		}
 	}
-	return ""
+	return nil
 }
 
 // leaseCheck is what a machine waits for: to restart into an image. Each of its methods is a reason why it has to wait on.
@@ -42,56 +47,56 @@ type leaseCheck struct {
 
 // checkQuorum keeps a master from restarting while another one is missing: masters are the voters of the ledger and
 // the members of etcd.
-func (c leaseCheck) checkQuorum() string {
+func (c leaseCheck) checkQuorum() condition.List {
 	if !c.m.Master {
-		return ""
+		return nil
 	}
 	for _, o := range c.masters() {
 		if o == c.m {
 			continue
 		}
 		if _, leased := c.State.Leases[o.ID]; leased {
-			return fmt.Sprintf("%s, another master, has its turn", o.Name)
+			return condition.WaitingForMasterUpgrade.New("node", o.ID).List()
 		}
 		if !o.Alive {
-			return fmt.Sprintf("%s, another master, is off or cut off: switch it on, or `muster node remove %s --yes`",
-				o.Name, o.Name)
+			return condition.WaitingForOfflineMaster.New("node", o.ID).List()
 		}
 		if o.HealthyFor == 0 {
-			return fmt.Sprintf("%s, another master, is not well: %s", o.Name, o.describeUnhealthy())
+			return condition.List{condition.WaitingForUnhealthyMaster.New("node", o.ID), o.unhealthyCause().About(o.ID)}
 		}
 	}
-	return ""
+	return nil
 }
 
 // checkVersionSkew keeps K3s in order: a master is at most one minor version ahead of the others, and a worker never
 // ahead of any. A master that is off counts, for it comes back with what it ran.
-func (c leaseCheck) checkVersionSkew() string {
+func (c leaseCheck) checkVersionSkew() condition.List {
 	ahead := 0
 	if c.m.Master {
 		ahead = 1
 	}
 	for _, o := range c.masters() {
 		if o != c.m && o.Running.K3sMinor > 0 && c.image.K3sMinor > o.Running.K3sMinor+ahead {
-			reason := fmt.Sprintf("%s, a master, has to run K3s 1.%d first", o.Name, c.image.K3sMinor-ahead)
+			required := c.image.K3sMinor - ahead
 			if o.Running.Digest == "" {
-				reason += ": it keeps its own system, and `muster join --k3s VERSION` there renews K3s"
+				return condition.WaitingForHostK3s.New("node", o.ID, "minor", required).List()
 			}
-			return reason
+			return condition.WaitingForMasterK3s.New("node", o.ID, "minor", required).List()
 		}
 	}
-	return ""
+	return nil
 }
 
 // checkCanary lets one machine of the site try an image before all others, and then one of each model of hardware before
 // the others of that model. What comes back goes to an image that did well, and waits for no canary.
-func (c leaseCheck) checkCanary() string {
+func (c leaseCheck) checkCanary() condition.List {
 	if c.State.Undo || c.isProven(c.image.Digest, c.m.Model) {
-		return ""
+		return nil
 	}
 	canary := !c.isProven(c.image.Digest, "")
 	for _, o := range c.Machines {
-		if o == c.m || !c.isUnavailable(o) || !canary && o.Model != c.m.Model {
+		triesForNode := canary || o.Model == c.m.Model
+		if o == c.m || !triesForNode || !c.isUnavailable(o) {
 			continue
 		}
 		lease, leased := c.State.Leases[o.ID]
@@ -103,34 +108,38 @@ func (c leaseCheck) checkCanary() string {
 			continue // the image did well on that processor
 		}
 		if leased && lease.Subject.ID != c.image.Digest {
-			return fmt.Sprintf("%s has to be back before anybody tries %s", o.Name, c.image.Version)
+			return condition.WaitingForEarlierUpgrade.New("node", o.ID, "image", c.image.Version).List()
 		}
-		return fmt.Sprintf("%s tries %s first", o.Name, c.image.Version)
+		return condition.WaitingForCanary.New("node", o.ID, "image", c.image.Version).List()
 	}
-	return ""
+	return nil
 }
 
 // checkOrder lets those go first that need an image in between (history S42), and masters before workers. Only the
 // canary may be a worker.
-func (c leaseCheck) checkOrder() string {
-	target := &c.State.Target
+func (c leaseCheck) checkOrder() condition.List {
+	intermediate := &c.State.Target.Intermediate
 	for _, o := range c.Machines {
+		readyForIntermediate := o.NeedsIntermediate && o.Staged == intermediate.Digest
+		// A master that needs no intermediate image waits for the nodes that do, so they must not wait for it.
+		waitsForNode := c.m.NeedsIntermediate && !o.NeedsIntermediate && !c.isUnavailable(o)
+		goesFirst := o.Master && !c.m.Master && !waitsForNode
 		switch {
 		case o == c.m:
-		case !c.m.NeedsIntermediate && o.NeedsIntermediate && o.Staged == target.Intermediate.Digest && c.isUpgrading(o):
-			return fmt.Sprintf("%s takes %s first", o.Name, target.Intermediate.Version)
-		case c.m.Master || !o.Master || !c.isUpgrading(o) || c.m.NeedsIntermediate && !o.NeedsIntermediate && !c.isUnavailable(o):
+		case readyForIntermediate && !c.m.NeedsIntermediate && c.isUpgrading(o):
+			return condition.WaitingForIntermediateImage.New("node", o.ID, "image", intermediate.Version).List()
+		case !goesFirst || !c.isUpgrading(o):
 		case c.State.Undo || c.isProven(c.image.Digest, ""):
-			return fmt.Sprintf("masters go first, and %s has not arrived", o.Name)
+			return condition.WaitingForMasterUpgrade.New("node", o.ID).List()
 		}
 	}
-	return ""
+	return nil
 }
 
 // checkMaxUnavailable keeps workers to the number that the target allows.
-func (c leaseCheck) checkMaxUnavailable() string {
+func (c leaseCheck) checkMaxUnavailable() condition.List {
 	if c.m.Master {
-		return ""
+		return nil
 	}
 	workers, unavailable := 0, 0
 	for _, o := range c.Machines {
@@ -142,9 +151,9 @@ func (c leaseCheck) checkMaxUnavailable() string {
 		}
 	}
 	if unavailable < c.State.Target.MaxUnavailable.resolve(workers) {
-		return ""
+		return nil
 	}
-	return fmt.Sprintf("%d of %d workers are away, and no more may be at once", unavailable, workers)
+	return condition.MaxUnavailableReached.New("unavailable", unavailable, "workers", workers).List()
 }
 
 // queue returns the machines in the order of their turns. Each processor has its canary, and canaries come first. They

@@ -3,6 +3,8 @@ package rollout
 import (
 	"encoding/json"
 	"unicode/utf8"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // The State is one ledger record of at most 64 KiB, and workers influence most of its parts. Every part therefore has
@@ -16,11 +18,10 @@ const (
 	MaxModelLength   = 128
 	MaxReasonLength  = 512
 
-	maxLeases           = 100 // of workers
-	maxHistory          = 10
-	maxFailures         = 8
-	maxQuarantine       = 24
-	maxQuarantineReason = 160
+	maxLeases     = 100 // of workers
+	maxHistory    = 10
+	maxFailures   = 8
+	maxQuarantine = 24
 
 	// maxWorkerHoldsSize limits the holds after a worker has added its own. The rest, up to maxHoldsSize, is reserved for the
 	// coordinator.
@@ -53,8 +54,21 @@ func (m *Machine) canAddEntry(length, limit int) bool {
 	return !m.Untrusted || length < limit/2
 }
 
+// bounded returns c with its arguments shortened until it takes at most limit bytes of JSON. It returns no condition
+// if the code and the names of the arguments are too long, which only a hostile node causes.
+func bounded(c condition.Condition, limit int) condition.Condition {
+	for values := limit; values > 0; values = values * 3 / 4 {
+		if short := c.Bounded(values); jsonSize(short) <= limit {
+			return short
+		}
+	}
+	return condition.Condition{}
+}
+
 // holdsSize returns the size of all holds in bytes of JSON.
-func (s State) holdsSize() int {
-	text, _ := json.Marshal(s.Holds) // fails only for a time that could not have been decoded
+func (s State) holdsSize() int { return jsonSize(s.Holds) }
+
+func jsonSize(value any) int {
+	text, _ := json.Marshal(value) // fails only for a time that could not have been decoded
 	return len(text)
 }

@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 func TestTruncate_LimitsTheEncodedSize(t *testing.T) {
@@ -23,6 +25,21 @@ func TestTruncate_LimitsTheEncodedSize(t *testing.T) {
 		require.True(t, strings.HasPrefix(text, short))
 		require.Equal(t, text, Truncate(text, 6*len(text)))
 	})
+}
+
+func TestCause_FitsItsLimitWhateverANodeReports(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		text := rapid.OneOf(rapid.String(), rapid.StringMatching(`[<"a]{0,700}`))
+		c := condition.Condition{
+			Code: condition.Code(text.Draw(t, "code")), Node: "another node", Args: rapid.MapOf(text, text).Draw(t, "args"),
+		}
+		for _, cause := range (&Machine{ID: "w1"}).cause(c) {
+			require.LessOrEqual(t, jsonSize(cause), MaxReasonLength)
+			require.Equal(t, "w1", cause.Node)
+		}
+	})
+	long := (&Machine{ID: "w1"}).cause(reported(strings.Repeat("x", 2*MaxReasonLength)))
+	require.Greater(t, len(long[0].Args["error"]), MaxReasonLength/2, "a long error is shortened, not dropped")
 }
 
 func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
@@ -44,10 +61,12 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 		p.decide(BeginRestart{id(n), p.State.Fence})
 	}
 	for n := range 200 {
-		m := &Machine{ID: id(n)}
-		p.hold(m, HoldInfo{Reason: longest(n, MaxReasonLength), Until: time.Now()})
-		p.halt(m, "%s", longest(n, 2*MaxReasonLength))
-		p.decide(Quarantine{QuarantineEntry{longest(n, MaxDigestLength), longest(n, MaxModelLength), strings.Repeat("<", 2*MaxReasonLength), m.ID}})
+		version, hostile := longest(n, MaxVersionLength), reported(strings.Repeat("<", 2*MaxReasonLength))
+		m := &Machine{ID: id(n), Model: longest(n, MaxModelLength)}
+		rolledBack := condition.NodeRolledBack.New("node", m.ID, "image", version, "previous", version)
+		p.hold(m, HoldInfo{Reason: m.cause(hostile), Until: time.Now()})
+		p.halt(m, rolledBack, m.cause(reported(longest(n, MaxReasonLength)))[0], condition.HaltedByRollback.New("node", m.ID))
+		p.quarantine(m, Image{Digest: longest(n, MaxDigestLength)}, rolledBack)
 		p.decide(RecordFailure{Failure{Reboot(longest(n, MaxDigestLength)), m.ID}})
 		p.decide(RecordFailure{Failure{Configuration(longest(n, MaxDigestLength)), m.ID}})
 	}
@@ -61,21 +80,21 @@ func TestCheck_LimitsTheHoldsOfAllWorkersTogether(t *testing.T) {
 	var state State
 	hold := func(n int, reason string) error {
 		worker := Author{ID: fmt.Sprint("w", n)}
-		next := Apply(state, Hold{worker.ID, HoldInfo{Reason: reason}})
+		next := Apply(state, Hold{worker.ID, HoldInfo{Reason: byUser(reason)}})
 		err := Check(state, next, worker)
 		if err == nil {
 			state = next
 		}
 		return err
 	}
-	require.Error(t, hold(0, strings.Repeat("<", MaxReasonLength)), "JSON has six bytes for each")
+	require.Error(t, hold(0, strings.Repeat("<", MaxReasonLength/2)), "JSON has six bytes for each")
 	for n := range 100 {
-		_ = hold(n, strings.Repeat("x", MaxReasonLength)) // most are refused
+		_ = hold(n, strings.Repeat("x", MaxReasonLength/2)) // most are refused
 	}
 	require.NotEmpty(t, state.Holds)
 	require.LessOrEqual(t, state.holdsSize(), maxWorkerHoldsSize)
 
-	state = Apply(state, Hold{"x", HoldInfo{Reason: strings.Repeat("x", maxWorkerHoldsSize)}}, GrantUpgrade("w", Image{}))
+	state = Apply(state, Hold{"x", HoldInfo{Reason: byUser(strings.Repeat("x", maxWorkerHoldsSize))}}, GrantUpgrade("w", Image{}))
 	require.NoError(t, Check(state, Apply(state, BeginRestart{"w", 1}), Author{ID: "w"}), "full holds block nothing else")
 }
 
@@ -94,12 +113,12 @@ func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
 		}
 	}
 
-	state := State{Failures: first, Quarantine: []QuarantineEntry{{"v2", "nuc", "does not boot", "w1"}}}
+	state := State{Failures: first, Quarantine: []QuarantineEntry{{"v2", "nuc", reported("does not boot"), "w1"}}}
 	quarantined := state.Quarantine[0]
 	for n := range 100 {
 		other := fmt.Sprint("x", n)
 		state = Apply(state, RecordFailure{Failure{Reboot(other), other}},
-			Quarantine{QuarantineEntry{"v2", "nuc", "", other}}, Quarantine{QuarantineEntry{"v2", other, "", other}})
+			Quarantine{QuarantineEntry{"v2", "nuc", reported("bad"), other}}, Quarantine{QuarantineEntry{"v2", other, reported("bad"), other}})
 	}
 	require.Subset(t, state.Failures, first)
 	require.Contains(t, state.Quarantine, quarantined)
@@ -110,14 +129,14 @@ func TestFailures_UntrustedWorkersLeaveRoomForOthers(t *testing.T) {
 	p := &planner{}
 	report := func(m *Machine) {
 		p.recordFailure(m, Failure{Reboot("image of " + m.ID), m.ID})
-		p.quarantine(m, Image{Digest: "v2"}, "bad")
+		p.quarantine(m, Image{Digest: "v2"}, reported("bad"))
 	}
 	for n := range 100 {
 		report(&Machine{ID: fmt.Sprint("x", n), Model: fmt.Sprint(n), Untrusted: true})
 	}
 	report(&Machine{ID: "w1", Model: "nuc"})
 	require.Equal(t, "w1", p.State.Failure(Reboot("image of w1")).Node)
-	require.Contains(t, p.State.Quarantine, QuarantineEntry{"v2", "nuc", "bad", "w1"})
+	require.Contains(t, p.State.Quarantine, QuarantineEntry{"v2", "nuc", reported("bad"), "w1"})
 }
 
 func TestFailures_WithdrawnFailureDoesNotHideARealOne(t *testing.T) {
@@ -130,10 +149,10 @@ func TestFailures_WithdrawnFailureDoesNotHideARealOne(t *testing.T) {
 func TestNext_DeletesWhatARemovedNodeCaused(t *testing.T) {
 	caused := func(id string) []Decision {
 		return []Decision{
-			Hold{id, HoldInfo{Reason: "idle"}},
+			Hold{id, HoldInfo{Reason: byUser("idle")}},
 			RecordFailure{Failure{Reboot("image of " + id), id}},
-			Quarantine{QuarantineEntry{"v2", "model of " + id, "bad", id}},
-			Halt{Reason: id + " rolled back", By: id},
+			Quarantine{QuarantineEntry{"v2", "model of " + id, reported("bad"), id}},
+			Halt{Reason: byUser(id + " rolled back"), By: id},
 		}
 	}
 	after := func(decisions ...Decision) State {

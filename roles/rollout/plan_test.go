@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // TestHoursOf250Machines compares the pace of one machine after another with that of a tenth of the workers at once.
@@ -104,13 +106,27 @@ func TestAMasterThatIsIllFetchesTheImageAllTheSame(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"})
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
 	m := s.Machines[0]
-	m.HealthyFor, m.UnhealthyReason = 0, "its API server is not ready"
+	m.HealthyFor, m.UnhealthyReason = 0, reported("the API server is not ready")
 	report := Status(s.Site)
 	require.Equal(t, PhaseStaging, report.Phase)
-	require.Empty(t, report.Reason)
+	require.Empty(t, report.Conditions)
 	require.Equal(t, Progress{ID: m.ID, Step: Staging, Image: s.State.Target.Image}, report.Machines[0])
-	m.Problem = "its disk is full"
-	require.Equal(t, "nobody restarts before m1, a master, has v2: its disk is full", Status(s.Site).Reason)
+	m.Problem = reported("the disk is full")
+	require.Equal(t, condition.List{condition.MasterNotStaged.New("node", "m1", "image", "v2"), m.Problem.About("m1")},
+		Status(s.Site).Conditions)
+}
+
+func TestProgress_ReportsWhetherANodeIsHeld(t *testing.T) {
+	s := newSimulation(1, 2, Image{Digest: "v1", Version: "v1"})
+	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}, Only: Selector{"name": "m1"}}},
+		Hold{"w1", HoldInfo{Reason: byUser("spare"), Until: s.Now.Add(time.Hour)}})
+	held, skipped := MachineProgress(s.Site, "w1"), MachineProgress(s.Site, "w2")
+	require.True(t, held.Held)
+	require.Equal(t, []condition.Code{condition.NodeHeld, condition.PausedByUser, condition.HoldExpires}, held.Conditions.Codes())
+	require.Equal(t, Skipped, skipped.Step)
+	require.False(t, skipped.Held)
+	s.Now = s.Now.Add(time.Hour)
+	require.False(t, MachineProgress(s.Site, "w1").Held)
 }
 
 // The ledger refuses a record of more than 64 KiB (decisions.MaxValueSize), and with it every decision about restarts.
@@ -139,9 +155,9 @@ func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
 func TestWhatIsOverLeavesTheRecord(t *testing.T) {
 	s := newSimulation(1, 3, Image{Digest: "v1", Version: "v1"})
 	s.commit(
-		Hold{"", HoldInfo{Reason: "the weekend", Until: s.Now.Add(time.Minute)}}, Halt{Reason: "somebody has to look"},
-		Hold{"w1", HoldInfo{Reason: "it was removed later"}}, Hold{"w2", HoldInfo{Reason: "it was idle", Until: s.Now.Add(time.Minute)}},
-		Hold{"w3", HoldInfo{Reason: "somebody holds it"}},
+		Hold{"", HoldInfo{Reason: byUser("the weekend"), Until: s.Now.Add(time.Minute)}}, Halt{Reason: byUser("somebody has to look")},
+		Hold{"w1", HoldInfo{Reason: byUser("it was removed later")}}, Hold{"w2", HoldInfo{Reason: byUser("it was idle"), Until: s.Now.Add(time.Minute)}},
+		Hold{"w3", HoldInfo{Reason: byUser("somebody holds it")}},
 	)
 	s.remove("w1")
 	s.tick()
@@ -149,5 +165,5 @@ func TestWhatIsOverLeavesTheRecord(t *testing.T) {
 	s.Now = s.Now.Add(24 * time.Hour)
 	s.tick()
 	require.Equal(t, []string{"", "w3"}, slices.Sorted(maps.Keys(s.State.Holds)))
-	require.Equal(t, "somebody has to look", s.State.HaltReason)
+	require.Equal(t, byUser("somebody has to look"), s.State.HaltReason)
 }

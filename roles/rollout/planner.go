@@ -1,10 +1,11 @@
 package rollout
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 const (
@@ -58,10 +59,10 @@ func (p *planner) decide(d Decision) {
 }
 
 // halt stops the rollout because of a node.
-func (p *planner) halt(by *Machine, format string, args ...any) {
+func (p *planner) halt(by *Machine, reason ...condition.Condition) {
 	secondCause := p.State.HaltedBy != "" && p.State.HaltedBy != by.ID
-	if p.State.HaltReason == "" || secondCause {
-		p.decide(Halt{Reason: fmt.Sprintf(format, args...), By: by.ID})
+	if !p.State.IsHalted() || secondCause {
+		p.decide(Halt{Reason: reason, By: by.ID})
 	}
 }
 
@@ -70,13 +71,13 @@ func (p *planner) halt(by *Machine, format string, args ...any) {
 func (p *planner) hold(m *Machine, held HoldInfo) {
 	hold := Hold{m.ID, held}
 	if Apply(p.State, hold).holdsSize() > maxHoldsSize {
-		hold = Hold{HoldInfo: HoldInfo{Reason: "too many nodes are held. Resume or remove some, then run `muster rollout resume`"}}
+		hold = Hold{HoldInfo: HoldInfo{Reason: condition.TooManyHolds.New().List()}}
 	}
 	p.decide(hold)
 }
 
 // quarantine keeps an image from the nodes of m's model.
-func (p *planner) quarantine(m *Machine, image Image, reason string) {
+func (p *planner) quarantine(m *Machine, image Image, reason condition.Condition) {
 	if m.canAddEntry(len(p.State.Quarantine), maxQuarantine) {
 		p.decide(Quarantine{QuarantineEntry{image.Digest, m.Model, reason, m.ID}})
 	}
@@ -121,9 +122,7 @@ func (p *planner) superviseLease(id string, lease Lease) {
 			p.decide(ReleaseLease{id})
 		}
 	case !held && p.timeInStep(m) >= restartTimeout:
-		p.halt(m, "%s restarted into %s and is not well since: look at it. `muster node remove %s --yes` if it is lost; "+
-			"`muster rollout pause %s` and `muster rollout resume` go on without it",
-			m.Name, lease.Version, m.Name, m.Name)
+		p.halt(m, condition.UpgradeStuck.New("node", id, "image", lease.Version))
 	}
 }
 
@@ -131,39 +130,33 @@ func (p *planner) superviseLease(id string, lease Lease) {
 func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
 	image, _ := p.desiredImage(m)
 	switch {
-	case !m.Alive, image.Digest != lease.Subject.ID, m.needsDownload(image), p.leaseBlocker(m, image) != "":
+	case !m.Alive, image.Digest != lease.Subject.ID, m.needsDownload(image), p.leaseBlocker(m, image) != nil:
 		p.decide(ReleaseLease{m.ID})
 	case p.timeInStep(m) >= beginTimeout+max(p.State.Target.DrainTimeout, 0):
-		reason := fmt.Sprintf("it had its turn and did not restart within %d minutes", int(p.timeInStep(m).Minutes()))
-		if m.Problem != "" {
-			reason += ": " + m.Problem
-		}
+		unused := condition.LeaseUnused.New("duration", p.timeInStep(m).Truncate(time.Minute))
+		reason := append(unused.List(), m.cause(m.Problem)...)
 		p.decide(ReleaseLease{m.ID})
 		p.hold(m, HoldInfo{Reason: reason, Until: p.Now.Add(idleHoldDuration)})
 	}
 }
 
-// handleRollback is about a machine that is well, but on another image than the one that it tried.
+// handleRollback handles a node that is healthy, but on another image than the one that it tried.
 func (p *planner) handleRollback(m *Machine, tried Image) {
 	wanted, _ := p.desiredImage(m)
-	reason := fmt.Sprintf("%s did not stay with %s and runs %s", m.Name, tried.Version, m.Running.Version)
+	rolledBack := condition.NodeRolledBack.New("node", m.ID, "image", tried.Version, "previous", m.Running.Version)
 	p.decide(ReleaseLease{m.ID})
-	detail := ": `muster state` there says why"
-	if m.RollbackReason != "" {
-		detail = ". It says: " + m.RollbackReason
-	}
-	next := "`muster rollout resume` goes on"
-	// Only the machine knows whether it was the image: it also falls back when it alone is not MarkStaged (history S36).
+	outcome := condition.HaltedByRollback.New("node", m.ID)
+	// Only the node knows whether the image is at fault: it also rolls back if it alone is not Ready (history S36).
 	if m.Rejected == tried.Digest {
-		p.quarantine(m, tried, reason)
-		next = "`muster rollout start` goes on with a mended image, `muster rollout resume` with this one on machines of other models"
+		p.quarantine(m, tried, rolledBack)
+		outcome = condition.HaltedByFaultyImage.New()
 	}
 	switch {
 	case wanted.Digest != tried.Digest: // a newer target came meanwhile
-	case p.State.Undo: // or it would try again for ever
-		p.hold(m, HoldInfo{Reason: reason})
+	case p.State.Undo: // without a hold it would try again forever
+		p.hold(m, HoldInfo{Reason: rolledBack.List()})
 	default:
-		p.halt(m, "%s%s. %s, `muster rollout undo` takes back who has moved", reason, detail, next)
+		p.halt(m, slices.Concat(rolledBack.List(), m.cause(m.RollbackReason), outcome.List())...)
 		if p.State.Target.UndoOnFailure && !m.Untrusted {
 			p.decide(Undo{})
 		}
@@ -173,7 +166,7 @@ func (p *planner) handleRollback(m *Machine, tried Image) {
 // planStaging waits until the image lies everywhere. Workers that cannot have it are left out, and take their turn when they
 // can. Masters are waited for, however long: a registry may be away for a weekend, and nobody be there to say go on.
 func (p *planner) planStaging() {
-	if p.State.Target.Digest == "" || p.State.Undo || p.State.HaltReason != "" {
+	if p.State.Target.Digest == "" || p.State.Undo || p.State.IsHalted() {
 		return
 	}
 	ready := true
@@ -183,32 +176,40 @@ func (p *planner) planStaging() {
 			p.handleRejection(m, image)
 			return
 		}
-		if _, supported := p.State.Target.ForPlatform(m.Platform); m.Master && !supported && m.Running.K3sMinor > 0 && p.State.Target.K3sMinor > m.Running.K3sMinor {
-			p.halt(m, "%s has nothing for %s, a master with another processor (%s), and no worker may run a newer K3s than its 1.%d: "+
-				"start an image for both", p.State.Target.Version, m.Name, m.Platform, m.Running.K3sMinor)
+		if conflict := p.k3sConflict(m, step, image); !conflict.IsZero() {
+			p.halt(m, conflict)
 			return
 		}
-		if m.Master && step != Skipped && m.Running.K3sMinor > 0 && image.K3sMinor > p.newestMasterMinor()+1 {
-			p.halt(m, "%s has K3s 1.%d, and the masters run 1.%d: start an image with K3s 1.%d first",
-				image.Version, image.K3sMinor, m.Running.K3sMinor, m.Running.K3sMinor+1)
-			return
-		}
-		ready = ready && (step != Staging || !m.Master && p.timeInStep(m) >= stagingTimeout)
+		timedOut := !m.Master && p.timeInStep(m) >= stagingTimeout
+		ready = ready && (step != Staging || timedOut)
 	}
 	if ready && !p.State.Staged {
 		p.decide(MarkStaged{})
 	}
 }
 
-// handleRejection is about a machine that has found out, before its turn, that it would not come up with an image. Others of its
-// model would find the same, so nobody begins.
-func (p *planner) handleRejection(m *Machine, image Image) {
-	reason := fmt.Sprintf("%s does not take %s", m.Name, image.Version)
-	p.quarantine(m, image, reason)
-	if m.Problem != "" {
-		reason += ": " + m.Problem
+// k3sConflict returns why the target's K3s version can never be rolled out because of m, if m is such a master.
+func (p *planner) k3sConflict(m *Machine, step Step, image Image) condition.Condition {
+	target, current := p.State.Target, m.Running.K3sMinor
+	_, supported := target.ForPlatform(m.Platform)
+	switch {
+	case !m.Master || current <= 0:
+	case !supported && target.K3sMinor > current:
+		return condition.TargetLacksMasterArchitecture.New(
+			"image", target.Version, "node", m.ID, "platform", m.Platform, "minor", current)
+	case step != Skipped && image.K3sMinor > p.newestMasterMinor()+1:
+		return condition.TargetSkipsK3sVersion.New(
+			"image", image.Version, "minor", image.K3sMinor, "current", current, "next", current+1)
 	}
-	p.halt(m, "%s. It has not restarted. `muster rollout start` goes on with a mended image, `muster rollout resume` with this one on machines of other models", reason)
+	return condition.Condition{}
+}
+
+// handleRejection handles a node that found out before its reboot that it cannot boot an image. Other nodes of its
+// model would find the same, so the rollout halts.
+func (p *planner) handleRejection(m *Machine, image Image) {
+	refused := condition.NodeRefusedImage.New("node", m.ID, "image", image.Version)
+	p.quarantine(m, image, refused)
+	p.halt(m, slices.Concat(refused.List(), m.cause(m.Problem), condition.HaltedByFaultyImage.New().List())...)
 }
 
 // newestMasterMinor returns the minor version of the newest K3s on a master.
@@ -227,7 +228,7 @@ func (p *planner) grantLeases() {
 		return
 	}
 	for _, m := range p.queue() {
-		if step, image := p.step(m); step == Waiting && p.leaseBlocker(m, image) == "" {
+		if step, image := p.step(m); step == Waiting && p.leaseBlocker(m, image) == nil {
 			p.decide(GrantUpgrade(m.ID, image))
 		}
 	}

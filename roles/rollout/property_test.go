@@ -137,7 +137,7 @@ func (h *stateMachine) advance(t *rapid.T, minutes int) {
 	}
 	for _, p := range Status(h.Site).Machines {
 		arrived := h.State.Target.Digest == "" || h.State.Target.Matches(p.Image.Digest)
-		require.True(t, p.Reason != "" || p.Step == Staging || p.Step == Draining || arrived, "%+v says nothing", p)
+		require.True(t, p.Conditions != nil || p.Step == Staging || p.Step == Draining || arrived, "%+v says nothing", p)
 	}
 }
 
@@ -271,7 +271,7 @@ func (h *stateMachine) destroy(t *rapid.T) {
 }
 
 func (h *stateMachine) pause(t *rapid.T) {
-	h.commit(Hold{h.pick(t, func(*simNode) bool { return true }).ID, HoldInfo{Reason: "somebody works on it"}})
+	h.commit(Hold{h.pick(t, func(*simNode) bool { return true }).ID, HoldInfo{Reason: byUser("somebody works on it")}})
 }
 
 func (h *stateMachine) resume(t *rapid.T) {

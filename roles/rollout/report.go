@@ -1,8 +1,9 @@
 package rollout
 
 import (
-	"fmt"
 	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Phase is how far a rollout has come. The values are those of `muster rollout status -o json`.
@@ -38,19 +39,21 @@ const (
 // Report is what people see of a rollout.
 type Report struct {
 	Phase Phase
-	// Reason says why it pauses or has halted, and what to do.
-	Reason   string
-	Machines []Progress // in the order of Site.Machines
+	// Conditions explain why the rollout is paused, halted, blocked or rolling back.
+	Conditions condition.List
+	Machines   []Progress // in the order of Site.Machines
 }
 
 // Progress is where a machine is on its way.
 type Progress struct {
 	ID   string
 	Step Step
+	// Held means that the node is [Skipped] until its hold ends.
+	Held bool
 	// Image is the one that the step is about.
 	Image Image
-	// Reason says what the machine waits for, or why it stays.
-	Reason string
+	// Conditions explain what the node waits for, or why it is skipped. They may repeat what the node itself reported.
+	Conditions condition.List
 }
 
 // Status tells where a site is on its way to the target.
@@ -62,20 +65,21 @@ func Status(s Site) Report {
 		progress := s.progress(m)
 		report.Machines = append(report.Machines, progress)
 		_, held := s.activeHold(m.ID)
-		fetching := progress.Step == Staging && m.Problem == "" // else nobody can say when it ends
+		fetching := progress.Step == Staging && m.Problem.IsZero() // else nobody can say when it ends
 		if !held && (fetching || slices.Contains(moving, progress.Step)) {
 			masters, workers = masters || m.Master, workers || !m.Master
 		}
 	}
 	pause, paused := s.activeHold("")
+	rollingBack := s.State.Undo && (masters || workers)
 	switch {
-	case s.State.HaltReason != "" && !(s.State.Undo && (masters || workers)):
-		report.Phase, report.Reason = PhaseHalted, s.State.HaltReason
+	case s.State.IsHalted() && !rollingBack:
+		report.Phase, report.Conditions = PhaseHalted, s.State.HaltReason
 	case paused:
-		report.Phase, report.Reason = PhasePaused, pause.String()
+		report.Phase, report.Conditions = PhasePaused, pause.conditions()
 	case s.State.Target.Digest == "":
 	case !s.State.Staged && !s.State.Undo:
-		report.Phase, report.Reason = PhaseStaging, s.stagingBlocker()
+		report.Phase, report.Conditions = PhaseStaging, s.stagingBlocker()
 	case !masters && !workers:
 	case !s.State.Undo && slices.ContainsFunc(s.Machines, s.needsCanary):
 		report.Phase = PhaseCanary
@@ -84,9 +88,8 @@ func Status(s Site) Report {
 	default:
 		report.Phase = PhaseWorkers
 	}
-	if s.State.Undo && report.Reason == "" {
-		report.Reason = "every machine that moved goes back to what it ran before; `muster rollout resume` goes on with " +
-			s.State.Target.Version
+	if s.State.Undo && report.Conditions == nil {
+		report.Conditions = condition.RolloutRollingBack.New("image", s.State.Target.Version).List()
 	}
 	return report
 }
@@ -97,14 +100,14 @@ func (s *Site) needsCanary(m *Machine) bool {
 	return supported && s.isUpgrading(m) && !s.isProven(image.Digest, "")
 }
 
-// stagingBlocker says which master keeps the others from beginning, since it cannot get the image.
-func (s *Site) stagingBlocker() string {
+// stagingBlocker explains which master blocks the rollout because it cannot stage the image.
+func (s *Site) stagingBlocker() condition.List {
 	for _, m := range s.masters() {
-		if step, image := s.step(m); step == Staging && m.Problem != "" {
-			return fmt.Sprintf("nobody restarts before %s, a master, has %s: %s", m.Name, image.Version, m.Problem)
+		if step, image := s.step(m); step == Staging && !m.Problem.IsZero() {
+			return append(condition.MasterNotStaged.New("node", m.ID, "image", image.Version).List(), m.cause(m.Problem)...)
 		}
 	}
-	return ""
+	return nil
 }
 
 // MachineProgress tells what one machine has to do now. Its agent asks this whenever something changes.
@@ -112,12 +115,14 @@ func MachineProgress(s Site, id string) Progress {
 	if m := s.machine(id); m != nil {
 		return s.progress(m)
 	}
-	return Progress{ID: id, Step: Skipped, Reason: "it is no member of this site"}
+	return Progress{ID: id, Step: Skipped, Conditions: condition.UpgradeNeedsMembership.New().List()}
 }
 
 func (s *Site) progress(m *Machine) Progress {
 	step, image := s.step(m)
-	return Progress{ID: m.ID, Step: step, Image: image, Reason: s.reason(m, step, image)}
+	conditions := s.explain(m, step, image)
+	held := step == Skipped && conditions.Has(condition.NodeHeld)
+	return Progress{ID: m.ID, Step: step, Held: held, Image: image, Conditions: conditions}
 }
 
 // step returns what a machine does now, and with which image. It depends on no time, so that time
@@ -135,7 +140,7 @@ func (s *Site) step(m *Machine) (Step, Image) {
 		return Restarting, lease.Image()
 	case !m.Alive:
 		return Offline, image
-	case skipReason != "":
+	case skipReason != nil:
 		return Skipped, image
 	case image.Digest == m.Running.Digest:
 		return Done, image
@@ -152,55 +157,55 @@ func (s *Site) hasCompletedRestart(m *Machine, lease Lease) bool {
 	return lease.Started && m.Alive && m.HealthyFor > 0 && m.CompletedFence == lease.Fence
 }
 
-func (s *Site) reason(m *Machine, step Step, image Image) string {
+// explain returns the conditions of a node's step.
+func (s *Site) explain(m *Machine, step Step, image Image) condition.List {
 	switch step {
 	case Waiting:
-		if reason := s.leaseBlocker(m, image); reason != "" {
+		if reason := s.leaseBlocker(m, image); reason != nil {
 			return reason
 		}
 		if at, open := s.State.Target.Window.nextOpening(s.Now); !open && !s.State.Undo {
-			return "the window opens on " + at.Format(displayTimeLayout)
+			return condition.WaitingForWindow.New("time", at.Format(displayTimeLayout)).List()
 		}
-		return "its turn is next"
+		return condition.UpgradeQueued.New().List()
 	case Restarting:
 		switch {
 		case !m.Alive:
-			return "it is not back yet"
+			return condition.UpgradeRebooting.New().List()
 		case m.HealthyFor > 0 && m.Running.Digest == image.Digest:
-			return "it has just come back"
+			return condition.UpgradeRebooted.New().List()
 		case m.HealthyFor > 0:
-			return "it is about to"
+			return condition.UpgradeAboutToReboot.New().List()
 		}
-		return "it is not well yet: " + m.describeUnhealthy()
+		return condition.List{condition.UpgradeNotHealthy.New(), m.unhealthyCause()}
 	case Soaking:
-		return fmt.Sprintf("it has to stay well for %s", s.State.Target.Soak)
+		return condition.UpgradeSoaking.New("duration", s.State.Target.Soak).List()
 	case CatchingUp:
-		return fmt.Sprintf("its K3s 1.%d does not fit the masters', so it takes their image before it starts K3s",
-			m.Running.K3sMinor)
+		return condition.UpgradeCatchingUp.New("minor", m.Running.K3sMinor).List()
 	case Skipped:
 		_, skipReason := s.desiredImage(m)
 		return skipReason
 	case Offline:
-		return "it is off or cut off, and catches up when it is back"
+		return condition.UpgradeDeferred.New().List()
 	case Done:
 		if m.HealthyFor == 0 {
-			return "it is not well: " + m.describeUnhealthy()
+			return condition.List{condition.UpgradeNotHealthy.New(), m.unhealthyCause()}
 		}
 		if s.State.Undo {
-			return "the rollout was undone"
+			return condition.RolloutUndone.New().List()
 		}
-		return ""
+		return nil
 	}
-	return m.Problem
+	return m.Problem.List()
 }
 
-// displayTimeLayout is how people read a time.
+// displayTimeLayout is the format of times in conditions.
 const displayTimeLayout = "Mon 2 Jan 15:04 MST"
 
-// String says why something is held, and until when.
-func (h HoldInfo) String() string {
+// conditions returns the reason for the hold, and its end if it has one.
+func (h HoldInfo) conditions() condition.List {
 	if h.Until.IsZero() {
 		return h.Reason
 	}
-	return fmt.Sprintf("%s, until %s", h.Reason, h.Until.Format(displayTimeLayout))
+	return append(slices.Clip(h.Reason), condition.HoldExpires.New("time", h.Until.Format(displayTimeLayout)))
 }

@@ -2,21 +2,23 @@ package rollout
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
-// RestartRequest is a restart that a machine asks for by itself, beside any rollout: a person asked for it there, its site has
-// another configuration, or K3s on a master has settings, a token or certificates that it reads only when it starts. One
-// machine of the site has its turn for a wish at a time, and no rollout begins meanwhile.
+// RestartRequest is a restart that a node asks for outside of a rollout: a user requested a reboot, there is a new
+// configuration, or K3s on a master has settings, a token or certificates that it reads only at its start. One node at
+// a time holds a lease for a request, and no upgrade begins meanwhile.
 type RestartRequest struct {
 	Subject
 	// Force tries the subject although another node rolled back from it.
 	Force bool `json:"force,omitempty"`
 }
 
-// Validated returns the wish as the coordinator may copy it into a lease, or the zero value if it is of no known kind.
+// Validated returns the request as the coordinator may copy it into a lease, or the zero value if nodes may not
+// request its kind.
 func (r RestartRequest) Validated() RestartRequest {
 	switch r.Kind {
 	case KindReboot, KindConfiguration:
@@ -51,24 +53,23 @@ func (s *Site) requestedLease() (id string, lease Lease, has bool) {
 	return "", Lease{}, false
 }
 
-// requestedLeaseBlocker says that a rollout waits for such a machine, "" if it need not.
-func (s *Site) requestedLeaseBlocker() string {
-	id, lease, has := s.requestedLease()
-	name := s.Name(id)
+// waitingForHolder returns the condition of a node that waits for the holder of a requested lease.
+func (s *Site) waitingForHolder(id string, lease Lease) condition.Condition {
+	holder := s.machine(id)
+	online := holder != nil && holder.Alive
 	switch {
-	case !has:
-		return ""
+	case lease.Kind == KindK3sRestart && lease.Started:
+		return condition.WaitingForK3sRecovery.New("node", id)
 	case lease.Kind == KindK3sRestart:
-		return fmt.Sprintf("K3s on %s restarts first", name)
+		return condition.WaitingForK3sRestart.New("node", id)
+	case lease.Started && !online:
+		return condition.WaitingForOfflineNode.New("node", id)
+	case lease.Kind == KindConfiguration:
+		return condition.WaitingForConfigTrial.New("node", id)
+	case lease.Started && holder.Request.IsZero(): // a request lasts until the reboot
+		return condition.WaitingForUnhealthyNode.New("node", id)
 	}
-	reason := name + " restarts first, as somebody asked"
-	if lease.Kind == KindConfiguration {
-		reason = name + " tries a configuration first (`muster config status`)"
-	}
-	if m := s.machine(id); lease.Started && (m == nil || !m.Alive) {
-		reason += fmt.Sprintf("; if it never will be back, `muster node remove %s --yes` lets the others go on", name)
-	}
-	return reason
+	return condition.WaitingForReboot.New("node", id)
 }
 
 // superviseRequestedLease ends the turn of a machine that is well again, or that can no longer be spared before it begins.
@@ -77,7 +78,7 @@ func (p *planner) superviseRequestedLease(id string, lease Lease) {
 	switch tried := lease.Subject.ID; {
 	case m == nil || m.Leaving:
 	case !lease.Started:
-		if m.Alive && m.Request.Subject == lease.Subject && p.timeInStep(m) < beginTimeout && p.requestBlocker(m) == "" {
+		if m.Request.Subject == lease.Subject && p.timeInStep(m) < beginTimeout && p.isEligible(m) {
 			return
 		}
 	case m.CompletedFence != lease.Fence && !p.canAbandonLease(m, lease):
@@ -114,94 +115,110 @@ func (m *Machine) current(kind Kind) string {
 	return m.Running.Digest
 }
 
-// canAbandonLease tells whether the others wait no longer for a machine that is away. For a machine they do: whoever
-// restarts next might not come back either. But a K3s that does not come up again ends its turn, for its machine was
-// not told to restart: were it lost, its place could not be given on. And a worker's machine keeps no master from new
-// certificates and tokens. In neither case do two masters go down: no other one is spared while the first is not well.
+// canAbandonLease reports whether the site stops waiting for a holder that has not returned. After a reboot it usually
+// keeps waiting, because the next node might not return either. But a failed restart of K3s or for a configuration must
+// not block its correction or the master's replacement, and a worker must not keep a master from new certificates and
+// tokens. Two masters are never down as a result: no master gets a lease while another one is unhealthy.
 func (p *planner) canAbandonLease(m *Machine, lease Lease) bool {
-	return p.timeInStep(m) >= requestedRestartTimeout && (lease.Kind == KindK3sRestart || lease.Kind == KindConfiguration || !m.Master &&
-		slices.ContainsFunc(p.Machines, func(o *Machine) bool {
-			return o.Request.Kind == KindK3sRestart && o.Master && o.Alive && !o.Leaving && p.requestBlocker(o) == ""
-		}))
+	if p.timeInStep(m) < requestedRestartTimeout {
+		return false
+	}
+	if lease.Kind == KindK3sRestart || lease.Kind == KindConfiguration {
+		return true
+	}
+	return !m.Master && slices.ContainsFunc(p.masters(), func(o *Machine) bool {
+		return o.Request.Kind == KindK3sRestart && p.isEligible(o)
+	})
 }
 
-// grantRequest gives the first machine its turn that asks for one and can be spared.
+// isEligible reports whether a node requests a restart and can be spared for it, regardless of other requests.
+func (s *Site) isEligible(m *Machine) bool {
+	if m.Request.IsZero() || !m.Alive || m.Leaving {
+		return false
+	}
+	return s.requestBlocker(m).IsZero()
+}
+
+// grantRequest grants a lease to the first node that requests one and can be spared.
 func (p *planner) grantRequest() {
 	if _, _, taken := p.requestedLease(); taken {
 		return
 	}
-	var waiting []*Machine
+	var eligible []*Machine
 	for _, m := range p.Machines {
-		if _, leased := p.State.Leases[m.ID]; !m.Request.IsZero() && m.Alive && !m.Leaving && !leased {
-			waiting = append(waiting, m)
+		if _, leased := p.State.Leases[m.ID]; !leased && p.isEligible(m) && !p.yieldsToWorkers(m) {
+			eligible = append(eligible, m)
 		}
 	}
-	// Masters first: a kubelet must not be newer than the API server (Kubernetes, version skew policy). A configuration is
-	// tried by workers first, as the site does without one of them more easily. Who makes no use of its turn goes last:
-	// behind a master whose disk is full everybody would wait.
-	rank := func(m *Machine) int {
-		switch {
-		case p.Timers[m.ID].idle:
-			return 6
-		case m.Request.Kind == KindConfiguration && m.ID == p.Coordinator:
-			return 5
-		case m.Request.Kind == KindConfiguration && m.Master:
-			return 4
-		case m.Request.Kind == KindConfiguration:
-			return 3
-		case m.Request.Kind == KindK3sRestart && m.HealthyFor == 0:
-			return -1 // the restart may mend it, and the others wait for that
-		case m.Master && m.ID != p.Coordinator:
-			return 0
-		case m.Master:
-			return 1
-		}
-		return 2
+	if len(eligible) == 0 {
+		return
 	}
-	slices.SortFunc(waiting, func(a, b *Machine) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.ID, b.ID)) })
-	for _, m := range waiting {
-		if p.requestBlocker(m) == "" && !p.yieldsToWorkers(m) {
-			p.decide(GrantLease{ID: m.ID, Subject: m.Request.Subject})
-			return
-		}
-	}
+	first := slices.MinFunc(eligible, func(a, b *Machine) int {
+		return cmp.Or(p.requestRank(a)-p.requestRank(b), cmp.Compare(a.ID, b.ID))
+	})
+	p.decide(GrantLease{ID: first.ID, Subject: first.Request.Subject})
 }
 
-// requestBlocker says why a machine that asks for a restart cannot be spared now, whoever has a turn for a wish; "" if it
-// can.
-func (s *Site) requestBlocker(m *Machine) string {
-	failed := s.State.Failure(m.Request.Subject)
-	switch joins := m.Request.Kind == KindK3sRestart && m.Joining; { // with a wrong setting it would never be done
-	case joins:
-	case s.BlockedReason != "":
-		return s.BlockedReason
-	case s.upgradingMaster() != nil:
-		return s.upgradingMaster().Name + " has its turn in the rollout, and nobody else goes meanwhile (`muster rollout status`)"
-	}
+// requestRank orders requests, lowest first. Masters reboot before workers, because a kubelet must not be newer than
+// the API server (Kubernetes, version skew policy). Workers try a configuration before masters, because the site can
+// spare them more easily. The coordinator follows the other masters, so that leadership changes only once.
+func (s *Site) requestRank(m *Machine) int {
 	switch {
+	case s.Timers[m.ID].idle: // otherwise all nodes would wait behind a master whose disk is full
+		return 6
+	case m.Request.Kind == KindConfiguration && m.ID == s.Coordinator:
+		return 5
+	case m.Request.Kind == KindConfiguration && m.Master:
+		return 4
+	case m.Request.Kind == KindConfiguration:
+		return 3
+	case m.Request.Kind == KindK3sRestart && m.HealthyFor == 0: // the restart may repair it, and the others wait for that
+		return -1
+	case m.Master && m.ID != s.Coordinator:
+		return 0
+	case m.Master:
+		return 1
+	}
+	return 2
+}
+
+// requestBlocker returns why a node cannot be spared for the restart that it requests, regardless of other requests.
+func (s *Site) requestBlocker(m *Machine) condition.Condition {
+	// A successor with a wrong K3s setting would never complete the replacement that blocks its restart.
+	completesReplacement := m.Request.Kind == KindK3sRestart && m.Joining
+	switch upgrading := s.upgradingMaster(); {
+	case completesReplacement:
+	case !s.BlockedReason.IsZero():
+		return s.BlockedReason
+	case upgrading != nil:
+		return condition.WaitingForMasterUpgrade.New("node", upgrading.ID)
+	}
+	switch failed := s.State.Failure(m.Request.Subject); {
 	case failed.Node == "" || m.Request.Force || s.hasRecovered(failed):
 	case m.Request.Kind == KindConfiguration:
-		return fmt.Sprintf("%s took the same configuration and did not stay with it: `muster config status` says why", s.Name(failed.Node))
+		return condition.ConfigFailedOnPeer.New("node", failed.Node)
 	default:
-		return fmt.Sprintf("%s restarted into the same image and did not stay with it: look there why; `muster reboot --force` tries it here",
-			s.Name(failed.Node))
+		return condition.ImageFailedOnPeer.New("node", failed.Node)
 	}
 	if canary := s.awaitedCanary(m); canary != nil {
-		return canary.Name + " tries the configuration first"
-	}
-	if !m.Master {
-		return ""
+		return condition.WaitingForConfigTrial.New("node", canary.ID)
 	}
 	for _, o := range s.masters() {
-		// K3s may serve with a setting that keeps the Node from being Ready. Masters that all have it, and its
-		// correction, would wait for each other for ever. So would those that a configuration has made ill.
-		corrected := o.Serving && (m.Request.Kind == KindK3sRestart && o.Request.Kind == KindK3sRestart ||
-			m.Request.Kind == KindConfiguration && m.HealthyFor == 0)
-		if o != m && !(o.Alive && (o.HealthyFor > 0 || corrected)) {
-			return o.Name + ", another master, is not well"
+		if m.Master && o != m && !o.coversFor(m) {
+			return condition.WaitingForUnhealthyMaster.New("node", o.ID)
 		}
 	}
-	return ""
+	return condition.Condition{}
+}
+
+// coversFor reports whether master m keeps the control plane up while another master restarts at its own request.
+func (m *Machine) coversFor(requester *Machine) bool {
+	// K3s may serve with a setting that keeps the Node from being Ready. Masters that all need its correction would
+	// wait for each other forever. So would masters that a configuration has made unhealthy.
+	bothRestartK3s := requester.Request.Kind == KindK3sRestart && m.Request.Kind == KindK3sRestart
+	mayRepair := requester.Request.Kind == KindConfiguration && requester.HealthyFor == 0
+	servingSuffices := m.Serving && (bothRestartK3s || mayRepair)
+	return m.Alive && (m.HealthyFor > 0 || servingSuffices)
 }
 
 // upgradingMaster returns a master that has its turn in the rollout, nil if none does.
@@ -220,31 +237,15 @@ func (s *Site) hasRecovered(f Failure) bool {
 	return m != nil && m.Alive && m.HealthyFor > 0 && m.current(f.Kind) == f.Subject.ID
 }
 
-// RequestWaitReason says what a machine waits for that asks for a restart, "" if only for the coordinator.
-func RequestWaitReason(s Site, id string) string {
+// RequestWaitReason returns what a node that requests a restart waits for. It returns no condition if the node only
+// waits for the coordinator.
+func RequestWaitReason(s Site, id string) condition.Condition {
 	m := s.machine(id)
 	if m == nil {
-		return ""
+		return condition.Condition{}
 	}
-	holder, lease, has := s.requestedLease()
-	if !has || holder == id {
-		return s.requestBlocker(m)
+	if holder, lease, has := s.requestedLease(); has && holder != id {
+		return s.waitingForHolder(holder, lease)
 	}
-	name, h := s.Name(holder), s.machine(holder)
-	switch {
-	case lease.Kind == KindConfiguration && (!lease.Started || h != nil && h.Alive):
-		return name + " tries a configuration first"
-	case !lease.Started && lease.Kind == KindK3sRestart:
-		return "K3s on " + name + " restarts first"
-	case !lease.Started:
-		return name + " restarts first"
-	case lease.Kind == KindK3sRestart:
-		return fmt.Sprintf("K3s on %s restarts and is not well yet: `muster why` there tells more", name)
-	case h != nil && h.Alive && !h.Request.IsZero():
-		return name + " restarts now"
-	case h != nil && h.Alive:
-		return fmt.Sprintf("%s has restarted and is not well yet: `muster why` there tells more; `muster node remove %s --yes` lets the others go on", name, name)
-	}
-	return fmt.Sprintf("%s restarts and is not back; if it never will be, `muster node remove %s --yes` lets the others go on",
-		name, name)
+	return s.requestBlocker(m)
 }

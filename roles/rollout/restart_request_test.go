@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // testSite is a site of three masters, m1 the coordinator, and two workers, all well.
@@ -49,8 +51,15 @@ func serving(m *Machine)                { m.HealthyFor, m.Serving = 0, true }
 func leaving(m *Machine)                { m.Leaving = true }
 func completed(f uint64) func(*Machine) { return func(m *Machine) { m.CompletedFence = f } }
 func on(v string) func(*Machine)        { return func(m *Machine) { m.Running.Digest = v } }
-func replaced(s *Site)                  { s.BlockedReason = "M2 is being replaced" }
+func replaced(s *Site)                  { s.BlockedReason = replacing }
 func failed(s *Site)                    { s.State.Failures = []Failure{{Reboot("v2"), "w1"}} }
+
+var (
+	none      condition.Condition
+	replacing = condition.WaitingForReplacement.New("node", "m2", "reason", "lost")
+)
+
+func waitingFor(code condition.Code, node string) condition.Condition { return code.New("node", node) }
 
 // describeNext is what Next decides, in sentences.
 func describeNext(s Site) string {
@@ -65,66 +74,65 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 	granted := withLease("w1", Lease{Fence: 3, Subject: Reboot("")})
 	leased := withLease("w1", Lease{Fence: 3, Subject: Reboot(""), Started: true})
 	intoV2 := withLease("w1", Lease{Fence: 3, Subject: Reboot("v2"), Started: true})
-	const notHealthy = "W1 has restarted and is not well yet: `muster why` there tells more; `muster node remove W1 --yes` lets the others go on"
-	const notBack = "W1 restarts and is not back; if it never will be, `muster node remove W1 --yes` lets the others go on"
-	const notStayed = "W1 restarted into the same image and did not stay with it: look there why; `muster reboot --force` tries it here"
+	first, notHealthy := waitingFor(condition.WaitingForReboot, "w1"), waitingFor(condition.WaitingForUnhealthyNode, "w1")
+	notBack, notStayed := waitingFor(condition.WaitingForOfflineNode, "w1"), waitingFor(condition.ImageFailedOnPeer, "w1")
 
 	for _, c := range []struct {
 		name string
 		site Site
 		want string
-		why  string // of w2
+		why  condition.Condition // of w2
 	}{
-		{"nobody asks", testSite(), "", ""},
-		{"one asks", testSite(withMachine("w2", requestsReboot)), "W2 may restart", ""},
+		{"nobody asks", testSite(), "", none},
+		{"one asks", testSite(withMachine("w2", requestsReboot)), "W2 may restart", none},
 		{
 			"masters first, the coordinator behind the others",
-			testSite(withMachine("w1", upgraded), withMachine("m1", upgraded), withMachine("m3", upgraded)), "M3 may restart", "",
+			testSite(withMachine("w1", upgraded), withMachine("m1", upgraded), withMachine("m3", upgraded)), "M3 may restart", none,
 		},
 		{
 			"the coordinator before workers", testSite(withMachine("w1", upgraded), withMachine("m1", upgraded)),
-			"M1 may restart", "",
+			"M1 may restart", none,
 		},
-		{"nobody during a replacement", testSite(withMachine("w2", requestsReboot), replaced), "", "M2 is being replaced"},
+		{"nobody during a replacement", testSite(withMachine("w2", requestsReboot), replaced), "", replacing},
 		{
 			"nobody while a master has its turn in the rollout",
 			testSite(withMachine("w2", requestsReboot), withLease("m2", Lease{Fence: 1, Subject: Subject{KindUpgrade, "v1"}, Started: true})), "",
-			"M2 has its turn in the rollout, and nobody else goes meanwhile (`muster rollout status`)",
+			waitingFor(condition.WaitingForMasterUpgrade, "m2"),
 		},
-		{"who is off gets nothing", testSite(withMachine("w1", requestsReboot, dead)), "", ""},
+		{"who is off gets nothing", testSite(withMachine("w1", requestsReboot, dead)), "", none},
 
-		{"it may go on", testSite(granted, withMachine("w1", requestsReboot), withMachine("w2", requestsReboot)), "", "W1 restarts first"},
+		{"it may go on", testSite(granted, withMachine("w1", requestsReboot), withMachine("w2", requestsReboot)), "", first},
 		{
 			"it is gone before it began", testSite(granted, withMachine("w1", requestsReboot, dead), withMachine("w2", requestsReboot)),
-			"W1's turn is over; W2 may restart", "W1 restarts first",
+			"W1's turn is over; W2 may restart", first,
 		},
 		{
 			"it does not begin", testSite(granted, withMachine("w1", requestsReboot), inStepFor("w1", beginTimeout)),
-			"W1's turn is over; W1 may restart", "W1 restarts first",
+			"W1's turn is over; W1 may restart", first,
 		},
-		{"it has changed its mind", testSite(granted), "W1's turn is over", "W1 restarts first"},
+		{"it has changed its mind", testSite(granted), "W1's turn is over", first},
 		{
 			"its K3s comes first", testSite(granted, withMachine("w1", requestsK3sRestart)),
-			"W1's turn is over; K3s on W1 may restart", "W1 restarts first",
+			"W1's turn is over; K3s on W1 may restart", first,
 		},
-		{"something came up", testSite(granted, withMachine("w1", requestsReboot), replaced), "W1's turn is over", "W1 restarts first"},
+		{"something came up", testSite(granted, withMachine("w1", requestsReboot), replaced), "W1's turn is over", first},
 
 		{"it restarts", testSite(leased, withMachine("w1", dead), withMachine("w2", requestsReboot)), "", notBack},
-		{"it is about to", testSite(leased, withMachine("w1", requestsReboot)), "", "W1 restarts now"},
+		{"it is about to", testSite(leased, withMachine("w1", requestsReboot)), "", first},
 		{"it is back, and not well", testSite(leased, withMachine("w1", unhealthy), withMachine("w2", requestsReboot)), "", notHealthy},
 		{"it is back from the one before", testSite(leased, withMachine("w1", completed(2))), "", notHealthy},
 		{"it is back", testSite(leased, withMachine("w1", completed(3))), "W1's turn is over", notHealthy},
 		{"it is being removed", testSite(leased, withMachine("w1", leaving)), "W1's turn is over", notHealthy},
 		{
 			"it was removed", testSite(leased, func(s *Site) { s.Machines = append(s.Machines[:3:3], s.Machines[4:]...) }),
-			"w1's turn is over", strings.ReplaceAll(notBack, "W1", "w1"),
+			"w1's turn is over", notBack,
 		},
 
 		{"it fell back", testSite(intoV2, withMachine("w1", completed(3))), "W1 did not stay with image v2; W1's turn is over", notHealthy},
 		{"then nobody else tries that image", testSite(failed, withMachine("w2", upgraded)), "", notStayed},
-		{"but others restart", testSite(failed, withMachine("w2", requestsReboot)), "W2 may restart", ""},
-		{"or who is told to", testSite(failed, withMachine("w2", forced)), "W2 may restart", ""},
-		{"or when it was only late", testSite(failed, withMachine("w1", on("v2")), withMachine("w2", upgraded)), "W2 may restart", ""},
+		{"but others restart", testSite(failed, withMachine("w2", requestsReboot)), "W2 may restart", none},
+		{"or who is told to", testSite(failed, withMachine("w2", forced)), "W2 may restart", none},
+		{"or when it was only late", testSite(failed, withMachine("w1", on("v2")), withMachine("w2", upgraded)), "W2 may restart", none},
 		{
 			"and when it stays with it, everybody does", testSite(intoV2, failed, withMachine("w1", on("v2"), completed(3))),
 			"image v2 may be tried again; W1's turn is over", notHealthy,
@@ -147,7 +155,7 @@ func TestAnIllMasterGetsTheConfigurationThatItMayLack(t *testing.T) {
 	s.machine("m3").Alive = false
 	require.Empty(t, describeNext(s), "it would cost the majority")
 	s = testSite(withMachine("m2", unhealthy), withMachine("m3", wants))
-	require.Equal(t, "M2, another master, is not well", RequestWaitReason(s, "m3"), "it is well itself")
+	require.Equal(t, waitingFor(condition.WaitingForUnhealthyMaster, "m2"), RequestWaitReason(s, "m3"), "it is well itself")
 }
 
 func TestWhoMadeNoUseOfItsTurnGoesBehindTheOthers(t *testing.T) {
@@ -168,7 +176,7 @@ func TestS22ARestartCostsNoMajority(t *testing.T) {
 	for _, fault := range []func(*Machine){dead, unhealthy} {
 		s := testSite(withMachine("m1", requestsReboot), withMachine("m2", fault), withMachine("m3", requestsReboot))
 		require.Empty(t, describeNext(s))
-		require.Equal(t, "M2, another master, is not well", RequestWaitReason(s, "m1"))
+		require.Equal(t, waitingFor(condition.WaitingForUnhealthyMaster, "m2"), RequestWaitReason(s, "m1"))
 		requestsReboot(s.machine("w2"))
 		require.Equal(t, "W2 may restart", describeNext(s), "it votes on nothing")
 	}
@@ -178,22 +186,22 @@ func TestS22ARestartCostsNoMajority(t *testing.T) {
 
 func TestK3sOnTwoMastersNeverRestartsAtOnce(t *testing.T) {
 	begun := withLease("m2", Lease{Fence: 4, Subject: K3sRestart(), Started: true})
-	const notHealthy = "K3s on M2 restarts and is not well yet: `muster why` there tells more"
+	notHealthy := waitingFor(condition.WaitingForK3sRecovery, "m2")
 	for _, c := range []struct {
 		name string
 		site Site
 		want string
-		why  string // of m3
+		why  condition.Condition // of m3
 	}{
 		{
 			"all ask at once", testSite(withMachine("m1", requestsK3sRestart), withMachine("m2", requestsK3sRestart), withMachine("m3", requestsK3sRestart)),
-			"K3s on M2 may restart", "",
+			"K3s on M2 may restart", none,
 		},
 		{
 			"one is ill", testSite(withMachine("m1", unhealthy), withMachine("m2", requestsK3sRestart), withMachine("m3", requestsK3sRestart)), "",
-			"M1, another master, is not well",
+			waitingFor(condition.WaitingForUnhealthyMaster, "m1"),
 		},
-		{"during a replacement", testSite(withMachine("m3", requestsK3sRestart), replaced), "", "M2 is being replaced"},
+		{"during a replacement", testSite(withMachine("m3", requestsK3sRestart), replaced), "", replacing},
 		{"the next one waits", testSite(begun, withMachine("m2", unhealthy), withMachine("m3", requestsK3sRestart)), "", notHealthy},
 		{"as machines do", testSite(begun, withMachine("m2", unhealthy), withMachine("w1", requestsReboot)), "", notHealthy},
 		{
@@ -262,14 +270,12 @@ func TestARolloutWaitsForWhoRestartsByItself(t *testing.T) {
 	s := testSite(target, withMachine("m2", requestsK3sRestart))
 	require.Equal(t, "K3s on M2 may restart", describeNext(s))
 	s.State = Apply(s.State, Next(s)...)
-	require.Equal(t, "K3s on M2 restarts first", MachineProgress(s, "w1").Reason)
+	require.Equal(t, waitingFor(condition.WaitingForK3sRestart, "m2").List(), MachineProgress(s, "w1").Conditions)
 	require.True(t, s.State.IsAboutRequest(ReleaseLease{"m2"}))
 	s.State = Apply(s.State, ReleaseLease{"m2"})
 	s.machine("m2").Request = RestartRequest{}
 	require.Equal(t, "W1 may restart into v2", describeNext(s))
 	require.False(t, s.State.IsAboutRequest(Next(s)[0]))
 	s = testSite(target, withLease("w1", Lease{Fence: 1, Subject: Reboot(""), Started: true}), withMachine("w1", dead))
-	require.Equal(t,
-		"W1 restarts first, as somebody asked; if it never will be back, `muster node remove W1 --yes` lets the others go on",
-		MachineProgress(s, "w2").Reason)
+	require.Equal(t, waitingFor(condition.WaitingForOfflineNode, "w1").List(), MachineProgress(s, "w2").Conditions)
 }

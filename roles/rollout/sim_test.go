@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // simulation is a site in virtual time, one minute after another. The planner is the real one; the ledger, gossip
@@ -51,6 +53,12 @@ const (
 	fetchMinutes, drainMinutes, bootMinutes, healMinutes = 5, 1, 1, 2
 	trialMinutes                                         = 10
 )
+
+// reported returns a condition that a node reports. The planner passes it on, whatever its code.
+func reported(text string) condition.Condition { return condition.Code("Simulated").New("error", text) }
+
+// byUser returns the reason for a user's hold.
+func byUser(reason string) condition.List { return condition.PausedByUser.New("reason", reason).List() }
 
 func newSimulation(masters, workers int, runs Image) *simulation {
 	s := &simulation{registry: true, bad: map[string][]string{}, incompatible: map[string][]string{}, badConfigs: map[string]bool{}, onCommit: func(Decision) {}}
@@ -158,16 +166,16 @@ func (s *simulation) tickNode(node *simNode) {
 	}
 	step, image := s.Site.step(node.Machine)
 	if step != node.step {
-		node.step, node.works, node.Problem = step, 0, ""
+		node.step, node.works, node.Problem = step, 0, condition.Condition{}
 	}
 	node.works++
 	switch lease := s.State.Leases[node.ID]; {
 	case step == Staging && !s.registry:
-		node.Problem, node.works = "the registry does not answer", 0
+		node.Problem, node.works = reported("the registry does not answer"), 0
 	case step == Draining && node.stuck:
-		node.Problem = "a PodDisruptionBudget keeps its pods"
+		node.Problem = reported("a PodDisruptionBudget keeps its pods")
 	case step == Staging && node.works >= fetchMinutes && slices.Contains(s.incompatible[image.Digest], node.Model):
-		node.Rejected, node.Problem = image.Digest, "image cannot be booted: /bin/sh: is missing"
+		node.Rejected, node.Problem = image.Digest, reported("/bin/sh is missing")
 	case step == Staging && node.works >= fetchMinutes:
 		node.Staged = image.Digest
 	case step == CatchingUp && node.works >= fetchMinutes:
@@ -243,7 +251,7 @@ func (s *simulation) heal(node *simNode) {
 	case bad || node.trial && node.unhealthy:
 		if node.heals--; node.heals <= healMinutes-trialMinutes {
 			if bad {
-				node.Rejected, node.RollbackReason = node.Running.Digest, "its K3s did not run for 10m0s"
+				node.Rejected, node.RollbackReason = node.Running.Digest, reported("K3s did not run for 10m")
 			}
 			node.Running, node.Previous, node.trial, node.unhealthy = node.Previous, Image{}, false, false
 			node.boot()

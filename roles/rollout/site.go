@@ -1,8 +1,9 @@
 package rollout
 
 import (
-	"cmp"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Site is all that is known to whoever plans: the decisions, what the machines say of themselves, and the time.
@@ -12,9 +13,8 @@ type Site struct {
 	// Coordinator is the ID of the coordinator. It restarts after the other masters, so that its office changes hands
 	// once and not with each of them.
 	Coordinator string
-	// BlockedReason says in a sentence why nobody may restart now, such as that a master is being replaced; "" if nothing speaks
-	// against it.
-	BlockedReason string
+	// BlockedReason is set while no node may restart, for example because a master is being replaced.
+	BlockedReason condition.Condition
 	// Configuration is the ID of the revision that all nodes are to take, or empty.
 	Configuration string
 	// ConfigurationCanary is the ID of the node that the user chose to try it first, or empty.
@@ -62,17 +62,17 @@ type Machine struct {
 	Configuration     ConfigurationStatus
 	// Staged is the digest of the image that lies beside them, whole and not armed.
 	Staged string
-	// Rejected is the digest of an image that it found bad. RollbackReason is why it went back from one, in its own
-	// words.
-	Rejected, RollbackReason string
+	// Rejected is the digest of an image that the node found faulty.
+	Rejected string
+	// RollbackReason is why the node last rolled back.
+	RollbackReason condition.Condition
 	// NeedsIntermediate says that it runs something older than the target can follow on. Target.Via comes first.
 	NeedsIntermediate bool
-	// Problem is what it says about a step that does not go on: a full disk, a registry out of reach, a pod
-	// that may not be evicted.
-	Problem string
-	// UnhealthyReason is what it says about not being well, which need not keep it from its step: who has no API server fetches an
-	// image all the same.
-	UnhealthyReason string
+	// Problem is what blocks the node's step: a full disk, an unreachable registry, a pod that may not be evicted.
+	Problem condition.Condition
+	// UnhealthyReason is why the node is not healthy. That need not block its step: a node without an API server can
+	// still stage an image.
+	UnhealthyReason condition.Condition
 }
 
 func (s *Site) masters() masterSet {
@@ -91,9 +91,14 @@ func (m *Machine) needsDownload(image Image) bool {
 	return m.Staged != image.Digest && m.Previous.Digest != image.Digest
 }
 
-// describeUnhealthy says why a machine is not well.
-func (m *Machine) describeUnhealthy() string {
-	return cmp.Or(m.UnhealthyReason, m.Problem, "`muster why` there tells more")
+// unhealthyCause returns the node's own explanation of why it is not healthy.
+func (m *Machine) unhealthyCause() condition.Condition {
+	return condition.First(m.UnhealthyReason, m.Problem, condition.NoCauseReported.New("node", m.ID))
+}
+
+// cause returns a condition that the node reported, in a form that fits the ledger. The list is empty for none.
+func (m *Machine) cause(c condition.Condition) condition.List {
+	return bounded(c.About(m.ID), MaxReasonLength).List()
 }
 
 func (s *Site) machine(id string) *Machine {

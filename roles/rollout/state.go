@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // State is what a site has decided about its operating system, and about who may restart. It is one record of the ledger
@@ -33,8 +35,8 @@ type State struct {
 	Holds map[string]HoldInfo `json:"holds,omitempty"`
 	// Quarantine are the images that did not do on some hardware.
 	Quarantine []QuarantineEntry `json:"quarantine,omitempty"`
-	// HaltReason says why the rollout has stopped by itself, "" while it goes on.
-	HaltReason string `json:"halted,omitempty"`
+	// HaltReason explains why the planner has halted the rollout. It is empty while the rollout continues.
+	HaltReason condition.List `json:"halted,omitempty"`
 	// HaltedBy is the ID of the node that caused the halt. It is empty if several did.
 	HaltedBy string `json:"halted_by,omitempty"`
 	// Undo says that the machines that run the target go back to what they ran before.
@@ -83,19 +85,22 @@ func (s State) Failure(subject Subject) Failure {
 	return Failure{}
 }
 
-// HoldInfo says why a machine, or the site, does not move, and until when; the zero time is until somebody resumes it.
+// HoldInfo explains why a node or the site is held. If Until is zero, the hold lasts until a user resumes it.
 type HoldInfo struct {
-	Reason string    `json:"reason"`
-	Until  time.Time `json:"until,omitzero"`
+	Reason condition.List `json:"reason"`
+	Until  time.Time      `json:"until,omitzero"`
 }
 
 // QuarantineEntry is an image that machines of a model did not stay with.
 type QuarantineEntry struct {
-	Digest string `json:"digest"`
-	Model  string `json:"model"`
-	Reason string `json:"reason"`
-	Node   string `json:"on"` // ID of the node that reported it
+	Digest string              `json:"digest"`
+	Model  string              `json:"model"`
+	Reason condition.Condition `json:"reason"`
+	Node   string              `json:"on"` // ID of the node that reported it
 }
+
+// IsHalted reports whether the planner has halted the rollout.
+func (s State) IsHalted() bool { return len(s.HaltReason) > 0 }
 
 func (s State) clone() State {
 	s.OriginRevisions, s.Leases = maps.Clone(s.OriginRevisions), maps.Clone(s.Leases)

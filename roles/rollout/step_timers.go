@@ -40,7 +40,7 @@ func (s *Site) activity(m *Machine) activity {
 // whoever resumes it gives everybody the whole time again.
 func (t StepTimers) Advance(s Site, elapsed time.Duration) {
 	_, paused := s.activeHold("")
-	stopped := paused || s.State.HaltReason != "" && !s.State.Undo
+	stopped := paused || (s.State.IsHalted() && !s.State.Undo)
 	for _, m := range s.Machines {
 		before, now := t[m.ID], stepTimer{activity: s.activity(m), request: m.Request.Subject}
 		if before.activity == now.activity && (!stopped || now.fence > 0) {

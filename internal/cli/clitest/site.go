@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -56,7 +57,10 @@ func (s *FakeSite) getConfig() api.Configuration {
 		case api.ConfigurationApplied:
 			s.current.State = api.ConfigurationDone
 		case api.ConfigurationRejected:
-			s.current.State, s.current.Reason = api.ConfigurationHalted, "kiosk-1 does not stay with it: nobody hears it"
+			s.current.State = api.ConfigurationHalted
+			s.current.Conditions = condition.List{
+				condition.ConfigHalted.New("node", "kiosk-1"), condition.ConfigLostAllMasters.New(),
+			}.Explain(nil)
 		}
 	}
 	return s.current
@@ -67,7 +71,10 @@ func (s *FakeSite) changeConfig(_ context.Context, req api.ConfigurationRequest)
 	defer s.mu.Unlock()
 	plan.Machines = []api.ConfigurationMachine{
 		{Hostname: "kiosk-1", ID: "A", Step: api.ConfigurationWaiting, RestartScope: "k3s"},
-		{Hostname: "kiosk-2", ID: "B", Step: api.ConfigurationOffline, Reason: "it takes this one when it is back"},
+		{
+			Hostname: "kiosk-2", ID: "B", Step: api.ConfigurationOffline,
+			Conditions: condition.ConfigDeferred.New().List().Explain(nil),
+		},
 	}
 	if req.Text != s.Text {
 		plan.Diff = "--- now\n+++ then\n@@ -1 +1 @@\n-" + s.Text + "+" + req.Text

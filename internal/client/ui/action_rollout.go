@@ -110,7 +110,7 @@ func changeRollout(do string) func(context.Context, *Server, actionRequest) (str
 	return func(ctx context.Context, s *Server, a actionRequest) (string, error) {
 		req := api.RolloutRequest{Action: do, Node: a.Machine.ID}
 		if do == api.RolloutPause {
-			req.Reason = a.Me.Name + " paused it"
+			req.Reason = "requested by " + a.Me.Name
 		}
 		now, err := callMaster(ctx, s, a.siteState, api.ChangeRollout, req)
 		if err != nil {

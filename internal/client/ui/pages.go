@@ -239,15 +239,10 @@ func (v view) InProgress() bool {
 	return v.Rollout.State != rollout.PhaseDone && slices.Contains(phases, v.Rollout.State)
 }
 
-// CanResume tells whether there is something to resume: a pause, a halt, or a way back that was begun.
+// CanResume reports whether there is something to resume: a pause, a halt or a rollback.
 func (v view) CanResume() bool {
-	state := v.Rollout.State
-	return state == rollout.PhasePaused || state == rollout.PhaseHalted || state != rollout.PhaseStaging && v.Rollout.Reason != ""
-}
-
-// IsHeld tells whether a machine stays as it is because a person said so: then its reason names the way back.
-func (v view) IsHeld(m api.RolloutMachine) bool {
-	return m.Step == rollout.Skipped && strings.Contains(m.Reason, "muster rollout resume")
+	stopped := v.Rollout.State == rollout.PhasePaused || v.Rollout.State == rollout.PhaseHalted
+	return stopped || v.Rollout.Conditions.Has(condition.RolloutRollingBack)
 }
 
 // PreviousImages are the images that the site was told to run before, the latest first, each once.

@@ -3,24 +3,32 @@ package coordinator
 import (
 	"context"
 	"fmt"
+	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// ConfigPromoter notes on the coordinator that all members do well with the site's configuration: newcomers take it from
-// then on before they start Kubernetes.
-type ConfigPromoter struct {
-	Ledger site.Proposer
-	Event  func(kind, what, reason string)
+// ConfigPromoter records the site's configuration as the last good one, once every live member has applied it. From
+// then on, joining nodes apply it before they start Kubernetes.
+type ConfigPromoter struct{ controller.Env }
+
+// Info implements [controller.Controller].
+func (*ConfigPromoter) Info() controller.Info {
+	return controller.Info{
+		Name: "config-promoter", Scope: controller.Coordinator, Period: 10 * time.Second,
+		Description: "Marks the site's configuration as good once every live node has applied it.",
+	}
 }
 
-// Run notes it once no member that lives has another one.
-func (c *ConfigPromoter) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Reconcile implements [controller.Controller].
+func (c *ConfigPromoter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	wanted := s.Configuration.TargetRevision()
-	if !s.IsCoordinator() || wanted.Number == 0 || s.Configuration.LastGood == s.Configuration.Target {
+	if wanted.Number == 0 || s.Configuration.LastGood == s.Configuration.Target {
 		return nil, nil
 	}
 	taken, failed := false, s.RolloutState.Failure(rollout.Configuration(wanted.ID())).Node != ""

@@ -90,7 +90,8 @@ func (e *EventEmitter) observeRollout(s *site.Snapshot, silent bool) {
 		e.rollout = rolloutState{}
 		return
 	}
-	report := rollout.Status(s.Rollout(time.Now()))
+	view := s.Rollout(time.Now())
+	report := rollout.Status(view)
 	state, what := rolloutState{target: cmp.Or(target.Version, target.Digest)}, "is under way"
 	switch report.Phase {
 	case rollout.PhaseDone, rollout.PhasePaused:
@@ -99,7 +100,7 @@ func (e *EventEmitter) observeRollout(s *site.Snapshot, silent bool) {
 		state.phase, what = report.Phase, "has halted"
 	}
 	if state != e.rollout && !silent {
-		e.Event("site", fmt.Sprintf("the rollout of %s %s", state.target, what), report.Reason)
+		e.Event("site", fmt.Sprintf("the rollout of %s %s", state.target, what), report.Conditions.Explain(view.Name).Paragraph())
 	}
 	e.rollout = state
 }

@@ -3,13 +3,13 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/netip"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -32,16 +32,17 @@ func (c *ingressCheck) recordBaseline(ctx context.Context, addresses map[roles.N
 
 // verify takes the machines that let nobody in any more for ill, so that their turn goes on and no other machine tries
 // their image. It says what a person can do. While the site goes back to the image before, they may go, too.
-func (c *ingressCheck) verify(ctx context.Context, addresses map[roles.NodeID]netip.Addr, view rollout.Site) (warnings []string) {
+func (c *ingressCheck) verify(
+	ctx context.Context, addresses map[roles.NodeID]netip.Addr, view rollout.Site,
+) (warnings condition.List) {
 	for _, m := range view.Machines {
 		lease := view.State.Leases[m.ID]
 		completed := lease.Started && m.CompletedFence == lease.Fence && m.HealthyFor > 0
 		if !completed || !c.wasReachable[m.ID] || view.State.Undo || c.probe(ctx, addresses[roles.NodeID(m.ID)]) {
 			continue
 		}
-		m.HealthyFor, m.UnhealthyReason = 0, "it lets no other machine in"
-		warnings = append(warnings, fmt.Sprintf("%s lets no other machine in since it restarted into %s: a firewall there drops what comes "+
-			"by muster0; `muster rollout undo` takes the image back", m.Name, m.Running.Version))
+		m.HealthyFor, m.UnhealthyReason = 0, condition.NodeBlocksIngress.New("node", m.ID, "image", m.Running.Version)
+		warnings = append(warnings, m.UnhealthyReason)
 	}
 	return warnings
 }

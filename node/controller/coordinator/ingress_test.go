@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -18,7 +19,7 @@ func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
 	e := ingressCheck{wasReachable: map[string]bool{}, probe: func(_ context.Context, a netip.Addr) bool { return !shut[a] }}
 	e.recordBaseline(t.Context(), at, []rollout.Decision{rollout.MarkStaged{}, rollout.GrantUpgrade("w1", rollout.Image{}), rollout.GrantUpgrade("w2", rollout.Image{})})
 	shut[at["w1"]] = true
-	verify := func(completed uint64, undo bool) (healthy map[string]bool, msg []string) {
+	verify := func(completed uint64, undo bool) (healthy map[string]bool, msg condition.List) {
 		lease := rollout.Lease{Fence: 7, Subject: rollout.Subject{Kind: rollout.KindUpgrade}, Started: true}
 		view := rollout.Site{State: rollout.State{Undo: undo, Leases: map[string]rollout.Lease{"w1": lease, "w2": lease}}}
 		for _, id := range []string{"m1", "w1", "w2"} {
@@ -38,8 +39,7 @@ func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
 
 	healthy, msg = verify(7, false)
 	require.Equal(t, map[string]bool{"m1": true, "w1": false, "w2": true}, healthy, "w2 never let anybody in")
-	require.Len(t, msg, 1)
-	require.Contains(t, msg[0], "w1 lets no other machine in since it restarted into v2")
+	require.Equal(t, condition.NodeBlocksIngress.New("node", "w1", "image", "v2").List(), msg)
 
 	healthy, _ = verify(7, true)
 	require.True(t, healthy["w1"], "it could not go back")

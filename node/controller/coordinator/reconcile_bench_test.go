@@ -69,9 +69,9 @@ func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
 	l := sitetest.NewLedger(self.id, newSiteWith(b, all))
 	watch := site.NewWatcher(self.id, l, self.factCache, nil, true)
 	env := controllertest.Env(l)
-	rollout := &Rollout{Ledger: l, Event: env.Event, Log: env.Log}
 	controllers := []controller.Controller{
 		&Controller{Env: env}, &member.VoterController{Env: env, Raft: soleVoterLedger{l}}, &FeatureLevel{Env: env},
+		&Rollout{Env: env},
 	}
 	return func() {
 		s, err := watch.Snapshot()
@@ -80,8 +80,6 @@ func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
 			_, err := c.Reconcile(b.Context(), s)
 			require.NoError(b, err)
 		}
-		_, err = rollout.Run(b.Context(), s)
-		require.NoError(b, err)
 	}
 }
 

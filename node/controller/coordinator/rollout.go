@@ -3,43 +3,47 @@ package coordinator
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Rollout decides on the coordinator who may restart: which machine takes the site's operating system next, and which one
-// has its turn because it asked for it (restart.Turns).
+// Rollout runs the rollout planner, and commits its decisions about who may restart.
 type Rollout struct {
-	Ledger site.Proposer
-	Event  func(kind, what, reason string)
-	Log    *slog.Logger
+	controller.Env
 
-	watch    rollout.StepTimers
-	lastTick time.Time // when watch was last told that time has passed
-	ingress  ingressCheck
+	// The fields below belong to the term that began at leaderSince.
+	leaderSince time.Time
+	timers      rollout.StepTimers
+	lastTick    time.Time // when the timers were last advanced
+	ingress     ingressCheck
 }
 
-// Run makes the next decisions.
-func (r *Rollout) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.IsCoordinator() { // who has the office next watches anew
-		r.watch, r.lastTick = nil, time.Time{}
-		return nil, nil
+// Info implements [controller.Controller].
+func (*Rollout) Info() controller.Info {
+	return controller.Info{
+		Name: "rollout", Scope: controller.Coordinator, Period: 5 * time.Second, WatchesStaging: true,
+		Description: "Grants and releases restart leases for upgrades, reboots, configurations and K3s.",
 	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *Rollout) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	now := time.Now()
-	if r.watch == nil {
-		r.watch, r.lastTick = rollout.StepTimers{}, now
+	if r.timers == nil || !r.leaderSince.Equal(s.LeaderSince) {
+		r.leaderSince, r.timers, r.lastTick = s.LeaderSince, rollout.StepTimers{}, now
 		r.ingress = ingressCheck{probe: isKubeletReachable, wasReachable: map[string]bool{}}
 	}
 	view := s.Rollout(now)
-	var warnings []string
+	var warnings condition.List
 	if s.State.Policy.Kubernetes {
 		warnings = r.ingress.verify(ctx, s.State.Addresses, view)
 	}
-	view.Timers = r.watch
-	r.watch.Advance(view, now.Sub(r.lastTick))
+	view.Timers = r.timers
+	r.timers.Advance(view, now.Sub(r.lastTick))
 	r.lastTick = now
 	decisions := rollout.Next(view)
 	if len(decisions) == 0 {

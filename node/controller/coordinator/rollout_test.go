@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -26,11 +25,11 @@ func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
 		_, err := b.Ledger.Propose(t.Context(), decisions.Txn{}.If(roles.KeyRestore, 0).Set(roles.KeyRestore, restore.Value))
 		require.NoError(t, err)
 
-		r := &Rollout{Ledger: b.Ledger, Event: func(string, string, string) {}, Log: slog.New(slog.DiscardHandler)}
-		_, err = r.Run(t.Context(), seen)
+		r := &Rollout{Env: controllertest.Env(b.Ledger)}
+		_, err = r.Reconcile(t.Context(), seen)
 		require.NoError(t, err)
 		require.Empty(t, b.Snapshot().RolloutState.Leases)
-		_, err = r.Run(t.Context(), b.Snapshot())
+		_, err = r.Reconcile(t.Context(), b.Snapshot())
 		require.NoError(t, err)
 		require.Empty(t, b.Snapshot().RolloutState.Leases)
 	})

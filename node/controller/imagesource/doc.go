@@ -1,6 +1,6 @@
-// Package imagesource has a site told which operating system to run by others than a person on a master: by a tag in a registry
-// ([TagFollower]), and by the site's own Kubernetes ([SiteResource]). Both only ask; the coordinator's machine fetches the image,
-// the ledger decides, and package plan says who goes first.
+// Package imagesource starts rollouts from sources other than a user's command: a tag in a registry ([TagFollower]), and
+// the Site resource in the site's own Kubernetes ([SiteResource]). Both only request a rollout. The coordinator fetches
+// the image and commits the target, and package rollout decides the order.
 //
 // People, or Flux and Argo CD, change the spec of the resource Site; its status shows what came of it. Nothing goes from
 // the ledger into the spec. So what a person decides on a machine stays, although the spec says something else: the spec

@@ -2,32 +2,41 @@ package imagesource
 
 import (
 	"context"
-	"fmt"
-	"log/slog"
 	"math/rand/v2"
 	"reflect"
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// TagFollower brings the site to what a tag names, when the tag's publisher says that it is this site's turn. The
-// coordinator looks; nothing outside of the site knows that it exists.
-type TagFollower struct {
-	Tag    string // upgrade.follow; "": the site follows nobody
-	SiteID string // the site's
-	// Resolve returns what the registry has under the tag now.
-	Resolve func(ctx context.Context, tag string) (rollout.PublishedTag, error)
-	// Start starts the rollout of an image that the tag names, as a person would on this master, which fetches it first.
-	Start  func(context.Context, api.RolloutRequest) error
-	Ledger site.Proposer
-	Event  func(kind, what, reason string)
-	Log    *slog.Logger
+// Rollouts starts a rollout as a user would on this master, which fetches the image first.
+type Rollouts interface {
+	ChangeRollout(context.Context, api.RolloutRequest) (api.Rollout, error)
+}
 
-	nextPoll  time.Time // when to look again
-	lastError string
+// Registry returns what a tag names now.
+type Registry interface {
+	ResolveTag(ctx context.Context, tag string) (rollout.PublishedTag, error)
+}
+
+// TagFollower rolls out the image that a tag names, at the time that its publisher's policy assigns to this site. The
+// coordinator polls the registry, so nothing outside of the site needs to know that it exists.
+type TagFollower struct {
+	controller.Env
+
+	Tag      string // upgrade.follow; empty if the site follows no tag
+	SiteID   string
+	Registry Registry
+	Rollouts Rollouts
+
+	// The fields below belong to the term that began at leaderSince.
+	leaderSince time.Time
+	nextPoll    time.Time
+	failure     condition.Condition // of the last poll or start
 }
 
 const (
@@ -37,22 +46,32 @@ const (
 	tagRetryInterval = 10 * time.Minute
 )
 
-// Run looks when it is time, and starts the rollout in the site's turn.
-func (f *TagFollower) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if f.Tag == "" || !s.IsCoordinator() {
-		f.nextPoll, f.lastError = time.Time{}, ""
-		if !s.IsCoordinator() || s.RolloutState.Followed.Tag == "" {
+// Info implements [controller.Controller].
+func (*TagFollower) Info() controller.Info {
+	return controller.Info{
+		Name: "tag-follower", Scope: controller.Coordinator, Period: time.Minute,
+		Description: "Polls the tag that the site follows, and starts the rollout of its image.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if f.Tag == "" {
+		if s.RolloutState.Followed.Tag == "" {
 			return nil, nil
 		}
 		_, err := s.CommitRollout(ctx, f.Ledger, rollout.ObserveTag{})
 		return nil, err
 	}
-	if time.Now().Before(f.nextPoll) {
-		return f.waiting(), nil
+	if !f.leaderSince.Equal(s.LeaderSince) {
+		f.leaderSince, f.nextPoll = s.LeaderSince, time.Time{}
 	}
-	found, err := f.Resolve(ctx, f.Tag)
+	if time.Now().Before(f.nextPoll) {
+		return f.failure.List(), nil
+	}
+	found, err := f.Registry.ResolveTag(ctx, f.Tag)
 	if f.recordResult(err); err != nil {
-		return f.waiting(), nil
+		return f.failure.List(), nil
 	}
 	view := s.Rollout(time.Now())
 	observed := rollout.ObserveTag{State: view.EvaluateTag(f.SiteID, f.Tag, found)}
@@ -67,28 +86,23 @@ func (f *TagFollower) Run(ctx context.Context, s *site.Snapshot) ([]string, erro
 		view.State = rollout.Apply(view.State, observed)
 	}
 	if view.IsTagDue() {
-		f.recordResult(f.Start(ctx, api.RolloutRequest{Action: api.RolloutStart, Tag: f.Tag, Target: &rollout.Target{
+		_, err := f.Rollouts.ChangeRollout(ctx, api.RolloutRequest{Action: api.RolloutStart, Tag: f.Tag, Target: &rollout.Target{
 			Image: rollout.Image{Source: found.Image.Source}, LimitRate: view.State.Target.LimitRate,
-		}}))
+		}})
+		f.recordResult(err)
 	} else if startAt := observed.State.StartAt; startAt.After(view.Now) && startAt.Before(f.nextPoll) {
 		f.nextPoll = startAt // its publisher may hold it until then
 	}
-	return f.waiting(), nil
+	return f.failure.List(), nil
 }
 
-// recordResult keeps what is wrong, and when to look again.
+// recordResult records the result of a poll or a start, and schedules the next poll.
 func (f *TagFollower) recordResult(err error) {
 	interval := tagPollInterval
-	if f.lastError = ""; err != nil {
-		interval, f.lastError = tagRetryInterval, err.Error()
+	f.failure = condition.Condition{}
+	if err != nil {
+		interval, f.failure = tagRetryInterval, condition.TagFollowFailed.New("tag", f.Tag, "error", err)
 		f.Log.Warn("the site cannot follow its tag", "error", err)
 	}
 	f.nextPoll = time.Now().Add(interval*3/4 + rand.N(interval/2))
-}
-
-func (f *TagFollower) waiting() []string {
-	if f.lastError == "" {
-		return nil
-	}
-	return []string{fmt.Sprintf("the site follows %s, and this coordinator cannot: %s", f.Tag, f.lastError)}
 }

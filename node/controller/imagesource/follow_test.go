@@ -3,7 +3,6 @@ package imagesource
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +10,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -19,34 +21,40 @@ type fakeRegistry struct {
 	rollout.PublishedTag
 	unreachable error // why nobody can look
 	polls       int
+	site        *fixture
 	started     []string
 }
 
-func newTagFollower(b *fixture, t *fakeRegistry) *TagFollower {
-	f := &TagFollower{
-		Tag: "oci:registry.example/box:stable", SiteID: "5a17e", Ledger: b.ledger, Event: func(_, _, _ string) {},
-		Log: slog.New(slog.DiscardHandler),
-		Resolve: func(context.Context, string) (rollout.PublishedTag, error) {
-			t.polls++
-			return t.PublishedTag, t.unreachable
-		},
+func (r *fakeRegistry) ResolveTag(context.Context, string) (rollout.PublishedTag, error) {
+	r.polls++
+	return r.PublishedTag, r.unreachable
+}
+
+// ChangeRollout does what `muster rollout start` does.
+func (r *fakeRegistry) ChangeRollout(ctx context.Context, req api.RolloutRequest) (api.Rollout, error) {
+	r.started = append(r.started, r.Image.Digest)
+	s := r.site.snapshot()
+	_, err := s.CommitRollout(ctx, r.site.ledger, s.RolloutState.StartFromOrigin(req.Tag, r.Image, time.Now()))
+	return api.Rollout{}, err
+}
+
+func newTagFollower(b *fixture, r *fakeRegistry) *TagFollower {
+	r.site = b
+	return &TagFollower{
+		Env: controllertest.Env(b.ledger), Tag: "oci:registry.example/box:stable", SiteID: "5a17e", Registry: r, Rollouts: r,
 	}
-	// What `muster rollout start` comes to.
-	f.Start = func(ctx context.Context, req api.RolloutRequest) error {
-		t.started = append(t.started, t.Image.Digest)
-		s := b.snapshot()
-		_, err := s.CommitRollout(ctx, b.ledger, s.RolloutState.StartFromOrigin(req.Tag, t.Image, time.Now()))
-		return err
-	}
-	return f
 }
 
 // advance has the controller run each minute for as long, and returns what it waits for then.
-func (b *fixture) advance(f *TagFollower, d time.Duration) (waiting []string) {
+func (b *fixture) advance(f *TagFollower, d time.Duration) (waiting condition.List) {
 	b.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Minute) {
+		s := b.snapshot()
+		if f.Info().Scope == controller.Coordinator && !s.IsCoordinator() {
+			continue
+		}
 		var err error
-		waiting, err = f.Run(b.t.Context(), b.snapshot())
+		waiting, err = f.Reconcile(b.t.Context(), s)
 		require.NoError(b.t, err)
 	}
 	return waiting
@@ -67,7 +75,7 @@ func TestASiteFollowsItsTag(t *testing.T) {
 		require.Equal(t, "v8", b.snapshot().RolloutState.Followed.Image.Version, "every machine can say what comes")
 
 		at.unreachable = errors.New("the registry does not answer")
-		require.Contains(t, b.advance(f, 2*time.Hour)[0], "the registry does not answer")
+		require.Equal(t, condition.TagFollowFailed.New("tag", f.Tag, "error", at.unreachable).List(), b.advance(f, 2*time.Hour))
 		require.Empty(t, at.started, "who cannot look does not know whether the image is held")
 		at.unreachable = nil
 		b.advance(f, time.Hour)

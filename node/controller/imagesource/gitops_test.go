@@ -2,6 +2,7 @@ package imagesource
 
 import (
 	"encoding/json"
+	"errors"
 	"os"
 	"strings"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	lua "github.com/yuin/gopher-lua"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -80,23 +82,27 @@ func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 		name       string
 		is         rollout.Site
 		taken      revision
-		problem    string
+		problem    error
 		flux, argo string
 	}{
 		{name: "not seen yet", flux: "InProgress", argo: "Progressing"},
 		{name: "asked for", is: site(func(*rollout.Site) {}), flux: "InProgress", argo: "Progressing"},
 		{
-			name: "no registry", is: site(func(*rollout.Site) {}), problem: "the registry does not answer",
+			name: "no registry", is: site(func(*rollout.Site) {}), problem: errors.New("the registry does not answer"),
 			flux: "InProgress", argo: "Progressing",
 		},
 		{name: "on its way", is: site(func(*rollout.Site) {}), taken: o.revision(), flux: "InProgress", argo: "Progressing"},
 		{
 			name: "paused", taken: o.revision(), flux: "InProgress", argo: "Suspended",
-			is: site(func(s *rollout.Site) { s.State.Holds = map[string]rollout.HoldInfo{"": {Reason: "it is Sunday"}} }),
+			is: site(func(s *rollout.Site) {
+				s.State.Holds = map[string]rollout.HoldInfo{"": {Reason: condition.PausedByUser.New("reason", "Sunday").List()}}
+			}),
 		},
 		{
 			name: "halted", taken: o.revision(), flux: "Failed", argo: "Degraded",
-			is: site(func(s *rollout.Site) { s.State.HaltReason = "kiosk did not stay with v8" }),
+			is: site(func(s *rollout.Site) {
+				s.State.HaltReason = condition.UpgradeStuck.New("node", "kiosk", "image", "v8").List()
+			}),
 		},
 		{
 			name: "restored", taken: revision{uid: "u1", generation: 3}, is: site(func(*rollout.Site) {}),

@@ -3,31 +3,35 @@ package imagesource
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"reflect"
 	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// SiteResource has the site follow the resource Site, while this node is the coordinator.
-type SiteResource struct {
-	// Kubeconfig is the file by which this machine asks its API server, Serving whether that answers.
-	Kubeconfig string
-	Serving    func() bool
-	// Start starts the rollout of an image as a person would on this master, unless the site is to run something else
-	// by then than ExpectedDigest. The master fetches the image first.
-	Start  func(context.Context, api.RolloutRequest) error
-	Ledger site.Proposer
-	Event  func(kind, what, reason string)
-	Log    *slog.Logger
+// K3s reports the state of this node's K3s.
+type K3s interface{ State() k3s.State }
 
-	client   siteClient
-	nextPoll time.Time // when to look again
-	pending  attempt
+// SiteResource rolls out the image that the Site resource in Kubernetes names, and writes the resource's status.
+type SiteResource struct {
+	controller.Env
+
+	// Kubeconfig is the path of the kubeconfig for this node's API server.
+	Kubeconfig string
+	K3s        K3s
+	Rollouts   Rollouts
+
+	// The fields below belong to the term that began at leaderSince.
+	leaderSince time.Time
+	client      siteClient
+	nextPoll    time.Time
+	pending     attempt
 }
 
 // attempt is a revision that the site is to take, which may need many tries.
@@ -35,7 +39,7 @@ type attempt struct {
 	revision       revision
 	previousTarget string    // the digest of the target when it was first seen
 	retryAt        time.Time // when to try again
-	lastError      string
+	lastError      error
 }
 
 const (
@@ -43,14 +47,21 @@ const (
 	resourceRetryInterval = 5 * time.Minute
 )
 
-// Run looks at the resource, has the site follow it, and says there what came of it.
-func (c *SiteResource) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
-	if !s.IsCoordinator() || !s.State.Policy.Kubernetes {
-		c.client.close()
-		c.nextPoll, c.pending = time.Time{}, attempt{}
-		return nil, nil
+// Info implements [controller.Controller].
+func (*SiteResource) Info() controller.Info {
+	return controller.Info{
+		Name: "site-resource", Scope: controller.Coordinator, Period: resourcePollInterval, WatchesStaging: true,
+		Description: "Starts the rollout that the Site resource in Kubernetes asks for, and writes its status.",
 	}
-	if !c.Serving() || time.Now().Before(c.nextPoll) {
+}
+
+// Reconcile implements [controller.Controller].
+func (c *SiteResource) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if !c.leaderSince.Equal(s.LeaderSince) {
+		c.client.close()
+		c.leaderSince, c.nextPoll, c.pending = s.LeaderSince, time.Time{}, attempt{}
+	}
+	if !s.State.Policy.Kubernetes || !c.K3s.State().Serving || time.Now().Before(c.nextPoll) {
 		return nil, nil
 	}
 	c.nextPoll = time.Now().Add(resourcePollInterval)
@@ -62,7 +73,7 @@ func (c *SiteResource) Run(ctx context.Context, s *site.Snapshot) ([]string, err
 	if err := c.updateStatus(ctx, o, s, applied); err != nil {
 		return nil, err
 	}
-	if o.revision() == applied || o.untrustedReason(applied) != "" {
+	if o.revision() == applied || !o.untrustedReason(applied).IsZero() {
 		return nil, nil
 	}
 	return nil, c.applySpec(ctx, s, o, applied)
@@ -70,7 +81,7 @@ func (c *SiteResource) Run(ctx context.Context, s *site.Snapshot) ([]string, err
 
 // updateStatus writes the status if it changed.
 func (c *SiteResource) updateStatus(ctx context.Context, o siteObject, s *site.Snapshot, applied revision) error {
-	problem := ""
+	var problem error
 	if next := o.revision(); next == c.pending.revision && next != applied {
 		problem = c.pending.lastError
 	}
@@ -111,27 +122,26 @@ func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteOb
 	}
 	err := wanted.Window.UnmarshalText([]byte(o.Spec.Window))
 	if err == nil {
-		err = c.Start(ctx, api.RolloutRequest{
+		_, err = c.Rollouts.ChangeRollout(ctx, api.RolloutRequest{
 			Action: api.RolloutStart, Target: &wanted, Resource: next.String(), ExpectedDigest: target,
 		})
 	}
 	if err != nil {
 		c.Log.Warn("the site cannot take the image that its resource in Kubernetes names", "error", err)
-		c.pending.lastError, c.pending.retryAt = err.Error(), time.Now().Add(resourceRetryInterval)
+		c.pending.lastError, c.pending.retryAt = err, time.Now().Add(resourceRetryInterval)
 	}
 	c.nextPoll = time.Time{}
 	return nil
 }
 
-// pausedBySpecReason is why the site is held when the spec says so. Who pauses it on a machine has another reason.
-const pausedBySpecReason = "the resource Site in Kubernetes says so (paused)"
-
+// pauseDecisions returns what applies spec.paused. It never resumes a rollout that a user has paused.
 func pauseDecisions(state rollout.State, wanted bool) []rollout.Decision {
 	hold, held := state.Holds[""]
 	switch {
 	case wanted && !held:
-		return []rollout.Decision{rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: pausedBySpecReason}}}
-	case !wanted && hold.Reason == pausedBySpecReason:
+		reason := condition.PausedBySiteResource.New().List()
+		return []rollout.Decision{rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: reason}}}
+	case !wanted && hold.Reason.Has(condition.PausedBySiteResource):
 		return []rollout.Decision{rollout.Resume{}}
 	}
 	return nil

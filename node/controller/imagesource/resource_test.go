@@ -17,6 +17,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -86,8 +88,7 @@ func newFakeAPIServer(t *testing.T) *fakeAPIServer {
 	kubeconfig := filepath.Join(t.TempDir(), "kubeconfig")
 	require.NoError(t, os.WriteFile(kubeconfig, kubeapitest.Kubeconfig(t, server, "secret"), 0o600))
 	b.SiteResource = &SiteResource{
-		Kubeconfig: kubeconfig, Serving: func() bool { return true }, Start: b.start, Ledger: b.ledger,
-		Event: func(_, _, _ string) {}, Log: slog.New(slog.DiscardHandler),
+		Env: controllertest.Env(b.ledger), Kubeconfig: kubeconfig, K3s: b, Rollouts: b,
 	}
 	t.Cleanup(func() { b.client.close() })
 	return b
@@ -117,6 +118,12 @@ func (b *fakeAPIServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		http.Error(w, at, http.StatusTeapot)
 	}
+}
+
+func (b *fakeAPIServer) State() k3s.State { return k3s.State{Serving: true} }
+
+func (b *fakeAPIServer) ChangeRollout(ctx context.Context, req api.RolloutRequest) (api.Rollout, error) {
+	return api.Rollout{}, b.start(ctx, req)
 }
 
 // start is what `muster rollout start` comes to.
@@ -163,7 +170,7 @@ func (b *fakeAPIServer) settle() string {
 	b.t.Helper()
 	for range 5 {
 		b.nextPoll = time.Time{}
-		_, err := b.Run(b.t.Context(), b.snapshot())
+		_, err := b.Reconcile(b.t.Context(), b.snapshot())
 		require.NoError(b.t, err)
 	}
 	if b.site == nil || len(b.site.Status.Conditions) == 0 {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -31,10 +32,10 @@ type siteSpec struct {
 
 // siteStatus is what came of it. Its fields are always there: what a merge patch leaves out stays as it was.
 type siteStatus struct {
-	ObservedGeneration int64        `json:"observedGeneration"`
-	Version            string       `json:"version"`
-	Nodes              []nodeStatus `json:"nodes"`
-	Conditions         []condition  `json:"conditions"`
+	ObservedGeneration int64           `json:"observedGeneration"`
+	Version            string          `json:"version"`
+	Nodes              []nodeStatus    `json:"nodes"`
+	Conditions         []kubeCondition `json:"conditions"`
 }
 
 type nodeStatus struct {
@@ -44,8 +45,8 @@ type nodeStatus struct {
 	Reason  string       `json:"reason"`
 }
 
-// condition is a metav1.Condition.
-type condition struct {
+// kubeCondition is a metav1.Condition.
+type kubeCondition struct {
 	Type               string `json:"type"`
 	Status             string `json:"status"`
 	Reason             string `json:"reason"`
@@ -83,23 +84,17 @@ func parseRevision(text string) (r revision) {
 // the site has taken last, which no backup from before can know.
 const insteadOfAnnotation = apiGroup + "/instead-of"
 
-// untrustedReason says why the site does not follow an object, "" if it does.
-func (o siteObject) untrustedReason(applied revision) string {
-	now := o.revision()
-	switch {
+// untrustedReason returns why the site does not follow an object, or no condition if it does.
+func (o siteObject) untrustedReason(applied revision) condition.Condition {
+	confirmation := insteadOfAnnotation + "=" + applied.String()
+	switch now := o.revision(); {
 	case applied == revision{}, o.Metadata.Annotations[insteadOfAnnotation] == applied.String():
-		return ""
 	case now.uid != applied.uid:
-		return "this is not the object that the site has followed; " + confirmHint(applied)
+		return condition.SiteResourceReplaced.New("annotation", confirmation)
 	case now.generation < applied.generation:
-		return fmt.Sprintf("the site has followed generation %d of this object already: the datastore was restored; %s",
-			applied.generation, confirmHint(applied))
+		return condition.SiteResourceRestored.New("generation", applied.generation, "annotation", confirmation)
 	}
-	return ""
-}
-
-func confirmHint(applied revision) string {
-	return fmt.Sprintf("if it is to follow it, say `kubectl annotate site %s --overwrite %s=%s`", siteName, insteadOfAnnotation, applied)
+	return condition.Condition{}
 }
 
 // Reasons of conditions.
@@ -110,23 +105,25 @@ const (
 )
 
 // buildStatus is the status that tells where the site is. problem says why the image could not be taken so far.
-func (o siteObject) buildStatus(site rollout.Site, applied revision, problem string) siteStatus {
+func (o siteObject) buildStatus(site rollout.Site, applied revision, problem error) siteStatus {
 	report := rollout.Status(site)
 	status := siteStatus{
 		ObservedGeneration: o.Metadata.Generation, Version: site.State.Target.Version, Nodes: []nodeStatus{},
 	}
 	for i, at := range report.Machines {
 		m := site.Machines[i]
-		status.Nodes = append(status.Nodes, nodeStatus{m.Name, m.Running.Version, at.Step, at.Reason})
+		reason := at.Conditions.Explain(site.Name).Paragraph()
+		status.Nodes = append(status.Nodes, nodeStatus{m.Name, m.Running.Version, at.Step, reason})
 	}
 	history := site.State.History
 	ready, reconciling, stalled := "False", "False", "False"
-	reason, message := strings.ToUpper(string(report.Phase[:1]))+string(report.Phase[1:]), report.Reason
+	reason := strings.ToUpper(string(report.Phase[:1])) + string(report.Phase[1:])
+	message := report.Conditions.Explain(site.Name).Paragraph()
 	switch untrusted := o.untrustedReason(applied); {
-	case untrusted != "":
-		stalled, reason, message = "True", reasonUnconfirmed, untrusted
-	case problem != "":
-		reconciling, reason, message = "True", reasonUnavailable, problem
+	case !untrusted.IsZero():
+		stalled, reason, message = "True", reasonUnconfirmed, untrusted.String()
+	case problem != nil:
+		reconciling, reason, message = "True", reasonUnavailable, problem.Error()
 	case o.revision() != applied:
 		reconciling, reason, message = "True", "Checking", "the coordinator fetches the image and checks it"
 	case len(history) == 0 || history[len(history)-1].Origin != rollout.OriginSiteResource:
@@ -140,7 +137,7 @@ func (o siteObject) buildStatus(site rollout.Site, applied revision, problem str
 		reconciling = "True"
 	}
 	for _, c := range []struct{ kind, is string }{{"Ready", ready}, {"Reconciling", reconciling}, {"Stalled", stalled}} {
-		status.Conditions = append(status.Conditions, condition{
+		status.Conditions = append(status.Conditions, kubeCondition{
 			Type: c.kind, Status: c.is, Reason: reason, Message: message, ObservedGeneration: o.Metadata.Generation,
 			LastTransitionTime: o.Status.transitionTime(c.kind, c.is, site.Now),
 		})

@@ -2,7 +2,6 @@ package kubernetes
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"testing"
 
@@ -36,14 +35,12 @@ func newFixture(t *testing.T) *fixture {
 		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, passed: true,
 		k3s: &fakeK3s{state: k3s.State{Running: true, Serving: true, NodeReady: true}},
 	}
-	log := slog.New(slog.DiscardHandler)
-	event := func(string, string, string) {}
 	f.leases = &restart.LeaseClient{
 		Ledger: f.Ledger, Request: func() (rollout.RestartRequest, uint64) { return f.request, f.fence },
 		AssessmentPassed: func() bool { return f.passed }, Decisions: f.Watch.Decisions, Self: f.Self,
 		Changed: func() {},
 	}
-	f.rollout = &coordinator.Rollout{Ledger: f.Ledger, Event: event, Log: log}
+	f.rollout = &coordinator.Rollout{Env: controllertest.Env(f.Ledger)}
 	f.own = &Controller{
 		MoveEtcdLeader: func(context.Context) error { return nil },
 		Env:            controllertest.Env(f.Ledger), Replica: f.Ledger, Distro: f.k3s, Leases: f.leases,
@@ -65,7 +62,7 @@ func (b *fixture) publish() {
 func (f *fixture) decide() rollout.Lease {
 	f.t.Helper()
 	f.publish()
-	_, err := f.rollout.Run(f.t.Context(), f.Snapshot())
+	_, err := f.rollout.Reconcile(f.t.Context(), f.Snapshot())
 	require.NoError(f.t, err)
 	return f.Snapshot().RolloutState.Leases[string(f.Self)]
 }

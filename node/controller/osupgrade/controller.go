@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/restart"
@@ -137,7 +138,7 @@ func (c *Controller) K3sBlockedReason(s *site.Snapshot) string {
 	if at.Step != rollout.CatchingUp || s.RolloutState.Source(at.Image.Digest) == "" || c.Inventory.IsQuarantined(at.Image.Digest) {
 		return ""
 	}
-	return prefix + at.Reason
+	return prefix + at.Conditions.Explain(nil).Paragraph()
 }
 
 // describeProgress tells people what this machine waits for.
@@ -148,14 +149,14 @@ func (c *Controller) describeProgress(at rollout.Progress) []string {
 	case rollout.Staging, rollout.CatchingUp:
 		return []string{c.Fetch.Status(at.Image.Version).String()}
 	case rollout.Skipped:
-		return []string{"this node stays with its image: " + at.Reason}
+		return []string{"this node stays with its image: " + at.Conditions.Explain(nil).Paragraph()}
 	case rollout.Waiting:
-		return []string{fmt.Sprintf("this node restarts into %s in its turn: %s", at.Image.Version, at.Reason)}
+		return []string{fmt.Sprintf("this node restarts into %s in its turn: %s", at.Image.Version, at.Conditions.Explain(nil).Paragraph())}
 	}
 	if at.Step == rollout.Restarting {
-		at.Reason = "its turn ends once it is well"
+		at.Conditions = condition.FromText("its turn ends once it is well")
 	}
-	return []string{fmt.Sprintf("this node has restarted into %s: %s", at.Image.Version, at.Reason)}
+	return []string{fmt.Sprintf("this node has restarted into %s: %s", at.Image.Version, at.Conditions.Explain(nil).Paragraph())}
 }
 
 // drain prepares the restart, and commits that there is no way back.
@@ -273,7 +274,7 @@ func (c *Controller) holdIfChanged(ctx context.Context, s *site.Snapshot) (held 
 	if last.RolledBack {
 		reason = "somebody rolled it back by hand"
 	}
-	hold := rollout.Hold{ID: string(s.Self), HoldInfo: rollout.HoldInfo{Reason: reason}}
+	hold := rollout.Hold{ID: string(s.Self), HoldInfo: rollout.HoldInfo{Reason: condition.FromText(reason)}}
 	if committed, err := s.CommitRollout(ctx, c.Ledger, hold); err != nil || !committed {
 		return false, err
 	}

@@ -418,7 +418,7 @@ func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 		r.decide(target)
 		r.runUntil("its turn", func() bool { return r.lease().Fence == 1 })
 		r.advance()
-		r.decide(rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: "open day"}})
+		r.decide(rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: condition.PausedByUser.New("reason", "open day").List()}})
 		for range 60 {
 			r.advance()
 		}
@@ -460,7 +460,7 @@ func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T)
 		r.broken[v2], r.excused = true, true
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
-		r.runUntil("the halt", func() bool { return r.state().HaltReason != "" })
+		r.runUntil("the halt", func() bool { return r.state().IsHalted() })
 		require.Equal(t, v1, r.boot.Image)
 		r.broken[v2] = false
 		r.decide(rollout.Resume{})
@@ -559,12 +559,14 @@ func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
 		r.broken[v2] = true
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
-		r.runUntil("the end of the rollout", func() bool { return r.state().HaltReason != "" })
+		r.runUntil("the end of the rollout", func() bool { return r.state().IsHalted() })
 		require.Equal(t, v1, r.boot.Image)
 		require.Empty(t, r.state().Leases)
 		require.Equal(t, upgrade.Digest(v2), r.state().Quarantine[0].Digest)
-		require.Contains(t, r.state().HaltReason, "box did not stay with v2 and runs 1. It says: "+
-			condition.BootAttemptsExhausted.New("slot", upgrade.Active).String())
+		require.Equal(t, condition.List{
+			condition.NodeRolledBack.New("node", r.self, "image", "v2", "previous", "1"),
+			condition.BootAttemptsExhausted.New("slot", upgrade.Active).About(r.self.String()),
+		}, r.state().HaltReason[:2])
 	})
 }
 
@@ -578,8 +580,8 @@ func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
 		})
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
-		r.runUntil("the end of the rollout", func() bool { return r.state().HaltReason != "" })
-		require.Contains(t, r.state().HaltReason, "image cannot be booted: /bin/sh: is missing")
+		r.runUntil("the end of the rollout", func() bool { return r.state().IsHalted() })
+		require.Contains(t, r.state().HaltReason.Explain(nil).Paragraph(), "image cannot be booted: /bin/sh: is missing")
 		require.Zero(t, r.state().Fence, "somebody had a turn")
 		require.Equal(t, v1, r.boot.Image)
 	})
@@ -602,7 +604,7 @@ func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
 			r.advance()
 		}
 		require.Equal(t, v3, r.boot.Image)
-		require.Equal(t, "somebody installed another image there by hand", r.state().Holds[r.self.String()].Reason)
+		require.Equal(t, condition.FromText("somebody installed another image there by hand"), r.state().Holds[r.self.String()].Reason)
 		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
 		msg, err := r.rollout.Run(t.Context(), s)
@@ -617,7 +619,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
-		r.decide(target, rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: "open day"}})
+		r.decide(target, rollout.Hold{HoldInfo: rollout.HoldInfo{Reason: condition.PausedByUser.New("reason", "open day").List()}})
 		r.slots = map[string]string{upgrade.Active: v3, upgrade.Passive: v1}
 		r.last = &upgrade.LastUpgrade{To: v3, Started: time.Now(), Outcome: upgrade.OutcomeStarted}
 		r.start()

@@ -41,7 +41,7 @@ func (c *LeaseClient) WaitReason(s *site.Snapshot) string {
 			m.Request = c.currentRequest()
 		}
 	}
-	return rollout.RequestWaitReason(view, string(c.Self))
+	return rollout.RequestWaitReason(view, string(c.Self)).Report(view.Name).Text()
 }
 
 // Begin commits that this machine restarts in its turn, or that its K3s does, and that no master is replaced meanwhile.

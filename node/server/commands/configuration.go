@@ -13,6 +13,7 @@ import (
 	"github.com/pmezard/go-difflib/difflib"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -44,52 +45,63 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 			resp.Previous = &before
 		}
 	}
-	progressing, rejection, failed := false, "", s.RolloutState.Failure(rollout.Configuration(wanted.ID()))
+	progressing, rejection := false, condition.List(nil)
 	for _, m := range now.Machines {
 		id := roles.NodeID(m.ID)
 		f, _ := s.Facts(id)
-		own := f.Configuration
+		step, conditions := configurationStep(now, m, f.Configuration)
 		row := api.ConfigurationMachine{
-			Hostname: m.Name, ID: m.ID, Role: s.State.Roles[id], Current: own.ID, Rejected: own.Rejected,
+			Hostname: m.Name, ID: m.ID, Role: s.State.Roles[id], Step: step, Conditions: conditions.Explain(now.Name),
+			Current: m.Configuration.Current, Rejected: m.Configuration.Rejected,
 		}
-		switch {
-		case own.Pending != "":
-			row.Step = api.ConfigurationTesting
-		case !m.Alive && (wanted.Number == 0 || own.ID != wanted.ID()) && failed.Node != m.ID:
-			row.Step, row.Reason = api.ConfigurationOffline, "it takes this one when it is back"
-		case own.Local:
-			row.Step, row.Reason = api.ConfigurationLocal, "a person changed it there; `muster config resume` on it takes the site's again"
-		case wanted.Number == 0, own.ID == wanted.ID():
-			row.Step = api.ConfigurationApplied
-		case own.Rejected == wanted.ID():
-			row.Step, row.Reason = api.ConfigurationRejected, own.RejectReason
-			rejection = cmp.Or(rejection, fmt.Sprintf("%s does not stay with it: %s", m.Name, own.RejectReason))
-		case failed.Node == m.ID:
-			row.Step, row.Reason = api.ConfigurationRejected, "it did not come back with it"
-			rejection = cmp.Or(rejection, m.Name+" did not come back with it: look at it")
-		default:
-			row.Step, row.RestartScope = api.ConfigurationWaiting, own.RestartScope
-			if m.Request.Kind != rollout.KindConfiguration || m.Request.ID == wanted.ID() { // else it has yet to hear of this one
-				row.Reason = rollout.RequestWaitReason(now, m.ID)
-			}
+		if step == api.ConfigurationWaiting {
+			row.RestartScope = f.Configuration.RestartScope
 		}
-		progressing = progressing || row.Step == api.ConfigurationTesting || row.Step == api.ConfigurationWaiting
+		if step == api.ConfigurationRejected && rejection == nil {
+			rejection = append(condition.ConfigHalted.New("node", m.ID).List(), conditions...)
+		}
+		progressing = progressing || step == api.ConfigurationTesting || step == api.ConfigurationWaiting
 		resp.Machines = append(resp.Machines, row)
 	}
-	switch halted := failed.Node != ""; {
+	switch failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID())); {
 	case wanted.Number == 0:
-	case rejection != "" && (halted || !progressing):
-		resp.State = api.ConfigurationHalted
+	case rejection != nil && (failed.Node != "" || !progressing):
+		resp.State, resp.Conditions = api.ConfigurationHalted, rejection.Explain(now.Name)
 		for i := range resp.Machines {
 			if m := &resp.Machines[i]; m.Step == api.ConfigurationWaiting {
-				m.Reason = "it stays as it is: nobody else tries this one"
+				m.Conditions = condition.ConfigWithheld.New().List().Explain(nil)
 			}
 		}
-		resp.Reason = rejection + ". `muster config apply` goes on with a mended one, `muster config undo` with the one before"
 	case progressing || hasConfigurationLease(s):
 		resp.State = api.ConfigurationProgressing
 	}
 	return resp
+}
+
+// configurationStep returns how far a node is with the site's configuration, and the conditions that explain it.
+func configurationStep(
+	now rollout.Site, m *rollout.Machine, own site.ConfigurationFacts,
+) (api.ConfigurationStep, condition.List) {
+	wanted := rollout.Configuration(now.Configuration)
+	applied := wanted.ID != "" && own.ID == wanted.ID
+	failedHere := now.State.Failure(wanted).Node == m.ID
+	switch {
+	case own.Pending != "":
+		return api.ConfigurationTesting, nil
+	case !m.Alive && !applied && !failedHere:
+		return api.ConfigurationOffline, condition.ConfigDeferred.New().List()
+	case own.Local:
+		return api.ConfigurationLocal, condition.ConfigOverridden.New().List()
+	case wanted.ID == "", applied:
+		return api.ConfigurationApplied, nil
+	case own.Rejected == wanted.ID:
+		return api.ConfigurationRejected, condition.FromText(own.RejectReason)
+	case failedHere:
+		return api.ConfigurationRejected, condition.ConfigNodeLost.New().List()
+	case m.Request.Kind == rollout.KindConfiguration && m.Request.Subject != wanted:
+		return api.ConfigurationWaiting, nil // it has not received this revision yet
+	}
+	return api.ConfigurationWaiting, rollout.RequestWaitReason(now, m.ID).List()
 }
 
 // hasConfigurationLease tells whether a machine has its turn for a configuration.
@@ -281,10 +293,10 @@ func (c *Commands) planConfiguration(
 		}
 		if s.Configuration.Target == "" && f.Configuration.ID != ownFacts.Configuration.ID && row.Step != api.ConfigurationOffline {
 			row.Step = api.ConfigurationLocal
-			row.Reason = "it has another file than this machine, and keeps it; `muster config resume` on it takes the site's"
+			row.Conditions = condition.ConfigFileDiffers.New().List().Explain(nil)
 		}
 		if row.RestartScope = need.String(); row.Step != api.ConfigurationLocal && row.Step != api.ConfigurationOffline {
-			row.Step, row.Reason = api.ConfigurationWaiting, ""
+			row.Step, row.Conditions = api.ConfigurationWaiting, nil
 		}
 		result.Machines = append(result.Machines, row)
 	}
@@ -410,7 +422,7 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 	}
 	for _, row := range configurationOf(s).Machines {
 		if row.ID == string(s.Self) {
-			row.Step, row.RestartScope, row.Reason = api.ConfigurationWaiting, to.Restart.String(), ""
+			row.Step, row.RestartScope, row.Conditions = api.ConfigurationWaiting, to.Restart.String(), nil
 			result.Machines = []api.ConfigurationMachine{row}
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/roles"
@@ -35,11 +36,11 @@ func toAPIRollout(now rollout.Site, s *site.Snapshot) api.Rollout {
 	target, report := now.State.Target, rollout.Status(now)
 	resp := api.Rollout{
 		Target: api.RolloutTarget{Version: target.Version, Digest: target.Digest, Source: target.Source},
-		State:  report.Phase, Reason: report.Reason, Machines: []api.RolloutMachine{},
+		State:  report.Phase, Conditions: report.Conditions.Explain(now.Name), Machines: []api.RolloutMachine{},
 		History: append([]rollout.HistoryEntry{}, now.State.History...),
 	}
-	if now.State.Followed.Tag != "" {
-		resp.Followed = &now.State.Followed
+	if tag := now.State.Followed; tag.Tag != "" {
+		resp.Followed = &api.RolloutTag{TagState: tag, Reason: tag.Reason.Report(now.Name)}
 	}
 	for _, offer := range s.Offers() {
 		name := cmp.Or(s.State.Names[offer.Node], string(offer.Node))
@@ -49,8 +50,9 @@ func toAPIRollout(now rollout.Site, s *site.Snapshot) api.Rollout {
 		id := roles.NodeID(at.ID)
 		f, _ := s.Facts(id)
 		resp.Machines = append(resp.Machines, api.RolloutMachine{
-			Hostname: now.Machines[i].Name, ID: at.ID, Role: s.State.Roles[id], Step: at.Step,
-			ImageVersion: now.Machines[i].Running.Version, Reason: at.Reason, Snapshot: f.Kubernetes.Snapshot,
+			Hostname: now.Machines[i].Name, ID: at.ID, Role: s.State.Roles[id], Step: at.Step, Held: at.Held,
+			ImageVersion: now.Machines[i].Running.Version, Conditions: at.Conditions.Explain(now.Name),
+			Snapshot: f.Kubernetes.Snapshot,
 		})
 	}
 	return resp
@@ -173,13 +175,12 @@ func rolloutDecision(now rollout.Site, req api.RolloutRequest) (rollout.Decision
 		start.Target.Image, start.Target.Intermediate = rollout.Image{}, rollout.Image{}
 		return start, nil
 	case api.RolloutPause:
-		reason := req.Reason
-		if reason == "" {
-			reason = "somebody paused it"
-		}
+		reason := condition.PausedByUser.New("reason", cmp.Or(req.Reason, "no reason given")).List()
 		return rollout.Hold{ID: id, HoldInfo: rollout.HoldInfo{Reason: reason, Until: req.Until}}, nil
 	case api.RolloutResume:
-		if _, held := now.State.Holds[id]; !held && (id != "" || now.State.HaltReason == "" && !now.State.Undo) {
+		_, held := now.State.Holds[id]
+		siteStopped := id == "" && (now.State.IsHalted() || now.State.Undo)
+		if !held && !siteStopped {
 			return nil, api.UsageError(errors.New("nothing is paused there; `muster rollout status` says what it waits for"))
 		}
 		return rollout.Resume{ID: id}, nil
@@ -222,7 +223,7 @@ const minDigestPrefix = 8
 func checkStartable(now rollout.Site) error {
 	for _, l := range rollout.Next(now) {
 		if halt, ok := l.(rollout.Halt); ok {
-			return fmt.Errorf("%w: %s", api.ErrRefused, halt.Reason)
+			return fmt.Errorf("%w: %s", api.ErrRefused, halt.Reason.Explain(now.Name).Paragraph())
 		}
 	}
 	return nil

@@ -295,35 +295,38 @@ k3s-agent:
 func MidRollout() *Site {
 	s := Healthy()
 	s.Rollout.State = rollout.PhaseMasters
-	blocked := "kiosk-2, another master, is off or cut off: switch it on, or `muster node remove kiosk-2 --yes`"
+	blocked := condition.WaitingForOfflineMaster.New("node", "kiosk-2").List()
 	for i, now := range []struct {
 		version string
 		step    rollout.Step
-		reason  string
+		reason  condition.List
 	}{
 		{"v7", rollout.Waiting, blocked},
-		{"v7", rollout.Offline, "it is off or cut off, and catches up when it is back"},
-		{"v8", rollout.Done, ""},
-		{"v8", rollout.Done, ""},
-		{"v7", rollout.Waiting, "masters go first, and kiosk-1 has not arrived"},
-		{"v7", rollout.Skipped, "v8 is in quarantine: kiosk-6 did not stay with v8 and runs v7"},
+		{"v7", rollout.Offline, condition.UpgradeDeferred.New().List()},
+		{"v8", rollout.Done, nil},
+		{"v8", rollout.Done, nil},
+		{"v7", rollout.Waiting, condition.WaitingForMasterUpgrade.New("node", "kiosk-1").List()},
+		{"v7", rollout.Skipped, condition.List{
+			condition.TargetQuarantined.New("image", "v8"),
+			condition.NodeRolledBack.New("node", "kiosk-6", "image", "v8", "previous", "v7"),
+		}},
 	} {
 		s.Nodes[i].ImageVersion = now.version
 		m := &s.Rollout.Machines[i]
-		m.ImageVersion, m.Step, m.Reason = now.version, now.step, now.reason
+		m.ImageVersion, m.Step, m.Conditions = now.version, now.step, now.reason.Explain(nil)
 	}
 	s.Config.State, s.Config.Previous = api.ConfigurationProgressing, s.Config.Revision
 	s.Config.Revision = &roles.Revision{Number: 4, Digest: "31d051d07a5c", Author: "anna", CreatedAt: time.Now().Add(-2 * time.Minute)}
 	for i, now := range []api.ConfigurationMachine{
 		{Step: api.ConfigurationApplied},
-		{Step: api.ConfigurationOffline, Reason: "it takes this one when it is back"},
+		{Step: api.ConfigurationOffline, Conditions: condition.ConfigDeferred.New().List().Explain(nil)},
 		{Step: api.ConfigurationApplied},
 		{Step: api.ConfigurationApplied},
 		{Step: api.ConfigurationTesting, RestartScope: "k3s"},
-		{Step: api.ConfigurationLocal, Reason: "a person changed it there"},
+		{Step: api.ConfigurationLocal, Conditions: condition.ConfigOverridden.New().List().Explain(nil)},
 	} {
 		m := &s.Config.Machines[i]
-		m.Step, m.Reason, m.RestartScope = now.Step, now.Reason, now.RestartScope
+		m.Step, m.Conditions, m.RestartScope = now.Step, now.Conditions, now.RestartScope
 	}
 	dead := &s.Nodes[1]
 	unreachable := condition.NodeUnreachable.New("duration", 250*time.Second).About(dead.ID)
