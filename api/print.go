@@ -320,14 +320,6 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 	return b.flush(w)
 }
 
-// WithNodeSubject gives the planners' sentences about "it" their subject.
-func WithNodeSubject(message string) string {
-	if strings.HasPrefix(message, "it ") || strings.HasPrefix(message, "its ") {
-		return "this node: " + message
-	}
-	return message
-}
-
 // OptionalMessage is a list of one sentence, or of none where it is empty.
 func OptionalMessage(message string) []string {
 	if message == "" {

@@ -206,9 +206,12 @@ func TestTheUnhappyAreNeverWithoutASentence(t *testing.T) {
 
 	a.start()
 	a.waitUntil("two sentences", func() bool { return len(a.waitingFor()) == 2 })
-	reason := a.waitingFor()
-	require.Contains(t, reason[0], "1 more node must come to found the site: 1 of 2 here, lonely")
-	require.Contains(t, reason[1], `no other node with this token and network_id "kairos" answers`)
+	reports := a.status().Conditions.Blocking()
+	require.Equal(t, condition.TooFewNodes, reports[0].Code)
+	require.Equal(t, "1", reports[0].Args["missing"])
+	require.Contains(t, reports[0].Args["names"], "lonely")
+	require.Equal(t, condition.NoPeers, reports[1].Code)
+	require.Equal(t, "kairos", reports[1].Args["network_id"])
 }
 
 func TestPeerIDsAreWrittenAsHostnames(t *testing.T) {

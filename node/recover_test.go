@@ -235,7 +235,7 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	heir.waitUntil("a master", func() bool { return heir.status().Role == roles.Master && heir.status().Quorum })
 	require.NoError(t, setDNS(heir.client(), "after", []string{"192.0.2.1"}))
 	requireWaiting := func(a *testAgent) {
-		a.waitUntil("it waits for a confirmation", func() bool { return containsAny(a.waitingFor(), "muster ledger confirm") })
+		a.waitUntil("it waits for a confirmation", func() bool { return a.status().Conditions.Has(condition.RecoveryUnconfirmed) })
 		require.Zero(t, a.status().Generation)
 	}
 	follows := func(a *testAgent) {

@@ -48,14 +48,14 @@ groups:
           runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#what-the-phase-says
 
       - alert: MusterSiteConflict
-        expr: max without (instance, node) (muster_condition{code="SiteConflict"}) > 0
+        expr: max without (instance, node) (muster_condition{code=~"SiteConflict.*"}) > 0
         for: 5m
         labels:
           severity: critical
         annotations:
           summary: Two sites have the same token (SiteConflict).
           description: New machines join neither. Choose the site to keep.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#siteconflict-
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#siteconflict
 
       - alert: MusterRolloutHalted
         expr: max without (instance, node) (muster_rollout{state="halted"}) == 1

@@ -97,7 +97,7 @@ tests:
             exp_annotations:
               summary: Two sites have the same token (SiteConflict).
               description: New machines join neither. Choose the site to keep.
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#siteconflict-
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#siteconflict
 
   - name: nobody is asked
     interval: 1m

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // The only master is lost twice. The first recovery is confirmed with an SSH key, the second from an admin's laptop.
@@ -39,10 +40,10 @@ func TestRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 
 	require.NoError(t, s.Kill(t.Context(), first))
 	statement := s.recoverOn(second).Statement
-	t.Log(s.waitWhy(shortTimeout, third, "does not follow it"))
+	t.Log(s.waitCondition(shortTimeout, third, condition.RecoveryUnconfirmed))
 	t.Log(s.waitWhy(shortTimeout, second, statement))
 	require.NoError(t, s.Start(t.Context(), first))
-	s.waitWhy(shortTimeout, first, "does not follow it")
+	s.waitCondition(shortTimeout, first, condition.RecoveryUnconfirmed)
 	sign := exec.Command("ssh-keygen", "-Y", "sign", "-n", "muster-recovery", "-f", key)
 	sign.Stdin = strings.NewReader(statement + "\n")
 	signature, err := sign.Output()
@@ -53,7 +54,7 @@ func TestRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 
 	require.NoError(t, s.Kill(t.Context(), second))
 	plan := s.recoverOn(third)
-	s.waitWhy(shortTimeout, first, "does not follow it")
+	s.waitCondition(shortTimeout, first, condition.RecoveryUnconfirmed)
 	s.requireExit(api.ExitUsage, "n4", "muster", "--site", "berlin", "ledger", "confirm", plan.Node)
 	s.requireExit(api.ExitRefused, "n4", "muster", "--site", "berlin", "ledger", "confirm", names[first].ID)
 	t.Log(s.run("n4", "muster", "--site", "berlin", "ledger", "confirm", plan.NodeID))

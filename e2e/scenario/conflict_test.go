@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -37,11 +38,11 @@ func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
 	require.NoError(t, s.Start(t.Context(), older...))
 	s.waitReady(formTimeout, older...)
 	for name, other := range map[string]string{"n1": "n3", "n2": "n3", "n3": "n1", "n4": "n1"} {
-		s.waitWhy(shortTimeout, name, "SiteConflict", sites[other])
+		s.waitCondition(shortTimeout, name, condition.SiteConflict, sites[other])
 	}
 	joiner, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
-	s.waitWhy(shortTimeout, joiner[0], "SiteConflict", "joins none of them")
+	s.waitCondition(shortTimeout, joiner[0], condition.SiteConflictBlocksJoin)
 
 	// What one decides is nothing to the other.
 	s.run(s.masterOf(older), "muster", "dns", "set", "older", "192.0.2.1")
@@ -93,7 +94,7 @@ func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
 	s.waitReady(formTimeout, rival...)
 	s.run(rival[0], "muster", "dns", "set", "theirs", "192.0.2.2")
 	require.NoError(t, s.Start(t.Context(), "n1"))
-	s.waitWhy(shortTimeout, "n1", "SiteConflict")
+	s.waitCondition(shortTimeout, "n1", condition.SiteConflict)
 
 	config.Token = strings.TrimSpace(s.run("n1", "muster", "token", "rotate"))
 	s.eventually(shortTimeout, "neither sees another site", func() error {
@@ -136,8 +137,7 @@ func TestLongAFoundingWhoseMastersAreGoneIsAbandonedByAnOperator(t *testing.T) {
 	s.killImmediately(agents, lost...)
 	require.Nil(t, s.founding(bound).Founded, "the blow came too late")
 
-	why := s.waitWhy(shortTimeout, bound, "muster site abandon")
-	t.Log(why)
+	t.Log(s.waitCondition(shortTimeout, bound, condition.FoundingStalled, "muster site abandon"))
 	require.Contains(t, s.requireExit(4, bound, "muster", "site", "abandon", "--site", "another", "--yes"),
 		"not to another")
 	require.Contains(t, s.run(bound, "muster", "site", "abandon"), "Nothing was changed")

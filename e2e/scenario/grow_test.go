@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // A site began with one master and its SQLite. It comes to have two and three, and goes back to one, while somebody
@@ -121,8 +123,12 @@ func TestLongAPowerCutWhileSQLiteBecomesEtcd(t *testing.T) {
 	})
 	s.waitReady(readyTimeout)
 	s.eventually(shortTimeout, "it waits for a second machine alone", func() error {
-		if why := s.why("n1"); !strings.Contains(why, "1 more node must come") || strings.Contains(why, "SQLite") {
-			return errors.New(why)
+		all, err := s.conditions("n1")
+		if err != nil {
+			return err
+		}
+		if open, _ := all.Find(condition.MasterSlotsRequireNodes); open.Args["missing"] != "1" || strings.Contains(fmt.Sprint(all), "SQLite") {
+			return fmt.Errorf("it reports %v", all)
 		}
 		return nil
 	})

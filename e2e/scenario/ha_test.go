@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // haConfig asks for three masters, as Kairos counts: two beside the first.
@@ -74,8 +76,9 @@ func TestLongHAWithTooFewNodesWaitsForTheRest(t *testing.T) {
 	config := haConfig(t, 0)
 	s := startSite(t, 2, config)
 	for _, name := range []string{"n1", "n2"} {
-		why := s.waitWhy(shortTimeout, name, "3 masters", "2")
-		t.Logf("%s: %s", name, strings.TrimSpace(why))
+		tooFew := s.waitCondition(shortTimeout, name, condition.TooFewNodes, "Start 1 more")
+		require.Equal(t, "3", tooFew.Args["masters"])
+		t.Logf("%s: %s", name, tooFew)
 	}
 	for name, row := range s.rows() {
 		require.Empty(t, row.Role, "role of %s", name)

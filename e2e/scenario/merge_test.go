@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -110,8 +111,8 @@ func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
 			require.NoError(t, s.Heal(t.Context()))
 			joined := time.Now()
 			if len(c.used) == 2 {
-				s.waitWhy(shortTimeout, halves[0][0], "SiteConflict")
-				s.waitWhy(shortTimeout, halves[1][0], "SiteConflict")
+				s.waitCondition(shortTimeout, halves[0][0], condition.SiteConflict)
+				s.waitCondition(shortTimeout, halves[1][0], condition.SiteConflict)
 				survivingSite, merging := s.siteID(halves[0][0]), s.masterOf(halves[1])
 				require.Contains(t, s.run(merging, "muster", "site", "merge", "--into", survivingSite), "Pod default/mine")
 				require.Contains(t, s.run(merging, "muster", "site", "merge", "--into", survivingSite, "--yes"), "Decided")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/roles"
 )
 
 // fastReplaceConfig is fourNodeHAConfig with little patience.
@@ -183,15 +184,15 @@ func TestLongWithDynamicRolesOffALostMasterIsOnlyReportedUntilAnOperatorAsks(t *
 	masters, worker := s.masters(), s.byRole()["worker"][0]
 	lost, via, third := masters[0], masters[1], masters[2]
 	s.cutPower(lost)
-	s.waitWhy(shortTimeout, s.coordinator(), before[lost].Hostname, "p2p.dynamic_roles: false only reports")
+	s.waitCondition(shortTimeout, s.coordinator(), condition.ReplacementManual, before[lost].Hostname)
 	require.EqualValues(t, "worker", s.rows()[worker].Role)
 
-	require.Contains(t, s.requireExit(4, third, "muster", "node", "leave", "--yes"), "majority")
+	require.Contains(t, s.requireExit(4, third, "muster", "node", "leave", "--yes"), "not a quorum")
 	require.Contains(t, s.requireExit(4, via, "muster", "node", "revoke", before[third].Hostname, "--yes"),
 		"without "+before[third].Hostname+" 2 of 2 masters must be up, and 1 are")
 	require.Contains(t, s.requireExit(4, worker, "muster", "node", "replace", before[lost].Hostname, "--yes"), "no master")
 	require.Contains(t, s.requireExit(4, via, "muster", "node", "replace", before[worker].Hostname),
-		"only a master is replaced")
+		condition.NotMaster.New("role", roles.Worker).String())
 	s.requireExit(2, via, "muster", "node", "remove", "nobody")
 	plan := s.run(via, "muster", "node", "replace", before[lost].Hostname)
 	require.Contains(t, plan, before[worker].Hostname+" becomes a master in its place")

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // A leaked token is replaced while the site runs: members stay, one that was off
@@ -35,7 +37,7 @@ func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 	require.NoError(t, err)
 	joiner, other := added[0], added[1]
 	for _, name := range added {
-		s.waitWhy(shortTimeout, name, "this token was replaced")
+		s.waitCondition(shortTimeout, name, condition.TokenReplaced)
 	}
 	hold(t, 10*time.Second) // both see each other, and would have founded one by now
 	for _, name := range added {
@@ -118,7 +120,7 @@ func TestS20ARevokedNodeStaysOut(t *testing.T) {
 	// Another key does not help: the token that it knows is closed.
 	require.NoError(t, s.Wipe(t.Context(), stolen))
 	require.NoError(t, s.Start(t.Context(), stolen))
-	s.waitWhy(shortTimeout, stolen, "this token was replaced")
+	s.waitCondition(shortTimeout, stolen, condition.TokenReplaced)
 	members, err := s.ledger(master, "member/")
 	require.NoError(t, err)
 	require.Len(t, members, 3)
