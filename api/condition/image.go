@@ -50,8 +50,8 @@ var (
 	})
 	RegistryUnreachable = define(Definition{
 		Code: "RegistryUnreachable", Severity: Warning,
-		Message: "The registry of image {image} is unreachable: {error}.",
-		Remedy:  "Check the uplink and the registry. The next attempt resumes the download.",
+		Message: "Image {image} cannot be pulled from a registry or a peer: {error}.",
+		Remedy:  "Check the network and the source of the image. The next attempt resumes the download.",
 	})
 	RegistryUntrusted = define(Definition{
 		Code: "RegistryUntrusted", Severity: Warning,

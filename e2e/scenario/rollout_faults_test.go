@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -155,7 +156,7 @@ func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 		s.run(name, "mv", "/run/muster/images.sock", "/run/muster/away") // by which it has images from others
 	}
 	s.startRollout(master, next, "--soak", "1s")
-	s.waitWhy(shortTimeout, workers[0], "fetches v2")
+	s.waitCondition(shortTimeout, workers[0], condition.RegistryUnreachable, "v2")
 	hold(t, 30*time.Second)
 	t.Log(s.run(master, "muster", "rollout", "status"))
 	t.Log(s.why(workers[0]))
