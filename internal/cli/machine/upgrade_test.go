@@ -218,7 +218,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 				return []string{"--source", "ocifile:" + l}
 			},
 			api.ExitRefused,
-			[]string{"quarantined on this hardware since 2026-11-25: k3s is dead", "unquarantine", "--force"},
+			[]string{"quarantined on this hardware since 2026-11-25", condition.AgentUnresponsive.New().String(), "unquarantine", "--force"},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -447,7 +447,7 @@ func TestTheStateInJSONHasExactlyWhatIsPromised(t *testing.T) {
 	}
 	require.JSONEq(t, `{"booted":"active",
 		"slots":{"active":`+slot("v1", true)+`,"passive":`+slot("v0", false)+`,"recovery":`+slot("recovery", false)+`},
-		"quarantined":[{"id":"`+testID("2")+`","model":"ACME box","reason":"k3s is dead","since":"2026-11-25T03:40:00Z"}],
+		"quarantined":[{"id":"`+testID("2")+`","model":"ACME box","reason":{"code":"AgentUnresponsive"},"since":"2026-11-25T03:40:00Z"}],
 		"last_upgrade":null,"problems":[]}`, r.Stdout)
 
 	r = clitest.Run(t, "", "state", "--verify")

@@ -6,7 +6,7 @@
 // cache has, also while it still downloads ([BlobServer]).
 //
 // Where no member has it, one machine asks the registry: the first in the order of the rollout's turns. The next one
-// does when nothing has come for ten seconds ([Proxy.peerTimeout]).
+// does when nothing has come for ten seconds ([peerTimeout]).
 //
 // While a master fetches an image for the site's next rollout, and checks it, the machines beside that master fetch the
 // image, too ([Announce]). A machine with a stick tells the site which image is on it ([USBWatcher]).
