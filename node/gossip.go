@@ -20,8 +20,8 @@ import (
 // leaveTimeout bounds the farewell of a membership.
 const leaveTimeout = 2 * time.Second
 
-// gossipController moves this node from the gossip of unjoined nodes to its site's, once the site exists. Then it reports
-// unreachable nodes to the ledger.
+// gossipController moves this node from the gossip of unjoined nodes to its site's, once the site exists. Then it
+// reports unreachable nodes to the ledger.
 type gossipController struct{ member *siteMember }
 
 // Info implements [controller.Controller].

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
@@ -48,7 +49,7 @@ type joiner struct {
 	settleTimer planner.SettleTimer
 	startedAt   time.Time
 
-	lastRefusal atomic.Value // why the site did not let this node in the last time, a condition.Condition
+	lastRefusal atomic.Value // a condition.Condition: why the site last refused this node
 }
 
 // foundOrJoinSite has this node found a site with others, or be let into one that exists, and returns its ledger.
@@ -92,7 +93,8 @@ func (a *Agent) unjoinedPeers() []peer.ID {
 func (a *Agent) noPeers() condition.Condition {
 	c := a.opts.Config.P2P
 	bootstrap := len(c.Bootstrap) + len(a.tokens.Networks().Current.Bootstrap())
-	return condition.NoPeers.New("network_id", c.NetworkID, "mdns", !a.opts.NoMDNS, "dht", !c.DisableDHT, "bootstrap", bootstrap)
+	return condition.NoPeers.New(
+		"network_id", c.NetworkID, "mdns", !a.opts.NoMDNS, "dht", !c.DisableDHT, "bootstrap", bootstrap)
 }
 
 // run founds a site or joins one.
@@ -108,7 +110,7 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
-			j.lastRefusal.Store(condition.EnrolmentRefused.New("error", err))
+			j.lastRefusal.Store(condition.EnrolmentRefused.New("error", sanitize.Line(err.Error())))
 			j.agent.log.Info("not admitted yet", "site", site.ID, "error", err, "retry", enrolRetryInterval)
 			_ = process.Sleep(ctx, enrolRetryInterval)
 			continue
@@ -196,7 +198,8 @@ func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
 		return nil, condition.FoundingProposalInvalid.New("error", err).List()
 	}
 	return &founding.Genesis{
-		Founders: condition.IDs(plan.Founders), Masters: condition.IDs(plan.Masters), Policy: policy, Range: plan.Range.String(),
+		Founders: condition.IDs(plan.Founders), Masters: condition.IDs(plan.Masters),
+		Policy: policy, Range: plan.Range.String(),
 	}, nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/p2p"
 )
 
-// refusalByPeers returns why peers refuse this node, if they do. They all have the same reason, so the latest is enough.
+// refusalByPeers returns why peers refuse this node, if they do. All have the same reason, so one is enough.
 func refusalByPeers(host *p2p.Host) condition.Condition {
 	for _, r := range host.Refusals().ByPeers() {
 		switch {

@@ -8,7 +8,7 @@
 // # Records
 //
 // The table of all kinds of records is in record_kinds.go: who may propose what, what must hold, and what it means to the
-// planner. [Proposal.Check] is the coordinator's look at a transaction, [ReadState] what the decisions come to, and
+// planner. [Proposal.Validate] is the coordinator's look at a transaction, [ReadState] what the decisions come to, and
 // [BuildMutations] turns a plan into records. A decision is nothing but the records that it writes, and a [State] nothing but
 // what the records say: what a plan builds on is therefore what is read from the ledger after it. What takes keys and
 // signatures comes in as [Verifier].

@@ -9,7 +9,7 @@
 //   - planner.PlanFounding, planner.Next, roles.Apply, roles.CanStart and roles.MustWipe, with the inputs that a node
 //     would give them: its own view of gossip, its own copy of the ledger, its own durations;
 //   - voter.Plan, which makes the masters the voters;
-//   - the founding machine of p2p/founding, message for message in its wire encoding, through [handleFounding.Stepper]; only
+//   - the founding machine of p2p/founding, message for message in its wire encoding, through [founding.Stepper]; only
 //     its signatures are a cheap stand-in, because a thousand nodes sign and verify a lot;
 //   - the durations of membership.LANTiming, ledger.DefaultTiming and p2p/founding.
 //

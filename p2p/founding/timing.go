@@ -3,10 +3,10 @@ package founding
 import "time"
 
 // TickInterval is how often a founding looks who is alive and what to propose: a tenth of what a person notices. A simulation
-// calls [Stepper.TickInterval] as often.
+// calls [Stepper.Tick] as often.
 const TickInterval = 100 * time.Millisecond
 
-// tickTimeouts are waiting times, in calls of [machine.TickInterval]. None of them matters for safety, only for how soon a
+// tickTimeouts are waiting times, in calls of [machine.Tick]. None of them matters for safety, only for how soon a
 // disturbed founding goes on.
 type tickTimeouts struct {
 	Retry   int // between repetitions of an unanswered message

@@ -70,7 +70,7 @@ func (n *raftNode) TransferLeadership(ctx context.Context, to peer.ID) error {
 }
 
 // ReconcileVoters makes the masters the voters, as [voter.Voter.Reconcile] does.
-func (n *raftNode) ReconcileVoters(ctx context.Context, masters []peer.ID) (waiting map[peer.ID]condition.Condition, err error) {
+func (n *raftNode) ReconcileVoters(ctx context.Context, masters []peer.ID) (map[peer.ID]condition.Condition, error) {
 	v := n.currentVoter()
 	if v == nil || len(masters) == 0 {
 		return nil, nil

@@ -3,8 +3,8 @@
 // virtual address. What a site can decide at all, and what that means, is package roles.
 //
 // It is pure. Facts, decisions and a duration go in, proposed decisions and conditions come out; it does no I/O, has no
-// clock, no goroutine and no randomness, and imports nothing of Muster but roles and api/condition. The same input gives
-// the same output on every machine, whatever the order of its slices.
+// clock, no goroutine and no randomness, and imports nothing of Muster but roles and api/condition. The same input
+// gives the same output on every machine, whatever the order of its slices.
 //
 // # How it is driven
 //

@@ -186,7 +186,8 @@ func chooseRange(policy roles.Policy, founders []Candidate) (netip.Prefix, condi
 		}
 	}
 	last := meshRanges[len(meshRanges)-1]
-	return netip.Prefix{}, condition.List{condition.NoMeshRange.New("range", last), rangeConflict(last, policy, founders)}
+	conflict := rangeConflict(last, policy, founders)
+	return netip.Prefix{}, condition.List{condition.NoMeshRange.New("range", last), conflict}
 }
 
 // rangeConflict returns why r cannot be the mesh range, if it cannot.

@@ -136,7 +136,8 @@ func staticMasterBlockers(in roles.Input, m roles.Member, masters []roles.NodeID
 	case isWorker:
 		return condition.StaticMasterIsWorker.New().List()
 	case !hasOpenSlot(s):
-		return condition.StaticMasterSurplus.New("total", s.Policy.MasterCount(), "masters", condition.IDs(masters)).List()
+		return condition.StaticMasterSurplus.New(
+			"total", s.Policy.MasterCount(), "masters", condition.IDs(masters)).List()
 	case !isEligible(in, m):
 		return append(condition.MasterSlotUnfilled.New().List(), promotionBlockers(in, m)...)
 	case s.Policy.Kubernetes && s.CAHash() == "":

@@ -18,8 +18,8 @@ import (
 // before, mostly.
 const offlineEventDelay = 5 * time.Minute
 
-// EventEmitter records an event when a node goes offline, is blocked or returns, and when the rollout changes its phase.
-// It runs only on the coordinator, so that each change is reported once.
+// EventEmitter records an event when a node goes offline, is blocked or returns, and when the rollout changes its
+// phase. It runs only on the coordinator, so that each change is reported once.
 type EventEmitter struct {
 	controller.Env
 

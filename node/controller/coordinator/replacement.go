@@ -109,9 +109,11 @@ func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) (c
 	if pending := state.Replacement; pending != nil && pending.Step == roles.StepRemove && clusterExists {
 		if !serving {
 			if pending.Survivor != "" && pending.Survivor != s.Self {
-				return condition.RemovalAwaitsSurvivor.New("survivor", pending.Survivor).About(string(pending.Old)).List(), nil
+				waiting := condition.RemovalAwaitsSurvivor.New("survivor", pending.Survivor)
+				return waiting.About(string(pending.Old)).List(), nil
 			}
-			return transferToServingMaster(ctx, s, r.Raft, condition.RemovalAwaitsAPIServer.New("node", pending.Old)), nil
+			waiting := condition.RemovalAwaitsAPIServer.New("node", pending.Old)
+			return transferToServingMaster(ctx, s, r.Raft, waiting), nil
 		}
 		// A removal that has begun cannot be cancelled. A worker that retracts Stopped then would block it forever.
 		committed := pending.Started && state.CountsAsWorker(pending.Old)

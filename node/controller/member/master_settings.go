@@ -72,8 +72,8 @@ func lacksMasterSettings(s *site.Snapshot, own *config.Config) bool {
 	return s.State.Roles[s.Self].IsMaster() && own.K3s.FromSite
 }
 
-// LostMasterSettingsWarning returns a condition if this node is a master that runs without the masters' settings because no
-// master can read them, as after a recovery on a worker.
+// LostMasterSettingsWarning returns a condition if this node is a master that runs without the masters' settings
+// because no master can read them, as after a recovery on a worker.
 func LostMasterSettingsWarning(s *site.Snapshot, own *config.Config) condition.Condition {
 	if !lacksMasterSettings(s, own) {
 		return condition.Condition{}

@@ -123,7 +123,8 @@ func memberConflicts(own ledger.Site, seen map[ledger.Site][]peer.ID) condition.
 			generations.Supersedes(own.Generation, s.Generation)
 		switch {
 		case s.ID != own.ID:
-			all = append(all, condition.SiteConflict.New("site", formatSite(own), "other", formatSite(s), "nodes", sortedIDs(seen[s])))
+			all = append(all, condition.SiteConflict.New(
+				"site", formatSite(own), "other", formatSite(s), "nodes", sortedIDs(seen[s])))
 		case s != own && !superseded:
 			all = append(all, condition.SiteConflictAfterRecovery.New("generation", generations.Format(own.Generation),
 				"other", generations.Format(s.Generation), "nodes", sortedIDs(seen[s])))

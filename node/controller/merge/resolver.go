@@ -88,7 +88,7 @@ func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (con
 	if end, merged := r.Merged(); merged {
 		return r.joinTarget(ctx, end, others)
 	}
-	// Only the move above works without all records: the node must leave even if it cannot decode those of a newer version.
+	// A node must leave a merged site even if it cannot decode a record of a newer version. The rest needs all.
 	if _, err := r.Site.Snapshot(); err != nil {
 		return condition.LedgerRecordUnreadable.New("error", err).List(), nil
 	}
@@ -126,7 +126,9 @@ func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (con
 	return r.pollSites(ctx, s, others, inGrace)
 }
 
-func (r *ConflictResolver) pollSites(ctx context.Context, s *site.Snapshot, others []ConflictingSite, inGrace bool) (condition.List, error) {
+func (r *ConflictResolver) pollSites(
+	ctx context.Context, s *site.Snapshot, others []ConflictingSite, inGrace bool,
+) (condition.List, error) {
 	for _, other := range others {
 		via := other.Nodes[r.polls%len(other.Nodes)] // not always the same, which may not answer
 		claim, end, err := r.Merges.QuerySite(ctx, via)
@@ -152,7 +154,9 @@ func (r *ConflictResolver) pollSites(ctx context.Context, s *site.Snapshot, othe
 
 // joinTarget takes this node from a site that has ended into the other one: that one lets it in first, then one rename
 // changes its site, and then it wipes what was Kubernetes's (history S33).
-func (r *ConflictResolver) joinTarget(ctx context.Context, end roles.Merge, others []ConflictingSite) (condition.List, error) {
+func (r *ConflictResolver) joinTarget(
+	ctx context.Context, end roles.Merge, others []ConflictingSite,
+) (condition.List, error) {
 	r.Member.AdvertiseSite()
 	to := slices.IndexFunc(others, func(f ConflictingSite) bool { return f.Site.ID == end.Into })
 	if to < 0 { // that one may have ended as well
@@ -166,7 +170,8 @@ func (r *ConflictResolver) joinTarget(ctx context.Context, end roles.Merge, othe
 	}
 	joined, err := r.enrolAt(ctx, others[to], end)
 	if err != nil {
-		return condition.MergeEnrolmentRefused.New("site", others[to].Site.ID, "error", sanitize.Line(err.Error())).List(), nil
+		return condition.MergeEnrolmentRefused.New(
+			"site", others[to].Site.ID, "error", sanitize.Line(err.Error())).List(), nil
 	}
 	return nil, r.Member.MoveToSite(ctx, end.Site, joined)
 }

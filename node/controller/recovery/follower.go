@@ -74,7 +74,8 @@ func (f *Follower) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 		return nil, f.follow(ctx, all[0])
 	default:
 		// The generation may be an attacker's, so the remedy has no command that could be pasted to confirm it.
-		f.waiting = condition.RecoveryUnconfirmed.New("node", all[0].By, "generation", generations.Format(all[0].Generation)).List()
+		f.waiting = condition.RecoveryUnconfirmed.New(
+			"node", all[0].By, "generation", generations.Format(all[0].Generation)).List()
 	}
 	return f.waiting, nil
 }
@@ -165,7 +166,8 @@ func (f *Follower) pendingConfirmations(s *site.Snapshot, behind []peer.ID) cond
 		return nil
 	}
 	command := api.SSHConfirmCommand(recovery.Statement().String(), f.NodeName(s.Self))
-	return condition.RecoveryNotFollowed.New("nodes", roles.SortedNames(behind, peer.ID.String), "command", command).List()
+	return condition.RecoveryNotFollowed.New(
+		"nodes", roles.SortedNames(behind, peer.ID.String), "command", command).List()
 }
 
 // K3sBlockedReason returns a condition if this node must follow another generation before it may start Kubernetes.

@@ -296,7 +296,8 @@ func (in Input) unreachableNewerCopies() (all condition.List) {
 		}
 		switch l := in.Facts[id].Ledger; {
 		case generations.Supersedes(l.Generation, in.Status.Site.Generation):
-			all = append(all, condition.NewerGenerationUnreachable.New("node", id, "generation", generations.Format(l.Generation)))
+			all = append(all, condition.NewerGenerationUnreachable.New(
+				"node", id, "generation", generations.Format(l.Generation)))
 		case l.Generation == in.Status.Site.Generation && l.Index > index:
 			all = append(all, condition.NewerCopyUnreachable.New("node", id, "index", l.Index, "available", index))
 		}
