@@ -2,6 +2,8 @@ package node
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
@@ -19,38 +21,49 @@ func (a *Agent) initConfiguration() {
 		a.configStore = trial.New(a.path("configuration"), a.opts.RunDir, host.Uptime)
 	}
 	a.configReader = &trial.Planner{
-		Store: a.configStore, Current: a.opts.Config, Load: a.opts.Load, Verify: a.opts.VerifyConfig, HostOS: a.bootAssessor == nil,
-		Preflight: a.checkConfig, MatchesPolicy: func(c *config.Config) bool {
-			policy := a.LedgerState().Policy
-			return len(desiredPolicy(c, policy).Drift(policy)) == 0
-		},
+		Node: configNode{a}, Store: a.configStore, Current: a.opts.Config, HostOS: a.bootAssessor == nil,
 	}
 	if a.bootAssessor != nil {
 		a.configReader.Dir = a.opts.OEMDir + "/"
 	}
-	if a.configReader.Load == nil {
-		a.configReader.Load = func(context.Context, map[string][]byte) (*config.Config, error) { return a.opts.Config, nil }
-	}
-	if a.configReader.Verify == nil {
-		a.configReader.Verify = func(trial.Document) error { return nil }
-	}
 }
 
-// checkConfig says what of a configuration cannot work on this machine, "" if nothing.
-func (a *Agent) checkConfig(ctx context.Context, c *config.Config, master bool) string {
-	interfaces := a.localAddrs.Interfaces()
+// configNode implements [trial.Node].
+type configNode struct{ agent *Agent }
+
+func (n configNode) Load(ctx context.Context, overlay map[string][]byte) (*config.Config, error) {
+	if n.agent.opts.Load == nil {
+		return n.agent.opts.Config, nil
+	}
+	return n.agent.opts.Load(ctx, overlay)
+}
+
+func (n configNode) Verify(doc trial.Document) error {
+	if n.agent.opts.VerifyConfig == nil {
+		return nil
+	}
+	return n.agent.opts.VerifyConfig(doc)
+}
+
+func (n configNode) MatchesPolicy(c *config.Config) bool {
+	policy := n.agent.LedgerState().Policy
+	return len(desiredPolicy(c, policy).Drift(policy)) == 0
+}
+
+func (n configNode) Preflight(ctx context.Context, c *config.Config, master bool) error {
+	interfaces := n.agent.localAddrs.Interfaces()
 	interfaces.LAN = c.P2P.LAN
 	if lan, err := interfaces.CheckLAN(); err == nil && !lan.IsZero() {
-		return lan.String()
+		return errors.New(lan.String())
 	}
 	role, args := k3s.Agent, c.K3sAgent.Args
 	if master {
 		role, args = k3s.Server, c.K3s.Args
 	}
 	if err := k3s.CheckArgs(ctx, "", role, args); err != nil {
-		return "the K3s of this machine refuses its arguments: " + sanitize.Line(err.Error())
+		return fmt.Errorf("the K3s of this machine refuses its arguments: %s", sanitize.Line(err.Error()))
 	}
-	return ""
+	return nil
 }
 
 // peerReachability tells of each member that gossip sees whether packets reach it.

@@ -25,6 +25,7 @@ var knownLogFields = map[string]string{
 	"attempt":      "how many times it was tried in a row",
 	"bytes":        "size of a file",
 	"change":       "what became of a voter",
+	"code":         "code of a condition",
 	"component":    "the part of the mesh that speaks: membership, founding …",
 	"decision":     "what the coordinator decided, as muster events shows it",
 	"device":       "kernel or user: where WireGuard runs",

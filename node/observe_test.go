@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -24,7 +23,8 @@ func TestAMemberShowsWhatItRunsFromAndWhyItIsOnTrial(t *testing.T) {
 	a.waitUntil("a verdict", func() bool {
 		return a.status().Verdict == api.VerdictUndecided && a.phase().Phase == api.PhaseRunning
 	})
-	require.Contains(t, strings.Join(a.waitingFor(), "\n"), "the image v2 in the active slot is on trial")
+	onTrial, _ := a.status().Conditions.Find(condition.ImageOnTrial)
+	require.Equal(t, condition.ImageOnTrial.New("image", "v2", "slot", upgrade.Active), onTrial.Condition)
 	require.Equal(t, assessment.Observation{Member: true, Role: roles.Master, Masters: 1, Connected: true},
 		a.observation(t.Context()))
 	a.waitUntil("its own row", func() bool { rows := a.nodes(); return len(rows) == 1 && rows[0].ImageVersion == "v2" })

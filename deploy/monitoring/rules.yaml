@@ -75,7 +75,7 @@ groups:
         annotations:
           summary: "The image of {{ or $labels.node $labels.instance }} has not passed its health check for an hour (ImageOnTrial)."
           description: Each boot is an attempt. After two attempts the node rolls back to the previous image.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#the-image--is-on-trial--for-a-long-time
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#imageontrial-image--has-not-passed-its-health-check-yet-for-a-long-time
 
       - alert: MusterNoMetrics
         expr: absent(muster_ready)

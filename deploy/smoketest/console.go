@@ -28,8 +28,9 @@ const (
 	stageKernel    = "the kernel starts"
 	stageInitramfs = "muster-init makes the root file system"
 	stageSystemd   = "systemd starts the services"
-	stageHealthy   = "the node is healthy in its role"
 )
+
+var stageHealthy = condition.NodeHealthy.New().String()
 
 const (
 	maxTailLines   = 40
@@ -66,7 +67,7 @@ func (c *console) describeProgress() string {
 	text := "it was here: " + c.stage
 	for _, more := range append([]string{c.lastError}, c.FailedUnits...) {
 		if more != "" {
-			text += "; " + more
+			text = strings.TrimSuffix(text, ".") + "; " + more
 		}
 	}
 	return text

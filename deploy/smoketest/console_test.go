@@ -94,7 +94,7 @@ func TestWhatGoesOnIsNotOver(t *testing.T) {
 [   32.0] muster[444]: time=2026-12-22T14:11:56.694Z level=INFO msg=phase node=12D3 phase=installing reason=""
 [   33.0] muster[444]: time=2026-12-22T14:11:59.183Z level=WARN msg="reconcile failed" node=12D3 reconciler=kubernetes error="no k3s binary: looked at /usr/bin/k3s" retry=1s`)
 	require.False(t, c.isDone())
-	require.Equal(t, "it was here: Kubernetes starts on this node; no k3s binary: looked at /usr/bin/k3s", c.describeProgress())
+	require.Equal(t, "it was here: Kubernetes is starting; no k3s binary: looked at /usr/bin/k3s", c.describeProgress())
 }
 
 // On a slow machine the agent runs for long enough before its site is founded.

@@ -127,7 +127,8 @@ func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
 	require.Empty(t, s.Quarantined)
 	why, err := worker.try(whyCommand)
 	require.NoError(t, err)
-	require.Regexp(t, "(?i)on trial: .*(API server|master)", why)
+	require.Contains(t, why, string(condition.ImageOnTrial))
+	require.Regexp(t, "(?i)API server|master", why)
 
 	master.powerOn()
 	worker.waitReady()

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // badConfigs are what people write, added to a configuration that works.
@@ -19,15 +21,15 @@ var badConfigs = []struct{ name, stages, reason string }{
         - path: /etc/systemd/network/05-lan.network
           permissions: 0644
           content: "[Match]\nName=e*\n[Network]\nAddress=10.99.0.7/24\nGateway=10.99.0.1\n"
-`, "heard"},
+`, condition.ConfigLostAllMasters.New().String()},
 	{"a firewall that drops the mesh", `
   network:
     - commands: ["iptables -P INPUT DROP", "iptables -P OUTPUT DROP"]
-`, "heard"},
+`, condition.ConfigLostAllMasters.New().String()},
 	{"a stage that runs every hour and cuts the machine off", `
   reconcile:
     - commands: ["iptables -P INPUT DROP", "iptables -P OUTPUT DROP"]
-`, "heard"},
+`, condition.ConfigLostAllMasters.New().String()},
 	{"a command that never ends", `
   boot:
     - commands: ["until ping -c1 nas.example; do sleep 5; done"]
@@ -39,7 +41,7 @@ var badConfigs = []struct{ name, stages, reason string }{
 	{"a restart with each start", `
   boot:
     - commands: ["systemctl start reboot.target"]
-`, "never well"},
+`, condition.ConfigStartsExhausted.New("count", 2).String()},
 	{"a file where nothing can be written", `
   boot:
     - files: [{path: /usr/bin/tool, permissions: 0755, content: x}]
@@ -47,7 +49,7 @@ var badConfigs = []struct{ name, stages, reason string }{
 	{"an agent that is not started", `
   initramfs.after:
     - commands: ["ln -sf /dev/null /etc/systemd/system/muster.service"]
-`, "the agent does not answer"},
+`, condition.AgentUnresponsive.New().String()},
 }
 
 // A site of two machines gets one wrong configuration after another. Each time one machine restarts into it, and is back and

@@ -32,23 +32,29 @@ func (o Plan) RunsStages() bool { return o.Restart == config.RestartMachine || o
 
 // Planner tells what comes of a text on this machine, which has more sources than the file that is replaced.
 type Planner struct {
+	Node
+
 	Store *Store
 	// Current is what the agent has read when it started.
 	Current *config.Config
-	// Load reads this machine's configuration with other texts in the place of files.
-	Load func(ctx context.Context, overlay map[string][]byte) (*config.Config, error)
-	// Verify returns why this machine does not take a text with that signature, nil if it does.
-	Verify func(Document) error
-	// Preflight returns what of a configuration cannot work on this machine, "" if nothing.
-	Preflight func(ctx context.Context, c *config.Config, master bool) string
-	// MatchesPolicy tells whether the policy of the site says what a configuration does.
-	MatchesPolicy func(*config.Config) bool
 	// Dir is where the file has to be that is replaced: it is there from the first stage of a boot on, and outlives it.
 	Dir string
 	// HostOS says that this machine has its own operating system, which runs no stages while it boots.
 	HostOS bool
 
 	last atomic.Pointer[cachedDocument]
+}
+
+// Node loads and checks configurations on this machine.
+type Node interface {
+	// Load reads the machine's configuration, with the texts in overlay in place of the files with these paths.
+	Load(ctx context.Context, overlay map[string][]byte) (*config.Config, error)
+	// Verify returns an error if the machine does not accept the document's signature.
+	Verify(Document) error
+	// Preflight returns an error if the configuration cannot work on this machine.
+	Preflight(ctx context.Context, c *config.Config, master bool) error
+	// MatchesPolicy reports whether the configuration agrees with the site's policy.
+	MatchesPolicy(*config.Config) bool
 }
 
 // cachedDocument is the last result of [Document.Effective], which parses YAML. The agent calls SiteConfig after every change in the site.
@@ -136,10 +142,7 @@ func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Pla
 		plan.Restart = max(plan.Restart, change.Restart)
 	}
 	plan.Reconciles = !p.HostOS && !after.Stages().StageEqual(p.Current.Stages(), "reconcile")
-	if reason := p.Preflight(ctx, after, master); reason != "" {
-		return plan, errors.New(reason)
-	}
-	return plan, nil
+	return plan, p.Preflight(ctx, after, master)
 }
 
 // isPrevious tells whether this machine had a text before the present one.
@@ -191,7 +194,7 @@ func Overlay(file string, text []byte, nodeOnly bool) (files map[string][]byte, 
 	kept := filepath.Join(filepath.Dir(file), MachineFile)
 	files = map[string][]byte{file: text}
 	has, err := os.ReadFile(kept)
-	if first := errors.Is(err, fs.ErrNotExist); first || err == nil && !nodeOnly {
+	if first := errors.Is(err, fs.ErrNotExist); first || (err == nil && !nodeOnly) {
 		var current []byte
 		if current, err = os.ReadFile(file); err == nil {
 			_, local, _, err = config.SplitLocal(file, current)

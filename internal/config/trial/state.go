@@ -109,7 +109,7 @@ func Digest(text []byte) string {
 // Current is the text that the file has now. One that a person wrote there is this machine's alone.
 func (s State) Current() Version {
 	text, err := os.ReadFile(s.File)
-	if s.File == "" || err == nil && Digest(text) == s.Version.Digest {
+	if s.File == "" || (err == nil && Digest(text) == s.Version.Digest) {
 		return s.Version
 	}
 	return Version{Digest: Digest(text), NodeOnly: true}

@@ -197,7 +197,7 @@ func (st *Store) isNewStart(by Starter) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	isNew := !counted || last.By == StartedByAgent && by == StartedByAgent
+	isNew := !counted || (last.By == StartedByAgent && by == StartedByAgent)
 	if !isNew {
 		up = last.At
 	}

@@ -15,7 +15,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/controllertest"
@@ -58,10 +57,6 @@ func newFixture(t *testing.T) *fixture {
 	storeNode := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"), func() (time.Duration, error) {
 		return time.Since(start) + time.Second, nil
 	})
-	load := func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
-		c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Overlay: instead})
-		return c, err
-	}
 	b.Controller = &Controller{
 		Store: storeNode, IsFirstK3sStart: func() bool { return false }, IsK3sDown: func() bool { return false }, ProbeDNS: func(context.Context) bool { return true },
 		ReachablePeers: func() []string { return []string{"b"} },
@@ -69,11 +64,8 @@ func newFixture(t *testing.T) *fixture {
 		Leases:         b,
 		RestartAgent:   func(context.Context) error { b.restarted++; return nil },
 		Event:          func(_, what, _ string) { b.events = append(b.events, what) }, Changed: func() {},
-		Log: slog.New(slog.DiscardHandler),
-		Reader: &trial.Planner{
-			Store: storeNode, Load: load, Verify: func(trial.Document) error { return nil },
-			Preflight: func(context.Context, *config.Config, bool) string { return "" },
-		},
+		Log:    slog.New(slog.DiscardHandler),
+		Reader: &trial.Planner{Node: controllertest.ConfigDir(dir), Store: storeNode},
 	}
 	b.site = &site.Snapshot{Self: "a", State: roles.State{Roles: map[roles.NodeID]roles.Role{
 		"a": roles.Worker, "b": roles.Master,

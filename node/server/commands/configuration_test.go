@@ -1,7 +1,6 @@
 package commands
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -78,14 +77,7 @@ func (s *configSite) newNode(installedSecret string) *configNode {
 		Ledger: fakeLedger{proposed: s.ledger}, Secrets: &member.Secrets{Env: controllertest.Env(s.ledger), Identity: key},
 		Watch: siteFunc(func() (*site.Snapshot, error) { return s.snapshot(n), nil }),
 		Agent: new(controllertest.Agent), ConfigStore: store,
-		ConfigReader: &trial.Planner{
-			Store: store, Verify: func(trial.Document) error { return nil },
-			Preflight: func(context.Context, *config.Config, bool) string { return "" },
-			Load: func(ctx context.Context, instead map[string][]byte) (*config.Config, error) {
-				c, _, err := config.Load(ctx, config.Sources{Dirs: []string{dir}, Overlay: instead})
-				return c, err
-			},
-		},
+		ConfigReader: &trial.Planner{Node: controllertest.ConfigDir(dir), Store: store},
 	}
 	s.restartAgent(n)
 	return n
@@ -256,15 +248,20 @@ func TestChangeConfiguration_IDOfNodeTextIsNoDigest(t *testing.T) {
 	require.NotEqual(t, first.ID, second.ID)
 }
 
+// digestVerifier accepts a document whose signature is its digest.
+type digestVerifier struct{ trial.Node }
+
+func (digestVerifier) Verify(doc trial.Document) error {
+	if doc.Signature != trial.Digest(doc.Text) {
+		return errors.New("wrong signature")
+	}
+	return nil
+}
+
 func TestChangeConfiguration_EachRoleVerifiesItsOwnSignature(t *testing.T) {
 	s := newConfigSite(t, "installed")
 	for _, n := range []*configNode{s.master, s.worker} {
-		n.ConfigReader.Verify = func(g trial.Document) error {
-			if g.Signature != trial.Digest(g.Text) {
-				return errors.New("wrong signature")
-			}
-			return nil
-		}
+		n.ConfigReader.Node = digestVerifier{n.ConfigReader.Node}
 	}
 	text := []byte(siteText("S3cret"))
 	request := api.ConfigurationRequest{Action: api.ConfigurationApply, Text: string(text), Signature: trial.Digest(text)}
