@@ -94,11 +94,10 @@ type RebootRequest struct {
 
 // RebootState is what `muster reboot -o json` shows.
 type RebootState struct {
-	// Requested is set while the machine is to restart in its turn. It is not where nobody
-	// minds: the caller restarts it.
+	// Requested is set if the node reboots under a lease. Otherwise it needs none, and the caller reboots it.
 	Requested bool `json:"asked"`
-	// Reason says what it waits for, or why nobody minds.
-	Reason string `json:"reason,omitempty"`
+	// Conditions are what the reboot waits for, or why it needs no lease.
+	Conditions condition.Reports `json:"conditions,omitempty"`
 }
 
 // RecoveryRequest asks for the recovery of a ledger that has lost its quorum for

@@ -95,3 +95,9 @@ func (v *statusView) reachablePeers() (all []string) {
 	}
 	return all
 }
+
+// ReachablePeers implements [configuration.Node].
+func (m *siteMember) ReachablePeers() []string { return m.agent.view.reachablePeers() }
+
+// ProbeDNS implements [configuration.Node].
+func (m *siteMember) ProbeDNS(ctx context.Context) bool { return m.agent.resolverMonitor.Probe(ctx) }

@@ -68,7 +68,7 @@ func (a *Agent) reportFacts(f *site.Facts) {
 		SharedSettings: k3s.SharedSettings(c.K3s.Args, c.K3s.EmbeddedRegistry), Stopped: !kubernetes.Running,
 		Failing: kubernetes.CrashLooping, Corrupt: kubernetes.Datastore.Corruption != nil, HasVolumes: k3s.HasVolumes(),
 	}
-	f.RestartRequest, _ = a.rebootRequests.Facts()
+	f.RestartRequest = a.restartStore.RebootRequest()
 	f.Rollout.Platform = "linux/" + runtime.GOARCH
 }
 
@@ -76,9 +76,9 @@ func staticRole(c *config.Config) roles.Role { return roles.Role(c.P2P.Role) }
 
 // reportFacts puts into this node's facts what it is in its site.
 func (m *siteMember) reportFacts(f *site.Facts) {
-	f.RestartRequest, f.CompletedFence = m.leases.Facts(f.Ready)
+	m.restart.ReportFacts(f)
 	if m.agent.bootAssessor != nil {
-		m.rollout.ReportFacts(f)
+		m.osUpgrade.ReportFacts(f)
 	} else { // a rollout leaves this machine alone, and no worker may run a newer K3s than a master
 		f.Rollout.K3sMinor = release.Minor(f.Kubernetes.Version)
 	}

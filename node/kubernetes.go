@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -23,11 +22,11 @@ func (m *siteMember) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 	if epoch := s.State.Epoch; epoch != nil && epoch.Init == s.Self && s.State.CAHash() == "" {
 		return checks.TimeSyncWaitReason(time.Since(m.startedAt))
 	}
-	return untypedCondition(cmp.Or(m.rollout.K3sBlockedReason(s), m.configuration.K3sBlockedReason(s)))
+	return condition.First(m.osUpgrade.K3sBlockedReason(s), m.configuration.K3sBlockedReason(s))
 }
 
-// isFirstK3sStart tells whether Kubernetes has never run on this node, and is to.
-func (m *siteMember) isFirstK3sStart() bool {
+// IsFirstK3sStart implements [configuration.Node].
+func (m *siteMember) IsFirstK3sStart() bool {
 	marker, err := kubernetes.ReadDataMarker(m.agent.path(kubernetes.DataMarkerFile))
 	_, state, _ := m.watch.Decisions()
 	return err == nil && marker.Epoch == 0 && state.Policy.Kubernetes && !m.agent.distro.State().Running
@@ -36,8 +35,8 @@ func (m *siteMember) isFirstK3sStart() bool {
 // k3sDownThreshold is longer than K3s takes to serve after a start.
 const k3sDownThreshold = 3 * time.Minute
 
-// isK3sDown tells whether Kubernetes should have served on this master for long.
-func (m *siteMember) isK3sDown() bool {
+// IsK3sDown implements [configuration.Node].
+func (m *siteMember) IsK3sDown() bool {
 	_, state, _ := m.watch.Decisions()
 	now := m.agent.distro.State()
 	return state.Policy.Kubernetes && state.Roles[m.self()].IsMaster() && !now.Serving &&

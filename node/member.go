@@ -47,11 +47,11 @@ type siteMember struct {
 	// Those that others ask.
 	coordinator   *coordinator.Controller
 	secrets       *member.Secrets
-	leases        *restart.LeaseClient
+	restart       *restart.Controller
 	k3s           *kubernetes.Controller
 	drainer       *kubernetes.NodeDrainer
-	reboot        *restart.RebootController
-	rollout       *osupgrade.Controller
+	k3sRestarter  *kubernetes.Restarter
+	osUpgrade     *osupgrade.Controller
 	configuration *configuration.Controller
 	startupGate   *kubernetes.StartupGate
 	generation    *recovery.Follower

@@ -6,20 +6,25 @@ import (
 	"fmt"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/server/commands"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
 
-// rebootHandler answers people who want this machine to restart.
+// RunRestartHook implements [restart.Host].
+func (m machine) RunRestartHook(ctx context.Context) error { return m.agent.stages.beforeRestart(ctx) }
+
+// rebootHandler serves `muster reboot`.
 type rebootHandler struct {
-	state    *siteState
-	requests *restart.RequestStore
-	phases   *phaseTracker
+	state   *siteState
+	store   *restart.Store
+	changed *notify.Notifier
 }
 
-// handle notes that this node is to restart when its site can spare it, or takes that back.
+// handle requests a lease to reboot this node, or cancels that request.
 func (h rebootHandler) handle(ctx context.Context, req api.RebootRequest) (resp api.RebootState, err error) {
 	m, err := h.state.asMember()
 	if err != nil && !req.Cancel && !errors.Is(err, commands.ErrNoSite) {
@@ -27,13 +32,14 @@ func (h rebootHandler) handle(ctx context.Context, req api.RebootRequest) (resp 
 	}
 	switch {
 	case req.Cancel:
-		err = h.requests.Cancel()
+		err = h.store.CancelReboot()
+		h.changed.Notify()
 	case m == nil || !m.isFounded() || roles.IsRemoved(m.ledger.View(), m.self()):
-		return api.RebootState{Reason: "this machine belongs to no site"}, nil
+		return api.RebootState{Conditions: condition.RebootNeedsNoLease.New().List().Explain(nil)}, nil
 	default:
 		var snapshot *site.Snapshot
 		if snapshot, err = m.watch.Snapshot(); err == nil {
-			resp, err = m.reboot.Request(ctx, snapshot, req.Force, h.phases.get().Phase == api.PhaseRunning)
+			resp, err = m.restart.RequestReboot(ctx, snapshot, req.Force)
 		}
 	}
 	if errors.Is(err, restart.ErrRestarting) {

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -62,7 +62,7 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 			slowReboot(t, a, all)
 		}
 		require.Empty(t, restarts)
-		require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.RequestFile)),
+		require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.StateFile)),
 			"the run directory ends with the boot")
 		a.start()
 	}
@@ -83,14 +83,14 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 
 // slowReboot is a machine that takes its time, while the others wait for it.
 func slowReboot(t *testing.T, a *testAgent, all []*testAgent) {
-	waiting := fmt.Sprintf("this node restarts in its turn: %[1]s restarts and is not back; if it never will be, `muster node remove %[1]s --yes` lets the others go on", a.enrolRequest.Hostname)
 	for _, other := range all {
 		if other == a {
 			continue
 		}
 		other.waitUntil("it waits for who is away", func() bool {
 			now, _ := other.member.Load().watch.Snapshot()
-			return slices.Contains(other.waitingFor(), waiting) &&
+			waiting, _ := other.conditions().Find(condition.WaitingForOfflineNode)
+			return waiting.Args["node"] == a.identity.ID().String() &&
 				now.Health(time.Now())[site.NodeID(a.identity.ID())].DeadFor > 5*time.Second
 		})
 	}
@@ -103,7 +103,7 @@ func TestAMachineWithoutASiteAsksNobody(t *testing.T) {
 	resp, err := api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
 	require.False(t, resp.Requested)
-	require.NoFileExists(t, filepath.Join(a.opts.RunDir, restart.RequestFile))
+	require.NoFileExists(t, filepath.Join(a.opts.RunDir, restart.StateFile))
 }
 
 func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
@@ -120,7 +120,7 @@ func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
 	var exit *api.ExitError
 	require.ErrorAs(t, err, &exit)
 	require.Equal(t, api.ExitRefused, exit.Code)
-	a.waitUntil("it says so", func() bool { return slices.Contains(a.waitingFor(), "this machine restarts now") })
+	a.waitUntil("it says so", func() bool { return a.has(condition.Rebooting) })
 }
 
 // What is ill after a restart counts as away already, and must not wait for itself.
@@ -137,12 +137,12 @@ func TestANodeThatIsBackAndNotWellRestartsWithoutATurn(t *testing.T) {
 	require.True(t, resp.Requested)
 	<-rebooted
 	a.stop()
-	require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.RequestFile)))
+	require.NoError(t, os.Remove(filepath.Join(a.opts.RunDir, restart.StateFile)))
 
 	a.start()
 	a.waitUntil("running", running)
 	resp, err = api.Call(t.Context(), a.client(), api.Reboot, api.RebootRequest{})
 	require.NoError(t, err)
 	require.False(t, resp.Requested)
-	require.Contains(t, resp.Reason, "not well yet")
+	require.True(t, resp.Conditions.Has(condition.RestartRecovering))
 }

@@ -122,7 +122,7 @@ func TestThePageWorksWithoutJavaScript(t *testing.T) {
 		{`nav a[href="machines"]`, "kiosk-6"},
 		{`a[href="machines/kiosk-5"]`, "What happened"},
 		{`a[href^="do/restart"]`, "Its pods move to other machines first"},
-		{`button.first`, "kiosk-5 restarts in its turn"},
+		{`button.first`, "The reboot of kiosk-5 is queued"},
 		{`footer a`, "What happened"},
 		{`nav a[href="image"]`, "2 of 6 machines run it"},
 		{`form[action="do/pause"] button`, "No machine begins any more"},

@@ -45,7 +45,7 @@ A machine that belongs to no site restarts now. ` + "`systemctl reboot`" + ` ask
 			return err
 		}
 		if site != "" && !state.Requested && !req.Cancel {
-			return fmt.Errorf("%s: `systemctl reboot` on the machine restarts it", state.Reason)
+			return fmt.Errorf("run `systemctl reboot` on the node: %s", state.Conditions.Paragraph())
 		}
 		err = cmdutil.Print(c, *asJSON, state, func(w io.Writer, s api.RebootState) error {
 			_, err := fmt.Fprintln(w, cmdutil.DescribeReboot(s, req.Cancel))

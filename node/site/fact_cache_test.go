@@ -25,11 +25,13 @@ func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
 		{"a node is heard", func() { receive(Facts{Hostname: "b"}) }, true},
 		{"nothing happens", func() {}, false},
 		{"it stages an image", func() { receive(Facts{Hostname: "b", Rollout: staging}) }, false},
-		{"it has a problem", func() { receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}}) }, true},
+		{"it has a problem", func() {
+			receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: condition.Condition{Code: condition.DiskFull}}})
+		}, true},
 		{"a controller sees a change that is taken back at once", func() {
 			receive(Facts{Hostname: "b"})
 			cache.Get(other.id.ID())
-			receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: "disk full"}})
+			receive(Facts{Hostname: "b", Rollout: RolloutFacts{Problem: condition.Condition{Code: condition.DiskFull}}})
 		}, true},
 		{"this node stages an image", func() { require.NoError(t, cache.Publish(Facts{Rollout: staging})) }, false},
 		{"this node has a problem", func() { require.NoError(t, cache.Publish(Facts{Condition: condition.DiskFull.New("error", "ENOSPC")})) }, true},

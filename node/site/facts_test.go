@@ -48,9 +48,9 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 		Hostname: strings.Repeat("n", 63), Policy: roles.DefaultPolicy(), Image: digest,
 		Condition:     condition.DiskFull.New("error", problem),
 		Passive:       SlotFacts{Image: digest, Version: "v1.2.2", Good: true},
-		Configuration: ConfigurationFacts{ID: "12-aaaaaaaaaaaa", Rejected: "13-aaaaaaaaaaaa", RejectReason: problem},
+		Configuration: ConfigurationFacts{ID: "12-aaaaaaaaaaaa", Rejected: "13-aaaaaaaaaaaa", RejectReason: condition.ConfigRejected.New("error", problem)},
 		Rollout: RolloutFacts{
-			Staged: digest, Rejected: digest, Cached: digest, Problem: problem,
+			Staged: digest, Rejected: digest, Cached: digest, Problem: condition.UpgradeNotArmed.New("error", problem),
 			RollbackReason: condition.ComponentStartFailed.New("error", problem),
 			Next:           NextImage{Digest: digest, Source: "oci:registry.example.com/edge/box:v1.2.4"},
 		},
@@ -76,7 +76,7 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, read.LANs, maxLANs)
 	require.Equal(t, f.Rollout.Next, read.Rollout.Next)
-	require.Contains(t, read.Rollout.Problem, "pull")
+	require.Contains(t, read.Rollout.Problem.Args["error"], "pull")
 }
 
 func TestFactsOfANewerVersionAreRead(t *testing.T) {

@@ -128,7 +128,7 @@ func isDisruptive(d rollout.Decision) bool {
 
 // machine is what a member says of itself. It names its labels itself, too.
 func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
-	problem := condition.First(condition.FromText(f.Rollout.Problem)...)
+	problem := f.Rollout.Problem
 	m := &rollout.Machine{
 		ID: string(id), Name: cmp.Or(s.State.Names[id], f.Hostname, string(id)), Master: s.State.Roles[id].IsMaster(),
 		Model: f.Rollout.Model, Platform: f.Rollout.Platform, Request: f.RestartRequest, CompletedFence: f.CompletedFence,

@@ -49,13 +49,13 @@ func Print[T any](c *cobra.Command, asJSON bool, v T, text func(io.Writer, T) er
 func DescribeReboot(s api.RebootState, cancel bool) string {
 	switch {
 	case cancel:
-		return "this machine is not to restart"
+		return "The reboot is cancelled."
 	case !s.Requested:
-		return s.Reason + "; restarting"
-	case s.Reason != "":
-		return "this machine restarts in its turn: " + s.Reason
+		return s.Conditions.Paragraph() + " Rebooting now."
+	case len(s.Conditions) > 0:
+		return "The reboot is queued. " + s.Conditions.Paragraph()
 	}
-	return "this machine restarts in its turn, which is next"
+	return "The reboot is queued, and the node is next."
 }
 
 // AddNoBrowserFlag adds the flag --no-browser.

@@ -35,11 +35,11 @@ func reboot(ctx context.Context, s *Server, a actionRequest) (string, error) {
 	case err != nil:
 		return "", err
 	case a.isCancel():
-		return name + " is not to restart", nil
+		return "The reboot of " + name + " is cancelled", nil
 	case !resp.Requested:
-		return fmt.Sprintf("%s does not restart by the site: %s; `systemctl reboot` there does it", name, resp.Reason), nil
+		return fmt.Sprintf("%s Run `systemctl reboot` on %s", resp.Conditions.Paragraph(), name), nil
 	}
-	return fmt.Sprintf("%s restarts in its turn: %s", name, cmp.Or(resp.Reason, "it is next")), nil
+	return fmt.Sprintf("The reboot of %s is queued. %s", name, cmp.Or(resp.Conditions.Paragraph(), "It is next.")), nil
 }
 
 // previewMemberChange shows the site's own plan for a change of members, or how far one has come.

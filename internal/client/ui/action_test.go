@@ -23,10 +23,10 @@ func TestWhatIsAskedForReachesWhoDecides(t *testing.T) {
 	})
 	b, wall := open(t, site.Start(t)), site.Users[2].ID
 	for _, c := range []struct{ path, back, asked, said string }{
-		{"restart?machine=kiosk-5", "machines/kiosk-5", `kiosk-5 /v1/reboot {}`, "kiosk-5 restarts in its turn: it is next."},
+		{"restart?machine=kiosk-5", "machines/kiosk-5", `kiosk-5 /v1/reboot {}`, "The reboot of kiosk-5 is queued. It is next."},
 		{
 			"restart?machine=kiosk-5&cancel=yes", "machines/kiosk-5", `kiosk-5 /v1/reboot {"cancel":true}`,
-			"kiosk-5 is not to restart.",
+			"The reboot of kiosk-5 is cancelled.",
 		},
 		{"replace?machine=kiosk-2", "machines/kiosk-2", `kiosk-3 /v1/change {"do":"replace","node":"12D`, "replace kiosk-2"},
 		{"remove?machine=kiosk-2", "machines", `kiosk-3 /v1/change {"do":"remove"`, "remove kiosk-2"},

@@ -22,8 +22,6 @@ type State struct {
 	File string `json:"file,omitempty"`
 	// Version is what the file has, as far as nobody changed it by hand.
 	Version Version `json:"text,omitzero"`
-	// Fence is that of the last turn in which the machine did what the turn was for.
-	Fence uint64 `json:"fence,omitempty"`
 	// Previous is the text before the present one, for a person who wants it back.
 	Previous []byte `json:"former,omitempty"`
 	Trial    *Trial `json:"trial,omitempty"`
@@ -76,8 +74,6 @@ func (t *Trial) IsRollingBack() bool { return !t.RollbackReason.IsZero() }
 
 // Options says how a configuration is tried.
 type Options struct {
-	// Fence is that of the turn in which it is tried, 0 for none.
-	Fence uint64 `json:"fence,omitempty"`
 	// Reboot says that the whole machine restarts for it, and not its agent alone.
 	Reboot bool `json:"machine,omitempty"`
 	// Reconciles says that its stage reconcile differs. No start runs that stage, and a timer has it every hour.

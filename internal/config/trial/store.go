@@ -229,16 +229,8 @@ func (st *Store) Commit() error {
 		return err
 	}
 	s.Version, s.Previous = s.Trial.Version, s.Trial.Previous
-	s.endTrial()
-	return errors.Join(st.write(s, "good"), st.removeBackups(), st.removeMarker(startFile))
-}
-
-// endTrial ends the trial. What it was for is done, also by going back.
-func (s *State) endTrial() {
-	if s.Trial.Fence > 0 {
-		s.Fence = s.Trial.Fence
-	}
 	s.Trial = nil
+	return errors.Join(st.write(s, "good"), st.removeBackups(), st.removeMarker(startFile))
 }
 
 // Rollback has the machine go back to the text before. It returns the trial from which it does, nil if there is none: whatever
@@ -301,18 +293,13 @@ func (st *Store) Restore() error {
 	st.stepDone("restored")
 	s.Rejected = &Rejection{Version: t.Version, Reason: t.RollbackReason}
 	s.Version = t.PreviousVersion
-	s.endTrial()
+	s.Trial = nil
 	return errors.Join(failed, st.write(s, "refused"), st.removeBackups(), st.removeMarker(startFile))
 }
 
 // Reject notes a configuration that the machine does not try at all.
 func (st *Store) Reject(version Version, reason condition.Condition) error {
 	return st.update(func(s *State) { s.Rejected = &Rejection{Version: version, Reason: reason} })
-}
-
-// MarkCompleted notes that a turn needs nothing more of this machine.
-func (st *Store) MarkCompleted(fence uint64) error {
-	return st.update(func(s *State) { s.Fence = fence })
 }
 
 // FollowSite has the machine take its site's revisions again, whatever text a person gave it.
@@ -342,12 +329,6 @@ func (st *Store) update(do func(*State)) error {
 func (st *Store) OnTrial() bool {
 	s := st.last.Load()
 	return s != nil && s.Trial != nil
-}
-
-// HasCompleted tells in the same way whether this machine has done what a turn was for.
-func (st *Store) HasCompleted(fence uint64) bool {
-	s := st.last.Load()
-	return s != nil && s.Trial == nil && s.Fence == fence
 }
 
 // maxStartDuration is what a start takes at most: one that took longer has waited for other machines, or for a person.

@@ -114,7 +114,7 @@ func (f *fixture) state() State {
 }
 
 func (f *fixture) begin(text string, machine bool) error {
-	next := Options{Reboot: machine, Reconciles: f.reconciles, Fence: 7}
+	next := Options{Reboot: machine, Reconciles: f.reconciles}
 	if err := f.store.Prepare(next.RunsStages()); err != nil {
 		return err
 	}
@@ -139,7 +139,6 @@ func TestAMachineGoesBackFromAConfigurationThatNobodyCallsGood(t *testing.T) {
 			require.Nil(t, s.Trial)
 			require.Equal(t, "bad", s.Rejected.Version.Revision)
 			require.Equal(t, condition.ConfigStartsExhausted.New("count", 2), s.Rejected.Reason)
-			require.EqualValues(t, 7, s.Fence)
 			require.NoDirExists(t, f.store.path(backupDir))
 		})
 	}

@@ -58,9 +58,9 @@ func TestConfiguration_MasterKeepsFileThatDiffersOnlyInMasterSettings(t *testing
 func TestConfiguration_NewMasterWaitsForItsSettingsWithoutTimeLimit(t *testing.T) {
 	for role, wantBlocked := range map[roles.Role]bool{roles.Worker: false, roles.MasterHA: true} {
 		b := installedWith(t, role, "outdated")
-		b.IsFirstK3sStart, b.Sequence.JoinedAt = func() bool { return true }, time.Now().Add(-2*initialConfigTimeout)
+		b.firstStart, b.JoinedAt = true, time.Now().Add(-2*initialConfigTimeout)
 		b.decide(1, newText)
 		b.site.Configuration.LastGood = "a"
-		require.Equal(t, wantBlocked, b.K3sBlockedReason(b.site) != "", role)
+		require.Equal(t, wantBlocked, !b.K3sBlockedReason(b.site).IsZero(), role)
 	}
 }

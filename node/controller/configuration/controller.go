@@ -6,8 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
+	"reflect"
 	"sync"
 	"time"
 
@@ -15,139 +15,228 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Controller has this machine take the configuration that its site was given, or the one that a person gave it alone.
-// Nobody tells it: it compares what it has with what was decided, and so does a machine that was off. What it took is
-// judged by [assessment.ConfigAssessor], after whatever reads it has started anew.
+// Controller compares the machine's configuration with the one that it should have, so a machine that was off catches
+// up by itself. It applies a change that needs no restart, and is the [restart.Kind] for all others. After the restart,
+// [assessment.ConfigAssessor] assesses the change.
 type Controller struct {
-	Store  *trial.Store
-	Reader *trial.Planner
-	// Open returns the text of a slot for this machine's role, the zero value while that is not sealed to it.
-	Open func(s *site.Snapshot, slot string) (trial.Document, error)
-	// IsFirstK3sStart tells that Kubernetes never ran here: nobody misses this machine, and it needs no turn.
-	IsFirstK3sStart func() bool
-	// IsK3sDown tells that K3s on this master has not served for minutes. Then nobody misses it, and masters that lack a
-	// correction would wait for each other for ever.
-	IsK3sDown func() bool
-	// ReachablePeers are the members that have a path to this machine now.
-	ReachablePeers func() []string
-	// ProbeDNS tells whether this machine's resolver answers.
-	ProbeDNS func(context.Context) bool
-	Leases   leases
-	Sequence restart.Sequence
-	// RestartAgent ends this process, and has another one begin.
-	RestartAgent func(context.Context) error
-	Event        func(kind, configID, reason string)
-	Changed      func()
-	Log          *slog.Logger
+	controller.Env
 
-	// Only Run touches the fields below.
-	comparedKey string // what the last comparison was about, and what came of it
-	outcome     trial.Plan
-	compareErr  error
-	restartedAt time.Time // when this process began a trial, and told somebody to restart
+	Store   *trial.Store
+	Reader  *trial.Planner
+	Secrets Secrets
+	Node    Node
+	// JoinedAt is when this agent joined the site, or returned to it.
+	JoinedAt time.Time
+
+	busy     sync.Mutex // serialises Reconcile, Prepare and Apply, and guards the fields up to mu
+	planKey  string     // identifies the input of plan and planErr
+	plan     trial.Plan
+	planErr  error
+	prepared string // the ID of the candidate for which the store holds backups
 	// installed is the file of a machine that never took a configuration. Its Name takes a YAML parse.
 	installed trial.Version
 
-	mu      sync.Mutex
+	mu     sync.Mutex
+	status status
+}
+
+// Secrets opens the site's configurations; *member.Secrets implements it.
+type Secrets interface {
+	// Configuration returns the text in a slot, or the zero value while it is not sealed to this node.
+	Configuration(view decisions.View, slot string, isMaster bool) (trial.Document, error)
+}
+
+// Node is what the controller needs to know about the rest of the node.
+type Node interface {
+	// IsFirstK3sStart reports whether K3s has yet to run here. The site does not depend on such a node.
+	IsFirstK3sStart() bool
+	// IsK3sDown reports whether K3s on this master has not served for minutes. Masters that all need a correction
+	// would wait for each other forever.
+	IsK3sDown() bool
+	// ReachablePeers returns the IDs of the members that have a path to this node.
+	ReachablePeers() []string
+	// ProbeDNS reports whether this machine's resolver answers.
+	ProbeDNS(context.Context) bool
+}
+
+// status is the result of the last evaluation.
+type status struct {
 	facts   site.ConfigurationFacts
-	request rollout.RestartRequest
+	request restart.Request
+	settled bool // no configuration is on trial
 }
 
-// leases requests and starts this node's restart lease. *restart.Leases implements it.
-type leases interface {
-	WaitReason(s *site.Snapshot) string
-	Begin(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (begun bool, err error)
-	IsK3sRequested() bool
-}
-
-// candidate is a configuration that this machine is to take.
+// candidate is a configuration that this machine should apply.
 type candidate struct {
 	trial.Document
 	text trial.Version
-	name string // for people
+	name string // for events
+	plan trial.Plan
 }
 
-// Run takes the next step towards the configuration that this machine is to have.
-func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "configuration", Scope: controller.Member, Period: 10 * time.Second,
+		Description: "Applies a new configuration, or requests the restart that it needs.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	want, err := c.evaluate(ctx, s)
+	if want == nil {
+		return nil, err
+	}
+	return condition.ConfigPending.New("id", want.text.ID(), "scope", want.plan.Restart).List(), nil
+}
+
+// evaluate updates the status, and returns the configuration that waits for a restart, if there is one. It applies or
+// rejects any other.
+func (c *Controller) evaluate(ctx context.Context, s *site.Snapshot) (*candidate, error) {
 	state, err := c.Store.Read()
 	if err != nil {
 		return nil, err
 	}
-	if t := state.Trial; t != nil {
-		c.setStatus(site.ConfigurationFacts{ID: t.Version.ID(), Pending: t.Version.ID()}, rollout.RestartRequest{})
-		if c.Store.Started() && t.Reboot { // its pods come back: what it is judged by may be one of them
-			return nil, c.Sequence.Abort(ctx, s)
-		}
-		return c.ensureRestarted(ctx, t)
+	if state.Trial != nil {
+		c.setStatus(c.trialStatus(state.Trial.Version))
+		return nil, nil
 	}
 	c.recordStartupTime(ctx, s)
-	lease := s.OwnLease(rollout.KindConfiguration)
 	current := state.Current()
 	if state.File == "" {
 		if current, err = c.initialText(s); err != nil {
 			return nil, err
 		}
 	}
-	facts := site.ConfigurationFacts{ID: current.ID(), Local: current.NodeOnly}
+	next := status{settled: true, facts: site.ConfigurationFacts{ID: current.ID(), Local: current.NodeOnly}}
 	if r := state.Rejected; r != nil {
-		facts.Rejected, facts.RejectReason = r.Version.ID(), r.Reason.String()
+		next.facts.Rejected, next.facts.RejectReason = r.Version.ID(), r.Reason
 	}
+	defer func() { c.setStatus(next) }()
+
 	want, ok, err := c.nextCandidate(s, state, current)
 	if err != nil || !ok {
-		c.setStatus(facts, rollout.RestartRequest{})
-		if lease.Started && state.Fence != lease.Fence { // somebody has changed their mind since it began
-			err = errors.Join(err, c.Store.MarkCompleted(lease.Fence))
-		}
 		return nil, err
 	}
-	outcome, err := c.compare(ctx, s, want)
-	if ctx.Err() != nil {
+	want.plan, err = c.compare(ctx, s, want)
+	switch {
+	case ctx.Err() != nil:
 		return nil, ctx.Err()
+	case err != nil:
+		return nil, c.reject(want, err)
+	case want.plan.Restart == config.RestartNone:
+		return nil, c.applyLive(want)
 	}
-	if err != nil {
-		c.Event("configuration", "this machine does not take "+want.name, err.Error())
-		return nil, errors.Join(c.Store.Reject(want.text, condition.Untyped.New("text", sanitize.Line(err.Error()))), c.clearLocalRequest(want))
-	}
-	facts.RestartScope = outcome.Restart.String()
-	if outcome.Restart == config.RestartNone {
-		return nil, c.applyLive(want, outcome)
-	}
-	if c.IsFirstK3sStart() || outcome.Restart <= config.RestartK3s && c.IsK3sDown() {
-		err := c.Store.Prepare(outcome.RunsStages())
-		if err == nil {
-			err = c.beginTrial(ctx, s, want, outcome, 0)
-		}
-		return nil, err
-	}
-	c.setStatus(facts, rollout.RestartRequest{Subject: rollout.Configuration(want.text.ID())})
-	return c.applyUnderLease(ctx, s, want, outcome, lease)
+	next.facts.RestartScope = want.plan.Restart.String()
+	next.request.Subject = rollout.Configuration(want.text.ID())
+	next.request.Reboots = want.plan.Restart == config.RestartMachine
+	mayCorrectK3s := want.plan.Restart <= config.RestartK3s && c.Node.IsK3sDown()
+	next.request.Unleased = c.Node.IsFirstK3sStart() || mayCorrectK3s
+	return &want, nil
 }
 
-// initialConfigTimeout is for how long a newcomer waits for the configuration of its site, which has to be sealed to it.
+// trialStatus returns the status during a trial. A trial that has begun needs no further lease for its restart.
+func (c *Controller) trialStatus(version trial.Version) status {
+	next := status{facts: site.ConfigurationFacts{ID: version.ID(), Pending: version.ID()}}
+	if c.pendingRestart() != restart.ScopeNone {
+		next.request.Subject, next.request.Unleased = rollout.Configuration(version.ID()), true
+	}
+	return next
+}
+
+// pendingRestart returns what has yet to restart for the configuration on trial, or for its rollback.
+func (c *Controller) pendingRestart() restart.Scope {
+	switch {
+	case !c.Store.OnTrial() || c.Store.Started():
+		return restart.ScopeNone
+	case c.Store.RestartPending():
+		return restart.ScopeMachine
+	}
+	return restart.ScopeAgent
+}
+
+// Request implements [restart.Kind].
+func (c *Controller) Request() restart.Request { return c.currentStatus().request }
+
+// Done implements [restart.Kind].
+func (c *Controller) Done() bool { return c.currentStatus().settled }
+
+// Prepare implements [restart.Kind]. It does what needs disk space, so that other nodes do not wait for a full disk.
+func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, _ rollout.Lease) (condition.Condition, error) {
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	want, err := c.evaluate(ctx, s)
+	if want == nil { // the request is gone, so the lease will not be started
+		return condition.Condition{}, err
+	}
+	return condition.Condition{}, c.prepare(want)
+}
+
+// prepare makes the backups for a trial.
+func (c *Controller) prepare(want *candidate) error {
+	c.prepared = ""
+	if err := c.Store.Prepare(want.plan.RunsStages()); err != nil {
+		return err
+	}
+	c.prepared = want.text.ID()
+	return nil
+}
+
+// Apply implements [restart.Kind]. It begins the trial, unless the configuration has been superseded.
+func (c *Controller) Apply(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (restart.Scope, error) {
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	want, err := c.evaluate(ctx, s)
+	if want == nil {
+		return c.pendingRestart(), err
+	}
+	request := c.Request()
+	if !request.Unleased && request.Subject != lease.Subject {
+		return restart.ScopeNone, nil
+	}
+	if lease.Fence == 0 || c.prepared != want.text.ID() { // Prepare has not run in this process
+		if err := c.prepare(want); err != nil {
+			return restart.ScopeNone, err
+		}
+	}
+	c.prepared = ""
+	if err := c.beginTrial(ctx, s, *want); err != nil {
+		return restart.ScopeNone, err
+	}
+	c.setStatus(c.trialStatus(want.text))
+	return c.pendingRestart(), c.clearLocalRequest(*want)
+}
+
+// initialConfigTimeout is how long a new node waits for the site's configuration to be sealed to it.
 const initialConfigTimeout = time.Minute
 
-// K3sBlockedReason says why K3s does not start on this machine yet, "" if it may: a newcomer with a configuration of last year takes
-// the present one first. One that cannot have it goes on.
-func (c *Controller) K3sBlockedReason(s *site.Snapshot) string {
+// K3sBlockedReason returns why K3s must not start yet: a new node applies the site's configuration first. If it cannot
+// get that, it continues with its own.
+func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 	revision := s.Configuration.Slots[s.Configuration.LastGood]
-	if revision.Number == 0 || !c.IsFirstK3sStart() {
-		return ""
+	if revision.Number == 0 || !c.Node.IsFirstK3sStart() {
+		return condition.Condition{}
 	}
-	if time.Since(c.Sequence.JoinedAt) >= initialConfigTimeout && !c.awaitsMasterSettings(s) {
-		return ""
+	if time.Since(c.JoinedAt) >= initialConfigTimeout && !c.awaitsMasterSettings(s) {
+		return condition.Condition{}
 	}
 	state, err := c.Store.Read()
 	if err != nil || state.Trial != nil || isDone(revision, state, state.Current()) {
-		return ""
+		return condition.Condition{}
 	}
-	return fmt.Sprintf("K3s does not start on this node yet: it takes configuration %d of its site first", revision.Number)
+	return condition.K3sAwaitsConfig.New("revision", revision.Number)
 }
 
 // awaitsMasterSettings reports whether a newcomer waits without a time limit. A K3s server must not start without the
@@ -158,37 +247,6 @@ func (c *Controller) awaitsMasterSettings(s *site.Snapshot) bool {
 	}
 	_, _, err := c.Reader.SiteConfig() // without a file to replace it can take no configuration
 	return err == nil
-}
-
-// applyUnderLease takes the configuration once the site can spare what restarts for it.
-func (c *Controller) applyUnderLease(
-	ctx context.Context, s *site.Snapshot, want candidate, outcome trial.Plan, lease rollout.Lease,
-) ([]string, error) {
-	prefix := "this node takes " + want.name
-	done := lease.Started && c.Store.HasCompleted(lease.Fence) // the coordinator ends it in a moment, and somebody else may go then
-	if lease.Started && !done {
-		return nil, c.beginTrial(ctx, s, want, outcome, lease.Fence)
-	}
-	if done || lease.Subject.ID != want.text.ID() || c.Leases.IsK3sRequested() {
-		c.Sequence.Reset() // an earlier turn may have been taken back
-		return []string{prefix + " in its turn: " + cmp.Or(c.Leases.WaitReason(s), "the coordinator has to say that it may")}, nil
-	}
-	if s.State.IsReplacingMaster() { // it was decided at the same time as this node's turn
-		return []string{prefix + " once the replacement of another master is done"}, nil
-	}
-	if outcome.Restart == config.RestartMachine {
-		if wait := c.Sequence.Prepare(ctx, s); wait != "" {
-			return []string{prefix + ": " + wait}, nil
-		}
-	}
-	if err := c.Store.Prepare(outcome.RunsStages()); err != nil {
-		return nil, err // the disk may be full, and the others need not wait for that
-	}
-	begun, err := c.Leases.Begin(ctx, s, lease)
-	if !begun {
-		return nil, err
-	}
-	return nil, c.beginTrial(ctx, s, want, outcome, lease.Fence)
 }
 
 // initialText returns what a machine has that never took a configuration. One whose file is another than that of the others, when
@@ -207,7 +265,7 @@ func (c *Controller) initialText(s *site.Snapshot) (trial.Version, error) {
 	}
 	current := c.installed
 	former := s.Configuration.InitialDigest
-	if former != "" && !c.IsFirstK3sStart() && (former != current.Name || c.hasOwnMasterSettings(s, text)) {
+	if former != "" && !c.Node.IsFirstK3sStart() && (former != current.Name || c.hasOwnMasterSettings(s, text)) {
 		current = trial.Version{Digest: current.Digest, NodeOnly: true}
 		present, err := os.ReadFile(file)
 		if err == nil {
@@ -227,7 +285,7 @@ func (c *Controller) hasOwnMasterSettings(s *site.Snapshot, text []byte) bool {
 	}
 	for slot, revision := range s.Configuration.Slots {
 		if revision.Number == 1 {
-			installed, err := c.Open(s, slot)
+			installed, err := c.Secrets.Configuration(s.View, slot, true)
 			isFull := err == nil && installed.Text != nil && !config.IsWorkerPart(installed.Text)
 			return isFull && !bytes.Equal(installed.Text, text)
 		}
@@ -243,24 +301,25 @@ func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current 
 	}
 	if has {
 		text := trial.Version{Digest: trial.Digest(local.Text), NodeOnly: true, Name: local.Name}
-		return candidate{local, text, "the configuration that it was given alone"}, true, nil
+		return candidate{Document: local, text: text, name: "its node-only configuration"}, true, nil
 	}
 	slot := s.Configuration.Target
-	if c.IsFirstK3sStart() {
+	if c.Node.IsFirstK3sStart() {
 		slot = cmp.Or(s.Configuration.LastGood, slot)
 	}
 	revision := s.Configuration.Slots[slot]
 	if revision.Number == 0 || isDone(revision, state, current) {
 		return want, false, nil
 	}
-	doc, err := c.Open(s, slot)
+	doc, err := c.Secrets.Configuration(s.View, slot, s.State.Roles[s.Self].IsMaster())
 	if err != nil {
 		return want, false, err
 	}
 	if doc.Text == nil { // a slot's texts are written in the same transaction as its revision
 		return want, false, nil // it is sealed to this machine in a moment
 	}
-	want = candidate{doc, trial.Version{Revision: revision.ID()}, fmt.Sprintf("configuration %d of its site", revision.Number)}
+	want.Document, want.text = doc, trial.Version{Revision: revision.ID()}
+	want.name = fmt.Sprintf("configuration %d", revision.Number)
 	return want, true, nil
 }
 
@@ -273,21 +332,34 @@ func isDone(revision roles.Revision, state trial.State, current trial.Version) b
 // compare finds out what comes of a text here. It reads all of this machine's configuration, so it does so once for each.
 func (c *Controller) compare(ctx context.Context, s *site.Snapshot, want candidate) (trial.Plan, error) {
 	role := s.State.Roles[s.Self]
-	if key := want.text.ID() + want.text.Digest + string(role); key != c.comparedKey {
-		outcome, err := c.Reader.Plan(ctx, want.Document, role.IsMaster())
+	if key := want.text.ID() + want.text.Digest + string(role); key != c.planKey {
+		plan, err := c.Reader.Plan(ctx, want.Document, role.IsMaster())
 		if ctx.Err() != nil {
-			return outcome, ctx.Err()
+			return plan, ctx.Err()
 		}
-		c.comparedKey, c.outcome, c.compareErr = key, outcome, err
+		c.planKey, c.plan, c.planErr = key, plan, err
 	}
-	return c.outcome, c.compareErr
+	return c.plan, c.planErr
 }
 
-// applyLive puts a text in its place that nothing has to read anew.
-func (c *Controller) applyLive(want candidate, outcome trial.Plan) error {
+// reject records that a configuration cannot be applied on this machine.
+func (c *Controller) reject(want candidate, cause error) error {
+	c.Event("configuration", "the node rejected "+want.name, cause.Error())
+	reason := condition.ConfigRejected.New("error", sanitize.Line(cause.Error()))
+	err := errors.Join(c.Store.Reject(want.text, reason), c.clearLocalRequest(want))
+	if err == nil {
+		c.Changed()
+	}
+	return err
+}
+
+// applyLive applies a configuration that needs no restart.
+func (c *Controller) applyLive(want candidate) error {
+	plan := want.plan
+	c.prepared = ""
 	err := c.Store.Prepare(false)
 	if err == nil {
-		err = c.Store.Begin(outcome.File, outcome.Text, outcome.Local, want.text, trial.Options{Deadline: agentDeadline})
+		err = c.Store.Begin(plan.File, plan.Text, plan.Local, want.text, trial.Options{Deadline: agentDeadline})
 	}
 	if err == nil {
 		err = c.Store.Commit()
@@ -295,46 +367,40 @@ func (c *Controller) applyLive(want candidate, outcome trial.Plan) error {
 	if err != nil {
 		return err
 	}
-	c.Event("configuration", "this machine has "+want.name, "nothing had to restart for it")
+	c.Event("configuration", "the node applied "+want.name, "no restart was needed")
 	c.Changed()
 	return c.clearLocalRequest(want)
 }
 
-// beginTrial tries a text, and restarts what reads it.
-func (c *Controller) beginTrial(
-	ctx context.Context, s *site.Snapshot, want candidate, outcome trial.Plan, fence uint64,
-) error {
+// beginTrial puts a configuration on trial.
+func (c *Controller) beginTrial(ctx context.Context, s *site.Snapshot, want candidate) error {
+	plan := want.plan
 	deadline := agentDeadline
-	if outcome.Restart > config.RestartAgent {
+	if plan.Restart > config.RestartAgent {
 		startupTime, _ := c.Store.TimeToReady() // 0 while that is not known
 		deadline = max(startDeadline, 2*startupTime)
 	}
-	if fence == 0 && c.IsFirstK3sStart() {
+	if c.Node.IsFirstK3sStart() {
 		deadline = firstStartDeadline
 	}
-	if outcome.Reconciles {
+	if plan.Reconciles {
 		deadline += reconcileAllowance
 	}
 	next := trial.Options{
-		Fence: fence, Reboot: outcome.Restart == config.RestartMachine, Reconciles: outcome.Reconciles, Deadline: deadline,
+		Reboot: plan.Restart == config.RestartMachine, Reconciles: plan.Reconciles, Deadline: deadline,
 	}
-	for _, id := range c.ReachablePeers() {
+	for _, id := range c.Node.ReachablePeers() {
 		next.Connected = true
 		if s.State.Roles[roles.NodeID(id)].IsMaster() {
 			next.Masters = append(next.Masters, id)
 		}
 	}
-	next.Resolves = !next.Connected && c.ProbeDNS(ctx)
-	if err := c.Store.Begin(outcome.File, outcome.Text, outcome.Local, want.text, next); err != nil {
+	next.Resolves = !next.Connected && c.Node.ProbeDNS(ctx)
+	if err := c.Store.Begin(plan.File, plan.Text, plan.Local, want.text, next); err != nil {
 		return err
 	}
-	c.Event("configuration", "this machine tries "+want.name, "")
-	err := c.clearLocalRequest(want)
-	state, err2 := c.Store.Read()
-	if err = errors.Join(err, err2); err == nil && state.Trial != nil {
-		_, err = c.ensureRestarted(ctx, state.Trial)
-	}
-	return err
+	c.Event("configuration", "the node tries "+want.name, "")
+	return nil
 }
 
 func (c *Controller) clearLocalRequest(want candidate) error {
@@ -342,20 +408,6 @@ func (c *Controller) clearLocalRequest(want candidate) error {
 		return nil
 	}
 	return c.Store.ClearPending()
-}
-
-// ensureRestarted restarts what reads the configuration on trial, if it has not done so since.
-func (c *Controller) ensureRestarted(ctx context.Context, t *trial.Trial) ([]string, error) {
-	if c.Store.RestartPending() {
-		return c.Sequence.Reboot(ctx, func() {
-			c.Event("reboot", "this machine restarts for a configuration", t.RollbackReason.String())
-		})
-	}
-	if c.Store.Started() || time.Since(c.restartedAt) < restart.RetryInterval {
-		return nil, nil // Probation has it
-	}
-	c.restartedAt = time.Now()
-	return nil, c.RestartAgent(ctx)
 }
 
 // recordStartupTime measures how long this machine takes from its start until it is well.
@@ -370,30 +422,24 @@ func (c *Controller) recordStartupTime(ctx context.Context, s *site.Snapshot) {
 	}
 }
 
-// setStatus changes what others are told.
-func (c *Controller) setStatus(facts site.ConfigurationFacts, request rollout.RestartRequest) {
+func (c *Controller) setStatus(next status) {
 	c.mu.Lock()
-	changed := c.facts != facts || c.request != request
-	c.facts, c.request = facts, request
+	changed := !reflect.DeepEqual(c.status, next)
+	c.status = next
 	c.mu.Unlock()
 	if changed {
 		c.Changed()
 	}
 }
 
-// RestartRequest is the turn that this machine asks for.
-func (c *Controller) RestartRequest() rollout.RestartRequest {
+func (c *Controller) currentStatus() status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.request
+	return c.status
 }
 
-// ReportFacts adds to a node's facts which configuration it has.
-func (c *Controller) ReportFacts(f *site.Facts) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	f.Configuration = c.facts
-}
+// ReportFacts adds which configuration the node has.
+func (c *Controller) ReportFacts(f *site.Facts) { f.Configuration = c.currentStatus().facts }
 
 // A machine has to be well with another configuration so long after its start at least. An agent takes seconds, and
 // Kubernetes a minute on a small machine.

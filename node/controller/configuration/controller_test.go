@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,7 +17,9 @@ import (
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -32,41 +33,31 @@ const (
 // fixture is a machine whose agent restarts in a test's own time.
 type fixture struct {
 	*Controller
-	t         *testing.T
-	file      string
-	site      *site.Snapshot
-	documents map[string]trial.Document // by slot
-	lease     rollout.Lease
-	restarted int
-	machine   int // how often the whole machine was restarted
-	healthy   assessment.Health
-	reconcile func() // what stage reconcile does
-	check     error
-	others    map[string]bool
-	events    []string
-	assessor  *assessment.ConfigAssessor
+	t                   *testing.T
+	file                string
+	site                *site.Snapshot
+	documents           map[string]trial.Document // by slot
+	runDir              string
+	bootedAt            time.Time
+	peers               []string // that the node reaches before a trial
+	firstStart, k3sDown bool
+	restarted           int
+	machine             int // how often the whole machine was restarted
+	healthy             assessment.Health
+	reconcile           func() // what stage reconcile does
+	check               error
+	others              map[string]bool
+	assessor            *assessment.ConfigAssessor
 }
 
-func newFixture(t *testing.T) *fixture {
-	dir := t.TempDir()
+func newFixture(t *testing.T) *fixture { return newFixtureIn(t, t.TempDir()) }
+
+func newFixtureIn(t *testing.T, runDir string) *fixture {
 	b := &fixture{
-		t: t, file: filepath.Join(dir, "90_custom.yaml"), documents: map[string]trial.Document{}, others: map[string]bool{"b": true},
+		t: t, file: filepath.Join(t.TempDir(), "90_custom.yaml"), runDir: runDir, bootedAt: time.Now(),
+		documents: map[string]trial.Document{}, others: map[string]bool{"b": true}, peers: []string{"b"},
 	}
 	require.NoError(t, os.WriteFile(b.file, []byte(oldText), 0o600))
-	start := time.Now()
-	storeNode := trial.New(filepath.Join(dir, "kept"), filepath.Join(dir, "run"), func() (time.Duration, error) {
-		return time.Since(start) + time.Second, nil
-	})
-	b.Controller = &Controller{
-		Store: storeNode, IsFirstK3sStart: func() bool { return false }, IsK3sDown: func() bool { return false }, ProbeDNS: func(context.Context) bool { return true },
-		ReachablePeers: func() []string { return []string{"b"} },
-		Open:           func(_ *site.Snapshot, slot string) (trial.Document, error) { return b.documents[slot], nil },
-		Leases:         b,
-		RestartAgent:   func(context.Context) error { b.restarted++; return nil },
-		Event:          func(_, what, _ string) { b.events = append(b.events, what) }, Changed: func() {},
-		Log:    slog.New(slog.DiscardHandler),
-		Reader: &trial.Planner{Node: controllertest.ConfigDir(dir), Store: storeNode},
-	}
 	b.site = &site.Snapshot{Self: "a", State: roles.State{Roles: map[roles.NodeID]roles.Role{
 		"a": roles.Worker, "b": roles.Master,
 	}}}
@@ -76,6 +67,14 @@ func newFixture(t *testing.T) *fixture {
 
 // start is what an agent does first.
 func (b *fixture) start() {
+	dir := filepath.Dir(b.file)
+	store := trial.New(filepath.Join(dir, "kept"), b.runDir, func() (time.Duration, error) {
+		return time.Since(b.bootedAt) + time.Second, nil
+	})
+	b.Controller = &Controller{
+		Env: controllertest.Env(nil), Store: store, Secrets: machine{b}, Node: machine{b},
+		Reader: &trial.Planner{Node: controllertest.ConfigDir(dir), Store: store},
+	}
 	require.NoError(b.t, b.Store.RecordStart(trial.StartedByAgent))
 	present, err := b.Reader.Load(b.t.Context(), nil)
 	require.NoError(b.t, err)
@@ -86,7 +85,7 @@ func (b *fixture) start() {
 	}
 }
 
-// machine is the fixture as the assessor sees it.
+// machine is the fixture as the controller and the assessor see it.
 type machine struct{ *fixture }
 
 func (m machine) Observe(context.Context) assessment.Observation {
@@ -101,6 +100,13 @@ func (m machine) Check(context.Context) error          { return m.check }
 func (m machine) RestartAgent(context.Context) error   { m.restarted++; return nil }
 func (m machine) Reboot(context.Context) error         { m.restarted++; m.machine++; return nil }
 func (m machine) ReconcileStage(context.Context) error { m.reconcile(); return nil }
+func (m machine) IsFirstK3sStart() bool                { return m.firstStart }
+func (m machine) IsK3sDown() bool                      { return m.k3sDown }
+func (m machine) ReachablePeers() []string             { return m.peers }
+
+func (m machine) Configuration(_ decisions.View, slot string, _ bool) (trial.Document, error) {
+	return m.documents[slot], nil
+}
 
 var unreadableState = condition.LedgerRecordUnreadable.New("error", "unknown record")
 
@@ -112,22 +118,23 @@ func (b *fixture) decide(number uint64, text string) {
 	}
 }
 
-func (b *fixture) step() []string {
-	b.site.RolloutState = rollout.State{}
-	if b.lease.Fence > 0 {
-		b.site.RolloutState.Leases = map[string]rollout.Lease{"a": b.lease}
-	}
-	waiting, err := b.Run(b.t.Context(), b.site)
+func (b *fixture) step() condition.List {
+	conditions, err := b.Reconcile(b.t.Context(), b.site)
 	require.NoError(b.t, err)
-	return waiting
+	return conditions
 }
 
-// runLeases gives the machine what it asks for.
+// runLeases does what the restart controller does under the lease that the node requests.
 func (b *fixture) runLeases() {
-	request := b.Controller.RestartRequest()
-	require.Equal(b.t, rollout.KindConfiguration, request.Kind)
-	b.lease = rollout.Lease{Fence: b.lease.Fence + 1, Subject: request.Subject}
-	b.step()
+	lease := rollout.Lease{Fence: 1, Subject: b.Request().Subject}
+	require.Equal(b.t, rollout.KindConfiguration, lease.Kind)
+	wait, err := b.Prepare(b.t.Context(), b.site, lease)
+	require.NoError(b.t, err)
+	require.Zero(b.t, wait)
+	scope, err := b.Apply(b.t.Context(), b.site, lease)
+	require.NoError(b.t, err)
+	require.Equal(b.t, restart.ScopeAgent, scope)
+	b.restarted++
 }
 
 func (b *fixture) text() string {
@@ -153,20 +160,12 @@ func (b *fixture) assess(most time.Duration) time.Duration {
 	return time.Since(start).Truncate(time.Second)
 }
 
-func (b *fixture) WaitReason(*site.Snapshot) string { return "another machine is first" }
-func (b *fixture) IsK3sRequested() bool             { return false }
-
-func (b *fixture) Begin(_ context.Context, _ *site.Snapshot, lease rollout.Lease) (bool, error) {
-	b.lease.Started = true
-	return lease.Fence == b.lease.Fence, nil
-}
-
 func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
 		require.Empty(t, b.step())
 		b.decide(1, newText)
-		require.Equal(t, []string{"this node takes configuration 1 of its site in its turn: another machine is first"}, b.step())
+		require.Equal(t, []condition.Code{condition.ConfigPending}, b.step().Codes())
 		require.Equal(t, "agent", b.facts().RestartScope)
 		require.Equal(t, oldText, b.text())
 		b.runLeases()
@@ -180,11 +179,10 @@ func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 		require.Equal(t, "box", b.Reader.Current.Hostname)
 		b.step()
 		require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().Pending)
-		require.False(t, b.Store.HasCompleted(1), "others wait")
+		require.False(t, b.Done(), "others wait")
 		require.Less(t, b.assess(time.Hour), 25*time.Second)
-		require.True(t, b.Store.HasCompleted(1))
-		b.lease = rollout.Lease{}
 		require.Empty(t, b.step())
+		require.True(t, b.Done())
 		require.Equal(t, site.ConfigurationFacts{ID: b.site.Configuration.TargetRevision().ID()}, b.facts())
 		require.Equal(t, 1, b.restarted)
 	})
@@ -217,14 +215,14 @@ func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
 				require.Equal(t, oldText, b.text())
 				b.start()
 				require.Empty(t, b.step())
-				require.True(t, b.Store.HasCompleted(1))
+				require.True(t, b.Done())
 				msg := b.facts()
 				require.Equal(t, b.site.Configuration.TargetRevision().ID(), msg.Rejected)
-				require.Equal(t, c.why.String(), msg.RejectReason)
-				require.Empty(t, b.Controller.RestartRequest(), "it does not try the same again")
+				require.Equal(t, c.why, msg.RejectReason)
+				require.Empty(t, b.Request(), "it does not try the same again")
 				b.decide(2, newText)
 				b.step()
-				require.NotEmpty(t, b.Controller.RestartRequest(), "but when somebody gives it again")
+				require.NotEmpty(t, b.Request(), "but when somebody gives it again")
 			})
 		})
 	}
@@ -253,11 +251,8 @@ func TestConfigurationTrial_WorkerCannotForceRollback(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newFixture(t)
 				b.site.State.Roles = c.roles
-				b.ReachablePeers = func() (all []string) {
-					for i := range 100 {
-						all = append(all, fmt.Sprint("x", i))
-					}
-					return append(all, "b")
+				for i := range 100 {
+					b.peers = append(b.peers, fmt.Sprint("x", i))
 				}
 				b.decide(1, newText)
 				b.step()
@@ -317,8 +312,8 @@ func TestAMachineRefusesWhatCannotWorkOnItBeforeItsTurn(t *testing.T) {
 	b.decide(1, strings.Replace(newText, "loglevel", "loglevle", 1))
 	require.Empty(t, b.step())
 	b.step()
-	require.Contains(t, b.facts().RejectReason, "loglevel", "the nearest key")
-	require.Empty(t, b.Controller.RestartRequest())
+	require.Contains(t, b.facts().RejectReason.Args["error"], "loglevel", "the nearest key")
+	require.Empty(t, b.Request())
 	require.Equal(t, oldText, b.text())
 }
 
@@ -331,7 +326,6 @@ func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T)
 			b.runLeases()
 			b.start()
 			b.assess(time.Hour)
-			b.lease = rollout.Lease{}
 			b.step()
 		}
 		b.decide(1, newText)
@@ -362,14 +356,13 @@ func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
 		b.runLeases()
 		b.start()
 		b.assess(time.Hour)
-		b.lease = rollout.Lease{}
 		b.decide(1, "#cloud-config\np2p:\n  loglevel: warn\n")
 		require.Empty(t, b.step())
 		require.True(t, b.facts().Local)
-		require.Empty(t, b.Controller.RestartRequest())
+		require.Empty(t, b.Request())
 		require.NoError(t, b.Store.FollowSite())
 		b.step()
-		require.NotEmpty(t, b.Controller.RestartRequest())
+		require.NotEmpty(t, b.Request())
 	})
 }
 

@@ -1,3 +1,4 @@
-// Package configuration applies the site's cloud-config, or one given to this machine alone, and restarts the agent or
-// reboots under a lease if the change requires it. Package assessment then decides whether the machine keeps it.
+// Package configuration applies the site's cloud-config, or one that was given to this machine alone. Package restart
+// restarts the agent or the machine if the change requires it, and package assessment then decides whether the machine
+// keeps it.
 package configuration

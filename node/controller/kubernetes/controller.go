@@ -17,7 +17,6 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
-	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
@@ -29,29 +28,26 @@ import (
 type Controller struct {
 	controller.Env
 
-	Config  *config.Config
-	Replica Replica
-	Distro  k3s.Distro
-	Data    *DataManager
-	Etcd    *EtcdMonitor
-	Secrets *member.Secrets
-	Leases  *restart.LeaseClient
-	Pods    *NodeDrainer
+	Config    *config.Config
+	Replica   Replica
+	Distro    k3s.Distro
+	Data      *DataManager
+	Etcd      *EtcdMonitor
+	Secrets   *member.Secrets
+	Restarter *Restarter
+	Pods      *NodeDrainer
 	// MasterSettings adds to Config what a promoted worker lacks.
 	MasterSettings *member.MasterSettings
-	// MoveEtcdLeader has another master lead etcd, before K3s stops here.
-	MoveEtcdLeader func(context.Context) error
 	Mesh           Mesh
 	Network        LocalNetwork
 	Gate           Gate
 	Stages         Stages
 
-	startedAt    time.Time // when this agent last had K3s begin
-	renewedAt    time.Time // when K3s was last restarted for its certificates
-	servingSince time.Time // since when K3s does, on a master
-	stopped      bool      // K3s, for this node leaves its place
-	drainStart   time.Time // since when pods leave before that
-	address      nodeAddress
+	startedAt  time.Time // when this agent last had K3s begin
+	renewedAt  time.Time // when K3s was last restarted for its certificates
+	stopped    bool      // K3s, for this node leaves its place
+	drainStart time.Time // since when pods leave before that
+	address    nodeAddress
 
 	roleGeneration atomic.Int64            // the newest for which this node has wiped its old data
 	lastAttempt    atomic.Pointer[Attempt] // nil before the first look
@@ -177,11 +173,8 @@ func isImageFault(err error) bool {
 
 // run applies actions until K3s runs or has to wait. It sets attempted once it tries to start K3s.
 func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool) (condition.List, error) {
-	leaseWait := "" // for which K3s waits to restart
-	defer func() {
-		c.Leases.SetK3sRequested(leaseWait != "")
-		c.trackStability()
-	}()
+	needsRestart := false
+	defer func() { c.Restarter.observe(needsRestart, c.Distro.State()) }()
 	if err := c.Data.archiveMergedSiteData(ctx); err != nil {
 		return nil, err
 	}
@@ -204,11 +197,15 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 			return next.waiting.List(), nil
 		case actionStart, actionReinitialize:
 			spec.DiscardEtcd = next.kind == actionReinitialize
-			leaseWait, err = c.start(ctx, s, spec, next.marker, attempted)
-			return append(c.Distro.State().Conditions(), condition.FromText(leaseWait)...), err
+			needsRestart, err = c.start(ctx, s, spec, next.marker, attempted)
+			current := c.Distro.State()
+			if needsRestart {
+				return append(current.Conditions(), current.RestartReason), err
+			}
+			return current.Conditions(), err
 		case actionDrainAndStop:
-			if wait := c.Pods.Drain(ctx, s, &c.drainStart); wait != "" {
-				return append(next.waiting.List(), condition.FromText(wait)...), nil
+			if wait := c.Pods.Drain(ctx, s, &c.drainStart); !wait.IsZero() {
+				return append(next.waiting.List(), wait), nil
 			}
 		}
 		if err := c.Data.apply(ctx, s, next, spec); err != nil {
@@ -265,12 +262,12 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, 
 // initialises is begun anew.
 const clusterInitTimeout = 5 * time.Minute
 
-// start has K3s run as spec says, and restarts it in its turn where that takes one; turn says what that waits for.
+// start runs K3s as spec says. It reports whether K3s has to restart for that, and waits for a lease.
 func (c *Controller) start(
 	ctx context.Context, s *site.Snapshot, spec k3s.Spec, marker DataMarker, attempted *bool,
-) (leaseWait string, err error) {
+) (needsRestart bool, err error) {
 	if err := WriteDataMarker(c.Data.markerPath(), marker); err != nil {
-		return "", err
+		return false, err
 	}
 	role, certificate := s.State.Roles[s.Self], c.Distro.State().Certificate
 	spec.RenewCerts, spec.AllowRestart = c.shouldRenew(certificate), certificate.Expired(time.Now()) // then it serves nobody any more
@@ -291,26 +288,26 @@ func (c *Controller) start(
 		}
 		return err
 	}); err != nil {
-		return "", err
+		return false, err
 	}
-	if leaseWait, err = c.restart(ctx, s, spec); err != nil {
-		return "", err
+	if needsRestart, err = c.restartIfPermitted(ctx, s, spec); err != nil {
+		return false, err
 	}
 	state := c.Distro.State()
 	if role.IsMaster() {
 		if err := c.Data.flushKeys(state); err != nil {
-			return leaseWait, err
+			return needsRestart, err
 		}
 	}
 	if c.address.isStable(spec.NodeIP, state) {
 		if err := c.Data.markReady(marker, spec.NodeIP); err != nil {
-			return leaseWait, err
+			return needsRestart, err
 		}
 	}
 	if err := c.publishCluster(ctx, s, state); err != nil {
-		return leaseWait, err
+		return needsRestart, err
 	}
-	return leaseWait, incomplete
+	return needsRestart, incomplete
 }
 
 // spec returns the spec of K3s on this node, or the reason why it is not known yet.

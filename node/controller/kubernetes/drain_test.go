@@ -38,8 +38,8 @@ func TestLeave_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := controllertest.NewSingleNodeSite(t)
 			start := time.Now()
-			pods := &NodeDrainer{Cluster: rescheduledDNS{ready: start.Add(startup)}, State: func() k3s.State { return k3s.State{Running: true} }}
-			for pods.Drain(t.Context(), b.Snapshot(), &start) != "" {
+			pods := &NodeDrainer{Cluster: rescheduledDNS{ready: start.Add(startup)}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
+			for !pods.Drain(t.Context(), b.Snapshot(), &start).IsZero() {
 				time.Sleep(time.Second)
 			}
 			require.Equal(t, want, time.Since(start))
@@ -59,9 +59,9 @@ func TestPodsHaveAsLongAsTheRolloutGivesThem(t *testing.T) {
 				target := rollout.Start{Target: rollout.Target{DrainTimeout: c.timeout}, Origin: "test"}
 				_, err := s.CommitRollout(t.Context(), b.Ledger, target, rollout.GrantUpgrade(string(s.Self), rollout.Image{}))
 				require.NoError(t, err)
-				pods := &NodeDrainer{Cluster: stuckPods{}, State: func() k3s.State { return k3s.State{Running: true} }}
+				pods := &NodeDrainer{Cluster: stuckPods{}, K3s: &fakeK3s{state: k3s.State{Running: true}}}
 				start, first := time.Now(), time.Now()
-				for pods.Drain(t.Context(), b.Snapshot(), &start) != "" && time.Since(first) < 24*time.Hour {
+				for !pods.Drain(t.Context(), b.Snapshot(), &start).IsZero() && time.Since(first) < 24*time.Hour {
 					time.Sleep(time.Minute)
 				}
 				if c.want == 0 {

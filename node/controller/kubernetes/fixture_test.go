@@ -9,8 +9,8 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/controllertest"
-	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/controller/restart/restarttest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -19,62 +19,63 @@ import (
 // fixture adds a fake K3s and the controllers that restart it to a site of one master.
 type fixture struct {
 	*controllertest.SingleNodeSite
-	t       *testing.T
-	k3s     *fakeK3s
-	leases  *restart.LeaseClient
-	rollout *coordinator.Rollout
-	own     *Controller
-	// request and fence are what the machine asks for, proved whether its image is good.
-	request rollout.RestartRequest
-	fence   uint64
-	passed  bool
+	t   *testing.T
+	k3s *fakeK3s
+	rig *restarttest.Rig
+	own *Controller
 }
 
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{
-		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, passed: true,
+		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t,
 		k3s: &fakeK3s{state: k3s.State{Running: true, Serving: true, NodeReady: true}},
 	}
-	f.leases = &restart.LeaseClient{
-		Ledger: f.Ledger, Request: func() (rollout.RestartRequest, uint64) { return f.request, f.fence },
-		AssessmentPassed: func() bool { return f.passed }, Decisions: f.Watch.Decisions, Self: f.Self,
-		Changed: func() {},
-	}
-	f.rollout = &coordinator.Rollout{Env: controllertest.Env(f.Ledger)}
-	f.own = &Controller{
-		MoveEtcdLeader: func(context.Context) error { return nil },
-		Env:            controllertest.Env(f.Ledger), Replica: f.Ledger, Distro: f.k3s, Leases: f.leases,
-	}
+	f.rig = restarttest.New(t, f.Ledger, f.Watch)
+	f.startAgent()
 	return f
 }
 
+func (f *fixture) startAgent() {
+	env := controllertest.Env(f.Ledger)
+	f.own = &Controller{Env: env, Replica: f.Ledger, Distro: f.k3s, Restarter: &Restarter{Env: env}}
+	f.rig.StartAgent(map[rollout.Kind]restart.Kind{rollout.KindK3sRestart: f.own.Restarter})
+	f.own.Restarter.Etcd = f.rig.Etcd
+}
+
 // publish publishes the current state of the machine and its K3s.
-func (b *fixture) publish() {
-	b.t.Helper()
-	b.Publish(func(f *site.Facts) {
-		f.RestartRequest, f.CompletedFence = b.leases.Facts(true)
-		now := b.k3s.State()
-		f.Kubernetes.Serving, f.Kubernetes.NodeReady = now.Serving, now.NodeReady
+func (f *fixture) publish() {
+	f.t.Helper()
+	f.Publish(func(facts *site.Facts) {
+		f.rig.ReportFacts(facts)
+		now := f.k3s.State()
+		facts.Kubernetes.Serving, facts.Kubernetes.NodeReady = now.Serving, now.NodeReady
 	})
 }
 
-// decide has the coordinator look at whose turn it is.
+// decide runs the coordinator, and returns the node's lease.
 func (f *fixture) decide() rollout.Lease {
 	f.t.Helper()
 	f.publish()
-	_, err := f.rollout.Reconcile(f.t.Context(), f.Snapshot())
-	require.NoError(f.t, err)
-	return f.Snapshot().RolloutState.Leases[string(f.Self)]
+	return f.rig.Plan()
 }
 
-// restart has K3s's controller look whether it is to restart, and returns what that waits for.
-func (f *fixture) restart() string {
+// runK3s runs the part of the K3s controller that restarts K3s.
+func (f *fixture) runK3s() {
 	f.t.Helper()
-	waiting, err := f.own.restart(f.t.Context(), f.Snapshot(), k3s.Spec{})
+	before := f.k3s.restarts()
+	needed, err := f.own.restartIfPermitted(f.t.Context(), f.Snapshot(), k3s.Spec{})
 	require.NoError(f.t, err)
-	f.leases.SetK3sRequested(waiting != "")
-	f.own.trackStability()
-	return waiting
+	require.True(f.t, f.k3s.restarts() == before || f.rig.Lease().Started, "K3s was stopped without a started lease")
+	f.own.Restarter.observe(needed, f.k3s.State())
+}
+
+// reconcile runs both controllers until a permit would be used, and returns the restart controller's codes.
+func (f *fixture) reconcile() []condition.Code {
+	f.t.Helper()
+	f.runK3s()
+	f.rig.Run()
+	f.runK3s()
+	return f.rig.Run().Codes()
 }
 
 // fakeK3s is restarted when a spec allows that.

@@ -2,6 +2,8 @@ package kubernetes
 
 import (
 	"fmt"
+	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,6 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/restart/restarttest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
@@ -17,135 +21,193 @@ import (
 
 var changed = condition.K3sConfigChanged.New()
 
-func TestK3sThatServesIsStoppedInItsTurnOnly(t *testing.T) {
+var (
+	queued     = []condition.Code{condition.RestartQueued}
+	recovering = []condition.Code{condition.RestartRecovering}
+)
+
+// newOutdatedFixture returns a master whose K3s serves with outdated settings.
+func newOutdatedFixture(t *testing.T) *fixture {
+	f := newFixture(t)
+	time.Sleep(site.FactsSettleDelay)
+	f.k3s.state.RestartReason = changed
+	return f
+}
+
+// k3sScenario is the fixture as a [restarttest.Scenario].
+type k3sScenario struct{ *fixture }
+
+func (s k3sScenario) Reconcile()       { s.runK3s() }
+func (s k3sScenario) Publish()         { s.publish() }
+func (s k3sScenario) HasArrived() bool { return s.k3s.state.RestartReason.IsZero() }
+
+func (s k3sScenario) Start(booted bool) {
+	if booted { // K3s starts with the new settings
+		s.k3s.state.RestartReason = condition.Condition{}
+	}
+	s.startAgent()
+}
+
+func TestRestarter_SurvivesCrashes(t *testing.T) {
+	for name, unwritable := range map[string]bool{"writable disk": false, "unwritable disk": true} {
+		t.Run(name, func(t *testing.T) {
+			restarttest.CrashEverywhere(t, func(t *testing.T) (*restarttest.Rig, restarttest.Scenario) {
+				f := newOutdatedFixture(t)
+				if unwritable {
+					f.rig.StateDir = filepath.Join(os.DevNull, "unwritable")
+					f.startAgent()
+				}
+				t.Cleanup(func() { require.LessOrEqual(t, f.k3s.restarts(), 1) })
+				return f.rig, k3sScenario{f}
+			})
+		})
+	}
+}
+
+func TestRestarter_StopsServingK3sOnlyUnderLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFixture(t)
+		f := newFixture(t)
 		time.Sleep(site.FactsSettleDelay)
-		require.Empty(t, b.restart())
-		require.Empty(t, b.k3s.specs, "it has nothing old")
+		require.Empty(t, f.reconcile())
+		require.Empty(t, f.k3s.specs, "K3s is up to date")
 
-		b.k3s.state.RestartReason = changed
-		require.Equal(t, "K3s on this master restarts in its turn ("+changed.String()+
-			"): the coordinator has to say that it may", b.restart())
-		require.Equal(t, rollout.Lease{Fence: 1, Subject: rollout.K3sRestart()}, b.decide())
-		require.Empty(t, b.k3s.specs)
+		f.k3s.state.RestartReason = changed
+		require.Equal(t, queued, f.reconcile())
+		require.Equal(t, rollout.Lease{Fence: 1, Subject: rollout.K3sRestart()}, f.decide())
+		require.Empty(t, f.k3s.specs)
 
-		// What is replaced meanwhile comes first, but for what this restart may be the mending of.
-		replaced := *b.Snapshot()
-		replaced.State.Replacement = &roles.Replacement{Old: "a", Successor: "b", Step: roles.StepJoin}
-		begun, waiting, err := b.own.acquireLease(t.Context(), &replaced)
+		// A replacement goes first, unless this restart may be what completes it.
+		replacing := *f.Snapshot()
+		replacing.State.Replacement = &roles.Replacement{Old: "a", Successor: "b", Step: roles.StepJoin}
+		conditions, err := f.rig.Reconcile(t.Context(), &replacing)
 		require.NoError(t, err)
-		require.False(t, begun)
-		require.Contains(t, waiting, "replacement of another master")
-		replaced.State.Replacement.Successor = b.Snapshot().Self
-		require.True(t, replaced.Rollout(time.Now()).Machines[0].Joining)
-
-		// An agent that ends once the lease says that K3s restarts has not restarted it.
-		begun, _, err = b.own.acquireLease(t.Context(), b.Snapshot())
+		require.Equal(t, condition.RestartAwaitsReplacement.New().List(), conditions)
+		replacing.State.Replacement.Successor = f.Self
+		require.True(t, replacing.Rollout(time.Now()).Machines[0].Joining)
+		_, err = f.rig.Reconcile(t.Context(), &replacing)
 		require.NoError(t, err)
-		require.True(t, begun)
-		b.own.trackStability()
+		require.True(t, f.rig.Lease().Started)
+
+		// An agent that exits after the commit has not restarted K3s.
+		f.startAgent()
+		f.reconcile()
 		time.Sleep(k3sStableDelay)
-		b.own.trackStability()
-		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.K3sRestart()}, b.decide(), "the turn is given back, for another one")
-		require.Empty(t, b.restart(), "K3s restarts in the next turn")
-		require.Equal(t, 1, b.k3s.restarts())
-		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.K3sRestart(), Started: true}, b.decide(),
-			"the others wait until it has served for a while")
+		f.reconcile()
+		require.Zero(t, f.k3s.restarts())
+		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.K3sRestart()}, f.decide(), "it returns the lease")
+		require.Equal(t, recovering, f.reconcile())
+		require.Equal(t, 1, f.k3s.restarts())
+		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.K3sRestart(), Started: true}, f.decide(),
+			"other nodes wait until K3s has served for a while")
 		time.Sleep(k3sStableDelay)
-		require.Empty(t, b.restart())
-		require.Zero(t, b.decide())
-		require.Equal(t, 1, b.k3s.restarts(), "once")
+		f.reconcile()
+		require.Zero(t, f.decide())
+		require.Equal(t, 1, f.k3s.restarts())
 	})
 }
 
-func TestWhatIsMissingBesideK3sKeepsItFromNoRestart(t *testing.T) {
+func TestRestarter_PermitExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFixture(t)
-		time.Sleep(site.FactsSettleDelay)
-		b.k3s.state.RestartReason, b.k3s.err = changed, fmt.Errorf("%w: images", k3s.ErrIncomplete)
-		require.NotEmpty(t, b.restart())
-		b.decide()
-		require.Empty(t, b.restart())
-		require.Equal(t, 1, b.k3s.restarts())
+		f := newOutdatedFixture(t)
+		f.reconcile()
+		require.NotZero(t, f.decide())
+		f.rig.Run()
+		time.Sleep(k3sRestartTimeout)
+		f.reconcile()
+		require.Zero(t, f.k3s.restarts())
 	})
 }
 
-// A wrong setting keeps the Node from being Ready, and so the image from being proved.
-func TestAMasterThatIsNotWellAfterItsRestartGetsTheCorrectionOfItsK3s(t *testing.T) {
+func TestRestarter_IgnoresIncompleteApply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFixture(t)
-		b.passed, b.k3s.state.NodeReady = false, false
-		time.Sleep(site.FactsSettleDelay)
-		b.k3s.state.RestartReason = changed
-		require.NotEmpty(t, b.restart())
-		b.decide()
-		require.Empty(t, b.restart(), "K3s restarts in its turn")
-		b.k3s.state.NodeReady = true // or its controller does not take it for steady
-		b.restart()
-		time.Sleep(k3sStableDelay)
-		b.restart()
-		require.Zero(t, b.decide(), "nobody waits for the image")
+		f := newOutdatedFixture(t)
+		f.k3s.err = fmt.Errorf("%w: images", k3s.ErrIncomplete)
+		require.Equal(t, queued, f.reconcile())
+		f.decide()
+		require.Equal(t, recovering, f.reconcile())
+		require.Equal(t, 1, f.k3s.restarts())
+	})
+}
 
-		b.request = rollout.RestartRequest{Subject: rollout.Reboot("")}
-		lease := b.decide()
+// A wrong setting keeps the Node from being Ready, and so keeps the image from passing.
+func TestRestarter_CorrectsK3sDuringTrial(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newOutdatedFixture(t)
+		f.rig.ImageOnTrial, f.k3s.state.NodeReady = true, false
+		require.Equal(t, queued, f.reconcile())
+		f.decide()
+		require.Equal(t, recovering, f.reconcile())
+		f.k3s.state.NodeReady = true
+		f.reconcile()
+		time.Sleep(k3sStableDelay)
+		f.reconcile()
+		require.Zero(t, f.decide(), "the lease of a K3s restart does not wait for the image")
+
+		_, err := f.rig.RequestReboot(t.Context(), f.Snapshot(), false)
+		require.NoError(t, err)
+		lease := f.decide()
 		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.Reboot("")}, lease)
-		begun, err := b.leases.Begin(t.Context(), b.Snapshot(), lease)
-		require.NoError(t, err)
-		require.True(t, begun)
-		b.request = rollout.RestartRequest{} // it has restarted, and is not well
-		b.k3s.state.NodeReady, b.k3s.state.RestartReason = false, changed
-		require.Empty(t, b.restart(), "the correction waits for no other turn")
-		require.Equal(t, 2, b.k3s.restarts())
+		require.Equal(t, []condition.Code{condition.Rebooting}, f.reconcile())
+		f.rig.Boot()
+		f.startAgent()
+		f.k3s.state.NodeReady, f.k3s.state.RestartReason = false, changed
+		f.reconcile()
+		require.Equal(t, 2, f.k3s.restarts(), "the correction needs no other lease")
 		lease.Started = true
-		require.Equal(t, lease, b.decide(), "others wait until the machine is well")
+		require.Equal(t, lease, f.decide(), "other nodes wait until the node is healthy")
 	})
 }
 
-func TestAMachineDoesNotRestartInTheTurnOfItsK3s(t *testing.T) {
+func TestRestarter_GoesBeforeRebootUnderItsOwnLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFixture(t)
-		time.Sleep(site.FactsSettleDelay)
-		b.k3s.state.RestartReason = changed
-		require.NotEmpty(t, b.restart())
-		lease := b.decide().Fence
-		// the machine was about to restart, and could not commit it
-		b.request, b.fence = rollout.RestartRequest{Subject: rollout.Reboot("")}, lease
-		require.Empty(t, b.restart())
+		f := newOutdatedFixture(t)
+		_, err := f.rig.RequestReboot(t.Context(), f.Snapshot(), false)
+		require.NoError(t, err)
+		require.Equal(t, queued, f.reconcile())
+		require.Equal(t, rollout.Lease{Fence: 1, Subject: rollout.K3sRestart()}, f.decide())
+		f.reconcile()
 		time.Sleep(k3sStableDelay)
-		b.restart()
-		require.Equal(t, rollout.Lease{Fence: lease + 1, Subject: rollout.Reboot("")}, b.decide())
+		f.reconcile()
+		require.Empty(t, f.rig.Due)
+		require.Equal(t, rollout.Lease{Fence: 2, Subject: rollout.Reboot("")}, f.decide())
 	})
 }
 
-func TestNobodyStopsK3sWhileNothingCanBeDecided(t *testing.T) {
-	b := newFixture(t)
-	b.k3s.state.RestartReason, b.Ledger.NoQuorum = changed, true
-	require.Contains(t, b.restart(), "it goes on as it is until they can")
-	require.Empty(t, b.k3s.specs)
+func TestRestarter_KeepsK3sRunningWithoutQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newOutdatedFixture(t)
+		for range 2 { // without a lease, then with one
+			f.Ledger.NoQuorum = true
+			require.Equal(t, []condition.Code{condition.RestartAwaitsQuorum}, f.reconcile())
+			require.Empty(t, f.k3s.specs)
+			f.Ledger.NoQuorum = false
+			require.NotZero(t, f.decide())
+		}
+	})
 }
 
-func TestAMasterIsBackOnceK3sHasServedForAWhile(t *testing.T) {
+func TestRestarter_IsDoneOnceK3sHasServedForAWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newFixture(t)
+		r := &Restarter{Env: controllertest.Env(nil)}
+		state := k3s.State{Serving: true, NodeReady: true}
 		later := func() bool {
-			b.own.trackStability()
+			r.observe(false, state)
 			time.Sleep(k3sStableDelay)
-			b.own.trackStability()
-			return b.leases.IsK3sStable()
+			r.observe(false, state)
+			return r.Done()
 		}
-		b.own.trackStability()
-		require.False(t, b.leases.IsK3sStable())
+		r.observe(false, state)
+		require.False(t, r.Done())
 		require.True(t, later())
-		b.k3s.state.Serving = false
+		state.Serving = false
 		require.False(t, later())
-		b.k3s.state.Serving = true
-		b.own.trackStability()
-		require.False(t, b.leases.IsK3sStable(), "with some wrong settings it serves for a moment only")
-		b.k3s.state.NodeReady = false
+		state.Serving = true
+		r.observe(false, state)
+		require.False(t, r.Done(), "with some wrong settings it serves only briefly")
+		state.NodeReady = false
 		require.False(t, later(), "the Node is not Ready")
-		b.k3s.state.RestartReason = changed
-		require.True(t, later(), "it gets no better before the next restart")
+		state.RestartReason = changed
+		require.True(t, later(), "it cannot improve before the next restart")
 	})
 }
 

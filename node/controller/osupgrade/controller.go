@@ -7,16 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
-	"reflect"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/k3s"
@@ -25,278 +24,243 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// Controller brings this machine to the operating system that its site is to run. Nobody tells it: it compares what it
-// runs with what was decided, and so does a machine that was off for weeks. Images that it lacks are [Fetcher]'s.
+// Controller compares the machine's image with the site's target, so a machine that was off catches up by itself. It is
+// the [restart.Kind] for upgrades.
 type Controller struct {
-	Assessor         *assessment.BootAssessor
-	Inventory        *assessment.Inventory
-	Slots            assessment.Slots
-	StateDir, RunDir string
-	Ledger           site.Proposer
-	Sequence         restart.Sequence
-	Fetch            *Fetcher
-	Event            func(kind, what, reason string)
-	Changed          func()
-	Log              *slog.Logger
+	controller.Env
 
-	// Only Run touches the fields below.
-	opened       bool
-	healthySince time.Time // since when, in this boot
-	drainFence   uint64    // the fence of the lease for which its pods leave
+	Assessor *assessment.BootAssessor
+	// Inventory is nil on a machine without slots, which takes no part in rollouts.
+	Inventory *assessment.Inventory
+	Slots     assessment.Slots
+	Fetch     *Fetcher
+	StateDir  string
+	// JoinedAt is when this agent joined the site, or returned to it.
+	JoinedAt time.Time
 
-	mu             sync.Mutex
-	state          persistedState
-	facts          site.RolloutFacts // only what is not the Assessor's
-	completedFence uint64            // as in site.Facts
+	busy   sync.Mutex // serialises Reconcile, Prepare and Apply, which alone change state
+	opened bool
+
+	mu      sync.Mutex
+	state   persistedState
+	request restart.Request
 }
 
-// persistedState are what this machine must know after its restart, in the state directory.
+// persistedState is what the controller knows about the machine's images.
 type persistedState struct {
-	// RebootFence is the fence of the last lease under which it restarted.
-	RebootFence uint64 `json:"tried,omitempty"`
-	// Armed is the image that it last armed for a rollout, and LastChange the upgrade that it last knew of. Another one was
-	// made by hand.
+	// Armed is the image that it last armed, and LastChange the last upgrade or rollback that it has seen. Together they
+	// distinguish its own upgrades from manual ones.
 	Armed      string `json:"chosen,omitempty"`
 	LastChange string `json:"story,omitempty"`
-	// K3s are the minor versions of K3s in the images that it ran, by their digests.
+	// K3s has the minor version of K3s in each image that has run, by digest.
 	K3s map[string]int `json:"k3s,omitempty"`
 }
 
-const (
-	stateFile = "rollout.json"
-	// rebootMarkerFile is in the run directory, which ends with the boot, once this boot ends.
-	rebootMarkerFile = "rollout-restarts"
-)
+const stateFile = "rollout.json"
 
-// Run takes the next step towards the site's operating system.
-func (c *Controller) Run(ctx context.Context, s *site.Snapshot) ([]string, error) {
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "os-upgrade", Scope: controller.Member, Period: 5 * time.Second, WatchesStaging: true,
+		Description: "Tracks the node's progress in a rollout, and holds the node if its image was changed manually.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	if c.Inventory == nil || !c.Inventory.Loaded() {
 		return nil, nil
 	}
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	var request restart.Request
+	defer func() { c.setRequest(request) }()
 	if err := c.open(ctx); err != nil {
 		return nil, err
 	}
-	lease := s.OwnLease(rollout.KindUpgrade)
-	hasLease := lease.Fence > 0
-	c.updateFacts(s, lease)
-	if s.RolloutState.Target.Digest == "" && !hasLease {
-		return nil, c.recordUpgrade("")
-	}
-	if !hasLease { // else its own restart would look like somebody's
+	if s.OwnLease(rollout.KindUpgrade).Fence == 0 { // under a lease, the change is the rollout's own
+		if s.RolloutState.Target.Digest == "" {
+			return nil, c.recordChange(c.Inventory.LastChange())
+		}
 		if held, err := c.holdIfChanged(ctx, s); held || err != nil {
 			return nil, err
 		}
 	}
-	now := s.Rollout(time.Now())
-	at := rollout.MachineProgress(now, string(s.Self))
-	switch {
-	case at.Step == rollout.Draining:
-		return c.drain(ctx, s, lease)
-	case at.Step == rollout.Restarting && c.state.RebootFence != lease.Fence:
-		now.State = rollout.Apply(now.State, rollout.ReleaseLease{ID: string(s.Self)})
-		wanted := rollout.MachineProgress(now, string(s.Self)).Image
-		if wanted.Digest != lease.Subject.ID && !c.Inventory.Has(lease.Subject.ID) {
-			// It lost the image and need not find it again: it is back without a restart.
-			return nil, c.updateState(func(n *persistedState) { n.RebootFence = lease.Fence })
-		}
-		return c.armAndReboot(ctx, lease.Image(), lease.Fence)
-	case at.Step == rollout.CatchingUp && c.Inventory.Has(at.Image.Digest):
-		return c.armAndReboot(ctx, at.Image, c.state.RebootFence)
-	case c.isRebooting():
-		return c.reboot(ctx)
-	case hasLease:
-		if err := c.Sequence.Abort(ctx, s); err != nil {
-			return nil, err
-		}
-	}
-	return c.describeProgress(at), nil
-}
-
-// masterDiscoveryDelay is for how long a machine that is back looks which K3s the masters run, where its own may not fit.
-const masterDiscoveryDelay = 15 * time.Second
-
-// K3sBlockedReason says why K3s does not start on this machine yet, "" if it may: after months without power it may not fit the
-// masters', and their image comes first (history S39). Nobody is kept waiting for an image that nobody can get.
-func (c *Controller) K3sBlockedReason(s *site.Snapshot) string {
-	target := s.RolloutState.Target.K3sMinor
-	if c.Inventory == nil || target == 0 {
-		return ""
-	}
-	c.mu.Lock()
-	own, known := c.state.K3s[c.Inventory.Running()]
-	c.mu.Unlock()
-	const prefix = "K3s does not start on this node yet: "
-	switch {
-	case known && (own == 0 || own == target):
-		return ""
-	case time.Since(c.Sequence.JoinedAt) < masterDiscoveryDelay:
-		return prefix + "it looks which version the masters run"
-	case !known: // its disk may be full
-		return ""
-	}
 	at := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self))
-	if at.Step != rollout.CatchingUp || s.RolloutState.Source(at.Image.Digest) == "" || c.Inventory.IsQuarantined(at.Image.Digest) {
-		return ""
+	if c.canCatchUp(at) {
+		request.Kind, request.Unleased = rollout.KindUpgrade, true
 	}
-	return prefix + at.Conditions.Explain(nil).Paragraph()
+	return c.conditions(at), nil
 }
 
-// describeProgress tells people what this machine waits for.
-func (c *Controller) describeProgress(at rollout.Progress) []string {
+// canCatchUp reports whether the node has the image that it needs before it may start K3s.
+func (c *Controller) canCatchUp(at rollout.Progress) bool {
+	return at.Step == rollout.CatchingUp && c.Inventory.Has(at.Image.Digest)
+}
+
+// conditions describes the node's progress. The restart controller adds what happens under the lease.
+func (c *Controller) conditions(at rollout.Progress) condition.List {
+	pending := condition.UpgradePending.New("version", at.Image.Version).List()
 	switch at.Step {
 	case rollout.Done:
 		return nil
 	case rollout.Staging, rollout.CatchingUp:
-		return []string{c.Fetch.Status(at.Image.Version).String()}
+		return c.Fetch.Status(at.Image.Version).List()
 	case rollout.Skipped:
-		return []string{"this node stays with its image: " + at.Conditions.Explain(nil).Paragraph()}
-	case rollout.Waiting:
-		return []string{fmt.Sprintf("this node restarts into %s in its turn: %s", at.Image.Version, at.Conditions.Explain(nil).Paragraph())}
+		return at.Conditions
+	case rollout.Waiting, rollout.Soaking:
+		return append(pending, at.Conditions...)
 	}
-	if at.Step == rollout.Restarting {
-		at.Conditions = condition.FromText("its turn ends once it is well")
-	}
-	return []string{fmt.Sprintf("this node has restarted into %s: %s", at.Image.Version, at.Conditions.Explain(nil).Paragraph())}
+	return pending
 }
 
-// drain prepares the restart, and commits that there is no way back.
-func (c *Controller) drain(ctx context.Context, s *site.Snapshot, lease rollout.Lease) ([]string, error) {
-	if c.drainFence != lease.Fence { // an earlier turn was taken back, and pods may have come since
-		c.drainFence = lease.Fence
-		c.Sequence.Reset()
+// Request implements [restart.Kind]. The coordinator grants the leases of a rollout without a request, so the only
+// request is that of a node whose K3s does not fit the masters'.
+func (c *Controller) Request() restart.Request {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.request
+}
+
+func (c *Controller) setRequest(request restart.Request) {
+	c.mu.Lock()
+	changed := c.request != request
+	c.request = request
+	c.mu.Unlock()
+	if changed {
+		c.Changed()
 	}
-	if wait := c.Sequence.Prepare(ctx, s); wait != "" {
-		c.setProblem(wait)
-		return []string{fmt.Sprintf("this node restarts into %s: %s", lease.Version, wait)}, nil
+}
+
+// Prepare implements [restart.Kind]. It checks that an operator has not changed the slots in the meantime.
+func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (condition.Condition, error) {
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	if err := c.open(ctx); err != nil {
+		return condition.Condition{}, err
 	}
 	if c.Inventory.Has(lease.Subject.ID) {
-		c.Inventory.Refresh(ctx) // a person may have been at the slots since
+		c.Inventory.Refresh(ctx)
 	}
 	if held, err := c.holdIfChanged(ctx, s); held || err != nil {
-		return nil, err
+		return c.manualChange(), err
 	}
 	if !c.Inventory.Has(lease.Subject.ID) {
-		c.setProblem("it fetches the image again, which is gone from its disk")
-		return c.describeProgress(rollout.Progress{Step: rollout.Staging, Image: lease.Image()}), nil
+		return condition.UpgradeImageLost.New(), nil
 	}
-	c.setProblem("")
-	_, err := s.CommitRollout(ctx, c.Ledger, rollout.BeginRestart{ID: string(s.Self), Fence: lease.Fence})
-	return nil, err // the next look tells whether it was committed
+	return condition.Condition{}, nil
 }
 
-// armAndReboot has the next boot try the image, and begins it. Each of its steps may be the last one before the power fails:
-// then the next boot finds the lease, and does the same again.
-func (c *Controller) armAndReboot(ctx context.Context, image rollout.Image, fence uint64) ([]string, error) {
-	if c.Inventory.IsRunning(image.Digest) { // the power failed after it was armed
-		return nil, c.updateState(func(n *persistedState) { n.RebootFence = fence })
+// Apply implements [restart.Kind]. It arms the image, so that the next boot tries it.
+func (c *Controller) Apply(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (restart.Scope, error) {
+	c.busy.Lock()
+	defer c.busy.Unlock()
+	if err := c.open(ctx); err != nil {
+		return restart.ScopeNone, err
+	}
+	image, needed := c.imageToArm(s, lease)
+	if !needed {
+		return restart.ScopeNone, nil
 	}
 	if err := c.updateState(func(n *persistedState) { n.Armed = image.Digest }); err != nil {
-		return nil, err
+		return restart.ScopeNone, err
 	}
-	o := upgrade.Options{Source: cmp.Or(image.Source, "the site's rollout")}
-	if _, err := c.Slots.Arm(ctx, strings.TrimPrefix(image.Digest, "sha256:"), o); err != nil {
-		c.Inventory.Refresh(ctx)                     // Fetch gets an image again that was damaged
-		if c.Inventory.IsQuarantined(image.Digest) { // it has tried it, and the power failed before that was noted
-			return nil, c.updateState(func(n *persistedState) { n.RebootFence = fence })
+	options := upgrade.Options{Source: cmp.Or(image.Source, "the site's rollout")}
+	if _, err := c.Slots.Arm(ctx, strings.TrimPrefix(image.Digest, "sha256:"), options); err != nil {
+		c.Inventory.Refresh(ctx)                     // so that the fetcher replaces a damaged image
+		if c.Inventory.IsQuarantined(image.Digest) { // it was tried, and the power failed before that was recorded
+			return restart.ScopeNone, nil
 		}
-		c.setProblem(err.Error())
-		return nil, err
+		return restart.ScopeNone, err
 	}
-	// First: an agent that is started again in this boot has not come back.
-	if err := durable.WriteFile(filepath.Join(c.RunDir, rebootMarkerFile), nil, 0o600); err != nil {
-		return nil, fmt.Errorf("note that this boot ends: %w", err)
-	}
-	if err := c.updateState(func(n *persistedState) { n.RebootFence = fence }); err != nil {
-		return nil, err
-	}
-	return c.reboot(ctx)
+	return restart.ScopeMachine, nil
 }
 
-// isRebooting tells whether this boot is about to end.
-func (c *Controller) isRebooting() bool {
-	_, err := os.Stat(filepath.Join(c.RunDir, rebootMarkerFile))
-	return err == nil
+// imageToArm returns the image of the lease or, without a lease, the one that the node catches up with.
+func (c *Controller) imageToArm(s *site.Snapshot, lease rollout.Lease) (image rollout.Image, needed bool) {
+	view := s.Rollout(time.Now())
+	view.State = rollout.Apply(view.State, rollout.ReleaseLease{ID: string(s.Self)})
+	wanted := rollout.MachineProgress(view, string(s.Self))
+	if lease.Fence == 0 {
+		return wanted.Image, c.canCatchUp(wanted)
+	}
+	image = lease.Image()
+	isLostAndObsolete := !c.Inventory.Has(image.Digest) && wanted.Image.Digest != image.Digest
+	// The image runs already if the power failed after it was armed.
+	return image, !c.Inventory.IsRunning(image.Digest) && !isLostAndObsolete
 }
 
-func (c *Controller) reboot(ctx context.Context) ([]string, error) {
-	return c.Sequence.Reboot(ctx, func() { c.Event("rollout", "this machine restarts, in its turn", "") })
-}
+// Done implements [restart.Kind].
+func (c *Controller) Done() bool { return c.Inventory != nil && c.Assessor.IsSettled() }
 
-// updateFacts notes what the others need to know: whether this machine is back from the restart of its lease, and for how long.
-func (c *Controller) updateFacts(s *site.Snapshot, lease rollout.Lease) {
-	own, _ := s.Facts(s.Self)
-	if !own.Ready || !c.Assessor.IsSettled() {
-		c.healthySince = time.Time{}
-	} else if c.healthySince.IsZero() {
-		c.healthySince = time.Now()
+// masterDiscoveryDelay is how long a returning node waits to see which K3s the masters run.
+const masterDiscoveryDelay = 15 * time.Second
+
+// K3sBlockedReason returns why K3s must not start yet. After months without power its version may not fit the masters',
+// so the node takes their image first. It does not wait for an image that it cannot get.
+func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
+	target := s.RolloutState.Target.K3sMinor
+	if c.Inventory == nil || target == 0 {
+		return condition.Condition{}
 	}
 	c.mu.Lock()
-	facts, completed := c.facts, c.completedFence
-	c.completedFence, c.facts.SoakedFence = 0, 0
-	if lease.Started && c.state.RebootFence == lease.Fence && !c.healthySince.IsZero() && !c.isRebooting() {
-		c.completedFence = lease.Fence
-		if time.Since(c.healthySince) >= s.RolloutState.Target.Soak {
-			c.facts.SoakedFence = lease.Fence
-		}
-	}
-	if lease.Fence == 0 || lease.Started && c.completedFence > 0 {
-		c.facts.Problem = ""
-	}
-	changed := !reflect.DeepEqual(c.facts, facts) || c.completedFence != completed
+	own, known := c.state.K3s[c.Inventory.Running()]
 	c.mu.Unlock()
-	if changed {
-		c.Changed()
-	}
-}
-
-// setProblem tells the site why a step does not go on.
-func (c *Controller) setProblem(problem string) {
-	c.mu.Lock()
-	changed := c.facts.Problem != problem
-	c.facts.Problem = problem
-	c.mu.Unlock()
-	if changed {
-		c.Changed()
-	}
-}
-
-// holdIfChanged has the site leave this machine as it is when somebody chose its image by hand.
-func (c *Controller) holdIfChanged(ctx context.Context, s *site.Snapshot) (held bool, err error) {
-	last := c.Inventory.LastChange()
-	change, chosen := last.ID, last.Image
 	switch {
-	case change == c.state.LastChange:
-		return false, nil
-	case chosen == "" || chosen == c.state.Armed || s.RolloutState.Target.Matches(chosen):
-		return false, c.recordUpgrade(change)
+	case known && (own == 0 || own == target):
+		return condition.Condition{}
+	case time.Since(c.JoinedAt) < masterDiscoveryDelay:
+		return condition.K3sAwaitsMasterVersion.New()
+	case !known: // the disk may be full
+		return condition.Condition{}
 	}
-	reason := "somebody installed another image there by hand"
-	if last.RolledBack {
-		reason = "somebody rolled it back by hand"
+	at := rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self))
+	isAvailable := s.RolloutState.Source(at.Image.Digest) != "" && !c.Inventory.IsQuarantined(at.Image.Digest)
+	if at.Step != rollout.CatchingUp || !isAvailable {
+		return condition.Condition{}
 	}
-	hold := rollout.Hold{ID: string(s.Self), HoldInfo: rollout.HoldInfo{Reason: condition.FromText(reason)}}
+	return condition.First(at.Conditions...)
+}
+
+// holdIfChanged excludes this node from the rollout if an operator has chosen its image.
+func (c *Controller) holdIfChanged(ctx context.Context, s *site.Snapshot) (held bool, err error) {
+	change := c.Inventory.LastChange()
+	isManual := change.Image != "" && change.Image != c.state.Armed && !s.RolloutState.Target.Matches(change.Image)
+	if change.ID == c.state.LastChange || !isManual {
+		return false, c.recordChange(change)
+	}
+	reason := c.manualChange()
+	hold := rollout.Hold{ID: string(s.Self), HoldInfo: rollout.HoldInfo{Reason: reason.List()}}
 	if committed, err := s.CommitRollout(ctx, c.Ledger, hold); err != nil || !committed {
 		return false, err
 	}
-	c.Event("rollout", "this machine stays as it is until somebody resumes it", reason)
-	return true, c.recordUpgrade(change)
+	c.Event("rollout", "the node is held until an operator resumes it", reason.String())
+	return true, c.recordChange(change)
 }
 
-// recordUpgrade notes which upgrade this machine knows of: the present one if story is "".
-func (c *Controller) recordUpgrade(change string) error {
-	if change == "" {
-		change = c.Inventory.LastChange().ID
+func (c *Controller) manualChange() condition.Condition {
+	if c.Inventory.LastChange().RolledBack {
+		return condition.ManualRollback.New()
 	}
-	if change == c.state.LastChange {
+	return condition.ManualUpgrade.New()
+}
+
+func (c *Controller) recordChange(change assessment.Change) error {
+	if change.ID == c.state.LastChange {
 		return nil
 	}
-	return c.updateState(func(n *persistedState) { n.LastChange = change })
+	return c.updateState(func(n *persistedState) { n.LastChange = change.ID })
 }
 
-// open reads the notes, and looks once which K3s is in the image that runs.
+// open reads the state once, and records the version of K3s in the running image.
 func (c *Controller) open(ctx context.Context) error {
-	if c.opened {
+	switch {
+	case c.opened:
 		return nil
+	case c.Inventory == nil:
+		return errors.New("the machine has no slots to upgrade")
+	case !c.Inventory.Loaded():
+		c.Inventory.Refresh(ctx)
 	}
 	var before persistedState
 	text, err := os.ReadFile(filepath.Join(c.StateDir, stateFile))
@@ -304,7 +268,7 @@ func (c *Controller) open(ctx context.Context) error {
 		err = json.Unmarshal(text, &before)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		c.Log.Warn("what this machine did in a rollout is forgotten", "error", err)
+		c.Log.Warn("ignoring the upgrade state", "error", err)
 		before = persistedState{}
 	}
 	running, minor := c.Inventory.Running(), k3s.MinorIn(ctx, "/")
@@ -315,16 +279,16 @@ func (c *Controller) open(ctx context.Context) error {
 			n.K3s[other.Digest] = before.K3s[other.Digest]
 		}
 	})
-	c.opened = err == nil // without its notes it would take its own upgrades for somebody's
+	c.opened = err == nil // without the state, its own upgrades would look like manual ones
 	return err
 }
 
-// updateState changes the notes, on the disk first.
+// updateState changes the state, on the disk first.
 func (c *Controller) updateState(change func(*persistedState)) error {
 	next := c.state
 	change(&next)
 	if err := durable.WriteJSON(filepath.Join(c.StateDir, stateFile), next); err != nil {
-		return fmt.Errorf("note what this machine does in a rollout: %w", err)
+		return fmt.Errorf("save the upgrade state: %w", err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -332,18 +296,13 @@ func (c *Controller) updateState(change func(*persistedState)) error {
 	return nil
 }
 
-// ReportFacts adds to a node's facts how far it is.
+// ReportFacts adds the node's progress in a rollout. A problem that the restart controller has reported takes precedence.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	fetchErr := c.Fetch.Problem().String()
-	if c.completedFence > 0 {
-		f.CompletedFence = c.completedFence
-	}
 	if c.Fetch.Preload.isPending(f.Rollout.Staged) {
 		f.Rollout.Staged = ""
 	}
-	f.Rollout.SoakedFence = c.facts.SoakedFence
-	f.Rollout.Problem = cmp.Or(c.facts.Problem, fetchErr)
+	f.Rollout.Problem = condition.First(f.Rollout.Problem, c.Fetch.Problem())
 	f.Rollout.K3sMinor, f.Passive.K3sMinor = c.state.K3s[f.Image], c.state.K3s[f.Passive.Image]
 }

@@ -14,9 +14,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
+	"github.com/muster-edge/muster/node/controller/restart/restarttest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
@@ -36,7 +38,7 @@ var errPowerCut = errors.New("the power failed")
 type fixture struct {
 	t         *testing.T
 	dir       string // outlives a boot
-	runDir    string
+	rig       *restarttest.Rig
 	self      peer.ID
 	ledger    *sitetest.Ledger
 	factCache *site.FactCache
@@ -109,6 +111,8 @@ func newFixture(t *testing.T) *fixture {
 		sitetest.Record(t, roles.RoleKey(id), 3, roles.RoleRecord{Role: roles.Master}),
 	))
 	r.watch = site.NewWatcher(r.self, r.ledger, r.factCache, nil, true)
+	r.rig = restarttest.New(t, r.ledger, r.watch)
+	r.rig.Proposer = r
 	r.start()
 	return r
 }
@@ -121,12 +125,15 @@ func (r *fixture) start() {
 		slot = upgrade.Passive
 	}
 	r.boot = upgrade.Boot{Slot: slot, Image: r.slots[slot]}
-	r.runDir, r.rebooting = r.t.TempDir(), false
-	log, nothing := slog.New(slog.DiscardHandler), func() {}
-	event := func(string, string, string) {}
+	r.rig.Boot()
+	r.startAgent()
+}
+
+func (r *fixture) startAgent() {
+	r.rebooting = false
 	var err error
 	r.assessor, err = assessment.NewBootAssessor(assessment.BootConfig{
-		Env: controllertest.Env(nil), Slots: r, StateDir: r.dir, RunDir: r.runDir, Deadline: time.Minute, MaxTries: 2,
+		Env: controllertest.Env(nil), Slots: r, StateDir: r.dir, RunDir: r.rig.RunDir, Deadline: time.Minute, MaxTries: 2,
 		Node: r, Host: r,
 	})
 	require.NoError(r.t, err)
@@ -137,13 +144,9 @@ func (r *fixture) start() {
 		Preload: &Preloader{Env: env, Inventory: inventory, Slots: r, K3s: &r.k3s, Root: r.dir},
 	}
 	r.rollout = &Controller{
-		Assessor: r.assessor, Inventory: inventory, Slots: r,
-		StateDir: r.dir, RunDir: r.runDir, Ledger: r, Fetch: r.fetch, Event: event,
-		Sequence: restart.Sequence{
-			RunHook: func(context.Context) error { return nil }, Pods: noPods{}, Leadership: r.ledger, Restart: r.Reboot,
-		},
-		Changed: nothing, Log: log,
+		Env: controllertest.Env(r), Assessor: r.assessor, Inventory: inventory, Slots: r, StateDir: r.dir, Fetch: r.fetch,
 	}
+	r.rig.StartAgent(map[rollout.Kind]restart.Kind{rollout.KindUpgrade: r.rollout})
 }
 
 func (r *fixture) Reboot(context.Context) error { return r.step(func() { r.rebooting = true }) }
@@ -198,11 +201,6 @@ func (r *fixture) WithImage(string, func(string) error) error {
 	r.reads++
 	return r.readError
 }
-
-type noPods struct{}
-
-func (noPods) Drain(context.Context, *site.Snapshot, *time.Time) string { return "" }
-func (noPods) Uncordon(context.Context, *site.Snapshot) error           { return nil }
 
 func (r *fixture) Propose(ctx context.Context, txn decisions.Txn) (index uint64, err error) {
 	if cut := r.step(func() { index, err = r.ledger.Propose(ctx, txn) }); cut != nil {
@@ -281,19 +279,13 @@ func (r *fixture) decide(ds ...rollout.Decision) {
 // advance is five seconds of the machine and of its coordinator. Whoever meets the end of the power ends the boot.
 func (r *fixture) advance() {
 	time.Sleep(5 * time.Second)
-	s, err := r.watch.Snapshot()
-	require.NoError(r.t, err)
-	view := s.Rollout(time.Now())
-	view.Timers = rollout.StepTimers{}
-	if next := rollout.Next(view); len(next) > 0 {
-		r.decide(next...)
-		s, err = r.watch.Snapshot()
-		require.NoError(r.t, err)
-	}
+	r.rig.Plan()
+	s := r.rig.Snapshot()
 	for _, run := range []func() error{
 		func() error { _, err := r.assessor.Reconcile(r.t.Context(), nil); return err },
 		func() error { _, err := r.fetch.Reconcile(r.t.Context(), s); return err },
-		func() error { _, err := r.rollout.Run(r.t.Context(), s); return err },
+		func() error { _, err := r.rollout.Reconcile(r.t.Context(), s); return err },
+		func() error { _, err := r.rig.Reconcile(r.t.Context(), s); return err },
 	} {
 		if err := run(); r.died {
 			r.cut, r.died = -1, false
@@ -303,13 +295,19 @@ func (r *fixture) advance() {
 			require.NoError(r.t, err)
 		}
 	}
-	f := site.Facts{Hostname: "box", Ready: !r.down}
-	r.assessor.ReportFacts(&f)
-	r.rollout.ReportFacts(&f)
-	require.NoError(r.t, r.factCache.Publish(f))
-	if r.rebooting {
+	r.publish()
+	if r.rebooting || r.rig.Due == restart.ScopeMachine {
 		r.start()
 	}
+}
+
+func (r *fixture) publish() site.Facts {
+	f := site.Facts{Hostname: "box", Ready: !r.down}
+	r.assessor.ReportFacts(&f)
+	r.rig.ReportFacts(&f)
+	r.rollout.ReportFacts(&f)
+	require.NoError(r.t, r.factCache.Publish(f))
+	return f
 }
 
 // runUntil lets time pass, and fails when nothing comes of it.
@@ -326,6 +324,54 @@ func (r *fixture) runUntil(what string, ok func() bool) {
 var target = rollout.Start{Origin: "test", Revision: "1", Target: rollout.Target{
 	Image: rollout.Image{Digest: upgrade.Digest(v2), Version: "v2", Source: "oci:v2"}, Soak: time.Minute,
 }}
+
+// upgradeScenario is the fixture as a [restarttest.Scenario].
+type upgradeScenario struct{ *fixture }
+
+func (s upgradeScenario) Publish()         { s.publish() }
+func (s upgradeScenario) HasArrived() bool { return s.boot.Image == v2 && s.good[v2] }
+
+func (s upgradeScenario) Start(booted bool) {
+	if booted {
+		s.start()
+	} else {
+		s.startAgent()
+	}
+}
+
+func (s upgradeScenario) Reconcile() {
+	for _, c := range []controller.Controller{s.assessor, s.fetch, s.rollout} {
+		_, err := c.Reconcile(s.t.Context(), s.rig.Snapshot())
+		require.NoError(s.t, err)
+	}
+}
+
+func TestUpgrade_SurvivesCrashes(t *testing.T) {
+	restarttest.CrashEverywhere(t, func(t *testing.T) (*restarttest.Rig, restarttest.Scenario) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.decide(target)
+		return r.rig, upgradeScenario{r}
+	})
+}
+
+// After a rollback, nothing else would show that the image was tried.
+func TestUpgrade_DoesNotRebootWithoutSavedState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newFixture(t)
+		r.runUntil("a good image", r.assessor.IsSettled)
+		r.rig.DrainTime = time.Second
+		r.decide(target)
+		r.runUntil("the drain", func() bool { return r.rig.Cordoned })
+		require.NoError(t, os.RemoveAll(r.rig.StateDir))
+		time.Sleep(r.rig.DrainTime)
+		_, err := r.rig.Reconcile(t.Context(), r.rig.Snapshot())
+		require.ErrorIs(t, err, os.ErrNotExist)
+		require.Empty(t, r.rig.Due)
+		require.NoError(t, os.Mkdir(r.rig.StateDir, 0o700))
+		r.runUntil("the new image", upgradeScenario{r}.HasArrived)
+	})
+}
 
 // Wherever the power fails, the machine ends on the image that its site is to run, and gives its lease back.
 func TestAPowerCutLosesNoRollout(t *testing.T) {
@@ -396,24 +442,11 @@ func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 	})
 }
 
-// stuckPods never leave, and get two minutes for it.
-type stuckPods struct{ noPods }
-
-func (stuckPods) Drain(_ context.Context, _ *site.Snapshot, begun *time.Time) string {
-	if begun.IsZero() {
-		*begun = time.Now()
-	}
-	if time.Since(*begun) >= 2*time.Minute {
-		return ""
-	}
-	return "pods go elsewhere first"
-}
-
 // A pause, or another master that is lost, takes a turn back before it has begun.
 func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
-		r.rollout.Sequence.Pods = stuckPods{}
+		r.rig.DrainTime = 2 * time.Minute
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
 		r.runUntil("its turn", func() bool { return r.lease().Fence == 1 })
@@ -423,6 +456,7 @@ func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 			r.advance()
 		}
 		require.Zero(t, r.lease())
+		require.False(t, r.rig.Cordoned)
 		r.decide(rollout.Resume{})
 		r.runUntil("its turn", func() bool { return r.lease().Fence == 2 })
 		again := time.Now()
@@ -434,11 +468,7 @@ func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
-		calls, backup := 0, errors.New("stage muster.restart: the backup is not done")
-		r.rollout.Sequence.RunHook = func(context.Context) error {
-			calls++
-			return backup
-		}
+		r.rig.HookError = errors.New("stage muster.restart: the backup is not done")
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
 		r.runUntil("its turn", func() bool { return r.lease().Fence == 1 })
@@ -446,9 +476,9 @@ func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
 			r.advance()
 		}
 		require.False(t, r.lease().Started)
-		require.Positive(t, calls)
-		require.Contains(t, r.rollout.facts.Problem, "the backup is not done", "the site hears why")
-		backup = nil
+		require.Positive(t, r.rig.HookRuns)
+		require.Equal(t, condition.RestartHookFailed.New("error", r.rig.HookError), r.publish().Rollout.Problem)
+		r.rig.HookError = nil
 		r.runUntil("the restart", func() bool { return r.boot.Image == v2 })
 	})
 }
@@ -546,10 +576,10 @@ func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
 		}
 		require.Equal(t, 3, tries)
 		require.Equal(t, 1, agent.Changes())
-		msg, err := r.rollout.Run(t.Context(), s)
+		msg, err := r.rollout.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 		unreachable := condition.RegistryUnreachable.New("image", "v2", "error", image.ErrUnreachable)
-		require.Equal(t, []string{unreachable.String()}, msg)
+		require.Equal(t, unreachable.List(), msg)
 	})
 }
 
@@ -604,12 +634,12 @@ func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
 			r.advance()
 		}
 		require.Equal(t, v3, r.boot.Image)
-		require.Equal(t, condition.FromText("somebody installed another image there by hand"), r.state().Holds[r.self.String()].Reason)
+		require.Equal(t, condition.ManualUpgrade.New().List(), r.state().Holds[r.self.String()].Reason)
 		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
-		msg, err := r.rollout.Run(t.Context(), s)
+		msg, err := r.rollout.Reconcile(t.Context(), s)
 		require.NoError(t, err)
-		require.Contains(t, msg[0], "`muster rollout resume box`")
+		require.Equal(t, []condition.Code{condition.NodeHeld, condition.ManualUpgrade}, msg.Codes())
 	})
 }
 
@@ -629,7 +659,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 		r.start()
 		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
-		_, err = r.rollout.Run(t.Context(), s) // before the judge has looked
+		_, err = r.rollout.Reconcile(t.Context(), s) // before the judge has looked
 		require.NoError(t, err)
 		for range 10 {
 			r.advance()
@@ -660,17 +690,17 @@ func TestAnAgentThatEndsBeforeTheRestartHasNotReturned(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
 		r.decide(target)
-		r.runUntil("its turn", func() bool { return r.lease().Started })
-		require.NoError(t, os.WriteFile(r.runDir+"/"+rebootMarkerFile, nil, 0o600))
-		require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.RebootFence = r.lease().Fence }))
-		s, err := r.watch.Snapshot()
-		require.NoError(t, err)
-		msg, err := r.rollout.Run(t.Context(), s)
-		require.NoError(t, err)
-		require.Equal(t, []string{restart.ErrRestarting.Error()}, msg)
-		var f site.Facts
-		r.rollout.ReportFacts(&f)
-		require.Zero(t, f.CompletedFence)
+		r.rig.DrainTime = time.Second
+		r.runUntil("the drain", func() bool { return r.rig.Cordoned })
+		time.Sleep(r.rig.DrainTime)
+		r.rig.Run()
+		r.startAgent()
+		for range 20 {
+			time.Sleep(5 * time.Second)
+			upgradeScenario{r}.Reconcile()
+			require.Equal(t, condition.Rebooting.New().List(), r.rig.Run())
+			require.Zero(t, r.publish().CompletedFence)
+		}
 	})
 }
 
@@ -682,16 +712,16 @@ func TestS39AMachineFromAnotherTimeLooksAtTheMastersBeforeItStartsK3s(t *testing
 		start := target
 		start.Target.K3sMinor = 34
 		r.decide(start)
-		blockedReason := func(own map[string]int) string {
+		blockedReason := func(own map[string]int) condition.Code {
 			require.NoError(t, r.rollout.updateState(func(n *persistedState) { n.K3s = own }))
 			s, err := r.watch.Snapshot()
 			require.NoError(t, err)
-			return r.rollout.K3sBlockedReason(s)
+			return r.rollout.K3sBlockedReason(s).Code
 		}
-		r.rollout.Sequence.JoinedAt = time.Now()
-		require.Contains(t, blockedReason(nil), "it looks which version the masters run")
+		r.rollout.JoinedAt = time.Now()
+		require.Equal(t, condition.K3sAwaitsMasterVersion, blockedReason(nil))
 		require.Empty(t, blockedReason(map[string]int{upgrade.Digest(v1): 34}))
-		require.Contains(t, blockedReason(map[string]int{upgrade.Digest(v1): 36}), "it looks which version the masters run")
+		require.Equal(t, condition.K3sAwaitsMasterVersion, blockedReason(map[string]int{upgrade.Digest(v1): 36}))
 		time.Sleep(masterDiscoveryDelay)
 		require.Empty(t, blockedReason(map[string]int{upgrade.Digest(v1): 36}), "it is the only master")
 		require.Empty(t, blockedReason(nil), "a disk that is full keeps no cluster from starting")

@@ -1,7 +1,24 @@
-// Package restart reboots the machine or restarts the agent without taking the site down.
+// Package restart carries out every planned disruption of a node: an OS upgrade, a reboot, a configuration change and
+// a restart of K3s on a master.
 //
-// A node needs a lease from the coordinator for every planned disruption. [LeaseClient] requests and starts that lease.
-// [Sequence] prepares the reboot: it runs the cloud-config's restart stage, drains the node and transfers leadership.
-// [RebootController] is the controller for a reboot that an operator requested, and [Requests] keeps that request across agent
-// restarts. [Machine], [Agent] and [PowerOff] act immediately, without a lease.
+// All four follow one sequence, which [Controller] owns. Package roles/rollout is the coordinator's side of it.
+//
+//	requested ─► granted ─► prepared ─► committed ─► restarting ─► restarted ─► healthy
+//	    ▲           │           │
+//	    └───────────┴───────────┘ the lease is withdrawn
+//
+// The decisions are in the pure function step. What differs between the four is behind the interface [Kind].
+//
+// # Guarantees
+//
+//   - A change that needs a lease is applied only after the ledger has committed the start of that lease.
+//   - A lease causes one restart. Only an Apply that was interrupted is repeated.
+//   - The node is cordoned only from the grant until the restart.
+//   - The node reports the lease's fence as completed only after the restart, and only while it is healthy.
+//   - A reboot request survives the agent, but not the boot.
+//   - A reboot and a K3s restart do not need a writable state directory.
+//
+// They hold across a power cut or an agent restart at any point.
+//
+// [Machine], [Agent] and [PowerOff] act immediately, without a lease.
 package restart

@@ -95,7 +95,7 @@ func configurationStep(
 	case wanted.ID == "", applied:
 		return api.ConfigurationApplied, nil
 	case own.Rejected == wanted.ID:
-		return api.ConfigurationRejected, condition.FromText(own.RejectReason)
+		return api.ConfigurationRejected, own.RejectReason.List()
 	case failedHere:
 		return api.ConfigurationRejected, condition.ConfigNodeLost.New().List()
 	case m.Request.Kind == rollout.KindConfiguration && m.Request.Subject != wanted:

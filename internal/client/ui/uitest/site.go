@@ -281,7 +281,7 @@ k3s-agent:
 	s.Events = []api.Event{
 		{Time: ago(12 * 24 * time.Hour), Kind: "phase", Message: "running"},
 		{Time: ago(50 * time.Minute), Kind: "rollout", Message: "the site is to run v8 (command line)", Reason: "asked here"},
-		{Time: ago(31 * time.Minute), Kind: "rollout", Message: "this machine restarts, in its turn"},
+		{Time: ago(31 * time.Minute), Kind: "rollout", Message: "the node is rebooting"},
 		{Time: ago(30 * time.Minute), Kind: "image", Message: "booted v8", Reason: "sha256:7a5c"},
 		{Time: ago(30*time.Minute - 4*time.Second), Kind: "vpn", Message: "mesh address 10.1.0.1", Reason: "kernel"},
 		{Time: ago(29 * time.Minute), Kind: "phase", Message: "running"},

@@ -10,10 +10,10 @@ import (
 	"github.com/muster-edge/muster/internal/host"
 )
 
-// Machine restarts the machine, and ends what runs on it in order.
+// Machine reboots the machine after an orderly shutdown.
 func Machine(ctx context.Context) error { return shutdown(ctx, "reboot") }
 
-// Agent ends this agent, and has systemd start another one. Kubernetes and the mesh's packets go on.
+// Agent asks systemd to restart the agent. K3s and the mesh's data plane keep running.
 func Agent(ctx context.Context) error {
 	if _, err := host.Systemctl(ctx, "restart", "--no-block", "muster.service"); err != nil {
 		return fmt.Errorf("restart the agent: %w", err)
@@ -21,7 +21,7 @@ func Agent(ctx context.Context) error {
 	return nil
 }
 
-// PowerOff switches the machine off, and ends what runs on it in order.
+// PowerOff powers the machine off after an orderly shutdown.
 func PowerOff(ctx context.Context) error { return shutdown(ctx, "poweroff") }
 
 func shutdown(ctx context.Context, verb string) error {
@@ -31,9 +31,8 @@ func shutdown(ctx context.Context, verb string) error {
 	return nil
 }
 
-// ForceReboot restarts the machine at once, and ends nothing in order.
+// ForceReboot reboots the machine immediately, without a shutdown.
 func ForceReboot() error { return unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART) }
 
-// RetryInterval is when a restart that did not come is asked for again, and another image looked for
-// where there was none.
+// RetryInterval is the time after which a restart that did not happen is requested again.
 const RetryInterval = 5 * time.Minute

@@ -1,0 +1,390 @@
+package restart
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// Controller runs the restart sequence. It observes, calls step, and performs the action that step returns.
+type Controller struct {
+	controller.Env
+
+	Store *Store
+	// The four kinds of restart.
+	Upgrade, Configuration, K3s Kind
+	Reboot                      *Reboot
+
+	Host Host
+	Pods Drainer
+	Raft Raft
+	Etcd interface {
+		MoveLeader(ctx context.Context) error
+	}
+	// JoinedAt is when this agent joined the site, or returned to it.
+	JoinedAt time.Time
+
+	// Only Reconcile uses these fields.
+	preparation  preparation
+	attempts     attempts
+	abandoned    condition.Condition // why the last reboot request was dropped
+	healthySince time.Time           // zero unless the node is healthy after its restart
+
+	mu     sync.Mutex
+	status status
+}
+
+// Host is the machine and its service manager.
+type Host interface {
+	// RunRestartHook runs the cloud-config's stage muster.restart.
+	RunRestartHook(ctx context.Context) error
+	Reboot(ctx context.Context) error
+	RestartAgent(ctx context.Context) error
+}
+
+// Drainer moves pods off this node; *kubernetes.NodeDrainer implements it.
+type Drainer interface {
+	// Drain cordons the node, evicts its pods and returns what it waits for. It sets *startedAt on the first call.
+	Drain(ctx context.Context, s *site.Snapshot, startedAt *time.Time) condition.Condition
+	// Uncordon is cheap if the node is not cordoned.
+	Uncordon(ctx context.Context, s *site.Snapshot) error
+}
+
+// Raft is this node's part in the ledger; *ledger.Ledger implements it.
+type Raft interface {
+	site.LedgerReader
+	Status() ledger.Status
+	IsLeader() bool
+	Voters() []peer.ID
+	TransferLeadership(ctx context.Context, to peer.ID) error
+}
+
+// attempts tracks the calls that restart the machine or the agent.
+type attempts struct {
+	announcedAt  time.Time
+	acceptedAt   time.Time
+	failingSince time.Time
+	err          error
+}
+
+// status is the controller's part of the node's facts.
+type status struct {
+	completed, soaked uint64 // fences
+	// upgradeProblem is why the node does not use its lease for an upgrade.
+	upgradeProblem condition.Condition
+}
+
+// errNotCommitted ends a reconciliation whose snapshot was outdated. The next snapshot shows what has happened.
+var errNotCommitted = errors.New("the rollout record has changed")
+
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "restart", Scope: controller.Member, Period: 5 * time.Second,
+		Description: "Drains and restarts the node under a lease, for upgrades, reboots, configurations and K3s.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if !s.IsFounded() { // the copy of the ledger is still empty, which does not mean that the lease is gone
+		return nil, nil
+	}
+	wait, err := c.advance(ctx, s)
+	if errors.Is(err, errNotCommitted) {
+		err = nil
+	}
+	current := c.Store.get().state
+	c.updateStatus(s, current, wait, err)
+	if !current.keepsCordon() {
+		err = errors.Join(err, c.Pods.Uncordon(ctx, s))
+	}
+	return c.conditions(s, current, wait), err
+}
+
+// advance takes steps until none is left, or an action fails or has to wait.
+func (c *Controller) advance(ctx context.Context, s *site.Snapshot) (wait condition.Condition, err error) {
+	last := actionNone
+	for ctx.Err() == nil {
+		current, o := c.Store.get().state, c.observe(s)
+		o.last = last
+		next, act := step(current, o)
+		if next == current && act == actionNone {
+			break
+		}
+		if next.Pending == ScopeNone && act != actionAbandonReboot {
+			c.attempts = attempts{}
+		}
+		switch act {
+		case actionPrepare:
+			wait, err = c.prepare(ctx, s, o.lease)
+		case actionCommit:
+			err = c.commit(ctx, s, o.lease)
+		case actionApply:
+			next.Pending, err = c.kind(o.lease.Kind).Apply(ctx, s, o.lease)
+		case actionApplyUnleased:
+			next.Pending, err = c.kind(o.unleased).Apply(ctx, s, rollout.Lease{})
+		case actionRestart:
+			wait, err = c.restart(ctx, current)
+		case actionAbandonReboot:
+			err = c.abandonReboot()
+		case actionCorrectK3s:
+			err = c.correctK3s(ctx, s, o.lease)
+		}
+		if err != nil || !wait.IsZero() {
+			return wait, err
+		}
+		if err := c.Store.setState(next); err != nil {
+			return wait, err
+		}
+		last = act
+	}
+	return condition.Condition{}, ctx.Err()
+}
+
+// kind returns the implementation of a kind. A lease of a kind that only a newer version knows is returned without a
+// restart, like a reboot that has happened.
+func (c *Controller) kind(kind rollout.Kind) Kind {
+	switch kind {
+	case rollout.KindUpgrade:
+		return c.Upgrade
+	case rollout.KindConfiguration:
+		return c.Configuration
+	case rollout.KindK3sRestart:
+		return c.K3s
+	}
+	return c.Reboot
+}
+
+// request returns the one request that the node publishes. K3s goes first, because its restart may be what the node
+// needs to become healthy.
+func (c *Controller) request() rollout.RestartRequest {
+	for _, kind := range []Kind{c.K3s, c.Reboot, c.Configuration} {
+		if r := kind.Request(); !r.IsZero() && !r.Unleased {
+			return r.RestartRequest
+		}
+	}
+	return rollout.RestartRequest{}
+}
+
+func (c *Controller) observe(s *site.Snapshot) observation {
+	own, _ := s.Facts(s.Self)
+	runsK3sServer := s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster()
+	o := observation{
+		lease: s.RolloutState.Leases[string(s.Self)], ready: own.Ready,
+		k3sStable: !runsK3sServer || c.K3s.Done(), onTrial: !c.Reboot.Done(),
+	}
+	// Done is read before the requests, so that a kind that has just settled is seen with its new request.
+	o.done = c.kind(o.lease.Kind).Done()
+	o.request = c.request().Subject
+	o.blocked = o.lease.Fence != 0 && !o.lease.Started && !c.blocker(s, o.lease).IsZero()
+	for _, kind := range []Kind{c.Upgrade, c.Configuration} {
+		if r := kind.Request(); r.Unleased {
+			o.unleased = r.Kind
+		}
+	}
+	if !c.attempts.failingSince.IsZero() {
+		o.failingFor = time.Since(c.attempts.failingSince)
+	}
+	return o
+}
+
+// blocker returns why the node must not start a lease that it holds.
+func (c *Controller) blocker(s *site.Snapshot, lease rollout.Lease) condition.Condition {
+	isK3s := lease.Kind == rollout.KindK3sRestart
+	// A successor with a wrong K3s setting could otherwise never finish the replacement.
+	finishesReplacement := isK3s && isJoiningSuccessor(s.State, s.Self)
+	hasFailedElsewhere := s.RolloutState.Failure(lease.Subject).Node != ""
+	switch {
+	case isK3s && !c.Raft.Status().HasQuorum:
+		return condition.RestartAwaitsQuorum.New()
+	case s.State.IsReplacingMaster() && !finishesReplacement: // it was decided at the same time as the lease
+		return condition.RestartAwaitsReplacement.New()
+	case lease.Kind == rollout.KindReboot && (s.IsCoordinator() || hasFailedElsewhere):
+		return c.waitReason(s) // a coordinator may have granted its own lease before another master was lost
+	}
+	return condition.Condition{}
+}
+
+// isJoiningSuccessor reports whether a node replaces a master that has already left the cluster.
+func isJoiningSuccessor(state roles.State, id roles.NodeID) bool {
+	r := state.Replacement
+	return r != nil && r.Step == roles.StepJoin && r.Successor == id
+}
+
+// waitReason returns why the coordinator would not grant the node's request now.
+func (c *Controller) waitReason(s *site.Snapshot) condition.Condition {
+	view := s.Rollout(time.Now())
+	for _, m := range view.Machines {
+		if m.ID == string(s.Self) {
+			m.Request = c.request() // it may not be published yet
+		}
+	}
+	return rollout.RequestWaitReason(view, string(s.Self))
+}
+
+func (c *Controller) prepare(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (condition.Condition, error) {
+	kind := c.kind(lease.Kind)
+	if lease.Kind == rollout.KindUpgrade || kind.Request().Reboots {
+		if wait := c.prepareReboot(ctx, s, lease.Fence); !wait.IsZero() {
+			return wait, nil
+		}
+	}
+	return kind.Prepare(ctx, s, lease)
+}
+
+// commit starts the lease, provided that it was not withdrawn and no master is being replaced.
+func (c *Controller) commit(ctx context.Context, s *site.Snapshot, lease rollout.Lease) error {
+	ok, err := s.CommitRollout(ctx, c.Ledger, rollout.BeginRestart{ID: string(s.Self), Fence: lease.Fence})
+	if err != nil && !errors.Is(err, ledger.ErrRefused) {
+		return fmt.Errorf("start the restart lease: %w", err)
+	}
+	if !ok {
+		return errNotCommitted
+	}
+	return nil
+}
+
+// restart asks for the pending restart, and asks again after [RetryInterval] if this process is still alive.
+func (c *Controller) restart(ctx context.Context, current state) (condition.Condition, error) {
+	a := &c.attempts
+	wait, restart := condition.AgentRestarting.New(), c.Host.RestartAgent
+	if current.Pending == ScopeMachine {
+		wait, restart = condition.Rebooting.New(), c.Host.Reboot
+	}
+	if time.Since(a.acceptedAt) < RetryInterval {
+		return wait, nil
+	}
+	if current.Pending == ScopeMachine && time.Since(a.announcedAt) >= RetryInterval {
+		a.announcedAt = time.Now()
+		c.announceReboot(current.Subject.Kind)
+	}
+	if a.err = restart(ctx); a.err != nil {
+		if a.failingSince.IsZero() {
+			a.failingSince = time.Now()
+		}
+		return condition.Condition{}, a.err
+	}
+	a.acceptedAt, a.failingSince = time.Now(), time.Time{}
+	return wait, nil
+}
+
+func (c *Controller) announceReboot(kind rollout.Kind) {
+	event := "reboot"
+	if kind == rollout.KindUpgrade {
+		event = "rollout"
+	}
+	c.Log.Info("rebooting", "lease", kind)
+	c.Event(event, "the node is rebooting", string(kind))
+}
+
+// abandonReboot drops a reboot request that cannot be carried out, so that the node returns its lease.
+func (c *Controller) abandonReboot() error {
+	c.abandoned = condition.RebootFailed.New("error", c.attempts.err)
+	c.Event("reboot", "the reboot failed and is abandoned", c.attempts.err.Error())
+	defer c.Changed()
+	return c.Store.update(func(r *record) error {
+		r.Reboot, r.Pending = rollout.RestartRequest{}, ScopeNone
+		return nil
+	})
+}
+
+// correctK3s restarts K3s under a started lease of another kind, after a quorum has confirmed that lease.
+func (c *Controller) correctK3s(ctx context.Context, s *site.Snapshot, lease rollout.Lease) error {
+	if !c.Raft.Status().HasQuorum {
+		return errNotCommitted
+	}
+	if _, err := c.K3s.Prepare(ctx, s, lease); err != nil {
+		return err
+	}
+	if err := site.UnchangedCheck(c.Raft, s.View, roles.KeyRollout)(ctx); err != nil {
+		return fmt.Errorf("confirm the restart lease: %w", err)
+	}
+	_, err := c.K3s.Apply(ctx, s, lease)
+	return err
+}
+
+// conditions describes the node's position in the sequence. wait is what the last action waits for.
+func (c *Controller) conditions(s *site.Snapshot, current state, wait condition.Condition) condition.List {
+	if !c.Store.RebootRequest().IsZero() {
+		c.abandoned = condition.Condition{}
+	}
+	list, request := c.abandoned.List(), c.request()
+	switch {
+	case !wait.IsZero():
+		return append(list, wait)
+	case current.Phase.isOneOf(granted, prepared):
+		return append(list, c.blocker(s, s.RolloutState.Leases[string(s.Self)]).List()...)
+	case request.Kind == rollout.KindK3sRestart && !c.Raft.Status().HasQuorum:
+		return append(list, condition.RestartAwaitsQuorum.New())
+	case current.Phase.isOneOf(restarted, healthy) && len(list) == 0:
+		return condition.RestartRecovering.New().List()
+	case current.Phase == requested:
+		return append(append(list, queued(request.Subject)), c.waitReason(s).List()...)
+	}
+	return list
+}
+
+func queued(subject rollout.Subject) condition.Condition {
+	return condition.RestartQueued.New("kind", subject.Kind)
+}
+
+// updateStatus derives the node's facts from the outcome of a reconciliation.
+func (c *Controller) updateStatus(s *site.Snapshot, current state, wait condition.Condition, err error) {
+	var next status
+	if current.Phase == healthy && current.Pending == ScopeNone && c.observe(s).isHealthy() {
+		if c.healthySince.IsZero() {
+			c.healthySince = time.Now()
+		}
+		next.completed = current.Fence
+	} else {
+		c.healthySince = time.Time{}
+	}
+	if current.Subject.Kind == rollout.KindUpgrade {
+		if time.Since(c.healthySince) >= s.RolloutState.Target.Soak {
+			next.soaked = next.completed
+		}
+		switch {
+		case current.Phase.isOneOf(granted, prepared):
+			next.upgradeProblem = wait
+		case current.Phase == committed && err != nil:
+			next.upgradeProblem = condition.UpgradeNotArmed.New("error", err)
+		}
+	}
+
+	c.mu.Lock()
+	before := c.status
+	c.status = next
+	c.mu.Unlock()
+	sameFences := before.completed == next.completed && before.soaked == next.soaked
+	if !sameFences || !before.upgradeProblem.Equal(next.upgradeProblem) {
+		c.Changed()
+	}
+}
+
+func (c *Controller) currentStatus() status {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.status
+}
+
+// ReportFacts adds the node's request, and the fence of the lease that it has completed. f.Ready must be set.
+func (c *Controller) ReportFacts(f *site.Facts) {
+	current := c.currentStatus()
+	f.RestartRequest = c.request()
+	if f.Ready || f.RestartRequest.Kind == rollout.KindK3sRestart {
+		f.CompletedFence, f.Rollout.SoakedFence = current.completed, current.soaked
+	}
+	f.Rollout.Problem = current.upgradeProblem
+}

@@ -1,0 +1,43 @@
+package restart
+
+import (
+	"context"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// Kind is one reason to restart. Request and Done must not block, and may be called from any goroutine. A kind
+// notifies the loop when their results change.
+type Kind interface {
+	// Request returns the restart that the kind needs now, or the zero value.
+	Request() Request
+	// Prepare is the last check before the commit, and runs after the drain. It returns a condition if the restart
+	// has to wait.
+	Prepare(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (condition.Condition, error)
+	// Apply makes the change, and returns what has to restart for it. The lease is zero for an [Request.Unleased]
+	// request. Apply must be idempotent, because it is called again after an error or a crash.
+	Apply(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (Scope, error)
+	// Done reports whether the outcome of the change is settled: the node keeps it, or has rolled it back.
+	Done() bool
+}
+
+// Request is a restart that a [Kind] needs.
+type Request struct {
+	rollout.RestartRequest
+
+	// Reboots means that the machine will reboot, so the node is drained first.
+	Reboots bool
+	// Unleased means that the change needs no lease, because the site does not depend on the node at the moment.
+	Unleased bool
+}
+
+// Scope is what has to restart after [Kind.Apply].
+type Scope string
+
+const (
+	ScopeNone    Scope = ""
+	ScopeAgent   Scope = "agent"
+	ScopeMachine Scope = "machine"
+)
