@@ -7,14 +7,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/roles"
@@ -24,10 +21,10 @@ import (
 // running always has an error or a pending condition.
 func (v *statusView) conditions() condition.Reports {
 	all := condition.List{writeFailure(v.phases.writeError()), v.state.corruption.get()}
-	if host := v.host(); host != nil {
+	if host := v.host.Load(); host != nil {
 		all = append(all, refusalByPeers(host))
-		if host.Refusals().IdentityConflict() != nil {
-			all = append(all, condition.IdentityConflict.New())
+		if err := host.Refusals().IdentityConflict(); err != nil {
+			all = append(all, condition.IdentityConflict.New(), condition.IdentityConflictSource.New("error", err))
 		}
 		all = append(all, v.sites.Conflicts()...)
 	}
@@ -204,11 +201,11 @@ func (v siteView) describeUnreachable(ids []roles.NodeID) condition.List {
 	return all
 }
 
-// desiredPolicy is what somebody has written into a configuration. `muster policy set` changes more settings, of which most
-// configurations say nothing.
+// desiredPolicy returns the policy that c asks for. Settings that c leaves at their default follow the site, because
+// `muster policy set` may have changed them.
 func desiredPolicy(c *config.Config, site roles.Policy) roles.Policy {
 	own := member.PolicyOf(c)
-	own.MinimumNodes = site.MinimumNodes // which counted when the site was founded
+	own.MinimumNodes = site.MinimumNodes // it applied only when the site was founded
 	if c.Origin("p2p.replace_after").IsDefault() {
 		own.ReplaceAfter = site.ReplaceAfter
 	}
@@ -234,18 +231,4 @@ func policyDrift(own, site roles.Policy) condition.List {
 		all = append(all, condition.PolicyDrift.New("difference", difference))
 	}
 	return all
-}
-
-// nameOf is how a person knows a node: by the name that its site gave it, else its
-// hostname, which others may have too, else the end of its ID.
-func (a *Agent) nameOf(id peer.ID) string {
-	if m := a.member.Load(); m != nil {
-		if name := roles.AssignedName(m.ledger.View(), site.NodeID(id)); name != "" {
-			return name
-		}
-	}
-	if f, ok := a.factCache.Get(id); ok && f.Hostname != "" {
-		return f.Hostname
-	}
-	return identity.ShortID(id)
 }

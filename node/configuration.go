@@ -69,7 +69,7 @@ func (n configNode) Preflight(ctx context.Context, c *config.Config, master bool
 // peerReachability tells of each member that gossip sees whether packets reach it.
 func (v *statusView) peerReachability() map[string]bool {
 	all := map[string]bool{}
-	gossip := v.gossip()
+	gossip := v.gossip.Load()
 	if gossip == nil {
 		return all
 	}

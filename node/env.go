@@ -1,8 +1,11 @@
 package node
 
 import (
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -33,4 +36,18 @@ func (m *siteMember) env() controller.Env {
 	env := m.agent.env()
 	env.Ledger = m.ledger
 	return env
+}
+
+// nameOf returns the name by which users know a node: the name that the site assigned, or else its hostname, which may
+// not be unique, or else its short ID.
+func (a *Agent) nameOf(id peer.ID) string {
+	if m := a.member.Load(); m != nil {
+		if name := roles.AssignedName(m.ledger.View(), site.NodeID(id)); name != "" {
+			return name
+		}
+	}
+	if f, ok := a.factCache.Get(id); ok && f.Hostname != "" {
+		return f.Hostname
+	}
+	return identity.ShortID(id)
 }

@@ -20,7 +20,7 @@ const maxEvents = 500
 // anew when it has grown to twice what is kept. An event that a power cut tore
 // is left out at the next start.
 type eventLog struct {
-	onEvent func(api.Event) // hears of each
+	notifier *webhook.Notifier // receives each event, if it is set
 
 	mu     sync.Mutex
 	path   string
@@ -50,8 +50,8 @@ func openEventLog(path string) (*eventLog, error) {
 // add records an event. A full disk costs the event, not the node.
 func (l *eventLog) add(kind, what, reason string) {
 	e := api.Event{Time: time.Now().UTC(), Kind: kind, Message: what, Reason: reason}
-	if l.onEvent != nil {
-		l.onEvent(e)
+	if l.notifier != nil {
+		l.notifier.Enqueue(e)
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -6,26 +6,18 @@ import (
 	"runtime"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller"
-	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/release"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
 
-// factPublisher writes this node's facts. Whoever works for the node tells its own part of them.
-type factPublisher struct {
-	factCache  *site.FactCache
-	localAddrs *network.LocalAddresses
-	self       peer.ID
-	reporters  []func(*site.Facts)
-}
+// factPublisher collects this node's facts from the agent's components, and publishes them.
+type factPublisher struct{ agent *Agent }
 
 // Info implements [controller.Controller].
 func (factPublisher) Info() controller.Info {
@@ -37,13 +29,18 @@ func (factPublisher) Info() controller.Info {
 }
 
 // Reconcile implements [controller.Controller].
-func (a factPublisher) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
-	f := site.Facts{Conflict: a.factCache.InConflict(a.self)}
+func (p factPublisher) Reconcile(context.Context, *site.Snapshot) (condition.List, error) {
+	a := p.agent
+	f := site.Facts{Conflict: a.factCache.InConflict(a.identity.ID())}
 	if err := a.localAddrs.ReportFacts(&f); err != nil {
 		return nil, fmt.Errorf("observe this node: %w", err)
 	}
-	for _, report := range a.reporters {
-		report(&f)
+	a.reportFacts(&f)
+	a.mesh.ReportFacts(&f)
+	a.bootAssessor.ReportFacts(&f)
+	a.resolverMonitor.ReportFacts(&f)
+	if m := a.member.Load(); m != nil {
+		m.reportFacts(&f)
 	}
 	if err := a.factCache.Publish(f.Bounded()); err != nil {
 		return nil, fmt.Errorf("publish facts: %w", err)

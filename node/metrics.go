@@ -11,12 +11,12 @@ import (
 // metricsSample is this node as Prometheus sees it.
 func (v *statusView) metricsSample() metrics.Sample {
 	s := metrics.Sample{Status: v.status(), PhaseSince: v.phases.get().Since}
-	host := v.host()
+	host := v.host.Load()
 	if host == nil {
 		return s
 	}
 	s.Connected, s.Refused = len(host.Peers()), host.Refusals().Counts()
-	if gossip := v.gossip(); gossip != nil {
+	if gossip := v.gossip.Load(); gossip != nil {
 		s.Gossip = map[string]int{}
 		for _, status := range []membership.Status{membership.Alive, membership.Dead, membership.Left} {
 			s.Gossip[status.String()] = 0

@@ -48,7 +48,6 @@ type phaseRecord struct {
 // it waits for the disk.
 type phaseTracker struct {
 	path string
-	now  func() time.Time
 
 	mu       sync.Mutex
 	current  phaseRecord
@@ -68,13 +67,13 @@ const (
 // and the node starts anew. A disk that takes nothing more is an error beside
 // phases that are kept in memory: it must not keep a node from coming up. Nor does
 // a file that cannot be read, which costs only the memory of where the node was.
-func openPhaseTracker(path string, now func() time.Time) (*phaseTracker, api.Phase, error) {
-	p := &phaseTracker{path: path, now: now}
+func openPhaseTracker(path string) (*phaseTracker, api.Phase, error) {
+	p := &phaseTracker{path: path}
 	var last phaseRecord
 	if data, err := os.ReadFile(path); err == nil {
 		_ = json.Unmarshal(data, &last)
 	}
-	return p, last.Phase, p.write(phaseRecord{Phase: api.PhaseStarting, Since: now()})
+	return p, last.Phase, p.write(phaseRecord{Phase: api.PhaseStarting, Since: time.Now()})
 }
 
 // set makes next the present phase, on disk first. Entering the present
@@ -96,7 +95,7 @@ func (p *phaseTracker) set(next api.Phase, reason condition.Condition) (phaseCha
 	if next != api.PhaseBlocked && next != api.PhaseStarting && !slices.Contains(phaseTransitions[previous.Phase], next) {
 		return phaseUnchanged, fmt.Errorf("enter phase %s from %s: %w", next, previous.Phase, ErrInvalidTransition)
 	}
-	return phaseEntered, p.write(phaseRecord{Phase: next, Since: p.now(), Condition: reason})
+	return phaseEntered, p.write(phaseRecord{Phase: next, Since: time.Now(), Condition: reason})
 }
 
 func (p *phaseTracker) get() phaseRecord {

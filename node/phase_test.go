@@ -28,7 +28,7 @@ func TestAnUndisturbedStartGoesThroughThePhasesInOrder(t *testing.T) {
 		"stuck":  {api.PhaseSearching, api.PhaseBlocked, api.PhaseEnrolling, api.PhaseJoining},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p, _, err := openPhaseTracker(filepath.Join(t.TempDir(), "phase.json"), time.Now)
+			p, _, err := openPhaseTracker(filepath.Join(t.TempDir(), "phase.json"))
 			require.NoError(t, err)
 			require.Equal(t, api.PhaseStarting, p.get().Phase)
 			for _, next := range path {
@@ -47,7 +47,7 @@ func TestAMemberNeverTurnsBackIntoANewcomer(t *testing.T) {
 	} {
 		for _, next := range joining {
 			p := &phaseTracker{
-				path: filepath.Join(t.TempDir(), "phase.json"), now: time.Now, current: phaseRecord{Phase: member},
+				path: filepath.Join(t.TempDir(), "phase.json"), current: phaseRecord{Phase: member},
 			}
 			change, err := p.set(next, condition.Condition{})
 			require.ErrorIs(t, err, ErrInvalidTransition, "%s after %s", next, member)
@@ -59,7 +59,7 @@ func TestAMemberNeverTurnsBackIntoANewcomer(t *testing.T) {
 
 func TestAPhaseKeepsItsTimeAndRenewsItsReason(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, _, err := openPhaseTracker(filepath.Join(t.TempDir(), "phase.json"), time.Now)
+		p, _, err := openPhaseTracker(filepath.Join(t.TempDir(), "phase.json"))
 		require.NoError(t, err)
 		_, err = p.set(api.PhaseSearching, condition.PhaseSearching.New())
 		require.NoError(t, err)
@@ -84,14 +84,14 @@ func TestAPhaseKeepsItsTimeAndRenewsItsReason(t *testing.T) {
 
 func TestARestartRemembersWhereTheNodeWas(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "phase.json")
-	p, before, err := openPhaseTracker(path, time.Now)
+	p, before, err := openPhaseTracker(path)
 	require.NoError(t, err)
 	require.Empty(t, before)
 	for _, next := range []api.Phase{api.PhaseSearching, api.PhaseFounding} {
 		_, err = p.set(next, condition.Condition{})
 		require.NoError(t, err)
 	}
-	p, before, err = openPhaseTracker(path, time.Now)
+	p, before, err = openPhaseTracker(path)
 	require.NoError(t, err)
 	require.Equal(t, api.PhaseFounding, before)
 	require.Equal(t, api.PhaseStarting, p.get().Phase)
@@ -104,7 +104,7 @@ func TestADamagedPhaseFileCostsOnlyTheMemory(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "phase.json")
 			require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
-			p, before, err := openPhaseTracker(path, time.Now)
+			p, before, err := openPhaseTracker(path)
 			require.NoError(t, err)
 			require.Empty(t, before)
 			require.Equal(t, api.PhaseStarting, p.get().Phase)
@@ -115,7 +115,7 @@ func TestADamagedPhaseFileCostsOnlyTheMemory(t *testing.T) {
 func TestADiskThatTakesNothingDoesNotHoldAPhaseBack(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	require.NoError(t, os.Mkdir(dir, 0o700))
-	p, _, err := openPhaseTracker(filepath.Join(dir, "phase.json"), time.Now)
+	p, _, err := openPhaseTracker(filepath.Join(dir, "phase.json"))
 	require.NoError(t, err)
 	require.NoError(t, os.RemoveAll(dir))
 	change, err := p.set(api.PhaseSearching, condition.Condition{})
@@ -146,7 +146,7 @@ func TestPhasesAreOnDiskBeforeTheyAreActedOn(t *testing.T) {
 	dir := t.TempDir()
 	rapid.Check(t, func(t *rapid.T) {
 		path := filepath.Join(dir, "phase.json")
-		p, _, err := openPhaseTracker(path, time.Now)
+		p, _, err := openPhaseTracker(path)
 		require.NoError(t, err)
 		for range rapid.IntRange(1, 10).Draw(t, "steps") {
 			was := p.get().Phase
@@ -161,7 +161,7 @@ func TestPhasesAreOnDiskBeforeTheyAreActedOn(t *testing.T) {
 			}
 		}
 		present := p.get().Phase
-		_, onDisk, err := openPhaseTracker(path, time.Now)
+		_, onDisk, err := openPhaseTracker(path)
 		require.NoError(t, err)
 		require.Equal(t, present, onDisk)
 	})

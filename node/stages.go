@@ -5,16 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/steps"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -41,17 +42,16 @@ const restartStageTimeout = 5 * time.Minute
 // checkStageTimeout is that of stageCheck: what takes longer to answer does not work.
 const checkStageTimeout = time.Minute
 
-// stageRunner runs those of the cloud-config that belong to the agent.
+// stageRunner runs the agent's stages of the cloud-config.
 type stageRunner struct {
+	controller.Env
+
 	config *config.Config
-	dir    string // for what ends with the boot
-	log    *slog.Logger
-	event  func(kind, what, reason string)
-	warn   func(msg string)
+	dir    string // the run directory, which a reboot clears
+	loop   *controller.Loop
 }
 
-// runOnce runs a stage once in a boot. What fails in it is said, in the log, by
-// events and by why, and does not stop the node: Kairos goes on too.
+// runOnce runs a stage once per boot. As in Kairos, a failure is reported and does not stop the node.
 func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	marker := filepath.Join(s.dir, "stages", strings.ReplaceAll(name, "/", "-"))
 	if _, err := os.Stat(marker); !errors.Is(err, fs.ErrNotExist) {
@@ -59,15 +59,14 @@ func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	}
 	limited, cancel := context.WithTimeout(ctx, stageTimeout)
 	defer cancel()
-	err := steps.Runner{Log: s.log}.RunStage(limited, name, s.config.Stages())
+	err := steps.Runner{Log: s.Log}.RunStage(limited, name, s.config.Stages())
 	if ctx.Err() != nil {
 		return // cut off, and run again at the next start
 	}
 	if err = errors.Join(err, markStageDone(marker)); err != nil {
-		s.log.Warn("stage failed", "stage", name, "error", err)
-		s.event("stage", name+" failed", err.Error())
-		s.warn(fmt.Sprintf("stage %s of the cloud-config failed, the node goes on without: %s",
-			name, sanitize.Line(err.Error())))
+		s.Log.Warn("stage failed", "stage", name, "error", err)
+		s.Event("stage", name+" failed", err.Error())
+		s.loop.Raise(condition.StageFailed.New("stage", name, "error", sanitize.Line(err.Error())))
 	}
 }
 
@@ -85,7 +84,7 @@ func (s *stageRunner) Check(ctx context.Context) error {
 func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err := steps.Runner{Log: s.log}.RunStage(limited, name, s.config.Stages())
+	err := steps.Runner{Log: s.Log}.RunStage(limited, name, s.config.Stages())
 	switch {
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("stage %s takes longer than %s", name, timeout)

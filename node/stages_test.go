@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -61,9 +62,9 @@ stages:
 		require.NoError(t, a.stages.AroundK3sStart(t.Context(), roles.Worker, start), "a failed stage does not stop the node")
 	}
 	require.Equal(t, "bootstrap before after broken", ran(), "nor is it run again")
-	require.Contains(t, strings.Join(a.waitingFor(), "\n"),
-		`stage provider-kairos.bootstrap.before.worker of the cloud-config failed`)
-	require.Contains(t, strings.Join(a.waitingFor(), "\n"), "broken")
+	failure, _ := a.conditions().Find(condition.StageFailed)
+	require.Equal(t, "provider-kairos.bootstrap.before.worker", failure.Args["stage"])
+	require.Contains(t, failure.Args["error"], "broken")
 
 	require.ErrorContains(t, a.stages.beforeRestart(t.Context()), `run stage "muster.restart": a command failed`)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "backup"), nil, 0o600))

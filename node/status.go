@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -25,7 +26,7 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// statusView is this node and those whom it knows, as it shows them to whoever asks.
+// statusView builds the status, the conditions, the node list and the metrics for the API.
 type statusView struct {
 	agent        controller.Agent
 	state        *siteState
@@ -41,8 +42,8 @@ type statusView struct {
 	mesh         *network.Mesh
 	sites        *merge.Detector
 	factCache    *site.FactCache
-	host         func() *p2p.Host // returns nil before there is one, as gossip does
-	gossip       func() *membership.Membership
+	host         *atomic.Pointer[p2p.Host] // holds nil until there is one, as does gossip
+	gossip       *atomic.Pointer[membership.Membership]
 }
 
 // status looks at this node now.
@@ -54,7 +55,7 @@ func (v *statusView) status() api.Status {
 	var own site.Facts
 	v.bootAssessor.ReportFacts(&own)
 	s.Slot, s.Image, s.ImageVersion, s.Verdict = own.Slot, own.Image, own.ImageVersion, own.Verdict
-	if v.host() == nil {
+	if v.host.Load() == nil {
 		return s
 	}
 	rows := v.nodes()
@@ -95,11 +96,11 @@ func (v *statusView) status() api.Status {
 // nodes returns this node and everybody it knows: members of the site, or before
 // there is one the nodes it gossips with.
 func (v *statusView) nodes() []api.Node {
-	host := v.host()
+	host := v.host.Load()
 	if host == nil {
 		return []api.Node{}
 	}
-	gossip, m := v.gossip(), v.state.member.Load()
+	gossip, m := v.gossip.Load(), v.state.member.Load()
 	seen := map[peer.ID]membership.Member{}
 	known := []peer.ID{v.self}
 	if gossip != nil {

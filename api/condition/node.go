@@ -36,6 +36,14 @@ var (
 		Message: "Another running machine has this node's key.",
 		Remedy:  "Shut down one of the two machines, or wipe its state directory.",
 	})
+	IdentityConflictSource = define(Definition{
+		Code: "IdentityConflictSource", Severity: Warning,
+		Message: "A connection came from the other machine with this node's key: {error}.",
+	})
+	StageFailed = define(Definition{
+		Code: "StageFailed", Severity: Warning,
+		Message: "The cloud-config stage {stage} failed, and the node continues without it: {error}.",
+	})
 	HostnameIgnored = define(Definition{
 		Code: "HostnameIgnored", Severity: Warning,
 		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +

@@ -153,6 +153,17 @@ func (l *Loop) remove(r *runner) {
 	l.running = slices.DeleteFunc(l.running, func(other *runner) bool { return other == r })
 }
 
+// Running returns what the running controllers declare about themselves, in the order of their start.
+func (l *Loop) Running() []Info {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var all []Info
+	for _, r := range l.running {
+		all = append(all, r.info)
+	}
+	return all
+}
+
 // Raise adds a condition that lasts until the agent exits.
 func (l *Loop) Raise(c condition.Condition) {
 	l.mu.Lock()

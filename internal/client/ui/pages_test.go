@@ -39,7 +39,7 @@ func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
 	home := b.get("")
 	require.Equal(t, []string{"kiosk-2 is not seen"}, home.texts("h1"))
 	require.Contains(t, home.texts("small"), "warning NodeUnreachable on kiosk-2")
-	require.Contains(t, home.text(), "kiosk-1 restarts into v8 in its turn", "the subject has a name")
+	require.Contains(t, home.texts("small"), "pending CoordinatorElection", "a site-wide condition names no node")
 	require.Contains(t, home.texts("table")[0], "not seen for 4 min")
 	image := b.get("image")
 	require.Contains(t, image.text(), "2 of 6 machines run it")
