@@ -197,7 +197,7 @@ func TestLongRolloutWhoseSourceIsSwitchedOff(t *testing.T) {
 	require.NoError(t, s.Kill(t.Context(), master))
 	once := reg.sent.Load()
 	for _, name := range s.others(master) {
-		s.waitWhy(readyTimeout, name, "this node restarts into v2 in its turn")
+		s.waitCondition(readyTimeout, name, condition.UpgradePending, "v2")
 	}
 	t.Logf("%d bytes for the master, %d for the two others", once, reg.sent.Load()-once)
 	require.Less(t, reg.sent.Load()-once, int64(size*3/2), "one of them fetched it for both")

@@ -118,8 +118,8 @@ func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 		return errors.New("none yet")
 	})
 	for _, name := range s.others(first) {
-		s.waitWhy(shortTimeout, name, "K3s on this master restarts in its turn (its configuration has changed): K3s on "+
-			s.rows()[first].Hostname+" restarts and is not well yet")
+		s.waitCondition(shortTimeout, name, condition.K3sConfigChanged)
+		s.waitCondition(shortTimeout, name, condition.WaitingForK3sRecovery, s.rows()[first].Hostname)
 	}
 	s.applyArgs("--node-label=edge.test/color=yellow")
 	s.waitAllK3sArg("yellow")

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/roles/rollout"
 	osimage "github.com/muster-edge/muster/upgrade/image"
 )
@@ -255,22 +256,18 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	require.NoError(t, s.Start(t.Context()))
 	s.waitVersion(master, "v2")
 
-	// chosen is the image that a machine is about to arm, tried the fence of the lease under which it has.
-	chosen, tried := map[string]string{}, map[string]uint64{}
-	readState := func(name string) (now struct {
-		Chosen string
-		Tried  uint64
-	},
-	) {
-		raw, err := os.ReadFile(s.stateFile(name, "rollout.json"))
+	// Chosen, in rollout.json, is the image that a node is about to arm. Phase is its phase in the restart sequence.
+	readState := func(name, file string) (now struct{ Chosen, Phase string }) {
+		raw, err := os.ReadFile(s.stateFile(name, file))
 		if err == nil {
 			err = json.Unmarshal(raw, &now)
 		}
 		require.NoError(t, err, name)
 		return now
 	}
+	chosen := map[string]string{}
 	for _, name := range s.names() {
-		chosen[name], tried[name] = readState(name).Chosen, readState(name).Tried
+		chosen[name] = readState(name, "rollout.json").Chosen
 	}
 	remaining := s.names()
 	strike := func(desc string, now func(name string) bool) {
@@ -291,8 +288,8 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 		may := hostnames[name] + " may restart into v3"
 		return slices.ContainsFunc(s.names(), func(by string) bool { return s.hasLogged(by, may) })
 	})
-	strike("it arms the image", func(name string) bool { return readState(name).Chosen != chosen[name] })
-	strike("it has armed the image", func(name string) bool { return readState(name).Tried != tried[name] })
+	strike("it arms the image", func(name string) bool { return readState(name, "rollout.json").Chosen != chosen[name] })
+	strike("it has armed the image", func(name string) bool { return readState(name, restart.StateFile).Phase == "restarting" })
 
 	alone := s.waitStep(master, isWorker, rollout.Draining, rollout.Restarting, rollout.Soaking) // the canary is done
 	require.NoError(t, s.Partition(t.Context(), []string{alone}, s.others(alone)))
