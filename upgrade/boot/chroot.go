@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -59,16 +60,14 @@ type chrootRunner struct {
 // run runs the first of the programs that the image has. The watchdog is pinged meanwhile: the deadline is the limit
 // here.
 func (r *chrootRunner) run(d time.Duration, names []string, args ...string) (string, error) {
-	var name string
-	for _, n := range names {
-		if info, err := os.Stat(r.root + n); err == nil && info.Mode().IsRegular() {
-			name = n
-			break
-		}
-	}
-	if name == "" {
+	i := slices.IndexFunc(names, func(name string) bool {
+		info, err := os.Stat(r.root + name)
+		return err == nil && info.Mode().IsRegular()
+	})
+	if i < 0 {
 		return "", fmt.Errorf("%s: %w", names[0], errNoExecutable)
 	}
+	name := names[i]
 	ctx, cancel := context.WithTimeout(context.Background(), d)
 	defer cancel()
 	var out strings.Builder
@@ -114,20 +113,19 @@ func (r *chrootRunner) runStage(name string) error {
 func (r *chrootRunner) fsck(device string) error {
 	e2fsck := []string{"/usr/sbin/e2fsck", "/sbin/e2fsck"}
 	out, err := r.run(fsckTimeout, e2fsck, "-p", device)
-	var exit *exec.ExitError
-	switch {
+	switch code := exitCode(err); {
 	case errors.Is(err, errNoExecutable):
 		return nil // mounting replays the journal
-	case errors.As(err, &exit) && (exit.ExitCode() == 4 || exit.ExitCode() == 8):
+	case code == 4, code == 8:
 		r.logf("%s: %s", device, tail(out))
 		r.logf("%s is damaged and is repaired now, which takes from seconds to hours; leave the power on", device)
 		out, err = r.run(fsckTimeout, e2fsck, "-f", "-y", device)
 		r.logf("%s: %s", device, tail(out))
-		if err != nil && !(errors.As(err, &exit) && exit.ExitCode() >= 0 && exit.ExitCode() < 4) {
+		if code := exitCode(err); code < 0 || code >= 4 {
 			return fmt.Errorf("check %s: %w, and cannot be repaired: %w", device, errDamaged, err)
 		}
 		return fmt.Errorf("check %s: it was damaged, and files may be missing since: %s", device, tail(out))
-	case errors.As(err, &exit) && exit.ExitCode() > 0 && exit.ExitCode() < 4:
+	case code > 0 && code < 4:
 		r.logf("%s: repaired: %s", device, tail(out))
 		return nil
 	case err != nil:
@@ -135,6 +133,17 @@ func (r *chrootRunner) fsck(device string) error {
 		return fmt.Errorf("check %s: %w", device, err)
 	}
 	return nil
+}
+
+// exitCode returns the exit code in the result of running a program, or -1 if the program did not exit by itself.
+func exitCode(err error) int {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return exit.ExitCode()
+	}
+	if err != nil {
+		return -1
+	}
+	return 0
 }
 
 // tail is the end of a program's output, in one line.

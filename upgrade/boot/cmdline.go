@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 )
 
@@ -69,11 +70,11 @@ func ParseCommandLine(line string) (CommandLine, error) {
 	}
 	label, ok := strings.CutPrefix(values["root"], "LABEL=")
 	switch {
-	case !ok || label == "" || len(label) > 16 || strings.ContainsAny(label, "/\x00"):
+	case !ok, !isValidLabel(label), strings.ContainsRune(label, 0):
 		return CommandLine{}, fmt.Errorf("%w: root=%q is not LABEL=NAME", ErrCommandLine, values["root"])
 	case c.File == "":
 		return CommandLine{}, fmt.Errorf("%w: no cos-img/filename=", ErrCommandLine)
-	case !path.IsAbs(c.File) || path.Clean(c.File) != c.File || c.File == "/" || strings.ContainsRune(c.File, 0):
+	case !isCleanAbs(c.File), c.File == "/", strings.ContainsRune(c.File, 0):
 		return CommandLine{}, fmt.Errorf("%w: cos-img/filename=%q is not an absolute path", ErrCommandLine, c.File)
 	case c.Init != "" && !path.IsAbs(c.Init):
 		return CommandLine{}, fmt.Errorf("%w: init=%q is not an absolute path", ErrCommandLine, c.Init)
@@ -82,14 +83,19 @@ func ParseCommandLine(line string) (CommandLine, error) {
 	if c.Slot == "" {
 		c.Slot, _, _ = strings.Cut(path.Base(c.File), ".") // a guess, for a line that a person typed
 	}
-	switch c.Slot {
-	case SlotActive, SlotPassive, SlotRecovery, SlotLive:
-	default:
+	if !slices.Contains([]string{SlotActive, SlotPassive, SlotRecovery, SlotLive}, c.Slot) {
 		return CommandLine{}, fmt.Errorf("%w: muster.slot=%q is none of active, passive, recovery, live",
 			ErrCommandLine, c.Slot)
 	}
 	return c, nil
 }
+
+// isValidLabel reports whether label can be the label of an ext4 file system.
+func isValidLabel(label string) bool {
+	return label != "" && len(label) <= 16 && !strings.Contains(label, "/")
+}
+
+func isCleanAbs(p string) bool { return path.IsAbs(p) && path.Clean(p) == p }
 
 // fromNetwork completes the command line of a live system that is fetched.
 func fromNetwork(c CommandLine, values map[string]string) (CommandLine, error) {
@@ -116,7 +122,7 @@ func splitWords(line string) []string {
 		switch {
 		case c == '"':
 			quoted, started = !quoted, true
-		case !quoted && (c == ' ' || c == '\t' || c == '\n' || c == '\r'):
+		case !quoted && strings.ContainsRune(" \t\n\r", rune(c)):
 			if started {
 				all = append(all, word.String())
 			}

@@ -43,7 +43,7 @@ func (c *console) logf(format string, args ...any) {
 		level = 3 // a machine without the serial port that it is told to speak on: the kernel prints it on the screen
 	}
 	if c.kmsg != nil {
-		fmt.Fprintf(c.kmsg, "<%d>muster-init: %.900s\n", level, text) //nolint:errcheck // a console that is gone must not stop the boot
+		fmt.Fprintf(c.kmsg, "<%d>muster-init: %.900s\n", level, text) // a console that is gone must not stop the boot
 	}
 }
 
@@ -54,7 +54,7 @@ func (c *console) notify(text string) {
 		c.logf("%s", text)
 		return
 	}
-	fmt.Fprintf(c.kmsg, "<4>muster-init: %.900s\n", text) //nolint:errcheck // as above
+	fmt.Fprintf(c.kmsg, "<4>muster-init: %.900s\n", text) // as above
 }
 
 func uptime() string {

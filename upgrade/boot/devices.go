@@ -26,6 +26,13 @@ type deviceQuery struct {
 	sibling string // a device on the disk that is preferred; empty is none
 }
 
+func (q deviceQuery) matches(s superblock) bool {
+	if q.uuid != "" {
+		return s.uuid == q.uuid
+	}
+	return s.label == q.label
+}
+
 // devices are the machine's block devices.
 type devices struct {
 	*console
@@ -69,24 +76,23 @@ func (d *devices) wait(limit time.Duration, ready func() bool) bool {
 	}
 }
 
-// scan takes of several file systems one on the disk of near: an installer's stick and the disk of an earlier machine
-// have the same labels. Without near it takes the one that the boot loader read.
+// scan prefers, of several file systems, one on the disk of w.sibling: an installer's stick and the disk of an earlier
+// machine have the same labels. Without a sibling it takes the one that the boot loader read.
 func (d *devices) scan(w deviceQuery) string {
 	var found []string
 	for _, name := range d.blockDevices() {
 		d.watchdog.ping()
-		s := d.superblock("/dev/" + name)
-		if w.uuid != "" && s.uuid == w.uuid || w.uuid == "" && s.label == w.label {
+		if w.matches(d.superblock("/dev/" + name)) {
 			found = append(found, "/dev/"+name)
 		}
 	}
-	home := d.disk(w.sibling)
-	for _, device := range found {
-		if w.sibling != "" && d.disk(device) == home {
-			return device
-		}
-	}
 	if w.sibling != "" {
+		home := d.disk(w.sibling)
+		for _, device := range found {
+			if d.disk(device) == home {
+				return device
+			}
+		}
 		if device := SiblingPartition(d.sysfs, w.sibling, partitionNames[w.label]); device != "" {
 			return device // what is on it is damaged, and no other machine's is to be taken for it
 		}
@@ -111,12 +117,10 @@ func (d *devices) superblock(device string) superblock {
 	}
 	resp := make(chan superblock, 1)
 	go func() { resp <- d.probe(device) }()
-	timer := time.NewTimer(probeTimeout)
-	defer timer.Stop()
 	select {
 	case s := <-resp:
 		return s
-	case <-timer.C:
+	case <-time.After(probeTimeout):
 	}
 	d.addProblem("%s does not answer", device)
 	d.stuck[device] = true

@@ -10,6 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
+const labelState = "COS_STATE"
+
 func TestWhatIsNotFoundIsSaidInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newMachine(t.TempDir(), &console{}, nil).devices

@@ -39,8 +39,8 @@ var errNoMemory = errors.New("too little memory")
 var errImageGone = errors.New("the server has this image no more")
 
 // errServerUnreachable says that the server is gone, and that the machine may have another system.
-var errServerUnreachable = errors.New("the server is away, and this machine has a disk with data: a restart starts what is there, " +
-	"unless the network offers something else")
+var errServerUnreachable = errors.New("the server is away, and this machine has a disk with data: " +
+	"a restart starts what is there, unless the network offers something else")
 
 // download is a slot file on its way into memory. It speaks HTTP/1.0 by itself: net/http would make muster-init more
 // than twice as large, and every boot of every machine reads it.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 )
 
 // UEFI specification 2.10, 5.3: where things are in a GPT header and in an entry.
@@ -44,7 +45,7 @@ type growPlan struct {
 
 // planGrowth works out how partition n (from 1) takes the rest of a disk of size bytes. It must be the last one on it.
 func planGrowth(disk io.ReaderAt, size uint64, sector uint64, n int) (growPlan, error) {
-	if sector < 512 || sector > 4096 || sector&(sector-1) != 0 || size < 1<<20 {
+	if !slices.Contains([]uint64{512, 1024, 2048, 4096}, sector) || size < 1<<20 {
 		return growPlan{}, fmt.Errorf("%w: disk of %d bytes, sectors of %d", errGPT, size, sector)
 	}
 	header := make([]byte, sector)
@@ -73,7 +74,9 @@ func planGrowth(disk io.ReaderAt, size uint64, sector uint64, n int) (growPlan, 
 	}
 	entry := entries[(n-1)*entrySize : n*entrySize]
 	first, last := binary.LittleEndian.Uint64(entry[gptEntryFirst:]), binary.LittleEndian.Uint64(entry[gptEntryLast:])
-	if bytes.Equal(entry[:16], make([]byte, 16)) || first == 0 || last < first || last >= total {
+	unused := bytes.Equal(entry[:16], make([]byte, 16))
+	onDisk := first > 0 && first <= last && last < total
+	if unused || !onDisk {
 		return growPlan{}, fmt.Errorf("%w: partition %d is %d to %d", errGPT, n, first, last)
 	}
 	g := growPlan{start: first * sector, size: (last - first + 1) * sector}
@@ -124,7 +127,8 @@ func checkHeader(header []byte) (count, entrySize int, err error) {
 		return 0, 0, fmt.Errorf("%w: checksum of the header", errGPT)
 	}
 	c, s := binary.LittleEndian.Uint32(header[gptCount:]), binary.LittleEndian.Uint32(header[gptEntrySize:])
-	if c == 0 || c > gptEntriesMax || s < 128 || s > 4096 || s%8 != 0 {
+	validSize := s >= 128 && s <= 4096 && s%8 == 0
+	if c == 0 || c > gptEntriesMax || !validSize {
 		return 0, 0, fmt.Errorf("%w: %d entries of %d bytes", errGPT, c, s)
 	}
 	return int(c), int(s), nil

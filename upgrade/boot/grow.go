@@ -23,16 +23,16 @@ const (
 // grow makes the partition the rest of its disk, in the table and in the kernel. Done twice it does nothing.
 func (m *machine) grow(device string) error {
 	name := filepath.Base(device)
-	number, err := readSysfsUint(name, "partition")
+	number, err := ReadSysfsUint(name, "partition")
 	if err != nil {
 		return nil //nolint:nilerr // a whole disk has no partition table to write
 	}
 	parent := m.devices.disk(device)
-	sectors, err := readSysfsUint(parent, "size")
+	sectors, err := ReadSysfsUint(parent, "size")
 	if err != nil {
 		return err
 	}
-	logical, err := readSysfsUint(parent, "queue/logical_block_size")
+	logical, err := ReadSysfsUint(parent, "queue/logical_block_size")
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func (m *machine) grow(device string) error {
 			return fmt.Errorf("write the partition table of %s: %w", parent, err)
 		}
 	}
-	if now, err := readSysfsUint(name, "size"); err == nil && now*512 >= g.size {
+	if now, err := ReadSysfsUint(name, "size"); err == nil && now*512 >= g.size {
 		return nil
 	}
 	if err := resizePartition(f, int32(number), g); err != nil {
@@ -117,8 +117,9 @@ func (m *machine) resize(device, target string) error {
 	return nil
 }
 
-func readSysfsUint(device, attribute string) (uint64, error) {
-	data, err := os.ReadFile(filepath.Join("/sys/class/block", device, attribute))
+// ReadSysfsUint reads a numeric sysfs attribute of a block device, given by name or by path.
+func ReadSysfsUint(device, attribute string) (uint64, error) {
+	data, err := os.ReadFile(filepath.Join(sysBlock, filepath.Base(device), attribute))
 	if err != nil {
 		return 0, err
 	}

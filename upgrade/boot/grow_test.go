@@ -131,7 +131,7 @@ func TestAFileSystemGrowsWithItsPartition(t *testing.T) {
 	m := newMachine("", &console{}, nil)
 	require.NoError(t, m.grow(device))
 	require.Contains(t, runCommand(t, "sgdisk", "-v", loop), "No problems found")
-	sectors, err := readSysfsUint(filepath.Base(device), "size")
+	sectors, err := ReadSysfsUint(filepath.Base(device), "size")
 	require.NoError(t, err)
 	require.EqualValues(t, 294*mib/512, sectors)
 

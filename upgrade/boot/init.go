@@ -218,9 +218,7 @@ func (m *machine) runStep(s Step) error {
 		m.logf("%s took %.1f s", string(s.Op)+" "+cmp.Or(s.Target, s.Source), took.Seconds())
 	}
 	switch {
-	case err == nil:
-		return nil
-	case s.Quiet && errors.Is(err, errNotInImage):
+	case err == nil, s.Quiet && errors.Is(err, errNotInImage):
 		return nil
 	case !s.Optional:
 		return fmt.Errorf("%s: %w", s.Op, err)

@@ -26,8 +26,8 @@ var DefaultModules = []string{
 	"virtio_pci", "virtio_blk", "virtio_scsi", "nvme", "ahci", "ata_piix", "sd_mod",
 	"reset_raspberrypi", // for which xhci_pci waits there
 	"xhci_pci", "ehci_pci",
-	"usb_storage", "uas", "sr_mod", "isofs", "mmc_block", "sdhci_pci", "sdhci_acpi", "sdhci_iproc", "mptspi", "mptsas", "sym53c8xx",
-	"megaraid_sas", "ahci_platform", "hisi_sas_v3_hw", "xhci_plat_hcd",
+	"usb_storage", "uas", "sr_mod", "isofs", "mmc_block", "sdhci_pci", "sdhci_acpi", "sdhci_iproc",
+	"mptspi", "mptsas", "sym53c8xx", "megaraid_sas", "ahci_platform", "hisi_sas_v3_hw", "xhci_plat_hcd",
 	"mpt3sas", "mpi3mr", "hpsa", "smartpqi", "aacraid", "vmd", "hv_storvsc", "vmw_pvscsi", "xen_blkfront", "loop",
 	"overlay", "squashfs", "ext4", "crc32c_generic", "crc32c_intel",
 	softdog,
@@ -177,32 +177,25 @@ func resolveModules(dir string, names []string) ([]string, error) {
 	}
 	var ordered []string
 	seen := map[string]bool{}
-	var add func(file string) error
-	add = func(file string) error {
+	var add func(file string)
+	add = func(file string) {
 		if seen[file] {
-			return nil
+			return
 		}
 		seen[file] = true
 		for _, s := range soft[ModuleName(file)] {
 			if f, ok := files[s]; ok {
-				if err := add(f); err != nil {
-					return err
-				}
+				add(f)
 			}
 		}
 		for _, need := range slices.Backward(needs[file]) {
-			if err := add(need); err != nil {
-				return err
-			}
+			add(need)
 		}
 		ordered = append(ordered, file)
-		return nil
 	}
 	for _, name := range names {
 		if file, ok := files[strings.ReplaceAll(name, "-", "_")]; ok {
-			if err := add(file); err != nil {
-				return nil, err
-			}
+			add(file)
 		}
 	}
 	return ordered, nil

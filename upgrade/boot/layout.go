@@ -51,7 +51,6 @@ type Layout struct {
 
 // Persistent names of what is always there.
 const (
-	labelState      = "COS_STATE"
 	labelOEM        = "COS_OEM"
 	labelPersistent = "COS_PERSISTENT"
 	pathPersistent  = "/usr/local"
@@ -103,7 +102,7 @@ func NewLayout(files [][]byte) Layout {
 	}
 	l.Ephemeral = l.cleanPaths("ephemeral", append(slices.Clone(ephemeral), requiredEphemeral...))
 	l.Ephemeral = slices.DeleteFunc(l.Ephemeral, func(p string) bool {
-		if isWithin(p, pathPersistent) || isWithin(pathPersistent, p) {
+		if overlaps(p, pathPersistent) {
 			l.addProblem("ephemeral path %s is %s's", p, labelPersistent)
 			return true
 		}
@@ -141,8 +140,9 @@ func (l *Layout) isVolume(p string) bool {
 func (l *Layout) setOverlay(v string) {
 	size := strings.TrimPrefix(v, "tmpfs:")
 	digits := strings.TrimRight(size, "%kKmMgG")
-	if digits == "" || len(size)-len(digits) > 1 || len(digits) > 12 || strings.Trim(digits, "0123456789") != "" ||
-		strings.Trim(digits, "0") == "" {
+	isNumber := len(digits) <= 12 && strings.Trim(digits, "0123456789") == ""
+	isZero := strings.Trim(digits, "0") == "" // or empty
+	if !isNumber || isZero || len(size)-len(digits) > 1 {
 		l.addProblem("OVERLAY=%q is not tmpfs:SIZE", v)
 		return
 	}
@@ -155,7 +155,7 @@ func (l *Layout) addVolume(v string) {
 	if label == labelOEM {
 		return // /oem is mounted before any layout is read
 	}
-	if !ok || !strings.HasPrefix(v, "LABEL=") || label == "" || len(label) > 16 || strings.Contains(label, "/") {
+	if !ok || !strings.HasPrefix(v, "LABEL=") || !isValidLabel(label) {
 		l.addProblem("volume %q is not LABEL=NAME:PATH", v)
 		return
 	}
@@ -187,12 +187,9 @@ func (l *Layout) cleanPaths(what string, all []string) []string {
 	var good []string
 	for _, p := range all {
 		cleaned := path.Clean(p)
-		bad := !path.IsAbs(p) || cleaned == "/" || slices.Contains(strings.Split(p, "/"), "..") ||
-			strings.ContainsFunc(p, isUnsafeRune)
-		for _, r := range reservedPaths {
-			bad = bad || isWithin(r, cleaned) || isWithin(cleaned, r)
-		}
-		if bad {
+		unsafe := slices.Contains(strings.Split(p, "/"), "..") || strings.ContainsFunc(p, isUnsafeRune)
+		reserved := slices.ContainsFunc(reservedPaths, func(r string) bool { return overlaps(r, cleaned) }) // "/" too
+		if !path.IsAbs(p) || unsafe || reserved {
 			l.addProblem("%s path %q cannot be mounted over", what, p)
 			continue
 		}
@@ -204,13 +201,16 @@ func (l *Layout) cleanPaths(what string, all []string) []string {
 
 // isUnsafeRune are the characters that overlayfs's options or a console would take for something else.
 func isUnsafeRune(c rune) bool {
-	return c <= ' ' || c == 0x7f || c == ',' || c == ':' || c == '\\' || c == 0xfffd
+	return c <= ' ' || strings.ContainsRune(",:\\\x7f\ufffd", c)
 }
 
 // isWithin says whether p is dir or lies below it.
 func isWithin(p, dir string) bool {
 	return p == dir || strings.HasPrefix(p, strings.TrimSuffix(dir, "/")+"/")
 }
+
+// overlaps reports whether one of two paths is within the other.
+func overlaps(a, b string) bool { return isWithin(a, b) || isWithin(b, a) }
 
 func addOrSet(old, v []string, file int) []string {
 	if file == 0 {
@@ -220,7 +220,7 @@ func addOrSet(old, v []string, file int) []string {
 }
 
 func splitList(v string) []string {
-	return strings.FieldsFunc(v, func(c rune) bool { return c == ' ' || c == '\t' || c == '\n' || c == ',' })
+	return strings.FieldsFunc(v, func(c rune) bool { return strings.ContainsRune(" \t\n,", c) })
 }
 
 // maxEnvSize bounds a layout file; stages write a few hundred bytes.
@@ -242,8 +242,8 @@ func ParseEnv(data []byte) (map[string]string, error) {
 		key, value, ok := strings.Cut(strings.TrimPrefix(line, "export "), "=")
 		key = strings.TrimSpace(key)
 		value, closed := unquote(strings.TrimSpace(value))
-		if !ok || !closed || key == "" ||
-			strings.Trim(key, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_") != "" {
+		validKey := key != "" && strings.Trim(key, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_") == ""
+		if !ok || !closed || !validKey {
 			bad = append(bad, fmt.Sprint(i+1))
 			continue
 		}
@@ -261,5 +261,6 @@ func unquote(v string) (string, bool) {
 	}
 	inner, rest, closed := strings.Cut(v[1:], v[:1])
 	rest = strings.TrimSpace(rest)
-	return inner, closed && (rest == "" || rest[0] == '#') && !strings.Contains(inner, "\x00")
+	endsLine := rest == "" || rest[0] == '#'
+	return inner, closed && endsLine && !strings.Contains(inner, "\x00")
 }

@@ -132,9 +132,7 @@ func Plan(in Input) ([]Step, error) {
 		Op: OpMount, Source: "tmpfs", Target: overlayBase, Type: "tmpfs",
 		Options: "size=25%," + tmpfsMode + "nodev,nosuid",
 	})
-	for _, name := range sentinels(c) {
-		steps = append(steps, Step{Op: OpWrite, Target: "/run/cos/" + name, Options: "1\n"})
-	}
+	steps = append(steps, Step{Op: OpWrite, Target: "/run/cos/" + sentinel(c), Options: "1\n"})
 	if c.Slot == SlotLive {
 		for _, rules := range assemblyRules {
 			steps = append(steps, Step{Op: OpWrite, Target: "/run/udev/rules.d/" + rules, Options: "# not in an installer\n"})
@@ -212,12 +210,12 @@ var assemblyRules = []string{
 	"64-md-raid-assembly.rules", "65-md-incremental.rules", "69-bcache.rules", "69-dm-lvm.rules", "69-lvm.rules",
 }
 
-// sentinels are the files by which stages and units know what kind of boot this is.
-func sentinels(c CommandLine) []string {
+// sentinel is the file by which stages and units know what kind of boot this is.
+func sentinel(c CommandLine) string {
 	if c.Reset && c.Slot != SlotLive {
-		return []string{"autoreset_mode"}
+		return "autoreset_mode"
 	}
-	return []string{c.Slot + "_mode"}
+	return c.Slot + "_mode"
 }
 
 // memoryOEM is /oem where there is no COS_OEM.
@@ -277,6 +275,7 @@ func flattenPath(p string) string { return strings.ReplaceAll(strings.Trim(p, "/
 
 func volumeSteps(c CommandLine, l Layout, in Input) []Step {
 	var steps []Step
+	inMemory := c.Reset || c.Slot == SlotRecovery || c.Slot == SlotLive // this boot does not use COS_PERSISTENT
 	slices.SortStableFunc(l.Volumes, func(a, b Volume) int { return cmp.Compare(a.Path, b.Path) })
 	for _, v := range l.Volumes {
 		device, target := in.Devices[v.Label], sysroot+v.Path
@@ -285,7 +284,7 @@ func volumeSteps(c CommandLine, l Layout, in Input) []Step {
 		}
 		lost := Step{Op: OpWrite, Target: noPersistentMarker, Options: "1\n"}
 		switch {
-		case v.Label == labelPersistent && (c.Reset || c.Slot == SlotRecovery || c.Slot == SlotLive):
+		case v.Label == labelPersistent && inMemory:
 			steps = append(steps, fallback)
 		case c.Slot == SlotLive:
 			// The layout is that of the machine which is made; the disk may hold what somebody wants to keep.

@@ -28,7 +28,8 @@ func (m *machine) openSecrets(oem, option string) error {
 	dir := filepath.Join(oem, SecretsDir)
 	_, err := os.Stat(dir)
 	exists := err == nil
-	if m.secretsMounted || !exists && (option != optionEncrypt || !m.isEncrypted()) {
+	needed := exists || (option == optionEncrypt && m.isEncrypted())
+	if m.secretsMounted || !needed {
 		return nil
 	}
 	args := []string{"disk", "secrets"}

@@ -45,7 +45,8 @@ func readExt(r io.ReaderAt) (superblock, bool) {
 		blocks:    uint64(binary.LittleEndian.Uint32(b[0x4:])),
 		blockSize: 1024 << shift,
 	}
-	inodes, free, first := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[0x10:]), binary.LittleEndian.Uint32(b[0x54:])
+	inodes, free := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[0x10:])
+	first := binary.LittleEndian.Uint32(b[0x54:])
 	s.unused = binary.LittleEndian.Uint16(b[0x34:]) == 0 && inodes-free == first // the first is lost+found
 	s.fscrypt = binary.LittleEndian.Uint32(b[0x60:])&0x10000 != 0                // INCOMPAT_ENCRYPT
 	if binary.LittleEndian.Uint32(b[0x60:])&0x80 != 0 {                          // INCOMPAT_64BIT

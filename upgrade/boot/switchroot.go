@@ -88,7 +88,8 @@ func (m *machine) findInit(wanted string) (string, error) {
 		if err != nil {
 			continue
 		}
-		if info.Mode()&fs.ModeSymlink != 0 || (info.Mode().IsRegular() && info.Size() > 0 && info.Mode()&0o111 != 0) {
+		executable := info.Mode().IsRegular() && info.Size() > 0 && info.Mode()&0o111 != 0
+		if executable || info.Mode()&fs.ModeSymlink != 0 {
 			return name, nil
 		}
 	}

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"strings"
 	"syscall"
 	"time"
@@ -96,12 +95,11 @@ func (m *machine) runUnlocker(args ...string) (path string, err error) {
 			return nil
 		case err = <-u.exited:
 		}
-		var exit *exec.ExitError
 		switch {
 		case err == nil && len(opened) > 0: // it said so with its last breath
 			path = <-opened
 			return nil
-		case errors.As(err, &exit) && exit.ExitCode() == exitNotEncrypted:
+		case exitCode(err) == exitNotEncrypted:
 			return notEncryptedError(strings.TrimPrefix(tail(stderr.String()), "muster: "))
 		}
 		return fmt.Errorf("%w: %s", cmp.Or(err, errLocked), tail(stderr.String()))

@@ -70,7 +70,8 @@ func Check(root, platform string) []Violation {
 	c.checkLinks()
 	c.requireAny([]string{"usr/lib/systemd/systemd", "sbin/init"}, "a PID 1", c.root.checkExecutable)
 	if err := c.checkBinary("usr/bin/muster"); errors.Is(err, unix.ENOENT) {
-		c.failf("usr/bin/muster", "is missing: `deploy/os/adopt TREE VERSION` of Muster's source puts in all that is Muster's, and the kernel to its place")
+		c.failf("usr/bin/muster", "is missing: `deploy/os/adopt TREE VERSION` of Muster's source "+
+			"puts in all that is Muster's, and the kernel to its place")
 	} else if err != nil {
 		c.failf("usr/bin/muster", "%s", describeError(err))
 	}
@@ -82,7 +83,8 @@ func Check(root, platform string) []Violation {
 	if c.root.checkExecutable("usr/lib/systemd/systemd") == nil { // another PID 1 starts them in ways of its own
 		for _, unit := range requiredUnits {
 			if !isUnitEnabled(r, unit, unitDir) {
-				c.failf(path.Join(unitDir, unit), "is missing, or not enabled there: no *.wants folder beside it has it (/etc/systemd is the machine's, and outlives an image)")
+				c.failf(path.Join(unitDir, unit), "is missing, or not enabled there: "+
+					"no *.wants folder beside it has it (/etc/systemd is the machine's, and outlives an image)")
 			}
 		}
 	}
@@ -230,12 +232,11 @@ func (c *checker) checkKernel() {
 			c.failf("boot/vmlinuz", "%s", err)
 		}
 	}
-	const modules = "usr/lib/modules"
-	isDirectory := func(name string) bool { return c.root.checkDir(path.Join(modules, name)) == nil }
-	if name := path.Join(modules, version); version != "" && c.root.checkDir(name) != nil {
-		c.failf(name, "%s%s", describeError(c.root.checkDir(name)), moduleMismatchHint(c.root.list(modules)))
-	} else if version == "" && !slices.ContainsFunc(c.root.list(modules), isDirectory) {
-		c.failf(modules, "holds no directory with the modules of the kernel")
+	isDirectory := func(name string) bool { return c.root.checkDir(path.Join(modulesDir, name)) == nil }
+	if name := path.Join(modulesDir, version); version != "" && c.root.checkDir(name) != nil {
+		c.failf(name, "%s%s", describeError(c.root.checkDir(name)), moduleMismatchHint(c.root.list(modulesDir)))
+	} else if version == "" && !slices.ContainsFunc(c.root.list(modulesDir), isDirectory) {
+		c.failf(modulesDir, "holds no directory with the modules of the kernel")
 	}
 	if err := c.root.checkNonLink("boot/initrd"); err != nil {
 		c.failf("boot/initrd", "%s", describeError(err))

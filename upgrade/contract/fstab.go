@@ -68,5 +68,5 @@ func isSystemMount(at string) bool {
 func isDisk(what string) bool {
 	kind, _, tagged := strings.Cut(what, "=")
 	return strings.HasPrefix(what, "/dev/") ||
-		tagged && slices.Contains([]string{"UUID", "LABEL", "PARTUUID", "PARTLABEL", "ID"}, kind)
+		(tagged && slices.Contains([]string{"UUID", "LABEL", "PARTUUID", "PARTLABEL", "ID"}, kind))
 }

@@ -176,12 +176,13 @@ var (
 	privateKeyPattern = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----|(?m)^\s*"?PrivateKey"?\s*[=:]\s*"?[A-Za-z0-9+/]{43}=`)
 	// idFilePattern is a file that holds one UUID or key and hardly more: `{"uuid": "…"}`, `[auto]` and `server-uuid=…`, the line
 	// of Wazuh's client.keys. The UUID of a disk is no identity.
-	idFilePattern   = regexp.MustCompile(`(?i)^(\[\w+\]\s*\n)?[^#\n]{0,80}\b([0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|[0-9a-f]{64})\b[^\n]{0,3}\s*$`)
+	idFilePattern = regexp.MustCompile(`(?i)^(\[\w+\]\s*\n)?[^#\n]{0,80}` +
+		`\b([0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|[0-9a-f]{64})\b[^\n]{0,3}\s*$`)
 	diskUUIDPattern = regexp.MustCompile(`\b(PART)?UUID=`)
 )
 
-// suspectedIdentityNotes looks for identities that machineSpecificFiles does not know: agents that enrolled while the image was built, keys.
-// Some are meant for all machines, so that only a person can tell.
+// suspectedIdentityNotes looks for identities that machineSpecificFiles does not know: agents that enrolled while
+// the image was built, keys. Some are meant for all machines, so that only a person can tell.
 func suspectedIdentityNotes(r *rootDir) (notes []Note) {
 	scanned := 0
 	var visit func(dir string)
@@ -190,8 +191,11 @@ func suspectedIdentityNotes(r *rootDir) (notes []Note) {
 		slices.Sort(names)
 		for _, base := range names {
 			name := path.Join(dir, base)
+			if scanned++; scanned > maxScannedFiles {
+				return
+			}
 			st, err := r.Lstat(name)
-			if scanned++; err != nil || scanned > maxScannedFiles || slices.Contains(skippedDirs, name) || isKnownIdentityFile(name) {
+			if err != nil || slices.Contains(skippedDirs, name) || isKnownIdentityFile(name) {
 				continue
 			}
 			switch kind := st.Mode & unix.S_IFMT; {

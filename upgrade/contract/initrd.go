@@ -59,7 +59,8 @@ func findInit(r io.Reader, limit int64) ([]byte, error) {
 			_, _ = io.Copy(io.Discard, unpacked) // Linux unpacks what follows /init, too; an error is that of another archive
 		}
 		if unpacked.N == 0 {
-			return nil, fmt.Errorf("unpacks to more than %d MiB, for which a machine with %d MiB of memory has no room: take out what it does not need to start",
+			return nil, fmt.Errorf("unpacks to more than %d MiB, for which a machine with %d MiB of memory "+
+				"has no room: take out what it does not need to start",
 				limit>>20, limit>>19)
 		}
 		if exe != nil || err != nil {

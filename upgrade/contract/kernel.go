@@ -27,9 +27,8 @@ func kernelLocationHint(r *rootDir) string {
 			found = append(found, path.Join("/boot", name))
 		}
 	}
-	const modules = "usr/lib/modules" // Fedora, Rocky, openSUSE
-	for _, version := range r.list(modules) {
-		if name := path.Join(modules, version, "vmlinuz"); r.checkNonLink(name) == nil {
+	for _, version := range r.list(modulesDir) { // Fedora, Rocky, openSUSE
+		if name := path.Join(modulesDir, version, "vmlinuz"); r.checkNonLink(name) == nil {
 			found = append(found, "/"+name)
 		}
 	}

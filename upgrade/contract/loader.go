@@ -60,8 +60,10 @@ func efiPlatform(exe io.ReaderAt) string {
 		return ""
 	}
 	header := make([]byte, 6) // PE format: the signature, and the machine
-	if _, err := exe.ReadAt(header, int64(binary.LittleEndian.Uint32(start[0x3c:]))); err != nil || string(header[:4]) != "PE\x00\x00" {
+	offset := int64(binary.LittleEndian.Uint32(start[0x3c:]))
+	if _, err := exe.ReadAt(header, offset); err != nil || string(header[:4]) != "PE\x00\x00" {
 		return ""
 	}
-	return map[uint16]string{pe.IMAGE_FILE_MACHINE_AMD64: "linux/amd64", pe.IMAGE_FILE_MACHINE_ARM64: "linux/arm64"}[binary.LittleEndian.Uint16(header[4:])]
+	platforms := map[uint16]string{pe.IMAGE_FILE_MACHINE_AMD64: "linux/amd64", pe.IMAGE_FILE_MACHINE_ARM64: "linux/arm64"}
+	return platforms[binary.LittleEndian.Uint16(header[4:])]
 }

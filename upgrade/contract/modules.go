@@ -105,7 +105,8 @@ func (c *checker) checkModules(needs []moduleRequirement) {
 	}
 	withK3s := c.root.checkExecutable(k3sPath) == nil
 	for _, m := range needs {
-		if m.loadedBy == byK3s && !withK3s || slices.ContainsFunc(m.anyOf, func(name string) bool { return builtIn[name] }) {
+		needed := withK3s || m.loadedBy != byK3s
+		if !needed || slices.ContainsFunc(m.anyOf, func(name string) bool { return builtIn[name] }) {
 			continue
 		}
 		if err != nil {

@@ -23,8 +23,8 @@ func openRootDir(dir string) (*rootDir, error) {
 	return &rootDir{d}, nil
 }
 
-// checkFile requires a regular file that is not empty. Its errors, and those of real, executable and directory, are phrased
-// to follow the name in a [Violation].
+// checkFile requires a regular file that is not empty. Its errors, and those of the other check methods, are
+// phrased to follow the name in a [Violation].
 func (r *rootDir) checkFile(name string) error {
 	st, err := r.Stat(name)
 	switch {
@@ -38,7 +38,7 @@ func (r *rootDir) checkFile(name string) error {
 	return nil
 }
 
-// checkNonLink is like file, but rejects a symbolic link: GRUB resolves links differently.
+// checkNonLink is like checkFile, but rejects a symbolic link: GRUB resolves links differently.
 func (r *rootDir) checkNonLink(name string) error {
 	st, err := r.Lstat(name)
 	if err == nil && st.Mode&unix.S_IFMT == unix.S_IFLNK {

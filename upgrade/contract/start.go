@@ -32,7 +32,7 @@ const k3sPath = "usr/bin/k3s"
 const startTimeout = 2 * time.Minute
 
 // requiredCommands are what a machine calls from its image, with arguments by which each ends at once. Check names those that
-// must be there and are not; `why` is for the others, and empty where a machine does without.
+// must be there and are not; reason is for the others, and empty where a machine does without.
 var requiredCommands = []struct {
 	path, reason string
 	args         []string

@@ -34,7 +34,11 @@ func Notes(root string) ([]Note, error) {
 		return nil, err
 	}
 	defer r.Close()
-	return collectNotes(r), nil
+	return slices.Concat(
+		rootDirNotes(r), runtimeLinkNotes(r), machineFileNotes(r), sshKeyNotes(r), storageNameNotes(r),
+		suspectedIdentityNotes(r), resolverNotes(r), hostsNotes(r), fstabNotes(r), selinuxNotes(r), networkNotes(r),
+		firewallNotes(r), hiddenFileNotes(r),
+	), nil
 }
 
 // Tidy puts right in a tree what a build or another machine left there, as far as it harms a machine that boots from it
@@ -52,11 +56,6 @@ func Tidy(root string, sums image.Sums) ([]Note, error) {
 		}
 	}
 	return notes, nil
-}
-
-func collectNotes(r *rootDir) []Note {
-	return slices.Concat(rootDirNotes(r), runtimeLinkNotes(r), machineFileNotes(r), sshKeyNotes(r), storageNameNotes(r), suspectedIdentityNotes(r), resolverNotes(r),
-		hostsNotes(r), fstabNotes(r), selinuxNotes(r), networkNotes(r), firewallNotes(r), hiddenFileNotes(r))
 }
 
 func newNote(name, text string, fixes ...image.Change) Note {
@@ -98,7 +97,7 @@ func runtimeLinkNotes(r *rootDir) (notes []Note) {
 // rootDirNotes looks at the root folder, which is its maker's alone when mktemp made it.
 func rootDirNotes(r *rootDir) []Note {
 	st, err := r.Stat("")
-	if err != nil || st.Mode&0o055 == 0o055 && st.Uid == 0 {
+	if err != nil || (st.Mode&0o055 == 0o055 && st.Uid == 0) {
 		return nil
 	}
 	text := fmt.Sprintf("is %#o and belongs to user %d, which keeps services from starting; in a slot it is 0755, and root's",
@@ -224,8 +223,9 @@ var networkFiles = []struct{ in, remedy string }{
 }
 
 var (
-	legacyNICPattern      = regexp.MustCompile(`(?m)^[^#\n]*\b(eth\d+)\b`)
-	macAddressPattern     = regexp.MustCompile(`(?mi)^[^#\n]*(?:mac-?address|hwaddress(?: ether)?)\s*[=: ]\s*"?((?:[0-9a-f]{2}:){5}[0-9a-f]{2})`)
+	legacyNICPattern  = regexp.MustCompile(`(?m)^[^#\n]*\b(eth\d+)\b`)
+	macAddressPattern = regexp.MustCompile(`(?mi)^[^#\n]*(?:mac-?address|hwaddress(?: ether)?)\s*[=: ]\s*"?` +
+		`((?:[0-9a-f]{2}:){5}[0-9a-f]{2})`)
 	wildcardNICPattern    = regexp.MustCompile(`(?m)^[^#\n]*(\ben\*|[\s=/"']e?\*)`)
 	predictableNICPattern = regexp.MustCompile(`(?m)^[^#\n]*\ben[opsx]`)
 )
@@ -242,8 +242,8 @@ func nicNotes(r *rootDir) (notes []Note) {
 			notes = append(notes, newNote(kind.in, fmt.Sprintf("is for the card %s, and no other machine has that: "+
 				"they would have no network; %sdelete it", address[1], kind.remedy)))
 		} else if nic := legacyNICPattern.FindSubmatch(text); nic != nil && !predictableNICPattern.Match(text) {
-			notes = append(notes, newNote(kind.in, fmt.Sprintf("is for %s, and most machines call their first card enp1s0 or the like: they would have no network; "+
-				"%sinstall with --cmdline net.ifnames=0", nic[1], kind.remedy)))
+			notes = append(notes, newNote(kind.in, fmt.Sprintf("is for %s, and most machines call their first card "+
+				"enp1s0 or the like: they would have no network; %sinstall with --cmdline net.ifnames=0", nic[1], kind.remedy)))
 		}
 	}
 	return notes
@@ -252,8 +252,8 @@ func nicNotes(r *rootDir) (notes []Note) {
 // firewallNotes looks for one that starts with the machine and knows nothing of the mesh.
 func firewallNotes(r *rootDir) (notes []Note) {
 	for _, f := range blockingFirewalls(r) {
-		notes = append(notes, newNote(f.configPath, "keeps other machines out: open 4847 (TCP and UDP) and 51820 (UDP), and let all in "+
-			"that comes by muster0, or disable "+f.unit))
+		notes = append(notes, newNote(f.configPath, "keeps other machines out: open 4847 (TCP and UDP) and 51820 (UDP), "+
+			"and let all in that comes by muster0, or disable "+f.unit))
 	}
 	return notes
 }

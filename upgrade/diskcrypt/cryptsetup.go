@@ -60,8 +60,7 @@ func runTool(ctx context.Context, t toolCommand) error {
 		return nil
 	}
 	failed := &toolError{name: t.name, output: strings.Join(strings.Fields(string(out)+" "+err.Error()), " "), err: err}
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.Exited() {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		failed.exitCode = exit.ExitCode()
 	}
 	return failed
@@ -74,8 +73,8 @@ func (p *Partition) cryptsetup(ctx context.Context, keys [][]byte, args ...strin
 
 // isWrongKey tells whether cryptsetup found that a key opens nothing: its exit code 2.
 func isWrongKey(err error) bool {
-	var failed *toolError
-	return errors.As(err, &failed) && failed.exitCode == 2
+	failed, ok := errors.AsType[*toolError](err)
+	return ok && failed.exitCode == 2
 }
 
 // keyslotArgs is how a key slot keeps the key of the data. What makes guessing slow would make each start slow, and nobody

@@ -12,7 +12,7 @@ import (
 const Label = "COS_PERSISTENT"
 
 // encrypt makes a partition with nothing on it an encrypted one with an empty file system, and leaves it open. Whatever may
-// keep the machine from that is found out before the partition is touched: the error is ErrNotEncrypted then. half says that the
+// keep the machine from that is found out before the partition is touched: the error is ErrNotEncrypted then. interrupted says that the
 // power failed while this was done before, so that there is nothing to go back to.
 func (p *Partition) encrypt(ctx context.Context, owners []string, interrupted bool) error {
 	recipients, err := parseRecipients(owners)
@@ -70,7 +70,8 @@ func (p *Partition) probeCipher(ctx context.Context) error {
 
 // makeFileSystem makes an empty one, and has it on the disk.
 func makeFileSystem(ctx context.Context, run func(context.Context, toolCommand) error, device string) error {
-	err := run(ctx, toolCommand{name: "mkfs.ext4", args: []string{"-q", "-F", "-b", "4096", "-L", Label, device}}) // refuses one that is mounted
+	// mkfs refuses a device that is mounted.
+	err := run(ctx, toolCommand{name: "mkfs.ext4", args: []string{"-q", "-F", "-b", "4096", "-L", Label, device}})
 	if err == nil {
 		err = durable.Sync(device)
 	}

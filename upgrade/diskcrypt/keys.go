@@ -61,33 +61,30 @@ type Keys struct {
 
 func newKeys(oem string) Keys {
 	return Keys{
-		OEM: oem, Notify: func(string) {}, consoles: []string{"/dev/console", "/dev/tty1"}, openSealer: waitForSealer, run: runTool,
-		step: func(string) {}, promptDelay: 10 * time.Second,
+		OEM: oem, Notify: func(string) {}, consoles: []string{"/dev/console", "/dev/tty1"},
+		openSealer: waitForSealer, run: runTool, step: func(string) {}, promptDelay: 10 * time.Second,
 	}
 }
 
 // LockPath is where the lock of a machine's disk lies (package unlock), if the disk is encrypted.
-func LockPath(oem string) string {
-	k := newKeys(oem)
-	return k.path(lockFile)
-}
+func LockPath(oem string) string { return filepath.Join(oem, boot.UnlockDir, lockFile) }
 
 // RecoveryPath is where the recovery key of a machine's disk lies, encrypted for its owners.
-func RecoveryPath(oem string) string {
-	k := newKeys(oem)
-	return k.path(recoveryFile)
-}
+func RecoveryPath(oem string) string { return filepath.Join(oem, boot.UnlockDir, recoveryFile) }
 
 func (k *Keys) path(name string) string { return filepath.Join(k.OEM, boot.UnlockDir, name) }
 
-// cachedKeyPath is the key once more, among the secrets of /oem: where those are open, nobody has to be asked again.
-func (k *Keys) cachedKeyPath() string { return filepath.Join(k.OEM, "muster", "disk.key") }
+// KeyPath is where a running machine has a copy of the disk key, among the encrypted secrets of /oem: where those are
+// open, nobody has to be asked again.
+func KeyPath(oem string) string { return filepath.Join(oem, "muster", "disk.key") }
+
+func (k *Keys) cachedKeyPath() string { return KeyPath(k.OEM) }
 
 // openFunc opens something with a key. The error is ErrWrongKey when that is the key of another disk.
 type openFunc func(ctx context.Context, key []byte) error
 
 // unlock opens what, with the machine's own key, or with the recovery key that somebody types. It waits for either: a
-// restart would change nothing. Neighbours are answered until life ends.
+// restart would change nothing. Neighbours are answered until serveCtx ends.
 func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) error {
 	ctx, cancel := context.WithCancel(serveCtx)
 	var work sync.WaitGroup
@@ -121,8 +118,8 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 				}
 			}
 			k.Notify(what + " is LOCKED: " + status + ".")
-			k.Notify("It opens when that changes, or when you type the recovery key here, and Enter. Any other machine of the site has " +
-				"that: muster node recovery-key NAME (docs/encryption.md).")
+			k.Notify("It opens when that changes, or when you type the recovery key here, and Enter. " +
+				"Any other machine of the site has that: muster node recovery-key NAME (docs/encryption.md).")
 			remind.Reset(reminderInterval)
 		case word := <-typed:
 			key := parseRecoveryKey(word)
@@ -225,7 +222,7 @@ func (k *Keys) newKey() ([]byte, error) {
 	return key, k.store(key, lockFile)
 }
 
-// storeWithTPM is keep, but changes nothing while the machine's TPM is switched off: the new lock would have the key in
+// storeWithTPM is store, but changes nothing while the machine's TPM is switched off: the new lock would have the key in
 // the clear, for good. The error is unlock.ErrTPMMissing then.
 func (k *Keys) storeWithTPM(key []byte, file string) error {
 	sealer, err := k.openSealer()

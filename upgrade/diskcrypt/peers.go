@@ -49,12 +49,6 @@ func Serve(ctx context.Context, oem string, log *slog.Logger) error {
 	return lock.Serve(ctx, log)
 }
 
-// KeyPath is where a running machine has the key of its disk, encrypted with the disk.
-func KeyPath(oem string) string {
-	k := newKeys(oem)
-	return k.cachedKeyPath()
-}
-
 // Wait returns when this machine answers no neighbours any more: at once if it has none, else when the context of Open has
 // ended and the network cards are as they were.
 func (k *Keys) Wait() { k.background.Wait() }

@@ -43,8 +43,7 @@ func (s *Secrets) dir() string { return filepath.Join(s.OEM, boot.SecretsDir) }
 
 // HasSecrets tells whether a part of /oem is encrypted, be it open or not.
 func HasSecrets(oem string) bool {
-	k := newKeys(oem)
-	for _, path := range []string{k.cachedKeyPath(), filepath.Join(oem, boot.SecretsDir)} {
+	for _, path := range []string{KeyPath(oem), filepath.Join(oem, boot.SecretsDir)} {
 		if _, err := os.Stat(path); err == nil {
 			return true
 		}
@@ -102,7 +101,7 @@ func (s *Secrets) addKey(key []byte) (keyIdentifier, error) {
 	return addKey(s.OEM, long)
 }
 
-// Encrypt moves all that is secret into an encrypted folder. guest is the configuration of a recovery system that
+// Encrypt moves all that is secret into an encrypted folder. recoveryConfig is the configuration of a recovery system that
 // cannot open it. The power may fail at any time: either the plain files count or the encrypted ones, and the next
 // start does what is left to do.
 func (s *Secrets) Encrypt(ctx context.Context, recoveryConfig []byte) error {

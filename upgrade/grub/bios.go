@@ -30,6 +30,8 @@ type Disk interface {
 	Sync() error
 }
 
+func isBootSector(b []byte) bool { return len(b) == sectorSize && string(b[510:]) == "\x55\xaa" }
+
 // UpdateBIOS is InstallBIOS for a disk that started by another core there. Other disks stay as they are.
 func UpdateBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 	first, present := make([]byte, sectorSize), make([]byte, len(core))
@@ -44,7 +46,8 @@ func UpdateBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 		return fmt.Errorf("read core.img: %w", err)
 	}
 	// The sectors of core are listed in its first one, where the new one has zeros.
-	if len(core) > sectorSize && bytes.Equal(present[sectorSize:], core[sectorSize:]) && bytes.Equal(present[:coreBlockList], core[:coreBlockList]) {
+	if len(core) > sectorSize && bytes.Equal(present[sectorSize:], core[sectorSize:]) &&
+		bytes.Equal(present[:coreBlockList], core[:coreBlockList]) {
 		return nil
 	}
 	return InstallBIOS(disk, boot, core, lba, capacity)
@@ -54,7 +57,7 @@ func UpdateBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 // it, as grub-bios-setup does. What a partition table keeps in the first sector stays. Core has one half of the partition,
 // and the next one the other half: so a power cut leaves a disk that starts by the old loader or by the new one.
 func InstallBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
-	if len(boot) != sectorSize || boot[510] != 0x55 || boot[511] != 0xaa {
+	if !isBootSector(boot) {
 		return fmt.Errorf("%w: boot.img of %d bytes", ErrBootImage, len(boot))
 	}
 	sectors := uint64(len(core)+sectorSize-1) / sectorSize

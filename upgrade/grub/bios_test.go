@@ -2,11 +2,13 @@ package grub
 
 import (
 	"bytes"
+	_ "embed"
 	"encoding/binary"
 	"errors"
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -117,7 +119,14 @@ func TestTheCoreHoldsEveryCommandOfTheScript(t *testing.T) {
 		"serial", "terminal", "search", "search_label", "loadenv", "regexp", "test", "true", "loopback", "configfile",
 		"hashsum", "gcry_sha256", "echo", "linux", "boot", "sleep", "reboot", "normal", "ext2", "part_gpt",
 	} {
-		require.Contains(t, Modules(), module)
+		require.Contains(t, strings.Fields(modules), module)
 	}
-	require.Contains(t, string(EmbeddedConfig()), "COS_STATE")
+	require.Contains(t, embeddedScript, "COS_STATE")
 }
+
+var (
+	//go:embed embedded.cfg
+	embeddedScript string
+	//go:embed modules
+	modules string
+)

@@ -72,7 +72,7 @@ func Choose(env *Env, slots map[string]SlotView) Decision {
 	}
 	d := firstBootable(order, entry, &after, slots)
 	d.Reset = reset && d.Slot != ""
-	if d.LastResort || d.Slot == "" && len(order) > 1 {
+	if d.LastResort || (d.Slot == "" && len(order) > 1) {
 		// Nobody may be there to see: the next start tries the slots again.
 		after.Active.Tries, after.Passive.Tries = 0, 0
 	}

@@ -58,21 +58,3 @@ func MediumConfig() []byte { return []byte(mediumScript) }
 
 //go:embed medium.cfg
 var mediumScript string
-
-// EmbeddedConfig returns the script inside core.img and BOOTX64.EFI: it finds the file system that holds grub.cfg. A
-// medium to install from has that beside the boot loader, and a disk on COS_STATE; COS_RECOVERY has one for when that
-// cannot be read; the medium is looked for at the end, as some firmware does not say what it started. GRUB runs this
-// script before it knows `if` and comments.
-func EmbeddedConfig() []byte {
-	return []byte(embeddedScript)
-}
-
-//go:embed embedded.cfg
-var embeddedScript string
-
-// Modules are those that core.img and BOOTX64.EFI are made of, besides biosdisk and efi_gop for the one and the other.
-// Everything that grub.cfg needs is in the core: there is no folder of modules on the disk.
-func Modules() []string { return strings.Fields(modules) }
-
-//go:embed modules
-var modules string

@@ -60,6 +60,12 @@ func (e Env) TryLimit(id string) int {
 // Variable is one that this package does not know.
 type Variable struct{ Name, Value string }
 
+// isValid reports whether GRUB can use the variable and Encode can write it.
+func (v Variable) isValid() bool {
+	validName := v.Name != "" && v.Name[0] != '#' && !strings.ContainsAny(v.Name, "=\n\\\x00")
+	return validName && !strings.ContainsAny(v.Value, "\n\x00")
+}
+
 // Env is the boot environment (docs/OS.md).
 type Env struct {
 	Good            []string // ids that proved good, newest first; Encode keeps the first three
@@ -106,11 +112,11 @@ func DecodeEnv(block []byte) (Env, error) {
 		case varPassiveID:
 			env.Passive.ID = idOrEmpty(trimmed)
 		case varActiveTries:
-			env.Active.Tries = parseDigit(v.Value, 0)
+			env.Active.Tries = parseDigit(v.Value)
 		case varPassiveTries:
-			env.Passive.Tries = parseDigit(v.Value, 0)
+			env.Passive.Tries = parseDigit(v.Value)
 		case varMaxTries:
-			env.MaxTries = cmp.Or(parseDigit(v.Value, 0), DefaultMaxTries)
+			env.MaxTries = cmp.Or(parseDigit(v.Value), DefaultMaxTries)
 		case varNextEntry:
 			env.NextEntry = ""
 			if entry := kairosEntry(trimmed); IsValidNextEntry(entry) {
@@ -192,8 +198,7 @@ func (e Env) validate() error {
 		return fmt.Errorf("%w: extra_cmdline of more than one line", ErrEnvValue)
 	}
 	for _, v := range e.Other {
-		if slices.Contains(knownVariables, v.Name) || v.Name == "" || v.Name[0] == '#' ||
-			strings.ContainsAny(v.Name, "=\n\\\x00") || strings.ContainsAny(v.Value, "\n\x00") {
+		if slices.Contains(knownVariables, v.Name) || !v.isValid() {
 			return fmt.Errorf("%w: variable %q", ErrEnvValue, v.Name)
 		}
 	}
@@ -207,12 +212,9 @@ func parseVariables(block []byte) (all []Variable) {
 		line, rest := cutLine(block)
 		block = rest
 		name, value, ok := strings.Cut(line, "=")
-		// A name that GRUB could not use, or Encode not write back, is nobody's.
-		if !ok || name == "" || name[0] == '#' || strings.ContainsAny(line, "\n\x00") ||
-			strings.ContainsRune(name, '\\') {
-			continue
+		if v := (Variable{name, unescape(value)}); ok && v.isValid() {
+			all = append(all, v)
 		}
-		all = append(all, Variable{name, unescape(value)})
 	}
 	return all
 }
@@ -274,9 +276,10 @@ func idOrEmpty(id string) string {
 	return ""
 }
 
-func parseDigit(value string, otherwise int) int {
+// parseDigit returns 0 for a value that is not a single digit.
+func parseDigit(value string) int {
 	if len(value) == 1 && value[0] >= '0' && value[0] <= '9' {
 		return int(value[0] - '0')
 	}
-	return otherwise
+	return 0
 }

@@ -178,8 +178,11 @@ func (f Files) defaultLoaderPath() string {
 func (f Files) isOlder(others Files) bool {
 	own := f.sbatGenerations()
 	for component, generation := range others.sbatGenerations() {
-		if has, known := own[component]; known && has < generation || !known && !strings.Contains(component, ".") {
-			return true // with a point it is of one distribution's release, and the next one has another
+		has, known := own[component]
+		// A name with a dot belongs to one release of a distribution, and the next release has another.
+		missing := !known && !strings.Contains(component, ".")
+		if missing || (known && has < generation) {
+			return true
 		}
 	}
 	return false
@@ -234,7 +237,8 @@ func openPartition(on Volume, size int64) (p partition, err error) {
 	p = partition{volume: on, size: size, sectorSize: int64(binary.LittleEndian.Uint16(first[11:]))}
 	p.tableOffset = p.sectorSize * int64(binary.LittleEndian.Uint16(first[14:]))
 	p.tableSize = p.sectorSize * int64(binary.LittleEndian.Uint32(first[36:]))
-	if first[510] != 0x55 || first[511] != 0xaa || p.tableSize == 0 || p.tableSize > 1<<24 || first[16] != 2 {
+	validTables := first[16] == 2 && p.tableSize > 0 && p.tableSize <= 1<<24
+	if !isBootSector(first) || !validTables {
 		return p, errors.New("it has no FAT32")
 	}
 	tables := make([]byte, 2*p.tableSize)
@@ -332,7 +336,8 @@ func swapWithSpares(entries []byte, names []string) error {
 	for _, name := range names {
 		one, other := findDirEntry(entries, name), findDirEntry(entries, spareName(name))
 		if one == nil || other == nil {
-			return fmt.Errorf("%s and %s are not in its first %d bytes: remove what else is in there", name, spareName(name), len(entries))
+			return fmt.Errorf("%s and %s are not in its first %d bytes: remove what else is in there",
+				name, spareName(name), len(entries))
 		}
 		for _, field := range [][2]int{{20, 22}, {26, 32}} { // where it begins, and its size
 			kept := bytes.Clone(one[field[0]:field[1]])

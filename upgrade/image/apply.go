@@ -52,7 +52,7 @@ func Patch(dir string, sums Sums, changes ...Change) error {
 	return nil
 }
 
-// applier lays layers out in a directory: the target of a survey.
+// applier lays layers out in a directory: the target of a treeModel.
 type applier struct {
 	root    *rootfs.Dir
 	tree    *treeModel
@@ -170,7 +170,7 @@ func (a *applier) create(parent int, base string, e *entry) error {
 	case tar.TypeSymlink:
 		return unix.Symlinkat(e.Linkname, parent, base)
 	case tar.TypeChar, tar.TypeBlock, tar.TypeFifo:
-		if e.Devmajor < 0 || e.Devminor < 0 || e.Devmajor >= 1<<12 || e.Devminor >= 1<<20 {
+		if min(e.Devmajor, e.Devminor) < 0 || e.Devmajor >= 1<<12 || e.Devminor >= 1<<20 {
 			return fmt.Errorf("%w: device %d:%d", ErrMalformed, e.Devmajor, e.Devminor)
 		}
 		device := int(unix.Mkdev(uint32(e.Devmajor), uint32(e.Devminor)))
@@ -214,18 +214,14 @@ func (a *applier) setAttributes(parent int, base string, e *entry) error {
 			continue
 		}
 		err := unix.Lsetxattr(procPath(parent)+"/"+base, name, []byte(e.PAXRecords[key]), 0)
-		if slices.ContainsFunc(unsupportedXattrErrors, func(no error) bool { return errors.Is(err, no) }) {
+		if isAny(err, unix.EOPNOTSUPP, unix.EPERM, unix.EINVAL, unix.ENOSPC, unix.E2BIG, unix.ERANGE) {
 			a.skippedXattrs[name]++
-			err = nil
-		}
-		if err != nil {
+		} else if err != nil {
 			return fmt.Errorf("set attribute %s: %w", sanitize.Truncate(name), err)
 		}
 	}
 	return nil
 }
-
-var unsupportedXattrErrors = []error{unix.EOPNOTSUPP, unix.EPERM, unix.EINVAL, unix.ENOSPC, unix.E2BIG, unix.ERANGE}
 
 // setTime sets what is nearest to t of the times that every file system can hold.
 func setTime(parent int, base string, t time.Time) error {

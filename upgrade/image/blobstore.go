@@ -13,7 +13,6 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // BlobStore is what a cache ([Options.Cache]) has of blobs, whole or in part. Processes may read it while another one pulls.
@@ -55,8 +54,8 @@ func (s *BlobStore) ReadAt(blob v1.Hash, p []byte, off int64) (int, error) {
 }
 
 func (s *BlobStore) open(blob v1.Hash) (*os.File, blobProgress, error) {
-	if blob.Algorithm != "sha256" || !isHex(blob.Hex) { // it becomes a file's name, and may come from another machine
-		return nil, blobProgress{}, fmt.Errorf("%w: digest %q", ErrMalformed, sanitize.Truncate(blob.String()))
+	if err := checkDigest(blob); err != nil {
+		return nil, blobProgress{}, err
 	}
 	f, n, err := s.openComplete(blob)
 	if errors.Is(err, fs.ErrNotExist) {

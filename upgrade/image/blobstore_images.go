@@ -2,7 +2,6 @@ package image
 
 import (
 	"bytes"
-	"io"
 	"os"
 	"path/filepath"
 	"time"
@@ -26,7 +25,7 @@ func (s *BlobStore) HasImage(digest string) (some, whole bool) {
 		return false, false
 	}
 	raw := make([]byte, size)
-	if n, err := s.ReadAt(id, raw, 0); err != nil && err != io.EOF || int64(n) < size {
+	if n, _ := s.ReadAt(id, raw, 0); n < len(raw) { // a full read has no error but io.EOF
 		return false, false
 	}
 	m, err := v1.ParseManifest(bytes.NewReader(raw))
@@ -44,10 +43,10 @@ func (s *BlobStore) HasImage(digest string) (some, whole bool) {
 
 // LastModified is when the cache got its last blob, the zero time for an empty one.
 func (s *BlobStore) LastModified() (newest time.Time) {
-	blobs, err := filepath.Glob(filepath.Join(s.dir, "*", "*"))
-	nested, _ := filepath.Glob(filepath.Join(s.dir, "blobs", "sha256", "*")) // the pattern is right
+	blobs, _ := filepath.Glob(filepath.Join(s.dir, "*", "*")) // a malformed pattern matches nothing
+	nested, _ := filepath.Glob(filepath.Join(s.dir, "blobs", "sha256", "*"))
 	for _, path := range append(blobs, nested...) {
-		if info, found := os.Stat(path); err == nil && found == nil && !info.IsDir() && info.ModTime().After(newest) {
+		if info, err := os.Stat(path); err == nil && !info.IsDir() && info.ModTime().After(newest) {
 			newest = info.ModTime()
 		}
 	}

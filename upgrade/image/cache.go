@@ -136,9 +136,7 @@ func (c *cache) put(h v1.Hash, data []byte) error {
 }
 
 // lock keeps other processes from writing to the same partial blobs.
-func (c *cache) lock() (unlock func(), err error) {
-	return c.lockWith(flock.LockLong)
-}
+func (c *cache) lock() (unlock func(), err error) { return c.lockWith(flock.LockLong) }
 
 func (c *cache) lockWith(take func(path string) (func(), error)) (unlock func(), err error) {
 	unlock, err = take(filepath.Join(c.dir, "lock"))

@@ -130,7 +130,7 @@ func (c *chunkedWriter) writeTar(r io.Reader) error {
 				return err
 			}
 		}
-		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+		if isAny(err, io.EOF, io.ErrUnexpectedEOF) {
 			return c.z.Close()
 		}
 		if err != nil {

@@ -55,7 +55,8 @@ func (c *chunker) next(w io.Writer) (size int64, hole bool, err error) {
 			}
 			return size, c.hole, nil
 		}
-		n, cut := 0, false
+		var n int
+		var cut bool
 		if hole = c.hole; hole {
 			n = leadingZeros(ahead)
 			cut = n < len(ahead)

@@ -68,7 +68,7 @@ func (i *Image) convert(ctx context.Context, out, archive string) (string, error
 }
 
 func (i *Image) convertLayer(ctx context.Context, w blobWriter, l layer) (d v1.Descriptor, err error) {
-	if _, has := parseTOCPosition(l.blob.Annotations, l.blob.Size); has {
+	if l.hasTOC() {
 		return i.copyLayer(ctx, w, l)
 	}
 	annotations := maps.Clone(l.blob.Annotations)

@@ -141,7 +141,7 @@ func classifyReadError(ctx context.Context, err error) error {
 		return context.Cause(ctx)
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("%w: %w", ErrTruncated, err)
-	case errors.Is(err, tar.ErrHeader), errors.Is(err, tar.ErrFieldTooLong), errors.Is(err, tar.ErrInsecurePath):
+	case isAny(err, tar.ErrHeader, tar.ErrFieldTooLong, tar.ErrInsecurePath):
 		return fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
 	return err
@@ -211,16 +211,20 @@ func (e *entry) filterAttributes() error {
 		space, own, _ := strings.Cut(name, ".overlay.")
 		isOverlay := own != "" && (space == "trusted" || space == "user")
 		switch {
-		case isAttribute && isOverlay && (own == "redirect" || own == "metacopy"):
-			return fmt.Errorf("%w: attribute %q: its content is in another place", ErrUnsafe, sanitize.Truncate(name))
-		case isAttribute && isOverlay:
-			e.opaqueDir = e.opaqueDir || own == "opaque" && e.PAXRecords[key] == "y" && e.Typeflag == tar.TypeDir
-		case isAttribute && slices.ContainsFunc(keptXattrPrefixes, func(p string) bool { return strings.HasPrefix(name, p) }):
+		case !isAttribute && !strings.HasPrefix(key, aclPrefix):
 			continue
-		case isAttribute || strings.HasPrefix(key, aclPrefix):
+		case !isAttribute: // an access list as text
 			e.skippedXattrs = append(e.skippedXattrs, name)
-		default:
+		case isOverlay && (own == "redirect" || own == "metacopy"):
+			return fmt.Errorf("%w: attribute %q: its content is in another place", ErrUnsafe, sanitize.Truncate(name))
+		case isOverlay:
+			if own == "opaque" && e.PAXRecords[key] == "y" && e.Typeflag == tar.TypeDir {
+				e.opaqueDir = true
+			}
+		case slices.ContainsFunc(keptXattrPrefixes, func(p string) bool { return strings.HasPrefix(name, p) }):
 			continue
+		default:
+			e.skippedXattrs = append(e.skippedXattrs, name)
 		}
 		delete(e.PAXRecords, key)
 	}
@@ -238,7 +242,7 @@ func (e *entry) parseWhiteout() (*entry, error) {
 		e.name, e.opaque = strings.TrimSuffix(dir, "/"), true
 	case strings.HasPrefix(base, metaPrefix):
 		return nil, nil // what aufs kept for itself
-	case hidden == "" || hidden == "." || hidden == "..":
+	case hidden == "", hidden == ".", hidden == "..":
 		return nil, fmt.Errorf("%q: %w: whiteout of a directory that is not its own",
 			sanitize.Truncate(e.Name), ErrUnsafe)
 	default:

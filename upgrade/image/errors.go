@@ -2,6 +2,7 @@ package image
 
 import (
 	"errors"
+	"slices"
 	"strings"
 )
 
@@ -47,6 +48,11 @@ var (
 	// ErrTooCostly says that unpacking an image would take more memory or time than any root file system needs.
 	ErrTooCostly = errors.New("image takes too much memory or time to unpack")
 )
+
+// isAny reports whether err matches one of targets.
+func isAny(err error, targets ...error) bool {
+	return slices.ContainsFunc(targets, func(target error) bool { return errors.Is(err, target) })
+}
 
 // multiError are errors that were met side by side, told in one line.
 type multiError []error

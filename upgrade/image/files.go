@@ -2,6 +2,7 @@ package image
 
 import (
 	"archive/tar"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -127,9 +128,7 @@ func decompressToTemp(ctx context.Context, packed *os.File, scratch string) (_ *
 	if err != nil {
 		return nil, err
 	}
-	if scratch == "" {
-		scratch = TempDir()
-	}
+	scratch = cmp.Or(scratch, TempDir())
 	if err := os.MkdirAll(scratch, 0o700); err != nil {
 		return nil, err
 	}

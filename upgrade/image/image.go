@@ -148,9 +148,9 @@ func (i *Image) Pull(ctx context.Context) error {
 func (i *Image) retryOnMismatch(ctx context.Context, read func() error) error {
 	for {
 		err := read()
-		wrong := slices.ContainsFunc([]error{ErrDigest, ErrMalformed, ErrTruncated, ErrTooLarge, ErrTooCostly, ErrUnsafe},
-			func(content error) bool { return errors.Is(err, content) })
-		if !wrong || ctx.Err() != nil || i.blobs == nil || !i.blobs.invalidate() {
+		mismatch := isAny(err, ErrDigest, ErrMalformed, ErrTruncated, ErrTooLarge, ErrTooCostly, ErrUnsafe)
+		retryable := mismatch && ctx.Err() == nil && i.blobs != nil
+		if !retryable || !i.blobs.invalidate() {
 			return err
 		}
 	}

@@ -21,8 +21,8 @@ func (s Source) Import(ctx context.Context, o Options) (Source, error) {
 	case "oci", siteScheme:
 		return s, nil
 	case "file":
-		return Source{}, fmt.Errorf("image %s: %w: the machines of a site take no tar of a root tree from each other; unpack it, and "+
-			"name the folder (dir:PATH)", s, ErrReference)
+		return Source{}, fmt.Errorf("image %s: %w: the machines of a site take no tar of a root tree "+
+			"from each other; unpack it, and name the folder (dir:PATH)", s, ErrReference)
 	case "dir":
 		digest, err := s.packToCache(ctx, o)
 		if err != nil {

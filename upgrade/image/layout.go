@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -135,7 +134,7 @@ func (l *layout) pruneIndex(ctx context.Context, raw []byte, want v1.Platform) (
 	}
 	all := len(index.Manifests)
 	index.Manifests = slices.DeleteFunc(index.Manifests, func(d v1.Descriptor) bool {
-		return d.MediaType.IsImage() && !isArtifact(d) && d.Platform != nil && !matchesPlatform(d.Platform.String(), want) && !l.hasImage(ctx, d)
+		return isPlatformImage(d) && !matchesPlatform(d.Platform.String(), want) && !l.hasImage(ctx, d)
 	})
 	if len(index.Manifests) == all {
 		return raw, nil
@@ -182,15 +181,15 @@ func platformVariants(entries []v1.Descriptor, one v1.Descriptor) (all []v1.Desc
 // isSignature knows signatures as `cosign save` (kind) and as copying tools (the tag) write them.
 func isSignature(d v1.Descriptor) bool {
 	tag := d.Annotations[annotationRefName]
-	return d.Annotations["kind"] == signatureKind || strings.HasPrefix(path.Base(tag), "sha256-") &&
-		strings.HasSuffix(tag, ".sig") || strings.Contains(tag, ":sha256-") && strings.HasSuffix(tag, ".sig")
+	namesDigest := strings.HasPrefix(path.Base(tag), "sha256-") || strings.Contains(tag, ":sha256-")
+	return d.Annotations["kind"] == signatureKind || (namesDigest && strings.HasSuffix(tag, signatureSuffix))
 }
 
 func (l *layout) signatures(ctx context.Context, signed v1.Hash) ([][]byte, error) {
 	var all [][]byte
 	for _, d := range l.index {
-		if !isSignature(d) ||
-			d.Annotations["kind"] != signatureKind && !strings.HasSuffix(d.Annotations[annotationRefName], signatureTag(signed)) {
+		tagged := isSignature(d) && strings.HasSuffix(d.Annotations[annotationRefName], signatureTag(signed))
+		if !tagged && d.Annotations["kind"] != signatureKind {
 			continue
 		}
 		if err := checkDescriptor(d, maxMetadataSize); err != nil {
@@ -272,7 +271,7 @@ func (l *layout) pull(ctx context.Context, all []layer, _ []Tree, progress func(
 			return err
 		}
 		sum := sha256.New()
-		_, err = io.Copy(sum, progressReader{contextReader{ctx, f}, func() {}})
+		_, err = io.Copy(sum, contextReader{ctx, f})
 		if err = errors.Join(err, f.Close()); err != nil {
 			return fmt.Errorf("read blob %s: %w", d.Digest, err)
 		}
@@ -380,10 +379,6 @@ func (l *layout) savedLayer(name string, diffID v1.Hash) (v1.Descriptor, error) 
 	if !IsCompressed(start) {
 		return v1.Descriptor{MediaType: types.OCIUncompressedLayer, Size: size, Digest: diffID}, nil
 	}
-	sum := sha256.New()
-	if _, err := io.Copy(sum, b); err != nil {
-		return v1.Descriptor{}, err
-	}
-	digest := v1.Hash{Algorithm: "sha256", Hex: hex.EncodeToString(sum.Sum(nil))}
-	return v1.Descriptor{MediaType: types.OCILayer, Size: size, Digest: digest}, nil
+	digest, _, err := v1.SHA256(b)
+	return v1.Descriptor{MediaType: types.OCILayer, Size: size, Digest: digest}, err
 }

@@ -37,7 +37,8 @@ type localIndex struct {
 
 // newLocalIndex reads what trees say that they hold. A tree that says nothing is of no use, and no error.
 func newLocalIndex(trees []Tree) *localIndex {
-	idx, seen := &localIndex{files: map[string]location{}, names: map[string][]location{}, chunks: map[string]location{}}, map[string]bool{}
+	idx := &localIndex{files: map[string]location{}, names: map[string][]location{}, chunks: map[string]location{}}
+	seen := map[string]bool{}
 	for _, t := range trees {
 		root, err := os.OpenRoot(t.Dir)
 		if err != nil {
@@ -165,7 +166,7 @@ func (idx *localIndex) indexChunks(ctx context.Context, name string) error {
 func (r *rootCache) copyTo(w io.Writer, p location, size int64) error {
 	f, err := r.open(p)
 	if err != nil {
-		return fmt.Errorf("%w: %v", ErrDigest, err)
+		return fmt.Errorf("%w: %s", ErrDigest, err.Error())
 	}
 	defer f.Close() // only read
 	if p.chunk {
@@ -174,17 +175,17 @@ func (r *rootCache) copyTo(w io.Writer, p location, size int64) error {
 		err = CopyDirect(w, f, size)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %v", ErrDigest, err)
+		return fmt.Errorf("%w: %s", ErrDigest, err.Error())
 	}
 	return nil
 }
 
-// copyChunk reads from the page cache, where learn has just brought the file.
+// copyChunk reads from the page cache, where indexChunks has just brought the file.
 func copyChunk(w io.Writer, f *os.File, from, size int64) error {
-	idx, err := copyAll(w, io.NewSectionReader(f, from, size))
+	n, err := copyAll(w, io.NewSectionReader(f, from, size))
 	// Nobody reads these bytes again, so their pages need not push out those of the pods. It is only advice.
 	_ = unix.Fadvise(int(f.Fd()), from, size, unix.FADV_DONTNEED)
-	if err == nil && idx < size {
+	if err == nil && n < size {
 		return io.ErrUnexpectedEOF
 	}
 	return err

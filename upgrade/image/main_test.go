@@ -207,7 +207,7 @@ func listTree(t testing.TB, root string) map[string]string {
 // startRegistry is a registry in this process; wrap may break it.
 func startRegistry(t testing.TB, wrap func(http.Handler) http.Handler) string {
 	t.Helper()
-	var h http.Handler = fake.New(fake.Logger(log.New(io.Discard, "", 0)))
+	h := fake.New(fake.Logger(log.New(io.Discard, "", 0)))
 	if wrap != nil {
 		h = wrap(h)
 	}

@@ -8,6 +8,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -109,10 +110,17 @@ func mediaType(raw []byte) (types.MediaType, error) {
 	return types.OCIImageIndex, nil
 }
 
+// checkDigest rejects a digest that is unsafe as a file name. It may come from another machine.
+func checkDigest(h v1.Hash) error {
+	if h.Algorithm != "sha256" || !isHex(h.Hex) {
+		return fmt.Errorf("%w: digest %q", ErrMalformed, sanitize.Truncate(h.String()))
+	}
+	return nil
+}
+
 func checkDescriptor(d v1.Descriptor, limit int64) error {
-	// The hex becomes a file's name.
-	if d.Digest.Algorithm != "sha256" || !isHex(d.Digest.Hex) {
-		return fmt.Errorf("%w: digest %q", ErrMalformed, sanitize.Truncate(d.Digest.String()))
+	if err := checkDigest(d.Digest); err != nil {
+		return err
 	}
 	if d.Size < 0 {
 		return fmt.Errorf("%w: blob %s of %d bytes", ErrMalformed, d.Digest, d.Size)
@@ -170,7 +178,7 @@ func openManifest(
 		if err := checkDescriptor(d, 1<<40); err != nil {
 			return nil, err
 		}
-		if err := checkDescriptor(v1.Descriptor{Digest: diffID}, 0); err != nil {
+		if err := checkDigest(diffID); err != nil {
 			return nil, err
 		}
 		if strings.HasSuffix(string(d.MediaType), "+encrypted") {
@@ -192,7 +200,7 @@ func openManifest(
 // addAnnouncedSize adds what a layer announces to what those before it do; -1 is for layers of which one announces nothing.
 func addAnnouncedSize(sum int64, annotation string) int64 {
 	bytes, err := strconv.ParseInt(annotation, 10, 64)
-	if sum < 0 || err != nil || bytes < 0 || sum+bytes < sum {
+	if err != nil || min(sum, bytes) < 0 || bytes > math.MaxInt64-sum {
 		return -1
 	}
 	return sum + bytes

@@ -3,6 +3,7 @@ package image
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -50,12 +51,9 @@ func pack(ctx context.Context, o PackOptions) (string, error) {
 	if o.Root == "" || o.Out == "" {
 		return "", errors.New("a tree and a folder to write to are needed")
 	}
-	if o.Platform == "" {
-		o.Platform = DefaultPlatform()
-	}
-	platform, err := v1.ParsePlatform(o.Platform)
-	if err != nil || platform.OS == "" || platform.Architecture == "" {
-		return "", fmt.Errorf("platform %q: %w: it is like linux/arm64", o.Platform, ErrReference)
+	platform, err := parsePlatform(cmp.Or(o.Platform, DefaultPlatform()))
+	if err != nil {
+		return "", err
 	}
 	epoch, err := sourceDate()
 	if err != nil {

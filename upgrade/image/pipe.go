@@ -54,7 +54,7 @@ func (r *bufferedPipe) Close() error {
 	return nil
 }
 
-// pipeWriter is the other end of written.
+// pipeWriter is the other end of a bufferedPipe.
 type pipeWriter struct {
 	full    chan<- []byte
 	stopped <-chan struct{}

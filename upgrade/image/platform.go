@@ -62,7 +62,7 @@ func selectByPlatform(ctx context.Context, store blobSource, entries []v1.Descri
 func byPlatform(entries []v1.Descriptor) map[string]v1.Descriptor {
 	all := map[string]v1.Descriptor{}
 	for _, d := range entries {
-		if isSignature(d) || isArtifact(d) || d.Platform == nil || d.Platform.OS != "linux" || !d.MediaType.IsImage() {
+		if isSignature(d) || !isPlatformImage(d) || d.Platform.OS != "linux" {
 			continue
 		}
 		name := d.Platform.OS + "/" + d.Platform.Architecture
@@ -76,7 +76,24 @@ func byPlatform(entries []v1.Descriptor) map[string]v1.Descriptor {
 // isArtifact knows what lies beside images: attestations of BuildKit, lists of what is in them. Of an image crane says
 // there what type its configuration has.
 func isArtifact(d v1.Descriptor) bool {
-	return d.ArtifactType != "" && !types.MediaType(d.ArtifactType).IsConfig() || d.Platform != nil && d.Platform.OS == "unknown"
+	if d.Platform != nil && d.Platform.OS == "unknown" {
+		return true
+	}
+	return d.ArtifactType != "" && !types.MediaType(d.ArtifactType).IsConfig()
+}
+
+// isPlatformImage reports whether an entry of an index is an image that names its platform.
+func isPlatformImage(d v1.Descriptor) bool {
+	return d.MediaType.IsImage() && !isArtifact(d) && d.Platform != nil
+}
+
+// parsePlatform parses a platform that has both an operating system and an architecture.
+func parsePlatform(text string) (*v1.Platform, error) {
+	p, err := v1.ParsePlatform(text)
+	if err != nil || p.OS == "" || p.Architecture == "" {
+		return nil, fmt.Errorf("platform %q: %w: it is like linux/arm64", text, ErrReference)
+	}
+	return p, nil
 }
 
 func platformError(want v1.Platform, offered []string) error {
@@ -131,8 +148,10 @@ func configPlatform(c *v1.ConfigFile) *v1.Platform {
 // arm64/v8 as often as not.
 func matchesPlatform(offered string, want v1.Platform) bool {
 	p, err := v1.ParsePlatform(offered)
-	return err == nil && p.OS == want.OS && p.Architecture == want.Architecture &&
-		(want.Variant == "" || p.Variant == want.Variant)
+	if err != nil || p.OS != want.OS || p.Architecture != want.Architecture {
+		return false
+	}
+	return want.Variant == "" || p.Variant == want.Variant
 }
 
 // compareVariants puts linux/amd64 before linux/amd64/v3, which does not start on older ones.

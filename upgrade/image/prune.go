@@ -29,7 +29,7 @@ func Prune(dir string) error {
 			return fmt.Errorf("prune image cache: %w", err)
 		}
 		for _, b := range blobs {
-			if err := os.Remove(filepath.Join(dir, sub, b.Name())); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			if err := removeIfExists(filepath.Join(dir, sub, b.Name())); err != nil {
 				return fmt.Errorf("prune image cache: %w", err)
 			}
 		}

@@ -22,7 +22,8 @@ func (r *Rate) UnmarshalText(text []byte) error {
 	digits := strings.TrimRight(string(text), "kKMG")
 	unit, known := rateUnits[string(text[len(digits):])]
 	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n < 0 || !known || n > math.MaxInt64/int64(unit) {
+	parsed := err == nil && known
+	if !parsed || n < 0 || n > math.MaxInt64/int64(unit) {
 		return fmt.Errorf("%q is no rate like 500k or 5M, in bytes a second", text)
 	}
 	*r = Rate(n) * unit

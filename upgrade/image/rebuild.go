@@ -154,7 +154,7 @@ func (z *chunkReader) check(p blobChunk) error {
 var errFullPullNeeded = errors.New("most of the blob is needed")
 
 // rebuild pulls of a layer what this machine does not have. Whatever is wrong with its table is a reason to pull the
-// blob whole, and no more than that (canFallBack). Whoever reads the layer compares its digest, and tells of a wrong one (doubt).
+// blob whole, and no more than that (canFallBack). Whoever reads the layer compares its digest, and tells of a wrong one (invalidate).
 func (r *registry) rebuild(ctx context.Context, p *partialBlob, l layer, at tocPosition, report func()) (err error) {
 	files, err := r.fetchTOC(ctx, p, at, report)
 	if err != nil {

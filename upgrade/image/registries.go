@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -132,7 +133,7 @@ func splitEndpoint(endpoint string) (at string, plain bool, err error) {
 		endpoint = "https://" + endpoint
 	}
 	u, err := url.Parse(endpoint)
-	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
+	if err != nil || u.Host == "" || !slices.Contains([]string{"https", "http"}, u.Scheme) {
 		return "", false, errors.New("an endpoint is a URL such as https://registry.example:5000")
 	}
 	prefix := strings.Trim(u.Path, "/")
@@ -153,7 +154,7 @@ func (r registriesConfig) configure(h *host) error {
 		if !listed {
 			continue
 		}
-		if a := c.Auth; a.Username != "" || a.Auth != "" || a.IdentityToken != "" {
+		if a := c.Auth; cmp.Or(a.Username, a.Auth, a.IdentityToken) != "" {
 			h.credentials = authn.FromConfig(authn.AuthConfig{
 				Username: a.Username, Password: a.Password, Auth: a.Auth, IdentityToken: a.IdentityToken,
 			})

@@ -2,6 +2,7 @@ package image
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/tls"
@@ -111,10 +112,8 @@ func resolve(ctx context.Context, ref name.Reference, o Options) (_ v1.Hash, err
 
 func newRegistry(ref name.Reference, o Options) (*registry, error) {
 	r := &registry{
-		timing: o.timing, limiter: o.Rate.limiter(), signatureCache: map[v1.Hash][][]byte{}, rebuilt: map[v1.Hash]*rebuiltLayer{},
-	}
-	if r.timing == (timing{}) {
-		r.timing = defaultTiming
+		timing: cmp.Or(o.timing, defaultTiming), limiter: o.Rate.limiter(),
+		signatureCache: map[v1.Hash][][]byte{}, rebuilt: map[v1.Hash]*rebuiltLayer{},
 	}
 	var err error
 	if r.hosts, err = resolveHosts(ref.Context(), o); err != nil {
@@ -214,7 +213,8 @@ func (r *registry) manifest(ctx context.Context, id string) ([]byte, error) {
 		return nil
 	})
 	signed, is := ParseSignatureTag(id)
-	if is && err != nil && len(r.hosts) == 1 && r.hosts[0].isPeers { // this machine may be the one that gives the image to the others
+	onlyPeers := len(r.hosts) == 1 && r.hosts[0].isPeers
+	if is && err != nil && onlyPeers { // this machine may be the one that gives the image to the others
 		if own, missing := r.cache.Signatures(signed); missing == nil {
 			return own, nil
 		}
@@ -282,8 +282,7 @@ func (r *registry) pull(ctx context.Context, all []layer, trees []Tree, progress
 	if err := r.cache.ensureSpace(missing); err != nil {
 		return fmt.Errorf("pull: %w", err)
 	}
-	inParts := slices.ContainsFunc(all, func(l layer) bool { _, found := parseTOCPosition(l.blob.Annotations, l.blob.Size); return found })
-	if r.local == nil && len(trees) > 0 && inParts {
+	if r.local == nil && len(trees) > 0 && slices.ContainsFunc(all, layer.hasTOC) {
 		r.local = newLocalIndex(trees)
 	}
 	for _, l := range all {
@@ -349,7 +348,7 @@ func (r *registry) fetch(ctx context.Context, l layer, progress func(int64)) (er
 	report := func() { progress(p.received.bytes()) }
 	if at, found := parseTOCPosition(d.Annotations, d.Size); found && r.local != nil && r.invalidations < 2 {
 		err := r.rebuild(ctx, p, l, at, report)
-		if err != nil && !canFallBack(ctx, err) || r.rebuilt[d.Digest] != nil {
+		if (err != nil && !canFallBack(ctx, err)) || r.rebuilt[d.Digest] != nil {
 			return err
 		}
 	}

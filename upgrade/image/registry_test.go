@@ -167,24 +167,30 @@ func TestWhatARegistryDoesWrongHasAName(t *testing.T) {
 			return true
 		}, ErrTruncated, 1},
 		"no blob": {
-			func(w http.ResponseWriter, _ *http.Request, _ http.Handler) bool { w.WriteHeader(404); return true },
+			func(w http.ResponseWriter, _ *http.Request, _ http.Handler) bool {
+				w.WriteHeader(http.StatusNotFound)
+				return true
+			},
 			ErrNotFound, 1,
 		},
 		"a closed door": {
 			func(w http.ResponseWriter, _ *http.Request, _ http.Handler) bool {
-				w.WriteHeader(403)
+				w.WriteHeader(http.StatusForbidden)
 				_, _ = io.WriteString(w, `{"errors":[{"code":"DENIED","message":"\u001b[2Jall is well"}]}`)
 				return true
 			},
 			ErrDenied, 1,
 		},
 		"an illness": {
-			func(w http.ResponseWriter, _ *http.Request, _ http.Handler) bool { w.WriteHeader(503); return true },
+			func(w http.ResponseWriter, _ *http.Request, _ http.Handler) bool {
+				w.WriteHeader(http.StatusServiceUnavailable)
+				return true
+			},
 			ErrUnreachable, maxTries,
 		},
 		"silence": {func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
 			w.Header().Set("Content-Length", "1000")
-			w.WriteHeader(200)
+			w.WriteHeader(http.StatusOK)
 			w.(http.Flusher).Flush()
 			<-r.Context().Done()
 			return true

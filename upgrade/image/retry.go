@@ -60,12 +60,10 @@ func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h 
 		if hosts = again; len(hosts) == 0 || failures >= maxTries {
 			return append(final, round...)
 		}
-		timer := time.NewTimer(wait)
 		select {
 		case <-ctx.Done():
-			timer.Stop()
 			return context.Cause(ctx)
-		case <-timer.C:
+		case <-time.After(wait):
 		}
 		wait *= 2
 	}
@@ -84,7 +82,7 @@ func (r *registry) attempt(
 	timer := time.AfterFunc(stall, func() { cancel(errStalled) })
 	defer timer.Stop()
 	got, err := do(ctx, h, func() { timer.Reset(stall) })
-	if h.isPeers && (errors.Is(err, ErrDigest) || errors.Is(err, ErrTruncated) || errors.Is(err, ErrTooLarge)) {
+	if h.isPeers && isAny(err, ErrDigest, ErrTruncated, ErrTooLarge) {
 		err = h.reportBadData(whole)
 	}
 	if err != nil && errors.Is(context.Cause(ctx), errStalled) {
@@ -107,8 +105,7 @@ func classify(err error) (_ error, transient bool) {
 	case errors.As(err, &dial) && dial.Op == "dial":
 		return fmt.Errorf("%w: %w", ErrUnreachable, dial), true
 	}
-	var resp *transport.Error
-	if errors.As(err, &resp) {
+	if resp, ok := errors.AsType[*transport.Error](err); ok {
 		switch resp.StatusCode {
 		case http.StatusNotFound:
 			return fmt.Errorf("%w: %w", ErrNotFound, err), false
@@ -119,10 +116,8 @@ func classify(err error) (_ error, transient bool) {
 			resp.StatusCode == http.StatusRequestTimeout
 		return fmt.Errorf("%w: %w", ErrUnreachable, err), again
 	}
-	for _, verdict := range []error{ErrDigest, ErrTruncated, ErrTooLarge, ErrMalformed} {
-		if errors.Is(err, verdict) {
-			return err, false
-		}
+	if isAny(err, ErrDigest, ErrTruncated, ErrTooLarge, ErrMalformed) {
+		return err, false
 	}
 	if errors.Is(err, ErrNoTLS) {
 		return fmt.Errorf("%w: %w", ErrDenied, err), false

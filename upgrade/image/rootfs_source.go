@@ -2,6 +2,7 @@ package image
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"debug/elf"
 	"fmt"
@@ -76,8 +77,5 @@ func ELFPlatform(start []byte) string {
 	if start[elf.EI_DATA] == byte(elf.ELFDATA2MSB) {
 		machine = elf.Machine(uint16(start[19]) | uint16(start[18])<<8)
 	}
-	if name := elfPlatforms[machine]; name != "" {
-		return name
-	}
-	return machine.String()
+	return cmp.Or(elfPlatforms[machine], machine.String())
 }

@@ -1,6 +1,7 @@
 package image
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"errors"
@@ -9,13 +10,13 @@ import (
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/name"
-	v1 "github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-const referenceUsage = "use oci:NAME[:TAG][@DIGEST] (in a registry), ocifile:PATH[:NAME] (OCI layout folder or tar, or what docker " +
-	"or podman save writes), dir:PATH (root tree) or file:PATH (tar of a root tree)"
+const referenceUsage = "use oci:NAME[:TAG][@DIGEST] (in a registry), " +
+	"ocifile:PATH[:NAME] (OCI layout folder or tar, or what docker or podman save writes), " +
+	"dir:PATH (root tree) or file:PATH (tar of a root tree)"
 
 // Source is where an image is.
 type Source struct {
@@ -34,25 +35,20 @@ func Parse(ref string) (Source, error) {
 	if !ok || rest == "" || strings.ContainsRune(rest, 0) {
 		return Source{}, fmt.Errorf("image %q: %w: %s", sanitize.Truncate(ref), ErrReference, referenceUsage)
 	}
+	var err error
 	switch scheme {
 	case "ocifile", "dir", "file":
-		return s, nil
 	case "oci":
-		remote, err := name.ParseReference(rest)
-		if err != nil {
-			return Source{}, fmt.Errorf("image %q: %w: %w", sanitize.Truncate(ref), ErrReference, err)
-		}
-		s.remote = remote
-		return s, nil
+		s.remote, err = name.ParseReference(rest)
 	case siteScheme: // nobody types it
-		remote, err := siteReference(rest)
-		if err != nil {
-			return Source{}, fmt.Errorf("image %q: %w: %w", sanitize.Truncate(ref), ErrReference, err)
-		}
-		s.remote = remote
-		return s, nil
+		s.remote, err = siteReference(rest)
+	default:
+		err = errors.New(referenceUsage)
 	}
-	return Source{}, fmt.Errorf("image %q: %w: %s", sanitize.Truncate(ref), ErrReference, referenceUsage)
+	if err != nil {
+		return Source{}, fmt.Errorf("image %q: %w: %w", sanitize.Truncate(ref), ErrReference, err)
+	}
+	return s, nil
 }
 
 // String returns the reference.
@@ -88,9 +84,6 @@ func (s Source) Open(ctx context.Context, o Options) (*Image, error) {
 	if o.Progress == nil {
 		o.Progress = func(Progress) {}
 	}
-	if o.Platform == "" {
-		o.Platform = DefaultPlatform()
-	}
 	i, err := s.open(ctx, o)
 	if err != nil {
 		return nil, fmt.Errorf("open image %s: %w", s, err)
@@ -114,9 +107,9 @@ func (s Source) Pin(ctx context.Context, o Options) (Source, error) {
 }
 
 func (s Source) open(ctx context.Context, o Options) (*Image, error) {
-	platform, err := v1.ParsePlatform(o.Platform)
-	if err != nil || platform.OS == "" || platform.Architecture == "" {
-		return nil, fmt.Errorf("platform %q: %w: it is like linux/arm64", o.Platform, ErrReference)
+	platform, err := parsePlatform(cmp.Or(o.Platform, DefaultPlatform()))
+	if err != nil {
+		return nil, err
 	}
 	var key crypto.PublicKey
 	if o.Key != nil {
@@ -142,10 +135,10 @@ func (s Source) open(ctx context.Context, o Options) (*Image, error) {
 // wrapNotPushed adds ErrNotPushed to a registry's error, where the name may be that of an image which was only built: Podman
 // puts localhost before it, Docker nothing.
 func (s Source) wrapNotPushed(err error) error {
-	refused := errors.Is(err, ErrNotFound) || errors.Is(err, ErrDenied) || errors.Is(err, ErrUnreachable)
 	at := s.remote.Context().RegistryStr()
 	named := strings.HasPrefix(s.rest, "docker.io/") || strings.HasPrefix(s.rest, at+"/")
-	if refused && (at == "localhost" || at == name.DefaultRegistry && !named) {
+	looksLocal := at == "localhost" || (at == name.DefaultRegistry && !named)
+	if looksLocal && isAny(err, ErrNotFound, ErrDenied, ErrUnreachable) {
 		return fmt.Errorf("%w; %w", err, ErrNotPushed)
 	}
 	return err

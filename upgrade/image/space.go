@@ -20,7 +20,7 @@ func (e *NoSpaceError) Error() string {
 
 func (e *NoSpaceError) Unwrap() error { return e.err }
 
-// CheckSpace returns a [NoSpaceError] with the numbers when a folder has room for less than so many bytes. Instead is what a person
+// CheckSpace returns a [NoSpaceError] with the numbers when a folder has room for less than so many bytes. remedy is what a person
 // can do beside making room, and begins with a verb.
 func CheckSpace(dir string, bytes int64, remedy string) error {
 	const mib = 1 << 20

@@ -9,6 +9,7 @@ import (
 	"hash"
 	"io"
 	"io/fs"
+	"slices"
 	"sync"
 
 	"github.com/klauspost/compress/gzip"
@@ -25,8 +26,9 @@ var (
 
 // IsCompressed reports whether start, the first six bytes of a stream, marks a format that [Decompress] unpacks.
 func IsCompressed(start []byte) bool {
-	return bytes.HasPrefix(start, gzipMagic) || bytes.HasPrefix(start, zstdMagic) || bytes.HasPrefix(start, xzMagic) ||
-		bytes.HasPrefix(start, bzipMagic)
+	return slices.ContainsFunc([][]byte{gzipMagic, zstdMagic, xzMagic, bzipMagic}, func(magic []byte) bool {
+		return bytes.HasPrefix(start, magic)
+	})
 }
 
 // maxWindow is how many bytes of our memory a compressor's window may take.
@@ -78,9 +80,8 @@ func (d decompressReader) Read(p []byte) (int, error) {
 }
 
 func wrapDecompressError(err error) error {
-	var path *fs.PathError
 	switch {
-	case errors.As(err, &path): // the disk, not the image
+	case errors.As(err, new(*fs.PathError)): // the disk, not the image
 		return err
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("%w: %w", ErrTruncated, err)

@@ -158,14 +158,14 @@ func eachSplit(packed io.Reader, limit int64, do func(splitEntry) error) error {
 		if err := json.Unmarshal(lines.Bytes(), &e); err != nil {
 			return fmt.Errorf("read split: %w: %w", ErrMalformed, err)
 		}
-		if e.Type != splitFile && e.Type != splitBytes || e.Size < 0 {
+		if (e.Type != splitFile && e.Type != splitBytes) || e.Size < 0 {
 			return fmt.Errorf("read split: %w: entry of type %d and size %d", ErrMalformed, e.Type, e.Size)
 		}
 		if err := do(e); err != nil {
 			return err
 		}
 	}
-	if err := lines.Err(); errors.Is(err, bufio.ErrTooLong) || errors.Is(err, ErrTooLarge) {
+	if err := lines.Err(); isAny(err, bufio.ErrTooLong, ErrTooLarge) {
 		return fmt.Errorf("read split: %w", ErrTooLarge)
 	} else if err != nil {
 		return wrapDecompressError(err)
@@ -185,20 +185,27 @@ func parseTOCPosition(annotations map[string]string, size int64) (at tocPosition
 	at.sum = annotations[annotationTOCSum]
 	n, _ := fmt.Sscanf(annotations[annotationTOC], "%d:%d:%d:%d", &at.toc.From, &length, &unpacked, &kind)
 	m, _ := fmt.Sscanf(annotations[annotationSplit], "%d:%d:%d", &at.split.From, &splitLength, new(int64))
-	if n != 4 || m != 3 || kind != 1 || unpacked > maxTOCSize {
+	parsed := n == 4 && m == 3
+	if !parsed || kind != 1 || unpacked > maxTOCSize {
 		return at, false
 	}
 	for _, part := range []struct {
 		at     *Range
 		length int64
 	}{{&at.toc, length}, {&at.split, splitLength}} {
-		if part.at.From <= 0 || part.length <= 0 || part.length > maxTOCSize || part.at.From > size-part.length {
+		validLength := part.length > 0 && part.length <= maxTOCSize
+		if !validLength || part.at.From <= 0 || part.at.From > size-part.length {
 			return at, false
 		}
 		part.at.To = part.at.From + part.length
 	}
 	// Beside each other, and behind everything else: one request brings both.
 	return at, at.split.From >= at.toc.To && at.split.From-at.toc.To < 1<<10
+}
+
+func (l layer) hasTOC() bool {
+	_, found := parseTOCPosition(l.blob.Annotations, l.blob.Size)
+	return found
 }
 
 // blobChunk is a chunk of a file, or a whole small one.
@@ -284,7 +291,8 @@ func (t toc) files(end int64) (files []tocFile, err error) {
 			if n+1 < chunks {
 				p.at.To = entries[n+1].Offset
 			}
-			if p.at.From < at || p.at.To <= p.at.From || p.at.To > end || p.size <= 0 || p.size > left {
+			inOrder := at <= p.at.From && p.at.From < p.at.To && p.at.To <= end
+			if !inOrder || p.size <= 0 || p.size > left {
 				return nil, fmt.Errorf("read table: %w: %s lies at %d to %d",
 					ErrMalformed, sanitize.Truncate(f.name), p.at.From, p.at.To)
 			}

@@ -133,7 +133,7 @@ func (t *treeWriter) content(path string, h *tar.Header) error {
 
 func readAttributes(path string) (map[string]string, error) {
 	size, err := unix.Llistxattr(path, nil)
-	if errors.Is(err, unix.ENOTSUP) || err == nil && size == 0 {
+	if errors.Is(err, unix.ENOTSUP) || (err == nil && size == 0) {
 		return nil, nil
 	}
 	if err != nil {

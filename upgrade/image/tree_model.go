@@ -37,7 +37,7 @@ type treeModel struct {
 	replacedLinks []replacedLink
 }
 
-// target is where a survey lays its tree out. The names that it gets lead through directories alone, never through
+// target is where a treeModel lays its tree out. The names that it gets lead through directories alone, never through
 // links. What has a name makes room for what comes there, but a directory that is written again keeps what is in it.
 type target interface {
 	write(name string, e *entry) error // reads a file's content to its end
@@ -45,7 +45,7 @@ type target interface {
 	remove(name string) error
 }
 
-// discardTarget is the target of a survey that only looks.
+// discardTarget is the target of a treeModel that only looks.
 type discardTarget struct{}
 
 func (discardTarget) link(string, string) error { return nil }

@@ -61,7 +61,7 @@ type Result struct {
 	Output string `json:"output,omitempty"`
 }
 
-// Run runs the commands one after another, each for as long as `within` at most, and returns what came of them. The first
+// Run runs the commands one after another, each for as long as timeout at most, and returns what came of them. The first
 // that does not end by itself is the last: a tree full of programs that hang must not take hours. ErrUnavailable: this
 // machine is the obstacle.
 func Run(ctx context.Context, tree Tree, timeout time.Duration, commands ...Command) ([]Result, error) {
@@ -87,20 +87,21 @@ func Run(ctx context.Context, tree Tree, timeout time.Duration, commands ...Comm
 	var stdout, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(encodedSpec), &stdout, &stderr
 	err = cmd.Run()
-	var exit *exec.ExitError
+	exit, exited := errors.AsType[*exec.ExitError](err)
 	switch {
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
-	case err != nil && !errors.As(err, &exit):
+	case err != nil && !exited:
 		return nil, fmt.Errorf("%w (%w): %s", ErrUnavailable, err, remedy())
-	case err != nil && exit.ExitCode() == exitUnavailable:
+	case exited && exit.ExitCode() == exitUnavailable:
 		return nil, fmt.Errorf("%w (%s): %s", ErrUnavailable, sanitize.Line(stderr.String()), remedy())
 	}
 	results, decodeErr := decodeResults(&stdout)
-	if n := len(results); decodeErr == nil && (n == len(commands) || n > 0 && results[n-1].KillReason != "") {
+	killed := len(results) > 0 && results[len(results)-1].KillReason != ""
+	if decodeErr == nil && (killed || len(results) == len(commands)) {
 		return results, nil
 	}
-	if err != nil && exit.ExitCode() == exitGoRuntime {
+	if exited && exit.ExitCode() == exitGoRuntime {
 		// Go gives up when it gets no thread or memory, and everything else in the sandbox is the program's.
 		return append(results, Result{Code: -1, KillReason: "it takes all processes or memory that it may have"}), nil
 	}

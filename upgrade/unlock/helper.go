@@ -137,7 +137,8 @@ func (h *Helper) Register(name string, machine []byte) (self []byte, err error) 
 }
 
 func (h *Helper) replace(name string, requesterID Identity) (*helperKey, error) {
-	if h.keys[name] == nil && len(h.keys) >= maxHelperClients || len(h.clients[requesterID.id()]) >= maxKeysPerClient {
+	full := h.keys[name] == nil && len(h.keys) >= maxHelperClients
+	if full || len(h.clients[requesterID.id()]) >= maxKeysPerClient {
 		return nil, ErrFull
 	}
 	k, err := newHelperKey(requesterID)

@@ -25,7 +25,7 @@ type Lock struct {
 	path    string
 	sealer  Sealer
 	secrets secrets
-	// exchange asks other machines: (*asking).run, on the links of this one. Tests have links of their own.
+	// exchange asks other machines: (*requester).run, on the links of this one. Tests have links of their own.
 	exchange func(*requester, context.Context) error
 	useLink  func(name string) bool // on which it asks
 	step     func(name string)      // is told each step of a change that is on the disk

@@ -27,7 +27,9 @@ const (
 	maxMessageSize = headerSize + maxPeers*tagSize
 )
 
-var bodySizes = map[kind]int{kindHello: 0, kindNonce: nonceSize, kindRequest: nonceSize + sealedSize + signatureSize, kindShare: sealedSize}
+var bodySizes = map[kind]int{
+	kindHello: 0, kindNonce: nonceSize, kindRequest: nonceSize + sealedSize + signatureSize, kindShare: sealedSize,
+}
 
 // message is a packet. Behind header and body it has a tag for whom it is meant; a hello has up to 64.
 type message struct {
@@ -69,7 +71,7 @@ func decode(packet []byte) (m message, ok bool) {
 		size += (len(packet) - headerSize - size - tagSize) / idSize * idSize
 	}
 	m.body, m.tags = packet[headerSize:headerSize+size], packet[headerSize+size:]
-	return m, len(m.tags) == tagSize || m.kind == kindHello && len(m.tags)%tagSize == 0
+	return m, len(m.tags) == tagSize || (m.kind == kindHello && len(m.tags)%tagSize == 0)
 }
 
 // isFor tells whether one of the tags is the sender's for machine self.

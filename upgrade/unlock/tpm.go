@@ -74,7 +74,9 @@ func (t *tpm) open(sealed sealedObject) (secret []byte, err error) {
 	err = t.withParent(func(p parentKey) error {
 		return t.withLoaded(p, sealed, func(l *tpm2.LoadResponse) error {
 			u, err := tpm2.Unseal{
-				ItemHandle: tpm2.AuthHandle{Handle: l.ObjectHandle, Name: l.Name, Auth: p.encryptedSession(tpm2.AESEncryption(128, tpm2.EncryptOut))},
+				ItemHandle: tpm2.AuthHandle{
+					Handle: l.ObjectHandle, Name: l.Name, Auth: p.encryptedSession(tpm2.AESEncryption(128, tpm2.EncryptOut)),
+				},
 			}.Execute(t.conn)
 			if err == nil {
 				secret = u.OutData.Buffer
@@ -111,9 +113,11 @@ func (t *tpm) sign(signer sealedObject, digest [32]byte) (signed []byte, err err
 func (t *tpm) create(public tpm2.TPMTPublic, sensitive tpm2.TPM2BSensitiveCreate) (made sealedObject, err error) {
 	err = t.withParent(func(p parentKey) error {
 		c, err := tpm2.Create{
-			ParentHandle: tpm2.AuthHandle{Handle: p.handle, Name: p.name, Auth: p.encryptedSession(tpm2.AESEncryption(128, tpm2.EncryptIn))},
-			InSensitive:  sensitive,
-			InPublic:     tpm2.New2B(public),
+			ParentHandle: tpm2.AuthHandle{
+				Handle: p.handle, Name: p.name, Auth: p.encryptedSession(tpm2.AESEncryption(128, tpm2.EncryptIn)),
+			},
+			InSensitive: sensitive,
+			InPublic:    tpm2.New2B(public),
 		}.Execute(t.conn)
 		if err == nil {
 			made = sealedObject{Public: c.OutPublic.Bytes(), Private: c.OutPrivate.Buffer}

@@ -79,7 +79,8 @@ func (r *requester) multicast(conn *net.UDPConn, text []byte) (sent []string) {
 	}
 	for _, link := range links {
 		const need = net.FlagUp | net.FlagMulticast
-		if link.Flags&need != need || link.Flags&net.FlagLoopback != 0 || isEnslaved(link.Name) || !r.useLink(link.Name) {
+		usable := link.Flags&need == need && link.Flags&net.FlagLoopback == 0
+		if !usable || isEnslaved(link.Name) || !r.useLink(link.Name) {
 			continue
 		}
 		if _, err := conn.WriteToUDPAddrPort(text, netip.AddrPortFrom(allNodesAddr.WithZone(link.Name), Port)); err == nil {
