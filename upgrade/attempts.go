@@ -25,7 +25,9 @@ func (m *Machine) MarkBooted(maxTries int) error {
 		after := env
 		if maxTries != 0 {
 			// More tries are for other images: one that was passed over, or rolled back, stays so.
-			if t := &after.Active; boot.Slot == Passive && t.ID != boot.Image && t.Tries > 0 && t.Tries >= env.TryLimit(t.ID) {
+			t := &after.Active
+			exhausted := t.Tries > 0 && t.Tries >= env.TryLimit(t.ID)
+			if boot.Slot == Passive && t.ID != boot.Image && exhausted {
 				t.Tries = max(t.Tries, maxTries)
 			}
 			after.MaxTries = maxTries

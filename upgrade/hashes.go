@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -20,7 +21,7 @@ import (
 )
 
 // hashTree returns "HEX64  /path" of every regular file of the tree but those that describe it, sorted by path. It reads
-// the files that known lacks.
+// the files that cached lacks.
 func hashTree(ctx context.Context, tree string, cached image.Sums) (lines []string, err error) {
 	var paths []string
 	err = filepath.WalkDir(tree, func(path string, d fs.DirEntry, err error) error {
@@ -98,10 +99,7 @@ func verifyTree(ctx context.Context, tree string) error {
 	}
 	got, err := hashTree(ctx, tree, nil)
 	if err != nil {
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		return fmt.Errorf("%w: %w", ErrDamaged, err)
+		return cmp.Or(ctx.Err(), fmt.Errorf("%w: %w", ErrDamaged, err))
 	}
 	if bytes.Equal(want, []byte(joinLines(got))) {
 		return nil

@@ -98,9 +98,11 @@ func (m *Machine) RecordBad(reason condition.Condition, o Options) error {
 func (m *Machine) MarkInconclusive(o Options) error {
 	return m.lockedBriefly("note that the running image had its time", o, func(boot Boot, store metadataStore) error {
 		hist, err := store.readHistory()
-		if err != nil || hist.Inconclusive == boot.Image || boot.rolledBack ||
-			hist.Bad != nil && hist.Bad.ID == boot.Image {
+		if err != nil {
 			return err
+		}
+		if boot.rolledBack || hist.Inconclusive == boot.Image || hist.isBad(boot.Image) {
+			return nil
 		}
 		hist.Inconclusive = boot.Image
 		return store.writeHistory(hist)

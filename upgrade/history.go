@@ -102,6 +102,9 @@ func (h *history) encode() ([]byte, error) {
 	return append(data, '\n'), err
 }
 
+// isBad reports whether the agent's last negative verdict is about the image.
+func (h *history) isBad(id string) bool { return h.Bad != nil && h.Bad.ID == id }
+
 func (h *history) findQuarantined(id, model string) *QuarantineEntry {
 	i := slices.IndexFunc(h.Quarantined, func(q QuarantineEntry) bool { return q.ID == id && q.Model == model })
 	if i < 0 {
@@ -121,6 +124,7 @@ func (h *history) unquarantine(id, model string) bool {
 // again at each start.
 func (h *history) isReleased(id, model string) bool {
 	return slices.ContainsFunc(h.Released, func(q release) bool {
-		return q.ID == id && q.Model == model && (h.LastUpgrade == nil || q.Since.After(h.LastUpgrade.Started))
+		recent := h.LastUpgrade == nil || q.Since.After(h.LastUpgrade.Started)
+		return q.ID == id && q.Model == model && recent
 	})
 }

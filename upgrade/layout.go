@@ -23,10 +23,8 @@ const (
 	Live     = "live" // a system to install from, which no disk has
 )
 
-// Paths inside COS_STATE and COS_RECOVERY.
-const (
-	SlotDir = "cOS"
-)
+// SlotDir is the directory of the slot files on COS_STATE and COS_RECOVERY.
+const SlotDir = "cOS"
 
 // Paths inside a slot.
 const (
@@ -43,22 +41,10 @@ const (
 
 const mib = 1 << 20
 
-// DiskLockPath returns where the lock of an encrypted disk lies, if COS_OEM is mounted at oem.
-func DiskLockPath(oem string) string { return diskcrypt.LockPath(oem) }
-
-// WorksWhileLocked tells whether a machine whose disk is locked has the link of this network interface, too.
-func WorksWhileLocked(name string) bool { return diskcrypt.WorksWhileLocked(name) }
-
-// RecoveryKeyPath returns where the recovery key of an encrypted disk lies, encrypted for its owners.
-func RecoveryKeyPath(oem string) string { return diskcrypt.RecoveryPath(oem) }
-
 // SlotSize returns the size of the slot file, in bytes, of an image whose files take so many.
 func SlotSize(imageBytes int64) int64 { return roundUp(imageBytes+imageBytes/10+64*mib, mib) }
 
 // SlotFile returns the path of a slot inside its file system.
 func SlotFile(slot string) string { return SlotDir + "/" + slot + ".img" }
-
-// DiskKeyPath returns where the key of an encrypted disk lies once more, among the encrypted secrets of COS_OEM.
-func DiskKeyPath(oem string) string { return diskcrypt.KeyPath(oem) }
 
 func roundUp(n, unit int64) int64 { return (n + unit - 1) / unit * unit }

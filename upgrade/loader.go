@@ -4,12 +4,10 @@ import (
 	"errors"
 	"io"
 	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/upgrade/boot"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/rootfs"
@@ -95,8 +93,8 @@ func (p loaderDevices) writeBIOS(l Loaders) error {
 	if p.bios == "" || l.Boot == nil {
 		return nil
 	}
-	begin, beginErr := readSectors(p.bios, "start")
-	sectors, sectorsErr := readSectors(p.bios, "size")
+	begin, beginErr := boot.ReadSysfsUint(p.bios, "start")
+	sectors, sectorsErr := boot.ReadSysfsUint(p.bios, "size")
 	if err := errors.Join(beginErr, sectorsErr); err != nil {
 		return err
 	}
@@ -105,13 +103,4 @@ func (p loaderDevices) writeBIOS(l Loaders) error {
 		return err
 	}
 	return errors.Join(grub.UpdateBIOS(f, l.Boot, l.Core, begin, sectors), f.Close())
-}
-
-// readSectors reads what the kernel says of a partition, in sectors of 512 bytes.
-func readSectors(partition, op string) (uint64, error) {
-	text, err := os.ReadFile(filepath.Join("/sys/class/block", filepath.Base(partition), op))
-	if err != nil {
-		return 0, err
-	}
-	return strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
 }

@@ -1,7 +1,6 @@
 package upgrade
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -93,10 +92,5 @@ func (m *Machine) Booted() (b Boot, err error) {
 	return b, nil
 }
 
-func hardwareModel(dmi string) string {
-	data, err := os.ReadFile(filepath.Join(dmi, "product_name"))
-	if err != nil {
-		return "" // a machine without DMI is of its own model
-	}
-	return string(bytes.TrimSpace(data))
-}
+// hardwareModel returns "" for a machine without DMI, which is a model of its own.
+func hardwareModel(dmi string) string { return SysfsAttribute(dmi, "product_name") }

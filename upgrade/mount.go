@@ -126,7 +126,7 @@ func retryWhileBusy(ctx context.Context, fn func() error) error {
 	}
 }
 
-// checkpoint is settle, and writable again: what was written is where GRUB looks for it.
+// checkpoint is syncReadOnly, and writable again: what was written is where GRUB looks for it.
 func (v volume) checkpoint(ctx context.Context) error {
 	if err := v.syncReadOnly(ctx); err != nil {
 		return err

@@ -24,7 +24,8 @@ func (b *bootState) checkUpgrade(id string, o Options) error {
 	case b.boot.rolledBack:
 		return fmt.Errorf("%w: the running image was rolled back; restart the machine first", ErrRefused)
 	case pending != "" && !o.Recovery && !o.Force:
-		return fmt.Errorf("%w: image %.12s fell back, and is quarantined once the running one proves good (`muster why` says what that waits for); --force upgrades now, and nothing is held against it",
+		return fmt.Errorf("%w: image %.12s fell back, and is quarantined once the running one proves good "+
+			"(`muster why` says what that waits for); --force upgrades now, and nothing is held against it",
 			ErrRefused, pending)
 	case b.boot.Slot != Recovery && !slices.Contains(b.env.Good, b.boot.Image):
 		// Not even with force: the slot that would be overwritten is the only one that is known to be good.
@@ -35,7 +36,8 @@ func (b *bootState) checkUpgrade(id string, o Options) error {
 		return fmt.Errorf("%w: recovery runs; start active or passive to replace it", ErrRefused)
 	}
 	if q := b.history.findQuarantined(id, b.model); q != nil && !o.Force {
-		return fmt.Errorf("%w: the image is quarantined on this hardware since %s. %s Run `muster upgrade unquarantine %s`, or use --force",
+		return fmt.Errorf("%w: the image is quarantined on this hardware since %s. %s "+
+			"Run `muster upgrade unquarantine %s`, or use --force",
 			ErrRefused, q.Since.Format(time.DateOnly), q.Reason, id)
 	}
 	return nil
@@ -80,7 +82,7 @@ func (b *bootState) beginUpgrade(last LastUpgrade) (history, grub.Env) {
 	if hist.Inconclusive == last.To {
 		hist.Inconclusive = ""
 	}
-	if hist.Bad != nil && hist.Bad.ID == last.To {
+	if hist.isBad(last.To) {
 		hist.Bad = nil
 	}
 	env.NextEntry, env.FellBack = "", ""
@@ -99,7 +101,9 @@ func (b *bootState) beginUpgrade(last LastUpgrade) (history, grub.Env) {
 // tell.
 func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	hist, running := &b.history, b.boot.Image
-	if last := hist.LastUpgrade; last != nil && last.Slot == Active && last.To == running && last.Outcome != OutcomeGood {
+	last := hist.LastUpgrade
+	upgradedToRunning := last != nil && last.Slot == Active && last.To == running
+	if upgradedToRunning && last.Outcome != OutcomeGood {
 		last.Outcome, last.Reason, changed = OutcomeGood, condition.Condition{}, true
 	}
 	if hist.RolledBack == running { // it was started again, and has proved good
@@ -111,7 +115,7 @@ func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	if hist.unquarantine(running, b.model) { // it was installed all the same
 		changed = true
 	}
-	if slot, _, _ := strings.Cut(b.env.FellBack, ":"); slot != Active || b.boot.Slot != Passive {
+	if _, fellBack := b.fallbackCause(); !fellBack {
 		return changed
 	}
 	failed, reason := b.failedImage(), b.fallbackReason()
@@ -122,7 +126,7 @@ func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	if failed != hist.Inconclusive && !hist.isReleased(failed, b.model) && hist.findQuarantined(failed, b.model) == nil {
 		hist.Quarantined = append(hist.Quarantined, QuarantineEntry{failed, b.model, reason, now})
 	}
-	if last := hist.LastUpgrade; last != nil && last.To == failed {
+	if last != nil && last.To == failed {
 		last.Outcome, last.Reason = OutcomeFellBack, reason
 	}
 	return true
@@ -136,13 +140,19 @@ func (b *bootState) pendingQuarantine() string {
 	return ""
 }
 
+// fallbackCause reports whether the boot loader skipped the active slot and booted the passive one, and why.
+func (b *bootState) fallbackCause() (cause string, fellBack bool) {
+	slot, cause, _ := strings.Cut(b.env.FellBack, ":")
+	return cause, slot == Active && b.boot.Slot == Passive
+}
+
 // failedImage is the image that fell back because it did not prove good, or could not be started; "" for none.
 func (b *bootState) failedImage() string {
-	slot, cause, _ := strings.Cut(b.env.FellBack, ":")
+	cause, fellBack := b.fallbackCause()
 	failed := b.env.Active.ID
 	imageAtFault := cause == grub.ReasonTries || cause == grub.ReasonRefused
-	if slot != Active || b.boot.Slot != Passive || !imageAtFault || failed == b.boot.Image ||
-		failed == b.history.RolledBack || slices.Contains(b.env.Good, failed) {
+	exempt := failed == b.boot.Image || failed == b.history.RolledBack || slices.Contains(b.env.Good, failed)
+	if !fellBack || !imageAtFault || exempt {
 		return ""
 	}
 	return failed
@@ -150,7 +160,7 @@ func (b *bootState) failedImage() string {
 
 // fallbackReason returns the most specific reason that is known for why the boot loader skipped the active slot.
 func (b *bootState) fallbackReason() condition.Condition {
-	reason, bad := bootLoaderReason(b.env.FellBack), b.history.Bad
+	reason := bootLoaderReason(b.env.FellBack)
 	switch failed := b.failedImage(); {
 	case reason.Code != condition.BootAttemptsExhausted:
 		return reason
@@ -158,8 +168,8 @@ func (b *bootState) fallbackReason() condition.Condition {
 		return condition.GoodImageNotBooting.New("count", grub.GoodTries)
 	case failed != "" && failed == b.history.Inconclusive:
 		return condition.BootAssessmentInconclusive.New()
-	case bad != nil && bad.ID == b.env.Active.ID:
-		return bad.Reason
+	case b.history.isBad(b.env.Active.ID):
+		return b.history.Bad.Reason
 	}
 	return reason
 }

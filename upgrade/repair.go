@@ -37,8 +37,7 @@ func (r repair) repairState(ctx context.Context) error {
 		_ = device.Close() // it was only asked
 	}
 	if err := process.Run(ctx, "e2fsck", "-f", "-y", r.state); err != nil {
-		var exit *exec.ExitError
-		if !errors.As(err, &exit) || exit.ExitCode() < 0 { // it did not come to its end
+		if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() < 0 { // it did not come to its end
 			return fmt.Errorf("mend %s: %w", LabelState, err)
 		}
 	}

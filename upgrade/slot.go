@@ -2,6 +2,7 @@ package upgrade
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,7 +24,8 @@ import (
 )
 
 const (
-	slotFeatures = "none,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg,sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum"
+	slotFeatures = "none,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg," +
+		"sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum"
 	// Ext4Features of every ext4 that the boot loader reads (mkfs.ext4 -O): named, for those that a newer mkfs chooses by
 	// itself may be unknown to the GRUB that was installed years before.
 	Ext4Features = slotFeatures + ",has_journal"
@@ -78,10 +80,7 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 	if err := img.Pull(ctx); err != nil {
 		return err
 	}
-	if o.Size == 0 {
-		o.Size = SlotSize(img.Bytes())
-	}
-	if err := allocate(path, o.Size); err != nil {
+	if err := allocate(path, cmp.Or(o.Size, SlotSize(img.Bytes()))); err != nil {
 		return err
 	}
 	defer func() {

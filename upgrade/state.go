@@ -154,8 +154,7 @@ func (v volume) inspect(ctx context.Context, slot string, env grub.Env, verify b
 	}
 	if verify {
 		err := VerifySlot(ctx, v.path(slot))
-		intact := err == nil
-		s.Verified = &intact
+		s.Verified = new(err == nil)
 		if err != nil {
 			s.Problem = err.Error()
 		}

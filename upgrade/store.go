@@ -23,7 +23,7 @@ func historyPath(oem string) string { return filepath.Join(oem, "muster", "upgra
 
 func (s metadataStore) readEnv() (grub.Env, error) { return grub.ReadEnv(envPath(s.oem)) }
 
-// readOrCreateEnv is env. In recovery one that cannot be read is made anew, for no other image may ever run to do so.
+// readOrCreateEnv is readEnv. In recovery one that cannot be read is made anew, for no other image may ever run to do so.
 func (s metadataStore) readOrCreateEnv(slot string) (grub.Env, error) {
 	env, err := s.readEnv()
 	if slot != Recovery || !errors.Is(err, grub.ErrEnvUnreadable) {

@@ -100,8 +100,7 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 		// A cut left it, or a rename that GRUB does not see yet: nothing is known of it.
 		return v.writable(ctx, func() error {
 			to, err := t.stage(ctx, img)
-			var violations contractError
-			if errors.As(err, &violations) && o.Stage {
+			if violations, ok := errors.AsType[contractError](err); ok && o.Stage {
 				// A site asks for its image until it is there. Without a quarantine it would be unpacked for ever.
 				hist := state.quarantineUnbootable(img.Identity().ID, violations, time.Now().UTC())
 				err = errors.Join(store.writeHistory(hist), err)

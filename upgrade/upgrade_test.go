@@ -145,7 +145,7 @@ func TestAnUpgradeThatFailsLeavesTheMachineAsItWas(t *testing.T) {
 			require.Equal(t, initialVersions, m.versions(t))
 			require.Equal(t, before, m.env(t))
 			expectSlot(Active, "v1")(t, d) // and no transition
-			require.Equal(t, c.want != ErrNoSpace, c.img.pulled, "what has no room is not pulled")
+			require.Equal(t, !errors.Is(c.want, ErrNoSpace), c.img.pulled, "what has no room is not pulled")
 		})
 	}
 }

@@ -25,7 +25,8 @@ func listUSBDrives(kernel string) (all []USBDrive) {
 	for _, disk := range disks {
 		sys := filepath.Join(kernel, disk.Name())
 		// Readers without a card have no size. Nobody has an image on a CD or a floppy.
-		if !IsRemovable(sys) || SysfsAttribute(sys, "size") == "0" || strings.HasPrefix(disk.Name(), "sr") || strings.HasPrefix(disk.Name(), "fd") {
+		cdOrFloppy := strings.HasPrefix(disk.Name(), "sr") || strings.HasPrefix(disk.Name(), "fd")
+		if cdOrFloppy || !IsRemovable(sys) || SysfsAttribute(sys, "size") == "0" {
 			continue
 		}
 		sequence := SysfsAttribute(sys, "diskseq")

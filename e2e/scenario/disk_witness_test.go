@@ -15,7 +15,7 @@ import (
 
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/durable"
-	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
@@ -84,9 +84,9 @@ func TestTheDiskOfAMachineThatHasLeftItsSiteNeedsNoNeighbour(t *testing.T) {
 func (s *testSite) lockDisk(name string) {
 	s.t.Helper()
 	oem, key := filepath.Join(s.NodeDir(name), "oem"), unlock.NewDiskKey()
-	_, err := durable.WriteIfChanged(upgrade.DiskKeyPath(oem), key, 0o600)
+	_, err := durable.WriteIfChanged(diskcrypt.KeyPath(oem), key, 0o600)
 	require.NoError(s.t, err)
-	lock := upgrade.DiskLockPath(oem)
+	lock := diskcrypt.LockPath(oem)
 	require.NoError(s.t, os.MkdirAll(filepath.Dir(lock), 0o700))
 	sealer, err := unlock.OpenSealer(filepath.Join(oem, "no-tpm"))
 	require.NoError(s.t, err)

@@ -36,7 +36,6 @@ type CommandLine struct {
 	Image string // id of the image, empty when the boot loader gave none
 	Reset bool   // persistent state is to be wiped
 	Init  string // what becomes PID 1, empty for the image's own
-	Quiet bool   // the console is for others
 }
 
 // inMemory: see [RootInMemory].
@@ -54,10 +53,9 @@ func ParseCommandLine(line string) (CommandLine, error) {
 		values[key] = value
 	}
 	_, reset := values["muster.reset"]
-	_, quiet := values["quiet"]
 	c := CommandLine{
 		FS: strings.ToLower(values["muster.fs"]), File: values["cos-img/filename"], Slot: values["muster.slot"],
-		Image: values["muster.image"], Reset: reset, Init: values["init"], Quiet: quiet,
+		Image: values["muster.image"], Reset: reset, Init: values["init"],
 	}
 	switch {
 	case strings.HasPrefix(values["root"], "http://"):

@@ -27,7 +27,7 @@ func TestCommandLines(t *testing.T) {
 		},
 		"the last of two counts, quotes hold": {
 			line: `root=/dev/sda root="LABEL=COS_STATE"` + image + ` quiet x="a root=LABEL=NO b"`,
-			want: CommandLine{Label: "COS_STATE", File: "/cOS/active.img", Slot: "active", Quiet: true},
+			want: CommandLine{Label: "COS_STATE", File: "/cOS/active.img", Slot: "active"},
 		},
 		"what follows -- is for init": {
 			line: "root=LABEL=A" + image + " -- root=LABEL=B",

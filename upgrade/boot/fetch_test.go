@@ -53,7 +53,7 @@ func serve(t *testing.T, address string, handler http.Handler) {
 	go func() { done <- server.Serve(listener) }()
 	t.Cleanup(func() {
 		require.NoError(t, server.Close())
-		<-done
+		require.ErrorIs(t, <-done, http.ErrServerClosed)
 	})
 }
 

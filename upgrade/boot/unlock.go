@@ -53,9 +53,8 @@ func (m *machine) unlock(device string, wanted bool) error {
 	// may repair or mount that.
 	m.unlocked[device] = ""
 	opened, err := m.runUnlocker(args...)
-	var plain notEncryptedError
-	switch {
-	case errors.As(err, &plain) && wanted:
+	switch plain, isPlain := errors.AsType[notEncryptedError](err); {
+	case isPlain && wanted:
 		delete(m.unlocked, device)
 		return fmt.Errorf("%s is not encrypted: %w", device, plain)
 	case err != nil && !wanted && ProbeContent(device) != Encrypted: // nobody asked for it, and nothing is on it that has a key
@@ -111,7 +110,7 @@ func (m *machine) runUnlocker(args ...string) (path string, err error) {
 func (u *unlocker) stop() {
 	_ = u.process.Signal(syscall.SIGTERM) // it may have ended
 	select {
-	case <-u.exited:
+	case <-u.exited: //nolint:errcheck // its exit status no longer matters
 	case <-time.After(u.stopTimeout):
 		_ = u.process.Kill() // as above
 	}

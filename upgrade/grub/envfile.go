@@ -25,10 +25,10 @@ func ReadEnv(path string) (Env, error) {
 	if err == nil && len(block) != EnvSize {
 		err = fmt.Errorf("%w: not %d bytes", ErrEnvUnreadable, EnvSize)
 	}
-	if err != nil {
-		return Env{}, fmt.Errorf("read boot environment %s: %w", path, err)
+	var env Env
+	if err == nil {
+		env, err = DecodeEnv(block)
 	}
-	env, err := DecodeEnv(block)
 	if err != nil {
 		return Env{}, fmt.Errorf("read boot environment %s: %w", path, err)
 	}

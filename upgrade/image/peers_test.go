@@ -52,7 +52,7 @@ func fakeAgent(t *testing.T, cache string, wrong map[string]bool) (socket string
 	go func() { done <- server.Serve(listener) }()
 	t.Cleanup(func() {
 		_ = server.Close()
-		<-done
+		require.ErrorIs(t, <-done, http.ErrServerClosed)
 	})
 	return socket, blamed
 }

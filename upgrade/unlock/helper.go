@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -128,7 +127,7 @@ func (h *Helper) Register(name string, machine []byte) (self []byte, err error) 
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	k := h.keys[name]
-	if k == nil || !reflect.DeepEqual(k.Client, requesterID) {
+	if k == nil || !k.Client.Equal(requesterID) {
 		if k, err = h.replace(name, requesterID); err != nil {
 			return nil, fmt.Errorf("help a machine: %w", err)
 		}

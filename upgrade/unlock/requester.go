@@ -127,7 +127,7 @@ func (r *requester) pickPeer(now time.Time) *candidate {
 	if responsive == nil {
 		return nil
 	}
-	return slices.MinFunc(responsive, func(r, b *candidate) int { return cmp.Compare(r.requests, b.requests) })
+	return slices.MinFunc(responsive, func(a, b *candidate) int { return cmp.Compare(a.requests, b.requests) })
 }
 
 func (r *requester) request(c *candidate) ([]byte, error) {

@@ -47,7 +47,7 @@ func newResponder(self id, s secrets, known []remote) *responder {
 	return r
 }
 
-// respond returns nil for what deserves no reply. Helped is the ID of a machine that gets its share with it, if that is worth
+// respond returns nil for what deserves no reply. servedID is the ID of a machine that gets its share with it, if that is worth
 // telling.
 func (r *responder) respond(packet []byte) (reply []byte, servedID string) {
 	m, ok := decode(packet)

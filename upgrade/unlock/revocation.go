@@ -47,7 +47,7 @@ type revocationCache struct {
 	revoked   []id
 }
 
-// respondUnlessRevoked is answer, but gives no share to a machine that another one on the link has dropped.
+// respondUnlessRevoked is respond, but gives no share to a machine that another one on the link has dropped.
 func (l *Lock) respondUnlessRevoked(ctx context.Context, packet []byte) (reply []byte, servedID string) {
 	reply, servedID = l.respond(packet)
 	if m, _ := decode(reply); m.kind != kindShare {

@@ -33,7 +33,7 @@ func (l *Lock) respond(packet []byte) (reply []byte, servedID string) {
 	return l.responder.respond(packet)
 }
 
-// serve has answer see what comes to this machine, as [responder] does, until ctx ends or answer fails.
+// serve passes each packet to respond, until ctx ends or respond fails.
 func serve(ctx context.Context, log *slog.Logger, respond func([]byte) (reply []byte, servedID string, err error)) error {
 	hellos, err := (&net.ListenConfig{Control: reuseAddr}).ListenPacket(ctx, "udp6", fmt.Sprintf("[::]:%d", Port))
 	if err != nil {
@@ -64,7 +64,7 @@ func reuseAddr(_, _ string, conn syscall.RawConn) error {
 	return errors.Join(err, refused)
 }
 
-// serveConn reads one packet at a time. A flood costs one processor at most, and little of it (answerer).
+// serveConn reads one packet at a time. A flood costs one processor at most, and little of it (see [responder]).
 func serveConn(conn, own *net.UDPConn, log *slog.Logger, respond func([]byte) ([]byte, string, error)) error {
 	buffer := make([]byte, maxMessageSize+1)
 	for {

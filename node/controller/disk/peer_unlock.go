@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
@@ -432,7 +432,7 @@ func OpenLock(path string) (Lock, error) {
 	if err != nil {
 		return nil, errors.Join(err, sealer.Close())
 	}
-	lock.SetLinkFilter(upgrade.WorksWhileLocked)
+	lock.SetLinkFilter(diskcrypt.WorksWhileLocked)
 	return sealedLock{lock, sealer}, nil
 }
 
