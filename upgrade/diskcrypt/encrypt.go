@@ -12,8 +12,8 @@ import (
 const Label = "COS_PERSISTENT"
 
 // encrypt makes a partition with nothing on it an encrypted one with an empty file system, and leaves it open. Whatever may
-// keep the machine from that is found out before the partition is touched: the error is ErrNotEncrypted then. interrupted says that the
-// power failed while this was done before, so that there is nothing to go back to.
+// keep the machine from that is found out before the partition is touched: the error is ErrNotEncrypted then.
+// interrupted says that the power failed while this was done before, so that there is nothing to go back to.
 func (p *Partition) encrypt(ctx context.Context, owners []string, interrupted bool) error {
 	recipients, err := parseRecipients(owners)
 	if err == nil {
