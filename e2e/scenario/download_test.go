@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -58,12 +59,12 @@ func (s *testSite) serveK3s() (url string, served *atomic.Int64) {
 		served.Add(1)
 		http.ServeFile(w, r, binaries.k3s)
 	})}
-	done := make(chan error, 1)
-	go func() { done <- server.Serve(listener) }()
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(listener) }) // returns when the server is closed
 	s.t.Cleanup(func() {
 		// Requests of a node that lost power would hold a graceful end open.
 		_ = server.Close()
-		<-done
+		serving.Wait()
 	})
 	return fmt.Sprintf("http://%s/k3s", listener.Addr()), served
 }

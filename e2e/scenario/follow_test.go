@@ -16,6 +16,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/google/go-containerregistry/pkg/name"
@@ -56,11 +57,11 @@ func (s *testSite) newPublisher() *publisher {
 		handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))),
 	}
 	server := &http.Server{Handler: p.handler}
-	done := make(chan error, 1)
-	go func() { done <- server.Serve(listener) }()
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(listener) }) // returns when the server is closed
 	s.t.Cleanup(func() {
 		_ = server.Close() // a machine that was switched off would hold a graceful end open
-		<-done
+		serving.Wait()
 	})
 	return p
 }

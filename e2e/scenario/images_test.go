@@ -12,6 +12,7 @@ import (
 	"path"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -144,11 +145,11 @@ func (s *testSite) startRegistry(ref string, uplink *rate.Limiter) (r *imageRegi
 	listener, err := s.ListenSwitch(s.t.Context(), ":0")
 	require.NoError(s.t, err)
 	server := &http.Server{Handler: r}
-	done := make(chan error, 1)
-	go func() { done <- server.Serve(listener) }()
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(listener) }) // returns when the server is closed
 	s.t.Cleanup(func() {
 		_ = server.Close() // a node without power holds a graceful end open
-		<-done
+		serving.Wait()
 	})
 	return r, fmt.Sprintf("oci:%s/os:%s", listener.Addr(), filepath.Base(ref))
 }

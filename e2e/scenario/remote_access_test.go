@@ -229,7 +229,8 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 		return nil
 	})
 	select { // Kubernetes judged it when it began
-	case <-watch:
+	case err := <-watch:
+		t.Logf("the watch ended: %v", err)
 	case <-time.After(shortTimeout):
 		require.Fail(t, "what she watches ends")
 	}

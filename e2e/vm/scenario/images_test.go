@@ -87,11 +87,11 @@ func serveRegistry(t testing.TB, n *vm.Network) {
 		testRegistry.handler.ServeHTTP(recorder, r)
 		override.(func(http.ResponseWriter, []byte))(w, recorder.Body.Bytes())
 	})}
-	done := make(chan error)
-	go func() { done <- s.Serve(l) }()
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = s.Serve(l) }) // returns when the server is closed
 	t.Cleanup(func() {
 		_ = s.Close() // the machines are off
-		<-done
+		serving.Wait()
 	})
 }
 
