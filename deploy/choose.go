@@ -45,23 +45,25 @@ func Choose(slot string, s DiskSelector) (Device, error) {
 
 func (s DiskSelector) choose(found []disk, minSize int64) (Device, error) {
 	d, err := s.pick(found, minSize)
-	fixed := slices.DeleteFunc(slices.Clone(found), func(d disk) bool { return d.Removable })
+	if err == nil || errors.Is(err, ErrInstalled) {
+		return d, err
+	}
+	fixed := fixedDisks(found)
 	occupied := slices.ContainsFunc(fixed, func(d disk) bool { return len(d.Contents) > 0 || d.unusable != nil })
-	if err != nil && !errors.Is(err, ErrInstalled) && (occupied || len(fixed) == 0) {
+	if occupied || len(fixed) == 0 {
 		err = OccupiedError{err}
 	}
 	return d, err
 }
 
+// fixedDisks returns the disks that are not removable.
+func fixedDisks(all []disk) []disk {
+	return slices.DeleteFunc(slices.Clone(all), func(d disk) bool { return d.Removable })
+}
+
 // pick is the rule. A disk needs so many bytes at least.
 func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
-	fixed := 0
-	for _, d := range found {
-		if !d.Removable {
-			fixed++
-		}
-	}
-	if fixed > 1 { // the kernel calls another one /dev/sda each time it starts
+	if len(fixedDisks(found)) > 1 { // the kernel calls another one /dev/sda each time it starts
 		s.Wipe = slices.DeleteFunc(slices.Clone(s.Wipe), func(name string) bool {
 			return !strings.HasPrefix(name, "/dev/disk/")
 		})
@@ -81,12 +83,11 @@ func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
 		if d.Installed && !d.Removable {
 			return d.Device, fmt.Errorf("%s %w", d, ErrInstalled)
 		}
-		reason := s.rejectReason(d, minSize)
-		if reason == "" {
+		if reason := s.rejectReason(d, minSize); reason != "" {
+			rejections = append(rejections, fmt.Errorf("%s %s", d, reason))
+		} else {
 			candidates = append(candidates, d)
-			continue
 		}
-		rejections = append(rejections, fmt.Errorf("%s %s", d, reason))
 	}
 	switch {
 	case len(candidates) == 1:
@@ -95,7 +96,8 @@ func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
 		return Device{}, fmt.Errorf("%d disks could be taken: %s; name one in the configuration, as install.device: %s",
 			len(candidates), formatDisks(candidates), candidates[0].stableName())
 	case len(rejections) == 0:
-		return Device{}, errors.New("this machine has no disk, or Linux does not see it: put one in, or set the storage mode in the firmware from RAID (RST, VMD) to AHCI")
+		return Device{}, errors.New("this machine has no disk, or Linux does not see it: " +
+			"put one in, or set the storage mode in the firmware from RAID (RST, VMD) to AHCI")
 	}
 	return Device{}, errors.Join(rejections...)
 }

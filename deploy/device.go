@@ -51,11 +51,7 @@ func listDisks() (found []disk, err error) {
 		return nil, fmt.Errorf("look for disks: %w", err)
 	}
 	for _, d := range all {
-		sys := filepath.Join("/sys/block", d.Name())
-		// Memory, loop devices and what is made of disks have no device. Readers without a card have no size, and the boot
-		// areas of an eMMC cannot be written. One way of several to the same NVMe disk is hidden.
-		if _, err := os.Stat(filepath.Join(sys, "device")); err != nil || upgrade.SysfsAttribute(sys, "size") == "0" ||
-			upgrade.SysfsAttribute(sys, "ro") == "1" || upgrade.SysfsAttribute(sys, "hidden") == "1" || strings.HasPrefix(d.Name(), "sr") || strings.HasPrefix(d.Name(), "fd") {
+		if !isWritableDisk(d.Name()) {
 			continue
 		}
 		device, err := inspect("/dev/" + d.Name())
@@ -65,6 +61,20 @@ func listDisks() (found []disk, err error) {
 		found = append(found, disk{device, err})
 	}
 	return found, nil
+}
+
+// isWritableDisk reports whether the block device in /sys/block is a physical disk that can be written.
+func isWritableDisk(name string) bool {
+	if strings.HasPrefix(name, "sr") || strings.HasPrefix(name, "fd") { // optical and floppy drives
+		return false
+	}
+	sys := filepath.Join("/sys/block", name)
+	if _, err := os.Stat(filepath.Join(sys, "device")); err != nil { // RAM disks, loop and stacked devices
+		return false
+	}
+	return upgrade.SysfsAttribute(sys, "size") != "0" && // a card reader without a card
+		upgrade.SysfsAttribute(sys, "ro") != "1" && // the boot areas of an eMMC
+		upgrade.SysfsAttribute(sys, "hidden") != "1" // one of several paths to an NVMe disk
 }
 
 // inspect looks at a disk without changing it. ErrNotADisk and ErrInUse say why it cannot be used.
@@ -86,7 +96,8 @@ func inspect(path string) (Device, error) {
 	if _, err := os.Stat(filepath.Join(sys, "partition")); err == nil {
 		return d, fmt.Errorf("%w: %s is a partition; name the whole disk", ErrNotADisk, path)
 	}
-	d.Model = cmp.Or(upgrade.SysfsAttribute(sys, "device/model"), upgrade.SysfsAttribute(sys, "device/name")) // a memory card has a name
+	// A memory card has a name instead of a model.
+	d.Model = cmp.Or(upgrade.SysfsAttribute(sys, "device/model"), upgrade.SysfsAttribute(sys, "device/name"))
 	d.Removable = upgrade.IsRemovable(sys)
 	d.Aliases = udevLinks(resolved)
 	f, err := os.Open(resolved)
@@ -143,9 +154,7 @@ func probeContents(path string, size int64) (contents []string, installed bool) 
 	}
 	table, err := readTable(f, size)
 	switch {
-	// A table that is only at the disk's end is of something earlier, and says nothing of what is here now.
-	case err == nil && !table.RecoveredFromBackup && !bytes.HasPrefix(first, []byte(unfinishedMarker+staleTableMarker)) &&
-		!(isUnfinished(first) && !hasBooted(f, table)):
+	case err == nil && isCurrentTable(f, table, first):
 		for _, p := range table.Partitions {
 			if p.Type != gpt.Unused {
 				contents = append(contents, fmt.Sprintf("partition %q, %d MiB", p.Name, p.Size/mib))
@@ -162,6 +171,15 @@ func probeContents(path string, size int64) (contents []string, installed bool) 
 	return []string{"data without a GUID partition table"}, false
 }
 
+// isCurrentTable reports whether the table describes what is on the disk now. first is the start of the disk.
+func isCurrentTable(disk *os.File, table *gpt.Table, first []byte) bool {
+	// A table that exists only at the end of the disk is left over from earlier contents.
+	if table.RecoveredFromBackup || bytes.HasPrefix(first, []byte(unfinishedMarker+staleTableMarker)) {
+		return false
+	}
+	return !isUnfinished(first) || hasBooted(disk, table)
+}
+
 // gptEntrySize in bytes is that of every partition table that has been seen.
 const gptEntrySize = 128
 
@@ -176,8 +194,8 @@ func readTable(f *os.File, size int64) (*gpt.Table, error) {
 			return nil, err
 		}
 		count := binary.LittleEndian.Uint32(header[80:])
-		if string(header[:8]) == "EFI PART" &&
-			(count == 0 || count > maxEntries || binary.LittleEndian.Uint32(header[84:]) != gptEntrySize) {
+		plausible := count > 0 && count <= maxEntries && binary.LittleEndian.Uint32(header[84:]) == gptEntrySize
+		if string(header[:8]) == "EFI PART" && !plausible {
 			return nil, errors.New("the partition table claims what none has")
 		}
 	}

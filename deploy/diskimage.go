@@ -80,8 +80,9 @@ func readHead(head *os.File, img io.Reader, config []byte, extraCmdline string) 
 		return 0, fmt.Errorf("%w: it has no partition \"oem\"", ErrNotADiskImage)
 	}
 	oem := table.Partitions[i]
-	if oem.Start < mib/sectorSize || oem.End < oem.Start || oem.End >= maxHeadSize/sectorSize ||
-		sectors > 1<<50/sectorSize || sectors < oem.End+1+mib/sectorSize {
+	fitsHead := mib/sectorSize <= oem.Start && oem.Start <= oem.End && oem.End < maxHeadSize/sectorSize
+	fitsDisk := oem.End+1+mib/sectorSize <= sectors && sectors <= 1<<50/sectorSize
+	if !fitsHead || !fitsDisk {
 		return 0, fmt.Errorf("%w: its partition \"oem\" is in another place", ErrNotADiskImage)
 	}
 	start, end := int64(oem.Start)*sectorSize, int64(oem.End+1)*sectorSize

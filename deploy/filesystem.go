@@ -47,19 +47,18 @@ func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir
 // makeESP makes the FAT32 of the EFI system partition. A disk that starts by BIOS only has no files there.
 func makeESP(disk string, p Partition, files grub.Files) error {
 	// Not opened by go-diskfs, which would claim the disk for itself.
-	if err := updateFile(disk, func(f *os.File) error { return fillESP(f, p, files) }); err != nil {
+	err := updateFile(disk, func(f *os.File) error {
+		// Less than the partition: where the clusters fill the FAT to its end, go-diskfs 1.9 forgets that its first two
+		// entries are taken, and mtools calls the file system broken.
+		sector := sectorSizeOf(f)
+		fs, err := fat32.Create(file.New(f, false), p.Size-8*sector, p.Start, sector, p.Label, false)
+		if err != nil {
+			return err
+		}
+		return files.Create(fs)
+	})
+	if err != nil {
 		return fmt.Errorf("make %s: %w", p.Label, err)
 	}
 	return nil
-}
-
-func fillESP(f *os.File, p Partition, files grub.Files) error {
-	// Less than the partition: where the clusters fill the FAT to its end, go-diskfs 1.9 forgets that its first two
-	// entries are taken, and mtools calls the file system broken.
-	sector := sectorSizeOf(f)
-	fs, err := fat32.Create(file.New(f, false), p.Size-8*sector, p.Start, sector, p.Label, false)
-	if err != nil {
-		return err
-	}
-	return files.Create(fs)
 }

@@ -222,7 +222,10 @@ func wipeSignatures(disk syncWriterAt, size int64) error {
 		text     string
 		size, at int64
 	}{
-		{unfinishedMarker + staleTableMarker, sectorSize, 0}, {"", mib - sectorSize, sectorSize}, {"", tailWipeSize, size - tailWipeSize}, {unfinishedMarker, sectorSize, 0},
+		{unfinishedMarker + staleTableMarker, sectorSize, 0},
+		{"", mib - sectorSize, sectorSize},
+		{"", tailWipeSize, size - tailWipeSize},
+		{unfinishedMarker, sectorSize, 0},
 	} {
 		data := make([]byte, region.size)
 		copy(data, region.text)
@@ -242,11 +245,10 @@ func isZero(data []byte) bool { return len(bytes.TrimLeft(data, "\x00")) == 0 }
 // writeSync writes and waits until all is on the disk. Else the whole image is in memory after seconds, and the progress
 // stands still for the minutes that a stick needs.
 func writeSync(to syncWriterAt, data []byte, offset int64) error {
-	_, err := to.WriteAt(data, offset)
-	if err == nil {
-		err = to.Sync()
+	if _, err := to.WriteAt(data, offset); err != nil {
+		return err
 	}
-	return err
+	return to.Sync()
 }
 
 func writeAndVerify(f *os.File, data []byte, offset int64) error {

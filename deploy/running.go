@@ -14,7 +14,7 @@ type RunningDisk struct {
 	Device
 	// DataLoss is what goes with the disk, in words.
 	DataLoss []string
-	// Selector names the disk to an installer that starts later, perhaps with other names for it (Wish).
+	// Selector names the disk to an installer that starts later, perhaps with other names for it.
 	Selector DiskSelector
 }
 
@@ -99,10 +99,12 @@ func (d disk) selector(hasOtherDisks bool) DiskSelector {
 	for _, name := range append([]string{d.stableName(), d.Path}, d.Aliases...) {
 		stable := strings.HasPrefix(name, "/dev/disk/by-id/") || strings.HasPrefix(name, "/dev/disk/by-path/")
 		needsQuoting := strings.ContainsAny(name, " \"$\\") // nothing for a command line
-		if (stable || name == d.Path) && !needsQuoting && !slices.Contains(s.Wipe, name) && len(s.Wipe) < maxWipeNames {
+		usable := (stable || name == d.Path) && !needsQuoting
+		if usable && !slices.Contains(s.Wipe, name) {
 			s.Wipe = append(s.Wipe, name)
 		}
 	}
+	s.Wipe = s.Wipe[:min(len(s.Wipe), maxWipeNames)]
 	return s
 }
 

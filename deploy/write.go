@@ -54,7 +54,7 @@ func (d Device) bootFirmware(want Firmware) (Firmware, error) {
 		return want, nil
 	}
 	_, err := os.Stat("/sys/firmware/efi")
-	if want == FirmwareUEFI || want == FirmwareBoth && err == nil {
+	if want == FirmwareUEFI || (want == FirmwareBoth && err == nil) {
 		return FirmwareUEFI, nil
 	}
 	return "", fmt.Errorf("%w: %s has sectors of %d bytes, and no BIOS starts from such a disk: switch the machine from BIOS "+
@@ -87,7 +87,8 @@ const (
 func (w *writer) write(ctx context.Context, r Result, step func(string), progress func(image.Progress)) error {
 	w.size, w.parts = r.Size, r.Partitions
 	w.setCallbacks(step, progress)
-	if err := w.wipeSignatures(); err != nil {
+	err := w.update("clear the partition table", func(f *os.File) error { return wipeSignatures(f, w.size) })
+	if err != nil {
 		return err
 	}
 	w.step("forgotten")
@@ -130,11 +131,6 @@ func (w *writer) setCallbacks(step func(string), progress func(image.Progress)) 
 	if progress == nil {
 		w.progress = func(image.Progress) {}
 	}
-}
-
-// wipeSignatures takes the partition tables and the boot sector away, so that nothing of what was there boots any more.
-func (w *writer) wipeSignatures() error {
-	return w.update("clear the partition table", func(f *os.File) error { return wipeSignatures(f, w.size) })
 }
 
 // preserveOptions are mkfs's options for what a machine keeps. A file system that was mounted would count as somebody's data.

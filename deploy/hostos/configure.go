@@ -45,7 +45,7 @@ func (c Config) machineYAML() ([]byte, error) {
 }
 
 // Configure gives this machine its configuration and has systemd start the agent, now and with each start of the machine.
-// answers asks the agent whether it lives. If it does not, or ctx ends, all is as it was before.
+// probe asks the agent whether it lives. If it does not, or ctx ends, all is as it was before.
 func (h Host) Configure(ctx context.Context, c Config, probe func(context.Context) error) error {
 	machineYAML, err := c.machineYAML()
 	if err != nil {

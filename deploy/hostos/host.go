@@ -48,22 +48,27 @@ func (h Host) Preflight() []string {
 	var all []string
 	addf := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
 	if !h.exists("/run/systemd/system") {
-		addf("systemd does not run here, and it has to start the agent and K3s: use a machine, or a virtual one, whose system starts by systemd")
+		addf("systemd does not run here, and it has to start the agent and K3s: use a machine, or a virtual one, " +
+			"whose system starts by systemd")
 	}
 	if h.isKernelTooOld() {
 		addf("Linux %s is too old: K3s and Muster need 5.4 or newer", h.Kernel)
 	}
 	if !h.hasMemoryCgroup() {
-		addf("the kernel does not limit memory, which Kubernetes needs: add `cgroup_enable=memory cgroup_memory=1` to its command line (on a Raspberry Pi to the line in /boot/firmware/cmdline.txt) and restart the machine")
+		addf("the kernel does not limit memory, which Kubernetes needs: add `cgroup_enable=memory cgroup_memory=1` " +
+			"to its command line (on a Raspberry Pi to the line in /boot/firmware/cmdline.txt) and restart the machine")
 	}
 	all = append(all, h.missingModules()...)
 	const binDir = "/var/lib/rancher"
 	if at := h.noexecMount(binDir); at != "" {
-		addf("%s is mounted with noexec, and K3s has its programs in %s: take noexec out of /etc/fstab and `mount -o remount,exec %[1]s`, or mount a disk of its own on %[2]s", at, binDir)
+		addf("%s is mounted with noexec, and K3s has its programs in %s: take noexec out of /etc/fstab and `mount "+
+			"-o remount,exec %[1]s`, or mount a disk of its own on %[2]s", at, binDir)
 	}
 	joined := h.IsJoined()
 	if path := h.foreignK3s(joined); path != "" {
-		addf("this machine has a K3s of its own (%s), whose cluster would lose it: take that away first (`k3s-uninstall.sh`, on a worker `k3s-agent-uninstall.sh`; both delete its data), or use another machine", path)
+		addf("this machine has a K3s of its own (%s), whose cluster would lose it: "+
+			"take that away first (`k3s-uninstall.sh`, on a worker `k3s-agent-uninstall.sh`; both delete its data), "+
+			"or use another machine", path)
 		return all
 	}
 	if joined { // what runs is ours
@@ -123,7 +128,8 @@ func (h Host) noexecMount(dir string) string {
 func (h Host) isKernelTooOld() bool {
 	var major, minor int
 	_, err := fmt.Sscanf(h.Kernel, "%d.%d", &major, &minor)
-	return err == nil && (major < 5 || major == 5 && minor < 4)
+	older := major < 5 || (major == 5 && minor < 4)
+	return err == nil && older
 }
 
 // hasMemoryCgroup tells whether control groups have the memory controller. Raspberry Pi OS switches it off.
@@ -153,7 +159,9 @@ func (h Host) missingModules() []string {
 	if missing == nil {
 		return nil
 	}
-	return []string{fmt.Sprintf("Linux %s lacks %s, without which no pod starts: install the package with its other modules (Ubuntu on a Raspberry Pi: linux-modules-extra-raspi), or another kernel",
+	return []string{fmt.Sprintf("Linux %s lacks %s, without which no pod starts: "+
+		"install the package with its other modules (Ubuntu on a Raspberry Pi: linux-modules-extra-raspi), "+
+		"or another kernel",
 		h.Kernel, strings.Join(missing, ", "))}
 }
 

@@ -22,7 +22,7 @@ func Teardown(ctx context.Context, runDir string, log *slog.Logger) error {
 }
 
 // Reset is Teardown, and removes what this machine was in its site: its identity, its copy of the decisions, and its
-// Kubernetes. Local volumes of pods are moved aside, and kept is where they are now, "" if there were none. The folder
+// Kubernetes. Local volumes of pods are moved aside, and backupDir is where they are now, "" if there were none. The folder
 // downloads of stateDir stays: K3s is in it, and there may be no Internet any more.
 func Reset(ctx context.Context, runDir, stateDir, downloads string, log *slog.Logger) (backupDir string, err error) {
 	if backupDir, err = teardown(ctx, runDir, true, log); err != nil {
@@ -60,10 +60,9 @@ func teardown(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (
 	defer distro.Close() // it only looked
 	// K3s ends before the mesh that it is on. Then nothing is left that others might need the kernel's settings for.
 	if !foreign {
-		err = distro.Stop(ctx)
-	}
-	if err != nil {
-		return "", err
+		if err := distro.Stop(ctx); err != nil {
+			return "", err
+		}
 	}
 	ran := !foreign && k3s.HasEverRun(runDir)
 	if wipe && ran {

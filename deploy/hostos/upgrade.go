@@ -34,7 +34,7 @@ func (n NodeVersion) CheckK3sUpgrade(version string, others []NodeVersion) strin
 	return ""
 }
 
-// MachineConfig returns what Settle was given beside the site's configuration, the zero value where it never was.
+// MachineConfig returns what Configure was given beside the site's configuration, the zero value where it never was.
 func (h Host) MachineConfig() (c Config, err error) {
 	if !h.IsJoined() {
 		return c, nil

@@ -137,7 +137,7 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// run installs, unless the configuration says that a person does. Its error is the context's, or settled.
+// run installs, unless the configuration says that a person does. Its error is the context's, or permanent.
 func (i Installer) run(ctx context.Context) (disk deploy.Device, settings config.Install, err error) {
 	start := time.Now()
 	choose := func() (err error) {
@@ -178,7 +178,8 @@ func (i Installer) run(ctx context.Context) (disk deploy.Device, settings config
 		}
 		i.printf("Muster is being installed on %s. Leave the power on.", strings.TrimSpace(disk.Path+" "+disk.Model))
 		_, err := i.install(ctx, deploy.InstallOptions{
-			Device: disk.Path, Slot: LiveSlotFile, OEM: i.OEM, PreservedDir: PreservedDir, Firmware: deploy.FirmwareBoth, Progress: i.Progress,
+			Device: disk.Path, Slot: LiveSlotFile, OEM: i.OEM, PreservedDir: PreservedDir,
+			Firmware: deploy.FirmwareBoth, Progress: i.Progress,
 			Confirm: func(deploy.Plan) (bool, error) { return true, nil }, // the disk rule did
 		}, settings)
 		if err != nil {
@@ -304,7 +305,7 @@ func (i Installer) loadConfig(ctx context.Context, offered []byte) (*config.Conf
 }
 
 // InstallManually installs what a person chose on the disk that they named. All else is as the configuration says, and as when
-// nobody is there. The configuration is that of a file of theirs; nil: the live system's own, if o.LiveSlotFile is its file.
+// nobody is there. The configuration is that of a file of theirs; nil: the live system's own, if o.Slot is its file.
 func (i Installer) InstallManually(
 	ctx context.Context, o deploy.InstallOptions, c *config.Config,
 ) (r deploy.Result, err error) {
@@ -346,7 +347,8 @@ func (i Installer) install(
 			files["99_cmdline.yaml"] = overrides // the last of all, as the command line itself
 		}
 	}
-	o.Sizes, o.ExtraCmdline = PartitionSizes(settings.Partitions), deploy.JoinCmdline(medium.ExtraCmdline, settings.ExtraCmdline, o.ExtraCmdline)
+	o.Sizes = PartitionSizes(settings.Partitions)
+	o.ExtraCmdline = deploy.JoinCmdline(medium.ExtraCmdline, settings.ExtraCmdline, o.ExtraCmdline)
 	o.OEMFiles = func() map[string][]byte {
 		if i.OEMFiles != nil {
 			maps.Copy(files, i.OEMFiles())

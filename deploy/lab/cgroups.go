@@ -184,11 +184,8 @@ func evacuateRootCgroup() error {
 // namespace of whoever makes it.
 func mountCgroups(root string) error {
 	trees, err := hierarchies()
-	if err != nil {
+	if err != nil || len(trees) == 0 {
 		return err
-	}
-	if len(trees) == 0 {
-		return nil
 	}
 	if h := trees[0]; h.mountPoint == cgroupRoot {
 		return mount(h.fsType, root+cgroupRoot, h.fsType, 0, h.options)
@@ -244,15 +241,12 @@ func removeCgroups(ctx context.Context, dir, node string) error {
 // its last process has ended.
 func removeCgroupTree(ctx context.Context, group string) error {
 	var below []string
-	err := filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error {
+	_ = filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error { // never fails
 		if err == nil && entry.IsDir() {
 			below = append(below, path)
 		}
 		return nil
 	})
-	if err != nil {
-		return err
-	}
 	for _, path := range slices.Backward(below) {
 		for {
 			err := unix.Rmdir(path)

@@ -90,7 +90,7 @@ func (l *Lab) callInit(ctx context.Context, n *node, r request) (response, error
 	}
 	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
-	dir, err := os.Open(l.nodeDir(n.Name))
+	dir, err := os.Open(l.NodeDir(n.Name))
 	if err != nil {
 		return response{}, fmt.Errorf("%s: %w", n.Name, err)
 	}

@@ -178,13 +178,8 @@ type frame struct {
 func forwardFrames(from, to int, delay time.Duration) error {
 	queue := make(chan frame, delayQueueLen)
 	go func() {
-		timer := time.NewTimer(0)
-		defer timer.Stop()
 		for f := range queue {
-			if wait := time.Until(f.due); wait > 0 {
-				timer.Reset(wait)
-				<-timer.C
-			}
+			time.Sleep(time.Until(f.due))
 			// A device that is down, or full, loses frames; so do cables.
 			_, _ = unix.Write(to, f.raw)
 		}

@@ -67,8 +67,7 @@ func (l *Lab) detachStaleLoops(ctx context.Context) error {
 	}
 	devices, err := process.Output(ctx, "losetup", "--noheadings", "--output", "NAME", "--associated", partial)
 	for device := range strings.FieldsSeq(devices) {
-		detached := process.Run(ctx, "losetup", "--detach", device)
-		err = errors.Join(err, detached)
+		err = errors.Join(err, process.Run(ctx, "losetup", "--detach", device))
 	}
 	return err
 }
@@ -78,10 +77,10 @@ func (l *Lab) provisionDisk(ctx context.Context, s *state, n *node) error {
 	if s.Image == "" {
 		return nil
 	}
-	if err := copyDisk(ctx, l.dir, l.nodeDir(n.Name)); err != nil {
+	if err := copyDisk(ctx, l.dir, l.NodeDir(n.Name)); err != nil {
 		return fmt.Errorf("make the disk of %s: %w", n.Name, err)
 	}
-	return grub.CreateEnv(filepath.Join(l.nodeDir(n.Name), "oem", grubEnv), grub.Env{Good: []string{s.Image}})
+	return grub.CreateEnv(filepath.Join(l.NodeDir(n.Name), "oem", grubEnv), grub.Env{Good: []string{s.Image}})
 }
 
 const grubEnv = "grubenv" // in /oem

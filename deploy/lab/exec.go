@@ -43,17 +43,13 @@ func (l *Lab) Run(ctx context.Context, name string, c Command) error {
 	if err != nil {
 		return err
 	}
-	return s.run(ctx, n, c)
-}
-
-func (s *state) run(ctx context.Context, n *node, c Command) error {
 	if len(c.Args) == 0 {
 		return fmt.Errorf("%w: no command to run in %s", ErrUsage, n.Name)
 	}
 	if !n.Init.isAlive() {
 		return fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
 	}
-	err := onThread(func() error {
+	err = onThread(func() error {
 		if err := enterNode(n.Init); err != nil {
 			return err
 		}

@@ -295,7 +295,7 @@ func fakeOrphan([]string) error {
 	_, err := syscall.ForkExec("/usr/bin/sleep", []string{"sleep", "1000"}, &syscall.ProcAttr{
 		Files: []uintptr{0}, Sys: &syscall.SysProcAttr{Setsid: true},
 	})
-	if err == unix.ENOENT {
+	if errors.Is(err, unix.ENOENT) {
 		return fmt.Errorf("no sleep: %w", err)
 	}
 	return err

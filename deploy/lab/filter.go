@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -39,10 +40,7 @@ func (s *state) writeFilter() error {
 }
 
 func (s *state) addRules(conn *nftables.Conn, table *nftables.Table) error {
-	lossy := false
-	for _, n := range s.Nodes {
-		lossy = lossy || n.Loss > 0 || n.Drop != DropNone
-	}
+	lossy := slices.ContainsFunc(s.Nodes, func(n *node) bool { return n.Loss > 0 || n.Drop != DropNone })
 	if len(s.Partition) == 0 && !lossy {
 		return nil
 	}
@@ -90,7 +88,7 @@ func (s *state) addRules(conn *nftables.Conn, table *nftables.Table) error {
 	}
 	for i, from := range sets {
 		for j, to := range sets {
-			if i == j || s.OneWay && i > j {
+			if i == j || (s.OneWay && i > j) {
 				continue
 			}
 			conn.AddRule(&nftables.Rule{Table: table, Chain: between, Exprs: []expr.Any{

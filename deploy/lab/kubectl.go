@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,18 +25,15 @@ func (l *Lab) Kubectl(ctx context.Context, c Command) error {
 		if row.PID == 0 {
 			continue
 		}
-		if _, err := os.Stat(filepath.Join(
-			l.nodeDir(row.Name), "etc-rancher", strings.TrimPrefix(adminKubeconfig, "/etc/rancher"),
-		)); err != nil {
+		kubeconfig := filepath.Join(l.NodeDir(row.Name), "etc-rancher", strings.TrimPrefix(adminKubeconfig, "/etc/rancher"))
+		if _, err := os.Stat(kubeconfig); err != nil {
 			continue
 		}
 		if row.Ready && row.Role.IsMaster() {
 			chosen = row.Name
 			break
 		}
-		if chosen == "" {
-			chosen = row.Name
-		}
+		chosen = cmp.Or(chosen, row.Name)
 	}
 	if chosen == "" {
 		return errors.New(

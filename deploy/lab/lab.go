@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -47,9 +48,7 @@ func Open(dir string) (*Lab, error) {
 
 // At returns the lab in dir whether one is up or not; it is for [Lab.Down], which works on half a lab as well.
 func At(dir string) (*Lab, error) {
-	if dir == "" {
-		dir = DefaultDir()
-	}
+	dir = cmp.Or(dir, DefaultDir())
 	abs, err := filepath.Abs(dir)
 	if err != nil {
 		return nil, fmt.Errorf("lab directory %q: %w", dir, err)
@@ -60,10 +59,8 @@ func At(dir string) (*Lab, error) {
 // Dir is where the lab keeps everything.
 func (l *Lab) Dir() string { return l.dir }
 
-func (l *Lab) nodeDir(name string) string { return filepath.Join(l.dir, "nodes", name) }
-
 // NodeDir is the directory of the host that holds what the node keeps: oem, usr-local, var-lib-rancher and so on.
-func (l *Lab) NodeDir(name string) string { return l.nodeDir(name) }
+func (l *Lab) NodeDir(name string) string { return filepath.Join(l.dir, "nodes", name) }
 
 // bootParallelism bounds how many nodes boot side by side: a boot is mostly mounting and copying, and labs
 // run on small machines.
@@ -72,12 +69,12 @@ const bootParallelism = 4
 // Up takes down whatever lab is in the directory, starts a new one, and waits as Options.Until says. On ErrTimeout and
 // any other error what is up stays up, for a look at it; Down removes it.
 func (l *Lab) Up(ctx context.Context) error {
-	lk, err := lockDir(ctx, l.dir, true)
+	unlock, err := lockDir(ctx, l.dir, true)
 	if err != nil {
 		return err
 	}
 	err = l.build(ctx)
-	lk.release()
+	unlock()
 	if err != nil {
 		return fmt.Errorf("lab up: %w", err)
 	}
@@ -95,11 +92,8 @@ func (l *Lab) build(ctx context.Context) error {
 		return err
 	}
 	s := &state{
-		Bridge: l.opts.Bridge, Shared: l.opts.Bridge != "", Binary: l.opts.Binary, K3s: l.opts.K3s, Env: l.opts.Env,
-		Binds: l.opts.Binds,
-	}
-	if !s.Shared {
-		s.Bridge = defaultBridge
+		Bridge: cmp.Or(l.opts.Bridge, defaultBridge), Shared: l.opts.Bridge != "",
+		Binary: l.opts.Binary, K3s: l.opts.K3s, Env: l.opts.Env, Binds: l.opts.Binds,
 	}
 	if err := s.save(l.dir); err != nil {
 		return err
@@ -150,7 +144,7 @@ func (l *Lab) addNodes(
 		n := &node{Number: len(s.Nodes) + 1, HardwareID: newHardwareID()}
 		n.Name = nodeName(n.Number)
 		n.NAT = l.opts.NAT[n.Name]
-		if err := makeNodeDir(l.nodeDir(n.Name)); err != nil {
+		if err := makeNodeDir(l.NodeDir(n.Name)); err != nil {
 			return err
 		}
 		config, ok := perNode[n.Name]
@@ -255,7 +249,7 @@ func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 
 func (l *Lab) task(s *state, n *node) *nodeTask {
 	return &nodeTask{
-		Dir: l.nodeDir(n.Name), Log: l.logPath(n.Name), Addr: n.addr(s.Subnet), Subnet: s.Subnet, NoDHCP: s.NoDHCP,
+		Dir: l.NodeDir(n.Name), Log: l.logPath(n.Name), Addr: n.addr(s.Subnet), Subnet: s.Subnet, NoDHCP: s.NoDHCP,
 		NAT: n.NAT != NATNone, Hostname: l.hostname(n.Name),
 		HardwareID: n.HardwareID, Binary: s.Binary, K3s: s.K3s, Binds: s.Binds, Env: s.Env,
 	}
@@ -289,11 +283,11 @@ func (l *Lab) Down(ctx context.Context) error {
 		_ = os.Remove(l.dir) // empty, if a command was killed as it began; else it stays
 		return err
 	}
-	lk, err := lockDir(ctx, l.dir, true)
+	unlock, err := lockDir(ctx, l.dir, true)
 	if err != nil {
 		return fmt.Errorf("lab down: %w", err)
 	}
-	defer lk.release()
+	defer unlock()
 	if err := l.clear(ctx); err != nil {
 		return fmt.Errorf("lab down: %w", err)
 	}
@@ -316,10 +310,7 @@ func (l *Lab) checkDirOwnership() error {
 		return err
 	}
 	for _, entry := range entries {
-		partial, err := filepath.Match(durable.TempPattern("lab.json"), entry.Name())
-		if err != nil {
-			return err // the pattern is constant
-		}
+		partial, _ := filepath.Match(durable.TempPattern("lab.json"), entry.Name()) // the pattern is constant
 		if entry.Name() != "lock" && !partial {
 			return fmt.Errorf("%w: %s holds other things than a lab (%s): choose an empty directory",
 				ErrUsage, l.dir, entry.Name())
@@ -336,10 +327,7 @@ func exists(dir, name string) bool {
 // clear removes everything of a lab but its lock.
 func (l *Lab) clear(ctx context.Context) error {
 	// A state that cannot be read must not keep a lab alive: its processes are found by their arguments as well.
-	s, err := loadState(l.dir)
-	if err != nil {
-		s = nil
-	}
+	s, _ := loadState(l.dir)
 	if err := l.killProcesses(ctx, s); err != nil {
 		return err
 	}
@@ -354,10 +342,7 @@ func (l *Lab) clear(ctx context.Context) error {
 			durable.TempPattern("timeline.json"), "timeline.json", "lab.json")
 	}
 	for _, pattern := range remove {
-		found, err := fs.Glob(os.DirFS(l.dir), pattern)
-		if err != nil {
-			return err // the patterns are constant
-		}
+		found, _ := fs.Glob(os.DirFS(l.dir), pattern) // the patterns are constant
 		for _, name := range found {
 			if err := os.RemoveAll(filepath.Join(l.dir, name)); err != nil {
 				return err
@@ -368,24 +353,20 @@ func (l *Lab) clear(ctx context.Context) error {
 }
 
 func (l *Lab) killProcesses(ctx context.Context, s *state) error {
-	var all []processID
+	all, err := labProcesses(l.dir)
+	if err != nil {
+		return err
+	}
 	if s != nil {
 		for _, n := range s.Nodes {
 			all = append(all, n.Init, n.Router, n.DelayProcess)
 		}
-	}
-	strays, err := labProcesses(l.dir)
-	if err != nil {
-		return err
-	}
-	all = append(all, strays...)
-	if s != nil && s.Shared && s.Switch.isAlive() {
-		if err := s.leaveBridge(); err != nil {
-			return err
-		}
-	}
-	if s != nil {
 		all = append(all, s.Switch)
+		if s.Shared && s.Switch.isAlive() {
+			if err := s.leaveBridge(); err != nil {
+				return err
+			}
+		}
 	}
 	g, gctx := errgroup.WithContext(ctx)
 	for _, p := range all {
@@ -402,16 +383,32 @@ func (l *Lab) update(ctx context.Context, fn func(*state) error) error {
 	if _, err := loadState(l.dir); err != nil {
 		return err
 	}
-	lk, err := lockDir(ctx, l.dir, false)
+	unlock, err := lockDir(ctx, l.dir, false)
 	if err != nil {
 		return err
 	}
-	defer lk.release()
+	defer unlock()
 	s, err := loadState(l.dir)
 	if err != nil {
 		return err
 	}
 	return errors.Join(fn(s), s.save(l.dir))
+}
+
+// updateNodes is update for the named nodes, or for all nodes if names is empty.
+func (l *Lab) updateNodes(ctx context.Context, names []string, fn func(*state, []*node) error) error {
+	return l.update(ctx, func(s *state) error {
+		nodes, err := s.selectNodes(names)
+		if err != nil {
+			return err
+		}
+		return fn(s, nodes)
+	})
+}
+
+// updateNode is update for one node.
+func (l *Lab) updateNode(ctx context.Context, name string, fn func(*state, *node) error) error {
+	return l.updateNodes(ctx, []string{name}, func(s *state, nodes []*node) error { return fn(s, nodes[0]) })
 }
 
 // Nodes returns the names of all nodes, with power or without.
@@ -492,7 +489,7 @@ func (l *Lab) findNode(name string) (*state, *node, error) {
 func (l *Lab) configPath() string { return filepath.Join(l.dir, "config.yaml") }
 
 func (l *Lab) oemPath(name string) string {
-	return filepath.Join(l.nodeDir(name), "oem", "90_custom.yaml")
+	return filepath.Join(l.NodeDir(name), "oem", "90_custom.yaml")
 }
 
 func (l *Lab) logPath(name string) string { return filepath.Join(l.dir, "log", name+".log") }
@@ -510,10 +507,7 @@ func newHardwareID() string {
 
 // Configure replaces the configuration of a node; it counts from the node's next boot.
 func (l *Lab) Configure(ctx context.Context, name string, config []byte) error {
-	return l.update(ctx, func(s *state) error {
-		if _, err := s.node(name); err != nil {
-			return err
-		}
+	return l.updateNode(ctx, name, func(*state, *node) error {
 		if err := durable.WriteFile(l.oemPath(name), config, 0o600); err != nil {
 			return fmt.Errorf("configure %s: %w", name, err)
 		}

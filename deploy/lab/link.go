@@ -3,6 +3,7 @@ package lab
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -32,17 +33,13 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 	if change.Delay != nil && (*change.Delay < 0 || *change.Delay > maxDelay) {
 		return fmt.Errorf("%w: delay of %s: want 0 to %s", ErrUsage, *change.Delay, maxDelay)
 	}
-	if change.Drop != nil && *change.Drop != DropNone && *change.Drop != DropIn && *change.Drop != DropOut {
+	if change.Drop != nil && !slices.Contains([]Direction{DropNone, DropIn, DropOut}, *change.Drop) {
 		return fmt.Errorf("%w: drop %q: want in, out or none", ErrUsage, *change.Drop)
 	}
 	if change.Loss != nil && (*change.Loss < 0 || *change.Loss > 100) {
 		return fmt.Errorf("%w: loss of %g percent: want 0 to 100", ErrUsage, *change.Loss)
 	}
-	return l.update(ctx, func(s *state) error {
-		n, err := s.node(name)
-		if err != nil {
-			return err
-		}
+	return l.updateNode(ctx, name, func(s *state, n *node) error {
 		if change.Loss != nil {
 			n.Loss = *change.Loss
 		}

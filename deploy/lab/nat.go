@@ -2,11 +2,11 @@ package lab
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -33,7 +33,7 @@ const (
 )
 
 func (n NAT) isValid() bool {
-	return n == NATNone || n == NATFull || n == NATRestricted || n == NATSymmetric
+	return slices.Contains([]NAT{NATNone, NATFull, NATRestricted, NATSymmetric}, n)
 }
 
 // Every router has the same network behind it, as boxes out of one factory do: an address of it says
@@ -75,15 +75,9 @@ func ParseNAT(values []string) (map[string]NAT, error) {
 	return all, nil
 }
 
-// routerTask is what a router's process is told; all else is done to its namespace from outside.
-type routerTask struct{}
-
 // initRouter is the router's process: it lets its namespace forward packets, and holds it.
-func initRouter(raw []byte) (func() error, error) {
-	var task routerTask
-	if err := json.Unmarshal(raw, &task); err != nil {
-		return nil, fmt.Errorf("read task: %w", err)
-	}
+// All other setup is done from outside.
+func initRouter() (func() error, error) {
 	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0); err != nil {
 		return nil, fmt.Errorf("forward packets: %w", err)
 	}
@@ -106,7 +100,7 @@ func (l *Lab) startRouter(ctx context.Context, s *state, n *node) error {
 		proc.closePipes()
 		return err
 	}
-	if err := proc.start(ctx, name, routerTask{}); err != nil {
+	if err := proc.start(ctx, name, struct{}{}); err != nil {
 		return err
 	}
 	if err := s.connectRouter(n); err != nil {
@@ -214,11 +208,7 @@ func handleAt(pid int) (*netlink.Handle, error) {
 
 // FlushNATMappings gives a node's router a restart: what it had mapped is gone, and what comes in then is nobody's.
 func (l *Lab) FlushNATMappings(ctx context.Context, name string) error {
-	return l.update(ctx, func(s *state) error {
-		n, err := s.node(name)
-		if err != nil {
-			return err
-		}
+	return l.updateNode(ctx, name, func(_ *state, n *node) error {
 		if n.NAT == NATNone {
 			return fmt.Errorf("%w: %s is not behind a router", ErrUsage, name)
 		}
@@ -228,11 +218,7 @@ func (l *Lab) FlushNATMappings(ctx context.Context, name string) error {
 
 // SetNAT makes a node's router one of another kind, as a change of provider does.
 func (l *Lab) SetNAT(ctx context.Context, name string, kind NAT) error {
-	return l.update(ctx, func(s *state) error {
-		n, err := s.node(name)
-		if err != nil {
-			return err
-		}
+	return l.updateNode(ctx, name, func(_ *state, n *node) error {
 		if n.NAT == NATNone || kind == NATNone || !kind.isValid() {
 			return fmt.Errorf("%w: the router of %s cannot become %q", ErrUsage, name, kind)
 		}

@@ -3,6 +3,7 @@ package lab
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/expr"
@@ -43,24 +44,11 @@ func addNATRules(conn *nftables.Conn, table *nftables.Table, kind NAT) {
 		})
 	}
 	rule := func(chain *nftables.Chain, exprs ...[]expr.Any) {
-		r := &nftables.Rule{Table: table, Chain: chain}
-		for _, e := range exprs {
-			r.Exprs = append(r.Exprs, e...)
-		}
-		conn.AddRule(r)
+		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: slices.Concat(exprs...)})
 	}
-	from := func(link string) []expr.Any {
-		return []expr.Any{
-			&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: ifname(link)},
-		}
-	}
-	to := func(link string) []expr.Any {
-		return []expr.Any{
-			&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1},
-			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: ifname(link)},
-		}
-	}
+	isWAN := &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: ifname(routerWAN)}
+	fromWAN := []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: 1}, isWAN}
+	toWAN := []expr.Any{&expr.Meta{Key: expr.MetaKeyOIFNAME, Register: 1}, isWAN}
 	unsolicited := []expr.Any{
 		&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
 		&expr.Bitwise{
@@ -75,19 +63,19 @@ func addNATRules(conn *nftables.Conn, table *nftables.Table, kind NAT) {
 	// of ports by which the node behind would answer, and masquerade would choose another: no two such routers
 	// could ever be passed.
 	input := chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
-	rule(input, from(routerWAN), unsolicited, drop)
+	rule(input, fromWAN, unsolicited, drop)
 	if kind == NATFull {
 		rule(chain("in", nftables.ChainTypeNAT, nftables.ChainHookPrerouting,
-			nftables.ChainPriorityNATDest), from(routerWAN), []expr.Any{
+			nftables.ChainPriorityNATDest), fromWAN, []expr.Any{
 			&expr.Immediate{Register: 1, Data: natNodeAddr.AsSlice()},
 			&expr.NAT{Type: expr.NATTypeDestNAT, Family: unix.NFPROTO_IPV4, RegAddrMin: 1},
 		})
 	} else {
 		forward := chain("forward", nftables.ChainTypeFilter, nftables.ChainHookForward, nftables.ChainPriorityFilter)
-		rule(forward, from(routerWAN), unsolicited, drop)
+		rule(forward, fromWAN, unsolicited, drop)
 	}
 	out := chain("out", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
-	rule(out, to(routerWAN), []expr.Any{&expr.Masq{Random: kind == NATSymmetric, FullyRandom: kind == NATSymmetric}})
+	rule(out, toWAN, []expr.Any{&expr.Masq{Random: kind == NATSymmetric, FullyRandom: kind == NATSymmetric}})
 }
 
 // flushMappings forgets all connections that go through a router.

@@ -47,9 +47,7 @@ type nodeTask struct {
 	boot      *bootInfo // nil: the node has no disk
 }
 
-// environ is the environment of the agent and of commands run in the node.
-func (t *nodeTask) environ() []string { return nodeEnviron(t.HardwareID, t.Env) }
-
+// nodeEnviron is the environment of the agent and of commands run in the node.
 func nodeEnviron(hardwareID string, extra []string) []string {
 	return append([]string{
 		"PATH=" + nodePath, "HOME=/root", "USER=root", "LANG=C.UTF-8", "SHELL=/bin/sh",
@@ -224,7 +222,7 @@ func (s *supervisor) start() error {
 	defer null.Close()
 	pid, err := syscall.ForkExec(agentPath, []string{"muster", "agent"}, &syscall.ProcAttr{
 		Dir:   "/",
-		Env:   s.task.environ(),
+		Env:   nodeEnviron(s.task.HardwareID, s.task.Env),
 		Files: []uintptr{null.Fd(), s.log.Fd(), s.log.Fd()},
 		Sys:   &syscall.SysProcAttr{Setsid: true},
 	})

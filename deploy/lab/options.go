@@ -1,12 +1,14 @@
 package lab
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/upgrade/image"
@@ -58,28 +60,19 @@ type Options struct {
 
 // DefaultDir is where a lab lives if nobody says otherwise: $MUSTER_LAB_DIR, else .cache/lab under
 // the working directory.
-func DefaultDir() string {
-	if dir := os.Getenv("MUSTER_LAB_DIR"); dir != "" {
-		return dir
-	}
-	return filepath.Join(".cache", "lab")
-}
+func DefaultDir() string { return cmp.Or(os.Getenv("MUSTER_LAB_DIR"), filepath.Join(".cache", "lab")) }
 
 var bridgeNameRE = regexp.MustCompile(`^[a-z][a-z0-9-]{0,14}$`)
 
 // applyDefaults fills in defaults and refuses combinations that cannot work, before anything is written.
 func (o *Options) applyDefaults() error {
-	if o.Dir == "" {
-		o.Dir = DefaultDir()
-	}
+	o.Dir = cmp.Or(o.Dir, DefaultDir())
 	dir, err := filepath.Abs(o.Dir)
 	if err != nil {
 		return fmt.Errorf("lab directory %q: %w", o.Dir, err)
 	}
 	o.Dir = dir
-	if o.Nodes == 0 {
-		o.Nodes = 1
-	}
+	o.Nodes = cmp.Or(o.Nodes, 1)
 	if o.Nodes < 0 || o.Nodes > MaxNodes {
 		return fmt.Errorf("%w: %d nodes: a lab has 1 to %d", ErrUsage, o.Nodes, MaxNodes)
 	}
@@ -87,7 +80,7 @@ func (o *Options) applyDefaults() error {
 		return fmt.Errorf("%w: bridge %q: want a small letter, then up to 14 letters, digits or '-'",
 			ErrUsage, o.Bridge)
 	}
-	// named refuses a setting of a node that there is not.
+	// checkNode refuses a setting of a node that there is not.
 	checkNode := func(what, name string) error {
 		if n, ok := nodeNumber(name); !ok || n > o.Nodes {
 			return fmt.Errorf("%w: %s %q: nodes are n1 to n%d", ErrUsage, what, name, o.Nodes)
@@ -133,9 +126,7 @@ func (o *Options) applyDefaults() error {
 	if o.Until != "" && !o.Until.isValid() {
 		return fmt.Errorf("%w: until %q: want %s, %s or %s", ErrUsage, o.Until, MilestoneSeen, MilestoneRoles, MilestoneReady)
 	}
-	if o.Timeout == 0 {
-		o.Timeout = 5 * time.Minute
-	}
+	o.Timeout = cmp.Or(o.Timeout, 5*time.Minute)
 	if o.Timeout < 0 {
 		return fmt.Errorf("%w: timeout %s: want a positive duration", ErrUsage, o.Timeout)
 	}
@@ -168,11 +159,9 @@ func nodeName(number int) string { return "n" + strconv.Itoa(number) }
 
 // nodeNumber is the inverse of nodeName; ok is false for anything that nodeName does not produce.
 func nodeNumber(name string) (number int, ok bool) {
-	if len(name) < 2 || name[0] != 'n' {
-		return 0, false
-	}
-	number, err := strconv.Atoi(name[1:])
-	return number, err == nil && number >= 1 && number <= MaxNodes && nodeName(number) == name
+	number, err := strconv.Atoi(strings.TrimPrefix(name, "n"))
+	inRange := number >= 1 && number <= MaxNodes
+	return number, err == nil && inRange && nodeName(number) == name
 }
 
 // hostnameRE is a host name as RFC 1123 has it; a template is none.

@@ -127,7 +127,8 @@ func TestARecycledPIDIsNeverSignalled(t *testing.T) {
 
 	earlier := processID{PID: p.PID, Start: p.Start - 1}
 	require.False(t, earlier.isAlive())
-	require.ErrorIs(t, earlier.signal(15), os.ErrProcessDone)
+	_, err = earlier.open()
+	require.ErrorIs(t, err, os.ErrProcessDone)
 	require.NoError(t, earlier.kill(t.Context()))
 	require.True(t, p.isAlive())
 

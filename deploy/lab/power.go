@@ -17,13 +17,7 @@ import (
 // Kill cuts the power of the nodes named, all if none is: every process of a node ends by SIGKILL, and what it wrote to
 // its persistent directories stays. A node that is off stays off.
 func (l *Lab) Kill(ctx context.Context, names ...string) error {
-	return l.update(ctx, func(s *state) error {
-		nodes, err := s.selectNodes(names)
-		if err != nil {
-			return err
-		}
-		return s.powerOff(ctx, nodes)
-	})
+	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error { return s.powerOff(ctx, nodes) })
 }
 
 func (s *state) powerOff(ctx context.Context, nodes []*node) error {
@@ -81,22 +75,12 @@ func (l *Lab) KillAgent(ctx context.Context, name string, sig unix.Signal) error
 
 // Start gives the nodes named, all if none is, power if they have none, and starts their agents if they do not run.
 func (l *Lab) Start(ctx context.Context, names ...string) error {
-	return l.update(ctx, func(s *state) error {
-		nodes, err := s.selectNodes(names)
-		if err != nil {
-			return err
-		}
-		return l.powerOn(ctx, s, nodes)
-	})
+	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error { return l.powerOn(ctx, s, nodes) })
 }
 
 // Restart cuts the power of the nodes named, all if none is, and gives it back when all are off.
 func (l *Lab) Restart(ctx context.Context, names ...string) error {
-	return l.update(ctx, func(s *state) error {
-		nodes, err := s.selectNodes(names)
-		if err != nil {
-			return err
-		}
+	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error {
 		if err := s.powerOff(ctx, nodes); err != nil {
 			return err
 		}
@@ -107,11 +91,7 @@ func (l *Lab) Restart(ctx context.Context, names ...string) error {
 // SwapAddrs cuts the power of two nodes, and each starts next with the address that the other had, as from a DHCP
 // server that has forgotten its leases.
 func (l *Lab) SwapAddrs(ctx context.Context, a, b string) error {
-	return l.update(ctx, func(s *state) error {
-		nodes, err := s.selectNodes([]string{a, b})
-		if err != nil {
-			return err
-		}
+	return l.updateNodes(ctx, []string{a, b}, func(s *state, nodes []*node) error {
 		if len(nodes) != 2 || nodes[0].NAT != NATNone || nodes[1].NAT != NATNone {
 			return fmt.Errorf("%w: swap addresses: of two nodes without routers", ErrUsage)
 		}
@@ -139,11 +119,7 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 	if len(names) == 0 {
 		return fmt.Errorf("%w: wipe: name at least one node", ErrUsage)
 	}
-	return l.update(ctx, func(s *state) error {
-		nodes, err := s.selectNodes(names)
-		if err != nil {
-			return err
-		}
+	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error {
 		if err := s.powerOff(ctx, nodes); err != nil {
 			return err
 		}
@@ -159,11 +135,7 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 // CloneState makes to's persistent directories a copy of from's, as a copied disk would be: configuration, state and
 // identity, but other hardware. The node to is off afterwards; from is copied as it stands, running or not.
 func (l *Lab) CloneState(ctx context.Context, from, to string) error {
-	return l.update(ctx, func(s *state) error {
-		source, err := s.node(from)
-		if err != nil {
-			return err
-		}
+	return l.updateNode(ctx, from, func(s *state, source *node) error {
 		target, err := s.node(to)
 		if err != nil {
 			return err
@@ -175,13 +147,13 @@ func (l *Lab) CloneState(ctx context.Context, from, to string) error {
 			return err
 		}
 		for _, d := range persistentDirs {
-			path := filepath.Join(l.nodeDir(to), d.name)
-			err := errors.Join(os.RemoveAll(path), copyTree(filepath.Join(l.nodeDir(from), d.name), path))
+			path := filepath.Join(l.NodeDir(to), d.name)
+			err := errors.Join(os.RemoveAll(path), copyTree(filepath.Join(l.NodeDir(from), d.name), path))
 			if err != nil {
 				return fmt.Errorf("clone %s to %s: %w", from, to, err)
 			}
 		}
-		return copyDisk(ctx, l.nodeDir(from), l.nodeDir(to))
+		return copyDisk(ctx, l.NodeDir(from), l.NodeDir(to))
 	})
 }
 
@@ -190,9 +162,9 @@ func (l *Lab) wipe(name string) error {
 		if d.name == "oem" {
 			continue
 		}
-		if err := os.RemoveAll(filepath.Join(l.nodeDir(name), d.name)); err != nil {
+		if err := os.RemoveAll(filepath.Join(l.NodeDir(name), d.name)); err != nil {
 			return fmt.Errorf("wipe %s: %w", name, err)
 		}
 	}
-	return makeNodeDir(l.nodeDir(name))
+	return makeNodeDir(l.NodeDir(name))
 }

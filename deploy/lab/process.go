@@ -35,7 +35,8 @@ func (p processID) isAlive() bool {
 		return false
 	}
 	start, state, err := readStat(p.PID)
-	return err == nil && start == p.Start && state != 'Z' && state != 'X'
+	exited := state == 'Z' || state == 'X'
+	return err == nil && start == p.Start && !exited
 }
 
 // open returns a pidfd of p; os.ErrProcessDone if it has ended.
@@ -56,19 +57,6 @@ func (p processID) open() (int, error) {
 		return -1, os.ErrProcessDone
 	}
 	return fd, nil
-}
-
-// signal sends sig to p; os.ErrProcessDone if p has ended.
-func (p processID) signal(sig unix.Signal) error {
-	fd, err := p.open()
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	if err := unix.PidfdSendSignal(fd, sig, nil, 0); err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("signal %s to process %d: %w", unix.SignalName(sig), p.PID, err)
-	}
-	return nil
 }
 
 // kill ends p with SIGKILL and returns when it has ended, which for the PID 1 of a node means that every process of the

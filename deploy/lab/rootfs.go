@@ -271,10 +271,10 @@ func pivotRoot(root string) error {
 // the top-level names in without, are left out.
 func copyTree(from, to string, without ...string) error {
 	return filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
+		if errors.Is(err, os.ErrNotExist) {
+			return nil // the tree may be in use
+		}
 		if err != nil {
-			if errors.Is(err, os.ErrNotExist) {
-				return nil // the tree may be in use
-			}
 			return err
 		}
 		relative, err := filepath.Rel(from, path)

@@ -191,7 +191,7 @@ func Init(args []string) error {
 	case roleSwitch:
 		run, err = initSwitch()
 	case roleRouter:
-		run, err = initRouter(raw)
+		run, err = initRouter()
 	case roleDelay:
 		run, err = initDelay(raw)
 	case roleCgroupNode:

@@ -134,11 +134,9 @@ func bootID() string {
 	return strings.TrimSpace(string(raw))
 }
 
-// lock is held by whoever changes a lab; two commands on one directory take turns.
-type lock struct{ file *flock.Flock }
-
-// lockDir waits for the lock of dir until ctx ends. The directory is created if create is set.
-func lockDir(ctx context.Context, dir string, create bool) (*lock, error) {
+// lockDir waits for the lock of dir until ctx ends. The directory is created if create is set. Every
+// command that changes a lab holds the lock.
+func lockDir(ctx context.Context, dir string, create bool) (unlock func(), err error) {
 	if create {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return nil, fmt.Errorf("create lab directory: %w", err)
@@ -157,14 +155,12 @@ func lockDir(ctx context.Context, dir string, create bool) (*lock, error) {
 				return nil, fmt.Errorf("another lab command is at work in %s: %w", dir, err)
 			}
 		case isLinked(f):
-			return &lock{f}, nil
+			return func() { _ = f.Unlock() }, nil // cannot fail on an open file
 		default: // Down removed the file while it held the lock, so this lock protects nothing.
 			_ = f.Unlock()
 		}
 	}
 }
-
-func (l *lock) release() { _ = l.file.Unlock() } // cannot fail on an open file
 
 // isLinked reports whether the locked file is still the one at its path.
 func isLinked(f *flock.Flock) bool {

@@ -6,9 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/muster-edge/muster/api"
 )
@@ -41,14 +40,11 @@ func (l *Lab) Status(ctx context.Context) ([]NodeStatus, error) {
 		return nil, err
 	}
 	rows := make([]NodeStatus, len(s.Nodes))
-	var g errgroup.Group
+	var wg sync.WaitGroup
 	for i, n := range s.Nodes {
-		g.Go(func() error {
-			rows[i] = l.status(ctx, s, n)
-			return nil
-		})
+		wg.Go(func() { rows[i] = l.status(ctx, s, n) })
 	}
-	_ = g.Wait() // none fails: what goes wrong is in the row
+	wg.Wait()
 	return rows, ctx.Err()
 }
 
@@ -134,7 +130,9 @@ func (l *Lab) Client(ctx context.Context, id string) (*api.Client, error) {
 		glance, cancel := context.WithTimeout(ctx, probeTimeout)
 		rows, err := api.Call(glance, agent, api.GetNodes, nil)
 		cancel()
-		if self := selfRow(rows); err == nil && self != nil && (id == "" || id == self.ID) {
+		self := selfRow(rows)
+		answered := err == nil && self != nil
+		if answered && (id == "" || id == self.ID) {
 			return agent, nil
 		}
 		agent.Close()
@@ -150,8 +148,8 @@ func (l *Lab) Why(ctx context.Context, name string) (string, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, agentTimeout, errors.New("the agent does not answer"))
 	defer cancel()
 	out, err := l.Exec(ctx, name, agentPath, "why")
-	var exit *ExitError
-	if errors.As(err, &exit) && exit.Code == api.ExitFailed && out != "" { // without an agent it prints only an error
+	exit, ok := errors.AsType[*ExitError](err)
+	if ok && exit.Code == api.ExitFailed && out != "" { // without an agent it prints only an error
 		return out, nil
 	}
 	return out, err

@@ -265,8 +265,7 @@ func linkUp(h *netlink.Handle, name string) error {
 
 func removeLink(h *netlink.Handle, name string) error {
 	link, err := h.LinkByName(name)
-	var notFound netlink.LinkNotFoundError
-	if errors.As(err, &notFound) {
+	if errors.As(err, new(netlink.LinkNotFoundError)) {
 		return nil
 	}
 	if err == nil {
@@ -350,7 +349,8 @@ func parseClaim(socket string) (claim, bool) {
 	}
 	number, bridge, ok := strings.Cut(rest, "/")
 	subnet, err := strconv.Atoi(number)
-	if !ok || err != nil || subnet < 0 || subnet > 255 {
+	inRange := subnet >= 0 && subnet <= 255
+	if !ok || err != nil || !inRange {
 		return claim{}, false
 	}
 	return claim{subnet: subnet, bridge: bridge, socket: socket}, true

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
@@ -96,10 +94,7 @@ func (l *Lab) WaitUntil(ctx context.Context, goal Milestone, timeout time.Durati
 		return err
 	}
 	w := &waiter{lab: l, goal: goal, progress: progress, lastLine: map[string]string{}, timeline: newTimeline(s)}
-	err = w.run(waitCtx)
-	if werr := w.save(); werr != nil {
-		err = errors.Join(err, werr)
-	}
+	err = errors.Join(w.run(waitCtx), w.save())
 	if errors.Is(err, ErrTimeout) {
 		l.printWhy(ctx, w.pending, progress)
 	}
@@ -121,7 +116,8 @@ type waiter struct {
 func newTimeline(s *state) *Timeline {
 	t := &Timeline{Nodes: map[string]*NodeTimeline{}, Site: map[Milestone]float64{}}
 	for _, n := range s.Nodes {
-		if n.Init.isAlive() && !n.AgentStarted.IsZero() && (t.Started.IsZero() || n.AgentStarted.Before(t.Started)) {
+		earliest := t.Started.IsZero() || n.AgentStarted.Before(t.Started)
+		if n.Init.isAlive() && !n.AgentStarted.IsZero() && earliest {
 			t.Started = n.AgentStarted
 		}
 	}
@@ -138,33 +134,20 @@ func (w *waiter) run(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("wait until %s: %w", w.goal, err)
 		}
-		var live []*node
-		for _, n := range s.Nodes {
-			if n.Init.isAlive() {
-				live = append(live, n)
-			}
-		}
+		live := slices.DeleteFunc(s.Nodes, func(n *node) bool { return !n.Init.isAlive() })
 		if len(live) == 0 {
 			return fmt.Errorf("wait until %s: no node has power", w.goal)
 		}
-		w.pending = w.pending[:0]
-		for _, n := range live {
-			if !w.isDone(n) {
-				w.pending = append(w.pending, n)
-			}
-		}
+		w.pending = slices.DeleteFunc(slices.Clone(live), w.isDone)
 		if len(w.pending) == 0 {
 			w.finish()
 			return nil
 		}
-		var g errgroup.Group
+		var wg sync.WaitGroup
 		for _, n := range w.pending {
-			g.Go(func() error {
-				w.poll(ctx, n, len(live))
-				return nil
-			})
+			wg.Go(func() { w.poll(ctx, n, len(live)) }) // a node that does not answer stays pending
 		}
-		_ = g.Wait() // none fails: a node that does not answer stays pending
+		wg.Wait()
 		if err := process.Sleep(ctx, waitInterval); err != nil {
 			return err
 		}

@@ -20,7 +20,7 @@ type Virsh func(ctx context.Context, stdin string, args ...string) (string, erro
 func systemVirsh(ctx context.Context, stdin string, args ...string) (string, error) {
 	address := cmp.Or(os.Getenv("LIBVIRT_DEFAULT_URI"), "qemu:///system")
 	cmd := exec.CommandContext(ctx, "virsh", append([]string{"--quiet", "--connect", address}, args...)...)
-	cmd.Env = append(os.Environ(), "LC_ALL=C") // advice knows the English complaints
+	cmd.Env = append(os.Environ(), "LC_ALL=C") // hints knows the English complaints
 	var out, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
 	err := cmd.Run()
@@ -35,11 +35,13 @@ func systemVirsh(ctx context.Context, stdin string, args ...string) (string, err
 
 // hints is what to do about what virsh complains of.
 var hints = []struct{ match, text string }{
-	{"executable file not found", "install libvirt: `apt-get install libvirt-daemon-system libvirt-clients qemu-system-x86` on Debian and Ubuntu"},
+	{"executable file not found", "install libvirt: `apt-get install libvirt-daemon-system libvirt-clients " +
+		"qemu-system-x86` on Debian and Ubuntu"},
 	{"authentication", "run it as root, or join the group libvirt"},
 	{"Permission denied", "run it as root, or join the group libvirt"},
 	{"Failed to connect socket", "libvirt does not run: `systemctl start libvirtd` starts it"},
-	{"no storage pool with matching name", "make it: `virsh pool-define-as default dir --target /var/lib/libvirt/images`, then `virsh pool-build default`, `virsh pool-start default`"},
+	{"no storage pool with matching name", "make it: `virsh pool-define-as default dir --target " +
+		"/var/lib/libvirt/images`, then `virsh pool-build default`, `virsh pool-start default`"},
 	{"storage pool 'default' is not active", "`virsh pool-start default` starts it"},
 	{"arch 'aarch64'", "install QEMU for arm64: the packages are called qemu-system-arm and qemu-efi-aarch64 on Debian and Ubuntu"},
 	{"Unable to find any firmware", "install UEFI for such machines: the package is called qemu-efi-aarch64 on Debian and Ubuntu"},

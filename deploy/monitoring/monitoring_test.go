@@ -8,6 +8,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"os/exec"
@@ -45,7 +46,7 @@ func servedMetrics(t *testing.T) []string {
 	}
 	resp := httptest.NewRecorder()
 	handler := metrics.Handler(func() metrics.Sample { return sample })
-	handler.ServeHTTP(resp, httptest.NewRequest("GET", "/metrics", nil))
+	handler.ServeHTTP(resp, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 	return findAll(`(?m)^# TYPE (\S+)`, resp.Body.String())
 }
 

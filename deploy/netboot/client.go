@@ -118,7 +118,7 @@ func report(
 		state := getState(ctx)
 		if reported == nil || !reflect.DeepEqual(*reported, state) {
 			err := notify(ctx, rcpt.Server+"/installed", statusReport{rcpt.Machine, rcpt.Secret, state})
-			if errors.Is(err, ErrRefused) || err == nil && state.Joined {
+			if errors.Is(err, ErrRefused) || (err == nil && state.Joined) {
 				return os.Remove(path)
 			}
 			if err == nil {

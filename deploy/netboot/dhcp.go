@@ -31,7 +31,8 @@ type firmware struct {
 // 4578).
 var firmwares = map[iana.Arch]firmware{
 	iana.INTEL_X86PC: {clientBIOS, false}, iana.EFI_X86_64: {clientUEFI, false}, iana.EFI_BC: {clientUEFI, false},
-	iana.EFI_X86_64_HTTP: {clientUEFIHTTP, false}, iana.EFI_ARM64: {clientUEFI, true}, iana.EFI_ARM64_HTTP: {clientUEFIHTTP, true},
+	iana.EFI_X86_64_HTTP: {clientUEFIHTTP, false}, iana.EFI_ARM64: {clientUEFI, true},
+	iana.EFI_ARM64_HTTP: {clientUEFIHTTP, true},
 }
 
 // bootClient is who wants something to start.

@@ -51,8 +51,8 @@ func (s *server) urlOf(image, mac, file string) string {
 func (s *server) serveFile(w http.ResponseWriter, r *http.Request) {
 	mac, err := net.ParseMAC(r.PathValue("card"))
 	image, name := r.PathValue("image"), r.PathValue("file")
-	if err != nil || len(mac) != 6 ||
-		image != fmt.Sprintf("%.12s", s.Files.Identity.ID) && !(image == anyImage && name == scriptFile) {
+	current := image == fmt.Sprintf("%.12s", s.Files.Identity.ID) || (image == anyImage && name == scriptFile)
+	if err != nil || len(mac) != 6 || !current {
 		http.Error(w, "this server has another image now: restart the machine", http.StatusGone)
 		return
 	}
@@ -157,9 +157,8 @@ func jsonHandler[T any, P interface {
 			return
 		}
 		resp, err := do(&req)
-		var refused refusedError
 		switch {
-		case errors.As(err, &refused):
+		case errors.As(err, new(refusedError)):
 			http.Error(w, err.Error(), http.StatusForbidden)
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusInternalServerError)

@@ -47,7 +47,7 @@ func startHTTP(t *testing.T, s *server) string {
 	go func() { served <- web.Serve(l) }()
 	t.Cleanup(func() {
 		require.NoError(t, web.Close())
-		<-served
+		require.ErrorIs(t, <-served, http.ErrServerClosed)
 	})
 	return "http://" + l.Addr().String()
 }

@@ -104,7 +104,7 @@ type server struct {
 	closers []func()
 
 	// lanLimiter lets in who is in the card's network. Linux takes connections to an address from all cards, and the
-	// configuration is secret. Loading is for who loads by TFTP: anybody can send a packet in the name of others, and they
+	// configuration is secret. tftpLimiter is for who loads by TFTP: anybody can send a packet in the name of others, and they
 	// must not take the places of those who are known to be there.
 	lanLimiter, tftpLimiter *connlimit.Limiter
 
@@ -132,9 +132,10 @@ func newServer(o Options) *server {
 }
 
 // hint is for networks that keep our offers from the machines: the site's own DHCP server can say the same. One file
-// does for all machines, since loader looks who asks.
+// does for all machines, since serveTFTP looks who asks.
 func (s *server) hint() string {
-	return fmt.Sprintf("does not take what this server offers: its firmware or a switch (DHCP snooping) ignores it. Set in the site's DHCP server: option 66 (TFTP server, next-server) %s, option 67 (boot file) %s",
+	return fmt.Sprintf("does not take what this server offers: its firmware or a switch (DHCP snooping) ignores it. "+
+		"Set in the site's DHCP server: option 66 (TFTP server, next-server) %s, option 67 (boot file) %s",
 		s.responder.server, loadersFor(s.Files.Identity.Platform)[0])
 }
 
@@ -153,7 +154,7 @@ func (s *server) listen(ctx context.Context) error {
 	}
 	s.serve(func() { s.serveDHCP(bootConn, bootPort) }, func() { _ = bootConn.Close() })
 
-	// Not behind the door: the library learns from the kernel by which card a packet came. See loader.
+	// Not behind the door: the library learns from the kernel by which card a packet came. See serveTFTP.
 	tftpConn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, tftpPort)))
 	if err != nil {
 		return wrapAddrInUse(err, "udp", tftpPort)

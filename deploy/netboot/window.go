@@ -65,7 +65,7 @@ const (
 )
 
 // OpenWindow lets in machines up to a number, for some time. A window that was interrupted goes on: its time began when
-// it was opened, and who was let in is counted. Its file is made if it is not there. Tell gets what happens to a
+// it was opened, and who was let in is counted. Its file is made if it is not there. notify gets what happens to a
 // machine, in words, one call at a time.
 func OpenWindow(path string, machines int, duration time.Duration, notify func(machine, msg string)) (*Window, error) {
 	// By the wall clock, which also goes on while a laptop sleeps.
@@ -111,7 +111,7 @@ func (w *Window) Installations() []Installation {
 	defer w.mu.Unlock()
 	all := []Installation{}
 	for _, e := range w.state.Machines {
-		if e.Counted || e.Proofs == nil && e.Step != "" {
+		if e.Counted || (e.Proofs == nil && e.Step != "") {
 			i := e.Installation
 			i.WaitingFor = append([]string{}, i.WaitingFor...) // for JSON
 			all = append(all, i)
@@ -137,7 +137,8 @@ func (w *Window) poll(hint string) (joined bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, e := range w.state.Machines {
-		if e.Step == StepRequesting && e.offered && !e.hinted && w.now().Sub(e.Since) >= offerTimeout {
+		ignoresOffer := e.Step == StepRequesting && e.offered && w.now().Sub(e.Since) >= offerTimeout
+		if ignoresOffer && !e.hinted {
 			e.hinted, e.WaitingFor = true, []string{hint}
 			w.notifyOnce(e, hint)
 		}
@@ -229,7 +230,8 @@ func (w *Window) admit(m Machine, proof []byte) error {
 	e := w.entryFor(m.MACs)
 	refusal := w.configRefusal(e)
 	if e.IsDone() {
-		refusal = "this machine is installed; start it from its disk (docs/install.md#install-machines-from-the-network says how to install it again)"
+		refusal = "this machine is installed; start it from its disk " +
+			"(docs/install.md#install-machines-from-the-network says how to install it again)"
 	}
 	if refusal != "" {
 		w.notifyOnce(e, "gets no configuration: "+refusal)
@@ -250,7 +252,7 @@ func (w *Window) admit(m Machine, proof []byte) error {
 	if e.ConfigFetches > 1 {
 		msg += fmt.Sprintf(", this one got it %d times: it was restarted, or somebody poses as it", e.ConfigFetches)
 	}
-	// A thief in the machine's name is seen by this line alone. So it never goes through say, which leaves lines out.
+	// A thief in the machine's name is seen by this line alone. So it never goes through notifyOnce, which leaves lines out.
 	w.notify(e.Name(), msg)
 	e.lastMessage = msg
 	return nil
@@ -293,7 +295,7 @@ func (w *Window) recordInstalled(m Machine, secret []byte, s State) error {
 		return refusedError("this server did not install this machine")
 	}
 	e.Hostname = s.Hostname
-	e.Counted = e.Counted || !e.IsDone() && w.admitted() < w.max // this window is to finish what an earlier one began
+	e.Counted = e.Counted || (!e.IsDone() && w.admitted() < w.max) // this window is to finish what an earlier one began
 	if s.Joined {
 		w.advance(e, StepJoined, "has joined its site")
 	} else {

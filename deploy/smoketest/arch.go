@@ -1,6 +1,7 @@
 package smoketest
 
 import (
+	"cmp"
 	"runtime"
 	"strings"
 )
@@ -42,9 +43,7 @@ func (a Arch) MachineType() string {
 }
 
 // isNative tells whether this machine has such a processor, which KVM needs.
-func (a Arch) isNative() bool {
-	return a == Arch(runtime.GOARCH) || a == "" && runtime.GOARCH == "amd64"
-}
+func (a Arch) isNative() bool { return cmp.Or(a, AMD64) == Arch(runtime.GOARCH) }
 
 // CPUArgs returns what QEMU is told of the processor: this machine's own, or one that is emulated.
 func (a Arch) CPUArgs(kvm bool) []string {

@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -31,19 +32,14 @@ const spaceCheckInterval = 2 * time.Second
 // waitForDiskFull returns why the machine stands still once the file system of its disk is full: QEMU stops it then, and says
 // nothing. It returns nil when ctx ends.
 func waitForDiskFull(ctx context.Context, disk *os.File) error {
-	for tick := time.NewTicker(spaceCheckInterval); ; {
-		select {
-		case <-ctx.Done():
-			tick.Stop()
-			return nil
-		case <-tick.C:
-		}
+	for process.Sleep(ctx, spaceCheckInterval) == nil {
 		var st unix.Statfs_t
 		if err := unix.Fstatfs(int(disk.Fd()), &st); err == nil && int64(st.Bavail)*st.Bsize < 1<<20 {
 			return fmt.Errorf("%w in the folder for temporary files, so the machine stands still (the variable TMPDIR names "+
 				"another one)", unix.ENOSPC)
 		}
 	}
+	return nil
 }
 
 // kvmErrorRE is what QEMU says when KVM cannot go on. It then lets the machine stand still.

@@ -57,8 +57,7 @@ func newMachine(arch Arch, wanted deploy.Firmware) (m machine, err error) {
 	if _, err := exec.LookPath(arch.QEMUBinary()); err != nil {
 		return m, fmt.Errorf("%w: there is no %s", ErrNoQEMU, arch.QEMUBinary())
 	}
-	m.arch = arch
-	m.kernelTimeout = kernelTimeout
+	m = machine{arch: arch, kernelTimeout: kernelTimeout}
 	if wanted != deploy.FirmwareBIOS {
 		m.uefi, err = findUEFI(firmwareDescriptorDir, arch)
 		if err != nil && wanted == deploy.FirmwareUEFI {
@@ -164,7 +163,8 @@ func findUEFI(dir string, arch Arch) (*flash, error) {
 		_, err = os.Stat(found.Mapping.Executable.Filename)
 		split := found.Mapping.Device == "flash" && found.Mapping.Template.Filename != ""
 		secureBoot := slices.Contains(found.Features, "enrolled-keys") || slices.Contains(found.Features, "requires-smm")
-		if err == nil && matchesArch && split && !secureBoot && slices.Contains(found.Interfaces, "uefi") {
+		plainUEFI := slices.Contains(found.Interfaces, "uefi") && split && !secureBoot
+		if err == nil && matchesArch && plainUEFI {
 			return &found.Mapping, nil
 		}
 	}

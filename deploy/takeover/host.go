@@ -30,7 +30,8 @@ type Host struct {
 	collect    func(home string) (preserved, error)
 	chooseDisk func(slot int64, w deploy.DiskSelector) (deploy.RunningDisk, error)
 	kernel     kexecer
-	// scheduleReboot has [Host.Finish] called when this machine restarts and its site can spare it. Why is what it waits for.
+	// scheduleReboot has [Host.Finish] called when this machine restarts and its site can spare it. It returns
+	// what it waits for.
 	scheduleReboot func(ctx context.Context, dir string, identity *NodeIdentity) (reason string, err error)
 }
 
@@ -44,11 +45,12 @@ type kexecer interface {
 	Start(ctx context.Context) error
 }
 
-// NewHost is the machine that the program runs on. Connection is SSH_CONNECTION of the person who came. Place is nil where
+// NewHost is the machine that the program runs on. Connection is SSH_CONNECTION of the person who came. identity is nil where
 // the machine is no node.
 func NewHost(dir, home, connection string, identity *NodeIdentity) Host {
 	h := Host{
-		dir: dir, home: home, identity: identity, collect: collectPreserved, chooseDisk: deploy.ChooseRunning, kernel: hostKernel{}, scheduleReboot: scheduleReboot,
+		dir: dir, home: home, identity: identity,
+		collect: collectPreserved, chooseDisk: deploy.ChooseRunning, kernel: hostKernel{}, scheduleReboot: scheduleReboot,
 	}
 	if f := strings.Fields(connection); len(f) == 4 { // from address and port, to address and port
 		h.sshAddr, _ = netip.ParseAddr(f[2])
@@ -113,7 +115,10 @@ func (h Host) start(ctx context.Context, err error) error {
 
 // preflight looks at everything, and says all reasons at once.
 func (h Host) preflight(r Request, p preserved, kernel string) Response {
-	resp := Response{Name: describeHost(h.root), Preserved: p.describe(), CanLogIn: len(p.authorizedKeys) > 0, Deferred: h.identity != nil}
+	resp := Response{
+		Name: describeHost(h.root), Preserved: p.describe(), CanLogIn: len(p.authorizedKeys) > 0,
+		Deferred: h.identity != nil,
+	}
 	state := readHostState(h.root)
 	if h.identity != nil {
 		size, err := h.identity.size(h.root)
@@ -256,7 +261,8 @@ func (s hostState) blockers(r Request) (all []string) {
 		return all
 	}
 	if s.secureBoot {
-		addf("Secure Boot is on, and a kernel under it starts no other one: switch it off in the settings of the machine's firmware until " +
+		addf("Secure Boot is on, and a kernel under it starts no other one: switch it off in the settings of the " +
+			"machine's firmware until " +
 			"our system runs")
 	}
 	if s.kexecDisabled {

@@ -36,7 +36,7 @@ const (
 	restoreIdentityCmd = "tar -xpf " + identityArchivePath + " -C / && sync && rm " + identityArchivePath + " && sync"
 )
 
-// walk calls each with all that is to be packed.
+// walk calls fn with all that is to be packed.
 func (id NodeIdentity) walk(root string, fn func(path string, info fs.FileInfo) error) error {
 	for _, top := range id.Paths {
 		err := filepath.WalkDir(root+top, func(path string, e fs.DirEntry, err error) error {

@@ -120,8 +120,8 @@ func (n *nic) addRoute(r netlink.Route) {
 	n.acceptRA = n.acceptRA || r.Protocol == unix.RTPROT_RA
 	// dhclient and NetworkManager set the routes of a lease like those that a person sets.
 	isLeased := func(p netip.Prefix) bool { return p.Addr().Is4() == to.Addr().Is4() }
-	if automatic || r.Type != unix.RTN_UNICAST || to.Addr().IsMulticast() || to.Addr().IsLinkLocalUnicast() ||
-		slices.ContainsFunc(n.leased, isLeased) {
+	routable := r.Type == unix.RTN_UNICAST && !to.Addr().IsMulticast() && !to.Addr().IsLinkLocalUnicast()
+	if automatic || !routable || slices.ContainsFunc(n.leased, isLeased) {
 		return
 	}
 	via, _ := netip.AddrFromSlice(r.Gw)
@@ -205,13 +205,7 @@ func (n nic) networkUnit(servers []netip.Addr, domains []string) string {
 	return text.String()
 }
 
-func colonHex(data []byte) string {
-	var all []string
-	for _, b := range data {
-		all = append(all, fmt.Sprintf("%02x", b))
-	}
-	return strings.Join(all, ":")
-}
+func colonHex(data []byte) string { return strings.ReplaceAll(fmt.Sprintf("% x", data), " ", ":") }
 
 // readResolvConf reads the name servers that this machine asks: its own resolver may stand before them.
 func readResolvConf(root string) (servers []netip.Addr, domains []string) {
@@ -225,7 +219,8 @@ func readResolvConf(root string) (servers []netip.Addr, domains []string) {
 		case len(fields) < 2:
 		case fields[0] == "nameserver":
 			s, err := netip.ParseAddr(fields[1])
-			if err == nil && !s.IsLoopback() && !s.IsLinkLocalUnicast() && !slices.Contains(servers, s) { // a router says that again
+			local := s.IsLoopback() || s.IsLinkLocalUnicast() // a router announces a link-local server again
+			if err == nil && !local && !slices.Contains(servers, s) {
 				servers = append(servers, s)
 			}
 		case fields[0] == "search", fields[0] == "domain":
@@ -235,7 +230,7 @@ func readResolvConf(root string) (servers []netip.Addr, domains []string) {
 	return servers, domains
 }
 
-// describe say what the card keeps.
+// describe says what the card keeps.
 func (n nic) describe() string {
 	var all []string
 	for _, a := range n.static {

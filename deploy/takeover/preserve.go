@@ -103,7 +103,8 @@ func (p preserved) config() ([]byte, error) {
 	var files []file
 	for i, n := range p.nics {
 		// Before the image's own, which asks for addresses by DHCP, and after what the site's configuration may say.
-		files = append(files, file{fmt.Sprintf("/etc/systemd/network/70-kept-%d.network", i+1), n.networkUnit(p.dnsServers, p.searchDomains), 0o644})
+		path := fmt.Sprintf("/etc/systemd/network/70-kept-%d.network", i+1)
+		files = append(files, file{path, n.networkUnit(p.dnsServers, p.searchDomains), 0o644})
 	}
 	for _, path := range slices.Sorted(maps.Keys(p.hostKeys)) {
 		mode := 0o600
@@ -135,7 +136,7 @@ func cloudConfig(file map[string]any, steps ...any) ([]byte, error) {
 	return append([]byte(config.Headers[0]+"\n"), text...), err
 }
 
-// describe say what stays.
+// describe says what stays.
 func (p preserved) describe() (all []string) {
 	for _, n := range p.nics {
 		all = append(all, n.describe())

@@ -98,7 +98,8 @@ func (c *Session) Preflight(r Request, i Image, progress func(image.Progress)) (
 	if err := packed.Close(); err != nil {
 		return resp, err
 	}
-	r.Image, r.KernelSize, r.InitrdSize, r.SlotSize, r.MemorySize = i.Identity.ID, int64(len(i.kernel)), i.initrdSize, i.slotSize, i.memorySize
+	r.Image, r.KernelSize = i.Identity.ID, int64(len(i.kernel))
+	r.InitrdSize, r.SlotSize, r.MemorySize = i.initrdSize, i.slotSize, i.memorySize
 	sent := progressWriter{c.stdin, "copy the programs", 0, int64(binary.Len()) + r.KernelSize, progress}
 	if _, err = fmt.Fprintf(c.stdin, "%d\n", binary.Len()); err == nil {
 		_, err = io.Copy(&sent, &binary)
@@ -118,7 +119,7 @@ func (c *Session) Preflight(r Request, i Image, progress func(image.Progress)) (
 	return resp, nil
 }
 
-// Start sends the system and has the machine leave its own for it. A node does so in its turn, and waits says what for.
+// Start sends the system and has the machine leave its own for it. A node does so in its turn, and waitingFor says what for.
 func (c *Session) Start(i Image, deferred bool, progress func(image.Progress)) (waitingFor string, err error) {
 	system, err := os.Open(i.initrdPath)
 	if err != nil {
@@ -154,13 +155,7 @@ func (c *Session) readResult() (waitingFor string, err error) {
 
 // receive reads what the machine says.
 func (c *Session) receive(message any) error {
-	line, err := c.stdout.ReadSlice('\n')
-	if errors.Is(err, bufio.ErrBufferFull) {
-		var rest []byte
-		line = bytes.Clone(line)
-		rest, err = c.stdout.ReadBytes('\n')
-		line = append(line, rest...)
-	}
+	line, err := c.stdout.ReadBytes('\n')
 	if err != nil {
 		return err
 	}

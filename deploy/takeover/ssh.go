@@ -25,7 +25,7 @@ type SSH struct {
 	Target string // as ssh takes it
 }
 
-// command runs ssh. As is another user than the target's; empty: that one.
+// command runs ssh. login is another user than the target's; empty: that one.
 func (s SSH) command(ctx context.Context, login, remote string) *exec.Cmd {
 	args := []string{"-T", "-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=6"}
 	if login != "" { // who is there to answer a question has gone on with other work

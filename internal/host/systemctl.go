@@ -13,8 +13,7 @@ import (
 // they must not contain secrets. Lab nodes have no systemd: deploy/lab/systemctl emulates the commands that they need.
 func Systemctl(ctx context.Context, args ...string) (string, error) {
 	out, err := process.Output(ctx, "systemctl", args...)
-	var failed *process.Error
-	if errors.As(err, &failed) {
+	if failed, ok := errors.AsType[*process.Error](err); ok {
 		failed.Command += " " + strings.Join(args, " ")
 	}
 	return out, err
