@@ -87,10 +87,7 @@ func usersOf(name string) (all []diskUser, err error) {
 			all = append(all, diskUser{name + " is swap", "swapoff " + device})
 		}
 	}
-	loops, err := filepath.Glob("/sys/block/loop*/loop/backing_file")
-	if err != nil {
-		return nil, err
-	}
+	loops, _ := filepath.Glob("/sys/block/loop*/loop/backing_file") // the pattern is constant
 	for _, loop := range loops {
 		backing, err := os.ReadFile(loop)
 		if err != nil || strings.TrimSpace(string(backing)) != device { // a device that goes away meanwhile uses nothing

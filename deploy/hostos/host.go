@@ -61,8 +61,8 @@ func (h Host) Preflight() []string {
 	all = append(all, h.missingModules()...)
 	const binDir = "/var/lib/rancher"
 	if at := h.noexecMount(binDir); at != "" {
-		addf("%s is mounted with noexec, and K3s has its programs in %s: take noexec out of /etc/fstab and `mount "+
-			"-o remount,exec %[1]s`, or mount a disk of its own on %[2]s", at, binDir)
+		addf("%s is mounted with noexec, and K3s has its programs in %s: take noexec out of /etc/fstab and "+
+			"`mount -o remount,exec %[1]s`, or mount a disk of its own on %[2]s", at, binDir)
 	}
 	joined := h.IsJoined()
 	if path := h.foreignK3s(joined); path != "" {
@@ -161,8 +161,7 @@ func (h Host) missingModules() []string {
 	}
 	return []string{fmt.Sprintf("Linux %s lacks %s, without which no pod starts: "+
 		"install the package with its other modules (Ubuntu on a Raspberry Pi: linux-modules-extra-raspi), "+
-		"or another kernel",
-		h.Kernel, strings.Join(missing, ", "))}
+		"or another kernel", h.Kernel, strings.Join(missing, ", "))}
 }
 
 // Advisories says how Muster gets along with programs that run here already, where a person has to know.

@@ -224,10 +224,7 @@ func removeCgroups(ctx context.Context, dir, node string) error {
 		return err
 	}
 	for _, h := range trees {
-		groups, err := filepath.Glob(filepath.Join(h.mountPoint, cgroupName(dir, node)))
-		if err != nil {
-			return err // the pattern is constant
-		}
+		groups, _ := filepath.Glob(filepath.Join(h.mountPoint, cgroupName(dir, node))) // the pattern is constant
 		for _, group := range groups {
 			if err := removeCgroupTree(ctx, group); err != nil {
 				return fmt.Errorf("remove control group: %w", err)

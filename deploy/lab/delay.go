@@ -95,11 +95,8 @@ func (l *Lab) applyDelay(ctx context.Context, s *state, n *node) error {
 		return err
 	}
 	n.DelayProcess = proc.process
-	if err := s.save(l.dir); err != nil {
-		proc.closePipes()
-		return err
-	}
-	return proc.start(ctx, n.Name, delayTask{Near: portName(s.Subnet, n.Number), Far: pair.PeerName, Delay: n.Delay})
+	task := delayTask{Near: portName(s.Subnet, n.Number), Far: pair.PeerName, Delay: n.Delay}
+	return l.saveAndStart(ctx, s, proc, n.Name, task)
 }
 
 // initDelay is the process of a slow link.

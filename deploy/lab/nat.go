@@ -96,11 +96,7 @@ func (l *Lab) startRouter(ctx context.Context, s *state, n *node) error {
 		return err
 	}
 	n.Router = proc.process
-	if err := s.save(l.dir); err != nil {
-		proc.closePipes()
-		return err
-	}
-	if err := proc.start(ctx, name, struct{}{}); err != nil {
+	if err := l.saveAndStart(ctx, s, proc, name, struct{}{}); err != nil {
 		return err
 	}
 	if err := s.connectRouter(n); err != nil {
@@ -134,7 +130,7 @@ func (s *state) connectRouter(n *node) error {
 	if err != nil {
 		return fmt.Errorf("find %s: %w", routerWAN, err)
 	}
-	if err := addAddr(inside, wan, n.addr(s.Subnet)); err != nil {
+	if err := addAddr(inside, wan, n.addr(s.Subnet), subnetPrefixLen); err != nil {
 		return err
 	}
 	if err := linkUp(inside, routerWAN); err != nil {
@@ -174,7 +170,7 @@ func (s *state) connectToRouter(n *node) error {
 	if err != nil {
 		return fmt.Errorf("find %s: %w", routerLAN, err)
 	}
-	if err := addMaskedAddr(h, link, natRouterAddr, natPrefixLen); err != nil {
+	if err := addAddr(h, link, natRouterAddr, natPrefixLen); err != nil {
 		return err
 	}
 	return linkUp(h, routerLAN)

@@ -113,7 +113,7 @@ func setUpLink(task *nodeTask) error {
 	if task.NoDHCP {
 		return linkUp(h, nodeLink)
 	}
-	if err := addMaskedAddr(h, link, address, mask); err != nil {
+	if err := addAddr(h, link, address, mask); err != nil {
 		return err
 	}
 	if err := linkUp(h, nodeLink); err != nil {
@@ -282,12 +282,11 @@ var persistentDirs = []struct{ name, target string }{
 
 // makeNodeDir creates what a node keeps; what is there stays.
 func makeNodeDir(dir string) error {
+	names := []string{"root", "usr-local/bin"}
 	for _, d := range persistentDirs {
-		if err := os.MkdirAll(filepath.Join(dir, d.name), 0o755); err != nil {
-			return fmt.Errorf("create node directory: %w", err)
-		}
+		names = append(names, d.name)
 	}
-	for _, d := range []string{"root", "usr-local/bin"} {
+	for _, d := range names {
 		if err := os.MkdirAll(filepath.Join(dir, d), 0o755); err != nil {
 			return fmt.Errorf("create node directory: %w", err)
 		}

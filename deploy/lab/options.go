@@ -130,9 +130,6 @@ func (o *Options) applyDefaults() error {
 	if o.Timeout < 0 {
 		return fmt.Errorf("%w: timeout %s: want a positive duration", ErrUsage, o.Timeout)
 	}
-	if o.Progress == nil {
-		o.Progress = io.Discard
-	}
 	return nil
 }
 

@@ -155,7 +155,7 @@ func mountKernelFiles(root string) error {
 // systemctl stands in for systemd, which a node does not have.
 //
 //go:embed systemctl
-var systemctl []byte
+var systemctl string
 
 // systemdRun only runs the command: a node of a lab has no sessions whose end would end it.
 const systemdRun = `#!/bin/sh
@@ -173,14 +173,13 @@ exec /usr/bin/journalctl "$@"
 // share the page cache, and cannot change them.
 func installBinaries(task *nodeTask, root string) error {
 	sbin := filepath.Join(root, "usr/local/sbin") // in front of the host's
-	err := os.MkdirAll(sbin, 0o755)
-	if err == nil {
-		err = errors.Join(os.WriteFile(filepath.Join(sbin, "systemctl"), systemctl, 0o755),
-			os.WriteFile(filepath.Join(sbin, "systemd-run"), []byte(systemdRun), 0o755),
-			os.WriteFile(filepath.Join(sbin, "journalctl"), []byte(journalctl), 0o755))
-	}
-	if err != nil {
+	if err := os.MkdirAll(sbin, 0o755); err != nil {
 		return err
+	}
+	for name, script := range map[string]string{"systemctl": systemctl, "systemd-run": systemdRun, "journalctl": journalctl} {
+		if err := os.WriteFile(filepath.Join(sbin, name), []byte(script), 0o755); err != nil {
+			return err
+		}
 	}
 	// What a boot with other programs left: an empty file that a program or an archive was bound over.
 	targets, err := filepath.Glob(root + k3sImagesDir + archivePattern)

@@ -149,6 +149,15 @@ func (p *pendingProcess) start(ctx context.Context, name string, task any) error
 	return nil
 }
 
+// saveAndStart saves the state, which must already name the process, and only then starts the process.
+func (l *Lab) saveAndStart(ctx context.Context, s *state, p *pendingProcess, name string, task any) error {
+	defer p.closePipes()
+	if err := s.save(l.dir); err != nil {
+		return err
+	}
+	return p.start(ctx, name, task)
+}
+
 // closePipes closes the pipes; a process that has not been given its task then ends by itself.
 func (p *pendingProcess) closePipes() {
 	_ = p.spec.Close() // closing twice is harmless, and nothing is buffered

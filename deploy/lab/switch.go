@@ -72,12 +72,9 @@ func (l *Lab) startSwitch(ctx context.Context, s *state) (err error) {
 	join := processID{} // the holder of the network namespace to join
 	if s.Shared {
 		shared = s.Bridge
-		for _, c := range claims {
-			if c.bridge == shared {
-				if join, err = c.holder(); err != nil {
-					return fmt.Errorf("find the switch of bridge %q: %w", shared, err)
-				}
-				break
+		if i := slices.IndexFunc(claims, func(c claim) bool { return c.bridge == shared }); i >= 0 {
+			if join, err = claims[i].holder(); err != nil {
+				return fmt.Errorf("find the switch of bridge %q: %w", shared, err)
 			}
 		}
 	}
@@ -100,11 +97,7 @@ func (l *Lab) startSwitch(ctx context.Context, s *state) (err error) {
 		return err
 	}
 	s.Switch = proc.process
-	if err := s.save(l.dir); err != nil {
-		proc.closePipes()
-		return err
-	}
-	if err := proc.start(ctx, roleSwitch, struct{}{}); err != nil {
+	if err := l.saveAndStart(ctx, s, proc, roleSwitch, struct{}{}); err != nil {
 		return err
 	}
 	return s.setUpBridge()
@@ -148,7 +141,7 @@ func (s *state) setUpBridge() error {
 	if err != nil {
 		return fmt.Errorf("find bridge %s: %w", s.Bridge, err)
 	}
-	if err := addAddr(h, link, subnetAddr(s.Subnet, switchHost)); err != nil {
+	if err := addAddr(h, link, subnetAddr(s.Subnet, switchHost), subnetPrefixLen); err != nil {
 		return err
 	}
 	return linkUp(h, s.Bridge)
@@ -166,7 +159,7 @@ func (s *state) leaveBridge() error {
 		errs = append(errs, removeLink(h, splicedName(s.Subnet, n.Number)), removeLink(h, portName(s.Subnet, n.Number)))
 	}
 	if link, err := h.LinkByName(s.Bridge); err == nil {
-		addr := &netlink.Addr{IPNet: ipNet(subnetAddr(s.Subnet, switchHost))}
+		addr := netlinkAddr(subnetAddr(s.Subnet, switchHost), subnetPrefixLen)
 		if err := h.AddrDel(link, addr); err != nil && !errors.Is(err, unix.EADDRNOTAVAIL) {
 			errs = append(errs, fmt.Errorf("remove the address of bridge %s: %w", s.Bridge, err))
 		}
@@ -278,20 +271,15 @@ func removeLink(h *netlink.Handle, name string) error {
 	return nil
 }
 
-func addAddr(h *netlink.Handle, link netlink.Link, addr netip.Addr) error {
-	return addMaskedAddr(h, link, addr, subnetPrefixLen)
-}
-
-func addMaskedAddr(h *netlink.Handle, link netlink.Link, addr netip.Addr, mask int) error {
-	network := &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(mask, 32)}
-	if err := h.AddrReplace(link, &netlink.Addr{IPNet: network}); err != nil {
+func addAddr(h *netlink.Handle, link netlink.Link, addr netip.Addr, prefixLen int) error {
+	if err := h.AddrReplace(link, netlinkAddr(addr, prefixLen)); err != nil {
 		return fmt.Errorf("address %s on %s: %w", addr, link.Attrs().Name, err)
 	}
 	return nil
 }
 
-func ipNet(addr netip.Addr) *net.IPNet {
-	return &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(subnetPrefixLen, 32)}
+func netlinkAddr(addr netip.Addr, prefixLen int) *netlink.Addr {
+	return &netlink.Addr{IPNet: &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(prefixLen, 32)}}
 }
 
 // lockClaims keeps two labs from claiming at once.

@@ -94,8 +94,8 @@ func (m *Machine) validate() error {
 	return nil
 }
 
-func (m *Machine) hasAnyMAC(nics []string) bool {
-	return slices.ContainsFunc(nics, func(iface string) bool { return slices.Contains(m.MACs, iface) })
+func (m *Machine) hasAnyMAC(macs []string) bool {
+	return slices.ContainsFunc(macs, func(mac string) bool { return slices.Contains(m.MACs, mac) })
 }
 
 // Step is how far a machine is on its way to a node.

@@ -363,11 +363,7 @@ func (e *entry) setStep(step Step, now time.Time) {
 
 // save writes what must not be forgotten: who has the configuration.
 func (w *Window) save() error {
-	persisted := windowState{Opened: w.state.Opened, Deadline: w.state.Deadline}
-	for _, e := range w.state.Machines {
-		if e.Proofs != nil {
-			persisted.Machines = append(persisted.Machines, e)
-		}
-	}
+	persisted := w.state
+	persisted.Machines = slices.DeleteFunc(slices.Clone(w.state.Machines), func(e *entry) bool { return e.Proofs == nil })
 	return durable.WriteJSON(w.path, persisted)
 }

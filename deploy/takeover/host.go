@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/muster-edge/muster/deploy"
@@ -189,12 +190,9 @@ func liveCmdline(r Request, selector deploy.DiskSelector, running string) string
 		boot.RootInMemory, "muster.slot=live", "muster.image=" + r.Image, "net.ifnames=1", "panic=5", disk.DiskCmdline(),
 	}
 	if !strings.Contains(" "+r.Cmdline, " console=") {
-		var consoles []string
-		for word := range strings.FieldsSeq(running) {
-			if strings.HasPrefix(word, "console=") {
-				consoles = append(consoles, word)
-			}
-		}
+		consoles := slices.DeleteFunc(strings.Fields(running), func(word string) bool {
+			return !strings.HasPrefix(word, "console=")
+		})
 		if len(consoles) == 0 {
 			consoles = []string{"console=tty1", "console=ttyS0,115200n8"}
 		}

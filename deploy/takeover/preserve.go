@@ -47,10 +47,7 @@ func collectPreserved(home string) (p preserved, err error) {
 func (p *preserved) read(root, home string) error {
 	p.dnsServers, p.searchDomains = readResolvConf(root)
 	p.hostKeys = map[string]string{}
-	found, err := filepath.Glob(root + "/etc/ssh/ssh_host_*_key*")
-	if err != nil {
-		return err
-	}
+	found, _ := filepath.Glob(root + "/etc/ssh/ssh_host_*_key*") // root is empty outside of tests
 	for _, path := range found {
 		text, err := os.ReadFile(path)
 		if err != nil {
