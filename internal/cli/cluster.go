@@ -44,7 +44,8 @@ last three of those.`,
 	list := queryCommand(&cobra.Command{
 		Use: "list", Aliases: []string{"ls"}, Args: cobra.NoArgs, Short: "List the snapshots on this machine",
 	}, queryEndpoint(api.GetSnapshots), api.WriteSnapshots)
-	create.AddCommand(list, newSnapshotKeyCommand(), removeCommand(api.RemoveSnapshot, "Remove a snapshot from this machine", completeSnapshots))
+	create.AddCommand(list, newSnapshotKeyCommand(),
+		removeCommand(api.RemoveSnapshot, "Remove a snapshot from this machine", completeSnapshots))
 	return create
 }
 
@@ -61,8 +62,7 @@ place: once the master is lost, only the laptops of admins can still say it.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintln(c.OutOrStdout(), key)
-			return err
+			return cmdutil.Println(c, key)
 		},
 	})
 }
@@ -77,8 +77,8 @@ func snapshotKey(c *cobra.Command) (string, error) {
 	}
 	resp, err := cmdutil.Call(c, api.GetSnapshotKey, nil)
 	if err == nil && resp.Key == "" {
-		err = &api.ExitError{Code: api.ExitRefused, Err: errors.New(
-			"this machine may not read the key: ask on the master, or with --site on the laptop of an admin")}
+		err = cmdutil.RefusedError(errors.New(
+			"this machine may not read the key: ask on the master, or with --site on the laptop of an admin"))
 	}
 	return resp.Key, err
 }
@@ -121,11 +121,10 @@ master's datastore. That worker becomes the master. It reads the copies' key
 	c.MarkFlagsMutuallyExclusive("yes", "cancel")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if (len(args) == 1) == req.Cancel {
-			return cmdutil.UsageError(errors.New("which snapshot? `muster cluster snapshot list` shows those of this machine; --cancel takes none"))
+			return cmdutil.UsageError(errors.New("which snapshot? " +
+				"`muster cluster snapshot list` shows those of this machine; --cancel takes none"))
 		}
-		if len(args) == 1 {
-			req.Snapshot = args[0]
-		}
+		req.Snapshot = optionalArg(args)
 		if strings.Contains(req.Snapshot, "/") { // the agent works in another folder
 			path, err := filepath.Abs(req.Snapshot)
 			if err != nil {

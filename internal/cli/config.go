@@ -66,12 +66,12 @@ or with --site the one that --node names.`,
 			if err != nil {
 				return err
 			}
-			if _, err := cmdutil.Call(c, api.ChangeConfig, api.ConfigurationRequest{Action: api.ConfigurationResume, Local: true}); err != nil {
+			req := api.ConfigurationRequest{Action: api.ConfigurationResume, Local: true}
+			if _, err := cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(c.OutOrStdout(), "%s takes the configuration of its site in its turn; `muster config status` shows how far it is\n",
+			return cmdutil.Printf(c, "%s takes the configuration of its site in its turn; `muster config status` shows how far it is\n",
 				local.Hostname)
-			return err
 		},
 	})
 }
@@ -191,15 +191,15 @@ func readSiteConfig(c *cobra.Command, name string) (string, error) {
 
 // readSignature returns the signature of a configuration, "" if there is none.
 func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
-	req := name != ""
-	if !req {
+	required := name != ""
+	if !required {
 		if of == "-" {
 			return "", nil
 		}
 		name = of + suffix
 	}
 	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
-	if errors.Is(err, fs.ErrNotExist) && !req {
+	if errors.Is(err, fs.ErrNotExist) && !required {
 		return "", nil
 	}
 	if err != nil {
@@ -251,8 +251,7 @@ func configChangeCommand(
 		}
 		req.DryRun = false
 		if !req.Local {
-			shown := current.ID()
-			req.ExpectedID = &shown
+			req.ExpectedID = new(current.ID())
 		}
 		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
 			return err
@@ -271,8 +270,7 @@ func reportUnchanged(c *cobra.Command, current api.Configuration, local, asJSON 
 	case asJSON:
 		return api.WriteJSON(c.OutOrStdout(), current)
 	}
-	_, err := fmt.Fprintln(c.OutOrStdout(), "nothing changes: that is the configuration already")
-	return err
+	return cmdutil.Println(c, "nothing changes: that is the configuration already")
 }
 
 // watchConfig shows how a site takes a revision, until all machines have it or say why not; or how one machine takes the text
@@ -281,7 +279,7 @@ func watchConfig(c *cobra.Command, id string, local, asJSON bool) error {
 	w := watcher[api.Configuration]{
 		subject: "the site", hint: "and `muster config status` shows how", endpoint: api.GetConfig, print: printConfigProgress,
 		isDone: func(current api.Configuration) bool {
-			return current.ID() == id && current.IsFinished() || isSuperseded(current, id)
+			return (current.ID() == id && current.IsFinished()) || isSuperseded(current, id)
 		},
 	}
 	if local {
@@ -342,8 +340,7 @@ func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id st
 	case asJSON:
 		return api.WriteJSON(c.OutOrStdout(), m)
 	}
-	_, err = fmt.Fprintf(c.OutOrStdout(), "%s has it, and keeps it whatever its site gets: `muster config resume` ends that\n", m.Hostname)
-	return err
+	return cmdutil.Printf(c, "%s has it, and keeps it whatever its site gets: `muster config resume` ends that\n", m.Hostname)
 }
 
 func printConfigProgress(w io.Writer, current api.Configuration, printed map[string]string) (err error) {

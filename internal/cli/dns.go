@@ -27,8 +27,7 @@ set here. With p2p.dns: true a node also uses it as its own resolver.`,
 				return err
 			}
 			msg := fmt.Sprintf("%s is %s in the mesh's DNS.", args[0], strings.Join(args[1:], " "))
-			_, err = fmt.Fprintln(c.OutOrStdout(), strings.Join(append([]string{msg}, notes...), "\n"))
-			return err
+			return cmdutil.Println(c, strings.Join(append([]string{msg}, notes...), "\n"))
 		},
 	}
 	remove := removeCommand(api.RemoveDNS, "Remove a record (masters only)",

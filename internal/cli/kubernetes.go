@@ -33,14 +33,7 @@ may do what your role allows: viewer looks, operator also deletes and scales, ad
 		Example: `  umask 077 && muster kubeconfig > site.kubeconfig && kubectl --kubeconfig site.kubeconfig get nodes
   muster --site berlin kubeconfig > ~/.kube/berlin && kubectl --kubeconfig ~/.kube/berlin get pods -A`,
 		RunE: func(c *cobra.Command, _ []string) error {
-			text, err := "", error(nil)
-			if site, node := cmdutil.Target(c); site != "" && node != "" {
-				return cmdutil.UsageError(errors.New("--node has no effect here: kubectl asks any master that answers"))
-			} else if site != "" {
-				text, err = remoteKubeconfig(c.Context(), site)
-			} else {
-				text, err = cmdutil.Call(c, api.GetKubeconfig, nil)
-			}
+			text, err := kubeconfig(c)
 			if err != nil {
 				return err
 			}
@@ -50,7 +43,15 @@ may do what your role allows: viewer looks, operator also deletes and scales, ad
 	})
 }
 
-func remoteKubeconfig(ctx context.Context, site string) (string, error) {
+// kubeconfig returns the kubeconfig of this master, or one for this machine that leads to the site named by --site.
+func kubeconfig(c *cobra.Command) (string, error) {
+	site, node := cmdutil.Target(c)
+	if site == "" {
+		return cmdutil.Call(c, api.GetKubeconfig, nil)
+	}
+	if node != "" {
+		return "", cmdutil.UsageError(errors.New("--node has no effect here: kubectl asks any master that answers"))
+	}
 	clientConfig, err := remote.DefaultConfig()
 	if err != nil {
 		return "", err
@@ -59,7 +60,7 @@ func remoteKubeconfig(ctx context.Context, site string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return clientConfig.Kubeconfig(ctx, site, executable, "--site", site, credentialCommand)
+	return clientConfig.Kubeconfig(c.Context(), site, executable, "--site", site, credentialCommand)
 }
 
 // What kubectl starts by itself.

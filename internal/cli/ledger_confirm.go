@@ -50,10 +50,7 @@ A host name is not accepted, because nodes choose their own.
 		if other != "" {
 			return cmdutil.UsageError(errors.New("--node has no effect here: name the node by its peer ID"))
 		}
-		var node string
-		if len(args) > 0 {
-			node = args[0]
-		}
+		node := optionalArg(args)
 		onTheWorker := site == "" && (*signatureFile != "" || *keyFile != "")
 		optional := onTheWorker && node == ""
 		if _, valid := identity.Parse(node); !valid && !optional {
@@ -106,7 +103,7 @@ func confirmSiteWide(c *cobra.Command, site, node string, sign signer) (api.Reco
 		return recovery, err
 	}
 	if node != "" && node != recovery.Node {
-		return recovery, &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("the recovery was not run on %s", node)}
+		return recovery, cmdutil.RefusedError(fmt.Errorf("the recovery was not run on %s", node))
 	}
 	signature, err := sign(generations.Statement{
 		Site: generations.Site{ID: recovery.Site, Generation: recovery.Generation}, Node: recovery.Node,
@@ -144,9 +141,7 @@ func userKeySigner(site string) (signer, error) {
 	}
 	return func(s generations.Statement) ([]byte, error) {
 		if s.Site.ID != known.ID {
-			return nil, &api.ExitError{
-				Code: api.ExitRefused, Err: fmt.Errorf("%s asks for a confirmation for another site. Treat it as compromised", s.Node),
-			}
+			return nil, cmdutil.RefusedError(fmt.Errorf("%s asks for a confirmation for another site. Treat it as compromised", s.Node))
 		}
 		return s.Sign(key.Ed25519())
 	}, nil

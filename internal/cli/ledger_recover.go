@@ -47,10 +47,7 @@ seen somewhere. A power cut leaves either the old generation or the new one.`,
 		}
 		err = cmdutil.Print(c, *asJSON, plan, api.WriteRecovery)
 		if err == nil && len(plan.Blockers) > 0 {
-			err = &api.ExitError{
-				Code: api.ExitRefused,
-				Err:  errors.New("recover the ledger: refused: " + strings.Join(plan.Blockers.Strings(), " ")),
-			}
+			err = cmdutil.RefusedError(errors.New("recover the ledger: refused: " + strings.Join(plan.Blockers.Strings(), " ")))
 		}
 		return err
 	}

@@ -31,9 +31,7 @@ made a worker the master: this machine then trusts that node with the site's sec
   muster login berlin.json
   muster --site berlin nodes
   muster --site berlin --node kiosk-2 login     # kiosk-2 has replaced the lost master`,
-		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-			return []string{"json"}, cobra.ShellCompDirectiveFilterFileExt
-		},
+		ValidArgsFunction: cobra.FixedCompletions([]string{"json"}, cobra.ShellCompDirectiveFilterFileExt),
 	})
 	c.Flags().StringVar(&name, "name", "", "what to call the site here (default: its own name)")
 	c.RunE = func(c *cobra.Command, args []string) error {
@@ -56,7 +54,7 @@ made a worker the master: this machine then trusts that node with the site's sec
 		}
 		if len(args) == 0 {
 			username := cmp.Or(roles.ToLabel(os.Getenv("USER")), roles.ToLabel(os.Getenv("USERNAME")), "anna")
-			_, err := fmt.Fprintf(c.OutOrStdout(), `The key of this machine is %s.
+			return cmdutil.Printf(c, `The key of this machine is %s.
 On a master of the site, as root:
 
   muster operator add %[1]s --name %s --role viewer > site.json
@@ -65,7 +63,6 @@ Then here, with that file, and your own name for the site:
 
   muster login site.json --name berlin
 `, key.ID(), username)
-			return err
 		}
 		site, err := readSite(c, args[0])
 		if err != nil {
@@ -92,9 +89,8 @@ func confirmLogin(c *cobra.Command, site string) error {
 	if err != nil {
 		return fmt.Errorf("the file is kept, and the site does not answer yet: %w", err)
 	}
-	_, err = fmt.Fprintf(c.OutOrStdout(), "Site %s knows you as %s, who is %s. Try `muster --site %[1]s nodes`.\n",
+	return cmdutil.Printf(c, "Site %s knows you as %s, who is %s. Try `muster --site %[1]s nodes`.\n",
 		site, me.Name, me.Role)
-	return err
 }
 
 func readSite(c *cobra.Command, name string) (api.Site, error) {

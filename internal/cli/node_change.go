@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -56,10 +55,7 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	cancel := c.Flags().Bool("cancel", false, "take back what was asked with --yes, if it has not begun")
 	c.MarkFlagsMutuallyExclusive("cancel", "yes")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		req := api.ChangeRequest{Action: do, Confirm: *yes || *cancel, Cancel: *cancel}
-		if len(args) > 0 {
-			req.Node = args[0]
-		}
+		req := api.ChangeRequest{Action: do, Node: optionalArg(args), Confirm: *yes || *cancel, Cancel: *cancel}
 		done, err := cmdutil.RunChange(c, req, *timeout)
 		if *asJSON && (err == nil || done.ID != "") { // how far it has come when the time is over
 			return errors.Join(err, api.WriteJSON(c.OutOrStdout(), done))
@@ -70,8 +66,7 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 		if err := api.WriteChange(c.OutOrStdout(), done); err != nil || *yes || done.State != api.ChangePlanned {
 			return err
 		}
-		_, err = fmt.Fprintln(c.OutOrStdout(), "Nothing was changed: --yes does it.")
-		return err
+		return cmdutil.Println(c, "Nothing was changed: --yes does it.")
 	}
 	if do != roles.RequestLeave {
 		c.ValidArgsFunction = completeNodes

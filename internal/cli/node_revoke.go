@@ -27,7 +27,8 @@ not. NODE is a host name or peer ID as in ` + "`muster nodes`" + `.
 
 Where masters keep Kubernetes's data in etcd, ` + "`muster node remove`" + ` comes first: it
 takes the master out of that.`,
-		Example:           "  muster node revoke kiosk-7\n  (umask 077 && muster node revoke kiosk-7 --reason stolen --yes > new-token.txt)",
+		Example: `  muster node revoke kiosk-7
+  (umask 077 && muster node revoke kiosk-7 --reason stolen --yes > new-token.txt)`,
 		ValidArgsFunction: completeNodes,
 		RunE: func(c *cobra.Command, args []string) error {
 			req.Node = args[0]
@@ -50,8 +51,7 @@ takes the master out of that.`,
 				fmt.Fprintln(c.ErrOrStderr(), "Nothing was changed: --yes does it.")
 				return nil
 			}
-			_, err = fmt.Fprintln(c.OutOrStdout(), done.Token)
-			return err
+			return cmdutil.Println(c, done.Token)
 		},
 	}
 	asJSON = cmdutil.AddOutputFlag(c)

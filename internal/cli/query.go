@@ -3,7 +3,6 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -28,9 +27,17 @@ func queryCommand[T any](
 	return c
 }
 
-// queryEndpoint is for show, where a command has no arguments.
+// queryEndpoint is for queryCommand, where a command has no arguments.
 func queryEndpoint[T any](e api.Endpoint[api.Empty, T]) func(context.Context, *api.Client, []string) (T, error) {
 	return func(ctx context.Context, c *api.Client, _ []string) (T, error) { return api.Call(ctx, c, e, nil) }
+}
+
+// optionalArg returns the first argument, or "" if there is none.
+func optionalArg(args []string) string {
+	if len(args) == 0 {
+		return ""
+	}
+	return args[0]
 }
 
 // removeCommand makes the command that removes what has a name.
@@ -41,8 +48,7 @@ func removeCommand(e api.Endpoint[string, api.Empty], short string, names cobra.
 			if _, err := cmdutil.Call(c, e, args[0]); err != nil {
 				return err
 			}
-			_, err := fmt.Fprintf(c.OutOrStdout(), "%s is removed\n", args[0])
-			return err
+			return cmdutil.Printf(c, "%s is removed\n", args[0])
 		},
 	})
 }
@@ -63,7 +69,7 @@ condition with the severity "error".`,
 	}
 	asJSON := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		s, err := api.Call(c.Context(), cmdutil.Client(c), api.GetStatus, nil)
+		s, err := cmdutil.Call(c, api.GetStatus, nil)
 		if err != nil {
 			return err
 		}
@@ -121,11 +127,7 @@ func newLedgerCommand() *cobra.Command {
 		Short:   "List decisions by the beginning of their keys; secrets show as \"sealed\"",
 		Example: "  muster ledger get role/\n  muster ledger get -o json | jq '.[].key'",
 	}, func(ctx context.Context, c *api.Client, args []string) ([]api.Entry, error) {
-		prefix := ""
-		if len(args) == 1 {
-			prefix = args[0]
-		}
-		return api.Call(ctx, c, api.GetLedger, prefix)
+		return api.Call(ctx, c, api.GetLedger, optionalArg(args))
 	}, api.WriteLedger)
 	parent.AddCommand(get, newLedgerRecoverCommand(), newLedgerConfirmCommand())
 	return parent

@@ -54,11 +54,7 @@ with the image goes back to the one before by itself, and the others stay as the
 // rolloutChangeCommand makes a command that asks for a change, and prints what comes of it.
 func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
 	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
-		req := api.RolloutRequest{Action: do}
-		if len(args) > 0 {
-			req.Node = args[0]
-		}
-		return api.Call(ctx, c, api.ChangeRollout, req)
+		return api.Call(ctx, c, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args)})
 	}, api.WriteRollout)
 }
 
@@ -82,9 +78,7 @@ not wait for a machine that is kept.`,
 		return nil
 	}
 	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
-		if len(args) > 0 {
-			req.Node = args[0]
-		}
+		req.Node = optionalArg(args)
 		if duration > 0 {
 			req.Until = time.Now().Add(duration).UTC().Truncate(time.Second)
 		}

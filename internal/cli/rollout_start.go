@@ -51,7 +51,8 @@ out a minor version of K3s.`,
 	f.DurationVar(&target.Soak, "soak", target.Soak, "for how long a machine has to be well before its turn is over")
 	f.DurationVar(&drain, "drain-timeout", 2*time.Minute,
 		"for how long pods may take to leave a machine, which then restarts all the same; 0: it gives its turn back, and tries again later")
-	f.TextVar(&target.Window, "window", target.Window, "`WINDOW` in which machines may begin: \"[DAY,…] FROM-TO [ZONE]\" (default: always)")
+	f.TextVar(&target.Window, "window", target.Window,
+		"`WINDOW` in which machines may begin: \"[DAY,…] FROM-TO [ZONE]\" (default: always)")
 	f.StringToStringVar(&first, "first", nil, "machines that go before the others of their role")
 	f.StringToStringVar(&only, "only", nil, "machines that follow; the others stay as they are")
 	f.StringVar(&onFailure, "on-failure", onFailure, "halt, or undo: take back the machines that moved")
@@ -72,10 +73,10 @@ out a minor version of K3s.`,
 		}
 		cmdutil.RequireMaster(c)
 		// Whether this machine may is asked before it fetches anything.
-		if _, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart}); err != nil {
+		_, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart})
+		if err != nil {
 			return err
 		}
-		err := error(nil)
 		if site, _ := cmdutil.Target(c); site != "" {
 			target.Image, err = remoteImage(c, args[0])
 		} else {
@@ -93,9 +94,8 @@ out a minor version of K3s.`,
 		case *asJSON:
 			return api.WriteJSON(c.OutOrStdout(), resp)
 		}
-		_, err = fmt.Fprintf(c.OutOrStdout(), "the site brings itself to %s; `muster rollout watch` shows how\n",
+		return cmdutil.Printf(c, "the site brings itself to %s; `muster rollout watch` shows how\n",
 			cmdutil.ImageName(resp.Target.Version, resp.Target.Digest))
-		return err
 	}
 	return c
 }

@@ -69,8 +69,7 @@ func newVersionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Args: cobra.NoArgs, Short: "Print the version of this program",
 		RunE: func(c *cobra.Command, _ []string) error {
-			_, err := fmt.Fprintf(c.OutOrStdout(), "muster version %s\n", api.Version)
-			return err
+			return cmdutil.Printf(c, "muster version %s\n", api.Version)
 		},
 	}
 }

@@ -72,7 +72,5 @@ func writeSupport(c *cobra.Command, out string, machines []support.Machine) erro
 	if err := os.WriteFile(out, bundle.Bytes(), 0o600); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(c.OutOrStdout(),
-		"%s: what a maintainer needs. It has names and addresses of your machines.\n", out)
-	return err
+	return cmdutil.Printf(c, "%s: what a maintainer needs. It has names and addresses of your machines.\n", out)
 }

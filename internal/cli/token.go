@@ -3,7 +3,6 @@ package cli
 import (
 	"bufio"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
 
@@ -28,8 +27,7 @@ it into the cloud-config as p2p.network_token. Whoever has it can enrol a machin
 			if err != nil {
 				return cmdutil.UsageError(err)
 			}
-			_, err = fmt.Fprintln(c.OutOrStdout(), t.Encode())
-			return err
+			return cmdutil.Println(c, t.Encode())
 		},
 	}
 	generate.Flags().StringVar(&opts.Name, "name", "", "a name for people, part of the token")
@@ -49,14 +47,13 @@ it into the cloud-config as p2p.network_token. Whoever has it can enrol a machin
 		RunE: func(c *cobra.Command, _ []string) error {
 			line, err := bufio.NewReader(io.LimitReader(cmdutil.Interruptible(c.Context(), c.InOrStdin()),
 				64<<10)).ReadString('\n')
-			if err != nil && err != io.EOF {
+			if err != nil && !errors.Is(err, io.EOF) {
 				return err
 			}
 			if _, err := token.Parse(strings.TrimSpace(line)); err != nil {
 				return cmdutil.UsageError(err)
 			}
-			_, err = fmt.Fprintln(c.OutOrStdout(), "the token is whole")
-			return err
+			return cmdutil.Println(c, "the token is whole")
 		},
 	}
 	parent.AddCommand(
@@ -83,10 +80,10 @@ still rejoin after a reset.`,
 func tokenQueryCommand(e api.Endpoint[api.Empty, string], c *cobra.Command) *cobra.Command {
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		line, err := cmdutil.Call(c, e, nil)
-		if err == nil {
-			_, err = fmt.Fprintln(c.OutOrStdout(), line)
+		if err != nil {
+			return err
 		}
-		return err
+		return cmdutil.Println(c, line)
 	}
 	return cmdutil.AllowRemote(c)
 }

@@ -73,9 +73,7 @@ func Client(c *cobra.Command) *api.Client {
 }
 
 // Call asks the agent that a command is meant for.
-func Call[Asked, Answered any](
-	c *cobra.Command, e api.Endpoint[Asked, Answered], req Asked,
-) (Answered, error) {
+func Call[Request, Response any](c *cobra.Command, e api.Endpoint[Request, Response], req Request) (Response, error) {
 	return api.Call(c.Context(), Client(c), e, req)
 }
 
@@ -119,7 +117,8 @@ func RunChange(c *cobra.Command, req api.ChangeRequest, timeout time.Duration) (
 		defer cancel()
 	}
 	change, err := api.Call(ctx, Client(c), api.ChangeMember, req)
-	if err != nil || !req.Confirm || req.Cancel || timeout <= 0 {
+	wait := req.Confirm && !req.Cancel && timeout > 0
+	if err != nil || !wait {
 		return change, err
 	}
 	return Client(c).WaitForChange(ctx, req, change, func(waiting string) { fmt.Fprintln(c.ErrOrStderr(), waiting) })

@@ -45,8 +45,7 @@ func WrapInvalid(err error) error {
 
 // IsInvalid reports whether err is a mistake in a configuration, or a missing file.
 func IsInvalid(err error) bool {
-	var invalid *config.InvalidError
-	return errors.As(err, &invalid) || errors.Is(err, staging.ErrInvalid) || errors.Is(err, os.ErrNotExist)
+	return errors.As(err, new(*config.InvalidError)) || errors.Is(err, staging.ErrInvalid) || errors.Is(err, os.ErrNotExist)
 }
 
 // ReadConfig reads a cloud-config, "-" for standard input, and returns how to call it. What is too long for one is cut

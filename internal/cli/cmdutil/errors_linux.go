@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
@@ -50,7 +51,8 @@ var (
 		{image.ErrPlatform, "the image must be built for this processor; where the command has --platform, that can name another"},
 		// Before the next: a mirror that refuses is the reason, where home is out of reach.
 		{image.ErrNoTLS, "--insecure, or an endpoint http://… in " + image.RegistriesFile + ", allows it"},
-		{image.ErrUnknownAuthority, "put the certificate of your company's authority into ca_certs.trusted of the configuration, or name its file as ca_file in " + image.RegistriesFile},
+		{image.ErrUnknownAuthority, "put the certificate of your company's authority into ca_certs.trusted of the " +
+			"configuration, or name its file as ca_file in " + image.RegistriesFile},
 		{image.ErrCertificate, "ask for the registry by the name in its certificate, or renew that"},
 		{
 			image.ErrNotPushed,
@@ -66,13 +68,12 @@ var (
 		{image.ErrDigest, "the source or the way here is damaged: push the image again, or use another mirror"},
 		{image.ErrUnsafe, "do not use this image"},
 		{deploy.ErrNoXorriso, "install it: `apt-get install xorriso` (Debian, Ubuntu), `dnf install xorriso` (Fedora)"},
-		{smoketest.ErrNoQEMU, "install it: `apt-get install qemu-system-x86 ovmf` (Debian, Ubuntu; for arm64 qemu-system-arm qemu-efi-aarch64), " +
-			"`dnf install qemu-system-x86 edk2-ovmf` (Fedora; qemu-system-aarch64 edk2-aarch64)"},
-		{smoketest.ErrNoUEFI, "install it: `apt-get install ovmf` (Debian, Ubuntu; for arm64 qemu-efi-aarch64), `dnf install edk2-ovmf` (Fedora; edk2-aarch64)"},
-		{
-			deploy.ErrNoISOLoader,
-			"`deploy/os/adopt` makes GRUB anew where /usr/lib/muster/grub is gone",
-		},
+		{smoketest.ErrNoQEMU, "install it: `apt-get install qemu-system-x86 ovmf` (Debian, Ubuntu; " +
+			"for arm64 qemu-system-arm qemu-efi-aarch64), `dnf install qemu-system-x86 edk2-ovmf` " +
+			"(Fedora; qemu-system-aarch64 edk2-aarch64)"},
+		{smoketest.ErrNoUEFI, "install it: `apt-get install ovmf` (Debian, Ubuntu; for arm64 qemu-efi-aarch64), " +
+			"`dnf install edk2-ovmf` (Fedora; edk2-aarch64)"},
+		{deploy.ErrNoISOLoader, "`deploy/os/adopt` makes GRUB anew where /usr/lib/muster/grub is gone"},
 		{deploy.ErrNotADiskImage, "`muster deploy disk` makes one from an image"},
 		{deploy.ErrReadBack, "the stick, card or reader is broken, or smaller than it says: use another one"},
 		{unix.EBUSY, "a program has a file there open: run the same command again"},
@@ -82,23 +83,19 @@ var (
 
 // OSError gives an error about images, slots or disks its exit code, and says what can be done about it.
 func OSError(err error) error {
-	var exitErr *api.ExitError
-	if err == nil || errors.As(err, &exitErr) {
+	if err == nil || errors.As(err, new(*api.ExitError)) {
 		return err
 	}
 	if errors.Is(err, staging.ErrInvalid) {
 		return UsageError(err)
 	}
+	matches := func(target error) bool { return errors.Is(err, target) }
 	code := api.ExitFailed
-	for _, denied := range refusalErrors {
-		if errors.Is(err, denied) {
-			code = api.ExitRefused
-		}
-	}
-	for _, invalid := range usageErrors {
-		if errors.Is(err, invalid) {
-			code = api.ExitUsage
-		}
+	switch {
+	case slices.ContainsFunc(usageErrors, matches):
+		code = api.ExitUsage
+	case slices.ContainsFunc(refusalErrors, matches):
+		code = api.ExitRefused
 	}
 	switch {
 	case errors.As(err, new(*image.NoSpaceError)): // it says what to do
@@ -108,7 +105,8 @@ func OSError(err error) error {
 		err = fmt.Errorf("%w; free some space there and try again", err)
 	default:
 		for _, a := range hints {
-			if errors.Is(err, a.err) && (a.err != fs.ErrPermission || os.Geteuid() != 0) {
+			alreadyRoot := errors.Is(a.err, fs.ErrPermission) && os.Geteuid() == 0
+			if matches(a.err) && !alreadyRoot {
 				err = fmt.Errorf("%w; %s", err, a.text)
 				break
 			}

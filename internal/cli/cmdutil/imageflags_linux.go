@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -54,13 +55,7 @@ func CompleteReference(_ *cobra.Command, args []string, text string) ([]string, 
 	directive := cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
 	scheme, path, ok := strings.Cut(text, ":")
 	if !ok {
-		var found []string
-		for _, s := range Schemes {
-			if strings.HasPrefix(s, text) {
-				found = append(found, s)
-			}
-		}
-		return found, directive
+		return slices.DeleteFunc(slices.Clone(Schemes), func(s string) bool { return !strings.HasPrefix(s, text) }), directive
 	}
 	if scheme == "oci" {
 		return nil, directive

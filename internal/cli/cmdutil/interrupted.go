@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/muster-edge/muster/api"
 )
@@ -16,13 +17,11 @@ func WrapInterrupted(err error, state string) error {
 }
 
 func hasOtherCause(err error) bool {
-	switch e := err.(type) {
+	switch e := err.(type) { //nolint:errorlint // walks the error tree one level at a time
 	case interface{ Unwrap() []error }:
-		for _, one := range e.Unwrap() {
-			if !errors.Is(one, context.Canceled) || hasOtherCause(one) {
-				return true
-			}
-		}
+		return slices.ContainsFunc(e.Unwrap(), func(one error) bool {
+			return !errors.Is(one, context.Canceled) || hasOtherCause(one)
+		})
 	case interface{ Unwrap() error }:
 		return hasOtherCause(e.Unwrap())
 	}

@@ -2,6 +2,7 @@ package cmdutil
 
 import (
 	"errors"
+	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -44,6 +45,15 @@ func Print[T any](c *cobra.Command, asJSON bool, v T, text func(io.Writer, T) er
 	}
 	return text(c.OutOrStdout(), v)
 }
+
+// Printf writes formatted text to the command's standard output.
+func Printf(c *cobra.Command, format string, args ...any) error {
+	_, err := fmt.Fprintf(c.OutOrStdout(), format, args...)
+	return err
+}
+
+// Println writes a line to the command's standard output.
+func Println(c *cobra.Command, line any) error { return Printf(c, "%v\n", line) }
 
 // DescribeReboot describes the state of a reboot request.
 func DescribeReboot(s api.RebootState, cancel bool) string {

@@ -10,8 +10,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-
-	"github.com/muster-edge/muster/api"
 )
 
 // IsTerminal says whether somebody is there to answer. What a service or a job of cron reads is none.
@@ -29,11 +27,9 @@ var IsTerminal = func(in any) bool {
 }
 
 // ErrDeclined is returned when the user does not confirm.
-var ErrDeclined error = &api.ExitError{
-	Code: api.ExitRefused, Err: errors.New("not confirmed; nothing was changed"),
-}
+var ErrDeclined = RefusedError(errors.New("not confirmed; nothing was changed"))
 
-// Confirm asks for a word on a terminal. Elsewhere nobody is asked: what loses data (always) needs --yes there.
+// Confirm asks for a word on a terminal. Elsewhere nobody is asked: what loses data (required) needs --yes there.
 func Confirm(c *cobra.Command, question, word string, required bool) error {
 	if !IsTerminal(c.InOrStdin()) {
 		if required {

@@ -57,8 +57,7 @@ func HandleError(err error, w io.Writer) int {
 		return api.ExitOK
 	}
 	code := api.ExitFailed
-	var exit *api.ExitError
-	if errors.As(err, &exit) {
+	if exit, ok := errors.AsType[*api.ExitError](err); ok {
 		code = exit.Code
 	}
 	// It may quote the name of a file in an image, or what a disk says of itself.
@@ -70,3 +69,9 @@ func HandleError(err error, w io.Writer) int {
 
 // UsageError makes err end with the exit code for wrong usage.
 func UsageError(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }
+
+// RefusedError makes err end with the exit code for a refusal.
+func RefusedError(err error) error { return &api.ExitError{Code: api.ExitRefused, Err: err} }
+
+// TimeoutError makes err end with the exit code for a wait that timed out.
+func TimeoutError(err error) error { return &api.ExitError{Code: api.ExitTimeout, Err: err} }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/node/k3s/release"
@@ -60,7 +59,7 @@ func newDownloadK3sCommand() *cobra.Command {
 				meter.Report("download "+file+" "+version, done, total)
 			})
 			if errors.Is(err, release.ErrNoRelease) {
-				return &api.ExitError{Code: api.ExitUsage, Err: err}
+				return cmdutil.UsageError(err)
 			}
 			if err != nil {
 				return fmt.Errorf(

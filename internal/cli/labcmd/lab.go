@@ -2,6 +2,7 @@
 package labcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,9 +37,9 @@ func newLabCommand() *cobra.Command {
 	dir := root.PersistentFlags().String("dir", "", "directory of the lab (default $MUSTER_LAB_DIR, else .cache/lab)")
 	open := func() (*lab.Lab, error) { return lab.Open(*dir) }
 	root.AddCommand(
-		newUpCommand(dir), newStatusCommand(open), newExecCommand(open), newKubectlCommand(dir), newKillCommand(open), newRestartCommand(open),
-		newAddCommand(open), newK3sCommand(open), newDownloadK3sCommand(), newPartitionCommand(open), newNetCommand(open),
-		newLogsCommand(open), newUICommand(open), newImageCommand(),
+		newUpCommand(dir), newStatusCommand(open), newExecCommand(open), newKubectlCommand(dir), newKillCommand(open),
+		newRestartCommand(open), newAddCommand(open), newK3sCommand(open), newDownloadK3sCommand(),
+		newPartitionCommand(open), newNetCommand(open), newLogsCommand(open), newUICommand(open), newImageCommand(),
 		&cobra.Command{
 			Use:   "start NODE…",
 			Short: "Boot nodes that are off, and start agents that do not run",
@@ -138,9 +139,7 @@ func newUpCommand(dir *string) *cobra.Command {
 				return fmt.Errorf("%w: --nodes %d: a lab has 1 to %d", lab.ErrUsage, opts.Nodes, lab.MaxNodes)
 			}
 			opts.Dir, opts.Until, opts.Progress = *dir, lab.Milestone(until), cmd.ErrOrStderr()
-			if opts.K3s == "" {
-				opts.K3s = os.Getenv("K3S_BIN")
-			}
+			opts.K3s = cmp.Or(opts.K3s, os.Getenv("K3S_BIN"))
 			if err := readLabConfigs(configs, &opts); err != nil {
 				return err
 			}
@@ -456,14 +455,10 @@ give them others, replace DIR/usr/bin/muster, or put a program at DIR/usr/bin/k3
 
 // labError gives err the exit code that the lab promises, or that of the command that ran in a node.
 func labError(err error) error {
-	if err == nil {
-		return nil
-	}
-	if errors.As(err, new(*api.ExitError)) {
+	if err == nil || errors.As(err, new(*api.ExitError)) {
 		return err
 	}
-	var exit *lab.ExitError
-	if errors.As(err, &exit) && exit.Code != exitNotFound {
+	if exit, ok := errors.AsType[*lab.ExitError](err); ok && exit.Code != exitNotFound {
 		return &api.ExitError{Code: exit.Code, Err: errors.New("")} // the command has said itself why it failed
 	}
 	return &api.ExitError{Code: lab.ExitCode(err), Err: err}

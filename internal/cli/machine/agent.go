@@ -73,7 +73,9 @@ Kubernetes running.`,
 				if err := assessment.MarkGoodWithoutSite(opts.Slots, cmdutil.RunDir(c)); err != nil {
 					log.Error("the image that runs could not be marked good", "error", err)
 				}
-				return cmdutil.UsageError(errors.New("the configuration has no p2p.network_token, so this machine belongs to no site (k3s.enabled: true makes it a cluster by itself); `muster config show` prints what was read"))
+				return cmdutil.UsageError(errors.New("the configuration has no p2p.network_token, " +
+					"so this machine belongs to no site (k3s.enabled: true makes it a cluster by itself); " +
+					"`muster config show` prints what was read"))
 			}
 			if isDataMissing(cmdutil.RunDir(c)) {
 				// The disk is to blame, and the image has started; one on trial may be what cannot mount it.
@@ -84,7 +86,8 @@ Kubernetes running.`,
 				if err != nil {
 					log.Error("the boot loader counts this start as one that failed", "error", err)
 				}
-				return cmdutil.UsageError(errors.New("this machine's data (COS_PERSISTENT on /usr/local) could not be mounted: an agent without it would make itself a new identity " +
+				return cmdutil.UsageError(errors.New("this machine's data (COS_PERSISTENT on /usr/local) could not " +
+					"be mounted: an agent without it would make itself a new identity " +
 					"and join as another node; `muster state` says what was wrong, and `muster reset` makes the file system anew"))
 			}
 			opts.Config, opts.Log, opts.ConfigStore = cfg, log, store
@@ -176,8 +179,7 @@ func (s *serviceFlags) load(ctx context.Context) (*config.Config, []string, *slo
 	src := cmdutil.ConfigSources(s.files)
 	src.Trust = config.InstallCACerts
 	cfg, found, err := config.Load(ctx, src)
-	var invalid *config.InvalidError
-	if errors.As(err, &invalid) && invalid.Remote {
+	if invalid, ok := errors.AsType[*config.InvalidError](err); ok && invalid.Remote {
 		return nil, nil, nil, err // no wrong usage: the next start may find another one
 	}
 	if err != nil {

@@ -99,7 +99,7 @@ func (r jobWriter) Write(text []byte) (int, error) {
 }
 
 // run does the work with what is given on standard input, or shows the same work that is under way. It returns as that
-// ends. taken is false where the work cannot be done in the background: the caller does it in this process.
+// ends. handled is false where the work cannot be done in the background: the caller does it in this process.
 func (t *backgroundTask) run(stdin []byte) (handled bool, err error) {
 	if !runInBackground || slices.ContainsFunc(t.args, isProcessLocalPath) {
 		return false, nil
@@ -170,8 +170,8 @@ func (t *backgroundTask) display(msg jobMessage) error {
 	case msg.PID > 0:
 		t.pid = msg.PID
 		if !slices.Equal(msg.Args, t.args) {
-			return &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf(
-				"refused: another %s is at work, and `muster %s` shows it", t.name, strings.Join(msg.Args, " "))}
+			return cmdutil.RefusedError(fmt.Errorf(
+				"refused: another %s is at work, and `muster %s` shows it", t.name, strings.Join(msg.Args, " ")))
 		}
 		t.done = t.Context().Done()
 		t.progress.Started = msg.At
@@ -200,8 +200,7 @@ func (t *backgroundTask) wait() error {
 		t.done = nil
 		signal.Stop(t.interrupts) // if there was an interrupt, the channel has it now
 		if len(t.interrupts) == 0 {
-			return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf(
-				"this command ends, and the %s goes on: the same command shows it", t.name)}
+			return cmdutil.TimeoutError(fmt.Errorf("this command ends, and the %s goes on: the same command shows it", t.name))
 		}
 		if err := unix.Kill(t.pid, unix.SIGTERM); err != nil && !errors.Is(err, unix.ESRCH) {
 			return fmt.Errorf("stop the %s: %w", t.name, err)

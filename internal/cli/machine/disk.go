@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/upgrade"
@@ -44,7 +43,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 			}
 			err = p.Open(c.Context(), encrypt, owners)
 			if errors.Is(err, diskcrypt.ErrNotEncrypted) {
-				return &api.ExitError{Code: api.ExitRefused, Err: err}
+				return cmdutil.RefusedError(err)
 			}
 			if err == nil {
 				_, err = fmt.Fprintln(c.OutOrStdout(), p.MappedDevice())
@@ -108,8 +107,8 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 				return err
 			}
 			if boot.Slot != upgrade.Recovery {
-				return &api.ExitError{Code: api.ExitRefused, Err: errors.New("this machine has opened its disk; in the recovery " +
-					"system the command opens one that stays locked")}
+				return cmdutil.RefusedError(errors.New("this machine has opened its disk; in the recovery " +
+					"system the command opens one that stays locked"))
 			}
 			key, err := io.ReadAll(io.LimitReader(cmdutil.Interruptible(c.Context(), c.InOrStdin()), 1<<10))
 			if err != nil {
@@ -122,8 +121,7 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 			if err := recoverFn(c.Context(), string(key)); err != nil {
 				return cmdutil.OSError(err)
 			}
-			_, err = fmt.Fprintln(c.OutOrStdout(), "this machine opens its disk by itself again, from the next start on")
-			return err
+			return cmdutil.Println(c, "this machine opens its disk by itself again, from the next start on")
 		},
 	}
 	parent.AddCommand(open, secrets, answerCmd, recover)

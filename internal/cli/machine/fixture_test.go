@@ -154,7 +154,7 @@ func runTool(t testing.TB, name string, args ...string) string {
 // newRegistry serves what is pushed into it; wrap may break it.
 func newRegistry(t *testing.T, wrap func(http.Handler) http.Handler) string {
 	t.Helper()
-	var h http.Handler = fake.New(fake.Logger(log.New(io.Discard, "", 0)))
+	h := fake.New(fake.Logger(log.New(io.Discard, "", 0)))
 	if wrap != nil {
 		h = wrap(h)
 	}

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -56,9 +55,6 @@ func newFeaturesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "features", Args: cobra.NoArgs, Hidden: true,
 		Short: "Print the feature level that this version knows (/usr/lib/muster/features of an image)",
-		RunE: func(c *cobra.Command, _ []string) error {
-			_, err := fmt.Fprintln(c.OutOrStdout(), node.FeatureLevel)
-			return err
-		},
+		RunE:  func(c *cobra.Command, _ []string) error { return cmdutil.Println(c, node.FeatureLevel) },
 	}
 }

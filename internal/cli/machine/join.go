@@ -45,7 +45,9 @@ a machine that is a node already it renews K3s; masters come first.
 
 If something is in the way, it is said first, and nothing is changed. ` + "`muster node leave --yes`" + `
 and removing the package take the node away again.`,
-		Example: "  muster join - < token.txt\n  muster join --config site.yaml --k3s /media/k3s\n  muster join --k3s v1.36.4+k3s1   # a node gets another K3s",
+		Example: `  muster join - < token.txt
+  muster join --config site.yaml --k3s /media/k3s
+  muster join --k3s v1.36.4+k3s1   # a node gets another K3s`,
 		RunE: func(c *cobra.Command, args []string) error {
 			given, err := siteConfigFromArgs(c, args, configName)
 			if err != nil {
@@ -109,7 +111,8 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 		return cmdutil.OSError(fmt.Errorf("make this machine a node: %w", fs.ErrPermission))
 	}
 	if _, err := localMachine().Booted(); !errors.Is(err, upgrade.ErrNotBooted) {
-		return refusedError("this machine runs an image of Muster's, which reads its configuration from /oem: put the token there, and restart the machine")
+		return refusedError("this machine runs an image of Muster's, which reads its configuration from /oem: " +
+			"put the token there, and restart the machine")
 	}
 	host := hostos.Local()
 	if done, err := checkAlreadyJoined(c, host, cfg); done && err == nil && c.Flags().Changed("k3s") {
@@ -167,7 +170,7 @@ func upgradeK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 	if err != nil {
 		return cmdutil.WrapInvalid(err)
 	}
-	nodes, err := api.Call(c.Context(), cmdutil.Client(c), api.GetNodes, nil)
+	nodes, err := cmdutil.Call(c, api.GetNodes, nil)
 	if err != nil {
 		return err
 	}
@@ -176,7 +179,7 @@ func upgradeK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 		return err
 	}
 	hostCfg.Site = site
-	version := ""
+	var version string
 	if hostCfg.K3s, version, err = findK3s(c, host, cfg, wanted); err != nil {
 		return cmdutil.WrapInterrupted(err, "nothing was changed")
 	}
@@ -197,11 +200,9 @@ func upgradeK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 		return err
 	}
 	if version == self.K3s {
-		_, err = fmt.Fprintf(c.OutOrStdout(), "it runs K3s %s and goes on with it\n", version)
-		return err
+		return cmdutil.Printf(c, "it runs K3s %s and goes on with it\n", version)
 	}
-	_, err = fmt.Fprintf(c.OutOrStdout(), "K3s restarts with %s, on a master in its turn; `muster nodes` shows it\n", version)
-	return err
+	return cmdutil.Printf(c, "K3s restarts with %s, on a master in its turn; `muster nodes` shows it\n", version)
 }
 
 // parseSiteConfig reads a cloud-config that is to make this machine a node.
@@ -213,9 +214,7 @@ func parseSiteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
 	return cfg, err
 }
 
-func refusedError(reason string) error {
-	return &api.ExitError{Code: api.ExitRefused, Err: errors.New(reason)}
-}
+func refusedError(reason string) error { return cmdutil.RefusedError(errors.New(reason)) }
 
 // checkAlreadyJoined says that there is nothing to do, on a machine that is a member of that site already. It refuses a member of
 // another one. Where a machine has left its site, it removes what was left of that.
@@ -242,8 +241,9 @@ func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Confi
 		same = slices.Contains([]string{before, present}, wanted.P2P.NetworkToken.Reveal())
 	}
 	if !same {
-		return false, refusedError("this machine is a node of another site: `muster node leave --yes` takes it out, and then it can join. " +
-			"If it was a cluster by itself, that can go on: write the token into " + hostos.SiteFile + " as p2p.network_token, and `systemctl restart muster`")
+		return false, refusedError("this machine is a node of another site: `muster node leave --yes` takes it out, " +
+			"and then it can join. If it was a cluster by itself, that can go on: " +
+			"write the token into " + hostos.SiteFile + " as p2p.network_token, and `systemctl restart muster`")
 	}
 	_, err = fmt.Fprintln(c.OutOrStdout(), "this machine is a node of that site already; `muster status` shows how it is")
 	return true, err

@@ -56,8 +56,7 @@ that, a stranger has read them: switch the machine off, and start it again.`,
 			if err != nil {
 				return pairingError(err)
 			}
-			_, err = fmt.Fprintf(c.OutOrStdout(), "%s has taken the configuration and installs itself\n", machine)
-			return err
+			return cmdutil.Printf(c, "%s has taken the configuration and installs itself\n", machine)
 		},
 	}
 	addJoinerFlags(c, &configName, &yes)
@@ -140,17 +139,16 @@ func deriveJoinerConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte
 
 // pairingError says what can be done about it, with the exit code for it.
 func pairingError(err error) error {
-	var refused pairing.Refusal
 	switch {
 	case errors.Is(err, context.Canceled):
 		return cmdutil.WrapInterrupted(err, "if the machine has taken the configuration, its console says so")
 	case errors.Is(err, pairing.ErrNoMachine):
-		return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf(
-			"%w; is it switched on? If it is in another network, --at names the address on its console", err)}
+		return cmdutil.TimeoutError(fmt.Errorf(
+			"%w; is it switched on? If it is in another network, --at names the address on its console", err))
 	case errors.Is(err, pairing.InvalidConfig):
 		return cmdutil.UsageError(err)
-	case errors.As(err, &refused), errors.Is(err, pairing.ErrBadProof):
-		return &api.ExitError{Code: api.ExitRefused, Err: err}
+	case errors.As(err, new(pairing.Refusal)), errors.Is(err, pairing.ErrBadProof):
+		return cmdutil.RefusedError(err)
 	}
 	return err
 }

@@ -46,7 +46,10 @@ reset, the same command does the work.`,
 				return resetHostOS(c, yes)
 			}
 			if errors.Is(err, upgrade.ErrNotBooted) {
-				return errors.New("this machine does not run from a slot of Muster's, so its data is yours to remove: `muster node leave --yes`, which wipes what it has of Kubernetes, `systemctl stop muster`, remove /usr/local/.muster, and start it again; it joins as a new node")
+				return errors.New("this machine does not run from a slot of Muster's, " +
+					"so its data is yours to remove: `muster node leave --yes`, " +
+					"which wipes what it has of Kubernetes, `systemctl stop muster`, remove /usr/local/.muster, " +
+					"and start it again; it joins as a new node")
 			}
 			if err != nil {
 				return err
@@ -107,11 +110,15 @@ func resetHostOS(c *cobra.Command, yes bool) error {
 	return errors.Join(err, hostos.StartAgent(context.WithoutCancel(c.Context())))
 }
 
+func isRefused(err error) bool {
+	exit, ok := errors.AsType[*api.ExitError](err)
+	return ok && exit.Code == api.ExitRefused
+}
+
 // leaveWarning says what the site would lose with this node, if that is more than a node.
 func leaveWarning(c *cobra.Command) string {
 	_, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave}, planTimeout)
-	var refused *api.ExitError
-	if !errors.As(err, &refused) || refused.Code != api.ExitRefused {
+	if !isRefused(err) {
 		return ""
 	}
 	return "\nIts site will not let it go before: " + err.Error()
@@ -128,8 +135,7 @@ func leaveSite(c *cobra.Command) {
 // cancelLeave takes back what leaveSite asked for.
 func cancelLeave(c *cobra.Command) error {
 	_, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave, Confirm: true, Cancel: true}, planTimeout)
-	var refused *api.ExitError
-	if errors.As(err, &refused) && refused.Code == api.ExitRefused {
+	if isRefused(err) {
 		return fmt.Errorf("%w: the site lets this node go; `muster reset` makes it a new one", err)
 	}
 	return nil // there is no site to ask

@@ -34,7 +34,8 @@ a reset is at work.`,
 				if up, err := host.Uptime(); err != nil || up < dataRetryInterval {
 					return err
 				}
-				fmt.Fprintln(c.OutOrStdout(), "this machine runs without its data, whose disk could not be mounted: it restarts, which checks it again")
+				fmt.Fprintln(c.OutOrStdout(), "this machine runs without its data, whose disk could not be mounted: "+
+					"it restarts, which checks it again")
 				return restartMachine(c.Context())
 			}
 			m, _, err := bootedMachine()
@@ -61,10 +62,7 @@ const dataRetryInterval = time.Hour
 // loggedInUser returns the name of someone who is logged in, from logind's files (systemd, man:sd-login); "" when nobody
 // is, or there is no logind.
 func loggedInUser(dir string) string {
-	sessions, err := filepath.Glob(filepath.Join(dir, "*"))
-	if err != nil {
-		return "" // the pattern is a constant
-	}
+	sessions, _ := filepath.Glob(filepath.Join(dir, "*")) // the pattern is a constant
 	for _, session := range sessions {
 		if info, err := os.Stat(session); err != nil || !info.Mode().IsRegular() { // N.ref is a pipe
 			continue

@@ -2,7 +2,6 @@ package machine
 
 import (
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"log/syslog"
@@ -51,9 +50,7 @@ Exit code 0: --max machines are installed. Exit code 3: the site was closed befo
 	window.AddTo(c, time.Hour/2)
 	addJoinerFlags(c, &configName, &yes)
 	c.Flags().BoolVar(&here, "here", false, "do it in this process, with the configuration from standard input")
-	if err := c.Flags().MarkHidden("here"); err != nil {
-		panic(err) // it is there
-	}
+	c.Flags().Lookup("here").Hidden = true
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if window.IsEmpty() {
 			return cmdutil.UsageError(errors.New("for how many machines? --max N; see `muster site open --help`"))
@@ -101,7 +98,9 @@ func openRunningSystem(iface string) (s runningSystem, err error) {
 		s.Loaders, err = netboot.ReadLoaders(s.Files.Identity.Platform, netboot.LoaderDir)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		err = errors.New("the image that runs here has no iPXE, which new machines load first: build it with Debian's package ipxe, for arm64 that of Debian 13; or use `muster deploy netboot` on a laptop")
+		err = errors.New("the image that runs here has no iPXE, which new machines load first: " +
+			"build it with Debian's package ipxe, for arm64 that of Debian 13; " +
+			"or use `muster deploy netboot` on a laptop")
 	}
 	if err != nil {
 		_ = s.slot.Close() // only read
@@ -162,8 +161,7 @@ on by themselves.`,
 			} else if !was {
 				msg = "this machine did not let anybody in"
 			}
-			_, err := fmt.Fprintln(c.OutOrStdout(), msg)
-			return err
+			return cmdutil.Println(c, msg)
 		},
 	}
 }

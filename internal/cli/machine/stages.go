@@ -103,8 +103,7 @@ use "muster stages list --config FILE" or "muster config validate FILE".`,
 // runStage runs a stage of this machine, and restarts what a rollback of its configuration requires.
 func runStage(ctx context.Context, m bootstage.Machine, name string) error {
 	needed, err := m.Run(ctx, name)
-	var load *bootstage.LoadError
-	if errors.As(err, &load) && cmdutil.IsInvalid(load) {
+	if load, ok := errors.AsType[*bootstage.LoadError](err); ok && cmdutil.IsInvalid(load) {
 		err = cmdutil.UsageError(err)
 	}
 	switch needed {

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -68,7 +69,8 @@ func repairHint(slot string, boot upgrade.Boot) string {
 	case slot == upgrade.Passive, slot == upgrade.Staged:
 		return "the next upgrade writes it anew"
 	case boot.Slot == upgrade.Active:
-		return "`muster rollback --reboot` starts passive, and an upgrade from there writes active anew; from here it would put the damaged one in passive's place"
+		return "`muster rollback --reboot` starts passive, and an upgrade from there writes active anew; " +
+			"from here it would put the damaged one in passive's place"
 	}
 	return "`muster upgrade --source REF` writes it anew"
 }
@@ -90,11 +92,9 @@ func writeState(w io.Writer, boot upgrade.Boot, s upgrade.State) error {
 		case name == upgrade.Recovery || name == upgrade.Staged || slot.Digest == "":
 			good = "-" // nobody judges it
 		}
-		version, digest := slot.Version, fmt.Sprintf("%.19s", slot.Digest)
+		version, digest := cmp.Or(slot.Version, "-"), fmt.Sprintf("%.19s", slot.Digest)
 		if slot.Digest == "" {
 			version, digest = "-", "-"
-		} else if version == "" {
-			version = "-"
 		}
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\n", name, version, digest, good, slot.Tries,
 			strings.Join(slotNotes(name, boot, s), "; "))
@@ -149,8 +149,10 @@ func slotNotes(name string, boot upgrade.Boot, s upgrade.State) (notes []string)
 	if name == runningSlot(boot, s) {
 		notes = append(notes, "runs")
 	}
-	if u := s.LastUpgrade; name == upgrade.Active && id != boot.Image && u != nil && u.To == id &&
-		u.Outcome == upgrade.OutcomeStarted && slot.Tries == 0 {
+	u := s.LastUpgrade
+	written := u != nil && u.To == id && u.Outcome == upgrade.OutcomeStarted
+	untried := id != boot.Image && slot.Tries == 0
+	if name == upgrade.Active && written && untried {
 		notes = append(notes, "the next boot tries it")
 	}
 	if name == upgrade.Staged && id != "" {
@@ -186,10 +188,7 @@ func writeHistory(w io.Writer, s upgrade.State) {
 		fmt.Fprintf(t, "Fell back:\t%s\n", s.FallbackReason)
 	}
 	for _, q := range s.Quarantined {
-		on := q.Model
-		if on == "" {
-			on = "this kind of machine"
-		}
+		on := cmp.Or(q.Model, "this kind of machine")
 		fmt.Fprintf(t, "Quarantined:\t%s on %s since %s: %s\n", cmdutil.ImageName("", q.ID), on,
 			q.Since.UTC().Format("2006-01-02"), q.Reason)
 		fmt.Fprintf(t, "\t`muster upgrade unquarantine sha256:%.12s --reason TEXT` lets it be installed again\n", q.ID)
@@ -211,12 +210,10 @@ func describeOutcome(u upgrade.LastUpgrade) string {
 		upgrade.OutcomeFellBack:    "it did not prove good, and the machine fell back",
 		upgrade.OutcomeRolledBack:  "rolled back by hand",
 	}[u.Outcome]
-	switch {
-	case u.Slot == upgrade.Recovery:
+	if u.Slot == upgrade.Recovery {
 		return "written" // nobody judges recovery
-	case text == "":
-		text = u.Outcome // of a newer version
 	}
+	text = cmp.Or(text, u.Outcome) // of a newer version
 	if !u.Reason.IsZero() {
 		text += ". " + u.Reason.String()
 	}

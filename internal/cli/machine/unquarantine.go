@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -43,8 +44,7 @@ reason is kept with the decision in /oem/muster/upgrade.json.`,
 			if err := m.Unquarantine(id, reason, upgrade.Options{}); err != nil {
 				return cmdutil.OSError(err)
 			}
-			_, err = fmt.Fprintf(c.OutOrStdout(), "%s may be installed again\n", cmdutil.ImageName("", id))
-			return err
+			return cmdutil.Printf(c, "%s may be installed again\n", cmdutil.ImageName("", id))
 		},
 	}
 	c.Flags().StringVar(&reason, "reason", "", "why it is not the image's fault")
@@ -70,12 +70,7 @@ func resolveQuarantined(ctx context.Context, m *upgrade.Machine, prefix string) 
 		return "", err
 	}
 	prefix = strings.TrimSuffix(strings.TrimPrefix(prefix, "sha256:"), "…")
-	var found []string
-	for _, id := range ids {
-		if prefix != "" && strings.HasPrefix(id, prefix) {
-			found = append(found, id)
-		}
-	}
+	found := slices.DeleteFunc(ids, func(id string) bool { return prefix == "" || !strings.HasPrefix(id, prefix) })
 	switch len(found) {
 	case 1:
 		return found[0], nil

@@ -66,9 +66,7 @@ at work.`,
 	c.Flags().StringArrayVar(&files, "config", nil,
 		"read this cloud-config in place of the machine's own; may be repeated")
 	c.Flags().BoolVar(&here, "here", false, "do it in this process")
-	if err := c.Flags().MarkHidden("here"); err != nil {
-		panic(err) // there is one
-	}
+	c.Flags().Lookup("here").Hidden = true
 	for _, other := range []string{"arm", "recovery", "reboot"} {
 		c.MarkFlagsMutuallyExclusive("stage", other)
 	}
@@ -127,7 +125,8 @@ at work.`,
 		err = cmdutil.Print(c, *asJSON, result, func(w io.Writer, r upgrade.Result) error {
 			return writeUpgrade(w, r, pending, reboot)
 		})
-		if err != nil || !reboot || result.Unchanged && !pending {
+		upToDate := result.Unchanged && !pending
+		if err != nil || !reboot || upToDate {
 			return err
 		}
 		return requestReboot(c, o.Force)

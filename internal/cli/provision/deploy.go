@@ -3,7 +3,6 @@ package provision
 import (
 	"fmt"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -173,17 +172,23 @@ func (f *deployFlags) makeFile(c *cobra.Command, do func(deploy.DiskOptions) (de
 	if err != nil {
 		return err
 	}
-	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
-	o.Out, o.Progress, o.Options.Progress = out, progress.ShowProgress, progress.ShowProgress
-	progress.Report("look at "+reference, 0, 0)
+	progress := startImageMeter(c, reference, &o.Options)
+	o.Out, o.Progress = out, progress.ShowProgress
 	result, err := do(o)
 	progress.Close()
 	if err != nil {
 		return cmdutil.OSError(cmdutil.WrapInterrupted(err, out+" is what it was before"))
 	}
-	_, err = fmt.Fprintf(c.OutOrStdout(), "%s: %s, image %s\n", out, cmdutil.FormatBytes(result.Size),
+	return cmdutil.Printf(c, "%s: %s, image %s\n", out, cmdutil.FormatBytes(result.Size),
 		cmdutil.ImageName(result.Identity.Version, result.Identity.ID))
-	return err
+}
+
+// startImageMeter starts a meter for opening the image at reference, and makes o report to it.
+func startImageMeter(c *cobra.Command, reference string, o *image.Options) *cmdutil.Meter {
+	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	o.Progress = progress.ShowProgress
+	progress.Report("look at "+reference, 0, 0)
+	return progress
 }
 
 // parseSize reads 8G, 6000M or bytes; empty is 0.
@@ -196,9 +201,9 @@ func parseSize(s string) (int64, error) {
 	if shift > 0 {
 		digits = s[:len(s)-1]
 	}
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n <= 0 || n > (1<<50)>>shift || strings.HasPrefix(digits, "+") {
+	n, err := strconv.ParseUint(digits, 10, 64)
+	if err != nil || n == 0 || n > (1<<50)>>shift {
 		return 0, fmt.Errorf("--size %q: want a number with K, M, G or T, as 8G", s)
 	}
-	return n << shift, nil
+	return int64(n << shift), nil
 }

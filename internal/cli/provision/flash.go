@@ -90,9 +90,8 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 			if err != nil {
 				return cmdutil.OSError(cmdutil.WrapInterrupted(err, state))
 			}
-			_, err = fmt.Fprintf(c.OutOrStdout(), "%s: %s, written and read back; start a machine from it\n", to,
+			return cmdutil.Printf(c, "%s: %s, written and read back; start a machine from it\n", to,
 				cmdutil.FormatBytes(size))
-			return err
 		},
 	}
 	c.Flags().StringVar(&to, "to", "",

@@ -29,7 +29,8 @@ initrd. Wherever a command takes an image, REF is one of
   muster image pack --root build/root --version v7 --out build/image
   muster image inspect oci:registry.example/box:v7`,
 	}
-	parent.AddCommand(newImageCheckCommand(), newImageTryCommand(), newImagePackCommand(), newImageConvertCommand(), newImageInspectCommand(), newInitrdCommand())
+	parent.AddCommand(newImageCheckCommand(), newImageTryCommand(), newImagePackCommand(), newImageConvertCommand(),
+		newImageInspectCommand(), newInitrdCommand())
 	return parent
 }
 
@@ -111,10 +112,8 @@ func withImage(c *cobra.Command, do func(openedImage) error) {
 		if _, err := image.Parse(img.ref); err != nil {
 			return cmdutil.UsageError(err)
 		}
-		img.progress = cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+		img.progress = startImageMeter(c, img.ref, &img.options)
 		defer img.progress.Close()
-		img.options.Progress = img.progress.ShowProgress
-		img.progress.Report("look at "+img.ref, 0, 0)
 		if img.Image, err = staging.Open(c.Context(), img.ref, img.options); err != nil {
 			if errors.Is(err, fs.ErrNotExist) {
 				return cmdutil.UsageError(err)
@@ -190,8 +189,7 @@ that the layout lists is replaced, others stay. The digest is printed.`,
 			if err != nil {
 				return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the image was not made"))
 			}
-			_, err = fmt.Fprintln(c.OutOrStdout(), digest)
-			return err
+			return cmdutil.Println(c, digest)
 		},
 	}
 	f := c.Flags()
@@ -240,8 +238,7 @@ to a registry. Docker before version 23 cannot load such images.`,
 		if img.asJSON {
 			return api.WriteJSON(c.OutOrStdout(), map[string]string{"digest": digest})
 		}
-		_, err = fmt.Fprintln(c.OutOrStdout(), digest)
-		return err
+		return cmdutil.Println(c, digest)
 	})
 	return c
 }
@@ -270,9 +267,8 @@ download. With --key the signature is checked.`,
 		if found.Verified {
 			verified = "yes, the signature is valid under the key"
 		}
-		_, err := fmt.Fprintf(c.OutOrStdout(), "id        %s\nversion   %s\nplatform  %s\nsize      %s\nverified  %s\n",
+		return cmdutil.Printf(c, "id        %s\nversion   %s\nplatform  %s\nsize      %s\nverified  %s\n",
 			found.ID, found.Version, found.Platform, cmdutil.FormatBytes(found.Bytes), verified)
-		return err
 	})
 	return c
 }

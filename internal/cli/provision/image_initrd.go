@@ -42,7 +42,10 @@ the same bytes. An image needs it at /boot/initrd.`,
 			if _, err := os.Stat(o.Init); err != nil {
 				return cmdutil.UsageError(fmt.Errorf("find muster-init: %w; --init FILE says where it is", err))
 			}
-			return writeInitrd(out, o)
+			return durable.Write(out, 0o644, func(file io.Writer) error {
+				w := bufio.NewWriter(file)
+				return errors.Join(boot.WriteInitrd(w, o), w.Flush())
+			})
 		},
 	}
 	c.Flags().StringVar(&o.Root, "root", "", "the tree, with its modules in usr/lib/modules")
@@ -53,11 +56,4 @@ the same bytes. An image needs it at /boot/initrd.`,
 	c.Flags().StringSliceVar(&o.Modules, "modules", nil,
 		"names of the modules (default: what reaches disks and watchdogs)")
 	return c
-}
-
-func writeInitrd(out string, o boot.InitrdOptions) error {
-	return durable.Write(out, 0o644, func(file io.Writer) error {
-		w := bufio.NewWriter(file)
-		return errors.Join(boot.WriteInitrd(w, o), w.Flush())
-	})
 }

@@ -83,7 +83,8 @@ func (f *deployFlags) runSmokeTest(c *cobra.Command, reference string, timeout t
 		return err
 	}
 	if disk.Options.Platform != "linux/amd64" && disk.Options.Platform != "linux/arm64" {
-		return cmdutil.UsageError(fmt.Errorf("--platform %s: only images for linux/amd64 and linux/arm64 can be booted", disk.Options.Platform))
+		return cmdutil.UsageError(fmt.Errorf("--platform %s: only images for linux/amd64 and linux/arm64 "+
+			"can be booted", disk.Options.Platform))
 	}
 	if timeout <= 0 {
 		return cmdutil.UsageError(errors.New("--timeout: the machine needs some minutes"))
@@ -101,13 +102,12 @@ func (f *deployFlags) runSmokeTest(c *cobra.Command, reference string, timeout t
 			"the configuration has no p2p.network_token, so no agent would run that could say whether the image is good: " +
 				"add one, or leave --config out"))
 	}
-	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	progress := startImageMeter(c, reference, &disk.Options)
 	defer progress.Close()
-	disk.Progress, disk.Options.Progress = progress.ShowProgress, progress.ShowProgress
-	progress.Report("look at "+reference, 0, 0)
+	disk.Progress = progress.ShowProgress
 	o := smoketest.Options{
 		DiskOptions: disk, Standalone: cfg == nil || isStandalone(cfg), Timeout: timeout,
-		Warn:    func(text string) { progress.Println("warning: " + text) },
+		Warn:    progress.Warn,
 		OnStage: func(text string) { progress.Report(text, 0, 0) },
 	}
 	if console {
@@ -122,7 +122,7 @@ func (f *deployFlags) runSmokeTest(c *cobra.Command, reference string, timeout t
 			}
 		}
 		if errors.Is(err, smoketest.ErrTimeout) {
-			return &api.ExitError{Code: api.ExitTimeout, Err: err}
+			return cmdutil.TimeoutError(err)
 		}
 		return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing is left of the machine"))
 	}
@@ -131,7 +131,8 @@ func (f *deployFlags) runSmokeTest(c *cobra.Command, reference string, timeout t
 
 // isStandalone tells whether a configuration makes a site of one machine.
 func isStandalone(cfg *config.Config) bool {
-	return cfg.IsStandalone() || cfg.P2P.MinimumNodes == 1 && cfg.P2P.Masters() == 1 && !cfg.P2P.JoinOnly
+	foundsAlone := cfg.P2P.MinimumNodes == 1 && cfg.P2P.Masters() == 1 && !cfg.P2P.JoinOnly
+	return cfg.IsStandalone() || foundsAlone
 }
 
 func printSmokeTestResult(c *cobra.Command, r smoketest.Result) error {
@@ -142,7 +143,6 @@ func printSmokeTestResult(c *cobra.Command, r smoketest.Result) error {
 		fmt.Fprintln(c.OutOrStdout(), "note: the machine waits for others of its site, so Kubernetes was not tried")
 	}
 	started := map[deploy.Firmware]string{deploy.FirmwareBIOS: "BIOS", deploy.FirmwareUEFI: "UEFI"}[r.Firmware]
-	_, err := fmt.Fprintf(c.OutOrStdout(), "good after %s: %s, started by %s: %s\n",
+	return cmdutil.Printf(c, "good after %s: %s, started by %s: %s\n",
 		cmdutil.FormatDuration(r.Elapsed), cmdutil.ImageName(r.Identity.Version, r.Identity.ID), started, r.GoodReason)
-	return err
 }

@@ -50,7 +50,7 @@ boots nothing, and the same command starts again from the beginning.`,
 			if live && device == "" && source == "" {
 				return autoInstall(c)
 			}
-			if device == "" || source == "" && !live {
+			if device == "" || (source == "" && !live) {
 				return cmdutil.UsageError(errors.New(
 					"which image, and on which disk? --device DISK --source REF; see `muster install --help`"))
 			}
@@ -111,9 +111,8 @@ boots nothing, and the same command starts again from the beginning.`,
 				}
 				return cmdutil.OSError(cmdutil.WrapInterrupted(err, state))
 			}
-			_, err = fmt.Fprintf(c.OutOrStdout(), "%s: image %s is installed; restart the machine from it\n", device,
+			return cmdutil.Printf(c, "%s: image %s is installed; restart the machine from it\n", device,
 				cmdutil.ImageName(result.Identity.Version, result.Identity.ID))
-			return err
 		},
 	}
 	flags.add(c)
@@ -135,7 +134,7 @@ func isLive() bool {
 // Consoles are those of this machine.
 var Consoles io.Writer = installer.Consoles{Active: "/sys/class/tty/console/active", Dir: "/dev"}
 
-// newLocalInstaller writes the disks of this machine. In a live system that came from the network, ask gives it the
+// newLocalInstaller writes the disks of this machine. In a live system that came from the network, netbootSource gives it the
 // configuration of the server. Log is left on the disk.
 func newLocalInstaller(
 	progress *cmdutil.Meter, out io.Writer, log *installer.Log,

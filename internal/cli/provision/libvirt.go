@@ -7,7 +7,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/libvirt"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
@@ -48,27 +47,24 @@ REF is one of
 			}
 			emulated, err := flags.upLibvirt(c, reference, nodes)
 			if errors.Is(err, libvirt.ErrSiteMismatch) {
-				return &api.ExitError{
-					Code: api.ExitRefused,
-					Err:  fmt.Errorf("%w; `muster deploy libvirt --down` takes them away", err),
-				}
+				return cmdutil.RefusedError(fmt.Errorf("%w; `muster deploy libvirt --down` takes them away", err))
 			}
 			if err != nil {
 				return cmdutil.OSError(cmdutil.WrapInterrupted(err,
 					"the same command continues, and `muster deploy libvirt --down` takes back what was made"))
 			}
 			if emulated {
-				fmt.Fprintln(c.ErrOrStderr(), "warning: there is no KVM here for the image's processor, so the machines are emulated: a boot takes minutes, and Kubernetes may never be ready")
+				fmt.Fprintln(c.ErrOrStderr(), "warning: there is no KVM here for the image's processor, "+
+					"so the machines are emulated: a boot takes minutes, and Kubernetes may never be ready")
 			}
 			on := libvirt.MachineName(1) + " is on"
 			if nodes > 1 {
 				on = fmt.Sprintf("%s to %s are on", libvirt.MachineName(1), libvirt.MachineName(nodes))
 			}
-			_, err = fmt.Fprintf(c.OutOrStdout(), `%s
+			return cmdutil.Printf(c, `%s
   virsh console %s           watch one boot; Ctrl-] leaves
   virsh net-dhcp-leases %s      their addresses
 `, on, libvirt.MachineName(1), libvirt.NetworkName)
-			return err
 		},
 	}
 	flags.options = cmdutil.AddSourceFlags(c)
@@ -89,10 +85,9 @@ func (f *deployFlags) upLibvirt(c *cobra.Command, reference string, nodes int) (
 	if err != nil {
 		return false, err
 	}
-	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	progress := startImageMeter(c, reference, &o.Options)
 	defer progress.Close()
-	o.Progress, o.Options.Progress = progress.ShowProgress, progress.ShowProgress
-	progress.Report("look at "+reference, 0, 0)
+	o.Progress = progress.ShowProgress
 	img, err := staging.Open(c.Context(), reference, o.Options)
 	if err != nil {
 		return false, err

@@ -58,7 +58,8 @@ command was interrupted.`,
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if reference == "" || flags.config == "" || window.IsEmpty() {
 			return cmdutil.UsageError(errors.New(
-				"which image, with which configuration, for how many machines? --image REF --config FILE --max N; see `muster deploy netboot --help`"))
+				"which image, with which configuration, for how many machines? --image REF --config FILE --max N; " +
+					"see `muster deploy netboot --help`"))
 		}
 		o, cfg, err := flags.read(c, reference)
 		if err != nil {
@@ -112,7 +113,7 @@ type WindowFlags struct {
 	AsJSON    *bool
 }
 
-// AddTo adds the flags to c. lasts is the default of --for.
+// AddTo adds the flags to c. duration is the default of --for.
 func (w *WindowFlags) AddTo(c *cobra.Command, duration time.Duration) {
 	f := c.Flags()
 	f.IntVar(&w.Machines, "max", 0, "how many machines may come in")
@@ -124,7 +125,7 @@ func (w *WindowFlags) AddTo(c *cobra.Command, duration time.Duration) {
 // IsEmpty reports whether the window admits no machine.
 func (w *WindowFlags) IsEmpty() bool { return w.Machines <= 0 || w.Duration <= 0 }
 
-// Serve installs machines until the window, which is kept at path, is closed. Tell gets what happens to each.
+// Serve installs machines until the window, which is kept at path, is closed. notify gets what happens to each.
 func (w *WindowFlags) Serve(
 	c *cobra.Command, opts netboot.Options, path string, notify func(machine, msg string),
 ) (err error) {
@@ -164,10 +165,8 @@ func ChooseInterface(name string) (netboot.Interface, error) {
 func netbootFiles(
 	c *cobra.Command, reference string, options image.Options, dir string,
 ) (files netboot.Files, err error) {
-	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	progress := startImageMeter(c, reference, &options)
 	defer progress.Close()
-	options.Progress = progress.ShowProgress
-	progress.Report("look at "+reference, 0, 0)
 	opened, err := staging.Open(c.Context(), reference, options)
 	if err != nil {
 		return files, err
@@ -184,7 +183,7 @@ func PrintEvent(w io.Writer, machine, msg string) {
 	fmt.Fprintf(w, "%s  %s  %s\n", time.Now().Format(time.TimeOnly), machine, msg)
 }
 
-// printNetbootSummary prints how far all machines are. Why is nil when as many are installed as may be.
+// printNetbootSummary prints how far all machines are. cause is nil when as many are installed as may be.
 func printNetbootSummary(w io.Writer, all []netboot.Installation, machines int, cause error, asJSON bool) error {
 	if asJSON {
 		if err := api.WriteJSON(w, all); err != nil {
@@ -216,7 +215,7 @@ func printNetbootSummary(w io.Writer, all []netboot.Installation, machines int, 
 		next = fmt.Sprintf("interrupted: %d of %d machines are installed; run the same command again for the others",
 			installed, machines)
 	}
-	return &api.ExitError{Code: api.ExitTimeout, Err: errors.New(next)}
+	return cmdutil.TimeoutError(errors.New(next))
 }
 
 // newNetbootReportCommand is what muster-netboot.service runs on a machine that was installed.

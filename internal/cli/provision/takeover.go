@@ -10,7 +10,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/deploy/hostos"
 	"github.com/muster-edge/muster/deploy/takeover"
@@ -56,16 +55,16 @@ signature is refused (exit code 4).`,
 	flags.options = cmdutil.AddSourceFlags(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 || reference == "" || flags.config == "" {
-			return cmdutil.UsageError(errors.New("which machine, which image, and with which configuration? HOST --image REF --config FILE; " +
-				"see `muster deploy takeover --help`"))
+			return cmdutil.UsageError(errors.New("which machine, which image, and with which configuration? " +
+				"HOST --image REF --config FILE; see `muster deploy takeover --help`"))
 		}
 		o, cfg, err := flags.read(c, reference)
 		if err != nil {
 			return err
 		}
 		if cfg.P2P.NetworkToken == "" && !cfg.K3s.Enabled {
-			return cmdutil.UsageError(errors.New("the configuration makes no node: it needs p2p.network_token, or k3s.enabled for one machine " +
-				"alone"))
+			return cmdutil.UsageError(errors.New("the configuration makes no node: it needs p2p.network_token, " +
+				"or k3s.enabled for one machine alone"))
 		}
 		if !yes && !cmdutil.IsTerminal(c.InOrStdin()) {
 			return cmdutil.Confirm(c, "", "", true) // before anything is fetched
@@ -109,14 +108,15 @@ func takeOver(
 	if err != nil {
 		return false, err
 	}
-	resp, err := session.Preflight(takeover.Request{Disk: selector, Config: o.Config, Cmdline: o.ExtraCmdline}, image, progress.ShowProgress)
+	req := takeover.Request{Disk: selector, Config: o.Config, Cmdline: o.ExtraCmdline}
+	resp, err := session.Preflight(req, image, progress.ShowProgress)
 	if err != nil {
 		return false, err
 	}
 	progress.Pause()
 	if len(resp.Blockers) > 0 {
-		return false, &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf("%s cannot be taken over, and nothing was changed:\n%s",
-			resp.Name, strings.Join(resp.Blockers, "\n"))}
+		return false, cmdutil.RefusedError(fmt.Errorf("%s cannot be taken over, and nothing was changed:\n%s",
+			resp.Name, strings.Join(resp.Blockers, "\n")))
 	}
 	printPreflight(c.OutOrStdout(), resp, cmdutil.ImageName(image.Identity.Version, image.Identity.ID))
 	if !yes {
@@ -161,8 +161,8 @@ func followInstaller(c *cobra.Command, ssh takeover.SSH) error {
 	err := ssh.Follow(c.Context(), out)
 	switch {
 	case errors.Is(err, takeover.ErrUnreachable):
-		return &api.ExitError{Code: api.ExitTimeout, Err: fmt.Errorf("%s: %w. If it never showed an installer, switch it off and on: "+
-			"its old system starts, for nothing was written", ssh.Target, err)}
+		return cmdutil.TimeoutError(fmt.Errorf("%s: %w. If it never showed an installer, switch it off and on: "+
+			"its old system starts, for nothing was written", ssh.Target, err))
 	case errors.Is(err, context.Canceled):
 		return cmdutil.WrapInterrupted(err, ssh.Target+" goes on by itself; `ssh root@…` and `journalctl -fu muster-install` show it")
 	case errors.Is(err, takeover.ErrOldSystem):
