@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/admin"
@@ -72,6 +73,9 @@ func (f *rbacFixture) removeUser(name string) {
 // settle has the controller do all that it has to, whatever time that takes.
 func (f *rbacFixture) settle() {
 	f.t.Helper()
+	if f.Info().Scope == controller.Coordinator && !f.Snapshot().IsCoordinator() {
+		return // as the loop does
+	}
 	for range 3 {
 		_, err := f.Reconcile(f.t.Context(), f.Snapshot())
 		require.NoError(f.t, err)

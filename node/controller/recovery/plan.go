@@ -244,13 +244,15 @@ func (in Input) refusals() condition.List {
 
 // refusalsWithData returns the reasons against continuing from this node's datastore.
 func (in Input) refusalsWithData() (all condition.List) {
-	for _, id := range in.reachableMasters() {
-		if in.DatastoreCorrupt && in.holdsClusterData(id) && !in.Facts[id].Kubernetes.Corrupt {
-			all = append(all, condition.IntactDatastoreElsewhere.New("master", id))
+	if in.DatastoreCorrupt {
+		for _, id := range in.reachableMasters() {
+			if in.holdsClusterData(id) && !in.Facts[id].Kubernetes.Corrupt {
+				all = append(all, condition.IntactDatastoreElsewhere.New("master", id))
+			}
 		}
 	}
-	sharesEtcd := in.EtcdVoters != 1 && in.State.UsesEtcd() && len(in.masters()) > 1
-	if in.Serving && sharesEtcd {
+	servesWithPeers := in.Serving && in.EtcdVoters != 1 && in.State.UsesEtcd()
+	if servesWithPeers && len(in.masters()) > 1 {
 		all = append(all, condition.EtcdQuorumExists.New())
 	}
 	return all
