@@ -319,11 +319,3 @@ func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 	}
 	return b.flush(w)
 }
-
-// OptionalMessage is a list of one sentence, or of none where it is empty.
-func OptionalMessage(message string) []string {
-	if message == "" {
-		return nil
-	}
-	return []string{message}
-}

@@ -167,16 +167,16 @@ const (
 )
 
 // Condition describes the phase in general. It is zero for [PhaseRunning].
-func (p Phase) Condition() condition.Condition { return condition.Condition{Code: phaseCodes[p]} }
+func (p Phase) Condition() condition.Condition { return phaseConditions[p] }
 
-var phaseCodes = map[Phase]condition.Code{
-	PhaseStarting:   condition.PhaseStarting,
-	PhaseSearching:  condition.PhaseSearching,
-	PhaseFounding:   condition.PhaseFounding,
-	PhaseEnrolling:  condition.PhaseEnrolling,
-	PhaseJoining:    condition.PhaseJoining,
-	PhaseConnecting: condition.PhaseConnecting,
-	PhaseInstalling: condition.PhaseInstalling,
-	PhaseUnready:    condition.PhaseUnready,
-	PhaseBlocked:    condition.PhaseBlocked,
+var phaseConditions = map[Phase]condition.Condition{
+	PhaseStarting:   condition.PhaseStarting.New(),
+	PhaseSearching:  condition.PhaseSearching.New(),
+	PhaseFounding:   condition.PhaseFounding.New(),
+	PhaseEnrolling:  condition.PhaseEnrolling.New(),
+	PhaseJoining:    condition.PhaseJoining.New(),
+	PhaseConnecting: condition.PhaseConnecting.New(),
+	PhaseInstalling: condition.PhaseInstalling.New(),
+	PhaseUnready:    condition.PhaseUnready.New(),
+	PhaseBlocked:    condition.PhaseBlocked.New(),
 }

@@ -77,10 +77,12 @@ func TestWhatRulesAndDashboardAskForIsServedAndDocumented(t *testing.T) {
 }
 
 func TestQueries_NameOnlyDefinedCodes(t *testing.T) {
-	codes := findAll(`code=\\?"(\w+)`, readFile(t, "rules.yaml")+readFile(t, "dashboard.json"))
-	require.NotEmpty(t, codes)
-	for _, code := range codes {
-		require.True(t, condition.Code(code).IsDefined(), code)
+	patterns := findAll(`code=~?\\?"([^"\\]+)`, readFile(t, "rules.yaml")+readFile(t, "dashboard.json"))
+	require.NotEmpty(t, patterns)
+	for _, pattern := range patterns {
+		code := regexp.MustCompile("^(?:" + pattern + ")$")
+		matches := func(d condition.Definition) bool { return code.MatchString(string(d.Code)) }
+		require.True(t, slices.ContainsFunc(condition.Definitions(), matches), pattern)
 	}
 }
 

@@ -260,6 +260,11 @@ const (
 	toneBad  tone = "bad"
 )
 
+// siteConflicts are the codes for two sites with one token.
+var siteConflicts = []condition.Code{
+	condition.SiteConflict, condition.SiteConflictAfterRecovery, condition.SiteConflictBlocksJoin,
+}
+
 // Summary is how the site does, in a sentence.
 func (s siteState) Summary() badge {
 	var offline, unhealthy []string
@@ -274,7 +279,7 @@ func (s siteState) Summary() badge {
 	switch {
 	case s.Status.Site != "" && !s.Status.Quorum:
 		return badge{"Nothing can be decided", toneBad}
-	case s.Status.Conditions.Has("SiteConflict"):
+	case slices.ContainsFunc(siteConflicts, s.Status.Conditions.Has):
 		return badge{"There is another site with the same token", toneBad}
 	case s.Rollout.State == rollout.PhaseHalted:
 		return badge{"The rollout has halted", toneBad}
