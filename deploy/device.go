@@ -136,8 +136,8 @@ func udevLinks(path string) (names []string) {
 	return names
 }
 
-// probeContents says what is on a disk, as far as its partition table tells, and whether that is a finished Muster. A disk
-// whose installation was cut off holds nothing.
+// probeContents says what is on a disk, as far as its partition table tells, and whether that is a finished Muster. A
+// disk whose installation was cut off holds nothing.
 func probeContents(path string, size int64) (contents []string, installed bool) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -212,8 +212,8 @@ func isMusterLayout(t *gpt.Table) bool {
 	return true
 }
 
-// hasBooted tells whether a machine ever started from a disk of ours, its first sector or not: some firmware does without.
-// The first start mounts the last file system, or encrypts it.
+// hasBooted tells whether a machine ever started from a disk of ours, its first sector or not: some firmware does
+// without. The first start mounts the last file system, or encrypts it.
 func hasBooted(disk *os.File, t *gpt.Table) bool {
 	if !isMusterLayout(t) {
 		return true // who knows
@@ -225,8 +225,8 @@ func hasBooted(disk *os.File, t *gpt.Table) bool {
 	return err != nil || !isZero(superblock[mountCountOffset:]) || bytes.HasPrefix(superblock, []byte("LUKS"))
 }
 
-// withExclusiveOpen calls do with the disk, open for writing. Until do returns, nobody else can mount the disk. What the kernel
-// knows to be in use is ErrInUse.
+// withExclusiveOpen calls do with the disk, open for writing. Until do returns, nobody else can mount the disk. What
+// the kernel knows to be in use is ErrInUse.
 func withExclusiveOpen(path string, do func(disk *os.File) error) error {
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_EXCL, 0)
 	if errors.Is(err, unix.EBUSY) {

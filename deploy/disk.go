@@ -93,13 +93,13 @@ func makeDisk(ctx context.Context, o DiskOptions, img upgrade.Image, step func(s
 	return r, err
 }
 
-// diskOverhead in bytes is what journals and boot loaders take of the room for a disk image. Tables of inodes take less than
-// a 32nd of what the slots hold.
+// diskOverhead in bytes is what journals and boot loaders take of the room for a disk image. Tables of inodes take less
+// than a 32nd of what the slots hold.
 const diskOverhead = 128 * mib
 
-// writeAtomically has do make a file in the folder OUT.partial, which is its own: the configuration is secret. Out is that file
-// once it is complete, and what it was before if it never is. Nothing else is left. When there is less room than so many
-// bytes, or it has become full, the error is ENOSPC.
+// writeAtomically has do make a file in the folder OUT.partial, which is its own: the configuration is secret. Out is
+// that file once it is complete, and what it was before if it never is. Nothing else is left. When there is less room
+// than so many bytes, or it has become full, the error is ENOSPC.
 func writeAtomically(out string, bytes int64, do func(file string) error) (err error) {
 	if info, err := os.Stat(out); err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("%w: it would be replaced, and is no regular file; `muster install --device` writes to a disk",

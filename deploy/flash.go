@@ -55,8 +55,8 @@ func Flash(ctx context.Context, o FlashOptions) (size int64, err error) {
 	return size, err
 }
 
-// isFileTarget says whether a disk image may take that name. A name in /dev that is not there is a stick that is not plugged
-// in: a file there would fill the memory.
+// isFileTarget says whether a disk image may take that name. A name in /dev that is not there is a stick that is not
+// plugged in: a file there would fill the memory.
 func isFileTarget(path string) bool {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -196,8 +196,8 @@ func (o FlashOptions) step(name string) {
 }
 
 const (
-	// unfinishedMarker begins the first sector of a disk that is not finished. The disk rule knows it, and it is a program, too: a
-	// BIOS that takes the disk for one that starts is sent on to the next device (INT 18h).
+	// unfinishedMarker begins the first sector of a disk that is not finished. The disk rule knows it, and it is a
+	// program, too: a BIOS that takes the disk for one that starts is sent on to the next device (INT 18h).
 	unfinishedMarker = "\xcd\x18\xeb\xfeMuster is not finished here"
 	// staleTableMarker follows while the partition tables are those of before: what they name is given up.
 	staleTableMarker = ", nor begun"
@@ -209,14 +209,14 @@ type syncWriterAt interface {
 	Sync() error
 }
 
-// tailWipeSize is cleared at the end of a disk. There the last partition grows to when its machine first starts, and an earlier one
-// may have ended at the same place: RAID and ZFS have their marks up to 512 KiB before a partition's end, and whoever finds
-// them takes the partition for a part of what was.
+// tailWipeSize is cleared at the end of a disk. There the last partition grows to when its machine first starts, and an
+// earlier one may have ended at the same place: RAID and ZFS have their marks up to 512 KiB before a partition's end,
+// and whoever finds them takes the partition for a part of what was.
 const tailWipeSize = 3 * mib
 
-// wipeSignatures clears the beginning and the end of a disk of that size: nothing of what was there boots any more. The first
-// sector goes before all else: a boot loader that finds no partitions would hang, and a BIOS would not go on to the
-// installer.
+// wipeSignatures clears the beginning and the end of a disk of that size: nothing of what was there boots any more. The
+// first sector goes before all else: a boot loader that finds no partitions would hang, and a BIOS would not go on to
+// the installer.
 func wipeSignatures(disk syncWriterAt, size int64) error {
 	for _, region := range []struct {
 		text     string
@@ -242,8 +242,8 @@ func isUnfinished(first []byte) bool { return bytes.HasPrefix(first, []byte(unfi
 // isZero tells whether nothing is in the data.
 func isZero(data []byte) bool { return len(bytes.TrimLeft(data, "\x00")) == 0 }
 
-// writeSync writes and waits until all is on the disk. Else the whole image is in memory after seconds, and the progress
-// stands still for the minutes that a stick needs.
+// writeSync writes and waits until all is on the disk. Else the whole image is in memory after seconds, and the
+// progress stands still for the minutes that a stick needs.
 func writeSync(to syncWriterAt, data []byte, offset int64) error {
 	if _, err := to.WriteAt(data, offset); err != nil {
 		return err

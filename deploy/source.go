@@ -30,8 +30,8 @@ func sourceFromImage(img upgrade.Image) slotSource {
 	return slotSource{img.Identity(), upgrade.SlotSize(img.Bytes()), write}
 }
 
-// sourceFromSlot is a slot file that is there already. It is no source of package image: whoever reads one lets the kernel
-// mount it, and this one runs.
+// sourceFromSlot is a slot file that is there already. It is no source of package image: whoever reads one lets the
+// kernel mount it, and this one runs.
 func sourceFromSlot(slot string) (slotSource, error) {
 	identity, err := upgrade.ReadSlot(slot)
 	if err != nil {

@@ -47,8 +47,8 @@ func (f Firmware) ForPlatform(platform string) (Firmware, error) {
 	return FirmwareUEFI, nil
 }
 
-// bootFirmware returns what can start a disk, of the firmware that is wanted. A BIOS reads no sectors of 4096 bytes, and a
-// disk that could start by both starts in the way that this machine did.
+// bootFirmware returns what can start a disk, of the firmware that is wanted. A BIOS reads no sectors of 4096 bytes,
+// and a disk that could start by both starts in the way that this machine did.
 func (d Device) bootFirmware(want Firmware) (Firmware, error) {
 	if d.SectorSize <= sectorSize {
 		return want, nil
@@ -133,7 +133,8 @@ func (w *writer) setCallbacks(step func(string), progress func(image.Progress)) 
 	}
 }
 
-// preserveOptions are mkfs's options for what a machine keeps. A file system that was mounted would count as somebody's data.
+// preserveOptions are mkfs's options for what a machine keeps. A file system that was mounted would count as somebody's
+// data.
 func (w *writer) preserveOptions() []string {
 	if _, err := os.Stat(w.preservedDir); err != nil {
 		return nil
@@ -243,9 +244,9 @@ func (w *writer) readLoaders(slot string) (l upgrade.Loaders, err error) {
 	return l, nil
 }
 
-// writeTable writes partition tables and boot loader, but for the first sector of the disk, which it returns in first. A BIOS
-// looks for a boot loader there, UEFI, GRUB and the kernel for the entry that protects the tables: without that sector
-// nothing starts from the disk, and with it all of it does. A disk writes one sector whole or not at all.
+// writeTable writes partition tables and boot loader, but for the first sector of the disk, which it returns in first.
+// A BIOS looks for a boot loader there, UEFI, GRUB and the kernel for the entry that protects the tables: without that
+// sector nothing starts from the disk, and with it all of it does. A disk writes one sector whole or not at all.
 func (w *writer) writeTable(l upgrade.Loaders, first []byte) error {
 	return w.update("write the partition table", func(f *os.File) error {
 		disk := firstSectorOverlay{f, first}

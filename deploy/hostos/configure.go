@@ -44,8 +44,8 @@ func (c Config) machineYAML() ([]byte, error) {
 	return append([]byte("#cloud-config\n# Written by `muster join`; site.yaml counts before it.\n"), text...), err
 }
 
-// Configure gives this machine its configuration and has systemd start the agent, now and with each start of the machine.
-// probe asks the agent whether it lives. If it does not, or ctx ends, all is as it was before.
+// Configure gives this machine its configuration and has systemd start the agent, now and with each start of the
+// machine. probe asks the agent whether it lives. If it does not, or ctx ends, all is as it was before.
 func (h Host) Configure(ctx context.Context, c Config, probe func(context.Context) error) error {
 	machineYAML, err := c.machineYAML()
 	if err != nil {
@@ -82,8 +82,8 @@ func (h Host) Configure(ctx context.Context, c Config, probe func(context.Contex
 	return errors.Join(err, h.restore(context.WithoutCancel(ctx), previous))
 }
 
-// Unconfigure takes from this machine the configuration of a site that it was made to forget, and starts no agent any more.
-// It stays a machine of ours, whose K3s goes with the package.
+// Unconfigure takes from this machine the configuration of a site that it was made to forget, and starts no agent any
+// more. It stays a machine of ours, whose K3s goes with the package.
 func (h Host) Unconfigure(ctx context.Context) error {
 	var errs error
 	for _, path := range []string{SiteFile, localOverridesFile} {

@@ -86,8 +86,8 @@ func (h Host) Preflight() []string {
 	return all
 }
 
-// foreignK3s returns a file by which one sees that somebody else has installed a K3s here, "" if nobody did. On a machine that
-// was a node, that may have happened since it left its site.
+// foreignK3s returns a file by which one sees that somebody else has installed a K3s here, "" if nobody did. On a
+// machine that was a node, that may have happened since it left its site.
 func (h Host) foreignK3s(joined bool) string {
 	// K3s's installer puts its units there. Those of a node lie below /run.
 	markers := []string{"/etc/systemd/system/k3s.service", "/etc/systemd/system/k3s-agent.service"}
@@ -124,7 +124,8 @@ func (h Host) noexecMount(dir string) string {
 	return dir
 }
 
-// isKernelTooOld tells whether the kernel is older than 5.4: Muster ends processes of pods by a pidfd, which came with 5.3.
+// isKernelTooOld tells whether the kernel is older than 5.4: Muster ends processes of pods by a pidfd, which came with
+// 5.3.
 func (h Host) isKernelTooOld() bool {
 	var major, minor int
 	_, err := fmt.Sscanf(h.Kernel, "%d.%d", &major, &minor)
@@ -221,7 +222,8 @@ const (
 	SiteFile = ConfigDir + "/site.yaml"
 	// machineFile is what was found out for this machine alone. It is read first, so that a person's word counts.
 	machineFile = ConfigDir + "/machine.yaml"
-	// localOverridesFile is what stays here of SiteFile when the site gives its machines another one, the token for example.
+	// localOverridesFile is what stays here of SiteFile when the site gives its machines another one, the token for
+	// example.
 	localOverridesFile = ConfigDir + "/" + trial.MachineFile
 )
 

@@ -22,8 +22,8 @@ func Teardown(ctx context.Context, runDir string, log *slog.Logger) error {
 }
 
 // Reset is Teardown, and removes what this machine was in its site: its identity, its copy of the decisions, and its
-// Kubernetes. Local volumes of pods are moved aside, and backupDir is where they are now, "" if there were none. The folder
-// downloads of stateDir stays: K3s is in it, and there may be no Internet any more.
+// Kubernetes. Local volumes of pods are moved aside, and backupDir is where they are now, "" if there were none. The
+// folder downloads of stateDir stays: K3s is in it, and there may be no Internet any more.
 func Reset(ctx context.Context, runDir, stateDir, downloads string, log *slog.Logger) (backupDir string, err error) {
 	if backupDir, err = teardown(ctx, runDir, true, log); err != nil {
 		return backupDir, err

@@ -14,7 +14,8 @@ type NodeVersion struct {
 	Master    bool
 }
 
-// CheckK3sUpgrade says why a node must not go to another version of K3s yet, "" if it may. others are the site's other masters.
+// CheckK3sUpgrade says why a node must not go to another version of K3s yet, "" if it may. others are the site's other
+// masters.
 func (n NodeVersion) CheckK3sUpgrade(version string, others []NodeVersion) string {
 	maxSkew := 0
 	if n.Master {

@@ -1,6 +1,6 @@
 // Package installer puts an image on the disk of a machine as the machine's configuration says: by itself, with nobody
-// there, or as a person says who typed `muster install`. It is where a configuration meets a disk: internal/config reads the
-// one, package deploy picks and writes the other.
+// there, or as a person says who typed `muster install`. It is where a configuration meets a disk: internal/config
+// reads the one, package deploy picks and writes the other.
 //
 // Nothing that goes wrong ends the installer that works by itself. It says on every console what is wrong and what to
 // do, and looks again. When the power fails, the disk boots nothing, and the next start of the installer begins anew.
@@ -32,16 +32,16 @@ const (
 	LiveSlotFile = "/run/initramfs/cos-state/cOS/live.img"
 	// LiveModeFile is there in a live system and nowhere else; the name is Kairos's.
 	LiveModeFile = "/run/cos/live_mode"
-	// PreservedDir is a folder with what the machine keeps of the system that it had, if anything. The installed system finds the
-	// files in its /usr/local.
+	// PreservedDir is a folder with what the machine keeps of the system that it had, if anything. The installed system
+	// finds the files in its /usr/local.
 	PreservedDir = "/usr/local/.kept"
 )
 
 const (
 	// retryInterval is how soon a disk that is plugged in is seen.
 	retryInterval = 5 * time.Second
-	// maxRetryInterval is before another try to write a disk. Each one writes up to gigabytes, and nobody may be there for
-	// months: flash wears out.
+	// maxRetryInterval is before another try to write a disk. Each one writes up to gigabytes, and nobody may be there
+	// for months: flash wears out.
 	maxRetryInterval = time.Hour
 	// reminderInterval is how soon somebody who comes by reads what is wrong.
 	reminderInterval = time.Minute
@@ -73,9 +73,9 @@ type Installer struct {
 	// OnWritten is told that the disk has a system and that the machine restarts, also when an earlier run has written
 	// it. Nil: the installer is gone from a machine that restarts, or its menu starts the disk.
 	OnWritten func(ctx context.Context) error
-	// OnDeclined is told why this machine is not installed, and restarts into what it had. It is nil for a medium, which
-	// somebody has put into the machine. The network installs whoever starts from it, and people wait for their own
-	// systems.
+	// OnDeclined is told why this machine is not installed, and restarts into what it had. It is nil for a medium,
+	// which somebody has put into the machine. The network installs whoever starts from it, and people wait for their
+	// own systems.
 	OnDeclined func(ctx context.Context, reason string) error
 }
 
@@ -112,8 +112,8 @@ func (i Installer) Run(ctx context.Context) error {
 	return i.Restart(ctx, settings.PowerOff)
 }
 
-// notify tells the server that the machine restarts, or says on the console that it cannot: at worst the installer starts
-// once more. The machine may have no address yet.
+// notify tells the server that the machine restarts, or says on the console that it cannot: at worst the installer
+// starts once more. The machine may have no address yet.
 func (i Installer) notify(ctx context.Context, what func(context.Context) error) {
 	if what == nil {
 		return
@@ -249,8 +249,8 @@ func (i Installer) retry(ctx context.Context, do func() error) error {
 var errNoConfig = errors.New("this machine has no configuration: make the installer with one that has a " +
 	"p2p.network_token (`muster deploy iso --config site.yaml`)")
 
-// fetchConfig returns what the live system has, once that makes a node. Who installs by hand does without: then it comes
-// with an error.
+// fetchConfig returns what the live system has, once that makes a node. Who installs by hand does without: then it
+// comes with an error.
 func (i Installer) fetchConfig(ctx context.Context) (c *config.Config, err error) {
 	for _, source := range i.Sources {
 		file, err := source(ctx)
@@ -281,8 +281,8 @@ func (i Installer) Check(ctx context.Context, file []byte) error {
 	return err
 }
 
-// loadConfig reads a configuration that was offered; nil: what the live system has. When a server is out of reach that has more
-// of it, it comes with an error.
+// loadConfig reads a configuration that was offered; nil: what the live system has. When a server is out of reach that
+// has more of it, it comes with an error.
 func (i Installer) loadConfig(ctx context.Context, offered []byte) (*config.Config, error) {
 	src := i.Config
 	src.Dirs, src.Files, src.Inline = nil, nil, offered
@@ -304,8 +304,9 @@ func (i Installer) loadConfig(ctx context.Context, offered []byte) (*config.Conf
 	return c, err
 }
 
-// InstallManually installs what a person chose on the disk that they named. All else is as the configuration says, and as when
-// nobody is there. The configuration is that of a file of theirs; nil: the live system's own, if o.Slot is its file.
+// InstallManually installs what a person chose on the disk that they named. All else is as the configuration says, and
+// as when nobody is there. The configuration is that of a file of theirs; nil: the live system's own, if o.Slot is its
+// file.
 func (i Installer) InstallManually(
 	ctx context.Context, o deploy.InstallOptions, c *config.Config,
 ) (r deploy.Result, err error) {

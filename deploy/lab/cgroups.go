@@ -154,8 +154,9 @@ func delegateControllers(group string) {
 	}
 }
 
-// evacuateRootCgroup lets the nodes have groups where the lab runs in a container on cgroup v2. What is the root there is none to
-// the kernel: it may not hold processes and share out controllers. So its processes move into a group of their own.
+// evacuateRootCgroup lets the nodes have groups where the lab runs in a container on cgroup v2. What is the root there
+// is none to the kernel: it may not hold processes and share out controllers. So its processes move into a group of
+// their own.
 func evacuateRootCgroup() error {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); err != nil {
 		return nil // v1, or the machine's own root
@@ -234,8 +235,8 @@ func removeCgroups(ctx context.Context, dir, node string) error {
 	return nil
 }
 
-// removeCgroupTree removes a control group and those below it, the deepest first. The kernel empties a group a moment after
-// its last process has ended.
+// removeCgroupTree removes a control group and those below it, the deepest first. The kernel empties a group a moment
+// after its last process has ended.
 func removeCgroupTree(ctx context.Context, group string) error {
 	var below []string
 	_ = filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error { // never fails

@@ -131,8 +131,8 @@ func initDelay(raw []byte) (func() error, error) {
 	}, nil
 }
 
-// openPacketSocket opens a device for whole frames, those that offloading left unfinished too: the header in front of each
-// frame says what is still to be done, and the kernel that takes it at the other end goes on from there.
+// openPacketSocket opens a device for whole frames, those that offloading left unfinished too: the header in front of
+// each frame says what is still to be done, and the kernel that takes it at the other end goes on from there.
 func openPacketSocket(name string) (int, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

@@ -206,8 +206,8 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *bootInfo, er
 	return &bootInfo{disk: disk, image: chosen.ID, slot: chosen.Slot}, err
 }
 
-// attachDisk gives the disk a loop device with a device for each partition. The kernel takes them away when the node's last
-// process and mount have ended.
+// attachDisk gives the disk a loop device with a device for each partition. The kernel takes them away when the node's
+// last process and mount have ended.
 func attachDisk(ctx context.Context, path string) (*os.File, error) {
 	// That of the node's last boot may take a moment to end. Two would not know what the other has yet to write.
 	for {

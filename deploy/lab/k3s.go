@@ -77,8 +77,8 @@ func injectK3s(init processID, path string) error {
 	})
 }
 
-// injectFile binds a file into a node that runs. The node does not see the host's files, so the file is taken along as a
-// mount without a place (open_tree(2), Linux 5.2).
+// injectFile binds a file into a node that runs. The node does not see the host's files, so the file is taken along as
+// a mount without a place (open_tree(2), Linux 5.2).
 func injectFile(init processID, f k3sFile) error {
 	tree, err := unix.OpenTree(unix.AT_FDCWD, f.source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {

@@ -90,8 +90,8 @@ func (l *Lab) Partition(ctx context.Context, groups ...[]string) error {
 	return l.partition(ctx, false, groups)
 }
 
-// PartitionOneWay cuts the switch in one direction: a group's frames do not reach the later groups, and theirs arrive. It
-// replaces an earlier partition.
+// PartitionOneWay cuts the switch in one direction: a group's frames do not reach the later groups, and theirs arrive.
+// It replaces an earlier partition.
 func (l *Lab) PartitionOneWay(ctx context.Context, groups ...[]string) error {
 	return l.partition(ctx, true, groups)
 }

@@ -29,7 +29,8 @@ const restartSignal = syscall.SIGINT
 const agentSignal = syscall.SIGUSR1
 
 const (
-	// commandGracePeriod is for the commands that run in the node to end by themselves: one may have asked for the restart.
+	// commandGracePeriod is for the commands that run in the node to end by themselves: one may have asked for the
+	// restart.
 	commandGracePeriod = 2 * time.Second
 	// terminationGracePeriod is for the node's processes to end in order before they are killed.
 	terminationGracePeriod = 5 * time.Second
@@ -37,8 +38,8 @@ const (
 	deadAgentTimeout = 2 * time.Second
 )
 
-// armWatchdog restarts the node if its agent has ended and its image is on trial, as a machine's health timer does: else
-// nobody could tell the image from a good one. The caller has the lock.
+// armWatchdog restarts the node if its agent has ended and its image is on trial, as a machine's health timer does:
+// else nobody could tell the image from a good one. The caller has the lock.
 func (s *supervisor) armWatchdog() {
 	if !s.task.boot.isOnTrial() {
 		return
@@ -131,8 +132,8 @@ func (s *supervisor) killAll() error {
 	return errors.New("there are processes that do not end")
 }
 
-// hasExecProcess tells whether a command runs in the node that was started outside, as by [Lab.Exec]. Such a process has
-// no parent here.
+// hasExecProcess tells whether a command runs in the node that was started outside, as by [Lab.Exec]. Such a process
+// has no parent here.
 func hasExecProcess() bool {
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat") // the pattern is constant
 	return slices.ContainsFunc(stats, func(path string) bool {

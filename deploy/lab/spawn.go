@@ -32,8 +32,8 @@ const replyOK = "ok"
 // replyCgroupsReady is the first byte of a node's PID 1, see [pendingProcess.waitForCgroups].
 const replyCgroupsReady = '.'
 
-// pendingProcess is a process that was started and does nothing yet: its starter first writes it down, then lets it grow. So
-// there is no moment in which a crash leaves a process that nobody knows.
+// pendingProcess is a process that was started and does nothing yet: its starter first writes it down, then lets it
+// grow. So there is no moment in which a crash leaves a process that nobody knows.
 type pendingProcess struct {
 	process processID
 	log     string
@@ -108,8 +108,8 @@ func (p *pendingProcess) waitForCgroups(ctx context.Context, name string) error 
 	return nil
 }
 
-// withDeadline ends what is read from and written to the process with ctx, or after a minute: nobody needs longer to mount and
-// listen, and a process that hangs must not hang the command.
+// withDeadline ends what is read from and written to the process with ctx, or after a minute: nobody needs longer to
+// mount and listen, and a process that hangs must not hang the command.
 func (p *pendingProcess) withDeadline(ctx context.Context) (limited context.Context, stop func()) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	unwatch := context.AfterFunc(ctx, func() {

@@ -171,8 +171,8 @@ func (s *state) leaveBridge() error {
 	return errors.Join(append(errs, s.writeFilter())...)
 }
 
-// connect lays a cable from the switch into the network namespace of a node that was just started. Whatever is left of the
-// cable of its earlier life is removed first: the kernel removes it too, but not at once.
+// connect lays a cable from the switch into the network namespace of a node that was just started. Whatever is left of
+// the cable of its earlier life is removed first: the kernel removes it too, but not at once.
 func (s *state) connect(n *node) error {
 	if n.NAT != NATNone {
 		return s.connectToRouter(n)

@@ -19,8 +19,8 @@ type TB interface {
 	TempDir() string
 }
 
-// NewForTest brings up a lab that is taken down when the test ends. Without Options.Dir it lives in the test's temporary
-// directory. If the test failed, the end of every agent's log goes to the test's.
+// NewForTest brings up a lab that is taken down when the test ends. Without Options.Dir it lives in the test's
+// temporary directory. If the test failed, the end of every agent's log goes to the test's.
 func NewForTest(ctx context.Context, t TB, opts Options) *Lab {
 	t.Helper()
 	if opts.Dir == "" {

@@ -31,7 +31,8 @@ var milestones = []Milestone{MilestoneSeen, MilestoneRoles, MilestoneReady}
 
 func (u Milestone) isValid() bool { return slices.Contains(milestones, u) }
 
-// reachedMilestones returns the steps that a node has taken by what its own agent lists, in a lab with that many live nodes.
+// reachedMilestones returns the steps that a node has taken by what its own agent lists, in a lab with that many live
+// nodes.
 func reachedMilestones(rows []api.Node, nodes int) []Milestone {
 	self := selfRow(rows)
 	if self == nil {

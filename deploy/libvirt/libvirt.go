@@ -107,8 +107,8 @@ func (s Site) ensureMachine(ctx context.Context, inv inventory, d domain, base s
 	return err
 }
 
-// ensureBaseVolume returns the volume that holds the shared disk. It makes it anew unless a machine has a disk over it: an earlier
-// run may have been cut off while it was copied.
+// ensureBaseVolume returns the volume that holds the shared disk. It makes it anew unless a machine has a disk over it:
+// an earlier run may have been cut off while it was copied.
 func (s Site) ensureBaseVolume(ctx context.Context, inv inventory) (string, error) {
 	sum := sha256.New()
 	for _, part := range s.Content {

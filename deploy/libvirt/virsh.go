@@ -15,8 +15,8 @@ import (
 // Virsh runs virsh with these arguments and returns what it printed. The error holds what virsh complained of.
 type Virsh func(ctx context.Context, stdin string, args ...string) (string, error)
 
-// systemVirsh is the system's virsh. It speaks to the libvirt of the whole machine also where a user has one of their own,
-// which can make no network.
+// systemVirsh is the system's virsh. It speaks to the libvirt of the whole machine also where a user has one of their
+// own, which can make no network.
 func systemVirsh(ctx context.Context, stdin string, args ...string) (string, error) {
 	address := cmp.Or(os.Getenv("LIBVIRT_DEFAULT_URI"), "qemu:///system")
 	cmd := exec.CommandContext(ctx, "virsh", append([]string{"--quiet", "--connect", address}, args...)...)

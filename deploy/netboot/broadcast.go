@@ -11,9 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// broadcastConn are what machines without an address ask a DHCP server on one card. They are read beside UDP port 67, as
-// tcpdump does: a DHCP server on this machine (dnsmasq, libvirt, NetworkManager) may keep the port to itself, and without
-// that server the machines would get no address.
+// broadcastConn are what machines without an address ask a DHCP server on one card. They are read beside UDP port 67,
+// as tcpdump does: a DHCP server on this machine (dnsmasq, libvirt, NetworkManager) may keep the port to itself, and
+// without that server the machines would get no address.
 type broadcastConn struct {
 	net.PacketConn                // reads what comes to the port
 	sender         net.PacketConn // the same socket: sends from the server's address
@@ -53,8 +53,8 @@ func (b broadcastConn) WriteTo(data []byte, to net.Addr) (int, error) {
 	return b.sender.WriteTo(data, to)
 }
 
-// broadcastFilter is a program that takes UDP packets to a port and the address 255.255.255.255. Offsets are those of RFC 791
-// and RFC 768.
+// broadcastFilter is a program that takes UDP packets to a port and the address 255.255.255.255. Offsets are those of
+// RFC 791 and RFC 768.
 func broadcastFilter(port uint32) []bpf.Instruction {
 	return []bpf.Instruction{
 		bpf.LoadAbsolute{Off: 9, Size: 1},

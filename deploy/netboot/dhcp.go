@@ -42,8 +42,8 @@ type bootClient struct {
 	unsupported string // why the image cannot start there; empty: it can
 }
 
-// parseBootClient says who asks for an image of a platform. It is false for a request of a system that runs already, which is
-// none of our business.
+// parseBootClient says who asks for an image of a platform. It is false for a request of a system that runs already,
+// which is none of our business.
 func parseBootClient(request *dhcpv4.DHCPv4, platform string) (c bootClient, ok bool) {
 	kinds := request.ClientArch()
 	if request.OpCode != dhcpv4.OpcodeBootRequest || len(request.ClientHWAddr) != 6 || len(kinds) == 0 {

@@ -149,7 +149,8 @@ func copyLoaders(tree, to, platform string) error {
 	return nil
 }
 
-// decompressKernel returns the kernel as it starts. That of arm64 does not unpack itself: GRUB does it, and kexec does not.
+// decompressKernel returns the kernel as it starts. That of arm64 does not unpack itself: GRUB does it, and kexec does
+// not.
 func decompressKernel(kernel []byte) ([]byte, error) {
 	plain, err := image.Decompress(bytes.NewReader(kernel))
 	if err != nil {

@@ -46,8 +46,8 @@ func Interfaces() ([]Interface, error) {
 	return ifaces, nil
 }
 
-// ChooseInterface returns the card of that name. Without a name it is the only one with a cable or a radio, else the only
-// one.
+// ChooseInterface returns the card of that name. Without a name it is the only one with a cable or a radio, else the
+// only one.
 func ChooseInterface(ifaces []Interface, name string) (Interface, error) {
 	candidates := slices.Clone(ifaces)
 	if name != "" {

@@ -59,8 +59,8 @@ type Options struct {
 var ErrWindowExpired = errors.New("the time is over")
 
 // Serve installs machines until as many have joined their site as the window lets in. When its time is over before, or
-// ctx ends, it returns nil if that many are installed at least, else ErrWindowExpired or ctx's error. It needs root, for its
-// ports.
+// ctx ends, it returns nil if that many are installed at least, else ErrWindowExpired or ctx's error. It needs root,
+// for its ports.
 func Serve(ctx context.Context, o Options) error {
 	s := newServer(o)
 	defer s.wg.Wait()
@@ -104,8 +104,8 @@ type server struct {
 	closers []func()
 
 	// lanLimiter lets in who is in the card's network. Linux takes connections to an address from all cards, and the
-	// configuration is secret. tftpLimiter is for who loads by TFTP: anybody can send a packet in the name of others, and they
-	// must not take the places of those who are known to be there.
+	// configuration is secret. tftpLimiter is for who loads by TFTP: anybody can send a packet in the name of others,
+	// and they must not take the places of those who are known to be there.
 	lanLimiter, tftpLimiter *connlimit.Limiter
 
 	mu sync.Mutex

@@ -59,8 +59,8 @@ const (
 	maxProofs    = 8
 	// offerTimeout is how long a machine gets to take up an offer. The slowest firmware waits 15 s for more offers.
 	offerTimeout = 30 * time.Second
-	// restartGracePeriod is for a machine to start from the disk that it has written. Firmware that tries the network first
-	// asks in that time, and must be left alone. One that asks later has a disk that does not start.
+	// restartGracePeriod is for a machine to start from the disk that it has written. Firmware that tries the network
+	// first asks in that time, and must be left alone. One that asks later has a disk that does not start.
 	restartGracePeriod = 5 * time.Minute
 )
 
@@ -252,7 +252,8 @@ func (w *Window) admit(m Machine, proof []byte) error {
 	if e.ConfigFetches > 1 {
 		msg += fmt.Sprintf(", this one got it %d times: it was restarted, or somebody poses as it", e.ConfigFetches)
 	}
-	// A thief in the machine's name is seen by this line alone. So it never goes through notifyOnce, which leaves lines out.
+	// A thief in the machine's name is seen by this line alone. So it never goes through notifyOnce, which leaves lines
+	// out.
 	w.notify(e.Name(), msg)
 	e.lastMessage = msg
 	return nil
@@ -274,8 +275,8 @@ func (w *Window) recordWritten(m Machine) error {
 	return w.save()
 }
 
-// recordDeclined notes that a machine starts what it has. It counts until this server ends: then somebody may have corrected
-// what was wrong.
+// recordDeclined notes that a machine starts what it has. It counts until this server ends: then somebody may have
+// corrected what was wrong.
 func (w *Window) recordDeclined(m Machine, reason string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -348,8 +349,8 @@ func (w *Window) advance(e *entry, step Step, msg string) {
 	}
 }
 
-// notifyOnce tells what happens to a machine, and not the same again and again: a machine that is refused asks every few
-// seconds. It is not for what a machine is given.
+// notifyOnce tells what happens to a machine, and not the same again and again: a machine that is refused asks every
+// few seconds. It is not for what a machine is given.
 func (w *Window) notifyOnce(e *entry, msg string) {
 	if e.lastMessage != msg {
 		e.lastMessage = msg

@@ -29,8 +29,8 @@ var errKVM = errors.New("KVM does not run the machine")
 // spaceCheckInterval is between two looks whether there is still room for what the machine writes.
 const spaceCheckInterval = 2 * time.Second
 
-// waitForDiskFull returns why the machine stands still once the file system of its disk is full: QEMU stops it then, and says
-// nothing. It returns nil when ctx ends.
+// waitForDiskFull returns why the machine stands still once the file system of its disk is full: QEMU stops it then,
+// and says nothing. It returns nil when ctx ends.
 func waitForDiskFull(ctx context.Context, disk *os.File) error {
 	for process.Sleep(ctx, spaceCheckInterval) == nil {
 		var st unix.Statfs_t

@@ -50,7 +50,8 @@ type console struct {
 	lastError     string            // what the agent could not do last
 	agentOutput   string            // what the agent, or another command of muster's, said last beside its log
 	loaderError   string            // what GRUB complained of last
-	// initramfsError is why the kernel unpacked only a part of it. Linux goes on, and panics for want of what is missing.
+	// initramfsError is why the kernel unpacked only a part of it. Linux goes on, and panics for want of what is
+	// missing.
 	initramfsError string
 }
 

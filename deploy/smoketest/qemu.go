@@ -33,8 +33,9 @@ const (
 	cpus      = 2
 )
 
-// verboseCmdline has the kernel print all that is in systemd's journal, for the serial line. The kernel prints whole lines,
-// while journald's own way to the console lets others write into them. What systemd shows beside it would be there twice.
+// verboseCmdline has the kernel print all that is in systemd's journal, for the serial line. The kernel prints whole
+// lines, while journald's own way to the console lets others write into them. What systemd shows beside it would be
+// there twice.
 const verboseCmdline = "ignore_loglevel printk.devkmsg=on systemd.show_status=no systemd.journald.forward_to_kmsg=1 " +
 	"systemd.journald.max_level_kmsg=info"
 

@@ -1,5 +1,5 @@
-// Package smoketest boots an image in a virtual machine, until the agent on it says that the image is good or it is clear
-// that it will not. It is what somebody who builds images tries before he pushes one.
+// Package smoketest boots an image in a virtual machine, until the agent on it says that the image is good or it is
+// clear that it will not. It is what somebody who builds images tries before he pushes one.
 //
 // The machine has what a real one has: the disk that package deploy makes, the boot loader, muster-init, the agent.
 // All that is known of it is what it prints on its serial line, where systemd's journal is shown, too. It has a network

@@ -14,6 +14,6 @@
 // A machine that is a node leaves its system in its turn. What came waits there until the machine restarts for its site.
 // What the node is ([NodeIdentity]) is added then, when nothing of it runs any more.
 //
-// [Session] is this side, [Host.Serve] the other. The image's muster runs there, so that it speaks for the live system which it
-// starts, and for the processor that it was built for.
+// [Session] is this side, [Host.Serve] the other. The image's muster runs there, so that it speaks for the live system
+// which it starts, and for the processor that it was built for.
 package takeover

@@ -46,8 +46,8 @@ type kexecer interface {
 	Start(ctx context.Context) error
 }
 
-// NewHost is the machine that the program runs on. Connection is SSH_CONNECTION of the person who came. identity is nil where
-// the machine is no node.
+// NewHost is the machine that the program runs on. Connection is SSH_CONNECTION of the person who came. identity is nil
+// where the machine is no node.
 func NewHost(dir, home, connection string, identity *NodeIdentity) Host {
 	h := Host{
 		dir: dir, home: home, identity: identity,
@@ -182,8 +182,8 @@ func addFiles(initrd string, files map[string][]byte) error {
 	return errors.Join(boot.WriteLiveFiles(f, files), f.Close())
 }
 
-// liveCmdline is the live system's. The permission to install over a disk stands there and not in a file, which the installed
-// system would have, too.
+// liveCmdline is the live system's. The permission to install over a disk stands there and not in a file, which the
+// installed system would have, too.
 func liveCmdline(r Request, selector deploy.DiskSelector, running string) string {
 	disk := config.Config{Install: config.Install{Device: selector.Device, Wipe: selector.Wipe}}
 	line := []string{

@@ -18,7 +18,8 @@ import (
 	"github.com/muster-edge/muster/internal/host"
 )
 
-// NodeIdentity is what makes a machine the node that it is in its site. A machine that is a node by the package stays that node.
+// NodeIdentity is what makes a machine the node that it is in its site. A machine that is a node by the package stays
+// that node.
 type NodeIdentity struct {
 	Name string // what the machine is called
 	// Paths are the files and folders, absolute. What is not there is left out.
@@ -31,8 +32,8 @@ const (
 	identityArchive = ".place.tar"
 	// identityArchivePath is where the installed system has it.
 	identityArchivePath = "/usr/local/" + identityArchive
-	// restoreIdentityCmd runs with the first start of that system, before its agent does. After a power cut it runs again.
-	// Once the agent has written more, the old files must not come back.
+	// restoreIdentityCmd runs with the first start of that system, before its agent does. After a power cut it runs
+	// again. Once the agent has written more, the old files must not come back.
 	restoreIdentityCmd = "tar -xpf " + identityArchivePath + " -C / && sync && rm " + identityArchivePath + " && sync"
 )
 
@@ -130,8 +131,8 @@ func (h Host) deferUntilReboot(ctx context.Context, line string, out io.Writer) 
 	return send(out, r)
 }
 
-// Finish is called while this node restarts, and nothing of its site runs any more. It returns when the old system is to
-// start again.
+// Finish is called while this node restarts, and nothing of its site runs any more. It returns when the old system is
+// to start again.
 func (h Host) Finish(ctx context.Context) error {
 	var err error
 	if h.identity != nil && isRebooting(ctx) {
@@ -156,12 +157,12 @@ func (h Host) finish(ctx context.Context) error {
 	return h.start(ctx, err)
 }
 
-// takeoverUnit waits for the restart of a node. It ends after everything but the basic system: Kubernetes and the agent write
-// nothing any more.
+// takeoverUnit waits for the restart of a node. It ends after everything but the basic system: Kubernetes and the agent
+// write nothing any more.
 const takeoverUnit = "muster-takeover.service"
 
-// scheduleReboot has the machine leave its system when its site can spare it: when it restarts for `muster reboot`. Until then
-// the node works on, and a power cut takes all of this back.
+// scheduleReboot has the machine leave its system when its site can spare it: when it restarts for `muster reboot`.
+// Until then the node works on, and a power cut takes all of this back.
 func scheduleReboot(ctx context.Context, dir string, identity *NodeIdentity) (reason string, err error) {
 	muster := filepath.Join(dir, "muster")
 	unit := fmt.Sprintf(`[Unit]

@@ -35,7 +35,8 @@ type route struct {
 	metric  int
 }
 
-// listNICs returns those of this machine that have addresses. Those of a bridge go to the card below it, if it is one alone.
+// listNICs returns those of this machine that have addresses. Those of a bridge go to the card below it, if it is one
+// alone.
 func listNICs() ([]nic, error) {
 	links, err := netlink.LinkList()
 	if err != nil {
@@ -141,8 +142,8 @@ func prefixOf(n *net.IPNet) (netip.Prefix, bool) {
 	return netip.PrefixFrom(address.Unmap(), length), ok
 }
 
-// parseClientID returns the client identifier of a lease that systemd-networkd keeps: some DHCP servers give another address to
-// who calls itself differently.
+// parseClientID returns the client identifier of a lease that systemd-networkd keeps: some DHCP servers give another
+// address to who calls itself differently.
 func parseClientID(lease []byte) []byte {
 	for line := range bytes.Lines(lease) {
 		if text, ok := bytes.CutPrefix(line, []byte("CLIENTID=")); ok {

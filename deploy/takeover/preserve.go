@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// PreservedFile is the cloud-config in /oem with what a machine keeps of the system that it had. Like all of /oem it outlives
-// upgrades; it comes before the site's own files, which win.
+// PreservedFile is the cloud-config in /oem with what a machine keeps of the system that it had. Like all of /oem it
+// outlives upgrades; it comes before the site's own files, which win.
 const PreservedFile = "10_kept.yaml"
 
 // loginFile is the live system's alone, in its /usr/local.
@@ -29,8 +29,8 @@ type preserved struct {
 	dnsServers    []netip.Addr
 	searchDomains []string
 	hostKeys      map[string]string // SSH host keys, by path
-	// authorizedKeys are the SSH keys that let people in as root until the machine is installed. Afterwards its configuration
-	// says who may log in.
+	// authorizedKeys are the SSH keys that let people in as root until the machine is installed. Afterwards its
+	// configuration says who may log in.
 	authorizedKeys []string
 	nodeName       string // the name of the machine if it stays the node that it is
 }

@@ -119,7 +119,8 @@ func (c *Session) Preflight(r Request, i Image, progress func(image.Progress)) (
 	return resp, nil
 }
 
-// Start sends the system and has the machine leave its own for it. A node does so in its turn, and waitingFor says what for.
+// Start sends the system and has the machine leave its own for it. A node does so in its turn, and waitingFor says what
+// for.
 func (c *Session) Start(i Image, deferred bool, progress func(image.Progress)) (waitingFor string, err error) {
 	system, err := os.Open(i.initrdPath)
 	if err != nil {

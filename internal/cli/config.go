@@ -208,7 +208,8 @@ func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
 	return string(bytes.TrimSpace(text)), nil
 }
 
-// configChangeCommand makes a command that changes a configuration: it shows what would come of it, asks, does it and waits.
+// configChangeCommand makes a command that changes a configuration: it shows what would come of it, asks, does it and
+// waits.
 func configChangeCommand(
 	c *cobra.Command, buildRequest func(*cobra.Command, []string) (api.ConfigurationRequest, error),
 ) *cobra.Command {
@@ -261,8 +262,8 @@ func configChangeCommand(
 	return c
 }
 
-// reportUnchanged ends a command that has nothing to change. A site that is still on its way there is waited for, so that a pipeline
-// that runs again ends as the first run would have.
+// reportUnchanged ends a command that has nothing to change. A site that is still on its way there is waited for, so
+// that a pipeline that runs again ends as the first run would have.
 func reportUnchanged(c *cobra.Command, current api.Configuration, local, asJSON bool) error {
 	switch {
 	case current.State == api.ConfigurationProgressing && !local:

@@ -15,8 +15,8 @@ import (
 const (
 	// watchInterval is between two looks at what a site does.
 	watchInterval = 2 * time.Second
-	// unreachableTimeout is for how long a machine that answered before may say nothing, or that it does not know who asks: it
-	// restarts in its turn, and reads its decisions last.
+	// unreachableTimeout is for how long a machine that answered before may say nothing, or that it does not know who
+	// asks: it restarts in its turn, and reads its decisions last.
 	unreachableTimeout = 10 * time.Minute
 )
 

@@ -18,8 +18,8 @@ import (
 
 const jobPollInterval = 200 * time.Millisecond
 
-// A Job is a run of this program that outlives the session that started it. At most one job of each name runs at a time.
-// Its output goes to a log file, whose first line must be a JSON object with the job's "pid".
+// A Job is a run of this program that outlives the session that started it. At most one job of each name runs at a
+// time. Its output goes to a log file, whose first line must be a JSON object with the job's "pid".
 type Job struct {
 	Dir  string // holds the lock and the log
 	Name string

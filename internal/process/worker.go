@@ -39,8 +39,8 @@ const (
 
 // RunWorker runs this binary with one argument, at low priority, and waits for it to exit. The worker calls
 // [EnterWorker] to get request, which must be a single line. receive is called with each line of the worker's standard
-// output. If it fails, the worker is cancelled and RunWorker returns that error. If ctx is done, the worker is cancelled
-// and RunWorker returns the context's error. A worker that does not exit with 0 gives an [*Error].
+// output. If it fails, the worker is cancelled and RunWorker returns that error. If ctx is done, the worker is
+// cancelled and RunWorker returns the context's error. A worker that does not exit with 0 gives an [*Error].
 func RunWorker(ctx context.Context, command string, request []byte, receive func(line []byte) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -18,10 +18,12 @@ import (
 // SiteEnv names the site that is asked where no --site is given.
 const SiteEnv = "MUSTER_SITE"
 
-// remoteAnnotation marks the commands that ask a site on the mesh as they ask the agent of the machine that they are typed on.
+// remoteAnnotation marks the commands that ask a site on the mesh as they ask the agent of the machine that they are
+// typed on.
 const remoteAnnotation = "asks-site"
 
-// AllowRemote marks a command so. What is done on a machine must not be marked: it would be done here in place of there.
+// AllowRemote marks a command so. What is done on a machine must not be marked: it would be done here in place of
+// there.
 func AllowRemote(c *cobra.Command) *cobra.Command {
 	if c.Annotations == nil {
 		c.Annotations = map[string]string{}

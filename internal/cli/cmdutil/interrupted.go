@@ -8,7 +8,8 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// WrapInterrupted says in a person's words what ctrl-C left behind; an error that tells more than the interrupt is kept.
+// WrapInterrupted says in a person's words what ctrl-C left behind; an error that tells more than the interrupt is
+// kept.
 func WrapInterrupted(err error, state string) error {
 	if !errors.Is(err, context.Canceled) || hasOtherCause(err) {
 		return err

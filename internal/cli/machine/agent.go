@@ -126,7 +126,8 @@ func newVPNDeviceCommand() *cobra.Command {
 	}
 }
 
-// newTiebreakerCommand is the hidden command by which muster becomes the process that speaks for the third member of etcd.
+// newTiebreakerCommand is the hidden command by which muster becomes the process that speaks for the third member of
+// etcd.
 func newTiebreakerCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: node.TiebreakerProxyCommand + " FILE", Hidden: true, Args: cobra.ExactArgs(1),
@@ -165,8 +166,8 @@ func (s *serviceFlags) loadWithRetry(
 }
 
 const (
-	// remoteConfigTimeout is for a machine without a site to reach the server of its configuration: its network comes up
-	// later than the agent, and a site that is founded without that may have another policy for good.
+	// remoteConfigTimeout is for a machine without a site to reach the server of its configuration: its network comes
+	// up later than the agent, and a site that is founded without that may have another policy for good.
 	remoteConfigTimeout = 5 * time.Minute
 	// memberConfigTimeout is for a member whose config_url is another since its last start: its site does
 	// without it meanwhile.

@@ -21,8 +21,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// backgroundTask is work that goes on when the session ends in which somebody typed the command. A process of its own does
-// it, one of each name at a time. It writes what it says into a file, where the same command reads it again.
+// backgroundTask is work that goes on when the session ends in which somebody typed the command. A process of its own
+// does it, one of each name at a time. It writes what it says into a file, where the same command reads it again.
 type backgroundTask struct {
 	*cobra.Command
 	name       string // of the work, and of its files in the run directory
@@ -117,7 +117,8 @@ func (t *backgroundTask) run(stdin []byte) (handled bool, err error) {
 	return false, nil
 }
 
-// isProcessLocalPath tells whether an argument names a file that only this process has open, as `--key <(…)` does in a shell.
+// isProcessLocalPath tells whether an argument names a file that only this process has open, as `--key <(…)` does in a
+// shell.
 func isProcessLocalPath(arg string) bool {
 	return slices.ContainsFunc([]string{"/dev/fd/", "/dev/stdin", "/proc/self/"}, func(path string) bool {
 		return strings.Contains(arg, path)

@@ -61,8 +61,8 @@ func PrintMergedConfig(c *cobra.Command, files []string) error {
 	return err
 }
 
-// CheckSiteConfig finds mistakes in what all machines of a site are to get. The site looks for them, too, and does not know
-// what the file is called.
+// CheckSiteConfig finds mistakes in what all machines of a site are to get. The site looks for them, too, and does not
+// know what the file is called.
 func CheckSiteConfig(name string, text []byte) error {
 	if _, err := config.CheckNode(name, text); err != nil {
 		return cmdutil.WrapInvalid(err)

@@ -216,8 +216,8 @@ func parseSiteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
 
 func refusedError(reason string) error { return cmdutil.RefusedError(errors.New(reason)) }
 
-// checkAlreadyJoined says that there is nothing to do, on a machine that is a member of that site already. It refuses a member of
-// another one. Where a machine has left its site, it removes what was left of that.
+// checkAlreadyJoined says that there is nothing to do, on a machine that is a member of that site already. It refuses a
+// member of another one. Where a machine has left its site, it removes what was left of that.
 func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Config) (done bool, err error) {
 	if _, err := os.Stat(filepath.Join(node.DefaultStateDir, "ledger", "ledger.json")); !host.IsJoined() || err != nil {
 		return false, nil // a newcomer may try another token

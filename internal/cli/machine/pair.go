@@ -91,8 +91,8 @@ func joinerConfig(c *cobra.Command, name string, yes bool) ([]byte, error) {
 	return text, err
 }
 
-// confirmedConfig returns the configuration that has proved good on the machines of this site in the place of what this one has: that
-// may be on trial, or changed by hand. It is empty where nobody has given the site one.
+// confirmedConfig returns the configuration that has proved good on the machines of this site in the place of what this
+// one has: that may be on trial, or changed by hand. It is empty where nobody has given the site one.
 func confirmedConfig(c *cobra.Command, store *trial.Store) (map[string][]byte, error) {
 	resp, err := cmdutil.Call(c, api.GetConfigText, nil)
 	if err != nil || resp.LastGood == "" {

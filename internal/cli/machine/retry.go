@@ -59,8 +59,8 @@ a reset is at work.`,
 // dataRetryInterval is between two starts of a machine whose data cannot be mounted.
 const dataRetryInterval = time.Hour
 
-// loggedInUser returns the name of someone who is logged in, from logind's files (systemd, man:sd-login); "" when nobody
-// is, or there is no logind.
+// loggedInUser returns the name of someone who is logged in, from logind's files (systemd, man:sd-login); "" when
+// nobody is, or there is no logind.
 func loggedInUser(dir string) string {
 	sessions, _ := filepath.Glob(filepath.Join(dir, "*")) // the pattern is a constant
 	for _, session := range sessions {

@@ -57,8 +57,8 @@ signature is refused (exit code 4).`,
 	return c
 }
 
-// standaloneConfig makes a machine a site by itself. Whether the image has K3s is seen there: what lies in /etc/muster counts
-// more than this.
+// standaloneConfig makes a machine a site by itself. Whether the image has K3s is seen there: what lies in /etc/muster
+// counts more than this.
 const standaloneConfig = `#cloud-config
 p2p:
   network_token: %s

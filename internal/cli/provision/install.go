@@ -134,8 +134,8 @@ func isLive() bool {
 // Consoles are those of this machine.
 var Consoles io.Writer = installer.Consoles{Active: "/sys/class/tty/console/active", Dir: "/dev"}
 
-// newLocalInstaller writes the disks of this machine. In a live system that came from the network, netbootSource gives it the
-// configuration of the server. Log is left on the disk.
+// newLocalInstaller writes the disks of this machine. In a live system that came from the network, netbootSource gives
+// it the configuration of the server. Log is left on the disk.
 func newLocalInstaller(
 	progress *cmdutil.Meter, out io.Writer, log *installer.Log,
 ) (i installer.Installer, netbootSource installer.Source, err error) {
