@@ -65,7 +65,7 @@ groups:
         annotations:
           summary: The image rollout has halted.
           description: A node rolled back, or did not return after its reboot. Run `muster rollout status` on a master.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#fell-back-active-
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/troubleshooting.md#fell-back-
 
       - alert: MusterImageOnTrial
         expr: muster_image_good == 0
