@@ -65,10 +65,10 @@ func (c *console) isDone() bool { return c.failure != "" || c.isGood() }
 
 // describeProgress is how far the machine is, and what it went without on the way.
 func (c *console) describeProgress() string {
-	text := "it was here: " + c.stage
+	text := "it was here: " + strings.TrimSuffix(c.stage, ".")
 	for _, more := range append([]string{c.lastError}, c.FailedUnits...) {
 		if more != "" {
-			text = strings.TrimSuffix(text, ".") + "; " + more
+			text += "; " + more
 		}
 	}
 	return text
