@@ -171,11 +171,11 @@ func (s *simulation) tickNode(node *simNode) {
 	node.works++
 	switch lease := s.State.Leases[node.ID]; {
 	case step == Staging && !s.registry:
-		node.Problem, node.works = reported("the registry does not answer"), 0
+		node.Problem, node.works = condition.RegistryUnreachable.New("image", image.Version, "error", "timeout"), 0
 	case step == Draining && node.stuck:
 		node.Problem = reported("a PodDisruptionBudget keeps its pods")
 	case step == Staging && node.works >= fetchMinutes && slices.Contains(s.incompatible[image.Digest], node.Model):
-		node.Rejected, node.Problem = image.Digest, reported("/bin/sh is missing")
+		node.Rejected, node.Problem = image.Digest, condition.ImageContractViolated.New("violations", "/bin/sh is missing")
 	case step == Staging && node.works >= fetchMinutes:
 		node.Staged = image.Digest
 	case step == CatchingUp && node.works >= fetchMinutes:
@@ -251,7 +251,7 @@ func (s *simulation) heal(node *simNode) {
 	case bad || node.trial && node.unhealthy:
 		if node.heals--; node.heals <= healMinutes-trialMinutes {
 			if bad {
-				node.Rejected, node.RollbackReason = node.Running.Digest, reported("K3s did not run for 10m")
+				node.Rejected, node.RollbackReason = node.Running.Digest, condition.ComponentFailed.New("component", "K3s")
 			}
 			node.Running, node.Previous, node.trial, node.unhealthy = node.Previous, Image{}, false, false
 			node.boot()
