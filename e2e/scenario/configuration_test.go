@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -95,7 +96,8 @@ func TestABadConfigurationReachesOneMachineAndItsCorrectionAll(t *testing.T) {
 	require.Equal(t, repeat("debug", 2), s.configValues("loglevel", master, worker), out)
 	require.Contains(t, out, "+    loglevel: debug", "it is compared with what the machines have")
 	require.NotContains(t, out, "muster.check", "and not with what one of them refused")
-	require.NotContains(t, out, "did not stay with it", "nobody has tried this one")
+	failedOnPeer := condition.ConfigFailedOnPeer.New("node", s.rows()[worker].Hostname).Report(nil)
+	require.NotContains(t, out, failedOnPeer.Message, "nobody has tried this one")
 }
 
 // What somebody writes on a machine stays there, and holds nobody up. One that is off catches up, and a newcomer with the

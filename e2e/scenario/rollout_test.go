@@ -191,7 +191,7 @@ func TestLongRolloutOfAnImageThatLetsNobodyInStopsAtTheFirstMachine(t *testing.T
 	})
 	s.run(tried, "sh", "-c", `iptables -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT &&
 		iptables -A INPUT -i lo -j ACCEPT && iptables -A INPUT -p tcp --dport 22 -j ACCEPT && iptables -P INPUT DROP`)
-	t.Log(s.waitWhy(readyTimeout, master, "lets no other machine in"))
+	t.Log(s.waitCondition(readyTimeout, master, condition.NodeBlocksIngress))
 	s.waitBooted(tried, "closed from active")
 
 	s.run(master, "muster", "rollout", "undo")

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/cli/clitest"
 )
 
@@ -23,7 +24,7 @@ func TestAConfigurationIsShownConfirmedAndWaitedFor(t *testing.T) {
 	r := clitest.Run(t, "", append(at, "config", "apply", "--dry-run", file)...)
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
 	require.Contains(t, r.Stdout, "+#cloud-config")
-	require.Contains(t, r.Stdout, "kiosk-1: K3s restarts\nkiosk-2: is off or cut off: it takes this one when it is back\n")
+	require.Contains(t, r.Stdout, "kiosk-1: K3s restarts\nkiosk-2: is off or cut off: "+condition.ConfigDeferred.New().String()+"\n")
 
 	r = clitest.Run(t, "", append(at, "config", "apply", file)...)
 	require.Equal(t, api.ExitUsage, r.Code, "a pipeline has to say that it means it")
@@ -59,7 +60,8 @@ func TestAConfigurationThatAMachineWentBackFromEndsWithOne(t *testing.T) {
 	s.Steps = []api.ConfigurationStep{api.ConfigurationRejected}
 	r := clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-")...)
 	require.Equal(t, api.ExitFailed, r.Code)
-	require.Contains(t, r.Stderr, "muster: kiosk-1 does not stay with it: nobody hears it\n")
+	require.Contains(t, r.Stderr, "muster: "+condition.ConfigHalted.New("node", "kiosk-1").Report(nil).Message+" "+
+		condition.ConfigLostAllMasters.New().String())
 
 	s.Steps = []api.ConfigurationStep{api.ConfigurationApplied}
 	r = clitest.Run(t, "", append(at, "config", "undo", "--yes")...)

@@ -152,7 +152,7 @@ func FuzzReadMessage(f *testing.F) {
 func FuzzRecords(f *testing.F) {
 	f.Add(roles.KeyEpoch, []byte(`{"n":1}`))
 	f.Add(roles.KeyCounter, []byte(`{"next":1}`))
-	f.Add(roles.KeyRollout, []byte(`{"leases":{"x":{"fence":1,"kind":"restart"}}}`))
+	f.Add(roles.KeyRollout, []byte(`{"leases":{"x":{"fence":1,"kind":"reboot"}}}`))
 	f.Add(roles.PrefixSecret+roles.SecretAgentToken, []byte(`{"to":[]}`))
 	f.Add(roles.PrefixDNS+"a", []byte(`{"a":["10.0.0.1"]}`))
 	f.Add(roles.KeyMerge, []byte(`{"site":"a","into":"b","asked":true,"signatures":{"x":"AA=="}}`))

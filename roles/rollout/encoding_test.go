@@ -60,7 +60,7 @@ func FuzzWindow(f *testing.F) {
 }
 
 func FuzzState(f *testing.F) {
-	f.Add([]byte(`{"target":{"digest":"d","version":"v","max_unavailable":"1","soak":"1m","window":""},"leases":{"a":{"fence":1}}}`))
+	f.Add([]byte(`{"target":{"digest":"d","version":"v","max_unavailable":"1","soak":"1m","window":""},"leases":{"a":{"fence":1,"kind":"upgrade","id":"d"}}}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var s State
 		if json.Unmarshal(text, &s) != nil {

@@ -173,7 +173,7 @@ func (s *simulation) tickNode(node *simNode) {
 	case step == Staging && !s.registry:
 		node.Problem, node.works = condition.RegistryUnreachable.New("image", image.Version, "error", "timeout"), 0
 	case step == Draining && node.stuck:
-		node.Problem = reported("a PodDisruptionBudget keeps its pods")
+		node.Problem = condition.DrainFailed.New("error", "a PodDisruptionBudget forbids it")
 	case step == Staging && node.works >= fetchMinutes && slices.Contains(s.incompatible[image.Digest], node.Model):
 		node.Rejected, node.Problem = image.Digest, condition.ImageContractViolated.New("violations", "/bin/sh is missing")
 	case step == Staging && node.works >= fetchMinutes:

@@ -65,14 +65,15 @@ func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad
 	tried := slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool { return m.Boots() == boots[m] })
 	require.Len(t, tried, 1, "one machine tries it, and no other restarts")
 	_, version, _ := strings.Cut(bad.repository, ":")
-	rolledBack := fmt.Sprintf("%s did not stay with %s and runs %s", tried[0].sh("hostname"), version, old)
+	rolledBack := condition.NodeRolledBack.New("node", tried[0].sh("hostname"), "image", version, "previous", old).String()
 	status := master.sh("muster rollout status")
 	require.Contains(t, status, "halted: "+rolledBack)
 	for _, m := range machines {
 		require.Equal(t, old, m.version())
 		why := m.sh(whyCommand)
-		require.Contains(t, why, "this node stays with its image: "+version+" is in quarantine: "+rolledBack)
+		require.Contains(t, why, condition.TargetQuarantined.New("image", version).String())
+		require.Contains(t, why, rolledBack)
 	}
 	requireQuarantined(t, tried[0], old, bad, reasons...)
-	require.Contains(t, status, tried[0].state().FallbackReason.String())
+	require.Contains(t, status, tried[0].state().FallbackReason.Report(nil).Message)
 }

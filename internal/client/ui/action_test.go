@@ -30,7 +30,7 @@ func TestWhatIsAskedForReachesWhoDecides(t *testing.T) {
 		},
 		{"replace?machine=kiosk-2", "machines/kiosk-2", `kiosk-3 /v1/change {"do":"replace","node":"12D`, "replace kiosk-2"},
 		{"remove?machine=kiosk-2", "machines", `kiosk-3 /v1/change {"do":"remove"`, "remove kiosk-2"},
-		{"pause", "image", `kiosk-3 /v1/rollout {"do":"pause","reason":"anna paused it"}`, "No machine begins any more"},
+		{"pause", "image", `kiosk-3 /v1/rollout {"do":"pause","reason":"requested by anna"}`, "No machine begins any more"},
 		{"pause?machine=kiosk-5", "image", `kiosk-3 /v1/rollout {"do":"pause","node":"12D`, "kiosk-5 stays with its image"},
 		{"resume", "image", `kiosk-3 /v1/rollout {"do":"resume"}`, "The rollout goes on"},
 		{"undo", "image", `kiosk-3 /v1/rollout {"do":"undo"}`, "The machines that run v8 go back"},

@@ -34,6 +34,15 @@ func TestAHealthySiteSaysThatNothingIsWrong(t *testing.T) {
 	require.Contains(t, events[1], "this node coordinates the site", "the latest event comes first")
 }
 
+func TestImagePage_OffersToResumeOnlyHeldNodes(t *testing.T) {
+	resumeLinks := func(held bool) int {
+		s := uitest.MidRollout()
+		s.Rollout.Machines[5].Held = held
+		return len(open(t, s.Start(t)).get("image").texts("a"))
+	}
+	require.Equal(t, resumeLinks(false)+1, resumeLinks(true))
+}
+
 func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
 	b := open(t, uitest.MidRollout().Start(t))
 	home := b.get("")
@@ -43,7 +52,7 @@ func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
 	require.Contains(t, home.texts("table")[0], "not seen for 4 min")
 	image := b.get("image")
 	require.Contains(t, image.text(), "2 of 6 machines run it")
-	require.Contains(t, image.text(), "kiosk-6 did not stay with v8 and runs v7")
+	require.Contains(t, image.text(), "kiosk-6 rolled back from v8 to v7")
 	require.Contains(t, b.get("machines").texts("a"), "kiosk-2 is not seen", "all screens say what is wrong")
 	dead := b.get("machines/kiosk-2")
 	require.Contains(t, dead.text(), "What happened there is known on that machine alone")

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
@@ -241,7 +242,8 @@ func TestARestoredDatastoreChangesNothing(t *testing.T) {
 			require.Equal(t, "v8", b.snapshot().RolloutState.Target.Version)
 
 			_, command, _ := strings.Cut(b.site.Status.Conditions[0].Message, insteadOfAnnotation+"=")
-			b.site.Metadata.Annotations = map[string]string{insteadOfAnnotation: strings.Trim(command, "`")}
+			value, _, _ := strings.Cut(command, "`")
+			b.site.Metadata.Annotations = map[string]string{insteadOfAnnotation: value}
 			b.settle()
 			require.Equal(t, "v7", b.snapshot().RolloutState.Target.Version)
 		})
@@ -277,8 +279,5 @@ func TestAnEarlierDefinitionIsChanged(t *testing.T) {
 }
 
 func TestOnlyTheCoordinatorAsks(t *testing.T) {
-	b := newFakeAPIServer(t)
-	b.ledger.NoQuorum = true
-	b.settle()
-	require.Empty(t, b.defined)
+	require.Equal(t, controller.Coordinator, new(SiteResource).Info().Scope)
 }
