@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,12 +36,12 @@ func TestAHealthySiteSaysThatNothingIsWrong(t *testing.T) {
 }
 
 func TestImagePage_OffersToResumeOnlyHeldNodes(t *testing.T) {
-	resumeLinks := func(held bool) int {
+	for _, held := range []bool{false, true} {
 		s := uitest.MidRollout()
 		s.Rollout.Machines[5].Held = held
-		return len(open(t, s.Start(t)).get("image").texts("a"))
+		buttons := open(t, s.Start(t)).get("image").texts("button")
+		require.Equal(t, held, slices.Contains(buttons, "Resume kiosk-6"), buttons)
 	}
-	require.Equal(t, resumeLinks(false)+1, resumeLinks(true))
 }
 
 func TestADeadMasterInAHalfDoneRollout(t *testing.T) {

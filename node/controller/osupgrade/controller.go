@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -101,6 +102,10 @@ func (c *Controller) canCatchUp(at rollout.Progress) bool {
 // conditions describes the node's progress. The restart controller adds what happens under the lease.
 func (c *Controller) conditions(at rollout.Progress) condition.List {
 	pending := condition.UpgradePending.New("version", at.Image.Version).List()
+	// The planner cites errors of other nodes, and past ones of this node. They must not make this node unhealthy.
+	at.Conditions = slices.DeleteFunc(slices.Clone(at.Conditions), func(cause condition.Condition) bool {
+		return cause.Code.Severity() == condition.Error
+	})
 	switch at.Step {
 	case rollout.Done:
 		return nil
