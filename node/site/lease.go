@@ -1,17 +1,9 @@
 package site
 
 import (
-	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
-
-// LeaseOf returns the turn that a node has by these decisions, the zero value if it has none. What cannot be read was
-// written by a newer version, and changes with it.
-func LeaseOf(view decisions.View, id roles.NodeID) rollout.Lease {
-	record, _, _ := roles.Read[rollout.State](view, roles.KeyRollout)
-	return record.Value.Leases[string(id)]
-}
 
 // OwnLease returns the turn that this node has for something, the zero value if it has none.
 func (s *Snapshot) OwnLease(kind rollout.Kind) rollout.Lease {

@@ -386,9 +386,7 @@ func (c *Controller) beginTrial(ctx context.Context, s *site.Snapshot, want cand
 	if plan.Reconciles {
 		deadline += reconcileAllowance
 	}
-	next := trial.Options{
-		Reboot: plan.Restart == config.RestartMachine, Reconciles: plan.Reconciles, Deadline: deadline,
-	}
+	next := trial.Options{Reboot: plan.Restart == config.RestartMachine, Reconciles: plan.Reconciles, Deadline: deadline}
 	for _, id := range c.Node.ReachablePeers() {
 		next.Connected = true
 		if s.State.Roles[roles.NodeID(id)].IsMaster() {

@@ -16,7 +16,7 @@ import (
 // defaultDrainTimeout bounds a drain, unless a rollout sets another limit. It exceeds a pod's default grace period.
 const defaultDrainTimeout = 2 * time.Minute
 
-// dnsReadyTimeout bounds, from the start of a drain, a master's wait for cluster DNS, which may be down for another reason.
+// dnsReadyTimeout bounds a master's wait for cluster DNS, from the start of the drain. DNS may be down anyway.
 const dnsReadyTimeout = time.Minute
 
 // maxListedPods is how many pods a condition names.

@@ -301,7 +301,7 @@ func (c *Controller) updateState(change func(*persistedState)) error {
 	return nil
 }
 
-// ReportFacts adds the node's progress in a rollout. A problem that the restart controller has reported takes precedence.
+// ReportFacts adds the node's progress in a rollout. The restart controller's problem takes precedence.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

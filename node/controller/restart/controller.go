@@ -85,8 +85,8 @@ type status struct {
 	upgradeProblem condition.Condition
 }
 
-// errNotCommitted ends a reconciliation whose snapshot was outdated. The next snapshot shows what has happened.
-var errNotCommitted = errors.New("the rollout record has changed")
+// errOutdated ends a reconciliation whose snapshot was outdated. The next snapshot shows what has happened.
+var errOutdated = errors.New("the rollout record has changed")
 
 // Info implements [controller.Controller].
 func (*Controller) Info() controller.Info {
@@ -102,9 +102,6 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		return nil, nil
 	}
 	wait, err := c.advance(ctx, s)
-	if errors.Is(err, errNotCommitted) {
-		err = nil
-	}
 	current := c.Store.get().state
 	c.updateStatus(s, current, wait, err)
 	if !current.keepsCordon() {
@@ -115,10 +112,18 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 
 // advance takes steps until none is left, or an action fails or has to wait.
 func (c *Controller) advance(ctx context.Context, s *site.Snapshot) (wait condition.Condition, err error) {
-	last := actionNone
+	var (
+		last          action
+		triedUnleased bool
+		unleasedErr   error // it must not stop the sequence: a full disk would prevent a reboot
+	)
+	defer func() { err = errors.Join(err, unleasedErr) }()
 	for ctx.Err() == nil {
 		current, o := c.Store.get().state, c.observe(s)
 		o.last = last
+		if triedUnleased {
+			o.unleased = ""
+		}
 		next, act := step(current, o)
 		if next == current && act == actionNone {
 			break
@@ -134,13 +139,17 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot) (wait condit
 		case actionApply:
 			next.Pending, err = c.kind(o.lease.Kind).Apply(ctx, s, o.lease)
 		case actionApplyUnleased:
-			next.Pending, err = c.kind(o.unleased).Apply(ctx, s, rollout.Lease{})
+			triedUnleased = true
+			next.Pending, unleasedErr = c.kind(o.unleased).Apply(ctx, s, rollout.Lease{})
 		case actionRestart:
 			wait, err = c.restart(ctx, current)
 		case actionAbandonReboot:
 			err = c.abandonReboot()
 		case actionCorrectK3s:
 			err = c.correctK3s(ctx, s, o.lease)
+		}
+		if errors.Is(err, errOutdated) {
+			return wait, nil
 		}
 		if err != nil || !wait.IsZero() {
 			return wait, err
@@ -251,7 +260,7 @@ func (c *Controller) commit(ctx context.Context, s *site.Snapshot, lease rollout
 		return fmt.Errorf("start the restart lease: %w", err)
 	}
 	if !ok {
-		return errNotCommitted
+		return errOutdated
 	}
 	return nil
 }
@@ -303,7 +312,7 @@ func (c *Controller) abandonReboot() error {
 // correctK3s restarts K3s under a started lease of another kind, after a quorum has confirmed that lease.
 func (c *Controller) correctK3s(ctx context.Context, s *site.Snapshot, lease rollout.Lease) error {
 	if !c.Raft.Status().HasQuorum {
-		return errNotCommitted
+		return nil
 	}
 	if _, err := c.K3s.Prepare(ctx, s, lease); err != nil {
 		return err

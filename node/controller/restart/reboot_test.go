@@ -1,9 +1,11 @@
 package restart_test
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -77,6 +79,28 @@ func TestReboot_SurvivesCrashesWithUnwritableDisk(t *testing.T) {
 		f.rig.StateDir = filepath.Join(os.DevNull, "unwritable")
 		f.Start(false)
 		return f.rig, f
+	})
+}
+
+// failingKind has a change that needs no lease, and cannot apply it.
+type failingKind struct{ restart.Kind }
+
+func (failingKind) Request() restart.Request {
+	return restart.Request{RestartRequest: rollout.RestartRequest{Subject: rollout.Configuration("1")}, Unleased: true}
+}
+
+func (failingKind) Apply(context.Context, *site.Snapshot, rollout.Lease) (restart.Scope, error) {
+	return restart.ScopeNone, syscall.ENOSPC
+}
+
+func TestReboot_IsNotBlockedByFailingUnleasedChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		f.rig.Configuration = failingKind{}
+		f.plan()
+		_, err := f.rig.Reconcile(t.Context(), f.rig.Snapshot())
+		require.ErrorIs(t, err, syscall.ENOSPC)
+		require.Equal(t, restart.ScopeMachine, f.rig.Due)
 	})
 }
 

@@ -39,7 +39,7 @@ type observation struct {
 	lease rollout.Lease
 	// request is the subject that the node requests a lease for, or zero.
 	request rollout.Subject
-	// unleased is a kind that has a change which needs no lease, or empty.
+	// unleased is a kind that has a change which needs no lease, or empty. It is offered once per reconciliation.
 	unleased rollout.Kind
 	// blocked means that the site cannot spare the node at the moment, although it holds a lease.
 	blocked bool
@@ -87,6 +87,9 @@ func step(s state, o observation) (state, action) {
 		}
 		return s, actionRestart
 	}
+	if o.unleased != "" { // it may be the correction that a stuck lease waits for
+		return s, actionApplyUnleased
+	}
 
 	switch s.Phase {
 	case granted, prepared:
@@ -116,12 +119,7 @@ func step(s state, o observation) (state, action) {
 		}
 	}
 
-	switch {
-	case o.last == actionApplyUnleased, o.last == actionCorrectK3s:
-		return s, actionNone
-	case o.unleased != "":
-		return s, actionApplyUnleased
-	case o.mayCorrectK3s():
+	if o.mayCorrectK3s() && o.last != actionCorrectK3s {
 		return s, actionCorrectK3s
 	}
 	return s, actionNone
@@ -134,7 +132,7 @@ func (s state) followLease(o observation) state {
 	// The node does not request an upgrade: the coordinator derives it from the site's target.
 	isWanted := o.lease.Fence != 0 && (o.lease.Kind == rollout.KindUpgrade || o.lease.Subject == o.request)
 
-	next := state{Pending: s.Pending}
+	next := state{Phase: idle, Pending: s.Pending}
 	switch {
 	case sameLease && s.Phase.isOneOf(committed, restarting, restarted, healthy):
 		return s

@@ -69,7 +69,7 @@ func TestStep(t *testing.T) {
 
 		// Changes without a lease of their own.
 		{"an unleased change is applied", state{}, o{unleased: rollout.KindConfiguration}, state{}, actionApplyUnleased},
-		{"once per reconciliation", state{}, o{unleased: rollout.KindUpgrade, last: actionApplyUnleased}, state{}, actionNone},
+		{"also while a lease is stuck", at(committed, upgrade), o{lease: started(upgrade), unleased: rollout.KindConfiguration}, at(committed, upgrade), actionApplyUnleased},
 		{"K3s is corrected during a trial", at(restarted, upgrade), o{request: k3s, lease: started(upgrade), onTrial: true}, at(restarted, upgrade), actionCorrectK3s},
 		{"after the trial it needs a lease", at(restarted, reboot), o{request: k3s, lease: started(reboot), done: true, k3sStable: true}, at(healthy, reboot), actionNone},
 	} {

@@ -192,7 +192,9 @@ func (k checkedKind) Prepare(
 	return wait, err
 }
 
-func (k checkedKind) Apply(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (scope restart.Scope, err error) {
+func (k checkedKind) Apply(
+	ctx context.Context, s *site.Snapshot, lease rollout.Lease,
+) (scope restart.Scope, err error) {
 	k.rig.unleased = k.Request().Unleased
 	if held := k.rig.Lease(); !k.rig.unleased {
 		require.True(k.rig.t, held.Started && held.Fence == lease.Fence, "Apply without a started lease")
