@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -21,10 +22,6 @@ const (
 	logInterval    = 5 * time.Second
 	// forwardInterval is for whom another process shows.
 	forwardInterval = time.Second
-	// rateDelay is how long a step must go on before its rate says anything.
-	rateDelay = time.Second
-	// stallTimeout is how long nothing may come before that is said in place of a rate.
-	stallTimeout = 15 * time.Second
 )
 
 // Meter shows how far long work is: one line that is rewritten on a terminal, else a line when a step begins and every
@@ -34,17 +31,12 @@ type Meter struct {
 	width func() int // columns of the terminal; 0: it is none
 	now   func() time.Time
 
-	mu           sync.Mutex
-	Started      time.Time // elapsed time counts from here
-	step         string
-	stepStart    time.Time // when the step began
-	initial      int64     // bytes that the step had when it began: an earlier run's
-	done         int64
-	lastProgress time.Time // when done last grew
-	total        int64
-	lastDraw     time.Time
-	drawn        int64 // done, when it was last shown
-	onScreen     bool  // a line without its end
+	mu       sync.Mutex
+	Started  time.Time // elapsed time counts from here
+	step     progress.Step
+	lastDraw time.Time
+	drawn    int64 // done, when it was last shown
+	onScreen bool  // a line without its end
 
 	closeOnce sync.Once
 	stop      chan struct{}
@@ -108,17 +100,13 @@ func (m *Meter) Report(step string, done, total int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := m.now()
-	if step != m.step {
-		if m.step != "" {
+	if step != m.step.Name {
+		if m.step.Name != "" {
 			m.finishLine()
 		}
-		m.step, m.stepStart, m.initial, m.lastDraw = step, now, done, time.Time{}
-		m.done, m.drawn, m.lastProgress = 0, 0, now
+		m.lastDraw, m.drawn = time.Time{}, 0
 	}
-	if done != m.done {
-		m.lastProgress = now
-	}
-	m.done, m.total = done, total
+	m.step.Update(now, step, done, total)
 	if now.Sub(m.lastDraw) >= m.interval() {
 		m.draw(now)
 	}
@@ -140,10 +128,10 @@ func (m *Meter) Tick() {
 	defer m.mu.Unlock()
 	now := m.now()
 	interval := logInterval
-	if m.done <= 0 { // ever more seldom, for a log: there is nothing new but the time
-		interval = max(interval, m.lastDraw.Sub(m.stepStart))
+	if m.step.Done <= 0 { // ever more seldom, for a log: there is nothing new but the time
+		interval = max(interval, m.lastDraw.Sub(m.step.Started))
 	}
-	if m.step != "" && (m.width() > 0 || now.Sub(m.lastDraw) >= interval) {
+	if m.step.Name != "" && (m.width() > 0 || now.Sub(m.lastDraw) >= interval) {
 		m.draw(now)
 	}
 }
@@ -152,7 +140,7 @@ func (m *Meter) Tick() {
 func (m *Meter) currentStep() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.step
+	return m.step.Name
 }
 
 // Println prints a line of its own.
@@ -171,7 +159,7 @@ func (m *Meter) Pause() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.finishLine()
-	m.step, m.done, m.drawn = "", 0, 0
+	m.step, m.drawn = progress.Step{}, 0
 }
 
 // Close leaves the last step on the screen as it ended. Closing twice does nothing.
@@ -187,7 +175,7 @@ func (m *Meter) Close() {
 
 // finishLine shows how the step ended.
 func (m *Meter) finishLine() {
-	if m.onScreen || m.done > m.drawn {
+	if m.onScreen || m.step.Done > m.drawn {
 		m.draw(m.now())
 	}
 	if m.onScreen {
@@ -197,12 +185,12 @@ func (m *Meter) finishLine() {
 }
 
 func (m *Meter) draw(now time.Time) {
-	m.lastDraw, m.drawn = now, m.done
+	m.lastDraw, m.drawn = now, m.step.Done
 	if r, forwarded := m.w.(ProgressForwarder); forwarded {
-		r.ForwardProgress(image.Progress{Step: m.step, Done: m.done, Total: m.total})
+		r.ForwardProgress(image.Progress{Step: m.step.Name, Done: m.step.Done, Total: m.step.Total})
 		return
 	}
-	text := m.line(now)
+	text := fmt.Sprintf("%6s  %s", progress.FormatDuration(now.Sub(m.Started)), m.step.Describe(now))
 	width := m.width()
 	if width == 0 {
 		fmt.Fprintln(m.w, text)
@@ -214,42 +202,6 @@ func (m *Meter) draw(now time.Time) {
 	}
 	fmt.Fprintf(m.w, "\r\x1b[K%s", text)
 	m.onScreen = true
-}
-
-// line is "  12s  unpack  120 of 480 MiB, 25%, 40.0 MiB/s, 9s left".
-func (m *Meter) line(now time.Time) string {
-	text := fmt.Sprintf("%6s  %s", FormatDuration(now.Sub(m.Started)), m.step)
-	if m.done <= 0 { // some steps have no end that is known before it is there
-		return text
-	}
-	if m.total <= 0 {
-		return text + "  " + FormatBytes(m.done)
-	}
-	text += fmt.Sprintf("  %s of %s, %d%%", FormatBytes(m.done), FormatBytes(m.total), min(100, m.done*100/m.total))
-	if stalled := now.Sub(m.lastProgress); stalled >= stallTimeout && m.done < m.total {
-		return text + ", nothing for " + FormatDuration(stalled)
-	}
-	elapsed, transferred := now.Sub(m.stepStart), m.done-m.initial
-	if elapsed < rateDelay || transferred <= 0 {
-		return text
-	}
-	rate := float64(transferred) / elapsed.Seconds()
-	text += fmt.Sprintf(", %s/s", FormatBytes(int64(rate)))
-	if remaining := m.total - m.done; remaining > 0 {
-		text += fmt.Sprintf(", %s left", FormatDuration(time.Duration(float64(remaining)/rate*float64(time.Second))))
-	}
-	return text
-}
-
-// FormatDuration is a duration as people read it while they wait.
-func FormatDuration(d time.Duration) string {
-	switch d = d.Round(time.Second); {
-	case d < time.Minute:
-		return fmt.Sprintf("%ds", d/time.Second)
-	case d < time.Hour:
-		return fmt.Sprintf("%dm%02ds", d/time.Minute, d%time.Minute/time.Second)
-	}
-	return fmt.Sprintf("%dh%02dm", d/time.Hour, d%time.Hour/time.Minute)
 }
 
 // TerminalWidth is how wide the terminal behind w is; 0: there is none.
@@ -266,15 +218,4 @@ func TerminalWidth(w any) int {
 		return 80
 	}
 	return int(size.Col)
-}
-
-// FormatBytes is a number of bytes as people read it.
-func FormatBytes(n int64) string {
-	switch {
-	case n >= 1<<30:
-		return fmt.Sprintf("%.2f GiB", float64(n)/(1<<30))
-	case n >= 1<<20 || n == 0:
-		return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
-	}
-	return fmt.Sprintf("%.1f KiB", float64(n)/(1<<10))
 }

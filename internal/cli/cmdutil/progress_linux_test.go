@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/progress"
 )
 
 // newTestMeter is a meter whose clock the test moves.
@@ -98,9 +100,9 @@ func TestSpansAndBytesAreForPeople(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "0s", 59 * time.Second: "59s", 61 * time.Second: "1m01s", 2*time.Hour + 5*time.Minute: "2h05m",
 	} {
-		require.Equal(t, want, FormatDuration(d))
+		require.Equal(t, want, progress.FormatDuration(d))
 	}
 	for n, want := range map[int64]string{0: "0.0 MiB", 1536: "1.5 KiB", 3 << 20: "3.0 MiB", 12 << 30: "12.00 GiB"} {
-		require.Equal(t, want, FormatBytes(n))
+		require.Equal(t, want, progress.FormatBytes(n))
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-edge/muster/deploy/installer"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -172,23 +173,23 @@ func (f *deployFlags) makeFile(c *cobra.Command, do func(deploy.DiskOptions) (de
 	if err != nil {
 		return err
 	}
-	progress := startImageMeter(c, reference, &o.Options)
-	o.Out, o.Progress = out, progress.ShowProgress
+	meter := startImageMeter(c, reference, &o.Options)
+	o.Out, o.Progress = out, meter.ShowProgress
 	result, err := do(o)
-	progress.Close()
+	meter.Close()
 	if err != nil {
 		return cmdutil.OSError(cmdutil.WrapInterrupted(err, out+" is what it was before"))
 	}
-	return cmdutil.Printf(c, "%s: %s, image %s\n", out, cmdutil.FormatBytes(result.Size),
+	return cmdutil.Printf(c, "%s: %s, image %s\n", out, progress.FormatBytes(result.Size),
 		cmdutil.ImageName(result.Identity.Version, result.Identity.ID))
 }
 
 // startImageMeter starts a meter for opening the image at reference, and makes o report to it.
 func startImageMeter(c *cobra.Command, reference string, o *image.Options) *cmdutil.Meter {
-	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
-	o.Progress = progress.ShowProgress
-	progress.Report("look at "+reference, 0, 0)
-	return progress
+	meter := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	o.Progress = meter.ShowProgress
+	meter.Report("look at "+reference, 0, 0)
+	return meter
 }
 
 // parseSize reads 8G, 6000M or bytes; empty is 0.

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -62,14 +63,14 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 				}
 				configData, extra = text, cfg.Install.ExtraCmdline
 			}
-			progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
-			defer progress.Close()
-			progress.Report("look at "+args[0], 0, 0)
+			meter := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+			defer meter.Close()
+			meter.Report("look at "+args[0], 0, 0)
 			state := to + " is what it was before"
 			size, err := deploy.Flash(c.Context(), deploy.FlashOptions{
-				Image: args[0], Target: to, Config: configData, ExtraCmdline: extra, Progress: progress.ShowProgress,
+				Image: args[0], Target: to, Config: configData, ExtraCmdline: extra, Progress: meter.ShowProgress,
 				Confirm: func(d deploy.Device) error {
-					progress.Pause()
+					meter.Pause()
 					printDevice(c.OutOrStdout(), d)
 					if !d.Removable {
 						fmt.Fprintln(c.OutOrStdout(), "  IS A DISK OF THIS MACHINE, not a stick or a card")
@@ -83,7 +84,7 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 					return nil
 				},
 			})
-			progress.Close()
+			meter.Close()
 			if errors.Is(err, fs.ErrNotExist) {
 				err = cmdutil.UsageError(err)
 			}
@@ -91,7 +92,7 @@ A file needs no root. Only its owner can read it, for the configuration is secre
 				return cmdutil.OSError(cmdutil.WrapInterrupted(err, state))
 			}
 			return cmdutil.Printf(c, "%s: %s, written and read back; start a machine from it\n", to,
-				cmdutil.FormatBytes(size))
+				progress.FormatBytes(size))
 		},
 	}
 	c.Flags().StringVar(&to, "to", "",

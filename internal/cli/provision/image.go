@@ -13,6 +13,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -268,7 +269,7 @@ download. With --key the signature is checked.`,
 			verified = "yes, the signature is valid under the key"
 		}
 		return cmdutil.Printf(c, "id        %s\nversion   %s\nplatform  %s\nsize      %s\nverified  %s\n",
-			found.ID, found.Version, found.Platform, cmdutil.FormatBytes(found.Bytes), verified)
+			found.ID, found.Version, found.Platform, progress.FormatBytes(found.Bytes), verified)
 	})
 	return c
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/deploy/smoketest"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/p2p/token"
 )
 
@@ -144,5 +145,5 @@ func printSmokeTestResult(c *cobra.Command, r smoketest.Result) error {
 	}
 	started := map[deploy.Firmware]string{deploy.FirmwareBIOS: "BIOS", deploy.FirmwareUEFI: "UEFI"}[r.Firmware]
 	return cmdutil.Printf(c, "good after %s: %s, started by %s: %s\n",
-		cmdutil.FormatDuration(r.Elapsed), cmdutil.ImageName(r.Identity.Version, r.Identity.ID), started, r.GoodReason)
+		progress.FormatDuration(r.Elapsed), cmdutil.ImageName(r.Identity.Version, r.Identity.ID), started, r.GoodReason)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/deploy/netboot"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/p2p/pairing"
 )
@@ -225,12 +226,12 @@ func printPlan(w io.Writer, p deploy.Plan) {
 	printDevice(w, p.Device)
 	fmt.Fprintf(w, "gets image %s:\n", cmdutil.ImageName(p.Identity.Version, p.Identity.ID))
 	for i, part := range p.Partitions {
-		fmt.Fprintf(w, "  %d %-11s %-15s %s\n", i+1, part.Name, part.Label, cmdutil.FormatBytes(part.Size))
+		fmt.Fprintf(w, "  %d %-11s %-15s %s\n", i+1, part.Name, part.Label, progress.FormatBytes(part.Size))
 	}
 }
 
 func printDevice(w io.Writer, d deploy.Device) {
-	fmt.Fprintf(w, "%s: %s", d.Path, cmdutil.FormatBytes(d.Size))
+	fmt.Fprintf(w, "%s: %s", d.Path, progress.FormatBytes(d.Size))
 	if d.Model != "" {
 		fmt.Fprintf(w, ", %s", d.Model)
 	}

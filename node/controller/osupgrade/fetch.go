@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/site"
@@ -50,8 +51,16 @@ type Fetcher struct {
 	failedAt  time.Time
 	staged    string // digest of the image that the Fetcher staged last
 
-	mu                sync.Mutex
-	progress, problem condition.Condition
+	mu       sync.Mutex
+	activity activity
+	problem  condition.Condition
+}
+
+// activity is what a Fetcher is doing. The zero value is idle.
+type activity struct {
+	preloading bool
+	image      string // the version or digest that is being staged
+	step       progress.Step
 }
 
 const (
@@ -92,9 +101,9 @@ func (f *Fetcher) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 	}
 	f.fetchWanted(ctx, s)
 	if staged := f.Inventory.Staged(); f.Preload.isPending(staged) {
-		f.setProgress(condition.ImagePreloading.New())
+		f.setActivity(func(a *activity) { a.preloading = true })
 		f.Preload.run(ctx, staged)
-		f.setProgress(condition.Condition{})
+		f.setActivity(func(a *activity) { a.preloading = false })
 	}
 	return nil, nil
 }
@@ -105,8 +114,10 @@ func (f *Fetcher) Status(version string) condition.Condition {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch {
-	case !f.progress.IsZero():
-		return f.progress
+	case f.activity.preloading:
+		return condition.ImagePreloading.New()
+	case f.activity.image != "":
+		return condition.ImageStaging.New("image", f.activity.image, "progress", f.activity.step.Describe(time.Now()))
 	case !f.problem.IsZero():
 		return f.problem
 	}
@@ -203,7 +214,10 @@ func (f *Fetcher) fetch(ctx context.Context, job fetchJob) error {
 		f.waitUntilObsolete(ctx, job)
 	})
 	result, err := f.Stager.Stage(ctx, job.Source, job.LimitRate, func(p image.Progress) {
-		f.setProgress(condition.ImageStaging.New("image", cmp.Or(job.version, job.Digest), "progress", formatProgress(p)))
+		f.setActivity(func(a *activity) {
+			a.image = cmp.Or(job.version, job.Digest)
+			a.step.Update(time.Now(), p.Step, p.Done, p.Total)
+		})
 	})
 	if err != nil && ctx.Err() != nil {
 		return nil
@@ -231,29 +245,18 @@ func (f *Fetcher) waitUntilObsolete(ctx context.Context, job fetchJob) {
 	}
 }
 
-// formatProgress returns, for example, "unpack, 120 of 480 MiB".
-func formatProgress(p image.Progress) string {
-	const mib = 1 << 20
-	switch {
-	case p.Total >= mib:
-		return fmt.Sprintf("%s, %d of %d MiB", p.Step, p.Done/mib, p.Total/mib)
-	case p.Done >= mib:
-		return fmt.Sprintf("%s, %d MiB", p.Step, p.Done/mib)
-	}
-	return p.Step
-}
-
-func (f *Fetcher) setProgress(progress condition.Condition) {
+// setActivity records what the Fetcher is doing, for [Fetcher.Status].
+func (f *Fetcher) setActivity(update func(*activity)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.progress = progress
+	update(&f.activity)
 }
 
 // finish records the outcome of an attempt.
 func (f *Fetcher) finish(problem condition.Condition) {
 	f.mu.Lock()
 	changed := !f.problem.Equal(problem)
-	f.progress, f.problem = condition.Condition{}, problem
+	f.activity, f.problem = activity{}, problem
 	f.mu.Unlock()
 	if !changed {
 		return
