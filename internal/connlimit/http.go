@@ -34,9 +34,10 @@ const (
 func NewHTTPServer(handler http.Handler, log *slog.Logger) *http.Server {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	var protocols http.Protocols
-	protocols.SetHTTP1(true) // where TLS is, NewHTTPServer/2 would have hundreds of requests in one place
+	protocols.SetHTTP1(true) // where TLS is, HTTP/2 would have hundreds of requests in one place
 	return &http.Server{
-		Handler: bufferBody(handler), ReadTimeout: readTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: MaxRequestSize, Protocols: &protocols,
+		Handler: bufferBody(handler), ReadTimeout: readTimeout, IdleTimeout: idleTimeout,
+		MaxHeaderBytes: MaxRequestSize, Protocols: &protocols,
 		ErrorLog: slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
 			if tlsConn, ok := c.(*tls.Conn); ok {

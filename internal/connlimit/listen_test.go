@@ -306,7 +306,7 @@ func BenchmarkCaller(b *testing.B) {
 				require.Equal(b, slots, d.InUse())
 				b.ReportMetric(float64(heapInUse()-before)/slots/1024, "KB/caller")
 				require.NoError(b, server.Close())
-				<-ended
+				require.ErrorIs(b, <-ended, http.ErrServerClosed)
 			}
 		})
 	}

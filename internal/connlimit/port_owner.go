@@ -42,7 +42,7 @@ func collectSocketInodes(table string, port int, sockets map[string]bool) {
 	defer f.Close() // only read
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		fields := strings.Fields(lines.Text())
-		if len(fields) < 10 || strings.Contains(table, "tcp") && fields[3] != tcpListen {
+		if len(fields) < 10 || (strings.Contains(table, "tcp") && fields[3] != tcpListen) {
 			continue
 		}
 		_, hex, _ := strings.Cut(fields[1], ":")

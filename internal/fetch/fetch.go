@@ -53,15 +53,13 @@ func WithoutDowngrade(client *http.Client) *http.Client {
 	return &strict
 }
 
-// CleanError returns an error of [http.NewClient] without the URL, which may carry a password. If nobody here knows the
+// CleanError returns an error of an [http.Client] without the URL, which may carry a password. If nobody here knows the
 // authority of the server, or the clock lies outside of its certificate's dates, CleanError says what helps.
 func CleanError(err error) error {
-	var urlErr *url.Error
-	if errors.As(err, &urlErr) {
+	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err
 	}
-	var unknown x509.UnknownAuthorityError
-	if errors.As(err, &unknown) {
+	if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 		return fmt.Errorf("%w: put the certificate of your company's authority into ca_certs.trusted", err)
 	}
 	if clock := DescribeClockSkew(err); clock != "" {

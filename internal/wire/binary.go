@@ -3,6 +3,7 @@
 package wire
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -21,22 +22,11 @@ type Reader struct {
 
 // Fail ends the reading, unless an error did before.
 func (r *Reader) Fail(err error) {
-	if r.Err == nil {
-		r.Err = err
-	}
-	r.Rest = nil
+	r.Err, r.Rest = cmp.Or(r.Err, err), nil
 }
 
 // Byte reads one.
-func (r *Reader) Byte() byte {
-	if len(r.Rest) == 0 {
-		r.Fail(ErrShort)
-		return 0
-	}
-	b := r.Rest[0]
-	r.Rest = r.Rest[1:]
-	return b
-}
+func (r *Reader) Byte() byte { return r.Fixed(1)[0] }
 
 // Uint reads a number.
 func (r *Reader) Uint() uint64 {
@@ -77,10 +67,7 @@ func (r *Reader) Count(what string, limit int) int {
 
 // Bytes returns a part of the input, not a copy.
 func (r *Reader) Bytes(what string, limit int) []byte {
-	n := r.Count("bytes of "+what, limit)
-	b := r.Rest[:n:n]
-	r.Rest = r.Rest[n:]
-	return b
+	return r.Fixed(r.Count("bytes of "+what, limit))
 }
 
 // Fixed returns the next n bytes, zeros if there are fewer.

@@ -80,7 +80,7 @@ func appendDelta(b, base, packet []byte) []byte {
 // matchLen counts the bytes from at on that are the same in both.
 func matchLen(base, packet []byte, offset int) int {
 	n := 0
-	for i := offset; i < len(base) && i < len(packet) && base[i] == packet[i]; i++ {
+	for i := offset; i < min(len(base), len(packet)) && base[i] == packet[i]; i++ {
 		n++
 	}
 	return n
@@ -120,10 +120,12 @@ func (c *DeltaCodec) Decode(r *bufio.Reader, limit int) ([]byte, error) {
 			}
 		}
 		left := uint64(len(packet) - offset)
-		if n[0] > left || n[1] > left-n[0] || n[0]+n[1] == 0 || (n[0] > 0 && uint64(offset)+n[0] > uint64(len(base))) {
+		matched := base[min(offset, len(base)):]
+		fits := n[0] <= min(left, uint64(len(matched))) && n[1] <= left-n[0]
+		if !fits || n[0]+n[1] == 0 {
 			return nil, fmt.Errorf("%w: %d and %d bytes at %d of %d", ErrEncoding, n[0], n[1], offset, size)
 		}
-		copy(packet[offset:], base[min(offset, len(base)):][:n[0]])
+		copy(packet[offset:], matched[:n[0]])
 		offset += int(n[0])
 		if _, err := io.ReadFull(r, packet[offset:offset+int(n[1])]); err != nil {
 			return nil, unexpectedEOF(err)

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 
@@ -66,6 +65,3 @@ func ReadBody(r *bufio.Reader, size int) ([]byte, error) {
 	}
 	return b, err
 }
-
-// IsClosedByPeer says whether a read ended because the other side is done.
-func IsClosedByPeer(err error) bool { return errors.Is(err, io.EOF) }
