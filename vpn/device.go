@@ -40,7 +40,6 @@ func openLink(name string, mode Mode, logFile string, log *slog.Logger) (link, e
 	default:
 		return nil, fmt.Errorf("open VPN device: unknown mode %q (use auto, kernel or user)", mode)
 	}
-	inUserSpace := &userLink{name: name, logFile: logFile, log: log}
 	if existing, err := netlink.LinkByName(name); mode == ModeAuto && err == nil && existing.Type() == "tuntap" {
 		mode = ModeUser // also where the kernel has learnt WireGuard since: packets flow
 	}
@@ -54,7 +53,7 @@ func openLink(name string, mode Mode, logFile string, log *slog.Logger) (link, e
 		}
 		log.Info("kernel has no WireGuard, running it in user space", "interface", name)
 	}
-	return inUserSpace, nil
+	return &userLink{name: name, logFile: logFile, log: log}, nil
 }
 
 // kernelLink is the kernel's device of that name.

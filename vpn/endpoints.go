@@ -85,21 +85,28 @@ func IsSiteAddr(address netip.Addr) bool {
 func filterUsable(candidates []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(candidates), func(c netip.AddrPort) bool {
 		a := c.Addr()
-		return !c.IsValid() || c.Port() == 0 || a.Zone() != "" || a.IsUnspecified() || a.IsMulticast() ||
-			a == netip.AddrFrom4([4]byte{255, 255, 255, 255})
+		group := a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255})
+		return !isSpecified(c) || a.Zone() != "" || group
 	})
+}
+
+// isSpecified reports whether endpoint names both a host and a port.
+func isSpecified(endpoint netip.AddrPort) bool {
+	return endpoint.IsValid() && endpoint.Port() != 0 && !endpoint.Addr().IsUnspecified()
+}
+
+// isOnLink reports whether endpoint is in one of the local networks.
+func isOnLink(endpoint netip.AddrPort, local []netip.Prefix) bool {
+	return slices.ContainsFunc(local, func(p netip.Prefix) bool { return p.Masked().Contains(endpoint.Addr()) })
 }
 
 // OrderCandidates orders a peer's candidates for this node: first those on a network
 // that this node is on too, otherwise in the peer's own order.
 func OrderCandidates(candidates []netip.AddrPort, local []netip.Prefix) []netip.AddrPort {
-	shared := func(c netip.AddrPort) bool {
-		return slices.ContainsFunc(local, func(p netip.Prefix) bool { return p.Masked().Contains(c.Addr()) })
-	}
 	ordered := make([]netip.AddrPort, 0, len(candidates))
 	for _, want := range []bool{true, false} {
 		for _, c := range candidates {
-			if shared(c) == want {
+			if isOnLink(c, local) == want {
 				ordered = append(ordered, c)
 			}
 		}

@@ -10,8 +10,9 @@ const (
 	lossPings  = 10
 	// lossThresholdPercent is far beyond what a sound link loses. TCP has an eighth of its speed left, or less.
 	lossThresholdPercent = 5
-	// lossCheckInterval is between two counts, each of which costs 140 kB. While somebody may mend the way it is minLossRecheckInterval, and
-	// grows to maxLossRecheckInterval: nobody may come for months, and somebody pays for the bytes.
+	// lossCheckInterval is between two counts, each of which costs 140 kB. While somebody may mend the way it is
+	// minLossRecheckInterval, and grows to maxLossRecheckInterval: nobody may come for months, and somebody pays
+	// for the bytes.
 	lossCheckInterval      = 10 * time.Minute
 	minLossRecheckInterval = 2 * time.Minute
 	maxLossRecheckInterval = 30 * time.Minute

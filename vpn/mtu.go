@@ -68,7 +68,7 @@ func (p *mtuProber) tick(now time.Time, endpoint netip.AddrPort, d peerStats) (p
 	if p.rounds > 1 && p.largestAcked >= known {
 		p.loss.start(now)
 	}
-	if p.rounds == maxMTUProbeRounds || p.rounds > 0 && p.largestAcked >= known {
+	if p.rounds == maxMTUProbeRounds || (p.rounds > 0 && p.largestAcked >= known) {
 		if p.largestAcked > 0 { // else the path is lost, which says nothing of sizes
 			p.limit, ended = p.largestAcked, true
 		}
@@ -83,7 +83,8 @@ func (p *mtuProber) tick(now time.Time, endpoint netip.AddrPort, d peerStats) (p
 	if p.rounds == 0 {
 		// Less than a full packet is not lost for its size. A new way was last tried in the year 1.
 		since := now.Sub(p.lastProbe)
-		if d.sent-p.sentAtProbe < int64(p.deviceMTU) || since < mtuProbeBurstDelay || since < mtuProbeInterval && !p.burst {
+		due := since >= mtuProbeInterval || (p.burst && since >= mtuProbeBurstDelay)
+		if !due || d.sent-p.sentAtProbe < int64(p.deviceMTU) {
 			return nil, ended
 		}
 		p.lastProbe, p.sentAtProbe, p.largestAcked, p.burst = now, d.sent, 0, false

@@ -37,7 +37,7 @@ func (s *observedEndpoints) setLocal(local []netip.Prefix) (moved bool) {
 func (s *observedEndpoints) record(peer wgtypes.Key, endpoint netip.AddrPort, now time.Time) (changed bool) {
 	prev, had := s.byPeer[peer]
 	own := slices.ContainsFunc(s.local, func(l netip.Prefix) bool { return l.Addr() == endpoint.Addr() })
-	if own || !endpoint.IsValid() || endpoint.Port() == 0 || endpoint.Addr().IsUnspecified() {
+	if own || !isSpecified(endpoint) {
 		delete(s.byPeer, peer)
 		return had
 	}
@@ -81,6 +81,6 @@ func (s *observedEndpoints) needsKeepalive(peer Peer, path Path, endpoint netip.
 	}
 	// An endpoint that the peer does not have itself is one that its router made. A firewall shows itself to nobody,
 	// and may be on every way that leaves this node's own networks.
-	return len(peer.LocalEndpoints) > 0 && !slices.Contains(peer.LocalEndpoints, endpoint) ||
-		!slices.ContainsFunc(s.local, func(l netip.Prefix) bool { return l.Masked().Contains(endpoint.Addr()) })
+	translated := len(peer.LocalEndpoints) > 0 && !slices.Contains(peer.LocalEndpoints, endpoint)
+	return translated || !isOnLink(endpoint, s.local)
 }

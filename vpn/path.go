@@ -168,7 +168,7 @@ func (s *pathState) onPing(from netip.AddrPort, now time.Time) pathActions {
 		s.learned = slices.Insert(s.learned, 0, from)
 		s.learned = s.learned[:min(len(s.learned), maxLearned)]
 	}
-	if s.path == PathDirect && s.missedPings == 0 {
+	if s.isDirectHealthy() {
 		return pathActions{} // ours works
 	}
 	if now.Sub(s.lastPingBack) < pingInterval/2 {
@@ -178,10 +178,13 @@ func (s *pathState) onPing(from netip.AddrPort, now time.Time) pathActions {
 	return pathActions{ping: []netip.AddrPort{from}}
 }
 
+// isDirectHealthy reports whether the path is direct and its last ping was answered.
+func (s *pathState) isDirectHealthy() bool { return s.path == PathDirect && s.missedPings == 0 }
+
 // onPong notes a pong: packets pass between here and that endpoint, both ways.
 func (s *pathState) onPong(from netip.AddrPort, now time.Time) (actions pathActions) {
-	if s.path == PathDirect && from != s.endpoint && s.missedPings == 0 &&
-		(s.upgradeRoundsLeft == 0 || !slices.Contains(s.preferred(), from)) {
+	upgrade := s.upgradeRoundsLeft > 0 && slices.Contains(s.preferred(), from)
+	if s.isDirectHealthy() && from != s.endpoint && !upgrade {
 		return actions
 	}
 	if s.path != PathDirect || from != s.endpoint {
@@ -223,13 +226,16 @@ func (s *pathState) tick(now time.Time, d peerStats, relay, remote bool) (action
 		actions.announceRound = relay
 	}
 	relayed := d.isRelayed()
+	relayDue := relayed || now.Sub(s.searchStart) >= directTimeout
+	newHandshake := !d.handshake.IsZero() && !s.handshakeSeenAt.Before(s.since)
+	deviceIsDirect := d.endpoint.IsValid() && !relayed
 	switch {
-	case s.path == PathNone && relay && (relayed || now.Sub(s.searchStart) >= directTimeout):
+	case s.path == PathNone && relay && relayDue:
 		// The peer was carried before, so it has no direct path. Either the mesh lost it for a moment, or an agent before
 		// this one ended.
 		s.setPath(PathRelay, now)
 		actions.relay, actions.changed = true, true
-	case s.path == PathNone && !d.handshake.IsZero() && !s.handshakeSeenAt.Before(s.since) && !relayed && d.endpoint.IsValid():
+	case s.path == PathNone && newHandshake && deviceIsDirect:
 		// WireGuard has the way: an agent before this one found it, or the peer did. A handshake from before the path was
 		// lost says nothing.
 		s.setPath(PathDirect, now)
@@ -251,12 +257,14 @@ func (s *pathState) isOverdue(now time.Time, d peerStats, neighbour bool) bool {
 	if neighbour {
 		timeout = directTimeout
 	}
-	return s.path == PathRelay || d.isRelayed() || s.isHandshakeStalled(now) || now.Sub(s.searchStart) >= timeout
+	relayed := s.path == PathRelay || d.isRelayed()
+	return relayed || s.isHandshakeStalled(now) || now.Sub(s.searchStart) >= timeout
 }
 
 // needsMesh tells that packets have no direct path, or that pings or handshakes on it stay without an answer.
 func (s *pathState) needsMesh(now time.Time, overdue bool) bool {
-	return s.path != PathDirect && overdue || s.missedPings > 1 || s.isHandshakeStalled(now)
+	unanswered := s.missedPings > 1 || s.isHandshakeStalled(now)
+	return unanswered || (s.path != PathDirect && overdue)
 }
 
 // startRoundIfDue tells whether a round begins, and sets the next.
@@ -287,9 +295,9 @@ func (s *pathState) checkDirect(now time.Time, d peerStats, remote bool, actions
 		// The peer's answer names the address that a router in between gives this node. Others need that address.
 		actions.ping = append(actions.ping, s.endpoint)
 	}
-	suspect := !s.unackedSince.IsZero() && now.Sub(s.unackedSince) >= suspectTimeout
 	refresh := remote && now.Sub(s.lastPing) >= natKeepaliveInterval
-	if (suspect || refresh || s.missedPings > 0) && now.Sub(s.lastPing) >= pingInterval {
+	needsPing := s.isSuspect(now) || refresh || s.missedPings > 0
+	if needsPing && now.Sub(s.lastPing) >= pingInterval {
 		if s.missedPings >= maxMissedPings {
 			s.setPath(PathNone, now)
 			s.searchStart = now.Add(-unconnectedDirectTimeout)
@@ -328,7 +336,12 @@ func (s *pathState) shouldRequestReset(now time.Time) bool {
 
 func (s *pathState) isHandshakeStalled(now time.Time) bool {
 	session := !s.handshake.IsZero() && now.Sub(s.handshakeSeenAt) < sessionLifetime
-	return s.path != PathNone && !session && !s.unackedSince.IsZero() && now.Sub(s.unackedSince) >= suspectTimeout
+	return s.path != PathNone && !session && s.isSuspect(now)
+}
+
+// isSuspect reports whether packets to the peer have been unanswered for suspectTimeout.
+func (s *pathState) isSuspect(now time.Time) bool {
+	return !s.unackedSince.IsZero() && now.Sub(s.unackedSince) >= suspectTimeout
 }
 
 func (s *pathState) setPath(p Path, now time.Time) {
@@ -380,7 +393,8 @@ func (s *pathState) problem() PathProblem {
 
 // isSettled tells that there is nothing to look for in the next seconds.
 func (s *pathState) isSettled(now time.Time) bool {
-	if s.path == PathDirect && (s.missedPings > 0 || s.mtu.isProbing() || !s.unackedSince.IsZero()) {
+	awaitsAnswer := s.missedPings > 0 || s.mtu.isProbing() || !s.unackedSince.IsZero()
+	if s.path == PathDirect && awaitsAnswer {
 		return false
 	}
 	if s.path == PathDirect && !s.lastPong.IsZero() {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"sync"
 	"time"
@@ -204,11 +205,7 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 	moved := err == nil && p.observed.setLocal(local) // the kernel's news may have been too much to hear
 	p.syncPeers(config, now)
 	expired := p.observed.expire(now)
-	for tx, ping := range p.sent {
-		if now.Sub(ping.at) > pingTimeout {
-			delete(p.sent, tx)
-		}
-	}
+	maps.DeleteFunc(p.sent, func(_ uint64, ping sentPing) bool { return now.Sub(ping.at) > pingTimeout })
 	next := idleTickInterval
 	pending := map[*peerPath]pathActions{}
 	var needed []string
@@ -216,7 +213,8 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 		relay := false
 		if p.relay != nil && !(peer.state.path == PathDirect && peer.state.isSettled(now)) {
 			overdue := peer.state.isOverdue(now, views[key], p.relay.IsNeighbour(peer.peer.ID))
-			relay = overdue && p.relay.IsConnected(peer.peer.ID) && (peer.proxy == nil || peer.proxy.isHealthy(now))
+			proxyFailed := peer.proxy != nil && !peer.proxy.isHealthy(now)
+			relay = overdue && p.relay.IsConnected(peer.peer.ID) && !proxyFailed
 			if peer.state.needsMesh(now, overdue) {
 				needed = append(needed, peer.peer.ID)
 			}
@@ -226,7 +224,8 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 		if !peer.state.isSettled(now) {
 			next = activeTickInterval
 		}
-		if x := peer.proxy; x != nil && peer.state.path == PathDirect && !views[key].isRelayed() && x.isIdle(now) {
+		direct := peer.state.path == PathDirect && !views[key].isRelayed()
+		if x := peer.proxy; x != nil && direct && x.isIdle(now) {
 			peer.proxy = nil
 			p.wg.Go(func() { _ = x.close() }) // its goroutines may wait for p.mu
 		}

@@ -356,7 +356,7 @@ func TestTheMeshIsNeededOnlyWithoutADirectPath(t *testing.T) {
 	require.False(t, needs(now, true))
 	for range 2 * maxMissedPings { // the peer is gone
 		now = now.Add(suspectTimeout)
-		s.tick(now, peerStats{endpoint: s.endpoint, handshake: start, sent: int64(now.Unix())}, false, false)
+		s.tick(now, peerStats{endpoint: s.endpoint, handshake: start, sent: now.Unix()}, false, false)
 	}
 	require.True(t, needs(now, false), "it had a path, and connections hang on it")
 }

@@ -67,14 +67,12 @@ func (r Resolver) useResolved(ctx context.Context, server netip.Addr, search str
 	}
 	text := fmt.Sprintf("[Resolve]\nDNS=%s\nDomains=~. %s\n", server, search)
 	path := r.path(resolvedDropIn)
-	if current, err := os.ReadFile(path); err == nil && string(current) == text {
+	wrote, err := durable.WriteIfChanged(path, []byte(text), 0o644)
+	if err != nil {
+		return nil, fmt.Errorf("use mesh DNS: %w", err)
+	}
+	if !wrote {
 		return nameservers(upstream, server), nil
-	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return nil, fmt.Errorf("use mesh DNS: %w", err)
-	}
-	if err := durable.WriteFile(path, []byte(text), 0o644); err != nil {
-		return nil, fmt.Errorf("use mesh DNS: %w", err)
 	}
 	if err := r.reload(ctx); err != nil {
 		return nil, errors.Join(err, os.Remove(path)) // so that it is tried again

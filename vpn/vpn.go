@@ -79,7 +79,7 @@ func Open(opts Options) (*VPN, error) {
 // device reads the device, and makes it anew if it is gone: somebody removed the interface, or its process ended.
 func (v *VPN) device() (*wgtypes.Device, error) {
 	current, err := v.control.Device(v.name)
-	if err == nil || v.link.mode() == ModeKernel && !errors.Is(err, os.ErrNotExist) {
+	if err == nil || (v.link.mode() == ModeKernel && !errors.Is(err, os.ErrNotExist)) {
 		return current, err
 	}
 	if errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) {
@@ -151,8 +151,6 @@ func diffConfig(current *wgtypes.Device, wanted Config) wgtypes.Config {
 		if !known || len(prev.AllowedIPs) != 1 || prev.AllowedIPs[0].String() != allowed.String() {
 			change.ReplaceAllowedIPs = true
 			change.AllowedIPs = []net.IPNet{allowed}
-		}
-		if !known || change.ReplaceAllowedIPs {
 			c.Peers = append(c.Peers, change)
 		}
 	}

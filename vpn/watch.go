@@ -51,7 +51,7 @@ func watchLinks(
 		// Interfaces say many things; addresses and MTU are what paths hang on.
 		now, err := LocalPrefixes()
 		mtu := underlayMTU()
-		if err != nil || slices.Equal(before, now) && mtu == mtuBefore {
+		if unchanged := slices.Equal(before, now) && mtu == mtuBefore; err != nil || unchanged {
 			continue
 		}
 		before, mtuBefore = now, mtu
