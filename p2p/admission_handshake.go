@@ -143,9 +143,8 @@ func (*replacedError) Unwrap() error { return ErrTokenReplaced }
 // refuse tells a dialer that belonged here once why it does not now; a stranger
 // is told nothing. It returns err.
 func (h handshake) refuse(w io.Writer, t transcript, err error) error {
-	var replaced *replacedError
-	switch {
-	case errors.As(err, &replaced):
+	switch replaced, ok := errors.AsType[*replacedError](err); {
+	case ok:
 		// Proved with the key that they know: who does not know it cannot send
 		// the machines of a site away from it.
 		_ = writeFrame(w, t.encodeProof(&replaced.key, roleListener), encodeRefusal(refusedToken))

@@ -3,6 +3,7 @@ package p2p
 import (
 	"cmp"
 	"log/slog"
+	"maps"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -98,11 +99,7 @@ func (m *connManager) mergeOnce(since map[peer.ID]time.Time, now time.Time) (aga
 			}
 		}
 	}
-	for p := range since {
-		if !duplicated[p] {
-			delete(since, p)
-		}
-	}
+	maps.DeleteFunc(since, func(p peer.ID, _ time.Time) bool { return !duplicated[p] })
 	return again
 }
 
@@ -117,8 +114,8 @@ func preferredConn(conns []network.Conn) network.Conn {
 			}
 			continue
 		}
-		more, fewer := len(c.GetStreams()), len(best.GetStreams())
-		if more > fewer || more == fewer && c.Stat().Opened.Before(best.Stat().Opened) {
+		busier := cmp.Compare(len(c.GetStreams()), len(best.GetStreams()))
+		if older := best.Stat().Opened.Compare(c.Stat().Opened); cmp.Or(busier, older) > 0 {
 			best = c
 		}
 	}

@@ -25,7 +25,7 @@ var errTooManyHandshakes = errors.New("too many handshakes over QUIC at once")
 // they are.
 type resourceManager struct {
 	network.ResourceManager
-	allowlist  *rcmgr.Allowlist // see Favour
+	allowlist  *rcmgr.Allowlist // see Paths.ReserveSlots
 	handshakes *Limiter
 }
 
@@ -34,7 +34,8 @@ func (r *resourceManager) OpenConnection(
 	dir network.Direction, usesFile bool, addr multiaddr.Multiaddr,
 ) (network.ConnManagementScope, error) {
 	scope, err := r.ResourceManager.OpenConnection(dir, usesFile, addr)
-	if err != nil || dir != network.DirInbound || !address.IsQUIC(addr) || r.allowlist.Allowed(addr) {
+	inboundQUIC := dir == network.DirInbound && address.IsQUIC(addr)
+	if err != nil || !inboundQUIC || r.allowlist.Allowed(addr) {
 		return scope, err
 	}
 	release, ok := r.handshakes.Acquire(address.IP(addr))

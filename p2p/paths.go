@@ -22,11 +22,11 @@ type Paths struct {
 	hidden    func(a netip.Addr, named bool) bool
 	bootstrap bootstrapAddrs
 
-	reserving sync.Map // by connection, see Reserve
+	reserving sync.Map // by connection, see ReserveRelay
 
 	mu          sync.Mutex
 	probeKeys   map[peer.ID]bool               // of probes under way; true: it came here
-	allowlisted map[string]multiaddr.Multiaddr // see Favour
+	allowlisted map[string]multiaddr.Multiaddr // see ReserveSlots
 }
 
 func newPaths(h *Host, hidden func(a netip.Addr, named bool) bool) *Paths {

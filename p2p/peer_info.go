@@ -9,6 +9,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 // infoProtocol carries one greeting, as in admission, and one byte back once it
@@ -69,10 +71,8 @@ func (t *peerTable) pushLoop(p peer.ID, state *peerState) {
 			continue
 		}
 		t.host.log.Debug("greet", "peer", p.String(), "error", err)
-		select {
-		case <-t.host.tasks.Ctx.Done():
+		if process.Sleep(t.host.tasks.Ctx, infoRetryInterval) != nil {
 			return
-		case <-time.After(infoRetryInterval):
 		}
 	}
 }

@@ -33,13 +33,12 @@ const (
 
 func relayResources() relay.Resources {
 	return relay.Resources{
-		ReservationTTL:         reservationTTL,
-		MaxReservations:        2 * MaxMembers,
-		MaxCircuits:            2 * MaxMembers,
-		BufferSize:             relayBufferSize,
-		MaxReservationsPerPeer: 1,
-		MaxReservationsPerIP:   connsPerIP,
-		MaxReservationsPerASN:  2 * MaxMembers,
+		ReservationTTL:        reservationTTL,
+		MaxReservations:       2 * MaxMembers,
+		MaxCircuits:           2 * MaxMembers,
+		BufferSize:            relayBufferSize,
+		MaxReservationsPerIP:  connsPerIP,
+		MaxReservationsPerASN: 2 * MaxMembers,
 	}
 }
 

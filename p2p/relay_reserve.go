@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/client"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p/address"
 )
 
@@ -40,10 +41,8 @@ func (ps *Paths) ReserveRelay(ctx context.Context, conn network.Conn) {
 			return // the place lasts as long as the connection
 		}
 		ps.host.log.Debug("reserve a place at a relay", "peer", conn.RemotePeer().String(), "error", err)
-		select {
-		case <-ctx.Done():
+		if process.Sleep(ctx, backoff) != nil {
 			return
-		case <-time.After(backoff):
 		}
 	}
 }

@@ -20,13 +20,14 @@ func NewStreamConn(s network.Stream) HalfCloseConn { return streamConn{s} }
 
 type streamConn struct{ network.Stream }
 
-func (c streamConn) LocalAddr() net.Addr  { return peerAddr(c.Conn().LocalPeer()) }
-func (c streamConn) RemoteAddr() net.Addr { return peerAddr(c.Conn().RemotePeer()) }
+func (c streamConn) LocalAddr() net.Addr  { return PeerAddr(c.Conn().LocalPeer()) }
+func (c streamConn) RemoteAddr() net.Addr { return PeerAddr(c.Conn().RemotePeer()) }
 
-type peerAddr peer.ID
+// PeerAddr is a peer ID as a [net.Addr].
+type PeerAddr peer.ID
 
-func (peerAddr) Network() string  { return "muster" }
-func (a peerAddr) String() string { return peer.ID(a).String() }
+func (PeerAddr) Network() string  { return "muster" }
+func (a PeerAddr) String() string { return peer.ID(a).String() }
 
 // Splice carries what each connection says to the other, until both have said all, or one breaks. It closes both.
 func Splice(a, b HalfCloseConn) error {

@@ -62,12 +62,6 @@ func (t *admittingTransport) Dial(
 	if address.IsQUIC(addr) {
 		t.gate.dialRanker.observe(time.Since(start))
 	}
-	return t.admitDialled(ctx, conn)
-}
-
-func (t *admittingTransport) admitDialled(
-	ctx context.Context, conn transport.CapableConn,
-) (transport.CapableConn, error) {
 	return t.gate.admitConn(ctx, conn, roleDialer)
 }
 
@@ -99,7 +93,7 @@ func (t *admittingTCP) DialWithUpdates(
 	if err != nil {
 		return nil, err
 	}
-	return t.admitDialled(ctx, conn)
+	return t.gate.admitConn(ctx, conn, roleDialer)
 }
 
 // admittingListener proves many connections at a time and accepts those that passed.

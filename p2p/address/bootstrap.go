@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"regexp"
 	"strconv"
 	"strings"
 
@@ -100,8 +101,4 @@ func CheckBootstrap(addr multiaddr.Multiaddr) error {
 	return errors.New("is neither QUIC (/udp/PORT/quic-v1) nor TCP (/tcp/PORT)")
 }
 
-func isHostname(s string) bool {
-	return s != "" && len(s) <= 253 && !strings.ContainsFunc(s, func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_' && r != '.'
-	})
-}
+var isHostname = regexp.MustCompile(`^[a-zA-Z0-9_.-]{1,253}$`).MatchString

@@ -149,10 +149,10 @@ func normalizeAddrs(addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
 		}
 		return a.Compare(b)
 	})
-	out = slices.CompactFunc(out, func(a, b multiaddr.Multiaddr) bool { return a.Equal(b) })
+	out = slices.CompactFunc(out, multiaddr.Multiaddr.Equal)
 	return out[:min(len(out), maxBookAddrs)]
 }
 
 func sameAddrs(a, b []multiaddr.Multiaddr) bool {
-	return slices.EqualFunc(a, b, func(a, b multiaddr.Multiaddr) bool { return a.Equal(b) })
+	return slices.EqualFunc(a, b, multiaddr.Multiaddr.Equal)
 }

@@ -49,7 +49,7 @@ const (
 	relayAttemptPeriod = 2
 	maxRelaysPerDial   = 8
 
-	maxDials             = 16                 // at a time, and fewer where they are slow (see pace); of each class (see step)
+	maxDials             = 16                 // at a time for each class (see step), fewer if slow (see dialWindow)
 	maxTargets           = 4 * p2p.MaxMembers // against a flood of sightings
 	dialTimeout          = p2p.DialTimeout    // for one attempt
 	dialerResyncInterval = 5 * time.Second    // between looks at who is wanted
@@ -348,8 +348,8 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 	defer cancel()
 	info := peer.AddrInfo{ID: attempt.id, Addrs: attempt.dialAddrs()}
 	longOffline := attempt.directBackoff == 0 && time.Since(attempt.offlineSince) > tcpProbeThreshold
-	if longOffline && time.Since(attempt.lastDial) < tcpProbeThreshold &&
-		(attempt.idMismatch || !d.host.ProbeTCP(dialCtx, attempt.dialAddrs())) {
+	probeFirst := longOffline && time.Since(attempt.lastDial) < tcpProbeThreshold
+	if probeFirst && (attempt.idMismatch || !d.host.ProbeTCP(dialCtx, attempt.dialAddrs())) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		t.dialling, t.nextAttempt = false, time.Now().Add(dialJitter(maxRedialBackoff))
@@ -365,8 +365,8 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 		d.host.AddBootstrapPeer(info.ID)
 	}
 	// Nobody may know where a member is, and yet be connected to it.
-	if (attempt.attempts%relayAttemptPeriod == 1 || len(info.Addrs) == 0 || longOffline) && attempt.bootstrap == nil &&
-		attempt.directBackoff == 0 {
+	relaysDue := attempt.attempts%relayAttemptPeriod == 1 || len(info.Addrs) == 0 || longOffline
+	if relaysDue && attempt.bootstrap == nil && attempt.directBackoff == 0 {
 		info.Addrs = append(info.Addrs, d.host.RelaysFor(info.ID, attempt.attempts/relayAttemptPeriod, maxRelaysPerDial)...)
 	}
 	if attempt.directBackoff > 0 {

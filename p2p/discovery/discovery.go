@@ -270,7 +270,8 @@ func (d *Discovery) maintainBook(ctx context.Context) {
 				if nonMember {
 					nonMembers++
 				}
-				if nonMembers > maxBookNonMembers && nonMember || d.host.MembershipStatus(info.ID) == identity.StatusRevoked {
+				surplus := nonMember && nonMembers > maxBookNonMembers
+				if surplus || d.host.MembershipStatus(info.ID) == identity.StatusRevoked {
 					d.book.remove(info.ID)
 				}
 			}

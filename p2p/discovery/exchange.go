@@ -78,8 +78,7 @@ func (d *Discovery) requestPeers(ctx context.Context, p peer.ID) ([]peer.AddrInf
 		return nil, err
 	}
 	defer func() { _ = s.Reset() }() // all is read, or nothing will be
-	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
-	defer stop()
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
 	if err := s.SetDeadline(time.Now().Add(exchangeTimeout)); err != nil {
 		return nil, err
 	}

@@ -44,7 +44,8 @@ func (d *Discovery) idlePeers(since map[peer.ID]time.Time, now time.Time) (idle 
 	for _, connected := range d.host.Peers() {
 		p := connected.ID
 		// A node that is of no site yet, or of another generation, chooses other neighbours. It would dial again.
-		if !hub || !topology.IsIndirect(p) || !d.paths.IsSameSite(p) || d.dialer.isRequested(p) || d.paths.IsInUse(p) {
+		reachableViaHub := hub && topology.IsIndirect(p) && d.paths.IsSameSite(p)
+		if !reachableViaHub || d.dialer.isRequested(p) || d.paths.IsInUse(p) {
 			delete(since, p)
 			continue
 		}

@@ -3,13 +3,13 @@ package discovery
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"math/rand/v2"
 	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/multiformats/go-multiaddr"
 
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/token"
@@ -190,8 +190,8 @@ func (m *mdns) announce(query bool) {
 	for from, port := range m.socket.Ports() {
 		var err error
 		for _, codec := range codecs {
-			packet, encoding := codec.encode(announcement{id: m.self, port: port})
-			if err = encoding; err == nil {
+			var packet []byte
+			if packet, err = codec.encode(announcement{id: m.self, port: port}); err == nil {
 				err = m.socket.Send(packet, from)
 			}
 			if err != nil {
@@ -257,7 +257,7 @@ func (m *mdns) handleAnnouncement(a announcement, from netip.Addr, previous bool
 		return
 	}
 	addrs := address.Transports(from, int(a.port))
-	m.onDiscovered(peer.AddrInfo{ID: a.id, Addrs: []multiaddr.Multiaddr{addrs[0], addrs[1]}}, previous)
+	m.onDiscovered(peer.AddrInfo{ID: a.id, Addrs: addrs[:]}, previous)
 }
 
 // recordPeer returns false for a node that is one too many at its address.
@@ -285,10 +285,6 @@ func (m *mdns) recordPeer(id peer.ID, from netip.Addr) bool {
 func (m *mdns) countPeers(now time.Time) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for id, h := range m.peers {
-		if now.Sub(h.lastSeen) > mdnsPeerTTL {
-			delete(m.peers, id)
-		}
-	}
+	maps.DeleteFunc(m.peers, func(_ peer.ID, p mdnsPeer) bool { return now.Sub(p.lastSeen) > mdnsPeerTTL })
 	return len(m.peers)
 }

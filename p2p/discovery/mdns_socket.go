@@ -262,7 +262,7 @@ func hostLANs(addrs []multiaddr.Multiaddr) map[netip.Addr]lan {
 			if err != nil || ports[prefix.Addr()] == 0 {
 				continue
 			}
-			if !best.IsValid() || best.Is6() && prefix.Addr().Is4() {
+			if !best.IsValid() || (best.Is6() && prefix.Addr().Is4()) {
 				best = prefix.Addr()
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net/netip"
+	"strconv"
 	"sync"
 	"time"
 
@@ -104,7 +105,10 @@ func newRendezvous(cfg DHTConfig, servers []peer.AddrInfo, d *Discovery) *rendez
 	if cfg.clock == nil {
 		cfg.clock = time.Now
 	}
-	return &rendezvous{config: cfg, servers: servers, host: d.host, onDiscovered: d.onDiscovered, hasMissingMembers: d.hasMissingMembers, log: d.log}
+	return &rendezvous{
+		config: cfg, servers: servers, host: d.host, log: d.log,
+		onDiscovered: d.onDiscovered, hasMissingMembers: d.hasMissingMembers,
+	}
 }
 
 // run looks until ctx ends.
@@ -124,7 +128,7 @@ func (r *rendezvous) run(ctx context.Context) {
 			limit = maxLookupBackoffIsolated
 		}
 		backoff = min(backoff, limit)
-		if !search && !r.isPublishDue() || time.Since(lastLookup) < dialJitter(backoff) {
+		if due := search || r.isPublishDue(); !due || time.Since(lastLookup) < dialJitter(backoff) {
 			continue
 		}
 		err := r.runRound(ctx, search)
@@ -284,19 +288,16 @@ func addrsAtIP(at multiaddr.Multiaddr, addrs []multiaddr.Multiaddr) []multiaddr.
 	if !addr.IsValid() {
 		return nil
 	}
-	var out []multiaddr.Multiaddr
 	for _, a := range addrs {
 		for _, code := range []int{multiaddr.P_TCP, multiaddr.P_UDP} {
-			if port, err := a.ValueForProtocol(code); err == nil {
-				var n int
-				if _, err := fmt.Sscan(port, &n); err == nil {
-					forms := address.Transports(addr, n)
-					return append(out, forms[:]...)
-				}
+			text, _ := a.ValueForProtocol(code) // "" if the address has no such port
+			if port, err := strconv.Atoi(text); err == nil {
+				forms := address.Transports(addr, port)
+				return forms[:]
 			}
 		}
 	}
-	return out
+	return nil
 }
 
 func (r *rendezvous) startHost() error {

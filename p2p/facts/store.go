@@ -2,6 +2,7 @@ package facts
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -69,8 +69,7 @@ func Open(dir string, id *identity.Identity) (*Store, error) {
 		if err != nil {
 			continue // never written, or on a disk that is worn out
 		}
-		facts := loadFacts(name, raw)
-		for _, fact := range facts {
+		for _, fact := range loadFacts(name, raw) {
 			if (fact.ID == id.ID()) == (name == ownFactFile) && fact.Verify() == nil && len(s.facts) < MaxFacts {
 				s.facts[fact.ID] = fact
 			}
@@ -189,18 +188,11 @@ func (s *Store) Get(id peer.ID) (Fact, bool) {
 func (s *Store) All() []Fact {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.allLocked(func(Fact) bool { return true })
+	return s.allLocked()
 }
 
-func (s *Store) allLocked(keep func(Fact) bool) []Fact {
-	out := make([]Fact, 0, len(s.facts))
-	for _, fact := range s.facts {
-		if keep(fact) {
-			out = append(out, fact)
-		}
-	}
-	slices.SortFunc(out, func(a, b Fact) int { return strings.Compare(string(a.ID), string(b.ID)) })
-	return out
+func (s *Store) allLocked() []Fact {
+	return slices.SortedFunc(maps.Values(s.facts), func(a, b Fact) int { return cmp.Compare(a.ID, b.ID) })
 }
 
 // Merge takes a fact that arrived from somewhere and keeps it if it is newer
@@ -341,7 +333,7 @@ func (s *Store) Flush() error {
 		s.mu.Unlock()
 		return nil
 	}
-	others := s.allLocked(func(fact Fact) bool { return fact.ID != s.id.ID() })
+	others := slices.DeleteFunc(s.allLocked(), func(fact Fact) bool { return fact.ID == s.id.ID() })
 	s.dirty = false
 	s.mu.Unlock()
 

@@ -51,7 +51,7 @@ func (f Fact) Verify() error {
 		return fmt.Errorf("%w: body is not JSON", ErrInvalid)
 	}
 	if err := identity.Verify(f.ID, factContext, f.signedBytes(), f.Signature); err != nil {
-		return fmt.Errorf("%w: signature of %s: %v", ErrInvalid, f.ID, err)
+		return fmt.Errorf("%w: signature of %s: %w", ErrInvalid, f.ID, err)
 	}
 	return nil
 }

@@ -73,7 +73,7 @@ func (a *attempt) tick() {
 // resend says again whatever has not been answered.
 func (a *attempt) resend() {
 	g := a.Genesis
-	if g.Proposer == a.node.Self && a.Promise != nil || a.proposal != nil {
+	if (a.isProposer() && a.Promise != nil) || a.proposal != nil {
 		for _, id := range g.Founders {
 			if _, ok := a.promises[id]; !ok && a.node.alive[id] && id != a.node.Self {
 				a.node.send(id, message{Kind: kindPromiseRequest, Site: g.Site, Genesis: &g})
@@ -92,6 +92,8 @@ func (a *attempt) resend() {
 func (a *attempt) promiseMessage() message {
 	return message{Kind: kindPromised, Site: a.Genesis.Site, Promise: a.Promise}
 }
+
+func (a *attempt) isProposer() bool { return a.Genesis.Proposer == a.node.Self }
 
 // isMissingFounder says whether a founder that the attempt still needs is away.
 func (a *attempt) isMissingFounder() bool {
@@ -117,7 +119,8 @@ func (a *attempt) takeOver() {
 func (a *attempt) advance() {
 	g := a.Genesis
 	complete := len(a.promises) == len(g.Founders)
-	if a.proposal == nil && complete && g.Proposer == a.node.Self && a.round() == 0 {
+	untouched := a.proposal == nil && a.round() == 0
+	if untouched && complete && a.isProposer() {
 		// Ballot 0 is the proposer's alone and can only ever carry "commit":
 		// there is nothing to ask for beforehand.
 		a.proposal = newProposal(Ballot{})
@@ -162,8 +165,11 @@ func (a *attempt) handleResponse(from string, msg message) (decided bool) {
 	case kindRefused:
 		a.handleRefusal(from, msg)
 	case kindPrepared:
-		if p == nil || p.voting || p.ballot != msg.Ballot || !g.IsMaster(from) ||
-			msg.Accepted != nil && !msg.Accepted.isValid(g, a.node.Verify) {
+		preparing := p != nil && !p.voting && p.ballot == msg.Ballot
+		if !preparing || !g.IsMaster(from) {
+			return false
+		}
+		if msg.Accepted != nil && !msg.Accepted.isValid(g, a.node.Verify) {
 			return false
 		}
 		p.prepared[from] = msg.Accepted
@@ -184,7 +190,7 @@ func (a *attempt) handleRefusal(from string, msg message) {
 		return
 	}
 	a.refusals[from] = msg.Reason
-	if a.Genesis.Proposer == a.node.Self {
+	if a.isProposer() {
 		// A node that promised to a proposer with a higher ID will be free soon, for that proposer yields. Any other
 		// promise holds.
 		a.yield = a.yield || msg.Genesis == nil || msg.Genesis.Proposer < a.node.Self

@@ -1,6 +1,7 @@
 package founding
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -120,7 +121,7 @@ func verifyPromise(g Genesis, p Promise, check verifier) error {
 		return fmt.Errorf("%w: promise of %s: bad storage incarnation", errBadGenesis, p.Founder)
 	}
 	if err := verifySigned(p.Founder, promiseContext, p.signedBytes(), p.Signature, check); err != nil {
-		return fmt.Errorf("%w: promise of %s: %v", errBadGenesis, p.Founder, err)
+		return fmt.Errorf("%w: promise of %s: %w", errBadGenesis, p.Founder, err)
 	}
 	return nil
 }
@@ -158,7 +159,7 @@ func verifyVote(g Genesis, v Vote, check verifier) error {
 		return fmt.Errorf("%w: vote of %s is for another record", errBadGenesis, v.Master)
 	}
 	if err := verifySigned(v.Master, voteContext, v.signedBytes(), v.Signature, check); err != nil {
-		return fmt.Errorf("%w: vote of %s: %v", errBadGenesis, v.Master, err)
+		return fmt.Errorf("%w: vote of %s: %w", errBadGenesis, v.Master, err)
 	}
 	return nil
 }
@@ -177,10 +178,7 @@ func verifySigned(id, context string, msg, sig []byte, check verifier) error {
 
 // less orders ballots: by round, then by peer ID.
 func (b Ballot) less(o Ballot) bool {
-	if b.Round != o.Round {
-		return b.Round < o.Round
-	}
-	return b.By < o.By
+	return cmp.Or(cmp.Compare(b.Round, o.Round), cmp.Compare(b.By, o.By)) < 0
 }
 
 // String is for transcripts and logs.

@@ -57,10 +57,10 @@ func readState(path string) (diskState, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return state, nil
 	}
-	if err != nil {
-		return state, corrupt(err.Error())
+	if err == nil {
+		err = json.Unmarshal(raw, &state)
 	}
-	if err := json.Unmarshal(raw, &state); err != nil {
+	if err != nil {
 		return state, corrupt(err.Error())
 	}
 	if state.Version != stateVersion {

@@ -73,7 +73,8 @@ type Config struct {
 
 // New picks up what the disk says and takes part from now on.
 func New(cfg Config) (*Founding, error) {
-	if cfg.Dir == "" || cfg.Identity == nil || cfg.Host == nil || cfg.Alive == nil {
+	hasNetwork := cfg.Host != nil && cfg.Alive != nil
+	if cfg.Dir == "" || cfg.Identity == nil || !hasNetwork {
 		return nil, errors.New("founding: Dir, Identity, Host and Alive are required")
 	}
 	cfg.Log = cmp.Or(cfg.Log, slog.Default())
@@ -112,9 +113,7 @@ func New(cfg Config) (*Founding, error) {
 func (f *Founding) Run(ctx context.Context) (Certificate, error) {
 	select {
 	case <-f.ready:
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		c, _ := f.stepper.Founded()
+		c, _ := f.Certificate()
 		return c, nil
 	case <-ctx.Done():
 		return Certificate{}, fmt.Errorf("found a site: %w", ctx.Err())

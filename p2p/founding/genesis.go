@@ -65,7 +65,7 @@ func (g Genesis) validate() error {
 		return fmt.Errorf("%w: proposer %q is not a founder", errBadGenesis, g.Proposer)
 	}
 	if _, err := netip.ParsePrefix(g.Range); err != nil {
-		return fmt.Errorf("%w: address range: %v", errBadGenesis, err)
+		return fmt.Errorf("%w: address range: %w", errBadGenesis, err)
 	}
 	if len(g.Policy) > 0 && !json.Valid(g.Policy) {
 		return fmt.Errorf("%w: policy is not JSON", errBadGenesis)
@@ -129,7 +129,7 @@ func (d *Digest) UnmarshalText(text []byte) error {
 		return fmt.Errorf("%w: digest of %d characters, want %d", errBadGenesis, len(text), hex.EncodedLen(len(d)))
 	}
 	if _, err := hex.Decode(d[:], text); err != nil {
-		return fmt.Errorf("%w: digest: %v", errBadGenesis, err)
+		return fmt.Errorf("%w: digest: %w", errBadGenesis, err)
 	}
 	return nil
 }

@@ -44,6 +44,9 @@ func (m *machine) Founded() (Certificate, bool) {
 // the members of a site spend no time on foundings.
 func (m *machine) IsIdle() bool { return m.node.IsMember && len(m.attempts) == 0 }
 
+// hasSite reports whether the node has founded or joined a site.
+func (m *machine) hasSite() bool { return m.state.Founded != nil || m.node.IsMember }
+
 // otherSiteTimeoutFactor is for how many times [tickTimeouts].Stall a node waits for a site that it has only heard of.
 const otherSiteTimeoutFactor = 15
 
@@ -58,7 +61,7 @@ func (m *machine) Tick(alive []string, offer *Genesis) {
 	if m.otherSiteAge++; m.otherSiteAge > otherSiteTimeoutFactor*m.node.Ticks.Stall {
 		m.otherSite = "" // its masters may have been wiped before its first decision
 	}
-	if m.attempts.promised() != nil || m.state.Founded != nil || m.node.IsMember || m.otherSite != "" {
+	if m.attempts.promised() != nil || m.hasSite() || m.otherSite != "" {
 		offer = nil
 	}
 	m.propose(m.discovery.tick(offer))

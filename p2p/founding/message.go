@@ -96,7 +96,7 @@ func decodeMessage(raw []byte) (message, error) {
 	}
 	var m message
 	if err := json.Unmarshal(raw, &m); err != nil {
-		return message{}, fmt.Errorf("%w: %v", errBadMessage, err)
+		return message{}, fmt.Errorf("%w: %w", errBadMessage, err)
 	}
 	m.Reason = sanitize.Line(m.Reason) // the rest is signed, or an ID
 	return m, m.validate()
@@ -105,16 +105,18 @@ func decodeMessage(raw []byte) (message, error) {
 // validate refuses a message that lacks what its kind needs, before anything acts
 // on it.
 func (m message) validate() error {
-	if m.Site == "" || len(m.Site) > 2*siteIDBytes || len(m.Reason) > 1<<10 ||
-		len(m.Ballot.By) > 128 || len(m.BusyWith) > 128 || len(m.AlivePeers) > maxRollSize {
+	badSite := m.Site == "" || len(m.Site) > 2*siteIDBytes
+	badPeers := max(len(m.Ballot.By), len(m.BusyWith)) > 128 || len(m.AlivePeers) > maxRollSize
+	if badSite || badPeers || len(m.Reason) > 1<<10 {
 		return fmt.Errorf("%w: %s: a field is missing or too long", errBadMessage, m.Kind)
 	}
-	ok := false
+	hasGenesis := m.Genesis != nil && m.Genesis.Site == m.Site
+	var ok bool
 	switch m.Kind {
 	case kindPromiseRequest, kindPrepare:
-		ok = m.Genesis != nil && m.Genesis.Site == m.Site
+		ok = hasGenesis
 	case kindAccept:
-		ok = m.Genesis != nil && m.Genesis.Site == m.Site && m.Accepted != nil && m.Accepted.Ballot == m.Ballot
+		ok = hasGenesis && m.Accepted != nil && m.Accepted.Ballot == m.Ballot
 	case kindPromised:
 		ok = m.Promise != nil && m.Promise.Site == m.Site
 	case kindVoted:

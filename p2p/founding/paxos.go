@@ -14,8 +14,10 @@ func (m *machine) onBallot(from string, msg message) {
 	if owner != from || !g.IsFounder(from) || !g.IsMaster(m.node.Self) {
 		return
 	}
-	if msg.Kind == kindPrepare && msg.Ballot.Round == 0 ||
-		msg.Kind == kindAccept && !msg.Accepted.isValid(g, m.node.Verify) {
+	if msg.Kind == kindPrepare && msg.Ballot.Round == 0 {
+		return
+	}
+	if msg.Kind == kindAccept && !msg.Accepted.isValid(g, m.node.Verify) {
 		return
 	}
 	a := m.attempts[g.Site]
@@ -107,8 +109,8 @@ func (p *proposal) sendRequests(n *node, g Genesis) {
 
 // recordVote counts a master's vote, and tells whether a majority has decided with it.
 func (p *proposal) recordVote(n *node, g Genesis, from string, v Vote) (decided bool) {
-	if !p.voting || v.Master != from || v.Ballot != p.ballot || v.Commit != p.value.Commit ||
-		verifyVote(g, v, n.Verify) != nil {
+	requested := p.voting && v.Ballot == p.ballot && v.Commit == p.value.Commit
+	if !requested || v.Master != from || verifyVote(g, v, n.Verify) != nil {
 		return false
 	}
 	p.votes[from] = v

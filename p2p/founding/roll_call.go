@@ -40,7 +40,7 @@ func newDiscovery(n *node) *discovery {
 func (d *discovery) tick(offer *Genesis) *Genesis {
 	d.callers.tick()
 	d.offer = offer
-	if caller := d.callers.lowest(); offer == nil || caller != "" && caller != d.node.Self {
+	if caller := d.callers.lowest(); offer == nil || (caller != "" && caller != d.node.Self) {
 		d.roll, d.waitTicks = nil, min(d.waitTicks, 0)
 		return nil
 	}
@@ -61,7 +61,7 @@ func (d *discovery) tick(offer *Genesis) *Genesis {
 func (d *discovery) handleCall(caller string, reply message) {
 	if reply.BusyWith == "" {
 		d.callers.follow(caller)
-		if first := d.callers.lowest(); first == caller || first == "" && caller < d.node.Self {
+		if first := d.callers.lowest(); first == caller || (first == "" && caller < d.node.Self) {
 			d.roll = nil
 		}
 	}

@@ -9,7 +9,7 @@ import (
 // WaitReasons returns what this node waits for before there is a site. blockers are the reasons why it has nothing to
 // propose itself. The result is empty if the site is founded, or if the next step is being taken.
 func (m *machine) WaitReasons(blockers condition.List) condition.List {
-	if m.state.Founded != nil || m.node.IsMember {
+	if m.hasSite() {
 		return nil
 	}
 	if a := m.attempts.promised(); a != nil {

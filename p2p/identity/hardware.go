@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -75,9 +76,7 @@ const maxMACs = 16
 // merge is what the machine has now and what it had: a card whose driver is missing
 // for one boot is still its own.
 func (h Hardware) merge(now Hardware) Hardware {
-	if now.ID == "" {
-		now.ID = h.ID
-	}
+	now.ID = cmp.Or(now.ID, h.ID)
 	macs := slices.Clone(now.MACs)
 	for _, mac := range h.MACs {
 		if len(macs) < maxMACs && !slices.Contains(macs, mac) {
@@ -126,17 +125,14 @@ func isPlaceholderUUID(uuid string) bool {
 	if len(digits) != 32 {
 		return true
 	}
-	switch {
-	case strings.Trim(digits, digits[:1]) == "": // all zeros, all f
-		return true
-	case uuid == "03000200-0400-0500-0006-000700080009": // AMI's default
-		return true
-	case uuid == "fefefefe-fefe-fefe-fefe-fefefefefefe",
-		uuid == "12345678-1234-5678-90ab-cddeefaabbcc",
-		uuid == "00020003-0004-0005-0006-000700080009":
+	switch uuid {
+	case "03000200-0400-0500-0006-000700080009", // AMI's default
+		"fefefefe-fefe-fefe-fefe-fefefefefefe",
+		"12345678-1234-5678-90ab-cddeefaabbcc",
+		"00020003-0004-0005-0006-000700080009":
 		return true
 	}
-	return false
+	return strings.Trim(digits, digits[:1]) == "" // all zeros, all f
 }
 
 // permanentMACs lists the addresses that belong to a device (bridges, bonds,
@@ -154,10 +150,12 @@ func permanentMACs(classNet string) []string {
 			continue
 		}
 		mac, err := net.ParseMAC(firmwareString(filepath.Join(dir, "address")))
-		if err != nil || len(mac) != 6 || slices.Max(mac) == 0 || mac[0]&1 != 0 {
+		if err != nil || len(mac) != 6 {
 			continue
 		}
-		macs = append(macs, mac.String())
+		if unicast := mac[0]&1 == 0; unicast && slices.Max(mac) > 0 {
+			macs = append(macs, mac.String())
+		}
 	}
 	slices.Sort(macs)
 	return slices.Compact(macs)

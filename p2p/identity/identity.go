@@ -107,7 +107,7 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 		if err := commitBackup(dir, disk); err != nil {
 			return nil, 0, err
 		}
-	case interrupted || err == nil && !record.Hardware.IsSameMachine(hw):
+	case interrupted, err == nil && !record.Hardware.IsSameMachine(hw):
 		id, err := replaceIdentity(dir, hw, disk)
 		return id, Replaced, err
 	case err != nil:

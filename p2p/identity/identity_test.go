@@ -323,7 +323,7 @@ func TestIdentityDoesNotPrintItsKey(t *testing.T) {
 	require.NoError(t, err)
 	out := log.String() + string(inJSON) + fmt.Sprintf("%v %+v %#v %s", id, id, id, id)
 	require.Contains(t, out, id.ID().String())
-	require.NotContains(t, out, fmt.Sprint(id.file.Seed[:4])[1:10])
+	require.NotContains(t, out, fmt.Sprintf("%d", id.file.Seed[:4])[1:10])
 	seed, err := json.Marshal(id.file.Seed)
 	require.NoError(t, err)
 	require.NotContains(t, out, string(seed[1:12]))

@@ -29,9 +29,10 @@ func removeUncommittedGenerations(dir string, current uint64) error {
 		return fmt.Errorf("clean up unfinished generations: %w", err)
 	}
 	for _, e := range entries {
-		number, _, ok := strings.Cut(strings.TrimPrefix(e.Name(), generationPrefix), "-")
+		name, prefixed := strings.CutPrefix(e.Name(), generationPrefix)
+		number, _, hasNonce := strings.Cut(name, "-")
 		n, err := strconv.ParseUint(number, 10, 32)
-		if !ok || err != nil || !strings.HasPrefix(e.Name(), generationPrefix) || n <= generations.Number(current) {
+		if isGeneration := prefixed && hasNonce && err == nil; !isGeneration || n <= generations.Number(current) {
 			continue
 		}
 		if err := os.RemoveAll(filepath.Join(dir, e.Name())); err != nil {

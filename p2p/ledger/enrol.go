@@ -10,7 +10,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -87,7 +86,7 @@ func (resp enrolResponse) result(via peer.ID) (Site, error) {
 		return Site{}, fmt.Errorf("enrol: %w", &RefusedError{Reason: resp.Refused})
 	case resp.RetryReason != "":
 		return Site{}, fmt.Errorf("enrol through %s: %w (%s)", identity.ShortID(via), ErrNoQuorum, resp.RetryReason)
-	case resp.Site.ID == "" || len(resp.Site.ID) > generations.MaxSiteIDSize:
+	case !resp.Site.HasValidID():
 		return Site{}, fmt.Errorf("enrol through %s: it answered without a site", identity.ShortID(via))
 	}
 	return resp.Site, nil

@@ -216,11 +216,10 @@ func (e *enroller) admit(
 			txn = txn.Set(roles.ApprovalKey(nodeID(id)), approval)
 		}
 		index, err := e.batcher.submit(ctx, id, txn)
-		var refused *RefusedError
-		switch {
+		switch refused, isRefused := errors.AsType[*RefusedError](err); {
 		case err == nil:
 			return enrolResponse{Version: 1, Site: e.site, Index: index}
-		case errors.As(err, &refused):
+		case isRefused:
 			if !e.raftNode.IsCoordinator() {
 				return enrolResponse{Version: 1, RetryReason: "the coordinator has just changed"}
 			}
@@ -247,8 +246,8 @@ func enrolLimitReason(v decisions.View, size int) string {
 }
 
 // sameMember says whether a request changes nothing: a newcomer that did not hear the answer asks again.
-func sameMember(resp, b roles.MemberRecord) bool {
-	return resp.Member == b.Member && resp.Hardware == b.Hardware && resp.EnrolmentEpoch == b.EnrolmentEpoch
+func sameMember(a, b roles.MemberRecord) bool {
+	return a.Member == b.Member && a.Hardware == b.Hardware && a.EnrolmentEpoch == b.EnrolmentEpoch
 }
 
 // enrolLimiter keeps newcomers, of whom there may be any number, from filling the coordinator's hands.
@@ -260,7 +259,8 @@ type enrolLimiter struct {
 }
 
 func newEnrolLimiter() *enrolLimiter {
-	return &enrolLimiter{inFlight: p2p.NewLimiter(maxInFlightEnrols, maxInFlightEnrolsPerPeer), lastRequest: map[peer.ID]time.Time{}}
+	inFlight := p2p.NewLimiter(maxInFlightEnrols, maxInFlightEnrolsPerPeer)
+	return &enrolLimiter{inFlight: inFlight, lastRequest: map[peer.ID]time.Time{}}
 }
 
 func (e *enrolLimiter) acquire(id peer.ID, member bool, current time.Time) (done func(), err error) {

@@ -14,7 +14,7 @@ import (
 
 // The follower stream. The client sends one followRequest; the server answers with blocks: a kind, and what that kind
 // says. It begins with a status, sends what the client's copy lacks, and then whatever is committed, at once. In
-// silence it sends a status every Keepalive.
+// silence it sends a status every KeepaliveInterval.
 const (
 	blockStatus   = 1 // JSON followStatus
 	blockCommands = 2 // commands, each with its place in history
@@ -68,11 +68,7 @@ func encodeStatus(s followStatus) ([]byte, error) {
 }
 
 func encodeCommands(batch []replica.Command) []byte {
-	b := []byte{blockCommands}
-	for _, c := range batch {
-		b = replica.AppendCommand(b, c)
-	}
-	return b
+	return replica.AppendCommands([]byte{blockCommands}, batch...)
 }
 
 func decodeBlock(b []byte) (block, error) {
@@ -94,13 +90,9 @@ func decodeBlock(b []byte) (block, error) {
 		}
 		return block{status: &s}, nil
 	case blockCommands:
-		r := &wire.Reader{Rest: body}
-		var batch []replica.Command
-		for len(r.Rest) > 0 {
-			batch = append(batch, replica.ReadCommand(r))
-		}
-		if r.Err != nil {
-			return block{}, r.Err
+		batch, err := replica.DecodeCommands(body)
+		if err != nil {
+			return block{}, err
 		}
 		if len(batch) == 0 {
 			return block{}, errors.New("a block of no commands")

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -270,7 +271,7 @@ func (f *followClient) readStream(ctx context.Context, id peer.ID) (outcome stre
 			return outcome, err
 		}
 		raw, err := wire.ReadBlock(in, maxBlockSize)
-		if wire.IsClosedByPeer(err) {
+		if errors.Is(err, io.EOF) {
 			return outcome, nil
 		}
 		if err != nil {

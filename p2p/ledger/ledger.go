@@ -103,7 +103,7 @@ func Found(cfg Config, cert founding.Certificate) (*Ledger, error) {
 
 // Join starts the ledger of an enrolled newcomer: a follower with an empty copy.
 func Join(cfg Config, site Site) (*Ledger, error) {
-	if site.ID == "" || len(site.ID) > generations.MaxSiteIDSize {
+	if !site.HasValidID() {
 		return nil, fmt.Errorf("join %v: not a site ID", site)
 	}
 	return create(cfg, meta{Version: metaVersion, Site: site, Self: cfg.Identity.ID().String()})

@@ -92,8 +92,11 @@ func hasMergeQuorum(v decisions.View, m roles.Merge, masters []peer.ID) bool {
 func (m *merger) SignMerge(ctx context.Context) error {
 	view, self := m.View(), m.self()
 	r, ok, err := roles.Read[roles.Merge](view, roles.KeyMerge)
-	if err != nil || !ok || hasSignedMerge(r.Value, nodeID(self)) || !slices.Contains(Masters(view), self) {
+	if err != nil || !ok {
 		return err
+	}
+	if hasSignedMerge(r.Value, nodeID(self)) || !slices.Contains(Masters(view), self) {
+		return nil
 	}
 	signature, err := m.cfg.Identity.Sign(mergeContext, mergeSignedBytes(r.Value))
 	if err != nil {
@@ -106,8 +109,8 @@ func (m *merger) SignMerge(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, err := m.proposer.Propose(ctx, decisions.Txn{}.If(roles.KeyMerge, r.Index).Set(roles.KeyMerge, value)); err != nil &&
-		!errors.Is(err, ErrConflict) { // another master was faster: again at the next change
+	_, err = m.proposer.Propose(ctx, decisions.Txn{}.If(roles.KeyMerge, r.Index).Set(roles.KeyMerge, value))
+	if err != nil && !errors.Is(err, ErrConflict) { // another master was faster: again at the next change
 		return fmt.Errorf("sign the end of site %s: %w", r.Value.Site, err)
 	}
 	return nil
@@ -165,13 +168,11 @@ const maxMergeSignatures = 9
 
 // addSignatures adds to an end what another copy of the same decision has, as far as it is genuine.
 func addSignatures(m, other roles.Merge) roles.Merge {
-	all := maps.Clone(m.Signatures)
-	if all == nil {
-		all = map[roles.NodeID][]byte{}
-	}
+	all := map[roles.NodeID][]byte{}
+	maps.Copy(all, m.Signatures)
 	for id, signature := range other.Signatures {
-		if _, known := identity.Parse(string(id)); known && len(all) < maxMergeSignatures && other.Into == m.Into &&
-			hasSignedMerge(other, id) {
+		wanted := other.Into == m.Into && len(all) < maxMergeSignatures
+		if _, known := identity.Parse(string(id)); known && wanted && hasSignedMerge(other, id) {
 			all[id] = signature
 		}
 	}

@@ -110,9 +110,8 @@ func (m *mergeRPC) handleMerge(ctx context.Context, r mergeRequest) mergeRespons
 		return forwarded
 	}
 	err := m.acceptMerge(ctx, r)
-	var refused *RefusedError
-	switch {
-	case errors.As(err, &refused):
+	switch refused, ok := errors.AsType[*RefusedError](err); {
+	case ok:
 		resp.Refused = refused.Reason
 	case err != nil:
 		resp.RetryReason = err.Error()

@@ -13,7 +13,6 @@ import (
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p/founding"
-	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 )
 
@@ -93,7 +92,7 @@ func readMeta(dir string) (meta, error) {
 	if m.Version != metaVersion {
 		return meta{}, &durable.CorruptError{File: path, Reason: fmt.Sprintf("unknown version %d", m.Version)}
 	}
-	if m.Site.ID == "" || len(m.Site.ID) > generations.MaxSiteIDSize {
+	if !m.Site.HasValidID() {
 		return meta{}, &durable.CorruptError{File: path, Reason: "it names no site"}
 	}
 	return m, nil

@@ -10,7 +10,6 @@ import (
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/p2p/founding"
-	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
 // nextSuffix is of the folder in which the ledger of another site is made ready, beside this one's.
@@ -32,7 +31,7 @@ func move(cfg Config, to Site) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, unlock()) }()
-	if to.ID == "" || len(to.ID) > generations.MaxSiteIDSize || to.ID == m.Site.ID {
+	if !to.HasValidID() || to.ID == m.Site.ID {
 		return fmt.Errorf("this node is of %v", m.Site)
 	}
 	next := cfg.Dir + nextSuffix

@@ -79,9 +79,8 @@ func retryLater(format string, args ...any) proposeResponse {
 }
 
 func refuse(err error) proposeResponse {
-	var r *RefusedError
 	reason := err.Error()
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*RefusedError](err); ok {
 		reason = r.Reason
 	}
 	return proposeResponse{Version: 1, Status: statusRefused, Reason: reason}

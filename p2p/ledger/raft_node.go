@@ -95,7 +95,7 @@ func (n *raftNode) SetVoter(enabled bool) error {
 		return fmt.Errorf("change the seat among the voters: %w", ErrClosed)
 	}
 	v := n.currentVoter()
-	if enabled == (v != nil) || enabled && n.superseded > 0 {
+	if enabled == (v != nil) || (enabled && n.superseded > 0) {
 		return nil // one that has given way to another generation votes no more in this one
 	}
 	m, err := readMeta(n.cfg.Dir)

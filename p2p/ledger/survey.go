@@ -100,11 +100,11 @@ func (sv *surveyor) Snapshot() (Snapshot, error) {
 func FetchSnapshot(ctx context.Context, host Host, from peer.ID, site Site) (Snapshot, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
-	sv, err := fetchSnapshot(ctx, host, from, site)
+	snapshot, err := fetchSnapshot(ctx, host, from, site)
 	if err != nil {
 		return Snapshot{}, fmt.Errorf("fetch the decisions of %v from %s: %w", site, identity.ShortID(from), err)
 	}
-	return sv, nil
+	return snapshot, nil
 }
 
 func fetchSnapshot(ctx context.Context, host Host, from peer.ID, site Site) (Snapshot, error) {
@@ -135,11 +135,11 @@ func fetchSnapshot(ctx context.Context, host Host, from peer.ID, site Site) (Sna
 				return Snapshot{}, err
 			}
 		}
-		for _, sv := range b.commands {
-			if sv.Prev != got.Index() {
-				return Snapshot{}, fmt.Errorf("command %d follows %d, the copy is at %d", sv.Index, sv.Prev, got.Index())
+		for _, c := range b.commands {
+			if c.Prev != got.Index() {
+				return Snapshot{}, fmt.Errorf("command %d follows %d, the copy is at %d", c.Index, c.Prev, got.Index())
 			}
-			got.Apply(sv.Index, sv.Data)
+			got.Apply(c.Index, c.Data)
 		}
 	}
 	return Snapshot{site, got}, nil

@@ -2,11 +2,11 @@ package membership
 
 import (
 	"slices"
-	"time"
 
 	"github.com/hashicorp/memberlist"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p/facts"
 )
 
@@ -25,10 +25,9 @@ func (m *Membership) announceLoop() {
 		if own, ok := m.cfg.Facts.Get(self); ok && own.Version > announced.Version {
 			announced = own
 			m.sendToConnected(own)
-			select { // a fact that changes all the time is sent no more often than gossip is
-			case <-m.ctx.Done():
+			// A fact that changes all the time is sent no more often than gossip is.
+			if process.Sleep(m.ctx, m.cfg.Timing.GossipInterval) != nil {
 				return
-			case <-time.After(m.cfg.Timing.GossipInterval):
 			}
 		}
 		select {
@@ -47,7 +46,8 @@ func (m *Membership) sendToConnected(f facts.Fact) {
 	}
 	var sentTo []peer.ID
 	for _, id := range slices.Concat(m.transport.router.topology().Hubs(), m.Alive()) {
-		if id == f.ID || slices.Contains(sentTo, id) || !m.IsAlive(id) || !m.cfg.Host.IsConnected(id) {
+		hasFact := id == f.ID || slices.Contains(sentTo, id)
+		if hasFact || !m.IsAlive(id) || !m.cfg.Host.IsConnected(id) {
 			continue
 		}
 		to := memberlist.Address{Addr: gossipEndpoint(id), Name: id.String()}

@@ -208,16 +208,16 @@ func (x *factExchange) pullLoop() {
 }
 
 func (x *factExchange) pull(p pullRequest) error {
-	kind, expect := byte(pullListed), 0
+	kind, expect := byte(pullAll), facts.MaxFacts
 	if p.all {
-		kind, expect, p.versions = pullAll, facts.MaxFacts, x.facts.Versions()
+		p.versions = x.facts.Versions()
 	} else {
 		for id, held := range p.versions {
 			if own, ok := x.facts.Get(id); ok && own.Version > held {
 				delete(p.versions, id) // came meanwhile
 			}
 		}
-		if expect = len(p.versions); expect == 0 {
+		if kind, expect = pullListed, len(p.versions); expect == 0 {
 			return nil
 		}
 	}
@@ -227,8 +227,7 @@ func (x *factExchange) pull(p pullRequest) error {
 	if err != nil {
 		return err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
-	defer stop()
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
 	defer func() { _ = s.Reset() }() // all that counts was read
 	if err := wire.WriteBlock(s, append([]byte{kind}, encodeDigest(x.host.ID(), p.versions)...)); err != nil {
 		return fmt.Errorf("ask: %w", err)
@@ -266,8 +265,7 @@ func (x *factExchange) servePull(s network.Stream) {
 	defer release()
 	ctx, cancel := context.WithTimeout(x.Ctx, x.timing.StreamTimeout)
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
-	defer stop()
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
 	if err := x.writeNewerFacts(s); err != nil {
 		x.log.Debug("pull of facts not answered", "peer", s.Conn().RemotePeer().String(), "error", err)
 		_ = s.Reset()
@@ -281,7 +279,7 @@ func (x *factExchange) writeNewerFacts(s io.ReadWriter) error {
 	if err != nil {
 		return err
 	}
-	if len(raw) == 0 || raw[0] != pullListed && raw[0] != pullAll {
+	if len(raw) == 0 || (raw[0] != pullListed && raw[0] != pullAll) {
 		return fmt.Errorf("%w: unknown kind of pull", errBadDigest)
 	}
 	_, held, err := decodeDigest(raw[1:])
@@ -341,7 +339,7 @@ func (x *factExchange) pullOwnFact(id peer.ID) {
 }
 
 func (x *factExchange) enqueuePull(p pullRequest) {
-	if !p.all && len(p.versions) == 0 || p.from == x.host.ID() {
+	if empty := !p.all && len(p.versions) == 0; empty || p.from == x.host.ID() {
 		return
 	}
 	select {
@@ -369,10 +367,6 @@ func (b factBroadcast) Invalidates(other memberlist.Broadcast) bool {
 type gossipDelegate struct {
 	x    *factExchange
 	meta func() []byte
-}
-
-func (x *factExchange) delegate(m *Membership) gossipDelegate {
-	return gossipDelegate{x, m.meta}
 }
 
 func (d gossipDelegate) NodeMeta(int) []byte { return d.meta() }

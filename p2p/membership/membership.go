@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -136,7 +135,6 @@ type Membership struct {
 	closed bool
 
 	mu             sync.Mutex
-	leaving        bool
 	members        map[peer.ID]Member    // as gossip has it
 	reachableSince map[peer.ID]time.Time // since when nodes that gossip calls dead or left answer this one
 }
@@ -178,12 +176,12 @@ func (m *Membership) listConfig() *memberlist.Config {
 	c.DisableTcpPings = true // the same path again: no new evidence
 	c.ProbeInterval, c.ProbeTimeout = t.ProbeInterval, t.ProbeTimeout
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = t.SuspicionMult, t.SuspicionMaxMult
-	c.GossipInterval, c.PushPullInterval = t.GossipInterval, 0 // see compare
+	c.GossipInterval, c.PushPullInterval = t.GossipInterval, 0 // see pushPullLoop
 	c.RetransmitMult = stateRetransmitMult
 	c.TCPTimeout = t.StreamTimeout
 	c.UDPBufferSize = maxGossipPacket
 	c.EnableCompression = false // pings are incompressible names, and an expander is one thing less to attack
-	delegate := m.exchange.delegate(m)
+	delegate := gossipDelegate{m.exchange, m.meta}
 	c.Delegate, c.Ping = delegate, delegate
 	c.Events, c.Alive = m, m
 	c.Logger = slog.NewLogLogger(m.log.Handler(), slog.LevelDebug) // what matters of it Membership says itself
@@ -229,9 +227,6 @@ func (m *Membership) Changed() <-chan struct{} { return m.changed.Changed() }
 // Leave says goodbye, so that nobody waits for this node. It returns when the
 // news is on its way, or with the context's end. Close is still needed.
 func (m *Membership) Leave(ctx context.Context) error {
-	m.mu.Lock()
-	m.leaving = true
-	m.mu.Unlock()
 	m.transport.leave()
 	done := make(chan error, 1)
 	m.listMu.Lock()
@@ -273,10 +268,7 @@ func (m *Membership) Close() error {
 	m.listMu.Unlock()
 	m.wg.Wait()
 	m.exchange.close()
-	if ferr := m.cfg.Facts.Flush(); ferr != nil {
-		err = errors.Join(err, ferr)
-	}
-	return err
+	return errors.Join(err, m.cfg.Facts.Flush())
 }
 
 // NotifyAlive implements [memberlist.AliveDelegate]: a node is its peer ID, and
@@ -287,10 +279,11 @@ func (m *Membership) NotifyAlive(n *memberlist.Node) error {
 		return fmt.Errorf("name is not a peer ID: %w", err)
 	}
 	if !n.Addr.Equal(gossipIP(id)) || n.Port != gossipPort {
-		return fmt.Errorf("address %s is not the one of %s", net.IP(n.Addr), n.Name)
+		return fmt.Errorf("address %s is not the one of %s", n.Addr, n.Name)
 	}
 	// A node that claims another version makes memberlist refuse every exchange of state between any two.
-	if n.PMin > gossipVersion || n.PMax < gossipVersion || n.PCur != gossipVersion || n.DMin != 0 || n.DCur != 0 {
+	sameProtocol := n.PMin <= gossipVersion && gossipVersion <= n.PMax && n.PCur == gossipVersion
+	if !sameProtocol || n.DMin != 0 || n.DCur != 0 {
 		return fmt.Errorf("%s claims versions %v of the gossip's protocol",
 			n.Name, []uint8{n.PMin, n.PMax, n.PCur, n.DMin, n.DMax, n.DCur})
 	}
@@ -370,7 +363,7 @@ func (m *Membership) recordRejoin(id peer.ID, reachable bool) {
 	s, seen := m.members[id]
 	_, before := m.reachableSince[id]
 	switch {
-	case !seen || s.Status == Alive || m.ctx.Err() != nil || reachable == before:
+	case !seen, s.Status == Alive, m.ctx.Err() != nil, reachable == before:
 		return
 	case reachable:
 		m.reachableSince[id] = time.Now()
@@ -392,9 +385,7 @@ func (m *Membership) reachableDead() []peer.ID {
 }
 
 func (m *Membership) meta() []byte {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.leaving {
+	if m.transport.leaving.Load() {
 		return leftMeta
 	}
 	return nil

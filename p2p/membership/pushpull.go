@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/internal/process"
 )
 
 const (
@@ -27,10 +29,8 @@ func (t Timing) scaledPushPullInterval(members int) time.Duration {
 func (m *Membership) pushPullLoop() {
 	for {
 		delay := m.cfg.Timing.scaledPushPullInterval(len(m.Alive()))
-		select {
-		case <-m.ctx.Done():
+		if process.Sleep(m.ctx, delay/2+rand.N(delay)) != nil {
 			return
-		case <-time.After(delay/2 + rand.N(delay)):
 		}
 		others := slices.DeleteFunc(m.Alive(), func(id peer.ID) bool { return id == m.cfg.Host.ID() })
 		if len(others) > 0 {

@@ -12,6 +12,7 @@ import (
 	"net"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -73,9 +74,10 @@ type gossipTransport struct {
 	// connRequestLimiter bounds how often a connection is asked for to one that is far.
 	connRequestLimiter *rate.Limiter
 
-	mu      sync.Mutex
-	leaving bool                            // no comparison is answered any more
-	queues  map[peer.ID]chan outboundPacket // by whom they are sent to first
+	leaving atomic.Bool // no comparison is answered any more
+
+	mu     sync.Mutex
+	queues map[peer.ID]chan outboundPacket // by whom they are sent to first
 }
 
 func newGossipTransport(cfg Config) *gossipTransport {
@@ -234,17 +236,10 @@ func (t *gossipTransport) receivePackets(s network.Stream) {
 }
 
 // leave ends comparisons: who still answers them counts as alive.
-func (t *gossipTransport) leave() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.leaving = true
-}
+func (t *gossipTransport) leave() { t.leaving.Store(true) }
 
 func (t *gossipTransport) receiveStream(s network.Stream) {
-	t.mu.Lock()
-	leaving := t.leaving
-	t.mu.Unlock()
-	if leaving {
+	if t.leaving.Load() {
 		_ = s.Reset()
 		return
 	}
@@ -325,7 +320,5 @@ func (c *gossipConn) RemoteAddr() net.Addr { return c.remote }
 // gossipAddr is a peer as a net.Addr.
 type gossipAddr struct{ id peer.ID }
 
-func (gossipAddr) Network() string { return "muster" }
-func (a gossipAddr) String() string {
-	return net.JoinHostPort(gossipIP(a.id).String(), strconv.Itoa(gossipPort))
-}
+func (gossipAddr) Network() string  { return "muster" }
+func (a gossipAddr) String() string { return gossipEndpoint(a.id) }

@@ -157,7 +157,8 @@ func (h *Host) IsConnected(id peer.ID) bool {
 
 func (h *Host) isConnectedLocked(id peer.ID) bool {
 	other, known := h.net.hosts[id]
-	return known && id != h.id && other.up && !h.net.cuts[link(h.id, id)]
+	up := known && other.up
+	return up && id != h.id && !h.net.cuts[link(h.id, id)]
 }
 
 // Open opens a stream to another host.

@@ -1,6 +1,7 @@
 package memnet
 
 import (
+	"cmp"
 	"io"
 	"os"
 	"sync"
@@ -132,9 +133,7 @@ func (p *pipe) read(b []byte) (int, error) {
 func (p *pipe) finish(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.eofErr == nil {
-		p.eofErr = err
-	}
+	p.eofErr = cmp.Or(p.eofErr, err)
 	p.stopTimer()
 	p.cond.Broadcast()
 }
@@ -142,9 +141,7 @@ func (p *pipe) finish(err error) {
 func (p *pipe) fail(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.resetErr == nil {
-		p.resetErr = err
-	}
+	p.resetErr = cmp.Or(p.resetErr, err)
 	p.stopTimer()
 	p.cond.Broadcast()
 }

@@ -53,7 +53,7 @@ func ParseCode(input string) (Code, error) {
 	}
 	for i, word := range words {
 		index := slices.IndexFunc(wordList, func(w string) bool {
-			return w == word || len(word) >= uniquePrefixLen && strings.HasPrefix(w, word)
+			return w == word || (len(word) >= uniquePrefixLen && strings.HasPrefix(w, word))
 		})
 		if index < 0 {
 			return nil, unknownWordError(i, word)
@@ -93,7 +93,7 @@ func editDistance(a, b string) int {
 				d[i][j] = d[i-1][j-1]
 			default:
 				d[i][j] = 1 + min(d[i-1][j-1], d[i-1][j], d[i][j-1])
-				if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+				if min(i, j) > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
 					d[i][j] = min(d[i][j], 1+d[i-2][j-2])
 				}
 			}

@@ -1,6 +1,7 @@
 package pairing
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/tls"
@@ -125,13 +126,7 @@ func (d Delivery) search(ctx context.Context, lans discovery.Multicast) (string,
 			failed = append(failed, fmt.Errorf("no machine shows words that begin with %q: %w", d.Code[0], d.sendTo(s)))
 		}
 	}
-	switch {
-	case len(failed) > 0:
-		return "", errors.Join(failed...)
-	case dialErr != nil:
-		return "", dialErr
-	}
-	return "", ErrNoMachine
+	return "", cmp.Or(errors.Join(failed...), dialErr, ErrNoMachine)
 }
 
 // receiveAnnouncements hands on where machines wait.

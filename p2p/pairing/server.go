@@ -22,6 +22,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/p2p/discovery"
 )
@@ -212,10 +213,7 @@ func (s *server) accept(ctx context.Context, wg *sync.WaitGroup) {
 		case ctx.Err() != nil:
 			return
 		default: // too many open files, say
-			select {
-			case <-ctx.Done():
-			case <-time.After(refreshInterval):
-			}
+			_ = process.Sleep(ctx, refreshInterval)
 			continue
 		}
 		wg.Go(func() { s.serve(ctx, conn.(*connlimit.Conn)) })

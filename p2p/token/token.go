@@ -63,7 +63,9 @@ type Options struct {
 // Error says which part of a token is wrong. It never holds the token,
 // nor a piece of it.
 type Error struct {
-	Part   string // "prefix", "encoding", "length", "version", "checksum", "name", "bootstrap address 2", "EdgeVPN key otp.dht.key" …
+	// Part is "prefix", "encoding", "length", "version", "checksum", "name", "bootstrap address 2",
+	// "EdgeVPN key otp.dht.key" …
+	Part   string
 	Reason string
 }
 
@@ -105,7 +107,7 @@ func Parse(s string) (Token, error) {
 		return Token{}, &Error{
 			"length", fmt.Sprintf("%d characters, at most %d are allowed", len(s), maxTokenLength),
 		}
-	case strings.IndexFunc(s, unicode.IsSpace) >= 0:
+	case strings.ContainsFunc(s, unicode.IsSpace):
 		return Token{}, &Error{"encoding", "white space inside; a token is one unbroken line"}
 	}
 	// Upper case comes from QR codes and from firmware consoles.
@@ -175,8 +177,7 @@ func parseNativeToken(body string) (Token, error) {
 	t, err := decodeTokenBody(head[1:])
 	if !intact {
 		// A cut token fails its checksum too; the length is the better hint.
-		var part *Error
-		if errors.As(err, &part) && part.Part == "length" {
+		if part, ok := errors.AsType[*Error](err); ok && part.Part == "length" {
 			return Token{}, err
 		}
 		return Token{}, &Error{"checksum", "does not match; a character was mistyped"}

@@ -179,7 +179,7 @@ func TestTokenDoesNotPrintItself(t *testing.T) {
 		fmt.Sprintf("%s %v %+v %#v %s %#v", token, token, token, token, token.Network(""), token.Network(""))
 	require.NotContains(t, out, token.Encode()[20:30])
 	require.NotContains(t, out, hex.EncodeToString(token.secret[:4]))
-	require.NotContains(t, out, fmt.Sprint(token.secret[:4]))
+	require.NotContains(t, out, fmt.Sprintf("%d", token.secret[:4]))
 }
 
 // TestTokenVectors pins the derivation for other implementations, and for

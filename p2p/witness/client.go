@@ -77,8 +77,8 @@ func (c *Client) Create(ctx context.Context) error {
 // ErrUnlockUnsupported: the witness helps no machine to open its disk.
 var ErrUnlockUnsupported = errors.New("this witness helps no machine to open its disk")
 
-// RegisterDisk has the witness help a machine on its link to open its disk, and returns who it is to that machine ([Unlocker]). Whoever
-// has the same secret can end that by Delete.
+// RegisterDisk has the witness help a machine on its link to open its disk, and returns who it is to that machine
+// ([DiskUnlocker]). Whoever has the same secret can end that by Delete.
 func (c *Client) RegisterDisk(ctx context.Context, machine []byte) (self []byte, err error) {
 	var resp json.RawMessage
 	err = c.post(ctx, wireRequest{Secret: c.secret, Pass: c.spec.pass[:], Disk: machine}, &resp)
@@ -94,12 +94,12 @@ func (c *Client) Delete(ctx context.Context) error {
 // witness lost the ballot.
 func (c *Client) Do(ctx context.Context, req Request) (Response, error) {
 	var resp Response
-	err := c.post(ctx, wireRequest{Secret: c.secret, Request: &req}, &resp)
-	if err != nil {
+	if err := c.post(ctx, wireRequest{Secret: c.secret, Request: &req}, &resp); err != nil {
 		return Response{}, err
 	}
 	if req.Term > 0 && resp.Term > req.Term+maxTermJump {
-		return Response{}, fmt.Errorf("the witness at %s names term %d, and this node is in term %d", c.spec.Address, resp.Term, req.Term)
+		return Response{}, fmt.Errorf("the witness at %s names term %d, and this node is in term %d",
+			c.spec.Address, resp.Term, req.Term)
 	}
 	return resp, nil
 }

@@ -2,7 +2,7 @@
 //
 // Two voters survive no failure: each of them alone is no majority. A third voter would help, and would need a disk,
 // bandwidth and trust for all that the site writes. The voter of this package has no log. What it has promised is a
-// [VoteState], some numbers that a [Store] writes to disk on a third machine. On each of the two machines a [Proxy]
+// [VoteState], some numbers that a [VoteStore] writes to disk on a third machine. On each of the two machines a [Proxy]
 // answers in the third voter's name, to the voter on the same machine alone.
 //
 // Raft needs three promises of a voter, and the ballot keeps them:
@@ -18,5 +18,5 @@
 // discusses the same idea with a proof (issue 133, "Witness").
 //
 // A witness on the link of the two machines can also help them to open their encrypted disks. This package only carries
-// what both sides say about that ([Unlocker]).
+// what both sides say about that ([DiskUnlocker]).
 package witness

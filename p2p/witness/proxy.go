@@ -90,7 +90,10 @@ func (p *Proxy) ObserveLeader(now time.Time, term, committed uint64) bool {
 	}
 	if term != p.leaderTerm {
 		// What was asked and granted was so in another term.
-		*p = Proxy{self: p.self, peerCaughtUp: p.peerCaughtUp, leaderTerm: term, seq: p.seq + 1, revision: p.revision, lastResponse: p.lastResponse}
+		*p = Proxy{
+			self: p.self, peerCaughtUp: p.peerCaughtUp,
+			leaderTerm: term, seq: p.seq + 1, revision: p.revision, lastResponse: p.lastResponse,
+		}
 	}
 	p.term, p.leaderSeenAt, p.committed = term, now, max(p.committed, committed)
 	p.trackPending(now)
@@ -147,7 +150,8 @@ func (p *Proxy) IsSolo() bool { return p.soloRecorded }
 // IsRejoining tells whether the speaker waits for a new entry, which shows that the other machine has everything again. Who
 // writes seldom has to write one then.
 func (p *Proxy) IsRejoining() bool {
-	return p.soloRecorded && !p.solo && p.rejoinIndex > 0 && max(p.lastIndex, p.committed) <= p.rejoinIndex
+	leavingSolo := p.soloRecorded && !p.solo
+	return leavingSolo && p.rejoinIndex > 0 && max(p.lastIndex, p.committed) <= p.rejoinIndex
 }
 
 // LastResponse returns when the ballot answered last.
@@ -163,21 +167,23 @@ func (p *Proxy) Next(now time.Time) (PendingRequest, bool) {
 	if !p.sentAt.IsZero() { // it is lost, or was granted and the answer is lost
 		p.synced = false
 	}
-	if p.solo && p.lastIndex > 0 && !now.Before(p.holdUntil) && p.peerCaughtUp() {
+	holdExpired := p.solo && !now.Before(p.holdUntil)
+	if holdExpired && p.lastIndex > 0 && p.peerCaughtUp() {
 		p.solo, p.rejoinIndex, p.pendingSince = false, p.lastIndex, now
 	}
-	waited := p.pendingFor(now)
+	waited, leavingSolo := p.pendingFor(now), p.soloRecorded && !p.solo
+	needsLease := !p.solo && waited > normalCommitDelay && p.leaseExpiry.Sub(now) < LeaseDuration/2
 	switch {
 	case !p.synced:
 		return p.newRequest(now, OpLead), true
-	case !p.solo && (waited > SoloTimeout || p.soloRecorded && p.rejoinIndex == 0):
-		// Also where the ballot says so already: a OpExitSolo of before, perhaps of the speaker before this one, may still be
+	case !p.solo && waited > SoloTimeout, leavingSolo && p.rejoinIndex == 0:
+		// Also where the ballot says so already: an OpExitSolo of before, perhaps of the speaker before this one, may still be
 		// on its way. This voids it.
 		return p.newRequest(now, OpEnterSolo), true
-	case !p.solo && p.soloRecorded && p.committed > p.rejoinIndex:
+	case leavingSolo && p.committed > p.rejoinIndex:
 		// The third has acknowledged no such entry before it counted. So the disk that made it count is the other one's.
 		return p.newRequest(now, OpExitSolo), true
-	case !p.solo && waited > normalCommitDelay && p.leaseExpiry.Sub(now) < LeaseDuration/2, now.Sub(p.lastResponse) >= keepaliveInterval:
+	case needsLease, now.Sub(p.lastResponse) >= keepaliveInterval:
 		return p.newRequest(now, OpLead), true
 	}
 	return PendingRequest{}, false
@@ -198,7 +204,8 @@ func (p *Proxy) HandleResponse(now time.Time, req PendingRequest, resp Response)
 		return PendingRequest{}, false
 	}
 	// What an old answer says may have changed since. Its question may still be granted: the next OpLead tells.
-	if req.seq != p.seq || p.sentAt.IsZero() || req.Term != p.leaderTerm || p.leaderTerm != p.term {
+	outstanding := req.seq == p.seq && !p.sentAt.IsZero()
+	if !outstanding || req.Term != p.leaderTerm || p.leaderTerm != p.term {
 		return PendingRequest{}, false
 	}
 	p.sentAt, p.soloRecorded = time.Time{}, resp.SoloVoter == p.self

@@ -56,11 +56,12 @@ func (s VoteState) Apply(req Request, leased bool) (VoteState, bool) {
 	}
 	eligible := s.SoloVoter == 0 || s.SoloVoter == req.From
 	isLeader := req.Term == s.Term && req.From == s.Vote
+	mayLead := req.Term > s.Term || isLeader
 	switch req.Op {
 	case OpPreVote:
 		granted = req.Term > s.Term && eligible && !leased
 	case OpVote:
-		if granted = (req.Term > s.Term || isLeader) && eligible && !leased; granted {
+		if granted = mayLead && eligible && !leased; granted {
 			next.Term, next.Vote = req.Term, req.From
 		}
 	case OpLead:
@@ -73,11 +74,11 @@ func (s VoteState) Apply(req Request, leased bool) (VoteState, bool) {
 				next.SoloVoter = 0
 			}
 		}
-		granted = req.Term > s.Term || isLeader
+		granted = mayLead
 	case OpEnterSolo:
 		if granted = isLeader && eligible && req.Revision == s.Revision; granted {
 			next.SoloVoter = req.From
-			next.Revision++ // also where nothing else changes: a OpExitSolo on its way is void now
+			next.Revision++ // also where nothing else changes: an OpExitSolo on its way is void now
 			return next, true
 		}
 	case OpExitSolo:

@@ -116,9 +116,7 @@ func readVoteState(file string) (entry VoteState, err error) {
 }
 
 // Close lets another process keep the ballots. The keeper must not be asked any more.
-func (s *VoteStore) Close() error {
-	return s.lock.Close()
-}
+func (s *VoteStore) Close() error { return s.lock.Close() }
 
 func (s *VoteStore) path(name string) string { return filepath.Join(s.dir, name+fileSuffix) }
 
@@ -173,7 +171,8 @@ func (s *VoteStore) Apply(name string, req Request) (Response, error) {
 	if entry.deleted {
 		return Response{}, ErrNotFound
 	}
-	leased := now.Before(entry.leaseExpiry) && entry.leaseHolder != req.From || now.Sub(s.openedAt) < LeaseDuration
+	leasedToOther := now.Before(entry.leaseExpiry) && entry.leaseHolder != req.From
+	leased := leasedToOther || now.Sub(s.openedAt) < LeaseDuration
 	next, granted := entry.state.Apply(req, leased)
 	if next != entry.state || checkDue {
 		if err := s.write(name, next); err != nil {

@@ -19,10 +19,7 @@ import (
 // is gone by then.
 func FromSeed(t require.TestingT, n byte) *identity.Identity {
 	seed := bytes.Repeat([]byte{n}, ed25519.SeedSize)
-	key, err := crypto.UnmarshalEd25519PublicKey(ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey))
-	require.NoError(t, err)
-	id, err := peer.IDFromPublicKey(key)
-	require.NoError(t, err)
+	id := peerIDOf(t, seed)
 	hw := identity.Hardware{ID: "env:" + id.String()}
 	file, err := json.Marshal(map[string]any{"version": 1, "id": id, "seed": seed, "hardware": hw})
 	require.NoError(t, err)
@@ -40,6 +37,10 @@ func FromSeed(t require.TestingT, n byte) *identity.Identity {
 func PeerID(t require.TestingT, n int) peer.ID {
 	seed := make([]byte, ed25519.SeedSize)
 	seed[0], seed[1] = byte(n), byte(n>>8)
+	return peerIDOf(t, seed)
+}
+
+func peerIDOf(t require.TestingT, seed []byte) peer.ID {
 	key, err := crypto.UnmarshalEd25519PublicKey(ed25519.NewKeyFromSeed(seed).Public().(ed25519.PublicKey))
 	require.NoError(t, err)
 	id, err := peer.IDFromPublicKey(key)

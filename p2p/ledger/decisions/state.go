@@ -253,8 +253,7 @@ func Decode(b []byte) (*State, error) {
 		} else if res.Outcome < Committed || res.Outcome > Full {
 			r.Fail(fmt.Errorf("unknown outcome %d", res.Outcome))
 		}
-		s.window = append(s.window, k)
-		s.results[k] = res
+		s.recordResult(k, res)
 	}
 	if err := r.Finish(); err != nil {
 		return nil, fmt.Errorf("decode snapshot: %w", err)

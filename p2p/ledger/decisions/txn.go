@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -66,19 +67,19 @@ type Op struct {
 
 // Set returns t with one more change.
 func (t Txn) Set(key string, value []byte) Txn {
-	t.Ops = append(t.Ops[:len(t.Ops):len(t.Ops)], Op{Key: key, Value: value})
+	t.Ops = append(slices.Clip(t.Ops), Op{Key: key, Value: value})
 	return t
 }
 
 // Delete returns t with one more deletion.
 func (t Txn) Delete(key string) Txn {
-	t.Ops = append(t.Ops[:len(t.Ops):len(t.Ops)], Op{Key: key, Delete: true})
+	t.Ops = append(slices.Clip(t.Ops), Op{Key: key, Delete: true})
 	return t
 }
 
 // If returns t with one more comparison.
 func (t Txn) If(key string, index uint64) Txn {
-	t.Compare = append(t.Compare[:len(t.Compare):len(t.Compare)], Compare{Key: key, Index: index})
+	t.Compare = append(slices.Clip(t.Compare), Compare{Key: key, Index: index})
 	return t
 }
 
@@ -133,11 +134,8 @@ func validateKey(key string) error {
 		return fmt.Errorf("key has %d bytes, more than %d", len(key), MaxKeySize)
 	case !utf8.ValidString(key):
 		return fmt.Errorf("key %q is not UTF-8", key)
-	}
-	for _, c := range key {
-		if c < ' ' || c == 0x7f {
-			return fmt.Errorf("key %q has a control character", key)
-		}
+	case strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r == 0x7f }):
+		return fmt.Errorf("key %q has a control character", key)
 	}
 	return nil
 }

@@ -2,7 +2,7 @@ package decisions
 
 import (
 	"maps"
-	"sort"
+	"slices"
 	"strings"
 	"sync"
 
@@ -61,10 +61,8 @@ func (v View) Genesis() (roles.Genesis, bool) {
 
 // With returns the View with some changes. Nobody changes the genesis record.
 func (v View) With(changes []roles.Mutation) View {
-	entries := maps.Clone(v.entries)
-	if entries == nil {
-		entries = map[string]roles.Entry{}
-	}
+	entries := make(map[string]roles.Entry, len(v.entries))
+	maps.Copy(entries, v.entries)
 	for _, c := range changes {
 		if c.Value == nil {
 			delete(entries, c.Key)
@@ -83,6 +81,6 @@ func (v View) List(prefix string) []roles.Entry {
 			out = append(out, e)
 		}
 	}
-	sort.Slice(out, func(i, j int) bool { return out[i].Key < out[j].Key })
+	slices.SortFunc(out, func(a, b roles.Entry) int { return strings.Compare(a.Key, b.Key) })
 	return out
 }

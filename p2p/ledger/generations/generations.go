@@ -23,6 +23,9 @@ func (s Site) String() string {
 // MaxSiteIDSize is more than any site ID has.
 const MaxSiteIDSize = 64
 
+// HasValidID reports whether the site's ID has 1 to MaxSiteIDSize bytes.
+func (s Site) HasValidID() bool { return s.ID != "" && len(s.ID) <= MaxSiteIDSize }
+
 // A generation says how often a site's ledger was recovered by an operator. Its
 // number is in the upper half; the lower half is random, so that two operators
 // who recover two halves of a cut site make two generations that can be told

@@ -188,11 +188,9 @@ func (r *Replica) Follow(batch []Command) error {
 		last = c.Index
 		fresh = append(fresh, c)
 	}
-	if err := r.persist(fresh); err != nil {
-		r.writeErr = err
-		return err
+	if r.writeErr = r.persist(fresh); r.writeErr != nil {
+		return r.writeErr
 	}
-	r.writeErr = nil
 	r.advance(fresh)
 	return nil
 }
@@ -316,20 +314,13 @@ func (r *Replica) persist(batch []Command) error {
 	frame := appendFrame(nil, batch)
 	if err := r.disk.Append(r.log, frame); err != nil {
 		r.stale = true
-		r.rewind()
+		// Take back half a frame, so that the next one is not lost behind it. If that fails too, stale makes the
+		// next write replace the whole log.
+		_ = r.truncateLog(r.logSize)
 		return fmt.Errorf("write ledger copy %s: %w", r.log.Name(), err)
 	}
 	r.logSize += int64(len(frame))
 	return nil
-}
-
-// rewind takes back half a frame, so that the next one is not lost behind it.
-// If that fails too the log stays as it is: stale makes the next write replace
-// it altogether.
-func (r *Replica) rewind() {
-	if r.log.Truncate(r.logSize) == nil {
-		_, _ = r.log.Seek(r.logSize, io.SeekStart) // fails as Truncate would have
-	}
 }
 
 // WriteSnapshot writes s and empties the log. A power cut between the two
@@ -344,10 +335,7 @@ func (r *Replica) WriteSnapshot(s *decisions.State) error {
 	if err := r.disk.WriteFile(path, append(b, payload...)); err != nil {
 		return fmt.Errorf("write ledger copy: %w", err)
 	}
-	if err := r.log.Truncate(0); err != nil {
-		return fmt.Errorf("empty ledger log %s: %w", r.log.Name(), err)
-	}
-	if _, err := r.log.Seek(0, io.SeekStart); err != nil {
+	if err := r.truncateLog(0); err != nil {
 		return fmt.Errorf("empty ledger log %s: %w", r.log.Name(), err)
 	}
 	r.logSize, r.stale = 0, false
@@ -419,13 +407,19 @@ func (r *Replica) replay() error {
 		offset += size
 	}
 	r.logSize = int64(offset)
-	if err := r.log.Truncate(r.logSize); err != nil {
-		return fmt.Errorf("trim ledger log %s: %w", r.log.Name(), err)
-	}
-	if _, err := r.log.Seek(r.logSize, io.SeekStart); err != nil {
+	if err := r.truncateLog(r.logSize); err != nil {
 		return fmt.Errorf("trim ledger log %s: %w", r.log.Name(), err)
 	}
 	return nil
+}
+
+// truncateLog cuts the log to size bytes and moves the write offset there.
+func (r *Replica) truncateLog(size int64) error {
+	if err := r.log.Truncate(size); err != nil {
+		return err
+	}
+	_, err := r.log.Seek(size, io.SeekStart)
+	return err
 }
 
 const (
@@ -439,9 +433,7 @@ const (
 func appendFrame(b []byte, batch []Command) []byte {
 	start := len(b)
 	b = append(b, make([]byte, frameHeaderSize)...)
-	for _, c := range batch {
-		b = AppendCommand(b, c)
-	}
+	b = AppendCommands(b, batch...)
 	payload := b[start+frameHeaderSize:]
 	binary.BigEndian.PutUint32(b[start:], uint32(len(payload)))
 	binary.BigEndian.PutUint32(b[start+4:], crc32.Checksum(payload, castagnoli))
@@ -463,14 +455,8 @@ func decodeFrame(b []byte) (batch []Command, size int, err error) {
 	if crc32.Checksum(payload, castagnoli) != binary.BigEndian.Uint32(b[4:]) {
 		return nil, size, errors.New("a checksum does not match")
 	}
-	r := &wire.Reader{Rest: payload}
-	for len(r.Rest) > 0 {
-		batch = append(batch, ReadCommand(r))
-	}
-	if r.Err != nil {
-		return nil, size, r.Err
-	}
-	return batch, size, nil
+	batch, err = DecodeCommands(payload)
+	return batch, size, err
 }
 
 // startsWithFrame says whether b begins with a whole frame: then the bad one
@@ -480,17 +466,28 @@ func startsWithFrame(b []byte) bool {
 	return err == nil
 }
 
-func AppendCommand(b []byte, c Command) []byte {
-	b = binary.AppendUvarint(b, c.Prev)
-	b = binary.AppendUvarint(b, c.Index)
-	return wire.AppendBytes(b, c.Data)
+// AppendCommands appends the encoding of batch, which the log and the follower stream share, to b.
+func AppendCommands(b []byte, batch ...Command) []byte {
+	for _, c := range batch {
+		b = binary.AppendUvarint(b, c.Prev)
+		b = binary.AppendUvarint(b, c.Index)
+		b = wire.AppendBytes(b, c.Data)
+	}
+	return b
 }
 
-func ReadCommand(r *wire.Reader) Command {
-	c := Command{Prev: r.Uint(), Index: r.Uint()}
-	c.Data = append([]byte(nil), r.Bytes("command", decisions.MaxTxnSize)...)
-	if r.Err == nil && c.Prev >= c.Index {
-		r.Fail(fmt.Errorf("command %d follows %d", c.Index, c.Prev))
+// DecodeCommands is the inverse of [AppendCommands]. The commands do not alias b.
+func DecodeCommands(b []byte) (batch []Command, err error) {
+	for r := (wire.Reader{Rest: b}); len(r.Rest) > 0; {
+		c := Command{Prev: r.Uint(), Index: r.Uint()}
+		c.Data = append([]byte(nil), r.Bytes("command", decisions.MaxTxnSize)...)
+		if r.Err != nil {
+			return nil, r.Err
+		}
+		if c.Prev >= c.Index {
+			return nil, fmt.Errorf("command %d follows %d", c.Index, c.Prev)
+		}
+		batch = append(batch, c)
 	}
-	return c
+	return batch, nil
 }

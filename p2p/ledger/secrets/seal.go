@@ -84,11 +84,10 @@ func (s Sealed) Open(id *identity.Identity) ([]byte, error) {
 		return nil, fmt.Errorf("open sealed secret: %w", err)
 	}
 	f, err := age.Decrypt(bytes.NewReader(s.Data), key)
-	var none *age.NoIdentityMatchError
-	switch {
-	case errors.As(err, &none):
-		return nil, fmt.Errorf("open sealed secret: %w", errNotRecipient)
-	case err != nil:
+	if _, ok := errors.AsType[*age.NoIdentityMatchError](err); ok {
+		err = errNotRecipient
+	}
+	if err != nil {
 		return nil, fmt.Errorf("open sealed secret: %w", err)
 	}
 	secret, err := io.ReadAll(io.LimitReader(f, maxSecretSize+1))

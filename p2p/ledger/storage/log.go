@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -79,9 +80,8 @@ func (l *Log) mutate(fn func(*wal.WAL) error) error {
 	l.mu.RLock()
 	err := fn(l.wal)
 	l.mu.RUnlock()
-	stuck := errors.Is(err, wal.ErrSealed) || errors.Is(err, wal.ErrClosed) || errors.Is(err, syscall.ENOSPC) ||
-		errors.Is(err, fs.ErrExist)
-	if !stuck {
+	stuck := []error{wal.ErrSealed, wal.ErrClosed, syscall.ENOSPC, fs.ErrExist}
+	if !slices.ContainsFunc(stuck, func(target error) bool { return errors.Is(err, target) }) {
 		return err
 	}
 	l.mu.Lock()
@@ -100,34 +100,28 @@ func (l *Log) mutate(fn func(*wal.WAL) error) error {
 	return fn(l.wal)
 }
 
-// acquire returns the log of the moment, which stays open until done is called.
-func (l *Log) acquire() (w *wal.WAL, release func()) {
-	l.mu.RLock()
-	return l.wal, l.mu.RUnlock
-}
-
 // StoreLog implements raft.LogStore.
 func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
 
 // FirstIndex implements raft.LogStore.
 func (l *Log) FirstIndex() (uint64, error) {
-	w, release := l.acquire()
-	defer release()
-	return w.FirstIndex()
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.wal.FirstIndex()
 }
 
 // LastIndex implements raft.LogStore.
 func (l *Log) LastIndex() (uint64, error) {
-	w, release := l.acquire()
-	defer release()
-	return w.LastIndex()
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.wal.LastIndex()
 }
 
 // GetLog implements raft.LogStore.
 func (l *Log) GetLog(index uint64, log *raft.Log) error {
-	w, release := l.acquire()
-	defer release()
-	return w.GetLog(index, log)
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.wal.GetLog(index, log)
 }
 
 // IsMonotonic implements raft.MonotonicLogStore.
@@ -135,30 +129,30 @@ func (l *Log) IsMonotonic() bool { return true }
 
 // Set implements raft.StableStore.
 func (l *Log) Set(key, value []byte) error {
-	w, release := l.acquire()
-	defer release()
-	return w.Set(key, value)
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.wal.Set(key, value)
 }
 
 // Get implements raft.StableStore.
 func (l *Log) Get(key []byte) ([]byte, error) {
-	w, release := l.acquire()
-	defer release()
-	return w.Get(key)
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.wal.Get(key)
 }
 
 // SetUint64 implements raft.StableStore.
 func (l *Log) SetUint64(key []byte, value uint64) error {
-	w, release := l.acquire()
-	defer release()
-	return w.SetUint64(key, value)
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.wal.SetUint64(key, value)
 }
 
 // GetUint64 implements raft.StableStore; a value that is not there is 0.
 func (l *Log) GetUint64(key []byte) (uint64, error) {
-	w, release := l.acquire()
-	defer release()
-	return w.GetUint64(key)
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return l.wal.GetUint64(key)
 }
 
 // checkMeta reads all of the log's meta data. raft-wal v0.4.1 keeps them in bbolt v1.5.1, which maps the file into

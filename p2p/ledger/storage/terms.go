@@ -56,11 +56,9 @@ func (s *TermStore) SetUint64(key []byte, value uint64) error {
 		if err == nil {
 			return nil
 		}
-		retry := time.NewTimer(termRetryInterval)
 		select {
-		case <-retry.C:
+		case <-time.After(termRetryInterval):
 		case <-s.done:
-			retry.Stop()
 			return nil
 		}
 	}

@@ -2,11 +2,8 @@ package voter
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/muster-edge/muster/internal/process"
 )
@@ -20,7 +17,7 @@ import (
 func (v *Voter) campaignEarly(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*v.timing.HeartbeatTimeout)
 	defer cancel()
-	for try := time.Duration(1); ; try++ {
+	for try := 1; ; try++ {
 		if _, known := v.Coordinator(); known {
 			return
 		}
@@ -28,7 +25,7 @@ func (v *Voter) campaignEarly(ctx context.Context) {
 			v.Campaign()
 			return
 		}
-		if process.Sleep(ctx, min(try*20*time.Millisecond, 200*time.Millisecond)) != nil {
+		if process.Sleep(ctx, min(time.Duration(try)*20*time.Millisecond, 200*time.Millisecond)) != nil {
 			return
 		}
 	}
@@ -39,7 +36,7 @@ func (v *Voter) shouldCampaign(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	servers := v.Servers()
-	if !slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == v.self && s.Suffrage == raft.Voter }) {
+	if !hasVote(servers, v.self) {
 		return false
 	}
 	hellos := make([]hello, len(servers))

@@ -51,13 +51,6 @@ func planMasters(
 	servers []raft.Server, self raft.ServerID, candidates []Candidate, unreachable map[raft.ServerID]time.Time,
 ) Step {
 	step := Step{Waiting: map[peer.ID]condition.Condition{}}
-	server := func(id raft.ServerID) (raft.Server, bool) {
-		i := slices.IndexFunc(servers, func(s raft.Server) bool { return s.ID == id })
-		if i < 0 {
-			return raft.Server{}, false
-		}
-		return servers[i], true
-	}
 	wanted := map[raft.ServerID]bool{}
 	complete := true
 	for _, c := range candidates {
@@ -66,25 +59,16 @@ func planMasters(
 			continue
 		}
 		wanted[c.Server] = true
-		s, ok := server(c.Server)
 		switch {
-		case !ok:
+		case !hasServer(servers, c.Server):
 			step.Action, step.Server = AddNonvoter, c.Server
 			return step
-		case s.Suffrage != raft.Voter && !c.CaughtUp:
+		case !hasVote(servers, c.Server) && !c.CaughtUp:
 			complete = false
 			step.Waiting[c.ID] = condition.VoterCatchingUp.New()
 		}
 	}
-	voters, live := 0, 0
-	for _, s := range servers {
-		if s.Suffrage == raft.Voter {
-			voters++
-			if _, missing := unreachable[s.ID]; !missing {
-				live++
-			}
-		}
-	}
+	voters, live := countVoters(servers, unreachable)
 	// New voters answer masters only, so a coordinator that is none can let nobody in.
 	if !wanted[self] {
 		for _, s := range servers {
@@ -115,10 +99,31 @@ func planMasters(
 		}
 	}
 	for _, c := range candidates {
-		if s, ok := server(c.Server); ok && s.Suffrage != raft.Voter && c.CaughtUp {
+		if hasServer(servers, c.Server) && !hasVote(servers, c.Server) && c.CaughtUp {
 			step.Action, step.Server = Promote, c.Server
 			return step
 		}
 	}
 	return deferred
+}
+
+// countVoters returns how many servers vote, and how many of those are reachable.
+func countVoters(servers []raft.Server, unreachable map[raft.ServerID]time.Time) (voters, live int) {
+	for _, s := range servers {
+		if s.Suffrage == raft.Voter {
+			voters++
+			if _, missing := unreachable[s.ID]; !missing {
+				live++
+			}
+		}
+	}
+	return voters, live
+}
+
+func hasServer(servers []raft.Server, id raft.ServerID) bool {
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id })
+}
+
+func hasVote(servers []raft.Server, id raft.ServerID) bool {
+	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
 }

@@ -2,7 +2,6 @@ package voter
 
 import (
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -18,15 +17,7 @@ const maxMastersWithTiebreaker = 3
 // a third voter beside them, so that either one can go on without the other. It gets its vote before there are two, and
 // loses it after.
 func planTiebreaker(next Step, masters, tiebreakers []raft.Server, unreachable map[raft.ServerID]time.Time, tb Candidate) Step {
-	before, live := 0, 0
-	for _, s := range masters {
-		if s.Suffrage == raft.Voter {
-			before++
-			if _, missing := unreachable[s.ID]; !missing {
-				live++
-			}
-		}
-	}
+	before, live := countVoters(masters, unreachable)
 	after := votersAfter(next, masters, before)
 	_, dead := unreachable[next.Server]
 	dead = dead && next.Action == Remove // it goes first, as among masters
@@ -58,11 +49,11 @@ func planTiebreaker(next Step, masters, tiebreakers []raft.Server, unreachable m
 		return next
 	}
 	ready := voting == tb.Server && tb.CaughtUp
-	removable := next.Action == NoChange && before != 2 || // nobody needs it any more
-		after == 1 && !dead && !ready || // the master that is left would need it, and it does not answer
-		wanted && voting != tb.Server && tb.CaughtUp // the new one takes its place
-	switch {
-	case after > maxMastersWithTiebreaker, removable && live > before/2:
+	unneeded := next.Action == NoChange && before != 2
+	blocking := after == 1 && !dead && !ready                // the master that is left would need it, and it does not answer
+	replaced := wanted && voting != tb.Server && tb.CaughtUp // the new one takes its place
+	removable := unneeded || blocking || replaced
+	if after > maxMastersWithTiebreaker || (removable && live > before/2) {
 		return Step{Action: Remove, Server: voting, Waiting: next.Waiting}
 	}
 	return next
@@ -70,11 +61,10 @@ func planTiebreaker(next Step, masters, tiebreakers []raft.Server, unreachable m
 
 // votersAfter is how many masters vote after a step.
 func votersAfter(next Step, masters []raft.Server, before int) int {
-	votes := slices.ContainsFunc(masters, func(s raft.Server) bool { return s.ID == next.Server && s.Suffrage == raft.Voter })
 	switch {
 	case next.Action == Promote:
 		return before + 1
-	case next.Action == Remove && votes:
+	case next.Action == Remove && hasVote(masters, next.Server):
 		return before - 1
 	}
 	return before

@@ -56,7 +56,8 @@ func openStorage(dir string, fresh bool, logger hclog.Logger) (_ *raftStorage, e
 	}
 	// Snapshots alone say nothing: whoever had storage before had a term.
 	if !fresh && (!has || term == 0) {
-		return nil, &durable.CorruptError{File: dir, Reason: "this voter's log and votes are gone; wipe the whole state directory, and it joins again as a new node"}
+		const reason = "this voter's log and votes are gone; wipe the whole state directory, and it joins again as a new node"
+		return nil, &durable.CorruptError{File: dir, Reason: reason}
 	}
 	return &raftStorage{log: w, snapshots: snaps, initialized: has}, nil
 }

@@ -150,7 +150,7 @@ func (l *streamLayer) untrack(c net.Conn) {
 }
 
 // Addr implements net.Listener; raft takes it for its own address.
-func (l *streamLayer) Addr() net.Addr { return peerAddr(l.host.ID()) }
+func (l *streamLayer) Addr() net.Addr { return p2p.PeerAddr(l.host.ID()) }
 
 // Dial implements raft.StreamLayer. The address of a voter that took its seat later is its whole server ID, and
 // nobody else answers there: what a node that lost its seat and took another one
@@ -241,8 +241,3 @@ func (c *streamConn) Close() error {
 	c.layer.untrack(c)
 	return errors.Join(c.CloseWrite(), c.HalfCloseConn.Close())
 }
-
-type peerAddr peer.ID
-
-func (peerAddr) Network() string  { return "muster" }
-func (a peerAddr) String() string { return peer.ID(a).String() }

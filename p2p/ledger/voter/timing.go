@@ -57,7 +57,7 @@ func DefaultTiming() Timing {
 func (t Timing) raftConfig(self raft.ServerID) *raft.Config {
 	c := raft.DefaultConfig()
 	c.LocalID = self
-	c.HeartbeatTimeout = t.HeartbeatTimeout + campaignOffset // until Stand
+	c.HeartbeatTimeout = t.HeartbeatTimeout + campaignOffset // until Campaign
 	c.ElectionTimeout = t.ElectionTimeout + campaignOffset
 	c.LeaderLeaseTimeout = t.LeaderLeaseTimeout
 	c.CommitTimeout = t.CommitInterval
@@ -65,6 +65,6 @@ func (t Timing) raftConfig(self raft.ServerID) *raft.Config {
 	c.SnapshotThreshold = t.SnapshotThreshold
 	c.TrailingLogs = t.TrailingLogs
 	c.NoLegacyTelemetry = true
-	c.ShutdownOnRemove = false // only Close ends Raft: see ask
+	c.ShutdownOnRemove = false // only Close ends Raft: see doRequest
 	return c
 }

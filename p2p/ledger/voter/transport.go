@@ -1,6 +1,7 @@
 package voter
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -140,8 +141,8 @@ func (t *transport) RequestPreVote(
 // isLeaderWith tells whether this node leads in a term, with that server.
 func (t *transport) isLeaderWith(id raft.ServerID, term uint64) bool {
 	r := t.raft.Load()
-	return r != nil && r.isLeader() && r.CurrentTerm() == term &&
-		slices.ContainsFunc(t.servers(), func(s raft.Server) bool { return s.ID == id })
+	leading := r != nil && r.isLeader() && r.CurrentTerm() == term
+	return leading && hasServer(r.servers(), id)
 }
 
 func (t *transport) servers() []raft.Server { return t.raft.Load().servers() }
@@ -174,7 +175,13 @@ func (t *transport) peersCaughtUp() bool {
 // hasSilentPeer tells whether another master that votes owes an answer for longer than usual. That is well before this node
 // steps down, so the third voter can still take that one's place.
 func (t *transport) hasSilentPeer() bool {
-	return slices.ContainsFunc(t.peerProgress(), func(a progress) bool { return time.Since(a.lastContact) > t.timing.HeartbeatTimeout/4 })
+	silent := func(a progress) bool { return time.Since(a.lastContact) > t.timing.HeartbeatTimeout/4 }
+	return slices.ContainsFunc(t.peerProgress(), silent)
+}
+
+// isVotingPeer reports whether s is another master that votes.
+func (t *transport) isVotingPeer(s raft.Server) bool {
+	return s.Suffrage == raft.Voter && s.ID != t.self && !isTiebreaker(s)
 }
 
 // peerProgress returns what the other masters that vote answered last.
@@ -183,7 +190,7 @@ func (t *transport) peerProgress() (all []progress) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, s := range servers {
-		if s.Suffrage == raft.Voter && s.ID != t.self && !isTiebreaker(s) {
+		if t.isVotingPeer(s) {
 			all = append(all, t.progress[s.ID])
 		}
 	}
@@ -198,11 +205,10 @@ func (t *transport) successor() (next raft.Server, ok bool) {
 	var best progress
 	for _, s := range servers {
 		a := t.progress[s.ID]
-		if s.Suffrage != raft.Voter || s.ID == t.self || isTiebreaker(s) ||
-			ok && (a.matchIndex < best.matchIndex || a.matchIndex == best.matchIndex && a.lastContact.Before(best.lastContact)) {
-			continue
+		behind := cmp.Or(cmp.Compare(a.matchIndex, best.matchIndex), a.lastContact.Compare(best.lastContact)) < 0
+		if t.isVotingPeer(s) && !behind {
+			next, best, ok = s, a, true
 		}
-		next, best, ok = s, a, true
 	}
 	return next, ok
 }

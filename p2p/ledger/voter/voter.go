@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"path/filepath"
-	"slices"
 	"strings"
 	"sync"
 
@@ -216,9 +215,7 @@ func findServer(servers []raft.Server, id peer.ID) (raft.Server, bool) {
 }
 
 // InConfig tells whether the voters count on this one, as far as it knows.
-func (v *Voter) InConfig() bool {
-	return slices.ContainsFunc(v.Servers(), func(s raft.Server) bool { return s.ID == v.self })
-}
+func (v *Voter) InConfig() bool { return hasServer(v.Servers(), v.self) }
 
 // IsSolo tells whether this voter decides without the other one of two masters.
 func (v *Voter) IsSolo() bool { return v.transport.isSolo() }
