@@ -2,12 +2,14 @@ package configuration
 
 import (
 	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/controller/restart/restarttest"
@@ -122,6 +124,10 @@ func TestConfiguration_RepeatsInterruptedTrialUnderSameLease(t *testing.T) {
 		s := newScenario(t, newText)
 		s.tickUntilRestart()
 		require.NoError(t, os.WriteFile(s.node.file, []byte(oldText), 0o600))
+		// Apply had not returned, so the sequence had not moved on.
+		require.NoError(t, durable.WriteJSON(filepath.Join(s.rig.RunDir, restart.StateFile), map[string]any{
+			"phase": "committed", "fence": 1, "subject": s.rig.Lease().Subject,
+		}))
 		s.Start(false)
 		require.Equal(t, restart.ScopeAgent, s.tickUntilRestart())
 		require.Equal(t, newText, s.node.text())

@@ -245,6 +245,11 @@ func (c *Controller) waitReason(s *site.Snapshot) condition.Condition {
 
 func (c *Controller) prepare(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (condition.Condition, error) {
 	kind := c.kind(lease.Kind)
+	if lease.Kind == rollout.KindReboot { // do not evict pods for a lease that is about to be returned
+		if wait, err := kind.Prepare(ctx, s, lease); err != nil || !wait.IsZero() {
+			return wait, err
+		}
+	}
 	if lease.Kind == rollout.KindUpgrade || kind.Request().Reboots {
 		if wait := c.prepareReboot(ctx, s, lease.Fence); !wait.IsZero() {
 			return wait, nil

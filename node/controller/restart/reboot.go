@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -12,6 +13,8 @@ import (
 
 // Reboot is the [Kind] for `muster reboot`.
 type Reboot struct {
+	controller.Env
+
 	Store *Store
 	Slots interface {
 		// NextBoot returns the digest of the new image that the next boot will try, or "" if there is none.
@@ -33,6 +36,7 @@ func (r *Reboot) Prepare(ctx context.Context, _ *site.Snapshot, lease rollout.Le
 	if subject == lease.Subject {
 		return condition.Condition{}, nil
 	}
+	defer r.Changed()
 	return queued(subject), r.Store.update(func(saved *record) error {
 		if !saved.Reboot.IsZero() {
 			saved.Reboot.Subject = subject

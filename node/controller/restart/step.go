@@ -111,9 +111,6 @@ func step(s state, o observation) (state, action) {
 	case restarting:
 		return s.in(restarted), actionNone
 	case restarted:
-		if s.Subject.Kind == rollout.KindConfiguration && o.request == s.Subject {
-			return s.in(committed), actionNone // the trial was interrupted before it had replaced the file
-		}
 		if o.isHealthy() {
 			return s.in(healthy), actionNone
 		}
@@ -165,8 +162,8 @@ func (o observation) isHealthy() bool {
 		return o.done && o.ready // the assessment and the soak time cover K3s
 	}
 	// A node that waits for a K3s restart may not become ready before it.
-	needsK3sRestart := o.request.Kind == rollout.KindK3sRestart
-	return o.done && o.k3sStable && (o.ready || needsK3sRestart)
+	asReadyAsPossible := o.ready || o.request.Kind == rollout.KindK3sRestart
+	return o.done && o.k3sStable && asReadyAsPossible
 }
 
 // mayCorrectK3s reports whether K3s may restart without a lease of its own. The site already does without a node that

@@ -60,7 +60,7 @@ func TestStep(t *testing.T) {
 		{"the state file was lost", state{}, o{lease: started(upgrade)}, at(committed, upgrade), actionNone},
 		{"a fresh commit stops K3s", at(committed, k3s), o{request: k3s, lease: offered(k3s), last: actionCommit}, at(restarting, k3s), actionApply},
 		{"an old commit does not", at(committed, k3s), o{request: k3s, lease: started(k3s)}, at(restarted, k3s), actionNone},
-		{"a trial was dropped", at(restarted, config), o{request: config, lease: started(config)}, at(committed, config), actionNone},
+		{"a repeated request needs another lease", at(restarted, config), o{request: config, lease: started(config)}, at(restarted, config), actionNone},
 		{"a completed lease is not used again", at(healthy, config), o{request: config, lease: started(config)}, at(healthy, config), actionNone},
 		{"a failing reboot is abandoned", rebooting(at(restarting, reboot)), o{lease: started(reboot), failingFor: rebootRetryTimeout}, at(restarting, reboot), actionAbandonReboot},
 		{"unless it tries an image", rebooting(at(restarting, trial)), o{lease: started(trial), failingFor: rebootRetryTimeout}, rebooting(at(restarting, trial)), actionRestart},

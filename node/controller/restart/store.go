@@ -119,7 +119,7 @@ func (st *Store) update(change func(*record) error) error {
 	if err := durable.WriteJSON(st.path, r); err != nil {
 		// After a rollback, only this file shows that the image was tried. Without it, the node would try it forever.
 		if r.Phase == restarting && r.Subject.Kind == rollout.KindUpgrade {
-			return fmt.Errorf("save the restart state: %w", err)
+			return errors.Join(fmt.Errorf("save the restart state: %w", err), durable.WriteJSON(st.mirror, before))
 		}
 		st.log.Warn("the restart state will not survive a reboot", "error", err)
 	}
