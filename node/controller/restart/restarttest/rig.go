@@ -81,7 +81,7 @@ func (r *Rig) StartAgent(kinds map[rollout.Kind]restart.Kind) {
 		Upgrade:       checked(rollout.KindUpgrade),
 		Configuration: checked(rollout.KindConfiguration),
 		K3s:           checked(rollout.KindK3sRestart),
-		Reboot:        &restart.Reboot{Env: controllertest.Env(nil), Store: store, Slots: m, Image: m, Configuration: m},
+		Reboot:        &restart.Reboot{Env: env, Store: store, Slots: m, Image: m, Configuration: m},
 	}
 }
 
