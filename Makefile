@@ -86,7 +86,7 @@ check: lint ## the fast loop: lint, and the tests that need no root and no minut
 		$$($(GO) list ./... | grep -vE '/(deploy|upgrade|e2e)(/|$$)')
 
 .PHONY: test
-test: ## every test a landing needs; ends with the slowest ones
+test: ## lint, and every test a landing needs; ends with the slowest ones
 	@mkdir -p build; set -o pipefail; $(MAKE) --no-print-directory test-all | tee build/test.log; result=$$?; \
 		e2e/slowest build/test.log; exit $$result
 
@@ -100,7 +100,8 @@ test-all: build
 	if [ -z "$$K3S_BIN" ]; then nice e2e/k3slab/build 2>&1 >/dev/null | cat >&2 & fi; \
 	OS_KERNEL=linux-image-cloud-amd64 nice deploy/os/base >/dev/null & \
 	nice e2e/systemd/prepare >/dev/null & \
-	$(MAKE) test-unit; unit=$$?; wait; exit $$unit
+	nice $(MAKE) --no-print-directory lint & lint=$$!; \
+	$(MAKE) test-unit; failed=$$?; wait $$lint || failed=1; wait; exit $$failed
 	$(MAKE) test-e2e
 
 # Packages that start no goroutines, or one that does next to nothing: the race detector would find nothing there, and to build
@@ -110,7 +111,7 @@ SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|de
 
 .PHONY: test-unit
 test-unit: ## unit, property and simulation tests, with the race detector where goroutines are
-	@# The same histories each time, so that what is red was changed; test-long tries others. `make check` has go vet.
+	@# The same histories each time, so that what is red was changed; test-long tries others. `make lint` has go vet.
 	@# Go repeats no test whose code is the same. It does not see the scripts that tests run, so their sum goes into the tests' programs.
 	scripts=$$(git ls-files | grep -vE '\.(go|md)$$' | xargs cat | sha256sum | cut -c1-16); \
 	packages=$$($(GO) list ./... | grep -vE '/e2e/(scenario|systemd|vm/scenario)$$'); failed=0; export RAPID_SEED=1; \
@@ -202,10 +203,8 @@ bench-vm: build ## split a boot by phase; an upgrade against dd; into docs/BENCH
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/BENCHMARKS.md $(VMTEST) -timeout 60m -run '^$$' -bench . -benchtime 1x ./e2e/vm/scenario
 
 .PHONY: lint
-lint: ## go vet, staticcheck, gofumpt
-	$(GO) vet ./...
-	$(GO) run honnef.co/go/tools/cmd/staticcheck@v0.7.0 ./...
-	test -z "$$($(GO) run mvdan.cc/gofumpt@v0.9.2 -l . | tee /dev/stderr)"
+lint: ## golangci-lint, with go vet, staticcheck and gofumpt (.golangci.yaml); LINTFLAGS=--fix also formats
+	$(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0 run $(LINTFLAGS)
 
 .PHONY: vulncheck
 vulncheck: ## govulncheck on the released programs; fails on findings that docs/DEPENDENCIES.md does not accept (VULNDB=URL)
