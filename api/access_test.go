@@ -49,14 +49,14 @@ func TestTheAuditLogHearsWhatARequestIsAbout(t *testing.T) {
 		read func(*testing.T, *Caller, string)
 		want string
 	}{
-		`{"do":"remove","node":"kiosk-7","yes":true}`:       {decodeRequest[ChangeRequest], "remove kiosk-7"},
-		`{"node":"kiosk-7","reason":"s","yes":true}`:        {decodeRequest[RevokeRequest], "kiosk-7"},
-		`{"into":"5a17e","yes":true}`:                       {decodeRequest[MergeRequest], "5a17e"},
-		`{"do":"pause"}`:                                    {decodeRequest[RolloutRequest], "pause"},
-		`{"do":"start","target":` + string(target) + `}`:    {decodeRequest[RolloutRequest], "start sha256:1"},
-		`{"snapshot":"20261221-031500","yes":true}`:         {decodeRequest[RestoreRequest], "20261221-031500"},
-		`{"id":"x","name":"anna","role":"admin","hours":1}`: {decodeRequest[UserRequest], "anna admin"},
-		`{"yes":true}`: {decodeRequest[RecoveryRequest], ""},
+		`{"action":"remove","node":"kiosk-7","confirm":true}`: {decodeRequest[ChangeRequest], "remove kiosk-7"},
+		`{"node":"kiosk-7","reason":"s","confirm":true}`:      {decodeRequest[RevokeRequest], "kiosk-7"},
+		`{"into":"5a17e","confirm":true}`:                     {decodeRequest[MergeRequest], "5a17e"},
+		`{"action":"pause"}`:                                  {decodeRequest[RolloutRequest], "pause"},
+		`{"action":"start","target":` + string(target) + `}`:  {decodeRequest[RolloutRequest], "start sha256:1"},
+		`{"snapshot":"20261221-031500","confirm":true}`:       {decodeRequest[RestoreRequest], "20261221-031500"},
+		`{"id":"x","name":"anna","role":"admin","hours":1}`:   {decodeRequest[UserRequest], "anna admin"},
+		`{"confirm":true}`:                                    {decodeRequest[RecoveryRequest], ""},
 	} {
 		var caller Caller
 		c.read(t, &caller, body)

@@ -17,12 +17,12 @@ type ConfigurationStep string
 
 // Steps of a machine.
 const (
-	ConfigurationApplied  ConfigurationStep = "taken"   // it has the site's configuration, and stays with it
-	ConfigurationWaiting  ConfigurationStep = "waits"   // for its turn, or for the first machine
-	ConfigurationTesting  ConfigurationStep = "tries"   // it has taken the configuration, and judges it
-	ConfigurationRejected ConfigurationStep = "refused" // it went back, or did not begin
-	ConfigurationLocal    ConfigurationStep = "own"     // a person changed it there: it stays until somebody resumes it
-	ConfigurationOffline  ConfigurationStep = "off"     // it takes the configuration when it is back
+	ConfigurationApplied  ConfigurationStep = "applied"  // it has the site's configuration, and stays with it
+	ConfigurationWaiting  ConfigurationStep = "waiting"  // for its turn, or for the first machine
+	ConfigurationTesting  ConfigurationStep = "testing"  // it has taken the configuration, and judges it
+	ConfigurationRejected ConfigurationStep = "rejected" // it went back, or did not begin
+	ConfigurationLocal    ConfigurationStep = "local"    // a person changed it there: it stays until somebody resumes it
+	ConfigurationOffline  ConfigurationStep = "off"      // it takes the configuration when it is back
 )
 
 // ConfigurationState is how far the site is.
@@ -30,10 +30,10 @@ type ConfigurationState string
 
 // States of the site's configuration.
 const (
-	ConfigurationNone        ConfigurationState = "none"   // nobody gave the site one: each machine has its own file
-	ConfigurationProgressing ConfigurationState = "moving" // one machine after another takes it
-	ConfigurationHalted      ConfigurationState = "halted" // a machine went back, and no other one tries it
-	ConfigurationDone        ConfigurationState = "done"   // every machine that lives has it, or says why not
+	ConfigurationNone        ConfigurationState = "none"        // nobody gave the site one: each machine has its own file
+	ConfigurationProgressing ConfigurationState = "progressing" // one machine after another takes it
+	ConfigurationHalted      ConfigurationState = "halted"      // a machine went back, and no other one tries it
+	ConfigurationDone        ConfigurationState = "done"        // every machine that lives has it, or says why not
 )
 
 // Configuration says which configuration the site has, without its text.
@@ -43,7 +43,7 @@ type Configuration struct {
 	Conditions condition.Reports `json:"conditions,omitempty"`
 	// Revision is the one that the machines take. Before is what `config undo` goes back to; nil if there is none.
 	Revision *roles.Revision        `json:"revision,omitempty"`
-	Previous *roles.Revision        `json:"before,omitempty"`
+	Previous *roles.Revision        `json:"previous,omitempty"`
 	Machines []ConfigurationMachine `json:"machines"`
 }
 
@@ -54,12 +54,12 @@ type ConfigurationMachine struct {
 	Role     roles.Role        `json:"role,omitempty"`
 	Step     ConfigurationStep `json:"step"`
 	// RestartScope is what has to start anew on it: "", "agent", "k3s" or "machine". A plan says it beforehand.
-	RestartScope string `json:"needs,omitempty"`
+	RestartScope string `json:"restart_scope,omitempty"`
 	// Conditions explain what the node waits for, or why it does not apply the configuration.
 	Conditions condition.Reports `json:"conditions,omitempty"`
 	// Current is the ID of the text that it has, and Rejected that of the last one that it did not stay with.
-	Current  string `json:"has,omitempty"`
-	Rejected string `json:"refused,omitempty"`
+	Current  string `json:"current,omitempty"`
+	Rejected string `json:"rejected,omitempty"`
 }
 
 // ConfigurationText is the site's part of the configuration, as a person gave it, without what belongs to one machine.
@@ -69,10 +69,10 @@ type ConfigurationText struct {
 	// ID is that of its revision; "" while the site has none, and this is the file of the machine that was asked.
 	ID string `json:"id,omitempty"`
 	// Local is what the machine that was asked has in its place. It may have the name and the role of that machine.
-	Local string `json:"here,omitempty"`
+	Local string `json:"local,omitempty"`
 	// LastGood is the worker part of the last text that all machines have taken and stayed with: new machines get that.
 	// "" before there is one.
-	LastGood string `json:"proved,omitempty"`
+	LastGood string `json:"last_good,omitempty"`
 }
 
 // What can be asked of a site's configuration, or of one machine's.
@@ -84,9 +84,9 @@ const (
 
 // ConfigurationRequest asks for another configuration.
 type ConfigurationRequest struct {
-	Action string `json:"do"`
+	Action string `json:"action"`
 	// Local means the machine that is asked alone, and not its site.
-	Local bool   `json:"here,omitempty"`
+	Local bool   `json:"local,omitempty"`
 	Text  string `json:"text,omitempty"`
 	// Signature is what `cosign sign-blob` made of the text; machines with a cosign-key take no text without.
 	Signature string `json:"signature,omitempty"`
@@ -94,12 +94,12 @@ type ConfigurationRequest struct {
 	// only masters may read needs it, because workers never see the text that Signature covers.
 	WorkerSignature string `json:"worker_signature,omitempty"`
 	// Canary is the name or ID of the machine that tries it before all others.
-	Canary string `json:"first,omitempty"`
+	Canary string `json:"canary,omitempty"`
 	// DryRun changes nothing, and says what would change.
 	DryRun bool `json:"dry_run,omitempty"`
 	// ExpectedID is the ID of the revision that was shown to whoever confirmed this one: it is refused if there is another one
 	// since. nil does not ask.
-	ExpectedID *string `json:"instead,omitempty"`
+	ExpectedID *string `json:"expected_id,omitempty"`
 }
 
 // ConfigurationPlan is what comes of a request.
@@ -107,11 +107,11 @@ type ConfigurationPlan struct {
 	// ID is that of the new revision, "" for a dry run and where nothing changes.
 	ID string `json:"id,omitempty"`
 	// Diff is the text before beside the new one, as `diff -u` shows it, without secrets that Muster knows.
-	Diff string `json:"difference,omitempty"`
+	Diff string `json:"diff,omitempty"`
 	// Changes are the keys that differ, and what each needs.
 	Changes []ConfigurationChange `json:"changes,omitempty"`
 	// IgnoredKeys are the keys in the text that belong to one machine: each keeps its own.
-	IgnoredKeys []string               `json:"left_out,omitempty"`
+	IgnoredKeys []string               `json:"ignored_keys,omitempty"`
 	Warnings    []string               `json:"warnings,omitempty"`
 	Machines    []ConfigurationMachine `json:"machines"`
 }
@@ -121,7 +121,7 @@ type ConfigurationChange struct {
 	Key  string `json:"key"`
 	Text string `json:"text"` // what differs, without secrets
 	// RestartScope is what has to start anew on machines that the key concerns: "", "agent", "k3s" or "machine".
-	RestartScope string `json:"needs,omitempty"`
+	RestartScope string `json:"restart_scope,omitempty"`
 }
 
 // ID is that of the revision that the machines take, "" for none.

@@ -31,9 +31,9 @@ var (
 	GetRollout   = readOnlyEndpoint[Empty, Rollout]("GET /v1/rollout", roles.LevelViewer)
 	GetSnapshots = readOnlyEndpoint[Empty, []Snapshot]("GET /v1/snapshots", roles.LevelViewer) // of this machine, the newest first
 	GetRestore   = readOnlyEndpoint[Empty, Restore]("GET /v1/restore", roles.LevelViewer)
-	GetUsers     = readOnlyEndpoint[Empty, []User]("GET /v1/operators", roles.LevelViewer)
+	GetUsers     = readOnlyEndpoint[Empty, []User]("GET /v1/users", roles.LevelViewer)
 	GetConfig    = readOnlyEndpoint[Empty, Configuration]("GET /v1/configuration", roles.LevelViewer)
-	GetStats     = readOnlyEndpoint[Empty, NodeStats]("GET /v1/figures", roles.LevelViewer)
+	GetStats     = readOnlyEndpoint[Empty, NodeStats]("GET /v1/stats", roles.LevelViewer)
 	GetRecovery  = readOnlyEndpoint[Empty, Recovery]("GET /v1/ledger/recovery", roles.LevelViewer)
 	GetMetrics   = readOnlyEndpoint[Empty, Metrics]("GET /metrics", roles.LevelViewer)
 
@@ -70,8 +70,8 @@ var (
 	GetSnapshotKey  = auditedEndpoint[Empty, SnapshotKey]("GET /v1/snapshots/key", roles.LevelAdmin)
 	RemoveSnapshot  = auditedEndpoint[string, Empty]("DELETE /v1/snapshots/{name}", roles.LevelAdmin)
 	GetRecoveryKey  = auditedEndpoint[string, RecoveryKey]("GET /v1/recovery-key/{node}", roles.LevelAdmin) // of its disk
-	AddUser         = auditedEndpoint[UserRequest, User]("POST /v1/operators", roles.LevelAdmin)
-	RemoveUser      = auditedEndpoint[string, Empty]("DELETE /v1/operators/{id}", roles.LevelAdmin)
+	AddUser         = auditedEndpoint[UserRequest, User]("POST /v1/users", roles.LevelAdmin)
+	RemoveUser      = auditedEndpoint[string, Empty]("DELETE /v1/users/{id}", roles.LevelAdmin)
 	GetAudit        = readOnlyEndpoint[Empty, []AuditEntry]("GET /v1/audit", roles.LevelAdmin) // the oldest first
 )
 

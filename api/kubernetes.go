@@ -15,5 +15,5 @@ type Certificate struct {
 	Certificate string    `json:"certificate"` // PEM
 	Expires     time.Time `json:"expires"`
 	// CA is what the API servers of the cluster prove themselves by, PEM.
-	CA string `json:"authority"`
+	CA string `json:"ca"`
 }

@@ -9,7 +9,7 @@ import (
 // up.
 type AbandonRequest struct {
 	// Confirm does it; else only the plan is made.
-	Confirm bool `json:"yes"`
+	Confirm bool `json:"confirm"`
 	// Site is the attempt that the operator means; empty takes the one that there is.
 	Site string `json:"site,omitempty"`
 }
@@ -21,7 +21,7 @@ type AbandonPlan struct {
 	Founders []string `json:"founders"`
 	Masters  []string `json:"masters"`
 	// Unreachable are the founding masters that are not seen, without whom the founding can neither be finished nor given up.
-	Unreachable []string `json:"away"`
+	Unreachable []string `json:"unreachable"`
 	Risk        string   `json:"risk"`
 	Done        bool     `json:"done"`
 }
@@ -30,24 +30,24 @@ type AbandonPlan struct {
 type ChangeRequest struct {
 	// Action is leave, remove or replace. Node is a host name or a peer ID, empty for
 	// this node.
-	Action roles.Request `json:"do"`
+	Action roles.Request `json:"action"`
 	Node   string        `json:"node"`
 	// Confirm does it; else only the plan is made.
-	Confirm bool `json:"yes"`
+	Confirm bool `json:"confirm"`
 	// Cancel takes back what was asked, if it has not begun.
 	Cancel bool `json:"cancel,omitempty"`
 	// SinceGeneration is the node's RoleGeneration when it was asked: a later one says that it is done.
-	SinceGeneration *int `json:"since,omitempty"`
+	SinceGeneration *int `json:"since_generation,omitempty"`
 }
 
 // Change is what `muster node leave|remove|replace -o json` shows.
 type Change struct {
-	Action   roles.Request `json:"do"`
+	Action   roles.Request `json:"action"`
 	ID       string        `json:"id"`
 	Hostname string        `json:"hostname"`
 	Role     roles.Role    `json:"role"`
 	// RoleGeneration counts how often the node has begun a place anew.
-	RoleGeneration int `json:"tenure"`
+	RoleGeneration int `json:"role_generation"`
 	// Successor takes the place, empty for nobody.
 	Successor string `json:"successor,omitempty"`
 	// Effects are what it comes to, in sentences.
@@ -71,7 +71,7 @@ type MergeRequest struct {
 	// Into is the other site's ID.
 	Into string `json:"into"`
 	// Confirm does it; else only the plan is made.
-	Confirm bool `json:"yes"`
+	Confirm bool `json:"confirm"`
 }
 
 // MergePlan is what that comes to.
@@ -95,7 +95,7 @@ type RebootRequest struct {
 // RebootState is what `muster reboot -o json` shows.
 type RebootState struct {
 	// Requested is set if the node reboots under a lease. Otherwise it needs none, and the caller reboots it.
-	Requested bool `json:"asked"`
+	Requested bool `json:"requested"`
 	// Conditions are what the reboot waits for, or why it needs no lease.
 	Conditions condition.Reports `json:"conditions,omitempty"`
 }
@@ -104,7 +104,7 @@ type RebootState struct {
 // good.
 type RecoveryRequest struct {
 	// Confirm does it; else only the plan is made.
-	Confirm bool `json:"yes"`
+	Confirm bool `json:"confirm"`
 	// LoseNewer goes on although a node that cannot be reached was seen with newer
 	// decisions, or decisions that a worker alone has are left out.
 	LoseNewer bool `json:"lose_newer"`
@@ -125,11 +125,11 @@ type RecoveryPlan struct {
 	Copies []RecoveryCopy `json:"copies"`
 	// Masters go on, LostMasters are given up.
 	Masters     []string `json:"masters"`
-	LostMasters []string `json:"lost"`
+	LostMasters []string `json:"lost_masters"`
 	Kubernetes  string   `json:"kubernetes"`
-	LostData    []string `json:"loses"`
+	LostData    []string `json:"lost_data"`
 	// Blockers says what speaks against it; empty when nothing does.
-	Blockers condition.Reports `json:"refused"`
+	Blockers condition.Reports `json:"blockers"`
 	Done     bool              `json:"done"`
 	// NeedsConfirmation reports that Node is a worker, whose generation other nodes follow only once it is confirmed.
 	NeedsConfirmation bool `json:"needs_confirmation"`
@@ -152,7 +152,7 @@ type RevokeRequest struct {
 	Node   string `json:"node"`
 	Reason string `json:"reason,omitempty"`
 	// Confirm does it; else it is only said what would happen.
-	Confirm bool `json:"yes,omitempty"`
+	Confirm bool `json:"confirm,omitempty"`
 }
 
 // RevokeResult is what it did, or would do.

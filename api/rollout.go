@@ -20,9 +20,9 @@ type Rollout struct {
 	Conditions condition.Reports `json:"conditions"`
 	Machines   []RolloutMachine  `json:"machines"`
 	// History are the targets until now, the present one last.
-	History []rollout.HistoryEntry `json:"past"`
+	History []rollout.HistoryEntry `json:"history"`
 	// Followed is the tag that the site follows, if it does.
-	Followed *RolloutTag `json:"follow,omitempty"`
+	Followed *RolloutTag `json:"followed,omitempty"`
 	// Offers are images on sticks, which an admin may have the site run.
 	Offers []RolloutOffer `json:"offers,omitempty"`
 }
@@ -82,7 +82,7 @@ const (
 
 // RolloutRequest asks for a change of a rollout.
 type RolloutRequest struct {
-	Action string `json:"do"`
+	Action string `json:"action"`
 	// Target is for start. Without one it is only said whether this node may. An image with a source and no digest is
 	// fetched by this node first, which takes as long as it takes.
 	Target *rollout.Target `json:"target,omitempty"`

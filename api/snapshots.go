@@ -14,7 +14,7 @@ import (
 // Snapshot is a copy of the cluster's datastore on a master's disk, as `muster cluster snapshot list -o json` shows it.
 type Snapshot struct {
 	Name      string    `json:"name"`
-	CreatedAt time.Time `json:"taken"`
+	CreatedAt time.Time `json:"created_at"`
 	// K3s is the version that had written the data, "" if nobody knows.
 	K3s    string `json:"k3s"`
 	Reason string `json:"reason"`
@@ -35,7 +35,7 @@ type RestoreRequest struct {
 	// Key opens one that is sealed. A master knows it.
 	Key string `json:"key,omitempty"`
 	// Confirm does it; else only the plan is made. Cancel calls off the restore that is under way.
-	Confirm bool `json:"yes"`
+	Confirm bool `json:"confirm"`
 	Cancel  bool `json:"cancel,omitempty"`
 	// LoseNewer is [RecoveryRequest.LoseNewer], for a site whose only master is lost.
 	LoseNewer bool `json:"lose_newer,omitempty"`
@@ -45,7 +45,7 @@ type RestoreRequest struct {
 type Restore struct {
 	Snapshot string `json:"snapshot"`
 	// Node is the master that has it.
-	Node string `json:"on"`
+	Node string `json:"node"`
 	// Locked says that nothing was done because it takes the key of the site's snapshots.
 	Locked bool `json:"locked,omitempty"`
 	// Effects are what it comes to, in sentences.

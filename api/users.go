@@ -19,8 +19,8 @@ type User struct {
 	ID      string            `json:"id"`
 	Name    string            `json:"name"`
 	Role    roles.AccessLevel `json:"role"`
-	Expires time.Time         `json:"expires"` // about: the coordinator counts it down
-	AddedBy string            `json:"by"`      // host name of the master that let it in
+	Expires time.Time         `json:"expires"`  // about: the coordinator counts it down
+	AddedBy string            `json:"added_by"` // host name of the master that let it in
 }
 
 // UserRequest asks to let an operator in, or to change what it may.
@@ -96,7 +96,7 @@ type AuditEntry struct {
 	Time time.Time `json:"time"`
 	// User is a name; that of whoever is no operator any more is empty. Peer is the ID of the key, empty for root
 	// on the machine itself.
-	User string            `json:"operator"`
+	User string            `json:"user"`
 	Role roles.AccessLevel `json:"role"`
 	Peer string            `json:"peer,omitempty"`
 	// Route is one of the API's, or what was asked for in place of one.

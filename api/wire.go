@@ -12,7 +12,7 @@ import (
 type Event struct {
 	Time    time.Time `json:"time"`
 	Kind    string    `json:"kind"`
-	Message string    `json:"what"`
+	Message string    `json:"message"`
 	Reason  string    `json:"reason,omitempty"`
 }
 

@@ -258,9 +258,9 @@ func TestTheSupervisorHearsWhatHappens(t *testing.T) {
 // FuzzRequests holds that a body is what was meant or the caller's mistake.
 func FuzzRequests(f *testing.F) {
 	for _, body := range []string{
-		`{"yes":true}`, `{"yes":true,"lose_newer":false}`, `{"do":"leave","node":""}`, `["192.0.2.1"]`,
-		`{"node":"kiosk-7","reason":"stolen","yes":true}`,
-		`{"yes":true}{"yes":false}`, `{"Yes":1}`, `[`, ``, `null`, `{"yse":true}`,
+		`{"confirm":true}`, `{"confirm":true,"lose_newer":false}`, `{"action":"leave","node":""}`, `["192.0.2.1"]`,
+		`{"node":"kiosk-7","reason":"stolen","confirm":true}`,
+		`{"confirm":true}{"confirm":false}`, `{"Confirm":1}`, `[`, ``, `null`, `{"yse":true}`,
 	} {
 		f.Add([]byte(body))
 	}

@@ -21,7 +21,7 @@ func (r *corruptionReporter) report(corrupt *durable.CorruptError, c condition.C
 		return
 	}
 	r.Log.Error("damaged file", "error", corrupt)
-	r.Event("damaged", corrupt.File, corrupt.Reason)
+	r.Event("state-corrupt", corrupt.File, corrupt.Reason)
 	r.Changed()
 }
 

@@ -81,7 +81,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, l.Close()) }()
 	a.setPhase(api.PhaseJoining, condition.Condition{})
 	if corrupt, was := l.Corruption(); was {
-		a.events.add("damaged", corrupt.File+" is set aside and fetched again", corrupt.Reason)
+		a.events.add("state-corrupt", corrupt.File+" is set aside and fetched again", corrupt.Reason)
 	}
 	if err := network.SaveID(a.opts.StateDir, a.opts.Config.P2P.NetworkID); err != nil {
 		a.log.Error("a change of network_id would go unnoticed", "error", err)

@@ -14,7 +14,7 @@ import (
 )
 
 // standaloneTokenFile holds the token of a machine that is a cluster by itself: its configuration wants K3s and has no token.
-const standaloneTokenFile = "own.token"
+const standaloneTokenFile = "standalone.token"
 
 // loadOrCreateStandaloneToken reads the token that this machine made for itself, or makes it. A member of a site never gets one: its
 // configuration has lost the site's, and it would go on as a site of its own beside the others.

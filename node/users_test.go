@@ -80,9 +80,9 @@ func TestAnOperatorIsLetInAsksAndIsTakenOut(t *testing.T) {
 		lines = append(lines, strings.Join([]string{e.User, string(e.Role), e.Route, e.Target, e.Outcome}, ","))
 	}
 	for _, line := range []string{
-		"root,admin,POST /v1/operators,anna viewer,done", "anna,viewer,GET /v1/status,,done",
+		"root,admin,POST /v1/users,anna viewer,done", "anna,viewer,GET /v1/status,,done",
 		"anna,viewer,GET /v1/token,,refused", "anna,operator,PUT /v1/dns/{name},x.example,done",
-		"anna,admin,GET /v1/kubeconfig,,refused", "root,admin,DELETE /v1/operators/{id}," + key.ID().String() + ",done",
+		"anna,admin,GET /v1/kubeconfig,,refused", "root,admin,DELETE /v1/users/{id}," + key.ID().String() + ",done",
 	} {
 		require.Contains(t, lines, line)
 	}

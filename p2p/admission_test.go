@@ -359,7 +359,7 @@ func TestOtherTokenAndOtherNetworkIDAreStrangers(t *testing.T) {
 			})
 		}
 	}
-	require.Eventually(t, func() bool { return ours.Refusals().Counts()["not_proved"] == 4 }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return ours.Refusals().Counts()["auth_failed"] == 4 }, testTimeout, time.Millisecond)
 }
 
 func TestProofIsBoundToTheTLSSessionOnBothTransports(t *testing.T) {
@@ -402,7 +402,7 @@ func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
 	}
 	require.NoError(t, member.Connect(testContext(t), ours.infoFor("quic-v1")), "a member needs no place")
 	require.Error(t, joiner.Connect(testContext(t), ours.infoFor("quic-v1")))
-	require.Equal(t, uint64(1), ours.Refusals().Counts()["crowded"])
+	require.Equal(t, uint64(1), ours.Refusals().Counts()["too_many_connections"])
 
 	limiter.SetLimit(8, 0)
 	require.NoError(t, joiner.Connect(testContext(t), ours.infoFor("quic-v1")))
@@ -447,9 +447,9 @@ func TestRefusalsAreLoggedSparingly(t *testing.T) {
 	for range 5 {
 		require.Error(t, other.Connect(testContext(t), ours.infoFor("quic-v1")))
 	}
-	require.Eventually(t, func() bool { return ours.Refusals().Counts()["not_proved"] == 5 }, testTimeout, time.Millisecond)
+	require.Eventually(t, func() bool { return ours.Refusals().Counts()["auth_failed"] == 5 }, testTimeout, time.Millisecond)
 	require.NoError(t, ours.Close())
-	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("not_proved")))
+	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("auth_failed")))
 	require.Contains(t, log.String(), other.ID().String())
 }
 

@@ -15,7 +15,7 @@ import (
 
 // infoProtocol carries one greeting, as in admission, and one byte back once it
 // is known.
-const infoProtocol protocol.ID = "/muster/greet/1"
+const infoProtocol protocol.ID = "/muster/peer-info/1"
 
 const (
 	infoTimeout       = 10 * time.Second

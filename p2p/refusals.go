@@ -55,7 +55,7 @@ type Refusal struct {
 }
 
 // Counts returns how many connections were not admitted, by reason: "identity_conflict",
-// "revoked", "token_replaced", "revoked_there", "not_proved", "not_muster", "hung_up", "left", "crowded", "deadline",
+// "revoked", "token_replaced", "revoked_by_peer", "auth_failed", "not_muster", "closed_by_peer", "no_hello", "too_many_connections", "deadline",
 // "cancelled", "other".
 func (r *Refusals) Counts() map[string]uint64 {
 	r.mu.Lock()
@@ -109,7 +109,7 @@ func (r *Refusals) record(remote peer.ID, addr multiaddr.Multiaddr, role admissi
 	r.mu.Unlock()
 	if due {
 		level := slog.LevelWarn
-		if reason == "cancelled" || reason == "left" {
+		if reason == "cancelled" || reason == "no_hello" {
 			level = slog.LevelDebug // a dial that became needless, a probe
 		}
 		r.log.Log(context.Background(), level, "peer not admitted", "peer", remote.String(), "addr", addr.String(),
@@ -157,17 +157,17 @@ func refusalReason(err error) string {
 	case errors.Is(err, ErrTokenReplaced):
 		return "token_replaced"
 	case errors.Is(err, ErrRevokedByPeer):
-		return "revoked_there"
+		return "revoked_by_peer"
 	case errors.Is(err, ErrAuthFailed):
-		return "not_proved"
+		return "auth_failed"
 	case errors.Is(err, ErrBadProtocol), errors.Is(err, identity.ErrInvalidID):
 		return "not_muster"
 	case errors.Is(err, errNoHello):
-		return "left"
+		return "no_hello"
 	case errors.Is(err, ErrClosedByPeer):
-		return "hung_up"
+		return "closed_by_peer"
 	case errors.Is(err, errTooManyConns):
-		return "crowded"
+		return "too_many_connections"
 	case errors.Is(err, context.DeadlineExceeded):
 		return "deadline"
 	case errors.Is(err, context.Canceled):

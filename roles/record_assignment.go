@@ -161,7 +161,7 @@ func AssignedName(v View, id NodeID) string {
 type RoleRecord struct {
 	Role           Role   `json:"role"`
 	Reason         string `json:"reason,omitempty"`
-	RoleGeneration int    `json:"tenure,omitempty"`
+	RoleGeneration int    `json:"role_generation,omitempty"`
 	Cleared        int    `json:"cleared,omitempty"`
 }
 

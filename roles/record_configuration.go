@@ -17,12 +17,12 @@ type Configuration struct {
 	// Target is the slot whose revision every machine takes. Proved is the one that all have taken and stayed with, "" before
 	// there is one.
 	Target   string `json:"target"`
-	LastGood string `json:"proved,omitempty"`
+	LastGood string `json:"last_good,omitempty"`
 	// InitialDigest is the digest of the worker part of what the machines had before the first revision. A machine with another
 	// file had its reasons, and keeps it.
-	InitialDigest string `json:"former,omitempty"`
+	InitialDigest string `json:"initial_digest,omitempty"`
 	// Canary is the machine that tries the target before all others, "" for any.
-	Canary NodeID `json:"first,omitempty"`
+	Canary NodeID `json:"canary,omitempty"`
 }
 
 // ConfigurationSlots are the names of the two slots.
@@ -33,8 +33,8 @@ type Revision struct {
 	// Number counts the site's revisions. A text that is given again is another revision: somebody wants it tried again.
 	Number    uint64    `json:"number"`
 	Digest    string    `json:"digest"` // SHA-256 of the text's worker part, in hexadecimal digits
-	Author    string    `json:"by"`
-	CreatedAt time.Time `json:"at"` // on the wall, for people
+	Author    string    `json:"author"`
+	CreatedAt time.Time `json:"created_at"` // on the wall, for people
 }
 
 // ID names a revision among all of its site.

@@ -20,8 +20,8 @@ type Disk struct {
 	RecoveryKey string `json:"recovery_key,omitempty"`
 	// SigningKey and SealingKey are the public keys by which other machines help the node to open the disk (PROTOCOL.md §28). They are
 	// no fact: a machine that has forgotten them would leave the node locked, and a locked node cannot say them again.
-	SigningKey []byte `json:"sign,omitempty"`
-	SealingKey []byte `json:"seal,omitempty"`
+	SigningKey []byte `json:"signing_key,omitempty"`
+	SealingKey []byte `json:"sealing_key,omitempty"`
 	// Proof shows that the node holds the lock: the ECDSA signature of [Disk.ProofDigest] by SigningKey, as r and s of 32 bytes
 	// each.
 	Proof []byte `json:"proof,omitempty"`

@@ -92,7 +92,7 @@ type Removed struct {
 	// Role is what it was, and RoleGeneration how often it had been made another thing; who was a master once
 	// keeps what masters know.
 	Role           Role `json:"role,omitempty"`
-	RoleGeneration int  `json:"tenure,omitempty"`
+	RoleGeneration int  `json:"role_generation,omitempty"`
 	// Name is what the site called it, which others may be called by now.
 	Name string `json:"name,omitempty"`
 }

@@ -30,7 +30,7 @@ const (
 type Replacement struct {
 	// Old leaves its place. Member is its etcd member's ID in hexadecimal, "" when it is none.
 	Old        NodeID `json:"old"`
-	EtcdMember string `json:"member,omitempty"`
+	EtcdMember string `json:"etcd_member,omitempty"`
 	// Survivor goes on alone with etcd's data when it is not "": Old and it were all of etcd (history S16).
 	Survivor NodeID `json:"survivor,omitempty"`
 	// Successor takes the place, "" when nobody does.
@@ -38,11 +38,11 @@ type Replacement struct {
 	Step      ReplacementStep `json:"step"`
 	// Started says that a master takes Old out of the cluster: there is no way back. Until then the replacement may be
 	// called off, which deletes the record.
-	Started bool `json:"begun,omitempty"`
+	Started bool `json:"started,omitempty"`
 	// RemoveNode: Old is no member afterwards. Else it is a worker.
-	RemoveNode bool `json:"gone,omitempty"`
+	RemoveNode bool `json:"remove_node,omitempty"`
 	// Request is the request that is answered, "" for a loss.
-	Request Request `json:"asked,omitempty"`
+	Request Request `json:"request,omitempty"`
 	Reason  string  `json:"reason"`
 }
 
@@ -104,7 +104,7 @@ const (
 
 // RequestRecord is a Request on its way to the planner.
 type RequestRecord struct {
-	Action Request `json:"do"`
+	Action Request `json:"action"`
 }
 
 func checkRequest(c change[RequestRecord]) error {

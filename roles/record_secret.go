@@ -22,10 +22,10 @@ const (
 	SecretAgentToken  = "agent-token"  // to every member
 	SecretKubeconfig  = "kubeconfig"   // the admin's, to masters
 
-	SecretVoteStateKey = "ballots"       // to masters: who has it may vote in the third member's name
-	SecretWitness      = "witness"       // to masters: the line of the policy's witness, including its pass
-	SecretSnapshotKey  = "snapshot-key"  // to masters and admins: it opens copies of the cluster's datastore
-	SecretNetworkToken = "network-token" // to every member, once the first was replaced
+	SecretVoteStateKey = "vote-state-key" // to masters: who has it may vote in the third member's name
+	SecretWitness      = "witness"        // to masters: the line of the policy's witness, including its pass
+	SecretSnapshotKey  = "snapshot-key"   // to masters and admins: it opens copies of the cluster's datastore
+	SecretNetworkToken = "network-token"  // to every member, once the first was replaced
 
 	// These two are followed by the name of a slot.
 	SecretConfiguration       = "configuration-"        // the worker part of the text, to every member

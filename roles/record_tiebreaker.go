@@ -8,7 +8,7 @@ import (
 )
 
 // KeyTiebreaker is where the vote of two masters lies that none of them has.
-const KeyTiebreaker = "third_vote"
+const KeyTiebreaker = "tiebreaker"
 
 // Tiebreaker is a voter without data, beside two masters. It votes on the site's decisions and in the masters' etcd. What it
 // promised are some numbers (package p2p/witness), which a witness keeps, or one of the two masters.
@@ -18,13 +18,13 @@ type Tiebreaker struct {
 	N int `json:"n"`
 	// Witness is the line, without its pass, of the machine that keeps the promises; "" where StoreNode does, a master.
 	Witness   string `json:"witness,omitempty"`
-	StoreNode NodeID `json:"keeper,omitempty"`
+	StoreNode NodeID `json:"store_node,omitempty"`
 	// Stored says that the ballots are there. Until then nobody counts with the vote.
-	Stored bool `json:"kept,omitempty"`
+	Stored bool `json:"stored,omitempty"`
 	// EtcdMember is the voter's ID in etcd, in hexadecimal; "" until it is a member.
-	EtcdMember string `json:"member,omitempty"`
+	EtcdMember string `json:"etcd_member,omitempty"`
 	// PreviousMember is the member of etcd that the vote before this one was; "" once it is removed.
-	PreviousMember string `json:"former,omitempty"`
+	PreviousMember string `json:"previous_member,omitempty"`
 	// Exposed is set when a former master knows the key of this vote's ballots. The next vote has a new key.
 	Exposed bool `json:"exposed,omitempty"`
 }

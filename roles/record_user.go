@@ -8,7 +8,7 @@ import (
 )
 
 // PrefixUser is where the people are that a site answers, by their keys.
-const PrefixUser = "operator/"
+const PrefixUser = "user/"
 
 // UserKey is where the User lies that has a key.
 func UserKey(id NodeID) string { return PrefixUser + string(id) }
@@ -34,12 +34,12 @@ func (r AccessLevel) Includes(need AccessLevel) bool {
 // User is a person whom the site answers, from a machine that is no node and never has the token.
 type User struct {
 	Name  string      `json:"name"`
-	Level AccessLevel `json:"role"`
+	Level AccessLevel `json:"level"`
 	// TTLSteps is for how long, in UserTTLStep. The coordinator counts it down on its own clock, and deletes the record
 	// when nothing is left: no wall clocks are compared. A change of coordinators costs a step at most.
-	TTLSteps int `json:"left"`
+	TTLSteps int `json:"ttl_steps"`
 	// AddedBy is the master that let the operator in.
-	AddedBy NodeID `json:"by"`
+	AddedBy NodeID `json:"added_by"`
 }
 
 const (

@@ -15,9 +15,9 @@ func TestAStateIsWhatTheRecordsSay(t *testing.T) {
 	c.put(MemberKey(b), Member{ID: b, Hostname: "n2"})
 	c.put(RemovedKey(b), Removed{Reason: "asked"})
 	c.put(AddressKey(a), `{"addr":"10.1.0.1"}`)
-	c.put(RoleKey(a), `{"role":"master/ha","tenure":2,"cleared":1}`)
+	c.put(RoleKey(a), `{"role":"master/ha","role_generation":2,"cleared":1}`)
 	c.put(NameKey(a), Name{Name: "n1"})
-	c.put(RequestKey(a), `{"do":"replace"}`)
+	c.put(RequestKey(a), `{"action":"replace"}`)
 	c.put(KeyCounter, `{"next":2}`)
 	c.put(KeyEpoch, `{"n":1,"init":"node-c","ca_hash":"abc","formed":true}`)
 	c.put(KeyReplacement, `{"old":"node-m","step":"remove","reason":"dead"}`)
@@ -108,7 +108,7 @@ func TestANewKindOfRecordIsALineOfTheTable(t *testing.T) {
 func TestWhatANewerVersionWroteOfOneNodeIsNobodyElsesLoss(t *testing.T) {
 	c := newFixture(t)
 	for _, key := range []string{MemberKey("x"), NameKey("x"), RoleKey("x"), RequestKey("x")} {
-		c.put(key, `{"id":7,"name":7,"role":7,"do":7}`)
+		c.put(key, `{"id":7,"name":7,"role":7,"action":7}`)
 	}
 	before, err := ReadState(c.fakeView)
 	require.NoError(t, err)

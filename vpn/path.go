@@ -375,8 +375,8 @@ type PathProblem string
 // The flaws of direct paths. The mesh carries any size.
 const (
 	ProblemNone       PathProblem = ""
-	ProblemLowMTU     PathProblem = "narrow" // it loses packets of MinUnderlayMTU
-	ProblemPacketLoss PathProblem = "lossy"  // it loses some large packets
+	ProblemLowMTU     PathProblem = "low-mtu"     // it loses packets of MinUnderlayMTU
+	ProblemPacketLoss PathProblem = "packet-loss" // it loses some large packets
 )
 
 func (s *pathState) problem() PathProblem {

@@ -38,7 +38,7 @@ type response struct {
 	Error      string    `json:"error,omitempty"`
 	Agent      int       `json:"agent,omitempty"` // PID in the node; 0: it does not run
 	Started    time.Time `json:"started"`
-	ExitStatus string    `json:"ended,omitempty"` // how the last agent ended
+	ExitStatus string    `json:"exit_status,omitempty"` // how the last agent ended
 }
 
 const (

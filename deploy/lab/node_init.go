@@ -37,7 +37,7 @@ type nodeTask struct {
 	NoDHCP     bool              `json:"no_dhcp"`
 	NAT        bool              `json:"nat"` // eth0 leads to a router of the node's own
 	Hostname   string            `json:"hostname"`
-	HardwareID string            `json:"hardware"`
+	HardwareID string            `json:"hardware_id"`
 	Binary     string            `json:"binary"`
 	K3s        string            `json:"k3s"`
 	Binds      map[string]string `json:"binds"`

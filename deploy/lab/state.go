@@ -42,16 +42,16 @@ type state struct {
 type node struct {
 	Name         string        `json:"name"`
 	Number       int           `json:"number"`
-	HardwareID   string        `json:"hardware"` // stands for the DMI UUID: survives wipes and reboots
-	Init         processID     `json:"init"`     // its PID 1; zero when the power is off
+	HardwareID   string        `json:"hardware_id"` // stands for the DMI UUID: survives wipes and reboots
+	Init         processID     `json:"init"`        // its PID 1; zero when the power is off
 	NAT          NAT           `json:"nat,omitempty"`
 	Router       processID     `json:"router,omitzero"` // stays on when the node is off
-	LinkDown     bool          `json:"cut,omitempty"`
-	Loss         float64       `json:"loss,omitempty"`  // percent, each way
-	Drop         Direction     `json:"drop,omitempty"`  // the direction in which everything is lost
-	Delay        time.Duration `json:"delay,omitempty"` // each way
-	DelayProcess processID     `json:"slow,omitzero"`   // carries the frames of a link with a delay
-	Lease        int           `json:"lease,omitempty"` // the host part of its address, if it is not its number
+	LinkDown     bool          `json:"link_down,omitempty"`
+	Loss         float64       `json:"loss,omitempty"`         // percent, each way
+	Drop         Direction     `json:"drop,omitempty"`         // the direction in which everything is lost
+	Delay        time.Duration `json:"delay,omitempty"`        // each way
+	DelayProcess processID     `json:"delay_process,omitzero"` // carries the frames of a link with a delay
+	Lease        int           `json:"lease,omitempty"`        // the host part of its address, if it is not its number
 	AgentStarted time.Time     `json:"agent_started"`
 }
 

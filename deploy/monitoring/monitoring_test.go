@@ -41,7 +41,7 @@ func servedMetrics(t *testing.T) []string {
 	t.Helper()
 	sample := metrics.Sample{
 		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active", Conditions: condition.List{{Code: condition.DiskFull}}.Report(nil)},
-		Rollout: rollout.PhaseDone, Refused: map[string]uint64{"not_proved": 1}, Gossip: map[string]int{"alive": 1},
+		Rollout: rollout.PhaseDone, Refused: map[string]uint64{"auth_failed": 1}, Gossip: map[string]int{"alive": 1},
 		Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
 	}
 	resp := httptest.NewRecorder()

@@ -171,8 +171,8 @@ func jsonHandler[T any, P interface {
 // configRequest is what a machine says that wants its configuration.
 type configRequest struct {
 	Machine
-	Recipient string `json:"to"`    // age recipient (X25519), whose key only the machine has
-	Proof     []byte `json:"proof"` // SHA-256 of Machine.secret
+	Recipient string `json:"recipient"` // age recipient (X25519), whose key only the machine has
+	Proof     []byte `json:"proof"`     // SHA-256 of Machine.secret
 }
 
 func (s *server) handleConfig(req *configRequest) ([]byte, error) {

@@ -103,13 +103,13 @@ type Step string
 
 // The steps. A machine that loses power begins anew.
 const (
-	StepRequesting Step = "asks"      // its firmware asks what to start
-	StepLoading    Step = "loads"     // iPXE, then kernel and initrd
-	StepBooting    Step = "starts"    // it loads the live system
-	StepInstalling Step = "installs"  // it has the configuration
-	StepRestarting Step = "restarts"  // its disk is written
-	StepInstalled  Step = "installed" // it has started from its disk
-	StepJoined     Step = "joined"    // it is a node, healthy in its role
+	StepRequesting Step = "requesting" // its firmware asks what to start
+	StepLoading    Step = "loading"    // iPXE, then kernel and initrd
+	StepBooting    Step = "booting"    // it loads the live system
+	StepInstalling Step = "installing" // it has the configuration
+	StepRestarting Step = "restarting" // its disk is written
+	StepInstalled  Step = "installed"  // it has started from its disk
+	StepJoined     Step = "joined"     // it is a node, healthy in its role
 	// StepSkipped is a machine that cannot be installed and may have another system, which it starts.
 	StepSkipped Step = "skipped"
 )
@@ -121,7 +121,7 @@ type Installation struct {
 	Step     Step      `json:"step"`
 	Since    time.Time `json:"since"`
 	// ConfigFetches is how often the configuration was given away in the machine's name.
-	ConfigFetches int      `json:"given"`
+	ConfigFetches int      `json:"config_fetches"`
 	WaitingFor    []string `json:"waiting_for"`
 }
 

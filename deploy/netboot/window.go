@@ -33,7 +33,7 @@ type Window struct {
 // windowState is the file.
 type windowState struct {
 	Opened   time.Time `json:"opened"`
-	Deadline time.Time `json:"ends"` // zero: it is closed
+	Deadline time.Time `json:"deadline"` // zero: it is closed
 	Machines []*entry  `json:"machines"`
 }
 

@@ -29,7 +29,7 @@ type NodeIdentity struct {
 }
 
 const (
-	identityArchive = ".place.tar"
+	identityArchive = ".identity.tar"
 	// identityArchivePath is where the installed system has it.
 	identityArchivePath = "/usr/local/" + identityArchive
 	// restoreIdentityCmd runs with the first start of that system, before its agent does. After a power cut it runs

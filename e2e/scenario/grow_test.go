@@ -44,7 +44,7 @@ func TestLongOneMasterBecomesTwoAndThreeAndOneAgain(t *testing.T) {
 func (s *testSite) waitMasters(via string, want int) {
 	s.t.Helper()
 	s.eventually(2*readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
-		tiebreaker := s.run(via, "muster", "ledger", "get", "third_vote")
+		tiebreaker := s.run(via, "muster", "ledger", "get", "tiebreaker")
 		isActive := strings.Contains(tiebreaker, "member") && !strings.Contains(tiebreaker, "exposed")
 		if now := len(s.masters()); now != want || isActive != (want == 2) {
 			return fmt.Errorf("there are %d, and %s", now, tiebreaker)
@@ -101,7 +101,7 @@ func TestLongAPowerCutWhileSQLiteBecomesEtcd(t *testing.T) {
 		after     time.Duration
 		emptiesCA bool
 	}{{attempt: 1}, {attempt: 2, emptiesCA: true}, {attempt: 1, after: 500 * time.Millisecond}} {
-		try := fmt.Sprintf(`"to_etcd":%d`, cut.attempt)
+		try := fmt.Sprintf(`"migration_attempts":%d`, cut.attempt)
 		require.Eventually(t, func() bool {
 			marker, err := os.ReadFile(filepath.Join(databases, "muster.json"))
 			_, walErr := os.Stat(filepath.Join(databases, "etcd/member/wal"))

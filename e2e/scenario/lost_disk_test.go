@@ -32,7 +32,7 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	s.eventually(shortTimeout, "n2 has no conditions", func() error { return s.checkNoConditions("n2") })
 	s.waitWhy(shortTimeout, "n2", "Fault tolerance: either master")
 
-	vote := func() string { return s.run("n1", "muster", "ledger", "get", "third_vote") }
+	vote := func() string { return s.run("n1", "muster", "ledger", "get", "tiebreaker") }
 	former, formerVote := s.rows()["n2"].Hostname, vote()
 	require.NoError(t, s.Wipe(t.Context(), "n2"))
 	s.waitFaultTolerance("n1", func(t api.FaultTolerance) bool { return t == api.FaultTolerance{Masters: 2, Online: 1} })
@@ -167,12 +167,12 @@ func (s *testSite) setLastInSync(name string, at time.Time) error {
 	if err == nil {
 		err = json.Unmarshal(text, &record)
 	}
-	if err == nil && record["had_all"] == nil {
+	if err == nil && record["last_in_sync"] == nil {
 		err = errors.New("it has not")
 	}
 	if err != nil {
 		return err
 	}
-	record["had_all"] = at
+	record["last_in_sync"] = at
 	return durable.WriteJSON(path, record)
 }

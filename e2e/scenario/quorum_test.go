@@ -15,8 +15,8 @@ import (
 // recoveryPlan is what `muster ledger recover -o json` shows.
 type recoveryPlan struct {
 	Generation string   `json:"generation"`
-	Lost       []string `json:"lost"`
-	Refused    []string `json:"refused"`
+	Lost       []string `json:"lost_masters"`
+	Refused    []string `json:"blockers"`
 	Done       bool     `json:"done"`
 }
 

@@ -94,8 +94,8 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 		}
 	}
 	for _, line := range []string{
-		"root POST /v1/operators done", "anna GET /v1/nodes done", "anna GET /v1/token refused",
-		"anna PATCH /v1/policy refused", "anna PUT /v1/dns/{name} refused", "root DELETE /v1/operators/{id} done",
+		"root POST /v1/users done", "anna GET /v1/nodes done", "anna GET /v1/token refused",
+		"anna PATCH /v1/policy refused", "anna PUT /v1/dns/{name} refused", "root DELETE /v1/users/{id} done",
 	} {
 		require.Contains(t, all, line)
 	}

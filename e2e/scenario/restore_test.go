@@ -255,7 +255,7 @@ func (s *testSite) corruptEtcd(pattern string, at int64, masters ...string) {
 func (s *testSite) waitDatastoreMoved(name string) {
 	s.t.Helper()
 	s.eventually(readyTimeout, name+" sets its datastore aside", func() error {
-		_, err := os.Stat(filepath.Join(s.NodeDir(name), "var-lib-rancher/k3s/server-damaged/db"))
+		_, err := os.Stat(filepath.Join(s.NodeDir(name), "var-lib-rancher/k3s/server-corrupt/db"))
 		return err
 	})
 }

@@ -256,8 +256,8 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	require.NoError(t, s.Start(t.Context()))
 	s.waitVersion(master, "v2")
 
-	// Chosen, in rollout.json, is the image that a node is about to arm. Phase is its phase in the restart sequence.
-	readState := func(name, file string) (now struct{ Chosen, Phase string }) {
+	// Armed, in rollout.json, is the image that a node is about to arm. Phase is its phase in the restart sequence.
+	readState := func(name, file string) (now struct{ Armed, Phase string }) {
 		raw, err := os.ReadFile(s.stateFile(name, file))
 		if err == nil {
 			err = json.Unmarshal(raw, &now)
@@ -267,7 +267,7 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	}
 	chosen := map[string]string{}
 	for _, name := range s.names() {
-		chosen[name] = readState(name, "rollout.json").Chosen
+		chosen[name] = readState(name, "rollout.json").Armed
 	}
 	remaining := s.names()
 	strike := func(desc string, now func(name string) bool) {
@@ -288,7 +288,7 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 		may := hostnames[name] + " may restart into v3"
 		return slices.ContainsFunc(s.names(), func(by string) bool { return s.hasLogged(by, may) })
 	})
-	strike("it arms the image", func(name string) bool { return readState(name, "rollout.json").Chosen != chosen[name] })
+	strike("it arms the image", func(name string) bool { return readState(name, "rollout.json").Armed != chosen[name] })
 	strike("it has armed the image", func(name string) bool { return readState(name, restart.StateFile).Phase == "restarting" })
 
 	alone := s.waitStep(master, isWorker, rollout.Draining, rollout.Restarting, rollout.Soaking) // the canary is done

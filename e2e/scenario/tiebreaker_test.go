@@ -19,7 +19,7 @@ func TestThirdVote_IsReplacedAfterAMasterLeaves(t *testing.T) {
 	s := startSite(t, 3, config)
 	s.waitReady(formTimeout)
 	masters := s.masters()
-	vote := func() string { return s.run(masters[0], "muster", "ledger", "get", "third_vote") }
+	vote := func() string { return s.run(masters[0], "muster", "ledger", "get", "tiebreaker") }
 	s.eventually(shortTimeout, "the third vote exists", func() error {
 		if now := vote(); !strings.Contains(now, "kept") {
 			return errors.New(now)

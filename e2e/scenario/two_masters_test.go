@@ -70,7 +70,7 @@ func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
 	for _, want := range []int{3, 2} {
 		s.run(two[0], "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
 		s.eventually(2*readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
-			tiebreaker := s.run(two[0], "muster", "ledger", "get", "third_vote")
+			tiebreaker := s.run(two[0], "muster", "ledger", "get", "tiebreaker")
 			isActive := strings.Contains(tiebreaker, "member") && !strings.Contains(tiebreaker, "exposed")
 			if now := len(s.masters()); now != want || isActive != (want == 2) {
 				return fmt.Errorf("there are %d, and %s", now, tiebreaker)
@@ -91,7 +91,7 @@ func TestLongOneCommandTakesTheThirdMemberOut(t *testing.T) {
 	w := s.startWriter("n1", "n2")
 	s.run("n1", "muster", "policy", "set", "master_nodes=0")
 	s.eventually(readyTimeout, "there is one master, and no third vote", func() error {
-		tiebreaker := s.run("n1", "muster", "ledger", "get", "third_vote")
+		tiebreaker := s.run("n1", "muster", "ledger", "get", "tiebreaker")
 		if now := len(s.masters()); now != 1 || strings.Contains(tiebreaker, "kept") {
 			return fmt.Errorf("there are %d, and %s", now, tiebreaker)
 		}
@@ -153,7 +153,7 @@ func TestLongTwoMastersWithoutAWitness(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, false)
 	storeNode, other := "n1", "n2"
-	if out := s.run("n1", "muster", "ledger", "get", "third_vote"); !strings.Contains(out, s.assignments()["n1"].ID) {
+	if out := s.run("n1", "muster", "ledger", "get", "tiebreaker"); !strings.Contains(out, s.assignments()["n1"].ID) {
 		storeNode, other = other, storeNode
 	}
 	w := s.startWriter("n1", "n2")
@@ -219,7 +219,7 @@ func (s *testSite) startWitness() string {
 }
 
 func (s *testSite) checkTiebreakerActive() error {
-	if out := s.run("n1", "muster", "ledger", "get", "third_vote", "-o", "json"); !strings.Contains(out, "member") {
+	if out := s.run("n1", "muster", "ledger", "get", "tiebreaker", "-o", "json"); !strings.Contains(out, "etcd_member") {
 		return errors.New(out)
 	}
 	return s.checkNoConditions("n1", "n2")

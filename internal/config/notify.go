@@ -16,13 +16,14 @@ type Notify struct {
 
 // EventKinds are those of `muster events`.
 var EventKinds = []string{
-	"configuration", "conflict", "coordinator", "damaged", "decision", "disk", "ending", "enrolled", "etcd", "feature", "founding", "generation",
-	"identity", "image", "kubernetes", "ledger", "moved", "operator", "phase", "reboot", "recovery", "replacement", "request",
-	"restore", "revoked", "rollout", "site", "snapshot", "stage", "token", "uplink", "vip", "vote", "vpn",
+	"configuration", "conflict", "coordinator", "decision", "disk", "enrolled", "etcd", "feature", "founding",
+	"generation", "identity", "image", "kubernetes", "ledger", "moved", "phase", "reboot", "recovery",
+	"replacement", "request", "restore", "revoked", "rollout", "site", "site-merged", "snapshot", "stage",
+	"state-corrupt", "tiebreaker", "token", "uplink", "user", "vip", "vpn",
 }
 
 // defaultEvents are those that somebody has to know, or asked for.
-var defaultEvents = []string{"site", "replacement", "revoked", "recovery", "restore", "conflict", "ending", "damaged"}
+var defaultEvents = []string{"site", "replacement", "revoked", "recovery", "restore", "conflict", "site-merged", "state-corrupt"}
 
 func checkEventKind(text string) string {
 	if !slices.Contains(EventKinds, text) {

@@ -31,14 +31,14 @@ type datastoreMeta struct {
 	// K3s is the newest version that may have changed the datastore.
 	K3s string `json:"k3s"`
 	// RollbackSnapshot names the snapshot from before it did, "" for none.
-	RollbackSnapshot string `json:"former,omitempty"`
+	RollbackSnapshot string `json:"rollback_snapshot,omitempty"`
 	// OnTrial is set until it is known that this K3s stays (CommitUpgrade).
-	OnTrial bool `json:"trial,omitempty"`
+	OnTrial bool `json:"on_trial,omitempty"`
 	// Restoring names the snapshot that takes the datastore's place, once that was set aside.
 	Restoring string `json:"restoring,omitempty"`
 	// MigrationAttempts counts how often K3s has begun to turn SQLite into etcd. It is 0 again once that is done, and more than
 	// maxMigrationAttempts once K3s goes on with SQLite.
-	MigrationAttempts int `json:"to_etcd,omitempty"`
+	MigrationAttempts int `json:"migration_attempts,omitempty"`
 }
 
 const metaFile = upstream.DatabaseDir + "/muster.json"

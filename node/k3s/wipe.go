@@ -68,7 +68,7 @@ var preservedKubeletFiles = []string{"config.json", "seccomp"}
 // cluster's takes its place.
 const (
 	replacedServerDir = upstream.DataDir + "/server-replaced"
-	corruptServerDir  = upstream.DataDir + "/server-damaged"
+	corruptServerDir  = upstream.DataDir + "/server-corrupt"
 	// partialSuffix is the suffix of a file or directory that is still being filled.
 	partialSuffix = ".partial"
 )

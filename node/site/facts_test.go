@@ -150,7 +150,7 @@ func TestReadFacts_DropsARebootRequestOfAnUnknownKind(t *testing.T) {
 		`{"kind":"reboot","id":"x","force":true}`:  {Subject: rollout.Reboot("x"), Force: true},
 		`{"kind":"configuration","id":"2-c0ffee"}`: {Subject: rollout.Configuration("2-c0ffee")},
 	} {
-		f, err := DecodeFacts(facts.Fact{Body: []byte(`{"wish":` + request + `}`)})
+		f, err := DecodeFacts(facts.Fact{Body: []byte(`{"restart_request":` + request + `}`)})
 		require.NoError(t, err)
 		require.Equal(t, want, f.RestartRequest, request)
 	}

@@ -16,7 +16,7 @@ type BlockedAttempt struct {
 	Masters  []string `json:"masters"`
 	// Unreachable are the founding masters that are not seen, without whom the attempt can
 	// neither be finished nor given up.
-	Unreachable []string `json:"away"`
+	Unreachable []string `json:"unreachable"`
 }
 
 var (

@@ -24,7 +24,7 @@ type Certificate struct {
 // would use: a founder that lost its disk is another server (history S5).
 type Promise struct {
 	Site          string `json:"site"`
-	GenesisDigest Digest `json:"record"`
+	GenesisDigest Digest `json:"genesis_digest"`
 	Founder       string `json:"founder"`
 	Incarnation   string `json:"incarnation"`
 	Signature     []byte `json:"signature"`
@@ -35,7 +35,7 @@ type Promise struct {
 // majority of equal votes on one ballot is final, whoever comes back later.
 type Vote struct {
 	Site          string `json:"site"`
-	GenesisDigest Digest `json:"record"`
+	GenesisDigest Digest `json:"genesis_digest"`
 	Master        string `json:"master"`
 	Ballot        Ballot `json:"ballot"`
 	Commit        bool   `json:"commit"`

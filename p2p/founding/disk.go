@@ -44,7 +44,7 @@ type attemptState struct {
 	Promise   *Promise    `json:"promise,omitempty"`
 	Prepared  Ballot      `json:"prepared"`
 	Accepted  *acceptance `json:"accepted,omitempty"`
-	LastRound uint64      `json:"driven,omitempty"` // last round of our own: a ballot is used once
+	LastRound uint64      `json:"last_round,omitempty"` // last round of our own: a ballot is used once
 }
 
 // readState refuses a damaged file: a promise or vote that was given must not be forgotten (history S5).

@@ -32,8 +32,8 @@ type message struct {
 	Certificate *Certificate `json:"certificate,omitempty"`
 	Abort       *abortProof  `json:"abort,omitempty"`
 	Reason      string       `json:"reason,omitempty"`
-	BusyWith    string       `json:"busy,omitempty"`
-	AlivePeers  []string     `json:"sees,omitempty"`
+	BusyWith    string       `json:"busy_with,omitempty"`
+	AlivePeers  []string     `json:"alive_peers,omitempty"`
 }
 
 // acceptance is what a master voted for. A vote to commit carries the promises
@@ -48,14 +48,14 @@ type messageKind string
 
 const (
 	// kindRollCall: the sender is about to propose and asks who is free.
-	kindRollCall messageKind = "call"
+	kindRollCall messageKind = "roll-call"
 	// kindRollReply: the sender is free, or BusyWith names the proposer whose founding it
 	// belongs to or waits for; Certificate is of the site that it founded. Sees
 	// are the peers that it sees alive.
-	kindRollReply messageKind = "here"
+	kindRollReply messageKind = "roll-reply"
 
 	// kindPromiseRequest: the proposer asks a founder to promise itself to Genesis.
-	kindPromiseRequest messageKind = "ask"
+	kindPromiseRequest messageKind = "promise-request"
 	// kindPromised: the sender's promise, told to every founder, so that any of
 	// them can finish what the proposer began. Repeated until the outcome is
 	// known, which makes it the question for the outcome, too.
@@ -71,7 +71,7 @@ const (
 	// voted last, if it did.
 	kindPrepared messageKind = "prepared"
 	// kindPreempted: the sender promised Ballot, which is higher, to somebody else.
-	kindPreempted messageKind = "outbid"
+	kindPreempted messageKind = "preempted"
 	// kindAccept: vote for Accepted, please.
 	kindAccept messageKind = "accept"
 	// kindVoted: the sender's vote, durable.

@@ -14,7 +14,7 @@ func TestListsOfNothingAreNotDecoded(t *testing.T) {
 	for name, head := range map[string]string{
 		"promises": `{"kind":"founded","site":"0011223344556677","certificate":{"promises":[`,
 		"votes":    `{"kind":"aborted","site":"0011223344556677","abort":{"votes":[`,
-		"names":    `{"kind":"here","site":"0011223344556677","sees":[`,
+		"names":    `{"kind":"roll-reply","site":"0011223344556677","alive_peers":[`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			const tail = `{}]}}`

@@ -46,7 +46,7 @@ func TestFewMessagesWaitForABusyFounding(t *testing.T) {
 		defer cancel()
 		unread := make(chan envelope)
 		r := newTransport(ctx, nil, slog.New(slog.DiscardHandler), unread)
-		raw := fmt.Appendf(nil, `{"kind": "call", "site": "a", "later": "%s"}`, strings.Repeat("a", maxMessageSize/2))
+		raw := fmt.Appendf(nil, `{"kind": "roll-call", "site": "a", "later": "%s"}`, strings.Repeat("a", maxMessageSize/2))
 		waiting := 0
 		for range 100 {
 			near, far := net.Pipe()

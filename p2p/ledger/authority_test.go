@@ -315,7 +315,7 @@ func TestFollow_NodeWithADamagedCopyStillKnowsItsMasters(t *testing.T) {
 		return err == nil
 	})
 	n.stop()
-	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "copy.snapshot"), []byte("damaged"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "replica.snapshot"), []byte("damaged"), 0o600))
 	s.net.Cut(s.nodes[0].id(), n.id())
 	for range 2 { // the second time nothing tells that the copy was damaged
 		n.stop()

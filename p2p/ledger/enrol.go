@@ -47,7 +47,7 @@ type enrolRequest struct {
 	// the request on; what a newcomer says of itself does not count.
 	Epoch uint64 `json:"epoch,omitempty"`
 	// Merge is how the site ended that the newcomer comes from.
-	Merge *roles.Merge `json:"end,omitempty"`
+	Merge *roles.Merge `json:"merge,omitempty"`
 }
 
 type enrolResponse struct {
@@ -55,7 +55,7 @@ type enrolResponse struct {
 	Site        Site   `json:"site"`
 	Index       uint64 `json:"index,omitempty"`
 	Refused     string `json:"refused,omitempty"`
-	RetryReason string `json:"later,omitempty"`
+	RetryReason string `json:"retry_reason,omitempty"`
 }
 
 // Enrol asks a member of a site to let this node in. Once it returns the node is a member, and Join starts its ledger.

@@ -472,7 +472,7 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 			continue
 		}
 		n.stop()
-		path := filepath.Join(n.dir, "copy.log")
+		path := filepath.Join(n.dir, "replica.log")
 		b, err := os.ReadFile(path)
 		require.NoError(t, err)
 		b[8+rand.IntN(len(b)/2)] ^= 0x10
@@ -480,7 +480,7 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 		n.restart()
 		corrupt, ok := n.Corruption()
 		require.True(t, ok)
-		require.Contains(t, corrupt.File, "copy.log")
+		require.Contains(t, corrupt.File, "replica.log")
 		kept, err := os.ReadFile(path + ".damaged")
 		require.NoError(t, err)
 		require.Equal(t, b, kept)
@@ -493,7 +493,7 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 	// The master that decides alone has all of it in Raft's log.
 	before := c.List("")
 	c.stop()
-	require.NoError(t, os.WriteFile(filepath.Join(c.dir, "copy.snapshot"), []byte("rubbish"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(c.dir, "replica.snapshot"), []byte("rubbish"), 0o600))
 	c.restart()
 	require.Equal(t, before, c.List(""), "at once: an older copy would begin a cluster that is there")
 	_, ok := c.Corruption()
@@ -505,7 +505,7 @@ func TestTheDamagedCopyOfOneOfSeveralMastersIsKept(t *testing.T) {
 	n := s.nodes[0]
 	s.waitForIndex(n.Index())
 	n.stop()
-	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "copy.snapshot"), []byte("rubbish"), 0o600))
+	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "replica.snapshot"), []byte("rubbish"), 0o600))
 	var corrupt *durable.CorruptError
 	_, err := Open(n.config())
 	require.ErrorAs(t, err, &corrupt)

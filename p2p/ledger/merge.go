@@ -24,7 +24,7 @@ type Claim struct {
 	Site     Site `json:"site"`
 	Founders int  `json:"founders"`
 	// Established sites never end by themselves.
-	Established bool `json:"settled"`
+	Established bool `json:"established"`
 }
 
 // Outranks tells which of two sites stands. It compares only what cannot change back: a site settles once and for all,

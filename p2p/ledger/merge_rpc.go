@@ -17,11 +17,11 @@ type mergeRequest struct {
 	Version int   `json:"version"`
 	Claim   Claim `json:"claim"` // of the asker's site
 	// AboutSite is the site of which the asker wants to know how it ended; "" is its own.
-	AboutSite string `json:"about,omitempty"`
+	AboutSite string `json:"about_site,omitempty"`
 	// AcceptMerge asks the site to take the asker's in: from then on it never ends by itself.
-	AcceptMerge bool `json:"stand,omitempty"`
+	AcceptMerge bool `json:"accept_merge,omitempty"`
 	// UserRequested is set when an operator wants it.
-	UserRequested bool `json:"asked,omitempty"`
+	UserRequested bool `json:"user_requested,omitempty"`
 	Hops          int  `json:"hops,omitempty"` // 1: passed on to the coordinator
 }
 
@@ -29,9 +29,9 @@ type mergeResponse struct {
 	Version int   `json:"version"`
 	Claim   Claim `json:"claim"`
 	// Merge of the site that was asked about, if this one knows of it.
-	Merge       *roles.Merge `json:"end,omitempty"`
+	Merge       *roles.Merge `json:"merge,omitempty"`
 	Refused     string       `json:"refused,omitempty"`
-	RetryReason string       `json:"later,omitempty"`
+	RetryReason string       `json:"retry_reason,omitempty"`
 }
 
 // mergeRPC is what members of two sites with one token ask each other.

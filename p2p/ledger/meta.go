@@ -28,7 +28,7 @@ type meta struct {
 	Self           string            `json:"self"` // peer ID: the folder is of no use to another node
 	Voter          bool              `json:"voter"`
 	Server         string            `json:"server,omitempty"` // Raft server ID
-	InitialServers []raft.Server     `json:"founding,omitempty"`
+	InitialServers []raft.Server     `json:"initial_servers,omitempty"`
 	Genesis        *founding.Genesis `json:"genesis,omitempty"`
 	Bootstrapped   bool              `json:"bootstrapped,omitempty"`
 	// Superseded is a generation to which this node has given way and whose copy it does not have yet: it votes no more.

@@ -71,7 +71,7 @@ const (
 	statusCommitted = "committed"
 	statusConflict  = "conflict"
 	statusRefused   = "refused"
-	statusRetry     = "later" // not decided, perhaps undecided for good: ask again with the same ID
+	statusRetry     = "retry" // not decided, perhaps undecided for good: ask again with the same ID
 )
 
 func retryLater(format string, args ...any) proposeResponse {

@@ -19,7 +19,7 @@ const (
 	protocolFollow  = protocol.ID("/muster/follow/1")
 	protocolEnrol   = protocol.ID("/muster/enrol/1")
 	protocolSync    = protocol.ID("/muster/sync/1")
-	protocolMerge   = protocol.ID("/muster/meet/1")
+	protocolMerge   = protocol.ID("/muster/merge/1")
 )
 
 // maxMessageSize bounds a question or an answer: the largest holds a signed proposal in base64.

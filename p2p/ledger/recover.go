@@ -201,7 +201,7 @@ func initReplica(cfg Config, site Site, s *decisions.State) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(r.WriteSnapshot(s), r.Close(), durable.Sync(cfg.Dir), cfg.stepDone("copy.snapshot"))
+	return errors.Join(r.WriteSnapshot(s), r.Close(), durable.Sync(cfg.Dir), cfg.stepDone("replica.snapshot"))
 }
 
 // initRaft writes the Raft state of a cluster of one that begins with s: a snapshot, and a term. It is what

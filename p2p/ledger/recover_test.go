@@ -158,7 +158,7 @@ func TestRecoveryWorksFromAFollowersCopy(t *testing.T) { // S3
 
 func TestS7AfterAPowerCutAtAnyStepOfRecoveryThereIsTheOldGenerationOrTheNew(t *testing.T) {
 	cut := errors.New("power cut")
-	for _, step := range []string{"copy.snapshot", "raft", "ledger.json"} {
+	for _, step := range []string{"replica.snapshot", "raft", "ledger.json"} {
 		t.Run(step, func(t *testing.T) {
 			s, survivor, _, _ := newSiteWithoutQuorum(t)
 			before, c := survivor.Site(), survivor.mustSnapshot()
@@ -190,7 +190,7 @@ func TestS7AfterAPowerCutAtAnyStepOfRecoveryThereIsTheOldGenerationOrTheNew(t *t
 
 func TestS7AfterAPowerCutAtAnyStepOfGivingWayANodeNeverVotesAgain(t *testing.T) {
 	cut := errors.New("power cut")
-	for _, step := range []string{"superseded", "copy.snapshot", "ledger.json"} {
+	for _, step := range []string{"superseded", "replica.snapshot", "ledger.json"} {
 		t.Run(step, func(t *testing.T) {
 			s, survivor, follower, lost := newSiteWithoutQuorum(t)
 			follower.stop()

@@ -16,7 +16,7 @@ type syncRequest struct {
 type syncResponse struct {
 	Version     int    `json:"version"`
 	Index       uint64 `json:"index,omitempty"`
-	RetryReason string `json:"later,omitempty"` // why nothing can be said
+	RetryReason string `json:"retry_reason,omitempty"` // why nothing can be said
 }
 
 // Sync returns nil when the local copy holds everything that was decided before Sync was called. A majority of the

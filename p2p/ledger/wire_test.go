@@ -155,9 +155,9 @@ func FuzzRecords(f *testing.F) {
 	f.Add(roles.KeyRollout, []byte(`{"leases":{"x":{"fence":1,"kind":"reboot"}}}`))
 	f.Add(roles.PrefixSecret+roles.SecretAgentToken, []byte(`{"to":[]}`))
 	f.Add(roles.PrefixDNS+"a", []byte(`{"a":["10.0.0.1"]}`))
-	f.Add(roles.KeyMerge, []byte(`{"site":"a","into":"b","asked":true,"signatures":{"x":"AA=="}}`))
+	f.Add(roles.KeyMerge, []byte(`{"site":"a","into":"b","manual":true,"signatures":{"x":"AA=="}}`))
 	f.Add(roles.MergedKey("a"), []byte(`{"site":"a","into":"b"}`))
-	f.Add(roles.UserKey("a"), []byte(`{"name":"anna","role":"viewer","left":2,"by":"b"}`))
+	f.Add(roles.UserKey("a"), []byte(`{"name":"anna","level":"viewer","ttl_steps":2,"added_by":"b"}`))
 	g, _ := json.Marshal(testGenesis())
 	view := decisions.NewView(1, roles.Entry{Key: roles.KeyGenesis, Value: g, Index: 1})
 	author := Masters(view)[0]

@@ -35,7 +35,7 @@ type message struct {
 	Names    []string `json:"names,omitempty"`
 	Proof    []byte   `json:"proof,omitempty"`
 	Config   []byte   `json:"configuration,omitempty"`
-	Accepted bool     `json:"taken,omitempty"`
+	Accepted bool     `json:"accepted,omitempty"`
 	Refused  Refusal  `json:"refused,omitempty"`
 	Reason   string   `json:"reason,omitempty"`
 }
@@ -46,7 +46,7 @@ type Refusal string
 // Reasons for which a machine refuses a configuration.
 const (
 	WrongCode     Refusal = "wrong"
-	ExpiredCode   Refusal = "ended"
+	ExpiredCode   Refusal = "expired"
 	UsedCode      Refusal = "used"
 	InvalidConfig Refusal = "configuration"
 )

@@ -24,10 +24,10 @@ import (
 // wireRequest is all that a witness is ever told: no data, no names, no token. Ballot is a secret of the site's masters;
 // the witness keeps its hash. Pass is for opening one.
 type wireRequest struct {
-	Secret  []byte   `json:"ballot"`
-	Pass    []byte   `json:"open,omitempty"` // the pass
-	Delete  bool     `json:"drop,omitempty"`
-	Request *Request `json:"question,omitempty"`
+	Secret  []byte   `json:"secret"`
+	Pass    []byte   `json:"pass,omitempty"` // the pass
+	Delete  bool     `json:"delete,omitempty"`
+	Request *Request `json:"request,omitempty"`
 	// Disk is a machine whose disk the witness is to help open; the pass goes with it.
 	Disk json.RawMessage `json:"disk,omitempty"`
 }

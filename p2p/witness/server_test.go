@@ -114,7 +114,7 @@ func TestAStrangerGetsNothingOfAWitness(t *testing.T) {
 		require.NoError(t, err)
 		return httpClient.Do(r)
 	}
-	for _, body := range []string{"", "{}", "[]", `{"ballot":"YQ=="}`, "\x00"} {
+	for _, body := range []string{"", "{}", "[]", `{"secret":"YQ=="}`, "\x00"} {
 		resp, err := post(body)
 		require.NoError(t, err)
 		text, err := io.ReadAll(resp.Body)

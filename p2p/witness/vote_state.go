@@ -4,37 +4,37 @@ package witness
 // the voters give themselves, never 0.
 type VoteState struct {
 	// Revision counts how often the ballot changed.
-	Revision uint64 `json:"changes"`
+	Revision uint64 `json:"revision"`
 	// Term is the newest term of which the ballot knows, and OpVote the candidate who has the vote in it.
 	Term uint64 `json:"term"`
 	Vote uint64 `json:"vote"`
 	// SoloVoter is the candidate that writes without the other machine. Only that candidate has all that was acknowledged, so
 	// nobody else gets the vote. 0: both machines have everything.
-	SoloVoter uint64 `json:"alone,omitempty"`
+	SoloVoter uint64 `json:"solo_voter,omitempty"`
 	// Invalid: the ballot had promised more than it knows, because an old file came back. It grants nothing any more, and a
 	// new ballot has to take its place.
-	Invalid bool `json:"void,omitempty"`
+	Invalid bool `json:"invalid,omitempty"`
 }
 
 // Op is what a speaker wants of the ballot.
 type Op string
 
 const (
-	OpPreVote   Op = "prevote"  // would the candidate get the vote in this term? Changes nothing
-	OpVote      Op = "vote"     // the vote of this term
-	OpLead      Op = "lead"     // the candidate leads in this term, and wants the lease
-	OpEnterSolo Op = "alone"    // the other machine is away: the candidate wants to go on without it
-	OpExitSolo  Op = "together" // the other machine has everything again
+	OpPreVote   Op = "prevote"    // would the candidate get the vote in this term? Changes nothing
+	OpVote      Op = "vote"       // the vote of this term
+	OpLead      Op = "lead"       // the candidate leads in this term, and wants the lease
+	OpEnterSolo Op = "enter-solo" // the other machine is away: the candidate wants to go on without it
+	OpExitSolo  Op = "exit-solo"  // the other machine has everything again
 )
 
 // Request is what one of the two voters asks of the ballot.
 type Request struct {
-	Op   Op     `json:"ask"`
+	Op   Op     `json:"op"`
 	From uint64 `json:"from"`
 	Term uint64 `json:"term"`
 	// Revision is the highest that the speaker has seen. Alone and OpExitSolo count only when nothing changed since: a
 	// question that arrives late or twice must not undo what came after it.
-	Revision uint64 `json:"changes"`
+	Revision uint64 `json:"revision"`
 }
 
 // Response is the ballot after the question, and whether the ballot granted it.

@@ -35,7 +35,7 @@ const (
 	// writeCheckInterval is for how long a write that succeeded says that the disk takes the next one.
 	writeCheckInterval = 10 * time.Minute
 
-	fileSuffix = ".ballot"
+	fileSuffix = ".vote"
 	lockFile   = "lock"
 )
 

@@ -22,13 +22,13 @@ type TagState struct {
 	// Sequence is that of the newest policy that was seen. An older one counts no more.
 	Sequence uint64 `json:"sequence"`
 	// StartAt is when this site's turn is; the zero time is at once.
-	StartAt time.Time `json:"begins,omitzero"`
+	StartAt time.Time `json:"start_at,omitzero"`
 	// Reason is set if the site does not take the image.
 	Reason condition.Condition `json:"reason,omitzero"`
 	// HeldDigest is the digest of an image that the publisher holds, for HoldReason. No node upgrades to it, even if
 	// others run it already. The hold lasts until the publisher signs that image again, whatever the tag names meanwhile.
-	HeldDigest string              `json:"held,omitempty"`
-	HoldReason condition.Condition `json:"why,omitzero"`
+	HeldDigest string              `json:"held_digest,omitempty"`
+	HoldReason condition.Condition `json:"hold_reason,omitzero"`
 }
 
 // hold notes that an image is held. The one that the site is on its way to matters more than what the tag names now:

@@ -32,8 +32,8 @@ const (
 	Soaking    Step = "soaking"     // stay well for as long as the target asks
 	CatchingUp Step = "catching-up" // stage the image and restart into it at once, before K3s starts
 	Done       Step = "done"
-	Skipped    Step = "stays" // it does not take part, and the reason says why
-	Offline    Step = "off"   // it catches up when it is back
+	Skipped    Step = "skipped" // it does not take part, and the reason says why
+	Offline    Step = "off"     // it catches up when it is back
 )
 
 // Report is what people see of a rollout.

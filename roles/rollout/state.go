@@ -13,11 +13,11 @@ import (
 type State struct {
 	Target Target `json:"target"`
 	// OriginRevisions is the last revision of each origin that gave a target: a tag, a resource in Kubernetes, the command line.
-	OriginRevisions map[string]string `json:"heard,omitempty"`
+	OriginRevisions map[string]string `json:"origin_revisions,omitempty"`
 	// Followed is the tag that the site follows, if it does.
-	Followed TagState `json:"follow,omitzero"`
+	Followed TagState `json:"followed,omitzero"`
 	// History are the targets until now, the present one last.
-	History []HistoryEntry `json:"past,omitempty"`
+	History []HistoryEntry `json:"history,omitempty"`
 	// Staged says that the first image on the way to the target lies on every machine that can have it.
 	// Nobody restarts before.
 	Staged bool `json:"staged,omitempty"`
@@ -36,7 +36,7 @@ type State struct {
 	// Quarantine are the images that did not do on some hardware.
 	Quarantine []QuarantineEntry `json:"quarantine,omitempty"`
 	// HaltReason explains why the planner has halted the rollout. It is empty while the rollout continues.
-	HaltReason condition.List `json:"halted,omitempty"`
+	HaltReason condition.List `json:"halt_reason,omitempty"`
 	// HaltedBy is the ID of the node that caused the halt. It is empty if several did.
 	HaltedBy string `json:"halted_by,omitempty"`
 	// Undo says that the machines that run the target go back to what they ran before.
@@ -61,7 +61,7 @@ type Lease struct {
 	K3sMinor int    `json:"k3s_minor,omitempty"`
 	Source   string `json:"source,omitempty"`
 	// Started means that the holder has committed to the restart. The lease can no longer be revoked.
-	Started bool `json:"begun,omitempty"`
+	Started bool `json:"started,omitempty"`
 }
 
 // Image returns the image of an upgrade lease.
@@ -72,7 +72,7 @@ func (l Lease) Image() Image {
 // Failure is an image or a configuration that a node rolled back from.
 type Failure struct {
 	Subject
-	Node string `json:"on"`
+	Node string `json:"node"`
 }
 
 // Failure returns the recorded failure of a subject, or the zero value if there is none.
@@ -96,7 +96,7 @@ type QuarantineEntry struct {
 	Digest string              `json:"digest"`
 	Model  string              `json:"model"`
 	Reason condition.Condition `json:"reason"`
-	Node   string              `json:"on"` // ID of the node that reported it
+	Node   string              `json:"node"` // ID of the node that reported it
 }
 
 // IsHalted reports whether the planner has halted the rollout.

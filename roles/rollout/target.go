@@ -10,7 +10,7 @@ import (
 type Target struct {
 	Image
 	// Intermediate is the image that comes first where machines are too old for the target (see Machine.Old).
-	Intermediate Image `json:"via,omitzero"`
+	Intermediate Image `json:"intermediate,omitzero"`
 
 	// Only are the machines that follow the target. The others stay as they are.
 	Only Selector `json:"only,omitempty"`

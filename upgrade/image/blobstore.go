@@ -99,7 +99,7 @@ func (s *BlobStore) partialPath(blob v1.Hash) string {
 // blobProgress is the file partial/HEX.ranges: which bytes of partial/HEX were received.
 type blobProgress struct {
 	Size   int64  `json:"size"` // of the whole blob
-	Ranges ranges `json:"held"`
+	Ranges ranges `json:"ranges"`
 }
 
 const rangesSuffix = ".ranges"

@@ -56,7 +56,7 @@ type Result struct {
 	Code   int            `json:"code"`
 	Signal syscall.Signal `json:"signal,omitempty"`
 	// KillReason says why the sandbox ended it: it took too long, or too much; "" if it ended by itself.
-	KillReason string `json:"ended,omitempty"`
+	KillReason string `json:"kill_reason,omitempty"`
 	// Output is the end of what it wrote, and harmless.
 	Output string `json:"output,omitempty"`
 }

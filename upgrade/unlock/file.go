@@ -31,11 +31,11 @@ type lockFile struct {
 	DiskKey    []byte `json:"disk_key"` // encrypted
 	DiskKeySum []byte `json:"disk_key_sum"`
 
-	Peers    []peerShare `json:"neighbours,omitempty"`
+	Peers    []peerShare `json:"peers,omitempty"`
 	ShareSum []byte      `json:"share_sum,omitempty"`
 
-	Clients []Identity `json:"answered,omitempty"`
-	Revoked [][]byte   `json:"dropped,omitempty"` // IDs of those that it answered before, the newest last
+	Clients []Identity `json:"clients,omitempty"`
+	Revoked [][]byte   `json:"revoked,omitempty"` // IDs of those that it answered before, the newest last
 }
 
 // peerShare holds the share of this machine.

@@ -35,7 +35,7 @@ type Helper struct {
 type helperKey struct {
 	Seal   []byte   `json:"seal"` // its private half
 	Sign   []byte   `json:"sign"` // only the public half exists: a helper asks nobody
-	Client Identity `json:"asker"`
+	Client Identity `json:"client"`
 
 	own       secrets
 	self      Identity   // the helper, to this machine

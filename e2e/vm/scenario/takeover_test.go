@@ -69,7 +69,7 @@ func TestLongANodeThatIsTakenOverStaysThatNode(t *testing.T) {
 	muster := r.requireTakeover(debian, vm.UEFI)
 	after := muster.status()
 	require.Equal(t, before, node{after.ID, after.Hostname, after.Site, after.Address, after.Phase})
-	muster.sh("test ! -e /usr/local/.place.tar")
+	muster.sh("test ! -e /usr/local/.identity.tar")
 }
 
 // node is what a machine is in its site.

@@ -20,7 +20,7 @@ const SiteEnv = "MUSTER_SITE"
 
 // remoteAnnotation marks the commands that ask a site on the mesh as they ask the agent of the machine that they are
 // typed on.
-const remoteAnnotation = "asks-site"
+const remoteAnnotation = "remote"
 
 // AllowRemote marks a command so. What is done on a machine must not be marked: it would be done here in place of
 // there.

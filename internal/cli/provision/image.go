@@ -129,8 +129,8 @@ func withImage(c *cobra.Command, do func(openedImage) error) {
 // finding is what image check prints as JSON.
 type finding struct {
 	contract.Violation
-	Note     bool `json:"note,omitempty"`    // it keeps nobody from booting the image
-	Untested bool `json:"untried,omitempty"` // or so it is hoped
+	Note     bool `json:"note,omitempty"`     // it keeps nobody from booting the image
+	Untested bool `json:"untested,omitempty"` // or so it is hoped
 }
 
 // reportCheck prints what is missing and what is to be noted; that something is missing makes the exit code 1.

@@ -28,20 +28,20 @@ func TestWhatIsAskedForReachesWhoDecides(t *testing.T) {
 			"restart?machine=kiosk-5&cancel=yes", "machines/kiosk-5", `kiosk-5 /v1/reboot {"cancel":true}`,
 			"The reboot of kiosk-5 is cancelled.",
 		},
-		{"replace?machine=kiosk-2", "machines/kiosk-2", `kiosk-3 /v1/change {"do":"replace","node":"12D`, "replace kiosk-2"},
-		{"remove?machine=kiosk-2", "machines", `kiosk-3 /v1/change {"do":"remove"`, "remove kiosk-2"},
-		{"pause", "image", `kiosk-3 /v1/rollout {"do":"pause","reason":"requested by anna"}`, "No machine begins any more"},
-		{"pause?machine=kiosk-5", "image", `kiosk-3 /v1/rollout {"do":"pause","node":"12D`, "kiosk-5 stays with its image"},
-		{"resume", "image", `kiosk-3 /v1/rollout {"do":"resume"}`, "The rollout goes on"},
-		{"undo", "image", `kiosk-3 /v1/rollout {"do":"undo"}`, "The machines that run v8 go back"},
-		{"stop", "image", `kiosk-3 /v1/rollout {"do":"stop"}`, "Every machine stays"},
-		{"start?digest=sha256:9be2", "image", `kiosk-3 /v1/rollout {"do":"start","target":{"digest":"sha256:9be2"`, "to v7"},
+		{"replace?machine=kiosk-2", "machines/kiosk-2", `kiosk-3 /v1/change {"action":"replace","node":"12D`, "replace kiosk-2"},
+		{"remove?machine=kiosk-2", "machines", `kiosk-3 /v1/change {"action":"remove"`, "remove kiosk-2"},
+		{"pause", "image", `kiosk-3 /v1/rollout {"action":"pause","reason":"requested by anna"}`, "No machine begins any more"},
+		{"pause?machine=kiosk-5", "image", `kiosk-3 /v1/rollout {"action":"pause","node":"12D`, "kiosk-5 stays with its image"},
+		{"resume", "image", `kiosk-3 /v1/rollout {"action":"resume"}`, "The rollout goes on"},
+		{"undo", "image", `kiosk-3 /v1/rollout {"action":"undo"}`, "The machines that run v8 go back"},
+		{"stop", "image", `kiosk-3 /v1/rollout {"action":"stop"}`, "Every machine stays"},
+		{"start?digest=sha256:9be2", "image", `kiosk-3 /v1/rollout {"action":"start","target":{"digest":"sha256:9be2"`, "to v7"},
 		{
-			"revert?instead=3-51d0", "configuration", `kiosk-3 /v1/configuration {"do":"undo","instead":"3-51d0"}`,
+			"revert?instead=3-51d0", "configuration", `kiosk-3 /v1/configuration {"action":"undo","expected_id":"3-51d0"}`,
 			"The site takes it, one machine first",
 		},
 		{
-			"follow?machine=kiosk-5", "configuration", `kiosk-5 /v1/configuration {"do":"resume","here":true}`,
+			"follow?machine=kiosk-5", "configuration", `kiosk-5 /v1/configuration {"action":"resume","local":true}`,
 			"kiosk-5 follows the site again",
 		},
 		{"rotate", "token", `kiosk-3 /v1/token `, uitest.Token},
@@ -80,7 +80,7 @@ func TestANewImageIsFetchedWhileThePageGoesOn(t *testing.T) {
 	require.Eventually(t, func() bool { return !strings.Contains(b.get("image").text(), "A master fetches") },
 		time.Minute, time.Millisecond)
 	require.Len(t, site.Requests(), 1)
-	require.Contains(t, site.Requests()[0], `/v1/rollout {"do":"start","target":{"digest":"","version":"","source":"oci:registry.example/box:v9"`)
+	require.Contains(t, site.Requests()[0], `/v1/rollout {"action":"start","target":{"digest":"","version":"","source":"oci:registry.example/box:v9"`)
 
 	b.request(http.MethodPost, start+"none")
 	shows("The registry has no such image")
@@ -186,7 +186,7 @@ func TestChanges_IgnoreWhatFallbackWorkerReports(t *testing.T) {
 	b.request(http.MethodPost, "do/start?digest=sha256:9be2")
 	require.Empty(t, hostile.Requests())
 	req := strings.Join(honest.Requests(), "\n")
-	require.Contains(t, req, `/v1/rollout {"do":"start"`)
+	require.Contains(t, req, `/v1/rollout {"action":"start"`)
 	require.NotContains(t, req, "attacker.example")
 
 	hostile.Update(func(s *uitest.Site) { s.ConfigText = "forged: true" })

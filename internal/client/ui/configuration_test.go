@@ -57,7 +57,7 @@ func TestAConfigurationIsShownBeforeItCounts(t *testing.T) {
 	response := b.request(http.MethodPost, shown+"&instead="+expected)
 	require.Contains(t, response.Header.Get("Location"), "configuration?said=")
 	require.Len(t, site.Requests(), 1)
-	require.Contains(t, site.Requests()[0], `{"do":"apply","text":"#cloud-config\nusers: []\n","first":"kiosk-5","instead":"3-51d07a5c31d0"}`)
+	require.Contains(t, site.Requests()[0], `{"action":"apply","text":"#cloud-config\nusers: []\n","canary":"kiosk-5","expected_id":"3-51d07a5c31d0"}`)
 }
 
 func TestAFileTakesThePlaceOfTheText(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 )
 
 // backupDir holds the folders as they were, each under its number.
-const backupDir = "folders"
+const backupDir = "backup"
 
 // persistentDirs returns the folders below /etc that have a mount of their own: the others are the image's with each start.
 func persistentDirs() ([]string, error) {

@@ -15,7 +15,7 @@ import (
 )
 
 // requestFile holds a text that a person gave this machine alone, until it is tried.
-const requestFile = "asked.json"
+const requestFile = "request.json"
 
 // Document is a text as a person gave it.
 type Document struct {
@@ -27,7 +27,7 @@ type Document struct {
 	// Name becomes [Version.Name] of a text that is given to one machine.
 	Name string `json:"name,omitempty"`
 	// NodeOnly says that this machine alone is to have it. Then it may have the machine's name and role.
-	NodeOnly bool `json:"alone,omitempty"`
+	NodeOnly bool `json:"node_only,omitempty"`
 }
 
 // Effective returns what of the text counts. left names keys that each machine keeps as they are.

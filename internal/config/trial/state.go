@@ -21,12 +21,12 @@ type State struct {
 	// File is the one that configurations replace, "" before the first did.
 	File string `json:"file,omitempty"`
 	// Version is what the file has, as far as nobody changed it by hand.
-	Version Version `json:"text,omitzero"`
+	Version Version `json:"version,omitzero"`
 	// Previous is the text before the present one, for a person who wants it back.
-	Previous []byte `json:"former,omitempty"`
+	Previous []byte `json:"previous,omitempty"`
 	Trial    *Trial `json:"trial,omitempty"`
 	// Rejected is the last configuration that the machine went back from.
-	Rejected *Rejection `json:"refused,omitempty"`
+	Rejected *Rejection `json:"rejected,omitempty"`
 }
 
 // Version says which text of a configuration it is.
@@ -35,7 +35,7 @@ type Version struct {
 	// Revision is that of the site, "" for another text.
 	Revision string `json:"revision,omitempty"`
 	// NodeOnly says that a person gave it to this machine: the site's revisions do not replace it.
-	NodeOnly bool `json:"alone,omitempty"`
+	NodeOnly bool `json:"node_only,omitempty"`
 	// Name distinguishes texts that are not revisions: a random string for one that was given to this machine alone,
 	// and the [PublicDigest] for the file that it was installed with. It is empty for a file that was edited by hand.
 	Name string `json:"name,omitempty"`
@@ -58,15 +58,15 @@ func (v Version) ID() string {
 // Trial is a configuration that has yet to prove good.
 type Trial struct {
 	Options
-	Version Version `json:"text"`
+	Version Version `json:"version"`
 	// Previous is what the machine goes back to.
-	Previous        []byte  `json:"before"`
-	PreviousVersion Version `json:"before_text"`
+	Previous        []byte  `json:"previous"`
+	PreviousVersion Version `json:"previous_version"`
 	// BackedUpDirs are those of which there are copies.
-	BackedUpDirs []string `json:"folders,omitempty"`
+	BackedUpDirs []string `json:"backed_up_dirs,omitempty"`
 	Starts       int      `json:"starts,omitempty"`
 	// RollbackReason is set once the machine has decided to roll back.
-	RollbackReason condition.Condition `json:"why,omitzero"`
+	RollbackReason condition.Condition `json:"rollback_reason,omitzero"`
 }
 
 // IsRollingBack reports whether the configuration has failed.
@@ -75,7 +75,7 @@ func (t *Trial) IsRollingBack() bool { return !t.RollbackReason.IsZero() }
 // Options says how a configuration is tried.
 type Options struct {
 	// Reboot says that the whole machine restarts for it, and not its agent alone.
-	Reboot bool `json:"machine,omitempty"`
+	Reboot bool `json:"reboot,omitempty"`
 	// Reconciles says that its stage reconcile differs. No start runs that stage, and a timer has it every hour.
 	Reconciles bool `json:"reconciles,omitempty"`
 	// Deadline is how long after a start the machine has to be well.
@@ -92,8 +92,8 @@ func (o Options) RunsStages() bool { return o.Reboot || o.Reconciles }
 
 // Rejection says which configuration a machine did not stay with, and why.
 type Rejection struct {
-	Version Version             `json:"text"`
-	Reason  condition.Condition `json:"why"`
+	Version Version             `json:"version"`
+	Reason  condition.Condition `json:"reason"`
 }
 
 // Digest names a text.

@@ -38,7 +38,7 @@ type Slots interface {
 
 // assessedFile is there, in the run directory, once the running image needs no
 // judge in this boot; muster-health.timer then rests.
-const assessedFile = "image-judged"
+const assessedFile = "image-assessed"
 
 // hasGoodFallback tells whether there is another image that proved good and would be
 // started when the running one is given up.

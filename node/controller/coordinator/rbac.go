@@ -134,6 +134,6 @@ func (r *RBACSync) reportFormerAdmins(ctx context.Context, former []admin.User) 
 	// One who foresaw the end could have written the names of thousands there, or a long one.
 	what := fmt.Sprintf("no admin in Kubernetes any more: %.200s", strings.Join(names, ", "))
 	r.Log.Warn(what, "reason", found)
-	r.Event("operator", what, found)
+	r.Event("user", what, found)
 	return r.Cluster.ClearFormerAdmins(ctx, former)
 }

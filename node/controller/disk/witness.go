@@ -64,7 +64,7 @@ type witnessUpdate struct {
 // witnessState is the file.
 type witnessState struct {
 	Witness  string          `json:"witness,omitempty"`
-	Departed []roles.NodeID  `json:"gone,omitempty"`
+	Departed []roles.NodeID  `json:"departed,omitempty"`
 	Self     unlock.Identity `json:"self,omitzero"`
 }
 

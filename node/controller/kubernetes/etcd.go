@@ -138,10 +138,10 @@ func isInSync(s *site.Snapshot, members []site.EtcdFacts) bool {
 const EtcdFile = "etcd.json"
 
 type etcdRecord struct {
-	Marker  DataMarker       `json:"of"` // the data that the etcd had
+	Marker  DataMarker       `json:"marker"` // the data that the etcd had
 	Members []site.EtcdFacts `json:"members"`
 	// LastInSync is when this master's etcd last had what the others had, to inSyncResolution.
-	LastInSync time.Time `json:"had_all,omitzero"`
+	LastInSync time.Time `json:"last_in_sync,omitzero"`
 }
 
 const inSyncResolution = time.Minute

@@ -21,7 +21,7 @@ const DataMarkerFile = "cluster.json"
 type DataMarker struct {
 	Epoch int `json:"epoch"`
 	// RoleGeneration is what the node was then (roles.RoleGeneration).
-	RoleGeneration int `json:"tenure,omitempty"`
+	RoleGeneration int `json:"role_generation,omitempty"`
 	// Generation of the ledger in which K3s was last started.
 	Generation uint64 `json:"generation,omitempty"`
 	// Site is set when the node leaves a site that has ended: whatever is here of Kubernetes is that one's.

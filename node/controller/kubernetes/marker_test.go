@@ -31,8 +31,8 @@ func TestKubernetesDataStaysThatOfTheSiteWhichHasEnded(t *testing.T) {
 
 // What a disk gives back need not be what was written.
 func FuzzNotes(f *testing.F) {
-	f.Add([]byte(`{"epoch":2,"tenure":1,"generation":3,"server":true,"address":"10.1.0.2"}`))
-	f.Add([]byte(`{"of":{"epoch":2,"server":true},"members":[{"id":"a"},{"id":"b"}]}`))
+	f.Add([]byte(`{"epoch":2,"role_generation":1,"generation":3,"server":true,"address":"10.1.0.2"}`))
+	f.Add([]byte(`{"marker":{"epoch":2,"server":true},"members":[{"id":"a"},{"id":"b"}]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		path := filepath.Join(t.TempDir(), "note")
 		require.NoError(t, os.WriteFile(path, text, 0o600))

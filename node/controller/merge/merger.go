@@ -83,7 +83,7 @@ func (m *Merger) settle(ctx context.Context, why string) error {
 	if err := m.Merges.EndMergeGracePeriod(ctx); err != nil {
 		return fmt.Errorf("settle the site: %w", err)
 	}
-	m.Event("ending", "this site never ends by itself from now on", why)
+	m.Event("site-merged", "this site never ends by itself from now on", why)
 	return nil
 }
 

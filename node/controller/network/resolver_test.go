@@ -16,7 +16,7 @@ import (
 
 func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		path, resolves, probes := filepath.Join(t.TempDir(), "resolves"), false, 0
+		path, resolves, probes := filepath.Join(t.TempDir(), "resolver-up"), false, 0
 		restarts := func() *ResolverMonitor {
 			return &ResolverMonitor{
 				Env: controllertest.Env(nil), Path: path,

@@ -36,9 +36,9 @@ const (
 type Tokens struct {
 	Version int    `json:"version"`
 	Epoch   uint64 `json:"epoch"`
-	Current string `json:"present"`
+	Current string `json:"current"`
 	// Previous are those replaced, newest first.
-	Previous []string `json:"former,omitempty"`
+	Previous []string `json:"previous,omitempty"`
 	// Overrides is, on disk, the public label of the configuration's token: after
 	// more rotations than Previous holds it is what tells that this file replaces it.
 	Overrides string `json:"overrides,omitempty"`

@@ -121,7 +121,7 @@ func FuzzParseTokens(f *testing.F) {
 	raw, err := next.Encode()
 	require.NoError(f, err)
 	f.Add(raw)
-	f.Add([]byte(`{"version":1,"present":"muster1-aaaa"}`))
+	f.Add([]byte(`{"version":1,"current":"muster1-aaaa"}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		got, err := ParseTokens(b)
 		if err != nil {

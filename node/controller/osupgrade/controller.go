@@ -51,8 +51,8 @@ type Controller struct {
 type persistedState struct {
 	// Armed is the image that it last armed, and LastChange the last upgrade or rollback that it has seen. Together they
 	// distinguish its own upgrades from manual ones.
-	Armed      string `json:"chosen,omitempty"`
-	LastChange string `json:"story,omitempty"`
+	Armed      string `json:"armed,omitempty"`
+	LastChange string `json:"last_change,omitempty"`
 	// K3s has the minor version of K3s in each image that has run, by digest.
 	K3s map[string]int `json:"k3s,omitempty"`
 }

@@ -300,7 +300,7 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 	}
 	committed, err := site.Commit(ctx, c.Ledger, roles.KeyTiebreaker, record, decisions.Txn{})
 	if committed && (next.EtcdMember != "" || next.Stored && !etcd) {
-		c.Event("vote", "there is a third vote beside the two masters'", "kept by "+describeStore(s, vote))
+		c.Event("tiebreaker", "there is a third vote beside the two masters'", "kept by "+describeStore(s, vote))
 	}
 	return err
 }
@@ -455,7 +455,7 @@ func (c *Controller) recreate(ctx context.Context, s *site.Snapshot, vote roles.
 		return nil
 	}
 	c.recreatedAt = time.Now()
-	c.Event("vote", "the third vote begins anew", reason)
+	c.Event("tiebreaker", "the third vote begins anew", reason)
 	return c.proposePlacement(ctx, s, roles.AssignTiebreaker{N: vote.N + 1, Witness: vote.Witness, StoreNode: vote.StoreNode})
 }
 

@@ -221,7 +221,7 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 
 // Without a witness the vote moves with each planned restart of its keeper. The keeper restarts right after that.
 func TestAMasterKeepsNoVoteWithWhichNobodyCounts(t *testing.T) {
-	b := &VoteStore{Dir: filepath.Join(t.TempDir(), "ballots"), Log: slog.New(slog.DiscardHandler)}
+	b := &VoteStore{Dir: filepath.Join(t.TempDir(), "votes"), Log: slog.New(slog.DiscardHandler)}
 	secret := []byte("the masters' own")
 	for n := range 3 {
 		// The agent before had a vote here, and ended with its machine.

@@ -53,7 +53,7 @@ const (
 type proxyConfig struct {
 	Member  uint64 `json:"member"`
 	Witness string `json:"witness"`
-	Secret  []byte `json:"ballot"`
+	Secret  []byte `json:"secret"`
 }
 
 // Ensure has the process speak for a member. If it does, nothing happens.

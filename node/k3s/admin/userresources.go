@@ -185,7 +185,7 @@ func (o object) writtenBySystem(manager string) bool {
 
 // freezePolicy refuses what people want of the Kubernetes API. The cluster's own programs go on.
 const (
-	freezePolicy = "muster-site-ends"
+	freezePolicy = "muster-site-merge"
 	policiesPath = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies"
 	bindingsPath = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings"
 )

@@ -55,11 +55,11 @@ type Snapshot struct {
 	// Reason says what it was taken for.
 	Reason string `json:"reason"`
 	// Pinned is set where only a person may remove it.
-	Pinned bool `json:"keep,omitempty"`
+	Pinned bool `json:"pinned,omitempty"`
 	// Manual is set if a user requested the snapshot.
 	Manual bool `json:"manual,omitempty"`
 	// Corrupt says that K3s could not start with the data.
-	Corrupt bool `json:"damaged,omitempty"`
+	Corrupt bool `json:"corrupt,omitempty"`
 	// Sealed says that it takes a key to read it.
 	Sealed bool `json:"sealed,omitempty"`
 	// Kind is of which datastore it is.

@@ -39,8 +39,8 @@ func TestTheLogHasWhoAskedForWhatAndNoBodies(t *testing.T) {
 	a.request("viola", http.MethodPost, "/v1/kubernetes/certificate")
 	a.request("viola", http.MethodPost, "/v1/kubernetes/certificate")
 	a.request("stranger", http.MethodGet, "/v1/status")
-	a.request("anna", http.MethodDelete, "/v1/operators/viola")
-	a.request("anna", http.MethodDelete, "/v1/operators/viola")
+	a.request("anna", http.MethodDelete, "/v1/users/viola")
+	a.request("anna", http.MethodDelete, "/v1/users/viola")
 	a.request("anna", http.MethodGet, "/v9/new?token=secret")
 	require.Equal(t, []string{
 		"viola viewer viola GET /v1/status done",
@@ -48,8 +48,8 @@ func TestTheLogHasWhoAskedForWhatAndNoBodies(t *testing.T) {
 		"viola viewer viola POST /v1/kubernetes/certificate done",
 		"viola viewer viola POST /v1/kubernetes/certificate done",
 		"stranger GET /v1/status refused",
-		"anna admin anna DELETE /v1/operators/{id} viola done",
-		"anna admin anna DELETE /v1/operators/{id} viola done",
+		"anna admin anna DELETE /v1/users/{id} viola done",
+		"anna admin anna DELETE /v1/users/{id} viola done",
 		"anna admin anna GET /v9/new misused",
 	}, a.Log.lines(t), "the same look once an hour, and each deed")
 	info, err := os.Stat(a.Log.dir)
@@ -63,7 +63,7 @@ func TestRootIsSeenWhenItChangesSomething(t *testing.T) {
 		return api.RevokeResult{}, fmt.Errorf("%w: it is the last master", api.ErrRefused)
 	}))
 	for _, yes := range []string{"false", "true"} {
-		body := strings.NewReader(`{"node":"kiosk-7","reason":"a secret of ours","yes":` + yes + `}`)
+		body := strings.NewReader(`{"node":"kiosk-7","reason":"a secret of ours","confirm":` + yes + `}`)
 		routes.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/v1/revoke?plan", body))
 	}
 	routes.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/v1/status", nil))
@@ -108,7 +108,7 @@ func TestAThiefCannotPushADeedOutOfWhatIsShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthorizer(t)
 		a.request("anna", http.MethodPost, "/v1/kubernetes/certificate")
-		line := fmt.Appendf(nil, `{"operator":"olaf","target":"%s"}`+"\n", strings.Repeat("x", maxLineLength))
+		line := fmt.Appendf(nil, `{"user":"olaf","target":"%s"}`+"\n", strings.Repeat("x", maxLineLength))
 		for range retentionDays - 1 {
 			time.Sleep(24 * time.Hour)
 			file := filepath.Join(a.Log.dir, time.Now().UTC().Format(time.DateOnly)+fileSuffix)
@@ -137,7 +137,7 @@ func TestTheLogIsBoundedAndKeepsChanges(t *testing.T) {
 		require.LessOrEqual(t, info.Size(), int64(maxReadBytes+maxLineLength))
 
 		// A day later, after a start, and after a power cut that tore the last line.
-		require.NoError(t, os.WriteFile(files[0], []byte(`{"operator":"anna","outcome":"done"}`+"\n"+`{"operator":"an`), 0o600))
+		require.NoError(t, os.WriteFile(files[0], []byte(`{"user":"anna","outcome":"done"}`+"\n"+`{"user":"an`), 0o600))
 		l = NewAuditLog(l.dir, l.log)
 		for range 40 {
 			time.Sleep(24 * time.Hour)
@@ -163,11 +163,11 @@ func TestNobodyHidesAChangeBehindOthers(t *testing.T) {
 	require.Equal(t, http.StatusForbidden, w.Code)
 	require.Contains(t, w.Body.String(), "ask another machine, or root on this one")
 	require.Equal(t, http.StatusOK, a.request("olaf", http.MethodGet, "/v1/status").Code, "looking changes nothing")
-	require.Equal(t, http.StatusOK, a.request("anna", http.MethodDelete, "/v1/operators/olaf").Code)
+	require.Equal(t, http.StatusOK, a.request("anna", http.MethodDelete, "/v1/users/olaf").Code)
 	lines := a.Log.lines(t)
 	require.Equal(t, []string{
 		"olaf operator olaf POST /v1/reboot refused",
 		"olaf operator olaf GET /v1/status done",
-		"anna admin anna DELETE /v1/operators/{id} olaf done",
+		"anna admin anna DELETE /v1/users/{id} olaf done",
 	}, lines[len(lines)-3:])
 }

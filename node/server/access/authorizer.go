@@ -78,5 +78,5 @@ func (r *statusRecorder) outcome() string {
 const (
 	outcomeDone       = "done"
 	outcomeRefused    = "refused"
-	outcomeUsageError = "misused"
+	outcomeUsageError = "usage-error"
 )

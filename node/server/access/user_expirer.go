@@ -68,7 +68,7 @@ func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	}
 	x.counted += time.Duration(steps) * roles.UserTTLStep
 	for _, name := range expired {
-		x.Event("operator", name+" is an operator no more", "the time that was given is over")
+		x.Event("user", name+" is an operator no more", "the time that was given is over")
 	}
 	return nil, nil
 }

@@ -64,7 +64,7 @@ func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePl
 		return p, fmt.Errorf("end site %s: %w", p.Site, wrapLedgerError(err))
 	}
 	p.Done = true
-	c.Event("ending", "this site ends in site "+req.Into, "an operator ran `muster site merge` here")
+	c.Event("site-merged", "this site ends in site "+req.Into, "an operator ran `muster site merge` here")
 	return p, nil
 }
 

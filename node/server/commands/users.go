@@ -54,7 +54,7 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, 
 	if err := commit(ctx, c, roles.UserKey(id), record); err != nil {
 		return api.User{}, fmt.Errorf("let an operator in: %w", err)
 	}
-	c.Event("operator", fmt.Sprintf("%s is let in as %s", req.Name, req.Role), "asked by "+api.CallerOf(ctx).Name)
+	c.Event("user", fmt.Sprintf("%s is let in as %s", req.Name, req.Role), "asked by "+api.CallerOf(ctx).Name)
 	return c.toAPIUser(id, record.Value), nil
 }
 
@@ -75,7 +75,7 @@ func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error)
 	if err := c.propose(ctx, decisions.Txn{}.If(key, user.Index).Delete(key)); err != nil {
 		return nil, fmt.Errorf("take an operator out: %w", err)
 	}
-	c.Event("operator", user.Value.Name+" is an operator no more", "asked by "+api.CallerOf(ctx).Name)
+	c.Event("user", user.Value.Name+" is an operator no more", "asked by "+api.CallerOf(ctx).Name)
 	return nil, nil
 }
 

@@ -73,7 +73,7 @@ type notification struct {
 	ID         string          `json:"id"`
 	Kind       string          `json:"kind"`
 	Body       json.RawMessage `json:"body"`
-	Rejections int             `json:"refused,omitempty"`
+	Rejections int             `json:"rejections,omitempty"`
 }
 
 // payload is what the receiver gets.
@@ -86,7 +86,7 @@ type payload struct {
 type payloadData struct {
 	Site    string `json:"site"`
 	Node    string `json:"node"`
-	Message string `json:"what"`
+	Message string `json:"message"`
 	Reason  string `json:"reason,omitempty"`
 }
 

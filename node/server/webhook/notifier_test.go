@@ -128,7 +128,7 @@ func newFixture(t *testing.T) *fixture {
 	client.Transport.(*http.Transport).Proxy = nil
 	item.Notifier = New(Config{
 		Notify: config.Notify{Webhook: secretURL, Secret: secretKey, Events: []string{"site", "conflict"}},
-		Path:   filepath.Join(t.TempDir(), "notices.json"),
+		Path:   filepath.Join(t.TempDir(), "notifications.json"),
 		Node:   fakeNode{&item.leader}, Client: client, Log: slog.New(slog.NewTextHandler(&item.log, nil)),
 	})
 	item.started = func() func() {
@@ -160,7 +160,7 @@ func TestANoticeIsAStandardWebhook(t *testing.T) {
 		require.Len(t, got, 1)
 		require.Equal(t, http.MethodPost, got[0].Method)
 		require.JSONEq(t, `{"type":"site","timestamp":"2000-01-01T00:00:00Z",
-			"data":{"site":"5a17e","node":"kiosk-1","what":"kiosk-2 has not been seen for 5m0s"}}`, body[0])
+			"data":{"site":"5a17e","node":"kiosk-1","message":"kiosk-2 has not been seen for 5m0s"}}`, body[0])
 		at, err := strconv.ParseInt(got[0].Header.Get("webhook-timestamp"), 10, 64)
 		require.NoError(t, err)
 		require.Equal(t, time.Now().Unix(), at)
@@ -353,17 +353,17 @@ func TestAClockThatKeepsNoticesFromGoingOutIsNamed(t *testing.T) {
 }
 
 func TestNobodyIsToldWithoutAURL(t *testing.T) {
-	n := New(Config{Path: filepath.Join(t.TempDir(), "notices.json")})
+	n := New(Config{Path: filepath.Join(t.TempDir(), "notifications.json")})
 	n.Enqueue(api.Event{Kind: "site"})
 	n.Run(t.Context()) // and no goroutine is left
 	require.NoFileExists(t, n.Path)
 }
 
 func FuzzWhatWaited(f *testing.F) {
-	f.Add([]byte(`[{"id":"msg_1","body":{"type":"site"},"refused":3}]`))
+	f.Add([]byte(`[{"id":"msg_1","body":{"type":"site"},"rejections":3}]`))
 	f.Add([]byte(`[{"id":1}]`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		n := New(Config{Path: filepath.Join(t.TempDir(), "notices.json"), Log: slog.New(slog.DiscardHandler)})
+		n := New(Config{Path: filepath.Join(t.TempDir(), "notifications.json"), Log: slog.New(slog.DiscardHandler)})
 		require.NoError(t, os.WriteFile(n.Path, text, 0o600))
 		n.load()
 		n.save()

@@ -24,8 +24,8 @@ import (
 )
 
 const (
-	snapshotFile  = "copy.snapshot"
-	logFile       = "copy.log"
+	snapshotFile  = "replica.snapshot"
+	logFile       = "replica.log"
 	snapshotMagic = "MUSTERC1"
 
 	// compactThreshold bounds the copy's log: beyond it the whole state is written

@@ -27,7 +27,7 @@ type hello struct {
 	Version   int    `json:"version"`
 	Server    string `json:"server"`           // Raft server ID of the sender
 	Leader    string `json:"leader,omitempty"` // Raft server ID of the coordinator that the sender knows
-	LastIndex uint64 `json:"last"`             // last index in the sender's log
+	LastIndex uint64 `json:"last_index"`       // last index in the sender's log
 	Probe     bool   `json:"probe,omitempty"`  // only asking; no Raft messages follow
 }
 
