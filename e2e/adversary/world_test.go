@@ -263,7 +263,7 @@ func (w *world) forbiddenReason(e roles.Entry) string {
 	kind, _, _ := strings.Cut(e.Key, "/")
 	subject, _ := site.PeerOf(e.Node()) // empty for records about no node
 	switch {
-	case slices.Contains([]string{"configuration", "dns", "operator", "recovery", "confirmation", "snapshot_key"}, kind):
+	case slices.Contains([]string{"configuration", "dns", "user", "recovery", "confirmation", "snapshot_key"}, kind):
 		return "only an attacker can have written it"
 	case kind == "approval" && !w.isHonest(subject):
 		return "an attacker is approved"

@@ -21,7 +21,7 @@ func TestThirdVote_IsReplacedAfterAMasterLeaves(t *testing.T) {
 	masters := s.masters()
 	vote := func() string { return s.run(masters[0], "muster", "ledger", "get", "tiebreaker") }
 	s.eventually(shortTimeout, "the third vote exists", func() error {
-		if now := vote(); !strings.Contains(now, "kept") {
+		if now := vote(); !strings.Contains(now, "stored") {
 			return errors.New(now)
 		}
 		return nil

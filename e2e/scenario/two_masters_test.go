@@ -71,7 +71,7 @@ func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
 		s.run(two[0], "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
 		s.eventually(2*readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
 			tiebreaker := s.run(two[0], "muster", "ledger", "get", "tiebreaker")
-			isActive := strings.Contains(tiebreaker, "member") && !strings.Contains(tiebreaker, "exposed")
+			isActive := strings.Contains(tiebreaker, "etcd_member") && !strings.Contains(tiebreaker, "exposed")
 			if now := len(s.masters()); now != want || isActive != (want == 2) {
 				return fmt.Errorf("there are %d, and %s", now, tiebreaker)
 			}
@@ -92,7 +92,7 @@ func TestLongOneCommandTakesTheThirdMemberOut(t *testing.T) {
 	s.run("n1", "muster", "policy", "set", "master_nodes=0")
 	s.eventually(readyTimeout, "there is one master, and no third vote", func() error {
 		tiebreaker := s.run("n1", "muster", "ledger", "get", "tiebreaker")
-		if now := len(s.masters()); now != 1 || strings.Contains(tiebreaker, "kept") {
+		if now := len(s.masters()); now != 1 || strings.Contains(tiebreaker, "stored") {
 			return fmt.Errorf("there are %d, and %s", now, tiebreaker)
 		}
 		return s.checkNoConditions("n1", "n2")

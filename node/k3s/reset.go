@@ -54,7 +54,7 @@ func (d *Driver) ResetCluster(ctx context.Context, spec Spec) error {
 	if err != nil {
 		return fmt.Errorf("reset the cluster: %w", err)
 	}
-	d.opts.Log.Info("all of etcd's log counts", "newly", marked)
+	d.opts.Log.Info("all of etcd's log counts", "entries", marked)
 	return d.reset(ctx, spec, "")
 }
 

@@ -241,7 +241,7 @@ func (m *Member) queryWitness(q witness.PendingRequest) {
 			return
 		}
 		if err != nil {
-			m.Log.Debug("ask the witness", "question", string(q.Op), "error", err)
+			m.Log.Debug("ask the witness", "op", string(q.Op), "error", err)
 			return
 		}
 		next, more := proxy.HandleResponse(time.Now(), q, resp)

@@ -173,7 +173,7 @@ func (tb *tiebreaker) query(req witness.PendingRequest) {
 	for more := true; more; {
 		resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
 		if err != nil {
-			tb.transport.log.Debug("the ballot does not answer", "question", string(req.Op), "error", err)
+			tb.transport.log.Debug("the ballot does not answer", "op", string(req.Op), "error", err)
 			return // the speaker asks again
 		}
 		req, more = tb.handleResponse(req, resp)
