@@ -47,7 +47,7 @@ func TestTheNewestEventsAreKeptAndTheFileStaysSmall(t *testing.T) {
 
 func TestNoFloodOfEventsHidesWhoWasLetIn(t *testing.T) {
 	l := openTestEvents(t, filepath.Join(t.TempDir(), "events.jsonl"))
-	l.add("operator", "thief is let in as admin", "")
+	l.add("user", "thief is let in as admin", "")
 	for i := range 5 * maxEvents {
 		l.add([]string{"request", "site"}[i%2], fmt.Sprint(i), "")
 	}

@@ -179,8 +179,8 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 	grant("anna", "admin")
 	waitCanI("yes", kubectl, "*", "*")
 	var anna, bert struct {
-		Certificate, Authority, Key string
-		Port                        int
+		Certificate, CA, Key string
+		Port                 int
 	}
 	require.NoError(t, s.runJSON("n3", &anna, "cat", "/tmp/anna/.config/muster/kubernetes/berlin.json"))
 	require.NoError(t, s.runJSON("n3", &bert, "cat", "/tmp/bert/.config/muster/kubernetes/berlin.json"))
@@ -190,7 +190,7 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 		_, err := s.Exec(t.Context(), "n3", as("bert", "k3s", "kubectl", "--kubeconfig", "/tmp/bert/berlin", "version")...)
 		return err
 	})
-	for name, text := range map[string]string{"/tmp/crt": anna.Certificate, "/tmp/key": anna.Key, "/tmp/ca": anna.Authority} {
+	for name, text := range map[string]string{"/tmp/crt": anna.Certificate, "/tmp/key": anna.Key, "/tmp/ca": anna.CA} {
 		for _, node := range []string{"n3", master} {
 			require.NoError(t, s.Run(t.Context(), node, lab.Command{Args: []string{"tee", name}, Stdin: strings.NewReader(text)}))
 		}

@@ -17,7 +17,7 @@ import (
 
 // A kind that nobody could ask for would never be told, and one that nobody notes would be a wish that is not granted.
 func TestEveryKindOfEventCanBeAskedFor(t *testing.T) {
-	eventPattern := regexp.MustCompile(`(?:[eE]vent|events\.add)\("([a-z ]+)"|\btell\([^\n]*Event, "([a-z]+)"`)
+	eventPattern := regexp.MustCompile(`(?:[eE]vent|events\.add)\("([a-z -]+)"|\btell\([^\n]*Event, "([a-z]+)"`)
 	found := map[string]bool{}
 	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
