@@ -50,7 +50,7 @@ func TestTheLogHasWhoAskedForWhatAndNoBodies(t *testing.T) {
 		"stranger GET /v1/status refused",
 		"anna admin anna DELETE /v1/users/{id} viola done",
 		"anna admin anna DELETE /v1/users/{id} viola done",
-		"anna admin anna GET /v9/new misused",
+		"anna admin anna GET /v9/new usage-error",
 	}, a.Log.lines(t), "the same look once an hour, and each deed")
 	info, err := os.Stat(a.Log.dir)
 	require.NoError(t, err)
