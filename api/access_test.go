@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -66,7 +67,7 @@ func TestTheAuditLogHearsWhatARequestIsAbout(t *testing.T) {
 }
 
 func decodeRequest[T any](t *testing.T, c *Caller, body string) {
-	r := httptest.NewRequest("POST", "/", strings.NewReader(body))
+	r := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body))
 	w := httptest.NewRecorder()
 	Handle(Endpoint[T, Empty]{}, func(context.Context, T) (Empty, error) { return nil, nil }).
 		ServeHTTP(w, r.WithContext(WithCaller(t.Context(), c)))

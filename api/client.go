@@ -85,7 +85,8 @@ func Call[Req, Resp any](
 		}
 	}
 	p, ok := any(req).(dryRunner)
-	text, err = c.do(ctx, method, path, text, method == http.MethodGet || ok && p.isDryRun())
+	dryRun := ok && p.isDryRun()
+	text, err = c.do(ctx, method, path, text, method == http.MethodGet || dryRun)
 	if err != nil {
 		return resp, err
 	}
@@ -109,7 +110,8 @@ func (c *Client) do(ctx context.Context, method, path string, body []byte, readO
 	case err != nil && ctx.Err() != nil && readOnly:
 		return nil, fmt.Errorf("ask the agent: %w", ctx.Err())
 	case err != nil && ctx.Err() != nil:
-		return nil, fmt.Errorf("interrupted while the agent was at it: it may be done all the same, `muster ledger get` shows what was decided: %w", ctx.Err())
+		return nil, fmt.Errorf("interrupted while the agent was at it: it may be done all the same, "+
+			"`muster ledger get` shows what was decided: %w", ctx.Err())
 	case err != nil:
 		return nil, c.wrapTransportError(err)
 	}
@@ -150,9 +152,8 @@ var ErrNoAgent = errors.New("no agent answers")
 
 // wrapTransportError says what to do when there is nobody to ask.
 func (c *Client) wrapTransportError(err error) error {
-	var req *url.Error
-	switch {
-	case c.remote != "" && errors.As(err, &req):
+	switch req, ok := errors.AsType[*url.Error](err); {
+	case ok && c.remote != "":
 		return fmt.Errorf("ask %s: %w", c.remote, req.Err)
 	case errors.Is(err, os.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return fmt.Errorf(

@@ -203,7 +203,8 @@ func (m ConfigurationMachine) Describe() string {
 
 // DescribeRevision is how people call a revision.
 func DescribeRevision(r roles.Revision) string {
-	return fmt.Sprintf("configuration %d, from %s, %s", r.Number, cmp.Or(r.Author, "nobody known"), r.CreatedAt.Local().Format(time.DateTime))
+	return fmt.Sprintf("configuration %d, from %s, %s",
+		r.Number, cmp.Or(r.Author, "nobody known"), r.CreatedAt.Local().Format(time.DateTime))
 }
 
 // WriteConfiguration writes what `muster config status` shows a person.

@@ -99,8 +99,7 @@ func WriteResponse(w http.ResponseWriter, value any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		f := ErrorResponse{Error: err.Error(), Exit: ExitFailed}
-		var exit *ExitError
-		if errors.As(err, &exit) {
+		if exit, ok := errors.AsType[*ExitError](err); ok {
 			f.Exit = exit.Code
 		} else if errors.Is(err, ErrRefused) {
 			f.Exit = ExitRefused

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -35,7 +36,7 @@ type Change struct {
 	SetByPolicy bool
 }
 
-// Diff compares two configurations as a machine of that kind loads them. keepsSystem: it has a system of its own,
+// Diff compares two configurations as a machine of that kind loads them. hostOS: it has a system of its own,
 // where no stages of a boot run, so that nothing needs the machine itself.
 func Diff(before, after *Config, master, hostOS bool) []Change {
 	var all []Change
@@ -74,8 +75,8 @@ func (f Field) equal(before, after *Config) bool {
 	if kind := a.Kind(); (kind == reflect.Slice || kind == reflect.Map) && a.Len()+b.Len() == 0 {
 		return true
 	}
-	return reflect.DeepEqual(a.Interface(), b.Interface()) ||
-		before.Origin(f.Key).IsDefault() && after.Origin(f.Key).IsDefault()
+	bothDefault := before.Origin(f.Key).IsDefault() && after.Origin(f.Key).IsDefault()
+	return bothDefault || reflect.DeepEqual(a.Interface(), b.Interface())
 }
 
 // describeChange says how a key's value changes, as far as it may be shown.
@@ -243,25 +244,17 @@ func unionKeys(maps ...*tree.Node) (keys []string) {
 
 // describeEntryChanges names the entries of a list that differ, by what people call them. Their content may hold secrets.
 func describeEntryChanges(before, after *tree.Node) string {
-	if before == nil || before.Kind == tree.Null || after == nil || after.Kind == tree.Null ||
-		before.Kind != tree.List || after.Kind != tree.List {
-		switch {
-		case before == nil:
-			return "is new"
-		case after == nil:
-			return "is gone"
-		}
+	switch {
+	case before == nil:
+		return "is new"
+	case after == nil:
+		return "is gone"
+	case before.Kind != tree.List, after.Kind != tree.List:
 		return "changed"
 	}
 	names := func(list *tree.Node) (all []string) {
 		for i, item := range list.Items {
-			name := stringAt(item, "name")
-			if name == "" {
-				name = stringAt(item, "path")
-			}
-			if name == "" {
-				name = fmt.Sprintf("entry %d", i+1)
-			}
+			name := cmp.Or(stringAt(item, "name"), stringAt(item, "path"), fmt.Sprintf("entry %d", i+1))
 			all = append(all, sanitize.Line(name))
 		}
 		return all

@@ -6,6 +6,7 @@ import (
 	"net/url"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/muster-edge/muster/internal/config/template"
@@ -48,7 +49,8 @@ func checkNetworkID(text string) string {
 func checkURL(text string) string {
 	const want = "must be an http or https URL with a host"
 	u, err := url.Parse(text)
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(text, " \t\n") {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Host == "" || strings.ContainsAny(text, " \t\n") {
 		return want // err would quote the URL, which may carry a password
 	}
 	return ""
@@ -162,7 +164,7 @@ func checkOneLine(text string) string {
 
 // checkInterface is the kernel's dev_valid_name: at most 15 bytes, no slash, colon or space.
 func checkInterface(text string) string {
-	if text == "" || len(text) > 15 || text == "." || text == ".." || strings.ContainsAny(text, "/: \t\n") {
+	if slices.Contains([]string{"", ".", ".."}, text) || len(text) > 15 || strings.ContainsAny(text, "/: \t\n") {
 		return "must be the name of a network interface, at most 15 characters"
 	}
 	return ""
@@ -185,8 +187,9 @@ func checkLAN(text string) string {
 // checkTag takes a reference that another image may be put under: one with a digest never changes.
 func checkTag(text string) string {
 	name, isRemote := strings.CutPrefix(text, "oci:")
-	if tag := strings.LastIndexByte(name, ':'); !isRemote || tag <= strings.LastIndexByte(name, '/') ||
-		tag == len(name)-1 || strings.ContainsAny(name, "@ \t\n") {
+	colon := strings.LastIndexByte(name, ':')
+	hasTag := colon > strings.LastIndexByte(name, '/') && colon < len(name)-1
+	if !isRemote || !hasTag || strings.ContainsAny(name, "@ \t\n") {
 		return "must be a tag in a registry, such as oci:registry.example/box:stable"
 	}
 	return ""

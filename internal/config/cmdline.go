@@ -19,12 +19,16 @@ func parseCmdline(name, line string, r *tree.Report) *tree.Node {
 	root := &tree.Node{Kind: tree.Map, Origin: Origin{File: name}}
 	for _, w := range splitCmdline(line) {
 		key, value, assigned := strings.Cut(w.text, "=")
-		if key == "kairos.config" {
+		switch key {
+		case "kairos.config":
 			key, value, assigned = strings.Cut(value, "=")
-		} else if first, _, dotted := strings.Cut(key, "."); key == "kairos.config_url" || key == "cos.setup" {
+		case "config_url", "kairos.config_url", "cos.setup":
 			key = "config_url"
-		} else if key != "config_url" && !(dotted && (first == "stages" || keyTree.children[first] != nil)) {
-			continue
+		default:
+			block, _, dotted := strings.Cut(key, ".")
+			if known := block == "stages" || keyTree.children[block] != nil; !dotted || !known {
+				continue
+			}
 		}
 		origin := Origin{File: name, Line: 1, Column: w.column}
 		if !assigned || key == "" {
@@ -95,9 +99,12 @@ func cmdlinePath(key string) []string {
 func cmdlineValue(text string, origin Origin) *tree.Node {
 	n := &tree.Node{Kind: tree.Scalar, Origin: origin, Tag: "!!str", Text: text, Style: yaml.DoubleQuotedStyle}
 	var y yaml.Node
-	if yaml.Unmarshal([]byte(text), &y) == nil && len(y.Content) == 1 && y.Content[0].Kind == yaml.ScalarNode &&
-		y.Content[0].Value == text {
-		if tag := y.Content[0].ShortTag(); tag == "!!int" || tag == "!!bool" || tag == "!!float" {
+	if err := yaml.Unmarshal([]byte(text), &y); err != nil || len(y.Content) != 1 {
+		return n
+	}
+	if value := y.Content[0]; value.Kind == yaml.ScalarNode && value.Value == text {
+		switch tag := value.ShortTag(); tag {
+		case "!!int", "!!bool", "!!float":
 			n.Tag, n.Style = tag, 0
 		}
 	}
@@ -150,8 +157,9 @@ func (c *Config) DiskCmdline() string {
 	for i, name := range c.Install.Wipe {
 		words += fmt.Sprintf(" install.wipe[%d]=%s", i, name)
 	}
-	if c.ConfigURL != "" && !c.resolved || len(words) > maxDiskCmdlineLen || strings.ContainsAny(words, "\"$\\\t\n") ||
-		strings.Count(words, " ") != len(c.Install.Wipe) {
+	unresolved := c.ConfigURL != "" && !c.resolved
+	needsQuoting := strings.ContainsAny(words, "\"$\\\t\n") || strings.Count(words, " ") != len(c.Install.Wipe)
+	if unresolved || needsQuoting || len(words) > maxDiskCmdlineLen {
 		return ""
 	}
 	return words

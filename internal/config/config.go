@@ -191,7 +191,7 @@ type Partitions struct{ OEM, Recovery, State, Persistent int }
 // nobody wrote the block.
 func (c *Config) Block(name string, into any) (bool, error) {
 	n := c.root.Get(name)
-	if n == nil || n.Kind == tree.Null {
+	if n.IsNull() {
 		return false, nil
 	}
 	if err := n.YAML().Decode(into); err != nil {
@@ -207,9 +207,8 @@ func (c *Config) ForeignBlocks() []string {
 	if c.root != nil {
 		for _, e := range c.root.Entries {
 			ours := keyTree.children[e.Key]
-			if ours == nil || e.Key == "install" && slices.ContainsFunc(e.Value.Entries, func(below tree.Entry) bool {
-				return ours.children[below.Key] == nil
-			}) {
+			isForeign := func(below tree.Entry) bool { return ours.children[below.Key] == nil }
+			if ours == nil || (e.Key == "install" && slices.ContainsFunc(e.Value.Entries, isForeign)) {
 				names = append(names, e.Key)
 			}
 		}

@@ -111,7 +111,7 @@ func (d *decoder) findMisplacedKey(key string) string {
 
 // decodeLeaf decodes one value of ours.
 func (d *decoder) decodeLeaf(key string, f *Field, n *tree.Node) {
-	if n.Kind == tree.Null || n.Kind == tree.Scalar && n.Text == "" { // the default, as in Kairos
+	if n.IsBlank() { // the default, as in Kairos
 		if f.Key == "p2p.network_token" {
 			d.Errorf(n.Origin, key, "is empty; make one with: muster token generate")
 		}
@@ -155,7 +155,8 @@ func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {
 	case *netip.Addr:
 		if d.expectString(key, n) {
 			addr, err := netip.ParseAddr(n.Text)
-			if err != nil || addr.Zone() != "" || addr.IsUnspecified() || addr.IsMulticast() {
+			isHost := !addr.IsUnspecified() && !addr.IsMulticast()
+			if err != nil || addr.Zone() != "" || !isHost {
 				d.Errorf(n.Origin, key, "must be an IP address of one machine%s", tree.ValueSuffix(n.Text))
 				return
 			}
@@ -225,7 +226,8 @@ func (d *decoder) decodeDuration(key string, f *Field, n *tree.Node, into *time.
 	case err != nil:
 		d.Errorf(n.Origin, key, "must be a duration such as 90s, 15m or 2h%s", tree.ValueSuffix(n.Text))
 	case value < f.minDuration || value > f.maxDuration:
-		d.Errorf(n.Origin, key, "must be a duration from %s to %s%s", formatDuration(f.minDuration), formatDuration(f.maxDuration), tree.ValueSuffix(n.Text))
+		d.Errorf(n.Origin, key, "must be a duration from %s to %s%s",
+			formatDuration(f.minDuration), formatDuration(f.maxDuration), tree.ValueSuffix(n.Text))
 	default:
 		*into = value
 	}

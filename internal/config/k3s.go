@@ -67,11 +67,13 @@ func describeUnknownFlag(command, name string) string {
 func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) {
 	c := r.config
 	meshed := c.P2P.NetworkToken != ""
+	onMesh := meshed && c.P2P.VPN.Use
+	wireGuardPortTaken := meshed && c.P2P.VPN.Create && c.P2P.VPN.Port == 51820
 	switch backend := last(flags.Values(parsedFlags, "flannel-backend")); {
-	case backend == "wireguard-native" && c.P2P.VPN.Create && c.P2P.VPN.Port == 51820 && meshed:
+	case backend == "wireguard-native" && wireGuardPortTaken:
 		r.Errorf(at, key,
 			"--flannel-backend=wireguard-native needs the port that the mesh has (p2p.vpn.port); the mesh encrypts already")
-	case backend == "host-gw" && c.P2P.VPN.Use && meshed:
+	case backend == "host-gw" && onMesh:
 		r.Warnf(at, key,
 			"--flannel-backend=host-gw does not pass the mesh, which carries nodes' addresses only: pods reach none on another node")
 	}
@@ -82,7 +84,7 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 		case strings.Contains(value, ","):
 			r.Errorf(at, key, "%s must be one network: Kubernetes knows a node by one address; name the IPv4 one alone",
 				flags.WithDashes(flag))
-		case err == nil && network.Addr().Is6() && c.P2P.VPN.Use && meshed:
+		case err == nil && network.Addr().Is6() && onMesh:
 			r.Errorf(at, key, "%s must be an IPv4 network: nodes have IPv4 addresses on the mesh", flags.WithDashes(flag))
 		}
 	}
@@ -112,9 +114,9 @@ func referencedFile(flag flags.Flag) string {
 	if strings.HasSuffix(name, "-arg") {
 		name, value, _ = strings.Cut(strings.TrimLeft(value, "-"), "=")
 	}
-	reads := name == "config" || strings.HasSuffix(name, "-config") || strings.HasSuffix(name, "-conf") ||
-		strings.HasSuffix(name, "file") && name != "log-file"
-	if !reads || !path.IsAbs(value) {
+	isConfig := name == "config" || strings.HasSuffix(name, "-config") || strings.HasSuffix(name, "-conf")
+	isInput := strings.HasSuffix(name, "file") && name != "log-file"
+	if reads := isConfig || isInput; !reads || !path.IsAbs(value) {
 		return ""
 	}
 	return path.Clean(value)
@@ -150,8 +152,11 @@ func mentionsFile(n *tree.Node, file string) bool {
 		return stringAt(n, "path") == file
 	}
 	dir := path.Dir(file)
-	return strings.Contains(n.Text, file) || dir != "/etc" && dir != "/" && strings.Contains(n.Text, dir) ||
-		slices.ContainsFunc(n.Items, func(item *tree.Node) bool { return mentionsFile(item, file) }) ||
+	mentionsDir := dir != "/etc" && dir != "/" && strings.Contains(n.Text, dir)
+	if mentionsDir || strings.Contains(n.Text, file) {
+		return true
+	}
+	return slices.ContainsFunc(n.Items, func(item *tree.Node) bool { return mentionsFile(item, file) }) ||
 		slices.ContainsFunc(n.Entries, func(e tree.Entry) bool { return e.Key != "directories" && mentionsFile(e.Value, file) })
 }
 
@@ -238,7 +243,7 @@ func (r rules) warnIgnoredRegistryKeys(at Origin, key string, text []byte) {
 	var read registriesConfig
 	all := yaml.NewDecoder(bytes.NewReader(text))
 	all.KnownFields(true)
-	if typed := (*yaml.TypeError)(nil); errors.As(all.Decode(&read), &typed) {
+	if typed, ok := errors.AsType[*yaml.TypeError](all.Decode(&read)); ok {
 		line, problem := tree.CutLineNumber(typed.Errors[0])
 		field, _, _ := strings.Cut(strings.TrimPrefix(problem, "field "), " not found")
 		r.Warnf(at, key, "K3s passes over %s in line %d of it: a registry has endpoint and rewrite below mirrors, and auth "+

@@ -71,8 +71,9 @@ func checkNodeLabel(label string) string {
 	}
 	domain, _, prefixed := strings.Cut(key, "/")
 	within := func(of string) bool { return domain == of || strings.HasSuffix(domain, "."+of) }
-	if prefixed && (within("kubernetes.io") || within("k8s.io")) && !within("kubelet.kubernetes.io") &&
-		!within("node.kubernetes.io") && !slices.Contains(kubeletAllowedLabels, key) {
+	reserved := prefixed && (within("kubernetes.io") || within("k8s.io"))
+	allowed := within("kubelet.kubernetes.io") || within("node.kubernetes.io") || slices.Contains(kubeletAllowedLabels, key)
+	if reserved && !allowed {
 		return fmt.Sprintf("K3s ends with the label %s, which a kubelet may not set: leave it out, and use "+
 			"`k3s kubectl label node NAME %[1]s=…`", key)
 	}
@@ -81,7 +82,7 @@ func checkNodeLabel(label string) string {
 
 // hasUnicodeDash tells whether an argument is a flag whose hyphens a word processor has joined.
 func hasUnicodeDash(arg string) bool {
-	return strings.HasPrefix(arg, "–") || strings.HasPrefix(arg, "—") || strings.HasPrefix(arg, "−")
+	return strings.IndexAny(arg, "–—−") == 0
 }
 
 func checkEnvName(name string) string {

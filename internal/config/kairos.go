@@ -19,8 +19,9 @@ type foreignKeys struct {
 }
 
 const (
-	hintInstall    = "an installer puts the image on the disk that it is itself, and asks for nothing else (docs/install.md)"
-	hintCmdline    = "install.grub_options.extra_cmdline is appended to the kernel's command line, as is `--cmdline` of `muster deploy disk` and `muster install`"
+	hintInstall = "an installer puts the image on the disk that it is itself, and asks for nothing else (docs/install.md)"
+	hintCmdline = "install.grub_options.extra_cmdline is appended to the kernel's command line, " +
+		"as is `--cmdline` of `muster deploy disk` and `muster install`"
 	hintVolumes    = "give the data a file system of its own, which VOLUMES mounts by its label (docs/install.md)"
 	hintReset      = "`muster reset` has flags for what it does"
 	hintEncryption = "install.encrypted_partitions encrypts by itself, without a server for keys (docs/encryption.md)"
@@ -85,9 +86,13 @@ var kairosKeys = []foreignKeys{
 		AtBoot: true,
 		Effect: "SSH takes keys only, with each start; without it a user's `passwd` is enough.",
 	},
-	{Block: "install", Keys: []string{"bind_mounts", "ephemeral_mounts"}, AtBoot: true, Effect: "As `CUSTOM_BIND_MOUNTS` and `CUSTOM_EPHEMERAL_MOUNTS` ([install.md](install.md#more-that-persists)), with each start."},
+	{
+		Block: "install", Keys: []string{"bind_mounts", "ephemeral_mounts"}, AtBoot: true,
+		Effect: "As `CUSTOM_BIND_MOUNTS` and `CUSTOM_EPHEMERAL_MOUNTS` ([install.md](install.md#more-that-persists)), with each start.",
+	},
 	{Block: "install", Keys: []string{
-		"image", "source", "system", "passive", "recovery-system", "nousers", "env", "iso", "tty", "cloud-init", "allow-insecure-registries", "firmware", "part-table",
+		"image", "source", "system", "passive", "recovery-system", "nousers", "env", "iso", "tty",
+		"cloud-init", "allow-insecure-registries", "firmware", "part-table",
 	}, Hint: hintInstall},
 	{
 		Block: "install",

@@ -39,7 +39,8 @@ const webhookSecretPrefix = "whsec_"
 func checkWebhookSecret(text string) string {
 	encoded, found := strings.CutPrefix(text, webhookSecretPrefix)
 	key, err := base64.StdEncoding.DecodeString(encoded)
-	if !found || err != nil || len(key) < 24 || len(key) > 64 {
+	validLength := len(key) >= 24 && len(key) <= 64
+	if !found || err != nil || !validLength {
 		return "must be whsec_ and 24 to 64 bytes in base64, as `echo whsec_$(openssl rand -base64 24)` prints"
 	}
 	return ""

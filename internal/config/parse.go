@@ -49,7 +49,8 @@ func checkEncoding(data []byte) string {
 	case bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff")):
 		return "the file is UTF-16, as PowerShell writes it: save it as UTF-8"
 	case !utf8.Valid(data):
-		return fmt.Sprintf("the file is not UTF-8 text: look at line %d, and save it as UTF-8", 1+bytes.Count(validUTF8Prefix(data), []byte("\n")))
+		return fmt.Sprintf("the file is not UTF-8 text: look at line %d, and save it as UTF-8",
+			1+bytes.Count(validUTF8Prefix(data), []byte("\n")))
 	case !bytes.Contains(data, []byte("\n")) && bytes.Contains(bytes.TrimSpace(data), []byte("\r")):
 		return "the lines end with CR alone: save the file with line breaks of Unix (LF)"
 	}
@@ -95,8 +96,8 @@ func parseBody(name string, data []byte, r *tree.Report) *tree.Node {
 func withDefaultUser(root *tree.Node) *tree.Node {
 	name, users := root.Get("user"), root.Get("users")
 	isDefault := func(item *tree.Node) bool { return item.Text == "default" }
-	if name == nil || name.Kind != tree.Scalar ||
-		users != nil && (users.Kind != tree.List || !slices.ContainsFunc(users.Items, isDefault)) {
+	wantsDefault := users == nil || (users.Kind == tree.List && slices.ContainsFunc(users.Items, isDefault))
+	if !name.Is(tree.Scalar) || !wantsDefault {
 		return root
 	}
 	user := &tree.Node{Kind: tree.Map, Origin: name.Origin}
@@ -149,12 +150,12 @@ func normalizeUserKeys(users *tree.Node) {
 func normalizeStepUsers(root *tree.Node) {
 	for _, step := range allSteps(root) {
 		list := step.Get("users")
-		if list == nil || list.Kind != tree.List {
+		if !list.Is(tree.List) {
 			continue
 		}
 		users := &tree.Node{Kind: tree.Map, Origin: list.Origin}
 		for _, user := range list.Items {
-			if name := user.Get("name"); name != nil && name.Kind == tree.Scalar && users.Get(name.Text) == nil {
+			if name := user.Get("name"); name.Is(tree.Scalar) && users.Get(name.Text) == nil {
 				users.Set(name.Text, user.Origin, user)
 			}
 		}
@@ -177,8 +178,8 @@ func allSteps(root *tree.Node) (steps []*tree.Node) {
 // modePattern is one as people and programs write it, with what says that it is octal in front.
 var modePattern = regexp.MustCompile(`^(0?o?)([0-9]{3,4})$`)
 
-// normalizeFiles gives files their owners, and makes all modes octal numbers. To YAML "0600" is text, which ends all stages of the file, and 600 a decimal
-// number (elemental-toolkit#2429, kairos#4698).
+// normalizeFiles gives files their owners, and makes all modes octal numbers. To YAML "0600" is text, which ends all
+// stages of the file, and 600 a decimal number (elemental-toolkit#2429, kairos#4698).
 func normalizeFiles(root *tree.Node) {
 	lists := []*tree.Node{root.Get("write_files")}
 	for _, step := range allSteps(root) {
@@ -192,7 +193,7 @@ func normalizeFiles(root *tree.Node) {
 			if n := item.Get("owner_string"); n != nil { // as Kairos's documents have it; yip reads the other
 				item.Set("ownerstring", n.Origin, n)
 			}
-			if n := item.Get("permissions"); n != nil && n.Kind == tree.Scalar {
+			if n := item.Get("permissions"); n.Is(tree.Scalar) {
 				if value, ok := parseMode(n.Text); ok {
 					item.Set("permissions", n.Origin, &tree.Node{
 						Kind: tree.Scalar, Origin: n.Origin, Tag: "!!int", Text: fmt.Sprintf("0%o", value),
@@ -210,8 +211,8 @@ func parseMode(text string) (value uint64, ok bool) {
 		return 0, false
 	}
 	value, err := strconv.ParseUint(written[2], 8, 32)
-	if decimal, _ := strconv.ParseUint(written[2], 10, 32); written[1] == "" && (err != nil || !isPlausibleMode(value)) &&
-		isPlausibleMode(decimal) {
+	isOctal := written[1] != "" || (err == nil && isPlausibleMode(value))
+	if decimal, _ := strconv.ParseUint(written[2], 10, 32); !isOctal && isPlausibleMode(decimal) {
 		return decimal, true
 	}
 	return value, err == nil
@@ -221,7 +222,8 @@ func parseMode(text string) (value uint64, ok bool) {
 // 0644 into 420, and nobody means 0420.
 func isPlausibleMode(mode uint64) bool {
 	owner, group, others := mode>>6&7, mode>>3&7, mode&7
-	return mode <= 0o7777 && owner&4 != 0 && group&^owner == 0 && others&^group == 0
+	narrowing := group&^owner == 0 && others&^group == 0
+	return mode <= 0o7777 && owner&4 != 0 && narrowing
 }
 
 // expandDots gives dotted keys of our blocks their place (p2p.vpn.create: false). Foreign blocks keep theirs: a dot
@@ -231,8 +233,9 @@ func expandDots(root *tree.Node, r *tree.Report) *tree.Node {
 	for _, e := range root.Entries {
 		first, rest, dotted := strings.Cut(e.Key, ".")
 		branch := keyTree.children[first]
+		inForeignBlock := dotted && slices.Contains(foreignBlocks, first)
 		switch {
-		case branch == nil && dotted && slices.Contains(foreignBlocks, first) && strings.Count(e.Key, ".") < tree.MaxDepth:
+		case branch == nil && inForeignBlock && strings.Count(e.Key, ".") < tree.MaxDepth:
 			if taken := out.Insert(strings.Split(e.Key, "."), e.Origin, e.Value); taken != nil {
 				r.Errorf(e.Origin, tree.SafeKey(e.Key), "given twice; the first is on line %d", taken.Line)
 			}
@@ -274,13 +277,14 @@ func placeDotted(out *tree.Node, prefix []string, branch *keyNode, key string, e
 func splitKey(at *keyNode, key string) []string {
 	var path []string
 	for at != nil && len(at.children) > 0 {
-		first, rest, dotted := strings.Cut(key, ".")
-		if _, whole := at.children[key]; whole || !dotted || first == "" || rest == "" {
+		first, rest, _ := strings.Cut(key, ".")
+		if _, whole := at.children[key]; whole || first == "" || rest == "" {
 			break
 		}
 		path, at, key = append(path, first), at.children[first], rest
 	}
-	if at != nil && key == "enabled" && at.children[key] == nil && at.children["enable"] != nil {
+	onlyEnable := at != nil && at.children["enable"] != nil && at.children["enabled"] == nil
+	if key == "enabled" && onlyEnable {
 		key = "enable" // Kairos's newer documents have the other
 	}
 	return append(path, key)

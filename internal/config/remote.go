@@ -45,8 +45,7 @@ type remoteConfig struct {
 func (l *loader) mergeRemote(ctx context.Context, merged *tree.Node) (*tree.Node, []remoteConfig) {
 	var good []remoteConfig
 	seen := make(map[string]bool)
-	for next := merged.Get("config_url"); next != nil && next.Kind == tree.Scalar && next.Text != "" &&
-		ctx.Err() == nil; {
+	for next := merged.Get("config_url"); next.Is(tree.Scalar) && next.Text != "" && ctx.Err() == nil; {
 		address, origin := next.Text, next.Origin
 		if template.IsTemplate(address) {
 			filled, err := l.src.machine()().RenderURL(address)
@@ -99,8 +98,7 @@ func (l *loader) fetch(ctx context.Context, address string) ([]byte, error) {
 func (l *loader) parseRemote(name string, data []byte) (*tree.Node, error) {
 	sub := loader{src: l.src}
 	root := sub.parseFile(name, data)
-	var invalid *InvalidError
-	if errors.As(sub.Err(), &invalid) {
+	if invalid, ok := errors.AsType[*InvalidError](sub.Err()); ok {
 		return nil, errors.New(invalid.Problems[0].String())
 	}
 	return root, nil

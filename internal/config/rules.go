@@ -47,7 +47,8 @@ func (d *decoder) applyRules() {
 	r.checkLogins()
 	steps.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
 	p := d.config.P2P
-	steps.Lint(r.Report, d.config.Stages(), d.siteWide || p.NetworkToken != "" && p.MinimumNodes > 1 && d.config.Hostname == "")
+	likelyShared := p.NetworkToken != "" && p.MinimumNodes > 1 && d.config.Hostname == ""
+	steps.Lint(r.Report, d.config.Stages(), d.siteWide || likelyShared)
 	if d.config.IsStandalone() {
 		d.config.makeStandalone()
 	}
@@ -83,9 +84,11 @@ func (r rules) applyMesh() {
 		c.P2P.LogLevel = "error"
 	}
 	c.P2P.NetworkToken = Secret(strings.TrimSpace(c.P2P.NetworkToken.Reveal()))
-	if block := r.config.root.Get("p2p"); block != nil && block.Kind == tree.Map && !r.isSet("p2p.network_token") &&
-		!(len(block.Entries) == 1 && r.isSet("p2p.lan")) { // which chooses the card of a single machine, too
-		r.Warnf(block.Origin, "p2p", "has no effect: there is no p2p.network_token, so this machine joins no mesh")
+	if block := r.config.root.Get("p2p"); block.Is(tree.Map) && !r.isSet("p2p.network_token") {
+		// p2p.lan chooses the NIC of a single machine, too.
+		if onlyLAN := len(block.Entries) == 1 && r.isSet("p2p.lan"); !onlyLAN {
+			r.Warnf(block.Origin, "p2p", "has no effect: there is no p2p.network_token, so this machine joins no mesh")
+		}
 	}
 
 	if dht := "p2p.dht_enabled"; r.isSet(dht) {
@@ -117,11 +120,11 @@ func (r rules) applyMesh() {
 	}
 
 	if c.P2P.JoinOnly && r.isSet("p2p.minimum_nodes") && c.P2P.MinimumNodes == 1 {
-		r.Errorf(c.Origin(
-			"p2p.join_only"), "p2p.join_only", "contradicts p2p.minimum_nodes: 1: a node that forms a site alone "+
-			"cannot also wait for one")
+		r.Errorf(c.Origin("p2p.join_only"), "p2p.join_only",
+			"contradicts p2p.minimum_nodes: 1: a node that forms a site alone cannot also wait for one")
 	}
-	if c.P2P.Role == "master" && r.isSet("p2p.network_token") && !r.isSet("p2p.minimum_nodes") && !c.P2P.JoinOnly {
+	mayFound := r.isSet("p2p.network_token") && !c.P2P.JoinOnly
+	if c.P2P.Role == "master" && mayFound && !r.isSet("p2p.minimum_nodes") {
 		r.Warnf(c.Origin("p2p.role"), "p2p.role",
 			"a site is founded by two machines: for a cluster of this one alone add p2p.minimum_nodes: 1")
 	}
@@ -168,7 +171,7 @@ func (r rules) applyK3s() {
 // checkProxies warns of a proxy that half of the machines do not know: they pull no images.
 func (r rules) checkProxies() {
 	c := r.config
-	if c.P2P.NetworkToken == "" && !r.siteWide || c.P2P.Role != "" { // the machine's role is known
+	if (c.P2P.NetworkToken == "" && !r.siteWide) || c.P2P.Role != "" { // the machine's role is known
 		return
 	}
 	proxied := func(env Env) bool {

@@ -83,8 +83,8 @@ func (a Args) Redacted() []string {
 func cutBeforeSecret(word string) (upTo string, secret bool) {
 	parts := strings.Split(word, "=")
 	for i, name := range parts {
-		last := i == len(parts)-1
-		if secretName.MatchString(name) && (!last || strings.HasPrefix(word, "-") && i == 0) {
+		assigned, isFlag := i < len(parts)-1, i == 0 && strings.HasPrefix(word, "-")
+		if secretName.MatchString(name) && (assigned || isFlag) {
 			return strings.Join(parts[:i+1], "="), true
 		}
 	}

@@ -81,8 +81,9 @@ func (f Field) redactedValue(c *Config) any {
 func (c *Config) Redacted() []byte {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	for _, s := range c.Settings() {
-		past := strings.HasPrefix(s.Key, "install.")
-		if s.Origin.IsDefault() && (s.isEmpty() || past || s.Key == "notify.events") { // which is long
+		// The installation is over, and the default list of events is long.
+		hideDefault := s.isEmpty() || strings.HasPrefix(s.Key, "install.") || s.Key == "notify.events"
+		if s.Origin.IsDefault() && hideDefault {
 			continue
 		}
 		at := root
@@ -129,7 +130,7 @@ func ensureMap(in *yaml.Node, name string) *yaml.Node {
 	return below
 }
 
-// MarshalJSON is the effective configuration, redacted: {"settings": [{key, value, origin}], "foreign": [describeHostname]}.
+// MarshalJSON is the effective configuration, redacted: {"settings": [{key, value, origin}], "foreign": ["name"]}.
 func (c *Config) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Settings []Setting `json:"settings"`

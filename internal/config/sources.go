@@ -81,8 +81,7 @@ func Load(ctx context.Context, src Sources) (*Config, []Warning, error) {
 		if c, warnings := loadLastGood(ctx, src, merged, err); c != nil {
 			return c, warnings, nil
 		}
-		var invalid *InvalidError
-		if errors.As(err, &invalid) {
+		if invalid, ok := errors.AsType[*InvalidError](err); ok {
 			invalid.Remote = len(good) > 0
 		}
 		return nil, d.Warnings(), err
@@ -107,7 +106,10 @@ func LoadStages(src Sources) (*steps.Stages, error) {
 	if err == nil {
 		merged, _ = l.mergeRemote(context.Background(), merged)
 	}
-	stages := &steps.Stages{Root: merged, CloudInit: l.cloudInit, Machine: src.machine(), Unreadable: l.unreadable, Incomplete: l.skipped || l.incomplete}
+	stages := &steps.Stages{
+		Root: merged, CloudInit: l.cloudInit, Machine: src.machine(),
+		Unreadable: l.unreadable, Incomplete: l.skipped || l.incomplete,
+	}
 	if err == nil {
 		_, err = stages.Steps()
 	}
@@ -143,8 +145,7 @@ func loadLastGood(ctx context.Context, src Sources, refused *tree.Node, cause er
 	if err != nil || c.incomplete {
 		return nil, nil
 	}
-	var invalid *InvalidError
-	if errors.As(cause, &invalid) {
+	if invalid, ok := errors.AsType[*InvalidError](cause); ok {
 		cause = errors.New(invalid.Problems[0].String())
 	}
 	return c, append(warnings,
@@ -186,7 +187,9 @@ func (l *loader) mergeLocal() (*tree.Node, error) {
 		if err != nil {
 			return nil, err
 		}
-		l.skipped = l.skipped || len(files) == 0 && dir == DefaultDirs[0] && !isMountPoint(dir)
+		if len(files) == 0 && dir == DefaultDirs[0] && !isMountPoint(dir) {
+			l.skipped = true
+		}
 		for _, file := range files {
 			data, err := l.read(file)
 			if err != nil {

@@ -130,10 +130,10 @@ func splitText(
 func parseRaw(name string, text []byte) *tree.Node {
 	var r tree.Report
 	root := tree.Read(name, text, &r)
-	if root != nil && root.Kind == tree.Null {
+	if root.Is(tree.Null) {
 		root = &tree.Node{Kind: tree.Map}
 	}
-	if root == nil || root.Kind != tree.Map {
+	if !root.Is(tree.Map) {
 		return nil
 	}
 	root = expandDots(root, &r)

@@ -65,7 +65,7 @@ func (l *loader) installCACerts(merged *tree.Node, keepExisting bool) {
 
 func itemsOf(n *tree.Node) []*tree.Node {
 	switch {
-	case n == nil || n.Kind == tree.Scalar && n.Text == "":
+	case n.IsBlank():
 		return nil
 	case n.Kind == tree.Scalar:
 		return []*tree.Node{n}

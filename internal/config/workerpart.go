@@ -31,7 +31,7 @@ func WorkerPart(name string, text []byte) (part []byte, removed bool, err error)
 	if !removedArgs && !removedEnv && !removedCredentials {
 		return text, false, nil
 	}
-	if k3s == nil || k3s.Kind != tree.Map {
+	if !k3s.Is(tree.Map) {
 		k3s = &tree.Node{Kind: tree.Map}
 		root.Set("k3s", root.Origin, k3s)
 	}

@@ -244,7 +244,8 @@ func (s Spec) Validate() error {
 		}
 	}
 	if s.ServerURL != "" {
-		if u, err := url.Parse(s.ServerURL); err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil {
+		u, err := url.Parse(s.ServerURL)
+		if isHTTPS := err == nil && u.Scheme == "https"; !isHTTPS || u.Host == "" || u.User != nil {
 			return fmt.Errorf("%q is not the https URL of a server", s.ServerURL)
 		}
 	}

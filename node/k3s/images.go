@@ -46,7 +46,8 @@ func linkImages(root string) error {
 		path := root + upstream.ImagesDir + link.Name()
 		target, notLink := os.Readlink(path)
 		name, ours := strings.CutPrefix(target, imageArchiveDir)
-		if notLink != nil || !ours || link.Name() == linkPrefix+name && slices.Contains(wanted, name) {
+		current := link.Name() == linkPrefix+name && slices.Contains(wanted, name)
+		if notLink != nil || !ours || current {
 			continue
 		}
 		err = errors.Join(err, os.Remove(path))

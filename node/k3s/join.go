@@ -43,7 +43,7 @@ func (j joinState) withTarget(server string, at time.Time) joinState {
 			j.since = at
 		}
 		j.lastAssigned = at
-		j.serverChanged = j.serverChanged || j.server != "" && j.server != server
+		j.serverChanged = j.serverChanged || (j.server != "" && j.server != server)
 		j.server = server
 	}
 	return j

@@ -71,8 +71,7 @@ func diagnoseStaleLease(ctx context.Context, c *kubeapi.Client, role Role, lease
 		return condition.KubeletUnresponsive.New("unit", shortUnitName(role))
 	}
 	reason := firstLine(err.Error())
-	var statusErr *kubeapi.StatusError
-	if errors.As(err, &statusErr) {
+	if statusErr, ok := errors.AsType[*kubeapi.StatusError](err); ok {
 		reason = statusErr.Reason()
 	}
 	if kubeapi.IsWebhookFailure(reason) {

@@ -44,7 +44,8 @@ func (d *Driver) needsMigration(spec Spec) (bool, error) {
 	case err != nil:
 		return false, err
 	case meta.MigrationAttempts > maxMigrationAttempts:
-		return false, fmt.Errorf("K3s %s did not turn SQLite into etcd in %d tries, and no other master can join (its log says why; another version may do it)",
+		return false, fmt.Errorf("K3s %s did not turn SQLite into etcd in %d tries, and no other master can join "+
+			"(its log says why; another version may do it)",
 			meta.K3s, maxMigrationAttempts)
 	case meta.MigrationAttempts > 0, meta.OnTrial: // the K3s before could not read an etcd, were this one taken back
 		return false, nil

@@ -92,8 +92,8 @@ func (o *observer) observe(ctx context.Context, role Role, name string) State {
 
 // isClientError reports whether the API server responded with a status below 500.
 func isClientError(err error) bool {
-	var statusErr *kubeapi.StatusError
-	return errors.As(err, &statusErr) && statusErr.Code < http.StatusInternalServerError
+	statusErr, ok := errors.AsType[*kubeapi.StatusError](err)
+	return ok && statusErr.Code < http.StatusInternalServerError
 }
 
 // checkReady returns the reason why the Node is not Ready. It also checks the Node's lease, because Kubernetes cannot
@@ -212,7 +212,8 @@ func HasDatastore() bool { return hasDatastore("") }
 func AdminKubeconfig() ([]byte, error) {
 	text, err := os.ReadFile(upstream.AdminKubeconfig)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, errors.New("there is no kubeconfig yet, for Kubernetes has not started on this node: `muster why` says what it waits for")
+		return nil, errors.New("there is no kubeconfig yet, for Kubernetes has not started on this node: " +
+			"`muster why` says what it waits for")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the admin kubeconfig: %w", err)

@@ -47,7 +47,7 @@ func (d *Driver) Sync() error {
 	errs = errors.Join(errs, err)
 	for _, dir := range dirs {
 		err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
-			if err != nil || !entry.Type().IsRegular() && !entry.IsDir() {
+			if err != nil || (!entry.Type().IsRegular() && !entry.IsDir()) {
 				return err
 			}
 			return syncPath(path)

@@ -28,7 +28,7 @@ const (
 // ResetCluster implements Distro
 // (docs.k3s.io/datastore/backup-restore#restoring-a-snapshot-to-existing-nodes).
 func (d *Driver) ResetCluster(ctx context.Context, spec Spec) error {
-	if spec.Role != Server || spec.ServerURL != "" || spec.ClusterInit || spec.DatastoreEndpoint != "" {
+	if !spec.usesOwnDatastore() || spec.ClusterInit {
 		return errors.New("reset the cluster: only a server that goes on with its own etcd can be reset")
 	}
 	if err := spec.Validate(); err != nil {

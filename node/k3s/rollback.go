@@ -1,6 +1,7 @@
 package k3s
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -113,16 +114,17 @@ func (r rollbackStore) status(meta datastoreMeta, older bool) DatastoreStatus {
 	if _, err := r.snapshots.Find(meta.RollbackSnapshot); err != nil { // somebody removed it
 		meta.RollbackSnapshot = ""
 	}
-	return DatastoreStatus{RollbackSnapshot: meta.RollbackSnapshot, Downgraded: older, OnTrial: meta.OnTrial, RewriteTime: rewriteTime(r.snapshots.Root, "")}
+	return DatastoreStatus{
+		RollbackSnapshot: meta.RollbackSnapshot, Downgraded: older, OnTrial: meta.OnTrial,
+		RewriteTime: rewriteTime(r.snapshots.Root, ""),
+	}
 }
 
 // beginUpgrade is a newer K3s, or one of which nobody knows whether it is newer.
 func (r rollbackStore) beginUpgrade(ctx context.Context, units systemd, meta datastoreMeta, version string) (datastoreMeta, error) {
 	running, err := units.isRunning(ctx, Server)
 	if err != nil || running {
-		if meta.K3s == "" {
-			meta.K3s = version
-		}
+		meta.K3s = cmp.Or(meta.K3s, version)
 		return meta, err // else its program was replaced while it ran: the copy is made before this agent starts it
 	}
 	if err := units.stop(ctx, Server); err != nil { // it may be about to start again

@@ -188,12 +188,9 @@ func hasVolumes(root string) bool {
 	if err != nil {
 		return false // none, or nothing that can be said
 	}
-	for _, entry := range entries {
-		if !strings.HasPrefix(entry.Name(), preservedStoragePrefix) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
+		return !strings.HasPrefix(entry.Name(), preservedStoragePrefix)
+	})
 }
 
 // preserveVolumes moves the local volumes aside and returns where they are now, ""

@@ -41,7 +41,7 @@ func capacity(root string) uint64 {
 	if err := unix.Sysinfo(&machine); err != nil {
 		return 0
 	}
-	available := uint64(machine.Totalram) * uint64(machine.Unit)
+	available := uint64(machine.Totalram) * uint64(machine.Unit) //nolint:unconvert // Totalram has 32 bits on ARMv7
 	// "0::/system.slice/muster.service" (cgroups(7)); a machine without version 2 has no such line.
 	groups, _ := os.ReadFile(filepath.Join(root, "proc/self/cgroup"))
 	for line := range strings.Lines(string(groups)) {

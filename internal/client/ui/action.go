@@ -54,8 +54,8 @@ type preview struct {
 	Effects []string // a sentence each
 	// Diff is a text before and after, as `diff -u` shows it, and ExpectedID what the new one takes the place of.
 	Diff, ExpectedID string
-	// ConfirmLabel and CancelLabel are what the buttons say; "" leaves one out. Back is where the way out leads, and EditURL where somebody can
-	// mend what they wrote.
+	// ConfirmLabel and CancelLabel are what the buttons say; "" leaves one out. Back is where the way out leads, and
+	// EditURL where somebody can mend what they wrote.
 	ConfirmLabel, CancelLabel, BackURL, EditURL string
 }
 

@@ -62,7 +62,7 @@ func readDraft(r *http.Request) (draft, error) {
 		WorkerSignature: strings.TrimSpace(r.FormValue("worker-signature")),
 	}
 	file, header, err := r.FormFile("file")
-	if errors.Is(err, http.ErrMissingFile) || err == nil && header.Filename == "" {
+	if errors.Is(err, http.ErrMissingFile) || (err == nil && header.Filename == "") {
 		return d, nil
 	}
 	if err != nil {

@@ -61,7 +61,8 @@ func Listen(site ClientFunc) (*Server, error) {
 		return nil, fmt.Errorf("listen for the browser: %w", err)
 	}
 	s := &Server{
-		newClient: site, listener: listener, auth: newAuthenticator(listener.Addr().String()), details: map[string]*cachedQuery[nodeDetails]{},
+		newClient: site, listener: listener, auth: newAuthenticator(listener.Addr().String()),
+		details: map[string]*cachedQuery[nodeDetails]{},
 	}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.site = &cachedQuery[siteState]{fetch: s.fetchSite}

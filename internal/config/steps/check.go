@@ -2,6 +2,7 @@ package steps
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -29,7 +30,7 @@ func Check(r *tree.Report, e tree.Entry) {
 		return
 	}
 	line, text := 0, ""
-	if typed, ok := err.(*yaml.TypeError); ok && len(typed.Errors) > 0 {
+	if typed, ok := errors.AsType[*yaml.TypeError](err); ok && len(typed.Errors) > 0 {
 		line, text = explainTypeError(typed.Errors[0])
 	}
 	place := e.Origin
@@ -201,7 +202,7 @@ func warnIgnoredKeys(r *tree.Report, path string, n *tree.Node, t reflect.Type) 
 			r.Warnf(n.Origin, path, "has no permissions, so that only root can read the file: 0644 is for everybody")
 		}
 		for _, e := range n.Entries {
-			if e.Key == "ssh_authorized_keys" || t == stepType && e.Key == "authorized_keys" {
+			if e.Key == "ssh_authorized_keys" || (t == stepType && e.Key == "authorized_keys") {
 				checkKeys(r, path+"."+e.Key, e.Value)
 			}
 			if e.Key == "url" && (t == downloadType || t == gitType) {

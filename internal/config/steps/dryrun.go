@@ -180,7 +180,7 @@ func (res *DryRunResult) actions(stage string) []executor.Plugin {
 
 // errorMessages are the single errors of one that yip and errors.Join have put together.
 func errorMessages(err error) (all []string) {
-	switch e := err.(type) {
+	switch e := err.(type) { //nolint:errorlint // walks the tree of errors itself
 	case nil:
 	case interface{ Unwrap() []error }:
 		for _, one := range e.Unwrap() {
@@ -194,6 +194,7 @@ func errorMessages(err error) (all []string) {
 		if errors.Is(err, syscall.EROFS) {
 			return nil // Harm names the place
 		}
+		//nolint:errorlint // a wrapped one keeps the text of its wrapper
 		if of, is := err.(*fs.PathError); is { // of a system call, and a path below the folder
 			return []string{path.Join("/", of.Path) + ": " + of.Err.Error()}
 		}
@@ -269,7 +270,8 @@ func (res *DryRunResult) inspectLogins(files vfs.FS) error {
 			p.ConsolePassword = strings.HasPrefix(entry[1], "$")
 		}
 		// sudo asks the members of the group sudo for a password.
-		p.Admin = row[2] == "0" || in("admin", row) || p.ConsolePassword && in("sudo", row)
+		canSudo := p.ConsolePassword && in("sudo", row)
+		p.Admin = row[2] == "0" || in("admin", row) || canSudo
 		p.SSHPassword = p.ConsolePassword && slices.Contains(byPassword, p.Name)
 		p.SSHKey, err = hasUsableKey(files, row)
 		if err != nil {
@@ -307,7 +309,8 @@ func hasUsableKey(files vfs.FS, row []string) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if uid, _ := fileOwner(files, at); info.Mode()&0o022 != 0 || uid != 0 && strconv.Itoa(uid) != row[2] {
+		uid, _ := fileOwner(files, at)
+		if foreignOwner := uid != 0 && strconv.Itoa(uid) != row[2]; foreignOwner || info.Mode()&0o022 != 0 {
 			return false, fmt.Errorf("others may write to %s", at)
 		}
 	}
@@ -354,6 +357,8 @@ var skippedActions = []struct {
 		return len(u.Enable) + len(u.Disable) + len(u.Start) + len(u.Mask) + len(u.Overrides)
 	}},
 	{"kernel setting", "kernel settings", func(s schema.Stage) int { return len(s.Sysctl) + len(s.Modules) }},
-	{"change by ensure_entities", "changes by ensure_entities", func(s schema.Stage) int { return len(s.EnsureEntities) + len(s.DeleteEntities) }},
+	{"change by ensure_entities", "changes by ensure_entities", func(s schema.Stage) int {
+		return len(s.EnsureEntities) + len(s.DeleteEntities)
+	}},
 	{"partition", "partitions", func(s schema.Stage) int { return len(s.Layout.Parts) }},
 }

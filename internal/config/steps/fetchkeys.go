@@ -143,8 +143,8 @@ func getKeys(ctx context.Context, client *http.Client, u *url.URL) (body string,
 	}
 	response, err := fetch.WithoutDowngrade(client).Do(request)
 	if err != nil {
-		var unverified *tls.CertificateVerificationError
-		badCertificate := errors.As(err, &unverified) && fetch.DescribeClockSkew(err) == ""
+		_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
+		badCertificate := unverified && fetch.DescribeClockSkew(err) == ""
 		return "", !badCertificate && !errors.Is(err, fetch.ErrDowngrade), err
 	}
 	defer response.Body.Close() // only read

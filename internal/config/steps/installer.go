@@ -25,7 +25,7 @@ func (s Stages) mountsStep() schema.Stage {
 		"encrypted_partitions": "ENCRYPTED_PARTITIONS",
 	} {
 		var paths []string
-		if list := install.Get(key); list != nil && list.Kind == tree.List {
+		if list := install.Get(key); list.Is(tree.List) {
 			for _, item := range list.Items {
 				paths = append(paths, item.Text)
 			}

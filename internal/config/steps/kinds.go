@@ -18,7 +18,8 @@ const BuildIntoImageHint = "what a machine runs is built into its image (docs/os
 
 const (
 	installStagesHint = "write it as a command of stage initramfs or boot, which run with each start; " + BuildIntoImageHint
-	upgradeStagesHint = "nothing of the configuration runs around an upgrade or a reset; stage boot runs with each start, that of a new image too"
+	upgradeStagesHint = "nothing of the configuration runs around an upgrade or a reset; " +
+		"stage boot runs with each start, that of a new image too"
 )
 
 // Kinds are in the order in which a machine runs them.

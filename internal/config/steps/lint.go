@@ -120,10 +120,11 @@ func (l linter) checkCommands(keyPath string, list *tree.Node, conditional bool)
 			text += word.Text + " "
 		}
 		lines := strings.Split(strings.TrimSpace(text), "\n")
+		guarded := conditional || len(lines) > 1
 		for _, line := range lines {
 			line = strings.TrimPrefix(strings.TrimSpace(line), "sudo ")
 			for _, bad := range harmfulCommands {
-				if bad.command.MatchString(line) && !(bad.okIfConditional && (conditional || len(lines) > 1)) {
+				if bad.command.MatchString(line) && !(bad.okIfConditional && guarded) {
 					warn := l.Warnf
 					if bad.severe {
 						warn = l.WarnSeveref
@@ -176,7 +177,7 @@ func forEachEntry(keyPath string, n *tree.Node, fn func(keyPath string, e tree.E
 	for i, item := range entriesOf(n) {
 		fn(fmt.Sprintf("%s[%d]", keyPath, i), tree.Entry{Value: item})
 	}
-	if n != nil && n.Kind == tree.Map {
+	if n.Is(tree.Map) {
 		for _, e := range n.Entries {
 			fn(keyPath+"."+tree.SafeKey(e.Key), e)
 		}
@@ -231,8 +232,8 @@ var ethernetMatchPattern = regexp.MustCompile(`(?m)^(Name=e(n|th)|MACAddress=)`)
 func (l linter) checkNetworkFiles(keyPath string, list *tree.Node, shared, late bool) {
 	for i, item := range entriesOf(list) {
 		name, content := item.Get("path"), item.Get("content")
-		if name == nil || content == nil || path.Dir(name.Text) != "/etc/systemd/network" ||
-			path.Ext(name.Text) != ".network" {
+		isNetworkFile := name != nil && path.Dir(name.Text) == "/etc/systemd/network" && path.Ext(name.Text) == ".network"
+		if !isNetworkFile || content == nil {
 			continue
 		}
 		if path.Base(name.Text) > defaultNetworkFile && ethernetMatchPattern.MatchString(content.Text) {
@@ -275,7 +276,8 @@ func checkNetworkUnit(text string, shared bool) string {
 	for _, text := range settings["Gateway"] {
 		gateway, err := netip.ParseAddr(text)
 		within := func(p netip.Prefix) bool { return p.Contains(gateway) || p.Addr().Is4() != gateway.Is4() }
-		if err != nil || len(networks) == 0 || gateway.IsLinkLocalUnicast() || settings["GatewayOnLink"] != nil {
+		onLink := gateway.IsLinkLocalUnicast() || settings["GatewayOnLink"] != nil
+		if err != nil || len(networks) == 0 || onLink {
 			continue
 		}
 		if !on("DHCP") && !slices.ContainsFunc(networks, within) { // DHCP may add the gateway's network

@@ -123,10 +123,7 @@ func (r Runner) run(ctx context.Context, stage string, steps, previous []schema.
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("run stage %q: %w", stage, err)
 	}
-	log := r.Log
-	if log == nil {
-		log = slog.Default()
-	}
+	log := cmp.Or(r.Log, slog.Default())
 	shell := r.Shell
 	if shell == nil {
 		shell = systemShell{}
@@ -148,7 +145,8 @@ func (r Runner) run(ctx context.Context, stage string, steps, previous []schema.
 	}
 	// Steps go to yip as they are. As YAML they would be read again, and one text that begins with a space would end
 	// the stage for all files of the machine (see quoted).
-	return flattenErrors(yip.Apply(stage, schema.YipConfig{Stages: map[string][]schema.Stage{stage: steps}}, r.files(), console{ctx, shell}))
+	yipConfig := schema.YipConfig{Stages: map[string][]schema.Stage{stage: steps}}
+	return flattenErrors(yip.Apply(stage, yipConfig, r.files(), console{ctx, shell}))
 }
 
 func (r Runner) files() vfs.FS {
@@ -180,7 +178,7 @@ func applyLayout(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.
 
 func isMusterLayout(l schema.Layout) bool {
 	const ours = "COS_"
-	return l.Device != nil && strings.HasPrefix(l.Device.Label, ours) ||
+	return (l.Device != nil && strings.HasPrefix(l.Device.Label, ours)) ||
 		slices.ContainsFunc(l.Parts, func(p schema.Partition) bool { return strings.HasPrefix(p.FSLabel, ours) })
 }
 
@@ -189,7 +187,7 @@ func isMusterLayout(l schema.Layout) bool {
 func ensureDirs(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	step.Directories = slices.DeleteFunc(slices.Clone(step.Directories), func(d schema.Directory) bool {
 		_, err := files.Stat(d.Path)
-		return err == nil && d.Permissions == 0 && d.Owner == 0 && d.Group == 0
+		return err == nil && d == schema.Directory{Path: d.Path}
 	})
 	for i := range step.Directories {
 		d := &step.Directories[i]

@@ -46,7 +46,7 @@ func checkAuthorizedKeys(text string) string {
 			continue
 		}
 		key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
-		if strings.Contains(line, keyTypeDSA+" ") || err == nil && key.Type() == keyTypeDSA {
+		if strings.Contains(line, keyTypeDSA+" ") || (err == nil && key.Type() == keyTypeDSA) {
 			return "is a DSA key, which sshd does not take any more; make one with: ssh-keygen -t ed25519"
 		}
 		if err != nil {

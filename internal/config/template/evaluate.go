@@ -84,7 +84,7 @@ type evaluation struct {
 }
 
 // evaluate fills a template. With stubs, sprig's other functions return "" without running; else they are an error.
-// An error that is a [template.ExecError] quotes the template.
+// An error that is a [text/template.ExecError] quotes the template.
 func evaluate(text string, data map[string]any, stubs bool) (string, error) {
 	if len(text) > MaxLength {
 		return "", errTooLong

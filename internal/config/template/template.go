@@ -128,8 +128,7 @@ func (m Machine) RenderURL(text string) (string, error) {
 // one that yip fills, for what is none to yip, and for one that exceeds the limits of a check.
 func CheckText(text string) error {
 	_, err := render(text, map[string]any{"Values": sampleMachine().values("yip")}, true)
-	var unknown unknownNameError
-	if errors.As(err, &unknown) {
+	if unknown, ok := errors.AsType[unknownNameError](err); ok {
 		return unknown
 	}
 	return nil // what is no template to yip stays as it is

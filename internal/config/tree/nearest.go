@@ -53,7 +53,7 @@ func editDistance(a, b string) int {
 				change = 0
 			}
 			row[j] = min(last[j]+1, row[j-1]+1, last[j-1]+change)
-			if i > 1 && j > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1] {
+			if transposed := min(i, j) > 1 && a[i-1] == b[j-2] && a[i-2] == b[j-1]; transposed {
 				row[j] = min(row[j], before[j-2]+1)
 			}
 		}

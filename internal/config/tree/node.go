@@ -73,13 +73,22 @@ func (n *Node) TypeName() string {
 	return "text"
 }
 
+// Is reports whether n is of the given kind; n may be nil, which is of no kind.
+func (n *Node) Is(kind Kind) bool { return n != nil && n.Kind == kind }
+
+// IsNull reports whether n is nil or YAML's null.
+func (n *Node) IsNull() bool { return n == nil || n.Kind == Null }
+
+// IsBlank reports whether n is nil, null or an empty string.
+func (n *Node) IsBlank() bool { return n.IsNull() || (n.Kind == Scalar && n.Text == "") }
+
 // IsZero tells whether a value asks for nothing, so that nobody misses what it does.
 func (n *Node) IsZero() bool {
 	switch n.Kind {
 	case Null:
 		return true
 	case Scalar:
-		return n.Text == "" || n.Tag == "!!bool" && strings.EqualFold(n.Text, "false")
+		return n.Text == "" || (n.Tag == "!!bool" && strings.EqualFold(n.Text, "false"))
 	case List:
 		return len(n.Items) == 0
 	}
@@ -89,10 +98,13 @@ func (n *Node) IsZero() bool {
 // Equal tells whether two values mean the same, wherever and however they are written; nil is nothing.
 func Equal(a, b *Node) bool {
 	if a == nil || b == nil {
-		return (a == nil || a.Kind == Null) && (b == nil || b.Kind == Null)
+		return a.IsNull() && b.IsNull()
 	}
-	return a.Kind == b.Kind && a.Tag == b.Tag && a.Text == b.Text && slices.EqualFunc(a.Items, b.Items, Equal) &&
-		len(a.Entries) == len(b.Entries) && !slices.ContainsFunc(a.Entries, func(e Entry) bool {
+	sameScalar := a.Kind == b.Kind && a.Tag == b.Tag && a.Text == b.Text
+	if !sameScalar || len(a.Entries) != len(b.Entries) {
+		return false
+	}
+	return slices.EqualFunc(a.Items, b.Items, Equal) && !slices.ContainsFunc(a.Entries, func(e Entry) bool {
 		other := b.Get(e.Key)
 		return other == nil || !Equal(e.Value, other)
 	})
@@ -100,7 +112,7 @@ func Equal(a, b *Node) bool {
 
 // Get returns the value of a key, nil if n is no map that has it; n may be nil.
 func (n *Node) Get(key string) *Node {
-	if n == nil || n.Kind != Map {
+	if !n.Is(Map) {
 		return nil
 	}
 	if i, ok := n.index[key]; ok {
@@ -258,7 +270,7 @@ func (n *Node) Insert(path []string, origin Origin, value *Node) (taken *Origin)
 		}
 		return nil
 	}
-	if present == nil || present.Kind == Null {
+	if present.IsNull() {
 		present = newContainer(path[1], origin)
 		n.Set(path[0], origin, present)
 	}

@@ -168,8 +168,8 @@ func (r *Report) Warnings() []Warning {
 // as long as a secret.
 func SafeKey(key string) string {
 	end := strings.IndexFunc(key, func(r rune) bool {
-		return !(r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r)) || r == '_' ||
-			r == '-' || r == '.')
+		alphanumeric := r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r))
+		return !alphanumeric && !strings.ContainsRune("_-.", r)
 	})
 	cut := end >= 0
 	if cut {

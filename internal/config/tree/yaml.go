@@ -130,8 +130,7 @@ var syntaxHints = []struct{ match, hint string }{
 // token that starts with * is an "unknown anchor" to YAML.
 func ExplainError(err error) (line int, text string) {
 	line, text = CutLineNumber(strings.TrimPrefix(err.Error(), "yaml: "))
-	var typed *yaml.TypeError
-	if errors.As(err, &typed) && len(typed.Errors) > 0 {
+	if typed, ok := errors.AsType[*yaml.TypeError](err); ok && len(typed.Errors) > 0 {
 		line, text = CutLineNumber(typed.Errors[0])
 	}
 	if errors.Is(err, errTwoDocuments) {

@@ -91,7 +91,8 @@ func (p *Planner) readCurrent(nodeOnly bool) (file string, text []byte, err erro
 		}
 	}
 	if !strings.HasPrefix(file, p.Dir) || file == "" {
-		return "", nil, fmt.Errorf("this machine has its token from %s, and another configuration takes the place of a file in %s: write the token there",
+		return "", nil, fmt.Errorf("this machine has its token from %s, "+
+			"and another configuration takes the place of a file in %s: write the token there",
 			cmp.Or(file, "nowhere"), p.Dir)
 	}
 	if text, err = os.ReadFile(file); err != nil {

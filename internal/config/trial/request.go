@@ -74,7 +74,8 @@ func (doc Document) Pack() ([]byte, error) {
 		err = w.Close()
 	}
 	if err == nil && packed.Len() > maxPackedSize {
-		err = fmt.Errorf("it has %d bytes when it is packed, and a site keeps at most %d: large files belong into the image, or behind a URL",
+		err = fmt.Errorf("it has %d bytes when it is packed, and a site keeps at most %d: "+
+			"large files belong into the image, or behind a URL",
 			packed.Len(), maxPackedSize)
 	}
 	return packed.Bytes(), err

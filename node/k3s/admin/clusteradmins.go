@@ -62,7 +62,8 @@ func (c apiClient) wildcardRoles(ctx context.Context) (map[string]bool, error) {
 func (b binding) unmanagedSubjects() (all []string) {
 	admins := b.Metadata.Namespace == "" && b.Metadata.Name == adminBinding
 	for _, s := range b.Subjects {
-		if s.boundByK3s() || (admins && s.Kind == "User" && strings.HasPrefix(s.Name, userPrefix)) {
+		boundByMuster := admins && s.Kind == "User" && strings.HasPrefix(s.Name, userPrefix)
+		if boundByMuster || s.boundByK3s() {
 			continue
 		}
 		all = append(all, s.Kind+" "+strings.TrimPrefix(s.Namespace+"/"+s.Name, "/"))

@@ -295,12 +295,7 @@ func (c *etcdClient) inSync(ctx context.Context) (bool, error) {
 func (c *etcdClient) remove(ctx context.Context, id uint64) error {
 	listed := func() (bool, error) {
 		members, err := c.list(ctx)
-		for _, m := range members {
-			if m.ID == id {
-				return true, nil
-			}
-		}
-		return false, err
+		return slices.ContainsFunc(members, func(m EtcdMember) bool { return m.ID == id }), err
 	}
 	present, err := listed()
 	if err != nil || !present {

@@ -87,8 +87,8 @@ func (c apiClient) sandboxFailures(ctx context.Context) (condition.List, error) 
 			Metadata struct{ CreationTimestamp time.Time }
 			Status   struct{ Phase, PodIP string }
 		}
-		body, err := c.Get(ctx, podsPath(e)+"/"+url.PathEscape(e.InvolvedObject.Name))
-		if err != nil || json.Unmarshal(body, &p) != nil || p.Status.Phase != "Pending" || p.Status.PodIP != "" {
+		err := c.getJSON(ctx, podsPath(e)+"/"+url.PathEscape(e.InvolvedObject.Name), &p)
+		if err != nil || p.Status.Phase != "Pending" || p.Status.PodIP != "" {
 			continue // it has begun, or is gone
 		}
 		if time.Since(p.Metadata.CreationTimestamp) < podStartGracePeriod {
@@ -125,9 +125,8 @@ func (c apiClient) webhookFailures(ctx context.Context) (condition.List, error) 
 			continue // what else keeps a pod out, somebody has meant
 		}
 		_, err := c.Do(ctx, http.MethodPost, podsPath(e)+"?dryRun=All", []byte(probePod))
-		var statusErr *kubeapi.StatusError
 		// A webhook that responds may still deny the probe.
-		if errors.As(err, &statusErr) && kubeapi.IsWebhookFailure(statusErr.Reason()) {
+		if statusErr, ok := errors.AsType[*kubeapi.StatusError](err); ok && kubeapi.IsWebhookFailure(statusErr.Reason()) {
 			namespace := e.InvolvedObject.Namespace
 			all = append(all, condition.PodAdmissionFailed.New("namespace", namespace, "error", statusErr.Reason()))
 		}

@@ -210,7 +210,9 @@ func (c *Cluster) SetWriteFreeze(ctx context.Context, frozen bool) error {
 			"matchConstraints": map[string]any{"resourceRules": []any{anything}},
 			"matchConditions":  []any{map[string]string{"name": "a-person", "expression": userRequestExpr}},
 			"validations": []any{map[string]string{
-				"expression": "false", "message": "this site is about to join another one with the same token, and what is made here now would be lost; try again in a minute",
+				"expression": "false",
+				"message": "this site is about to join another one with the same token, " +
+					"and what is made here now would be lost; try again in a minute",
 			}},
 		}
 		binding := map[string]any{"policyName": freezePolicy, "validationActions": []string{"Deny"}}

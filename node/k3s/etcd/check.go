@@ -114,7 +114,7 @@ func HasKey(dir, prefix string) (found bool, err error) {
 // order. The free pages are not read: bbolt does so in a goroutine of its own, whose panic would end the agent.
 // It calls visit with each value and the name of its bucket.
 func readDatabase(path string, visit func(bucket, value []byte)) (applied uint64, err error) {
-	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
+	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || (err == nil && info.Size() == 0) {
 		return 0, nil // etcd makes a new one from its log
 	}
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))

@@ -23,8 +23,9 @@ func SplitArgs(args []string) ([]string, error) {
 	}
 	// K3s takes the value of a switch only behind "=", and would pass over all that follows a lone one.
 	for i := len(all) - 1; i > 0; i-- {
-		if before := all[i-1]; (all[i] == "true" || all[i] == "false") && strings.HasPrefix(before, "-") && !strings.Contains(before, "=") {
-			all = append(append(all[:i-1:i-1], before+"="+all[i]), all[i+1:]...)
+		before, isBool := all[i-1], all[i] == "true" || all[i] == "false"
+		if isBool && strings.HasPrefix(before, "-") && !strings.Contains(before, "=") {
+			all = slices.Replace(all, i-1, i+1, before+"="+all[i])
 		}
 	}
 	return all, nil
@@ -78,9 +79,11 @@ func Parse(words []string) (all []Flag, stray bool) {
 			continue
 		}
 		name, value, assigned := strings.Cut(strings.TrimLeft(words[i], "-"), "=")
-		switch next := i+1 < len(words); {
+		hasNext := i+1 < len(words)
+		nextIsValue := hasNext && !strings.HasPrefix(words[i+1], "-")
+		switch {
 		case assigned:
-		case next && (takesValue(name) || !isKnown(name) && !strings.HasPrefix(words[i+1], "-")):
+		case hasNext && takesValue(name), nextIsValue && !isKnown(name):
 			i++
 			value = words[i]
 		case isKnown(name) && !takesValue(name):

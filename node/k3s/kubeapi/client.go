@@ -184,8 +184,8 @@ func (e *StatusError) Reason() string {
 
 // IsStatus tells whether the API server said no with this code.
 func IsStatus(err error, code int) bool {
-	var statusErr *StatusError
-	return errors.As(err, &statusErr) && statusErr.Code == code
+	statusErr, ok := errors.AsType[*StatusError](err)
+	return ok && statusErr.Code == code
 }
 
 // IsWebhookFailure reports whether a message of the API server names an admission webhook that does not respond. Such

@@ -57,8 +57,9 @@ func removeCgroups(ctx context.Context, root string) error {
 			return err
 		}
 		for _, group := range slices.Backward(groups) { // the innermost first
-			if err := unix.Rmdir(group); err != nil && !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.ENOENT) &&
-				!errors.Is(err, unix.ENOTEMPTY) {
+			err := unix.Rmdir(group)
+			inUse := errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENOTEMPTY)
+			if err != nil && !inUse && !errors.Is(err, unix.ENOENT) {
 				return &fs.PathError{Op: "remove control group", Path: group, Err: err}
 			}
 		}

@@ -26,8 +26,8 @@ var modifiedSysctls = []string{
 
 const sysctlRouteLocalnet = "net/ipv4/conf/all/route_localnet"
 
-// sysctlBridgeIPTables and sysctlBridgeIP6Tables send what goes through a bridge to the firewall. They are there, and on, once K3s has loaded the
-// module br_netfilter.
+// sysctlBridgeIPTables and sysctlBridgeIP6Tables send what goes through a bridge to the firewall. They are there, and
+// on, once K3s has loaded the module br_netfilter.
 const (
 	sysctlBridgeIPTables  = "net/bridge/bridge-nf-call-iptables"
 	sysctlBridgeIP6Tables = "net/bridge/bridge-nf-call-ip6tables"
@@ -81,7 +81,8 @@ func (m Machine) restoreSysctls(others bool) error {
 		value, known := before[name]
 		now, err := os.ReadFile(m.Root + sysctlRoot + name)
 		forwards := strings.HasPrefix(name, "net/") && !strings.HasPrefix(name, "net/netfilter/") && name != sysctlRouteLocalnet
-		if !known || err != nil || strings.TrimSpace(string(now)) == value || others && forwards {
+		changed := known && err == nil && strings.TrimSpace(string(now)) != value
+		if !changed || (others && forwards) {
 			continue
 		}
 		if err := os.WriteFile(m.Root+sysctlRoot+name, []byte(value), 0); err != nil {

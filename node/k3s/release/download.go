@@ -2,6 +2,7 @@ package release
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -103,10 +104,7 @@ func removePartials(dir string) error {
 
 // contextCause prefers the reason why ctx ended to "context canceled".
 func contextCause(ctx context.Context, err error) error {
-	if cause := context.Cause(ctx); cause != nil {
-		return cause
-	}
-	return err
+	return cmp.Or(context.Cause(ctx), err)
 }
 
 // progressReader calls progress whenever bytes came.

@@ -63,9 +63,10 @@ func releaseURL(releases, version, arch string) (base, binary string, err error)
 }
 
 // Fetch returns the path of the program of K3s's own release for a processor (amd64, arm64), in a folder of dir. Beside
-// it are the release's images, as the archive that K3s imports on machines without a registry. What is not there yet is downloaded from releases (see
-// [DownloadURL]) and checked against the release's list of checksums; the folder never holds half a file. progress gets
-// the name of the file that comes, its bytes so far and, if the server says it, how many there are, else -1.
+// it are the release's images, as the archive that K3s imports on machines without a registry. What is not there yet is
+// downloaded from releases (see [DownloadURL]) and checked against the release's list of checksums; the folder never
+// holds half a file. progress gets the name of the file that comes, its bytes so far and, if the server says it, how
+// many there are, else -1.
 func Fetch(
 	ctx context.Context, releases, version, arch, dir string, progress func(file string, done, total int64),
 ) (string, error) {

@@ -233,7 +233,8 @@ func (s Store) Newest() (name string, taken time.Time, err error) {
 	candidates, err := filepath.Glob(filepath.Join(s.Root+upstream.DatabaseDir, "snapshots/*"))
 	for _, path := range candidates {
 		info, statErr := os.Stat(path)
-		if statErr == nil && info.Mode().IsRegular() && filepath.Ext(path) != ".zip" && info.ModTime().After(taken) {
+		usable := statErr == nil && info.Mode().IsRegular() && filepath.Ext(path) != ".zip"
+		if usable && info.ModTime().After(taken) {
 			name, taken = strings.TrimPrefix(path, s.Root), info.ModTime()
 		}
 	}
@@ -269,12 +270,13 @@ func (s Store) EtcdFile(snap Snapshot) (string, error) {
 // and then it is done again.
 func (s Store) RestoreSQLite(snap Snapshot) error {
 	fail := func(err error) error { return fmt.Errorf("put back snapshot %s: %w", snap.Name, err) }
-	if kind, _, err := s.statDatastore(); err != nil && !errors.Is(err, ErrNotFound) || kind == Etcd || snap.Kind != SQLite {
+	kind, _, err := s.statDatastore()
+	if unreadable := err != nil && !errors.Is(err, ErrNotFound); unreadable || kind == Etcd || snap.Kind != SQLite {
 		return fail(errors.Join(err, fmt.Errorf("it is of %s, and K3s here keeps its data in %s", snap.Kind, kind)))
 	}
 	dir := s.Root + upstream.DatabaseDir
 	staging := filepath.Join(dir, "restored") // whole before anything goes
-	err := errors.Join(os.RemoveAll(staging), os.MkdirAll(staging, 0o700))
+	err = errors.Join(os.RemoveAll(staging), os.MkdirAll(staging, 0o700))
 	if err == nil {
 		err = copySQLite(s.dir(snap.Name), staging)
 	}

@@ -199,7 +199,8 @@ func readMetadata(archive *tar.Reader) (snap Snapshot, err error) {
 func (s Store) findUnsealed(of Snapshot) (Snapshot, error) {
 	all, err := s.List()
 	for _, snap := range all {
-		if !snap.Sealed && snap.Pinned && snap.Taken.Equal(of.Taken) && snap.Cluster == of.Cluster && snap.Reason == of.Reason {
+		sameOrigin := snap.Taken.Equal(of.Taken) && snap.Cluster == of.Cluster && snap.Reason == of.Reason
+		if sameOrigin && snap.Pinned && !snap.Sealed {
 			return snap, nil
 		}
 	}

@@ -135,7 +135,8 @@ func (m *Member) tickLoop(ctx context.Context) {
 				m.queryWitness(q)
 			}
 		}
-		due := proxy != nil && proxy.IsSolo() && now.Sub(m.lastCatchUpCheck) >= catchUpCheckInterval && now.Sub(m.soloSince) >= minSoloDuration
+		solo := proxy != nil && proxy.IsSolo()
+		due := solo && now.Sub(m.lastCatchUpCheck) >= catchUpCheckInterval && now.Sub(m.soloSince) >= minSoloDuration
 		m.mu.Unlock()
 		if due {
 			m.checkPeerCaughtUp(ctx)

@@ -113,7 +113,8 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	parts := strings.Split(strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/apis/"), "/api/"), "/")
 	key := strings.Join(parts[min(2, len(parts)):], "/") // behind group and version
-	if namespace, rest, namespaced := strings.Cut(strings.TrimPrefix(key, "namespaces/"), "/"); namespaced && strings.HasPrefix(key, "namespaces/") {
+	below, namespaced := strings.CutPrefix(key, "namespaces/")
+	if namespace, rest, ok := strings.Cut(below, "/"); namespaced && ok {
 		kind, name, _ := strings.Cut(rest, "/")
 		key = kind + "/" + namespace + "/" + name
 	}
