@@ -103,7 +103,7 @@ type AuditEntry struct {
 	// Route is one of the API's, or what was asked for in place of one.
 	Route  string `json:"route"`
 	Target string `json:"target,omitempty"`
-	// Outcome is done, refused, misused or failed.
+	// Outcome is done, refused, usage-error or failed.
 	Outcome string `json:"outcome"`
 }
 

@@ -45,7 +45,7 @@ func TestWhatIsAskedForReachesWhoDecides(t *testing.T) {
 			"kiosk-5 follows the site again",
 		},
 		{"rotate", "token", `kiosk-3 /v1/token `, uitest.Token},
-		{"dismiss?operator=" + wall, "access", "kiosk-3 /v1/operators/" + wall, "does not answer wall-display any more"},
+		{"dismiss?operator=" + wall, "access", "kiosk-3 /v1/users/" + wall, "does not answer wall-display any more"},
 	} {
 		before := len(site.Requests())
 		if word, _, _ := strings.Cut(c.path, "?"); !slices.Contains([]string{"pause", "resume", "follow"}, word) {
