@@ -37,10 +37,5 @@ func (s State) IsNameTaken(name string) bool {
 	if s.Policy.Kubernetes && slices.Contains(s.RevokedNames, name) {
 		return true
 	}
-	for _, m := range s.Members {
-		if !m.Removed && s.Names[m.ID] == name {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.Members, func(m Member) bool { return !m.Removed && s.Names[m.ID] == name })
 }

@@ -107,7 +107,8 @@ func (p Proposal) checkKey(key string) error {
 
 // authorize returns why the author may not change a record at all, or nil. next is the zero Entry when the record is deleted.
 func (p Proposal) authorize(by proposer, key string, old, next Entry) error {
-	if by != byNobody && by != byMaster && by != byOwner && p.Author == p.Coordinator {
+	excludesCoordinator := by == byNobody || by == byMaster || by == byOwner
+	if p.Author == p.Coordinator && !excludesCoordinator {
 		return nil
 	}
 	own := strings.HasSuffix(key, "/"+string(p.Author))
@@ -159,7 +160,7 @@ func checkOwnRecordSize(e Entry) error {
 
 // checkNotMerged refuses what a person wants of a site that is about to be gone: it would be lost.
 func (p Proposal) checkNotMerged(k recordKind) error {
-	if k.proposer != byMaster && k.proposer != byRequester || k.key == KeyMerge {
+	if (k.proposer != byMaster && k.proposer != byRequester) || k.key == KeyMerge {
 		return nil
 	}
 	merge, exists, err := Read[Merge](p.Before, KeyMerge)

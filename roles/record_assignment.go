@@ -170,6 +170,9 @@ type RoleRecord struct {
 // was (its Node, its node password, its etcd member), so that it may join as what it is.
 type RoleGeneration struct{ N, Cleared int }
 
+// IsPending reports whether the current generation has not been cleared yet.
+func (g RoleGeneration) IsPending() bool { return g.Cleared < g.N }
+
 func checkRole(c change[RoleRecord]) error {
 	if c.new.Role != Worker && !c.new.Role.IsMaster() {
 		return fmt.Errorf("%q is not a role", c.new.Role)

@@ -65,12 +65,13 @@ func checkConfiguration(c change[Configuration]) error {
 			return fmt.Errorf("%.16q is no slot for a configuration", slot)
 		}
 		digest, err := hex.DecodeString(revision.Digest)
-		if err != nil || len(digest) != 32 || revision.Number == 0 || len(revision.Author) > maxAuthorLength {
+		validDigest := err == nil && len(digest) == 32
+		if !validDigest || revision.Number == 0 || len(revision.Author) > maxAuthorLength {
 			return fmt.Errorf("the configuration in slot %s has no number, no digest or no name", slot)
 		}
 	}
 	wanted, before := c.new.TargetRevision(), c.old.TargetRevision()
-	if _, has := c.new.Slots[c.new.LastGood]; wanted.Number == 0 || c.new.LastGood != "" && !has {
+	if _, has := c.new.Slots[c.new.LastGood]; wanted.Number == 0 || (c.new.LastGood != "" && !has) {
 		return errors.New("a slot without a configuration cannot count")
 	}
 	if wanted.ID() != before.ID() && wanted.Number <= before.Number {

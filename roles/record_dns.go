@@ -32,7 +32,8 @@ func IsDNSName(name string) bool {
 // firstInvalidLabel returns the first label of a name that DNS does not allow there, if any.
 func firstInvalidLabel(name string) (first string, invalid bool) {
 	for i, part := range strings.Split(name, ".") {
-		if !IsLabel(part) && !(i == 0 && part == "*" && name != "*") {
+		wildcard := i == 0 && strings.HasPrefix(name, "*.")
+		if !wildcard && !IsLabel(part) {
 			return part, true
 		}
 	}
@@ -57,7 +58,8 @@ func checkDNS(c change[DNS]) error {
 		}
 	}
 	for _, a := range c.new.AAAA {
-		if ip, err := netip.ParseAddr(a); err != nil || !ip.Is6() || ip.Is4In6() || ip.Zone() != "" {
+		ip, _ := netip.ParseAddr(a) // on error, the zero address is not IPv6
+		if !ip.Is6() || ip.Is4In6() || ip.Zone() != "" {
 			return fmt.Errorf("DNS name %q: %q is not an IPv6 address", name, a)
 		}
 	}

@@ -46,6 +46,9 @@ type Replacement struct {
 	Reason  string  `json:"reason"`
 }
 
+// Stops reports whether the replacement keeps K3s stopped on a node. r may be nil.
+func (r *Replacement) Stops(id NodeID) bool { return r != nil && r.Old == id && r.Step != StepJoin }
+
 const maxReasonLength = 512 // bytes
 
 var etcdMemberIDPattern = regexp.MustCompile(`^[0-9a-f]{1,16}$`)
@@ -61,32 +64,45 @@ func checkReplacement(c change[Replacement]) error {
 			return fmt.Errorf("the replacement names %q, which is not a peer ID", string(id))
 		}
 	}
-	same := !c.created && next.Old == old.Old && next.RemoveNode == old.RemoveNode &&
-		(next.Survivor == old.Survivor || old.Survivor == "")
-	steps := []ReplacementStep{StepRemove, StepRemoved, StepJoin}
-	known := slices.Contains(steps, next.Step)
-	// Where there is no cluster to be taken out of, several steps are one decision.
-	begins := known && (c.created || old.Step == StepJoin && next.Old == old.Successor)
-	equal := next.EtcdMember == old.EtcdMember && next.Survivor == old.Survivor
-	names := same && next.Step == StepRemove && old.Step == StepRemove && next.EtcdMember != "" && !equal
-	starts := same && equal && next.Step == StepRemove && old.Step == StepRemove && next.Started && !old.Started
-	follows := known && same && equal && slices.Index(steps, next.Step) > slices.Index(steps, old.Step)
 	switch {
 	case next.Old == next.Successor:
 		return errors.New("a node does not replace itself")
-	case next.Survivor != "" &&
-		(next.Survivor == next.Old || next.EtcdMember == "" || !slices.Contains(Masters(c.Before), next.Survivor)):
+	case next.Survivor != "" && !next.hasValidSurvivor(c.Before):
 		return fmt.Errorf("%q cannot go on alone with the data of etcd: that is for a master that shares them with the member that is lost",
 			string(next.Survivor))
 	case next.EtcdMember != "" && !etcdMemberIDPattern.MatchString(next.EtcdMember):
 		return fmt.Errorf("%q is not the ID of an etcd member: 16 hexadecimal digits at most", next.EtcdMember)
 	case len(next.Reason) > maxReasonLength:
 		return fmt.Errorf("the reason of the replacement has %d bytes, more than %d", len(next.Reason), maxReasonLength)
-	case !begins && !names && !starts && !follows:
+	case !next.follows(old, c.created):
 		return fmt.Errorf("step %q of the replacement of %s does not follow step %q of %s",
 			next.Step, next.Old, old.Step, old.Old)
 	}
 	return nil
+}
+
+// hasValidSurvivor reports whether the survivor is another master, and the lost etcd member is named.
+func (r Replacement) hasValidSurvivor(v View) bool {
+	return r.Survivor != r.Old && r.EtcdMember != "" && slices.Contains(Masters(v), r.Survivor)
+}
+
+// follows reports whether r is a valid transition from old, or a valid first record if created is set.
+func (r Replacement) follows(old Replacement, created bool) bool {
+	steps := []ReplacementStep{StepRemove, StepRemoved, StepJoin}
+	switch {
+	case !slices.Contains(steps, r.Step):
+		return false
+	case created, old.Step == StepJoin && r.Old == old.Successor:
+		return true // where there is no cluster to be taken out of, several steps are one decision
+	case r.Old != old.Old, r.RemoveNode != old.RemoveNode, old.Survivor != "" && r.Survivor != old.Survivor:
+		return false
+	}
+	removing := r.Step == StepRemove && old.Step == StepRemove
+	if r.EtcdMember != old.EtcdMember || r.Survivor != old.Survivor {
+		return removing && r.EtcdMember != ""
+	}
+	starts := removing && r.Started && !old.Started
+	return starts || slices.Index(steps, r.Step) > slices.Index(steps, old.Step)
 }
 
 func loadReplacement(s *State, _ Entry, r *Replacement) { s.Replacement = r }

@@ -43,8 +43,11 @@ func checkSecret(c change[Sealed]) error {
 		SecretServerToken, SecretKubeconfig, SecretVoteStateKey, SecretWitness, SecretSnapshotKey,
 		SecretMasterConfiguration + ConfigurationSlots[0], SecretMasterConfiguration + ConfigurationSlots[1],
 	}, name)
-	if !mastersOnly && name != SecretAgentToken && name != SecretNetworkToken &&
-		name != SecretConfiguration+ConfigurationSlots[0] && name != SecretConfiguration+ConfigurationSlots[1] {
+	allNodes := slices.Contains([]string{
+		SecretAgentToken, SecretNetworkToken,
+		SecretConfiguration + ConfigurationSlots[0], SecretConfiguration + ConfigurationSlots[1],
+	}, name)
+	if !mastersOnly && !allNodes {
 		return fmt.Errorf("%q is not a secret that the coordinator knows", name)
 	}
 	readers, err := c.Verifier.Recipients(c.value)

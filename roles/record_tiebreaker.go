@@ -32,6 +32,7 @@ type Tiebreaker struct {
 // checkTiebreaker allows the steps in the life of a third vote.
 func checkTiebreaker(c change[Tiebreaker]) error {
 	next, old := c.new, c.old
+	unused := !next.Stored && next.EtcdMember == ""
 	switch {
 	case !c.created && next == Tiebreaker{N: old.N}: // there are more masters than two, or fewer
 		return nil
@@ -41,13 +42,14 @@ func checkTiebreaker(c change[Tiebreaker]) error {
 		return fmt.Errorf("%s cannot keep the third vote: a witness or a master does", next.StoreNode)
 	case next.EtcdMember != "" && !etcdMemberIDPattern.MatchString(next.EtcdMember):
 		return fmt.Errorf("%q is not the ID of an etcd member: 16 hexadecimal digits at most", next.EtcdMember)
-	case next.N == old.N+1 && !next.Stored && next.EtcdMember == "" && next.PreviousMember == old.lastEtcdMember():
+	case next.N == old.N+1 && unused && next.PreviousMember == old.lastEtcdMember():
 		return nil
-	case c.created || next.N != old.N || next.Witness != old.Witness || next.StoreNode != old.StoreNode:
+	case c.created, next.N != old.N, next.Witness != old.Witness, next.StoreNode != old.StoreNode:
 		return fmt.Errorf("the third vote %d does not follow %d", next.N, old.N)
 	case next.PreviousMember != "" && next.PreviousMember != old.PreviousMember:
 		return errors.New("only a new third vote has one before it")
-	case old.Stored && !next.Stored || old.EtcdMember != "" && next.EtcdMember != old.EtcdMember ||
+	case old.Stored && !next.Stored,
+		old.EtcdMember != "" && next.EtcdMember != old.EtcdMember,
 		next.EtcdMember != "" && (!next.Stored || next.PreviousMember != ""):
 		return errors.New("a third vote is kept first, then the one before it leaves etcd, then it is a member there")
 	}
@@ -82,7 +84,9 @@ func (d AssignTiebreaker) writes(s State) []recordWrite {
 	if d.N != before.N+1 {
 		return nil
 	}
-	return []recordWrite{{KeyTiebreaker, &Tiebreaker{N: d.N, Witness: d.Witness, StoreNode: d.StoreNode, PreviousMember: before.lastEtcdMember()}}}
+	return []recordWrite{{KeyTiebreaker, &Tiebreaker{
+		N: d.N, Witness: d.Witness, StoreNode: d.StoreNode, PreviousMember: before.lastEtcdMember(),
+	}}}
 }
 
 // IsAssigned tells whether somebody keeps the vote, or is to keep it. Else there is none.
@@ -92,15 +96,15 @@ func (t *Tiebreaker) IsAssigned() bool { return t != nil && (t.Witness != "" || 
 // are two. A master that is left alone would only depend on who keeps the vote.
 func (s State) NeedsTiebreaker() bool {
 	masters := len(s.Masters())
-	return masters == 2 || masters == 3 && s.Policy.MasterCount() < 3
+	return masters == 2 || (masters == 3 && s.Policy.MasterCount() < 3)
 }
 
 // IsWaitingForTiebreaker tells whether a master that begins anew may not join the etcd of the other one yet. Without a third
 // vote the loss of either one would stop all writes.
 func (s State) IsWaitingForTiebreaker(id NodeID) bool {
-	generation := s.RoleGenerations[id]
-	return s.HasEtcd() && len(s.Masters()) == 2 && s.Roles[id].IsMaster() && generation.Cleared < generation.N &&
-		s.Tiebreaker.IsAssigned() && s.Tiebreaker.EtcdMember == ""
+	joining := s.Roles[id].IsMaster() && s.RoleGenerations[id].IsPending()
+	pending := s.HasEtcd() && s.Tiebreaker.IsAssigned() && s.Tiebreaker.EtcdMember == ""
+	return joining && pending && len(s.Masters()) == 2
 }
 
 // TiebreakerVotes returns 1 where a third vote counts beside those of the masters, else 0.

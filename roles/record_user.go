@@ -63,7 +63,8 @@ func checkUser(c change[User]) error {
 	}
 	next, older := c.new, c.old
 	older.TTLSteps = next.TTLSteps
-	if !c.created && c.isFromCoordinator() && next == older && next.TTLSteps > 0 && next.TTLSteps < c.old.TTLSteps {
+	countsDown := next == older && next.TTLSteps > 0 && next.TTLSteps < c.old.TTLSteps
+	if !c.created && c.isFromCoordinator() && countsDown {
 		return nil
 	}
 	switch {

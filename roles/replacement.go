@@ -138,8 +138,7 @@ func (d TransferRole) writes(s State) []recordWrite {
 		}
 		return []recordWrite{s.roleChange(d.Old, role, d.Reason), {KeyReplacement, nil}}
 	}
-	if d.Successor != "" &&
-		(!s.IsMember(d.Successor) || s.Roles[d.Successor] != Worker || s.countMastersExcept(d.Old) >= s.Policy.MasterCount()) {
+	if d.Successor != "" && !s.canPromote(d.Successor, d.Old) {
 		return nil
 	}
 	var records []recordWrite
@@ -174,8 +173,7 @@ func (d RejoinMaster) Describe(State) (NodeID, string) {
 }
 
 func (d RejoinMaster) writes(s State) []recordWrite {
-	r := s.Replacement
-	if !s.IsMember(d.ID) || !s.Roles[d.ID].IsMaster() || r != nil && r.Old == d.ID && r.Step != StepJoin {
+	if !s.IsMember(d.ID) || !s.Roles[d.ID].IsMaster() || s.Replacement.Stops(d.ID) {
 		return nil
 	}
 	return []recordWrite{s.roleChange(d.ID, s.Roles[d.ID], d.Reason)}
@@ -206,10 +204,15 @@ func (d Promote) Describe(State) (NodeID, string) {
 }
 
 func (d Promote) writes(s State) []recordWrite {
-	if s.Replacement != nil || !s.IsMember(d.ID) || s.Roles[d.ID] != Worker || s.countMastersExcept("") >= s.Policy.MasterCount() {
+	if s.Replacement != nil || !s.canPromote(d.ID, "") {
 		return nil
 	}
 	return []recordWrite{s.roleChange(d.ID, MasterHA, d.Reason)}
+}
+
+// canPromote reports whether id is a worker for which a master slot is open once the node leaving, if any, has left.
+func (s State) canPromote(id, leaving NodeID) bool {
+	return s.IsMember(id) && s.Roles[id] == Worker && s.countMastersExcept(leaving) < s.Policy.MasterCount()
 }
 
 // DropRequest takes back a request that has nothing left to ask.
@@ -257,7 +260,7 @@ func (s State) nextRoleGeneration(id NodeID) RoleGeneration {
 
 // IsFormed tells whether the loss of a master is somebody's loss. A site without Kubernetes has nothing to form.
 func (s State) IsFormed() bool {
-	return !s.Policy.Kubernetes || s.Epoch != nil && s.Epoch.Formed
+	return !s.Policy.Kubernetes || (s.Epoch != nil && s.Epoch.Formed)
 }
 
 // UsesEtcd tells whether the masters keep Kubernetes's data among themselves, or are about to.

@@ -23,9 +23,9 @@ func CanStart(s State, id NodeID) (bool, condition.Condition) {
 		return false, condition.NamePending.New()
 	case role == None:
 		return false, condition.RolePending.New()
-	case s.Replacement != nil && s.Replacement.Old == id && s.Replacement.Step != StepJoin:
+	case s.Replacement.Stops(id):
 		return false, condition.StoppedForReplacement.New("reason", s.Replacement.Reason)
-	case role.IsMaster() && s.Restore.InProgress() && (s.Restore.Node != id || s.Restore.Step == RestoreCancelling):
+	case role.IsMaster() && s.Restore.stops(id):
 		return false, condition.StoppedForRestore.New(
 			"snapshot", s.Restore.Snapshot, "master", s.Restore.Node, "reason", s.Restore.Reason)
 	case s.Epoch == nil:
@@ -35,7 +35,7 @@ func CanStart(s State, id NodeID) (bool, condition.Condition) {
 	initialises := s.Epoch.Init == id
 	generation := s.RoleGenerations[id]
 	switch {
-	case generation.Cleared < generation.N && !(s.Restore.InProgress() && s.Restore.Node == id): // that one joins nobody
+	case generation.IsPending() && !(s.Restore.InProgress() && s.Restore.Node == id): // that one joins nobody
 		return false, condition.ClusterCleanupPending.New("role", role)
 	case s.Epoch.CAHash != "" && (role == MasterHA || role == Worker):
 		return true, condition.Condition{}

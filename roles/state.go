@@ -78,6 +78,9 @@ type Health struct {
 	LANs []netip.Prefix
 }
 
+// IsEtcdVoter reports whether the node is a voting member of etcd.
+func (h Health) IsEtcdVoter() bool { return h.EtcdMember != "" && !h.EtcdLearner }
+
 // State is what the ledger holds, as far as this package reads it.
 type State struct {
 	// Policy is the site's policy. Its Range is the one that genesis chose.
@@ -189,7 +192,10 @@ func cloneMap[V any](m map[NodeID]V) map[NodeID]V {
 // IsReplacingMaster tells whether a master's place is being given on: a worker that leaves concerns nobody else.
 func (s State) IsReplacingMaster() bool {
 	r := s.Replacement
-	return r != nil && (r.Successor != "" || r.Survivor != "" || !s.CountsAsWorker(r.Old))
+	if r == nil {
+		return false
+	}
+	return r.Successor != "" || r.Survivor != "" || !s.CountsAsWorker(r.Old)
 }
 
 // CountsAsWorker reports whether a node is a worker, or has no role and is not a founding master.

@@ -26,7 +26,9 @@ func (p *planner) planAddress(m roles.Member, masters []roles.NodeID) bool {
 		return false
 	}
 	// The masters' networks were checked at genesis.
-	if h, watched := p.Health[m.ID]; (!watched || h.NoFacts) && m.ID != p.Self && !slices.Contains(masters, m.ID) {
+	h, watched := p.Health[m.ID]
+	hasFacts := watched && !h.NoFacts
+	if !hasFacts && m.ID != p.Self && !slices.Contains(masters, m.ID) {
 		p.wait(m.ID, condition.FactsPending.New())
 		return false
 	}

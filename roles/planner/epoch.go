@@ -95,7 +95,10 @@ func (p *planner) superviseInit(epoch roles.Epoch, masters []roles.NodeID) {
 		return
 	}
 	for _, id := range masters {
-		if _, addressed := p.State.Addresses[id]; addressed && id != epoch.Init && isUsable(p.Input, id) && p.IsAlive(id) {
+		if _, addressed := p.State.Addresses[id]; !addressed || id == epoch.Init {
+			continue
+		}
+		if isUsable(p.Input, id) && p.IsAlive(id) {
 			p.decide(roles.StartEpoch{N: epoch.N + 1, Init: id, Supersedes: epoch.N})
 			return
 		}

@@ -23,7 +23,8 @@ func (p *planner) planControlPlane() {
 	}
 	missingNodes := promotionBatchSize(p.State, len(masters)) - len(p.slot("").successors())
 	// After a recovery there may be too few nodes for all places: three that are Ready are somebody's cluster.
-	smaller := ready >= 3 && ready == len(masters) && (missingNodes > 0 || !p.State.Policy.DynamicRoles)
+	cannotGrow := missingNodes > 0 || !p.State.Policy.DynamicRoles
+	smaller := ready >= 3 && ready == len(masters) && cannotGrow
 	if !formed && (ready >= wanted || smaller) {
 		p.decide(roles.MarkFormed{N: p.State.Epoch.N})
 		return
@@ -63,7 +64,7 @@ func notReadyReason(in roles.Input, id roles.NodeID) condition.Condition {
 		return condition.FactsPending.New()
 	case h.CAHash != "" && in.State.CAHash() != "" && h.CAHash != in.State.CAHash():
 		return condition.ClusterCAMismatch.New()
-	case !h.K8sReady || !in.State.Roles[id].IsMaster() || generation.Cleared < generation.N:
+	case !h.K8sReady || !in.State.Roles[id].IsMaster() || generation.IsPending():
 		return condition.ReadinessPending.New()
 	}
 	return condition.Condition{}

@@ -87,9 +87,10 @@ func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, conditio
 func eligibleCandidates(candidates []Candidate) (eligible []Candidate, exclusions condition.List) {
 	sorted := slices.SortedFunc(slices.Values(candidates), func(a, b Candidate) int { return cmp.Compare(a.ID, b.ID) })
 	for i, c := range sorted {
-		twice := (i > 0 && sorted[i-1].ID == c.ID) || (i+1 < len(sorted) && sorted[i+1].ID == c.ID)
+		sameAsPrevious := i > 0 && sorted[i-1].ID == c.ID
+		sameAsNext := i+1 < len(sorted) && sorted[i+1].ID == c.ID
 		switch {
-		case c.Conflict || twice:
+		case c.Conflict, sameAsPrevious, sameAsNext:
 			exclusions = append(exclusions, condition.ConflictingNodeExcluded.New("name", c.displayName()))
 		case c.JoinOnly:
 			exclusions = append(exclusions, condition.JoinOnlyNodeExcluded.New("name", c.displayName()))

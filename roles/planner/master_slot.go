@@ -145,7 +145,8 @@ func (p masterSlot) removalBlocker(requested bool) condition.Condition {
 			serving++
 		}
 	}
-	if tiebreaker := p.State.Tiebreaker; tiebreaker != nil && tiebreaker.EtcdMember != "" && serving > 0 { // it goes with a machine that serves
+	if tiebreaker := p.State.Tiebreaker; tiebreaker != nil && tiebreaker.EtcdMember != "" && serving > 0 {
+		// The tiebreaker runs on a machine that serves.
 		members, serving = members+1, serving+1
 	}
 	// Its Kubernetes stops first, so the others decide the removal.
@@ -174,8 +175,10 @@ func (p masterSlot) survivor(requested bool) roles.NodeID {
 // is lost when it goes on alone. Once the control plane has formed an operator has to ask for that. It is "" in every
 // other case, and while anything speaks against it.
 func (p masterSlot) otherVoter(requested bool) roles.NodeID {
-	lost := p.Health[p.holder]
-	if p.State.IsFormed() && !requested || !p.State.HasEtcd() || lost.EtcdMember == "" || lost.EtcdLearner {
+	if p.State.IsFormed() && !requested {
+		return ""
+	}
+	if !p.State.HasEtcd() || !p.Health[p.holder].IsEtcdVoter() {
 		return ""
 	}
 	survivor := roles.NodeID("")
@@ -184,13 +187,13 @@ func (p masterSlot) otherVoter(requested bool) roles.NodeID {
 		if m.ID == p.holder || !p.State.Roles[m.ID].IsMaster() || !p.IsAlive(m.ID) {
 			continue
 		}
-		voter := h.EtcdMember != "" && !h.EtcdLearner
 		switch {
-		case h.NoFacts || h.Conflict || h.EtcdServing:
+		case h.NoFacts, h.Conflict, h.EtcdServing:
 			return ""
-		case voter && (survivor != "" || h.EtcdVoters != 2 || min(h.AliveFor, p.ObservedFor) < lossTimeout(p.State)):
+		case !h.IsEtcdVoter():
+		case survivor != "", h.EtcdVoters != 2, min(h.AliveFor, p.ObservedFor) < lossTimeout(p.State):
 			return "" // one that has just come back may yet find others
-		case voter:
+		default:
 			survivor = m.ID
 		}
 	}

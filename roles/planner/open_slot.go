@@ -10,14 +10,16 @@ import (
 // canFillSlot tells whether there are fewer masters than asked, and a cluster that another can join: after a recovery,
 // or when nobody could take the place of one that was removed. A site without HA has one master for life.
 func canFillSlot(s roles.State) bool {
-	return s.Policy.HA && !s.IsMigratingToEtcd() && s.Replacement == nil && len(slotHolders(s)) < s.Policy.MasterCount() &&
-		(!s.Policy.Kubernetes || s.CAHash() != "")
+	hasOpenSlot := s.Policy.HA && len(slotHolders(s)) < s.Policy.MasterCount()
+	changing := s.IsMigratingToEtcd() || s.Replacement != nil
+	awaitsCA := s.Policy.Kubernetes && s.CAHash() == ""
+	return hasOpenSlot && !changing && !awaitsCA
 }
 
 // promotionBatchSize is two where there is an odd number of masters: one more than that bears no more losses, and
 // has one more to lose. Beside the only master of a formed site one comes first, for two have a third vote.
 func promotionBatchSize(s roles.State, masters int) int {
-	if s.Policy.MasterCount() == 2 || masters == 1 && hasFormed(s) {
+	if s.Policy.MasterCount() == 2 || (masters == 1 && hasFormed(s)) {
 		return 1
 	}
 	return 1 + masters%2
@@ -53,7 +55,10 @@ func (p *planner) planOpenSlot() {
 // hasJoined tells whether a master votes, on decisions and in etcd.
 func hasJoined(in roles.Input, id roles.NodeID) bool {
 	h := in.Health[id]
-	return in.IsAlive(id) && !h.Conflict && h.Voter && (!in.State.HasEtcd() || h.EtcdServing && !h.EtcdLearner)
+	if !in.IsAlive(id) || h.Conflict || !h.Voter {
+		return false
+	}
+	return !in.State.HasEtcd() || (h.EtcdServing && !h.EtcdLearner)
 }
 
 // hasOpenSlot reports whether there are fewer masters than asked. A site without HA has one master for life: nobody

@@ -13,8 +13,10 @@ import (
 // planReplacement carries on the replacement that is open, or opens one: what was asked for masters first, then for
 // those that were lost, then what was asked for others.
 func (p *planner) planReplacement() {
-	if r := p.State.Replacement; r != nil && canCancelReplacement(p.State) && (etcdNeedsOldMaster(p.Input, *r) || blocksMasterReplacement(p.Input, *r)) {
-		p.decide(roles.CancelReplacement{Old: r.Old})
+	if r := p.State.Replacement; r != nil && canCancelReplacement(p.State) {
+		if etcdNeedsOldMaster(p.Input, *r) || blocksMasterReplacement(p.Input, *r) {
+			p.decide(roles.CancelReplacement{Old: r.Old})
+		}
 	}
 	if p.State.Replacement != nil {
 		p.continueReplacement(*p.State.Replacement)
@@ -101,7 +103,8 @@ func (p *planner) surplusMaster() (last roles.NodeID) {
 		return ""
 	}
 	for _, id := range p.State.Masters() {
-		if last == "" || p.DeadFor(last) == 0 && (p.State.Epoch == nil || id != p.State.Epoch.Init) {
+		isInit := p.State.Epoch != nil && id == p.State.Epoch.Init
+		if last == "" || (p.DeadFor(last) == 0 && !isInit) {
 			last = id
 		}
 	}
@@ -156,7 +159,7 @@ func (p *planner) superviseMaster(id roles.NodeID) {
 func (p *planner) repairMaster(id roles.NodeID) {
 	generation := p.State.RoleGenerations[id]
 	switch {
-	case len(slotHolders(p.State)) == 1 || generation.Cleared < generation.N:
+	case len(slotHolders(p.State)) == 1 || generation.IsPending():
 	case !p.slot(id).removalBlocker(false).IsZero():
 		p.wait(id, condition.RejoinBlocked.New(), condition.EtcdQuorumRequired.New())
 	default:
@@ -179,7 +182,8 @@ func (p *planner) superviseSuccessor(r roles.Replacement) {
 // canCancelReplacement tells whether nothing was done yet that cannot be undone.
 func canCancelReplacement(s roles.State) bool {
 	r := s.Replacement
-	return r.Step == roles.StepRemove && !r.Started && r.Survivor == "" && s.CAHash() != ""
+	untouched := r.Step == roles.StepRemove && !r.Started && r.Survivor == ""
+	return untouched && s.CAHash() != ""
 }
 
 // etcdOutageGracePeriod is for how long no other master's etcd answers until the one that was to leave is needed again.
@@ -189,15 +193,17 @@ const etcdOutageGracePeriod = time.Minute
 // without what this one holds.
 func etcdNeedsOldMaster(in roles.Input, r roles.Replacement) bool {
 	h := in.Health[r.Old]
-	return in.State.HasEtcd() && h.EtcdMember != "" && in.IsAlive(r.Old) && h.Stopped &&
-		masterSlot{in, r.Old}.otherVoter(r.Request != "") == "" && min(h.EtcdPeersDownFor, in.ObservedFor) >= etcdOutageGracePeriod
+	stoppedMember := h.EtcdMember != "" && in.IsAlive(r.Old) && h.Stopped
+	outage := in.State.HasEtcd() && min(h.EtcdPeersDownFor, in.ObservedFor) >= etcdOutageGracePeriod
+	return stoppedMember && outage && masterSlot{in, r.Old}.otherVoter(r.Request != "") == ""
 }
 
 // blocksMasterReplacement tells whether masters wait for the end of what a worker was asked that does not stop its Kubernetes.
 func blocksMasterReplacement(in roles.Input, r roles.Replacement) bool {
 	// Without an API server a worker that is gone cannot leave either: that comes back with the masters alone.
 	down := in.State.HasEtcd() && !isEtcdServing(in)
-	if !in.State.CountsAsWorker(r.Old) || !down && (!in.IsAlive(r.Old) || in.Health[r.Old].Stopped) {
+	running := in.IsAlive(r.Old) && !in.Health[r.Old].Stopped
+	if !in.State.CountsAsWorker(r.Old) || (!down && !running) {
 		return false
 	}
 	in.State = roles.Apply(in.State, roles.CancelReplacement{Old: r.Old}) // who is asked to leave is no successor
@@ -232,7 +238,8 @@ func slotHolders(s roles.State) []roles.NodeID {
 	all := s.Masters()
 	for _, id := range slices.Sorted(slices.Values(s.FoundingMasters)) {
 		m, _ := s.Member(id) // it may never have come to enrol
-		if s.Roles[id] == roles.None && !m.Removed && m.StaticRole != roles.Worker && len(all) < s.Policy.MasterCount() {
+		pending := s.Roles[id] == roles.None && !m.Removed && m.StaticRole != roles.Worker
+		if pending && len(all) < s.Policy.MasterCount() {
 			all = append(all, id)
 		}
 	}

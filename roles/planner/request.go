@@ -14,7 +14,7 @@ func (p *planner) planRequest(id roles.NodeID) {
 	if !requested {
 		return
 	}
-	if !p.State.IsMember(id) || request == roles.RequestReplace && p.State.Roles[id] == roles.Worker {
+	if !p.State.IsMember(id) || (request == roles.RequestReplace && p.State.Roles[id] == roles.Worker) {
 		p.decide(roles.DropRequest{ID: id})
 		return
 	}

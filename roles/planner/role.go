@@ -149,7 +149,8 @@ func staticMasterBlockers(in roles.Input, m roles.Member, masters []roles.NodeID
 // isLastChance reports whether a new member must fill an open master slot now or never: without dynamic roles, a worker
 // is not promoted later.
 func isLastChance(s roles.State, m roles.Member) bool {
-	return s.Roles[m.ID] == roles.None && m.StaticRole == roles.None && !s.Policy.DynamicRoles && canFillSlot(s)
+	undecided := s.Roles[m.ID] == roles.None && m.StaticRole == roles.None
+	return undecided && !s.Policy.DynamicRoles && canFillSlot(s)
 }
 
 // desiredRole returns the role of a member that has no [roleBlockers], and the reason to record with it.

@@ -57,9 +57,17 @@ func canPromote(in roles.Input, m roles.Member) bool {
 	_, addressed := s.Addresses[m.ID]
 	_, requested := s.Requests[m.ID]
 	_, overlaps := roles.FindOverlap(s.Policy.Range, h.LANs)
-	return !m.Removed && s.Roles[m.ID] == roles.Worker && addressed && s.Names[m.ID] != "" && !requested && !overlaps &&
-		m.StaticRole != roles.Worker && (s.Policy.Auto || m.StaticRole == roles.Master) &&
-		in.IsAlive(m.ID) && !h.Conflict && !h.HoldsLease && !h.NoFacts && isEligible(in, m)
+	switch {
+	case m.Removed, s.Roles[m.ID] != roles.Worker, requested:
+		return false
+	case !addressed, s.Names[m.ID] == "", overlaps:
+		return false
+	case m.StaticRole == roles.Worker, !s.Policy.Auto && m.StaticRole != roles.Master:
+		return false
+	case !in.IsAlive(m.ID), h.Conflict, h.HoldsLease, h.NoFacts:
+		return false
+	}
+	return isEligible(in, m)
 }
 
 func isEligible(in roles.Input, m roles.Member) bool { return len(promotionBlockers(in, m)) == 0 }

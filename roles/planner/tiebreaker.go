@@ -11,7 +11,10 @@ import (
 // keeps it. Without a witness a master does, and the loss of that one is not survived.
 func (p *planner) planTiebreaker() {
 	tiebreaker := p.State.Tiebreaker
-	if !p.State.NeedsTiebreaker() || p.State.Policy.MasterCount() > 2 && !tiebreaker.IsAssigned() && !hasFormed(p.State) {
+	if !p.State.NeedsTiebreaker() {
+		return
+	}
+	if p.State.Policy.MasterCount() > 2 && !tiebreaker.IsAssigned() && !hasFormed(p.State) {
 		return // the third master of a site that forms is on its way
 	}
 	now := roles.Tiebreaker{}
@@ -24,7 +27,8 @@ func (p *planner) planTiebreaker() {
 	}
 	sameStore := next.Witness == now.Witness && next.StoreNode == now.StoreNode
 	// A master that goes on alone needs the vote where it is.
-	needed := now.Stored && (now.StoreNode == "" || p.State.Roles[now.StoreNode].IsMaster()) && !allJoined(p.Input)
+	hasStore := now.StoreNode == "" || p.State.Roles[now.StoreNode].IsMaster()
+	needed := now.Stored && hasStore && !allJoined(p.Input)
 	switch {
 	case sameStore && !now.Exposed:
 	case sameStore && needed:
@@ -43,8 +47,9 @@ func (p *planner) planTiebreaker() {
 func (p *planner) chooseStoreNode(now roles.NodeID) roles.NodeID {
 	masters := p.State.Masters()
 	others := slices.DeleteFunc(slices.Clone(masters), func(id roles.NodeID) bool { return p.isLeaving(id) || p.DeadFor(id) > 0 })
+	shouldMove := p.isLeaving(now) && len(others) > 0 && allJoined(p.Input)
 	switch {
-	case slices.Contains(masters, now) && (!p.isLeaving(now) || len(others) == 0 || !allJoined(p.Input)):
+	case slices.Contains(masters, now) && !shouldMove:
 		return now
 	case len(others) == 0:
 		return masters[0]
@@ -56,16 +61,19 @@ func (p *planner) chooseStoreNode(now roles.NodeID) roles.NodeID {
 // isLeaving tells whether a master is to leave its place.
 func (p *planner) isLeaving(id roles.NodeID) bool {
 	_, requested := p.State.Requests[id]
-	r := p.State.Replacement
-	return requested || r != nil && r.Old == id && r.Step != roles.StepJoin || id == p.surplusMaster()
+	return requested || p.State.Replacement.Stops(id) || id == p.surplusMaster()
 }
 
 // isWaitingForTiebreaker tells whether a master may not leave its place yet, because the others could neither decide nor write without
 // the third vote, and it is about to come to them.
 func (p masterSlot) isWaitingForTiebreaker() bool {
 	tiebreaker := p.State.Tiebreaker
-	available := tiebreaker.IsAssigned() && tiebreaker.Stored && tiebreaker.StoreNode != p.holder && (tiebreaker.EtcdMember != "" || !p.State.HasEtcd())
-	return !available && p.State.NeedsTiebreaker() && (tiebreaker.IsAssigned() || p.State.Policy.MasterCount() <= 2) && allJoined(p.Input)
+	storedElsewhere := tiebreaker.IsAssigned() && tiebreaker.Stored && tiebreaker.StoreNode != p.holder
+	if storedElsewhere && (tiebreaker.EtcdMember != "" || !p.State.HasEtcd()) {
+		return false
+	}
+	expected := tiebreaker.IsAssigned() || p.State.Policy.MasterCount() <= 2
+	return expected && p.State.NeedsTiebreaker() && allJoined(p.Input)
 }
 
 func allJoined(in roles.Input) bool {

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -242,10 +243,7 @@ func (d ReleaseLease) Describe(name func(string) string) string {
 }
 
 func (d Quarantine) Describe(name func(string) string) string {
-	on := d.Model
-	if on == "" {
-		on = "machines without a model"
-	}
+	on := cmp.Or(d.Model, "machines without a model")
 	return fmt.Sprintf("quarantine on %s: %s", on, d.Reason.Report(name))
 }
 

@@ -26,7 +26,7 @@
 //
 // # How it is driven
 //
-// The coordinator calls [Timers.Advance] and then [Next] whenever something changes, and at least every minute. It commits
+// The coordinator calls [StepTimers.Advance] and then [Next] whenever something changes, and at least every minute. It commits
 // what [Apply] makes of the decisions, if the [State] is still the one that they were made from. So two operators at
 // once, or a coordinator that froze, change nothing by mistake.
 //

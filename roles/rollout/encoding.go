@@ -70,7 +70,7 @@ func (s *IntOrPercent) UnmarshalText(text []byte) error {
 	digits, percent := strings.CutSuffix(string(text), "%")
 	n, err := strconv.Atoi(digits)
 	switch {
-	case err != nil || n < 1 || percent && n > 100:
+	case err != nil, n < 1, percent && n > 100:
 		return fmt.Errorf("%q is neither a number of workers (3) nor a part of them (10%%)", text)
 	case percent:
 		*s = IntOrPercent{Percent: n}

@@ -9,7 +9,7 @@ func Fetchers(s Site) []string {
 	var ids, failed []string
 	for _, m := range s.queue() {
 		switch step, _ := s.step(m); {
-		case !m.Alive || step != Staging && step != CatchingUp:
+		case !m.Alive, step != Staging && step != CatchingUp:
 		case !m.Problem.IsZero():
 			failed = append(failed, m.ID)
 		default:
@@ -24,7 +24,7 @@ func Fetchers(s Site) []string {
 func PendingDigests(s Site) (digests []string) {
 	for _, m := range s.Machines {
 		switch step, image := s.step(m); {
-		case step == Done || step == Skipped || image.Digest == "" || image.Digest == m.Running.Digest:
+		case step == Done, step == Skipped, image.Digest == "", image.Digest == m.Running.Digest:
 		case !slices.Contains(digests, image.Digest):
 			digests = append(digests, image.Digest)
 		}

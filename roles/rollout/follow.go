@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -159,8 +160,10 @@ func (s Site) EvaluateTag(site, tag string, found PublishedTag) TagState {
 // keeps nobody waiting.
 func oldestMachine(machines []*Machine) (oldest *Machine) {
 	for _, m := range machines {
-		if m.Alive && m.Running.Version != "" &&
-			(oldest == nil || compareVersions(m.Running.Version, oldest.Running.Version) < 0) {
+		if !m.Alive || m.Running.Version == "" {
+			continue
+		}
+		if oldest == nil || compareVersions(m.Running.Version, oldest.Running.Version) < 0 {
 			oldest = m
 		}
 	}
@@ -197,8 +200,8 @@ func leadingNumber(text string) (digits, rest string) {
 // something else since the tag names it (history S41).
 func (s Site) IsTagDue() bool {
 	f := s.State.Followed
-	return f.Image.Digest != "" && f.Reason.IsZero() && !s.Now.Before(f.StartAt) &&
-		s.State.OriginRevisions[f.Tag] != f.Image.Digest && s.State.Target.Digest != f.Image.Digest
+	isNew := !slices.Contains([]string{"", s.State.OriginRevisions[f.Tag], s.State.Target.Digest}, f.Image.Digest)
+	return isNew && f.Reason.IsZero() && !s.Now.Before(f.StartAt)
 }
 
 // StartFromOrigin is the start that a tag asks for. Whoever gave the last target said how the site moves, and when.
@@ -213,8 +216,8 @@ func (s State) StartFromOrigin(tag string, image Image, at time.Time) Start {
 
 // isHeldByPublisher tells whether the site's image is one that it took from its tag, and that its publisher holds by now.
 func (s State) isHeldByPublisher() bool {
-	return s.Followed.HeldDigest != "" && s.Followed.HeldDigest == s.Target.Digest && len(s.History) > 0 &&
-		s.History[len(s.History)-1].Origin == s.Followed.Tag
+	held := s.Followed.HeldDigest != "" && s.Followed.HeldDigest == s.Target.Digest
+	return held && len(s.History) > 0 && s.History[len(s.History)-1].Origin == s.Followed.Tag
 }
 
 // ObserveTag notes what a tag names, and when the site's turn is.

@@ -154,7 +154,7 @@ func (s *Site) step(m *Machine) (Step, Image) {
 
 // hasCompletedRestart tells whether the holder of a lease is back from the restart that it was for, and well.
 func (s *Site) hasCompletedRestart(m *Machine, lease Lease) bool {
-	return lease.Started && m.Alive && m.HealthyFor > 0 && m.CompletedFence == lease.Fence
+	return lease.Started && m.isHealthy() && m.CompletedFence == lease.Fence
 }
 
 // explain returns the conditions of a node's step.

@@ -234,7 +234,7 @@ func (s *Site) upgradingMaster() *Machine {
 // hasRecovered tells whether a machine has what it did not stay with after all, and is well: it was only late.
 func (s *Site) hasRecovered(f Failure) bool {
 	m := s.machine(f.Node)
-	return m != nil && m.Alive && m.HealthyFor > 0 && m.current(f.Kind) == f.Subject.ID
+	return m != nil && m.isHealthy() && m.current(f.Kind) == f.Subject.ID
 }
 
 // RequestWaitReason returns what a node that requests a restart waits for. It returns no condition if the node only

@@ -141,11 +141,14 @@ func (s *Site) isUnavailable(m *Machine) bool {
 // isProven tells whether an image does well on a machine that somebody let restart into it, or on one of a model.
 func (s *Site) isProven(digest, model string) bool {
 	for _, m := range s.Machines {
-		if m.Running.Digest == digest && m.Alive && m.HealthyFor > 0 && (model == "" || m.Model == model) {
-			if _, leased := s.State.Leases[m.ID]; !leased {
-				return true
-			}
+		_, leased := s.State.Leases[m.ID]
+		proves := m.Running.Digest == digest && m.isHealthy() && !leased
+		if proves && (model == "" || m.Model == model) {
+			return true
 		}
 	}
 	return false
 }
+
+// isHealthy reports whether the machine is online and healthy.
+func (m *Machine) isHealthy() bool { return m.Alive && m.HealthyFor > 0 }

@@ -10,7 +10,8 @@ func isNewer(a, b *Machine) bool { return a.Running.K3sMinor > b.Running.K3sMino
 // firstServing returns the first of those that serve beside m, nil if there is none.
 func (all masterSet) firstServing(m *Machine, before func(a, b *Machine) bool) (first *Machine) {
 	for _, o := range all {
-		if o != m && o.Alive && o.HealthyFor > 0 && o.Running.K3sMinor > 0 && (first == nil || before(o, first)) {
+		serving := o != m && o.isHealthy() && o.Running.K3sMinor > 0
+		if serving && (first == nil || before(o, first)) {
 			first = o
 		}
 	}
