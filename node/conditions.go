@@ -158,6 +158,8 @@ func (v siteView) quorumConditions() condition.List {
 	}
 	all := condition.QuorumLost.New(
 		"required", required, "total", len(voters), "missing", missing, "nodes", condition.IDs(down)).List()
+	// QuorumLost suppresses EtcdQuorumLost, which in turn suppresses the failures of the API servers.
+	all = append(all, v.etcdCondition().List()...)
 	hadDatastore := site.NeedsDatastoreBackup(v.state, v.health) && v.state.CAHash() != ""
 	if len(down) == len(voters) && hadDatastore {
 		all = append(all, condition.DatastoreUnreachable.New())

@@ -66,7 +66,7 @@ func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	if err = errors.Join(err, markStageDone(marker)); err != nil {
 		s.Log.Warn("stage failed", "stage", name, "error", err)
 		s.Event("stage", name+" failed", err.Error())
-		s.loop.Raise(condition.StageFailed.New("stage", name, "error", sanitize.Line(err.Error())))
+		s.loop.Raise(condition.CloudConfigStageFailed.New("stage", name, "error", sanitize.Line(err.Error())))
 	}
 }
 

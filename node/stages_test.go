@@ -62,7 +62,7 @@ stages:
 		require.NoError(t, a.stages.AroundK3sStart(t.Context(), roles.Worker, start), "a failed stage does not stop the node")
 	}
 	require.Equal(t, "bootstrap before after broken", ran(), "nor is it run again")
-	failure, _ := a.conditions().Find(condition.StageFailed)
+	failure, _ := a.conditions().Find(condition.CloudConfigStageFailed)
 	require.Equal(t, "provider-kairos.bootstrap.before.worker", failure.Args["stage"])
 	require.Contains(t, failure.Args["error"], "broken")
 

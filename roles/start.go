@@ -14,15 +14,15 @@ func CanStart(s State, id NodeID) (bool, condition.Condition) {
 	case !known:
 		return false, condition.NotMember.New()
 	case m.Removed:
-		return false, condition.MemberRemoved.New()
+		return false, condition.NodeRemoved.New()
 	case !s.Policy.Kubernetes:
 		return false, condition.KubernetesDisabled.New()
 	case !addressed:
-		return false, condition.AddressPending.New()
+		return false, condition.DecisionPending.New("decisions", "address")
 	case s.Names[id] == "":
-		return false, condition.NamePending.New()
+		return false, condition.DecisionPending.New("decisions", "name")
 	case role == None:
-		return false, condition.RolePending.New()
+		return false, condition.DecisionPending.New("decisions", "role")
 	case s.Replacement.Stops(id):
 		return false, condition.StoppedForReplacement.New("reason", s.Replacement.Reason)
 	case role.IsMaster() && s.Restore.stops(id):

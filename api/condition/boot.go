@@ -80,10 +80,6 @@ var (
 		Code: "MeshAddressPending", Severity: Pending,
 		Message: "The node's mesh address is not configured yet.",
 	})
-	ComponentNotStarted = define(Definition{
-		Code: "ComponentNotStarted", Severity: Pending,
-		Message: "The agent has not tried to start K3s yet.",
-	})
 	ComponentStartFailed = define(Definition{
 		Code: "ComponentStartFailed", Severity: Pending,
 		Message: "K3s cannot be started: {error}.",

@@ -65,6 +65,33 @@ func TestReport_SuppressesConsequences(t *testing.T) {
 	}
 }
 
+func TestReport_ShowsNodeLocalErrorOfAnotherNodeAsWarning(t *testing.T) {
+	reports := List{IdentityConflict.New().About("worker"), IdentityConflict.New()}.Report(nil)
+	require.Equal(t, Reports{IdentityConflict.New().Report(nil)}, reports.WithSeverity(Error))
+	require.Len(t, reports.WithSeverity(Warning), 1)
+}
+
+func TestReport_ShowsCauseOfCommonFaults(t *testing.T) {
+	for cause, consequences := range map[Code][]Code{
+		QuorumLost: {
+			LedgerUnreachable, ControllerLacksQuorum, EtcdQuorumLost, KubernetesWriteFailed, APIServerUnreachable,
+			VIPUnconfirmed, DecisionPending, RestartQueued,
+		},
+		DiskFull:         {ControllerLacksSpace},
+		FilesystemFailed: {StateWriteFailed},
+		K3sCrashLooping:  {ReadinessPending},
+		LANNotFound:      {NoPeers, LedgerUnreachable},
+	} {
+		all := List{{Code: cause}, {Code: ControllerFailed}}
+		want := all.Report(nil)
+		for _, code := range consequences {
+			all = append(all, Condition{Code: code})
+		}
+		assert.Len(t, want, 2, "%s hides an unrelated error", cause)
+		assert.Equal(t, want, all.Report(nil), cause)
+	}
+}
+
 func TestFormatDuration_DropsZeroUnits(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "0s", 250 * time.Millisecond: "250ms", 10 * time.Second: "10s", 250500 * time.Millisecond: "4m10s",
@@ -107,6 +134,9 @@ func TestDefinitions_AreWellFormed(t *testing.T) {
 		assert.Regexp(t, `^[A-Z{`+"`"+`a-z].*[.}]$`, d.Message, d.Code)
 		assert.LessOrEqual(t, len(d.ArgNames()), maxArgs, d.Code)
 		assert.False(t, reaches(d.Code, d.Code, 0), "%s is in a cycle of causes, which would hide all of them", d.Code)
+		for _, cause := range d.Causes {
+			assert.Equal(t, Error, cause.Severity(), "%s hides %s, so the node would look healthy", cause, d.Code)
+		}
 	}
 }
 
@@ -131,6 +161,9 @@ func TestDocument_MatchesDefinitions(t *testing.T) {
 	doc.WriteString(documentHeader)
 	for _, d := range Definitions() {
 		fmt.Fprintf(&doc, "\n## %s\n\n**%s:** %s\n", d.Code, d.Severity, strings.ReplaceAll(d.Message, "{@", "{"))
+		if d.NodeLocal {
+			doc.WriteString("\nOther nodes report it as a warning.\n")
+		}
 		if d.Remedy != "" {
 			fmt.Fprintf(&doc, "\nRemedy: %s\n", strings.ReplaceAll(d.Remedy, "{@", "{"))
 		}

@@ -32,6 +32,9 @@ type Definition struct {
 	Remedy string
 	// SiteWide marks a condition of the site. As a cause, it explains conditions about any node.
 	SiteWide bool
+	// NodeLocal marks an error that affects only the node that it is about. Other nodes report it as a warning, so that
+	// a worker cannot make the coordinator unhealthy with its configuration or its facts.
+	NodeLocal bool
 	// Causes are the codes of which this one is only a consequence. It is suppressed while one of them is present.
 	Causes []Code
 }
@@ -57,6 +60,14 @@ func Definitions() []Definition {
 
 // Severity returns the code's severity. A code that only a newer version knows is a warning.
 func (code Code) Severity() Severity { return cmp.Or(definitions[code].Severity, Warning) }
+
+// severity returns the severity on the reporting node.
+func (c Condition) severity() Severity {
+	if c.Node != "" && definitions[c.Code].NodeLocal {
+		return Warning
+	}
+	return c.Code.Severity()
+}
 
 // IsDefined reports whether this version knows the code.
 func (code Code) IsDefined() bool {

@@ -5,7 +5,7 @@ package condition
 var (
 	JoinOnly = define(Definition{
 		Code: "JoinOnly", Severity: Pending,
-		Message: "The node is join_only, so it waits for a site that other nodes found.",
+		Message: "The node is join_only, so it waits for other nodes to found a site.",
 	})
 	JoinOnlyNodeExcluded = define(Definition{
 		Code: "JoinOnlyNodeExcluded", Severity: Pending,
@@ -38,7 +38,7 @@ var (
 	})
 	FounderLimitReached = define(Definition{
 		Code: "FounderLimitReached", Severity: Pending,
-		Message: "{limit} other nodes found the site, which is the maximum. This node joins afterwards.",
+		Message: "{limit} other nodes are founding the site, which is the maximum. This node joins afterwards.",
 	})
 	FounderNetworkConflict = define(Definition{
 		Code: "FounderNetworkConflict", Severity: Error,
@@ -81,7 +81,7 @@ var (
 		Message: "No other node with this token and network_id \"{network_id}\" responds (mDNS: {mdns}, DHT: {dht}, " +
 			"bootstrap addresses: {bootstrap}).",
 		Remedy: "Check that the nodes have the same token, and share a LAN or a reachable p2p.bootstrap address.",
-		Causes: []Code{TokenReplaced, RevokedByPeer},
+		Causes: []Code{TokenReplaced, RevokedByPeer, LANNotFound, DHCPFallbackFailed},
 	})
 	FoundingSettling = define(Definition{
 		Code: "FoundingSettling", Severity: Pending,
@@ -144,6 +144,7 @@ var (
 		Message: "{@peer} reports that this node was revoked.",
 		Remedy: "Run `muster ledger get revoked/` on a master to see why. To use the machine again, wipe its state " +
 			"directory and give it the site's new token.",
+		Causes: []Code{NodeRevoked},
 	})
 	TokenReplaced = define(Definition{
 		Code: "TokenReplaced", Severity: Error,

@@ -97,3 +97,49 @@ var (
 		Remedy:  "To retry, plug the drive in again.",
 	})
 )
+
+// Reasons why a site does not take the image that a tag or the Site resource names.
+var (
+	ReleasePolicyInvalid = define(Definition{
+		Code: "ReleasePolicyInvalid", Severity: Warning,
+		Message: "The signed release policy is invalid: {error}.",
+		Remedy:  "Run `cosign clean` and sign the image again.",
+	})
+	ReleasePolicyMissing = define(Definition{
+		Code: "ReleasePolicyMissing", Severity: Warning,
+		Message: "The image is not signed for the channel {channel}.",
+		Remedy:  "Run `cosign sign -a channel={channel} -a seq=1`.",
+	})
+	ReleasePolicyOutdated = define(Definition{
+		Code: "ReleasePolicyOutdated", Severity: Warning,
+		Message: "Release policy {sequence} is older than policy {latest}, which this site has seen.",
+	})
+	ReleasePolicyExpired = define(Definition{
+		Code: "ReleasePolicyExpired", Severity: Warning,
+		Message: "The release policy expired on {date}.",
+	})
+	ReleaseHeld = define(Definition{
+		Code: "ReleaseHeld", Severity: Pending,
+		Message: "The publisher holds the image: {reason}.",
+	})
+	ReleaseNeedsNewerImage = define(Definition{
+		Code: "ReleaseNeedsNewerImage", Severity: Warning,
+		Message: "The image requires {minimum} or newer, but {@node} runs {current}.",
+		Remedy:  "Run `muster rollout start` with an intermediate image.",
+	})
+	TagFollowFailed = define(Definition{
+		Code: "TagFollowFailed", Severity: Warning,
+		Message: "The coordinator cannot follow the tag {tag}: {error}.",
+	})
+	SiteResourceReplaced = define(Definition{
+		Code: "SiteResourceReplaced", Severity: Warning,
+		Message: "This is not the Site object that the site has followed.",
+		Remedy:  "To follow it, run `kubectl annotate site site --overwrite {annotation}`.",
+	})
+	SiteResourceRestored = define(Definition{
+		Code: "SiteResourceRestored", Severity: Warning,
+		Message: "The site has already followed generation {generation} of this object, so the datastore was " +
+			"restored.",
+		Remedy: "To follow it, run `kubectl annotate site site --overwrite {annotation}`.",
+	})
+)

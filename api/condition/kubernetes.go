@@ -27,9 +27,9 @@ var (
 		Message: "The node was removed from the site and runs none of its services.",
 		Remedy:  "Run `muster reset` on it to make it a new node.",
 	})
-	K3sNotRequested = define(Definition{
-		Code: "K3sNotRequested", Severity: Pending,
-		Message: "K3s is not due to start on this node yet.",
+	K3sNotStarted = define(Definition{
+		Code: "K3sNotStarted", Severity: Pending,
+		Message: "The agent has not tried to start K3s yet.",
 	})
 	K3sStartFailed = define(Definition{
 		Code: "K3sStartFailed", Severity: Error,
@@ -43,6 +43,7 @@ var (
 	K3sTokenPending = define(Definition{
 		Code: "K3sTokenPending", Severity: Pending,
 		Message: "This node waits for the coordinator ({@coordinator}) to seal the K3s {token} token to it.",
+		Causes:  ledgerOutage,
 	})
 	APIServerPending = define(Definition{
 		Code: "APIServerPending", Severity: Pending,
@@ -107,7 +108,7 @@ var (
 	BackupStale = define(Definition{
 		Code: "BackupStale", Severity: Warning,
 		Message: "{@store} keeps a backup of this master's datastore from {time} and accepts no newer one.",
-		Remedy:  "Check the free disk space on {@store}.",
+		Remedy:  "Run `muster why` and `muster logs` on {@store}.",
 	})
 )
 
@@ -122,7 +123,7 @@ var (
 	EtcdBehindOfflineMaster = define(Definition{
 		Code: "EtcdBehindOfflineMaster", Severity: Error,
 		Message: "{@master} accepted Kubernetes writes alone, and this master does not have them.",
-		Remedy:  "Power on {@master}. If it is lost for good, run `muster ledger recover` to see what can be recovered.",
+		Remedy:  "Power on {@master}. If it is permanently lost, run `muster ledger recover` to see what remains.",
 	})
 	WitnessRequired = define(Definition{
 		Code: "WitnessRequired", Severity: Error,
@@ -186,7 +187,7 @@ var (
 		Message: "This node's API server is not ready: {error}.",
 	})
 	APIServerUnreachable = define(Definition{
-		Code: "APIServerUnreachable", Severity: Pending, Causes: etcdOutage,
+		Code: "APIServerUnreachable", Severity: Pending, Causes: append([]Code{QuorumLost}, etcdOutage...),
 		Message: "No API server responds to this node: {error}.",
 	})
 	APIServerCertificateExpired = define(Definition{
@@ -243,14 +244,9 @@ const (
 
 // Problems of a node that is Ready.
 var (
-	ClockAheadOfMaster = define(Definition{
-		Code: "ClockAheadOfMaster", Severity: Warning,
-		Message: "This node's clock is {skew} ahead of a master's clock.",
-		Remedy:  "Configure a time server for both.",
-	})
-	ClockBehindMaster = define(Definition{
-		Code: "ClockBehindMaster", Severity: Warning,
-		Message: "This node's clock is {skew} behind a master's clock.",
+	ClockSkew = define(Definition{
+		Code: "ClockSkew", Severity: Warning,
+		Message: "This node's clock differs from a master's clock by {offset} (negative if it is behind).",
 		Remedy:  "Configure a time server for both.",
 	})
 	KubeNodePressure = define(Definition{

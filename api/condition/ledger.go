@@ -1,6 +1,6 @@
 package condition
 
-// Conditions of the ledger and its voters.
+// Conditions of the ledger.
 var (
 	QuorumLost = define(Definition{
 		Code: "QuorumLost", Severity: Error, SiteWide: true,
@@ -13,7 +13,7 @@ var (
 		Code: "LedgerUnreachable", Severity: Error,
 		Message: "No master is reachable, so this node receives no ledger updates. Running workloads are not affected.",
 		Remedy:  "Check the power and the network of {@masters}.",
-		Causes:  []Code{QuorumLost},
+		Causes:  []Code{QuorumLost, LANNotFound, NodeRevoked},
 	})
 	DatastoreUnreachable = define(Definition{
 		Code: "DatastoreUnreachable", Severity: Error, SiteWide: true,
@@ -32,8 +32,39 @@ var (
 			"It follows as soon as it reaches a master of the new generation.",
 	})
 	LedgerBehind = define(Definition{
-		Code: "LedgerBehind", Severity: Error,
+		Code: "LedgerBehind", Severity: Warning,
 		Message: "Workers have ledger entries up to index {available}, and this node has {index}. " +
 			"It accepts entries only from masters, and none is reachable.",
+	})
+)
+
+// ledgerOutage lists the conditions under which this node can neither write to the ledger nor receive updates.
+var ledgerOutage = []Code{QuorumLost, LedgerUnreachable}
+
+// Conditions of the ledger's voters.
+var (
+	VoterNotResponding = define(Definition{
+		Code: "VoterNotResponding", Severity: Pending,
+		Message: "The master is to become a voter, but does not respond as one yet.",
+	})
+	VoterCatchingUp = define(Definition{
+		Code: "VoterCatchingUp", Severity: Pending,
+		Message: "The master becomes a voter once it has caught up with the ledger.",
+	})
+	VoterStillRequired = define(Definition{
+		Code: "VoterStillRequired", Severity: Pending,
+		Message: "The node is no longer a master, but its vote is still required for a quorum.",
+	})
+	VoterAwaitsWitness = define(Definition{
+		Code: "VoterAwaitsWitness", Severity: Pending,
+		Message: "The master becomes a voter once the witness responds.",
+	})
+	VoterRemovalAwaitsWitness = define(Definition{
+		Code: "VoterRemovalAwaitsWitness", Severity: Pending,
+		Message: "The node is no longer a master, but its vote is required until the witness responds.",
+	})
+	VoterAwaitsTiebreaker = define(Definition{
+		Code: "VoterAwaitsTiebreaker", Severity: Pending,
+		Message: "The master becomes a voter once there is a tiebreaker.",
 	})
 )

@@ -69,7 +69,7 @@ var (
 	VIPUnconfirmed = define(Definition{
 		Code: "VIPUnconfirmed", Severity: Error,
 		Message: "This node cannot renew its lease on the VIP {address}, which needs a quorum of masters: {error}.",
-		Causes:  []Code{QuorumLost},
+		Causes:  ledgerOutage,
 	})
 )
 

@@ -4,7 +4,15 @@ package condition
 var (
 	ControllerFailed = define(Definition{
 		Code: "ControllerFailed", Severity: Error,
-		Message: "The {controller} controller failed and retries: {error}.",
+		Message: "The {controller} controller failed and will retry: {error}.",
+	})
+	ControllerLacksQuorum = define(Definition{
+		Code: "ControllerLacksQuorum", Severity: Error, Causes: ledgerOutage,
+		Message: "The {controller} controller cannot write to the ledger and will retry: {error}.",
+	})
+	ControllerLacksSpace = define(Definition{
+		Code: "ControllerLacksSpace", Severity: Error, Causes: []Code{DiskFull},
+		Message: "The {controller} controller ran out of space and will retry: {error}.",
 	})
 	LedgerRecordUnreadable = define(Definition{
 		Code: "LedgerRecordUnreadable", Severity: Error,
@@ -18,6 +26,7 @@ var (
 	StateWriteFailed = define(Definition{
 		Code: "StateWriteFailed", Severity: Error,
 		Message: "The state directory cannot be written: {error}.",
+		Causes:  []Code{FilesystemFailed, FilesystemFailedAgain, DiskFailed},
 	})
 	LedgerCorrupt = define(Definition{
 		Code: "LedgerCorrupt", Severity: Error,
@@ -32,7 +41,7 @@ var (
 			"from this node.",
 	})
 	IdentityConflict = define(Definition{
-		Code: "IdentityConflict", Severity: Error,
+		Code: "IdentityConflict", Severity: Error, NodeLocal: true,
 		Message: "Another running machine has this node's key.",
 		Remedy:  "Shut down one of the two machines, or wipe its state directory.",
 	})
@@ -40,8 +49,8 @@ var (
 		Code: "IdentityConflictSource", Severity: Warning,
 		Message: "A connection came from the other machine with this node's key: {error}.",
 	})
-	StageFailed = define(Definition{
-		Code: "StageFailed", Severity: Warning,
+	CloudConfigStageFailed = define(Definition{
+		Code: "CloudConfigStageFailed", Severity: Warning,
 		Message: "The cloud-config stage {stage} failed, and the node continues without it: {error}.",
 	})
 	HostnameIgnored = define(Definition{

@@ -7,7 +7,7 @@ var (
 		Message: "{@node} has started ledger generation {generation}. It is not a master, so this node does not " +
 			"follow it.",
 		Remedy: "If you ran `muster ledger recover` there, see `muster ledger confirm --help`. Otherwise treat that " +
-			"node as compromised, and run `muster node revoke` on a master.",
+			"node as compromised, and run `muster node revoke {@node}` on a master.",
 	})
 	RecoveryNotFollowed = define(Definition{
 		Code: "RecoveryNotFollowed", Severity: Error,
@@ -42,7 +42,7 @@ var (
 		Code: "RivalGenerationExists", Severity: Error,
 		Message: "{@node} is in generation {other}, which was recovered independently of this node's generation " +
 			"{generation}.",
-		Remedy: "Reset the nodes of the generation to give up.",
+		Remedy: "Reset the nodes of the generation that you want to discard.",
 	})
 	NewerGenerationUnreachable = define(Definition{
 		Code: "NewerGenerationUnreachable", Severity: Error,

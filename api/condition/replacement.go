@@ -5,7 +5,7 @@ var (
 	OnlyMasterLost = define(Definition{
 		Code: "OnlyMasterLost", Severity: Error,
 		Message: "The only master is lost, and is not replaced automatically.",
-		Remedy:  "Power it on, or found the site again.",
+		Remedy:  "Power it on. If it is permanently lost, restore a backup with `muster cluster restore`.",
 	})
 	RebootedMasterMissing = define(Definition{
 		Code: "RebootedMasterMissing", Severity: Pending,
@@ -133,12 +133,12 @@ var (
 			"remains.",
 	})
 	RemovalRequiresQuorum = define(Definition{
-		Code: "RemovalRequiresQuorum", Severity: Error,
+		Code: "RemovalRequiresQuorum", Severity: Warning,
 		Message: "{online} of {total} masters are online, which is not a quorum.",
 		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
 	})
 	RemovalLosesQuorum = define(Definition{
-		Code: "RemovalLosesQuorum", Severity: Error,
+		Code: "RemovalLosesQuorum", Severity: Warning,
 		Message: "{online} of the {total} other masters are online, which is not a quorum.",
 		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
 	})

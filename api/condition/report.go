@@ -44,7 +44,7 @@ func (c Condition) Report(names Names) Report {
 	if c.IsZero() {
 		return Report{}
 	}
-	r := Report{Condition: c, Hostname: names.of(c.Node), Severity: c.Code.Severity()}
+	r := Report{Condition: c, Hostname: names.of(c.Node), Severity: c.severity()}
 	d, known := definitions[c.Code]
 	if known {
 		r.Message, r.Remedy = c.expand(d.Message, names), c.expand(d.Remedy, names)
@@ -81,7 +81,7 @@ func (l List) Report(names Names) Reports {
 	reports := Reports{}
 	for _, severity := range []Severity{Error, Pending, Warning} {
 		for i, c := range l {
-			if c.IsZero() || c.Code.Severity() != severity {
+			if c.IsZero() || c.severity() != severity {
 				continue
 			}
 			duplicate := slices.ContainsFunc(l[:i], c.Equal)

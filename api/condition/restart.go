@@ -5,13 +5,14 @@ var (
 	RestartQueued = define(Definition{
 		Code: "RestartQueued", Severity: Pending,
 		Message: "The node waits for the coordinator to grant it a restart lease ({kind}).",
+		Causes:  ledgerOutage,
 	})
 	RebootNeedsNoLease = define(Definition{
 		Code: "RebootNeedsNoLease", Severity: Pending,
 		Message: "The node belongs to no site, so it needs no restart lease.",
 	})
 	RestartAwaitsQuorum = define(Definition{
-		Code: "RestartAwaitsQuorum", Severity: Pending, Causes: []Code{QuorumLost},
+		Code: "RestartAwaitsQuorum", Severity: Pending, Causes: ledgerOutage,
 		Message: "The masters cannot grant a restart lease without quorum. K3s keeps running until they can.",
 	})
 	RestartAwaitsReplacement = define(Definition{
@@ -65,46 +66,57 @@ var (
 	})
 )
 
-// Conditions of an OS upgrade on one node.
+// Reasons why a node does not get a restart lease of any kind.
 var (
-	UpgradePending = define(Definition{
-		Code: "UpgradePending", Severity: Pending,
-		Message: "The upgrade to {version} is not complete.",
+	WaitingForRestore = define(Definition{
+		Code: "WaitingForRestore", Severity: Pending,
+		Message: "No node restarts until the cluster is restored from a snapshot.",
 	})
-	UpgradeImageLost = define(Definition{
-		Code: "UpgradeImageLost", Severity: Pending,
-		Message: "The staged image is no longer on the disk, so the node fetches it again.",
+	WaitingForReplacement = define(Definition{
+		Code: "WaitingForReplacement", Severity: Pending,
+		Message: "No node restarts until master {@node} is replaced ({reason}).",
 	})
-	UpgradeNotArmed = define(Definition{
-		Code: "UpgradeNotArmed", Severity: Warning,
-		Message: "The staged image could not be armed: {error}.",
+	WaitingForReplication = define(Definition{
+		Code: "WaitingForReplication", Severity: Pending,
+		Message: "Only {@node} has the latest Kubernetes writes. No node restarts until both masters have them.",
 	})
-	ManualUpgrade = define(Definition{
-		Code: "ManualUpgrade", Severity: Warning,
-		Message: "An operator installed another image on the node.",
+	WaitingForReboot = define(Definition{
+		Code: "WaitingForReboot", Severity: Pending,
+		Message: "Waiting for the requested reboot of {@node}.",
 	})
-	ManualRollback = define(Definition{
-		Code: "ManualRollback", Severity: Warning,
-		Message: "An operator rolled the node back to its previous image.",
+	WaitingForConfigTrial = define(Definition{
+		Code: "WaitingForConfigTrial", Severity: Pending,
+		Message: "Waiting for {@node} to try a configuration first.",
+		Remedy:  "Run `muster config status` for its progress.",
 	})
-	K3sAwaitsMasterVersion = define(Definition{
-		Code: "K3sAwaitsMasterVersion", Severity: Pending,
-		Message: "K3s does not start until the node has seen which version the masters run.",
+	WaitingForK3sRestart = define(Definition{
+		Code: "WaitingForK3sRestart", Severity: Pending,
+		Message: "Waiting for K3s on {@node} to restart.",
 	})
-)
-
-// Conditions of a configuration change on one node.
-var (
-	ConfigPending = define(Definition{
-		Code: "ConfigPending", Severity: Pending,
-		Message: "The configuration {id} is not applied yet. It needs a restart (scope: {scope}).",
+	WaitingForK3sRecovery = define(Definition{
+		Code: "WaitingForK3sRecovery", Severity: Pending,
+		Message: "Waiting for K3s on {@node} to become healthy after its restart.",
+		Remedy:  "Run `muster why` on {@node}.",
 	})
-	ConfigRejected = define(Definition{
-		Code: "ConfigRejected", Severity: Warning,
-		Message: "The configuration cannot be applied on the node: {error}.",
+	WaitingForUnhealthyNode = define(Definition{
+		Code: "WaitingForUnhealthyNode", Severity: Pending,
+		Message: "Waiting for {@node} to become healthy after its restart.",
+		Remedy:  "Run `muster why` on {@node}. To continue without it, run `muster node remove {@node} --yes`.",
 	})
-	K3sAwaitsConfig = define(Definition{
-		Code: "K3sAwaitsConfig", Severity: Pending,
-		Message: "K3s does not start until the node has applied revision {revision} of the site's configuration.",
+	WaitingForOfflineNode = define(Definition{
+		Code: "WaitingForOfflineNode", Severity: Pending,
+		Message: "Waiting for {@node} to return from its restart.",
+		Remedy:  "If it is lost, run `muster node remove {@node} --yes`.",
+	})
+	ImageFailedOnPeer = define(Definition{
+		Code: "ImageFailedOnPeer", Severity: Warning,
+		Message: "{@node} rebooted into the same image and rolled back.",
+		Remedy: "Run `muster state` on {@node} for the cause, or `muster reboot --force` to try the image on this " +
+			"node.",
+	})
+	ConfigFailedOnPeer = define(Definition{
+		Code: "ConfigFailedOnPeer", Severity: Warning,
+		Message: "{@node} applied the same configuration and rolled back.",
+		Remedy:  "Run `muster config status` for the cause.",
 	})
 )

@@ -6,10 +6,6 @@ var (
 		Code: "PolicyInvalid", Severity: Error,
 		Message: "The site policy is invalid: {error}.",
 	})
-	PolicyWithoutRange = define(Definition{
-		Code: "PolicyWithoutRange", Severity: Error,
-		Message: "The site policy has no mesh range.",
-	})
 	FactsPending = define(Definition{
 		Code: "FactsPending", Severity: Pending,
 		Message: "No facts have been received from the node yet.",
@@ -20,51 +16,41 @@ var (
 			"in both.",
 	})
 	AddressBlockedByOverlap = define(Definition{
-		Code: "AddressBlockedByOverlap", Severity: Error,
+		Code: "AddressBlockedByOverlap", Severity: Error, NodeLocal: true,
 		Message: "The node gets no address, because its network {network} overlaps the mesh range {range}. The range " +
 			"was chosen when the site was founded.",
 		Remedy: "Move the node to another network.",
 	})
 	AddressUnavailable = define(Definition{
-		Code: "AddressUnavailable", Severity: Error,
+		Code: "AddressUnavailable", Severity: Error, NodeLocal: true,
 		Message: "The node gets no address: {error}.",
 	})
 	AddressRequiresApproval = define(Definition{
-		Code: "AddressRequiresApproval", Severity: Error,
+		Code: "AddressRequiresApproval", Severity: Error, NodeLocal: true,
 		Message: "The node gets no address, because the rest of {range} is reserved for approved nodes.",
 		Remedy:  "If the machine is yours, run `muster node approve {id}` on a master.",
 	})
 	DecisionPending = define(Definition{
 		Code: "DecisionPending", Severity: Pending,
 		Message: "The coordinator has not yet committed the node's {decisions}.",
-		Causes:  []Code{QuorumLost},
+		Causes:  ledgerOutage,
 	})
 )
 
 // Conditions of the assignment of roles.
 var (
 	StaticRoleUnknown = define(Definition{
-		Code: "StaticRoleUnknown", Severity: Error,
+		Code: "StaticRoleUnknown", Severity: Error, NodeLocal: true,
 		Message: "The static role \"{role}\" is unknown.",
 		Remedy:  "Use master or worker.",
 	})
 	StaticRoleRequired = define(Definition{
-		Code: "StaticRoleRequired", Severity: Error,
+		Code: "StaticRoleRequired", Severity: Error, NodeLocal: true,
 		Message: "The node gets no role, because p2p.auto.enable is false and it has no static role.",
 	})
-	StaticWorkerIsMaster = define(Definition{
-		Code: "StaticWorkerIsMaster", Severity: Warning,
-		Message: "The static role worker is refused, because the node has the role {role} and holds cluster data.",
-		Remedy:  "Run `muster reset` on it.",
-	})
 	StaticWorkerIsFounder = define(Definition{
-		Code: "StaticWorkerIsFounder", Severity: Error,
+		Code: "StaticWorkerIsFounder", Severity: Error, NodeLocal: true,
 		Message: "The static role worker is refused, because the node founded the site as a master.",
-	})
-	StaticMasterIsWorker = define(Definition{
-		Code: "StaticMasterIsWorker", Severity: Warning,
-		Message: "The static role master is refused, because the node is already a worker.",
-		Remedy:  "Run `muster reset` on it.",
 	})
 	StaticMasterStandby = define(Definition{
 		Code: "StaticMasterStandby", Severity: Warning,
@@ -76,11 +62,11 @@ var (
 		Message: "The node has the static role master. It fills an open master slot once the cluster is initialised.",
 	})
 	StaticMasterSurplus = define(Definition{
-		Code: "StaticMasterSurplus", Severity: Error,
+		Code: "StaticMasterSurplus", Severity: Error, NodeLocal: true,
 		Message: "The static role master is refused, because all master slots ({total}) are filled by {@masters}.",
 	})
 	FoundingMasterSurplus = define(Definition{
-		Code: "FoundingMasterSurplus", Severity: Error,
+		Code: "FoundingMasterSurplus", Severity: Error, NodeLocal: true,
 		Message: "The node founded the site as a master, but all master slots ({total}) are filled.",
 	})
 	RoleChangeRequiresReset = define(Definition{
@@ -157,11 +143,13 @@ var (
 	ReadinessPending = define(Definition{
 		Code: "ReadinessPending", Severity: Pending,
 		Message: "The node is not Ready in Kubernetes yet.",
+		Causes:  []Code{K3sCrashLooping, K3sStartFailed, EtcdFull, EtcdQuorumLost},
 	})
 	ClusterCAMismatch = define(Definition{
-		Code: "ClusterCAMismatch", Severity: Error,
+		Code: "ClusterCAMismatch", Severity: Error, NodeLocal: true,
 		Message: "The node runs a Kubernetes cluster whose CA is not the site's.",
 		Remedy:  "Run `muster reset` on it.",
+		Causes:  []Code{K3sClusterMismatch},
 	})
 	ClusterRestoring = define(Definition{
 		Code: "ClusterRestoring", Severity: Pending,
@@ -204,29 +192,14 @@ var (
 		Code: "NotMember", Severity: Error,
 		Message: "The node is not a member of the site.",
 	})
-	MemberRemoved = define(Definition{
-		Code: "MemberRemoved", Severity: Error,
-		Message: "The node was removed from the site.",
-	})
 	KubernetesDisabled = define(Definition{
 		Code: "KubernetesDisabled", Severity: Warning,
 		Message: "Kubernetes is disabled (k3s.enabled: false).",
 	})
-	AddressPending = define(Definition{
-		Code: "AddressPending", Severity: Pending,
-		Message: "The node has no address yet.",
-	})
-	NamePending = define(Definition{
-		Code: "NamePending", Severity: Pending,
-		Message: "The node has no name yet.",
-	})
-	RolePending = define(Definition{
-		Code: "RolePending", Severity: Pending,
-		Message: "The node has no role yet.",
-	})
 	EpochPending = define(Definition{
 		Code: "EpochPending", Severity: Pending,
 		Message: "No master has been chosen to initialise the cluster yet.",
+		Causes:  ledgerOutage,
 	})
 	ClusterInitPending = define(Definition{
 		Code: "ClusterInitPending", Severity: Pending,

@@ -37,7 +37,7 @@ var (
 	})
 	HaltedByRollback = define(Definition{
 		Code: "HaltedByRollback", Severity: Warning,
-		Message: "The node did not blame the image.",
+		Message: "The node did not attribute the failure to the image.",
 		Remedy: "Run `muster state` on {@node} for details. " +
 			"Run `muster rollout resume` to continue, or `muster rollout undo` to roll back the upgraded nodes.",
 	})
@@ -234,136 +234,30 @@ var (
 	})
 )
 
-// Reasons why a node does not get a restart lease of any kind.
+// Conditions of an OS upgrade on one node.
 var (
-	WaitingForRestore = define(Definition{
-		Code: "WaitingForRestore", Severity: Pending,
-		Message: "No node restarts until the cluster is restored from a snapshot.",
+	UpgradePending = define(Definition{
+		Code: "UpgradePending", Severity: Pending,
+		Message: "The upgrade to {version} is not complete.",
 	})
-	WaitingForReplacement = define(Definition{
-		Code: "WaitingForReplacement", Severity: Pending,
-		Message: "No node restarts until master {@node} is replaced ({reason}).",
+	UpgradeImageLost = define(Definition{
+		Code: "UpgradeImageLost", Severity: Pending,
+		Message: "The staged image is no longer on the disk, so the node fetches it again.",
 	})
-	WaitingForReplication = define(Definition{
-		Code: "WaitingForReplication", Severity: Pending,
-		Message: "Only {@node} has the latest Kubernetes writes. No node restarts until both masters have them.",
+	UpgradeNotArmed = define(Definition{
+		Code: "UpgradeNotArmed", Severity: Warning,
+		Message: "The staged image could not be selected for the next boot: {error}.",
 	})
-	WaitingForReboot = define(Definition{
-		Code: "WaitingForReboot", Severity: Pending,
-		Message: "Waiting for the requested reboot of {@node}.",
+	ManualUpgrade = define(Definition{
+		Code: "ManualUpgrade", Severity: Warning,
+		Message: "An operator installed another image on the node.",
 	})
-	WaitingForConfigTrial = define(Definition{
-		Code: "WaitingForConfigTrial", Severity: Pending,
-		Message: "Waiting for {@node} to try a configuration first.",
-		Remedy:  "Run `muster config status` for its progress.",
+	ManualRollback = define(Definition{
+		Code: "ManualRollback", Severity: Warning,
+		Message: "An operator rolled the node back to its previous image.",
 	})
-	WaitingForK3sRestart = define(Definition{
-		Code: "WaitingForK3sRestart", Severity: Pending,
-		Message: "Waiting for K3s on {@node} to restart.",
-	})
-	WaitingForK3sRecovery = define(Definition{
-		Code: "WaitingForK3sRecovery", Severity: Pending,
-		Message: "Waiting for K3s on {@node} to become healthy after its restart.",
-		Remedy:  "Run `muster why` on {@node}.",
-	})
-	WaitingForUnhealthyNode = define(Definition{
-		Code: "WaitingForUnhealthyNode", Severity: Pending,
-		Message: "Waiting for {@node} to become healthy after its restart.",
-		Remedy:  "Run `muster why` on {@node}. To continue without it, run `muster node remove {@node} --yes`.",
-	})
-	WaitingForOfflineNode = define(Definition{
-		Code: "WaitingForOfflineNode", Severity: Pending,
-		Message: "Waiting for {@node} to return from its restart.",
-		Remedy:  "If it is lost, run `muster node remove {@node} --yes`.",
-	})
-	ImageFailedOnPeer = define(Definition{
-		Code: "ImageFailedOnPeer", Severity: Warning,
-		Message: "{@node} rebooted into the same image and rolled back.",
-		Remedy: "Run `muster state` on {@node} for the cause, or `muster reboot --force` to try the image on this " +
-			"node.",
-	})
-	ConfigFailedOnPeer = define(Definition{
-		Code: "ConfigFailedOnPeer", Severity: Warning,
-		Message: "{@node} applied the same configuration and rolled back.",
-		Remedy:  "Run `muster config status` for the cause.",
-	})
-)
-
-// Progress of the site's configuration.
-var (
-	ConfigHalted = define(Definition{
-		Code: "ConfigHalted", Severity: Warning,
-		Message: "The configuration failed on {@node}.",
-		Remedy: "Run `muster config apply` with a fixed configuration, or `muster config undo` to return to the " +
-			"previous one.",
-	})
-	ConfigWithheld = define(Definition{
-		Code: "ConfigWithheld", Severity: Pending,
-		Message: "The node keeps its configuration, because the new one failed on another node.",
-	})
-	ConfigNodeLost = define(Definition{
-		Code: "ConfigNodeLost", Severity: Warning,
-		Message: "The node did not return after it applied the configuration.",
-		Remedy:  "Check the node.",
-	})
-	ConfigDeferred = define(Definition{
-		Code: "ConfigDeferred", Severity: Pending,
-		Message: "The node applies the configuration when it returns.",
-	})
-	ConfigOverridden = define(Definition{
-		Code: "ConfigOverridden", Severity: Pending,
-		Message: "A user changed the configuration on the node.",
-		Remedy:  "Run `muster config resume` on it to follow the site again.",
-	})
-	ConfigFileDiffers = define(Definition{
-		Code: "ConfigFileDiffers", Severity: Pending,
-		Message: "The node's configuration file differs from this node's, so it keeps it.",
-		Remedy:  "Run `muster config resume` on it to follow the site.",
-	})
-)
-
-// Reasons why a site does not take the image that a tag or the Site resource names.
-var (
-	ReleasePolicyInvalid = define(Definition{
-		Code: "ReleasePolicyInvalid", Severity: Warning,
-		Message: "The signed release policy is invalid: {error}.",
-		Remedy:  "Run `cosign clean` and sign the image again.",
-	})
-	ReleasePolicyMissing = define(Definition{
-		Code: "ReleasePolicyMissing", Severity: Warning,
-		Message: "The image is not signed for the channel {channel}.",
-		Remedy:  "Run `cosign sign -a channel={channel} -a seq=1`.",
-	})
-	ReleasePolicyOutdated = define(Definition{
-		Code: "ReleasePolicyOutdated", Severity: Warning,
-		Message: "Release policy {sequence} is older than policy {latest}, which this site has seen.",
-	})
-	ReleasePolicyExpired = define(Definition{
-		Code: "ReleasePolicyExpired", Severity: Warning,
-		Message: "The release policy expired on {date}.",
-	})
-	ReleaseHeld = define(Definition{
-		Code: "ReleaseHeld", Severity: Pending,
-		Message: "The publisher holds the image: {reason}.",
-	})
-	ReleaseNeedsNewerImage = define(Definition{
-		Code: "ReleaseNeedsNewerImage", Severity: Warning,
-		Message: "The image requires {minimum} or newer, but {@node} runs {current}.",
-		Remedy:  "Run `muster rollout start` with an intermediate image.",
-	})
-	TagFollowFailed = define(Definition{
-		Code: "TagFollowFailed", Severity: Warning,
-		Message: "The coordinator cannot follow the tag {tag}: {error}.",
-	})
-	SiteResourceReplaced = define(Definition{
-		Code: "SiteResourceReplaced", Severity: Warning,
-		Message: "This is not the Site object that the site has followed.",
-		Remedy:  "To follow it, run `kubectl annotate site site --overwrite {annotation}`.",
-	})
-	SiteResourceRestored = define(Definition{
-		Code: "SiteResourceRestored", Severity: Warning,
-		Message: "The site has already followed generation {generation} of this object, so the datastore was " +
-			"restored.",
-		Remedy: "To follow it, run `kubectl annotate site site --overwrite {annotation}`.",
+	K3sAwaitsMasterVersion = define(Definition{
+		Code: "K3sAwaitsMasterVersion", Severity: Pending,
+		Message: "K3s does not start until the node has seen which version the masters run.",
 	})
 )

@@ -46,6 +46,8 @@ func TestConditions_AreRaisedWithTheirArguments(t *testing.T) {
 		if f.isTest || !slices.Contains(f.imports, module+"/api/condition") {
 			continue
 		}
+		// Fixtures must pass the right arguments too, but a code that only they raise is unused.
+		isTestSupport := strings.HasPrefix(f.dir, "e2e/") || strings.HasSuffix(f.dir, "test")
 		ast.Inspect(f.parse(t), func(n ast.Node) bool {
 			call, ok := n.(*ast.CallExpr)
 			if !ok {
@@ -56,7 +58,7 @@ func TestConditions_AreRaisedWithTheirArguments(t *testing.T) {
 				return true
 			}
 			if code, ok := conditionCode(method.X); ok {
-				raised[code] = true
+				raised[code] = raised[code] || !isTestSupport
 				assert.Contains(t, want, code, f.path)
 				assert.Equal(t, want[code], argNames(call), "%s: arguments of %s", f.path, code)
 			}

@@ -3,15 +3,18 @@ package controller
 import (
 	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
 )
 
 const (
@@ -138,9 +141,21 @@ func (l *Loop) nextRun(ctx context.Context, r *runner, err error) time.Duration 
 	return min(r.backoff, period)
 }
 
+// failure returns the condition for a failed reconciliation. Errors that many controllers get at once have their own
+// codes, so that the common cause suppresses them and no other failure.
+func failure(name string, err error) condition.Condition {
+	switch {
+	case errors.Is(err, ledger.ErrNoQuorum):
+		return condition.ControllerLacksQuorum.New("controller", name, "error", err)
+	case errors.Is(err, syscall.ENOSPC):
+		return condition.ControllerLacksSpace.New("controller", name, "error", err)
+	}
+	return condition.ControllerFailed.New("controller", name, "error", err)
+}
+
 func (l *Loop) record(r *runner, conditions condition.List, err error) {
 	if err != nil {
-		conditions = append(slices.Clip(conditions), condition.ControllerFailed.New("controller", r.info.Name, "error", err))
+		conditions = append(slices.Clip(conditions), failure(r.info.Name, err))
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()

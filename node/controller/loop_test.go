@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +20,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/notify"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger"
 )
 
 // fixture runs one controller in virtual time.
@@ -284,5 +287,15 @@ func TestLoop_RunsControllerOnlyInScopeAndWithItsInput(t *testing.T) {
 			synctest.Wait()
 			require.Equal(t, c.want, b.loop.Conditions().Codes(), name)
 		})
+	}
+}
+
+func TestFailure_ClassifiesCommonCauses(t *testing.T) {
+	for err, want := range map[error]condition.Code{
+		ledger.ErrNoQuorum: condition.ControllerLacksQuorum,
+		syscall.ENOSPC:     condition.ControllerLacksSpace,
+		syscall.EIO:        condition.ControllerFailed,
+	} {
+		require.Equal(t, want, failure("r", fmt.Errorf("write: %w", err)).Code)
 	}
 }

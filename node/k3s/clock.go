@@ -14,11 +14,8 @@ import (
 // checkClockSkew detects a clock that differs from a master's, which invalidates certificates and tokens. The skew is
 // rounded so that the condition is stable.
 func checkClockSkew(ahead time.Duration) condition.Condition {
-	switch skew := ahead.Round(time.Minute); {
-	case skew > 0:
-		return condition.ClockAheadOfMaster.New("skew", skew)
-	case skew < 0:
-		return condition.ClockBehindMaster.New("skew", -skew)
+	if offset := ahead.Round(time.Minute); offset != 0 {
+		return condition.ClockSkew.New("offset", offset)
 	}
 	return condition.Condition{}
 }

@@ -92,7 +92,7 @@ func TestWhatIsSeenOfANode(t *testing.T) {
 			},
 			State{
 				NodeReady: true,
-				Degraded:  condition.ClockBehindMaster.New("skew", time.Hour),
+				Degraded:  condition.ClockSkew.New("offset", -time.Hour),
 			},
 		},
 		"unknown": {

@@ -73,7 +73,7 @@ func runPass(in roles.Input) *planner {
 		return p
 	}
 	if !in.State.Policy.Range.IsValid() {
-		p.wait("", condition.PolicyWithoutRange.New())
+		p.wait("", condition.PolicyInvalid.New("error", "it has no mesh range"))
 		return p
 	}
 	masters := desiredMasters(p.State)

@@ -42,7 +42,7 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 	}{
 		"no range": {
 			func(in *roles.Input) { in.State.Policy.Range = netip.Prefix{} }, "",
-			condition.PolicyWithoutRange.New(),
+			condition.PolicyInvalid.New("error", "it has no mesh range"),
 		},
 		"impossible policy": {
 			func(in *roles.Input) { in.State.Policy.AdditionalMasters = 3 }, "",
@@ -94,11 +94,11 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 				in.State.Members[3].StaticRole = roles.Master
 				in.State.Policy.DynamicRoles = false
 			}, "w",
-			condition.StaticMasterIsWorker.New(),
+			condition.RoleChangeRequiresReset.New("role", roles.Worker, "wanted", roles.Master, "reason", "static role"),
 		},
 		"master told to be a worker": {
 			func(in *roles.Input) { in.State.Members[1].StaticRole = roles.Worker }, "b",
-			condition.StaticWorkerIsMaster.New("role", roles.MasterHA),
+			condition.RoleChangeRequiresReset.New("role", roles.MasterHA, "wanted", roles.Worker, "reason", "static role"),
 		},
 		"founding master enrolled as a worker": {
 			func(in *roles.Input) { in.State.Members[1].StaticRole = roles.Worker; delete(in.State.Roles, "b") }, "b",
@@ -228,10 +228,10 @@ func TestMayStartNamesEveryMissingDecision(t *testing.T) {
 		want    condition.Condition
 	}{
 		"stranger":   {nil, "x", condition.NotMember.New()},
-		"removed":    {func(s *roles.State) { s.Members[3].Removed = true }, "w", condition.MemberRemoved.New()},
-		"no address": {func(s *roles.State) { delete(s.Addresses, "w") }, "w", condition.AddressPending.New()},
-		"no name":    {func(s *roles.State) { delete(s.Names, "w") }, "w", condition.NamePending.New()},
-		"no role":    {func(s *roles.State) { delete(s.Roles, "w") }, "w", condition.RolePending.New()},
+		"removed":    {func(s *roles.State) { s.Members[3].Removed = true }, "w", condition.NodeRemoved.New()},
+		"no address": {func(s *roles.State) { delete(s.Addresses, "w") }, "w", condition.DecisionPending.New("decisions", "address")},
+		"no name":    {func(s *roles.State) { delete(s.Names, "w") }, "w", condition.DecisionPending.New("decisions", "name")},
+		"no role":    {func(s *roles.State) { delete(s.Roles, "w") }, "w", condition.DecisionPending.New("decisions", "role")},
 		"no epoch":   {func(s *roles.State) { s.Epoch = nil }, "a", condition.EpochPending.New()},
 		"no Kubernetes": {
 			func(s *roles.State) { s.Policy.Kubernetes = false }, "a",

@@ -106,7 +106,8 @@ func roleBlockers(in roles.Input, m roles.Member, masters []roles.NodeID) condit
 	unassignedFounder := current == roles.None && slices.Contains(s.FoundingMasters, m.ID)
 	switch {
 	case m.StaticRole == roles.Worker && current.IsMaster():
-		return condition.StaticWorkerIsMaster.New("role", current).List()
+		return condition.RoleChangeRequiresReset.New(
+			"role", current, "wanted", m.StaticRole, "reason", "static role").List()
 	case m.StaticRole == roles.Worker && unassignedFounder:
 		return condition.StaticWorkerIsFounder.New().List()
 	case !slices.Contains([]roles.Role{roles.None, roles.Worker, roles.Master}, m.StaticRole):
@@ -134,7 +135,8 @@ func staticMasterBlockers(in roles.Input, m roles.Member, masters []roles.NodeID
 	case isWorker && s.Policy.DynamicRoles && s.Policy.HA:
 		return condition.StaticMasterStandby.New().List()
 	case isWorker:
-		return condition.StaticMasterIsWorker.New().List()
+		return condition.RoleChangeRequiresReset.New(
+			"role", roles.Worker, "wanted", m.StaticRole, "reason", "static role").List()
 	case !hasOpenSlot(s):
 		return condition.StaticMasterSurplus.New(
 			"total", s.Policy.MasterCount(), "masters", condition.IDs(masters)).List()

@@ -112,7 +112,7 @@ func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) (c
 				waiting := condition.RemovalAwaitsSurvivor.New("survivor", pending.Survivor)
 				return waiting.About(string(pending.Old)).List(), nil
 			}
-			waiting := condition.RemovalAwaitsAPIServer.New("node", pending.Old)
+			waiting := condition.CleanupAwaitsAPIServer.New().About(string(pending.Old))
 			return transferToServingMaster(ctx, s, r.Raft, waiting), nil
 		}
 		// A removal that has begun cannot be cancelled. A worker that retracts Stopped then would block it forever.

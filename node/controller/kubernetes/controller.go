@@ -141,7 +141,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		attempt.BlockedReason = condition.K3sStartFailed.New("error", err)
 		attempt.NoBackupSpace = errors.Is(err, k3s.ErrNoRollbackSnapshot)
 	case !attempted:
-		attempt.BlockedReason = condition.First(condition.First(conditions...), condition.K3sNotRequested.New())
+		attempt.BlockedReason = condition.First(condition.First(conditions...), condition.K3sNotStarted.New())
 	}
 	c.lastAttempt.Store(attempt)
 	return conditions, err

@@ -96,8 +96,8 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descReady, boolToFloat(s.Phase == api.PhaseRunning))
 	gauge(descPhase, 1, string(s.Phase))
 	gauge(descPhaseSeconds, time.Since(s.PhaseSince).Seconds())
-	for code, n := range countByCode(s.Conditions) {
-		gauge(descCondition, float64(n), string(code), string(code.Severity()))
+	for labels, n := range countConditions(s.Conditions) {
+		gauge(descCondition, float64(n), string(labels.code), string(labels.severity))
 	}
 	gauge(descPeers, float64(s.Connected))
 	for reason, n := range s.Refused {
@@ -129,14 +129,18 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 // unknownCode replaces the codes that this version does not define, so that a peer cannot create label values.
 const unknownCode condition.Code = "Unknown"
 
-func countByCode(reports condition.Reports) map[condition.Code]int {
-	counts := map[condition.Code]int{}
+type conditionLabels struct {
+	code     condition.Code
+	severity condition.Severity
+}
+
+func countConditions(reports condition.Reports) map[conditionLabels]int {
+	counts := map[conditionLabels]int{}
 	for _, r := range reports {
-		if r.Code.IsDefined() {
-			counts[r.Code]++
-		} else {
-			counts[unknownCode]++
+		if !r.Code.IsDefined() {
+			r.Code = unknownCode
 		}
+		counts[conditionLabels{r.Code, r.Severity}]++
 	}
 	return counts
 }

@@ -1,90 +1,12 @@
 package condition
 
-// Conditions of the ledger's voters.
-var (
-	VoterNotResponding = define(Definition{
-		Code: "VoterNotResponding", Severity: Pending,
-		Message: "The master is to become a voter, but does not respond as one yet.",
-	})
-	VoterCatchingUp = define(Definition{
-		Code: "VoterCatchingUp", Severity: Pending,
-		Message: "The master becomes a voter once it has caught up with the ledger.",
-	})
-	VoterStillRequired = define(Definition{
-		Code: "VoterStillRequired", Severity: Pending,
-		Message: "The node is no longer a master, but its vote is still required for a quorum.",
-	})
-	VoterAwaitsWitness = define(Definition{
-		Code: "VoterAwaitsWitness", Severity: Pending,
-		Message: "The master becomes a voter once the witness responds.",
-	})
-	VoterRemovalAwaitsWitness = define(Definition{
-		Code: "VoterRemovalAwaitsWitness", Severity: Pending,
-		Message: "The node is no longer a master, but its vote is required until the witness responds.",
-	})
-	VoterAwaitsTiebreaker = define(Definition{
-		Code: "VoterAwaitsTiebreaker", Severity: Pending,
-		Message: "The master becomes a voter once there is a tiebreaker.",
-	})
-)
-
-// Conditions of the coordinator's work.
-var (
-	LeadershipTransferFailed = define(Definition{
-		Code: "LeadershipTransferFailed", Severity: Warning,
-		Message: "The coordinator must hand over to another master, but none takes over: {error}.",
-	})
-	RemovalAwaitsSurvivor = define(Definition{
-		Code: "RemovalAwaitsSurvivor", Severity: Pending,
-		Message: "{@survivor} must restart etcd as its only member before the node is removed from the cluster.",
-	})
-	RemovalAwaitsAPIServer = define(Definition{
-		Code: "RemovalAwaitsAPIServer", Severity: Pending,
-		Message: "The coordinator's API server must respond before {@node} can be removed from the cluster.",
-	})
-	CleanupAwaitsAPIServer = define(Definition{
-		Code: "CleanupAwaitsAPIServer", Severity: Pending,
-		Message: "The coordinator's API server must respond before revoked nodes and former roles can be removed " +
-			"from the cluster.",
-	})
-	RBACAwaitsAPIServer = define(Definition{
-		Code: "RBACAwaitsAPIServer", Severity: Pending,
-		Message: "The coordinator's API server must respond before user permissions can be applied to Kubernetes.",
-	})
-	FeatureLevelBlocked = define(Definition{
-		Code: "FeatureLevelBlocked", Severity: Warning,
-		Message: "New features of this version of Muster are disabled until the node, which is offline, is upgraded.",
-		Remedy:  "If it is permanently lost, run `muster node remove {@node} --yes`.",
-	})
-)
-
-// Conditions of the settings that are sealed to the masters.
-var (
-	MasterSettingsPending = define(Definition{
-		Code: "MasterSettingsPending", Severity: Pending,
-		Message: "The node waits for another master to seal the masters' K3s settings to it.",
-	})
-	MasterSettingsInvalid = define(Definition{
-		Code: "MasterSettingsInvalid", Severity: Error,
-		Message: "K3s does not start, because the node cannot use the masters' settings of configuration {revision}: " +
-			"{error}.",
-		Remedy: "Run `muster config apply` with a corrected file.",
-	})
-	MasterSettingsLost = define(Definition{
-		Code: "MasterSettingsLost", Severity: Warning,
-		Message: "The master runs without k3s.env and most of k3s.args, because they were sealed to masters that are " +
-			"lost.",
-		Remedy: "Run `muster config apply` with your copy of the site's file.",
-	})
-)
-
 // Conditions of two sites with the same token.
 var (
 	SiteConflict = define(Definition{
 		Code: "SiteConflict", Severity: Error,
 		Message: "Site {other} ({@nodes}) has the same token as this node's site {site}. New nodes join neither.",
 		Remedy: "A new site that is not in use merges automatically within a minute. Otherwise run `muster site " +
-			"merge` on a master of the site to give up.",
+			"merge --into SITE` on a master of the site that you want to discard.",
 	})
 	SiteConflictAfterRecovery = define(Definition{
 		Code: "SiteConflictAfterRecovery", Severity: Error,

@@ -1,0 +1,70 @@
+package condition
+
+// Progress of the site's configuration.
+var (
+	ConfigHalted = define(Definition{
+		Code: "ConfigHalted", Severity: Warning,
+		Message: "The configuration failed on {@node}.",
+		Remedy: "Run `muster config apply` with a fixed configuration, or `muster config undo` to return to the " +
+			"previous one.",
+	})
+	ConfigWithheld = define(Definition{
+		Code: "ConfigWithheld", Severity: Pending,
+		Message: "The node keeps its configuration, because the new one failed on another node.",
+	})
+	ConfigNodeLost = define(Definition{
+		Code: "ConfigNodeLost", Severity: Warning,
+		Message: "The node did not return after it applied the configuration.",
+		Remedy:  "Check the node.",
+	})
+	ConfigDeferred = define(Definition{
+		Code: "ConfigDeferred", Severity: Pending,
+		Message: "The node applies the configuration when it returns.",
+	})
+	ConfigOverridden = define(Definition{
+		Code: "ConfigOverridden", Severity: Pending,
+		Message: "A user changed the configuration on the node.",
+		Remedy:  "Run `muster config resume` on it to follow the site again.",
+	})
+	ConfigFileDiffers = define(Definition{
+		Code: "ConfigFileDiffers", Severity: Pending,
+		Message: "The node keeps its own configuration file, which differs from this node's.",
+		Remedy:  "Run `muster config resume` on it to follow the site.",
+	})
+)
+
+// Conditions of a configuration change on one node.
+var (
+	ConfigPending = define(Definition{
+		Code: "ConfigPending", Severity: Pending,
+		Message: "The configuration {id} is not applied yet. It needs a restart (scope: {scope}).",
+	})
+	ConfigRejected = define(Definition{
+		Code: "ConfigRejected", Severity: Warning,
+		Message: "The configuration cannot be applied on the node: {error}.",
+	})
+	K3sAwaitsConfig = define(Definition{
+		Code: "K3sAwaitsConfig", Severity: Pending,
+		Message: "K3s does not start until the node has applied revision {revision} of the site's configuration.",
+	})
+)
+
+// Conditions of the settings that are sealed to the masters.
+var (
+	MasterSettingsPending = define(Definition{
+		Code: "MasterSettingsPending", Severity: Pending,
+		Message: "The node waits for another master to seal the masters' K3s settings to it.",
+	})
+	MasterSettingsInvalid = define(Definition{
+		Code: "MasterSettingsInvalid", Severity: Error,
+		Message: "K3s does not start, because the node cannot use the masters' settings of configuration {revision}: " +
+			"{error}.",
+		Remedy: "Run `muster config apply` with a corrected file.",
+	})
+	MasterSettingsLost = define(Definition{
+		Code: "MasterSettingsLost", Severity: Warning,
+		Message: "The master runs without k3s.env and most of k3s.args, because they were sealed to masters that are " +
+			"lost.",
+		Remedy: "Run `muster config apply` with your copy of the site's file.",
+	})
+)
