@@ -42,7 +42,8 @@ func (a *Agent) abandonFounding(_ context.Context, req api.AbandonRequest) (api.
 		Site: b.Site, Proposer: name(b.Proposer), Founders: roles.SortedNames(b.Founders, name),
 		Masters: roles.SortedNames(b.Masters, name), Unreachable: roles.SortedNames(b.Unreachable, name),
 		Risk: fmt.Sprintf("%s may have founded site %s already, with this node's promise, or may still do so when it returns. "+
-			"Then there are two sites with one token: both say SiteConflict, and one of them has to be ended by hand. Abandon it only if %s never returns, or is wiped before it does", offline, b.Site, offline),
+			"Then there are two sites with one token: both say SiteConflict, and one of them has to be ended by "+
+			"hand. Abandon it only if %s never returns, or is wiped before it does", offline, b.Site, offline),
 	}
 	if req.Site != "" && req.Site != b.Site {
 		return p, fmt.Errorf("%w: this node is bound to site %s, not to %s", api.ErrRefused, b.Site, req.Site)

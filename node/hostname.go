@@ -28,9 +28,7 @@ func chooseHostname(opts Options, id peer.ID) (string, error) {
 	if name == "" && !isPlaceholderHostname(current) {
 		return current, nil
 	}
-	if name == "" {
-		name = identity.DefaultHostname(id)
-	}
+	name = cmp.Or(name, identity.DefaultHostname(id))
 	if name == current || opts.KeepHostname {
 		return name, nil
 	}

@@ -29,7 +29,8 @@ func (m *siteMember) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 func (m *siteMember) IsFirstK3sStart() bool {
 	marker, err := kubernetes.ReadDataMarker(m.agent.path(kubernetes.DataMarkerFile))
 	_, state, _ := m.watch.Decisions()
-	return err == nil && marker.Epoch == 0 && state.Policy.Kubernetes && !m.agent.distro.State().Running
+	hasNoData := err == nil && marker.Epoch == 0
+	return hasNoData && state.Policy.Kubernetes && !m.agent.distro.State().Running
 }
 
 // k3sDownThreshold is longer than K3s takes to serve after a start.
@@ -39,8 +40,8 @@ const k3sDownThreshold = 3 * time.Minute
 func (m *siteMember) IsK3sDown() bool {
 	_, state, _ := m.watch.Decisions()
 	now := m.agent.distro.State()
-	return state.Policy.Kubernetes && state.Roles[m.self()].IsMaster() && !now.Serving &&
-		time.Since(m.startedAt) >= k3sDownThreshold+now.Datastore.RewriteTime
+	isServer := state.Policy.Kubernetes && state.Roles[m.self()].IsMaster()
+	return isServer && !now.Serving && time.Since(m.startedAt) >= k3sDownThreshold+now.Datastore.RewriteTime
 }
 
 // isKubernetesReady is this node's own verdict on Kubernetes in its role.

@@ -62,9 +62,8 @@ func (c carrier) StartPaths(v *vpn.VPN, changed func()) (*vpn.PathManager, error
 	}
 	a.host.Handle(packetsProtocol, p2p.AccessMember, func(s libp2p.Stream) {
 		id := s.Conn().RemotePeer().String()
-		if err := paths.Serve(id, s); err != nil {
-			a.log.Debug("relayed packets", "peer", id, "error", err)
-		}
+		err := paths.Serve(id, s) // returns only when the stream fails or ends
+		a.log.Debug("relayed packets", "peer", id, "error", err)
 		_ = s.Reset() // nothing is ever said back
 	})
 	return paths, nil

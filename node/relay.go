@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -38,9 +39,7 @@ type RelayOptions struct {
 // other. It is never a member, holds no decisions, and reads nothing of what it
 // carries.
 func RunRelay(ctx context.Context, opts RelayOptions) (err error) {
-	if opts.StateDir == "" {
-		opts.StateDir = DefaultRelayDir
-	}
+	opts.StateDir = cmp.Or(opts.StateDir, DefaultRelayDir)
 	if opts.Log == nil {
 		opts.Log = slog.New(slog.DiscardHandler)
 	}

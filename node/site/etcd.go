@@ -12,17 +12,16 @@ import (
 // keep copies: there is one master, or the others have yet to join it.
 func NeedsDatastoreBackup(state roles.State, health map[roles.NodeID]roles.Health) bool {
 	masters := state.Masters()
-	several := len(masters) > 1
+	mayBeJoining := len(masters) > 1 && state.IsFormed()
 	masters = slices.DeleteFunc(masters, func(id roles.NodeID) bool {
-		generation := state.RoleGenerations[id]
-		return generation.Cleared < generation.N || several && state.IsFormed() && IsJoiningEtcd(state, health[id])
+		return state.RoleGenerations[id].IsPending() || (mayBeJoining && IsJoiningEtcd(state, health[id]))
 	})
 	return state.Policy.Kubernetes && state.Policy.ExternalDB == "" && len(masters) == 1
 }
 
 // IsJoiningEtcd tells whether a master is there, and has yet to become a voter of the others' etcd.
 func IsJoiningEtcd(state roles.State, h roles.Health) bool {
-	return state.UsesEtcd() && h.Alive && (h.EtcdMember == "" || h.EtcdLearner)
+	return state.UsesEtcd() && h.Alive && !h.IsEtcdVoter()
 }
 
 // CountEtcdVoters counts the members of an etcd that vote.

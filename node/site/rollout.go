@@ -43,13 +43,15 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Site {
 		m.Serving = f.Kubernetes.Serving && settled
 		// A node that does not boot from a slot has no image to assess.
 		imageIsGood := f.Verdict == api.VerdictGood || (f.Verdict == "" && f.Slot == "")
-		if m.Alive && settled && f.Ready && imageIsGood {
+		ready := settled && f.Ready && imageIsGood
+		if m.Alive && ready {
 			m.HealthyFor = time.Second
 			if lease := s.RolloutState.Leases[m.ID]; lease.Started && f.Rollout.SoakedFence == lease.Fence {
 				m.HealthyFor = max(m.HealthyFor, s.RolloutState.Target.Soak)
 			}
 		}
-		if m.Alive && !settled && m.Problem.IsZero() && m.UnhealthyReason.IsZero() {
+		unexplained := m.Problem.IsZero() && m.UnhealthyReason.IsZero()
+		if m.Alive && !settled && unexplained {
 			m.UnhealthyReason = condition.NodeJustDiscovered.New()
 		}
 		p.Machines = append(p.Machines, m)

@@ -19,9 +19,8 @@ func (s *Snapshot) LiveServer() string {
 	var server string
 	var tokens uint64
 	for _, id := range append([]roles.NodeID{epoch.Init}, masters...) {
-		f, alive := s.LiveFacts(id)
-		if id == s.Self || !s.State.Roles[id].IsMaster() || !alive || !f.Kubernetes.Serving ||
-			f.Kubernetes.CAHash != epoch.CAHash {
+		f, _ := s.LiveFacts(id)
+		if !s.IsServingPeer(id) || f.Kubernetes.CAHash != epoch.CAHash {
 			continue
 		}
 		// One with a former agent token lets no worker in.
@@ -30,4 +29,10 @@ func (s *Snapshot) LiveServer() string {
 		}
 	}
 	return server
+}
+
+// IsServingPeer reports whether id is another master that is online and serves the Kubernetes API.
+func (s *Snapshot) IsServingPeer(id roles.NodeID) bool {
+	f, _ := s.LiveFacts(id) // zero if the node is offline
+	return id != s.Self && s.State.Roles[id].IsMaster() && f.Kubernetes.Serving
 }

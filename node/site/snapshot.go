@@ -165,8 +165,9 @@ type snapshotInputs struct {
 }
 
 func (o snapshotInputs) equal(p snapshotInputs) bool {
-	return o.own == p.own && o.leaderSince.Equal(p.leaderSince) && o.gossip == p.gossip &&
-		slices.Equal(o.conflicts, p.conflicts) && slices.Equal(o.voters, p.voters)
+	sameLedger := o.leaderSince.Equal(p.leaderSince) && slices.Equal(o.voters, p.voters)
+	sameFacts := o.own == p.own && o.gossip == p.gossip && slices.Equal(o.conflicts, p.conflicts)
+	return sameLedger && sameFacts
 }
 
 // NewWatcher returns a watcher. gossip holds nil until this node has joined its site's gossip, and may itself be nil.
@@ -200,7 +201,8 @@ func (w *Watcher) Snapshot() (*Snapshot, error) {
 		inputs.voters = w.ledger.Voters()
 	}
 	d := w.decode()
-	if w.last != nil && w.last.View.Index() == d.view.Index() && w.lastInputs.equal(inputs) && !w.isStale() {
+	sameView := w.last != nil && w.last.View.Index() == d.view.Index()
+	if sameView && w.lastInputs.equal(inputs) && !w.isStale() {
 		return w.last, d.err
 	}
 	// Taken before anything is read, so that no later change is missed.
@@ -307,7 +309,7 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 // applyFacts takes into account what a node says of itself.
 func (n *nodeState) applyFacts(state roles.State, level int) {
 	h, f := &n.health, n.facts
-	h.Conflict = h.Conflict || h.Alive && f.Conflict // who is off is in conflict with nobody
+	h.Conflict = h.Conflict || (h.Alive && f.Conflict) // who is off is in conflict with nobody
 	h.K8sReady, h.CAHash = f.Kubernetes.NodeReady, f.Kubernetes.CAHash
 	h.Stopped, h.HasVolumes, h.Corrupt = f.Kubernetes.Stopped, f.Kubernetes.HasVolumes, f.Kubernetes.Corrupt
 	h.LANs = f.LANs

@@ -1,6 +1,7 @@
 package staging
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -42,12 +43,8 @@ func PolicyFromConfig(cfg *config.Config, withKey bool) (p Policy, err error) {
 		source: block.System.Source, recovery: block.Recovery.Source, caCerts: cfg.CACerts,
 		insecure: bool(block.Insecure), Reboot: bool(block.Reboot),
 	}
-	if p.source == "" {
-		p.source = block.System.URI // older Kairos
-	}
-	if p.recovery == "" {
-		p.recovery = block.Recovery.URI
-	}
+	p.source = cmp.Or(p.source, block.System.URI) // older Kairos
+	p.recovery = cmp.Or(p.recovery, block.Recovery.URI)
 	if withKey {
 		p.key, err = cosignKey(cfg)
 	}
@@ -60,8 +57,10 @@ func LoadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, 
 	cfg, _, err := config.Load(ctx, src)
 	if err == nil {
 		p, err := PolicyFromConfig(cfg, withKey)
-		if err == nil && withKey && p.key == nil && cfg.Incomplete() {
-			err = invalid(errors.New("what config_url names cannot be had, so that it is not known whether a signature is demanded: --key FILE says who must have signed; " +
+		needsKey := withKey && p.key == nil
+		if err == nil && needsKey && cfg.Incomplete() {
+			err = invalid(errors.New("what config_url names cannot be had, so that it is not known whether a " +
+				"signature is demanded: --key FILE says who must have signed; " +
 				"--config FILE, a file with the lines \"#cloud-config\" and \"cosign: false\", that nobody must"))
 		}
 		return p, err

@@ -98,7 +98,8 @@ func (s Stager) resolveTag(ctx context.Context, tag string, o image.Options) (pu
 		return published, err
 	}
 	if o.Key == nil {
-		return published, invalid(errors.New("what a site runs by itself has to be signed, and the configuration switches that off (cosign: false)"))
+		return published, invalid(errors.New("what a site runs by itself has to be signed, and the configuration " +
+			"switches that off (cosign: false)"))
 	}
 	found, err := source.Open(ctx, o)
 	if err != nil {

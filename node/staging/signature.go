@@ -28,7 +28,8 @@ func cosignKey(cfg *config.Config) ([]byte, error) {
 	case !bool(required) && (isSet || keyRef == ""):
 		return nil, nil
 	case keyRef == "":
-		return nil, invalid(errors.New("the configuration demands signatures (cosign: true) and names no cosign-key; signatures without a key cannot be checked, for that takes a transparency log"))
+		return nil, invalid(errors.New("the configuration demands signatures (cosign: true) and names no cosign-key; " +
+			"signatures without a key cannot be checked, for that takes a transparency log"))
 	case strings.Contains(keyRef, "-----BEGIN"):
 		if err := checkKey("cosign-key", []byte(keyRef)); err != nil {
 			return nil, invalid(err)

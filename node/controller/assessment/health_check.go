@@ -31,7 +31,8 @@ const healthCheckInterval = 10 * time.Second
 // could only fail.
 func (c *HealthCheck) Apply(ctx context.Context, o Observation) Observation {
 	awaitsRole := !o.Member || (o.Kubernetes && o.Role == roles.None)
-	if health, _ := o.nodeHealth(); c == nil || health != Healthy || awaitsRole || o.AwaitingUpgrade {
+	awaitsSite := awaitsRole || o.AwaitingUpgrade
+	if health, _ := o.nodeHealth(); c == nil || health != Healthy || awaitsSite {
 		return o
 	}
 	c.mu.Lock()

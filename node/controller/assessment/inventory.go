@@ -118,7 +118,8 @@ func isUpgrading(state upgrade.State) bool {
 // a slot, but must be staged again.
 func (inv *Inventory) Has(image string) bool {
 	other, _ := inv.Other()
-	return inv.IsRunning(image) || inv.Staged() == image || (other.Good && other.Digest == image)
+	isFallback := other.Good && other.Digest == image
+	return inv.IsRunning(image) || inv.Staged() == image || isFallback
 }
 
 // IsQuarantined reports whether image has failed on this machine.

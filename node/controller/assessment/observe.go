@@ -105,7 +105,8 @@ func (o *Observation) observePeers(s *site.Snapshot) {
 			o.OthersReady++
 		}
 	}
-	o.AllMastersOnTrial = o.Masters > 1 && o.OthersServing == 0 && onTrial == seen && seen > o.Masters/2
+	seesMajority := o.Masters > 1 && seen > o.Masters/2
+	o.AllMastersOnTrial = seesMajority && o.OthersServing == 0 && onTrial == seen
 }
 
 // probeTimeout bounds one question to an API server.

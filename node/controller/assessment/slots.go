@@ -44,8 +44,9 @@ const assessedFile = "image-assessed"
 // started when the running one is given up.
 func hasGoodFallback(s upgrade.State, boot upgrade.Boot) bool {
 	for _, slot := range []string{upgrade.Active, upgrade.Passive} {
-		other, ok := s.Slots[slot]
-		if ok && slot != boot.Slot && other.Good && other.Problem == "" && other.Digest != upgrade.Digest(boot.Image) {
+		other := s.Slots[slot]
+		good := other.Good && other.Problem == ""
+		if good && slot != boot.Slot && other.Digest != upgrade.Digest(boot.Image) {
 			return true
 		}
 	}

@@ -265,15 +265,17 @@ func (c *Controller) initialText(s *site.Snapshot) (trial.Version, error) {
 	}
 	current := c.installed
 	former := s.Configuration.InitialDigest
-	if former != "" && !c.Node.IsFirstK3sStart() && (former != current.Name || c.hasOwnMasterSettings(s, text)) {
-		current = trial.Version{Digest: current.Digest, NodeOnly: true}
-		present, err := os.ReadFile(file)
-		if err == nil {
-			err = c.Store.Pin(file, present)
-		}
-		return current, err
+	if former == "" || c.Node.IsFirstK3sStart() {
+		return current, nil
 	}
-	return current, nil
+	if former == current.Name && !c.hasOwnMasterSettings(s, text) {
+		return current, nil
+	}
+	present, err := os.ReadFile(file)
+	if err == nil {
+		err = c.Store.Pin(file, present)
+	}
+	return trial.Version{Digest: current.Digest, NodeOnly: true}, err
 }
 
 // hasOwnMasterSettings reports whether a master's file differs from the one that the site had before its first

@@ -38,7 +38,8 @@ func (c *ingressCheck) verify(
 	for _, m := range view.Machines {
 		lease := view.State.Leases[m.ID]
 		completed := lease.Started && m.CompletedFence == lease.Fence && m.HealthyFor > 0
-		if !completed || !c.wasReachable[m.ID] || view.State.Undo || c.probe(ctx, addresses[roles.NodeID(m.ID)]) {
+		needsProbe := completed && c.wasReachable[m.ID] && !view.State.Undo
+		if !needsProbe || c.probe(ctx, addresses[roles.NodeID(m.ID)]) {
 			continue
 		}
 		m.HealthyFor, m.UnhealthyReason = 0, condition.NodeBlocksIngress.New("node", m.ID, "image", m.Running.Version)

@@ -69,7 +69,7 @@ func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 	bindings := desiredBindings(s)
 	same := reflect.DeepEqual(bindings, r.applied)
 	// Until this node has begun its place anew, the API server here belongs to a cluster that the site has given up.
-	if roleGen := s.State.RoleGenerations[s.Self]; !r.K3s.State().Serving || roleGen.Cleared < roleGen.N {
+	if !r.K3s.State().Serving || s.State.RoleGenerations[s.Self].IsPending() {
 		r.nextSync = time.Time{}
 		if same || (len(bindings) == 0 && r.applied == nil) { // a site without operators keeps its coordinator
 			return nil, nil

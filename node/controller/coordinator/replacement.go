@@ -85,7 +85,7 @@ func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	if s, err = r.Site.Snapshot(); err != nil || !s.IsCoordinator() {
 		return waiting, err
 	}
-	if pending := s.State.Replacement; pending != nil && pending.Old == s.Self && pending.Step != roles.StepJoin {
+	if s.State.Replacement.Stops(s.Self) {
 		if err := r.Raft.TransferLeadership(ctx, ""); err != nil {
 			return append(waiting, condition.LeadershipTransferFailed.New("error", err)), nil
 		}
@@ -99,7 +99,7 @@ func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 // what nodes were that begin another tenure.
 func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	state, serving := s.State, r.K3s.State().Serving
-	if own := state.RoleGenerations[s.Self]; state.Restore.InProgress() || (own.Cleared < own.N && serving) {
+	if own := state.RoleGenerations[s.Self]; state.Restore.InProgress() || (own.IsPending() && serving) {
 		return nil, nil // what serves here, if anything, is not the site's cluster any more
 	}
 	if !state.Policy.Kubernetes {
@@ -142,7 +142,7 @@ func (r *Replacement) wipedNodes(s *site.Snapshot) (all []roles.NodeID) {
 		if roleGen.Cleared >= roleGen.N || s.State.Roles[id] == roles.None {
 			continue
 		}
-		if pending := s.State.Replacement; pending != nil && pending.Old == id && pending.Step != roles.StepJoin {
+		if s.State.Replacement.Stops(id) {
 			continue
 		}
 		if f, ok := s.Facts(id); ok && f.Kubernetes.RoleGeneration == roleGen.N {
@@ -157,8 +157,8 @@ func (r *Replacement) wipedNodes(s *site.Snapshot) (all []roles.NodeID) {
 func transferToServingMaster(
 	ctx context.Context, s *site.Snapshot, leadership Leadership, reason condition.Condition,
 ) condition.List {
-	for id, role := range s.State.Roles {
-		if f, alive := s.LiveFacts(id); id == s.Self || !role.IsMaster() || !alive || !f.Kubernetes.Serving {
+	for id := range s.State.Roles {
+		if !s.IsServingPeer(id) {
 			continue
 		}
 		node, err := site.PeerOf(id)

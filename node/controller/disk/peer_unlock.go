@@ -218,7 +218,8 @@ func (u *PeerUnlock) membersWithLocks(
 		_, duplicate := names[lock.ID()]
 		own := m.ID == s.Self || lock.Equal(u.lock.Identity())
 		gone := m.Removed || revoked[lock.ID()]
-		if own || gone || duplicate || lock.Validate() != nil {
+		isNew := !own && !duplicate
+		if !isNew || gone || lock.Validate() != nil {
 			continue
 		}
 		all = append(all, lock)
@@ -243,7 +244,8 @@ func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
 // locked.
 func isLeaving(s *site.Snapshot) bool {
 	r := s.State.Replacement
-	leaving := s.State.Requests[s.Self] == roles.RequestLeave || (r != nil && r.Old == s.Self && r.RemoveNode)
+	beingRemoved := r != nil && r.Old == s.Self && r.RemoveNode
+	leaving := beingRemoved || s.State.Requests[s.Self] == roles.RequestLeave
 	return (leaving || roles.IsRemoved(s.View, s.Self)) && !roles.IsRevoked(s.View, s.Self)
 }
 

@@ -183,9 +183,12 @@ func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (s
 // warnings is what somebody has to do when the witness does not hear of those who left.
 func (w *Witness) warnings(update witnessUpdate) (condition.List, error) {
 	state, err := w.load()
-	// Disks are encrypted in all of a site, or in none. Another witness has never helped them.
-	if err != nil || w.lastErr == nil || update.disk.Validate() != nil || state.Witness != update.spec {
+	if err != nil || w.lastErr == nil {
 		return nil, err
+	}
+	// Disks are encrypted in all of a site, or in none. Another witness has never helped them.
+	if update.disk.Validate() != nil || state.Witness != update.spec {
+		return nil, nil
 	}
 	var pending []string
 	for _, id := range update.departed {

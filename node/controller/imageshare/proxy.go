@@ -384,7 +384,7 @@ func (resp *response) parseRange(header string) error {
 		return nil
 	}
 	var from, last int64
-	if n, err := fmt.Sscanf(header, "bytes=%d-%d", &from, &last); n != 2 || err != nil || from < 0 || last < from {
+	if _, err := fmt.Sscanf(header, "bytes=%d-%d", &from, &last); err != nil || from < 0 || last < from {
 		return fmt.Errorf("%w: range %.80q", errBadRequest, header)
 	}
 	resp.req.From, resp.req.To = from, last+1

@@ -83,7 +83,7 @@ func (b *BlobServer) serve(s Stream, limit *rate.Limiter) error {
 	if err != nil {
 		return err
 	}
-	if r.From < 0 || r.To < 0 || r.To > 0 && r.To <= r.From {
+	if r.From < 0 || (r.To != 0 && r.To <= r.From) {
 		return fmt.Errorf("%w: bytes %d to %d", errBadRequest, r.From, r.To)
 	}
 	if signatures {
@@ -154,7 +154,7 @@ func (b *BlobServer) send(s Stream, limit *rate.Limiter, blob v1.Hash, at, to in
 			lastProgress = time.Now()
 		}
 		n, err := b.store.ReadAt(blob, buf[:min(int64(len(buf)), end-at, to-at)], at)
-		if err != nil && !errors.Is(err, io.EOF) || n == 0 {
+		if (err != nil && !errors.Is(err, io.EOF)) || n == 0 {
 			return fmt.Errorf("read blob: %w", err)
 		}
 		// A limiter waits for as long as it takes: the context never ends.

@@ -153,7 +153,7 @@ func (s dataState) stopIfForbidden(role roles.Role, reason condition.Condition) 
 		// Another master starts from a snapshot. What is here goes if that serves, and the disk of the other one may be
 		// lost the next moment.
 		act.kind = actionBackUpAndStop
-	case r == nil || r.Old != s.self || r.Step == roles.StepJoin || s.stopped && !s.k3s.Running:
+	case !r.Stops(s.self), s.stopped && !s.k3s.Running:
 	case r.Request != "":
 		act.kind = actionDrainAndStop
 	default: // what is removed from etcd while it runs would join again by itself
@@ -205,8 +205,12 @@ func (s dataState) resetIfRecovered() action {
 // the two were all of it (history S16). It does nothing while its own etcd says anything else.
 func (s dataState) resetIfSoleSurvivor() action {
 	r := s.state.Replacement
-	if r == nil || r.Survivor != s.self || r.Step != roles.StepRemove || !s.state.UsesEtcd() ||
-		s.state.CAHash() == "" || s.resetWithout == r.EtcdMember || !IsSoleSurvivor(s.etcd, r.EtcdMember) {
+	switch {
+	case r == nil, r.Survivor != s.self, r.Step != roles.StepRemove:
+		return action{}
+	case !s.state.UsesEtcd(), s.state.CAHash() == "":
+		return action{}
+	case s.resetWithout == r.EtcdMember, !IsSoleSurvivor(s.etcd, r.EtcdMember):
 		return action{}
 	}
 	after := s.marker
@@ -229,7 +233,8 @@ func (s dataState) waitIfAddressChanged() action {
 // restartIfMigrated has an agent's K3s start again when the cluster has gone from SQLite to etcd, where revisions are counted
 // anew. It may have watched later ones, see actionAfterRecovery.
 func (s dataState) restartIfMigrated() action {
-	if !s.k3s.Running || s.marker.Epoch == 0 || s.marker.Server || s.marker.Etcd || !s.state.UsesEtcd() {
+	predatesEtcd := s.marker.Epoch != 0 && !s.marker.Server && !s.marker.Etcd
+	if !s.k3s.Running || !predatesEtcd || !s.state.UsesEtcd() {
 		return action{}
 	}
 	after := s.marker
@@ -251,8 +256,10 @@ func (s dataState) start() action {
 	if same {
 		act.marker.Address = s.marker.Address
 	}
+	neverReady := same && !s.marker.Address.IsValid()
+	initFailed := s.clusterInit && s.initTimedOut && !s.k3s.Running
 	switch {
-	case s.clusterInit && same && !s.marker.Address.IsValid() && !s.k3s.Running && s.initTimedOut:
+	case initFailed && neverReady:
 		act.kind, act.confirmKey = actionReinitialize, roles.KeyEpoch
 	case s.state.Restore.InProgress() && s.state.Restore.Node == s.self && !s.k3s.Running:
 		act.confirmKey = roles.KeyRestore // the others may have called it off
@@ -278,7 +285,8 @@ func actionAfterRecovery(marker DataMarker, recoveries []ledger.Recovery, self s
 			continue
 		}
 		if !slices.Contains(r.Kept, self) {
-			return actionWipe, fmt.Sprintf("its data is of ledger generation %s, and the site was recovered as generation %s without it: it wipes before it joins",
+			return actionWipe, fmt.Sprintf("its data is of ledger generation %s, and the site was recovered as "+
+				"generation %s without it: it wipes before it joins",
 				generations.Format(marker.Generation), generations.Format(r.Generation))
 		}
 		kind = actionResetEtcd

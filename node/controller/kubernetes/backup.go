@@ -115,7 +115,8 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 	if len(to) == 0 && len(unapproved) > 0 {
 		return condition.BackupNodeUnapproved.New("nodes", condition.IDs(unapproved)).List(), nil
 	}
-	if len(to) > 0 && b.newest.Name != "" && !b.replicated && time.Since(b.lastAttempt) >= replicateRetryInterval {
+	unreplicated := b.newest.Name != "" && !b.replicated
+	if unreplicated && len(to) > 0 && time.Since(b.lastAttempt) >= replicateRetryInterval {
 		b.replicate(ctx, to)
 		b.lastAttempt = time.Now()
 	}
@@ -126,7 +127,8 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 func (b *DatastoreBackup) warnings(s *site.Snapshot) condition.List {
 	_, alive := s.LiveFacts(b.storeNode)
 	facts := b.facts.Load()
-	if b.replicated || !alive || facts == nil || b.newest.Taken.Sub(facts.CreatedAt) < backupStaleAfter {
+	stale := facts != nil && b.newest.Taken.Sub(facts.CreatedAt) >= backupStaleAfter
+	if b.replicated || !alive || !stale {
 		return nil
 	}
 	return condition.BackupStale.New("store", b.storeNode, "time", facts.CreatedAt.Local().Format(time.DateTime)).List()
@@ -135,7 +137,7 @@ func (b *DatastoreBackup) warnings(s *site.Snapshot) condition.List {
 // create makes a copy, unless all that has changed since the last one is what programs say about themselves.
 func (b *DatastoreBackup) create(ctx context.Context, s *site.Snapshot, now k3s.State, key string) error {
 	writes, err := b.Cluster.WriteCount(ctx) // before the copy: what is changed meanwhile is in the next one
-	if err != nil || writes == b.writes && b.newest.Name != "" {
+	if err != nil || (writes == b.writes && b.newest.Name != "") {
 		return err
 	}
 	snap := snapshot.Snapshot{

@@ -129,13 +129,13 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	attempted := false
 	conditions, err := c.run(ctx, s, &attempted)
 	attempt := &Attempt{}
-	downloadsK3s := c.Config.K3s.URL != ""
+	startedBundledK3s := attempted && c.Config.K3s.URL == ""
 	switch {
 	case errors.Is(err, k3s.ErrIncomplete): // K3s runs
 	case errors.Is(err, k3s.ErrCorrupt):
 		attempt.BlockedReason = corruptionCondition(s, cmp.Or(c.Distro.State().Datastore.Corruption, err))
 		conditions, err = attempt.BlockedReason.List(), nil
-	case err != nil && attempted && !downloadsK3s && isImageFault(err):
+	case err != nil && startedBundledK3s && isImageFault(err):
 		attempt.Err = err
 	case err != nil:
 		attempt.BlockedReason = condition.K3sStartFailed.New("error", err)
@@ -178,7 +178,7 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 	if err := c.Data.archiveMergedSiteData(ctx); err != nil {
 		return nil, err
 	}
-	if r := s.State.Replacement; r == nil || r.Old != s.Self || r.Step == roles.StepJoin {
+	if !s.State.Replacement.Stops(s.Self) {
 		c.stopped, c.drainStart = false, time.Time{}
 	}
 	for {

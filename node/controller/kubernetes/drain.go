@@ -89,7 +89,7 @@ func hasOtherReadyNode(s *site.Snapshot) bool {
 
 // Uncordon undoes a drain, also one of a previous agent or boot. A master that is being replaced stays cordoned.
 func (d *NodeDrainer) Uncordon(ctx context.Context, s *site.Snapshot) error {
-	if r := s.State.Replacement; r != nil && r.Old == s.Self && r.Step != roles.StepJoin {
+	if s.State.Replacement.Stops(s.Self) {
 		return nil
 	}
 	if d.uncordoned.Load() || !s.State.Policy.Kubernetes || !d.K3s.State().NodeReady {

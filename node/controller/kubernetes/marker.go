@@ -43,8 +43,8 @@ func (m DataMarker) Data() roles.DataMarker {
 
 // SameData tells whether both are of the same data, wherever it is.
 func (m DataMarker) SameData(o DataMarker) bool {
-	return m.Data() == o.Data() && m.Generation == o.Generation && m.Restored == o.Restored && m.Server == o.Server &&
-		m.Etcd == o.Etcd
+	sameHistory := m.Data() == o.Data() && m.Generation == o.Generation && m.Restored == o.Restored
+	return sameHistory && m.Server == o.Server && m.Etcd == o.Etcd
 }
 
 // ReadDataMarker returns what the Kubernetes data on this disk is of: epoch 0 when K3s
@@ -67,7 +67,8 @@ func ReadDataMarker(path string) (DataMarker, error) {
 
 // WriteDataMarker says that whatever Kubernetes writes from now on is of that.
 func WriteDataMarker(path string, marker DataMarker) error {
-	if existing, err := ReadDataMarker(path); err != nil || existing.SameData(marker) && existing.Address == marker.Address {
+	existing, err := ReadDataMarker(path)
+	if err != nil || (existing.SameData(marker) && existing.Address == marker.Address) {
 		return err
 	}
 	if err := durable.WriteJSON(path, marker); err != nil {

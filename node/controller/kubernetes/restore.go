@@ -64,9 +64,12 @@ func (r *Restore) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 	}
 	r.downgradedSince = time.Time{}
 	marker, err := ReadDataMarker(filepath.Join(r.StateDir, DataMarkerFile))
-	if err != nil || last.Node != s.Self || last.Step != roles.RestoreStarted || marker.Restored != last.N ||
-		!r.Distro.State().Serving {
+	if err != nil {
 		return nil, err
+	}
+	restoredHere := last.Node == s.Self && last.Step == roles.RestoreStarted && marker.Restored == last.N
+	if !restoredHere || !r.Distro.State().Serving {
+		return nil, nil
 	}
 	if err := r.deleteStaleNodes(ctx, s); err != nil {
 		return nil, err
@@ -121,7 +124,8 @@ func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error 
 // good, its old K3s does not read what the new one made of the datastore, and no other master has it (history S25).
 func (r *Restore) restoreAfterRollback(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	now := r.Distro.State()
-	if now.Serving && !now.Datastore.Downgraded && now.Datastore.OnTrial && r.Image.HasPassed() {
+	upgraded := now.Datastore.OnTrial && !now.Datastore.Downgraded
+	if upgraded && now.Serving && r.Image.HasPassed() {
 		return nil, r.Distro.CommitUpgrade()
 	}
 	if !now.Datastore.Downgraded || now.Serving || !s.State.Roles[s.Self].IsMaster() {

@@ -107,7 +107,7 @@ func recipients(state roles.State, voters []peer.ID) (masters, allNodes []peer.I
 		// One that lost its place, or was thrown out, may keep its vote for a moment.
 		id := site.NodeID(voter)
 		belongs := state.IsMember(id) || slices.Contains(state.FoundingMasters, id)
-		if role := state.Roles[id]; !belongs || role != roles.None && !role.IsMaster() {
+		if role := state.Roles[id]; !belongs || (role != roles.None && !role.IsMaster()) {
 			continue
 		}
 		if !slices.Contains(masters, voter) {

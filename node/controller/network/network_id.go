@@ -28,7 +28,8 @@ func CheckID(stateDir, own string) error {
 	case err != nil:
 		return fmt.Errorf("read network_id: %w", err)
 	case string(site) != own:
-		return fmt.Errorf("p2p.network_id is %q, and this node is a member of a site with network_id %q: %w; change it back, or wipe %s to start as a new node",
+		return fmt.Errorf("p2p.network_id is %q, and this node is a member of a site with network_id %q: %w; change "+
+			"it back, or wipe %s to start as a new node",
 			own, site, ErrNetworkIDMismatch, stateDir)
 	}
 	return nil

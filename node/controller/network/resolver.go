@@ -82,8 +82,9 @@ func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
 	r.lastProbe = time.Now()
 	_, err := os.Stat(r.Path)
 	resolves, recorded := r.Probe(ctx), err == nil
+	hasResolved := lost || was || recorded
 	r.mu.Lock()
-	r.resolves, r.lost = resolves, !resolves && (lost || was || recorded)
+	r.resolves, r.lost = resolves, hasResolved && !resolves
 	r.mu.Unlock()
 	if resolves != was {
 		r.Changed()

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -103,12 +104,7 @@ func (t Tokens) contains(tok token.Token) bool {
 		return false
 	}
 	own := tok.Network("")
-	for _, known := range append(n.Previous, n.Current) {
-		if known.Equal(own) {
-			return true
-		}
-	}
-	return false
+	return n.Current.Equal(own) || slices.ContainsFunc(n.Previous, own.Equal)
 }
 
 // Encode returns them as ParseTokens reads them.

@@ -35,7 +35,8 @@ func (p *Preloader) isPending(staged string) bool {
 	p.mu.Lock()
 	done := p.done
 	p.mu.Unlock()
-	return staged != "" && staged != done && !p.Inventory.IsRunning(staged) && p.K3s.State().NodeReady
+	isNew := staged != "" && staged != done
+	return isNew && !p.Inventory.IsRunning(staged) && p.K3s.State().NodeReady
 }
 
 func (p *Preloader) run(ctx context.Context, staged string) {

@@ -63,7 +63,8 @@ type Backup struct {
 func (in Input) Source() peer.ID {
 	best := in.Survey[0]
 	for _, s := range in.Survey[1:] {
-		if s.Site == best.Site && s.Index > best.Index && (in.isTrusted(s.Node) || !in.LoseNewer) {
+		newer := s.Site == best.Site && s.Index > best.Index
+		if newer && (in.isTrusted(s.Node) || !in.LoseNewer) {
 			best = s
 		}
 	}
@@ -141,9 +142,9 @@ func (in Input) holdsClusterData(id peer.ID) bool {
 	switch {
 	case !in.State.Roles[site.NodeID(id)].IsMaster():
 		return false
-	case !in.State.Policy.Kubernetes || in.State.Policy.ExternalDB != "" || epoch == nil || epoch.CAHash == "":
+	case !in.State.Policy.Kubernetes, in.State.Policy.ExternalDB != "", epoch == nil, epoch.CAHash == "":
 		return true
-	case roleGen.Cleared < roleGen.N:
+	case roleGen.IsPending():
 		return false
 	case id == in.Self:
 		// K3s restores a missing CA from the datastore.
@@ -283,9 +284,13 @@ func (in Input) reachableMasters() []peer.ID {
 // master has: what that one wrote alone, or everything, if this one was about to join it. If the disk of the other one is
 // lost, nothing else ends the wait.
 func (in Input) isStranded() bool {
-	return in.State.Tiebreaker.IsAssigned() && (in.Behind || !in.holdsClusterData(in.Self)) && !in.Serving && !slices.ContainsFunc(in.State.Masters(), func(id roles.NodeID) bool {
+	if !in.State.Tiebreaker.IsAssigned() || in.Serving {
+		return false
+	}
+	lacksData := in.Behind || !in.holdsClusterData(in.Self)
+	return lacksData && !slices.ContainsFunc(in.State.Masters(), func(id roles.NodeID) bool {
 		other, err := site.PeerOf(id)
-		return err != nil || other != in.Self && in.isReachable(other)
+		return err != nil || (other != in.Self && in.isReachable(other))
 	})
 }
 
@@ -317,10 +322,12 @@ func (in Input) describeKubernetes() string {
 	case !in.holdsClusterData(in.Self) && in.Backup != nil:
 		return "Kubernetes goes back to the snapshot " + in.Backup.Snapshot + " on this node."
 	case !in.holdsClusterData(in.Self):
-		return in.describeBackup() + "Kubernetes begins anew on this node, EMPTY: what it had stored was on the lost masters. Every node wipes and joins the new cluster; local volumes are moved aside. " +
+		return in.describeBackup() + "Kubernetes begins anew on this node, EMPTY: what it had stored was on the lost " +
+			"masters. Every node wipes and joins the new cluster; local volumes are moved aside. " +
 			"A snapshot of the lost etcd belongs to the lost cluster's keys and cannot be restored into the new one: apply your manifests again."
 	case in.State.UsesEtcd() && len(in.masters()) > 1:
-		return "Kubernetes goes on with what this node's etcd holds: its API stops for a minute while K3s runs with --cluster-reset, pods run on. The other masters wipe, and join it as new members; workers start K3s again. " +
+		return "Kubernetes goes on with what this node's etcd holds: its API stops for a minute while K3s runs with " +
+			"--cluster-reset, pods run on. The other masters wipe, and join it as new members; workers start K3s again. " +
 			"Workers that take the places of lost masters wipe first, but for local volumes: their pods end. " +
 			"Node objects of machines that never return are yours to delete (kubectl delete node)."
 	}
@@ -331,7 +338,8 @@ func (in Input) describeKubernetes() string {
 func (in Input) describeBackup() string {
 	for _, id := range in.masters() {
 		if kept := in.Facts[id].Kubernetes.Backup; kept.Node != "" {
-			return fmt.Sprintf("%s keeps a copy of what Kubernetes had stored, of %s: to go on from it, run `muster cluster restore` there, and not this. After this the copy is worth nothing. ",
+			return fmt.Sprintf("%s keeps a copy of what Kubernetes had stored, of %s: to go on from it, run "+
+				"`muster cluster restore` there, and not this. After this the copy is worth nothing. ",
 				site.NameOf(kept.Node, in.Name), kept.CreatedAt.Local().Format(time.DateTime))
 		}
 	}
@@ -343,18 +351,21 @@ func (in Input) losses(p api.RecoveryPlan) []string {
 	all := []string{fmt.Sprintf(
 		"decisions after %d of generation %s, if there were any that no node in reach has heard of", p.Index, p.From)}
 	if len(p.LostMasters) > 0 {
-		all = append(all, fmt.Sprintf("%s stop being masters. None of them may come back unwiped where it cannot see this node: they would decide for themselves. "+
+		all = append(all, fmt.Sprintf("%s stop being masters. None of them may come back unwiped where it cannot see "+
+			"this node: they would decide for themselves. "+
 			"Where they see it they give way, and a server among them wipes its Kubernetes data before it starts it",
 			roles.JoinNames(p.LostMasters)))
 	}
-	if len(p.LostMasters) > 0 && in.State.UsesEtcd() && in.holdsClusterData(in.Self) && !in.LastInSync.IsZero() {
+	holdsEtcd := in.State.UsesEtcd() && in.holdsClusterData(in.Self)
+	if holdsEtcd && len(p.LostMasters) > 0 && !in.LastInSync.IsZero() {
 		all = append(all, fmt.Sprintf("what %s wrote to Kubernetes without this master, which had everything until %s",
 			roles.JoinNames(p.LostMasters), in.LastInSync.Local().Format(time.DateTime)))
 	}
-	if len(in.masters()) > 1 && in.State.UsesEtcd() && in.holdsClusterData(in.Self) {
+	if holdsEtcd && len(in.masters()) > 1 {
 		for _, id := range in.reachableMasters() {
 			if in.holdsClusterData(id) {
-				all = append(all, fmt.Sprintf("what only %s's etcd has stored: if this master was cut off while the others still had a majority, run `muster ledger recover` there instead", in.Name(id)))
+				all = append(all, fmt.Sprintf("what only %s's etcd has stored: if this master was cut off while the "+
+					"others still had a majority, run `muster ledger recover` there instead", in.Name(id)))
 			}
 		}
 	}
@@ -427,7 +438,8 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 	}
 	if in.holdsClusterData(in.Self) {
 		o.Record.Kept = []string{in.Self.String()}
-		if epoch := in.State.Epoch; epoch != nil && epoch.Formed && in.State.UsesEtcd() && len(in.masters()) > 1 {
+		formed := in.State.Epoch != nil && in.State.Epoch.Formed
+		if formed && in.State.UsesEtcd() && len(in.masters()) > 1 {
 			// Its etcd goes on alone: the control plane forms anew around it.
 			record, _, err := roles.Read[roles.Epoch](view, roles.KeyEpoch)
 			all = errors.Join(all, err)

@@ -82,7 +82,8 @@ type EtcdCluster interface {
 }
 
 const (
-	// witnessPollInterval is how often a master looks whether the witness is there while all is well, and witnessFastPollInterval while a master
+	// witnessPollInterval is how often a master looks whether the witness is there while all is well, and
+	// witnessFastPollInterval while a master
 	// is away.
 	witnessPollInterval     = time.Minute
 	witnessFastPollInterval = 10 * time.Second
@@ -225,7 +226,7 @@ func (c *Controller) detach() {
 // keeps what it has: it may have been replaced because it is broken.
 func (c *Controller) dropRetired(ctx context.Context, now *roles.Tiebreaker) bool {
 	isFormer := func(n int) bool { return !now.IsAssigned() || n != now.N }
-	if now.IsAssigned() && now.PreviousMember != "" || slices.ContainsFunc(c.Replica.Status().Tiebreakers, isFormer) {
+	if (now.IsAssigned() && now.PreviousMember != "") || slices.ContainsFunc(c.Replica.Status().Tiebreakers, isFormer) {
 		return false
 	}
 	for _, f := range c.retired {
@@ -274,7 +275,7 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 			err = c.Cluster.PromoteMember(ctx, id)
 		}
 		return err
-	case !joined && etcd && vote.N == 1 && vote.EtcdMember == "" && c.listedMember(s) != "":
+	case !joined && etcd && c.hasUnrecordedMember(s, vote):
 		// The coordinator before ended right after it had added the third member, which etcd needs now. A later vote may find
 		// the member of the one before it here, for whom it must not speak.
 		next.EtcdMember = c.listedMember(s)
@@ -299,10 +300,16 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 		return c.moveBeforeReboot(ctx, s, vote)
 	}
 	committed, err := site.Commit(ctx, c.Ledger, roles.KeyTiebreaker, record, decisions.Txn{})
-	if committed && (next.EtcdMember != "" || next.Stored && !etcd) {
+	complete := next.EtcdMember != "" || (next.Stored && !etcd)
+	if committed && complete {
 		c.Event("tiebreaker", "there is a third vote beside the two masters'", "kept by "+describeStore(s, vote))
 	}
 	return err
+}
+
+// hasUnrecordedMember reports whether etcd lists a member for the first tiebreaker that the record lacks.
+func (c *Controller) hasUnrecordedMember(s *site.Snapshot, vote roles.Tiebreaker) bool {
+	return vote.N == 1 && vote.EtcdMember == "" && c.listedMember(s) != ""
 }
 
 // errNoWitnessPass is returned when neither the ledger nor this node's configuration has the witness's pass.
@@ -359,7 +366,8 @@ func (c *Controller) removeMember(ctx context.Context, etcdMember string) error 
 // moveBeforeReboot has the other master keep the third vote before its keeper restarts.
 func (c *Controller) moveBeforeReboot(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
 	lease := s.RolloutState.Leases[string(vote.StoreNode)]
-	if vote.StoreNode == "" || lease.Fence == 0 || lease.Started || lease.Kind == rollout.KindK3sRestart {
+	rebootPending := lease.Fence != 0 && !lease.Started && lease.Kind != rollout.KindK3sRestart
+	if vote.StoreNode == "" || !rebootPending {
 		return nil
 	}
 	for _, id := range s.State.Masters() {
@@ -399,7 +407,8 @@ func (c *Controller) areServing(s *site.Snapshot, masters []roles.NodeID) bool {
 	health, etcd := s.Health(time.Now()), s.State.UsesEtcd()
 	return !slices.ContainsFunc(masters, func(id roles.NodeID) bool {
 		h := health[id]
-		return !h.Alive || etcd && (!h.EtcdServing || h.EtcdMember == "" || h.EtcdLearner)
+		serves := !etcd || (h.EtcdServing && h.IsEtcdVoter())
+		return !h.Alive || !serves
 	})
 }
 

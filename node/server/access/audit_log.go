@@ -95,7 +95,8 @@ func (l *AuditLog) record(r *http.Request, caller *api.Caller, peer, outcome str
 		e.Target = path.Base(r.URL.Path)
 	}
 	e.Target = truncate(e.Target)
-	readOnly := route.ReadOnly || caller.DryRun || outcome == outcomeRefused || outcome == outcomeUsageError
+	rejected := outcome == outcomeRefused || outcome == outcomeUsageError
+	readOnly := route.ReadOnly || caller.DryRun || rejected
 	if err := l.write(e, readOnly); err != nil { // a full disk costs the line, and not the answer
 		l.log.Warn("the audit log misses a line", "peer", e.Peer,
 			"request", strings.Join([]string{e.User, e.Route, e.Target, e.Outcome}, " "), "error", err)

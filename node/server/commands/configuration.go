@@ -170,19 +170,24 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 		return api.ConfigurationPlan{}, err
 	}
 	if shown := req.ExpectedID; shown != nil && *shown != s.Configuration.TargetRevision().ID() {
-		return api.ConfigurationPlan{}, fmt.Errorf("%w: somebody gave the site another configuration meanwhile; look at the difference again", api.ErrRefused)
+		return api.ConfigurationPlan{}, fmt.Errorf("%w: somebody gave the site another configuration meanwhile; look "+
+			"at the difference again", api.ErrRefused)
 	}
 	idlePhases := []rollout.Phase{rollout.PhaseDone, rollout.PhaseHalted, rollout.PhasePaused}
 	if now := rollout.Status(s.Rollout(time.Now())).Phase; !slices.Contains(idlePhases, now) && !req.DryRun {
-		return api.ConfigurationPlan{}, fmt.Errorf("%w: the site is on its way to another operating system; `muster rollout status` says how far", api.ErrRefused)
+		return api.ConfigurationPlan{}, fmt.Errorf("%w: the site is on its way to another operating system; "+
+			"`muster rollout status` says how far", api.ErrRefused)
 	}
 	next, given, plan, err := c.nextRevision(ctx, s, req)
 	if err != nil {
 		return api.ConfigurationPlan{}, err
 	}
 	result, err := c.planConfiguration(ctx, s, given, plan)
-	if err != nil || req.DryRun || result.Diff == "" && req.Action == api.ConfigurationApply && !isHalted(s) {
+	if err != nil || req.DryRun {
 		return result, err
+	}
+	if result.Diff == "" && req.Action == api.ConfigurationApply && !isHalted(s) {
+		return result, nil
 	}
 	if err := c.commitConfiguration(ctx, s, next, given); err != nil {
 		return result, err
@@ -204,7 +209,9 @@ func (c *Commands) nextRevision(
 ) (next roles.Configuration, given trial.Document, plan api.ConfigurationPlan, err error) {
 	now := s.Configuration
 	number := max(now.Slots["a"].Number, now.Slots["b"].Number) + 1
-	next = roles.Configuration{Slots: map[string]roles.Revision{}, Target: now.OtherSlot(), LastGood: now.LastGood, InitialDigest: now.InitialDigest}
+	next = roles.Configuration{
+		Slots: map[string]roles.Revision{}, Target: now.OtherSlot(), LastGood: now.LastGood, InitialDigest: now.InitialDigest,
+	}
 	for slot, revision := range now.Slots {
 		next.Slots[slot] = revision
 	}
@@ -358,7 +365,9 @@ func (c *Commands) commitConfiguration(ctx context.Context, s *site.Snapshot, ne
 		if next.InitialDigest, err = trial.PublicDigest(former); err != nil {
 			return err
 		}
-		next.Slots[next.OtherSlot()] = roles.Revision{Number: wanted.Number, Digest: next.InitialDigest, Author: "the installation", CreatedAt: wanted.CreatedAt}
+		next.Slots[next.OtherSlot()] = roles.Revision{
+			Number: wanted.Number, Digest: next.InitialDigest, Author: "the installation", CreatedAt: wanted.CreatedAt,
+		}
 		wanted.Number++
 		next.Slots[next.Target] = wanted
 		if err := add(next.OtherSlot(), trial.Document{Text: former}); err != nil {
@@ -434,8 +443,8 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 	return result, c.ConfigStore.SetPending(given)
 }
 
-// parseConfigurationRequest returns the text of a request, and what is to be said of it. The keys that belong to one machine are dropped here,
-// for a token has no place in the ledger, unless somebody has signed them too.
+// parseConfigurationRequest returns the text of a request, and what is to be said of it. The keys that belong to one
+// machine are dropped here, for a token has no place in the ledger, unless somebody has signed them too.
 func parseConfigurationRequest(req api.ConfigurationRequest) (given trial.Document, plan api.ConfigurationPlan, err error) {
 	given = trial.Document{
 		Text: []byte(req.Text), Signature: req.Signature, WorkerSignature: req.WorkerSignature, NodeOnly: req.Local,

@@ -29,7 +29,8 @@ func (c *Commands) SetDNS(ctx context.Context, req api.DNSRequest) (warnings []s
 		return nil, err
 	}
 	if !roles.IsDNSName(strings.ToLower(req.Name)) { // a mistake of usage, and not refused by policy
-		return nil, api.UsageError(fmt.Errorf("%q is not a DNS name: labels of letters, digits and inner hyphens with dots between, at most 253 characters, the first may be *", req.Name))
+		return nil, api.UsageError(fmt.Errorf("%q is not a DNS name: labels of letters, digits and inner hyphens "+
+			"with dots between, at most 253 characters, the first may be *", req.Name))
 	}
 	var record roles.DNS
 	for _, text := range req.Addresses {

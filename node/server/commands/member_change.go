@@ -121,7 +121,7 @@ func findNode(s *site.Snapshot, text string, name func(peer.ID) string) (peer.ID
 			len(present)))
 	}
 	for _, n := range site.RevokedNodes(s.View) {
-		if n.ID.String() == text || text != "" && strings.EqualFold(n.Record.Hostname, text) {
+		if n.ID.String() == text || (text != "" && strings.EqualFold(n.Record.Hostname, text)) {
 			return "", api.UsageError(fmt.Errorf(
 				"%s was revoked already; `muster token show` prints the token that came of it", text))
 		}
@@ -135,8 +135,9 @@ func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *a
 	id := roles.NodeID(change.ID)
 	pending, req := s.State.Requests[id]
 	r := s.State.Replacement
+	isLeaving := r != nil && r.Old == id
 	switch {
-	case r != nil && r.Old == id && (r.RemoveNode || change.Action == roles.RequestReplace):
+	case isLeaving && (r.RemoveNode || change.Action == roles.RequestReplace):
 		change.State = api.ChangeRunning
 		if r.Successor != "" {
 			change.Successor = c.NodeName(r.Successor)
@@ -164,7 +165,9 @@ func (c *Commands) report(conditions condition.List) condition.Reports {
 // isReplaced tells whether a place was given on, or begun anew by the same node where
 // nobody else was there to take it (history S16).
 func isReplaced(change api.Change, since *int) bool {
-	return change.Action == roles.RequestReplace && (change.Role == roles.Worker && change.RoleGeneration > 0 || since != nil && change.RoleGeneration > *since)
+	demoted := change.Role == roles.Worker && change.RoleGeneration > 0
+	reassigned := since != nil && change.RoleGeneration > *since
+	return change.Action == roles.RequestReplace && (demoted || reassigned)
 }
 
 // changeEffects are what a change comes to, in sentences.
@@ -230,7 +233,8 @@ func (c *Commands) cancelChange(ctx context.Context, change api.Change, planErr 
 		return change, err
 	}
 	// It may be dead since it asked to leave.
-	same := req.Value.Action == change.Action || change.Action == roles.RequestRemove && req.Value.Action == roles.RequestLeave
+	same := req.Value.Action == change.Action ||
+		(change.Action == roles.RequestRemove && req.Value.Action == roles.RequestLeave)
 	switch {
 	case exists && !same:
 		return change, fmt.Errorf("%w: what is asked for %s is to %s it, not to %s it",

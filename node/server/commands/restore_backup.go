@@ -44,8 +44,11 @@ type heldBackup struct {
 // findHeldBackup returns the snapshot that is meant if this is a worker that keeps it, and nil otherwise.
 func (c *Commands) findHeldBackup(req api.RestoreRequest) (*heldBackup, error) {
 	s, err := c.Watch.Snapshot()
-	if err != nil || req.Cancel || !s.IsFounded() || s.State.Roles[s.Self].IsMaster() {
+	if err != nil {
 		return nil, err
+	}
+	if req.Cancel || !s.IsFounded() || s.State.Roles[s.Self].IsMaster() {
+		return nil, nil
 	}
 	snap, err := snapshotStore.Find(req.Snapshot)
 	if err != nil || !snap.Sealed {
@@ -74,7 +77,9 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 	if err != nil {
 		return fail(err)
 	}
-	resp := api.Restore{Snapshot: backup.snapshot.Name, Node: c.NodeName(backup.site.Self), Effects: backupRestoreEffects(backup, plan, c.NodeName)}
+	resp := api.Restore{
+		Snapshot: backup.snapshot.Name, Node: c.NodeName(backup.site.Self), Effects: backupRestoreEffects(backup, plan, c.NodeName),
+	}
 	if !req.Confirm || req.Key == "" {
 		resp.Locked = req.Confirm
 		return resp, nil
@@ -91,7 +96,8 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 	}
 	found.Snapshot, found.Kind, found.CAHash = opened.Name, opened.Kind, opened.Cluster
 	found.Key = strings.TrimSpace(req.Key)
-	if plan, err = c.Recoverer.RecoverFrom(ctx, api.RecoveryRequest{Confirm: true, LoseNewer: req.LoseNewer}, found); err == nil && !plan.Done {
+	request := api.RecoveryRequest{Confirm: true, LoseNewer: req.LoseNewer}
+	if plan, err = c.Recoverer.RecoverFrom(ctx, request, found); err == nil && !plan.Done {
 		err = fmt.Errorf("%w: %s", api.ErrRefused, strings.Join(plan.Blockers.Strings(), " "))
 	}
 	if err != nil {
@@ -104,7 +110,8 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 
 // backupRestoreEffects say what it comes to.
 func backupRestoreEffects(backup *heldBackup, plan api.RecoveryPlan, name func(roles.NodeID) string) []string {
-	all := []string{fmt.Sprintf("This machine becomes the master in place of %s, which must never start again with its old disk where it cannot see this one.",
+	all := []string{fmt.Sprintf("This machine becomes the master in place of %s, which must never start again with "+
+		"its old disk where it cannot see this one.",
 		roles.JoinNames(plan.LostMasters))}
 	all = append(all, fmt.Sprintf("What was made or changed in Kubernetes since %s is gone, and so is what pods kept on the lost disk.",
 		backup.snapshot.Taken.Local().Format(time.DateTime)))

@@ -40,7 +40,9 @@ func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeR
 		out.Notes = append(out.Notes, masterSecretsWarning(name))
 	}
 	if s.State.Policy.Kubernetes {
-		out.Notes = append(out.Notes, "K3s reads its agent token when it starts: the masters restart theirs one after another, each when all others are healthy; `muster why` on a master that still accepts the old one says what it waits for")
+		out.Notes = append(out.Notes, "K3s reads its agent token when it starts: the masters restart theirs one "+
+			"after another, each when all others are healthy; `muster why` on a master that still accepts the old "+
+			"one says what it waits for")
 	}
 	if !r.Confirm {
 		return out, nil
@@ -118,7 +120,8 @@ func wasMaster(view decisions.View, id peer.ID) bool {
 func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name string) error {
 	if s.State.UsesEtcd() {
 		// etcd has to forget its member before another takes the place.
-		return fmt.Errorf("%w: %s is a master of the cluster: `muster node remove %s --yes` takes it out of etcd first, then it is revoked; know that %s",
+		return fmt.Errorf("%w: %s is a master of the cluster: `muster node remove %s --yes` takes it out of etcd "+
+			"first, then it is revoked; know that %s",
 			api.ErrRefused, name, name, masterSecretsWarning(name))
 	}
 	var rest, up []peer.ID
@@ -148,5 +151,7 @@ func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name stri
 
 // masterSecretsWarning is what no revocation takes back.
 func masterSecretsWarning(name string) string {
-	return fmt.Sprintf("%s was a master: whoever holds its disk keeps the cluster's CA keys, etcd's keys, the server token and the admin kubeconfig, and with them reaches the Kubernetes API wherever it can be reached (port 6443); only a new cluster takes those back", name)
+	return fmt.Sprintf("%s was a master: whoever holds its disk keeps the cluster's CA keys, etcd's keys, the server "+
+		"token and the admin kubeconfig, and with them reaches the Kubernetes API wherever it can be reached (port "+
+		"6443); only a new cluster takes those back", name)
 }

@@ -77,7 +77,8 @@ func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot,
 	snap, err := snapshotStore.Save(ctx, req, func(w io.Writer) error { return c.Cluster.SaveEtcd(ctx, w) })
 	// A K3s that does not run gives nothing, nor does an etcd that has lost its majority. Then nothing is lost when K3s
 	// stops; its controller starts it again.
-	if err != nil && !now.Serving && !c.Distro.State().Serving && !errors.Is(err, syscall.ENOSPC) {
+	retryable := err != nil && !errors.Is(err, syscall.ENOSPC)
+	if retryable && !now.Serving && !c.Distro.State().Serving {
 		snap, err = c.Distro.TakeSnapshot(ctx, req)
 	}
 	if err != nil {
@@ -222,7 +223,8 @@ func (c *Commands) restoreEffects(s *site.Snapshot, snap snapshot.Snapshot) []st
 	}
 	others := slices.DeleteFunc(s.State.Masters(), func(id roles.NodeID) bool { return id == s.Self })
 	if len(others) > 0 {
-		all = append(all, fmt.Sprintf("The other masters (%s) stop their Kubernetes, and join anew once the snapshot serves. Their local volumes stay.",
+		all = append(all, fmt.Sprintf("The other masters (%s) stop their Kubernetes, and join anew once the snapshot "+
+			"serves. Their local volumes stay.",
 			roles.JoinNames(roles.SortedNames(others, c.NodeName))))
 	}
 	if len(others)+1 < len(s.State.Roles) {
