@@ -37,7 +37,7 @@ var (
 	GetRecovery  = readOnlyEndpoint[Empty, Recovery]("GET /v1/ledger/recovery", roles.LevelViewer)
 	GetMetrics   = readOnlyEndpoint[Empty, Metrics]("GET /metrics", roles.LevelViewer)
 
-	// The certificate says who somebody is. What the role allows in Kubernetes is said there (coordinator.Rights).
+	// The certificate says who somebody is. What the role allows in Kubernetes is said there (coordinator.RBACSync).
 	IssueCertificate = auditedEndpoint[CertificateRequest, Certificate]("POST /v1/kubernetes/certificate", roles.LevelViewer)
 )
 

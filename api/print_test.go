@@ -42,7 +42,7 @@ var testStatus = Status{
 		condition.ConfigWarning.New("warning", "p2p.dns has no effect"),
 		condition.NodeUnreachable.New("duration", 250*time.Second).About("12D3KooWC"),
 		condition.CoordinatorElection.New(),
-	}.Report(func(string) string { return "n3" }),
+	}.RootCauses(func(string) string { return "n3" }),
 }
 
 var testConfiguration = Configuration{
@@ -79,12 +79,12 @@ func TestTablesForPeople(t *testing.T) {
 		"why.txt":    func(w io.Writer) error { return WriteWhy(w, testStatus) },
 		"why_unhealthy.txt": func(w io.Writer) error {
 			lost := condition.QuorumLost.New("required", 2, "total", 3, "missing", 1, "nodes", []string{"n2", "n3"})
-			return WriteWhy(w, Status{Phase: PhaseRunning, Conditions: lost.List().Report(nil)})
+			return WriteWhy(w, Status{Phase: PhaseRunning, Conditions: lost.List().RootCauses(nil)})
 		},
 		"status_starting.txt": func(w io.Writer) error {
 			return WriteStatus(w, Status{
 				ID: "12D3KooWA", Hostname: "n1", Phase: PhaseStarting,
-				Conditions: PhaseStarting.Condition().List().Report(nil),
+				Conditions: PhaseStarting.Condition().List().RootCauses(nil),
 			})
 		},
 		"events.txt": func(w io.Writer) error {
@@ -218,5 +218,5 @@ func TestWriteWhy_DescribesFaultToleranceAndDiskProtection(t *testing.T) {
 func TestStatus_IsHealthyWhenRunningWithoutErrors(t *testing.T) {
 	require.True(t, testStatus.Healthy(), "warnings and pending conditions do not count")
 	require.False(t, Status{Phase: PhaseInstalling}.Healthy())
-	require.False(t, Status{Phase: PhaseRunning, Conditions: condition.List{{Code: condition.DiskFull}}.Report(nil)}.Healthy())
+	require.False(t, Status{Phase: PhaseRunning, Conditions: condition.List{{Code: condition.DiskFull}}.RootCauses(nil)}.Healthy())
 }

@@ -41,12 +41,12 @@ func (v *statusView) conditions() condition.Reports {
 			all[i].Node = ""
 		}
 	}
-	reports := all.Report(v.nodeName)
+	reports := all.RootCauses(v.nodeName)
 	if phase := v.phases.get(); phase.Phase != api.PhaseRunning && len(reports.Blocking()) == 0 {
 		if phase.Condition.IsZero() || phase.Condition.Code.Severity() == condition.Warning {
 			all = append(all, phase.Phase.Condition())
 		}
-		return append(all, phase.Condition).Report(v.nodeName)
+		return append(all, phase.Condition).RootCauses(v.nodeName)
 	}
 	return reports
 }

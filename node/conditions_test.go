@@ -192,7 +192,7 @@ func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
 func TestEveryPhaseButRunningSaysSomething(t *testing.T) {
 	for phase := range phaseTransitions {
 		if phase != api.PhaseRunning {
-			require.NotEmpty(t, phase.Condition().List().Report(nil).Blocking(), phase)
+			require.NotEmpty(t, phase.Condition().List().RootCauses(nil).Blocking(), phase)
 		}
 	}
 }
@@ -201,7 +201,7 @@ func TestTheUnhappyAreNeverWithoutASentence(t *testing.T) {
 	a := newTestAgent(t, "lonely", loopbackConfig(testToken(t), "", 2))
 	agent, err := New(a.opts)
 	require.NoError(t, err)
-	require.Equal(t, condition.PhaseStarting.New().List().Report(nil), agent.view.conditions().Blocking(), "before it runs")
+	require.Equal(t, condition.PhaseStarting.New().List().RootCauses(nil), agent.view.conditions().Blocking(), "before it runs")
 	require.NoError(t, agent.close())
 
 	a.start()

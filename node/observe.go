@@ -2,13 +2,11 @@ package node
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/assessment"
-	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/p2p/membership"
 )
 
@@ -20,21 +18,6 @@ func (o observer) Observe(ctx context.Context) assessment.Observation {
 }
 func (o observer) PeerReachability() map[string]bool { return o.agent.view.peerReachability() }
 func (o observer) ProbeDNS(ctx context.Context) bool { return o.agent.resolverMonitor.Probe(ctx) }
-
-// machine is the real machine, unless [Options.Reboot] replaces its reboots.
-type machine struct {
-	restart.Systemd
-	agent *Agent
-}
-
-func (m machine) Reboot(ctx context.Context) error { return m.agent.reboot(ctx) }
-
-func (m machine) ForceReboot() error {
-	if m.agent.opts.Reboot != nil {
-		return errors.ErrUnsupported
-	}
-	return m.Systemd.ForceReboot()
-}
 
 // observation returns the health of this node and its peers, for the assessment of an image or a configuration.
 func (s *siteState) observation(ctx context.Context) assessment.Observation {

@@ -14,9 +14,6 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// RunRestartHook implements [restart.Host].
-func (m machine) RunRestartHook(ctx context.Context) error { return m.agent.stages.beforeRestart(ctx) }
-
 // rebootHandler serves `muster reboot`.
 type rebootHandler struct {
 	state   *siteState

@@ -2,7 +2,7 @@
 //
 // Controllers and planners return a [Condition]: a [Code] and its arguments. That is also all that facts and ledger
 // records carry, so a peer cannot choose the severity or the remedy that a user sees. Each code has one [Definition].
-// [List.Report] applies the definitions for the API: it drops conditions that are only consequences of others, and
+// [List.RootCauses] applies the definitions for the API: it drops conditions that are only consequences of others, and
 // renders the rest.
 //
 // Code and tests branch on codes, never on messages. Codes are stable; the wording is not. docs/conditions.md is

@@ -58,7 +58,7 @@ func TestReport_SuppressesConsequences(t *testing.T) {
 		"duplicates and zeros":   {List{local, {}, local}, List{local}},
 	} {
 		var got List
-		for _, r := range c.in.Report(nil) {
+		for _, r := range c.in.RootCauses(nil) {
 			got = append(got, r.Condition)
 		}
 		assert.Equal(t, c.want, got, name)
@@ -66,7 +66,7 @@ func TestReport_SuppressesConsequences(t *testing.T) {
 }
 
 func TestReport_ShowsNodeLocalErrorOfAnotherNodeAsWarning(t *testing.T) {
-	reports := List{IdentityConflict.New().About("worker"), IdentityConflict.New()}.Report(nil)
+	reports := List{IdentityConflict.New().About("worker"), IdentityConflict.New()}.RootCauses(nil)
 	require.Equal(t, Reports{IdentityConflict.New().Report(nil)}, reports.WithSeverity(Error))
 	require.Len(t, reports.WithSeverity(Warning), 1)
 }
@@ -83,12 +83,12 @@ func TestReport_ShowsCauseOfCommonFaults(t *testing.T) {
 		LANNotFound:      {NoPeers, LedgerUnreachable},
 	} {
 		all := List{{Code: cause}, {Code: ControllerFailed}}
-		want := all.Report(nil)
+		want := all.RootCauses(nil)
 		for _, code := range consequences {
 			all = append(all, Condition{Code: code})
 		}
 		assert.Len(t, want, 2, "%s hides an unrelated error", cause)
-		assert.Equal(t, want, all.Report(nil), cause)
+		assert.Equal(t, want, all.RootCauses(nil), cause)
 	}
 }
 

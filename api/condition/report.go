@@ -75,9 +75,9 @@ func (c Condition) expand(template string, names Names) string {
 // Reports are rendered conditions.
 type Reports []Report
 
-// Report renders the conditions without duplicates and without those that are only consequences of others. Errors come
+// RootCauses renders the conditions without duplicates and without those that are only consequences of others. Errors come
 // first, then pending conditions, then warnings. The result is never nil, so that it encodes as a JSON array.
-func (l List) Report(names Names) Reports {
+func (l List) RootCauses(names Names) Reports {
 	reports := Reports{}
 	for _, severity := range []Severity{Error, Pending, Warning} {
 		for i, c := range l {
@@ -93,7 +93,7 @@ func (l List) Report(names Names) Reports {
 	return reports
 }
 
-// Explain renders a list that explains one thing: a condition, followed by its causes. Unlike [List.Report], it keeps
+// Explain renders a list that explains one thing: a condition, followed by its causes. Unlike [List.RootCauses], it keeps
 // the order and drops nothing. The result is never nil.
 func (l List) Explain(names Names) Reports {
 	reports := Reports{}

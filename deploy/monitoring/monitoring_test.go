@@ -40,7 +40,7 @@ func readFile(t *testing.T, path string) string {
 func servedMetrics(t *testing.T) []string {
 	t.Helper()
 	sample := metrics.Sample{
-		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active", Conditions: condition.List{{Code: condition.DiskFull}}.Report(nil)},
+		Status:  api.Status{ID: "a", Site: "5a17e", Slot: "active", Conditions: condition.List{{Code: condition.DiskFull}}.RootCauses(nil)},
 		Rollout: rollout.PhaseDone, Refused: map[string]uint64{"auth_failed": 1}, Gossip: map[string]int{"alive": 1},
 		Peers: []metrics.Peer{{ID: "b", Path: api.PathDirect}},
 	}

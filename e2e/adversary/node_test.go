@@ -179,7 +179,7 @@ func (n *node) honestControllers(a *agent) []controller.Controller {
 		&member.Secrets{Env: env, Identity: n.identity},
 		&member.VoterController{Env: env, Raft: l},
 		&coordinator.Replacement{Env: env, Raft: l, Site: a.watch, K3s: &controllertest.K3s{}},
-		&coordinator.Rollout{Env: env},
+		&coordinator.LeaseScheduler{Env: env},
 		&coordinator.ConfigPromoter{Env: env},
 		&coordinator.FeatureLevel{Env: env},
 		periodic(func(ctx context.Context, s *site.Snapshot) error { return n.upgrade(ctx, a, s) }),

@@ -108,7 +108,7 @@ func (n *node) reconcileKubernetes() bool {
 		return true
 	}
 	id := roles.NodeID(n.id)
-	if wipe, _ := roles.MustWipe(*state, id, roles.DataMarker{Epoch: n.disk.dataEpoch}); wipe {
+	if wipe, _ := roles.MustWipe(*state, id, roles.DataVersion{Epoch: n.disk.dataEpoch}); wipe {
 		n.disk.dataEpoch, n.disk.caHash, n.ready = 0, "", false
 	}
 	if n.ready {

@@ -17,7 +17,7 @@ const (
 	gossipPacketSize = 16 << 10
 	gossipFanout     = 3 // memberlist's LAN default: news goes to so many at a time
 	indirectProbes   = 3 // and so many help to probe
-	retransmitMult   = 3 // factRetransmit of p2p; who is alive is told twice as often there, which adds little
+	retransmitMult   = 3 // factRetransmitMult of p2p/membership; who is alive is told twice as often there, which adds little
 )
 
 type health uint8

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"io"
 
 	"github.com/spf13/cobra"
@@ -53,39 +52,6 @@ func removeCommand(e api.Endpoint[string, api.Empty], short string, names cobra.
 	})
 }
 
-// errUnhealthy sets the exit code of `muster why`. It has no text, because the conditions have been printed.
-var errUnhealthy = &api.ExitError{Code: api.ExitFailed, Err: errors.New("")}
-
-func newWhyCommand() *cobra.Command {
-	c := &cobra.Command{
-		Use: "why", Args: cobra.NoArgs,
-		Short: "Show what is wrong or pending on this node, and what to do about it",
-		Long: `Show the conditions of this node and of its site, each with its severity, code,
-message and remedy. docs/conditions.md lists the codes.
-
-The exit code is 0 if the node is healthy, and 1 if it is not running or has a
-condition with the severity "error".`,
-		Example: "  muster why -o json | jq -r '.[].code'",
-	}
-	asJSON := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
-	c.RunE = func(c *cobra.Command, _ []string) error {
-		s, err := cmdutil.Call(c, api.GetStatus, nil)
-		if err != nil {
-			return err
-		}
-		if *asJSON {
-			err = api.WriteJSON(c.OutOrStdout(), s.Conditions)
-		} else {
-			err = api.WriteWhy(c.OutOrStdout(), s)
-		}
-		if err == nil && !s.Healthy() {
-			return errUnhealthy
-		}
-		return err
-	}
-	return c
-}
-
 // newQueryCommands only ask, and print what they hear.
 func newQueryCommands() []*cobra.Command {
 	return []*cobra.Command{
@@ -116,19 +82,4 @@ what it says of itself.`,
 			Example: "  muster --site berlin --node kiosk-7 logs | grep -i level=error",
 		}, queryEndpoint(api.GetLog), api.WriteLog),
 	}
-}
-
-func newLedgerCommand() *cobra.Command {
-	parent := &cobra.Command{
-		Use: "ledger", Short: "Read the site's decisions; recover them when their majority is lost",
-	}
-	get := queryCommand(&cobra.Command{
-		Use: "get [PREFIX]", Args: cobra.MaximumNArgs(1),
-		Short:   "List decisions by the beginning of their keys; secrets show as \"sealed\"",
-		Example: "  muster ledger get role/\n  muster ledger get -o json | jq '.[].key'",
-	}, func(ctx context.Context, c *api.Client, args []string) ([]api.Entry, error) {
-		return api.Call(ctx, c, api.GetLedger, optionalArg(args))
-	}, api.WriteLedger)
-	parent.AddCommand(get, newLedgerRecoverCommand(), newLedgerConfirmCommand())
-	return parent
 }

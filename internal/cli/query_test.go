@@ -16,7 +16,7 @@ func TestWhy_ExitsWithOneOnlyWhenUnhealthy(t *testing.T) {
 	for code, want := range map[condition.Code]int{
 		condition.NodeUnreachable: api.ExitOK, condition.CoordinatorElection: api.ExitOK, condition.DiskFull: api.ExitFailed,
 	} {
-		status := api.Status{Phase: api.PhaseRunning, Conditions: condition.List{{Code: code}}.Report(nil)}
+		status := api.Status{Phase: api.PhaseRunning, Conditions: condition.List{{Code: code}}.RootCauses(nil)}
 		dir := t.TempDir()
 		routes := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _ = api.WriteJSON(w, status) })
 		server, err := api.Serve(dir, api.SocketName, routes, slog.New(slog.DiscardHandler))

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// restartLocal restarts this machine at once. It is nil where no node can run.
-var restartLocal func(context.Context) error
+// rebootLocal restarts this machine at once. It is nil where no node can run.
+var rebootLocal func(context.Context) error
 
 func newRebootCommand() *cobra.Command {
 	var req api.RebootRequest
@@ -54,7 +54,7 @@ A machine that belongs to no site restarts now. ` + "`systemctl reboot`" + ` ask
 		if err != nil || state.Requested || req.Cancel {
 			return err
 		}
-		return restartLocal(c.Context())
+		return rebootLocal(c.Context())
 	}
 	return c
 }

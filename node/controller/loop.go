@@ -28,8 +28,8 @@ const (
 	maxRetry = 30 * time.Second
 )
 
-// Site supplies snapshots; *site.Watch implements it. With an error, the snapshot has the records that could be decoded.
-type Site interface {
+// SnapshotSource supplies snapshots; *site.Watcher implements it. With an error, the snapshot has the records that could be decoded.
+type SnapshotSource interface {
 	Snapshot() (*site.Snapshot, error)
 }
 
@@ -51,7 +51,7 @@ type Loop struct {
 type runner struct {
 	controller Controller
 	info       Info
-	site       Site
+	site       SnapshotSource
 	conditions condition.List // guarded by Loop.mu
 	backoff    time.Duration
 	lastError  string
@@ -63,7 +63,7 @@ func NewLoop(changed *notify.Notifier, log *slog.Logger) *Loop {
 }
 
 // Start runs the controllers until ctx is cancelled, and adds them to group. s may be nil for [Machine] controllers.
-func (l *Loop) Start(ctx context.Context, group *sync.WaitGroup, s Site, controllers ...Controller) {
+func (l *Loop) Start(ctx context.Context, group *sync.WaitGroup, s SnapshotSource, controllers ...Controller) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range controllers {

@@ -31,7 +31,7 @@ type fixture struct {
 	cancel  context.CancelFunc
 }
 
-func startLoop(t *testing.T, s Site, c Controller) *fixture {
+func startLoop(t *testing.T, s SnapshotSource, c Controller) *fixture {
 	b := &fixture{}
 	b.loop = NewLoop(&b.changed, slog.New(slog.DiscardHandler))
 	ctx, cancel := context.WithCancel(t.Context())

@@ -19,8 +19,8 @@ import (
 const FactsSettleDelay = 5 * time.Second
 
 // Rollout is the site as the planner of rollouts sees it.
-func (s *Snapshot) Rollout(now time.Time) rollout.Site {
-	p := rollout.Site{
+func (s *Snapshot) Rollout(now time.Time) rollout.Input {
+	p := rollout.Input{
 		State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(),
 		Configuration: s.Configuration.TargetRevision().ID(), ConfigurationCanary: string(s.Configuration.Canary),
 	}

@@ -284,7 +284,7 @@ func TestSoleMasterThatIsGoneIsNamed(t *testing.T) {
 	s.kill("A")
 	s.runRounds(2 * simTicks.Stall)
 	require.Empty(t, s.aborted, "one founder must not decide without the only master")
-	stalled, found := s.nodes["B"].WaitReasons(nil).Report(nil).Find(condition.FoundingStalled)
+	stalled, found := s.nodes["B"].WaitReasons(nil).RootCauses(nil).Find(condition.FoundingStalled)
 	require.True(t, found)
 	require.Equal(t, simID("A"), stalled.Args["masters"])
 	s.start("A")

@@ -81,9 +81,9 @@ type identityRecord struct {
 
 // Open reads the identity in dir, the node's state directory, or makes
 // one. It is bound to the hardware: found on another machine, everything in dir
-// is moved to dir/replaced and the node starts clean (IdentityReplaced, again at
+// is moved to dir/replaced and the node starts clean (Replaced, again at
 // every start until ConfirmReplaced). A file that cannot be read as an identity
-// is ErrIdentityDamaged.
+// is ErrCorrupt.
 func Open(dir string, hw Hardware) (*Identity, Outcome, error) {
 	return openIdentity(dir, hw, osDisk{})
 }
@@ -134,7 +134,7 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 }
 
 // ReplacedDir returns the folder with what the other machine had in the state directory, while the outcome is
-// IdentityReplaced. It is "" when that machine had not cleaned up after one before it: what that one had is not kept.
+// Replaced. It is "" when that machine had not cleaned up after one before it: what that one had is not kept.
 func (i *Identity) ReplacedDir() string {
 	dir := filepath.Join(i.dir, replacedDir)
 	if before, err := readIdentity(filepath.Join(dir, identityFile)); err != nil || before.Replaced {
@@ -144,7 +144,7 @@ func (i *Identity) ReplacedDir() string {
 }
 
 // ConfirmReplaced records that everything the other machine left outside of the
-// state directory is gone, and ends the outcome IdentityReplaced.
+// state directory is gone, and ends the outcome Replaced.
 func (i *Identity) ConfirmReplaced() error {
 	i.file.Replaced = false
 	return i.save()
@@ -296,7 +296,7 @@ func (i *Identity) save() error {
 	return nil
 }
 
-// readIdentity returns os.ErrNotExist, ErrIdentityDamaged, or what the disk says.
+// readIdentity returns os.ErrNotExist, ErrCorrupt, or what the disk says.
 func readIdentity(path string) (identityRecord, error) {
 	info, err := os.Stat(path)
 	if err != nil {

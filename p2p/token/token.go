@@ -71,7 +71,7 @@ type Error struct {
 
 func (e *Error) Error() string { return "network token: " + e.Part + ": " + e.Reason }
 
-// Generate makes a token with a fresh secret. Errors are *TokenError.
+// Generate makes a token with a fresh secret. Errors are *Error.
 func Generate(opts Options) (Token, error) {
 	t := Token{secret: make([]byte, secretSize), name: opts.Name}
 	if err := checkTokenName(opts.Name); err != nil {
@@ -97,7 +97,7 @@ func Generate(opts Options) (Token, error) {
 }
 
 // Parse reads a token of our own format, or one that EdgeVPN or Kairos
-// made. White space around it is ignored. Errors are *TokenError.
+// made. White space around it is ignored. Errors are *Error.
 func Parse(s string) (Token, error) {
 	s = strings.TrimSpace(s)
 	switch {

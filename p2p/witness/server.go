@@ -114,7 +114,7 @@ func (s *Server) certificate() (tls.Certificate, error) {
 // ServeHTTP implements [http.Handler].
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var req wireRequest
-	// All of it is in memory already, see package door.
+	// All of it is in memory already, see package connlimit.
 	if err := json.NewDecoder(r.Body).Decode(&req); err != nil || len(req.Secret) != secretLen {
 		http.Error(w, "this is a witness of Muster, and it takes questions of masters alone", http.StatusBadRequest)
 		return

@@ -41,8 +41,4 @@
 //     number of masters. Where roles do not change by themselves (DynamicRoles false) it goes to who joins next.
 //
 //   - Nothing that holds cluster data becomes something else without a wipe (see [roles.MustWipe] and [roles.RoleGeneration]).
-//
-// # What is not here yet
-//
-// Growing or shrinking the set of masters.
 package planner

@@ -115,7 +115,7 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 	case "ready":
 		for _, id := range names {
 			s.nodes[id].ready, s.nodes[id].caHash = true, s.state.CAHash()
-			s.nodes[id].data = roles.DataMarker{Epoch: 1, RoleGeneration: s.state.RoleGenerations[id].N}
+			s.nodes[id].data = roles.DataVersion{Epoch: 1, RoleGeneration: s.state.RoleGenerations[id].N}
 			if s.state.Roles[id].IsMaster() {
 				s.joinEtcd(id)
 			}
@@ -171,7 +171,7 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		}
 	case "must-wipe":
 		epoch, err := strconv.Atoi(options["epoch"])
-		if wipe, reason := roles.MustWipe(*s.state, "", roles.DataMarker{Epoch: epoch}); wipe {
+		if wipe, reason := roles.MustWipe(*s.state, "", roles.DataVersion{Epoch: epoch}); wipe {
 			fmt.Fprintf(w, "yes: %s\n", describe(reason))
 		} else {
 			fmt.Fprintln(w, "no")

@@ -259,12 +259,12 @@ func TestOnlyDataOfASupersededEpochIsWiped(t *testing.T) {
 	s := smallSite()
 	s.Epoch.N = 2
 	for epoch, wipes := range map[int]bool{0: false, 1: true, 2: false, 3: false} {
-		must, reason := roles.MustWipe(s, "", roles.DataMarker{Epoch: epoch})
+		must, reason := roles.MustWipe(s, "", roles.DataVersion{Epoch: epoch})
 		require.Equal(t, wipes, must, "data of epoch %d", epoch)
 		require.Equal(t, must, !reason.IsZero())
 	}
 	s.Epoch = nil
-	must, _ := roles.MustWipe(s, "", roles.DataMarker{Epoch: 1})
+	must, _ := roles.MustWipe(s, "", roles.DataVersion{Epoch: 1})
 	require.False(t, must)
 }
 

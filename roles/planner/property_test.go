@@ -377,7 +377,7 @@ func (h *stateMachine) startKubernetes(t require.TestingT, id roles.NodeID) {
 	} else {
 		m.caHash = epoch.CAHash
 	}
-	m.data, m.ready = roles.DataMarker{Epoch: epoch.N, RoleGeneration: state.RoleGenerations[id].N}, true
+	m.data, m.ready = roles.DataVersion{Epoch: epoch.N, RoleGeneration: state.RoleGenerations[id].N}, true
 	if state.Roles[id].IsMaster() {
 		if h.inService(id) {
 			h.joinEtcd(id)

@@ -20,7 +20,7 @@ type simNode struct {
 	ledgerCopy  *roles.State // of the ledger, as old as the cut; nil: up to date
 	ready       bool
 	caHash      string
-	data        roles.DataMarker // of Kubernetes, Epoch 0: none
+	data        roles.DataVersion // of Kubernetes, Epoch 0: none
 	lease       bool
 	volumes     bool // pods keep data on its disk
 	corrupt     bool // are its data of Kubernetes
@@ -187,7 +187,7 @@ func (s *simulation) wipe(id roles.NodeID, state roles.State) (bool, condition.C
 	m := s.nodes[id]
 	must, reason := roles.MustWipe(state, id, m.data)
 	if must {
-		m.data, m.ready, m.corrupt = roles.DataMarker{}, false, false
+		m.data, m.ready, m.corrupt = roles.DataVersion{}, false, false
 	}
 	return must, reason
 }

@@ -21,13 +21,13 @@ type ConfigurationStatus struct {
 }
 
 // requestsSiteConfiguration reports whether a node asks to restart for the site's configuration, not for a local one.
-func (s *Site) requestsSiteConfiguration(m *Machine) bool {
+func (s *Input) requestsSiteConfiguration(m *Machine) bool {
 	return m.Request.Subject == Configuration(s.Configuration)
 }
 
 // hasYetToTry reports whether a node is expected to try the site's configuration and has no result yet. A node that
 // needs no restart for it applies it without a lease, so only its status shows the result.
-func (s *Site) hasYetToTry(m *Machine) bool {
+func (s *Input) hasYetToTry(m *Machine) bool {
 	status := m.Configuration
 	if !m.Alive || status.Local {
 		return false
@@ -37,7 +37,7 @@ func (s *Site) hasYetToTry(m *Machine) bool {
 }
 
 // awaitedCanary returns the node that the user chose to try the site's configuration first, if m has to wait for it.
-func (s *Site) awaitedCanary(m *Machine) *Machine {
+func (s *Input) awaitedCanary(m *Machine) *Machine {
 	canary := s.machine(s.ConfigurationCanary)
 	if canary == nil || canary == m {
 		return nil
@@ -50,7 +50,7 @@ func (s *Site) awaitedCanary(m *Machine) *Machine {
 
 // yieldsToWorkers reports whether a master's request for the site's configuration waits for a worker that has not
 // responded to the configuration yet. The site can spare a worker more easily, so a worker should be the first to try.
-func (s *Site) yieldsToWorkers(m *Machine) bool {
+func (s *Input) yieldsToWorkers(m *Machine) bool {
 	yields := m.Master && m.ID != s.ConfigurationCanary && s.requestsSiteConfiguration(m)
 	if !yields || s.requestAge(m) >= workerRequestTimeout {
 		return false

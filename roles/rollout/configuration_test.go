@@ -13,8 +13,8 @@ import (
 func requestsC2(m *Machine) { m.Request = RestartRequest{Subject: Configuration("c2")} }
 
 // withC2 gives the site the configuration c2. canary may be empty.
-func withC2(canary string) func(*Site) {
-	return func(s *Site) { s.Configuration, s.ConfigurationCanary = "c2", canary }
+func withC2(canary string) func(*Input) {
+	return func(s *Input) { s.Configuration, s.ConfigurationCanary = "c2", canary }
 }
 
 func withStatus(status ConfigurationStatus) func(*Machine) {

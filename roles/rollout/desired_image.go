@@ -4,7 +4,7 @@ import "github.com/muster-edge/muster/api/condition"
 
 // desiredImage returns the image that a node runs next. That is its running image if it is up to date, or if the
 // rollout skips it; skipReason then explains why.
-func (s *Site) desiredImage(m *Machine) (image Image, skipReason condition.List) {
+func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List) {
 	target := &s.State.Target
 	hold, held := s.activeHold(m.ID)
 	image, supported := target.ForPlatform(m.Platform)
@@ -51,7 +51,7 @@ func (s *Site) desiredImage(m *Machine) (image Image, skipReason condition.List)
 }
 
 // matchingImage returns what m runs once it has the image of another machine, whose processor may be another one.
-func (s *Site) matchingImage(o, m *Machine) (_ Image, supported bool) {
+func (s *Input) matchingImage(o, m *Machine) (_ Image, supported bool) {
 	if o.Platform == m.Platform {
 		return o.Running, true
 	}
@@ -63,7 +63,7 @@ func (s *Site) matchingImage(o, m *Machine) (_ Image, supported bool) {
 }
 
 // isUpgrading tells whether a machine is on its way, or would be if it had its turn.
-func (s *Site) isUpgrading(m *Machine) bool {
+func (s *Input) isUpgrading(m *Machine) bool {
 	image, _ := s.desiredImage(m)
 	return s.isUnavailable(m) || (m.Alive && image.Digest != m.Running.Digest)
 }

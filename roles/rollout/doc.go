@@ -15,7 +15,7 @@
 //	              └──── [ReleaseLease] ───┘
 //
 // The image first lies on every machine that lives ([MarkStaged]). One machine tries it, the canary. Then the masters
-// restart one after another, and then the workers, as many at once as the target allows. From Grant to End a machine
+// restart one after another, and then the workers, as many at once as the target allows. From [GrantLease] to [ReleaseLease] a machine
 // holds a lease, and the site does without it.
 //
 // # Requested restarts

@@ -66,7 +66,7 @@ func FuzzState(f *testing.F) {
 		if json.Unmarshal(text, &s) != nil {
 			return
 		}
-		site := newSimulation(3, 2, Image{Digest: "old", Version: "old", K3sMinor: 34}).Site
+		site := newSimulation(3, 2, Image{Digest: "old", Version: "old", K3sMinor: 34}).Input
 		site.State = s
 		Next(site)
 		Status(site)

@@ -9,25 +9,25 @@ import (
 func TestWhoHasItsTurnFirstFetchesForAll(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(2, 3, Image{Digest: "v1", Version: "v1"})
-	require.Empty(t, Fetchers(s.Site))
-	require.Empty(t, PendingDigests(s.Site))
+	require.Empty(t, Fetchers(s.Input))
+	require.Empty(t, PendingDigests(s.Input))
 
 	s.commit(Start{Target: Target{Image: v2}})
-	require.Equal(t, []string{"w1", "w2", "w3", "m2", "m1"}, Fetchers(s.Site), "the canary is a worker")
+	require.Equal(t, []string{"w1", "w2", "w3", "m2", "m1"}, Fetchers(s.Input), "the canary is a worker")
 	s.node("w1").Problem = reported("the registry is unreachable")
 	s.node("w2").Staged = "v2"
 	s.node("w3").Alive = false
-	require.Equal(t, []string{"m2", "m1", "w1"}, Fetchers(s.Site))
+	require.Equal(t, []string{"m2", "m1", "w1"}, Fetchers(s.Input))
 
 	for _, m := range s.Machines {
 		if m.ID != "w3" {
 			m.Running = v2
 		}
 	}
-	require.Empty(t, Fetchers(s.Site))
-	require.Equal(t, []string{"v2"}, PendingDigests(s.Site), "one is off, and will want it")
+	require.Empty(t, Fetchers(s.Input))
+	require.Equal(t, []string{"v2"}, PendingDigests(s.Input), "one is off, and will want it")
 	s.node("w3").Running = v2
-	require.Empty(t, PendingDigests(s.Site))
+	require.Empty(t, PendingDigests(s.Input))
 }
 
 // The other image may be the cure.
@@ -37,11 +37,11 @@ func TestAllMachinesFetchAnImageWhileKubernetesIsDown(t *testing.T) {
 		m.HealthyFor, m.Serving, m.UnhealthyReason = 0, false, reported("K3s crashed 9 times")
 	}
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
-	require.ElementsMatch(t, []string{"m1", "m2", "m3", "w1", "w2"}, Fetchers(s.Site))
-	require.Empty(t, Next(s.Site))
+	require.ElementsMatch(t, []string{"m1", "m2", "m3", "w1", "w2"}, Fetchers(s.Input))
+	require.Empty(t, Next(s.Input))
 
 	for _, m := range s.Machines {
 		m.Staged = "v2"
 	}
-	require.Contains(t, Next(s.Site), MarkStaged{})
+	require.Contains(t, Next(s.Input), MarkStaged{})
 }

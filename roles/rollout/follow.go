@@ -105,7 +105,7 @@ func (p ReleasePolicy) StartTime(site, digest string) time.Time {
 
 // EvaluateTag returns what a site knows of a tag once it has seen what is there now. before is what it knew. It depends on
 // nothing but its input.
-func (s Site) EvaluateTag(site, tag string, found PublishedTag) TagState {
+func (s Input) EvaluateTag(site, tag string, found PublishedTag) TagState {
 	before := s.State.Followed
 	if before.Tag != tag {
 		before = TagState{}
@@ -198,7 +198,7 @@ func leadingNumber(text string) (digits, rest string) {
 
 // IsTagDue tells whether the site is to take the image of its tag now. It does so once, and not when a person has decided
 // something else since the tag names it (history S41).
-func (s Site) IsTagDue() bool {
+func (s Input) IsTagDue() bool {
 	f := s.State.Followed
 	isNew := !slices.Contains([]string{"", s.State.OriginRevisions[f.Tag], s.State.Target.Digest}, f.Image.Digest)
 	return isNew && f.Reason.IsZero() && !s.Now.Before(f.StartAt)

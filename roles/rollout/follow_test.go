@@ -120,7 +120,7 @@ func TestAHoldReachesASiteThatWaitsForItsWindow(t *testing.T) {
 		s.tick()
 	}
 	require.Equal(t, "v7", s.node("w1").Running.Version)
-	require.Equal(t, condition.ReleaseHeld.New("reason", "it is bad").List(), MachineProgress(s.Site, "w1").Conditions)
+	require.Equal(t, condition.ReleaseHeld.New("reason", "it is bad").List(), MachineProgress(s.Input, "w1").Conditions)
 
 	// The mended image is for later, and whoever serves the tag may show what was there before.
 	later := s.Now.Add(1000 * time.Hour).Format(time.RFC3339)
@@ -134,7 +134,7 @@ func TestAHoldReachesASiteThatWaitsForItsWindow(t *testing.T) {
 			s.tick()
 		}
 		require.Equal(t, "v7", s.node("w1").Running.Version)
-		require.Equal(t, condition.ReleaseHeld.New("reason", "it is bad").List(), MachineProgress(s.Site, "w1").Conditions)
+		require.Equal(t, condition.ReleaseHeld.New("reason", "it is bad").List(), MachineProgress(s.Input, "w1").Conditions)
 	}
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:8", "v8", "seq", "4"))})
 	for range 24 * 60 {
@@ -209,7 +209,7 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 			if s.tick(); s.State.IsHalted() {
 				return o, s.Now
 			}
-			if Status(s.Site).Phase == PhaseDone {
+			if Status(s.Input).Phase == PhaseDone {
 				break
 			}
 		}

@@ -212,7 +212,7 @@ func (s *script) log(line string) {
 }
 
 func (s *script) status() {
-	report := Status(s.Site)
+	report := Status(s.Input)
 	fmt.Fprintf(&s.out, "%s", report.Phase)
 	if report.Conditions != nil {
 		fmt.Fprintf(&s.out, ": %s", report.Conditions.Explain(s.Name).Paragraph())

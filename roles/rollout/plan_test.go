@@ -73,7 +73,7 @@ func TestAShareIsAtLeastOne(t *testing.T) {
 // It fetches the image again, and nobody waits for that.
 func TestWhoLostTheImageGivesItsTurnBack(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
-	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Site
+	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Input
 	s.State = Apply(s.State, Start{Target: Target{Image: v2}}, MarkStaged{}, GrantUpgrade("w1", v2))
 	require.Equal(t, Draining, MachineProgress(s, "w1").Step)
 	s.State = Apply(s.State, Next(s)...)
@@ -107,26 +107,26 @@ func TestAMasterThatIsIllFetchesTheImageAllTheSame(t *testing.T) {
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
 	m := s.Machines[0]
 	m.HealthyFor, m.UnhealthyReason = 0, reported("the API server is not ready")
-	report := Status(s.Site)
+	report := Status(s.Input)
 	require.Equal(t, PhaseStaging, report.Phase)
 	require.Empty(t, report.Conditions)
 	require.Equal(t, Progress{ID: m.ID, Step: Staging, Image: s.State.Target.Image}, report.Machines[0])
 	m.Problem = reported("the disk is full")
 	require.Equal(t, condition.List{condition.MasterNotStaged.New("node", "m1", "image", "v2"), m.Problem.About("m1")},
-		Status(s.Site).Conditions)
+		Status(s.Input).Conditions)
 }
 
 func TestProgress_ReportsWhetherANodeIsHeld(t *testing.T) {
 	s := newSimulation(1, 2, Image{Digest: "v1", Version: "v1"})
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}, Only: Selector{"name": "m1"}}},
 		Hold{"w1", HoldInfo{Reason: byUser("spare"), Until: s.Now.Add(time.Hour)}})
-	held, skipped := MachineProgress(s.Site, "w1"), MachineProgress(s.Site, "w2")
+	held, skipped := MachineProgress(s.Input, "w1"), MachineProgress(s.Input, "w2")
 	require.True(t, held.Held)
 	require.Equal(t, []condition.Code{condition.NodeHeld, condition.PausedByUser, condition.HoldExpires}, held.Conditions.Codes())
 	require.Equal(t, Skipped, skipped.Step)
 	require.False(t, skipped.Held)
 	s.Now = s.Now.Add(time.Hour)
-	require.False(t, MachineProgress(s.Site, "w1").Held)
+	require.False(t, MachineProgress(s.Input, "w1").Held)
 }
 
 // The ledger refuses a record of more than 64 KiB (decisions.MaxValueSize), and with it every decision about restarts.

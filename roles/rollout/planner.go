@@ -26,8 +26,8 @@ const (
 
 // Next returns what the coordinator should decide now. It depends on nothing but its input, does not change it, and has
 // no decisions left once those that it returned are applied.
-func Next(s Site) []Decision {
-	p := &planner{Site: s}
+func Next(s Input) []Decision {
+	p := &planner{Input: s}
 	p.collectGarbage()
 	// A decision may speak against a turn that was granted before: a machine that falls back stops those that have not
 	// begun. So go round until there is nothing left to decide.
@@ -35,21 +35,21 @@ func Next(s Site) []Decision {
 		before = len(p.decisions)
 		for _, id := range slices.Sorted(maps.Keys(p.State.Leases)) {
 			if lease := p.State.Leases[id]; lease.Kind == KindUpgrade {
-				p.superviseLease(id, lease)
+				p.superviseUpgradeLease(id, lease)
 			} else {
 				p.superviseRequestedLease(id, lease)
 			}
 		}
 		p.grantRequest()
 		p.planStaging()
-		p.grantLeases()
+		p.grantUpgradeLeases()
 	}
 	return p.decisions
 }
 
 // planner is one run of Next. Each decision is applied as it is made, so that later ones build on it.
 type planner struct {
-	Site
+	Input
 	decisions []Decision
 }
 
@@ -103,40 +103,6 @@ func (p *planner) collectGarbage() {
 		case !until.IsZero() && p.Now.Sub(until) >= 24*time.Hour:
 			p.decide(Resume{id})
 		}
-	}
-}
-
-// superviseLease ends the lease of a machine whose turn is over: it has come back and stays well, or it was removed.
-func (p *planner) superviseLease(id string, lease Lease) {
-	m := p.machine(id)
-	_, held := p.activeHold(id)
-	switch {
-	case m == nil:
-		p.decide(ReleaseLease{id})
-	case !lease.Started:
-		p.supervisePendingLease(m, lease)
-	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Subject.ID:
-		p.handleRollback(m, lease.Image())
-	case p.hasCompletedRestart(m, lease):
-		if m.HealthyFor >= p.State.Target.Soak || p.State.Undo {
-			p.decide(ReleaseLease{id})
-		}
-	case !held && p.timeInStep(m) >= restartTimeout:
-		p.halt(m, condition.UpgradeStuck.New("node", id, "image", lease.Version))
-	}
-}
-
-// supervisePendingLease takes a lease back whose holder has not begun, if something came up or nothing comes of it.
-func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
-	image, _ := p.desiredImage(m)
-	switch {
-	case !m.Alive, image.Digest != lease.Subject.ID, m.needsDownload(image), p.leaseBlocker(m, image) != nil:
-		p.decide(ReleaseLease{m.ID})
-	case p.timeInStep(m) >= beginTimeout+max(p.State.Target.DrainTimeout, 0):
-		unused := condition.LeaseUnused.New("duration", p.timeInStep(m).Truncate(time.Minute))
-		reason := append(unused.List(), m.cause(m.Problem)...)
-		p.decide(ReleaseLease{m.ID})
-		p.hold(m, HoldInfo{Reason: reason, Until: p.Now.Add(idleHoldDuration)})
 	}
 }
 
@@ -220,16 +186,4 @@ func (p *planner) newestMasterMinor() (newest int) {
 		}
 	}
 	return newest
-}
-
-// grantLeases lets all machines begin that can be spared, in their order.
-func (p *planner) grantLeases() {
-	if _, open := p.State.Target.Window.nextOpening(p.Now); !open && !p.State.Undo {
-		return
-	}
-	for _, m := range p.queue() {
-		if step, image := p.step(m); step == Waiting && p.leaseBlocker(m, image) == nil {
-			p.decide(GrantUpgrade(m.ID, image))
-		}
-	}
 }

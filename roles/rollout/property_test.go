@@ -135,7 +135,7 @@ func (h *stateMachine) advance(t *rapid.T, minutes int) {
 		}
 		h.checkVersions(t)
 	}
-	for _, p := range Status(h.Site).Machines {
+	for _, p := range Status(h.Input).Machines {
 		arrived := h.State.Target.Digest == "" || h.State.Target.Matches(p.Image.Digest)
 		require.True(t, p.Conditions != nil || p.Step == Staging || p.Step == Draining || arrived, "%+v says nothing", p)
 	}
@@ -145,7 +145,7 @@ func (h *stateMachine) again() []Decision {
 	if !h.hasQuorum() {
 		return nil
 	}
-	return Next(h.Site)
+	return Next(h.Input)
 }
 
 // checkVersions is Kubernetes' version skew policy, of all whose K3s serves.
@@ -319,15 +319,15 @@ func (h *stateMachine) settle(t *rapid.T) {
 	good := Image{Digest: "good", Version: "good", K3sMinor: newest}.withPlatforms(platforms)
 	h.commit(Resume{}, Start{Target: Target{Image: good, MaxUnavailable: h.max}, Revision: "the last"})
 	for range 4 * len(h.nodes) {
-		if h.advance(t, 10); Status(h.Site).Phase == PhaseDone {
+		if h.advance(t, 10); Status(h.Input).Phase == PhaseDone {
 			break
 		}
 	}
-	report := Status(h.Site)
+	report := Status(h.Input)
 	for i, node := range h.nodes {
 		require.True(t, good.Matches(node.Running.Digest), "%s: %+v", node.ID, report.Machines[i])
-		require.Equal(t, "the last", node.Configuration.Current, "%s: %s", node.ID, RequestWaitReason(h.Site, node.ID))
-		require.Empty(t, node.Request, "%s never had its turn: %s", node.ID, RequestWaitReason(h.Site, node.ID))
+		require.Equal(t, "the last", node.Configuration.Current, "%s: %s", node.ID, RequestWaitReason(h.Input, node.ID))
+		require.Empty(t, node.Request, "%s never had its turn: %s", node.ID, RequestWaitReason(h.Input, node.ID))
 	}
 	require.Empty(t, h.State.Leases)
 }

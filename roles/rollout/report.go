@@ -41,7 +41,7 @@ type Report struct {
 	Phase Phase
 	// Conditions explain why the rollout is paused, halted, blocked or rolling back.
 	Conditions condition.List
-	Machines   []Progress // in the order of Site.Machines
+	Machines   []Progress // in the order of Input.Machines
 }
 
 // Progress is where a machine is on its way.
@@ -57,7 +57,7 @@ type Progress struct {
 }
 
 // Status tells where a site is on its way to the target.
-func Status(s Site) Report {
+func Status(s Input) Report {
 	report := Report{Phase: PhaseDone}
 	moving := []Step{Waiting, Draining, Restarting, Soaking}
 	var masters, workers bool
@@ -95,13 +95,13 @@ func Status(s Site) Report {
 }
 
 // needsCanary tells whether a machine moves to an image that no machine has tried.
-func (s *Site) needsCanary(m *Machine) bool {
+func (s *Input) needsCanary(m *Machine) bool {
 	image, supported := s.State.Target.ForPlatform(m.Platform)
 	return supported && s.isUpgrading(m) && !s.isProven(image.Digest, "")
 }
 
 // stagingBlocker explains which master blocks the rollout because it cannot stage the image.
-func (s *Site) stagingBlocker() condition.List {
+func (s *Input) stagingBlocker() condition.List {
 	for _, m := range s.masters() {
 		if step, image := s.step(m); step == Staging && !m.Problem.IsZero() {
 			return append(condition.MasterNotStaged.New("node", m.ID, "image", image.Version).List(), m.cause(m.Problem)...)
@@ -111,14 +111,14 @@ func (s *Site) stagingBlocker() condition.List {
 }
 
 // MachineProgress tells what one machine has to do now. Its agent asks this whenever something changes.
-func MachineProgress(s Site, id string) Progress {
+func MachineProgress(s Input, id string) Progress {
 	if m := s.machine(id); m != nil {
 		return s.progress(m)
 	}
 	return Progress{ID: id, Step: Skipped, Conditions: condition.UpgradeNeedsMembership.New().List()}
 }
 
-func (s *Site) progress(m *Machine) Progress {
+func (s *Input) progress(m *Machine) Progress {
 	step, image := s.step(m)
 	conditions := s.explain(m, step, image)
 	held := step == Skipped && conditions.Has(condition.NodeHeld)
@@ -127,7 +127,7 @@ func (s *Site) progress(m *Machine) Progress {
 
 // step returns what a machine does now, and with which image. It depends on no time, so that time
 // can be measured by it.
-func (s *Site) step(m *Machine) (Step, Image) {
+func (s *Input) step(m *Machine) (Step, Image) {
 	lease := s.State.Leases[m.ID]
 	leased := lease.Kind == KindUpgrade
 	image, skipReason := s.desiredImage(m)
@@ -153,15 +153,15 @@ func (s *Site) step(m *Machine) (Step, Image) {
 }
 
 // hasCompletedRestart tells whether the holder of a lease is back from the restart that it was for, and well.
-func (s *Site) hasCompletedRestart(m *Machine, lease Lease) bool {
+func (s *Input) hasCompletedRestart(m *Machine, lease Lease) bool {
 	return lease.Started && m.isHealthy() && m.CompletedFence == lease.Fence
 }
 
 // explain returns the conditions of a node's step.
-func (s *Site) explain(m *Machine, step Step, image Image) condition.List {
+func (s *Input) explain(m *Machine, step Step, image Image) condition.List {
 	switch step {
 	case Waiting:
-		if reason := s.leaseBlocker(m, image); reason != nil {
+		if reason := s.upgradeBlocker(m, image); reason != nil {
 			return reason
 		}
 		if at, open := s.State.Target.Window.nextOpening(s.Now); !open && !s.State.Undo {

@@ -44,7 +44,7 @@ func (s State) IsAboutRequest(d Decision) bool {
 }
 
 // requestedLease returns who has its turn because it asked for it, if anybody does.
-func (s *Site) requestedLease() (id string, lease Lease, has bool) {
+func (s *Input) requestedLease() (id string, lease Lease, has bool) {
 	for _, id := range slices.Sorted(maps.Keys(s.State.Leases)) {
 		if lease := s.State.Leases[id]; lease.isRequested() {
 			return id, lease, true
@@ -54,7 +54,7 @@ func (s *Site) requestedLease() (id string, lease Lease, has bool) {
 }
 
 // waitingForHolder returns the condition of a node that waits for the holder of a requested lease.
-func (s *Site) waitingForHolder(id string, lease Lease) condition.Condition {
+func (s *Input) waitingForHolder(id string, lease Lease) condition.Condition {
 	holder := s.machine(id)
 	online := holder != nil && holder.Alive
 	switch {
@@ -132,7 +132,7 @@ func (p *planner) canAbandonLease(m *Machine, lease Lease) bool {
 }
 
 // isEligible reports whether a node requests a restart and can be spared for it, regardless of other requests.
-func (s *Site) isEligible(m *Machine) bool {
+func (s *Input) isEligible(m *Machine) bool {
 	if m.Request.IsZero() || !m.Alive || m.Leaving {
 		return false
 	}
@@ -162,7 +162,7 @@ func (p *planner) grantRequest() {
 // requestRank orders requests, lowest first. Masters reboot before workers, because a kubelet must not be newer than
 // the API server (Kubernetes, version skew policy). Workers try a configuration before masters, because the site can
 // spare them more easily. The coordinator follows the other masters, so that leadership changes only once.
-func (s *Site) requestRank(m *Machine) int {
+func (s *Input) requestRank(m *Machine) int {
 	switch {
 	case s.Timers[m.ID].idle: // otherwise all nodes would wait behind a master whose disk is full
 		return 6
@@ -183,7 +183,7 @@ func (s *Site) requestRank(m *Machine) int {
 }
 
 // requestBlocker returns why a node cannot be spared for the restart that it requests, regardless of other requests.
-func (s *Site) requestBlocker(m *Machine) condition.Condition {
+func (s *Input) requestBlocker(m *Machine) condition.Condition {
 	// A successor with a wrong K3s setting would never complete the replacement that blocks its restart.
 	completesReplacement := m.Request.Kind == KindK3sRestart && m.Joining
 	switch upgrading := s.upgradingMaster(); {
@@ -222,7 +222,7 @@ func (m *Machine) coversFor(requester *Machine) bool {
 }
 
 // upgradingMaster returns a master that has its turn in the rollout, nil if none does.
-func (s *Site) upgradingMaster() *Machine {
+func (s *Input) upgradingMaster() *Machine {
 	for _, m := range s.masters() {
 		if s.State.Leases[m.ID].Kind == KindUpgrade {
 			return m
@@ -232,14 +232,14 @@ func (s *Site) upgradingMaster() *Machine {
 }
 
 // hasRecovered tells whether a machine has what it did not stay with after all, and is well: it was only late.
-func (s *Site) hasRecovered(f Failure) bool {
+func (s *Input) hasRecovered(f Failure) bool {
 	m := s.machine(f.Node)
 	return m != nil && m.isHealthy() && m.current(f.Kind) == f.Subject.ID
 }
 
 // RequestWaitReason returns what a node that requests a restart waits for. It returns no condition if the node only
 // waits for the coordinator.
-func RequestWaitReason(s Site, id string) condition.Condition {
+func RequestWaitReason(s Input, id string) condition.Condition {
 	m := s.machine(id)
 	if m == nil {
 		return condition.Condition{}

@@ -11,8 +11,8 @@ import (
 )
 
 // testSite is a site of three masters, m1 the coordinator, and two workers, all well.
-func testSite(change ...func(*Site)) Site {
-	s := Site{Coordinator: "m1", Timers: StepTimers{}}
+func testSite(change ...func(*Input)) Input {
+	s := Input{Coordinator: "m1", Timers: StepTimers{}}
 	for _, id := range []string{"m1", "m2", "m3", "w1", "w2"} {
 		s.Machines = append(s.Machines, &Machine{
 			ID: id, Name: strings.ToUpper(id), Master: id[0] == 'm', Alive: true, HealthyFor: time.Hour, Running: Image{Digest: "v1"},
@@ -24,12 +24,12 @@ func testSite(change ...func(*Site)) Site {
 	return s
 }
 
-func withLease(id string, l Lease) func(*Site) {
-	return func(s *Site) { setKey(&s.State.Leases, id, l); s.State.Fence = l.Fence }
+func withLease(id string, l Lease) func(*Input) {
+	return func(s *Input) { setKey(&s.State.Leases, id, l); s.State.Fence = l.Fence }
 }
 
-func withMachine(id string, changes ...func(*Machine)) func(*Site) {
-	return func(s *Site) {
+func withMachine(id string, changes ...func(*Machine)) func(*Input) {
+	return func(s *Input) {
 		for _, change := range changes {
 			change(s.machine(id))
 		}
@@ -37,8 +37,8 @@ func withMachine(id string, changes ...func(*Machine)) func(*Site) {
 }
 
 // inStepFor has the coordinator watch a machine do what it does for so long.
-func inStepFor(id string, lasts time.Duration) func(*Site) {
-	return func(s *Site) { s.Timers[id] = stepTimer{activity: s.activity(s.machine(id)), elapsed: lasts} }
+func inStepFor(id string, lasts time.Duration) func(*Input) {
+	return func(s *Input) { s.Timers[id] = stepTimer{activity: s.activity(s.machine(id)), elapsed: lasts} }
 }
 
 func requestsReboot(m *Machine)         { m.Request = RestartRequest{Subject: Reboot("")} }
@@ -51,8 +51,8 @@ func serving(m *Machine)                { m.HealthyFor, m.Serving = 0, true }
 func leaving(m *Machine)                { m.Leaving = true }
 func completed(f uint64) func(*Machine) { return func(m *Machine) { m.CompletedFence = f } }
 func on(v string) func(*Machine)        { return func(m *Machine) { m.Running.Digest = v } }
-func replaced(s *Site)                  { s.BlockedReason = replacing }
-func failed(s *Site)                    { s.State.Failures = []Failure{{Reboot("v2"), "w1"}} }
+func replaced(s *Input)                 { s.BlockedReason = replacing }
+func failed(s *Input)                   { s.State.Failures = []Failure{{Reboot("v2"), "w1"}} }
 
 var (
 	none      condition.Condition
@@ -62,7 +62,7 @@ var (
 func waitingFor(code condition.Code, node string) condition.Condition { return code.New("node", node) }
 
 // describeNext is what Next decides, in sentences.
-func describeNext(s Site) string {
+func describeNext(s Input) string {
 	var all []string
 	for _, d := range Next(s) {
 		all = append(all, d.Describe(s.Name))
@@ -79,7 +79,7 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 
 	for _, c := range []struct {
 		name string
-		site Site
+		site Input
 		want string
 		why  condition.Condition // of w2
 	}{
@@ -124,7 +124,7 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 		{"it is back", testSite(leased, withMachine("w1", completed(3))), "W1's turn is over", notHealthy},
 		{"it is being removed", testSite(leased, withMachine("w1", leaving)), "W1's turn is over", notHealthy},
 		{
-			"it was removed", testSite(leased, func(s *Site) { s.Machines = append(s.Machines[:3:3], s.Machines[4:]...) }),
+			"it was removed", testSite(leased, func(s *Input) { s.Machines = append(s.Machines[:3:3], s.Machines[4:]...) }),
 			"w1's turn is over", notBack,
 		},
 
@@ -189,7 +189,7 @@ func TestK3sOnTwoMastersNeverRestartsAtOnce(t *testing.T) {
 	notHealthy := waitingFor(condition.WaitingForK3sRecovery, "m2")
 	for _, c := range []struct {
 		name string
-		site Site
+		site Input
 		want string
 		why  condition.Condition // of m3
 	}{
@@ -261,7 +261,7 @@ func TestAMachineThatStaysAwayKeepsNoMasterFromNewCertificates(t *testing.T) {
 }
 
 func TestARolloutWaitsForWhoRestartsByItself(t *testing.T) {
-	target := func(s *Site) {
+	target := func(s *Input) {
 		s.State = Apply(s.State, Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}}, MarkStaged{})
 		for _, m := range s.Machines {
 			m.Staged = "v2"

@@ -12,7 +12,7 @@ import (
 // and the machines are models. A machine takes 5 minutes to fetch an image, and 4 to let its pods leave, to restart
 // and to be well again.
 type simulation struct {
-	Site
+	Input
 	nodes  []*simNode
 	lapsed time.Duration
 	// registry says that images can be fetched.
@@ -139,8 +139,8 @@ func (s *simulation) coordinate(elapsed time.Duration) {
 			}
 		}
 	}
-	s.Timers.Advance(s.Site, elapsed)
-	s.commit(Next(s.Site)...)
+	s.Timers.Advance(s.Input, elapsed)
+	s.commit(Next(s.Input)...)
 }
 
 // tickNode is a minute of a machine.
@@ -164,7 +164,7 @@ func (s *simulation) tickNode(node *simNode) {
 		s.tickRequestedLease(node, lease)
 		return
 	}
-	step, image := s.Site.step(node.Machine)
+	step, image := s.Input.step(node.Machine)
 	if step != node.step {
 		node.step, node.works, node.Problem = step, 0, condition.Condition{}
 	}

@@ -6,8 +6,8 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Site is all that is known to whoever plans: the decisions, what the machines say of themselves, and the time.
-type Site struct {
+// Input is all that is known to whoever plans: the decisions, what the machines say of themselves, and the time.
+type Input struct {
 	State    State
 	Machines []*Machine
 	// Coordinator is the ID of the coordinator. It restarts after the other masters, so that its office changes hands
@@ -75,7 +75,7 @@ type Machine struct {
 	UnhealthyReason condition.Condition
 }
 
-func (s *Site) masters() masterSet {
+func (s *Input) masters() masterSet {
 	if s.cachedMasters == nil {
 		for _, m := range s.Machines {
 			if m.Master {
@@ -101,7 +101,7 @@ func (m *Machine) cause(c condition.Condition) condition.List {
 	return bounded(c.About(m.ID), MaxReasonLength).List()
 }
 
-func (s *Site) machine(id string) *Machine {
+func (s *Input) machine(id string) *Machine {
 	for _, m := range s.Machines {
 		if m.ID == id {
 			return m
@@ -111,7 +111,7 @@ func (s *Site) machine(id string) *Machine {
 }
 
 // Name is how people call a machine. One that is no member any more has only its ID.
-func (s *Site) Name(id string) string {
+func (s *Input) Name(id string) string {
 	if m := s.machine(id); m != nil {
 		return m.Name
 	}
@@ -119,7 +119,7 @@ func (s *Site) Name(id string) string {
 }
 
 // activeHold tells whether a hold lasts. The one of "" is the site's.
-func (s *Site) activeHold(id string) (HoldInfo, bool) {
+func (s *Input) activeHold(id string) (HoldInfo, bool) {
 	hold, has := s.State.Holds[id]
 	return hold, has && (hold.Until.IsZero() || s.Now.Before(hold.Until))
 }
@@ -127,7 +127,7 @@ func (s *Site) activeHold(id string) (HoldInfo, bool) {
 // isUnavailable tells whether the site has to do without a machine because of a rollout: it restarts, or it did and is ill
 // now. The site no longer waits for one that is held. A machine that is ill on an older image does not count: the
 // target may be its cure.
-func (s *Site) isUnavailable(m *Machine) bool {
+func (s *Input) isUnavailable(m *Machine) bool {
 	if _, leased := s.State.Leases[m.ID]; !leased {
 		unhealthy := m.Alive && m.HealthyFor == 0 && s.State.Target.Matches(m.Running.Digest)
 		if !unhealthy || s.State.Undo {
@@ -139,7 +139,7 @@ func (s *Site) isUnavailable(m *Machine) bool {
 }
 
 // isProven tells whether an image does well on a machine that somebody let restart into it, or on one of a model.
-func (s *Site) isProven(digest, model string) bool {
+func (s *Input) isProven(digest, model string) bool {
 	for _, m := range s.Machines {
 		_, leased := s.State.Leases[m.ID]
 		proves := m.Running.Digest == digest && m.isHealthy() && !leased

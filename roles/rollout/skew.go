@@ -32,7 +32,7 @@ func (all masterSet) intermediateFor(m *Machine, target Image) *Machine {
 
 // violatesSkew tells whether a machine that is back after a long time must not start its K3s: it does not fit that of the
 // masters. It takes their image first, without a lease or a window, for it stops nothing that serves (history S39).
-func (s *Site) violatesSkew(m *Machine) bool {
+func (s *Input) violatesSkew(m *Machine) bool {
 	if m.HealthyFor > 0 || m.Running.K3sMinor == 0 {
 		return false
 	}

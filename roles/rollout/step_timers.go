@@ -24,7 +24,7 @@ type activity struct {
 	fence uint64 // of the turn that it asked for
 }
 
-func (s *Site) activity(m *Machine) activity {
+func (s *Input) activity(m *Machine) activity {
 	if lease := s.State.Leases[m.ID]; lease.isRequested() {
 		step := Draining
 		if lease.Started {
@@ -38,7 +38,7 @@ func (s *Site) activity(m *Machine) activity {
 
 // Advance notes that time has passed since the last call. No patience with a rollout ends while it pauses or has halted:
 // whoever resumes it gives everybody the whole time again.
-func (t StepTimers) Advance(s Site, elapsed time.Duration) {
+func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 	_, paused := s.activeHold("")
 	stopped := paused || (s.State.IsHalted() && !s.State.Undo)
 	for _, m := range s.Machines {
@@ -56,7 +56,7 @@ func (t StepTimers) Advance(s Site, elapsed time.Duration) {
 }
 
 // requestAge returns for how long a node has made its present request.
-func (s *Site) requestAge(m *Machine) time.Duration {
+func (s *Input) requestAge(m *Machine) time.Duration {
 	if seen := s.Timers[m.ID]; seen.request == m.Request.Subject {
 		return seen.requestAge
 	}
@@ -64,7 +64,7 @@ func (s *Site) requestAge(m *Machine) time.Duration {
 }
 
 // timeInStep returns for how long a machine has been in the step in which it is now.
-func (s *Site) timeInStep(m *Machine) time.Duration {
+func (s *Input) timeInStep(m *Machine) time.Duration {
 	if seen := s.Timers[m.ID]; seen.activity == s.activity(m) {
 		return seen.elapsed
 	}

@@ -8,7 +8,6 @@ import (
 
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/upgrade"
@@ -47,14 +46,5 @@ whose machine says nothing for longer than a start takes goes back to the one be
 			}
 			return check.Run(c.Context(), image)
 		},
-	}
-}
-
-// newFeaturesCommand is what an image's build asks.
-func newFeaturesCommand() *cobra.Command {
-	return &cobra.Command{
-		Use: "features", Args: cobra.NoArgs, Hidden: true,
-		Short: "Print the feature level that this version knows (/usr/lib/muster/features of an image)",
-		RunE:  func(c *cobra.Command, _ []string) error { return cmdutil.Println(c, node.FeatureLevel) },
 	}
 }

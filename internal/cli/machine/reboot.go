@@ -34,5 +34,5 @@ func requestReboot(c *cobra.Command, force bool) error {
 	return nil
 }
 
-// Restart reboots this machine at once.
-func Restart(ctx context.Context) error { return restartMachine(ctx) }
+// Reboot reboots this machine at once.
+func Reboot(ctx context.Context) error { return restartMachine(ctx) }

@@ -15,7 +15,7 @@ import (
 var (
 	upgradeCache   = filepath.Join(node.DefaultStateDir, "images")
 	localMachine   = upgrade.Local
-	restartMachine = restart.Machine
+	restartMachine = restart.RebootMachine
 )
 
 // bootedMachine returns this machine and how it was started. Commands that change slots ask for it before

@@ -108,12 +108,12 @@ func runStage(ctx context.Context, m bootstage.Machine, name string) error {
 	}
 	switch needed {
 	case bootstage.RestartAgent:
-		return errors.Join(err, restart.Agent(ctx))
+		return errors.Join(err, restart.RestartAgent(ctx))
 	case bootstage.ForceReboot:
 		unix.Sync()
 		return errors.Join(err, restart.ForceReboot())
 	case bootstage.Reboot:
-		return errors.Join(err, restart.Machine(ctx))
+		return errors.Join(err, restart.RebootMachine(ctx))
 	}
 	return err
 }

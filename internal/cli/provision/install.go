@@ -150,7 +150,7 @@ func newLocalInstaller(
 			if off {
 				return restart.PowerOff(ctx)
 			}
-			return restart.Machine(ctx)
+			return restart.RebootMachine(ctx)
 		},
 	}
 	if !isLive() {

@@ -15,13 +15,13 @@ func TestMergeConditions_NamesNodesAndDropsDuplicates(t *testing.T) {
 		{Code: condition.PolicyDrift},
 		{Code: condition.CoordinatorElection},
 		condition.NodeUnreachable.New("duration", time.Second).About("c"),
-	}.Report(nil)}
+	}.RootCauses(nil)}
 	coordinator := api.Status{ID: "b", Hostname: "kiosk-2", Conditions: condition.List{
 		{Code: condition.PolicyDrift},
 		{Code: condition.CoordinatorElection},
 		{Code: condition.DiskFull},
 		condition.NodeUnreachable.New("duration", time.Minute).About("c"),
-	}.Report(nil)}
+	}.RootCauses(nil)}
 	var got []string
 	for _, r := range mergeConditions(member, coordinator) {
 		got = append(got, string(r.Code)+"/"+r.Hostname)

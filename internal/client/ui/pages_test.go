@@ -79,7 +79,7 @@ func TestTheVerdictNamesWhatIsWorst(t *testing.T) {
 			s.Config.State = api.ConfigurationHalted
 		},
 		"There is another site with the same token": func(s *uitest.Site) {
-			s.Status.Conditions = condition.List{{Code: condition.SiteConflict}}.Report(nil)
+			s.Status.Conditions = condition.List{{Code: condition.SiteConflict}}.RootCauses(nil)
 		},
 		"2 machines are not seen": func(s *uitest.Site) {
 			s.Nodes[1].LastSeen, s.Nodes[2].LastSeen = time.Time{}, s.Nodes[2].LastSeen.Add(-time.Hour)

@@ -53,15 +53,15 @@ type BootAssessor struct {
 	startedAt time.Time
 
 	// Only Reconcile uses the fields below.
-	bootRecorded bool
-	bootProblems condition.List
-	trialChecked bool // onTrial has been read
-	onTrial      bool
-	assessor     assessor
-	lastReason   condition.Condition // as last logged
-	excused      bool                // the image has been marked as inconclusive in this boot
-	rebootedAt   time.Time
-	noFallbackAt time.Time // when the slots were last searched in vain for a good image
+	bootRecorded       bool
+	bootProblems       condition.List
+	trialChecked       bool // onTrial has been read
+	onTrial            bool
+	assessor           assessor
+	lastReason         condition.Condition // as last logged
+	markedInconclusive bool                // the image has been marked as inconclusive in this boot
+	rebootedAt         time.Time
+	noFallbackAt       time.Time // when the slots were last searched in vain for a good image
 
 	mu      sync.Mutex
 	verdict api.Verdict
@@ -156,10 +156,10 @@ func (a *BootAssessor) recordProgress(ctx context.Context, reason condition.Cond
 		a.lastReason = reason
 		logImage(ctx, a.Log, slog.LevelInfo, condition.ImageOnTrial, a.inventory.boot, reason)
 	}
-	if a.assessor.excused >= a.Deadline && !a.excused {
+	if a.assessor.excused >= a.Deadline && !a.markedInconclusive {
 		err := a.Slots.MarkInconclusive(upgrade.Options{})
-		a.excused = !errors.Is(err, upgrade.ErrBusy)
-		if err != nil && a.excused {
+		a.markedInconclusive = !errors.Is(err, upgrade.ErrBusy)
+		if err != nil && a.markedInconclusive {
 			a.Log.Warn("cannot record that the image is not at fault", "error", err)
 		}
 	}

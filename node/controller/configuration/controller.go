@@ -25,7 +25,7 @@ import (
 )
 
 // Controller compares the machine's configuration with the one that it should have, so a machine that was off catches
-// up by itself. It applies a change that needs no restart, and is the [restart.Kind] for all others. After the restart,
+// up by itself. It applies a change that needs no restart, and is the [restart.Handler] for all others. After the restart,
 // [assessment.ConfigAssessor] assesses the change.
 type Controller struct {
 	controller.Env
@@ -167,13 +167,13 @@ func (c *Controller) pendingRestart() restart.Scope {
 	return restart.ScopeAgent
 }
 
-// Request implements [restart.Kind].
+// Request implements [restart.Handler].
 func (c *Controller) Request() restart.Request { return c.currentStatus().request }
 
-// Done implements [restart.Kind].
-func (c *Controller) Done() bool { return c.currentStatus().settled }
+// Settled implements [restart.Handler].
+func (c *Controller) Settled() bool { return c.currentStatus().settled }
 
-// Prepare implements [restart.Kind]. It does what needs disk space, so that other nodes do not wait for a full disk.
+// Prepare implements [restart.Handler]. It does what needs disk space, so that other nodes do not wait for a full disk.
 func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, _ rollout.Lease) (condition.Condition, error) {
 	c.busy.Lock()
 	defer c.busy.Unlock()
@@ -194,7 +194,7 @@ func (c *Controller) prepare(want *candidate) error {
 	return nil
 }
 
-// Apply implements [restart.Kind]. It begins the trial, unless the configuration has been superseded.
+// Apply implements [restart.Handler]. It begins the trial, unless the configuration has been superseded.
 func (c *Controller) Apply(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (restart.Scope, error) {
 	c.busy.Lock()
 	defer c.busy.Unlock()

@@ -46,7 +46,7 @@ func (s *scenario) Start(booted bool) {
 		s.node.bootedAt = time.Now()
 	}
 	s.node.start()
-	s.rig.StartAgent(map[rollout.Kind]restart.Kind{rollout.KindConfiguration: s.node.Controller})
+	s.rig.StartAgent(map[rollout.Kind]restart.Handler{rollout.KindConfiguration: s.node.Controller})
 }
 
 func (s *scenario) Reconcile() {
@@ -65,7 +65,7 @@ func (s *scenario) Publish() {
 }
 
 func (s *scenario) HasArrived() bool {
-	return s.node.Done() && s.node.facts().ID == s.node.site.Configuration.TargetRevision().ID()
+	return s.node.Settled() && s.node.facts().ID == s.node.site.Configuration.TargetRevision().ID()
 }
 
 // tick runs the coordinator and the node once, without carrying out a restart.

@@ -33,7 +33,7 @@ func (c *ingressCheck) recordBaseline(ctx context.Context, addresses map[roles.N
 // verify takes the machines that let nobody in any more for ill, so that their turn goes on and no other machine tries
 // their image. It says what a person can do. While the site goes back to the image before, they may go, too.
 func (c *ingressCheck) verify(
-	ctx context.Context, addresses map[roles.NodeID]netip.Addr, view rollout.Site,
+	ctx context.Context, addresses map[roles.NodeID]netip.Addr, view rollout.Input,
 ) (warnings condition.List) {
 	for _, m := range view.Machines {
 		lease := view.State.Leases[m.ID]

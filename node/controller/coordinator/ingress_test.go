@@ -21,7 +21,7 @@ func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
 	shut[at["w1"]] = true
 	verify := func(completed uint64, undo bool) (healthy map[string]bool, msg condition.List) {
 		lease := rollout.Lease{Fence: 7, Subject: rollout.Subject{Kind: rollout.KindUpgrade}, Started: true}
-		view := rollout.Site{State: rollout.State{Undo: undo, Leases: map[string]rollout.Lease{"w1": lease, "w2": lease}}}
+		view := rollout.Input{State: rollout.State{Undo: undo, Leases: map[string]rollout.Lease{"w1": lease, "w2": lease}}}
 		for _, id := range []string{"m1", "w1", "w2"} {
 			view.Machines = append(view.Machines, &rollout.Machine{
 				ID: id, Name: id, HealthyFor: time.Second, CompletedFence: completed, Running: rollout.Image{Version: "v2"},

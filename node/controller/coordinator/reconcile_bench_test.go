@@ -71,7 +71,7 @@ func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
 	env := controllertest.Env(l)
 	controllers := []controller.Controller{
 		&Controller{Env: env}, &member.VoterController{Env: env, Raft: soleVoterLedger{l}}, &FeatureLevel{Env: env},
-		&Rollout{Env: env},
+		&LeaseScheduler{Env: env},
 	}
 	return func() {
 		s, err := watch.Snapshot()

@@ -33,7 +33,7 @@ type Replacement struct {
 	Cluster EtcdCluster
 	K3s     K3s
 	// Site supplies a fresh snapshot after a slow step, because a removal cannot be undone.
-	Site controller.Site
+	Site controller.SnapshotSource
 }
 
 // Raft is the part of the ledger that changes the voters; *ledger.Ledger implements it.

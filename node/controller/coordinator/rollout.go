@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Rollout runs the rollout planner, and commits its decisions about who may restart.
-type Rollout struct {
+// LeaseScheduler runs the rollout planner, and commits its decisions about who may restart.
+type LeaseScheduler struct {
 	controller.Env
 
 	// The fields below belong to the term that began at leaderSince.
@@ -23,7 +23,7 @@ type Rollout struct {
 }
 
 // Info implements [controller.Controller].
-func (*Rollout) Info() controller.Info {
+func (*LeaseScheduler) Info() controller.Info {
 	return controller.Info{
 		Name: "rollout", Scope: controller.Coordinator, Period: 5 * time.Second, WatchesStaging: true,
 		Description: "Grants and releases restart leases for upgrades, reboots, configurations and K3s.",
@@ -31,7 +31,7 @@ func (*Rollout) Info() controller.Info {
 }
 
 // Reconcile implements [controller.Controller].
-func (r *Rollout) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	now := time.Now()
 	if r.timers == nil || !r.leaderSince.Equal(s.LeaderSince) {
 		r.leaderSince, r.timers, r.lastTick = s.LeaderSince, rollout.StepTimers{}, now

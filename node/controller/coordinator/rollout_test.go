@@ -25,7 +25,7 @@ func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
 		_, err := b.Ledger.Propose(t.Context(), decisions.Txn{}.If(roles.KeyRestore, 0).Set(roles.KeyRestore, restore.Value))
 		require.NoError(t, err)
 
-		r := &Rollout{Env: controllertest.Env(b.Ledger)}
+		r := &LeaseScheduler{Env: controllertest.Env(b.Ledger)}
 		_, err = r.Reconcile(t.Context(), seen)
 		require.NoError(t, err)
 		require.Empty(t, b.Snapshot().RolloutState.Leases)

@@ -23,12 +23,12 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// Witness has the site's witness help this master to open its disk, as a neighbour does: two masters have one neighbour
+// WitnessUnlock has the site's witness help this master to open its disk, as a neighbour does: two masters have one neighbour
 // each, and need another one. Whether the witness is on the same link is for [PeerUnlock] to find out.
 //
 // The witness has a key for each master. A master asks for its own, and any of them has the witness destroy the keys of
 // those that left the site. So no order of messages counts, and a revoked machine never gets its key back.
-type Witness struct {
+type WitnessUnlock struct {
 	controller.Env
 
 	// Path keeps what the witness heard last, and who it is to this machine. While the witness is away, the disk goes on to
@@ -78,7 +78,7 @@ const (
 )
 
 // Info implements [controller.Controller].
-func (*Witness) Info() controller.Info {
+func (*WitnessUnlock) Info() controller.Info {
 	return controller.Info{
 		Name: "disk-witness", Scope: controller.Member, Period: time.Minute,
 		Description: "Registers a master's disk with the witness, and deletes the keys of nodes that have left.",
@@ -86,7 +86,7 @@ func (*Witness) Info() controller.Info {
 }
 
 // Reconcile sends changes to the witness.
-func (w *Witness) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	role := s.State.Roles[s.Self]
 	if s.State.Policy.Witness == "" || (role != roles.None && !role.IsMaster()) {
 		return nil, w.save(witnessState{})
@@ -181,7 +181,7 @@ func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (s
 }
 
 // warnings is what somebody has to do when the witness does not hear of those who left.
-func (w *Witness) warnings(update witnessUpdate) (condition.List, error) {
+func (w *WitnessUnlock) warnings(update witnessUpdate) (condition.List, error) {
 	state, err := w.load()
 	if err != nil || w.lastErr == nil {
 		return nil, err
@@ -209,12 +209,12 @@ type WitnessPeer struct {
 }
 
 // Peer returns what the witness answered last.
-func (w *Witness) Peer() (WitnessPeer, error) {
+func (w *WitnessUnlock) Peer() (WitnessPeer, error) {
 	state, err := w.load()
 	return WitnessPeer{Spec: state.Witness, Identity: state.Self}, err
 }
 
-func (w *Witness) load() (witnessState, error) {
+func (w *WitnessUnlock) load() (witnessState, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.state != nil {
@@ -234,7 +234,7 @@ func (w *Witness) load() (witnessState, error) {
 	return state, nil
 }
 
-func (w *Witness) save(update witnessState) error {
+func (w *WitnessUnlock) save(update witnessState) error {
 	before, err := w.load()
 	if err != nil || reflect.DeepEqual(update, before) {
 		return err

@@ -59,8 +59,8 @@ type fakeSecrets struct{}
 func (fakeSecrets) DiskSecret(*site.Snapshot) (string, error)    { return "the masters'", nil }
 func (fakeSecrets) WitnessSpec(s *site.Snapshot) (string, error) { return s.State.Policy.Witness, nil }
 
-func newMasterWithWitness(t *testing.T) *Witness {
-	return &Witness{
+func newMasterWithWitness(t *testing.T) *WitnessUnlock {
+	return &WitnessUnlock{
 		Env: controllertest.Env(nil), Path: filepath.Join(t.TempDir(), "disk-witness.json"),
 		Secrets: fakeSecrets{}, Disk: &fakeDisk{newDisk(t)},
 	}
@@ -79,7 +79,7 @@ func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snap
 }
 
 // runOnce has a master look at its site an hour later, and returns who the witness is to it.
-func (w *Witness) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waiting condition.List) {
+func (w *WitnessUnlock) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waiting condition.List) {
 	t.Helper()
 	w.nextSync = time.Time{}
 	waiting, err := w.Reconcile(t.Context(), s)
@@ -122,7 +122,7 @@ func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
 
 	restarted := newMasterWithWitness(t)
 	restarted.Path, restarted.Disk = one.Path, one.Disk
-	for _, w := range []*Witness{one, restarted} {
+	for _, w := range []*WitnessUnlock{one, restarted} {
 		still, waiting := w.runOnce(t, twoMasters("n1", line))
 		require.Equal(t, self, still, "its disk goes on to need the witness")
 		require.Empty(t, waiting, "who keeps the third vote says that it is away")

@@ -19,7 +19,7 @@ type LAN interface {
 
 // Peers are the other members of the site, as sources of image data.
 type Peers struct {
-	Site      controller.Site
+	Site      controller.SnapshotSource
 	LAN       LAN
 	Host      *p2p.Host
 	Discovery interface{ RequestConn(peer.ID) }

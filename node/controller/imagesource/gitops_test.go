@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// fluxHealth is what the library of Flux makes of a Site, and argoHealth what the script of docs/rollout.md makes of it in the
+// fluxHealth is what the library of Flux makes of a Input, and argoHealth what the script of docs/rollout.md makes of it in the
 // Lua of Argo CD.
 func fluxHealth(t *testing.T, site map[string]any) string {
 	result, err := kstatus.Compute(&unstructured.Unstructured{Object: site})
@@ -71,8 +71,8 @@ func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 	kiosk := &rollout.Machine{ID: "kiosk", Name: "kiosk", Master: true, Alive: true, Running: v7}
 	o := siteObject{}
 	o.Metadata.UID, o.Metadata.Generation, o.Spec.Image = "u1", 2, "v8"
-	site := func(change func(*rollout.Site)) rollout.Site {
-		s := rollout.Site{Machines: []*rollout.Machine{kiosk}, Now: time.Now()}
+	site := func(change func(*rollout.Input)) rollout.Input {
+		s := rollout.Input{Machines: []*rollout.Machine{kiosk}, Now: time.Now()}
 		s.State.Target.Image = v8
 		s.State.History = []rollout.HistoryEntry{{Image: v8, Origin: rollout.OriginSiteResource}}
 		change(&s)
@@ -80,37 +80,37 @@ func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 	}
 	for _, c := range []struct {
 		name       string
-		is         rollout.Site
+		is         rollout.Input
 		taken      revision
 		problem    error
 		flux, argo string
 	}{
 		{name: "not seen yet", flux: "InProgress", argo: "Progressing"},
-		{name: "asked for", is: site(func(*rollout.Site) {}), flux: "InProgress", argo: "Progressing"},
+		{name: "asked for", is: site(func(*rollout.Input) {}), flux: "InProgress", argo: "Progressing"},
 		{
-			name: "no registry", is: site(func(*rollout.Site) {}), problem: errors.New("the registry does not answer"),
+			name: "no registry", is: site(func(*rollout.Input) {}), problem: errors.New("the registry does not answer"),
 			flux: "InProgress", argo: "Progressing",
 		},
-		{name: "on its way", is: site(func(*rollout.Site) {}), taken: o.revision(), flux: "InProgress", argo: "Progressing"},
+		{name: "on its way", is: site(func(*rollout.Input) {}), taken: o.revision(), flux: "InProgress", argo: "Progressing"},
 		{
 			name: "paused", taken: o.revision(), flux: "InProgress", argo: "Suspended",
-			is: site(func(s *rollout.Site) {
+			is: site(func(s *rollout.Input) {
 				s.State.Holds = map[string]rollout.HoldInfo{"": {Reason: condition.PausedByUser.New("reason", "Sunday").List()}}
 			}),
 		},
 		{
 			name: "halted", taken: o.revision(), flux: "Failed", argo: "Degraded",
-			is: site(func(s *rollout.Site) {
+			is: site(func(s *rollout.Input) {
 				s.State.HaltReason = condition.UpgradeStuck.New("node", "kiosk", "image", "v8").List()
 			}),
 		},
 		{
-			name: "restored", taken: revision{uid: "u1", generation: 3}, is: site(func(*rollout.Site) {}),
+			name: "restored", taken: revision{uid: "u1", generation: 3}, is: site(func(*rollout.Input) {}),
 			flux: "Failed", argo: "Degraded",
 		},
 		{
 			name: "there", taken: o.revision(), flux: "Current", argo: "Healthy",
-			is: site(func(s *rollout.Site) {
+			is: site(func(s *rollout.Input) {
 				there := *kiosk
 				there.Running = v8
 				s.Machines, s.State.Staged = []*rollout.Machine{&there}, true

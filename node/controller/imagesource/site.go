@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// siteObject is a Site as the API server returns it.
+// siteObject is a Input as the API server returns it.
 type siteObject struct {
 	Metadata struct {
 		UID         string            `json:"uid"`
@@ -55,7 +55,7 @@ type kubeCondition struct {
 	LastTransitionTime string `json:"lastTransitionTime"`
 }
 
-// revision names what a Site says. The ledger keeps that of the one which the site has taken last.
+// revision names what a Input says. The ledger keeps that of the one which the site has taken last.
 type revision struct {
 	uid        string
 	generation int64
@@ -105,7 +105,7 @@ const (
 )
 
 // buildStatus is the status that tells where the site is. problem says why the image could not be taken so far.
-func (o siteObject) buildStatus(site rollout.Site, applied revision, problem error) siteStatus {
+func (o siteObject) buildStatus(site rollout.Input, applied revision, problem error) siteStatus {
 	report := rollout.Status(site)
 	status := siteStatus{
 		ObservedGeneration: o.Metadata.Generation, Version: site.State.Target.Version, Nodes: []nodeStatus{},

@@ -58,7 +58,7 @@ type dataState struct {
 
 	marker DataMarker // what the data on the disk is of
 	k3s    k3s.State  // K3s as it was last seen
-	// etcd is what this node's etcd last said of its members, and alone the member without which it was made to go on
+	// etcd is what this node's etcd last said of its members, and resetWithout the member without which it was made to go on
 	// since this agent began.
 	etcd         []site.EtcdFacts
 	resetWithout string

@@ -32,7 +32,7 @@ import (
 type DatastoreBackup struct {
 	controller.Env
 
-	Site      controller.Site
+	Site      controller.SnapshotSource
 	Snapshots snapshot.Store
 	K3s       K3s
 	Cluster   interface {

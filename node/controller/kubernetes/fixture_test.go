@@ -38,7 +38,7 @@ func newFixture(t *testing.T) *fixture {
 func (f *fixture) startAgent() {
 	env := controllertest.Env(f.Ledger)
 	f.own = &Controller{Env: env, Replica: f.Ledger, Distro: f.k3s, Restarter: &Restarter{Env: env}}
-	f.rig.StartAgent(map[rollout.Kind]restart.Kind{rollout.KindK3sRestart: f.own.Restarter})
+	f.rig.StartAgent(map[rollout.Kind]restart.Handler{rollout.KindK3sRestart: f.own.Restarter})
 	f.own.Restarter.Etcd = f.rig.Etcd
 }
 

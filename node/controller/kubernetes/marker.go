@@ -17,7 +17,7 @@ import (
 // epoch, and outlives the data.
 const DataMarkerFile = "cluster.json"
 
-// DataMarker says what the Kubernetes data on a disk is of.
+// DataVersion says what the Kubernetes data on a disk is of.
 type DataMarker struct {
 	Epoch int `json:"epoch"`
 	// RoleGeneration is what the node was then (roles.RoleGeneration).
@@ -37,8 +37,8 @@ type DataMarker struct {
 }
 
 // Data is what the planners compare.
-func (m DataMarker) Data() roles.DataMarker {
-	return roles.DataMarker{Epoch: m.Epoch, RoleGeneration: m.RoleGeneration}
+func (m DataMarker) Data() roles.DataVersion {
+	return roles.DataVersion{Epoch: m.Epoch, RoleGeneration: m.RoleGeneration}
 }
 
 // SameData tells whether both are of the same data, wherever it is.

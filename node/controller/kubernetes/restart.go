@@ -25,7 +25,7 @@ const (
 	renewRetryInterval = 24 * time.Hour
 )
 
-// Restarter is the [restart.Kind] for K3s on a master.
+// Restarter is the [restart.Handler] for K3s on a master.
 //
 // K3s reads its settings and its agent token, and renews its certificates, only when it starts. All masters may need
 // that at the same moment, so a K3s that serves restarts under a lease. The lease lasts until K3s has served for a
@@ -48,7 +48,7 @@ type Restarter struct {
 	stable       bool
 }
 
-// Request implements [restart.Kind].
+// Request implements [restart.Handler].
 func (r *Restarter) Request() restart.Request {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -58,7 +58,7 @@ func (r *Restarter) Request() restart.Request {
 	return restart.Request{RestartRequest: rollout.RestartRequest{Subject: rollout.K3sRestart()}}
 }
 
-// Prepare implements [restart.Kind]. The permit's time runs from before the commit, which may be slow.
+// Prepare implements [restart.Handler]. The permit's time runs from before the commit, which may be slow.
 func (r *Restarter) Prepare(context.Context, *site.Snapshot, rollout.Lease) (condition.Condition, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -66,7 +66,7 @@ func (r *Restarter) Prepare(context.Context, *site.Snapshot, rollout.Lease) (con
 	return condition.Condition{}, nil
 }
 
-// Apply implements [restart.Kind].
+// Apply implements [restart.Handler].
 func (r *Restarter) Apply(context.Context, *site.Snapshot, rollout.Lease) (restart.Scope, error) {
 	defer r.Changed()
 	r.mu.Lock()
@@ -75,8 +75,8 @@ func (r *Restarter) Apply(context.Context, *site.Snapshot, rollout.Lease) (resta
 	return restart.ScopeNone, nil
 }
 
-// Done implements [restart.Kind]. It reports whether K3s has served for a while.
-func (r *Restarter) Done() bool {
+// Settled implements [restart.Handler]. It reports whether K3s has served for a while.
+func (r *Restarter) Settled() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.stable

@@ -194,16 +194,16 @@ func TestRestarter_IsDoneOnceK3sHasServedForAWhile(t *testing.T) {
 			r.observe(false, state)
 			time.Sleep(k3sStableDelay)
 			r.observe(false, state)
-			return r.Done()
+			return r.Settled()
 		}
 		r.observe(false, state)
-		require.False(t, r.Done())
+		require.False(t, r.Settled())
 		require.True(t, later())
 		state.Serving = false
 		require.False(t, later())
 		state.Serving = true
 		r.observe(false, state)
-		require.False(t, r.Done(), "with some wrong settings it serves only briefly")
+		require.False(t, r.Settled(), "with some wrong settings it serves only briefly")
 		state.NodeReady = false
 		require.False(t, later(), "the Node is not Ready")
 		state.RestartReason = changed

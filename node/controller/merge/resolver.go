@@ -32,7 +32,7 @@ type ConflictResolver struct {
 	Sites  *Detector
 	Member Member
 	// Site reports ledger records that cannot be decoded.
-	Site controller.Site
+	Site controller.SnapshotSource
 	// Boot reports whether the running image needs no more health check.
 	Boot interface{ IsSettled() bool }
 	// EnrolRequest is this node's request for admission to the other site.

@@ -35,7 +35,7 @@ type VIPLedger interface {
 
 // VIPSite supplies the state of the site; *site.Watcher implements it.
 type VIPSite interface {
-	controller.Site
+	controller.SnapshotSource
 	// Decisions never waits for the disk, so that the lease is renewed even while the disk hangs.
 	Decisions() (decisions.View, roles.State, error)
 }

@@ -26,7 +26,7 @@ import (
 )
 
 // Controller compares the machine's image with the site's target, so a machine that was off catches up by itself. It is
-// the [restart.Kind] for upgrades.
+// the [restart.Handler] for upgrades.
 type Controller struct {
 	controller.Env
 
@@ -119,7 +119,7 @@ func (c *Controller) conditions(at rollout.Progress) condition.List {
 	return pending
 }
 
-// Request implements [restart.Kind]. The coordinator grants the leases of a rollout without a request, so the only
+// Request implements [restart.Handler]. The coordinator grants the leases of a rollout without a request, so the only
 // request is that of a node whose K3s does not fit the masters'.
 func (c *Controller) Request() restart.Request {
 	c.mu.Lock()
@@ -137,7 +137,7 @@ func (c *Controller) setRequest(request restart.Request) {
 	}
 }
 
-// Prepare implements [restart.Kind]. It checks that an operator has not changed the slots in the meantime.
+// Prepare implements [restart.Handler]. It checks that an operator has not changed the slots in the meantime.
 func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (condition.Condition, error) {
 	c.busy.Lock()
 	defer c.busy.Unlock()
@@ -156,7 +156,7 @@ func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, lease rollou
 	return condition.Condition{}, nil
 }
 
-// Apply implements [restart.Kind]. It arms the image, so that the next boot tries it.
+// Apply implements [restart.Handler]. It arms the image, so that the next boot tries it.
 func (c *Controller) Apply(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (restart.Scope, error) {
 	c.busy.Lock()
 	defer c.busy.Unlock()
@@ -195,8 +195,8 @@ func (c *Controller) imageToArm(s *site.Snapshot, lease rollout.Lease) (image ro
 	return image, !c.Inventory.IsRunning(image.Digest) && !isLostAndObsolete
 }
 
-// Done implements [restart.Kind].
-func (c *Controller) Done() bool { return c.Inventory != nil && c.Assessor.IsSettled() }
+// Settled implements [restart.Handler].
+func (c *Controller) Settled() bool { return c.Inventory != nil && c.Assessor.IsSettled() }
 
 // masterDiscoveryDelay is how long a returning node waits to see which K3s the masters run.
 const masterDiscoveryDelay = 15 * time.Second

@@ -146,7 +146,7 @@ func (r *fixture) startAgent() {
 	r.rollout = &Controller{
 		Env: controllertest.Env(r), Assessor: r.assessor, Inventory: inventory, Slots: r, StateDir: r.dir, Fetch: r.fetch,
 	}
-	r.rig.StartAgent(map[rollout.Kind]restart.Kind{rollout.KindUpgrade: r.rollout})
+	r.rig.StartAgent(map[rollout.Kind]restart.Handler{rollout.KindUpgrade: r.rollout})
 }
 
 func (r *fixture) Reboot(context.Context) error { return r.step(func() { r.rebooting = true }) }

@@ -41,7 +41,7 @@ type Fetcher struct {
 	Assessor  *assessment.BootAssessor
 	Inventory *assessment.Inventory
 	Slots     assessment.Slots
-	Site      controller.Site
+	Site      controller.SnapshotSource
 	Stager    Stager
 	Peers     Peers
 	Preload   *Preloader

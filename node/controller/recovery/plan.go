@@ -180,7 +180,7 @@ func (in Input) Plan() api.RecoveryPlan {
 	}
 	p.Kubernetes = in.describeKubernetes()
 	p.LostData = in.losses(p)
-	p.Blockers = in.refusals().Report(func(id string) string { return site.NameOf(roles.NodeID(id), in.Name) })
+	p.Blockers = in.refusals().RootCauses(func(id string) string { return site.NameOf(roles.NodeID(id), in.Name) })
 	return p
 }
 
@@ -420,7 +420,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 			o.Record.Lost = append(o.Record.Lost, id.String())
 			role(id, roles.Worker, "was lost as a master when generation "+p.Generation+" began")
 		case in.State.Policy.Kubernetes:
-			// It wipes (FateOf), so the cluster has to forget what it was before it joins anew.
+			// It wipes (actionAfterRecovery in package kubernetes), so the cluster has to forget what it was before it joins anew.
 			role(id, in.State.Roles[site.NodeID(id)], "joins anew since generation "+p.Generation+" began")
 		}
 	}

@@ -23,7 +23,7 @@ type Controller struct {
 
 	Store *Store
 	// The four kinds of restart.
-	Upgrade, Configuration, K3s Kind
+	Upgrade, Configuration, K3s Handler
 	Reboot                      *Reboot
 
 	Host Host
@@ -137,10 +137,10 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot) (wait condit
 		case actionCommit:
 			err = c.commit(ctx, s, o.lease)
 		case actionApply:
-			next.Pending, err = c.kind(o.lease.Kind).Apply(ctx, s, o.lease)
+			next.Pending, err = c.handler(o.lease.Kind).Apply(ctx, s, o.lease)
 		case actionApplyUnleased:
 			triedUnleased = true
-			next.Pending, unleasedErr = c.kind(o.unleased).Apply(ctx, s, rollout.Lease{})
+			next.Pending, unleasedErr = c.handler(o.unleased).Apply(ctx, s, rollout.Lease{})
 		case actionRestart:
 			wait, err = c.restart(ctx, current)
 		case actionAbandonReboot:
@@ -162,9 +162,9 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot) (wait condit
 	return condition.Condition{}, ctx.Err()
 }
 
-// kind returns the implementation of a kind. A lease of a kind that only a newer version knows is returned without a
+// handler returns the implementation of a kind. A lease of a kind that only a newer version knows is returned without a
 // restart, like a reboot that has happened.
-func (c *Controller) kind(kind rollout.Kind) Kind {
+func (c *Controller) handler(kind rollout.Kind) Handler {
 	switch kind {
 	case rollout.KindUpgrade:
 		return c.Upgrade
@@ -179,7 +179,7 @@ func (c *Controller) kind(kind rollout.Kind) Kind {
 // request returns the one request that the node publishes. K3s goes first, because its restart may be what the node
 // needs to become healthy.
 func (c *Controller) request() rollout.RestartRequest {
-	for _, kind := range []Kind{c.K3s, c.Reboot, c.Configuration} {
+	for _, kind := range []Handler{c.K3s, c.Reboot, c.Configuration} {
 		if r := kind.Request(); !r.IsZero() && !r.Unleased {
 			return r.RestartRequest
 		}
@@ -192,13 +192,13 @@ func (c *Controller) observe(s *site.Snapshot) observation {
 	runsK3sServer := s.State.Policy.Kubernetes && s.State.Roles[s.Self].IsMaster()
 	o := observation{
 		lease: s.RolloutState.Leases[string(s.Self)], ready: own.Ready,
-		k3sStable: !runsK3sServer || c.K3s.Done(), onTrial: !c.Reboot.Done(),
+		k3sStable: !runsK3sServer || c.K3s.Settled(), onTrial: !c.Reboot.Settled(),
 	}
 	// Done is read before the requests, so that a kind that has just settled is seen with its new request.
-	o.done = c.kind(o.lease.Kind).Done()
+	o.settled = c.handler(o.lease.Kind).Settled()
 	o.request = c.request().Subject
 	o.blocked = o.lease.Fence != 0 && !o.lease.Started && !c.blocker(s, o.lease).IsZero()
-	for _, kind := range []Kind{c.Upgrade, c.Configuration} {
+	for _, kind := range []Handler{c.Upgrade, c.Configuration} {
 		if r := kind.Request(); r.Unleased {
 			o.unleased = r.Kind
 		}
@@ -244,7 +244,7 @@ func (c *Controller) waitReason(s *site.Snapshot) condition.Condition {
 }
 
 func (c *Controller) prepare(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (condition.Condition, error) {
-	kind := c.kind(lease.Kind)
+	kind := c.handler(lease.Kind)
 	if lease.Kind == rollout.KindReboot { // do not evict pods for a lease that is about to be returned
 		if wait, err := kind.Prepare(ctx, s, lease); err != nil || !wait.IsZero() {
 			return wait, err

@@ -7,7 +7,7 @@
 //	    ▲           │           │
 //	    └───────────┴───────────┘ the lease is withdrawn
 //
-// The decisions are in the pure function step. What differs between the four is behind the interface [Kind].
+// The decisions are in the pure function step. What differs between the four is behind the interface [Handler].
 //
 // # Guarantees
 //
@@ -20,5 +20,5 @@
 //
 // They hold across a power cut or an agent restart at any point.
 //
-// [Machine], [Agent] and [PowerOff] act immediately, without a lease.
+// [RebootMachine], [RestartAgent] and [PowerOff] act immediately, without a lease.
 package restart

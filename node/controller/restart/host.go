@@ -10,11 +10,11 @@ import (
 	"github.com/muster-edge/muster/internal/host"
 )
 
-// Machine reboots the machine after an orderly shutdown.
-func Machine(ctx context.Context) error { return shutdown(ctx, "reboot") }
+// RebootMachine reboots the machine after an orderly shutdown.
+func RebootMachine(ctx context.Context) error { return shutdown(ctx, "reboot") }
 
-// Agent asks systemd to restart the agent. K3s and the mesh's data plane keep running.
-func Agent(ctx context.Context) error {
+// RestartAgent asks systemd to restart the agent. K3s and the mesh's data plane keep running.
+func RestartAgent(ctx context.Context) error {
 	if _, err := host.Systemctl(ctx, "restart", "--no-block", "muster.service"); err != nil {
 		return fmt.Errorf("restart the agent: %w", err)
 	}

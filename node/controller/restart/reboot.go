@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Reboot is the [Kind] for `muster reboot`.
+// Reboot is the [Handler] for `muster reboot`.
 type Reboot struct {
 	controller.Env
 
@@ -24,12 +24,12 @@ type Reboot struct {
 	Configuration interface{ OnTrial() bool }
 }
 
-// Request implements [Kind].
+// Request implements [Handler].
 func (r *Reboot) Request() Request {
 	return Request{RestartRequest: r.Store.RebootRequest(), Reboots: true}
 }
 
-// Prepare implements [Kind]. If another image was installed since the request, the node requests a lease for that one,
+// Prepare implements [Handler]. If another image was installed since the request, the node requests a lease for that one,
 // because it may have failed on another node.
 func (r *Reboot) Prepare(ctx context.Context, _ *site.Snapshot, lease rollout.Lease) (condition.Condition, error) {
 	subject := rollout.Reboot(r.Slots.NextBoot(ctx))
@@ -45,7 +45,7 @@ func (r *Reboot) Prepare(ctx context.Context, _ *site.Snapshot, lease rollout.Le
 	})
 }
 
-// Apply implements [Kind]. The request ends with the boot, so a power cut counts as the reboot.
+// Apply implements [Handler]. The request ends with the boot, so a power cut counts as the reboot.
 func (r *Reboot) Apply(context.Context, *site.Snapshot, rollout.Lease) (Scope, error) {
 	if r.Store.RebootRequest().IsZero() {
 		return ScopeNone, nil
@@ -53,8 +53,8 @@ func (r *Reboot) Apply(context.Context, *site.Snapshot, rollout.Lease) (Scope, e
 	return ScopeMachine, nil
 }
 
-// Done implements [Kind]. It reports whether neither the image nor the configuration is on trial.
-func (r *Reboot) Done() bool { return r.Image.HasPassed() && !r.Configuration.OnTrial() }
+// Settled implements [Handler]. It reports whether neither the image nor the configuration is on trial.
+func (r *Reboot) Settled() bool { return r.Image.HasPassed() && !r.Configuration.OnTrial() }
 
 // RequestReboot requests a lease to reboot the machine. With force, the node tries a new image although another node
 // has rolled back from it. It returns [ErrRestarting] if a reboot is under way.

@@ -83,7 +83,7 @@ func TestReboot_SurvivesCrashesWithUnwritableDisk(t *testing.T) {
 }
 
 // failingKind has a change that needs no lease, and cannot apply it.
-type failingKind struct{ restart.Kind }
+type failingKind struct{ restart.Handler }
 
 func (failingKind) Request() restart.Request {
 	return restart.Request{RestartRequest: rollout.RestartRequest{Subject: rollout.Configuration("1")}, Unleased: true}

@@ -45,7 +45,7 @@ type observation struct {
 	blocked bool
 
 	ready     bool // the node does its job in its role
-	done      bool // [Kind.Done] of the lease's kind
+	settled   bool // [Handler.Settled] of the lease's kind
 	k3sStable bool // K3s has served for a while, or the node runs no K3s server
 	onTrial   bool // the image or the configuration has not passed its assessment
 
@@ -60,9 +60,9 @@ type action string
 
 const (
 	actionNone          action = ""
-	actionPrepare       action = "prepare"        // hook, drain, leadership, then [Kind.Prepare]
+	actionPrepare       action = "prepare"        // hook, drain, leadership, then [Handler.Prepare]
 	actionCommit        action = "commit"         // commit the start of the lease to the ledger
-	actionApply         action = "apply"          // [Kind.Apply] under the lease; its result becomes state.Pending
+	actionApply         action = "apply"          // [Handler.Apply] under the lease; its result becomes state.Pending
 	actionApplyUnleased action = "apply unleased" // the same for observation.unleased
 	actionRestart       action = "restart"        // restart what state.Pending names
 	actionAbandonReboot action = "abandon reboot" // drop the reboot request
@@ -159,11 +159,11 @@ func (s state) keepsCordon() bool { return s.Phase.isOneOf(granted, prepared, co
 // isHealthy reports whether other nodes no longer need to wait for this one.
 func (o observation) isHealthy() bool {
 	if o.lease.Kind == rollout.KindUpgrade {
-		return o.done && o.ready // the assessment and the soak time cover K3s
+		return o.settled && o.ready // the assessment and the soak time cover K3s
 	}
 	// A node that waits for a K3s restart may not become ready before it.
 	asReadyAsPossible := o.ready || o.request.Kind == rollout.KindK3sRestart
-	return o.done && o.k3sStable && asReadyAsPossible
+	return o.settled && o.k3sStable && asReadyAsPossible
 }
 
 // mayCorrectK3s reports whether K3s may restart without a lease of its own. The site already does without a node that

@@ -42,9 +42,9 @@ func TestStep(t *testing.T) {
 		{"it applies", at(committed, reboot), o{request: reboot, lease: started(reboot)}, at(restarting, reboot), actionApply},
 		{"it reboots", rebooting(at(restarting, reboot)), o{lease: started(reboot)}, rebooting(at(restarting, reboot)), actionRestart},
 		{"it has booted", at(restarting, reboot), o{lease: started(reboot)}, at(restarted, reboot), actionNone},
-		{"it is not ready", at(restarted, reboot), o{lease: started(reboot), done: true, k3sStable: true}, at(restarted, reboot), actionNone},
-		{"K3s is not stable", at(restarted, reboot), o{lease: started(reboot), done: true, ready: true}, at(restarted, reboot), actionNone},
-		{"it is healthy", at(restarted, reboot), o{lease: started(reboot), done: true, ready: true, k3sStable: true}, at(healthy, reboot), actionNone},
+		{"it is not ready", at(restarted, reboot), o{lease: started(reboot), settled: true, k3sStable: true}, at(restarted, reboot), actionNone},
+		{"K3s is not stable", at(restarted, reboot), o{lease: started(reboot), settled: true, ready: true}, at(restarted, reboot), actionNone},
+		{"it is healthy", at(restarted, reboot), o{lease: started(reboot), settled: true, ready: true, k3sStable: true}, at(healthy, reboot), actionNone},
 		{"the lease is released", at(healthy, reboot), o{}, state{}, actionNone},
 
 		// Until the commit, either side can withdraw.
@@ -71,7 +71,7 @@ func TestStep(t *testing.T) {
 		{"an unleased change is applied", state{}, o{unleased: rollout.KindConfiguration}, state{}, actionApplyUnleased},
 		{"also while a lease is stuck", at(committed, upgrade), o{lease: started(upgrade), unleased: rollout.KindConfiguration}, at(committed, upgrade), actionApplyUnleased},
 		{"K3s is corrected during a trial", at(restarted, upgrade), o{request: k3s, lease: started(upgrade), onTrial: true}, at(restarted, upgrade), actionCorrectK3s},
-		{"after the trial it needs a lease", at(restarted, reboot), o{request: k3s, lease: started(reboot), done: true, k3sStable: true}, at(healthy, reboot), actionNone},
+		{"after the trial it needs a lease", at(restarted, reboot), o{request: k3s, lease: started(reboot), settled: true, k3sStable: true}, at(healthy, reboot), actionNone},
 	} {
 		to, action := step(row.from, row.observed)
 		assert.Equal(t, row.to, to, row.name)

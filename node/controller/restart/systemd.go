@@ -14,13 +14,13 @@ import (
 type Systemd struct{}
 
 // Reboot shuts the machine down in order, and starts it again.
-func (Systemd) Reboot(ctx context.Context) error { return Machine(ctx) }
+func (Systemd) Reboot(ctx context.Context) error { return RebootMachine(ctx) }
 
 // ForceReboot reboots at once, without running any program.
 func (Systemd) ForceReboot() error { return ForceReboot() }
 
 // RestartAgent replaces this process. Kubernetes and the VPN keep running.
-func (Systemd) RestartAgent(ctx context.Context) error { return Agent(ctx) }
+func (Systemd) RestartAgent(ctx context.Context) error { return RestartAgent(ctx) }
 
 // Uptime returns the time since the machine booted.
 func (Systemd) Uptime() (time.Duration, error) { return host.Uptime() }

@@ -29,7 +29,7 @@ type Commands struct {
 	controller.Agent
 
 	Ledger Ledger
-	Watch  controller.Site
+	Watch  controller.SnapshotSource
 	// StartedAt is when this node joined the site or last started.
 	StartedAt time.Time
 	Secrets   *member.Secrets

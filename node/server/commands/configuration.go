@@ -80,7 +80,7 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 
 // configurationStep returns how far a node is with the site's configuration, and the conditions that explain it.
 func configurationStep(
-	now rollout.Site, m *rollout.Machine, own site.ConfigurationFacts,
+	now rollout.Input, m *rollout.Machine, own site.ConfigurationFacts,
 ) (api.ConfigurationStep, condition.List) {
 	wanted := rollout.Configuration(now.Configuration)
 	applied := wanted.ID != "" && own.ID == wanted.ID

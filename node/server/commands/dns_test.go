@@ -28,7 +28,7 @@ func (l fakeLedger) Propose(ctx context.Context, t decisions.Txn) (uint64, error
 
 func (l fakeLedger) View() decisions.View { return l.proposed.View() }
 
-// siteFunc is a [controller.Site].
+// siteFunc is a [controller.SnapshotSource].
 type siteFunc func() (*site.Snapshot, error)
 
 func (f siteFunc) Snapshot() (*site.Snapshot, error) { return f() }

@@ -25,7 +25,7 @@ type Cluster interface {
 	IssueCertificate(id string, key any) (certificate, authority []byte, expires time.Time, err error)
 }
 
-// IssueCertificate has Kubernetes know whoever asks. What that person may there follows the role: see coordinator.Rights.
+// IssueCertificate has Kubernetes know whoever asks. What that person may there follows the role: see coordinator.RBACSync.
 func (c *Commands) IssueCertificate(ctx context.Context, req api.CertificateRequest) (result api.Certificate, err error) {
 	if _, err := c.requireMaster("sign a certificate for Kubernetes"); err != nil {
 		return result, err

@@ -60,7 +60,7 @@ func checkLeaveWiped(stateDir string, change *api.Change) error {
 	}
 	marker, err := kubernetes.ReadDataMarker(filepath.Join(stateDir, kubernetes.DataMarkerFile))
 	if err == nil && marker.Epoch != 0 {
-		change.State, change.Waiting = api.ChangeRunning, condition.WipeAfterRemoval.New().List().Report(nil)
+		change.State, change.Waiting = api.ChangeRunning, condition.WipeAfterRemoval.New().List().RootCauses(nil)
 	}
 	return err
 }
@@ -159,7 +159,7 @@ func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *a
 
 // report renders conditions with the names of the nodes.
 func (c *Commands) report(conditions condition.List) condition.Reports {
-	return conditions.Report(func(id string) string { return c.NodeName(roles.NodeID(id)) })
+	return conditions.RootCauses(func(id string) string { return c.NodeName(roles.NodeID(id)) })
 }
 
 // isReplaced tells whether a place was given on, or begun anew by the same node where

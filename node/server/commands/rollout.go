@@ -32,7 +32,7 @@ func (c *Commands) Rollout(context.Context, api.Empty) (api.Rollout, error) {
 	return toAPIRollout(s.Rollout(time.Now()), s), nil
 }
 
-func toAPIRollout(now rollout.Site, s *site.Snapshot) api.Rollout {
+func toAPIRollout(now rollout.Input, s *site.Snapshot) api.Rollout {
 	target, report := now.State.Target, rollout.Status(now)
 	resp := api.Rollout{
 		Target: api.RolloutTarget{Version: target.Version, Digest: target.Digest, Source: target.Source},
@@ -140,7 +140,7 @@ func (c *Commands) authorizeRollout(ctx context.Context, do string) (*site.Snaps
 	return s, nil
 }
 
-func rolloutDecision(now rollout.Site, req api.RolloutRequest) (rollout.Decision, error) {
+func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decision, error) {
 	id := ""
 	if req.Node != "" {
 		i := slices.IndexFunc(now.Machines, func(m *rollout.Machine) bool { return m.Name == req.Node || m.ID == req.Node })
@@ -203,7 +203,7 @@ func rolloutDecision(now rollout.Site, req api.RolloutRequest) (rollout.Decision
 }
 
 // validateTarget refuses a target that no machine would follow, or none would ever be done with.
-func validateTarget(now rollout.Site, target rollout.Target) error {
+func validateTarget(now rollout.Input, target rollout.Target) error {
 	if target.Soak < 0 {
 		return api.UsageError(fmt.Errorf("no machine can be well for %s", target.Soak))
 	}
@@ -220,7 +220,7 @@ func validateTarget(now rollout.Site, target rollout.Target) error {
 const minDigestPrefix = 8
 
 // checkStartable refuses a target that would halt at once.
-func checkStartable(now rollout.Site) error {
+func checkStartable(now rollout.Input) error {
 	for _, l := range rollout.Next(now) {
 		if halt, ok := l.(rollout.Halt); ok {
 			return fmt.Errorf("%w: %s", api.ErrRefused, halt.Reason.Explain(now.Name).Paragraph())

@@ -19,7 +19,7 @@ import (
 )
 
 func TestATargetThatNobodyWouldFollowIsRefused(t *testing.T) {
-	now := rollout.Site{Machines: []*rollout.Machine{{ID: "1", Name: "box", Labels: map[string]string{"role": "master"}}}}
+	now := rollout.Input{Machines: []*rollout.Machine{{ID: "1", Name: "box", Labels: map[string]string{"role": "master"}}}}
 	for resp, target := range map[string]rollout.Target{
 		"":                               {Only: rollout.Selector{"role": "master"}},
 		"no machine has [role:worker]":   {Only: rollout.Selector{"role": "worker"}},

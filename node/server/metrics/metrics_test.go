@@ -14,7 +14,7 @@ func TestCountConditions_PeersCannotCreateLabelValues(t *testing.T) {
 		{Code: "AlsoInvented"},
 		{Code: condition.NodeUnreachable, Node: "a"},
 		{Code: condition.NodeUnreachable, Node: "b"},
-	}.Report(nil)
+	}.RootCauses(nil)
 	want := map[conditionLabels]int{{unknownCode, condition.Warning}: 2, {condition.NodeUnreachable, condition.Warning}: 2}
 	require.Equal(t, want, countConditions(reports))
 }

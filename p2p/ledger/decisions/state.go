@@ -34,7 +34,7 @@ const (
 type Result struct {
 	Outcome Outcome
 	Index   uint64 // where the command was first applied
-	Key     string // outcomeConflict: the first key that did not compare
+	Key     string // Conflict: the first key that did not compare
 }
 
 // dedupKey is what makes two commands the same intent. The author is part of

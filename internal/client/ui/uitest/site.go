@@ -334,6 +334,6 @@ func MidRollout() *Site {
 	dead.Ready, dead.Path, dead.Reason = false, api.PathNone, dead.Condition.Text()
 	dead.LastSeen = dead.LastSeen.Add(-250 * time.Second)
 	s.CoordinatorConditions = condition.Reports{dead.Condition}
-	s.Status.Conditions = condition.CoordinatorElection.New().List().Report(nil)
+	s.Status.Conditions = condition.CoordinatorElection.New().List().RootCauses(nil)
 	return s
 }

@@ -1,5 +1,5 @@
 // Package restarttest runs the restart controller against the real planner and a fake machine, so that each
-// [restart.Kind] is tested through the whole sequence. Use it inside synctest.Test.
+// [restart.Handler] is tested through the whole sequence. Use it inside synctest.Test.
 package restarttest
 
 import (
@@ -44,7 +44,7 @@ type Rig struct {
 
 	t        *testing.T
 	ledger   *sitetest.Ledger
-	site     controller.Site
+	site     controller.SnapshotSource
 	timers   rollout.StepTimers
 	planned  time.Time
 	unleased bool // the last Apply needed no lease
@@ -52,7 +52,7 @@ type Rig struct {
 }
 
 // New returns a rig for a site of one node. Call [Rig.StartAgent] next.
-func New(t *testing.T, ledger *sitetest.Ledger, s controller.Site) *Rig {
+func New(t *testing.T, ledger *sitetest.Ledger, s controller.SnapshotSource) *Rig {
 	return &Rig{
 		StateDir: t.TempDir(), RunDir: t.TempDir(), Proposer: ledger,
 		t: t, ledger: ledger, site: s, timers: rollout.StepTimers{}, planned: time.Now(), crashIn: -1,
@@ -66,9 +66,9 @@ func (r *Rig) Boot() {
 }
 
 // StartAgent replaces the controller by a new one. Kinds that are not given have nothing to do.
-func (r *Rig) StartAgent(kinds map[rollout.Kind]restart.Kind) {
+func (r *Rig) StartAgent(kinds map[rollout.Kind]restart.Handler) {
 	m, env := machine{r}, r.Recorder.Env(machine{r})
-	checked := func(kind rollout.Kind) restart.Kind {
+	checked := func(kind rollout.Kind) restart.Handler {
 		if kinds[kind] == nil {
 			return idleKind{}
 		}
@@ -181,14 +181,14 @@ func (m machine) accept(scope restart.Scope) {
 
 // checkedKind adds crash points to a kind, and checks its lease.
 type checkedKind struct {
-	restart.Kind
+	restart.Handler
 	rig *Rig
 }
 
 func (k checkedKind) Prepare(
 	ctx context.Context, s *site.Snapshot, lease rollout.Lease,
 ) (wait condition.Condition, err error) {
-	k.rig.effect(func() { wait, err = k.Kind.Prepare(ctx, s, lease) })
+	k.rig.effect(func() { wait, err = k.Handler.Prepare(ctx, s, lease) })
 	return wait, err
 }
 
@@ -199,12 +199,12 @@ func (k checkedKind) Apply(
 	if held := k.rig.Lease(); !k.rig.unleased {
 		require.True(k.rig.t, held.Started && held.Fence == lease.Fence, "Apply without a started lease")
 	}
-	k.rig.effect(func() { scope, err = k.Kind.Apply(ctx, s, lease) })
+	k.rig.effect(func() { scope, err = k.Handler.Apply(ctx, s, lease) })
 	return scope, err
 }
 
 // idleKind never needs a restart.
-type idleKind struct{ restart.Kind }
+type idleKind struct{ restart.Handler }
 
 func (idleKind) Request() restart.Request { return restart.Request{} }
-func (idleKind) Done() bool               { return true }
+func (idleKind) Settled() bool            { return true }

@@ -8,9 +8,9 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Kind is one reason to restart. Request and Done must not block, and may be called from any goroutine. A kind
+// Handler is one reason to restart. Request and Settled must not block, and may be called from any goroutine. A kind
 // notifies the loop when their results change.
-type Kind interface {
+type Handler interface {
 	// Request returns the restart that the kind needs now, or the zero value.
 	Request() Request
 	// Prepare is the last check before the commit, and runs after the drain. It returns a condition if the restart
@@ -19,11 +19,11 @@ type Kind interface {
 	// Apply makes the change, and returns what has to restart for it. The lease is zero for an [Request.Unleased]
 	// request. Apply must be idempotent, because it is called again after an error or a crash.
 	Apply(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (Scope, error)
-	// Done reports whether the outcome of the change is settled: the node keeps it, or has rolled it back.
-	Done() bool
+	// Settled reports whether the outcome of the change is settled: the node keeps it, or has rolled it back.
+	Settled() bool
 }
 
-// Request is a restart that a [Kind] needs.
+// Request is a restart that a [Handler] needs.
 type Request struct {
 	rollout.RestartRequest
 
@@ -33,7 +33,7 @@ type Request struct {
 	Unleased bool
 }
 
-// Scope is what has to restart after [Kind.Apply].
+// Scope is what has to restart after [Handler.Apply].
 type Scope string
 
 const (

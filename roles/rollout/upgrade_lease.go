@@ -3,13 +3,14 @@ package rollout
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// leaseBlocker explains why a node cannot be spared for an upgrade now, and returns nil if it can. It is called before
+// upgradeBlocker explains why a node cannot be spared for an upgrade now, and returns nil if it can. It is called before
 // the node gets a lease, and again until the node starts its restart.
-func (s *Site) leaseBlocker(m *Machine, image Image) condition.List {
+func (s *Input) upgradeBlocker(m *Machine, image Image) condition.List {
 	pause, paused := s.activeHold("")
 	switch {
 	case paused:
@@ -40,7 +41,7 @@ func (s *Site) leaseBlocker(m *Machine, image Image) condition.List {
 
 // leaseCheck is what a machine waits for: to restart into an image. Each of its methods is a reason why it has to wait on.
 type leaseCheck struct {
-	*Site
+	*Input
 	m     *Machine
 	image Image
 }
@@ -158,7 +159,7 @@ func (c leaseCheck) checkMaxUnavailable() condition.List {
 
 // queue returns the machines in the order of their turns. Each processor has its canary, and canaries come first. They
 // are workers if there are any, for those vote on nothing.
-func (s *Site) queue() []*Machine {
+func (s *Input) queue() []*Machine {
 	proven := map[string]bool{}
 	rank := func(m *Machine) (rank int) {
 		image, _ := s.State.Target.ForPlatform(m.Platform)
@@ -183,4 +184,50 @@ func (s *Site) queue() []*Machine {
 	queue := slices.Clone(s.Machines)
 	slices.SortFunc(queue, func(a, b *Machine) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name)) })
 	return queue
+}
+
+// grantUpgradeLeases lets all machines begin that can be spared, in their order.
+func (p *planner) grantUpgradeLeases() {
+	if _, open := p.State.Target.Window.nextOpening(p.Now); !open && !p.State.Undo {
+		return
+	}
+	for _, m := range p.queue() {
+		if step, image := p.step(m); step == Waiting && p.upgradeBlocker(m, image) == nil {
+			p.decide(GrantUpgrade(m.ID, image))
+		}
+	}
+}
+
+// superviseUpgradeLease ends the lease of a machine whose turn is over: it has come back and stays well, or it was removed.
+func (p *planner) superviseUpgradeLease(id string, lease Lease) {
+	m := p.machine(id)
+	_, held := p.activeHold(id)
+	switch {
+	case m == nil:
+		p.decide(ReleaseLease{id})
+	case !lease.Started:
+		p.supervisePendingLease(m, lease)
+	case p.hasCompletedRestart(m, lease) && m.Running.Digest != lease.Subject.ID:
+		p.handleRollback(m, lease.Image())
+	case p.hasCompletedRestart(m, lease):
+		if m.HealthyFor >= p.State.Target.Soak || p.State.Undo {
+			p.decide(ReleaseLease{id})
+		}
+	case !held && p.timeInStep(m) >= restartTimeout:
+		p.halt(m, condition.UpgradeStuck.New("node", id, "image", lease.Version))
+	}
+}
+
+// supervisePendingLease takes a lease back whose holder has not begun, if something came up or nothing comes of it.
+func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
+	image, _ := p.desiredImage(m)
+	switch {
+	case !m.Alive, image.Digest != lease.Subject.ID, m.needsDownload(image), p.upgradeBlocker(m, image) != nil:
+		p.decide(ReleaseLease{m.ID})
+	case p.timeInStep(m) >= beginTimeout+max(p.State.Target.DrainTimeout, 0):
+		unused := condition.LeaseUnused.New("duration", p.timeInStep(m).Truncate(time.Minute))
+		reason := append(unused.List(), m.cause(m.Problem)...)
+		p.decide(ReleaseLease{m.ID})
+		p.hold(m, HoldInfo{Reason: reason, Until: p.Now.Add(idleHoldDuration)})
+	}
 }

@@ -1,0 +1,48 @@
+package api
+
+import (
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
+)
+
+// Status is a node as `muster status -o json` shows it.
+type Status struct {
+	ID          string     `json:"id"`
+	Hostname    string     `json:"hostname"`
+	Site        string     `json:"site"`
+	Phase       Phase      `json:"phase"`
+	Role        roles.Role `json:"role"`
+	Address     string     `json:"address"`
+	Coordinator string     `json:"coordinator"`
+	Voters      []string   `json:"voters"`
+	Quorum      bool       `json:"quorum"`
+	Members     int        `json:"members"`
+	Masters     int        `json:"masters"` // those that are away, too
+	Generation  uint64     `json:"generation"`
+	Index       uint64     `json:"index"`
+	Version     string     `json:"version"`
+	VPN         string     `json:"vpn"`
+	// CoordinatorHostname is for people; Coordinator is its ID.
+	CoordinatorHostname string `json:"coordinator_hostname"`
+	// Slot, Image and ImageVersion are what this machine was started from, and
+	// Verdict what it thinks of it; empty where it was not from a slot.
+	Slot         string  `json:"slot"`
+	Image        string  `json:"image"`
+	ImageVersion string  `json:"image_version"`
+	Verdict      Verdict `json:"verdict"`
+
+	// Conditions is what is wrong or pending on the node and, as far as it can see, in its site.
+	Conditions condition.Reports `json:"conditions"`
+
+	FaultTolerance FaultTolerance `json:"fault_tolerance"`
+	// DiskUnlock is nil, and RecoveryKeyLocation empty, if the disk is not encrypted.
+	DiskUnlock          *DiskUnlock         `json:"disk_unlock"`
+	RecoveryKeyLocation RecoveryKeyLocation `json:"recovery_key_location"`
+	// DiskUnlockHint is empty if the disk is protected, or if the machine runs its own operating system.
+	DiskUnlockHint DiskUnlockHint `json:"disk_unlock_hint"`
+}
+
+// Healthy reports whether the node is running and has no condition that is an error.
+func (s Status) Healthy() bool {
+	return s.Phase == PhaseRunning && len(s.Conditions.WithSeverity(condition.Error)) == 0
+}

@@ -1,0 +1,17 @@
+package machine
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/node"
+)
+
+// newFeaturesCommand is what an image's build asks.
+func newFeaturesCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "features", Args: cobra.NoArgs, Hidden: true,
+		Short: "Print the feature level that this version knows (/usr/lib/muster/features of an image)",
+		RunE:  func(c *cobra.Command, _ []string) error { return cmdutil.Println(c, node.FeatureLevel) },
+	}
+}
