@@ -41,7 +41,7 @@ func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 		return err
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	t.Log(s.waitCondition(shortTimeout, "n1", condition.BackupNodeUnapproved))
+	t.Log(s.waitCondition(shortTimeout, "n1", condition.PromotionRequiresApproval))
 	require.Contains(t, s.run("n1", "muster", "nodes"), "worker,unapproved")
 	s.approve("n1", "n2")
 	s.waitFaultTolerance("n1", eitherMayFail)
