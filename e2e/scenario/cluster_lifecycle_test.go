@@ -125,8 +125,7 @@ func TestLongS13AMasterWhoseAgentAloneIsDeadKeepsItsPlace(t *testing.T) {
 
 	down := s.killAgent(victim)
 	s.waitSeenDead(other, victim)
-	s.waitWhy(shortTimeout, s.coordinator(),
-		before[victim].Hostname+": it is not replaced: etcd on another master still reaches it")
+	s.waitCondition(shortTimeout, s.coordinator(), condition.EtcdMemberReachable, before[victim].Hostname)
 	hold(t, 4*config.ReplaceAfter-time.Since(down.since))
 	for _, name := range s.others(victim) {
 		require.Equal(t, before[name], s.assignments()[name], name)

@@ -38,8 +38,8 @@ func TestTheDisksOfTwoMastersOpenBesideTheWitnessOnTheirLink(t *testing.T) {
 	for _, name := range s.names() {
 		s.serveUnlock(name)
 	}
-	s.waitOutput(readyTimeout, "with n2 or the witness on its link", "n1", "muster", "status")
-	s.waitOutput(readyTimeout, "with n1 or the witness on its link", "n2", "muster", "status")
+	s.waitOutput(readyTimeout, "n2 or the witness on the same link", "n1", "muster", "status")
+	s.waitOutput(readyTimeout, "n1 or the witness on the same link", "n2", "muster", "status")
 	require.Len(t, listDir(t, keys), 2)
 
 	require.NoError(t, s.Kill(t.Context(), "n2"))

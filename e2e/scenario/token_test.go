@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // Who has another token is on the same LAN and as far away as the moon.
@@ -29,7 +31,8 @@ func TestNodeWithAnotherTokenIsNeverSeen(t *testing.T) {
 	s.requireSees("n2", "n1", "n2", added[0])
 	s.requireSees("n3", "n3")
 
-	why := s.waitWhy(shortTimeout, "n3", "1 more node")
+	s.waitCondition(shortTimeout, "n3", condition.TooFewNodes)
+	why := s.why("n3")
 	secrets := map[string]string{"network token": config.Token, "stranger's token": foreign.Token}
 	requireNoLeak(t, secrets, "why", why)
 	for _, name := range []string{"n1", "n2", "n3"} {
