@@ -7,11 +7,11 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Staged is the name of an image that lies beside the slots, whole, and waits to be armed. No boot tries it before.
+// Staged is the name of a complete image that is stored alongside the slots. It is not booted until it is armed.
 const Staged = "staged"
 
-// Arm is Upgrade for the image with that id, which is staged: its source may be out of reach. ErrRefused says also that
-// it is not staged, or was damaged since. To go back to the good image in passive is a Rollback.
+// Arm is like Upgrade for the staged image with the given ID, and does not contact the image's source. It also returns
+// ErrRefused if the image is not staged or has been damaged. Arming the image in the passive slot is a Rollback.
 func (m *Machine) Arm(ctx context.Context, id string, o Options) (Result, error) {
 	boot, err := m.Booted()
 	if err != nil {
@@ -20,7 +20,7 @@ func (m *Machine) Arm(ctx context.Context, id string, o Options) (Result, error)
 	var passive image.Identity
 	if boot.Slot == Active {
 		err = withVolume(m.StateDevice, func(v volume) error {
-			passive, _ = ReadSlot(v.path(Passive)) // one that cannot be read is not the image
+			passive, _ = ReadSlot(v.path(Passive)) // an unreadable slot does not match
 			return nil
 		})
 	}
@@ -51,7 +51,7 @@ func (m *Machine) WithImage(id string, read func(root string) error) error {
 	})
 }
 
-// stagedImage is the id of an image that can be had from nowhere but the disk.
+// stagedImage is an [Image] that is available only on the local disk. Its value is the image ID.
 type stagedImage string
 
 func (id stagedImage) Identity() image.Identity { return image.Identity{ID: string(id)} }

@@ -9,10 +9,9 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// MarkBooted says that the running image has started as far as the programs that judge it, so that the boot loader
-// counts the starts of one that proved good anew. maxTries is how often an image on trial is started, 1 to 9; 0
-// leaves that as it is. An environment that cannot be read is left alone: the boot loader does not count with it,
-// and MarkGood makes a new one.
+// MarkBooted records that the running image has booted far enough to run its health check, which resets the boot
+// counter of a good image. maxTries is the number of boot attempts for an image on trial, 1 to 9; 0 leaves it
+// unchanged. An unreadable environment is left alone: GRUB does not count attempts in it, and MarkGood replaces it.
 func (m *Machine) MarkBooted(maxTries int) error {
 	return m.lockedBriefly("tell the boot loader that the image came up", Options{}, func(boot Boot, store metadataStore) error {
 		env, err := store.readEnv()
@@ -24,7 +23,7 @@ func (m *Machine) MarkBooted(maxTries int) error {
 		}
 		after := env
 		if maxTries != 0 {
-			// More tries are for other images: one that was passed over, or rolled back, stays so.
+			// A higher limit must not revive an image that was skipped or rolled back.
 			t := &after.Active
 			exhausted := t.Tries > 0 && t.Tries >= env.TryLimit(t.ID)
 			if boot.Slot == Passive && t.ID != boot.Image && exhausted {
@@ -40,16 +39,16 @@ func (m *Machine) MarkBooted(maxTries int) error {
 	})
 }
 
-// disableHangPanics keeps Linux from restarting the machine for what hangs. Once an image is good that is not its fault: a
-// slow disk, a file server that is away, the host of a virtual machine that is busy. Where it cannot be said Linux was
-// not told to.
+// disableHangPanics stops the kernel from panicking on hung tasks and soft lockups. Once an image is good, a hang has
+// another cause: a slow disk, an unreachable file server, a busy hypervisor. Errors are ignored, because a kernel that
+// lacks the sysctl does not panic either.
 func disableHangPanics(root string) {
 	for _, op := range []string{"hung_task_panic", "softlockup_panic"} {
 		_ = os.WriteFile(filepath.Join(root, "proc/sys/kernel", op), []byte("0\n"), 0)
 	}
 }
 
-// resetTries is the environment in which the running image was not started yet.
+// resetTries returns env with the running image's boot counter cleared.
 func resetTries(env grub.Env, boot Boot) grub.Env {
 	trial := &env.Active
 	if boot.Slot == Passive {

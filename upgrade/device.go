@@ -7,15 +7,15 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// deviceFinder finds the partitions of the disk that the machine was started from.
+// deviceFinder finds the partitions of the boot disk.
 type deviceFinder struct {
 	sysfs      string // /sys/class/block
 	linkDir    string // /dev/disk
-	bootDevice string // a device on that disk; empty when nobody said
+	bootDevice string // a device on the boot disk; empty if unknown
 }
 
-// device returns a partition of that disk by its name: labels may be there twice, with an old disk beside the new one,
-// and a file system in whose making the power failed has none. Without such a partition the label decides.
+// device returns the boot disk's partition with the given name, and falls back to the label. Labels are less reliable:
+// an old disk may duplicate them, and a power failure during mkfs leaves none.
 func (f deviceFinder) device(label, partition string) string {
 	if device := boot.SiblingPartition(f.sysfs, f.bootDevice, partition); device != "" {
 		return device
@@ -27,7 +27,7 @@ func (f deviceFinder) device(label, partition string) string {
 	return path
 }
 
-// loader returns where the boot loader is. A disk that somebody else has partitioned has his.
+// loader returns the boot loader's devices. They are empty if another tool partitioned the disk.
 func (f deviceFinder) loader() (p loaderDevices) {
 	p.efi, p.bios = boot.SiblingPartition(f.sysfs, f.bootDevice, "efi"), boot.SiblingPartition(f.sysfs, f.bootDevice, "bios")
 	if partition, err := filepath.EvalSymlinks(filepath.Join(f.sysfs, filepath.Base(p.bios))); p.bios != "" && err == nil {

@@ -1,10 +1,9 @@
-// Package upgrade replaces the operating system of a machine by another image, and remembers which one
-// is good (docs/OS.md).
+// Package upgrade performs A/B upgrades of a machine's OS image, and records which images are good (docs/OS.md).
 //
-// A new image is staged beside the slots (transition.img) and read back. It is armed by rename only, at once or months
-// later, and until then the machine starts what it started. Whatever must not be lost is written so that power may fail
-// between any two steps: Options.Step names each of them, and the test of this package cuts the power there.
+// A new image is staged alongside the slots (transition.img) and verified. It is armed by rename only, immediately or
+// months later; until then the machine boots its current image. Power may fail between any two steps without loss:
+// Options.Step reports each step, and the package's tests cut the power at each one.
 //
-// Every operation takes the machine's lock and leaves the file systems as it found them: COS_STATE and COS_RECOVERY
-// read-only, their journals written back, because GRUB reads no journal.
+// Every operation takes the machine's lock and leaves COS_STATE and COS_RECOVERY read-only, with their journals
+// checkpointed, because GRUB does not replay a journal.
 package upgrade

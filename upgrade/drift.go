@@ -18,7 +18,7 @@ type Drift struct {
 	Change string `json:"change"` // added, changed or removed
 }
 
-// expectedPaths are the paths that Muster, systemd and Kubernetes write on every machine, and what lies below them.
+// expectedPaths are the path prefixes that Muster, systemd and Kubernetes write on every machine.
 var expectedPaths = []string{
 	"/etc/machine-id", "/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/etc/mtab", "/etc/adjtime", "/etc/.updated",
 	"/etc/.pwd.lock", "/etc/passwd-", "/etc/shadow-", "/etc/group-", "/etc/gshadow-",
@@ -31,9 +31,9 @@ var expectedPaths = []string{
 	"/usr/local/sbin/k3s", "/usr/local/etc/machine-id", "/usr/local/etc/.machine-id.", "/usr/local/lost+found/",
 }
 
-// Drift compares /etc as it is with the image that runs, and names what is in /oem and /usr/local besides what belongs
-// there. What the machine's own cloud-config wrote is not told apart yet from what a person wrote: both are listed.
-// What lies in persistent paths outside of /etc (/home, /opt, /var/lib/…) is data, and nobody's to explain.
+// Drift compares /etc with the running image, and lists unexpected files in /oem and /usr/local. It does not yet
+// distinguish files written by the cloud-config from manual changes. Persistent paths outside /etc (/home, /opt,
+// /var/lib/…) hold data and are not checked.
 func (m *Machine) Drift(ctx context.Context) (found []Drift, err error) {
 	boot, err := m.Booted()
 	if err != nil {
@@ -76,12 +76,12 @@ func isExpected(path string) bool {
 	return slices.ContainsFunc(expectedPaths, func(p string) bool { return strings.HasPrefix(path, p) })
 }
 
-// unexpectedFiles lists the files of a tree that is no part of the image, and does not look into folders that are
-// explained: they are large.
+// unexpectedFiles lists the files in a tree that is not part of the image. It skips expected directories, which are
+// large.
 func unexpectedFiles(ctx context.Context, tree, name string) (found []Drift, err error) {
 	err = filepath.WalkDir(tree, func(path string, d fs.DirEntry, err error) error {
 		switch {
-		case errors.Is(err, fs.ErrNotExist): // or gone meanwhile
+		case errors.Is(err, fs.ErrNotExist): // or removed during the walk
 			return nil
 		case err != nil:
 			return err
@@ -98,7 +98,7 @@ func unexpectedFiles(ctx context.Context, tree, name string) (found []Drift, err
 	return found, err
 }
 
-// compareTrees lists how the files and links of tree differ from those of base; an empty base holds nothing.
+// compareTrees lists how the files and links of tree differ from those of base. A base of "" is an empty tree.
 func compareTrees(ctx context.Context, base, tree, name string) (found []Drift, err error) {
 	before, err := hashLeaves(ctx, base)
 	if err != nil {

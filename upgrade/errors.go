@@ -4,19 +4,19 @@ import "errors"
 
 // Errors that callers branch on. The errors that wrap them name the image, the file or the number.
 var (
-	// ErrBusy says that another upgrade, rollback or reset is at work.
+	// ErrBusy means that another upgrade, rollback or reset is in progress.
 	ErrBusy = errors.New("another upgrade is at work")
-	// ErrRefused is wrapped by everything that is refused by policy; most of it can be forced.
+	// ErrRefused means that policy forbids the operation. Options.Force overrides most refusals.
 	ErrRefused = errors.New("refused")
-	// ErrNoSpace says that a file system does not hold what is to be written; the text has the numbers.
+	// ErrNoSpace means that a file system is too small for the image. The wrapping error gives the sizes.
 	ErrNoSpace = errors.New("not enough space")
-	// ErrContract says that the image lacks something of the image contract.
+	// ErrContract means that the image violates the image contract.
 	ErrContract = errors.New("image cannot be booted")
-	// ErrDamaged says that a slot does not hold what its hashes say.
+	// ErrDamaged means that a slot's contents do not match its hashes.
 	ErrDamaged = errors.New("slot is damaged")
-	// ErrNoMounts says that this process may not use what slots are made with.
+	// ErrNoMounts means that this process may not use loop devices or mounts.
 	ErrNoMounts = errors.New("this takes loop devices and mounts")
-	// ErrNotBooted says that this machine was not started by Muster's boot loader.
+	// ErrNotBooted means that this machine was not booted by Muster's boot loader.
 	ErrNotBooted = errors.New("this machine does not run from a slot")
 )
 

@@ -20,8 +20,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// hashTree returns "HEX64  /path" of every regular file of the tree but those that describe it, sorted by path. It reads
-// the files that cached lacks.
+// hashTree returns a line "HEX64 /path" for every regular file in the tree except the slot metadata, sorted by path. It
+// reads only the files that are not in cached.
 func hashTree(ctx context.Context, tree string, cached image.Sums) (lines []string, err error) {
 	var paths []string
 	err = filepath.WalkDir(tree, func(path string, d fs.DirEntry, err error) error {
@@ -61,7 +61,7 @@ func hashTree(ctx context.Context, tree string, cached image.Sums) (lines []stri
 	return lines, group.Wait()
 }
 
-// hashLine is one of sha256sum. Names may hold a newline: such a line is marked, and the name escaped.
+// hashLine formats a line as sha256sum does, including its escaping of newlines and backslashes.
 func hashLine(sum []byte, name string) string {
 	mark := ""
 	if strings.ContainsAny(name, "\\\n") {
@@ -78,13 +78,13 @@ func hashFile(ctx context.Context, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	info, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
 	h := sha256.New()
-	// Somebody may shorten a file in /etc meanwhile. Its hash tells that.
+	// A file in /etc may be truncated concurrently. Its hash then differs.
 	if err := image.CopyDirect(h, f, info.Size()); err != nil && !errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// QuarantineEntry is an image that fell back on a model of hardware.
+// QuarantineEntry records that an image failed on a hardware model.
 type QuarantineEntry struct {
 	ID     string              `json:"id"`
 	Model  string              `json:"model"`
@@ -25,7 +25,8 @@ type release struct {
 	Since  time.Time `json:"since"`
 }
 
-// LastUpgrade is the last upgrade of active, as far as it is known. Recovery is not tried, so there is none to tell of it.
+// LastUpgrade describes the most recent upgrade of the active slot. Recovery upgrades have no trial and are not
+// recorded.
 type LastUpgrade struct {
 	Source  string    `json:"source"`
 	Slot    string    `json:"slot"` // active
@@ -41,13 +42,13 @@ type LastUpgrade struct {
 // Outcomes of an upgrade.
 const (
 	OutcomeStarted     = "started"
-	OutcomeInterrupted = "interrupted" // never written: started, and in no slot
+	OutcomeInterrupted = "interrupted" // never stored; derived when no slot holds a started image
 	OutcomeGood        = "good"
 	OutcomeFellBack    = "fell back"
 	OutcomeRolledBack  = "rolled back"
 )
 
-// verdict is what the agent found wrong with the image that it ran from.
+// verdict records why the agent assessed the running image as bad.
 type verdict struct {
 	ID     string              `json:"id"`
 	Reason condition.Condition `json:"reason"`
@@ -113,15 +114,15 @@ func (h *history) findQuarantined(id, model string) *QuarantineEntry {
 	return &h.Quarantined[i]
 }
 
-// unquarantine says whether the image was quarantined.
+// unquarantine removes the image's quarantine entry and reports whether there was one.
 func (h *history) unquarantine(id, model string) bool {
 	before := len(h.Quarantined)
 	h.Quarantined = slices.DeleteFunc(h.Quarantined, func(q QuarantineEntry) bool { return q.ID == id && q.Model == model })
 	return len(h.Quarantined) < before
 }
 
-// isReleased tells that somebody has let the image go since it was installed: the boot loader passes it over
-// again at each start.
+// isReleased reports whether a user has lifted the image's quarantine since it was installed. GRUB still skips the
+// image on every boot, which must not quarantine it again.
 func (h *history) isReleased(id, model string) bool {
 	return slices.ContainsFunc(h.Released, func(q release) bool {
 		recent := h.LastUpgrade == nil || q.Since.After(h.LastUpgrade.Started)

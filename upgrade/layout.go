@@ -12,7 +12,7 @@ const (
 	LabelRecovery   = "COS_RECOVERY"
 	LabelState      = "COS_STATE"
 	LabelPersistent = diskcrypt.Label
-	LabelLive       = "MUSTER_LIVE" // a medium to install from
+	LabelLive       = "MUSTER_LIVE" // installation media
 )
 
 // Slot names.
@@ -20,7 +20,7 @@ const (
 	Active   = grub.SlotActive
 	Passive  = grub.SlotPassive
 	Recovery = grub.SlotRecovery
-	Live     = "live" // a system to install from, which no disk has
+	Live     = "live" // the installer, which does not run from a disk
 )
 
 // SlotDir is the directory of the slot files on COS_STATE and COS_RECOVERY.
@@ -41,7 +41,7 @@ const (
 
 const mib = 1 << 20
 
-// SlotSize returns the size of the slot file, in bytes, of an image whose files take so many.
+// SlotSize returns the size in bytes of the slot file for an image whose files total imageBytes.
 func SlotSize(imageBytes int64) int64 { return roundUp(imageBytes+imageBytes/10+64*mib, mib) }
 
 // SlotFile returns the path of a slot inside its file system.

@@ -13,17 +13,17 @@ import (
 	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
-// Loaders is the boot loader of an image.
+// Loaders holds the boot loader files of an image.
 type Loaders struct {
-	// Boot and Core are for a BIOS. A machine without one has none.
+	// Boot and Core are for BIOS boot. They are nil on platforms without a BIOS.
 	Boot, Core []byte
 	EFI        grub.Files
 }
 
-// maxLoaderSize is what a part of it may have in bytes: the partitions for them are small.
+// maxLoaderSize limits each boot loader file, in bytes. The boot partitions are small.
 const maxLoaderSize = 32 * mib
 
-// ReadLoaders reads the boot loader of an image for a platform out of its tree.
+// ReadLoaders reads the boot loader for a platform from an image's tree.
 func ReadLoaders(tree, platform string) (l Loaders, err error) {
 	read := func(name string) ([]byte, error) { return ReadLoader(tree, name) }
 	if contract.HasBIOS(platform) {
@@ -38,20 +38,20 @@ func ReadLoaders(tree, platform string) (l Loaders, err error) {
 	return l, err
 }
 
-// ReadLoader reads one file of it.
+// ReadLoader reads one boot loader file from an image's tree.
 func ReadLoader(tree, name string) ([]byte, error) {
 	return rootfs.ReadFile(tree, "usr/lib/muster/grub/"+name, maxLoaderSize)
 }
 
-// loaderDevices are the devices that the boot loader of this machine is on; "" where there is none.
+// loaderDevices are the devices that hold this machine's boot loader; "" if absent.
 type loaderDevices struct {
-	disk string // its first sector, and then bios, start a BIOS
+	disk string // the BIOS loads its first sector, and then the bios partition
 	bios string
 	efi  string
 }
 
-// updateLoader gives the machine the boot loader of the image that it tries next. So a new one is tried by one machine of a
-// site first, as the image is.
+// updateLoader installs the boot loader of the image that boots next. A new boot loader is therefore tested on the
+// canary first, like the image.
 func (t transition) updateLoader(devices loaderDevices, platform string) error {
 	if devices.efi == "" && devices.bios == "" {
 		return nil
@@ -77,7 +77,7 @@ func (p loaderDevices) writeEFI(l Loaders) error {
 	if SecureBootEnabled("") && !isTrusted(l.EFI) {
 		return errors.New("with Secure Boot, this machine's firmware would refuse the new one")
 	}
-	// One that is mounted is somebody's who looks at it, and the kernel would write over what is written here.
+	// O_EXCL fails if a user has mounted the partition, in which case the kernel could overwrite these changes.
 	f, err := os.OpenFile(p.efi, os.O_RDWR|unix.O_EXCL, 0)
 	if err != nil {
 		return err

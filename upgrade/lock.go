@@ -12,13 +12,13 @@ import (
 // lockFunc is flock.LockLong or flock.LockBrief.
 type lockFunc func(path string) (unlock func(), err error)
 
-// locked calls do while no other operation is at work on this machine (ErrBusy), with how the machine was started and
-// what it remembers. What is done is in the error.
+// locked calls fn with the machine's lock held, or returns ErrBusy. Errors are prefixed with op.
 func (m *Machine) locked(op string, o Options, fn func(Boot, metadataStore) error) error {
 	return m.withLock(flock.LockLong, op, o, fn)
 }
 
-// lockedBriefly is locked for the notes that the agent makes by itself. Other operations wait for a note.
+// lockedBriefly is like locked, for the agent's short metadata updates. Other operations wait for it instead of
+// failing.
 func (m *Machine) lockedBriefly(op string, o Options, fn func(Boot, metadataStore) error) error {
 	return m.withLock(flock.LockBrief, op, o, fn)
 }
@@ -41,7 +41,7 @@ func (m *Machine) withLock(acquire lockFunc, op string, o Options, fn func(Boot,
 	return fn(boot, metadataStore{m.OEM, o.step})
 }
 
-// lock keeps others from changing the slots until unlock. ErrBusy: another one does.
+// lock takes the exclusive lock on the slots. It returns ErrBusy if another operation holds it.
 func (m *Machine) lock(acquire lockFunc) (unlock func(), err error) {
 	if err = os.MkdirAll(m.Run, 0o755); err == nil {
 		unlock, err = acquire(filepath.Join(m.Run, "upgrade.lock"))

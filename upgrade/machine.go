@@ -12,15 +12,15 @@ import (
 	"github.com/muster-edge/muster/upgrade/contract"
 )
 
-// Machine is where a machine keeps its slots, and what it runs from.
+// Machine locates a machine's slots and its running system.
 type Machine struct {
-	Root             string // "/": the slot that runs, with its overlays
+	Root             string // "/": the running slot, with its overlays
 	OEM              string // "/oem": COS_OEM, mounted read-write
 	Run              string // "/run/muster": boot.json, the lock
 	StateDevice      string // device of COS_STATE
 	RecoveryDevice   string // device of COS_RECOVERY
 	PersistentDevice string // device of COS_PERSISTENT
-	Model            string // of the hardware: an image is quarantined per model
+	Model            string // hardware model; quarantine is per model
 
 	loader   loaderDevices
 	slotSize int64 // bytes; 0 is SlotSize of the image
@@ -28,13 +28,13 @@ type Machine struct {
 	start    startFunc
 }
 
-// Local returns the machine that the program runs on.
+// Local returns the machine that this process runs on.
 func Local() *Machine {
 	m := &Machine{
 		check: contract.Check, start: contract.Start,
 		Root: "/", OEM: "/oem", Run: "/run/muster", Model: hardwareModel("/sys/class/dmi/id"),
 	}
-	boot, _ := m.Booted() // who needs to know asks again
+	boot, _ := m.Booted() // operations that need it report the error
 	f := deviceFinder{sysfs: "/sys/class/block", linkDir: "/dev/disk", bootDevice: boot.StateDevice}
 	m.StateDevice, m.RecoveryDevice = f.device(LabelState, "state"), f.device(LabelRecovery, "recovery")
 	m.PersistentDevice = f.device(LabelPersistent, "persistent")
@@ -42,10 +42,10 @@ func Local() *Machine {
 	return m
 }
 
-// IsEncrypted tells whether COS_PERSISTENT is.
+// IsEncrypted reports whether COS_PERSISTENT is encrypted.
 func (m *Machine) IsEncrypted() bool { return boot.ProbeContent(m.PersistentDevice) == boot.Encrypted }
 
-// contractCheck is what an image must hold for this machine.
+// contractCheck returns the image contract check for this machine, which is stricter if the disk is encrypted.
 func (m *Machine) contractCheck() func(tree, platform string) []contract.Violation {
 	if m.check == nil || !m.IsEncrypted() {
 		return m.check
@@ -55,7 +55,7 @@ func (m *Machine) contractCheck() func(tree, platform string) []contract.Violati
 	}
 }
 
-// Boot is how the machine was started, as muster-init reports it.
+// Boot describes the current boot, as reported by muster-init.
 type Boot struct {
 	Slot     string   `json:"slot"`  // active, passive or recovery
 	Image    string   `json:"image"` // id
@@ -64,15 +64,15 @@ type Boot struct {
 	// StateDevice is the partition that the slot is on: COS_STATE or COS_RECOVERY.
 	StateDevice string `json:"state_device"`
 
-	// rolledBack says that the image was rolled back since: until the restart it is not judged any more.
+	// rolledBack is set if the image was rolled back during this boot. Its health is no longer assessed.
 	rolledBack bool
 }
 
-// rolledBackFile, in Run, names the image that was rolled back. It is gone with the restart, which is what a rollback
-// waits for.
+// rolledBackFile, in Machine.Run, holds the ID of the image that was rolled back. The reboot that completes the
+// rollback removes it.
 const rolledBackFile = "rolled-back"
 
-// Booted returns how the machine was started. ErrNotBooted: not by our boot loader.
+// Booted describes the current boot. It returns ErrNotBooted if the machine was not booted by Muster's boot loader.
 func (m *Machine) Booted() (b Boot, err error) {
 	data, err := os.ReadFile(filepath.Join(m.Run, "boot.json"))
 	if errors.Is(err, os.ErrNotExist) {
@@ -92,5 +92,5 @@ func (m *Machine) Booted() (b Boot, err error) {
 	return b, nil
 }
 
-// hardwareModel returns "" for a machine without DMI, which is a model of its own.
+// hardwareModel returns the DMI product name. Machines without DMI share the model "".
 func hardwareModel(dmi string) string { return SysfsAttribute(dmi, "product_name") }

@@ -20,14 +20,14 @@ type volume struct {
 	mount  int // file descriptor
 }
 
-// mount makes a mount of an ext4 file system that is in no mount table: what is open in this process leads to it, and
-// it ends with the process, however that ends. systemd, which looks at every change of the table, has nothing to do.
-// The options are flags of mount(8). Reading a file of the mount writes nothing (noatime).
+// mount creates a detached noatime mount of an ext4 file system. The mount is in no mount table, so systemd does not
+// react to it. It is reachable only through this process's file descriptor, and disappears when the process exits for
+// any reason. The options are mount(8) flags.
 func mount(device string, options ...string) (v volume, err error) {
 	return mountAs("ext4", unix.MOUNT_ATTR_NOATIME, device, options...)
 }
 
-// mountAs does so for any file system. The attributes are of mount_setattr(2).
+// mountAs is like mount for any file system type. The attributes are those of mount_setattr(2).
 func mountAs(kind string, attributes int, device string, options ...string) (v volume, err error) {
 	fs, err := unix.Fsopen(kind, unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -49,10 +49,10 @@ func mountAs(kind string, attributes int, device string, options ...string) (v v
 	return volume{device, fd}, err
 }
 
-// dir is the path of the mount, for this process and those that it starts. Its last element is a directory, not a link.
+// dir returns the path of the mount for this process and its children. Its last element is a directory, not a link.
 func (v volume) dir() string { return fmt.Sprintf("/proc/%d/fd/%d/.", os.Getpid(), v.mount) }
 
-// path is where that slot is, or would be.
+// path returns the path of a slot file, which need not exist.
 func (v volume) path(slot string) string { return filepath.Join(v.dir(), SlotFile(slot)) }
 
 func (v volume) unmount() error { return unix.Close(v.mount) }
@@ -70,12 +70,11 @@ func (v volume) reconfigure(option string) error {
 	return unix.FsconfigReconfigure(fs)
 }
 
-// withVolume mounts the device, calls do and takes the mount away. A device that is mounted read-only
-// elsewhere stays so there.
+// withVolume mounts the device, calls fn and unmounts it. Read-only mounts of the device elsewhere stay read-only.
 func withVolume(device string, fn func(volume) error) (err error) {
-	// Read-only first: the kernel refuses a second mount that disagrees with the first, and a remount changes both.
+	// Try read-only first: the kernel rejects a second mount whose mode differs, and a remount affects both.
 	v, err := mount(device, "ro")
-	if errors.Is(err, unix.EBUSY) { // it is writable elsewhere, for an upgrade or by hand
+	if errors.Is(err, unix.EBUSY) { // already mounted read-write, by an upgrade or a user
 		v, err = mount(device)
 	}
 	if err != nil {
@@ -85,7 +84,7 @@ func withVolume(device string, fn func(volume) error) (err error) {
 	return fn(v)
 }
 
-// writable lets do write. Afterwards the file system is read-only and its journal written back.
+// writable calls fn with the file system writable. Afterwards it is read-only and its journal is checkpointed.
 func (v volume) writable(ctx context.Context, fn func() error) (err error) {
 	if err := v.reconfigure("rw"); err != nil {
 		return fmt.Errorf("make %s writable: %w", v.device, err)
@@ -94,7 +93,7 @@ func (v volume) writable(ctx context.Context, fn func() error) (err error) {
 	return fn()
 }
 
-// syncReadOnly writes everything to its place, and makes the file system read-only.
+// syncReadOnly flushes the file system and remounts it read-only, which checkpoints the journal.
 func (v volume) syncReadOnly(ctx context.Context) error {
 	if err := boot.SyncFS(v.dir()); err != nil {
 		return fmt.Errorf("sync %s: %w", v.device, err)
@@ -105,9 +104,9 @@ func (v volume) syncReadOnly(ctx context.Context) error {
 	return nil
 }
 
-// retryWhileBusy tries again for some seconds. The kernel lets go of a loop device's file shortly after its unmount, and a
-// process that another goroutine starts holds this one's open files until it has become its program. An interrupt is no
-// reason to leave a mount behind.
+// retryWhileBusy retries fn on EBUSY for up to 10 seconds. The kernel releases a loop device's file shortly after the
+// unmount, and a child forked by another goroutine holds this process's files until it calls exec. Cancellation is
+// ignored, so that no mount is leaked.
 func retryWhileBusy(ctx context.Context, fn func() error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
@@ -126,7 +125,7 @@ func retryWhileBusy(ctx context.Context, fn func() error) error {
 	}
 }
 
-// checkpoint is syncReadOnly, and writable again: what was written is where GRUB looks for it.
+// checkpoint makes all writes visible to GRUB by calling syncReadOnly, and then remounts read-write.
 func (v volume) checkpoint(ctx context.Context) error {
 	if err := v.syncReadOnly(ctx); err != nil {
 		return err
@@ -137,24 +136,24 @@ func (v volume) checkpoint(ctx context.Context) error {
 	return nil
 }
 
-// WithSlot mounts the slot file for as long as do runs.
+// WithSlot mounts the slot file while fn runs.
 func WithSlot(path string, writable bool, fn func(dir string) error) error {
 	return withSlot(path, writable, func(v volume) error { return fn(v.dir()) })
 }
 
-// withSlot uses direct I/O. Without it every byte would be in memory twice, as a file of the slot and as a piece of the
-// slot's file, and would push out what the machine's pods use.
+// withSlot uses direct I/O. Otherwise the data would be cached twice, as files in the slot and as the slot file, and
+// would evict the pods' page cache.
 //
-// A slot is of no use until it is complete, so the order of its writes does not matter (nobarrier). WithLoop flushes
-// the disk once at the end. Each flush more would hold up etcd's writes to the same disk.
+// A slot is unusable until it is complete, so write order does not matter (nobarrier). WithLoop flushes the disk once
+// at the end. Every additional flush would delay etcd's writes to the same disk.
 func withSlot(path string, writable bool, fn func(volume) error) error {
 	return WithLoop(path, writable, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}, func(device string) error {
 		return withMount(device, writable, fn, "nobarrier")
 	})
 }
 
-// WithLoop gives a file or a disk, or the piece of it that info names, a loop device for as long as do runs. What was
-// written to the device is on the disk afterwards.
+// WithLoop attaches a file or disk, or the range of it given in info, to a loop device while fn runs. It flushes writes
+// to the disk before it returns.
 func WithLoop(path string, writable bool, info unix.LoopInfo64, fn func(device string) error) (err error) {
 	mode := os.O_RDWR
 	if !writable {
@@ -173,14 +172,14 @@ func WithLoop(path string, writable bool, info unix.LoopInfo64, fn func(device s
 		if writable {
 			err = errors.Join(err, loop.Sync())
 		}
-		// Detached while it is open: then it is detached now, not whenever its last user closes it.
-		_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear does it otherwise
+		// Detach explicitly instead of waiting for the last user to close the device.
+		_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear is the fallback
 		err = errors.Join(err, loop.Close())
 	}()
 	return fn(loop.Name())
 }
 
-// WithMount mounts an ext4 for as long as do runs. ErrDamaged: it cannot be mounted.
+// WithMount mounts an ext4 file system while fn runs. It returns ErrDamaged if the file system cannot be mounted.
 func WithMount(device string, writable bool, fn func(dir string) error) error {
 	return withMount(device, writable, func(v volume) error { return fn(v.dir()) })
 }
@@ -188,7 +187,7 @@ func WithMount(device string, writable bool, fn func(dir string) error) error {
 func withMount(device string, writable bool, fn func(volume) error, options ...string) (err error) {
 	option := "ro"
 	if writable {
-		option = "noinit_itable" // the background task that clears inode tables would write after hashes were taken
+		option = "noinit_itable" // lazy inode table initialisation would write after the hashes are taken
 	}
 	v, err := mount(device, append(options, option)...)
 	if err != nil && !errors.Is(err, unix.EPERM) {
@@ -208,10 +207,10 @@ func withMount(device string, writable bool, fn func(volume) error, options ...s
 	return fn(v)
 }
 
-// CheckMountSupport makes and mounts a small slot, before anybody waits for an image: most containers may not. ErrNoMounts: neither
-// may this process.
+// CheckMountSupport creates and mounts a small slot, so that callers can fail before they pull an image. It returns
+// ErrNoMounts if this process lacks permission, as in most containers.
 func CheckMountSupport(ctx context.Context) error {
-	if os.Geteuid() != 0 { // who is not root may not even find mkfs
+	if os.Geteuid() != 0 { // mkfs may not even be in a non-root PATH
 		return fmt.Errorf("%w: only root may use them", ErrNoMounts)
 	}
 	fd, err := unix.MemfdCreate("slot", unix.MFD_CLOEXEC)
@@ -219,7 +218,7 @@ func CheckMountSupport(ctx context.Context) error {
 		return err
 	}
 	f := os.NewFile(uintptr(fd), "slot")
-	defer f.Close() // gone with it
+	defer f.Close() // discards the file
 	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd)
 	if err := f.Truncate(mib); err != nil {
 		return err

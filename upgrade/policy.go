@@ -10,15 +10,15 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// bootState is what a machine judges its images by.
+// bootState is the input to the upgrade and quarantine policy.
 type bootState struct {
 	boot    Boot
-	env     grub.Env // what the boot loader counted
+	env     grub.Env // the boot loader's counters
 	history history
-	model   string // of the hardware
+	model   string // hardware model
 }
 
-// checkUpgrade says why the policy refuses an upgrade to the image with that id, with ErrRefused.
+// checkUpgrade returns an error that wraps ErrRefused if policy forbids an upgrade to the image.
 func (b *bootState) checkUpgrade(id string, o Options) error {
 	switch pending := b.pendingQuarantine(); {
 	case b.boot.rolledBack:
@@ -28,7 +28,7 @@ func (b *bootState) checkUpgrade(id string, o Options) error {
 			"(`muster why` says what that waits for); --force upgrades now, and nothing is held against it",
 			ErrRefused, pending)
 	case b.boot.Slot != Recovery && !slices.Contains(b.env.Good, b.boot.Image):
-		// Not even with force: the slot that would be overwritten is the only one that is known to be good.
+		// Force does not override this: the upgrade would overwrite the only slot that is known to be good.
 		return fmt.Errorf(
 			"%w: the running image is on trial; it must prove good first (`muster why` says what it waits for)",
 			ErrRefused)
@@ -48,23 +48,24 @@ func (b *bootState) quarantineUnbootable(id string, violations contractError, no
 	reason := condition.ImageContractViolated.New("violations", string(violations))
 	hist := b.history
 	hist.unquarantine(id, b.model)
-	hist.Quarantined = append(hist.Quarantined, QuarantineEntry{id, b.model, reason, now}) // the last one is told the site
+	hist.Quarantined = append(hist.Quarantined, QuarantineEntry{id, b.model, reason, now}) // the last entry is reported to the site
 	return hist
 }
 
-// needsRewrite says whether an image is to be written although its slot holds it. wasStaged: by whoever arms it.
+// needsRewrite reports whether an image must be written even though its slot already holds it. wasStaged is set if the
+// caller is arming a staged image.
 func (b *bootState) needsRewrite(id string, o Options, wasStaged bool) bool {
 	switch {
 	case o.Force || o.Recovery:
 		return o.Force
 	case b.history.RolledBack == id:
-		// To stage it changes no boot. Who arms what was staged since the rollback wants it again.
+		// Staging does not affect the next boot. Arming an image staged after the rollback is a deliberate retry.
 		return o.Stage || wasStaged
 	}
 	return b.history.Inconclusive == id && b.env.Active.Tries > 0
 }
 
-// failedTries is how often active was started with that image, which did not prove good.
+// failedTries returns how many times the active slot booted the image without passing the health check.
 func (b *bootState) failedTries(id string) int {
 	if b.env.Active.ID != id || slices.Contains(b.env.Good, id) {
 		return 0
@@ -72,7 +73,7 @@ func (b *bootState) failedTries(id string) int {
 	return b.env.Active.Tries
 }
 
-// beginUpgrade is what the machine has to know before the upgrade that the story tells of is in active.
+// beginUpgrade returns the history and environment to persist before the new image becomes active.
 func (b *bootState) beginUpgrade(last LastUpgrade) (history, grub.Env) {
 	hist, env := b.history, b.env
 	hist.LastUpgrade, hist.FallbackReason = &last, condition.Condition{}
@@ -87,18 +88,18 @@ func (b *bootState) beginUpgrade(last LastUpgrade) (history, grub.Env) {
 	}
 	env.NextEntry, env.FellBack = "", ""
 	if i := slices.Index(env.Good, b.boot.Image); i > 0 {
-		// It becomes the image to fall back to, and as the oldest of three it would be forgotten when the
-		// new one proves good.
+		// The running image becomes the fallback. As the oldest of three entries, it would be evicted when the new
+		// image is marked good.
 		env.Good = append([]string{b.boot.Image}, slices.Delete(slices.Clone(env.Good), i, i+1)...)
 	}
 	if env.Active.ID == last.To {
-		env.Active = grub.Trial{} // tried before: it begins anew
+		env.Active = grub.Trial{} // reset the counter of an earlier attempt
 	}
 	return hist, env
 }
 
-// recordOutcome brings the story up to date once the running image has proved good, and says whether there was anything to
-// tell.
+// recordOutcome updates the history after the running image has passed its health check, and reports whether anything
+// changed.
 func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	hist, running := &b.history, b.boot.Image
 	last := hist.LastUpgrade
@@ -106,13 +107,13 @@ func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	if upgradedToRunning && last.Outcome != OutcomeGood {
 		last.Outcome, last.Reason, changed = OutcomeGood, condition.Condition{}, true
 	}
-	if hist.RolledBack == running { // it was started again, and has proved good
+	if hist.RolledBack == running { // booted again, and healthy this time
 		hist.RolledBack, changed = "", true
 	}
 	if hist.Inconclusive == running {
 		hist.Inconclusive, changed = "", true
 	}
-	if hist.unquarantine(running, b.model) { // it was installed all the same
+	if hist.unquarantine(running, b.model) { // installed despite the quarantine
 		changed = true
 	}
 	if _, fellBack := b.fallbackCause(); !fellBack {
@@ -121,7 +122,7 @@ func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	failed, reason := b.failedImage(), b.fallbackReason()
 	hist.FallbackReason = reason
 	if failed == "" {
-		return true // a disk, or a person
+		return true // a disk fault or a manual action
 	}
 	if failed != hist.Inconclusive && !hist.isReleased(failed, b.model) && hist.findQuarantined(failed, b.model) == nil {
 		hist.Quarantined = append(hist.Quarantined, QuarantineEntry{failed, b.model, reason, now})
@@ -132,7 +133,7 @@ func (b *bootState) recordOutcome(now time.Time) (changed bool) {
 	return true
 }
 
-// pendingQuarantine is the image that is quarantined once the one that runs in its place proves good; "" for none.
+// pendingQuarantine returns the image that will be quarantined once the running fallback is marked good, or "".
 func (b *bootState) pendingQuarantine() string {
 	if failed := b.failedImage(); failed != b.history.Inconclusive {
 		return failed
@@ -146,7 +147,7 @@ func (b *bootState) fallbackCause() (cause string, fellBack bool) {
 	return cause, slot == Active && b.boot.Slot == Passive
 }
 
-// failedImage is the image that fell back because it did not prove good, or could not be started; "" for none.
+// failedImage returns the image that caused a fallback by failing its health check or failing to boot, or "".
 func (b *bootState) failedImage() string {
 	cause, fellBack := b.fallbackCause()
 	failed := b.env.Active.ID

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// repair is what only recovery does to the disk: neither slot runs.
+// repair holds the disk operations that run only in recovery, when neither slot is in use.
 type repair struct {
 	state, recovery, persistent string // devices of the file systems
 	store                       metadataStore
@@ -26,18 +26,18 @@ func (m *Machine) newRepair(store metadataStore, o Options) repair {
 	return repair{m.StateDevice, m.RecoveryDevice, m.PersistentDevice, store, o}
 }
 
-// repairState makes COS_STATE a file system that has the boot loader's script, for slots to be written to. The disk may
-// have lost either. The slots that are there stay as far as they can be read.
+// repairState ensures that COS_STATE has a usable file system and the boot loader's script. It keeps existing slots as
+// far as they are readable.
 func (r repair) repairState(ctx context.Context) error {
-	// Also one that can be mounted: a folder of it may be what no slot can be read for. One that is mounted is
-	// somebody's who looks at it.
+	// Check even a mountable file system, because a damaged directory can hide every slot. Skip the check if a user has
+	// mounted it.
 	if device, err := os.OpenFile(r.state, os.O_RDONLY|syscall.O_EXCL, 0); errors.Is(err, syscall.EBUSY) {
 		return r.ensureScript(ctx)
 	} else if err == nil {
-		_ = device.Close() // it was only asked
+		_ = device.Close() // opened only as a probe
 	}
 	if err := process.Run(ctx, "e2fsck", "-f", "-y", r.state); err != nil {
-		if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() < 0 { // it did not come to its end
+		if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() < 0 { // e2fsck did not run to completion
 			return fmt.Errorf("mend %s: %w", LabelState, err)
 		}
 	}
@@ -54,7 +54,7 @@ func (r repair) repairState(ctx context.Context) error {
 	return nil
 }
 
-// ensureScript writes the script if it is not there.
+// ensureScript writes the boot loader's script if it is missing.
 func (r repair) ensureScript(ctx context.Context) error {
 	return withVolume(r.state, func(v volume) error {
 		if _, err := os.Stat(scriptPath(v.dir())); !errors.Is(err, fs.ErrNotExist) {
@@ -66,8 +66,8 @@ func (r repair) ensureScript(ctx context.Context) error {
 
 func scriptPath(dir string) string { return filepath.Join(dir, grub.ConfigFile) }
 
-// WriteScript makes what COS_STATE and COS_RECOVERY have beside slots: their folder, and then the boot loader's script.
-// Where the script is, nothing is missing.
+// WriteScript creates the slot directory and then the boot loader's script on COS_STATE or COS_RECOVERY. The script is
+// written last, so its presence implies the rest.
 func WriteScript(dir string) error {
 	for _, made := range []string{filepath.Join(dir, SlotDir), filepath.Dir(scriptPath(dir))} {
 		if err := os.MkdirAll(made, 0o755); err != nil {
@@ -77,7 +77,7 @@ func WriteScript(dir string) error {
 	return durable.WriteFile(scriptPath(dir), grub.Config(grub.MenuTimeout), 0o644)
 }
 
-// copyRecovery makes active what recovery is.
+// copyRecovery copies the recovery image to the active slot.
 func (r repair) copyRecovery(ctx context.Context, v volume, env grub.Env) error {
 	return withVolume(r.recovery, func(from volume) error {
 		to, err := ReadSlot(from.path(Recovery))

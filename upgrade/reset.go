@@ -10,7 +10,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// RequestReset makes the next boot start recovery to wipe COS_PERSISTENT. ErrRefused: there is no recovery to start.
+// RequestReset makes the next boot enter recovery and wipe COS_PERSISTENT. It returns ErrRefused if the recovery image
+// is unreadable.
 func (m *Machine) RequestReset(o Options) error {
 	return m.locked("ask for a reset", o, func(_ Boot, store metadataStore) error {
 		err := withVolume(m.RecoveryDevice, func(v volume) error {
@@ -27,8 +28,8 @@ func (m *Machine) RequestReset(o Options) error {
 	})
 }
 
-// CancelReset takes that back, and what else the next boot alone was to start. In recovery,
-// started for a reset, it is too late (ErrRefused).
+// CancelReset cancels a requested reset, and any other one-time boot entry. It returns ErrRefused once the machine has
+// booted for the reset.
 func (m *Machine) CancelReset(o Options) error {
 	return m.locked("take a reset back", o, func(boot Boot, store metadataStore) error {
 		if boot.Reset {
@@ -38,9 +39,12 @@ func (m *Machine) CancelReset(o Options) error {
 	})
 }
 
-// Reset wipes COS_PERSISTENT, keeps COS_OEM, and writes active anew from recovery when it is damaged or was given up.
-// It runs in recovery, started for a reset (ErrRefused elsewhere); the caller restarts the machine. A cut at any step
-// starts it again, and so does one before it has begun, a few times in a row; a failure does not.
+// Reset wipes COS_PERSISTENT, keeps COS_OEM, and restores the active slot from recovery if it is damaged or has
+// exhausted its boot attempts. It returns ErrRefused unless the machine booted into recovery for a reset. The caller
+// reboots the machine.
+//
+// A power failure at any step restarts the reset, as do up to a few consecutive ones before it begins. An error does
+// not.
 func (m *Machine) Reset(ctx context.Context, o Options) error {
 	return m.locked("reset", o, func(boot Boot, store metadataStore) error {
 		if boot.Slot != Recovery || !boot.Reset {
@@ -49,19 +53,20 @@ func (m *Machine) Reset(ctx context.Context, o Options) error {
 		if _, err := store.readOrCreateEnv(boot.Slot); err != nil {
 			return err
 		}
-		// GRUB counts the starts of a reset that does not begin; until the work is done every boot comes back here.
+		// GRUB limits the attempts of a reset that never begins. From here on, every boot resumes the reset.
 		if err := store.setNextEntry(grub.EntryStateReset); err != nil {
 			return err
 		}
 		err := m.newRepair(store, o).reset(ctx)
 		if err != nil && ctx.Err() != nil {
-			return err // somebody switched the machine off: its next start goes on here
+			return err // the machine is shutting down; the next boot resumes the reset
 		}
 		return errors.Join(err, store.setNextEntry(""))
 	})
 }
 
-// reset wipes also when active cannot be written: there is passive, and the data were to go.
+// reset wipes the data even if the active slot cannot be restored: the passive slot remains, and the wipe was
+// requested.
 func (r repair) reset(ctx context.Context) error {
 	restored := r.restoreActive(ctx)
 	if ctx.Err() != nil {
@@ -77,14 +82,14 @@ func (r repair) wipe(ctx context.Context) error {
 	if err := diskcrypt.Wipe(ctx, r.persistent, r.store.oem, r.o.step); err != nil {
 		return err
 	}
-	// The copy is for a recovery that has lost the disk's own. A machine that begins anew is another one to DHCP.
+	// Remove the copy that recovery uses. After a reset, DHCP must see a new machine.
 	if err := removeIfExists(filepath.Join(r.store.oem, "muster", "machine-id")); err != nil {
 		return fmt.Errorf("forget the machine-id: %w", err)
 	}
 	return nil
 }
 
-// restoreActive writes active from recovery unless it is whole and GRUB would start it.
+// restoreActive copies recovery to the active slot unless that slot is intact and GRUB would boot it.
 func (r repair) restoreActive(ctx context.Context) error {
 	if err := r.repairState(ctx); err != nil {
 		return err
@@ -101,8 +106,8 @@ func (r repair) restoreActive(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		// GRUB begins to count anew when it starts recovery as the last resort; one that came up is not in the
-		// environment any more.
+		// GRUB zeroes the counter when it boots recovery as the last resort. An image that booted successfully has no
+		// entry at all.
 		exhausted := env.Active.ID == id.ID && (env.Active.Tries == 0 || env.Active.Tries >= env.TryLimit(id.ID))
 		if err == nil && !exhausted {
 			return nil

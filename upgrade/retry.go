@@ -5,10 +5,9 @@ import (
 	"fmt"
 )
 
-// RetrySlots lets the boot loader try the slots again that it gave up, and forgets what it gave them up for. It is for
-// recovery that was started because nothing else could be (ErrRefused elsewhere): power that failed some times in a row
-// is no fault of an image, and nobody may be there to see. When neither slot is whole, active becomes what recovery is.
-// The caller restarts the machine.
+// RetrySlots resets the boot counters so that GRUB tries both slots again: repeated power failures are not an image's
+// fault, and the machine may be unattended. If neither slot is intact, it copies recovery to the active slot. It
+// returns ErrRefused unless the machine runs recovery, and not for a reset. The caller reboots the machine.
 func (m *Machine) RetrySlots(ctx context.Context, o Options) error {
 	return m.locked("try the slots again", o, func(boot Boot, store metadataStore) error {
 		if boot.Slot != Recovery || boot.Reset {

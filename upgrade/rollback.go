@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// Rollback makes passive the slot that starts next, and active one that is not tried again. ErrRefused: passive cannot
-// be read, did not prove good (unless forced), or is what active is.
+// Rollback makes the passive slot boot next and prevents further attempts of the active one. It returns ErrRefused if a
+// slot is unreadable, both hold the same image, or the passive image is not marked good (unless forced).
 func (m *Machine) Rollback(o Options) error {
 	return m.locked("roll back", o, func(_ Boot, store metadataStore) error {
 		env, err := store.readEnv()
@@ -38,7 +38,7 @@ func (m *Machine) Rollback(o Options) error {
 			if err != nil {
 				return err
 			}
-			// First: an agent that finds the image healthy would undo the rest.
+			// Write the marker first: otherwise the agent could mark the image good and undo the rollback.
 			marker := filepath.Join(m.Run, rolledBackFile)
 			if err := os.WriteFile(marker, []byte(active.ID), 0o600); err != nil {
 				return err

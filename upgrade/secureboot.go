@@ -9,24 +9,24 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// efiVarsDir has a file for each variable of the firmware: four bytes of attributes, and the value.
+// efiVarsDir has one file per EFI variable: four bytes of attributes, then the value.
 const efiVarsDir = "/sys/firmware/efi/efivars/"
 
-// SecureBootEnabled tells whether the machine below root started with Secure Boot.
+// SecureBootEnabled reports whether the system at root booted with Secure Boot.
 func SecureBootEnabled(root string) bool {
-	value, _ := os.ReadFile(root + efiVarsDir + "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c") // absent: no
+	value, _ := os.ReadFile(root + efiVarsDir + "SecureBoot-8be4df61-93ca-11d2-aa0d-00e098032b8c") // absent means disabled
 	return len(value) == 5 && value[4] == 1
 }
 
-// isTrusted tells whether this machine's firmware knows who signed the first loader. Microsoft signs with another certificate
-// every some years, and old machines do not have the next one.
+// isTrusted reports whether the firmware's signature database has the signer of the first-stage loader. Microsoft
+// rotates its certificate every few years, and old machines lack the new one.
 func isTrusted(files grub.Files) bool {
 	value, err := os.ReadFile(efiVarsDir + "db-d719b2cb-3d3a-4596-a3bc-dad00e67656f")
 	return err == nil && len(value) > 4 && isSignedBy(files.DefaultLoader(), value[4:])
 }
 
-// isSignedBy looks in a program for the name of a certificate in a list of the firmware's (UEFI specification 2.10, 32.4.1).
-// Whether the signature is right is for the firmware to say.
+// isSignedBy reports whether the executable contains the subject of a certificate in the EFI signature lists (UEFI
+// specification 2.10, 32.4.1). Verifying the signature is left to the firmware.
 func isSignedBy(executable, lists []byte) bool {
 	const header, owner = 28, 16
 	for len(lists) >= header {
@@ -36,7 +36,7 @@ func isSignedBy(executable, lists []byte) bool {
 			return false
 		}
 		for entries := lists[header+skip : size]; len(entries) >= int(each); entries = entries[each:] {
-			certificate, err := x509.ParseCertificate(entries[owner:each]) // hashes are in such lists, too
+			certificate, err := x509.ParseCertificate(entries[owner:each]) // the lists also contain hashes
 			if err == nil && bytes.Contains(executable, certificate.RawSubject) {
 				return true
 			}

@@ -26,30 +26,30 @@ import (
 const (
 	slotFeatures = "none,ext_attr,resize_inode,dir_index,filetype,extent,64bit,flex_bg," +
 		"sparse_super,large_file,huge_file,dir_nlink,extra_isize,metadata_csum"
-	// Ext4Features of every ext4 that the boot loader reads (mkfs.ext4 -O): named, for those that a newer mkfs chooses by
-	// itself may be unknown to the GRUB that was installed years before.
+	// Ext4Features is the mkfs.ext4 -O list for every file system that the boot loader reads. It is explicit because
+	// the defaults of a newer mkfs may be unknown to a GRUB installed years earlier.
 	Ext4Features = slotFeatures + ",has_journal"
 )
 
-// Image is what a slot is made from; *image.Image is one.
+// Image is the source of a slot. *image.Image implements it.
 type Image interface {
 	Identity() image.Identity
-	// Reuse names trees from which the image may take what it has, too. They are there until Unpack has ended.
+	// Reuse offers local trees whose files need not be downloaded. They remain available until Unpack returns.
 	Reuse(trees ...image.Tree)
 	Pull(ctx context.Context) error
 	Bytes() int64
-	// IsMeasured says that Bytes is no guess.
+	// IsMeasured reports whether Bytes is exact rather than an estimate.
 	IsMeasured() bool
 	Unpack(ctx context.Context, dir string, progress func(image.Progress)) error
-	// Sums returns the hashes of the files that Unpack has written. Other files are read for theirs.
+	// Sums returns the hashes of the files that Unpack wrote. Other files must be read to be hashed.
 	Sums() image.Sums
 }
 
-// SlotOptions say how a slot file is made.
+// SlotOptions configures how a slot file is written.
 type SlotOptions struct {
-	Name     string                                           // of the step that CopySlot tells its progress of
+	Name     string                                           // step name in CopySlot's progress reports
 	Size     int64                                            // bytes; 0 is SlotSize of the image
-	Check    func(tree, platform string) []contract.Violation // contract.Check, for whoever has not called it; may be nil
+	Check    func(tree, platform string) []contract.Violation // contract.Check, unless the caller has run it; may be nil
 	Progress func(image.Progress)                             // may be nil
 	Step     func(name string)                                // called after each durable step; may be nil
 }
@@ -66,9 +66,8 @@ func (o *SlotOptions) progress(p image.Progress) {
 	}
 }
 
-// WriteSlot makes the slot file of an image at path, which must not exist, and reads it back: when it returns, the
-// file's bytes are on the disk and what its hashes say. What the image has of another machine is put right
-// (contract.Tidy). The folder is not synced. When it fails nothing is left at path.
+// WriteSlot writes an image to a new slot file at path, syncs it and verifies it against its hashes. Machine-specific
+// files are cleaned up (contract.Tidy). The parent directory is not synced. On failure, nothing is left at path.
 //
 // Errors are ErrNoSpace, ErrContract, ErrDamaged, and those of package image.
 func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err error) {
@@ -89,9 +88,9 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 		}
 	}()
 	o.step("allocate slot")
-	// No journal: nothing ever writes to a slot. No discard: the blocks are ours now, and a full disk was found out.
-	// The hashes are of contents; names, modes and links have the checksums of the file system.
-	// Below 512 MiB mkfs would choose blocks of 1 KiB, which cost the kernel four times the work.
+	// No journal, because a slot is never modified. No discard, which would release the preallocated blocks. The hashes
+	// cover contents; metadata checksums cover names, modes and links. Below 512 MiB, mkfs would choose 1 KiB blocks,
+	// which quadruple the kernel's work.
 	err = process.Run(ctx, "mkfs.ext4", "-q", "-F", "-O", slotFeatures, "-b", "4096", "-m", "0", "-E", "nodiscard", path)
 	if err != nil {
 		return err
@@ -131,14 +130,14 @@ func WriteSlot(ctx context.Context, img Image, path string, o SlotOptions) (err 
 	return VerifySlot(ctx, path)
 }
 
-// CopySlot makes the slot file `to`, which must not exist, what `from` is, and reads the copy back: it may be years until
-// somebody needs it. The folder is not synced. When it fails something may be left at `to`.
+// CopySlot copies a slot file to the new file to, and verifies the copy, which may not be used for years. The parent
+// directory is not synced. On failure, a partial file may remain.
 func CopySlot(ctx context.Context, from, to string, o SlotOptions) error {
 	source, err := os.Open(from)
 	if err != nil {
 		return err
 	}
-	defer source.Close() // only read
+	defer source.Close() // read-only
 	info, err := source.Stat()
 	if err != nil {
 		return err
@@ -159,8 +158,8 @@ func CopySlot(ctx context.Context, from, to string, o SlotOptions) error {
 	return VerifySlot(ctx, to)
 }
 
-// copySparse makes holes where nothing is: they take no room in a disk image. What is only allocated would not do: the
-// kernel reads it as empty, and GRUB as whatever was on the disk there.
+// copySparse punches holes for runs of zeros, which saves space in a disk image. Unwritten extents would not work: the
+// kernel reads them as zeros, but GRUB reads the stale disk contents.
 func copySparse(ctx context.Context, from io.ReaderAt, to *os.File, size int64, o SlotOptions) error {
 	chunk, empty := make([]byte, 64<<10), make([]byte, 64<<10)
 	for at := int64(0); at < size; {
@@ -179,7 +178,7 @@ func copySparse(ctx context.Context, from io.ReaderAt, to *os.File, size int64, 
 		if at += int64(n); at%(32*mib) != 0 && at < size {
 			continue
 		}
-		// Else all is in memory at once, and the progress stands still for minutes.
+		// Sync periodically. Otherwise dirty pages pile up, and progress stalls for minutes at the end.
 		if err := errors.Join(ctx.Err(), to.Sync()); err != nil {
 			return err
 		}
@@ -189,12 +188,12 @@ func copySparse(ctx context.Context, from io.ReaderAt, to *os.File, size int64, 
 	return nil
 }
 
-// VerifySlot reads every file of a slot through a mount of its own and compares it with the hashes in it (ErrDamaged).
+// VerifySlot mounts a slot and compares every file with the stored hashes. It returns ErrDamaged on a mismatch.
 func VerifySlot(ctx context.Context, path string) error {
 	// Drop the page cache: a read must come from the disk.
 	if f, err := os.Open(path); err == nil {
-		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // without it the check is only weaker
-		_ = f.Close()                                           // only read
+		_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // best effort
+		_ = f.Close()                                           // read-only
 	}
 	err := WithSlot(path, false, func(dir string) error { return verifyTree(ctx, dir) })
 	if err != nil {
@@ -237,7 +236,7 @@ func newContractError(missing []contract.Violation) error {
 	return contractError(strings.Join(list, "; "))
 }
 
-// allocate makes the file with all its blocks, so that a full disk is found out before anything is written.
+// allocate creates the file and preallocates its blocks, to detect a full disk before anything is written.
 func allocate(path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
@@ -253,7 +252,8 @@ func allocate(path string, size int64) error {
 	return nil
 }
 
-// featureLevel is what an image says that its muster knows (muster features), 0 when it says nothing that makes sense.
+// featureLevel returns the feature level of the image's muster binary (muster features), or 0 if it is missing or
+// invalid.
 func featureLevel(tree string) int {
 	data, err := rootfs.ReadFile(tree, fileFeatures, 16)
 	if err != nil {
@@ -268,11 +268,11 @@ func featureLevel(tree string) int {
 
 // writeMetadata writes identity and hashes into the tree.
 func writeMetadata(ctx context.Context, tree string, id image.Identity, cached image.Sums) error {
-	root, err := os.OpenRoot(tree) // a link in the image must not lead out of it
+	root, err := os.OpenRoot(tree) // links in the image must not escape it
 	if err != nil {
 		return err
 	}
-	defer root.Close() // only names are looked up in it
+	defer root.Close() // used only for lookups
 	if err := root.MkdirAll(ImageDir, 0o755); err != nil {
 		return err
 	}

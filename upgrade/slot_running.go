@@ -8,8 +8,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// OpenRunning opens the slot file of the image that runs, for other machines to start from. The file stays what it is
-// while it is open, also when an upgrade moves the slots. ErrRefused: the image has not proved good on this machine.
+// OpenRunning opens the slot file of the running image, to serve it for network boot. The open file remains valid if an
+// upgrade renames the slots. It returns ErrRefused if the image is not marked good on this machine.
 func (m *Machine) OpenRunning() (slot *os.File, id image.Identity, err error) {
 	boot, err := m.Booted()
 	if err != nil {
@@ -37,7 +37,7 @@ func (m *Machine) OpenRunning() (slot *os.File, id image.Identity, err error) {
 	return slot, id, err
 }
 
-// runningSlotPath returns the slot file with the image that runs: an upgrade moves it while it runs.
+// runningSlotPath returns the path of the running image's slot file, which an upgrade may have renamed.
 func (v volume) runningSlotPath(boot Boot) (string, error) {
 	for _, slot := range []string{boot.Slot, Passive} {
 		if id, err := ReadSlot(v.path(slot)); err == nil && id.ID == boot.Image {

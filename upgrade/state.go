@@ -12,38 +12,38 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// State is what `muster state -o json` prints.
+// State is the output of `muster state -o json`.
 type State struct {
 	Booted         string               `json:"booted"` // active, passive or recovery
-	Slots          map[string]SlotState `json:"slots"`  // and what is Staged, if anything is
+	Slots          map[string]SlotState `json:"slots"`  // includes Staged if an image is staged
 	Quarantined    []QuarantineEntry    `json:"quarantined"`
 	LastUpgrade    *LastUpgrade         `json:"last_upgrade"`
 	FallbackReason condition.Condition  `json:"fallback_reason,omitzero"`
-	Problems       []string             `json:"problems"`            // of this boot, in sentences
+	Problems       []string             `json:"problems"`            // messages about this boot
 	Encrypted      []string             `json:"encrypted,omitempty"` // labels of partitions
 
-	// Model is the hardware's: an image is quarantined for one.
+	// Model is the hardware model. Quarantine is per model.
 	Model string `json:"-"`
 }
 
-// SlotState is what is known of a slot.
+// SlotState describes a slot.
 type SlotState struct {
 	Version string `json:"version"`
 	Digest  string `json:"digest"` // "sha256:…"
 	Good    bool   `json:"good"`
 	Tries   int    `json:"tries"`
-	// FeatureLevel is what the muster in it knows; 0: the image does not say.
+	// FeatureLevel is that of the slot's muster binary; 0 if unknown.
 	FeatureLevel int `json:"feature_level,omitempty"`
-	// Verified says that every file was read and is what it should be; nil: nobody looked.
+	// Verified reports whether every file matches its hash; nil if not checked.
 	Verified *bool  `json:"verified,omitempty"`
 	Problem  string `json:"problem,omitempty"`
 }
 
-// State looks at the slots; verify reads every file of them, which ErrBusy says cannot be during an upgrade. A slot
-// that cannot be read has a Problem.
+// State inspects the slots. With verify, it checks every file, and returns ErrBusy during an upgrade. An unreadable
+// slot has its Problem set.
 func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 	if verify {
-		// Take the lock. An upgrade that ends meanwhile could not make the file system read-only while it is read here.
+		// Take the lock. A concurrent upgrade could not remount the file system read-only while it is read here.
 		unlock, err := m.lock(flock.LockLong)
 		if err != nil {
 			return State{}, err
@@ -107,8 +107,8 @@ func (m *Machine) State(ctx context.Context, verify bool) (State, error) {
 	return s, nil
 }
 
-// PendingDigest returns the digest of the image that is staged, else of the one that an upgrade has armed and no boot has
-// judged yet, else "". It mounts one slot at most, where State mounts all of them.
+// PendingDigest returns the digest of the staged image, else of the armed image that has not been assessed yet, else
+// "". Unlike State, it mounts at most one slot.
 func (m *Machine) PendingDigest() (digest string, err error) {
 	hist, err := metadataStore{oem: m.OEM}.readHistory()
 	if err != nil {
@@ -131,7 +131,7 @@ func (m *Machine) PendingDigest() (digest string, err error) {
 	return digest, nil
 }
 
-// mayContain says whether active or passive is that image, or may be: a slot that cannot be read.
+// mayContain reports whether the active or passive slot holds the image or is unreadable.
 func (s State) mayContain(id string) bool {
 	for _, slot := range []string{Active, Passive} {
 		if held := s.Slots[slot]; held.Digest == "" || held.Digest == Digest(id) {

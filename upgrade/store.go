@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// metadataStore is what a machine knows of its images, whichever of them runs: the environment that the boot loader decides
-// by, and the story of upgrades. Both are files on COS_OEM.
+// metadataStore holds the state that all slots share: the GRUB environment and the upgrade history. Both are files on
+// COS_OEM.
 type metadataStore struct {
 	oem  string            // where COS_OEM is mounted
 	step func(name string) // called after each durable step
@@ -23,7 +23,8 @@ func historyPath(oem string) string { return filepath.Join(oem, "muster", "upgra
 
 func (s metadataStore) readEnv() (grub.Env, error) { return grub.ReadEnv(envPath(s.oem)) }
 
-// readOrCreateEnv is readEnv. In recovery one that cannot be read is made anew, for no other image may ever run to do so.
+// readOrCreateEnv is like readEnv, but in recovery it replaces an unreadable environment, because no other image may
+// ever boot to do so.
 func (s metadataStore) readOrCreateEnv(slot string) (grub.Env, error) {
 	env, err := s.readEnv()
 	if slot != Recovery || !errors.Is(err, grub.ErrEnvUnreadable) {
@@ -40,10 +41,10 @@ func (s metadataStore) createEnv(env grub.Env) error {
 		return err
 	}
 	s.step("create environment")
-	return boot.SyncFS(s.oem) // GRUB reads no journal
+	return boot.SyncFS(s.oem) // GRUB does not replay the journal
 }
 
-// writeEnv writes the environment if it says anything new.
+// writeEnv writes the environment if it has changed.
 func (s metadataStore) writeEnv(before, after grub.Env) error {
 	oldBlock, err := before.Encode()
 	if err != nil {
@@ -63,7 +64,7 @@ func (s metadataStore) writeEnv(before, after grub.Env) error {
 	return nil
 }
 
-// setNextEntry has the next boot alone start that entry of the boot menu.
+// setNextEntry selects a boot menu entry for the next boot only.
 func (s metadataStore) setNextEntry(entry string) error {
 	env, err := s.readEnv()
 	if err != nil {
@@ -74,7 +75,8 @@ func (s metadataStore) setNextEntry(entry string) error {
 	return s.writeEnv(env, after)
 }
 
-// readHistory returns the story. A file that is not JSON counts as none: it must not stop a machine from being repaired.
+// readHistory returns the upgrade history. It treats a corrupt file as empty, so that the machine can still be
+// repaired.
 func (s metadataStore) readHistory() (history, error) {
 	data, err := os.ReadFile(historyPath(s.oem))
 	if errors.Is(err, os.ErrNotExist) {

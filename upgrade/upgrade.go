@@ -10,12 +10,12 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Options of an operation.
+// Options configures an operation.
 type Options struct {
-	Source   string // what people call the image, for the story
-	Recovery bool   // replace recovery and not active
-	Stage    bool   // write the image beside the slots and no more: a later Upgrade, or Arm, arms it
-	Force    bool   // what policy refuses and force may do
+	Source   string // image reference, for the history
+	Recovery bool   // replace recovery instead of active
+	Stage    bool   // only stage the image; a later Upgrade or Arm arms it
+	Force    bool   // override policy where that is allowed
 	Progress func(image.Progress)
 	Step     func(name string) // called after every durable step
 	Inspect  func(root string) // called with the tree of an image that is written, complete and checked; may be nil
@@ -33,7 +33,7 @@ func (o *Options) progress(p image.Progress) {
 	}
 }
 
-// Result of an upgrade.
+// Result describes a successful upgrade.
 type Result struct {
 	Slot      string `json:"slot"` // active, recovery or Staged
 	ID        string `json:"id"`
@@ -41,8 +41,8 @@ type Result struct {
 	Unchanged bool   `json:"unchanged"` // the slot held this image already
 }
 
-// Upgrade stages the image, and arms it: the image becomes the active slot, or recovery, and the next boot tries it.
-// When Upgrade fails, or ctx ends, the slots are as they were. An image that was staged by then stays staged.
+// Upgrade stages the image and arms it: the image becomes the active slot, which the next boot tries, or recovery. If
+// Upgrade fails or ctx is cancelled, the slots are unchanged. An image that was already staged remains staged.
 //
 // Errors are ErrBusy, ErrRefused (the running slot is on trial; the image is quarantined or fell back), ErrNoSpace,
 // ErrContract, ErrDamaged, ErrNotBooted, and those of packages image and grub.
@@ -92,23 +92,22 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 					return nil
 				}
 				after := env
-				after.Active = grub.Trial{} // it was given up for not coming up, and there is nothing wrong with it
+				after.Active = grub.Trial{} // it ran out of boot attempts, but is intact
 				return store.writeEnv(env, after)
 			}
 		}
 		t := transition{volume: v, o: o, root: m.Root, size: m.slotSize, check: m.contractCheck(), startCheck: m.start}
-		// A cut left it, or a rename that GRUB does not see yet: nothing is known of it.
 		return v.writable(ctx, func() error {
 			to, err := t.stage(ctx, img)
 			if violations, ok := errors.AsType[contractError](err); ok && o.Stage {
-				// A site asks for its image until it is there. Without a quarantine it would be unpacked for ever.
+				// A rollout retries until the image is staged. Without a quarantine, it would be unpacked forever.
 				hist := state.quarantineUnbootable(img.Identity().ID, violations, time.Now().UTC())
 				err = errors.Join(store.writeHistory(hist), err)
 			}
 			if err != nil {
 				return err
 			}
-			res.Version = to.Version // of some images it is known only now
+			res.Version = to.Version // some images reveal it only when unpacked
 			if o.Stage {
 				res.Slot = Staged
 				return nil
@@ -116,9 +115,9 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 			if err := t.complete(ctx); err != nil {
 				return err
 			}
-			// the last moment: what is told of an upgrade is told of one that was done
+			// Last chance to cancel. From here on, the upgrade is recorded and must be completed.
 			if err := ctx.Err(); err != nil {
-				if o.Recovery { // there nobody looks for what is staged
+				if o.Recovery { // staging is not supported on COS_RECOVERY
 					err = errors.Join(err, removeIfExists(v.path(transitionSlot)))
 				}
 				return err
@@ -133,7 +132,7 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 			if err := t.updateLoader(m.loader, to.Platform); err != nil {
 				o.progress(image.Progress{Step: "the boot loader stays as it was: " + err.Error()})
 			}
-			// Before the swap: when COS_OEM is full this fails, with nothing changed.
+			// Write the metadata before the swap, so that a full COS_OEM leaves the slots unchanged.
 			if err := store.writeHistory(hist); err != nil {
 				return err
 			}

@@ -10,27 +10,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// USBDrive is a file system on a disk that people plug in: a stick, a memory card, another disk on USB.
+// USBDrive is a file system on removable media, such as a USB drive or an SD card.
 type USBDrive struct {
 	Device string
-	// Sequence tells one disk from the next one at the same place.
+	// Sequence is the kernel's diskseq. It distinguishes successive disks with the same device name.
 	Sequence string
 }
 
-// USBDrives returns those that are plugged into this machine.
+// USBDrives returns the drives that are attached to this machine.
 func USBDrives() []USBDrive { return listUSBDrives("/sys/block") }
 
 func listUSBDrives(kernel string) (all []USBDrive) {
-	disks, _ := os.ReadDir(kernel) // without it there are none
+	disks, _ := os.ReadDir(kernel) // no sysfs, no drives
 	for _, disk := range disks {
 		sys := filepath.Join(kernel, disk.Name())
-		// Readers without a card have no size. Nobody has an image on a CD or a floppy.
+		// Skip CDs, floppies and empty card readers, whose size is 0.
 		cdOrFloppy := strings.HasPrefix(disk.Name(), "sr") || strings.HasPrefix(disk.Name(), "fd")
 		if cdOrFloppy || !IsRemovable(sys) || SysfsAttribute(sys, "size") == "0" {
 			continue
 		}
 		sequence := SysfsAttribute(sys, "diskseq")
-		partitions, _ := filepath.Glob(filepath.Join(sys, "*", "partition")) // the pattern is right
+		partitions, _ := filepath.Glob(filepath.Join(sys, "*", "partition")) // the pattern is valid
 		for _, p := range partitions {
 			all = append(all, USBDrive{"/dev/" + filepath.Base(filepath.Dir(p)), sequence})
 		}
@@ -41,7 +41,7 @@ func listUSBDrives(kernel string) (all []USBDrive) {
 	return all
 }
 
-// USBFingerprint names the sticks in this machine, "" without any. Another stick has another name.
+// USBFingerprint returns a string that identifies the attached USB drives, or "" if there are none.
 func USBFingerprint() string {
 	var all []string
 	for _, d := range USBDrives() {
@@ -50,29 +50,29 @@ func USBFingerprint() string {
 	return strings.Join(all, ", ")
 }
 
-// IsRemovable tells whether people plug a disk in, by its folder in /sys. It knows disks on USB and memory cards, too:
-// most of them do not call themselves removable.
+// IsRemovable reports whether the disk with the given sysfs directory is removable. It includes USB disks and SD cards,
+// most of which do not set the removable attribute.
 func IsRemovable(sys string) bool {
-	at, _ := os.Readlink(sys) // of one that is gone nobody asks
+	at, _ := os.Readlink(sys) // empty if the device is gone
 	if strings.Contains(at, "/devices/virtual/") {
-		return false // a loop device, for example: there may be a hundred, and the agent looks every few seconds
+		return false // fast path: there may be a hundred loop devices, and the agent polls
 	}
 	return SysfsAttribute(sys, "removable") == "1" || SysfsAttribute(sys, "device/type") == "SD" || strings.Contains(at, "/usb")
 }
 
-// SysfsAttribute reads what the kernel says of a device, by its folder in /sys; "" if it says nothing.
+// SysfsAttribute returns an attribute of the device with the given sysfs directory, or "" if it is unreadable.
 func SysfsAttribute(sys, name string) string {
 	text, _ := os.ReadFile(filepath.Join(sys, name)) // most devices lack most files
 	return strings.TrimSpace(string(text))
 }
 
-// Mount mounts the stick for as long as do runs. Nothing is written to it, and nothing on it can run here. A stranger may
-// have made its file system to attack the kernel, so ext4, whose driver is large and trusts its disks, is only for kernels
-// without FAT: tests run on such.
+// Mount mounts the drive read-only and noexec while fn runs. The file system may be crafted to attack the kernel, and
+// the ext4 driver is large and trusts its input. So ext4 is used only on kernels without FAT, such as those that run
+// the tests.
 func (d USBDrive) Mount(fn func(dir string) error) (err error) {
 	const attributes = unix.MOUNT_ATTR_RDONLY | unix.MOUNT_ATTR_NOSUID | unix.MOUNT_ATTR_NODEV | unix.MOUNT_ATTR_NOEXEC
 	v, err := mountAs("vfat", attributes, d.Device, "ro")
-	if errors.Is(err, unix.ENODEV) { // without noload a journal would be written back
+	if errors.Is(err, unix.ENODEV) { // noload prevents a journal replay, which would write
 		v, err = mountAs("ext4", attributes, d.Device, "ro", "noload")
 	} else if err != nil {
 		v, err = mountAs("exfat", attributes, d.Device, "ro")

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// IsOnTrial says whether the running image has yet to prove good. Recovery is never on trial, nor is what was rolled back
-// and runs until the restart.
+// IsOnTrial reports whether the running image has yet to pass its health check. Recovery is never on trial, nor is a
+// rolled-back image that runs until the reboot.
 func (m *Machine) IsOnTrial() (bool, error) {
 	boot, err := m.Booted()
 	if err != nil || boot.Slot == Recovery || boot.rolledBack {
@@ -20,14 +20,14 @@ func (m *Machine) IsOnTrial() (bool, error) {
 	}
 	env, err := metadataStore{oem: m.OEM}.readEnv()
 	if errors.Is(err, grub.ErrEnvUnreadable) {
-		return true, nil // MarkGood makes a new one
+		return true, nil // MarkGood replaces it
 	}
 	return !slices.Contains(env.Good, boot.Image), err
 }
 
-// MarkGood says that the running image proved good; the caller has judged it. An image that fell back before this one
-// took over is quarantined now, for only now it is known that the machine was not to blame. Marking twice, in recovery,
-// or what was rolled back and runs until the restart, does nothing.
+// MarkGood records that the running image passed the caller's health check. If the machine fell back from another
+// image, that image is quarantined now, because only now is the machine itself known to be healthy. MarkGood is
+// idempotent, and does nothing in recovery or after a rollback.
 func (m *Machine) MarkGood(o Options) error {
 	return m.lockedBriefly("mark the running image good", o, func(boot Boot, store metadataStore) error {
 		if boot.Slot == Recovery || boot.rolledBack {
@@ -36,7 +36,7 @@ func (m *Machine) MarkGood(o Options) error {
 		if id, err := readIdentity(m.Root); err != nil {
 			return err
 		} else if id.ID != boot.Image {
-			// A cut before GRUB could see a swap: its kernel, and the root of another image.
+			// Power failed before the swap was visible to GRUB: the kernel and the root come from different images.
 			return fmt.Errorf("%w: the boot loader started %.12s and the root is %.12s; restart the machine",
 				ErrDamaged, boot.Image, id.ID)
 		}
@@ -52,32 +52,32 @@ func (m *Machine) MarkGood(o Options) error {
 		hist, historyErr := store.readHistory()
 		state := bootState{boot, env, hist, m.Model}
 		if historyErr == nil && state.recordOutcome(time.Now().UTC()) {
-			// First: a cut before the environment is written makes this happen again, not never.
+			// Write the history first, so that a power failure in between repeats this step instead of losing it.
 			historyErr = store.writeHistory(state.history)
 		}
 		if historyErr != nil {
-			// A full disk must not cost a good image its slot. What fell back stays noted, to be told of later.
+			// A full disk must not prevent marking the image good. Keep the fallback record for a later attempt.
 			after.FellBack = env.FellBack
 		}
 		return errors.Join(historyErr, store.writeEnv(env, after))
 	})
 }
 
-// markGood is the environment in which the running image is good.
+// markGood returns env with the running image marked good.
 func markGood(env grub.Env, boot Boot) grub.Env {
 	env.FellBack = ""
 	if !slices.Contains(env.Good, boot.Image) {
-		// Three fit: newest first, so that the images in the slots are among them.
+		// Keep the newest three, which include the images in both slots.
 		env.Good = append([]string{boot.Image}, env.Good...)
 		env.Good = env.Good[:min(3, len(env.Good))]
 	}
 	if boot.Slot == Passive && env.Active.Tries == grub.GoodTries && slices.Contains(env.Good, env.Active.ID) {
-		env.Active.Tries-- // it may have been the power: each restart tries it once
+		env.Active.Tries-- // power failures may be the cause, so retry it once per reboot
 	}
 	return resetTries(env, boot)
 }
 
-// RecordBad notes why the running image is bad, before the machine restarts for GRUB to count.
+// RecordBad records why the running image is bad. The caller then reboots, and GRUB counts the attempt.
 func (m *Machine) RecordBad(reason condition.Condition, o Options) error {
 	return m.lockedBriefly("note why the running image is bad", o, func(boot Boot, store metadataStore) error {
 		hist, err := store.readHistory()
@@ -92,9 +92,9 @@ func (m *Machine) RecordBad(reason condition.Condition, o Options) error {
 	})
 }
 
-// MarkInconclusive notes that the running image has had its time, and that what it lacked to prove good was not its own: a
-// machine that is restarted meanwhile may use up its tries, and falls back, but nothing is held against it. It does
-// nothing for an image that was found bad before, or was rolled back.
+// MarkInconclusive records that the health check timed out for reasons outside the running image. If reboots then
+// exhaust its attempts, the machine falls back, but the image is not quarantined. It does nothing for an image that was
+// recorded as bad or rolled back.
 func (m *Machine) MarkInconclusive(o Options) error {
 	return m.lockedBriefly("note that the running image had its time", o, func(boot Boot, store metadataStore) error {
 		hist, err := store.readHistory()
@@ -109,7 +109,7 @@ func (m *Machine) MarkInconclusive(o Options) error {
 	})
 }
 
-// Unquarantine lets the image be installed on this hardware again. ErrRefused: it is not quarantined.
+// Unquarantine allows the image on this hardware again. It returns ErrRefused if the image is not quarantined.
 func (m *Machine) Unquarantine(id, reason string, o Options) error {
 	id = strings.TrimPrefix(id, "sha256:")
 	return m.locked("unquarantine", o, func(_ Boot, store metadataStore) error {

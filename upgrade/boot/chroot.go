@@ -15,23 +15,23 @@ import (
 
 const (
 	stageTimeout = 60 * time.Second
-	// fsckTimeout is for a whole disk that is to be repaired, as one that is half repaired may be worse than before;
-	// a clean file system takes milliseconds.
+	// fsckTimeout allows for repairing a whole disk, because an interrupted repair can make things worse. A clean file
+	// system takes milliseconds.
 	fsckTimeout = 2 * time.Hour
 )
 
-// errDamaged says that a file system would lose more if it were written to.
+// errDamaged means that writing to a file system would damage it further.
 var errDamaged = errors.New("the file system is damaged")
 
-// errNoExecutable says that the image lacks a program.
+// errNoExecutable means that the image lacks a binary.
 var errNoExecutable = errors.New("not in the image")
 
-// errImageMismatch says that the kernel that runs is not the slot's. GRUB reads no journal: after a power cut in the swap
-// of an upgrade it may find the old image under a name that, once mounting has replayed the journal, is the new one's.
-// The next start sees what is mounted now.
+// errImageMismatch means that the running kernel is not the slot's. GRUB does not replay the journal: after a power
+// failure during a slot swap, it may load the old image under a name that refers to the new one once the file system is
+// mounted. The next boot is consistent.
 var errImageMismatch = errors.New("the boot loader started another image than the slot holds")
 
-// verifyImageID checks the id that a slot has inside.
+// verifyImageID checks that the slot mounted at root has the given ID.
 func verifyImageID(root, id string) error {
 	data, err := os.ReadFile(root + "/usr/lib/muster/image/image.json")
 	if err != nil {
@@ -49,16 +49,15 @@ func verifyImageID(root, id string) error {
 	return nil
 }
 
-// chrootRunner are those of the image, which run in it.
+// chrootRunner runs the image's binaries in a chroot.
 type chrootRunner struct {
 	*console
 	watchdog *watchdog
 	root     string // where the image is mounted
-	muster   string // /usr/bin/muster but in tests
+	muster   string // /usr/bin/muster, except in tests
 }
 
-// run runs the first of the programs that the image has. The watchdog is pinged meanwhile: the deadline is the limit
-// here.
+// run runs the first of names that exists in the image. It pings the watchdog for up to d.
 func (r *chrootRunner) run(d time.Duration, names []string, args ...string) (string, error) {
 	i := slices.IndexFunc(names, func(name string) bool {
 		info, err := os.Stat(r.root + name)
@@ -73,7 +72,7 @@ func (r *chrootRunner) run(d time.Duration, names []string, args ...string) (str
 	var out strings.Builder
 	cmd := r.command(ctx, name, args...)
 	cmd.Stdout, cmd.Stderr = &out, &out
-	err := r.watchdog.keepAlive(d, cmd.Run) // one that cannot be killed ends with the machine
+	err := r.watchdog.keepAlive(d, cmd.Run) // if it cannot be killed, the watchdog fires
 	if ctx.Err() != nil {
 		err = fmt.Errorf("not done after %s", d)
 	}
@@ -83,7 +82,7 @@ func (r *chrootRunner) run(d time.Duration, names []string, args ...string) (str
 	return out.String(), err
 }
 
-// command is a program that runs in the image, with all that it starts, until ctx ends.
+// command returns a command that runs in the chroot. Its process group is killed when ctx is done.
 func (r *chrootRunner) command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
 	cmd.Dir = "/"
@@ -95,7 +94,7 @@ func (r *chrootRunner) command(ctx context.Context, name string, args ...string)
 	return cmd
 }
 
-// runStage runs a stage of the cloud-config. What it prints is shown only when it fails.
+// runStage runs a cloud-config stage. It logs the output only on failure.
 func (r *chrootRunner) runStage(name string) error {
 	out, err := r.run(stageTimeout, []string{r.muster}, "stages", "run", name)
 	if err != nil {
@@ -105,11 +104,12 @@ func (r *chrootRunner) runStage(name string) error {
 	return nil
 }
 
-// fsck repairs a file system: what is safe to repair, and the rest, too, where that is not enough, as nobody is
-// there to be asked and a machine without its state is worth less than one that lacks files. Then it says so in an
-// error, which is errDamaged if the file system is not to be written to. The exit codes are e2fsck(8)'s: below 4
-// the file system is clean afterwards, 4 is what a person would have to decide, and 8 a superblock of which -p does
-// not try the backups.
+// fsck repairs a file system. If the safe repairs (-p) are not enough, it forces the rest: the machine is unattended,
+// and losing some files is better than losing all state. It returns an error after a forced repair, which wraps
+// errDamaged if the file system must not be written to.
+//
+// Exit codes, from e2fsck(8): below 4, the file system is clean; 4 needs manual intervention; 8 is a bad superblock,
+// whose backups -p does not try.
 func (r *chrootRunner) fsck(device string) error {
 	e2fsck := []string{"/usr/sbin/e2fsck", "/sbin/e2fsck"}
 	out, err := r.run(fsckTimeout, e2fsck, "-p", device)
@@ -135,7 +135,7 @@ func (r *chrootRunner) fsck(device string) error {
 	return nil
 }
 
-// exitCode returns the exit code in the result of running a program, or -1 if the program did not exit by itself.
+// exitCode returns the exit code in the error of a command, or -1 if the process did not exit normally.
 func exitCode(err error) int {
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		return exit.ExitCode()
@@ -146,7 +146,7 @@ func exitCode(err error) int {
 	return 0
 }
 
-// tail is the end of a program's output, in one line.
+// tail returns the end of a command's output as one line.
 func tail(out string) string {
 	out = strings.TrimSpace(out)
 	const limit = 600

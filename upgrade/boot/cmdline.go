@@ -16,33 +16,32 @@ const (
 	SlotActive   = "active"
 	SlotPassive  = "passive"
 	SlotRecovery = "recovery"
-	SlotLive     = "live" // a system to install from: on a medium, or in memory
+	SlotLive     = "live" // the installer, on installation media or in memory
 )
 
-// liveFile is the slot file of a live system, on a medium and in memory.
+// liveFile is the path of a live system's slot file.
 const liveFile = "/cOS/live.img"
 
-// RootInMemory starts a live system whose slot file came with the initramfs ([WriteLive]).
+// RootInMemory boots a live system whose slot file is in the initramfs ([WriteLive]).
 const RootInMemory = "root=memory"
 
-// CommandLine is what the kernel command line says about this boot.
+// CommandLine holds the parsed kernel command line.
 type CommandLine struct {
-	Label string // of the file system that holds the slot file; empty: it came with the initramfs, or has a URL
-	FS    string // UUID of that file system, as far as the boot loader knew it: labels may be there twice
+	Label string // of the file system that holds the slot file; empty for the initramfs or a URL
+	FS    string // UUID of that file system, if the boot loader knew it; labels may be duplicated
 	File  string // the slot file in it, absolute
-	URL   string // where the slot file is fetched from, into memory; empty when it is on a device
-	NIC   NIC    // the network card for URL
+	URL   string // downloaded into memory; empty if the slot file is on a device
+	NIC   NIC    // the network interface for URL
 	Slot  string // active, passive, recovery or live
-	Image string // id of the image, empty when the boot loader gave none
+	Image string // image ID; empty if the boot loader passed none
 	Reset bool   // persistent state is to be wiped
-	Init  string // what becomes PID 1, empty for the image's own
+	Init  string // path of PID 1; empty for the image's default
 }
 
-// inMemory: see [RootInMemory].
+// inMemory reports whether the slot file is in the initramfs ([RootInMemory]).
 func (c CommandLine) inMemory() bool { return c.Label == "" && c.URL == "" }
 
-// ParseCommandLine reads what /proc/cmdline holds. Of a parameter that is there twice the last one
-// counts, as for the kernel.
+// ParseCommandLine parses the contents of /proc/cmdline. As in the kernel, the last duplicate of a parameter wins.
 func ParseCommandLine(line string) (CommandLine, error) {
 	values := map[string]string{}
 	for _, word := range splitWords(line) {
@@ -79,7 +78,7 @@ func ParseCommandLine(line string) (CommandLine, error) {
 	}
 	c.Label = label
 	if c.Slot == "" {
-		c.Slot, _, _ = strings.Cut(path.Base(c.File), ".") // a guess, for a line that a person typed
+		c.Slot, _, _ = strings.Cut(path.Base(c.File), ".") // a guess, for a manually typed command line
 	}
 	if !slices.Contains([]string{SlotActive, SlotPassive, SlotRecovery, SlotLive}, c.Slot) {
 		return CommandLine{}, fmt.Errorf("%w: muster.slot=%q is none of active, passive, recovery, live",
@@ -95,7 +94,7 @@ func isValidLabel(label string) bool {
 
 func isCleanAbs(p string) bool { return path.IsAbs(p) && path.Clean(p) == p }
 
-// fromNetwork completes the command line of a live system that is fetched.
+// fromNetwork completes the command line of a network boot.
 func fromNetwork(c CommandLine, values map[string]string) (CommandLine, error) {
 	if c.Slot != SlotLive {
 		return CommandLine{}, fmt.Errorf("%w: root=http://… is for muster.slot=live, not %q", ErrCommandLine, c.Slot)

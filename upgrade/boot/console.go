@@ -6,14 +6,15 @@ import (
 	"strings"
 )
 
-// console is where a boot says what it does.
+// console logs the progress of a boot.
 type console struct {
-	screen   *os.File // nil until it is open: standard error
+	screen   *os.File // nil until opened; logf then uses standard error
 	kmsg     *os.File
-	problems []string // what went wrong without ending the boot, in sentences
+	problems []string // messages of non-fatal errors
 }
 
-// openConsole replaces what the kernel gave: /dev/console of the initramfs may be missing.
+// openConsole opens the console and the kernel log. The inherited descriptors are unusable if the initramfs lacks
+// /dev/console.
 func (c *console) openConsole() {
 	if f, err := os.OpenFile("/dev/console", os.O_WRONLY, 0); err == nil {
 		c.screen = f
@@ -23,15 +24,15 @@ func (c *console) openConsole() {
 	}
 }
 
-// addProblem notes what went wrong without ending the boot.
+// addProblem logs and records a non-fatal error.
 func (c *console) addProblem(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	c.logf("problem: %s", text)
 	c.problems = append(c.problems, text)
 }
 
-// logf writes to the console with the uptime, and to the kernel's log at a level that is not printed
-// again, for the journal.
+// logf writes to the console with the uptime, and to the kernel log, for the journal, at a level that the kernel does
+// not print.
 func (c *console) logf(format string, args ...any) {
 	text := strings.ReplaceAll(fmt.Sprintf(format, args...), "\n", "; ")
 	screen := c.screen
@@ -40,21 +41,21 @@ func (c *console) logf(format string, args ...any) {
 	}
 	level := 7
 	if _, err := fmt.Fprintf(screen, "[muster-init %s] %s\n", uptime(), text); err != nil {
-		level = 3 // a machine without the serial port that it is told to speak on: the kernel prints it on the screen
+		level = 3 // the configured serial port is absent, so let the kernel print it
 	}
 	if c.kmsg != nil {
-		fmt.Fprintf(c.kmsg, "<%d>muster-init: %.900s\n", level, text) // a console that is gone must not stop the boot
+		fmt.Fprintf(c.kmsg, "<%d>muster-init: %.900s\n", level, text) // errors must not stop the boot
 	}
 }
 
-// notify is for a person whom the machine waits for: it also shows on the consoles that logf does not write to, as a screen
-// beside a serial line.
+// notify prints a message that needs a user's attention. Unlike logf, it reaches all consoles, such as a screen in
+// addition to a serial port.
 func (c *console) notify(text string) {
 	if c.kmsg == nil {
 		c.logf("%s", text)
 		return
 	}
-	fmt.Fprintf(c.kmsg, "<4>muster-init: %.900s\n", text) // as above
+	fmt.Fprintf(c.kmsg, "<4>muster-init: %.900s\n", text) // errors must not stop the boot
 }
 
 func uptime() string {

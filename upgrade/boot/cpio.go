@@ -5,8 +5,9 @@ import (
 	"io"
 )
 
-// cpioWriter writes the newc format (Documentation/driver-api/early-userspace/buffer-format.rst), all of it root's and
-// of 1970. Go's standard library has none, and the kernel wants nothing but this.
+// cpioWriter writes the newc format that the kernel requires
+// (Documentation/driver-api/early-userspace/buffer-format.rst), which the standard library lacks. All entries are owned
+// by root and have mtime 0.
 type cpioWriter struct {
 	w      io.Writer
 	err    error
@@ -30,7 +31,7 @@ func (c *cpioWriter) device(name string, mode, major, minor int) {
 	c.entry(name, cpioDevice|mode, nil, major, minor)
 }
 
-// finish must be called last; the error of the first call that failed is in err.
+// finish writes the trailer and must be called last. The first write error is in c.err.
 func (c *cpioWriter) finish() {
 	c.inode = -1
 	c.entry("TRAILER!!!", 0, nil, 0, 0)

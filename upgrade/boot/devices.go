@@ -10,20 +10,20 @@ import (
 	"time"
 )
 
-// probeTimeout is for reading one block; a disk that spins up takes some seconds.
+// probeTimeout limits the read of one block. A disk takes several seconds to spin up.
 const probeTimeout = 10 * time.Second
 
 // sysBlock is where the kernel lists its block devices.
 const sysBlock = "/sys/class/block"
 
-// partitionNames are those of the partitions whose file system may have lost its label, with all else that it held.
+// partitionNames maps labels to GPT partition names, to find a partition whose file system was destroyed.
 var partitionNames = map[string]string{labelOEM: "oem", labelPersistent: "persistent"}
 
-// deviceQuery is what a file system is found by.
+// deviceQuery selects a file system.
 type deviceQuery struct {
 	label   string
-	uuid    string // wins over the label; empty is any
-	sibling string // a device on the disk that is preferred; empty is none
+	uuid    string // takes precedence over label; may be empty
+	sibling string // a device on the preferred disk; may be empty
 }
 
 func (q deviceQuery) matches(s superblock) bool {
@@ -37,10 +37,10 @@ func (q deviceQuery) matches(s superblock) bool {
 type devices struct {
 	*console
 	watchdog *watchdog
-	sysfs    string // [sysBlock] but in tests
+	sysfs    string // [sysBlock], except in tests
 	probe    func(device string) superblock
-	stuck    map[string]bool // those that did not answer
-	optical  bool            // CD drives count, too
+	stuck    map[string]bool // devices whose probe timed out
+	optical  bool            // include CD drives
 }
 
 // find waits for the block device of a file system.
@@ -57,7 +57,7 @@ func (d *devices) find(w deviceQuery, limit time.Duration) (string, error) {
 		strings.Join(d.blockDevices(), " "))
 }
 
-// wait returns when ready does, every tick, until the deadline; it keeps the watchdog quiet meanwhile.
+// wait polls ready until it returns true or limit expires, and reports which. It pings the watchdog meanwhile.
 func (d *devices) wait(limit time.Duration, ready func() bool) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
@@ -76,8 +76,8 @@ func (d *devices) wait(limit time.Duration, ready func() bool) bool {
 	}
 }
 
-// scan prefers, of several file systems, one on the disk of w.sibling: an installer's stick and the disk of an earlier
-// machine have the same labels. Without a sibling it takes the one that the boot loader read.
+// scan returns a matching device, preferring the disk of w.sibling: installation media and old disks may have the same
+// labels. Without a sibling, it selects the file system that the boot loader read.
 func (d *devices) scan(w deviceQuery) string {
 	var found []string
 	for _, name := range d.blockDevices() {
@@ -94,7 +94,7 @@ func (d *devices) scan(w deviceQuery) string {
 			}
 		}
 		if device := SiblingPartition(d.sysfs, w.sibling, partitionNames[w.label]); device != "" {
-			return device // what is on it is damaged, and no other machine's is to be taken for it
+			return device // the file system is damaged; do not use another machine's instead
 		}
 	}
 	switch {
@@ -102,15 +102,15 @@ func (d *devices) scan(w deviceQuery) string {
 		return ""
 	case w.sibling != "":
 		d.addProblem("%s is on another disk than the image: %s", w.label, found[0])
-	// A stick with the image of a CD has it as a whole and as a partition.
+	// A USB drive with an ISO image matches both as a disk and as a partition.
 	case slices.ContainsFunc(found, func(device string) bool { return d.disk(device) != d.disk(found[0]) }):
 		d.addProblem("more than one disk has %s: %s; %s was taken", w.label, strings.Join(found, ", "), found[0])
 	}
 	return found[0]
 }
 
-// superblock gives a device that does not answer up: a disk that dies and has nothing to do with us must not cost the
-// boot. The read cannot be cancelled, its goroutine ends with it or with this program.
+// superblock probes a device with a timeout, so that an unrelated failing disk cannot block the boot. The read cannot
+// be cancelled; its goroutine runs until it returns or the process exits.
 func (d *devices) superblock(device string) superblock {
 	if d.stuck[device] {
 		return superblock{}
@@ -127,7 +127,7 @@ func (d *devices) superblock(device string) superblock {
 	return superblock{}
 }
 
-// blockDevices are the names of all that may hold a partition of ours, sorted.
+// blockDevices returns the sorted names of the devices that may hold a Muster partition.
 func (d *devices) blockDevices() []string {
 	all, err := filepath.Glob(d.sysfs + "/*")
 	if err != nil {
@@ -160,8 +160,8 @@ func (d *devices) disk(device string) string {
 	return filepath.Base(real)
 }
 
-// SiblingPartition returns the partition of that name on the disk that another partition is on, empty when there is none. sysfs is
-// where the kernel lists its block devices: /sys/class/block.
+// SiblingPartition returns the partition with the given name on the same disk as other, or "" if there is none. sysfs
+// is normally /sys/class/block.
 func SiblingPartition(sysfs, other, name string) string {
 	real, err := filepath.EvalSymlinks(filepath.Join(sysfs, filepath.Base(other)))
 	if other == "" || name == "" || err != nil {
@@ -181,11 +181,11 @@ func SiblingPartition(sysfs, other, name string) string {
 	return ""
 }
 
-// hasPartitions tells whether there are any on a disk that stays in the machine.
+// hasPartitions reports whether any non-USB disk has partitions.
 func (d *devices) hasPartitions() bool {
-	all, _ := filepath.Glob(filepath.Join(d.sysfs, "*", "partition")) // the pattern is right
+	all, _ := filepath.Glob(filepath.Join(d.sysfs, "*", "partition")) // the pattern is valid
 	return slices.ContainsFunc(all, func(partition string) bool {
-		at, _ := filepath.EvalSymlinks(filepath.Dir(partition)) // empty: it is gone already
+		at, _ := filepath.EvalSymlinks(filepath.Dir(partition)) // empty if the device is gone
 		return at != "" && !strings.Contains(at, "/usb")
 	})
 }

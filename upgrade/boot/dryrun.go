@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 )
 
-// DryRun is muster-init when it is not PID 1: it prints the plan for a command line (this machine's by default) and for
-// layout files, with devices named by their labels. It returns the exit code.
+// DryRun implements muster-init when it is not PID 1. It prints the plan for a command line (by default this machine's)
+// and layout files, naming devices by label. It returns the exit code.
 func DryRun(args []string, out, errs io.Writer) int {
 	flags := flag.NewFlagSet("muster-init", flag.ContinueOnError)
 	flags.SetOutput(errs)
@@ -33,10 +33,10 @@ func DryRun(args []string, out, errs io.Writer) int {
 	}
 	in := Input{CommandLine: *line, Devices: map[string]string{}}
 	for _, name := range LayoutFiles {
-		data, _ := os.ReadFile(filepath.Join(*dir, name)) // one that cannot be read is none, as at boot
+		data, _ := os.ReadFile(filepath.Join(*dir, name)) // an unreadable file is treated as absent
 		in.Layout = append(in.Layout, data)
 	}
-	if c, err := ParseCommandLine(*line); err == nil { // Plan says what is wrong with it
+	if c, err := ParseCommandLine(*line); err == nil { // Plan reports the error
 		for _, label := range append(requiredLabels(c, in.Layout), c.Label) {
 			in.Devices[label] = "LABEL=" + label
 		}

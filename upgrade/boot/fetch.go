@@ -18,32 +18,33 @@ import (
 )
 
 const (
-	// stallTimeout is how long a server may be silent. It is shorter than the watchdog's time.
+	// stallTimeout limits how long the server may send nothing. It is shorter than the watchdog timeout.
 	stallTimeout = 20 * time.Second
-	// fetchRetryInterval is how long a server that did not answer is left alone.
+	// fetchRetryInterval is the delay between download attempts.
 	fetchRetryInterval = time.Second
-	// fetchLogInterval is how often the console hears the same again.
+	// fetchLogInterval is the interval between repeated console messages.
 	fetchLogInterval = 10 * time.Second
-	// systemMemory in bytes is what a system needs beside the slot file that it runs from.
+	// systemMemory is the memory that the system needs in addition to its slot file, in bytes.
 	systemMemory = 256 << 20
-	// fetchTimeout is how long a server may be away while somebody may wait for another system of the machine.
+	// fetchTimeout is how long to retry an unreachable server if the machine may have an installed system.
 	fetchTimeout = 5 * time.Minute
-	// fetchChunkSize in bytes is written at once, or left out where it is empty.
+	// fetchChunkSize is the write size in bytes. All-zero chunks are skipped.
 	fetchChunkSize = 64 << 10
 )
 
-// errNoMemory says that a slot file does not fit into memory.
+// errNoMemory means that a slot file does not fit in memory.
 var errNoMemory = errors.New("too little memory")
 
-// errImageGone says that the server has another image by now: a restart asks for that one.
+// errImageGone means that the server now offers another image, which a reboot will request.
 var errImageGone = errors.New("the server has this image no more")
 
-// errServerUnreachable says that the server is gone, and that the machine may have another system.
+// errServerUnreachable means that the server is down, and that the machine may have an installed system to boot
+// instead.
 var errServerUnreachable = errors.New("the server is away, and this machine has a disk with data: " +
 	"a restart starts what is there, unless the network offers something else")
 
-// download is a slot file on its way into memory. It speaks HTTP/1.0 by itself: net/http would make muster-init more
-// than twice as large, and every boot of every machine reads it.
+// download fetches a slot file into memory. It implements HTTP/1.0 directly: net/http would more than double the size
+// of muster-init, which is loaded on every boot.
 type download struct {
 	*console
 	watchdog       *watchdog
@@ -52,20 +53,20 @@ type download struct {
 	retryInterval  time.Duration
 	timeout        time.Duration
 	freeMemory     func() (free int64, err error)
-	hasLocalSystem func() bool // whether the machine may have another system
+	hasLocalSystem func() bool // reports whether the machine may have an installed system
 
 	file         *os.File
-	size         int64     // 0 until the server has said it
-	received     int64     // bytes, from the beginning
-	version      string    // of the file that they are of, as the server calls it; empty when it does not
-	lastReceived time.Time // when something came
+	size         int64     // 0 until the server has reported it
+	received     int64     // bytes
+	version      string    // ETag or Last-Modified of the file; may be empty
+	lastReceived time.Time // when data last arrived
 	lastLogged   time.Time
-	lastError    string // that was said last
+	lastError    string // most recently logged
 }
 
-// fetch brings a slot file into memory. A server that is away comes back, and nobody may be there to start the machine
-// again: it ends without the file only where that does not fit, the server has another image by now, or somebody may wait
-// for another system.
+// fetch downloads a slot file into memory. It retries indefinitely, because the machine may be unattended. It fails
+// only if the file does not fit, the server has replaced the image, or fetchTimeout expires on a machine that may have
+// an installed system.
 func (m *machine) fetch(url, target string, nic NIC) error {
 	if err := os.MkdirAll(filepath.Dir(target), 0o755); err != nil {
 		return err
@@ -87,7 +88,7 @@ func (m *machine) fetch(url, target string, nic NIC) error {
 
 func (d *download) run() error {
 	for d.lastReceived = time.Now(); ; {
-		err := d.nic.up() // again each time: a card on USB may have been pulled out
+		err := d.nic.up() // on every attempt: a USB adapter may have been replugged
 		if err == nil {
 			err = d.resume()
 		}
@@ -107,7 +108,7 @@ func (d *download) run() error {
 	}
 }
 
-// resume asks for what is missing, and takes what comes.
+// resume requests and stores the missing part of the file.
 func (d *download) resume() error {
 	server, path, err := splitURL(d.url)
 	if err != nil {
@@ -118,7 +119,7 @@ func (d *download) resume() error {
 	if err != nil {
 		return err
 	}
-	defer conn.Close() // only read
+	defer conn.Close() // nothing to flush
 	d.watchdog.ping()
 	if err := conn.SetDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return err
@@ -137,7 +138,7 @@ func (d *download) resume() error {
 	return d.readBody(conn, resp.R)
 }
 
-// readHeader reads the head of an answer: it goes on with the file that is here, or begins with one.
+// readHeader reads the response header, and either continues the partial file or starts a new one.
 func (d *download) readHeader(resp *textproto.Reader) error {
 	line, err := resp.ReadLine()
 	if err != nil {
@@ -159,10 +160,10 @@ func (d *download) readHeader(resp *textproto.Reader) error {
 	case status == "206" && d.received+length == d.size:
 		return nil
 	case status == "206":
-		d.version = "" // asks for the whole file next time
+		d.version = "" // request the whole file next time
 		return fmt.Errorf("the server has %d bytes more, and not %d", length, d.size-d.received)
 	}
-	// Empty, and then as large as it will be: what is empty in the file is not written.
+	// Truncate and extend, so that all-zero chunks need not be written.
 	d.received = 0
 	if err := d.file.Truncate(0); err != nil {
 		return err
@@ -215,7 +216,7 @@ func (d *download) readBody(conn net.Conn, body io.Reader) error {
 	return nil
 }
 
-// splitURL returns who has the file, and under which name.
+// splitURL returns the server address and path of an http URL. The host must be an IP address.
 func splitURL(url string) (server netip.AddrPort, path string, err error) {
 	host, path, _ := strings.Cut(strings.TrimPrefix(url, "http://"), "/")
 	if server, err = netip.ParseAddrPort(host); err != nil {
@@ -229,7 +230,7 @@ func splitURL(url string) (server netip.AddrPort, path string, err error) {
 	return server, "/" + path, nil
 }
 
-// freeMemory is what programs can have, in bytes.
+// freeMemory returns the available memory in bytes.
 func freeMemory() (int64, error) {
 	data, err := os.ReadFile("/proc/meminfo")
 	if err != nil {

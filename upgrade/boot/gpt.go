@@ -10,7 +10,7 @@ import (
 	"slices"
 )
 
-// UEFI specification 2.10, 5.3: where things are in a GPT header and in an entry.
+// Field offsets in a GPT header and entry (UEFI specification 2.10, 5.3).
 const (
 	gptSignature   = "EFI PART"
 	gptHeaderSize  = 92
@@ -25,25 +25,26 @@ const (
 	gptEntryFirst  = 32
 	gptEntryLast   = 40
 	gptEntriesMax  = 1024
-	gptSlack       = 1 << 20 // bytes not worth growing for
+	gptSlack       = 1 << 20 // minimum growth in bytes
 	gptAlign       = 1 << 20
 	gptFirstHeader = 1
-	gptTableMax    = 64 // every tool puts the table at 2; all before its end is written at once
+	gptTableMax    = 64 // highest accepted table LBA; tools use 2, and everything up to the table's end is one write
 )
 
 var errGPT = errors.New("no valid partition table")
 
-// growPlan is what writing a larger last partition takes.
+// growPlan holds the writes that enlarge the last partition.
 type growPlan struct {
 	start, size uint64 // of the partition in bytes, size after growing
 	grown       bool
-	// backup goes to the end of the disk and is synced before primary goes to its front, so that a
-	// power cut leaves a table.
+	// backup is written to the end of the disk and synced before primary is written, so that one valid table survives a
+	// power failure.
 	backup, primary     []byte
 	backupAt, primaryAt int64
 }
 
-// planGrowth works out how partition n (from 1) takes the rest of a disk of size bytes. It must be the last one on it.
+// planGrowth plans extending partition n (1-based) to the end of a disk of size bytes. Only the last partition can
+// grow.
 func planGrowth(disk io.ReaderAt, size uint64, sector uint64, n int) (growPlan, error) {
 	if !slices.Contains([]uint64{512, 1024, 2048, 4096}, sector) || size < 1<<20 {
 		return growPlan{}, fmt.Errorf("%w: disk of %d bytes, sectors of %d", errGPT, size, sector)
@@ -82,7 +83,7 @@ func planGrowth(disk io.ReaderAt, size uint64, sector uint64, n int) (growPlan, 
 	g := growPlan{start: first * sector, size: (last - first + 1) * sector}
 	for i := range count {
 		if binary.LittleEndian.Uint64(entries[i*entrySize+gptEntryFirst:]) > last {
-			return g, nil // something lies behind it
+			return g, nil // another partition follows it
 		}
 	}
 	// The backup is the header in the last sector and the entries before it.
@@ -103,8 +104,7 @@ func planGrowth(disk io.ReaderAt, size uint64, sector uint64, n int) (growPlan, 
 	padded := make([]byte, tableSectors*sector)
 	copy(padded, entries)
 	g.backup, g.backupAt = append(bytes.Clone(padded), backup...), int64((total-1-tableSectors)*sector)
-	// One write from the header to the last entry: the sectors in it that change lie in one page of the
-	// disk's cache, mostly.
+	// Use one write from the header to the last entry: the changed sectors are usually in one page of the disk's cache.
 	g.primary = make([]byte, (tableLBA+tableSectors-1)*sector)
 	g.primaryAt = int64(sector)
 	if _, err := disk.ReadAt(g.primary, g.primaryAt); err != nil {

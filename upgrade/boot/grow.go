@@ -16,11 +16,11 @@ const (
 	blkpgResizePartition = 3
 	// ext4IOCResize is EXT4_IOC_RESIZE_FS, _IOW('f', 16, __u64): the kernel grows a mounted ext4, no tool needed.
 	ext4IOCResize = 0x40086610
-	// growStep in bytes: a disk of many TB takes longer than the watchdog waits.
+	// growStep is the resize increment in bytes. Growing a multi-terabyte disk at once would outlast the watchdog.
 	growStep = 16 << 30
 )
 
-// grow makes the partition the rest of its disk, in the table and in the kernel. Done twice it does nothing.
+// grow extends the partition to the end of its disk, in the partition table and in the kernel. It is idempotent.
 func (m *machine) grow(device string) error {
 	name := filepath.Base(device)
 	number, err := ReadSysfsUint(name, "partition")
@@ -73,7 +73,8 @@ func (g growPlan) write(f *os.File) error {
 	return f.Sync()
 }
 
-// resizePartition needs no rereading of the table, which fails while another partition is mounted.
+// resizePartition updates the kernel's view with BLKPG. Rereading the table would fail while another partition is
+// mounted.
 func resizePartition(disk *os.File, number int32, g growPlan) error {
 	part := unix.BlkpgPartition{Start: int64(g.start), Length: int64(g.size), Pno: number}
 	arg := unix.BlkpgIoctlArg{

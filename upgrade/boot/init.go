@@ -18,25 +18,26 @@ const (
 	// stateTimeout is how long the slot's disk may take to appear: USB disks take seconds, those behind a RAID
 	// controller most of a minute.
 	stateTimeout = 90 * time.Second
-	// volumeTimeout is for each volume of a layout; without one the machine boots all the same.
+	// volumeTimeout is the wait for each volume of a layout. The boot continues without a missing volume.
 	volumeTimeout = 30 * time.Second
-	// partitionTimeout is for our other partitions: they are on the same disk and appear with it, or are on one that died.
+	// partitionTimeout is the wait for Muster's other partitions. They either appear with the slot's disk or are on a
+	// failed one.
 	partitionTimeout = 5 * time.Second
-	// seedTimeout is for copying what an image has in its persistent paths to a slow card: gigabytes in /opt.
+	// seedTimeout limits copying the image's persistent paths, which may be gigabytes in /opt on a slow SD card.
 	seedTimeout = 10 * time.Minute
-	// fatalDelay leaves the reason on the screen, and a serial line the time to send it.
+	// fatalDelay gives the screen and a serial console time to show a fatal error.
 	fatalDelay = time.Second
-	// interactiveDelay is for a live system and a command line that was typed: no boot loader counts them, and somebody may be
-	// there to read.
+	// interactiveDelay replaces fatalDelay for a live system or a bad command line. No boot loader counts these
+	// attempts, and a user may be watching.
 	interactiveDelay = 30 * time.Second
 	syncTimeout      = 10 * time.Second
 )
 
-// errLive says that what failed is no slot of a disk.
+// errLive marks a boot failure of a live system.
 var errLive = errors.New("the system to install from does not start")
 
-// Init is /init: it assembles the root file system and becomes its PID 1. It does not return: what fails is said on the
-// console, and the machine reboots for the boot loader to count.
+// Init implements /init: it assembles the root file system and execs its PID 1. It never returns. On failure it logs to
+// the console and reboots, so that the boot loader counts the attempt.
 func Init() {
 	var c console
 	err := recoverPanic(func() error { return start(&c) })
@@ -53,16 +54,16 @@ func Init() {
 	<-time.After(pause)
 	select {
 	case <-synced:
-	case <-time.After(syncTimeout): // the disk that failed may never answer
+	case <-time.After(syncTimeout): // a failed disk may never respond
 	}
-	// A reboot, not a panic: a panic waits for panic=N, which a typed command line may lack.
+	// Reboot instead of panicking: a panic hangs without panic=N, which a typed command line may lack.
 	if err := unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART); err != nil {
 		c.logf("FATAL reboot: %v", err)
 	}
-	os.Exit(1) // PID 1 ends: the kernel panics
+	os.Exit(1) // the kernel panics when PID 1 exits
 }
 
-// recoverPanic makes a reason of a panic: PID 1 that dies hangs a kernel without panic=N.
+// recoverPanic converts a panic to an error. If PID 1 crashed, a kernel without panic=N would hang.
 func recoverPanic(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -72,7 +73,7 @@ func recoverPanic(f func() error) (err error) {
 	return f()
 }
 
-// start makes the kernel ready for a boot, and boots.
+// start mounts the kernel's file systems, loads modules and boots.
 func start(c *console) error {
 	if err := mountKernel(); err != nil {
 		return err
@@ -85,17 +86,17 @@ func start(c *console) error {
 	return newMachine("", c, openWatchdog(c.logf)).boot()
 }
 
-// machine is one boot.
+// machine holds the state of one boot.
 type machine struct {
 	*console
 	watchdog       *watchdog
-	prefix         string // before every path of a plan; empty but in tests
+	prefix         string // prepended to every path of a plan; empty except in tests
 	devices        *devices
 	chroot         *chrootRunner
-	damaged        map[string]bool   // devices that are only read
-	unlocked       map[string]string // what is on encrypted ones, as a device; empty: nobody gets at it
+	damaged        map[string]bool   // devices that must not be written to
+	unlocked       map[string]string // encrypted partition to opened device; "" if it is still locked
 	unlockers      []*unlocker
-	secretsMounted bool // /oem shows what is encrypted on COS_OEM
+	secretsMounted bool // the encrypted directory of COS_OEM is mounted on /oem
 	report         Report
 }
 
@@ -131,7 +132,8 @@ func (m *machine) boot() error {
 	return err
 }
 
-// assemble does the plan: first what needs no layout, then, with the layout that stage rootfs wrote, the rest.
+// assemble executes the plan: first the steps up to stage rootfs, and then the rest with the layout that the stage
+// wrote.
 func (m *machine) assemble(line string) error {
 	in := Input{CommandLine: line, Devices: map[string]string{}}
 	c, err := ParseCommandLine(line)
@@ -176,7 +178,7 @@ func (m *machine) assemble(line string) error {
 	return nil
 }
 
-// findDevices looks for file systems that were not looked for yet.
+// findDevices resolves the labels that have not been searched for yet.
 func (m *machine) findDevices(in *Input, labels []string) {
 	for _, label := range labels {
 		if _, searched := in.Devices[label]; searched {
@@ -209,7 +211,7 @@ func (m *machine) readLayout() ([][]byte, error) {
 	return all, nil
 }
 
-// runStep does a step, or what the plan has in its place.
+// runStep executes a step, and its fallback if an optional step fails.
 func (m *machine) runStep(s Step) error {
 	m.watchdog.ping()
 	start := time.Now()

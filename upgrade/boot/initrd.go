@@ -17,14 +17,14 @@ import (
 	"github.com/xi2/xz"
 )
 
-// DefaultModules reach the disks that machines have. What the kernel lacks or has built in is left out; softdog is
-// loaded only where there is no other watchdog.
+// DefaultModules are the watchdog, storage and file system drivers in the initramfs. Modules that the kernel lacks or
+// has built in are skipped. softdog is loaded only if there is no other watchdog.
 var DefaultModules = []string{
-	// Watchdogs come first, and the two that make the device of iTCO_wdt: a module that is probed in order
-	// waits for all before it.
+	// Watchdogs come first, after the two drivers that create the iTCO_wdt device: a synchronous probe waits for all
+	// earlier probes.
 	"i2c_i801", "lpc_ich", "wdat_wdt", "i6300esb", "iTCO_wdt", "sp5100_tco", "sbsa_gwdt", "bcm2835_wdt",
 	"virtio_pci", "virtio_blk", "virtio_scsi", "nvme", "ahci", "ata_piix", "sd_mod",
-	"reset_raspberrypi", // for which xhci_pci waits there
+	"reset_raspberrypi", // xhci_pci waits for it on a Raspberry Pi
 	"xhci_pci", "ehci_pci",
 	"usb_storage", "uas", "sr_mod", "isofs", "mmc_block", "sdhci_pci", "sdhci_acpi", "sdhci_iproc",
 	"mptspi", "mptsas", "sym53c8xx", "megaraid_sas", "ahci_platform", "hisi_sas_v3_hw", "xhci_plat_hcd",
@@ -33,7 +33,7 @@ var DefaultModules = []string{
 	softdog,
 }
 
-// NetworkModules reach the wired network cards that machines start from.
+// NetworkModules are the Ethernet drivers for network boot.
 var NetworkModules = []string{
 	"virtio_net", "vmxnet3", "hv_netvsc", "xen_netfront", "ena", "gve",
 	"e1000", "e1000e", "igb", "igbvf", "igc", "ixgbe", "ixgbevf", "i40e", "iavf", "ice", "r8169", "tg3", "bnx2x",
@@ -45,16 +45,16 @@ var NetworkModules = []string{
 // ErrNoKernel is returned for a tree without exactly one kernel's modules.
 var ErrNoKernel = errors.New("not exactly one kernel in /usr/lib/modules")
 
-// InitrdOptions says what goes into an initramfs.
+// InitrdOptions selects the contents of an initramfs.
 type InitrdOptions struct {
-	Init    string   // path of the muster-init program
+	Init    string   // path of the muster-init binary
 	Root    string   // the image's tree
 	Kernel  string   // version; empty for the only one in Root
 	Modules []string // names; nil for [DefaultModules]
 }
 
-// WriteInitrd writes the initramfs for the kernel in a tree: muster-init, the modules it needs, and nothing else. The
-// same input gives the same bytes.
+// WriteInitrd writes the initramfs for the kernel in a tree. It contains only muster-init and the modules that it
+// needs. The output is reproducible.
 func WriteInitrd(w io.Writer, o InitrdOptions) error {
 	init, err := os.ReadFile(o.Init)
 	if err != nil {
@@ -86,8 +86,8 @@ func WriteInitrd(w io.Writer, o InitrdOptions) error {
 	return nil
 }
 
-// WriteNetworkInitrd writes what a machine that starts from the network needs beside the image's own initrd: the
-// drivers of network cards, from the image's tree. The boot loader hands Linux one initrd after the other.
+// WriteNetworkInitrd writes an additional initrd for network boot, with the NIC drivers from the image's tree. The boot
+// loader appends it to the image's own initrd.
 func WriteNetworkInitrd(w io.Writer, root string) error {
 	dir, err := modulesDir(root, "")
 	if err == nil {
@@ -101,7 +101,8 @@ func WriteNetworkInitrd(w io.Writer, root string) error {
 	return nil
 }
 
-// writeArchive packs tightly what is made once and read with every boot.
+// writeArchive writes a zstd-compressed cpio archive. tight selects the best compression, for archives that are built
+// once and read on every boot.
 func writeArchive(w io.Writer, tight bool, fill func(*cpioWriter) error) error {
 	options := []zstd.EOption{zstd.WithEncoderLevel(zstd.SpeedDefault)}
 	if tight {
@@ -119,7 +120,7 @@ func writeArchive(w io.Writer, tight bool, fill func(*cpioWriter) error) error {
 	return errors.Join(archive.err, out.Close())
 }
 
-// addModules adds the modules of those names, all that they need, and the list by which muster-init loads them.
+// addModules adds the named modules, their dependencies, and the list from which muster-init loads them.
 func addModules(archive *cpioWriter, listFile, dir string, names []string) error {
 	modules, err := resolveModules(dir, names)
 	if err != nil {
@@ -157,8 +158,8 @@ func modulesDir(root, version string) (string, error) {
 	return filepath.Join(all, entries[0].Name()), nil
 }
 
-// resolveModules returns the files of the modules and of all that they need, in the order to load them. The files are
-// below dir, as modules.dep(5) has them.
+// resolveModules returns the files of the named modules and their dependencies, in load order. The paths are relative
+// to dir, as in modules.dep(5).
 func resolveModules(dir string, names []string) ([]string, error) {
 	data, err := os.ReadFile(filepath.Join(dir, "modules.dep"))
 	if errors.Is(err, fs.ErrNotExist) { // a kernel that was installed without the package's scripts
@@ -201,11 +202,11 @@ func resolveModules(dir string, names []string) ([]string, error) {
 	return ordered, nil
 }
 
-// maxModuleSize bounds what a compressed module unpacks to; the largest of Linux's own have 20 MB.
+// maxModuleSize limits the decompressed size of a module. The largest in-tree modules are 20 MB.
 const maxModuleSize = 256 << 20
 
-// readModule returns a module as it was before it was compressed, which most distributions do: the kernel that boots
-// may not be able to unpack it, and the initramfs is compressed as a whole.
+// readModule returns a decompressed module. Most distributions compress modules, but the kernel may be unable to
+// decompress them, and the initramfs is compressed anyway.
 func readModule(file string) ([]byte, error) {
 	f, err := os.Open(file)
 	if err != nil {
@@ -241,8 +242,8 @@ func readModule(file string) ([]byte, error) {
 	return data, nil
 }
 
-// softDependencies reads what modprobe would load before a module (`softdep NAME pre: …`), such as the checksum that
-// ext4 asks for by name.
+// softDependencies returns the modules that modprobe would load before each module (`softdep NAME pre: …`), such as the
+// checksum driver for ext4.
 func softDependencies(dir string) (map[string][]string, error) {
 	data, err := os.ReadFile(filepath.Join(dir, "modules.softdep"))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -7,16 +7,16 @@ import (
 	"strings"
 )
 
-// LayoutFiles are read after stage rootfs, below /run/cos, in this order. The first sets, the
-// others add (Kairos's way).
+// LayoutFiles are read from /run/cos in this order, after stage rootfs. As in Kairos, the first replaces the defaults
+// and the others add to them.
 var LayoutFiles = []string{"cos-layout.env", "extra-layout.env", "custom-layout.env"}
 
 // ephemeralPaths is Kairos's RW_PATHS.
 var ephemeralPaths = []string{"/etc", "/srv", "/var"}
 
-// persistentPaths is Kairos's PERSISTENT_STATE_PATHS, but for /usr/libexec: a copy of the image's programs would
-// outlive the image, so only what Kubernetes keeps there is. The identities of agents are added (package contract):
-// otherwise every boot would create a new identity.
+// persistentPaths is Kairos's PERSISTENT_STATE_PATHS, with two changes. Only Kubernetes's part of /usr/libexec
+// persists, because copies of the image's binaries would outlive the image. The identity files of third-party agents
+// are added (package contract), or every boot would create a new identity.
 var persistentPaths = []string{
 	"/etc/cni", "/etc/init.d", "/etc/iscsi", "/etc/k0s", "/etc/kubernetes", "/etc/modprobe.d", "/etc/netbird", "/etc/pwx",
 	"/etc/rancher", "/etc/runlevels", "/etc/salt/pki", "/etc/ssh", "/etc/ssl/certs", "/etc/sysconfig", "/etc/systemd",
@@ -29,27 +29,27 @@ var persistentPaths = []string{
 	"/var/lib/wicked", "/var/lib/zerotier-one", "/var/log",
 }
 
-// requiredPaths persist whatever a layout says: without them a node comes back as another one.
+// requiredPaths persist regardless of the layout. Without them, a node loses its identity on reboot.
 var requiredPaths = []string{"/etc/rancher", "/etc/ssh", "/var/lib/kubelet", "/var/lib/rancher"}
 
-// requiredEphemeral can be written to whatever a layout says: no systemd starts without.
+// requiredEphemeral paths are writable regardless of the layout, because systemd needs them.
 var requiredEphemeral = []string{"/etc", "/var"}
 
-// Volume is a file system that a layout wants mounted.
+// Volume is a file system that a layout mounts.
 type Volume struct{ Label, Path string }
 
-// Layout says which paths are written to, and where that is kept.
+// Layout describes the writable paths and their backing storage.
 type Layout struct {
-	Overlay    string // size of the tmpfs behind the ephemeral paths, as tmpfs(5) takes it
+	Overlay    string // size of the tmpfs behind the ephemeral paths, in tmpfs(5) syntax
 	Ephemeral  []string
 	Persistent []string
 	State      string // where the persistent paths are kept
 	Volumes    []Volume
-	Encrypted  bool     // somebody wants COS_PERSISTENT to be, if that can still be
-	Problems   []string // what in the layout files could not be followed
+	Encrypted  bool     // encryption of COS_PERSISTENT is requested
+	Problems   []string // invalid settings in the layout files
 }
 
-// Persistent names of what is always there.
+// Labels and paths that every layout has.
 const (
 	labelOEM        = "COS_OEM"
 	labelPersistent = "COS_PERSISTENT"
@@ -57,8 +57,8 @@ const (
 	pathState       = "/usr/local/.state"
 )
 
-// NewLayout merges the contents of [LayoutFiles]; a missing file is nil. Whatever cannot be followed is left out and
-// named in Problems: a typing error in a mount must not cost the boot.
+// NewLayout merges the contents of [LayoutFiles]; a missing file is nil. Invalid settings are skipped and listed in
+// Problems, so that a typo cannot prevent the boot.
 func NewLayout(files [][]byte) Layout {
 	l := Layout{Overlay: "25%", State: pathState, Volumes: []Volume{{labelPersistent, pathPersistent}}}
 	ephemeral, persistent := ephemeralPaths, persistentPaths
@@ -111,15 +111,15 @@ func NewLayout(files [][]byte) Layout {
 	l.Persistent = l.cleanPaths("persistent", append(slices.Clone(persistent), requiredPaths...))
 	names := map[string]string{}
 	l.Persistent = slices.DeleteFunc(l.Persistent, func(p string) bool {
-		if other, taken := names[bindName(p)]; taken { // /a/b-c and /a/b/c: one would show the other's files
+		if other, taken := names[bindName(p)]; taken { // /a/b-c and /a/b/c would share a directory
 			l.addProblem("persistent path %s is kept under the same name as %s", p, other)
 			return true
 		}
 		names[bindName(p)] = p
 		if l.isVolume(p) {
-			return true // it persists by itself
+			return true // a volume is already persistent
 		}
-		if isWithin(l.State, p) { // binding it would hide the state in itself
+		if isWithin(l.State, p) { // the bind mount would hide its own source
 			l.addProblem("persistent path %s holds the state itself", p)
 			return true
 		}
@@ -136,7 +136,7 @@ func (l *Layout) isVolume(p string) bool {
 	return slices.ContainsFunc(l.Volumes, func(v Volume) bool { return v.Path == p })
 }
 
-// setOverlay takes Kairos's form (tmpfs:25%) and a bare size.
+// setOverlay accepts Kairos's syntax (tmpfs:25%) or a bare size.
 func (l *Layout) setOverlay(v string) {
 	size := strings.TrimPrefix(v, "tmpfs:")
 	digits := strings.TrimRight(size, "%kKmMgG")
@@ -151,7 +151,7 @@ func (l *Layout) setOverlay(v string) {
 
 func (l *Layout) addVolume(v string) {
 	label, mountpoint, ok := strings.Cut(strings.TrimPrefix(v, "LABEL="), ":")
-	mountpoint, _, _ = strings.Cut(mountpoint, ":") // mount options of Kairos's are not ours
+	mountpoint, _, _ = strings.Cut(mountpoint, ":") // ignore Kairos's mount options
 	if label == labelOEM {
 		return // /oem is mounted before any layout is read
 	}
@@ -182,7 +182,7 @@ func (l *Layout) addVolume(v string) {
 // reservedPaths are mounted by muster-init itself; a mount over them, or over a parent, breaks the boot.
 var reservedPaths = []string{"/proc", "/sys", "/dev", "/run", "/tmp", "/oem", "/usr/lib", "/usr/bin", "/usr/sbin", "/boot"}
 
-// cleanPaths returns what can be mounted over, cleaned, parents first, each once.
+// cleanPaths returns the valid mount points in all: cleaned, deduplicated and with parents first.
 func (l *Layout) cleanPaths(what string, all []string) []string {
 	var good []string
 	for _, p := range all {
@@ -199,12 +199,12 @@ func (l *Layout) cleanPaths(what string, all []string) []string {
 	return slices.Compact(good)
 }
 
-// isUnsafeRune are the characters that overlayfs's options or a console would take for something else.
+// isUnsafeRune reports whether c has a special meaning in overlayfs options or on a console.
 func isUnsafeRune(c rune) bool {
 	return c <= ' ' || strings.ContainsRune(",:\\\x7f\ufffd", c)
 }
 
-// isWithin says whether p is dir or lies below it.
+// isWithin reports whether p is dir or is below it.
 func isWithin(p, dir string) bool {
 	return p == dir || strings.HasPrefix(p, strings.TrimSuffix(dir, "/")+"/")
 }
@@ -226,8 +226,8 @@ func splitList(v string) []string {
 // maxEnvSize bounds a layout file; stages write a few hundred bytes.
 const maxEnvSize = 64 << 10
 
-// ParseEnv reads KEY=value lines as systemd's EnvironmentFile= and a shell would: comments, `export`, single and double
-// quotes. Lines that are none of this are left out and named in the error, beside what was understood.
+// ParseEnv parses KEY=value lines like systemd's EnvironmentFile= or a shell, with comments, `export`, and single and
+// double quotes. It returns the valid lines even if the error lists malformed ones.
 func ParseEnv(data []byte) (map[string]string, error) {
 	env := map[string]string{}
 	if len(data) > maxEnvSize {

@@ -13,9 +13,9 @@ import (
 	"strings"
 )
 
-// A live system that starts from memory alone has all of it in a second initramfs: what it gets in /oem and /usr/local, and
-// the slot file in pieces. A cpio archive knows no holes, and a slot file that lay there whole would be in memory twice when it is
-// moved to where a system runs from.
+// A live system that boots from memory has a second initramfs, with its /oem and /usr/local files and the slot file in
+// chunks. Chunks are used because cpio has no sparse files, and because moving a whole slot file would need twice its
+// size in memory.
 const (
 	liveChunkDir = "/live/slot"
 	liveOEMDir   = "/live/oem"
@@ -23,20 +23,20 @@ const (
 )
 
 const (
-	// liveChunkSize in bytes is how much of the slot file is in memory twice for a moment.
+	// liveChunkSize is the maximum chunk size in bytes. One chunk at a time is in memory twice.
 	liveChunkSize = 8 << 20
-	// liveBlockSize in bytes is left out where it is empty.
+	// liveBlockSize is the granularity in bytes at which zeros are omitted.
 	liveBlockSize = 64 << 10
 )
 
-// WriteLive writes the initramfs that a live system needs beside the image's own, to start from [RootInMemory]. It
-// returns how many bytes the slot file takes there.
+// WriteLive writes the additional initramfs that a live system needs to boot with [RootInMemory]. It returns the number
+// of slot file bytes stored in it.
 func WriteLive(w io.Writer, slot io.ReaderAt, size int64) (used int64, err error) {
 	err = writeArchive(w, false, func(archive *cpioWriter) error {
 		archive.dir("live")
 		archive.dir(liveChunkDir[1:])
 		block, empty, chunk := make([]byte, liveBlockSize), make([]byte, liveBlockSize), make([]byte, 0, liveChunkSize)
-		var at int64 // of the piece
+		var at int64 // offset of the chunk
 		flush := func() {
 			if len(chunk) > 0 {
 				archive.file(chunkName(at), 0o600, chunk)
@@ -62,7 +62,7 @@ func WriteLive(w io.Writer, slot io.ReaderAt, size int64) (used int64, err error
 			chunk = append(chunk, part...)
 		}
 		flush()
-		archive.file(chunkName(size), 0o600, nil) // an empty one says where the file ends
+		archive.file(chunkName(size), 0o600, nil) // an empty chunk marks the end of the file
 		return nil
 	})
 	if err != nil {
@@ -71,11 +71,11 @@ func WriteLive(w io.Writer, slot io.ReaderAt, size int64) (used int64, err error
 	return used, nil
 }
 
-// chunkName is by the place in the slot file.
+// chunkName returns the archive path of the chunk at the given offset.
 func chunkName(at int64) string { return fmt.Sprintf("%s/%016x", liveChunkDir[1:], at) }
 
-// WriteLiveFiles writes the initramfs with files that a live system gets, by name: oem/FILE is one in /oem, local/FILE one
-// in /usr/local. The installed system gets those of /oem, too.
+// WriteLiveFiles writes an initramfs with files for a live system: oem/FILE appears in /oem, and local/FILE in
+// /usr/local. The files in /oem are also copied to the installed system.
 func WriteLiveFiles(w io.Writer, files map[string][]byte) error {
 	err := writeArchive(w, false, func(archive *cpioWriter) error {
 		made := map[string]bool{}
@@ -97,7 +97,7 @@ func WriteLiveFiles(w io.Writer, files map[string][]byte) error {
 	return nil
 }
 
-// joinChunks makes the slot file of its pieces. Each piece goes as soon as it is there.
+// joinChunks assembles the slot file, deleting each chunk once it is copied.
 func joinChunks(chunks, target string) (err error) {
 	found, err := os.ReadDir(chunks)
 	if err != nil {
@@ -134,7 +134,7 @@ func joinChunks(chunks, target string) (err error) {
 			return err
 		}
 	}
-	if !complete { // the kernel unpacks what fits, and goes on
+	if !complete { // the kernel silently unpacks only what fits
 		return fmt.Errorf("%w for the system: its end did not come with the initramfs", errNoMemory)
 	}
 	return nil

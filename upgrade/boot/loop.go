@@ -24,7 +24,7 @@ func mountLoop(file, target string) error {
 	if err != nil {
 		return fmt.Errorf("loop %s: %w", file, err)
 	}
-	defer loop.Close() // not before the mount: an autoclear device without user is gone
+	defer loop.Close() // not before the mount, or autoclear detaches the device
 	return mount(loop.Name(), target, fstype, "ro")
 }
 
@@ -33,9 +33,9 @@ func mountLoop(file, target string) error {
 // real disk the kernel uses no direct I/O now.
 const loopSector = 512
 
-// AttachLoop gives the file a loop device, which lets go of it with its last user: whoever has the device open, and its
-// mounts. mode is how the device is opened; info has more flags, and which piece of the file is meant. Direct I/O is
-// used for files on ext4 alone. Another process may take a free device first, then the next is tried.
+// AttachLoop attaches f to a loop device, which detaches itself after its last close and unmount. mode is the device's
+// open mode; info holds further flags and the range of the file. Direct I/O is used only for files on ext4. If another
+// process takes the free device first, AttachLoop tries the next.
 func AttachLoop(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 	info.Flags |= unix.LO_FLAGS_AUTOCLEAR
 	// Overlayfs claims direct I/O even where the file system below it has none, and then every read fails.
@@ -55,7 +55,7 @@ func AttachLoop(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 		}
 		loop, err := openNode(fmt.Sprintf("/dev/loop%d", n), mode, unix.S_IFBLK, 7, uint32(n))
 		if errors.Is(err, unix.ENXIO) {
-			continue // it was taken, and is just being let go
+			continue // another process is detaching it
 		}
 		if err != nil {
 			return nil, err
@@ -64,7 +64,7 @@ func AttachLoop(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 		if err == nil {
 			return loop, nil
 		}
-		_ = loop.Close() // only opened
+		_ = loop.Close() // nothing was written
 		if !errors.Is(err, unix.EBUSY) {
 			return nil, fmt.Errorf("configure %s: %w", loop.Name(), err)
 		}
@@ -72,12 +72,12 @@ func AttachLoop(f *os.File, mode int, info unix.LoopInfo64) (*os.File, error) {
 	return nil, errors.New("every loop device that was free was taken by another")
 }
 
-// openNode opens a device, and makes its node first where /dev has none: a container has those that were there when it
-// was started, and the kernel makes loop devices as they are needed.
+// openNode opens a device, and creates its node if /dev lacks it. The kernel creates loop devices on demand, but a
+// container has only the nodes that existed when it started.
 func openNode(path string, mode int, kind, major, minor uint32) (*os.File, error) {
 	f, err := os.OpenFile(path, mode, 0)
 	if errors.Is(err, fs.ErrNotExist) {
-		_ = unix.Mknod(path, kind|0o600, int(unix.Mkdev(major, minor))) // it may be there by now, or is missing still
+		_ = unix.Mknod(path, kind|0o600, int(unix.Mkdev(major, minor))) // the open below reports any failure
 		f, err = os.OpenFile(path, mode, 0)
 	}
 	return f, err

@@ -15,18 +15,18 @@ import (
 // softdog is loaded only where there is no other watchdog.
 const softdog = "softdog"
 
-// syncProbeModules are watchdogs and what makes their devices: each has to be there when the next is loaded, and all before
-// softdog is thought of.
+// syncProbeModules are the watchdog drivers and the drivers that create their devices. Each must finish probing before
+// the next is loaded, and all of them before softdog is considered.
 var syncProbeModules = []string{"i2c_i801", "lpc_ich", "wdat_wdt", "i6300esb", "iTCO_wdt", "sp5100_tco", "sbsa_gwdt"}
 
-// Modules to load: those of an image's own initrd, and those that the one for the network adds.
+// Module lists of the image's initrd and of the network boot initrd.
 const (
 	modulesList = "/modules.list"
 	networkList = "/network.list"
 )
 
-// loadModules loads what the list names, in its order: whoever wrote it put what a module needs before it. A module
-// whose hardware is not there says so; whether something is missing shows when it is needed.
+// loadModules loads the modules in listFile, which is in dependency order. Failures are not fatal: the hardware may be
+// absent, and a missing driver causes an error where it is needed.
 func loadModules(c *console, listFile string) {
 	data, err := os.ReadFile(listFile)
 	if err != nil {
@@ -41,20 +41,21 @@ func loadModules(c *console, listFile string) {
 		if err := loadModule(file); err == nil {
 			count++
 		} else if !errors.Is(err, unix.ENODEV) &&
-			!errors.Is(err, unix.ENOENT) { // ENOENT: what it builds on is not there
+			!errors.Is(err, unix.ENOENT) { // ENOENT: a dependency was not loaded
 			c.logf("%v", err)
 		}
 	}
 	c.logf("%d modules", count)
 }
 
-// ModuleName returns what the kernel calls the module in a file.
+// ModuleName returns the kernel's name for a module file.
 func ModuleName(file string) string {
 	name, _, _ := strings.Cut(path.Base(file), ".")
 	return strings.ReplaceAll(name, "-", "_")
 }
 
-// Dependencies goes through a modules.dep(5): the file of each module, and those that it needs, the first to load last.
+// Dependencies iterates over a modules.dep(5) file. It yields each module's file and its dependencies, in reverse load
+// order.
 func Dependencies(list []byte) iter.Seq2[string, []string] {
 	return func(yield func(string, []string) bool) {
 		for line := range strings.Lines(string(list)) {
@@ -71,7 +72,7 @@ func loadModule(file string) error {
 		return fmt.Errorf("module: %w", err)
 	}
 	defer f.Close()
-	// Not to wait for every disk that a driver finds: one that is dying may keep its controller for minutes.
+	// Probe asynchronously, because a failing disk can block its controller for minutes.
 	options := "async_probe"
 	if slices.Contains(syncProbeModules, ModuleName(file)) {
 		options = ""

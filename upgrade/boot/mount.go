@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errNotInImage says that a path is to be mounted over that the image lacks and that cannot be made.
+// errNotInImage means that a mount point is missing from the image and cannot be created.
 var errNotInImage = errors.New("not in the image")
 
 // mountFlags are the options that are flags; all others go to the file system.
@@ -40,7 +40,7 @@ func mount(source, target, fstype, options string) error {
 	return nil
 }
 
-// ensureMountpoint makes the directory, where that can be.
+// ensureMountpoint creates the directory. It returns errNotInImage if the file system is read-only.
 func ensureMountpoint(target string) error {
 	err := os.MkdirAll(target, 0o755)
 	if errors.Is(err, unix.EROFS) {
@@ -73,7 +73,7 @@ func mountOverlay(target, layer string) error {
 }
 
 func bind(source, target string) error {
-	if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) { // seed says why it could not be made, if that is it
+	if _, err := os.Stat(source); errors.Is(err, fs.ErrNotExist) { // seed has reported any failure
 		return fmt.Errorf("bind on %s: %w", target, errNotInImage)
 	} else if err != nil {
 		return fmt.Errorf("bind on %s: %w", target, err)
@@ -105,7 +105,7 @@ func moveMount(source, target string) error {
 	return os.Symlink(link, source)
 }
 
-// mountKernel mounts what the kernel gives.
+// mountKernel mounts /proc, /sys, /dev and /run.
 func mountKernel() error {
 	for _, k := range []struct{ fstype, target, options string }{
 		{"proc", "/proc", "nosuid,nodev,noexec"},

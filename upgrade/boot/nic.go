@@ -12,11 +12,11 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// NIC is a network card, and the address that it has while muster-init fetches something.
+// NIC is a network interface and the address that it has while muster-init downloads the image.
 type NIC struct {
-	MAC     string // as the kernel writes it
+	MAC     string // in the kernel's format
 	Address netip.Prefix
-	Gateway netip.Addr // not valid: there is none
+	Gateway netip.Addr // invalid if there is no gateway
 }
 
 func (n NIC) String() string {
@@ -27,8 +27,8 @@ func (n NIC) String() string {
 	return text
 }
 
-// parseNIC reads BOOTIF= as PXELINUX has it (01-52-54-00-12-34-56, 01 is Ethernet), and ip= as the kernel has it
-// (Documentation/admin-guide/nfs/nfsroot.rst): CLIENT:SERVER:GATEWAY:NETMASK, and what follows does not matter here.
+// parseNIC parses PXELINUX's BOOTIF= (01-52-54-00-12-34-56, where 01 is Ethernet) and the kernel's ip=
+// (Documentation/admin-guide/nfs/nfsroot.rst): CLIENT:SERVER:GATEWAY:NETMASK. Further fields are ignored.
 func parseNIC(bootif, ip string) (NIC, error) {
 	kind, mac, _ := strings.Cut(bootif, "-")
 	hardware, err := net.ParseMAC(mac)
@@ -58,7 +58,7 @@ func parseNIC(bootif, ip string) (NIC, error) {
 	return n, nil
 }
 
-// up gives the card its address.
+// up brings the interface up and sets its address and default route.
 func (n NIC) up() error {
 	link, err := n.link()
 	if err != nil {
@@ -79,7 +79,7 @@ func (n NIC) up() error {
 	return nil
 }
 
-// down leaves the card as it was: the system that starts asks DHCP, and udev cannot rename a card that is up.
+// down reverts up: the booted system uses DHCP, and udev cannot rename an interface that is up.
 func (n NIC) down() error {
 	link, err := n.link()
 	if err != nil {

@@ -13,50 +13,50 @@ import (
 // ErrNoState is returned when the file system that holds the slot was not found.
 var ErrNoState = errors.New("file system of the slot not found")
 
-// Op is what a step does.
+// Op is the operation of a step.
 type Op string
 
-// Kinds of steps. Sources and targets are paths of the initramfs; /run is the same place before and after the move.
+// Operations. Sources and targets are paths in the initramfs; /run is valid both before and after it is moved.
 const (
-	OpMount     Op = "mount"   // Source on Target
-	OpFetch     Op = "fetch"   // the file Source from the network, through NIC, into memory as Target
-	OpJoin      Op = "gather"  // the pieces of a slot file below Source, which go, into Target
-	OpLoop      Op = "loop"    // the file Source, through a read-only loop device, on Target
-	OpVerifyID  Op = "same"    // refuse a slot mounted on Target whose id is not Options
-	OpMove      Op = "move"    // the mount Source to Target
-	OpCheck     Op = "check"   // the file system on Source, with the image's e2fsck
-	OpGrow      Op = "grow"    // the partition of Source to its disk
-	OpUnlock    Op = "unlock"  // what is encrypted on Source, or will be: later steps mean that by Source
-	OpSecrets   Op = "secrets" // have Target, where COS_OEM is mounted, show what is encrypted there; Options say how
-	OpResize    Op = "resize"  // the file system on Source, mounted on Target, to its partition
+	OpMount     Op = "mount"   // mount Source on Target
+	OpFetch     Op = "fetch"   // download the URL Source through NIC to Target
+	OpJoin      Op = "gather"  // join and delete the chunks in Source, creating Target
+	OpLoop      Op = "loop"    // mount the file Source read-only on Target
+	OpVerifyID  Op = "same"    // fail unless the slot on Target has the ID in Options
+	OpMove      Op = "move"    // move the mount Source to Target
+	OpCheck     Op = "check"   // run the image's e2fsck on Source
+	OpGrow      Op = "grow"    // extend the partition Source to the end of its disk
+	OpUnlock    Op = "unlock"  // unlock or encrypt Source; later steps use the opened device
+	OpSecrets   Op = "secrets" // mount the encrypted directory of COS_OEM over Target
+	OpResize    Op = "resize"  // grow the file system on Source, mounted on Target
 	OpStage     Op = "stage"   // run the stage named Target in the image
-	OpOverlay   Op = "overlay" // a writable layer below Source over Target
-	OpCopy      Op = "copy"    // all that is in Source, if it is there, into Target
-	OpSeed      Op = "seed"    // copy each of Paths from below Source to Target, where it is not there yet
-	OpBind      Op = "bind"    // Source on Target
-	OpMachineID Op = "id"      // the machine-id kept in Source, and once more in Paths, as Target
-	OpWrite     Op = "write"   // Target, with Options as its content
-	OpWriteUtab Op = "leave"   // all mounts below Source to systemd-shutdown: their table is Target
-	OpReport    Op = "report"  // boot.json to Target
-	OpProblem   Op = "problem" // note Options
+	OpOverlay   Op = "overlay" // mount an overlay on Target, with its upper layer in Source
+	OpCopy      Op = "copy"    // copy the contents of Source, if it exists, to Target
+	OpSeed      Op = "seed"    // copy each of Paths from Source to Target, unless it exists
+	OpBind      Op = "bind"    // bind-mount Source on Target
+	OpMachineID Op = "id"      // write the machine-id from Source, or its copy in Paths, to Target
+	OpWrite     Op = "write"   // write Options to Target
+	OpWriteUtab Op = "leave"   // list the mounts below Source in the utab file Target
+	OpReport    Op = "report"  // write boot.json to Target
+	OpProblem   Op = "problem" // record Options as a problem
 )
 
-// Step is one thing to be done. A failing step ends the boot unless it is Optional: then it is a problem, and Fallback,
-// if there is one, is done in its place.
+// Step is one action of a plan. A failure aborts the boot, unless the step is Optional: then it is recorded as a
+// problem and Fallback runs instead.
 type Step struct {
 	Op       Op
 	Source   string
 	Target   string
 	Type     string // of the file system
-	Options  string // as mount(8) takes them
+	Options  string // in mount(8) syntax
 	Paths    []string
 	NIC      NIC
 	Optional bool
-	Quiet    bool // a failure is not even a problem: the path is not in this image
+	Quiet    bool // do not record a problem if the image lacks the path
 	Fallback []Step
 }
 
-// String is the step as `muster-init --dry-run` prints it.
+// String formats the step for `muster-init --dry-run`.
 func (s Step) String() string {
 	words := []string{string(s.Op)}
 	for _, w := range []string{s.Type, s.Source, s.Target} {
@@ -80,12 +80,12 @@ func (s Step) String() string {
 	return strings.Join(words, " ")
 }
 
-// Input is what a plan is made from.
+// Input is the input to [Plan].
 type Input struct {
 	CommandLine string
 	Layout      [][]byte          // contents of [LayoutFiles], nil before stage rootfs
-	Devices     map[string]string // label to device, as far as found
-	Secrets     bool              // a folder of COS_OEM is encrypted
+	Devices     map[string]string // label to device, for those found so far
+	Secrets     bool              // COS_OEM has an encrypted directory
 }
 
 const (
@@ -93,25 +93,26 @@ const (
 	stateMount  = "/run/initramfs/cos-state"
 	overlayBase = "/run/overlay"
 	tmpfsMode   = "mode=0755,"
-	// noPersistentMarker is there when a machine that has data runs without it: an agent would make itself a new identity.
+	// noPersistentMarker exists if the machine runs without its persistent data. The agent would otherwise create a new
+	// identity.
 	noPersistentMarker = "/run/muster/no-persistent"
 )
 
 const (
-	// optionEncrypt is an option of [OpUnlock]: somebody wants the partition encrypted, so it is a problem when it is not.
-	// Without it the partition is only opened. For [OpSecrets] it means that secrets are encrypted where the
-	// partition is.
+	// optionEncrypt makes [OpUnlock] encrypt the partition, and report a problem if it cannot. Without it, the
+	// partition is only opened. For [OpSecrets], it encrypts the secrets if the partition is encrypted.
 	optionEncrypt = "encrypt"
-	// optionShortWait is an option of [OpSecrets]: a machine that needs help is worth more without its secrets than waiting.
+	// optionShortWait limits the wait of [OpSecrets]. A recovery system is more useful without its secrets than
+	// blocked.
 	optionShortWait = "briefly"
 )
 
 // kernelMounts are the mounts that muster-init makes for itself and hands to the image.
 var kernelMounts = []string{"/proc", "/sys", "/dev", "/run"}
 
-// Plan returns the steps from mounted /proc, /sys, /dev and /run to a root file system that is ready to be switched to.
-// The steps up to and with stage rootfs depend on no layout: the stage writes it. Errors wrap [ErrCommandLine] or
-// [ErrNoState]; whatever else is wrong is a step of kind [OpProblem].
+// Plan returns the steps that assemble the root file system, given that /proc, /sys, /dev and /run are mounted. The
+// steps up to and including stage rootfs do not depend on the layout, which that stage writes. Errors wrap
+// [ErrCommandLine] or [ErrNoState]; any other problem becomes an [OpProblem] step.
 func Plan(in Input) ([]Step, error) {
 	c, err := ParseCommandLine(in.CommandLine)
 	if err != nil {
@@ -182,11 +183,11 @@ func Plan(in Input) ([]Step, error) {
 	), nil
 }
 
-// slotFileSteps brings the slot file to where it is expected.
+// slotFileSteps returns the steps that make the slot file available below stateMount.
 func slotFileSteps(c CommandLine, device string) ([]Step, error) {
 	memory := Step{
 		Op: OpMount, Source: "tmpfs", Target: stateMount, Type: "tmpfs",
-		Options: "size=100%," + tmpfsMode + "nodev,nosuid", // what comes is known to fit
+		Options: "size=100%," + tmpfsMode + "nodev,nosuid", // the slot file is known to fit
 	}
 	switch {
 	case c.URL != "":
@@ -203,14 +204,14 @@ func slotFileSteps(c CommandLine, device string) ([]Step, error) {
 	return []Step{{Op: OpMount, Source: device, Target: stateMount, Type: filesystem, Options: "ro"}}, nil
 }
 
-// assemblyRules are the udev rules that put RAIDs, volume groups and bcaches together, as Debian, Fedora and openSUSE call them.
-// A file of the same name in /run replaces them. In an installer they would keep it from every disk that was a part of
-// something, and nobody may be there to take that apart.
+// assemblyRules are the udev rules that assemble RAID, LVM and bcache devices on Debian, Fedora and openSUSE. A file of
+// the same name in /run masks them. Otherwise they would hold old member disks busy and block an unattended
+// installation.
 var assemblyRules = []string{
 	"64-md-raid-assembly.rules", "65-md-incremental.rules", "69-bcache.rules", "69-dm-lvm.rules", "69-lvm.rules",
 }
 
-// sentinel is the file by which stages and units know what kind of boot this is.
+// sentinel returns the name of the file that indicates the boot mode to stages and units.
 func sentinel(c CommandLine) string {
 	if c.Reset && c.Slot != SlotLive {
 		return "autoreset_mode"
@@ -218,14 +219,14 @@ func sentinel(c CommandLine) string {
 	return c.Slot + "_mode"
 }
 
-// memoryOEM is /oem where there is no COS_OEM.
+// memoryOEM mounts a tmpfs on /oem in place of COS_OEM.
 var memoryOEM = Step{
 	Op: OpMount, Source: "tmpfs", Target: sysroot + "/oem", Type: "tmpfs", Options: "size=16m," + tmpfsMode + "nodev",
 	Optional: true,
 }
 
-// liveOEMSteps takes the configuration from the medium, or from what came with the initramfs: a system to install from
-// touches no disk while it boots.
+// liveOEMSteps copies the configuration from the installation media or the initramfs. A live system touches no disk
+// during boot.
 func liveOEMSteps(c CommandLine) []Step {
 	from := stateMount + "/oem"
 	if c.inMemory() {
@@ -239,7 +240,7 @@ func oemSteps(device string) []Step {
 	if device == "" {
 		return []Step{{Op: OpProblem, Options: "no device has label " + labelOEM}, fallback}
 	}
-	// A machine that can only read what it is told is still a member of its site.
+	// With a read-only configuration, the machine can still join its site.
 	readOnly := Step{
 		Op: OpMount, Source: device, Target: target, Type: "ext4", Options: "ro", Optional: true,
 		Fallback: []Step{fallback},
@@ -253,8 +254,8 @@ func oemSteps(device string) []Step {
 	}
 }
 
-// secretsStep opens what is encrypted on COS_OEM. Without the token an image would seem to be good, on a machine without a
-// site. So the boot ends when the secrets cannot be shown, and the boot loader counts it.
+// secretsStep unlocks the encrypted directory of COS_OEM. Without its token, the machine would belong to no site and
+// any image would appear healthy. A failure therefore aborts the boot, and the boot loader counts the attempt.
 func secretsStep(c CommandLine) Step {
 	step := Step{Op: OpSecrets, Target: memoryOEM.Target}
 	if c.Slot == SlotRecovery || c.Reset {
@@ -263,14 +264,14 @@ func secretsStep(c CommandLine) Step {
 	return step
 }
 
-// overlayStep keeps each path's layer by name, and layer and work directory in one place as overlayfs wants it.
+// overlayStep gives each path its own upper and work directories, on one file system as overlayfs requires.
 func overlayStep(p string) Step {
 	return Step{
 		Op: OpOverlay, Source: overlayBase + "/" + flattenPath(p), Target: sysroot + p, Optional: p != "/etc" && p != "/var",
 	}
 }
 
-// flattenPath names a path as Kairos does in .state: without the first slash, the others as dashes.
+// flattenPath converts a path to Kairos's name for it in .state: no leading slash, and dashes for the others.
 func flattenPath(p string) string { return strings.ReplaceAll(strings.Trim(p, "/"), "/", "-") }
 
 func volumeSteps(c CommandLine, l Layout, in Input) []Step {
@@ -287,7 +288,7 @@ func volumeSteps(c CommandLine, l Layout, in Input) []Step {
 		case v.Label == labelPersistent && inMemory:
 			steps = append(steps, fallback)
 		case c.Slot == SlotLive:
-			// The layout is that of the machine which is made; the disk may hold what somebody wants to keep.
+			// The layout is meant for the installed system, and the disk may hold data that must be kept.
 		case v.Label == labelPersistent && device == "":
 			steps = append(steps, Step{Op: OpProblem, Options: "no device has label " + labelPersistent}, fallback, lost)
 		case device == "":
@@ -332,7 +333,7 @@ func bindSteps(l Layout) []Step {
 
 func bindName(p string) string { return flattenPath(p) + ".bind" }
 
-// requiredLabels are the devices that a plan with this layout asks for, beside the slot's own.
+// requiredLabels returns the labels that a plan with this layout needs, in addition to the slot's own.
 func requiredLabels(c CommandLine, layout [][]byte) []string {
 	if c.Slot == SlotLive {
 		return nil

@@ -6,13 +6,13 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Report is /run/muster/boot.json: how this boot went.
+// Report is the content of /run/muster/boot.json, which describes the current boot.
 type Report struct {
 	Slot        string   `json:"slot"`
 	Image       string   `json:"image"`
 	Reset       bool     `json:"reset"`
 	StateDevice string   `json:"state_device"`
-	Problems    []string `json:"problems"` // in sentences, never null
+	Problems    []string `json:"problems"` // messages; never null
 }
 
 func (r Report) write(name string) error {

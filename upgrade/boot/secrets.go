@@ -10,20 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Entries of COS_OEM, where a part of it is encrypted. People put files of their own beside these.
+// Entries of a partly encrypted COS_OEM. Users may add their own files next to them.
 const (
-	SecretsDir      = "muster-secrets" // what is in it, is in /oem
-	UnlockDir       = "muster-disk"    // what opens it
-	EnvironmentFile = "grubenv"        // the boot loader's
+	SecretsDir      = "muster-secrets" // the encrypted directory, mounted on /oem
+	UnlockDir       = "muster-disk"    // the files needed to unlock it
+	EnvironmentFile = "grubenv"        // the GRUB environment
 )
 
-// plainOEM is where COS_OEM is mounted while /oem shows its secrets.
+// plainOEM is the mount point of COS_OEM while the encrypted directory is mounted on /oem.
 const plainOEM = "/run/initramfs/cos-oem"
 
-// shortWaitTimeout is how long a recovery system waits for what opens the secrets, or for somebody who types the recovery key.
+// shortWaitTimeout is how long recovery waits for an automatic unlock or for the recovery key.
 const shortWaitTimeout = "2m"
 
-// openSecrets has oem, where COS_OEM is mounted, show what is encrypted there.
+// openSecrets unlocks the encrypted directory of COS_OEM and mounts it over oem.
 func (m *machine) openSecrets(oem, option string) error {
 	dir := filepath.Join(oem, SecretsDir)
 	_, err := os.Stat(dir)
@@ -52,13 +52,13 @@ func (m *machine) openSecrets(oem, option string) error {
 		return nil
 	}
 	if err != nil {
-		m.addProblem("%v", err) // they are open
+		m.addProblem("%v", err) // not fatal: the secrets are unlocked
 	}
 	m.secretsMounted = true
 	return mountSecrets(oem, m.path(plainOEM))
 }
 
-// isEncrypted tells whether this boot has opened an encrypted partition.
+// isEncrypted reports whether this boot has opened an encrypted partition.
 func (m *machine) isEncrypted() bool {
 	for _, device := range m.unlocked {
 		if device != "" {
@@ -68,8 +68,8 @@ func (m *machine) isEncrypted() bool {
 	return false
 }
 
-// mountSecrets moves COS_OEM from oem to plain, and has oem show the secrets, with what stays readable mounted into
-// them: the boot loader's environment, and what opens the secrets.
+// mountSecrets moves COS_OEM from oem to plain and mounts the encrypted directory on oem. It bind-mounts the
+// unencrypted GRUB environment and unlock directory into it.
 func mountSecrets(oem, plain string) error {
 	if err := os.MkdirAll(plain, 0o755); err != nil {
 		return err
@@ -83,7 +83,7 @@ func mountSecrets(oem, plain string) error {
 	for _, name := range []string{EnvironmentFile, UnlockDir} {
 		from, to := filepath.Join(plain, name), filepath.Join(oem, name)
 		if name == EnvironmentFile {
-			if f, err := os.OpenFile(from, os.O_CREATE, 0o644); err == nil { // muster makes a new one, in place
+			if f, err := os.OpenFile(from, os.O_CREATE, 0o644); err == nil { // muster rewrites it in place
 				f.Close()
 			}
 		}

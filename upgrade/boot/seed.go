@@ -18,9 +18,8 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// seed copies each of paths below root into state as NAME.bind where that is not there. Copies are made aside and
-// renamed when they are on the disk: a power cut leaves a whole copy or none. A path that cannot be copied does not
-// keep the others from it.
+// seed copies each of paths below root to state as NAME.bind, unless that exists. Each copy is synced and then renamed,
+// so a power failure leaves a complete copy or none. A failed path does not stop the others.
 func seed(root, state string, paths []string) error {
 	if err := os.MkdirAll(state, 0o755); err != nil {
 		return err
@@ -32,9 +31,9 @@ func seed(root, state string, paths []string) error {
 			continue
 		}
 		if info, err := os.Lstat(root + p); err == nil && info.Mode()&fs.ModeSymlink != 0 && slices.Contains(persistentPaths, p) {
-			continue // openSUSE and Fedora keep what is there somewhere else
+			continue // openSUSE and Fedora keep this directory elsewhere
 		}
-		if err := os.RemoveAll(name + ".new"); err != nil { // of a boot that was cut off
+		if err := os.RemoveAll(name + ".new"); err != nil { // left by an interrupted boot
 			failed = errors.Join(failed, err)
 			continue
 		}
@@ -46,14 +45,14 @@ func seed(root, state string, paths []string) error {
 			err = os.Rename(name+".new", name)
 		}
 		if err != nil {
-			// Half a copy would fill a disk on which the machine has to work.
+			// Remove the partial copy, which may have filled the disk.
 			failed = errors.Join(failed, fmt.Errorf("seed %s: %w", p, err), os.RemoveAll(name+".new"))
 		}
 	}
 	return errors.Join(failed, SyncFS(state))
 }
 
-// SyncFS puts all of the file system on the disk that dir is in.
+// SyncFS flushes the file system that contains dir.
 func SyncFS(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -66,8 +65,8 @@ func SyncFS(dir string) error {
 	return nil
 }
 
-// copyTree copies directories, files and links with owners, modes and extended attributes. A source that is not there
-// becomes an empty directory. Devices and sockets have no business in an image's /etc and /var and are left out.
+// copyTree copies directories, files and links with their owners, modes and extended attributes. A missing source
+// becomes an empty directory. Devices and sockets do not belong in an image's /etc and /var, and are skipped.
 func copyTree(source, target string) error {
 	info, err := os.Lstat(source)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -82,8 +81,8 @@ func copyTree(source, target string) error {
 	return copyEntry(source, target, info)
 }
 
-// CopyAll copies what is in a folder into another one, but for the entries named in without. A source that is not there
-// has nothing.
+// CopyAll copies the contents of source to target, except for the entries named in without. A missing source is treated
+// as empty.
 func CopyAll(source, target string, without ...string) error {
 	entries, err := os.ReadDir(source)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -159,7 +158,7 @@ func copyFile(source, target string) error {
 	return out.Close()
 }
 
-// copyAttributes copies capabilities and access lists; a target without them is no reason to lose the file.
+// copyAttributes copies extended attributes, such as capabilities and ACLs, if the target supports them.
 func copyAttributes(source, target string) error {
 	names := make([]byte, 4<<10)
 	n, err := unix.Llistxattr(source, names)
@@ -189,9 +188,9 @@ func fileOwner(info fs.FileInfo) (uid, gid int) {
 	return 0, 0
 }
 
-// persistMachineID gives the machine the id that kept holds, else its copy, and makes it one when there is none: the id must
-// be older than what systemd starts, and outlive the image. Recovery has the copy alone, and by the same id networkd
-// gets the same address from DHCP: a machine that needs help is where it was.
+// persistMachineID writes the machine-id to target before systemd starts. It takes the ID from kept or else from
+// duplicate, or generates one, and stores it in both so that it outlives the image. Recovery has only the duplicate,
+// with which networkd gets the machine's usual DHCP address.
 func persistMachineID(kept, duplicate, target string) error {
 	id, err := readMachineID(kept)
 	if err != nil {
@@ -200,7 +199,7 @@ func persistMachineID(kept, duplicate, target string) error {
 	if err != nil {
 		raw := make([]byte, 16)
 		rand.Read(raw)
-		raw[6], raw[8] = raw[6]&0x0f|0x40, raw[8]&0x3f|0x80 // a version 4 UUID, as machine-id(5) asks
+		raw[6], raw[8] = raw[6]&0x0f|0x40, raw[8]&0x3f|0x80 // a version 4 UUID, per machine-id(5)
 		id = hex.EncodeToString(raw)
 	}
 	for _, name := range []string{kept, duplicate} {
@@ -208,7 +207,7 @@ func persistMachineID(kept, duplicate, target string) error {
 			continue
 		}
 		if err := writeMachineID(name, id); err != nil {
-			// The boot still gets an id, if a new one each time.
+			// The boot still gets an ID, though a new one each time.
 			return errors.Join(fmt.Errorf("keep the machine-id: %w", err), os.WriteFile(target, []byte(id+"\n"), 0o444))
 		}
 	}

@@ -20,16 +20,16 @@ const (
 
 type superblock struct {
 	label     string
-	uuid      string // as blkid writes it
+	uuid      string // in blkid's format
 	blocks    uint64
 	blockSize uint64 // bytes
 
 	encrypted bool
-	fscrypt   bool // some of them may be encrypted
-	unused    bool // nobody has mounted it to write, and nothing was put into it when it was made
+	fscrypt   bool // directories may be encrypted
+	unused    bool // never mounted read-write, and created empty
 }
 
-// readExt returns false for what is no ext2, 3 or 4.
+// readExt reads an ext2, ext3 or ext4 superblock, and reports whether there is one.
 func readExt(r io.ReaderAt) (superblock, bool) {
 	b := make([]byte, 1024)
 	if _, err := r.ReadAt(b, extOffset); err != nil || binary.LittleEndian.Uint16(b[0x38:]) != extMagic {
@@ -64,7 +64,7 @@ const (
 	isoModified = 830 // 16 digits: year, month, day, hour, minute, second, hundredths
 )
 
-// readISO returns false for what is no CD, nor a stick that the image of one was written to.
+// readISO reads an ISO 9660 volume descriptor, and reports whether there is one.
 func readISO(r io.ReaderAt) (superblock, bool) {
 	b := make([]byte, 1024)
 	if _, err := r.ReadAt(b, isoOffset); err != nil || !bytes.HasPrefix(b, []byte(isoMagic)) {
@@ -77,14 +77,14 @@ func readISO(r io.ReaderAt) (superblock, bool) {
 	}, true
 }
 
-// The first header of LUKS2, of its on-disk format specification 1.1.2.
+// The primary LUKS2 header, from version 1.1.2 of the on-disk format specification.
 const (
 	luksMagic = "LUKS\xba\xbe\x00\x02" // and the version
 	luksLabel = 24
 	luksUUID  = 168
 )
 
-// readLUKS returns false for what is not encrypted in the way that a partition of ours is.
+// readLUKS reads a LUKS2 header, and reports whether there is one.
 func readLUKS(r io.ReaderAt) (superblock, bool) {
 	b := make([]byte, 512)
 	if _, err := r.ReadAt(b, 0); err != nil || !bytes.HasPrefix(b, []byte(luksMagic)) {
@@ -95,18 +95,18 @@ func readLUKS(r io.ReaderAt) (superblock, bool) {
 	return superblock{label: label, uuid: uuid, encrypted: true}, true
 }
 
-// Content is what a partition of ours may hold.
+// Content classifies the contents of a partition.
 type Content int
 
-// What its first kilobytes tell.
+// Kinds of content, detected from the first kilobytes.
 const (
 	Unknown   Content = iota
-	Unused            // an ext4 that was made, and in which no file ever was
+	Unused            // an ext4 that has never held a file
 	Used              // any other ext4
 	Encrypted         // LUKS2, open or not
 )
 
-// ProbeContent looks at a device.
+// ProbeContent classifies the contents of a device.
 func ProbeContent(device string) Content {
 	switch s := readDevice(device); {
 	case s.encrypted:
@@ -119,7 +119,7 @@ func ProbeContent(device string) Content {
 	return Unknown
 }
 
-// SupportsFscrypt tells whether the ext4 on a device takes encrypted folders.
+// SupportsFscrypt reports whether the ext4 file system on a device supports encrypted directories.
 func SupportsFscrypt(device string) bool { return readDevice(device).fscrypt }
 
 func imageType(r io.ReaderAt) (string, error) {
@@ -136,11 +136,11 @@ func imageType(r io.ReaderAt) (string, error) {
 func readDevice(device string) superblock {
 	f, err := os.Open(device)
 	if err != nil {
-		return superblock{} // no medium, or gone again
+		return superblock{} // no media, or the device is gone
 	}
 	defer f.Close()
-	// ext4 first: mkfs leaves the first 1024 bytes alone, and with them the name of a LUKS that was there before. LUKS
-	// leaves nothing of an ext4.
+	// Try ext4 first: mkfs leaves the first 1024 bytes, and so an old LUKS signature, intact. LUKS overwrites an old
+	// ext4 superblock.
 	for _, read := range []func(io.ReaderAt) (superblock, bool){readExt, readLUKS, readISO} {
 		if s, ok := read(f); ok {
 			return s

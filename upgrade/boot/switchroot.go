@@ -11,19 +11,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// initPaths are what becomes PID 1, the first that the image has.
+// initPaths are the candidates for PID 1, in order of preference.
 var initPaths = []string{"/usr/lib/systemd/systemd", "/lib/systemd/systemd", "/sbin/init", "/usr/sbin/init"}
 
 var initEnvironment = []string{
 	"HOME=/", "TERM=linux", "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
 }
 
-// managerConfig makes systemd take the watchdog over where the image says nothing of it; a file of the image
-// with a later name wins.
+// managerConfig makes systemd take over the watchdog. The image can override it with a file that sorts later.
 const managerConfig = "[Manager]\nRuntimeWatchdogSec=60s\n"
 
-// emergencyConfig ends systemd's emergency mode, where a machine waits for a person while systemd feeds the watchdog:
-// it restarts, and is counted by the boot loader.
+// emergencyConfig reboots from emergency mode, so that the boot loader counts the attempt. Otherwise the machine would
+// wait forever while systemd pings the watchdog.
 const emergencyConfig = `[Unit]
 FailureAction=reboot-force
 [Service]
@@ -31,11 +30,11 @@ ExecStartPre=-/bin/echo "This machine restarts in two minutes. To stay: rm -r /r
 RuntimeMaxSec=2min
 `
 
-// basicConfig ends a boot in which something that has no time limit of its own hangs before the agent and its judge may
-// start. The limit leaves time for large disks to be checked.
+// basicConfig reboots if a unit without a timeout hangs before the agent and the health check can start. The limit
+// allows for fsck of large disks.
 const basicConfig = "[Unit]\nJobTimeoutSec=2h\nJobTimeoutAction=reboot-force\n"
 
-// switchRoot makes sysroot the root, frees the initramfs and becomes PID 1.
+// switchRoot frees the initramfs, makes sysroot the root and execs PID 1.
 func (m *machine) switchRoot(wanted string) error {
 	name, err := m.findInit(wanted)
 	if err != nil {
@@ -72,7 +71,7 @@ func (m *machine) switchRoot(wanted string) error {
 	return fmt.Errorf("run %s: %w", name, err)
 }
 
-// findInit looks with the image's eyes: its links are absolute.
+// findInit returns the path of PID 1 in the image. It does not follow a final link, whose target may be absolute.
 func (m *machine) findInit(wanted string) (string, error) {
 	candidates := initPaths
 	if wanted != "" {
@@ -96,7 +95,7 @@ func (m *machine) findInit(wanted string) (string, error) {
 	return "", fmt.Errorf("none of %q is a program in the image", candidates)
 }
 
-// handOverWatchdog leaves it armed for systemd and stops it for any other PID 1.
+// handOverWatchdog leaves the watchdog armed for systemd, and disarms it for any other PID 1.
 func (m *machine) handOverWatchdog(name string) error {
 	target := name
 	if link, err := os.Readlink(m.path(sysroot) + name); err == nil {
@@ -109,7 +108,7 @@ func (m *machine) handOverWatchdog(name string) error {
 		return errors.Join(err, m.watchdog.disarm())
 	}
 	line, err := os.ReadFile("/proc/cmdline")
-	if err == nil && !strings.Contains(string(line), "emergency") { // nobody asked for it
+	if err == nil && !strings.Contains(string(line), "emergency") { // emergency mode was not requested
 		err = errors.Join(writeFile(m.path("/run/systemd/system/emergency.service.d/00-muster-init.conf"),
 			[]byte(emergencyConfig)),
 			writeFile(m.path("/run/systemd/system/basic.target.d/00-muster-init.conf"), []byte(basicConfig)))
@@ -132,7 +131,7 @@ func freeInitramfs(root *os.File) error {
 		return err
 	}
 	if fsinfo.Type != unix.RAMFS_MAGIC && fsinfo.Type != unix.TMPFS_MAGIC {
-		return errors.New("the root is no initramfs") // someone ran this on a real disk
+		return errors.New("the root is no initramfs") // never delete a real root file system
 	}
 	return removeBelow(root.Name(), st.Dev)
 }

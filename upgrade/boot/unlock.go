@@ -13,34 +13,34 @@ import (
 )
 
 const (
-	// unlockedName is what the kernel calls the open COS_PERSISTENT.
+	// unlockedName is the device-mapper name of the opened COS_PERSISTENT.
 	unlockedName = "persistent"
-	// unlockTimeout is none that counts: a disk may wait for its neighbour, or for a person, over a winter. A restart
-	// would help nobody, and the boot loader would count it against the image.
+	// unlockTimeout is effectively infinite: a disk may wait months for a peer or a user. A reboot would not help, and
+	// the boot loader would count it against the image.
 	unlockTimeout = 10 * 365 * 24 * time.Hour
-	// unlockerStopTimeout is what it takes to switch network cards off, and more.
+	// unlockerStopTimeout is ample time for an unlocker to bring its NICs down.
 	unlockerStopTimeout = 10 * time.Second
-	// exitNotEncrypted is what `muster disk open` ends with when the partition is not encrypted and stays so.
+	// exitNotEncrypted is the exit code of `muster disk open` if the partition remains unencrypted.
 	exitNotEncrypted = 4
 )
 
 var errLocked = errors.New("what is on it is encrypted, and was not opened")
 
-// notEncryptedError says why something is not encrypted, and stays so.
+// notEncryptedError explains why a partition or directory remains unencrypted.
 type notEncryptedError string
 
 func (e notEncryptedError) Error() string { return string(e) }
 
-// unlocker is the image's muster that opened a partition. Where the machine has neighbours it goes on, and helps them to
-// open theirs.
+// unlocker is the muster process that opened a partition. If the machine has peers, it keeps running to help them
+// unlock.
 type unlocker struct {
 	process     *os.Process
 	exited      chan error
 	stopTimeout time.Duration
 }
 
-// unlock has the image's muster open an encrypted partition, and encrypt one that was never used if that is wanted.
-// An encryption that a power failure interrupted is completed in either case.
+// unlock runs the image's muster to open an encrypted partition, or to encrypt an unused one if wanted is set. In
+// either case it completes an encryption that a power failure interrupted.
 func (m *machine) unlock(device string, wanted bool) error {
 	if !wanted && ProbeContent(device) == Used {
 		return nil
@@ -49,15 +49,15 @@ func (m *machine) unlock(device string, wanted bool) error {
 	if wanted {
 		args = append(args, "--encrypt")
 	}
-	// Whatever comes of it but a device: it may be half made, or an ext4 that was there before may shine through. Nobody
-	// may repair or mount that.
+	// Mark the partition locked until it is opened. It may be half encrypted or show an old ext4 superblock, and must
+	// then be neither repaired nor mounted.
 	m.unlocked[device] = ""
 	opened, err := m.runUnlocker(args...)
 	switch plain, isPlain := errors.AsType[notEncryptedError](err); {
 	case isPlain && wanted:
 		delete(m.unlocked, device)
 		return fmt.Errorf("%s is not encrypted: %w", device, plain)
-	case err != nil && !wanted && ProbeContent(device) != Encrypted: // nobody asked for it, and nothing is on it that has a key
+	case err != nil && !wanted && ProbeContent(device) != Encrypted: // encryption is neither requested nor present
 		delete(m.unlocked, device)
 		m.logf("%s is not encrypted: %v", device, err)
 		return nil
@@ -68,8 +68,8 @@ func (m *machine) unlock(device string, wanted bool) error {
 	return nil
 }
 
-// runUnlocker has the image's muster open something, and returns the path that muster prints then. What muster says before is
-// for a person at the machine. The error is a notEncryptedError where something is not encrypted, and stays so.
+// runUnlocker runs the image's muster with args, and returns the path that it prints on success. Other output is shown
+// on the consoles. The error is a notEncryptedError if the target remains unencrypted.
 func (m *machine) runUnlocker(args ...string) (path string, err error) {
 	opened := make(chan string, 1)
 	stdout := lineWriter{emit: func(line string) {
@@ -95,7 +95,7 @@ func (m *machine) runUnlocker(args ...string) (path string, err error) {
 		case err = <-u.exited:
 		}
 		switch {
-		case err == nil && len(opened) > 0: // it said so with its last breath
+		case err == nil && len(opened) > 0: // it printed the path just before exiting
 			path = <-opened
 			return nil
 		case exitCode(err) == exitNotEncrypted:
@@ -106,17 +106,17 @@ func (m *machine) runUnlocker(args ...string) (path string, err error) {
 	return path, err
 }
 
-// stop has it leave the network cards to the system that starts.
+// stop terminates the unlocker, which releases the NICs for the booted system.
 func (u *unlocker) stop() {
-	_ = u.process.Signal(syscall.SIGTERM) // it may have ended
+	_ = u.process.Signal(syscall.SIGTERM) // it may have exited
 	select {
 	case <-u.exited: //nolint:errcheck // its exit status no longer matters
 	case <-time.After(u.stopTimeout):
-		_ = u.process.Kill() // as above
+		_ = u.process.Kill() // it may have exited
 	}
 }
 
-// device is where the file system is that a plan names by its partition.
+// device returns the device that holds a partition's file system: the opened device if the partition is encrypted.
 func (m *machine) device(partition string) (string, error) {
 	device, encrypted := m.unlocked[partition]
 	switch {
@@ -128,7 +128,7 @@ func (m *machine) device(partition string) (string, error) {
 	return device, nil
 }
 
-// lineWriter passes on what is written, line by line.
+// lineWriter calls emit for each line written to it.
 type lineWriter struct {
 	emit func(string)
 	rest []byte

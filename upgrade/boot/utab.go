@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// writeUtab writes libmount's table of what the kernel's does not hold (utab) to name: all mounts below root are the
-// initramfs's. It is what libmount does for mounts of a systemd in an initramfs. Without it systemd runs a umount(8)
-// for each of the bind mounts, one after another, before every reboot, and for those that a container still uses in
-// vain; systemd-shutdown unmounts with system calls, when no process is left.
+// writeUtab writes libmount's userspace mount table (utab) to name, marking all mounts below root as x-initrd.mount, as
+// libmount does in a systemd-based initramfs. Otherwise systemd would run umount(8) serially for every bind mount
+// before a reboot, and fail for those that containers still use. systemd-shutdown unmounts them directly once no
+// process is left.
 func writeUtab(root, name string) error {
 	mounts, err := os.ReadFile("/proc/thread-self/mountinfo")
 	if err != nil {
@@ -18,8 +18,8 @@ func writeUtab(root, name string) error {
 	return writeFile(name, []byte(utab(string(mounts), root)))
 }
 
-// utab has a line for each line of mountinfo, proc_pid_mountinfo(5), whose mount point is below root. Both
-// escape blanks alike.
+// utab returns a line for each proc_pid_mountinfo(5) entry whose mount point is below root. Both formats escape spaces
+// in the same way.
 func utab(mountinfo, root string) string {
 	var table strings.Builder
 	for line := range strings.Lines(mountinfo) {

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// watchdogTimeout in seconds: a step that takes longer is a hang, and so is a PID 1 that has not opened it by then.
+// watchdogTimeout is the time limit in seconds for each step, and for PID 1 to open the watchdog.
 const watchdogTimeout = 60
 
-// watchdog resets the machine when it is not pinged. nil is none.
+// watchdog resets the machine unless it is pinged. A nil watchdog does nothing.
 type watchdog struct {
 	file  *os.File
 	pings atomic.Int64
@@ -33,7 +33,7 @@ func openWatchdog(logf func(string, ...any)) *watchdog {
 	}
 	w := &watchdog{file: f}
 	if err := unix.IoctlSetPointerInt(int(f.Fd()), unix.WDIOC_SETTIMEOUT, watchdogTimeout); err != nil {
-		logf("watchdog: set its timeout: %v", err) // it has one of its own
+		logf("watchdog: set its timeout: %v", err) // its default applies
 	}
 	info, err := unix.IoctlGetWatchdogInfo(int(f.Fd()))
 	switch {
@@ -56,7 +56,7 @@ func (w *watchdog) ping() {
 	w.pings.Add(1)
 }
 
-// keepAlive pings while do runs, for no longer than the limit: what takes longer is a hang.
+// keepAlive pings the watchdog while fn runs, for at most limit.
 func (w *watchdog) keepAlive(limit time.Duration, fn func() error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	done := make(chan struct{})
@@ -80,7 +80,7 @@ func (w *watchdog) keepAlive(limit time.Duration, fn func() error) error {
 	return fn()
 }
 
-// release closes without the letter V: a watchdog with magic close goes on counting until PID 1 opens it.
+// release closes the device without the magic 'V', so a watchdog with magic close keeps running until PID 1 opens it.
 func (w *watchdog) release() {
 	if w == nil {
 		return
@@ -89,7 +89,7 @@ func (w *watchdog) release() {
 	w.file.Close()
 }
 
-// disarm is for a PID 1 that would not ping it.
+// disarm stops the watchdog, for a PID 1 that would not ping it.
 func (w *watchdog) disarm() error {
 	if w == nil {
 		return nil

@@ -24,22 +24,22 @@ import (
 	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
-// Violation is a thing of the image contract (docs/OS.md) that a tree lacks, or has and must not.
+// Violation is a breach of the image contract (docs/OS.md).
 type Violation struct {
 	Path   string `json:"path"`
 	Reason string `json:"reason"`
 }
 
-// String is for a terminal: names in an image may be anything.
+// String returns the violation sanitized for a terminal, because file names in an image are untrusted.
 func (v Violation) String() string { return sanitize.Line(v.Path + ": " + v.Reason) }
 
 var (
 	requiredDirs = []string{"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "etc", "root", "home"}
-	// persistentDirs are on the machine's disk. Systems that ostree made have links in their place.
+	// persistentDirs are mounted from the machine's disk. On ostree-based systems they are links.
 	persistentDirs = []string{
 		"home", "root", "opt", "oem", "usr/local", "var", "etc", "var/log", "var/lib/rancher", "var/lib/kubelet",
 	}
-	// requiredUnits judge an image on trial: without them it would run, and never prove good nor be left.
+	// requiredUnits run the health check. Without them, an image would be neither marked good nor rolled back.
 	requiredUnits  = []string{"muster.service", "muster-health.timer"}
 	forbiddenPaths = []struct{ path, reason string }{
 		{"usr/lib/muster/image", "must not exist: it is written when a slot is made"},
@@ -50,11 +50,11 @@ var (
 
 const unitDir = "usr/lib/systemd/system"
 
-// initPath is what the build information of muster-init says.
+// initPath is the suffix of the package path in muster-init's build information.
 const initPath = "cmd/muster-init"
 
-// Check returns what the tree at root lacks to be an image for the platform ("linux/amd64"), or nil. It reads
-// and changes nothing.
+// Check returns the contract violations of the tree at root for a platform ("linux/amd64"), or nil. It does not modify
+// the tree.
 func Check(root, platform string) []Violation {
 	r, err := openRootDir(root)
 	if err != nil {
@@ -75,12 +75,12 @@ func Check(root, platform string) []Violation {
 	} else if err != nil {
 		c.failf("usr/bin/muster", "%s", describeError(err))
 	}
-	// An image needs no K3s, and a script may stand for it.
+	// K3s is optional, and may be a script.
 	if err := c.checkPlatform(image.ELFPlatform(r.head(k3sPath))); err != nil {
 		c.failf(k3sPath, "%s", err)
 	}
 	c.checkRelease()
-	if c.root.checkExecutable("usr/lib/systemd/systemd") == nil { // another PID 1 starts them in ways of its own
+	if c.root.checkExecutable("usr/lib/systemd/systemd") == nil { // other init systems do not use units
 		for _, unit := range requiredUnits {
 			if !isUnitEnabled(r, unit, unitDir) {
 				c.failf(path.Join(unitDir, unit), "is missing, or not enabled there: "+
@@ -108,7 +108,7 @@ func Check(root, platform string) []Violation {
 	return c.violations
 }
 
-// checker gathers what a tree is missing.
+// checker collects the violations of a tree.
 type checker struct {
 	root       *rootDir
 	want       v1.Platform
@@ -119,7 +119,7 @@ func (c *checker) failf(name, format string, args ...any) {
 	c.violations = append(c.violations, Violation{"/" + name, fmt.Sprintf(format, args...)})
 }
 
-// require notes what is wrong with name.
+// require records a violation if visit fails for name.
 func (c *checker) require(name string, visit func(name string) error) {
 	if err := visit(name); err != nil {
 		c.failf(name, "%s", describeError(err))
@@ -161,7 +161,7 @@ func (c *checker) checkBinary(name string) error {
 	return c.checkELF(start)
 }
 
-// checkELF says whether a program that starts like this runs on the platform.
+// checkELF checks that start is the header of an ELF binary for the wanted platform.
 func (c *checker) checkELF(start []byte) error {
 	platform := image.ELFPlatform(start)
 	if platform == "" {
@@ -170,7 +170,7 @@ func (c *checker) checkELF(start []byte) error {
 	return c.checkPlatform(platform)
 }
 
-// checkPlatform says whether a program for a platform is for the one that is wanted. "" is one that does not say it.
+// checkPlatform returns an error unless platform is the wanted one or unknown ("").
 func (c *checker) checkPlatform(platform string) error {
 	if platform != "" && platform != c.want.OS+"/"+c.want.Architecture {
 		return fmt.Errorf("is for %s, wanted is %s", platform, c.want.String())
@@ -178,7 +178,7 @@ func (c *checker) checkPlatform(platform string) error {
 	return nil
 }
 
-// isUnitEnabled says whether a link in one of the folders makes systemd start the unit by itself.
+// isUnitEnabled reports whether a *.wants directory in one of dirs enables the unit.
 func isUnitEnabled(r *rootDir, unit string, dirs ...string) bool {
 	return slices.ContainsFunc(dirs, func(dir string) bool {
 		return slices.ContainsFunc(r.list(dir), func(wants string) bool {
@@ -187,8 +187,8 @@ func isUnitEnabled(r *rootDir, unit string, dirs ...string) bool {
 	})
 }
 
-// checkPersistentDir demands that a folder whose content outlives a restart is one: muster-init mounts the machine's disk over it,
-// and not over what a link leads to.
+// checkPersistentDir rejects a persistent directory that is a link: muster-init mounts over the path itself, not over a
+// link's target.
 func (c *checker) checkPersistentDir(name string) {
 	if st, err := c.root.Lstat(name); err == nil && st.Mode&unix.S_IFMT == unix.S_IFLNK {
 		c.failf(name, "is a link to %s: what is written there would be gone after a restart; `rm /%s && mkdir /%[2]s`",
@@ -222,7 +222,7 @@ func (c *checker) checkKernel() {
 		c.failf("boot/vmlinuz", "%s%s", describeError(err), kernelLocationHint(c.root))
 	}
 	version := ""
-	if f, err := c.root.Open("boot/vmlinuz"); err == nil { // else it is said already
+	if f, err := c.root.Open("boot/vmlinuz"); err == nil { // a failure was reported above
 		defer f.Close()
 		err := c.checkPlatform(kernelPlatform(f))
 		if err == nil {
@@ -247,7 +247,8 @@ func (c *checker) checkKernel() {
 	}
 }
 
-// checkInitrd looks for muster-init in a chain of cpio archives: plain ones with microcode first, then a compressed one.
+// checkInitrd checks that the initrd's /init is muster-init. Plain cpio archives with microcode may precede the
+// compressed one.
 func (c *checker) checkInitrd(name string) error {
 	f, err := c.root.Open(name)
 	if err != nil {
@@ -267,7 +268,7 @@ func (c *checker) checkInitrd(name string) error {
 	return nil
 }
 
-// checkRelease demands what os-release(5) calls the image.
+// checkRelease requires IMAGE_ID and IMAGE_VERSION in os-release(5).
 func (c *checker) checkRelease() {
 	name, values, err := c.root.OSRelease()
 	switch {

@@ -7,8 +7,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// CheckEncrypted returns what keeps a tree from opening the disk of a machine that is encrypted. Check does not ask for it:
-// other machines do without.
+// CheckEncrypted returns the violations that would prevent a tree from unlocking an encrypted disk. They are not part
+// of Check, because other machines are unaffected.
 func CheckEncrypted(tree string) []Violation {
 	r, err := openRootDir(tree)
 	if err != nil {
@@ -20,16 +20,16 @@ func CheckEncrypted(tree string) []Violation {
 	c.requireAny([]string{"usr/sbin/cryptsetup", "sbin/cryptsetup"}, reason, r.checkExecutable)
 	version := c.modulesVersion()
 	if version == "" {
-		return c.violations // Check names it
+		return c.violations // Check reports it
 	}
 	dir := path.Join(modulesDir, version)
-	builtIn, files, _ := r.listModules(dir) // as above
+	builtIn, files, _ := r.listModules(dir) // Check reports it
 	for _, name := range []string{"dm-crypt", "xts", "cts"} {
 		if module := boot.ModuleName(name); !builtIn[module] && files[module] == "" {
 			c.failf(dir, "has no module %s (%s)", name, reason)
 		}
 	}
-	// Some kernels are built without it. An image need not have the configuration of its kernel.
+	// Some kernels are built without fscrypt. The kernel configuration is optional in an image.
 	for _, name := range []string{path.Join(dir, "config"), "boot/config-" + version} {
 		if options := r.read(name); options != nil && !bytes.Contains(options, []byte("\nCONFIG_FS_ENCRYPTION=y\n")) {
 			c.failf(name, "has no CONFIG_FS_ENCRYPTION=y: this kernel cannot open encrypted folders (%s)", reason)

@@ -5,13 +5,13 @@ import (
 	"strings"
 )
 
-// Firewall is one of a distribution's.
+// Firewall is a distribution's firewall.
 type Firewall struct {
 	Name string
-	// Instructions says how a person lets the mesh and pods through, with PORT for WireGuard's.
+	// Instructions explains how to allow mesh and pod traffic. PORT stands for the WireGuard port.
 	Instructions string
 
-	unit, configPath, denyMarker string // closed is what the settings of one have that keeps others out
+	unit, configPath, denyMarker string // denyMarker appears in a configuration that blocks by default
 }
 
 var firewalls = []Firewall{
@@ -37,7 +37,7 @@ var firewalls = []Firewall{
 	},
 }
 
-// Firewalls returns those that start with the system at root, and whose settings know nothing of the mesh.
+// Firewalls returns the firewalls that are enabled in the system at root and do not allow the mesh port.
 func Firewalls(root string) ([]Firewall, error) {
 	r, err := openRootDir(root)
 	if err != nil {

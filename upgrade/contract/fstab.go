@@ -9,8 +9,8 @@ import (
 
 const fstab = "etc/fstab"
 
-// fstabNotes takes out of fstab(5) what is for another machine and has one right answer: muster-init has mounted all there
-// is of the system, and nobody should wait for swap.
+// fstabNotes fixes the fstab(5) entries that have only one correct fix: muster-init already mounts the system's file
+// systems, and the boot must not wait for swap.
 func fstabNotes(r *rootDir) []Note {
 	text, changed, _ := tidyFstab(string(r.read(fstab)))
 	if len(changed) == 0 {
@@ -20,7 +20,7 @@ func fstabNotes(r *rootDir) []Note {
 		fileChange(fstab, text))}
 }
 
-// checkFstab are those that a machine may lack, and that would end its boot in emergency mode.
+// checkFstab rejects required disks that a machine may lack, which would send it to emergency mode.
 func (c *checker) checkFstab() {
 	_, _, required := tidyFstab(string(c.root.read(fstab)))
 	for _, m := range required {
@@ -29,7 +29,7 @@ func (c *checker) checkFstab() {
 	}
 }
 
-// tidyFstab returns fstab(5) as a slot has it, what is different there, and the mounts of disks without nofail.
+// tidyFstab returns the fstab(5) text for a slot, a list of the changes, and the disk mounts that lack nofail.
 func tidyFstab(text string) (tidied string, changed, required []string) {
 	var lines []string
 	for line := range strings.Lines(text) {
@@ -59,8 +59,8 @@ func tidyFstab(text string) (tidied string, changed, required []string) {
 	return strings.Join(lines, ""), changed, required
 }
 
-// isSystemMount says whether muster-init mounts something there, or a machine of Muster's has nothing to mount: its
-// kernel is in the image, and nobody writes to the boot loader's partition.
+// isSystemMount reports whether a mount point is handled by muster-init or is unnecessary: the kernel is in the image,
+// and the boot loader's partition is never mounted.
 func isSystemMount(at string) bool {
 	return slices.Contains([]string{"/", "/boot", "/efi", "/oem", "/usr/local"}, at) || strings.HasPrefix(at, "/boot/")
 }

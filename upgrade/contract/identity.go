@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// machineSpecificFiles is what every machine has for itself, and what only a container has. Whose program makes it anew has its
-// folder among the persistent ones (package boot): the machine makes it once, and keeps it over upgrades.
+// machineSpecificFiles must be unique to each machine, or belong only in a container. Those that a service regenerates
+// are in persistent directories (package boot), so they are created once and survive upgrades.
 var machineSpecificFiles = []struct{ path, reason string }{
 	{".dockerenv", "systemd would take the machine for a container"},
 	{"etc/hostname", "all machines would have one name; `hostname` in the cloud-config names them"},
@@ -59,7 +59,7 @@ func machineFileNotes(r *rootDir) (notes []Note) {
 				continue
 			}
 			fixes = fileChange(b.path, "")
-		case "config.json", "default.json": // NetBird's, which also name its server
+		case "config.json", "default.json": // NetBird's, which may only name its server
 			if !netbirdKeyPattern.Match(r.read(b.path)) {
 				continue
 			}
@@ -71,7 +71,7 @@ func machineFileNotes(r *rootDir) (notes []Note) {
 
 const (
 	sshKeysUnit = "muster-ssh-keys.service"
-	// Distributions make the keys when the package is installed, and sshd does not start without.
+	// Distributions generate the host keys at package installation, and sshd does not start without them.
 	sshKeysText = `[Unit]
 Description=SSH host keys of this machine
 RequiresMountsFor=/etc/ssh
@@ -102,8 +102,8 @@ func sshKeyNotes(r *rootDir) []Note {
 const (
 	storageNamesUnit   = "muster-storage-names.service"
 	storageNamesScript = "usr/lib/muster/storage-names"
-	// Packages make the names when they are installed. Debian's iscsid does not start without, and nvme-cli makes up
-	// another one each time. Whatever connects to storage starts after sysinit.target.
+	// Packages generate these names at installation. Debian's iscsid does not start without one, and nvme-cli invents a
+	// new one each time. Storage clients start after sysinit.target.
 	storageNamesText = `[Unit]
 Description=Names by which storage knows this machine
 DefaultDependencies=no
@@ -120,7 +120,7 @@ ExecStart=/bin/sh /%s "/etc/machine-id /sys/class/dmi/id/product_uuid /sys/firmw
 //go:embed storage-names
 var storageNamesSource string
 
-// storageFiles hold the names, for programs that want them.
+// storageFiles lists the files that hold the names, and the binaries that need them.
 var storageFiles = []struct{ path, binary string }{
 	{"etc/iscsi/initiatorname.iscsi", "usr/sbin/iscsid"},
 	{"etc/nvme/hostnqn", "usr/sbin/nvme"},
@@ -128,11 +128,11 @@ var storageFiles = []struct{ path, binary string }{
 	{"etc/hostid", ""}, // few systems need one
 }
 
-// storageNameNotes looks for the names by which a NAS tells machines apart. With one name for all, the disk of one machine
-// is mounted by two.
+// storageNameNotes checks the names by which a NAS identifies machines. If machines shared a name, two of them could
+// mount the same disk.
 func storageNameNotes(r *rootDir) (notes []Note) {
 	if r.checkFile(path.Join(unitDir, storageNamesUnit)) == nil {
-		return nil // a slot
+		return nil // already tidied
 	}
 	var files []string
 	for _, f := range storageFiles {
@@ -161,28 +161,28 @@ func storageNameNotes(r *rootDir) (notes []Note) {
 var initiatorPattern = regexp.MustCompile(`(?m)^\s*InitiatorName\s*=`)
 
 const (
-	// An identity is a small file, and an image has some thousand files outside of /usr.
+	// Identity files are small, and an image has a few thousand files outside /usr.
 	maxIdentityFileSize = 16 << 10
 	maxScannedFiles     = 1 << 15
 )
 
 var (
-	// skippedDirs are folders of data that came with packages, or that nobody's identity is in.
+	// skippedDirs hold package data, or are otherwise unlikely to hold an identity.
 	skippedDirs = []string{
 		"usr", "proc", "sys", "dev", "run", "tmp", "boot", "oem", "opt", "etc/ssh", "var/cache", "var/log", "var/tmp",
 		"var/lib/dpkg", "var/lib/rpm", "var/lib/apt", "var/lib/containerd", "var/lib/containers", "var/lib/docker",
 		"var/lib/rancher",
 	}
 	privateKeyPattern = regexp.MustCompile(`-----BEGIN [A-Z ]*PRIVATE KEY-----|(?m)^\s*"?PrivateKey"?\s*[=:]\s*"?[A-Za-z0-9+/]{43}=`)
-	// idFilePattern is a file that holds one UUID or key and hardly more: `{"uuid": "…"}`, `[auto]` and `server-uuid=…`, the line
-	// of Wazuh's client.keys. The UUID of a disk is no identity.
+	// idFilePattern matches a file that holds little more than one UUID or key: `{"uuid": "…"}`, `[auto]` and
+	// `server-uuid=…`, or a line of Wazuh's client.keys. Disk UUIDs are not identities.
 	idFilePattern = regexp.MustCompile(`(?i)^(\[\w+\]\s*\n)?[^#\n]{0,80}` +
 		`\b([0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}|[0-9a-f]{64})\b[^\n]{0,3}\s*$`)
 	diskUUIDPattern = regexp.MustCompile(`\b(PART)?UUID=`)
 )
 
-// suspectedIdentityNotes looks for identities that machineSpecificFiles does not know: agents that enrolled while
-// the image was built, keys. Some are meant for all machines, so that only a person can tell.
+// suspectedIdentityNotes scans for identities that are not in machineSpecificFiles, such as keys, or agents that
+// enrolled during the image build. It only warns, because some are meant to be shared.
 func suspectedIdentityNotes(r *rootDir) (notes []Note) {
 	scanned := 0
 	var visit func(dir string)
@@ -223,7 +223,7 @@ func classifyIdentity(text []byte) string {
 	return ""
 }
 
-// isKnownIdentityFile says that another note is about the file.
+// isKnownIdentityFile reports whether another check covers the file.
 func isKnownIdentityFile(name string) bool {
 	for _, b := range machineSpecificFiles {
 		if b.path == name {

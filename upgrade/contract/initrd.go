@@ -15,29 +15,29 @@ import (
 )
 
 const (
-	cpioMagic   = "070701" // "newc", the only form that the kernel reads beside its checksummed twin
+	cpioMagic   = "070701" // "newc"; the kernel reads only this format and its checksummed variant
 	cpioHeader  = 110
 	cpioTrailer = "TRAILER!!!"
-	// A muster-init of more than this is not one, and neither is an archive of so many files.
+	// Sanity limits for untrusted archives.
 	maxInitSize  = 64 << 20
 	maxCpioFiles = 1 << 16
 	maxArchives  = 8
-	// maxInitrdSize is what an initrd may unpack to. Linux gives it half of the memory, and goes on with a part of it if that is
-	// not enough; a machine for K3s has 2 GiB.
+	// maxInitrdSize limits the unpacked size of an initrd. Linux allows it half of the memory and boots with a
+	// truncated copy if it does not fit. A machine for K3s has 2 GiB.
 	maxInitrdSize = 1 << 30
-	// xzCRC32 is the newest kind of checksum that the kernel's decoder has (Documentation/staging/xz.rst).
+	// xzCRC32 is the highest check type that the kernel's decoder supports (Documentation/staging/xz.rst).
 	xzCRC32 = 1
 )
 
-// findInit returns the program /init of an initrd: cpio archives one after another, each plain or compressed, zeros
-// between. The first that is compressed may unpack to room bytes.
+// findInit returns /init from an initrd, which is a sequence of plain or compressed cpio archives padded with zeros.
+// The first compressed archive may unpack to at most limit bytes.
 func findInit(r io.Reader, limit int64) ([]byte, error) {
 	b := bufio.NewReaderSize(r, 64<<10)
 	for range maxArchives {
 		if err := skipZeros(b); err != nil {
-			break // the end
+			break // EOF
 		}
-		start, _ := b.Peek(len(cpioMagic)) // what is shorter is no archive
+		start, _ := b.Peek(len(cpioMagic)) // a short read is not an archive
 		if string(start) == cpioMagic {
 			exe, err := cpioInit(b)
 			if exe != nil || err != nil {
@@ -56,7 +56,7 @@ func findInit(r io.Reader, limit int64) ([]byte, error) {
 		unpacked := &io.LimitedReader{R: plain, N: limit + 1}
 		exe, err := cpioInit(bufio.NewReader(unpacked))
 		if err == nil {
-			_, _ = io.Copy(io.Discard, unpacked) // Linux unpacks what follows /init, too; an error is that of another archive
+			_, _ = io.Copy(io.Discard, unpacked) // Linux also unpacks the rest; errors belong to a later archive
 		}
 		if unpacked.N == 0 {
 			return nil, fmt.Errorf("unpacks to more than %d MiB, for which a machine with %d MiB of memory "+
@@ -66,7 +66,7 @@ func findInit(r io.Reader, limit int64) ([]byte, error) {
 		if exe != nil || err != nil {
 			return exe, err
 		}
-		break // where a compressed archive ends, the decompressor knows; what follows is not looked at
+		break // only the decompressor knows where the archive ends, so ignore the rest
 	}
 	return nil, errors.New("holds no /init")
 }
@@ -83,7 +83,7 @@ func skipZeros(b *bufio.Reader) error {
 	}
 }
 
-// cpioInit returns nil if the archive ends without /init.
+// cpioInit returns /init from a cpio archive, or nil if there is none.
 func cpioInit(b *bufio.Reader) ([]byte, error) {
 	for range maxCpioFiles {
 		header := make([]byte, cpioHeader)
@@ -136,5 +136,5 @@ func cpioField(header []byte, n int) (int64, error) {
 	return int64(v), nil
 }
 
-// pad is what is missing to a multiple of four.
+// pad returns the padding that aligns n to four bytes.
 func pad(n int64) int64 { return -n & 3 }

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// kernelLocationHint says where a distribution has put the kernel that is not at boot/vmlinuz, or nothing.
+// kernelLocationHint returns a hint that names any kernels outside boot/vmlinuz, or "".
 func kernelLocationHint(r *rootDir) string {
 	var found []string
 	for _, name := range r.list("boot") {
@@ -40,7 +40,7 @@ func kernelLocationHint(r *rootDir) string {
 		sanitize.Truncate(strings.Join(found, ", ")) + ": `deploy/os/adopt TREE VERSION` puts it to its place"
 }
 
-// moduleMismatchHint says what is wrong when there are modules, and none of them for the kernel.
+// moduleMismatchHint returns a hint for an image whose modules belong to other kernel versions, or "".
 func moduleMismatchHint(versions []string) string {
 	if len(versions) == 0 {
 		return ""
@@ -50,8 +50,7 @@ func moduleMismatchHint(versions []string) string {
 		"; run `deploy/os/adopt` again when a build has changed the kernel"
 }
 
-// setupHeader is the start of an x86 kernel (Linux, Documentation/arch/x86/boot.rst), nil if it is another kind of
-// file.
+// setupHeader returns the header of an x86 kernel (Linux, Documentation/arch/x86/boot.rst), or nil for any other file.
 func setupHeader(kernel io.ReaderAt) []byte {
 	header := make([]byte, 0x250)
 	if _, err := kernel.ReadAt(header, 0); err != nil || !bytes.Equal(header[0x202:0x206], []byte("HdrS")) {
@@ -60,7 +59,8 @@ func setupHeader(kernel io.ReaderAt) []byte {
 	return header
 }
 
-// decompressKernel returns the kernel as it starts. GRUB unpacks one that gzip has packed: those of arm64 do not do it themselves.
+// decompressKernel returns the kernel as the boot loader runs it. arm64 kernels cannot decompress themselves, so GRUB
+// gunzips them.
 func decompressKernel(kernel io.ReaderAt) (io.ReadCloser, error) {
 	plain, err := image.Decompress(io.NewSectionReader(kernel, 0, math.MaxInt64))
 	if err != nil {
@@ -72,14 +72,14 @@ func decompressKernel(kernel io.ReaderAt) (io.ReadCloser, error) {
 	}{io.LimitReader(plain, maxKernelSize), plain}, nil
 }
 
-// maxKernelSize is what is read of one in bytes: a small file may unpack for hours.
+// maxKernelSize limits the decompressed bytes, to guard against decompression bombs.
 const maxKernelSize = 1 << 30
 
-// kernelPlatform returns what a kernel runs on, "" if it does not say it.
+// kernelPlatform returns the kernel's platform, or "" if it is unknown.
 func kernelPlatform(kernel io.ReaderAt) string {
 	plain, err := decompressKernel(kernel)
 	if err != nil {
-		return "" // unpacks says why
+		return "" // checkKernelPayload reports the error
 	}
 	defer plain.Close()
 	start := make([]byte, 4096)
@@ -87,7 +87,7 @@ func kernelPlatform(kernel io.ReaderAt) string {
 	return efiPlatform(bytes.NewReader(start[:n]))
 }
 
-// bannerPattern is what a kernel prints first. One of arm64 has its version nowhere else.
+// bannerPattern matches the boot banner, the only place where an arm64 kernel has its version.
 var bannerPattern = regexp.MustCompile(`Linux version (\d[^ /]*) \(`)
 
 func bannerVersion(kernel io.ReaderAt) string {
@@ -102,21 +102,21 @@ func bannerVersion(kernel io.ReaderAt) string {
 		if found := bannerPattern.FindSubmatch(text); found != nil {
 			return string(found[1])
 		}
-		if err != nil { // the end
+		if err != nil { // EOF
 			return ""
 		}
-		_, _ = r.Discard(window - longest) // it is there
+		_, _ = r.Discard(window - longest) // cannot fail after Peek
 	}
 }
 
-// kernelVersion reads the version that a kernel says, "" if it is not known where.
+// kernelVersion returns the kernel's version, or "" if it cannot be found.
 func kernelVersion(kernel io.ReaderAt) string {
 	header := setupHeader(kernel)
 	if header == nil {
 		return bannerVersion(kernel)
 	}
 	text := make([]byte, 128)
-	// a short read is a short version
+	// A short read only truncates the version.
 	n, _ := kernel.ReadAt(text, int64(binary.LittleEndian.Uint16(header[0x20e:]))+0x200)
 	version, _, _ := strings.Cut(string(text[:n]), "\x00")
 	version, _, _ = strings.Cut(version, " ")
@@ -126,9 +126,9 @@ func kernelVersion(kernel io.ReaderAt) string {
 	return version
 }
 
-// checkKernelPayload says whether an x86 kernel can unpack itself. One that cannot halts, without a panic and before any
-// watchdog, until somebody switches the machine off. Other kinds of kernels pass if they can be unpacked, and so do
-// compressions that only Linux reads (lzma, lzo).
+// checkKernelPayload checks that an x86 kernel can decompress itself. A kernel that cannot halts until it is
+// power-cycled, without a panic and before any watchdog is armed. Other kernels pass if they can be decompressed, as do
+// formats that only Linux reads (lzma, lzo).
 func checkKernelPayload(kernel io.ReaderAt) error {
 	header := setupHeader(kernel)
 	if header == nil {
@@ -142,8 +142,8 @@ func checkKernelPayload(kernel io.ReaderAt) error {
 		}
 		return nil
 	}
-	// setup_sects, payload_offset, payload_length. The last 4 bytes are the size of what is packed, which gzip has there
-	// itself.
+	// setup_sects, payload_offset and payload_length. The last 4 bytes are the uncompressed size, which for gzip is
+	// part of the stream.
 	sectors := int64(cmp.Or(header[0x1f1], 4)) + 1
 	offset, length := binary.LittleEndian.Uint32(header[0x248:]), binary.LittleEndian.Uint32(header[0x24c:])
 	if length <= 4 {
@@ -151,7 +151,7 @@ func checkKernelPayload(kernel io.ReaderAt) error {
 	}
 	payload := io.NewSectionReader(kernel, 512*sectors+int64(offset), int64(length))
 	start := make([]byte, len(xzMagic))
-	_, _ = payload.ReadAt(start, 0) // what is shorter is none of them
+	_, _ = payload.ReadAt(start, 0) // a short read matches no format
 	if !bytes.HasPrefix(start, gzipMagic) {
 		payload = io.NewSectionReader(payload, 0, int64(length)-4)
 	}

@@ -8,11 +8,11 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// loaderDir is where an image has GRUB.
+// loaderDir is the directory of GRUB in an image.
 const loaderDir = "usr/lib/muster/grub"
 
-// EFILoader returns the name of GRUB for machines with UEFI, in an image for a platform ("linux/arm64"). It is the name by
-// which their firmware looks for a loader on a disk that it does not know (UEFI specification 2.10, 3.5.1.1).
+// EFILoader returns the file name of GRUB for UEFI on a platform ("linux/arm64"). It is the firmware's default name for
+// removable media (UEFI specification 2.10, 3.5.1.1).
 func EFILoader(platform string) string {
 	if HasBIOS(platform) {
 		return "BOOTX64.EFI"
@@ -20,13 +20,13 @@ func EFILoader(platform string) string {
 	return "BOOTAA64.EFI"
 }
 
-// HasBIOS tells whether machines of a platform can have a BIOS.
+// HasBIOS reports whether machines of a platform can have a BIOS.
 func HasBIOS(platform string) bool {
 	p, err := v1.ParsePlatform(platform)
 	return err != nil || p.Architecture != "arm64"
 }
 
-// checkLoaders looks for GRUB, as the machines of the platform start it.
+// checkLoaders checks the GRUB files that the platform needs.
 func (c *checker) checkLoaders() {
 	platform := c.want.String()
 	if HasBIOS(platform) {
@@ -39,7 +39,8 @@ func (c *checker) checkLoaders() {
 	}
 }
 
-// checkEFIBinary says what is wrong with a program that is there: an upgrade puts it where the firmware starts it.
+// checkEFIBinary checks that the file, if it exists, is a UEFI executable for the platform. Upgrades install it on the
+// EFI system partition.
 func (c *checker) checkEFIBinary(name string) {
 	f, err := c.root.Open(name)
 	if err != nil {
@@ -53,7 +54,7 @@ func (c *checker) checkEFIBinary(name string) {
 	}
 }
 
-// efiPlatform reads what a program for UEFI runs on, "" if the file is none. Linux's kernels are such programs, too.
+// efiPlatform returns the platform of a UEFI executable, such as a Linux kernel, or "" for any other file.
 func efiPlatform(exe io.ReaderAt) string {
 	start := make([]byte, 64)
 	if _, err := exe.ReadAt(start, 0); err != nil || string(start[:2]) != "MZ" {

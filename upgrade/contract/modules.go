@@ -19,15 +19,15 @@ import (
 
 const (
 	modulesDir = "usr/lib/modules"
-	// maxModuleListSize bounds modules.dep; that of a distribution has 1 MB.
+	// maxModuleListSize limits modules.dep, which is typically 1 MB.
 	maxModuleListSize = 64 << 20
 )
 
-// Who loads a module.
+// Components that load a module.
 const (
-	byInitrd = iota // muster-init has its own copy, and reads no modprobe.d
+	byInitrd = iota // muster-init has its own copy, and ignores modprobe.d
 	byAgent
-	byK3s // only where the image has one
+	byK3s // only if the image includes K3s
 )
 
 // moduleRequirement is met by any one of its kernel modules.
@@ -37,7 +37,7 @@ type moduleRequirement struct {
 	reason   string
 }
 
-// requiredModules are kernel modules without which a machine does not come up, or not into its role.
+// requiredModules are the kernel modules that a machine needs to boot and to perform its role.
 var requiredModules = []moduleRequirement{
 	{byInitrd, []string{"loop"}, "the system is mounted with it"},
 	{byInitrd, []string{"ext4"}, "the disk has that file system"},
@@ -74,17 +74,17 @@ const (
 	reasonPolicies = "K3s needs it to enforce network policies"
 )
 
-// blockedModulePattern matches lines of modprobe.d(5) by which a module is never loaded.
+// blockedModulePattern matches modprobe.d(5) lines that prevent a module from loading.
 var blockedModulePattern = regexp.MustCompile(`(?m)^[ \t]*install[ \t]+([\w-]+)[ \t]+(?:/usr)?/bin/(?:true|false)\b`)
 
-// modulesDisabledPattern matches the setting of sysctl.d(5) by which the kernel takes no module any more.
+// modulesDisabledPattern matches the sysctl.d(5) setting that disables module loading.
 var modulesDisabledPattern = regexp.MustCompile(`(?m)^[ \t]*-?kernel[./]modules_disabled[ \t]*=[ \t]*1`)
 
-// checkModules looks for what the kernel of the image loads on a machine, and whether it can.
+// checkModules checks that the image's kernel has the needed modules and can load them.
 func (c *checker) checkModules(needs []moduleRequirement) {
 	version := c.modulesVersion()
 	if version == "" {
-		return // the contract names it
+		return // Check reports it
 	}
 	dir := path.Join(modulesDir, version)
 	builtIn, files, err := c.root.listModules(dir)
@@ -132,7 +132,7 @@ func (c *checker) checkModules(needs []moduleRequirement) {
 			}
 			return err == nil
 		}) {
-			c.violations = c.violations[:before] // nobody misses the others
+			c.violations = c.violations[:before] // one usable alternative is enough
 		}
 	}
 }
@@ -149,7 +149,7 @@ func (c *checker) policyModuleNotes() (notes []Note) {
 	return notes
 }
 
-// modulesVersion returns the version of the kernel whose modules are there, "" if nobody can say which.
+// modulesVersion returns the version of the kernel's modules directory, or "" if it is missing or ambiguous.
 func (c *checker) modulesVersion() string {
 	if f, err := c.root.Open("boot/vmlinuz"); err == nil {
 		defer f.Close()
@@ -180,8 +180,8 @@ func (r *rootDir) listModules(dir string) (builtIn map[string]bool, files map[st
 	return builtIn, files, err
 }
 
-// MissingModules returns the kernel modules that a node with Kubernetes needs, and that the kernel of the system at root
-// has in no form. The error is [fs.ErrNotExist] where that kernel has no list of its modules, as in a container.
+// MissingModules returns the kernel modules that Kubernetes needs and that the system at root lacks. It returns
+// [fs.ErrNotExist] if the kernel has no module list, as in a container.
 func MissingModules(root, version string) ([]string, error) {
 	return missingModules(root, version, requiredModules)
 }
@@ -197,12 +197,12 @@ func missingModules(root, version string, needs []moduleRequirement) (missing []
 		return nil, err
 	}
 	defer r.Close()
-	builtIn, files, err := r.listModules(path.Join("lib/modules", version)) // a link where /usr has all
+	builtIn, files, err := r.listModules(path.Join("lib/modules", version)) // /lib is a link with a merged /usr
 	if err != nil && len(builtIn) == 0 {
 		return nil, err
 	}
 	for _, m := range needs {
-		if m.loadedBy == byInitrd && m.anyOf[0] != "overlay" { // which containers are made with
+		if m.loadedBy == byInitrd && m.anyOf[0] != "overlay" { // containers need overlay too
 			continue
 		}
 		if !slices.ContainsFunc(m.anyOf, func(name string) bool {
@@ -214,7 +214,7 @@ func missingModules(root, version string, needs []moduleRequirement) (missing []
 	return missing, nil
 }
 
-// checkLoadable says whether a kernel of that version takes the module.
+// checkLoadable checks that a kernel of the given version can load the module.
 func (c *checker) checkLoadable(file, version string) error {
 	if !slices.Contains([]string{".ko", ".gz", ".xz", ".zst"}, path.Ext(file)) {
 		return errors.New("is compressed in a way that Linux does not know: use xz, zstd or gzip")
@@ -229,7 +229,7 @@ func (c *checker) checkLoadable(file, version string) error {
 		return errors.New("is damaged")
 	}
 	defer plain.Close()
-	module, err := io.ReadAll(io.LimitReader(plain, 256<<20)) // the largest of Linux's own have 20 MB
+	module, err := io.ReadAll(io.LimitReader(plain, 256<<20)) // the largest in-tree modules are 20 MB
 	if err != nil {
 		return errors.New("is damaged")
 	}
@@ -238,9 +238,9 @@ func (c *checker) checkLoadable(file, version string) error {
 	switch {
 	case !found:
 		return errors.New("is no kernel module")
-	case !bytes.Contains(module, []byte("__this_module")): // its symbol
+	case !bytes.Contains(module, []byte("__this_module")):
 		return errors.New("has lost its symbols, and the kernel refuses it: `strip` only with --strip-debug")
-	case string(built) != version && !bytes.Contains(module, []byte("__versions")): // with those the kernel compares symbols
+	case string(built) != version && !bytes.Contains(module, []byte("__versions")): // with modversions, the kernel compares symbols instead
 		return fmt.Errorf("was built for the kernel %s, and the image has %s",
 			sanitize.Truncate(string(built)), version)
 	}

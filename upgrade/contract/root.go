@@ -72,7 +72,7 @@ func (r *rootDir) list(dir string) []string {
 		return nil
 	}
 	defer f.Close()
-	names, _ := f.Readdirnames(-1) // what was read is what is there
+	names, _ := f.Readdirnames(-1) // use whatever was read
 	return names
 }
 

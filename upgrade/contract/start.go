@@ -28,11 +28,11 @@ import (
 
 const k3sPath = "usr/bin/k3s"
 
-// startTimeout is how long a program may take to say its version. K3s is large, and a slow disk takes long to read it.
+// startTimeout limits each probe. K3s is large, and takes long to load from a slow disk.
 const startTimeout = 2 * time.Minute
 
-// requiredCommands are what a machine calls from its image, with arguments by which each ends at once. Check names those that
-// must be there and are not; reason is for the others, and empty where a machine does without.
+// requiredCommands are the binaries that a machine runs from its image, with arguments that make each exit immediately.
+// reason explains why a missing one is a violation. It is empty if the binary is optional or Check already requires it.
 var requiredCommands = []struct {
 	path, reason string
 	args         []string
@@ -48,14 +48,14 @@ var requiredCommands = []struct {
 	{"bin/umount", "systemd and Kubernetes unmount with it", []string{"--version"}},
 	{"bin/systemctl", "the agent starts K3s with it", []string{"--version"}},
 	{"sbin/modprobe", "the kernel loads modules with it", []string{"--version"}},
-	// A match that is named is loaded, also to print the help. K3s's rules have these.
+	// iptables loads each named match, even for --help. K3s's rules use these.
 	{"sbin/iptables", "", []string{"-m", "comment", "-m", "conntrack", "-m", "multiport", "-m", "statistic", "--help"}},
 	{"sbin/ip", "", []string{"-V"}},
 }
 
-// Start starts the programs of a tree that have to work on a machine, apart from this one (package sandbox), and looks
-// for the modules of its kernel. Who calls it knows by then who made the image. It returns what would keep a machine from
-// coming up. The notes say what else does not start, and what was not tried.
+// Start runs the tree's essential binaries in a sandbox (package sandbox) and checks its kernel modules. The caller
+// must have verified the image's origin. Start returns the violations that would prevent a boot, and notes on
+// non-critical failures and skipped checks.
 func Start(ctx context.Context, tree sandbox.Tree, platform string) (missing []Violation, notes []Note, err error) {
 	r, err := openRootDir(tree.Dir)
 	if err != nil {
@@ -90,7 +90,7 @@ func Start(ctx context.Context, tree sandbox.Tree, platform string) (missing []V
 	return s.violations, s.notes, nil
 }
 
-// startChecker gathers what does not start.
+// startChecker collects the failures of probes.
 type startChecker struct {
 	checker
 	notes    []Note
@@ -98,16 +98,16 @@ type startChecker struct {
 	failures []*failure
 }
 
-// probe is a program that is to be started.
+// probe is a binary to run in the sandbox.
 type probe struct {
 	path     string
 	args     []string
 	env      []string
-	critical bool   // a machine does not come up without it
-	unit     string // that starts it, if one does
+	critical bool   // required for booting
+	unit     string // the unit that runs it, if any
 }
 
-// failure is why programs do not start. A library that is gone may keep all from it, and is said once.
+// failure groups the probes that fail for the same reason, so that a missing library is reported once.
 type failure struct {
 	reason string
 	kind   failureKind
@@ -155,7 +155,7 @@ func (s *startChecker) report() {
 			reason += " (" + p.unit + ")"
 		}
 		if p.path == analyzerPath && f.kind == imageFault {
-			p.path = unitDir // it works, and what it looked at does not
+			p.path = unitDir // blame the units, not systemd-analyze
 		}
 		switch {
 		case f.kind == untested:
@@ -186,7 +186,7 @@ func (s *startChecker) collect() {
 		switch {
 		case err == nil:
 			s.probes = append(s.probes, probe{path: name, args: p.args, critical: true})
-		case p.reason != "" && withSystemd: // another PID 1 has ways of its own
+		case p.reason != "" && withSystemd: // other init systems may not need it
 			s.failf(name, "%s (%s)", describeError(err), p.reason)
 		}
 	}
@@ -204,9 +204,9 @@ func (s *startChecker) evaluate(p probe, r sandbox.Result, emulated bool) (reaso
 		}
 	}
 	switch {
-	case emulated && bytes.HasPrefix(s.root.head(p.path), scriptMagic): // qemu runs none
+	case emulated && bytes.HasPrefix(s.root.head(p.path), scriptMagic): // qemu cannot run scripts
 		return "", noFailure
-	case r.Errno == unix.ENOENT: // the program is there
+	case r.Errno == unix.ENOENT: // the binary itself exists
 		return "needs " + cmp.Or(s.root.missingInterpreter(p.path), "something") + ", which is missing", missingDependency
 	case r.Errno == unix.ENOEXEC:
 		if reason := s.describeExecError(p.path); reason != "" {
@@ -234,11 +234,11 @@ func (s *startChecker) evaluate(p probe, r sandbox.Result, emulated bool) (reaso
 	switch {
 	case r.Signal != 0:
 		return fmt.Sprintf("does not work: it ends with the signal %q", r.Signal), imageFault
-	case p.path == analyzerPath && strings.Contains(r.Output, "Failed to initialize manager"): // it has looked at no unit
+	case p.path == analyzerPath && strings.Contains(r.Output, "Failed to initialize manager"): // it has not checked any unit
 		return lastLines(r.Output), untested
 	case p.path == analyzerPath && r.Code != 0:
 		return lastLines(r.Output), imageFault
-	case r.Code != 0 && emulated && strings.Contains(r.Output, "Protocol not supported"): // iptables asks for netfilter's sockets
+	case r.Code != 0 && emulated && strings.Contains(r.Output, "Protocol not supported"): // iptables opens netfilter sockets
 		return "the emulator does not know all of Linux", untested
 	case r.Code != 0:
 		return "does not work: " + cmp.Or(lastLines(r.Output), fmt.Sprintf("it ends with exit code %d", r.Code)), imageFault
@@ -248,18 +248,18 @@ func (s *startChecker) evaluate(p probe, r sandbox.Result, emulated bool) (reaso
 	return "", noFailure
 }
 
-// linkerErrorPattern is how the dynamic linker names what it lacks: when it starts a program, when it lists the libraries, when one
-// is too old, and what else is wrong with them.
+// linkerErrorPattern matches the dynamic linker's errors: a library missing at startup, one missing from a listing, one
+// that is too old, and any other load error.
 var linkerErrorPattern = regexp.MustCompile("error while loading shared libraries: (\\S+): cannot open|(\\S+) => not found|" +
 	"version `(\\w+?)_[^']*' not found|error while loading shared libraries: (.*)")
 
-// lastLines are those that say what went wrong.
+// lastLines returns the last four lines of output as one line.
 func lastLines(output string) string {
 	lines := slices.Compact(strings.Split(strings.TrimSpace(output), "\n"))
 	return sanitize.Truncate(strings.Join(lines[max(0, len(lines)-4):], "; "))
 }
 
-// describeExecError says why the kernel took a program for none, "" if that is because of this machine.
+// describeExecError explains an ENOEXEC. It returns "" if this machine is the cause.
 func (s *startChecker) describeExecError(name string) string {
 	if err := s.checkELF(s.root.head(name)); err != nil {
 		return err.Error()
@@ -270,10 +270,10 @@ func (s *startChecker) describeExecError(name string) string {
 	return ""
 }
 
-// analyzerPath looks at units as systemd would, and says what keeps them from starting.
+// analyzerPath is the binary that verifies systemd units.
 const analyzerPath = "usr/bin/systemd-analyze"
 
-// criticalUnits are those without which a machine does not come up, or nobody reaches it.
+// criticalUnits are needed for a machine to boot and be reachable.
 var criticalUnits = []string{
 	"systemd-journald.service", "systemd-udevd.service", "dbus.service", "dbus-broker.service", "muster.service",
 	"systemd-networkd.service", "NetworkManager.service",
@@ -285,7 +285,7 @@ var (
 	unitNamePattern  = regexp.MustCompile(`^\w[\w.:@-]*\.(service|socket|timer|target|mount|path)$`)
 )
 
-// collectUnits has systemd look at what it would start, and the dynamic linker at the programs of that.
+// collectUnits adds probes that verify the enabled units and the shared libraries of their binaries.
 func (s *startChecker) collectUnits() {
 	critical, others := []string{"default.target"}, []string(nil)
 	probes := map[string]*probe{}
@@ -304,7 +304,7 @@ func (s *startChecker) collectUnits() {
 			name := string(found[1])
 			linker := path.Base(s.root.interpreter(name))
 			if !strings.HasPrefix(linker, "ld-linux") && !strings.HasPrefix(linker, "ld64") {
-				continue // glibc's alone can be asked
+				continue // only glibc's linker supports the listing
 			}
 			if probes[name] == nil {
 				// The dynamic linker lists the libraries, and does not start the program (ld.so(8)).
@@ -325,7 +325,7 @@ func (s *startChecker) collectUnits() {
 	}
 }
 
-// hasUser tells whether a user is there once the machine has started: systemd-sysusers makes those that are missing.
+// hasUser reports whether the user exists in /etc/passwd or will be created by systemd-sysusers.
 func (s *startChecker) hasUser(name string) bool {
 	named := regexp.MustCompile(`(?m)^(u!?\s+"?)?` + regexp.QuoteMeta(name) + `\b`)
 	if named.Match(s.root.read("etc/passwd")) {
@@ -335,11 +335,11 @@ func (s *startChecker) hasUser(name string) bool {
 	return slices.ContainsFunc(s.root.list(made), func(file string) bool { return named.Match(s.root.read(path.Join(made, file))) })
 }
 
-// unitDirs are where systemd looks for units; the first that has one counts.
+// unitDirs is systemd's unit search path, in order of precedence.
 var unitDirs = []string{"etc/systemd/system", unitDir}
 
-// unitFile returns the file of a unit, "" if systemd has nothing to start: packages that were removed leave links in
-// *.wants, and mask the unit.
+// unitFile returns the path of a unit's file, or "" if it is missing or masked. Removed packages leave links in *.wants
+// and mask the unit.
 func (s *startChecker) unitFile(unit string) string {
 	name, _, isInstance := strings.Cut(unit, "@")
 	for _, dir := range unitDirs {
@@ -357,7 +357,7 @@ func (s *startChecker) unitFile(unit string) string {
 	return ""
 }
 
-// enabledUnits returns the units that start by themselves, and those that a socket starts.
+// enabledUnits returns the enabled units, including socket-activated services.
 func (s *startChecker) enabledUnits() (units []string) {
 	for _, dir := range unitDirs {
 		for _, wants := range s.root.list(dir) {
@@ -382,11 +382,11 @@ func (s *startChecker) enabledUnits() (units []string) {
 var (
 	ttyInputPattern = regexp.MustCompile(`(?m)^StandardInput=tty`)
 	oneshotPattern  = regexp.MustCompile(`(?m)^Type=oneshot`)
-	// firstBootPattern never comes on a machine of ours: muster-init has given it a machine-id.
+	// firstBootPattern matches a condition that is never true, because muster-init provides a machine-id.
 	firstBootPattern = regexp.MustCompile(`(?m)^ConditionFirstBoot=yes`)
 )
 
-// checkInteractiveUnits looks for units that ask somebody at the keyboard before anything else starts.
+// checkInteractiveUnits rejects units that block early boot on keyboard input.
 func (s *startChecker) checkInteractiveUnits() {
 	for _, dir := range unitDirs {
 		for _, target := range []string{"sysinit.target.wants", "basic.target.wants"} {
@@ -400,10 +400,9 @@ func (s *startChecker) checkInteractiveUnits() {
 	}
 }
 
-// missingInterpreter returns the interpreter that the kernel looks for in vain when it starts the program: the dynamic linker, or what
-// a script names; "" if there is none.
+// missingInterpreter returns the path of the binary's dynamic linker or script interpreter if that is missing, or "".
 func (r *rootDir) missingInterpreter(name string) string {
-	for range 5 { // a script's may be a script
+	for range 5 { // an interpreter may itself be a script
 		name = r.interpreter(name)
 		if name == "" {
 			return ""
@@ -434,7 +433,7 @@ func (r *rootDir) interpreter(name string) string {
 	}
 	for _, part := range exe.Progs {
 		if part.Type == elf.PT_INTERP && part.Filesz < unix.PathMax-1 {
-			text, _ := io.ReadAll(part.Open()) // a short one is not found
+			text, _ := io.ReadAll(part.Open()) // a truncated path is reported as missing
 			return string(bytes.TrimRight(text, "\x00"))
 		}
 	}
@@ -443,7 +442,7 @@ func (r *rootDir) interpreter(name string) string {
 
 var scriptMagic = []byte("#!")
 
-// head returns how a program starts, as far as the kernel looks.
+// head returns the first 256 bytes of a file, which is as much as the kernel uses to detect its format.
 func (r *rootDir) head(name string) []byte {
 	f, err := r.Open(name)
 	if err != nil {
@@ -455,8 +454,8 @@ func (r *rootDir) head(name string) []byte {
 	return start[:n]
 }
 
-// findEmulator returns the program of this machine that runs those for another processor, "" if the kernel calls one by
-// itself, or none is there.
+// findEmulator returns the path of qemu-user for the architecture, or "" if it is registered with binfmt_misc or not
+// installed.
 func findEmulator(architecture string) string {
 	name := cmp.Or(map[string]string{"amd64": "x86_64", "arm64": "aarch64", "386": "i386"}[architecture], architecture)
 	if _, err := os.Stat("/proc/sys/fs/binfmt_misc/qemu-" + name); err == nil {

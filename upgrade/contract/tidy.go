@@ -14,20 +14,21 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Note is something in a tree that a machine does not have as it is there. It keeps nobody from booting the tree.
+// Note describes a problem in a tree that does not prevent it from booting.
 type Note struct {
 	Path string
 	Text string
-	// Skipped says that nobody knows whether the image would come up, as far as this goes.
+	// Skipped is set if a check could not be run.
 	Skipped bool
 
-	fixes []image.Change // what a slot has in its place; none: the machine hides it by itself
+	fixes []image.Change // changes to apply in a slot; may be empty
 }
 
-// String is for a terminal: names in an image may be anything.
+// String returns the note sanitized for a terminal, because file names in an image are untrusted.
 func (n Note) String() string { return sanitize.Line(n.Path + ": " + n.Text) }
 
-// Notes returns what Tidy would put right in the tree at root, and what a machine hides of it. It changes nothing.
+// Notes returns the non-fatal problems of the tree at root, including those that Tidy would fix. It does not modify the
+// tree.
 func Notes(root string) ([]Note, error) {
 	r, err := openRootDir(root)
 	if err != nil {
@@ -41,10 +42,9 @@ func Notes(root string) ([]Note, error) {
 	), nil
 }
 
-// Tidy puts right in a tree what a build or another machine left there, as far as it harms a machine that boots from it
-// and there is only one right answer. What a person has to decide, Check names. It returns the notes on the tree.
-//
-// Tidy adds the files that it writes to sums, unless sums is nil.
+// Tidy fixes harmful leftovers of a build or another machine, where there is only one correct fix. Check reports those
+// that need a user's decision. Tidy returns the tree's notes, and adds the files that it writes to sums unless sums is
+// nil.
 func Tidy(root string, sums image.Sums) ([]Note, error) {
 	notes, err := Notes(root)
 	if err != nil {
@@ -70,7 +70,7 @@ func fileChange(name, text string) image.Change {
 	return image.Change{Header: tar.Header{Name: name, Typeflag: tar.TypeReg, Mode: 0o644}, Content: text}
 }
 
-// unitChanges is a unit that a slot starts by itself, before what target stands for is reached.
+// unitChanges returns the changes that install a unit and enable it for target.
 func unitChanges(name, target, text string) []image.Change {
 	return []image.Change{
 		fileChange(path.Join(unitDir, name), text), linkChange(path.Join(unitDir, target+".wants", name), "../"+name),
@@ -81,8 +81,8 @@ func linkChange(name, target string) image.Change {
 	return image.Change{Header: tar.Header{Name: name, Typeflag: tar.TypeSymlink, Linkname: target}}
 }
 
-// runtimeLinkNotes looks for folders in the place of links to /run, as a layer with a file in /var/run brings them. Half of a
-// system's programs would look for sockets in one place, and half in the other.
+// runtimeLinkNotes finds directories that have replaced links to /run, as happens when a layer has a file in /var/run.
+// Services would then disagree about the location of sockets.
 func runtimeLinkNotes(r *rootDir) (notes []Note) {
 	for _, link := range []struct{ name, target string }{{"var/run", "/run"}, {"var/lock", "/run/lock"}} {
 		if st, err := r.Lstat(link.name); err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR {
@@ -94,7 +94,7 @@ func runtimeLinkNotes(r *rootDir) (notes []Note) {
 	return notes
 }
 
-// rootDirNotes looks at the root folder, which is its maker's alone when mktemp made it.
+// rootDirNotes checks the owner and mode of the root directory, which is private if mktemp created it.
 func rootDirNotes(r *rootDir) []Note {
 	st, err := r.Stat("")
 	if err != nil || (st.Mode&0o055 == 0o055 && st.Uid == 0) {
@@ -107,7 +107,7 @@ func rootDirNotes(r *rootDir) []Note {
 
 const (
 	resolvConf = "etc/resolv.conf"
-	// stubResolver is where systemd-resolved says that it is to be asked.
+	// stubResolver is the resolv.conf that points to systemd-resolved.
 	stubResolver = "../run/systemd/resolve/stub-resolv.conf"
 )
 
@@ -119,14 +119,14 @@ var resolvers = []struct{ in, binary string }{
 	{"run/connman/", "usr/sbin/connmand"},
 }
 
-// dhcpClients write a resolv.conf that is no link.
+// dhcpClients write resolv.conf as a regular file.
 var dhcpClients = []string{
 	"sbin/dhclient", "sbin/dhcpcd", "sbin/udhcpc", "sbin/resolvconf", "usr/sbin/NetworkManager", "usr/sbin/connmand",
 	"usr/sbin/wicked",
 }
 
-// resolverNotes looks for a resolv.conf that nobody will ever fill: `docker build` mounts its own over that of the image,
-// and leaves an empty file.
+// resolverNotes detects a resolv.conf that nothing will populate. `docker build` mounts its own over the image's, and
+// leaves an empty file.
 func resolverNotes(r *rootDir) []Note {
 	text := "names no server"
 	link := r.Readlink(resolvConf)
@@ -174,7 +174,8 @@ func hostsNotes(r *rootDir) []Note {
 	return []Note{newNote(name, "does not know localhost; in a slot it does", fileChange(name, text+lines))}
 }
 
-// selinuxNotes looks at SELinux: a container image has no labels, a slot cannot be given any, and nothing may start without.
+// selinuxNotes makes SELinux permissive if the image has no labels. A slot cannot be relabelled, so nothing would start
+// in enforcing mode.
 func selinuxNotes(r *rootDir) []Note {
 	const config, enforcing = "etc/selinux/config", "SELINUX=enforcing"
 	text := string(r.read(config))
@@ -196,7 +197,7 @@ func hasSELinuxLabel(r *rootDir, name string) bool {
 	return err == nil && n > 0
 }
 
-// networkUnits are the services of which one brings up the network. netplan starts one when the machine boots.
+// networkUnits are the services that can bring up the network. netplan enables one of them at boot.
 var networkUnits = []string{
 	"systemd-networkd.service", "NetworkManager.service", "networking.service", "dhcpcd.service", "connman.service",
 	"wicked.service",
@@ -212,8 +213,8 @@ func networkNotes(r *rootDir) []Note {
 		newNote(unitDir, "nothing starts the network: enable systemd-networkd, NetworkManager or another"))
 }
 
-// networkFiles say which cards get an address, each kind with what matches all of them there. ifupdown has nothing that
-// does: a pattern finds the cards that are there when it starts, and none that comes later.
+// networkFiles are the network configuration files, each with its syntax for matching all NICs. ifupdown has none: its
+// patterns miss NICs that appear after it starts.
 var networkFiles = []struct{ in, remedy string }{
 	{"etc/network/interfaces", ""},
 	{"etc/network/interfaces.d", ""},
@@ -230,8 +231,8 @@ var (
 	predictableNICPattern = regexp.MustCompile(`(?m)^[^#\n]*\ben[opsx]`)
 )
 
-// nicNotes looks for a network that is for eth0 alone. Machines start with names that say where a card is (net.ifnames=1),
-// so that they stay the same when a card is added.
+// nicNotes detects a network configuration that matches only eth0 or one MAC address. Machines boot with predictable
+// interface names (net.ifnames=1), which remain stable when a NIC is added.
 func nicNotes(r *rootDir) (notes []Note) {
 	for _, kind := range networkFiles {
 		text := r.readAll(kind.in)
@@ -249,7 +250,7 @@ func nicNotes(r *rootDir) (notes []Note) {
 	return notes
 }
 
-// firewallNotes looks for one that starts with the machine and knows nothing of the mesh.
+// firewallNotes reports enabled firewalls that would block the mesh.
 func firewallNotes(r *rootDir) (notes []Note) {
 	for _, f := range blockingFirewalls(r) {
 		notes = append(notes, newNote(f.configPath, "keeps other machines out: open 4847 (TCP and UDP) and 51820 (UDP), "+
@@ -258,7 +259,7 @@ func firewallNotes(r *rootDir) (notes []Note) {
 	return notes
 }
 
-// hiddenFileNotes is what lies where a machine mounts its own disk.
+// hiddenFileNotes reports files that the machine's own mounts will hide.
 func hiddenFileNotes(r *rootDir) (notes []Note) {
 	for _, over := range []struct{ dir, remedy string }{
 		{"usr/local", "install to /usr"},
@@ -273,8 +274,8 @@ func hiddenFileNotes(r *rootDir) (notes []Note) {
 	return notes
 }
 
-// countFiles returns the first file below a folder, and how many there are. Links do not count: Debian
-// has some in /usr/local.
+// countFiles returns the first file below dir and the number of files. It ignores links, because Debian has some in
+// /usr/local.
 func countFiles(r *rootDir, dir string) (first string, n int) {
 	names := r.list(dir)
 	slices.Sort(names)

@@ -10,7 +10,7 @@ import (
 
 const sectorSize = 512
 
-// Where boot.img and the first sector of core.img (GRUB's diskboot.img) keep what they are told: boot.S and diskboot.S.
+// Offsets of the patched fields in boot.img and in the first sector of core.img. See GRUB's boot.S and diskboot.S.
 const (
 	bootKernelSector = 0x5c
 	bootDrive        = 0x64
@@ -20,10 +20,10 @@ const (
 	coreSegment      = 0x820
 )
 
-// ErrBootImage says that boot.img or core.img are not GRUB's for BIOS, or do not fit.
+// ErrBootImage means that boot.img or core.img is not a GRUB BIOS image, or does not fit.
 var ErrBootImage = errors.New("not GRUB for BIOS")
 
-// Disk is one that a BIOS starts.
+// Disk is a disk that a BIOS boots from.
 type Disk interface {
 	io.ReaderAt
 	io.WriterAt
@@ -32,7 +32,7 @@ type Disk interface {
 
 func isBootSector(b []byte) bool { return len(b) == sectorSize && string(b[510:]) == "\x55\xaa" }
 
-// UpdateBIOS is InstallBIOS for a disk that started by another core there. Other disks stay as they are.
+// UpdateBIOS is like InstallBIOS, but only changes a disk that boots a different core image from that partition.
 func UpdateBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 	first, present := make([]byte, sectorSize), make([]byte, len(core))
 	if _, err := disk.ReadAt(first, 0); err != nil {
@@ -45,7 +45,7 @@ func UpdateBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 	if _, err := disk.ReadAt(present, int64(now)*sectorSize); err != nil {
 		return fmt.Errorf("read core.img: %w", err)
 	}
-	// The sectors of core are listed in its first one, where the new one has zeros.
+	// Ignore the block list in the first sector, which is zero in the new image.
 	if len(core) > sectorSize && bytes.Equal(present[sectorSize:], core[sectorSize:]) &&
 		bytes.Equal(present[:coreBlockList], core[:coreBlockList]) {
 		return nil
@@ -53,9 +53,9 @@ func UpdateBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 	return InstallBIOS(disk, boot, core, lba, capacity)
 }
 
-// InstallBIOS writes core into the partition of room sectors that begins at sector lba, and then the boot sector that starts
-// it, as grub-bios-setup does. What a partition table keeps in the first sector stays. Core has one half of the partition,
-// and the next one the other half: so a power cut leaves a disk that starts by the old loader or by the new one.
+// InstallBIOS writes core to the partition of capacity sectors at lba, and then the boot sector that loads it, as
+// grub-bios-setup does. It preserves the partition table in the first sector. Successive cores alternate between the
+// halves of the partition, so a power failure leaves either the old or the new loader bootable.
 func InstallBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 	if !isBootSector(boot) {
 		return fmt.Errorf("%w: boot.img of %d bytes", ErrBootImage, len(boot))
@@ -74,8 +74,8 @@ func InstallBIOS(disk Disk, boot, core []byte, lba, capacity uint64) error {
 	sector := append([]byte(nil), boot...)
 	copy(sector[bootPartitions:510], first[bootPartitions:510])
 	binary.LittleEndian.PutUint64(sector[bootKernelSector:], lba)
-	sector[bootDrive] = 0xff                                      // the drive that the BIOS names
-	sector[bootDriveCheck], sector[bootDriveCheck+1] = 0x90, 0x90 // no jump: trust it
+	sector[bootDrive] = 0xff                                      // use the drive that the BIOS passes
+	sector[bootDriveCheck], sector[bootDriveCheck+1] = 0x90, 0x90 // NOP out the drive check
 
 	padded := make([]byte, sectors*sectorSize)
 	copy(padded, core)

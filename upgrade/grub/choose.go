@@ -2,22 +2,21 @@ package grub
 
 import "slices"
 
-// The slots, in the order in which GRUB takes them.
+// Slot names, in GRUB's fallback order.
 const (
 	SlotActive   = "active"
 	SlotPassive  = "passive"
 	SlotRecovery = "recovery"
 )
 
-// EntryStateReset is the next_entry that boots recovery with muster.reset. A power cut before the reset has
-// begun must not lose it, and a recovery that cannot begin it must not be started for ever: GRUB leaves what
-// follows in resetSequence.
+// EntryStateReset is the next_entry that boots recovery with muster.reset. The request must survive a power failure
+// before the reset begins, but must not loop forever if recovery is broken. GRUB therefore steps through resetSequence.
 const EntryStateReset = "statereset"
 
-// resetSequence are the values of next_entry of which each gives way to the next one when GRUB starts a reset.
+// resetSequence is the countdown of next_entry values. GRUB advances by one each time it boots for a reset.
 var resetSequence = []string{EntryStateReset, "reset3", "reset2", "reset1", ""}
 
-// nextResetEntry says whether a next_entry starts a reset, and which one is left behind.
+// nextResetEntry returns the value that follows entry, and reports whether entry requests a reset.
 func nextResetEntry(entry string) (next string, is bool) {
 	i := slices.Index(resetSequence, entry)
 	if i < 0 || entry == "" {
@@ -26,35 +25,35 @@ func nextResetEntry(entry string) (next string, is bool) {
 	return resetSequence[i+1], true
 }
 
-// Why a slot was passed over.
+// Reasons for skipping a slot.
 const (
-	ReasonTries      = "tries"      // started as often as may be
-	ReasonHash       = "hash"       // kernel or initrd are not what the image says
-	ReasonUnreadable = "unreadable" // no slot file, no identity or no hashes in it
-	ReasonRefused    = "refused"    // kernel and initrd are what the image says, and GRUB cannot start them
+	ReasonTries      = "tries"      // boot attempts are exhausted
+	ReasonHash       = "hash"       // kernel or initrd does not match its hash
+	ReasonUnreadable = "unreadable" // slot file, identity or hashes are missing
+	ReasonRefused    = "refused"    // the hashes match, but GRUB cannot load the kernel or initrd
 )
 
 var reasons = []string{ReasonTries, ReasonHash, ReasonUnreadable, ReasonRefused}
 
-// SlotView is what GRUB sees of a slot file.
+// SlotView is GRUB's view of a slot file.
 type SlotView struct {
 	ID      string // the identity inside; empty when slot file, identity or boot.sha256 cannot be read
 	Match   bool   // kernel and initrd match boot.sha256
-	Refused bool   // all the same they are none for GRUB
+	Refused bool   // GRUB cannot load them anyway
 }
 
-// Decision is what GRUB does.
+// Decision is the outcome of GRUB's slot selection.
 type Decision struct {
-	Slot       string // empty: nothing boots, GRUB starts the machine again
+	Slot       string // empty if nothing is bootable; GRUB then reboots
 	ID         string // the image that boots
-	Reset      bool   // recovery is started to reset the machine
-	LastResort bool   // recovery is started because no slot can be, not because someone asked for it
-	Try        int    // which try this is; 0: not counted
-	Env        *Env   // what the environment says when the kernel starts; nil when it cannot be read
+	Reset      bool   // recovery boots to reset the machine
+	LastResort bool   // recovery boots because no other slot can
+	Try        int    // attempt number; 0 if not counted
+	Env        *Env   // the environment when the kernel starts; nil if unreadable
 }
 
-// Choose says what GRUB does with this environment (nil: it cannot be read) and these slots; Config is the
-// same in GRUB's language.
+// Choose returns GRUB's decision for the given slots and environment, which is nil if unreadable. Config implements the
+// same logic as a GRUB script.
 func Choose(env *Env, slots map[string]SlotView) Decision {
 	order := []string{SlotActive, SlotPassive, SlotRecovery}
 	if env == nil {
@@ -73,14 +72,13 @@ func Choose(env *Env, slots map[string]SlotView) Decision {
 	d := firstBootable(order, entry, &after, slots)
 	d.Reset = reset && d.Slot != ""
 	if d.LastResort || (d.Slot == "" && len(order) > 1) {
-		// Nobody may be there to see: the next start tries the slots again.
+		// The machine may be unattended, so the next boot retries the slots.
 		after.Active.Tries, after.Passive.Tries = 0, 0
 	}
 	return d
 }
 
-// firstBootable boots the first slot of the order that can be. The slot that was asked for by name is not
-// passed over for its tries.
+// firstBootable selects the first bootable slot in order. The attempt limit does not apply to the requested slot.
 func firstBootable(order []string, requested string, env *Env, slots map[string]SlotView) Decision {
 	skip := func(slot, reason string) {
 		if env != nil && slot != SlotRecovery {

@@ -11,13 +11,13 @@ import (
 //go:embed grub.cfg
 var script string
 
-// ConfigFile is where the script lies on COS_STATE, and for when that cannot be read on COS_RECOVERY.
+// ConfigFile is the path of the script on COS_STATE, and of its fallback copy on COS_RECOVERY.
 const ConfigFile = "grub2/grub.cfg"
 
-// MenuTimeout is for how many seconds the menu of a machine waits for a key.
+// MenuTimeout is how long the boot menu waits for a key, in seconds.
 const MenuTimeout = 2
 
-// Config returns the script. The menu waits so many seconds for a key; 0 boots at once.
+// Config returns the GRUB script. The menu waits timeout seconds for a key; 0 boots immediately.
 func Config(timeout int) []byte {
 	var out bytes.Buffer
 	var count []map[string]int // GRUB has no arithmetic
@@ -46,14 +46,14 @@ func Config(timeout int) []byte {
 		"BlankGood":      strings.Repeat(" ", widthGood),
 		"BlankNextEntry": strings.Repeat(" ", widthNextEntry),
 		"BlankFellBack":  strings.Repeat(" ", widthFellBack),
-		"Digits":         strings.Repeat("[0-9a-f]", widthID), // GRUB's lexer would take {64} for a block
+		"Digits":         strings.Repeat("[0-9a-f]", widthID), // GRUB's lexer would parse {64} as a block
 	}); err != nil {
-		panic(fmt.Sprintf("grub.cfg: %v", err)) // the template is part of the program
+		panic(fmt.Sprintf("grub.cfg: %v", err)) // the template is embedded
 	}
 	return out.Bytes()
 }
 
-// MediumConfig returns the script of a medium to install from. It starts the machine's disk where that is finished.
+// MediumConfig returns the GRUB script for installation media. It boots the local disk if an installation is complete.
 func MediumConfig() []byte { return []byte(mediumScript) }
 
 //go:embed medium.cfg

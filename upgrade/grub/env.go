@@ -12,20 +12,20 @@ import (
 // EnvSize is the size of GRUB's environment block in bytes.
 const EnvSize = 1024
 
-// DefaultMaxTries is how often an image on trial is started when the environment does not say.
+// DefaultMaxTries is the number of boot attempts for an image on trial, unless the environment sets max_tries.
 const DefaultMaxTries = 2
 
-// GoodTries is how often an image that proved good is started without having come up, one boot after another: its slot
-// may be damaged where GRUB does not look. Power that fails this often while a machine starts is rare.
+// GoodTries is the number of consecutive failed boots after which a good image is skipped: its slot may be damaged in
+// files that GRUB does not verify. Power rarely fails this often during boot.
 const GoodTries = 9
 
-// maxGood is how many images stay known as good: the two slots and the one before.
+// maxGood is the number of good images to remember: both slots and their predecessor.
 const maxGood = 3
 
 const signature = "# GRUB Environment Block\n"
 
-// Widths of the values that decide a boot. They never change, so that GRUB and Muster overwrite values where they are
-// and everything that decides stays in the first 512 bytes, the unit that a disk writes whole.
+// Widths of the values that control the boot. They are fixed, so that GRUB and Muster overwrite values in place and all
+// of them stay in the first 512 bytes, which a disk writes atomically.
 const (
 	widthID        = 64
 	widthGood      = maxGood*widthID + maxGood - 1
@@ -35,21 +35,21 @@ const (
 )
 
 var (
-	// ErrEnvUnreadable says that there is no environment block, or that GRUB would not accept it.
+	// ErrEnvUnreadable means that the environment block is missing, or that GRUB would reject it.
 	ErrEnvUnreadable = errors.New("boot environment cannot be read")
-	// ErrEnvFull says that the variables do not fit into the block.
+	// ErrEnvFull means that the variables do not fit in the block.
 	ErrEnvFull = errors.New("boot environment is full")
-	// ErrEnvValue says that a value cannot be in the environment.
+	// ErrEnvValue means that a value is invalid.
 	ErrEnvValue = errors.New("impossible value in the boot environment")
 )
 
-// Trial is an image that was started and has not proved good, or, if it has before, not come up.
+// Trial counts the boot attempts of an image that is not marked good, or of a good image that has not completed a boot.
 type Trial struct {
 	ID    string // 64 hex digits; empty when there is none
-	Tries int    // how often it was started, 0 to 9
+	Tries int    // boot attempts, 0 to 9
 }
 
-// TryLimit is how often the image is started before it is passed over.
+// TryLimit returns the number of boot attempts after which GRUB skips the image.
 func (e Env) TryLimit(id string) int {
 	if slices.Contains(e.Good, id) {
 		return GoodTries
@@ -57,7 +57,7 @@ func (e Env) TryLimit(id string) int {
 	return e.MaxTries
 }
 
-// Variable is one that this package does not know.
+// Variable is a variable that this package does not interpret.
 type Variable struct{ Name, Value string }
 
 // isValid reports whether GRUB can use the variable and Encode can write it.
@@ -68,16 +68,16 @@ func (v Variable) isValid() bool {
 
 // Env is the boot environment (docs/OS.md).
 type Env struct {
-	Good            []string // ids that proved good, newest first; Encode keeps the first three
+	Good            []string // IDs of good images, newest first; Encode keeps the first three
 	Active, Passive Trial
 	MaxTries        int        // 1 to 9; 0 is DefaultMaxTries
 	NextEntry       string     // active, passive, recovery or statereset: the next boot only; empty is none (see EntryStateReset)
-	FellBack        string     // SLOT:REASON of the slot that GRUB passed over last; empty is none
+	FellBack        string     // SLOT:REASON of the last slot that GRUB skipped, or empty
 	ExtraCmdline    string     // appended to every kernel command line
-	Other           []Variable // in their order
+	Other           []Variable // in block order
 }
 
-// The order of the known variables in the block is part of the promise about the first 512 bytes.
+// The order of the known variables keeps the boot-critical ones in the first 512 bytes.
 const (
 	varGood         = "good"
 	varActiveID     = "active_id"
@@ -95,8 +95,8 @@ var knownVariables = []string{
 	varExtra,
 }
 
-// DecodeEnv reads an environment block. As in GRUB, only the signature is demanded (ErrEnvUnreadable): a known variable
-// whose value is impossible counts as not set, and the last of two with one name wins.
+// DecodeEnv parses an environment block. Like GRUB, it requires only the signature, and returns ErrEnvUnreadable
+// without one. A known variable with an invalid value is treated as unset, and the last duplicate wins.
 func DecodeEnv(block []byte) (Env, error) {
 	if !bytes.HasPrefix(block, []byte(signature)) {
 		return Env{}, fmt.Errorf("%w: no GRUB signature", ErrEnvUnreadable)
@@ -205,8 +205,8 @@ func (e Env) validate() error {
 	return nil
 }
 
-// parseVariables splits what follows the signature as grub_envblk_iterate does: a backslash takes the next byte literally, a
-// line that begins with # is no variable.
+// parseVariables parses the data after the signature as grub_envblk_iterate does: a backslash escapes the next byte,
+// and lines that begin with # are ignored.
 func parseVariables(block []byte) (all []Variable) {
 	for len(block) > 0 {
 		line, rest := cutLine(block)
@@ -219,7 +219,7 @@ func parseVariables(block []byte) (all []Variable) {
 	return all
 }
 
-// cutLine returns the bytes up to the newline that no backslash precedes. A line without its end is no line.
+// cutLine splits block at the first unescaped newline. It discards an unterminated line.
 func cutLine(block []byte) (line string, rest []byte) {
 	for i := 0; i < len(block); i++ {
 		switch block[i] {
@@ -243,13 +243,13 @@ func unescape(value string) string {
 	return b.String()
 }
 
-// IsValidNextEntry says whether GRUB would follow this next_entry.
+// IsValidNextEntry reports whether GRUB would honour this next_entry.
 func IsValidNextEntry(entry string) bool {
 	_, reset := nextResetEntry(entry)
 	return reset || slices.Contains([]string{SlotActive, SlotPassive, SlotRecovery}, entry)
 }
 
-// kairosEntry maps the names that Kairos has for two of the entries.
+// kairosEntry translates Kairos's entry names to slot names.
 func kairosEntry(entry string) string {
 	switch entry {
 	case "cos":

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// ReadEnv reads the environment from a file. ErrEnvUnreadable says that it is missing, or not one that can
-// be written in place.
+// ReadEnv reads the environment from a file. It returns ErrEnvUnreadable if the file is missing or cannot be updated in
+// place.
 func ReadEnv(path string) (Env, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -20,7 +20,7 @@ func ReadEnv(path string) (Env, error) {
 		}
 		return Env{}, fmt.Errorf("read boot environment: %w", err)
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	block, err := io.ReadAll(io.LimitReader(f, EnvSize+1))
 	if err == nil && len(block) != EnvSize {
 		err = fmt.Errorf("%w: not %d bytes", ErrEnvUnreadable, EnvSize)
@@ -35,9 +35,9 @@ func ReadEnv(path string) (Env, error) {
 	return env, nil
 }
 
-// Write overwrites the environment in place. The file keeps its blocks: GRUB finds them by what the disk says, not the
-// journal, so a file that is truncated or replaced would show GRUB the old values, or GRUB would write into freed
-// blocks. A file that is not EnvSize bytes is refused with ErrEnvUnreadable; CreateEnv makes a new one.
+// Write overwrites the environment in place, so that the file keeps its blocks. GRUB does not replay the journal: after
+// a truncate or rename, it would read stale values or write to freed blocks. Write returns ErrEnvUnreadable if the file
+// is not EnvSize bytes; use CreateEnv to replace it.
 func (e Env) Write(path string) error {
 	block, err := e.Encode()
 	if err != nil {
@@ -66,17 +66,16 @@ func (e Env) Write(path string) error {
 	return nil
 }
 
-// CreateEnv makes the file, or replaces one that is no environment. Its bytes are on the disk, in blocks of their own,
-// when it returns. GRUB does not replay the journal: whoever replaces the file on a mounted file system must also have
-// the journal written back (syncfs) before the machine starts again.
+// CreateEnv durably creates or replaces the environment file. GRUB does not replay the journal, so on a mounted file
+// system the caller must also call syncfs before the next reboot.
 func CreateEnv(path string, e Env) error {
 	block, err := e.Encode()
 	if err != nil {
 		return fmt.Errorf("create boot environment %s: %w", path, err)
 	}
-	// Written bytes, not a hole: GRUB can only write to blocks that exist, and the fsync allocates them.
+	// The file must not be sparse: GRUB can only write to existing blocks, and the fsync allocates them.
 	err = durable.WriteFile(path, block, 0o644)
-	if errors.Is(err, syscall.EBUSY) { // the file is a mount of its own, where /oem is encrypted
+	if errors.Is(err, syscall.EBUSY) { // the file is a bind mount if /oem is encrypted
 		err = overwriteInPlace(path, block)
 	}
 	if err != nil {

@@ -23,17 +23,17 @@ import (
 	"github.com/diskfs/go-diskfs/filesystem/fat32"
 )
 
-// Files are what an EFI system partition has for the firmware to start, by their paths. Names are in FAT's short form
-// (8.3, capitals), and no two of a folder differ in their endings alone: Replace needs those names.
+// Files maps paths on an EFI system partition to their contents. Names are FAT short names (8.3, upper case). No two
+// names in a directory may differ only in their extension, because Replace uses NAME.NEW.
 type Files map[string][]byte
 
 const efiBootDir = "/EFI/BOOT/"
 
-// Loaders returns what starts a machine by UEFI, of what an image has in its folder for GRUB. name is what firmware looks
-// for on the image's processor (BOOTX64.EFI). read returns fs.ErrNotExist for a file that is not there.
+// Loaders returns the UEFI boot files, taken from an image's GRUB directory. name is the default loader for the image's
+// architecture (BOOTX64.EFI). read must return fs.ErrNotExist for a missing file.
 //
-// Firmware with Secure Boot starts what Microsoft signed: that is shim. Shim starts what Debian signed: that is a GRUB which
-// lacks the command that checks a slot. Where Secure Boot is off, Debian's GRUB hands over to ours.
+// With Secure Boot, the firmware loads shim, which Microsoft signed. Shim loads Debian's signed GRUB, which lacks the
+// command that verifies a slot. Without Secure Boot, Debian's GRUB chainloads Muster's.
 func Loaders(name string, read func(name string) ([]byte, error)) (Files, error) {
 	own, err := read(name)
 	if err != nil {
@@ -52,7 +52,8 @@ func Loaders(name string, read func(name string) ([]byte, error)) (Files, error)
 		efiBootDir + "GRUBX64.EFI": signed, // the name is built into shim
 		efiBootDir + "MUSTER.EFI":  own,
 		efiBootDir + "SIGNED.CFG":  []byte(signedConfig),
-		// The path is built into Debian's GRUB. The text stays as it is: a power cut may leave it beside other loaders.
+		// The path is built into Debian's GRUB. Never change the content: after a power failure it may be paired with
+		// loaders of another version.
 		"/EFI/DEBIAN/GRUB.CFG": []byte("configfile $cmdpath/SIGNED.CFG\n"),
 	}, nil
 }
@@ -60,7 +61,7 @@ func Loaders(name string, read func(name string) ([]byte, error)) (Files, error)
 //go:embed signed.cfg
 var signedConfig string
 
-// Create writes the files into a file system that has none of them.
+// Create writes the files to a file system on which they do not exist yet.
 func (f Files) Create(into filesystem.FileSystem) error {
 	for _, name := range slices.Sorted(maps.Keys(f)) {
 		if err := into.Mkdir(path.Dir(name)); err != nil {
@@ -82,7 +83,7 @@ func writeFATFile(into filesystem.FileSystem, name string, data []byte) error {
 	return errors.Join(err, w.Close())
 }
 
-// readFATFile returns a file whole. go-diskfs 1.9 returns more than there is when it reads in parts.
+// readFATFile reads a file with a single call, because go-diskfs 1.9 returns too much data from partial reads.
 func readFATFile(from filesystem.FileSystem, name string) ([]byte, error) {
 	f, err := from.OpenFile(name, os.O_RDONLY)
 	if err != nil {
@@ -99,17 +100,17 @@ func readFATFile(from filesystem.FileSystem, name string) ([]byte, error) {
 	return data, errors.Join(err, f.Close())
 }
 
-// Volume is a partition that nobody else writes to, or a file like one.
+// Volume is a partition or partition image to which the caller has exclusive write access.
 type Volume interface {
 	backend.WritableFile
 	Sync() error
 }
 
-// Replace puts the files in the place of those that a FAT32 of size bytes has. A disk whose firmware starts nothing there, or
-// a newer loader, stays as it is.
+// Replace updates the files on a FAT32 file system of size bytes. It does nothing if the partition has no default
+// loader, or a newer one.
 //
-// After a power cut either all files of a folder are the old ones, or all are the new ones. For the new ones are written
-// beside the old ones, and change places with them by one write of one sector. The old ones stay until the next time.
+// The update of each directory is atomic across a power failure: the new files are written next to the old ones, and a
+// single sector write swaps them. The old files remain until the next update.
 func (f Files) Replace(on Volume, size int64) error {
 	p, err := openPartition(on, size)
 	if err != nil {
@@ -160,7 +161,7 @@ func (f Files) Replace(on Volume, size int64) error {
 	return on.Sync()
 }
 
-// DefaultLoader returns the program that firmware starts.
+// DefaultLoader returns the executable that the firmware loads.
 func (f Files) DefaultLoader() []byte { return f[f.defaultLoaderPath()] }
 
 func (f Files) defaultLoaderPath() string {
@@ -172,14 +173,13 @@ func (f Files) defaultLoaderPath() string {
 	return ""
 }
 
-// isOlder tells whether a signed loader of these files is older than one of the others, or not there. Once firmware has started
-// the newer one it may refuse the older one, which is known to be unsafe: each has generations for that
-// (https://github.com/rhboot/shim/blob/main/SBAT.md).
+// isOlder reports whether f lacks a signed loader of others, or has an older SBAT generation of it. Firmware that has
+// booted the newer loader may refuse the older one as revoked (https://github.com/rhboot/shim/blob/main/SBAT.md).
 func (f Files) isOlder(others Files) bool {
 	own := f.sbatGenerations()
 	for component, generation := range others.sbatGenerations() {
 		has, known := own[component]
-		// A name with a dot belongs to one release of a distribution, and the next release has another.
+		// A name with a dot is specific to one release of a distribution.
 		missing := !known && !strings.Contains(component, ".")
 		if missing || (known && has < generation) {
 			return true
@@ -193,13 +193,13 @@ func (f Files) sbatGenerations() map[string]int {
 	for _, data := range f {
 		executable, err := pe.NewFile(bytes.NewReader(data))
 		if err != nil {
-			continue // a configuration
+			continue // a configuration file
 		}
 		section := executable.Section(".sbat")
 		if section == nil {
 			continue
 		}
-		text, _ := section.Data() // damaged: it has none
+		text, _ := section.Data() // treat a damaged section as empty
 		for line := range strings.Lines(string(text)) {
 			if component, rest, ok := strings.Cut(strings.TrimSpace(line), ","); ok {
 				number, _, _ := strings.Cut(rest, ",")
@@ -210,7 +210,7 @@ func (f Files) sbatGenerations() map[string]int {
 	return all
 }
 
-// spareName is the name of the file that changes places with another one.
+// spareName returns the name of the temporary file that is swapped with name.
 func spareName(name string) string { return strings.TrimSuffix(name, path.Ext(name)) + ".NEW" }
 
 // partition is an EFI system partition whose file system is open.
@@ -219,11 +219,11 @@ type partition struct {
 	size                   int64
 	fat                    *fat32.FileSystem
 	sectorSize             int64 // bytes
-	tableOffset, tableSize int64 // the first of two tables of clusters, and the size of each, in bytes
+	tableOffset, tableSize int64 // offset of the first of the two FATs, and size of each, in bytes
 }
 
-// openPartition opens the file system. It makes the second table what the first one is, by which firmware goes: a power cut
-// may have come between them. The offsets are those of FAT32's first sector.
+// openPartition opens the file system. It first copies the primary FAT, which firmware uses, over the second one, in
+// case a power failure left them different. The offsets are those of the FAT32 boot sector.
 func openPartition(on Volume, size int64) (p partition, err error) {
 	defer func() {
 		if err != nil {
@@ -254,7 +254,7 @@ func openPartition(on Volume, size int64) (p partition, err error) {
 	return p, err
 }
 
-// reclaimClusters gives back what no file has: the last loaders, and what a power cut left half written.
+// reclaimClusters frees unreferenced clusters: those of the previous loaders, and of interrupted writes.
 func (p partition) reclaimClusters() (partition, error) {
 	used := map[uint32]bool{}
 	if err := p.collectClusters(".", used); err != nil {
@@ -278,7 +278,7 @@ func (p partition) reclaimClusters() (partition, error) {
 	return openPartition(p.volume, p.size)
 }
 
-// collectClusters notes the clusters of a folder, and of all that is in it.
+// collectClusters adds the clusters of a directory and its contents to used.
 func (p partition) collectClusters(dir string, used map[uint32]bool) error {
 	chain := func(name string) error {
 		f, err := p.fat.OpenFile(name, os.O_RDONLY)
@@ -303,14 +303,14 @@ func (p partition) collectClusters(dir string, used map[uint32]bool) error {
 			return errors.Join(err, infoErr)
 		case e.IsDir():
 			err = p.collectClusters(name, used)
-		case info.Size() > 0: // others may have no cluster
+		case info.Size() > 0: // an empty file may have no cluster
 			err = chain(name)
 		}
 	}
 	return err
 }
 
-// updateDir changes the first sector of a folder, in one write.
+// updateDir modifies the first sector of a directory with a single write.
 func (p partition) updateDir(dir string, do func(entries []byte) error) error {
 	f, err := p.fat.OpenFile(dir, os.O_RDONLY)
 	if err != nil {
@@ -331,7 +331,7 @@ func (p partition) updateDir(dir string, do func(entries []byte) error) error {
 	return err
 }
 
-// swapWithSpares has files of a folder change places with their spares.
+// swapWithSpares swaps the contents of the named directory entries with those of their spares.
 func swapWithSpares(entries []byte, names []string) error {
 	for _, name := range names {
 		one, other := findDirEntry(entries, name), findDirEntry(entries, spareName(name))
@@ -339,7 +339,7 @@ func swapWithSpares(entries []byte, names []string) error {
 			return fmt.Errorf("%s and %s are not in its first %d bytes: remove what else is in there",
 				name, spareName(name), len(entries))
 		}
-		for _, field := range [][2]int{{20, 22}, {26, 32}} { // where it begins, and its size
+		for _, field := range [][2]int{{20, 22}, {26, 32}} { // first cluster and size
 			kept := bytes.Clone(one[field[0]:field[1]])
 			copy(one[field[0]:field[1]], other[field[0]:field[1]])
 			copy(other[field[0]:field[1]], kept)
@@ -348,17 +348,17 @@ func swapWithSpares(entries []byte, names []string) error {
 	return nil
 }
 
-// removeSpares removes the spares of files from their folder.
+// removeSpares deletes the directory entries of the named files' spares.
 func removeSpares(entries []byte, names []string) error {
 	for _, name := range names {
 		if spare := findDirEntry(entries, spareName(name)); spare != nil {
-			spare[0] = 0xe5 // nothing is there
+			spare[0] = 0xe5 // marks the entry as free
 		}
 	}
 	return nil
 }
 
-// findDirEntry finds the 32 bytes of a file in a folder, nil if it is not there.
+// findDirEntry returns the 32-byte directory entry of a file, or nil.
 func findDirEntry(entries []byte, name string) []byte {
 	const size = 32
 	base, ext, _ := strings.Cut(name, ".")

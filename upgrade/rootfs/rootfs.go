@@ -135,7 +135,7 @@ func (d *Dir) openat(name string, flags int) (int, error) {
 	}
 	for {
 		fd, err := unix.Openat2(d.fd, name, &how)
-		// EAGAIN: a concurrent rename interfered with the lookup; openat2(2) says to retry.
+		// EAGAIN: a concurrent rename interfered with the lookup. Retry, per openat2(2).
 		if errors.Is(err, unix.EINTR) || errors.Is(err, unix.EAGAIN) {
 			continue
 		}

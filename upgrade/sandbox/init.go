@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// spec is what the first process in the sandbox is to do.
+// spec is the input to the sandbox's init process.
 type spec struct {
 	Dir      string
 	Mounted  bool // the tree is the mount at treeFD, and not at Dir
@@ -25,15 +25,15 @@ type spec struct {
 }
 
 const (
-	// initProcessName is the name by which this program knows that it is to be the sandbox's first process.
+	// initProcessName is the argv[0] that makes this binary act as the sandbox's init process.
 	initProcessName = "muster-sandbox"
 	treeFD          = 3
 
 	exitUnavailable = 3
-	exitGoRuntime   = 2 // of a Go program that the runtime ends
+	exitGoRuntime   = 2 // exit code of a fatal Go runtime error
 )
 
-// Whatever program has this package can be the first process, a test too. It never comes to its own main function.
+// Any binary that imports this package, including a test, can act as the init process. Its main function never runs.
 func init() {
 	if len(os.Args) != 1 || os.Args[0] != initProcessName || os.Getpid() != 1 {
 		return
@@ -45,16 +45,16 @@ func init() {
 	os.Exit(0)
 }
 
-// serve runs on the process's first thread, which an init function keeps: what a thread gives up, its children lack.
+// serve runs on the main thread, to which init functions are locked. Privileges are per thread, and children inherit
+// them.
 func serve() error {
 	var o spec
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
 		return fmt.Errorf("read what to run: %w", err)
 	}
-	// When memory ends, the sandbox goes first. Best effort: the file may be hidden in a container.
+	// Make the sandbox the OOM killer's first victim. Best effort: a container may hide the file.
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
-	// Another user namespace inside would bring all capabilities back. Best effort, as it would bring them for
-	// nothing outside.
+	// A nested user namespace would regain all capabilities. Best effort: they would not apply outside the sandbox.
 	_ = os.WriteFile("/proc/sys/user/max_user_namespaces", []byte("0"), 0)
 	null, err := os.Open(os.DevNull)
 	if err != nil {
@@ -97,14 +97,14 @@ func dropInherited() error {
 	return nil
 }
 
-// dropPrivileges leaves the programs no rights, and bounds what they take.
+// dropPrivileges drops all capabilities except CAP_DAC_OVERRIDE, sets no_new_privs and applies resource limits.
 func dropPrivileges() error {
 	for capability := uintptr(0); ; capability++ {
-		if capability == unix.CAP_DAC_OVERRIDE { // or they could not read what is root's alone
+		if capability == unix.CAP_DAC_OVERRIDE { // needed to read root-only files
 			continue
 		}
 		err := unix.Prctl(unix.PR_CAPBSET_DROP, capability, 0, 0, 0)
-		if errors.Is(err, unix.EINVAL) && capability > unix.CAP_DAC_OVERRIDE { // the kernel has no more of them
+		if errors.Is(err, unix.EINVAL) && capability > unix.CAP_DAC_OVERRIDE { // past the last capability
 			break
 		}
 		if err != nil {
@@ -119,7 +119,7 @@ func dropPrivileges() error {
 		max      uint64
 	}{
 		{unix.RLIMIT_NPROC, 256},
-		{unix.RLIMIT_DATA, 1 << 30}, // of each process; K3s takes a tenth of that to say its version
+		{unix.RLIMIT_DATA, 1 << 30}, // per process; k3s --version uses a tenth of this
 		{unix.RLIMIT_FSIZE, tmpfsSize},
 		{unix.RLIMIT_NOFILE, 256},
 		{unix.RLIMIT_CORE, 0},
@@ -131,10 +131,10 @@ func dropPrivileges() error {
 	return nil
 }
 
-// environment is that of a service, as far as a program may need it to start.
+// environment is a minimal version of a systemd service's environment.
 var environment = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/tmp", "LC_ALL=C"}
 
-// run runs a program, and ends whatever it leaves behind.
+// run runs a command and kills any processes that it leaves behind.
 func run(command Command, timeout time.Duration, null *os.File) (r Result) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
@@ -142,7 +142,7 @@ func run(command Command, timeout time.Duration, null *os.File) (r Result) {
 	cmd := exec.CommandContext(ctx, command.Args[0], command.Args[1:]...)
 	cmd.Env, cmd.Dir = append(slices.Clone(environment), command.Env...), "/"
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = null, &out, &out
-	cmd.WaitDelay = time.Second // what it left behind may hold its output open
+	cmd.WaitDelay = time.Second // a leftover child may hold the output open
 	err := cmd.Run()
 	killAll()
 
@@ -164,10 +164,10 @@ func run(command Command, timeout time.Duration, null *os.File) (r Result) {
 	return r
 }
 
-// killAll ends every process in the sandbox but this one, the first: -1 is everybody who can be seen. A process that is
-// just being made is caught, too: fork(2) begins anew when a signal came, and then the process is gone.
+// killAll kills and reaps every other process in the PID namespace. A concurrent fork cannot escape: fork(2) restarts
+// when a signal is pending, and by then the parent is dead.
 func killAll() {
-	_ = unix.Kill(-1, unix.SIGKILL) // an error says that there is none
+	_ = unix.Kill(-1, unix.SIGKILL) // fails if there are none
 	for {
 		_, err := unix.Wait4(-1, nil, 0, nil)
 		if err != nil && !errors.Is(err, unix.EINTR) {
@@ -176,7 +176,7 @@ func killAll() {
 	}
 }
 
-// tailBuffer keeps the end of what a program writes.
+// tailBuffer keeps the end of a command's output.
 type tailBuffer struct {
 	last       []byte
 	written    int
@@ -190,7 +190,7 @@ const (
 
 var errOutputLimit = errors.New("too much output")
 
-// Write fails once it was too much: then the program's end of the pipe is closed.
+// Write fails after maxOutputBytes, which closes the command's output pipe.
 func (t *tailBuffer) Write(text []byte) (int, error) {
 	if t.written += len(text); t.written > maxOutputBytes {
 		t.overflowed = true

@@ -10,18 +10,18 @@ import (
 )
 
 const (
-	// tmpfsSize is what files in each of the folders in memory may take, in bytes.
+	// tmpfsSize is the size of each tmpfs in bytes.
 	tmpfsSize = 16 << 20
-	// emulatorPath is where the tree's programs find what runs them.
+	// emulatorPath is the path of the emulator inside the sandbox.
 	emulatorPath = "/dev/emulator"
-	// mountPoint is any folder that every machine has. Nobody but the sandbox sees that the tree is mounted there.
+	// mountPoint can be any directory that exists on every host. The mount is visible only in the sandbox.
 	mountPoint = "/tmp"
 )
 
-// devices are those that programs need to start, and that lead nowhere.
+// devices are the harmless device nodes that programs need to start.
 var devices = []string{"null", "zero", "full", "random", "urandom"}
 
-// enterRoot makes the tree the root of this process's mount namespace, read-only, and lets go of everything else.
+// enterRoot makes the tree the read-only root of this process's mount namespace, and detaches all other mounts.
 func enterRoot(o spec) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("leave the machine's mounts: %w", err)
@@ -48,7 +48,7 @@ func enterRoot(o spec) error {
 	if err := mountPseudoFilesystems(tree, hostMounts); err != nil {
 		return err
 	}
-	// pivot_root(2), "pivot_root(".", ".")": the old root lies on the new one until it is unmounted.
+	// See "pivot_root(".", ".")" in pivot_root(2): the old root is stacked on the new one until it is unmounted.
 	err = unix.Fchdir(tree)
 	if err == nil {
 		err = unix.PivotRoot(".", ".")
@@ -65,7 +65,7 @@ func enterRoot(o spec) error {
 	return nil
 }
 
-// cloneHostFiles returns mounts of the files of this machine that the programs get, by their names in /dev.
+// cloneHostFiles returns detached mounts of the host files to expose, keyed by their names in /dev.
 func cloneHostFiles(emulatorFile string) (map[string]int, error) {
 	hostMounts := map[string]int{}
 	files := map[string]string{}
@@ -84,9 +84,9 @@ func cloneHostFiles(emulatorFile string) (map[string]int, error) {
 	return hostMounts, nil
 }
 
-// mountPseudoFilesystems mounts what programs expect to find beside their files. A tree that lacks the folder goes without.
+// mountPseudoFilesystems mounts /proc, /run, /tmp and /dev. It skips mount points that the tree lacks.
 func mountPseudoFilesystems(tree int, hostMounts map[string]int) error {
-	// A container that hides parts of its own /proc may not have another. Most programs start without.
+	// A container that masks parts of its /proc may not mount another. Most programs start without it.
 	if proc, err := newMount("proc", unix.MOUNT_ATTR_RDONLY); err == nil {
 		if _, err := attachMount(proc, tree, "proc"); err != nil {
 			return err
@@ -113,7 +113,7 @@ func mountPseudoFilesystems(tree int, hostMounts map[string]int) error {
 	return nil
 }
 
-// newMount makes a file system that is mounted nowhere yet. The options are names and values.
+// newMount creates a detached mount. The options are pairs of name and value.
 func newMount(kind string, attributes int, options ...string) (int, error) {
 	fs, err := unix.Fsopen(kind, unix.FSOPEN_CLOEXEC)
 	if err != nil {
@@ -151,7 +151,7 @@ func makeReadOnly(mount int, attributes uint64) error {
 	return unix.MountSetattr(mount, "", unix.AT_EMPTY_PATH|unix.AT_RECURSIVE, &attr)
 }
 
-// attachMount mounts at a folder of the tree, if it is there. Links on the way lead to where they would if the tree were "/".
+// attachMount attaches mount to a directory of the tree, if that exists. Links are resolved as if the tree were "/".
 func attachMount(mount, tree int, dir string) (exists bool, err error) {
 	at, err := unix.Openat2(tree, dir, &unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC,
@@ -170,7 +170,7 @@ func attachMount(mount, tree int, dir string) (exists bool, err error) {
 	return true, nil
 }
 
-// bindFile makes a file of this machine one of the folder.
+// bindFile attaches the mount of a host file as name in dir.
 func bindFile(file, dir int, name string) error {
 	at, err := unix.Openat(dir, name, unix.O_CREAT|unix.O_WRONLY|unix.O_CLOEXEC, 0o666)
 	if err == nil {

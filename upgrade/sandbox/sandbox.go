@@ -1,12 +1,12 @@
-// Package sandbox runs programs of a root file system that somebody else made, on a machine that notices nothing of it.
+// Package sandbox runs programs from an untrusted root file system, isolated from the host.
 //
-// The programs see the tree, read-only, and little else: a /proc of their own, /run, /tmp and /dev in memory, and no
-// network. They have no capability but to read what its owner may read, and limits for time, memory, files and processes.
-// They inherit no file descriptor, keyring or process group, and a seccomp filter blocks what namespaces do not isolate.
-// All of that is in kernel namespaces that hang on one process, which ends with its starter. So nothing stays behind: no
-// process, no mount, no folder.
+// The programs see the tree read-only, a private /proc, tmpfs mounts on /run, /tmp and /dev, and no network. Their only
+// capability lets them read the files of the tree's owner, and their time, memory, files and processes are limited.
+// They inherit no file descriptor, keyring or process group, and a seccomp filter blocks what namespaces do not
+// isolate. The namespaces belong to one init process, which dies with its parent, so no process, mount or directory is
+// left behind.
 //
-// An ordinary user can do the same, where the kernel allows user namespaces.
+// The sandbox works without root if the kernel allows unprivileged user namespaces.
 package sandbox
 
 import (
@@ -28,48 +28,48 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// ErrUnavailable says that programs cannot be run like this here. It says nothing about the programs.
+// ErrUnavailable means that this host cannot run the sandbox. It implies nothing about the programs.
 var ErrUnavailable = errors.New("programs cannot be run apart from this machine")
 
 // Tree is the root file system whose programs run.
 type Tree struct {
-	// Dir is where this process sees it.
+	// Dir is the path of the tree in this process.
 	Dir string
-	// Mount is the file descriptor of the mount at Dir, for one that is in no mount table (fsmount(2)); else 0. It can be
-	// run only once.
+	// Mount is the file descriptor of the mount at Dir if it is detached (fsmount(2)), or 0. Such a tree can be run
+	// only once.
 	Mount int
-	// Emulator is a static program of this machine that runs those of the tree (qemu-user), "" where the kernel does.
+	// Emulator is the path of a static qemu-user binary on the host, or "" if the kernel can run the programs.
 	Emulator string
 }
 
 // Command is a program to run.
 type Command struct {
 	Args []string // the first is its absolute path in the tree
-	Env  []string // NAME=VALUE, beside PATH and HOME
+	Env  []string // NAME=VALUE, in addition to PATH and HOME
 }
 
-// Result is what came of a program.
+// Result is the outcome of a command.
 type Result struct {
-	// Errno says why the kernel did not start it; 0: it ran.
+	// Errno is the error of execve, or 0 if the program ran.
 	Errno syscall.Errno `json:"errno,omitempty"`
-	// Code is its exit code, -1 if a signal ended it.
+	// Code is the exit code, or -1 if a signal killed the program.
 	Code   int            `json:"code"`
 	Signal syscall.Signal `json:"signal,omitempty"`
-	// KillReason says why the sandbox ended it: it took too long, or too much; "" if it ended by itself.
+	// KillReason is set if the sandbox killed the program for exceeding a limit.
 	KillReason string `json:"kill_reason,omitempty"`
-	// Output is the end of what it wrote, and harmless.
+	// Output is the sanitized tail of the program's output.
 	Output string `json:"output,omitempty"`
 }
 
-// Run runs the commands one after another, each for as long as timeout at most, and returns what came of them. The first
-// that does not end by itself is the last: a tree full of programs that hang must not take hours. ErrUnavailable: this
-// machine is the obstacle.
+// Run runs the commands in sequence, each for at most timeout, and returns their results. It stops after the first
+// command that it has to kill, so that a tree of hanging programs does not take hours. It returns ErrUnavailable if the
+// host cannot run the sandbox.
 func Run(ctx context.Context, tree Tree, timeout time.Duration, commands ...Command) ([]Result, error) {
 	encodedSpec, err := json.Marshal(spec{tree.Dir, tree.Mount != 0, tree.Emulator, timeout, commands})
 	if err != nil {
 		return nil, err
 	}
-	// The kernel ends the first process when the thread ends that started it, and Go ends threads as it likes.
+	// Pdeathsig fires when the parent thread exits, and Go may terminate unlocked threads.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.CommandContext(ctx, "/proc/self/exe")
@@ -102,7 +102,7 @@ func Run(ctx context.Context, tree Tree, timeout time.Duration, commands ...Comm
 		return results, nil
 	}
 	if exited && exit.ExitCode() == exitGoRuntime {
-		// Go gives up when it gets no thread or memory, and everything else in the sandbox is the program's.
+		// The Go runtime aborts if it gets no thread or memory, and only the program can have used them up.
 		return append(results, Result{Code: -1, KillReason: "it takes all processes or memory that it may have"}), nil
 	}
 	return results, fmt.Errorf("%w: it ended early: %w", ErrUnavailable, errors.Join(err, decodeErr))
@@ -121,11 +121,12 @@ func decodeResults(stdout io.Reader) (results []Result, err error) {
 	}
 }
 
-// nobody is a user without rights and, other than root, with a bounded number of processes (setrlimit(2)).
+// nobody is the unprivileged user ID. Unlike root, it is subject to RLIMIT_NPROC (setrlimit(2)).
 const nobody = 65534
 
-// namespaceAttrs says what the first process is apart from. Inside, the programs are root. Outside, they are the user who
-// runs this, or nobody if that is root. Then root itself is user 1 inside, so that its files can be read.
+// namespaceAttrs returns the namespaces and ID mappings of the init process. Root in the sandbox maps to the calling
+// user, or to nobody if the caller is root. In that case the host's root maps to user 1, so that its files are
+// readable.
 func namespaceAttrs() *syscall.SysProcAttr {
 	uid, gid := os.Geteuid(), os.Getegid()
 	users := []syscall.SysProcIDMap{{ContainerID: 0, HostID: uid, Size: 1}}
@@ -144,7 +145,7 @@ func namespaceAttrs() *syscall.SysProcAttr {
 	}
 }
 
-// remedy says what the machine needs.
+// remedy returns a hint on how to make the sandbox available.
 func remedy() string {
 	for _, setting := range []struct{ file, off, on string }{
 		{"kernel/unprivileged_userns_clone", "0", "kernel.unprivileged_userns_clone=1"},
