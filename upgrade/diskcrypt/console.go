@@ -10,18 +10,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readConsole sends what somebody types at a console, without showing it, until ctx ends. A console that is not there has
-// nobody.
+// readConsole sends the lines typed at a console, with echo off, until ctx is done. It ignores a missing console.
 func readConsole(ctx context.Context, console string, typed chan<- string) {
-	f, err := os.OpenFile(console, os.O_RDONLY|unix.O_NOCTTY|unix.O_NONBLOCK, 0) // so that a deadline ends a read
+	f, err := os.OpenFile(console, os.O_RDONLY|unix.O_NOCTTY|unix.O_NONBLOCK, 0) // non-blocking, so that deadlines work
 	if err != nil {
 		return
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	if f.SetReadDeadline(time.Time{}) != nil {
-		return // a read that nothing ends would keep the disk from being opened
+		return // an uninterruptible read would block the unlock
 	}
-	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) }) // it worked above
+	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) }) // deadlines were tested above
 	defer stop()
 	setEcho(f, false)
 	defer setEcho(f, true)
@@ -37,13 +36,13 @@ func readConsole(ctx context.Context, console string, typed chan<- string) {
 	}
 }
 
-// setEcho has a terminal show what is typed, or not.
+// setEcho turns a terminal's echo on or off.
 func setEcho(terminal *os.File, on bool) {
 	conn, err := terminal.SyscallConn()
 	if err != nil {
 		return
 	}
-	_ = conn.Control(func(fd uintptr) { // what is no terminal shows nothing
+	_ = conn.Control(func(fd uintptr) { // only terminals echo
 		settings, err := unix.IoctlGetTermios(int(fd), unix.TCGETS)
 		if err != nil {
 			return

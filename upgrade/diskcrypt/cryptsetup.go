@@ -12,23 +12,23 @@ import (
 	"golang.org/x/sys/cpu"
 )
 
-// toolCommand is a program to run, with keys that are in no file and on no command line.
+// toolCommand is an external command. Keys are passed through pipes, never in files or arguments.
 type toolCommand struct {
 	name string
 	args []string
-	keys [][]byte // the first is /proc/self/fd/3 there
+	keys [][]byte // the first is at firstKeyPath
 }
 
-// firstKeyPath is the path of the first key, for the program that gets it.
+// firstKeyPath is the path at which a command reads its first key.
 const firstKeyPath = "/proc/self/fd/3"
 
-// toolTimeout is more than any of them takes: most of it is for the superblocks of a large and slow disk.
+// toolTimeout limits every command. The slowest writes the superblocks of a large, slow disk.
 const toolTimeout = 10 * time.Minute
 
-// toolError has what a program complained about.
+// toolError is the error of a failed command, with its output.
 type toolError struct {
 	name, output string
-	exitCode     int // 0: it did not end by itself
+	exitCode     int // 0 if it did not exit normally
 	err          error
 }
 
@@ -41,7 +41,7 @@ func runTool(ctx context.Context, t toolCommand) error {
 	cmd := exec.CommandContext(ctx, t.name, t.args...)
 	cmd.Env = os.Environ()
 	if _, err := os.Stat("/run/udev/control"); err != nil {
-		cmd.Env = append(cmd.Env, "DM_DISABLE_UDEV=1") // cryptsetup makes the device itself, and waits for nobody
+		cmd.Env = append(cmd.Env, "DM_DISABLE_UDEV=1") // cryptsetup creates the device node itself
 	}
 	for _, key := range t.keys {
 		read, write, err := os.Pipe()
@@ -49,7 +49,7 @@ func runTool(ctx context.Context, t toolCommand) error {
 			return err
 		}
 		defer read.Close()
-		_, err = write.Write(key) // a pipe holds more than any key has
+		_, err = write.Write(key) // a key fits in the pipe buffer
 		if err := errors.Join(err, write.Close()); err != nil {
 			return err
 		}
@@ -66,31 +66,31 @@ func runTool(ctx context.Context, t toolCommand) error {
 	return failed
 }
 
-// cryptsetup runs it in the way that asks nobody.
+// cryptsetup runs cryptsetup non-interactively.
 func (p *Partition) cryptsetup(ctx context.Context, keys [][]byte, args ...string) error {
 	return p.run(ctx, toolCommand{name: "cryptsetup", args: append([]string{"--batch-mode"}, args...), keys: keys})
 }
 
-// isWrongKey tells whether cryptsetup found that a key opens nothing: its exit code 2.
+// isWrongKey reports whether cryptsetup rejected the key (exit code 2).
 func isWrongKey(err error) bool {
 	failed, ok := errors.AsType[*toolError](err)
 	return ok && failed.exitCode == 2
 }
 
-// keyslotArgs is how a key slot keeps the key of the data. What makes guessing slow would make each start slow, and nobody
-// guesses a random key. cryptsetup encrypts a slot without the kernel, and knows AES alone.
+// keyslotArgs configures the LUKS key slot. Key stretching would slow every boot, and a random key does not need it.
+// cryptsetup encrypts key slots in userspace, where it supports only AES.
 var keyslotArgs = []string{
 	"--pbkdf", "pbkdf2", "--pbkdf-force-iterations", "1000", "--keyslot-cipher", "aes-xts-plain64", "--keyslot-key-size", "512",
 }
 
-// How data are encrypted.
+// Data ciphers.
 var (
 	aesArgs = []string{"--cipher", "aes-xts-plain64", "--key-size", "512"}
-	// adiantumArgs is many times faster on a processor without instructions for AES. Android has it for the same reason.
+	// adiantumArgs is many times faster on a CPU without AES instructions. Android uses it for the same reason.
 	adiantumArgs = []string{"--cipher", "xchacha20,aes-adiantum-plain64", "--key-size", "256"}
 )
 
-// preferredCipher is the one for this processor.
+// preferredCipher returns the cipher arguments for this CPU.
 func preferredCipher() []string {
 	if cpu.X86.HasAES || cpu.ARM64.HasAES {
 		return aesArgs
@@ -98,19 +98,19 @@ func preferredCipher() []string {
 	return adiantumArgs
 }
 
-// cryptoModules are what the kernel would load by itself if it found modprobe, which it looks for in the initramfs.
+// cryptoModules must be loaded explicitly, because the kernel looks for modprobe in the initramfs, which has none.
 var cryptoModules = []string{
 	"dm-crypt", "aesni-intel", "aes-ce-blk", "ecb", "xts", "cts", "sha512", "chacha-x86_64", "chacha-neon",
 	"chacha_generic", "chacha", "nhpoly1305", "nhpoly1305-sse2", "nhpoly1305-avx2", "nhpoly1305-neon", "adiantum",
 }
 
-// loadModules loads those that there are. What is missing in the end, cryptsetup says.
+// loadModules loads the available cryptoModules. cryptsetup reports anything that is missing.
 func (k *Keys) loadModules(ctx context.Context) {
 	_ = k.run(ctx, toolCommand{name: "modprobe", args: append([]string{"--all", "--quiet"}, cryptoModules...)})
 }
 
 func (p *Partition) openWith(ctx context.Context, key []byte) error {
-	// Discards are passed on: a thief sees how full the disk is, and flash lives longer.
+	// Allow discards. They reveal how full the disk is, but extend the life of flash storage.
 	return p.tryKey(ctx, key, "--allow-discards", p.Device, p.Name)
 }
 

@@ -8,12 +8,12 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// Label is that of the file system, and of the partition where that is encrypted.
+// Label is the label of the file system, and of its LUKS header if it is encrypted.
 const Label = "COS_PERSISTENT"
 
-// encrypt makes a partition with nothing on it an encrypted one with an empty file system, and leaves it open. Whatever may
-// keep the machine from that is found out before the partition is touched: the error is ErrNotEncrypted then.
-// interrupted says that the power failed while this was done before, so that there is nothing to go back to.
+// encrypt formats an empty partition with LUKS and an empty file system, and leaves it open. It checks all
+// prerequisites before it modifies the partition, and returns ErrNotEncrypted if one fails. interrupted is set if a
+// power failure interrupted an earlier attempt, so that there is no plain file system to fall back to.
 func (p *Partition) encrypt(ctx context.Context, owners []string, interrupted bool) error {
 	recipients, err := parseRecipients(owners)
 	if err == nil {
@@ -57,18 +57,18 @@ func (p *Partition) encrypt(ctx context.Context, owners []string, interrupted bo
 	return nil
 }
 
-// probeCipher has the kernel open the partition as if it were encrypted, without writing to it.
+// probeCipher tests the cipher by opening the partition read-only in plain mode.
 func (p *Partition) probeCipher(ctx context.Context) error {
 	name := p.Name + "-trial"
 	args := append([]string{"open", "--type", "plain", "--readonly", "--key-file", firstKeyPath}, p.cipher...)
-	probeKey := append(unlock.NewDiskKey(), unlock.NewDiskKey()...) // as long as the longest that a cipher takes
+	probeKey := append(unlock.NewDiskKey(), unlock.NewDiskKey()...) // long enough for any cipher
 	if err := p.cryptsetup(ctx, [][]byte{probeKey}, append(args, p.Device, name)...); err != nil {
 		return fmt.Errorf("this image cannot encrypt: %w", err)
 	}
 	return p.cryptsetup(ctx, nil, "close", name)
 }
 
-// makeFileSystem makes an empty one, and has it on the disk.
+// makeFileSystem creates an empty file system and syncs it.
 func makeFileSystem(ctx context.Context, run func(context.Context, toolCommand) error, device string) error {
 	// mkfs refuses a device that is mounted.
 	err := run(ctx, toolCommand{name: "mkfs.ext4", args: []string{"-q", "-F", "-b", "4096", "-L", Label, device}})

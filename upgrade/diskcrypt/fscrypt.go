@@ -8,12 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The kernel encrypts single folders of an ext4 (fscrypt, Documentation/filesystems/fscrypt.rst): names and contents.
+// fscrypt encrypts the names and contents of files in individual ext4 directories
+// (Documentation/filesystems/fscrypt.rst).
 
-// keyIdentifier is what the kernel calls a key: a sum that it makes of it.
+// keyIdentifier is the hash by which the kernel identifies a key.
 type keyIdentifier [unix.FSCRYPT_KEY_IDENTIFIER_SIZE]byte
 
-// addKey gives the file system that dir is on a key, until it is unmounted.
+// addKey adds a key to the file system that contains dir, until it is unmounted.
 func addKey(dir string, key []byte) (keyIdentifier, error) {
 	var request struct {
 		unix.FscryptAddKeyArg
@@ -25,7 +26,7 @@ func addKey(dir string, key []byte) (keyIdentifier, error) {
 	return keyIdentifier(request.Key_spec.U[:]), err
 }
 
-// setEncryptionPolicy has all that will be in an empty folder encrypted.
+// setEncryptionPolicy enables encryption for an empty directory.
 func setEncryptionPolicy(dir string, name keyIdentifier) error {
 	return fscryptIoctl(dir, unix.FS_IOC_SET_ENCRYPTION_POLICY, unsafe.Pointer(&unix.FscryptPolicyV2{
 		Version:                   unix.FSCRYPT_POLICY_V2,
@@ -36,7 +37,7 @@ func setEncryptionPolicy(dir string, name keyIdentifier) error {
 	}))
 }
 
-// policyKeyID is what the kernel calls the key of an encrypted folder.
+// policyKeyID returns the key identifier of an encrypted directory.
 func policyKeyID(dir string) (keyIdentifier, error) {
 	answer := unix.FscryptGetPolicyExArg{Size: uint64(unsafe.Sizeof(unix.FscryptPolicyV2{}))}
 	if err := fscryptIoctl(dir, unix.FS_IOC_GET_ENCRYPTION_POLICY_EX, unsafe.Pointer(&answer)); err != nil {
@@ -50,7 +51,7 @@ func fscryptIoctl(dir string, request uintptr, argument unsafe.Pointer) error {
 	if err != nil {
 		return err
 	}
-	defer f.Close() // only asked
+	defer f.Close() // read-only
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, f.Fd(), request, uintptr(argument)); errno != 0 {
 		return fmt.Errorf("encryption of %s: %w", dir, errno)
 	}

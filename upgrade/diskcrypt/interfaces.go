@@ -11,12 +11,12 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// WorksWhileLocked tells whether a locked machine reaches everybody whom the running system reaches on this interface.
-// A locked machine has only its wired cards: no VLAN, no Wi-Fi, no LACP and no tunnel. If a disk counted on neighbours
-// behind one of these, it would stay locked with the next start.
+// WorksWhileLocked reports whether the peers on an interface are also reachable while the disk is locked. The initramfs
+// supports only wired NICs: no VLAN, Wi-Fi, LACP or tunnel. A disk whose peers were behind one of those would stay
+// locked on the next boot.
 func WorksWhileLocked(name string) bool { return newSysInterface(name).worksWhileLocked() }
 
-// sysInterface is the folder of a network interface in sysfs.
+// sysInterface is the sysfs directory of a network interface.
 type sysInterface string
 
 func newSysInterface(name string) sysInterface {
@@ -28,22 +28,22 @@ func (i sysInterface) worksWhileLocked() bool {
 	case i.isWiredNIC():
 		return i.hasDriverWhileLocked()
 	case i.has("bridge") && i.read("bridge/vlan_filtering") != "1", strings.HasPrefix(i.read("bonding/mode"), "active-backup"):
-		ports, _ := filepath.Glob(i.path("lower_*")) // without them the interface does not count
+		ports, _ := filepath.Glob(i.path("lower_*")) // an interface without ports is rejected
 		return len(ports) > 0 && !slices.ContainsFunc(ports, func(port string) bool { return !sysInterface(port).worksWhileLocked() })
 	}
-	// The cable of a pod on a bridge, behind which no member is; or of a machine in the lab, which has no initramfs.
+	// A veth is harmless: it leads to a pod, which is not a peer, or belongs to a lab machine, which has no initramfs.
 	link, err := netlink.LinkByName(strings.TrimPrefix(filepath.Base(string(i)), "lower_"))
 	return err == nil && link.Type() == "veth"
 }
 
-// isWiredNIC tells whether the interface is a piece of hardware with a cable.
+// isWiredNIC reports whether the interface is a physical, wired NIC.
 func (i sysInterface) isWiredNIC() bool {
 	return i.has("device") && !i.has("wireless") && !i.has("phy80211")
 }
 
 func (i sysInterface) hasDriverWhileLocked() bool {
-	if !i.has("device/driver/module/initstate") { // which only a module has that is loaded
-		return i.has("device/driver") // it is built into the kernel
+	if !i.has("device/driver/module/initstate") { // exists only for loadable modules
+		return i.has("device/driver") // a built-in driver
 	}
 	module, err := os.Readlink(i.path("device/driver/module"))
 	return err == nil && slices.Contains(boot.NetworkModules, filepath.Base(module))
@@ -57,6 +57,6 @@ func (i sysInterface) has(name string) bool {
 }
 
 func (i sysInterface) read(name string) string {
-	text, _ := os.ReadFile(i.path(name)) // an interface of another kind has no such file
+	text, _ := os.ReadFile(i.path(name)) // absent for other interface types
 	return strings.TrimSpace(string(text))
 }

@@ -19,44 +19,44 @@ import (
 )
 
 const (
-	// reminderInterval is how often the console says again what the disk waits for: somebody may have come since.
+	// reminderInterval is how often the console prompt is repeated, for a user who arrives later.
 	reminderInterval = time.Minute
-	// retryInterval is how often the machine tries again to open the disk by itself.
+	// retryInterval is the interval between automatic unlock attempts.
 	retryInterval = 10 * time.Second
-	// peerTimeout is how long neighbours are asked until the console may say that none answers. Then they are asked again.
+	// peerTimeout limits each attempt to reach the peers. The console then reports the failure.
 	peerTimeout = 20 * time.Second
-	// tpmTimeout is how long a TPM may take to appear that the firmware has told of.
+	// tpmTimeout is how long to wait for the device of a TPM that the firmware announces.
 	tpmTimeout = 30 * time.Second
 )
 
 // Files in boot.UnlockDir of /oem, which stays readable when the secrets of /oem are encrypted.
 const (
-	// lockFile keeps the key of the disk (package unlock).
+	// lockFile protects the disk key (package unlock).
 	lockFile = "unlock.json"
-	// resetLockFile is another one with the same key, which needs no neighbours. Those of a site that the machine has left
-	// do not help it.
+	// resetLockFile is a second lock for the same key that needs no peers, because a machine that has left its site has
+	// none.
 	resetLockFile = "reset.json"
-	// recoveryFile has the same key, encrypted with age for the owner's SSH keys: it is the recovery key.
+	// recoveryFile holds the recovery key: the disk key, encrypted with age to the owners' SSH keys.
 	recoveryFile = "recovery.age"
-	// inProgressFile is there while the partition is being encrypted. Nothing is on it then that could be lost, so a machine
-	// that finds the file begins anew.
+	// inProgressFile exists while the partition is being encrypted. The partition holds no data then, so a boot that
+	// finds the file starts over.
 	inProgressFile = "encrypting"
 )
 
-// Keys opens what is encrypted on a machine's disk: with the machine's own key, or with the one that its owner types.
+// Keys unlocks a machine's encrypted data, automatically or with a typed recovery key.
 type Keys struct {
 	OEM string // where COS_OEM is mounted
-	// Notify is for a person at the machine.
+	// Notify shows a message on the console.
 	Notify func(text string)
 
-	consoles    []string                                 // where somebody may type the recovery key
+	consoles    []string                                 // where a user may type the recovery key
 	openSealer  func() (unlock.Sealer, error)            // the machine's TPM
-	run         func(context.Context, toolCommand) error // starts a program
-	step        func(name string)                        // is told each step that is on the disk
-	promptDelay time.Duration                            // until somebody is told what the disk waits for
+	run         func(context.Context, toolCommand) error // runs an external command
+	step        func(name string)                        // called after each durable step
+	promptDelay time.Duration                            // delay before the first console prompt
 
 	serveOnce  sync.Once
-	background sync.WaitGroup // what answers neighbours
+	background sync.WaitGroup // goroutines that serve peers
 }
 
 func newKeys(oem string) Keys {
@@ -66,25 +66,25 @@ func newKeys(oem string) Keys {
 	}
 }
 
-// LockPath is where the lock of a machine's disk lies (package unlock), if the disk is encrypted.
+// LockPath returns the path of an encrypted disk's lock file (package unlock).
 func LockPath(oem string) string { return filepath.Join(oem, boot.UnlockDir, lockFile) }
 
-// RecoveryPath is where the recovery key of a machine's disk lies, encrypted for its owners.
+// RecoveryPath returns the path of the recovery key, which is encrypted to the disk's owners.
 func RecoveryPath(oem string) string { return filepath.Join(oem, boot.UnlockDir, recoveryFile) }
 
 func (k *Keys) path(name string) string { return filepath.Join(k.OEM, boot.UnlockDir, name) }
 
-// KeyPath is where a running machine has a copy of the disk key, among the encrypted secrets of /oem: where those are
-// open, nobody has to be asked again.
+// KeyPath returns the path of the cached disk key in the encrypted part of /oem. Once that is unlocked, no further
+// unlock needs the TPM or a peer.
 func KeyPath(oem string) string { return filepath.Join(oem, "muster", "disk.key") }
 
 func (k *Keys) cachedKeyPath() string { return KeyPath(k.OEM) }
 
-// openFunc opens something with a key. The error is ErrWrongKey when that is the key of another disk.
+// openFunc unlocks a partition or directory. It returns ErrWrongKey if the key does not match.
 type openFunc func(ctx context.Context, key []byte) error
 
-// unlock opens what, with the machine's own key, or with the recovery key that somebody types. It waits for either: a
-// restart would change nothing. Neighbours are answered until serveCtx ends.
+// unlock calls open with the machine's own key or a typed recovery key; what names the target in prompts. It waits
+// indefinitely, because a reboot would not help. Peers are served until serveCtx is done.
 func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) error {
 	ctx, cancel := context.WithCancel(serveCtx)
 	var work sync.WaitGroup
@@ -101,7 +101,7 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 		case key := <-keys:
 			err := open(ctx, key)
 			if !errors.Is(err, ErrWrongKey) {
-				return err // nil, or what no key can mend
+				return err // success, or an error that another key cannot fix
 			}
 			status = "the key that this machine keeps is that of another disk"
 			remind.Reset(0)
@@ -139,7 +139,7 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 	}
 }
 
-// findKey sends the key of the disk once this machine has it, and until then why it has not.
+// findKey retries until it can send the disk key to keys. It sends the reason for each failure to reasons.
 func (k *Keys) findKey(ctx, serveCtx context.Context, keys chan<- []byte, reasons chan<- string) {
 	retry := time.NewTicker(retryInterval)
 	defer retry.Stop()
@@ -173,7 +173,7 @@ func (k *Keys) key(ctx, serveCtx context.Context) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer sealer.Close() // nothing was written to it
+	defer sealer.Close() // nothing to flush
 	lock, err := unlock.Open(k.path(resetLockFile), sealer)
 	if err != nil {
 		lock, err = unlock.Open(k.path(lockFile), sealer)
@@ -206,7 +206,7 @@ func describeUnlockError(err error) string {
 	return err.Error()
 }
 
-// newKey returns the key for a disk that nothing is on yet. Where the secrets of /oem have one, the disk gets the same.
+// newKey returns the key for an empty disk. It reuses the key of the secrets in /oem, if there is one.
 func (k *Keys) newKey() ([]byte, error) {
 	if key, err := os.ReadFile(k.cachedKeyPath()); err == nil {
 		return key, nil
@@ -218,35 +218,35 @@ func (k *Keys) newKey() ([]byte, error) {
 	if at.Type == unix.TMPFS_MAGIC {
 		return nil, errors.New("there is no COS_OEM, which would keep the key")
 	}
-	key := []byte((rand.Text() + rand.Text())[:32]) // 160 bits, in letters and digits that its owner can type
+	key := []byte((rand.Text() + rand.Text())[:32]) // 160 bits, as letters and digits that a user can type
 	return key, k.store(key, lockFile)
 }
 
-// storeWithTPM is store, but changes nothing while the machine's TPM is switched off: the new lock would have the key in
-// the clear, for good. The error is unlock.ErrTPMMissing then.
+// storeWithTPM is like store, but returns unlock.ErrTPMMissing if the machine's TPM has been disabled. The new lock
+// would otherwise hold the key unprotected, permanently.
 func (k *Keys) storeWithTPM(key []byte, file string) error {
 	sealer, err := k.openSealer()
 	if err != nil {
 		return err
 	}
-	defer sealer.Close() // nothing was written to it
+	defer sealer.Close() // nothing to flush
 	if _, err := unlock.Open(k.path(lockFile), sealer); errors.Is(err, unlock.ErrTPMMissing) {
 		return unlock.ErrTPMMissing
 	}
 	return createLock(k.path(file), sealer, key)
 }
 
-// store has this machine open the disk by itself, with a key that was tried or is new.
+// store creates a lock for automatic unlocking. The key must be new or verified.
 func (k *Keys) store(key []byte, file string) error {
 	sealer, err := k.openSealer()
 	if err != nil {
 		return err
 	}
-	defer sealer.Close() // nothing was written to it
+	defer sealer.Close() // nothing to flush
 	return createLock(k.path(file), sealer, key)
 }
 
-// createLock makes the lock at path keep key.
+// createLock creates or replaces the lock at path.
 func createLock(path string, sealer unlock.Sealer, key []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
@@ -255,7 +255,7 @@ func createLock(path string, sealer unlock.Sealer, key []byte) error {
 	if !errors.Is(err, unlock.ErrKeyMismatch) && !errors.As(err, new(*durable.CorruptError)) {
 		return err
 	}
-	// It keeps the key of a disk before, which is of no use any more, or is damaged.
+	// The existing lock is damaged, or holds the obsolete key of an earlier disk.
 	if err := unlock.Remove(path); err != nil {
 		return err
 	}
@@ -263,13 +263,13 @@ func createLock(path string, sealer unlock.Sealer, key []byte) error {
 	return err
 }
 
-// parseRecoveryKey takes a recovery key as people type it.
+// parseRecoveryKey normalises a typed recovery key, ignoring case, spaces and dashes.
 func parseRecoveryKey(line string) []byte {
 	words := strings.FieldsFunc(line, func(c rune) bool { return c <= ' ' || c == '-' })
 	return []byte(strings.ToUpper(strings.Join(words, "")))
 }
 
-// removeDurably removes a file that may be there.
+// removeDurably removes a file, if it exists, and syncs its directory.
 func removeDurably(path string) error {
 	err := os.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -278,7 +278,7 @@ func removeDurably(path string) error {
 	return errors.Join(err, durable.Sync(filepath.Dir(path)))
 }
 
-// waitForSealer waits for a TPM that the firmware has told of: its driver may come after the disk's.
+// waitForSealer opens the TPM. If the firmware announces one, it waits for the driver, which may load after the disk's.
 func waitForSealer() (unlock.Sealer, error) {
 	if _, err := os.Stat("/sys/firmware/acpi/tables/TPM2"); err == nil {
 		tick := time.NewTicker(50 * time.Millisecond)

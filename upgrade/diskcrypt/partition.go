@@ -1,9 +1,8 @@
-// Package diskcrypt is about what a machine keeps encrypted: COS_PERSISTENT as a whole (LUKS2), and what is secret in
-// /oem (fscrypt). It encrypts both, opens them with each start, lets the owner back in with the recovery key, and wipes
-// COS_PERSISTENT (docs/encryption.md).
+// Package diskcrypt implements disk encryption: LUKS2 for all of COS_PERSISTENT, and fscrypt for the secrets in /oem.
+// It encrypts both, unlocks them on each boot, accepts the recovery key, and wipes COS_PERSISTENT (docs/encryption.md).
 //
-// The key of the disk comes from package unlock. This package knows the partition, what lies beside it on COS_OEM, and
-// who stands at the console. It runs in the initramfs, where nothing else does yet, and in recovery.
+// The disk key comes from package unlock. This package manages the partition, the related files on COS_OEM, and the
+// console prompt. It runs in the initramfs, before any service, and in recovery.
 package diskcrypt
 
 import (
@@ -16,31 +15,30 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// ErrNotEncrypted says that the partition is not encrypted, and stays as it is.
+// ErrNotEncrypted means that the partition is not encrypted and was left unchanged.
 var ErrNotEncrypted = errors.New("it stays as it is")
 
-// Partition is COS_PERSISTENT, or a device that will be.
+// Partition is the device of COS_PERSISTENT.
 type Partition struct {
 	Keys
 	Device string // the partition
-	Name   string // what is open is /dev/mapper/NAME
+	Name   string // opened as /dev/mapper/NAME
 
-	cipher []string // of a disk that is encrypted now
-	mapper string   // /dev/mapper but in tests
+	cipher []string // cipher arguments for a new encryption
+	mapper string   // /dev/mapper, except in tests
 }
 
-// New returns the partition on a device. What opens it lies on COS_OEM, which is mounted at oem.
+// New returns the Partition for a device. Its key files are on COS_OEM, which is mounted at oem.
 func New(device, name, oem string) *Partition {
 	return &Partition{Keys: newKeys(oem), Device: device, Name: name, cipher: preferredCipher(), mapper: "/dev/mapper"}
 }
 
-// MappedDevice is the device of what is on the partition, while that is open.
+// MappedDevice returns the path of the opened device.
 func (p *Partition) MappedDevice() string { return filepath.Join(p.mapper, p.Name) }
 
-// Open makes what is on the partition available as /dev/mapper/NAME. It waits until somebody or something opens the
-// disk, or ctx ends. If encrypt is set, a partition that was never used is encrypted first; owners are the SSH keys, as
-// in authorized_keys, that the recovery key is for. The error is ErrNotEncrypted where the partition is not encrypted and stays
-// so.
+// Open unlocks the partition as /dev/mapper/NAME. It blocks until a key is available or ctx is done. If encrypt is set,
+// it first encrypts an unused partition, with a recovery key for owners, which are SSH keys in authorized_keys format.
+// It returns ErrNotEncrypted if the partition remains unencrypted.
 func (p *Partition) Open(ctx context.Context, encrypt bool, owners []string) error {
 	if _, err := os.Stat(p.MappedDevice()); err == nil {
 		return nil
@@ -54,10 +52,10 @@ func (p *Partition) Open(ctx context.Context, encrypt bool, owners []string) err
 		if err := p.unlock(ctx, "/usr/local", p.openWith); err != nil {
 			return err
 		}
-		// This start is no reset. One that was prepared did not come: the power failed just then. Its lock would open the
-		// disk for a thief of the machine.
+		// This boot is not a reset, so a power failure must have aborted any prepared one. Remove its lock, which would
+		// let a thief unlock the machine.
 		if err := CancelReset(p.OEM); err != nil {
-			p.Notify(err.Error()) // the disk is open all the same
+			p.Notify(err.Error()) // not fatal: the disk is open
 		}
 		return nil
 	case content == boot.Used, content == boot.Unknown && !interrupted:

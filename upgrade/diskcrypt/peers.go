@@ -14,17 +14,17 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// nicPollInterval is how often somebody looks for cards that are still off. Those on USB may come late.
+// nicPollInterval is how often to check for NICs that are still down. USB adapters may appear late.
 const nicPollInterval = time.Second
 
-// servePeers makes this machine one that others hear, and that answers them, until ctx ends. A whole site may be
-// waiting, and its machines open each other. Where a system runs, it has a network, and muster-unlock.service answers.
+// servePeers brings up the network and serves other machines until ctx is done, so that a whole site can unlock at
+// once. It does nothing in a booted system, where muster-unlock.service does this.
 func (k *Keys) servePeers(ctx context.Context, lock *unlock.Lock) {
 	if _, err := os.Stat("/run/systemd/system"); err == nil {
 		return
 	}
 	k.serveOnce.Do(func() {
-		// As in loadModules, what is missing shows later.
+		// As in loadModules, a missing module causes an error later.
 		_ = k.run(ctx, toolCommand{name: "modprobe", args: append([]string{"--all", "--quiet"}, boot.NetworkModules...)})
 		k.background.Go(func() { bringUpNICs(ctx) })
 		k.background.Go(func() {
@@ -35,7 +35,7 @@ func (k *Keys) servePeers(ctx context.Context, lock *unlock.Lock) {
 	})
 }
 
-// Serve helps other machines to open their disks until ctx ends, while the system runs.
+// Serve helps other machines to unlock their disks until ctx is done. It is for the booted system.
 func Serve(ctx context.Context, oem string, log *slog.Logger) error {
 	k := newKeys(oem)
 	sealer, err := k.openSealer()
@@ -43,29 +43,29 @@ func Serve(ctx context.Context, oem string, log *slog.Logger) error {
 		return err
 	}
 	lock, err := unlock.Open(k.path(lockFile), sealer)
-	if err := errors.Join(err, sealer.Close()); err != nil { // only asking takes the chip
+	if err := errors.Join(err, sealer.Close()); err != nil { // only requests need the TPM
 		return err
 	}
 	return lock.Serve(ctx, log)
 }
 
-// Wait returns when this machine answers no neighbours any more: at once if it has none, else when the context of Open has
-// ended and the network cards are as they were.
+// Wait blocks until this machine has stopped serving peers and has restored its NICs, which happens when Open's context
+// is done. It returns immediately if there are no peers.
 func (k *Keys) Wait() { k.background.Wait() }
 
-// bringUpNICs gives all wired cards a link. They need no address: the kernel gives each one for its link alone. Afterwards
-// they are off again, since udev renames no card that is on.
+// bringUpNICs brings up all wired NICs until ctx is done. Their link-local addresses suffice. It then brings them down
+// again, because udev cannot rename an interface that is up.
 func bringUpNICs(ctx context.Context) {
 	on := map[int]netlink.Link{}
 	defer func() {
 		for _, nic := range on {
-			_ = netlink.LinkSetDown(nic) // it may have been pulled out
+			_ = netlink.LinkSetDown(nic) // it may have been unplugged
 		}
 	}()
 	tick := time.NewTicker(nicPollInterval)
 	defer tick.Stop()
 	for {
-		nics, _ := netlink.LinkList() // asked again soon
+		nics, _ := netlink.LinkList() // retried on the next tick
 		for _, nic := range nics {
 			attrs := nic.Attrs()
 			if on[attrs.Index] != nil || attrs.Flags&net.FlagUp != 0 || !newSysInterface(attrs.Name).isWiredNIC() {

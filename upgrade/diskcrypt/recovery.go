@@ -13,11 +13,10 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// ErrWrongKey says that something else was typed than the recovery key of this disk.
+// ErrWrongKey means that a key is not this disk's recovery key.
 var ErrWrongKey = errors.New("this is not the recovery key of this disk")
 
-// parseRecipients returns those of SSH keys that something can be encrypted for: keys on cards and those of the kind ECDSA can
-// only sign.
+// parseRecipients returns the SSH keys that age can encrypt to. ECDSA keys and keys on hardware tokens can only sign.
 func parseRecipients(owners []string) (all []age.Recipient, err error) {
 	for _, line := range owners {
 		if r, err := agessh.ParseRecipient(line); err == nil {
@@ -31,7 +30,7 @@ func parseRecipients(owners []string) (all []age.Recipient, err error) {
 	return all, nil
 }
 
-// writeRecoveryKey writes the key down for its owners alone.
+// writeRecoveryKey stores the key, encrypted to its owners.
 func (k *Keys) writeRecoveryKey(key []byte, owners []age.Recipient) error {
 	var text bytes.Buffer
 	armored := armor.NewWriter(&text)
@@ -45,11 +44,11 @@ func (k *Keys) writeRecoveryKey(key []byte, owners []age.Recipient) error {
 	if err := errors.Join(sealed.Close(), armored.Close()); err != nil {
 		return err
 	}
-	return durable.WriteFile(k.path(recoveryFile), text.Bytes(), 0o644) // who may log in may fetch it
+	return durable.WriteFile(k.path(recoveryFile), text.Bytes(), 0o644) // any user who can log in may fetch it
 }
 
-// Recover has this machine open the disk by itself again, for whoever has the recovery key. It ends with ErrWrongKey, and
-// nothing is changed, when that is another one.
+// Recover restores automatic unlocking, given the recovery key. For any other key it returns ErrWrongKey and changes
+// nothing.
 func (p *Partition) Recover(ctx context.Context, typed string) error {
 	key := parseRecoveryKey(typed)
 	if err := p.tryKey(ctx, key, "--test-passphrase", p.Device); err != nil {

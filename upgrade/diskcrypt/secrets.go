@@ -17,31 +17,31 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// Entries of COS_OEM beside what is encrypted.
+// Entries of COS_OEM outside the encrypted directory.
 const (
-	// pendingSecretsDir becomes boot.SecretsDir when all is in it.
+	// pendingSecretsDir is renamed to boot.SecretsDir when the copy is complete.
 	pendingSecretsDir = boot.SecretsDir + ".new"
-	// overwriteMarker is there until no byte of the secrets is left outside of their folder.
+	// overwriteMarker exists until all plaintext copies of the secrets have been overwritten.
 	overwriteMarker = "muster-overwriting"
 	// recoveryConfigFile is the configuration of a recovery system that cannot open the secrets.
 	recoveryConfigFile = "muster-recovery.yaml"
 )
 
-// plaintextEntries are the entries of COS_OEM that nobody encrypts. GRUB reads and writes its environment.
+// plaintextEntries are the entries of COS_OEM that remain unencrypted. GRUB must read and write its environment.
 var plaintextEntries = []string{
 	boot.EnvironmentFile, boot.UnlockDir, recoveryConfigFile, "lost+found", boot.SecretsDir, pendingSecretsDir, overwriteMarker,
 }
 
-// Secrets are all that is in /oem but what the boot loader needs, and what opens the disk: the cloud-config with the
-// network token first of all. They lie in a folder that the kernel encrypts (fscrypt) with the key of the disk.
+// Secrets is the encrypted part of /oem: everything except the files needed to boot and to unlock the disk. Above all,
+// it holds the cloud-config with the network token. It is an fscrypt directory whose key is derived from the disk key.
 type Secrets struct{ Keys }
 
-// NewSecrets returns those on COS_OEM, which is mounted at oem.
+// NewSecrets returns the Secrets of COS_OEM, which is mounted at oem.
 func NewSecrets(oem string) *Secrets { return &Secrets{newKeys(oem)} }
 
 func (s *Secrets) dir() string { return filepath.Join(s.OEM, boot.SecretsDir) }
 
-// HasSecrets tells whether a part of /oem is encrypted, be it open or not.
+// HasSecrets reports whether a part of /oem is encrypted, locked or not.
 func HasSecrets(oem string) bool {
 	for _, path := range []string{KeyPath(oem), filepath.Join(oem, boot.SecretsDir)} {
 		if _, err := os.Stat(path); err == nil {
@@ -51,16 +51,16 @@ func HasSecrets(oem string) bool {
 	return false
 }
 
-// IsLocked tells whether there are secrets that nobody has opened.
+// IsLocked reports whether the secrets exist and are locked.
 func (s *Secrets) IsLocked() bool {
 	_, dirErr := os.Stat(s.dir())
 	_, content := os.Stat(filepath.Join(s.dir(), "muster"))
 	return dirErr == nil && content != nil
 }
 
-// Open makes the secrets readable, and waits until somebody or something opens them, or ctx ends.
+// Open unlocks the secrets. It blocks until a key is available or ctx is done.
 func (s *Secrets) Open(ctx context.Context) error {
-	// The power may have failed while this file filled COS_OEM, where there may be a new lock to write. Mostly there is none.
+	// After a power failure this file may fill COS_OEM, leaving no space for a new lock. It usually does not exist.
 	_ = os.Truncate(filepath.Join(s.OEM, overwriteMarker), 0)
 	s.loadModules(ctx)
 	if err := s.unlock(ctx, "/oem", s.openWith); err != nil {
@@ -69,8 +69,8 @@ func (s *Secrets) Open(ctx context.Context) error {
 	return s.overwrite()
 }
 
-// Recover has this machine open its secrets by itself again, for a person with the recovery key. With another key it
-// changes nothing, and the error is ErrWrongKey.
+// Recover restores automatic unlocking of the secrets, given the recovery key. For any other key it returns ErrWrongKey
+// and changes nothing.
 func (s *Secrets) Recover(ctx context.Context, typed string) error {
 	s.loadModules(ctx)
 	key := parseRecoveryKey(typed)
@@ -92,7 +92,7 @@ func (s *Secrets) openWith(_ context.Context, key []byte) error {
 	return err
 }
 
-// addKey has the kernel know the key of the disk, in the size that all versions take for AES-256.
+// addKey passes the disk key to the kernel, expanded to the size that all kernel versions accept for AES-256.
 func (s *Secrets) addKey(key []byte) (keyIdentifier, error) {
 	long, err := hkdf.Key(sha256.New, key, nil, "muster oem v1", unix.FSCRYPT_MAX_KEY_SIZE)
 	if err != nil {
@@ -101,9 +101,9 @@ func (s *Secrets) addKey(key []byte) (keyIdentifier, error) {
 	return addKey(s.OEM, long)
 }
 
-// Encrypt moves all that is secret into an encrypted folder. recoveryConfig is the configuration of a recovery system that
-// cannot open it. The power may fail at any time: either the plain files count or the encrypted ones, and the next
-// start does what is left to do.
+// Encrypt moves the secrets into an encrypted directory. recoveryConfig is the configuration for a recovery system that
+// cannot unlock it. After a power failure, either the plain or the encrypted files are in effect, and the next boot
+// completes the work.
 func (s *Secrets) Encrypt(ctx context.Context, recoveryConfig []byte) error {
 	s.loadModules(ctx)
 	if err := s.enableFscrypt(ctx); err != nil {
@@ -120,7 +120,7 @@ func (s *Secrets) Encrypt(ctx context.Context, recoveryConfig []byte) error {
 	}
 	pending := filepath.Join(s.OEM, pendingSecretsDir)
 	if err := s.copyInto(pending, name, key); err != nil {
-		return errors.Join(err, os.RemoveAll(pending)) // half a copy would fill COS_OEM
+		return errors.Join(err, os.RemoveAll(pending)) // a partial copy would fill COS_OEM
 	}
 	if err := durable.WriteFile(filepath.Join(s.OEM, recoveryConfigFile), recoveryConfig, 0o600); err != nil {
 		return err
@@ -136,8 +136,8 @@ func (s *Secrets) Encrypt(ctx context.Context, recoveryConfig []byte) error {
 	return s.overwrite()
 }
 
-// enableFscrypt sets the feature of the file system. COS_OEM cannot be mounted meanwhile, and nothing else runs yet
-// that needs it.
+// enableFscrypt enables the file system's encrypt feature. That requires unmounting COS_OEM, which nothing else uses
+// this early.
 func (s *Secrets) enableFscrypt(ctx context.Context) error {
 	if _, err := os.Stat("/sys/fs/ext4/features/encryption"); err != nil {
 		return fmt.Errorf("the kernel of this image cannot encrypt folders: %w", err)
@@ -163,7 +163,7 @@ func (s *Secrets) enableFscrypt(ctx context.Context) error {
 	return errors.Join(err, unix.Mount(device, s.OEM, "ext4", unix.MS_NOATIME, "errors=remount-ro"))
 }
 
-// backingDevice returns the device of the file system that a folder is on.
+// backingDevice returns the device of the file system that contains dir.
 func backingDevice(dir string) (string, error) {
 	var at unix.Stat_t
 	if err := unix.Stat(dir, &at); err != nil {
@@ -173,9 +173,9 @@ func backingDevice(dir string) (string, error) {
 	return "/dev/" + filepath.Base(real), err
 }
 
-// copyInto makes an encrypted folder, with all that will be in /oem.
+// copyInto creates an encrypted directory with the future contents of /oem.
 func (s *Secrets) copyInto(pending string, name keyIdentifier, key []byte) error {
-	if err := os.RemoveAll(pending); err != nil { // the power may have failed
+	if err := os.RemoveAll(pending); err != nil { // left by a power failure
 		return err
 	}
 	if err := os.Mkdir(pending, 0o755); err != nil {
@@ -188,7 +188,7 @@ func (s *Secrets) copyInto(pending string, name keyIdentifier, key []byte) error
 		return err
 	}
 	err := errors.Join(
-		os.Mkdir(filepath.Join(pending, boot.UnlockDir), 0o755), // muster-init mounts over this one and the next
+		os.Mkdir(filepath.Join(pending, boot.UnlockDir), 0o755), // this and the next are mount points for muster-init
 		os.WriteFile(filepath.Join(pending, boot.EnvironmentFile), nil, 0o644),
 		os.MkdirAll(filepath.Join(pending, "muster"), 0o700),
 	)
@@ -198,8 +198,8 @@ func (s *Secrets) copyInto(pending string, name keyIdentifier, key []byte) error
 	return errors.Join(err, boot.SyncFS(pending))
 }
 
-// overwrite removes the plain files whose encrypted copies count, and then overwrites all free blocks: they may also
-// have what was in files that somebody replaced or removed before.
+// overwrite removes the plaintext originals and then zeroes all free blocks, which may also hold the contents of files
+// that were replaced or removed earlier.
 func (s *Secrets) overwrite() error {
 	path := filepath.Join(s.OEM, overwriteMarker)
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
@@ -216,7 +216,7 @@ func (s *Secrets) overwrite() error {
 			}
 		}
 	}
-	if err := boot.SyncFS(s.OEM); err != nil { // only then the blocks are free
+	if err := boot.SyncFS(s.OEM); err != nil { // the sync frees the blocks
 		return err
 	}
 	s.step("remove")
@@ -231,14 +231,14 @@ func (s *Secrets) overwrite() error {
 	return nil
 }
 
-// zeroFreeSpace writes zeros into files without names until the file system is full, to the last block.
+// zeroFreeSpace fills every free block of the file system with zeros, using unnamed files.
 func (s *Secrets) zeroFreeSpace() (err error) {
 	device, err := backingDevice(s.OEM)
 	if err != nil {
 		return err
 	}
-	// The kernel keeps two of a hundred blocks for itself, for files whose place it chooses later. Here each piece has its
-	// place before the next one comes.
+	// The kernel reserves 2% of the blocks for delayed allocation. Release them; every write below is synced before the
+	// next.
 	reservedPath := filepath.Join("/sys/fs/ext4", filepath.Base(device), "reserved_clusters")
 	was, err := os.ReadFile(reservedPath)
 	if err != nil {
@@ -248,25 +248,26 @@ func (s *Secrets) zeroFreeSpace() (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.WriteFile(reservedPath, was, 0)) }()
-	// One file may leave a block free: for one more piece it would need a second block, to list its pieces in.
+	// A single file may leave a block free, if one more extent would also need an extent tree block.
 	for {
 		f, err := os.OpenFile(s.OEM, os.O_WRONLY|unix.O_TMPFILE, 0o600)
 		if err != nil {
 			return err
 		}
-		defer f.Close() // synced; its blocks are free again then
+		defer f.Close() // already synced; closing frees its blocks
 		written, err := fillWithZeros(f)
 		if err != nil {
 			return err
 		}
 		if written == 0 {
-			// fsync writes such a list to the journal alone. If its file went now, the block would keep what it had.
+			// fsync writes extent tree blocks only to the journal. If the file were closed now, those blocks would keep
+			// their old contents.
 			return boot.SyncFS(s.OEM)
 		}
 	}
 }
 
-// fillWithZeros returns how many bytes a file has taken.
+// fillWithZeros writes zeros to f until the file system is full, and returns the number of bytes written.
 func fillWithZeros(f *os.File) (written int64, err error) {
 	for size := 4 << 20; size > 0; {
 		n, err := f.Write(make([]byte, size))

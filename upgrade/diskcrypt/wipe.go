@@ -12,12 +12,12 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// headerSize in bytes is what LUKS2 takes for its headers and key slots, as cryptsetup makes it. Without them nothing of
-// what follows can be read again, whoever has a key.
+// headerSize is cryptsetup's default size of the LUKS2 headers and key slots, in bytes. Without them, no key can
+// decrypt the data.
 const headerSize = 16 << 20
 
-// PrepareReset has what is secret in /oem open without neighbours, until Wipe has ended or CancelReset is called: the
-// machine leaves its site before.
+// PrepareReset allows the secrets of /oem to be unlocked without peers, because the machine leaves its site before a
+// reset. This lasts until Wipe completes or CancelReset is called.
 func PrepareReset(oem string) error {
 	k := newKeys(oem)
 	key, err := os.ReadFile(k.cachedKeyPath())
@@ -30,17 +30,17 @@ func PrepareReset(oem string) error {
 	return k.storeWithTPM(key, resetLockFile)
 }
 
-// CancelReset takes PrepareReset back.
+// CancelReset undoes PrepareReset.
 func CancelReset(oem string) error {
 	k := newKeys(oem)
 	return unlock.Remove(k.path(resetLockFile))
 }
 
-// Wipe leaves an empty file system. What was encrypted before is so again with the next start, if the configuration still
-// wants it. When it is cut off it can be done again. step is told each step that is on the disk.
+// Wipe replaces the partition's contents with an empty file system. The next boot encrypts it again if the
+// configuration requests that. An interrupted Wipe can be repeated. step is called after each durable step.
 //
-// The secrets of /oem stay, and so does their key: the machine needs them to join its site anew. So the next file
-// system has the same recovery key.
+// The secrets of /oem and their key are kept, because the machine needs them to rejoin its site. The next file system
+// therefore has the same recovery key.
 func Wipe(ctx context.Context, device, oem string, step func(name string)) error {
 	p := New(device, "", oem)
 	if boot.ProbeContent(device) == boot.Encrypted {
@@ -57,13 +57,13 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 	if HasSecrets(oem) {
 		obsolete = []string{resetLockFile, inProgressFile}
 		if key, err := os.ReadFile(p.cachedKeyPath()); err == nil {
-			if err := p.store(key, lockFile); err != nil { // of a new machine, which has no neighbours yet
+			if err := p.store(key, lockFile); err != nil { // a new identity, without peers
 				return fmt.Errorf("keep the key of the secrets: %w", err)
 			}
 			step("keep the key")
 		}
 	}
-	for _, name := range obsolete { // the recovery key is overwritten as a lock is, for it holds the same key
+	for _, name := range obsolete { // the recovery file holds the same key, so overwrite it too
 		if err := unlock.Remove(p.path(name)); err != nil {
 			return fmt.Errorf("forget what opened the disk: %w", err)
 		}
@@ -71,13 +71,13 @@ func Wipe(ctx context.Context, device, oem string, step func(name string)) error
 	return nil
 }
 
-// eraseKeyslots overwrites them. The first block says that there are some, and goes last.
+// eraseKeyslots zeroes the LUKS header and key slots. The first block, which identifies LUKS, is erased last.
 func eraseKeyslots(device string) error {
 	f, err := os.OpenFile(device, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
-	defer f.Close() // synced
+	defer f.Close() // already synced
 	size, err := f.Seek(0, 2)
 	if err != nil {
 		return err

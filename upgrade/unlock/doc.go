@@ -1,54 +1,55 @@
-// Package unlock keeps the key of a machine's disk, so that the disk opens with the machine's own TPM and one neighbour on
-// the same link, and with nothing else. No server and no person is asked, and no address is needed. A site that is
-// switched on at once opens itself.
+// Package unlock protects a machine's disk key, so that unlocking requires the machine's own TPM and one peer on the
+// same link. It needs no server, user input or configured address. A site whose machines all power on at once unlocks
+// itself.
 //
-// # What opens the disk
+// # Key protection
 //
-// The disk key never changes. It lies in a file in the clear part of the disk, encrypted with two secrets:
+// The disk key never changes. It is stored in a lock file on the unencrypted part of the disk, encrypted with two
+// secrets:
+//   - the local secret, which the TPM seals and releases to any process on this machine;
+//   - the share, a random value that the file stores once per peer, sealed so that only that peer can read it.
 //
-//   - the chip's: the TPM keeps it, and gives it to every program on this machine;
-//   - the share: it is drawn at random, and lies in the same file once for each neighbour, sealed so that this neighbour
-//     alone can read it.
+// A machine without peers has no share, and its TPM alone unlocks the disk. That protects a removed or returned disk,
+// but not a stolen machine. A machine without a TPM stores the local secret in the file, so a copy of its disk needs
+// only a peer.
 //
-// A machine without neighbours has no share: its TPM alone opens the disk. That protects a disk that is pulled out or sent
-// back, and not a box that is carried away. A machine without a TPM has the first secret in the file: whoever copies its
-// disk needs only a neighbour.
+// # Protocol
 //
-// # How a locked machine asks
+//	locked machine                                      each peer
+//	hello   (multicast on the link)    ------------->
+//	                                   <-------------   nonce
+//	request (nonce, share, signature)  ------------->
+//	                                   <-------------   share
 //
-//	locked machine                                     each neighbour
-//	hello  (to everybody on the link)  ------------->
-//	                                   <-------------  number
-//	ask    (number, share, signature)  ------------->
-//	                                   <-------------  share
+// The nonce changes every 30 seconds, and the signing key was generated in the TPM and cannot leave it. The machine
+// must therefore be present when its share is released: a copy of everything that was ever on the disk is not enough.
+// The share is returned sealed to an ephemeral key, so recorded traffic is useless.
 //
-// The number is new every half minute, and the signature comes from a key that was made in the TPM and cannot leave it. So
-// the box must be there when its share is given out: a copy of everything that was ever on the disk is not enough. The
-// share comes back sealed to a key that the machine made for this one start. Recording any of this is worth nothing.
+// All packets use IPv6 link-local addresses, which routers do not forward. Every packet carries a MAC that only the two
+// machines can compute, so unauthenticated hosts get no reply and cause no work.
 //
-// All packets are IPv6 with addresses of the link, which no router passes on. Every packet has a tag that only the two
-// machines can make. So strangers on the link get no reply and cause no work.
+// # Threat model
 //
-// # Who learns what
+//   - Any host on the link learns the ID of a locked machine and its number of peers.
+//   - A helping peer learns the machine's share, which is useless without that machine's TPM.
+//   - An attacker who copies the disk learns the public keys of the site's machines. One who also has the machine
+//     learns the local secret, but not the share.
+//   - An attacker with two machines from one link, or with one machine and access to the site's link, learns
+//     everything. The remedy is revocation: the other machines remove the stolen one from their clients
+//     (Lock.SetClients), and it can no longer unlock anywhere. A machine that was off at the time learns of the
+//     revocation from the others on its link before it releases a share.
 //
-//   - Everybody on the link: the ID of a machine that is locked, and how many neighbours it asks.
-//   - The neighbour that helps: the other machine's share. It is of no use without the other one's TPM.
-//   - Who copies the disk: public keys of the site's machines. Who has the box, too: the chip's secret, but no share.
-//   - Who has two boxes of one link, or the box and a way into the site's link: everything. There a machine has to be
-//     revoked: the others drop it from those that they answer (Lock.SetClients), and it opens nowhere any more. A
-//     machine that was off meanwhile hears of that from the others on its link, before it gives a share away.
+// # Usage
 //
-// # How it is used
+// Create makes the lock of a new disk, Open reads it on each boot, and Key returns the disk key. Serve responds to
+// other machines from the start, even while the local disk is locked. Later the agent sets the machines to serve
+// (SetClients), discovers those on the same link (Reachable), and makes the disk depend on them (SetPeers).
 //
-// Create makes the lock of a new disk, Open reads it at each start, and Key returns the disk's key. Serve answers the
-// others from the first moment on, also while this machine's own disk is still locked. Later the agent says whom to answer
-// (SetClients), sees who is on the same link (Reachable), and has the disk need one of them (SetPeers).
+// In a two-machine site, neither machine could boot without the other. A Helper is an additional peer that has no disk
+// of its own.
 //
-// Two machines have one neighbour each, and with that one alone neither could start without the other. A Helper is another
-// neighbour, which has no disk.
-//
-// No change locks the owner out. New neighbours count only after one of them has given its share back. The file is replaced
-// whole, so a power cut leaves the old lock or the new one, and both open the same disk. Then the old one is
-// overwritten. But a machine that was off while all its neighbours were replaced stays locked, and so does one whose
-// TPM was cleared: they need the recovery key, which is not kept here.
+// No change can lock the owner out. New peers take effect only after one of them has returned its share. The file is
+// replaced atomically, so a power failure leaves the old or the new lock, and both unlock the same disk. The old lock
+// is then overwritten. However, a machine stays locked if its TPM was cleared, or if it was off while all its peers
+// were replaced. It then needs the recovery key, which this package does not store.
 package unlock

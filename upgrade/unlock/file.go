@@ -13,14 +13,14 @@ import (
 
 const (
 	fileVersion = 1
-	maxFileSize = 1 << 20 // bytes; one with all that it may hold has 0.5 MB
-	// maxClients is how many machines a machine answers: as many as a site may have.
+	maxFileSize = 1 << 20 // bytes; a full file is 0.5 MB
+	// maxClients limits the machines that one machine serves. It is the maximum size of a site.
 	maxClients = 2048
-	// maxPeers is how many machines hold a share. One is enough to open the disk, and all fit into one packet.
+	// maxPeers limits the machines that hold a share. Any one can unlock the disk, and one hello addresses them all.
 	maxPeers = 64
 )
 
-// lockFile is what lies on the disk, readable by everybody who has it. docs/PROTOCOL.md describes it.
+// lockFile is the on-disk format (docs/PROTOCOL.md). It is readable by anyone who has the disk.
 type lockFile struct {
 	Version  int          `json:"version"`
 	TPM      bool         `json:"tpm"`
@@ -35,16 +35,16 @@ type lockFile struct {
 	ShareSum []byte      `json:"share_sum,omitempty"`
 
 	Clients []Identity `json:"clients,omitempty"`
-	Revoked [][]byte   `json:"revoked,omitempty"` // IDs of those that it answered before, the newest last
+	Revoked [][]byte   `json:"revoked,omitempty"` // IDs of former clients, newest last
 }
 
-// peerShare holds the share of this machine.
+// peerShare is this machine's share for one peer.
 type peerShare struct {
 	Identity
-	Share []byte `json:"share"` // sealed to it
+	Share []byte `json:"share"` // sealed to the peer
 }
 
-// readFile returns fs.ErrNotExist, or a *durable.CorruptError.
+// readFile reads a lock file. Errors include fs.ErrNotExist and *durable.CorruptError.
 func readFile(path string) (lockFile, error) {
 	text, err := durable.ReadFileLimit(path, maxFileSize)
 	if err != nil {
@@ -57,8 +57,8 @@ func readFile(path string) (lockFile, error) {
 	return f, nil
 }
 
-// decodeFile believes nothing that it can do without: a machine whose entry is damaged is left out later, and does not keep
-// the disk from opening.
+// decodeFile validates only what is essential. A damaged entry for another machine is skipped later, and does not
+// prevent unlocking.
 func decodeFile(text []byte) (lockFile, error) {
 	var f lockFile
 	d := json.NewDecoder(bytes.NewReader(text))

@@ -17,46 +17,46 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Helper helps machines to open their disks, and has no disk itself. A site of two needs one: each of the two machines
-// then has two neighbours.
+// Helper is an unlock peer that has no encrypted disk of its own. A two-machine site needs one, so that each machine
+// has two peers.
 //
-// The helper has a key of its own for each machine, and so is another neighbour to each. Drop destroys that key. What the
-// machine's disk has for this neighbour is worthless from then on, whatever message comes late, and whoever asks for help
-// again: the next key is another one.
+// The helper has a separate key, and so a separate identity, for each machine. Revoke destroys that key, which makes
+// the share on the machine's disk permanently useless. Delayed messages cannot undo that, and registering again creates
+// a different key.
 type Helper struct {
 	dir string
 
 	mu      sync.Mutex
 	keys    map[string]*helperKey // by name
-	clients map[id][]*helperKey   // by the machine that each is for
+	clients map[id][]*helperKey   // by client
 }
 
-// helperKey is a file of the helper's.
+// helperKey is the content of a helper's key file.
 type helperKey struct {
-	Seal   []byte   `json:"seal"` // its private half
-	Sign   []byte   `json:"sign"` // only the public half exists: a helper asks nobody
+	Seal   []byte   `json:"seal"` // private key
+	Sign   []byte   `json:"sign"` // public key only: a helper never signs
 	Client Identity `json:"client"`
 
 	own       secrets
-	self      Identity   // the helper, to this machine
-	responder *responder // nil until the machine asks for the first time
+	self      Identity   // the helper's identity for this client
+	responder *responder // nil until the client's first packet
 }
 
 const (
-	// maxHelperClients bounds what a helper has on its disk and in memory: some hundred bytes for each machine.
+	// maxHelperClients limits a helper's disk and memory use, which is a few hundred bytes per client.
 	maxHelperClients = 10_000
-	// maxKeysPerClient is how many names may have a key for the same machine. Each costs a hash when that machine asks.
+	// maxKeysPerClient limits the names that have a key for the same client. Each costs one MAC per packet.
 	maxKeysPerClient = 8
-	// maxKeyFileSize is more than any key takes, in bytes.
+	// maxKeyFileSize limits a key file, in bytes.
 	maxKeyFileSize = 1 << 10
 
 	keySuffix = ".key"
 )
 
-// ErrFull is returned when a helper helps as many machines as it can.
+// ErrFull is returned when a helper has reached its client limit.
 var ErrFull = errors.New("it helps as many machines as it can")
 
-// OpenHelper reads a helper's keys in a folder, and makes the folder. One process at a time may do so.
+// OpenHelper loads a helper's keys from dir, which it creates if needed. Only one process at a time may use dir.
 func OpenHelper(dir string) (*Helper, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open the keys for disks: %w", err)
@@ -68,7 +68,7 @@ func OpenHelper(dir string) (*Helper, error) {
 	}
 	for _, file := range files {
 		if name, is := strings.CutSuffix(file.Name(), keySuffix); is {
-			// The machine of a damaged key gets another one when it asks next.
+			// Skip a damaged key. Its client gets a new one when it next registers.
 			if k, err := readHelperKey(h.file(name)); err == nil {
 				h.add(name, k)
 			}
@@ -98,7 +98,7 @@ func newHelperKey(requesterID Identity) (*helperKey, error) {
 	return k, k.derive()
 }
 
-// derive finds out who the helper is with this key.
+// derive computes the helper's identity for this key.
 func (k *helperKey) derive() (err error) {
 	if k.own.seal, err = ecdh.X25519().NewPrivateKey(k.Seal); err != nil {
 		return err
@@ -114,8 +114,8 @@ func (h *Helper) add(name string, k *helperKey) {
 	h.clients[k.Client.id()] = append(h.clients[k.Client.id()], k)
 }
 
-// Register answers a machine from now on, and returns who the helper is to it. The machine is known by a name of some letters
-// and digits. Both identities are in JSON. Whoever asks twice gets the same answer.
+// Register starts serving a machine under an alphanumeric name, and returns the helper's identity for it. Both
+// identities are JSON. Register is idempotent.
 func (h *Helper) Register(name string, machine []byte) (self []byte, err error) {
 	var requesterID Identity
 	if err = json.Unmarshal(machine, &requesterID); err == nil {
@@ -152,7 +152,7 @@ func (h *Helper) replace(name string, requesterID Identity) (*helperKey, error) 
 	return k, nil
 }
 
-// Revoke helps a machine no more, and destroys the key that it was helped with.
+// Revoke stops serving a machine and destroys its key.
 func (h *Helper) Revoke(name string) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -183,7 +183,7 @@ func (h *Helper) remove(name string) {
 	}
 }
 
-// Serve answers the machines until ctx ends.
+// Serve responds to unlock requests until ctx is done.
 func (h *Helper) Serve(ctx context.Context, log *slog.Logger) error {
 	return serve(ctx, log, func(packet []byte) (reply []byte, servedID string, err error) {
 		reply, servedID = h.respond(packet)

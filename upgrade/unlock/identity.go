@@ -12,13 +12,13 @@ import (
 	"math/big"
 )
 
-// Identity is what other machines know of one, to answer it and to be answered. Nothing in it is secret.
+// Identity holds a machine's public keys.
 type Identity struct {
-	Sign []byte `json:"sign"` // the key in the chip: a point on P-256, uncompressed
-	Seal []byte `json:"seal"` // the key that others seal to: X25519
+	Sign []byte `json:"sign"` // the TPM's signing key: an uncompressed P-256 point
+	Seal []byte `json:"seal"` // the X25519 key that peers seal to
 }
 
-// ID names a machine in messages, logs and files: 32 hexadecimal digits that follow from both keys.
+// ID returns the machine's name in messages, logs and files: 32 hexadecimal digits derived from both keys.
 func (i Identity) ID() string {
 	id := i.id()
 	return hex.EncodeToString(id[:])
@@ -38,7 +38,7 @@ func (i Identity) id() id {
 	return id(sum[:idSize])
 }
 
-// Validate returns what is wrong with an identity that came from outside.
+// Validate checks an untrusted identity.
 func (i Identity) Validate() error {
 	if _, err := i.signingKey(); err != nil {
 		return fmt.Errorf("the signing key: %w", err)
@@ -55,7 +55,7 @@ func (i Identity) signingKey() (*ecdsa.PublicKey, error) {
 
 func (i Identity) sealingKey() (*ecdh.PublicKey, error) { return ecdh.X25519().NewPublicKey(i.Seal) }
 
-// verify tells whether the machine's chip signed the digest.
+// verify reports whether signature is the machine's signature of digest.
 func (i Identity) verify(digest [32]byte, signature []byte) bool {
 	key, err := i.signingKey()
 	if err != nil || len(signature) != signatureSize {
@@ -67,7 +67,7 @@ func (i Identity) verify(digest [32]byte, signature []byte) bool {
 
 const signatureSize = 64
 
-// encodeSignature joins two numbers, to 32 bytes each: a chip leaves out leading zeros.
+// encodeSignature concatenates r and s, each padded to 32 bytes, because a TPM omits leading zeros.
 func encodeSignature(r, s []byte) ([]byte, error) {
 	if len(r) > 32 || len(s) > 32 {
 		return nil, errors.New("the chip's numbers are too long")

@@ -14,27 +14,27 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// ErrKeyMismatch is returned before a disk key could be forgotten, or a wrong one kept.
+// ErrKeyMismatch is returned by operations that would lose the disk key or store a wrong one.
 var ErrKeyMismatch = errors.New("this is not the key of the disk")
 
-// ErrReplaced is returned when somebody has made another lock of the file. Open reads that one.
+// ErrReplaced is returned when the file now holds a lock with another identity. Call Open to read it.
 var ErrReplaced = errors.New("another lock took its place")
 
-// Lock keeps the key of this machine's disk. One Lock at a time may change a file; any number may read it.
+// Lock protects this machine's disk key. Only one Lock at a time may change a file; any number may read it.
 type Lock struct {
 	path    string
 	sealer  Sealer
 	secrets secrets
-	// exchange asks other machines: (*requester).run, on the links of this one. Tests have links of their own.
+	// exchange runs the protocol. It is (*requester).run, except in tests.
 	exchange func(*requester, context.Context) error
-	useLink  func(name string) bool // on which it asks
-	step     func(name string)      // is told each step of a change that is on the disk
+	useLink  func(name string) bool // selects the interfaces to use
+	step     func(name string)      // called after each durable step
 
-	changeMu sync.Mutex // held while neighbours are asked whether a new file works, too
+	changeMu sync.Mutex // also held while a new file is tested with the peers
 
 	reloadMu  sync.Mutex
 	lastInfo  os.FileInfo // the file that Reload read last
-	reloadErr error       // why it did not take it
+	reloadErr error       // the result of that read
 
 	revocations revocationCache
 
@@ -46,12 +46,11 @@ type Lock struct {
 // NewDiskKey returns the key for a new disk.
 func NewDiskKey() []byte { return randomSecret() }
 
-// Create makes the lock of a disk, which opens with the chip alone: it has no neighbours yet. The machine gets a new
-// identity.
+// Create creates the lock of a disk, with a new identity and no peers, so that the TPM alone unlocks it.
 //
-// A lock that is there already is replaced if it keeps the same key. So a machine whose TPM forgot everything gets a new
-// lock for the disk that it has, once the recovery key opened that. A lock with another key must be removed first, by
-// somebody who knows that nothing on the disk is wanted any more: else the error is ErrKeyMismatch.
+// It replaces an existing lock that holds the same key. A machine whose TPM was cleared thus gets a new lock once the
+// recovery key has opened its disk. If the existing lock holds another key, Create returns ErrKeyMismatch; remove that
+// lock only if the disk's data is no longer needed.
 func Create(path string, sealer Sealer, diskKey []byte) (*Lock, error) {
 	if len(diskKey) != secretSize {
 		return nil, fmt.Errorf("create %s: %w: it has %d bytes", path, ErrKeyMismatch, len(diskKey))
@@ -92,7 +91,7 @@ func newFile(sealer Sealer, diskKey []byte) (lockFile, secrets, error) {
 	if f.Secrets, err = sealer.seal(own.bytes()); err != nil {
 		return f, own, err
 	}
-	// Better now than with the next start, when the disk needs them.
+	// Test the unseal now, instead of failing on the next boot.
 	if back, err := sealer.open(f.Secrets); err != nil || !bytes.Equal(back, own.bytes()) {
 		return f, own, errors.Join(errors.New("the TPM does not give back what it keeps"), err)
 	}
@@ -103,8 +102,8 @@ func newFile(sealer Sealer, diskKey []byte) (lockFile, secrets, error) {
 	return f, own, err
 }
 
-// Open returns the lock of a disk. The errors are fs.ErrNotExist, ErrOtherMachine, ErrTPMMissing and
-// *durable.CorruptError, and those of a TPM that does not work.
+// Open reads the lock of a disk. Errors are fs.ErrNotExist, ErrOtherMachine, ErrTPMMissing, *durable.CorruptError and
+// TPM failures.
 func Open(path string, sealer Sealer) (*Lock, error) {
 	f, err := readFile(path)
 	if err != nil {
@@ -112,7 +111,7 @@ func Open(path string, sealer Sealer) (*Lock, error) {
 	}
 	l := newEmptyLock(path, sealer)
 	if !f.TPM {
-		l.sealer = noTPM{} // the machine had none, or its firmware had switched it off
+		l.sealer = noTPM{} // the TPM was absent or disabled when the lock was created
 	} else if !IsTPM(sealer) {
 		return nil, fmt.Errorf("open %s: %w", path, ErrTPMMissing)
 	}
@@ -127,8 +126,8 @@ func Open(path string, sealer Sealer) (*Lock, error) {
 	return l, nil
 }
 
-// SetLinkFilter has the lock look for other machines only on the network interfaces for which links returns true. Call it
-// before any other method.
+// SetLinkFilter restricts peer discovery to the network interfaces for which links returns true. Call it before any
+// other method.
 func (l *Lock) SetLinkFilter(links func(name string) bool) { l.useLink = links }
 
 func (l *Lock) set(f lockFile) {
@@ -140,8 +139,8 @@ func (l *Lock) set(f lockFile) {
 	l.file, l.responder = f, resp
 }
 
-// Reload reads the file again if another process has changed it. The errors are fs.ErrNotExist, *durable.CorruptError and
-// ErrReplaced; the lock stays as it was then.
+// Reload rereads the file if another process has changed it. On error the lock is unchanged. Errors are fs.ErrNotExist,
+// *durable.CorruptError and ErrReplaced.
 func (l *Lock) Reload() error {
 	l.reloadMu.Lock()
 	defer l.reloadMu.Unlock()
@@ -170,7 +169,7 @@ func (l *Lock) reload() error {
 	return nil
 }
 
-// update replaces the file, if anything in it is to be another.
+// update applies mutate, and writes the file if it has changed.
 func (l *Lock) update(mutate func(*lockFile) error) error {
 	l.changeMu.Lock()
 	defer l.changeMu.Unlock()
@@ -180,7 +179,7 @@ func (l *Lock) update(mutate func(*lockFile) error) error {
 		return fmt.Errorf("change %s: %w", l.path, err)
 	}
 	if reflect.DeepEqual(f, before) {
-		return overwriteOld(l.path) // the power may have failed in the change before
+		return overwriteOld(l.path) // finish an update that a power failure interrupted
 	}
 	return l.write(f)
 }
@@ -191,7 +190,7 @@ func (l *Lock) current() lockFile {
 	return l.file
 }
 
-// Identity is what other machines have to know of this one.
+// Identity returns this machine's public keys.
 func (l *Lock) Identity() Identity { return l.current().Identity }
 
 // Sign signs a SHA-256 digest with the lock's signing key, and returns r and s of 32 bytes each. The signed text must
@@ -200,10 +199,10 @@ func (l *Lock) Sign(digest [32]byte) ([]byte, error) {
 	return l.sealer.sign(l.current().Signer, digest)
 }
 
-// HasTPM tells whether somebody who copies the disk lacks something.
+// HasTPM reports whether the lock's secrets are sealed by a TPM.
 func (l *Lock) HasTPM() bool { return l.current().TPM }
 
-// Peers returns the IDs of those of whom one has to answer before the disk opens; none if the chip is enough.
+// Peers returns the IDs of the peers, any one of which can unlock the disk. It is empty if the TPM alone suffices.
 func (l *Lock) Peers() []string {
 	var ids []string
 	for _, n := range l.current().Peers {
@@ -212,8 +211,8 @@ func (l *Lock) Peers() []string {
 	return ids
 }
 
-// Key returns the key of the disk. A lock with neighbours asks them on every link, until one gives its share back. If ctx
-// ends before, the error is ErrNoResponse, and says where they were asked. Asking again may help.
+// Key returns the disk key. If the lock has peers, it queries them on every link until one returns the share. If ctx is
+// done first, the error wraps ErrNoResponse and names the links; the caller may retry.
 func (l *Lock) Key(ctx context.Context) ([]byte, error) {
 	key, err := l.key(ctx, l.current())
 	if err != nil {

@@ -7,14 +7,14 @@ import (
 	"slices"
 )
 
-// kind of a message. Each has one length, but for the hello and the number.
+// kind is the type of a message. All but hello and nonce messages have a fixed length.
 type kind byte
 
 const (
-	kindHello   kind = 1 // to everybody on a link: who of these machines is here?
-	kindNonce   kind = 2 // I am. Have your chip sign this. And these machines I answer no more.
-	kindRequest kind = 3 // here it is; and my share, which you can open
-	kindShare   kind = 4 // the share, for this start of yours alone
+	kindHello   kind = 1 // multicast: discovers peers
+	kindNonce   kind = 2 // reply to a hello: a nonce to sign, and revoked IDs
+	kindRequest kind = 3 // the signed nonce, and the share sealed to the peer
+	kindShare   kind = 4 // the share, sealed to the session key
 )
 
 // magic begins every message; its last byte is the version.
@@ -23,7 +23,7 @@ var magic = []byte("muster\x01")
 const (
 	headerSize = 7 + 1 + 16 + 32
 	nonceSize  = 32
-	// maxMessageSize is a hello to as many as fit into a packet that every link carries (RFC 8200 §5).
+	// maxMessageSize is the size of a hello to maxPeers, which fits in the IPv6 minimum MTU (RFC 8200 §5).
 	maxMessageSize = headerSize + maxPeers*tagSize
 )
 
@@ -31,19 +31,19 @@ var bodySizes = map[kind]int{
 	kindHello: 0, kindNonce: nonceSize, kindRequest: nonceSize + sealedSize + signatureSize, kindShare: sealedSize,
 }
 
-// message is a packet. Behind header and body it has a tag for whom it is meant; a hello has up to 64.
+// message is a packet: a header, a body and an authentication tag for the recipient. A hello has up to 64 tags.
 type message struct {
 	kind kind
 	from id
-	// sessionKey is a key that a locked machine made for this one start. All four messages carry it: the share comes back
-	// sealed to it, and an old message fits no new asking.
+	// sessionKey is the requester's ephemeral key. All four messages carry it: the share is sealed to it, and it
+	// prevents replays from earlier exchanges.
 	sessionKey [32]byte
 	body       []byte
 
 	tags []byte
 }
 
-// payload is what tags prove.
+// payload returns the bytes that the tags authenticate.
 func (m message) payload() []byte {
 	return slices.Concat(magic, []byte{byte(m.kind)}, m.from[:], m.sessionKey[:], m.body)
 }
@@ -74,7 +74,7 @@ func decode(packet []byte) (m message, ok bool) {
 	return m, len(m.tags) == tagSize || (m.kind == kindHello && len(m.tags)%tagSize == 0)
 }
 
-// isFor tells whether one of the tags is the sender's for machine self.
+// isFor reports whether one of the tags is the sender's tag for self.
 func (m message) isFor(self id, sender remote) bool {
 	want := sender.tag(self, m.payload())
 	for tag := range slices.Chunk(m.tags, tagSize) {
@@ -85,7 +85,7 @@ func (m message) isFor(self id, sender remote) bool {
 	return false
 }
 
-// revoked are the machines that a number names.
+// revoked returns the revoked IDs in a nonce message.
 func (m message) revoked() (ids []id) {
 	for one := range slices.Chunk(m.body[nonceSize:], idSize) {
 		ids = append(ids, id(one))
@@ -93,12 +93,12 @@ func (m message) revoked() (ids []id) {
 	return ids
 }
 
-// The parts of an ask.
+// Fields of a request.
 func (m message) nonce() []byte     { return m.body[:nonceSize] }
 func (m message) share() []byte     { return m.body[nonceSize : nonceSize+sealedSize] }
 func (m message) signature() []byte { return m.body[nonceSize+sealedSize:] }
 
-// digest is what the chip signs of an ask to one neighbour: everything before the signature.
+// digest returns the hash to sign for a request to one peer. It covers everything before the signature.
 func (m message) digest(to id) [32]byte {
 	before := m.payload()[:headerSize+nonceSize+sealedSize]
 	return sha256.Sum256(slices.Concat([]byte("muster unlock ask v1"), to[:], before))

@@ -11,16 +11,16 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// An old lock opens the disk as well as the present one, and the first lock of every machine needs no neighbour. A file
-// system only frees the blocks of a file that is replaced, and a thief would find the lock there. So an old lock keeps
-// a name until it is overwritten.
+// An old lock still unlocks the disk, and every machine's first lock needs no peer. Replacing a file only frees its
+// blocks, from which a thief could recover it. An old lock therefore keeps a name until it has been overwritten.
 
-// previousPath is that name. It is one of durable.TempPattern, so overwriteOld finds it together with half-written locks.
+// previousPath returns the name of the old lock. It matches durable.TempPattern, so overwriteOld finds it along with
+// partly written locks.
 func previousPath(path string) string {
 	return strings.TrimSuffix(durable.TempPattern(path), "*") + "former"
 }
 
-// write replaces the lock's file, or makes it.
+// write creates or replaces the lock file.
 func (l *Lock) write(f lockFile) error {
 	if err := overwriteOld(l.path); err != nil {
 		return err
@@ -37,7 +37,7 @@ func (l *Lock) write(f lockFile) error {
 	return overwriteOld(l.path)
 }
 
-// Remove overwrites and removes the lock at path, if there is one. After a power cut it can be called again.
+// Remove overwrites and removes the lock at path, if there is one. It can be repeated after a power failure.
 func Remove(path string) error {
 	if err := overwriteOld(path); err != nil {
 		return err
@@ -51,7 +51,7 @@ func Remove(path string) error {
 	return overwriteOld(path)
 }
 
-// overwriteOld destroys the locks that lie beside the one at path.
+// overwriteOld destroys the old and partly written versions of the lock at path.
 func overwriteOld(path string) error {
 	old, err := filepath.Glob(durable.TempPattern(path))
 	if err != nil || len(old) == 0 {
@@ -69,14 +69,14 @@ func overwriteOld(path string) error {
 	return durable.Sync(filepath.Dir(path))
 }
 
-// overwrite fills a file with zeros, and removes it. If the power failed before the lock was replaced, the file is the
-// present lock under a second name: then only that name goes.
+// overwrite zeroes and removes a file. If power failed before the lock was replaced, the file is a hard link to the
+// current lock, and is only unlinked.
 func overwrite(name string, present fs.FileInfo) error {
 	f, err := os.OpenFile(name, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
-	defer f.Close() // synced
+	defer f.Close() // already synced
 	info, err := f.Stat()
 	if err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// SetClients says which machines this one answers from now on. It drops all others, and tells the machines on its link so.
-// A machine that nobody answers any more cannot open its disk, wherever it is.
+// SetClients sets the machines that this one serves. It revokes all others, and announces that to the machines on its
+// link. A machine that no peer serves cannot unlock its disk anywhere.
 func (l *Lock) SetClients(machines []Identity) error {
 	self := l.Identity().id()
 	known := l.secrets.newRemotes(self, machines)
@@ -25,16 +25,15 @@ func (l *Lock) SetClients(machines []Identity) error {
 	})
 }
 
-// SetPeers says whose help the disk needs from now on: that of any one of these machines. Each gets a new share that
-// only it can read, so nobody who had one before is of use any more. Nothing changes if they are the same machines.
+// SetPeers makes the disk depend on any one of the given machines. It seals a new share to each, which invalidates the
+// old shares. It does nothing if the peers are unchanged.
 //
-// The new lock is tried before it is kept: one of the machines has to give its share back before ctx ends. Else the error
-// is ErrNoResponse, and the disk opens as before.
+// The new lock is tested before it is stored: one peer must return its share before ctx is done. Otherwise the error is
+// ErrNoResponse and the lock is unchanged.
 //
-// A lock has at most 64 neighbours. Those that it already has keep their place, and the others get the remaining places
-// in the order given.
+// A lock has at most 64 peers. Existing peers take priority, followed by the others in the order given.
 //
-// With no machines the chip alone opens the disk again. That is less protection, so only the owner decides it.
+// With no machines, the TPM alone unlocks the disk. That is weaker, so only the owner may choose it.
 func (l *Lock) SetPeers(ctx context.Context, diskKey []byte, machines []Identity) error {
 	self := l.Identity().id()
 	return l.update(func(f *lockFile) error {
@@ -71,8 +70,8 @@ func (l *Lock) SetPeers(ctx context.Context, diskKey []byte, machines []Identity
 	})
 }
 
-// Reachable returns the IDs of those machines that answer on a link now, once all have answered or ctx ends. They answer if
-// their own locks say so (Lock.SetClients).
+// Reachable returns the IDs of the machines that respond on a link, once all have responded or ctx is done. A machine
+// responds only to its own clients (Lock.SetClients).
 func (l *Lock) Reachable(ctx context.Context, machines []Identity) ([]string, error) {
 	a, err := l.discover(ctx, machines)
 	if err != nil {
@@ -81,7 +80,7 @@ func (l *Lock) Reachable(ctx context.Context, machines []Identity) ([]string, er
 	return a.respondedIDs(), nil
 }
 
-// discover asks who is there, and for nothing else.
+// discover sends hellos to the machines, without requesting a share.
 func (l *Lock) discover(ctx context.Context, machines []Identity) (*requester, error) {
 	self := l.Identity().id()
 	var targets []*candidate
@@ -98,7 +97,7 @@ func (l *Lock) discover(ctx context.Context, machines []Identity) (*requester, e
 	return a, nil
 }
 
-// shareRequester is for the share of a lock that has neighbours.
+// shareRequester returns a requester for the share of a lock that has peers.
 func (l *Lock) shareRequester(f lockFile) (*requester, error) {
 	var peers []*candidate
 	for _, n := range f.Peers {
@@ -115,8 +114,8 @@ func (l *Lock) shareRequester(f lockFile) (*requester, error) {
 	return a, nil
 }
 
-// selectPeers returns the next neighbours of f, sorted by ID. Nothing that a machine controls, such as its keys, may
-// decide who gets a place: an attacker would generate identities that displace the real machines.
+// selectPeers returns the next peers of f, sorted by ID. The selection must not depend on anything that a machine
+// controls, such as its keys: an attacker could generate identities that displace the real machines.
 func (l *Lock) selectPeers(f lockFile, offered []Identity) []remote {
 	var current, added []Identity
 	for _, m := range offered {

@@ -8,14 +8,14 @@ import (
 	"slices"
 )
 
-// remote is another one, as this one speaks with it.
+// remote is another machine, with the key that authenticates messages to and from it.
 type remote struct {
 	Identity
 	id      id
-	pairKey []byte // the key that these two have in common, without ever having spoken
+	pairKey []byte // derived by static ECDH
 }
 
-// newRemote returns an error for an identity that nobody can speak with. It may come from a member that lies.
+// newRemote returns an error for an invalid identity, which a malicious member may supply.
 func (s secrets) newRemote(other Identity) (remote, error) {
 	if err := other.Validate(); err != nil {
 		return remote{}, err
@@ -32,8 +32,7 @@ func (s secrets) newRemote(other Identity) (remote, error) {
 	return remote{Identity: other, id: other.id(), pairKey: pair}, err
 }
 
-// newRemotes leaves out this machine itself, who is named twice and who cannot be spoken with. They come in the order of
-// their IDs.
+// newRemotes returns the remotes sorted by ID, omitting self, duplicates and invalid identities.
 func (s secrets) newRemotes(self id, others []Identity) []remote {
 	var known []remote
 	for _, other := range others {
@@ -51,8 +50,8 @@ func sortByID(machines []remote) []remote {
 
 const tagSize = 16
 
-// tag proves to machine `to` that the bytes come from the other one of the pair. Whoever had one of the two boxes in his
-// hands can make it, too: it keeps strangers out, and says nothing about who may have a share.
+// tag returns the MAC of text for the recipient to. An attacker who has had access to either machine can compute it, so
+// it only filters out unauthenticated hosts and does not authorise a share.
 func (r remote) tag(to id, text []byte) []byte {
 	h := hmac.New(sha256.New, r.pairKey)
 	h.Write(to[:])

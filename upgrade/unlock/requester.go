@@ -11,42 +11,42 @@ import (
 )
 
 const (
-	// helloInterval is the time between two hellos. A link may come up at any time: after a power cut machines often wait for
-	// their switch.
+	// helloInterval is the time between hellos. A link may come up at any time: after a power failure, machines often
+	// boot faster than their switch.
 	helloInterval = 250 * time.Millisecond
-	// requestTimeout is how long a neighbour has for the share, before another one is asked.
+	// requestTimeout is how long to wait for a share before trying another peer.
 	requestTimeout = 500 * time.Millisecond
 )
 
-// requester is what a machine says until a neighbour gives its share back. It has no network: whoever runs it sends what
-// next returns, and hands in what comes.
+// requester is the state machine of a locked machine. It does no I/O: the caller sends the packets that next returns,
+// and passes incoming ones to receive.
 type requester struct {
 	self     id
-	key      *ecdh.PrivateKey // of this asking alone, so that nobody else can use an answer, nor can this machine later
+	key      *ecdh.PrivateKey // ephemeral, so that responses are useless to others and later
 	peers    []*candidate
-	useLink  func(name string) bool // on which hellos are sent
+	useLink  func(name string) bool // selects the interfaces for hellos
 	shareSum []byte
-	sign     func(digest [32]byte) ([]byte, error) // nil: see who is there, and ask nobody
+	sign     func(digest [32]byte) ([]byte, error) // nil for discovery only
 
-	nextHello time.Time // the next hello is due
-	deadline  time.Time // until then somebody has time to answer an ask
+	nextHello time.Time
+	deadline  time.Time // of the pending request
 	share     []byte    // the result
 }
 
-// candidate is a neighbour that may have answered.
+// candidate is the requester's state for one peer.
 type candidate struct {
 	remote
-	sealedShare []byte // the share, sealed to it
+	sealedShare []byte // the share, sealed to the peer
 
-	nonce       []byte // nil before it answered
-	revoked     []id   // whom it answers no more
+	nonce       []byte // nil until the peer responds
+	revoked     []id   // machines that the peer has revoked
 	addr        netip.AddrPort
 	respondedAt time.Time
 	requests    int
-	pending     bool // and has not answered yet
+	pending     bool // a request is unanswered
 }
 
-// packet goes to everybody on every link if it has no address.
+// packet is an outgoing message. Without an address, it is multicast on every link.
 type packet struct {
 	to   netip.AddrPort
 	data []byte
@@ -64,7 +64,7 @@ func (r *requester) done() bool {
 	return len(r.respondedIDs()) == len(r.peers)
 }
 
-// respondedIDs returns the IDs of who is there.
+// respondedIDs returns the IDs of the peers that have responded.
 func (r *requester) respondedIDs() (ids []string) {
 	for _, c := range r.peers {
 		if c.nonce != nil {
@@ -74,8 +74,8 @@ func (r *requester) respondedIDs() (ids []string) {
 	return ids
 }
 
-// next returns what is to be sent now, and when it has to be called again, if nothing comes before. The error is the
-// chip's.
+// next returns the packets to send now, and the time at which to call it again if nothing arrives. Errors come from the
+// TPM.
 func (r *requester) next() (out []packet, wake time.Time, err error) {
 	now := time.Now()
 	if now.Before(r.deadline) {
@@ -90,7 +90,7 @@ func (r *requester) next() (out []packet, wake time.Time, err error) {
 			return nil, now, err
 		}
 		out = append(out, packet{c.addr, text})
-		r.deadline = time.Now().Add(requestTimeout) // the chip took its time
+		r.deadline = time.Now().Add(requestTimeout) // signing may have been slow
 		return out, r.deadline, nil
 	}
 	return out, r.nextHello, nil
@@ -103,7 +103,7 @@ func (r *requester) message(kind kind, body []byte) message {
 func (r *requester) hellos() (out []packet) {
 	var targets []remote
 	for _, c := range r.peers {
-		if r.sign != nil || c.nonce == nil { // an ask needs a fresh number
+		if r.sign != nil || c.nonce == nil { // a request needs a fresh nonce
 			targets = append(targets, c.remote)
 		}
 	}
@@ -113,7 +113,7 @@ func (r *requester) hellos() (out []packet) {
 	return out
 }
 
-// pickPeer returns who was asked least of those that answered: a neighbour that cannot help must not keep the others from it.
+// pickPeer returns the responsive peer with the fewest requests, so that a broken peer cannot starve the others.
 func (r *requester) pickPeer(now time.Time) *candidate {
 	if r.sign == nil {
 		return nil
@@ -141,7 +141,7 @@ func (r *requester) request(c *candidate) ([]byte, error) {
 	return r.message(kindRequest, append(unsigned, signature...)).encode(c.remote), nil
 }
 
-// receive reads what came.
+// receive processes an incoming packet.
 func (r *requester) receive(text []byte, from netip.AddrPort) {
 	m, ok := decode(text)
 	if !ok || m.sessionKey != [32]byte(r.key.PublicKey().Bytes()) {
@@ -161,7 +161,7 @@ func (r *requester) receive(text []byte, from netip.AddrPort) {
 		if err == nil && bytes.Equal(fingerprint(share), r.shareSum) {
 			r.share = share
 		} else {
-			r.deadline = time.Time{} // somebody else's turn
+			r.deadline = time.Time{} // try another peer immediately
 		}
 	}
 }

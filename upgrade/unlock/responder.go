@@ -8,35 +8,35 @@ import (
 )
 
 const (
-	// nonceTTL is how long a number counts, at least; at most twice as long. A slow TPM needs a second to sign.
+	// nonceTTL is the minimum lifetime of a nonce; the maximum is twice that. A slow TPM takes a second to sign.
 	nonceTTL = 30 * time.Second
-	// minRequestInterval is how long a machine has to wait until another ask of its is looked at. Nobody honest asks sooner.
+	// minRequestInterval rate-limits the requests of each client. Legitimate clients are slower.
 	minRequestInterval = 100 * time.Millisecond
-	// logInterval keeps a machine that asks without an end from filling the log.
+	// logInterval rate-limits the log messages about each client.
 	logInterval = time.Minute
 )
 
-// responder says what this machine answers to a packet. It has no network.
+// responder is the state machine that answers packets. It does no I/O.
 //
-// Whoever floods it gets little work out of it: a packet of a stranger costs two hashes. The work for an ask is done once
-// in minRequestInterval for each machine that it knows.
+// It resists floods: an unauthenticated packet costs two hashes, and each client's requests are processed at most once
+// per minRequestInterval.
 type responder struct {
 	self    id
 	secrets secrets
 	clients map[id]*client
-	revoked []byte // IDs, one after the other
+	revoked []byte // concatenated IDs
 
-	nonces    [2][]byte // the one that is given out, and the one before
-	nonceTime time.Time // when the first one was drawn
+	nonces    [2][]byte // current and previous
+	nonceTime time.Time // when the current nonce was generated
 }
 
-// client is a machine that may ask.
+// client is a machine that may request its share.
 type client struct {
 	remote
-	lastServed  time.Time // for it, last
-	lastRequest []byte    // that it was for
+	lastServed  time.Time // when its last request was processed
+	lastRequest []byte    // the request that lastReply answers
 	lastReply   []byte
-	lastLogged  time.Time // somebody was told that it was helped
+	lastLogged  time.Time
 }
 
 func newResponder(self id, s secrets, known []remote) *responder {
@@ -47,8 +47,8 @@ func newResponder(self id, s secrets, known []remote) *responder {
 	return r
 }
 
-// respond returns nil for what deserves no reply. servedID is the ID of a machine that gets its share with it, if that is worth
-// telling.
+// respond returns the reply to a packet, or nil. servedID is the client's ID if the reply releases a share and should
+// be logged.
 func (r *responder) respond(packet []byte) (reply []byte, servedID string) {
 	m, ok := decode(packet)
 	if !ok {
@@ -63,7 +63,7 @@ func (r *responder) respond(packet []byte) (reply []byte, servedID string) {
 		r.rotateNonce()
 		return r.message(kindNonce, m, slices.Concat(r.nonces[0], r.revoked)).encode(from.remote), ""
 	case kindRequest:
-		// A packet that comes twice was copied by the network, or by somebody.
+		// Answer a duplicate or replayed packet from the cache.
 		if bytes.Equal(from.lastRequest, packet) {
 			return from.lastReply, ""
 		}
@@ -89,8 +89,8 @@ func (r *responder) message(kind kind, to message, body []byte) message {
 	return message{kind: kind, from: r.self, sessionKey: to.sessionKey, body: body}
 }
 
-// rotateNonce draws numbers that nobody could know before. Somebody who had a box for an hour, and its TPM sign whatever he
-// liked, has no signature of the number that counts when he comes back without the box.
+// rotateNonce replaces an expired nonce with an unpredictable one. An attacker with temporary access to a machine's TPM
+// therefore cannot obtain signatures for later use.
 func (r *responder) rotateNonce() {
 	switch age := time.Since(r.nonceTime); {
 	case r.nonces[0] != nil && age < nonceTTL:
@@ -103,7 +103,7 @@ func (r *responder) rotateNonce() {
 	r.nonces[0], r.nonceTime = randomSecret(), time.Now()
 }
 
-// releaseShare returns the asker's share as only this asking of its can read it, or nil.
+// releaseShare returns the requester's share, sealed to its session key, or nil if the request is invalid.
 func (r *responder) releaseShare(m message, to remote) []byte {
 	fresh := bytes.Equal(m.nonce(), r.nonces[0]) || bytes.Equal(m.nonce(), r.nonces[1])
 	if !fresh || !to.verify(m.digest(r.self), m.signature()) {
@@ -119,7 +119,7 @@ func (r *responder) releaseShare(m message, to remote) []byte {
 	}
 	sealed, err := sealShare(sessionKey, sealInfo(purposeReturned, to.id, r.self), opened)
 	if err != nil {
-		return nil // a key that nobody can have
+		return nil // invalid session key
 	}
 	return sealed
 }

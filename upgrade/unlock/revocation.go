@@ -7,21 +7,21 @@ import (
 	"time"
 )
 
-// A machine that was off when another one was revoked still has that one in its file, and starts long before its agent
-// can hear of it. So every machine says in its answer to a hello whom it has dropped, and no machine gives a share away
-// before it has greeted the others.
+// A machine that was off during a revocation still lists the revoked machine as a client, and serves it long before its
+// agent learns otherwise. Every reply to a hello therefore lists the revoked machines, and a machine queries the others
+// before it releases a share.
 
 const (
-	// maxRevoked is how many a machine remembers, the newest ones. They fit into one packet.
+	// maxRevoked is the number of most recent revocations to keep. They fit in one packet.
 	maxRevoked = 32
-	// revocationQueryTimeout is for the other machines of the link to answer. It is used up only when a member is off, or
-	// on another link.
+	// revocationQueryTimeout is how long to wait for the other machines. It expires only if a member is off or on
+	// another link.
 	revocationQueryTimeout = time.Second
-	// revocationCacheTTL is how long their answers count, so that a site which starts at once waits for them once.
+	// revocationCacheTTL is how long their replies remain valid, so that a site that powers on at once waits only once.
 	revocationCacheTTL = 30 * time.Second
 )
 
-// revokedAfter returns whom a machine has dropped, the newest last, once it answers the machines of now.
+// revokedAfter returns the revocation list, newest last, that results from changing the clients to now.
 func (f lockFile) revokedAfter(now []remote) [][]byte {
 	answered := map[string]bool{}
 	for _, m := range now {
@@ -34,33 +34,34 @@ func (f lockFile) revokedAfter(now []remote) [][]byte {
 	}
 	revoked = slices.DeleteFunc(revoked, func(id []byte) bool { return answered[string(id)] })
 	if len(revoked) == 0 {
-		return nil // as a file without any is read
+		return nil // matches a decoded file with none
 	}
 	return revoked[max(0, len(revoked)-maxRevoked):]
 }
 
-// revocationCache is what the other machines of the link said last. It is never written down: a machine that lies keeps others
-// locked only while it is on the link, as anybody can who disturbs a network.
+// revocationCache holds the revocations that other machines last reported. It is never persisted, so a malicious
+// machine can deny service only while it is on the link, like any host that disrupts the network.
 type revocationCache struct {
 	mu        sync.Mutex
 	updatedAt time.Time
 	revoked   []id
 }
 
-// respondUnlessRevoked is respond, but gives no share to a machine that another one on the link has dropped.
+// respondUnlessRevoked is like respond, but withholds the share if another machine on the link has revoked the
+// requester.
 func (l *Lock) respondUnlessRevoked(ctx context.Context, packet []byte) (reply []byte, servedID string) {
 	reply, servedID = l.respond(packet)
 	if m, _ := decode(reply); m.kind != kindShare {
 		return reply, servedID
 	}
-	req, _ := decode(packet) // it was answered
+	req, _ := decode(packet) // respond has already decoded it
 	if revoked, err := l.revokedByPeers(ctx); err != nil || slices.Contains(revoked, req.from) {
-		return nil, "" // the machine asks again, and asks others
+		return nil, "" // the requester retries, and tries other peers
 	}
 	return reply, servedID
 }
 
-// revokedByPeers greets all whom this machine answers, unless it has just done so.
+// revokedByPeers returns the revocations that this machine's clients report. The result is cached.
 func (l *Lock) revokedByPeers(ctx context.Context) ([]id, error) {
 	l.revocations.mu.Lock()
 	defer l.revocations.mu.Unlock()
@@ -73,7 +74,7 @@ func (l *Lock) revokedByPeers(ctx context.Context) ([]id, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := ctx.Err(); err != nil { // not all had their time
+	if err := ctx.Err(); err != nil { // the query was cut short
 		return nil, err
 	}
 	l.revocations.updatedAt, l.revocations.revoked = time.Now(), nil

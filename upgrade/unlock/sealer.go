@@ -11,14 +11,14 @@ import (
 	"github.com/google/go-tpm/tpmutil"
 )
 
-// Sealer keeps what somebody who copies the disk must not get. A machine's TPM is one. A machine without a TPM has a chip
-// that keeps nothing: its secrets are on the disk beside what they open.
+// Sealer protects secrets from an attacker who copies the disk. It is normally the machine's TPM. Without a TPM, a
+// fallback stores the secrets on the disk unprotected.
 type Sealer interface {
-	// seal returns a secret of at most 128 bytes in a form that this chip alone opens.
+	// seal encrypts a secret of at most 128 bytes so that only this Sealer can open it.
 	seal(secret []byte) (sealedObject, error)
-	// open returns ErrOtherMachine for what another chip sealed.
+	// open decrypts a secret. It returns ErrOtherMachine if another TPM sealed it.
 	open(sealed sealedObject) ([]byte, error)
-	// newSigner makes a key that signs and never leaves the chip. Public is its point on P-256, uncompressed.
+	// newSigner generates a signing key that never leaves the TPM. public is its uncompressed P-256 point.
 	newSigner() (signer sealedObject, public []byte, err error)
 	// sign returns r and s, of 32 bytes each.
 	sign(signer sealedObject, digest [32]byte) ([]byte, error)
@@ -26,25 +26,24 @@ type Sealer interface {
 	Close() error
 }
 
-// ErrOtherMachine is the answer of a chip that did not make what it is to open: the disk came from another machine, or
-// this one got another mainboard, or somebody cleared its TPM. Only the recovery key opens the disk then.
+// ErrOtherMachine means that another TPM sealed the object: the disk was moved, the mainboard was replaced, or the TPM
+// was cleared. Only the recovery key can unlock the disk.
 var ErrOtherMachine = errors.New("this machine's TPM did not make the lock")
 
-// ErrTPMMissing says that a TPM made the lock, and that the machine has none now. An update of the firmware may have
-// switched it off.
+// ErrTPMMissing means that the lock needs a TPM, but the machine now has none. A firmware update may have disabled it.
 var ErrTPMMissing = errors.New("this machine has no TPM now, and the lock needs it: switch it on in the firmware's settings")
 
-// sealedObject is something of a chip's that lies on the disk.
+// sealedObject is a TPM object in its on-disk form.
 type sealedObject struct {
 	Public  []byte `json:"public,omitempty"`
 	Private []byte `json:"private"`
 }
 
-// TPMDevice is where Linux has a machine's TPM. Several programs may use it at a time: the kernel keeps them apart.
+// TPMDevice is the kernel's TPM resource manager, which several processes can use concurrently.
 const TPMDevice = "/dev/tpmrm0"
 
-// OpenSealer returns the TPM at a device, or at the socket of an emulator. Where nothing is there, or only a TPM 1.2, the
-// machine has none, and the chip is one that keeps nothing.
+// OpenSealer opens the TPM at a device or an emulator's socket. If there is none, or only a TPM 1.2, it returns the
+// unprotected fallback.
 func OpenSealer(device string) (Sealer, error) {
 	conn, err := tpmutil.OpenTPM(device)
 	switch {
@@ -56,10 +55,10 @@ func OpenSealer(device string) (Sealer, error) {
 	return newTPM(conn), nil
 }
 
-// IsTPM tells whether a chip keeps anything from somebody who copies the disk.
+// IsTPM reports whether sealer is a TPM rather than the unprotected fallback.
 func IsTPM(sealer Sealer) bool { return sealer != Sealer(noTPM{}) }
 
-// noTPM is the chip of a machine without a TPM: an object's private part is the secret itself.
+// noTPM is the Sealer of a machine without a TPM. An object's private part is the plaintext secret.
 type noTPM struct{}
 
 func (noTPM) seal(secret []byte) (sealedObject, error) { return sealedObject{Private: secret}, nil }

@@ -11,19 +11,19 @@ import (
 	"slices"
 )
 
-// secretSize is the size of every secret here, in bytes.
+// secretSize is the size in bytes of every secret in this package.
 const secretSize = 32
 
 func randomSecret() []byte {
 	b := make([]byte, secretSize)
-	_, _ = rand.Read(b) // it never fails (crypto/rand)
+	_, _ = rand.Read(b) // crypto/rand never fails
 	return b
 }
 
-// secrets is what the chip keeps, as one object.
+// secrets holds the values that the TPM seals as one object.
 type secrets struct {
-	local []byte           // the chip's part of what opens the disk key
-	seal  *ecdh.PrivateKey // opens what others sealed to this machine
+	local []byte           // the local input to the key that wraps the disk key
+	seal  *ecdh.PrivateKey // decrypts shares that other machines sealed to this one
 }
 
 func newSecrets() (secrets, error) {
@@ -40,7 +40,7 @@ func parseSecrets(b []byte) (secrets, error) {
 
 func (s secrets) bytes() []byte { return slices.Concat(s.local, s.seal.Bytes()) }
 
-// wrapKey encrypts the disk key with what the chip and the neighbours give. Without neighbours the share is nil.
+// wrapKey encrypts the disk key with the local secret and the share, which is nil if there are no peers.
 func (s secrets) wrapKey(diskKey, share []byte) ([]byte, error) {
 	with, err := s.cipher(share)
 	if err != nil {
@@ -49,7 +49,7 @@ func (s secrets) wrapKey(diskKey, share []byte) ([]byte, error) {
 	return with.Seal(nil, nil, diskKey, nil), nil
 }
 
-// unwrapKey returns an error if the share is another one than wrapKey had.
+// unwrapKey reverses wrapKey. It fails if the share differs.
 func (s secrets) unwrapKey(locked, share []byte) ([]byte, error) {
 	with, err := s.cipher(share)
 	if err != nil {
@@ -70,7 +70,7 @@ func (s secrets) cipher(share []byte) (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
-// fingerprint recognizes a secret. It tells nothing of one that was drawn at random.
+// fingerprint returns a hash that identifies a random secret without revealing it.
 func fingerprint(secret []byte) []byte {
 	s := sha256.Sum256(append([]byte("muster unlock sum v1"), secret...))
 	return s[:]

@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Serve answers other machines until ctx ends. A machine does so whether its own disk is open or not: else a site that is
-// switched on at once would wait for itself.
+// Serve responds to other machines until ctx is done. It must run even while the local disk is locked, or a site that
+// powers on at once would deadlock.
 //
-// Several processes may serve at a time, and another one may change the file: what it says about whom to answer counts from
-// the next packet on. The chip is not needed for this.
+// Several processes may serve concurrently, and another may change the file; changes apply from the next packet. Serve
+// does not use the TPM.
 func (l *Lock) Serve(ctx context.Context, log *slog.Logger) error {
 	return serve(ctx, log, func(packet []byte) (reply []byte, servedID string, err error) {
-		// While the file cannot be read, others are answered as before: their disks must not wait for this one.
+		// If the file is unreadable, keep serving from memory, because other disks depend on this machine.
 		if err := l.Reload(); errors.Is(err, ErrReplaced) {
 			return nil, "", err
 		}
@@ -33,13 +33,13 @@ func (l *Lock) respond(packet []byte) (reply []byte, servedID string) {
 	return l.responder.respond(packet)
 }
 
-// serve passes each packet to respond, until ctx ends or respond fails.
+// serve passes each packet to respond, until ctx is done or respond fails.
 func serve(ctx context.Context, log *slog.Logger, respond func([]byte) (reply []byte, servedID string, err error)) error {
 	hellos, err := (&net.ListenConfig{Control: reuseAddr}).ListenPacket(ctx, "udp6", fmt.Sprintf("[::]:%d", Port))
 	if err != nil {
 		return fmt.Errorf("answer neighbours: %w", err)
 	}
-	// Answers leave from a port of this process alone, so that the asks which follow reach it.
+	// Reply from a port of this process only, so that the subsequent requests reach it.
 	own, err := net.ListenUDP("udp6", nil)
 	if err != nil {
 		return errors.Join(fmt.Errorf("answer neighbours: %w", err), hellos.Close())
@@ -55,7 +55,7 @@ func serve(ctx context.Context, log *slog.Logger, respond func([]byte) (reply []
 	return group.Wait()
 }
 
-// reuseAddr lets several processes have the port. What is sent to everybody reaches all of them.
+// reuseAddr lets several processes bind the port. All of them receive multicast packets.
 func reuseAddr(_, _ string, conn syscall.RawConn) error {
 	var refused error
 	err := conn.Control(func(fd uintptr) {
@@ -64,7 +64,7 @@ func reuseAddr(_, _ string, conn syscall.RawConn) error {
 	return errors.Join(err, refused)
 }
 
-// serveConn reads one packet at a time. A flood costs one processor at most, and little of it (see [responder]).
+// serveConn handles one packet at a time, so a flood uses at most a fraction of one CPU (see [responder]).
 func serveConn(conn, own *net.UDPConn, log *slog.Logger, respond func([]byte) ([]byte, string, error)) error {
 	buffer := make([]byte, maxMessageSize+1)
 	for {
@@ -75,7 +75,7 @@ func serveConn(conn, own *net.UDPConn, log *slog.Logger, respond func([]byte) ([
 		if err != nil {
 			return fmt.Errorf("answer neighbours: %w", err)
 		}
-		// No router passes a packet on that comes from such an address. So whoever has it is on the same link.
+		// Routers do not forward packets from link-local addresses, so the sender is on the same link.
 		if !from.Addr().IsLinkLocalUnicast() {
 			continue
 		}

@@ -7,18 +7,18 @@ import (
 	"slices"
 )
 
-// sealedSize is the size of a share that is sealed to somebody: a key of 32 bytes, the share, and a checksum.
+// sealedSize is the size of a sealed share: a 32-byte encapsulated key, the share and an authentication tag.
 const sealedSize = 32 + secretSize + 16
 
-// sealInfo says why a share is sealed, and for which two machines. It opens for nothing else. So nobody hands in a share
-// that belongs to another machine as his own.
+// sealInfo returns the HPKE info that binds a sealed share to its purpose and to both machines, so that a machine
+// cannot present another's share as its own.
 func sealInfo(of string, owner, holder id) []byte {
 	return slices.Concat([]byte("muster unlock "+of+" v1"), owner[:], holder[:])
 }
 
 const (
-	purposeStored   = "kept"     // by the holder, though it lies on the owner's disk
-	purposeReturned = "returned" // to the owner
+	purposeStored   = "kept"     // sealed to the holder, and stored on the owner's disk
+	purposeReturned = "returned" // sealed to the owner
 )
 
 func sealShare(to *ecdh.PublicKey, purpose, share []byte) ([]byte, error) {

@@ -10,13 +10,13 @@ import (
 	"github.com/google/go-tpm/tpm2/transport"
 )
 
-// tpm is a TPM 2.0. It keeps no object of ours: each lies on the disk, encrypted by a key that the TPM makes of its own
-// seed whenever it is asked to. Clearing the TPM replaces the seed.
+// tpm is a TPM 2.0. No object is persisted in the TPM: each is stored on the disk, encrypted by a primary key that the
+// TPM derives from its seed on demand. Clearing the TPM replaces the seed.
 //
-// No object depends on measurements (PCRs), so an update of the firmware locks nobody out. Each has the attribute NoDA:
-// a TPM counts power cuts as wrong guesses, and one that has locked itself must still open the disk.
+// No object depends on PCRs, so a firmware update cannot lock the disk. Each has the NoDA attribute, because a TPM
+// counts power failures towards its dictionary attack lockout, and must unlock the disk even then.
 type tpm struct {
-	mu   sync.Mutex // a TPM does one thing at a time, and an emulator mixes up what two ask
+	mu   sync.Mutex // serialises commands, which an emulator would interleave
 	conn transport.TPMCloser
 }
 
@@ -53,7 +53,7 @@ func (t *tpm) newSigner() (signer sealedObject, public []byte, err error) {
 				},
 			}),
 		},
-		tpm2.TPM2BSensitiveCreate{}, // the TPM draws the key
+		tpm2.TPM2BSensitiveCreate{}, // the TPM generates the key
 	)
 	if err != nil {
 		return sealedObject{}, nil, err
@@ -66,7 +66,7 @@ func (t *tpm) newSigner() (signer sealedObject, public []byte, err error) {
 	if err != nil {
 		return sealedObject{}, nil, fmt.Errorf("the TPM's new key: %w", err)
 	}
-	point, err := encodeSignature(at.X.Buffer, at.Y.Buffer) // two numbers of 32 bytes, as there
+	point, err := encodeSignature(at.X.Buffer, at.Y.Buffer) // same encoding: two 32-byte integers
 	return signer, append([]byte{4}, point...), err         // 4: uncompressed (SEC 1, §2.3.3)
 }
 
@@ -93,7 +93,7 @@ func (t *tpm) sign(signer sealedObject, digest [32]byte) (signed []byte, err err
 			s, err := tpm2.Sign{
 				KeyHandle:  tpm2.AuthHandle{Handle: l.ObjectHandle, Name: l.Name, Auth: tpm2.PasswordAuth(nil)},
 				Digest:     tpm2.TPM2BDigest{Buffer: digest[:]},
-				InScheme:   tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull}, // the key's own
+				InScheme:   tpm2.TPMTSigScheme{Scheme: tpm2.TPMAlgNull}, // use the key's scheme
 				Validation: tpm2.TPMTTKHashCheck{Tag: tpm2.TPMSTHashCheck, Hierarchy: tpm2.TPMRHNull},
 			}.Execute(t.conn)
 			if err != nil {
@@ -127,15 +127,14 @@ func (t *tpm) create(public tpm2.TPMTPublic, sensitive tpm2.TPM2BSensitiveCreate
 	return made, err
 }
 
-// parentKey is the key that encrypts our objects: the one that the TCG's guidance has every system make, and the same each
-// time.
+// parentKey is the deterministic storage root key from the TCG's guidance, which encrypts all objects.
 type parentKey struct {
 	handle tpm2.TPMHandle
 	name   tpm2.TPM2BName
 	public tpm2.TPMTPublic
 }
 
-// encryptedSession is a session in which somebody who listens on the wires of the mainboard learns no secret.
+// encryptedSession returns a salted session that protects secrets from sniffing on the TPM bus.
 func (p parentKey) encryptedSession(encryption tpm2.AuthOption) tpm2.Session {
 	return tpm2.HMAC(tpm2.TPMAlgSHA256, 16, encryption, tpm2.Salted(p.handle, p.public))
 }
@@ -171,7 +170,7 @@ func (t *tpm) withLoaded(p parentKey, o sealedObject, do func(*tpm2.LoadResponse
 	return errors.Join(do(loaded), t.flush(loaded.ObjectHandle))
 }
 
-// flush makes room: a TPM holds three objects at a time.
+// flush unloads an object. A TPM may hold only three at a time.
 func (t *tpm) flush(handle tpm2.TPMHandle) error {
 	_, err := tpm2.FlushContext{FlushHandle: handle}.Execute(t.conn)
 	return err

@@ -11,19 +11,19 @@ import (
 	"time"
 )
 
-// Port is where hellos come, by UDP.
+// Port is the UDP port for hellos.
 const Port = 4850
 
-// allNodesAddr is the address of all machines on a link. A group of our own would not do: a switch that has just started
-// may keep such packets back until it has learned who wants them.
+// allNodesAddr is the all-nodes multicast address. A dedicated group would be unreliable: a switch that has just booted
+// may drop its packets until it has learned the subscribers.
 var allNodesAddr = netip.MustParseAddr("ff02::1")
 
-// ErrNoResponse is returned when the time for it is over.
+// ErrNoResponse is returned if no peer responds in time.
 var ErrNoResponse = errors.New("no neighbour answered")
 
-// NoResponseError is ErrNoResponse with the links on which this machine asked.
+// NoResponseError wraps ErrNoResponse with the links that were tried.
 type NoResponseError struct {
-	Links []string // none if no link was up
+	Links []string // empty if no link was up
 }
 
 func (e *NoResponseError) Error() string {
@@ -35,13 +35,13 @@ func (e *NoResponseError) Error() string {
 
 func (e *NoResponseError) Unwrap() error { return ErrNoResponse }
 
-// run asks on every link until nothing is left to ask. When ctx ends before, the error is a [NoResponseError].
+// run executes the protocol on every link until it completes. If ctx is done first, it returns a [NoResponseError].
 func (r *requester) run(ctx context.Context) error {
 	conn, err := net.ListenUDP("udp6", nil)
 	if err != nil {
 		return fmt.Errorf("use IPv6: %w", err)
 	}
-	defer conn.Close() // a second time, if ctx has ended
+	defer conn.Close() // may already be closed
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	var sent []string
 	buffer := make([]byte, maxMessageSize+1)
@@ -55,7 +55,7 @@ func (r *requester) run(ctx context.Context) error {
 		}
 		for _, p := range packets {
 			if p.to.IsValid() {
-				_, _ = conn.WriteToUDPAddrPort(p.data, p.to) // a packet may be lost anywhere
+				_, _ = conn.WriteToUDPAddrPort(p.data, p.to) // treated as packet loss
 			} else if links := r.multicast(conn, p.data); ctx.Err() == nil {
 				sent = links
 			}
@@ -70,12 +70,12 @@ func (r *requester) run(ctx context.Context) error {
 	return nil
 }
 
-// multicast returns the links that took the packet. A link that has just come up takes none for a second or two,
-// while the kernel looks whether its address is free.
+// multicast sends text on every usable link and returns those that accepted it. A link that has just come up rejects
+// packets for a second or two, during duplicate address detection.
 func (r *requester) multicast(conn *net.UDPConn, text []byte) (sent []string) {
 	links, err := net.Interfaces()
 	if err != nil {
-		return nil // tried again soon
+		return nil // the caller retries
 	}
 	for _, link := range links {
 		const need = net.FlagUp | net.FlagMulticast
@@ -90,7 +90,7 @@ func (r *requester) multicast(conn *net.UDPConn, text []byte) (sent []string) {
 	return sent
 }
 
-// isEnslaved tells whether an interface belongs to a bridge or a bond, which speaks for it. The ends of pods' cables do.
+// isEnslaved reports whether an interface is a port of a bridge or bond, as the veths of pods are.
 func isEnslaved(name string) bool {
 	_, err := os.Lstat("/sys/class/net/" + name + "/master")
 	return err == nil
