@@ -52,18 +52,18 @@ func Patch(dir string, sums Sums, changes ...Change) error {
 	return nil
 }
 
-// applier lays layers out in a directory: the target of a treeModel.
+// applier is the target of a treeModel that writes layers to a directory.
 type applier struct {
 	root    *rootfs.Dir
 	tree    *treeModel
-	times   map[string]time.Time // of directories: set last, for every name made in one changes it
+	times   map[string]time.Time // directory mtimes; set last, because new entries change them
 	onWrite func(n int)
-	// skippedXattrs counts the files whose attribute of that name was not taken.
+	// skippedXattrs counts, by attribute name, the files whose attribute was skipped.
 	skippedXattrs map[string]int
 	behind        writeBehind
 	sums          Sums
-	layer         *layerReader // that is being laid out, if it says where it is
-	sum           []byte       // of the file that create wrote last, nil if it is not known
+	layer         *layerReader // the current layer, if it tracks its offset
+	sum           []byte       // hash of the last file that create wrote; nil if unknown
 }
 
 func newApplier(dir string, onWrite func(int)) (*applier, error) {
@@ -89,7 +89,7 @@ func (a *applier) finish() error {
 	for _, name := range slices.Sorted(maps.Keys(a.times)) {
 		parent, base, err := a.root.OpenParent(cmp.Or(name, "."), false)
 		if err != nil {
-			continue // a later layer took it away
+			continue // removed by a later layer
 		}
 		if isDirectory(parent, base) {
 			err = setTime(parent, base, a.times[name])
@@ -107,7 +107,7 @@ func (a *applier) close() {
 	a.root.Close()
 }
 
-// write puts an entry at name. It makes the directories on the way that no entry names.
+// write creates an entry at name, and any missing parent directories.
 func (a *applier) write(name string, e *entry) error {
 	for _, name := range e.skippedXattrs {
 		a.skippedXattrs[name]++
@@ -187,8 +187,8 @@ func (a *applier) create(parent int, base string, e *entry) error {
 	return errors.Join(err, f.Close())
 }
 
-// setMetadata gives what create made its owner, mode, attributes and time. The owner comes first: to change it clears setuid
-// and file capabilities.
+// setMetadata sets an entry's owner, mode, attributes and time. The owner comes first, because chown clears setuid and
+// file capabilities.
 func (a *applier) setMetadata(parent int, base string, e *entry) error {
 	if err := unix.Fchownat(parent, base, e.Uid, e.Gid, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return fmt.Errorf("set owner %d:%d: %w", e.Uid, e.Gid, err)
@@ -204,9 +204,8 @@ func (a *applier) setMetadata(parent int, base string, e *entry) error {
 	return setTime(parent, base, e.ModTime)
 }
 
-// setAttributes sets what the entry says and the file system takes. What it does not take (attributes of links, values
-// that are too long, a file system without any) is noted and left out: only capabilities decide whether a program
-// works, and a slot takes those.
+// setAttributes sets an entry's extended attributes. It counts and skips those that the file system rejects (on links,
+// too long, or unsupported). Only capabilities affect whether a binary works, and a slot supports them.
 func (a *applier) setAttributes(parent int, base string, e *entry) error {
 	for _, key := range slices.Sorted(maps.Keys(e.PAXRecords)) {
 		name, ok := strings.CutPrefix(key, xattrPrefix)
@@ -223,7 +222,7 @@ func (a *applier) setAttributes(parent int, base string, e *entry) error {
 	return nil
 }
 
-// setTime sets what is nearest to t of the times that every file system can hold.
+// setTime sets the file's times to t, clamped to the range that every file system supports.
 func setTime(parent int, base string, t time.Time) error {
 	at := unix.Timespec{Sec: min(max(t.Unix(), 0), 1<<32), Nsec: int64(t.Nanosecond())}
 	return unix.UtimesNanoAt(parent, base, []unix.Timespec{at, at}, unix.AT_SYMLINK_NOFOLLOW)
@@ -237,20 +236,20 @@ func isDirectory(parent int, base string) bool {
 	return err == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR
 }
 
-// removeAll makes room for an entry.
+// removeAll recursively removes base from the directory parent, if it exists.
 func removeAll(parent int, base string) error {
-	if err := unix.Unlinkat(parent, base, 0); err == nil || errors.Is(err, unix.ENOENT) { // nearly every entry is new
+	if err := unix.Unlinkat(parent, base, 0); err == nil || errors.Is(err, unix.ENOENT) { // fast path: nearly every entry is new
 		return nil
 	}
 	dir, err := os.OpenRoot(procPath(parent))
 	if err != nil {
 		return err
 	}
-	defer dir.Close() // only names are looked up in it
+	defer dir.Close() // used only for lookups
 	return dir.RemoveAll(base)
 }
 
-// clearDir removes everything in dir except for what mkfs puts there.
+// clearDir removes everything in dir except lost+found.
 func clearDir(dir string) error {
 	found, err := os.ReadDir(dir)
 	if err != nil {

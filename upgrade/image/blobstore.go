@@ -15,20 +15,21 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// BlobStore is what a cache ([Options.Cache]) has of blobs, whole or in part. Processes may read it while another one pulls.
+// BlobStore reads the complete and partial blobs of a cache ([Options.Cache]). It is safe to use while another process
+// pulls.
 type BlobStore struct{ dir string }
 
-// OpenBlobStore returns what the cache in a folder holds. The folder need not exist yet.
+// OpenBlobStore returns the BlobStore for a cache directory, which need not exist yet.
 func OpenBlobStore(dir string) *BlobStore { return &BlobStore{dir} }
 
-// Range is the bytes of a blob from From to before To.
+// Range is the byte range [From, To) of a blob.
 type Range struct {
 	From int64 `json:"from"`
 	To   int64 `json:"to"`
 }
 
-// Ranges returns which bytes of a blob are held, in order, and how large the whole blob is: a whole one is one range. What
-// a pull receives is told half a second later. The error for a blob of which nothing is held is fs.ErrNotExist.
+// Ranges returns the cached ranges of a blob, in order, and the blob's full size. A complete blob has one range. The
+// result lags a running pull by up to half a second. Ranges returns fs.ErrNotExist if nothing is cached.
 func (s *BlobStore) Ranges(blob v1.Hash) ([]Range, int64, error) {
 	f, has, err := s.open(blob)
 	if err != nil {
@@ -37,7 +38,7 @@ func (s *BlobStore) Ranges(blob v1.Hash) ([]Range, int64, error) {
 	return has.Ranges, has.Size, f.Close()
 }
 
-// ReadAt reads from one held range of a blob. The error for bytes that are not there yet is fs.ErrNotExist.
+// ReadAt reads from one cached range of a blob. It returns fs.ErrNotExist for bytes that are not cached yet.
 func (s *BlobStore) ReadAt(blob v1.Hash, p []byte, off int64) (int, error) {
 	f, has, err := s.open(blob)
 	if err != nil {
@@ -61,7 +62,7 @@ func (s *BlobStore) open(blob v1.Hash) (*os.File, blobProgress, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		f, n, err = s.openPartial(blob)
 	}
-	if errors.Is(err, fs.ErrNotExist) { // it may have become whole in between
+	if errors.Is(err, fs.ErrNotExist) { // it may have been completed in between
 		f, n, err = s.openComplete(blob)
 	}
 	return f, n, err
@@ -115,7 +116,7 @@ func (s *BlobStore) readProgress(blob v1.Hash) (n blobProgress, err error) {
 	return n, nil
 }
 
-// ranges are in order, and neither touch nor overlap.
+// ranges is a sorted list of ranges that neither touch nor overlap.
 type ranges []Range
 
 func (r ranges) isValid(size int64) bool {
@@ -138,7 +139,7 @@ func (r ranges) bytes() (sum int64) {
 
 func (r ranges) covers(wanted Range) bool { return len(r.missing(wanted)) == 0 }
 
-// missing is what of wanted is not held.
+// missing returns the parts of wanted that r does not cover.
 func (r ranges) missing(wanted Range) (missing ranges) {
 	for _, held := range r {
 		if held.To <= wanted.From {
@@ -158,7 +159,7 @@ func (r ranges) missing(wanted Range) (missing ranges) {
 	return missing
 }
 
-// without returns what is left of the ranges when one is taken out.
+// without returns r minus the given range.
 func (r ranges) without(less Range) (left ranges) {
 	for _, held := range r {
 		for _, one := range []Range{{held.From, min(held.To, less.From)}, {max(held.From, less.To), held.To}} {
@@ -170,7 +171,7 @@ func (r ranges) without(less Range) (left ranges) {
 	return left
 }
 
-// with returns the ranges and one more, joined with those that it touches.
+// with returns the union of r and the given range.
 func (r ranges) with(more Range) ranges {
 	first, _ := slices.BinarySearchFunc(r, more.From, func(held Range, from int64) int {
 		if held.To < from {

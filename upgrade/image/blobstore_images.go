@@ -9,12 +9,13 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// Signatures are those that the cache has of an image, as a registry keeps them: nobody has checked them.
+// Signatures returns the cached signature manifest of an image. It has not been verified.
 func (s *BlobStore) Signatures(signed v1.Hash) ([]byte, error) {
 	return os.ReadFile(s.path(signed) + signatureSuffix)
 }
 
-// HasImage tells whether the cache has something of the image with that digest ("sha256:…"), and whether it has all of it.
+// HasImage reports whether the cache has some of the image with the given digest ("sha256:…"), and whether it has all
+// of it.
 func (s *BlobStore) HasImage(digest string) (some, whole bool) {
 	id, err := v1.NewHash(digest)
 	if err != nil {
@@ -25,7 +26,7 @@ func (s *BlobStore) HasImage(digest string) (some, whole bool) {
 		return false, false
 	}
 	raw := make([]byte, size)
-	if n, _ := s.ReadAt(id, raw, 0); n < len(raw) { // a full read has no error but io.EOF
+	if n, _ := s.ReadAt(id, raw, 0); n < len(raw) { // a full read can only fail with io.EOF
 		return false, false
 	}
 	m, err := v1.ParseManifest(bytes.NewReader(raw))
@@ -41,7 +42,7 @@ func (s *BlobStore) HasImage(digest string) (some, whole bool) {
 	return true, true
 }
 
-// LastModified is when the cache got its last blob, the zero time for an empty one.
+// LastModified returns when the cache last received data, or the zero time if it is empty.
 func (s *BlobStore) LastModified() (newest time.Time) {
 	blobs, _ := filepath.Glob(filepath.Join(s.dir, "*", "*")) // a malformed pattern matches nothing
 	nested, _ := filepath.Glob(filepath.Join(s.dir, "blobs", "sha256", "*"))

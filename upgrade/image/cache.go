@@ -19,8 +19,8 @@ import (
 	"github.com/muster-edge/muster/internal/flock"
 )
 
-// cache is a folder of verified blobs, blobs/sha256/HEX as in an OCI layout, and of partial ones, partial/HEX. A name
-// in blobs appears only when its content is complete, verified and on the disk.
+// cache is a directory of verified blobs (blobs/sha256/HEX, as in an OCI layout) and partial ones (partial/HEX). A file
+// appears in blobs only when it is complete, verified and synced.
 type cache struct {
 	BlobStore
 	temporary bool
@@ -53,7 +53,8 @@ func (c *cache) close() error {
 	return nil
 }
 
-// has says whether a blob is there and still what it was: what a disk gives back after months is looked at again.
+// has reports whether a blob is cached and intact. It rehashes the file once per process, to detect disk corruption,
+// and removes a corrupt one.
 func (c *cache) has(d v1.Descriptor) (bool, error) {
 	if c.verified[d.Digest] {
 		return true, nil
@@ -75,8 +76,8 @@ func (c *cache) has(d v1.Descriptor) (bool, error) {
 	return false, os.Remove(c.path(d.Digest))
 }
 
-// ensureSpace looks whether blobs fit. A cache that has to leave room is a machine's own: there what other images left goes,
-// if it has to. ENOSPC: they do not fit.
+// ensureSpace returns ENOSPC if the blobs do not fit. A cache with minFree belongs to a node, and evicts the blobs of
+// other images if necessary.
 func (c *cache) ensureSpace(blobs []v1.Descriptor) error {
 	wanted := map[string]bool{}
 	missing := int64(0)
@@ -102,12 +103,12 @@ func (c *cache) ensureSpace(blobs []v1.Descriptor) error {
 			return err
 		}
 		for _, f := range left {
-			if strings.HasSuffix(f.Name(), rangesSuffix) { // it goes with its blob
+			if strings.HasSuffix(f.Name(), rangesSuffix) { // removed with its blob
 				continue
 			}
 			info, err := f.Info()
 			if err == nil && info.Size() > maxMetadataSize &&
-				!wanted[f.Name()] { // manifests are small, and may be this image's
+				!wanted[f.Name()] { // keep manifests, which are small and may be this image's
 				path := filepath.Join(dir, f.Name())
 				err = errors.Join(removeIfExists(path+rangesSuffix), os.Remove(path))
 			}
@@ -135,7 +136,7 @@ func (c *cache) put(h v1.Hash, data []byte) error {
 	return nil
 }
 
-// lock keeps other processes from writing to the same partial blobs.
+// lock prevents other processes from writing to the same partial blobs.
 func (c *cache) lock() (unlock func(), err error) { return c.lockWith(flock.LockLong) }
 
 func (c *cache) lockWith(take func(path string) (func(), error)) (unlock func(), err error) {
@@ -146,7 +147,7 @@ func (c *cache) lockWith(take func(path string) (func(), error)) (unlock func(),
 	return unlock, err
 }
 
-// partialBlob is a blob on its way in: a file with holes, and beside it the note of what is no hole.
+// partialBlob is a blob being downloaded: a sparse file, and a sidecar file that lists the received ranges.
 type partialBlob struct {
 	cache                 *cache
 	d                     v1.Descriptor
@@ -154,17 +155,17 @@ type partialBlob struct {
 	received              ranges
 	publishedAt, syncedAt time.Time
 
-	sum    hash.Hash // of the first so many bytes
+	sum    hash.Hash // of the first hashed bytes
 	hashed int64
 }
 
-// publishInterval is how often others, and the next start after a power cut, learn what was received.
+// publishInterval is how often the received ranges are published to other processes.
 const publishInterval = time.Second / 5
 
-// checkpointInterval is how often that is on the disk for sure. etcd may write to the same one.
+// checkpointInterval is how often the download is synced. It is long because etcd may share the disk.
 const checkpointInterval = 10 * time.Second
 
-// openPartial continues what an earlier attempt left.
+// openPartial opens a partial blob, resuming an earlier download if possible.
 func (c *cache) openPartial(d v1.Descriptor) (*partialBlob, error) {
 	f, err := os.OpenFile(c.partialPath(d.Digest), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -175,7 +176,7 @@ func (c *cache) openPartial(d v1.Descriptor) (*partialBlob, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	// A file without its note, or shorter than it, is not the one that was noted.
+	// Start over if the ranges file is missing or does not match the data file.
 	before, err := c.readProgress(d.Digest)
 	if err == nil && before.Size == d.Size && before.Ranges.isValid(info.Size()) {
 		p.received = before.Ranges
@@ -187,7 +188,7 @@ func (c *cache) openPartial(d v1.Descriptor) (*partialBlob, error) {
 	return p, nil
 }
 
-// reset forgets what was received.
+// reset discards all received data.
 func (p *partialBlob) reset() error {
 	p.sum.Reset()
 	p.hashed, p.received = 0, nil
@@ -204,7 +205,7 @@ func removeIfExists(path string) error {
 	return nil
 }
 
-// discard forgets a range, and what else was received if that is all.
+// discard drops a range, and resets the blob if nothing remains.
 func (p *partialBlob) discard(wrong Range) error {
 	p.received = p.received.without(wrong)
 	if len(p.received) == 0 {
@@ -240,7 +241,7 @@ func (p *partialBlob) WriteAt(b []byte, off int64) (int, error) {
 	return n, err
 }
 
-// checkpoint writes down what was received, once that is on the disk: a power cut costs no more than what came after it.
+// checkpoint syncs the data and then records the received ranges. A power failure loses only later data.
 func (p *partialBlob) checkpoint() error {
 	if err := unix.Fdatasync(int(p.f.Fd())); err != nil {
 		return &os.PathError{Op: "sync", Path: p.f.Name(), Err: err}
@@ -249,7 +250,8 @@ func (p *partialBlob) checkpoint() error {
 	return durable.WriteJSON(p.f.Name()+rangesSuffix, blobProgress{p.d.Size, p.received})
 }
 
-// publish has other processes know what was received. After a power cut it may say too much, which the digest shows.
+// publish records the received ranges for other processes, without a sync. After a power failure they may be
+// overstated, which the digest check detects.
 func (p *partialBlob) publish() error {
 	p.publishedAt = time.Now()
 	text, err := json.Marshal(blobProgress{p.d.Size, p.received})
@@ -263,7 +265,7 @@ func (p *partialBlob) publish() error {
 	return os.Rename(sibling, p.f.Name()+rangesSuffix)
 }
 
-// finish verifies the blob and gives it its name.
+// finish verifies the blob and moves it into the cache.
 func (p *partialBlob) finish() error {
 	n, err := io.Copy(p.sum, io.NewSectionReader(p.f, p.hashed, p.d.Size-p.hashed))
 	p.hashed += n

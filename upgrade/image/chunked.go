@@ -19,22 +19,22 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// errNoTOC: a layer cannot have a table of contents; it is an image all the same.
+// errNoTOC means that a layer, though valid, cannot have a table of contents.
 var errNoTOC = errors.New("no table of contents can be made")
 
-// chunkedWriter writes a tar as a layer with a table (see annotationTOC).
+// chunkedWriter writes a tar as a zstd:chunked layer (see annotationTOC).
 type chunkedWriter struct {
 	out    offsetWriter
-	z      *zstd.Encoder // of the frame that is being written
+	z      *zstd.Encoder // for the current frame
 	toc    toc
 	split  bytes.Buffer
 	splitZ *zstd.Encoder
 	lines  int
-	length int64 // of the split, unpacked
+	length int64 // uncompressed size of the split
 	names  map[string]bool
 }
 
-// offsetWriter knows where in the blob it is.
+// offsetWriter counts the bytes written.
 type offsetWriter struct {
 	io.Writer
 	n int64
@@ -46,13 +46,13 @@ func (w *offsetWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// newEncoder makes the same of the same bytes: it has one thread.
+// newEncoder returns a single-threaded encoder, whose output is deterministic.
 func newEncoder(w io.Writer) (*zstd.Encoder, error) {
 	return zstd.NewWriter(w, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedBetterCompression))
 }
 
-// writeChunked writes the tar that r holds to w as a layer with a table. It returns the layer's annotations and the
-// digest of the tar. errNoTOC: it can have none.
+// writeChunked converts the tar in r to a zstd:chunked layer. It returns the layer's annotations and the digest of the
+// tar, or errNoTOC if the format cannot represent the tar.
 func writeChunked(
 	ctx context.Context, w io.Writer, r io.Reader,
 ) (annotations map[string]string, diffID v1.Hash, err error) {
@@ -75,7 +75,7 @@ func writeChunked(
 	return annotations, diffID, err
 }
 
-// recordingReader keeps what a tar.Reader reads between the contents of files: the headers as they are.
+// recordingReader records the raw headers that a tar.Reader reads between file contents.
 type recordingReader struct {
 	r        io.Reader
 	recorded []byte
@@ -122,7 +122,7 @@ func (c *chunkedWriter) writeTar(r io.Reader) error {
 		return err
 	}
 	recorder.paused = true
-	more := make([]byte, 1<<20) // padding, which belongs to the digest
+	more := make([]byte, 1<<20) // trailing padding is part of the digest
 	for {
 		n, err := io.ReadFull(recorder, more)
 		if n > 0 {
@@ -139,7 +139,7 @@ func (c *chunkedWriter) writeTar(r io.Reader) error {
 	}
 }
 
-// writeRaw writes bytes of the tar that are no file's content.
+// writeRaw writes tar bytes that are not file content.
 func (c *chunkedWriter) writeRaw(raw []byte) error {
 	if len(raw) == 0 {
 		return nil
@@ -202,7 +202,7 @@ func (c *chunkedWriter) writeFile(f tocEntry, content io.Reader) error {
 	return c.writeSplitEntry(entry)
 }
 
-// finishEntry completes the entry of a file whose chunks follow it: the first one becomes part of it.
+// finishEntry completes a file's TOC entry, merging its first chunk into it.
 func (c *chunkedWriter) finishEntry(at int, digest string) {
 	f, first := &c.toc.Entries[at], c.toc.Entries[at+1]
 	f.Digest, f.Offset, f.EndOffset = digest, first.Offset, c.out.n
@@ -214,14 +214,15 @@ func (c *chunkedWriter) finishEntry(at int, digest string) {
 
 func formatDigest(sum []byte) string { return "sha256:" + hex.EncodeToString(sum) }
 
-// nextFrame ends a frame of the blob, and the next one begins.
+// nextFrame closes the current zstd frame and starts a new one.
 func (c *chunkedWriter) nextFrame() error {
 	err := c.z.Close()
 	c.z.Reset(&c.out)
 	return err
 }
 
-// finish writes what decompressors skip: table, split, and a footer that says where they are. So do the annotations.
+// finish writes the TOC, the split and a footer that locates them, as skippable frames. It returns annotations with the
+// same positions.
 func (c *chunkedWriter) finish() (map[string]string, error) {
 	if err := c.splitZ.Close(); err != nil {
 		return nil, err

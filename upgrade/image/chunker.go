@@ -6,15 +6,15 @@ import (
 	"io"
 )
 
-// chunker cuts files into chunks where their content says so: a change in a file moves no other cut than those beside it.
-// Podman cuts in the same places (containers/storage, pkg/chunked/compressor), so that a chunk of its images is found in
-// a file of ours. A cut follows a byte at which the lowest 16 bits of bup's rolling sum are all set, on average every
-// 64 KiB, and lies before and after a hole, which is 1 KiB of zeros or more.
+// chunker implements content-defined chunking, so that a change in a file moves only the adjacent boundaries. It
+// chooses the same boundaries as Podman (containers/storage, pkg/chunked/compressor), so that chunks of Podman's images
+// are found in local files. A boundary follows each byte at which the low 16 bits of bup's rolling sum are all set, on
+// average every 64 KiB. Boundaries also surround each hole, which is a run of at least 1 KiB of zeros.
 type chunker struct {
 	r    *bufio.Reader
-	hole bool // the next chunk is one
+	hole bool // the next chunk is a hole
 
-	// The rolling sum, of the last 64 bytes.
+	// Rolling sum of the last 64 bytes.
 	s1, s2 uint32
 	window [64]byte
 	pos    int
@@ -31,7 +31,7 @@ func newChunker(r io.Reader) *chunker {
 	return &chunker{r: bufio.NewReaderSize(r, 64<<10), s1: window * sumOffset, s2: window * (window - 1) * sumOffset}
 }
 
-// roll takes one more byte, and says whether a cut follows it.
+// roll adds a byte to the sum, and reports whether a boundary follows it.
 func (c *chunker) roll(b byte) bool {
 	dropped := uint32(c.window[c.pos])
 	c.window[c.pos] = b
@@ -41,7 +41,7 @@ func (c *chunker) roll(b byte) bool {
 	return c.s2&boundaryMask == boundaryMask
 }
 
-// next writes the next chunk to w, and says whether it is a hole. After the last one comes io.EOF.
+// next writes the next chunk to w, and reports whether it is a hole. It returns io.EOF after the last chunk.
 func (c *chunker) next(w io.Writer) (size int64, hole bool, err error) {
 	for {
 		ahead, err := c.r.Peek(c.r.Size())
@@ -77,21 +77,21 @@ func (c *chunker) next(w io.Writer) (size int64, hole bool, err error) {
 	}
 }
 
-// scan returns how many of the next bytes belong to a chunk that is no hole, and whether it ends with them.
+// scan returns how many of the next bytes belong to the current data chunk, and whether a boundary follows them.
 func (c *chunker) scan(ahead []byte, atEnd bool) (n int, cut bool) {
-	scanned := 0 // zeros before it are too few for a hole
+	scanned := 0 // zero runs before this index are too short for a hole
 	for i, b := range ahead {
 		if b == 0 && i >= scanned {
 			run := leadingZeros(ahead[i:])
 			if run >= minHoleSize {
-				for range c.window { // more of them do not change the sum
+				for range c.window { // further zeros do not change the sum
 					c.roll(0)
 				}
 				c.hole = true
 				return i, true
 			}
 			if scanned = i + run; scanned == len(ahead) && !atEnd {
-				return i, false // more may follow
+				return i, false // the run may continue
 			}
 		}
 		if c.roll(b) {
@@ -101,7 +101,7 @@ func (c *chunker) scan(ahead []byte, atEnd bool) (n int, cut bool) {
 	return len(ahead), false
 }
 
-// leadingZeros counts those at the start.
+// leadingZeros returns the number of zero bytes at the start of b.
 func leadingZeros(b []byte) (n int) {
 	for n < len(b) && b[n] == 0 {
 		n++

@@ -11,11 +11,11 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-// Convert writes the image into an OCI layout folder, and into an OCI archive if one is named. Its layers become what
-// Pack writes: of the next such image, machines pull only what changed. Configuration and content stay what they are; the manifest is
-// another one, and has to be signed anew. It returns its digest ("sha256:…").
+// Convert writes the image to an OCI layout directory, and to an OCI archive if one is named. It converts the layers to
+// zstd:chunked, as Pack does, which enables delta updates. The configuration and content are unchanged, but the
+// manifest is new and must be signed again. Convert returns its digest ("sha256:…").
 //
-// A layer that cannot have a table of contents stays as it is, and is named in a step of the progress.
+// A layer that cannot have a table of contents is copied unchanged, and reported as a progress step.
 func (i *Image) Convert(ctx context.Context, out, archive string) (digest string, err error) {
 	digest, err = i.convert(ctx, out, archive)
 	if err != nil {
@@ -100,7 +100,7 @@ func (i *Image) convertLayer(ctx context.Context, w blobWriter, l layer) (d v1.D
 func (i *Image) copyLayer(ctx context.Context, w blobWriter, l layer) (d v1.Descriptor, err error) {
 	kind := l.blob.MediaType
 	if kind == types.DockerLayer {
-		kind = types.OCILayer // the same in other words
+		kind = types.OCILayer // the equivalent OCI type
 	}
 	d, err = w.put(kind, func(to io.Writer) error {
 		raw, err := i.blobs.open(l.blob)
@@ -114,7 +114,7 @@ func (i *Image) copyLayer(ctx context.Context, w blobWriter, l layer) (d v1.Desc
 	return d, err
 }
 
-// put stores what write writes.
+// put stores the output of write as a blob.
 func (w blobWriter) put(kind types.MediaType, write func(io.Writer) error) (v1.Descriptor, error) {
 	b, err := w.create()
 	if err != nil {

@@ -9,16 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// directAlignment divides the offsets, lengths and addresses that direct I/O takes on every common disk, in bytes.
+// directAlignment is the alignment in bytes of offsets, lengths and addresses that satisfies direct I/O on all common
+// disks.
 const directAlignment = 4 << 10
 
-// directBuffers are larger than other buffers, for the kernel does not read ahead of direct I/O. Go puts an object of
-// this size at the start of a page.
+// directBuffers are large because the kernel does not read ahead for direct I/O. Go page-aligns objects of this size.
 var directBuffers = sync.Pool{New: func() any { return new([1 << 20]byte) }}
 
-// CopyDirect writes the first size bytes of a file to w. It reads past the page cache (O_DIRECT), for a file that
-// nobody reads again is not worth the memory. Where the file system or the disk refuses that, it reads as usual. The
-// error for a shorter file is io.ErrUnexpectedEOF. Afterwards f is only good for Close.
+// CopyDirect writes the first size bytes of f to w. It bypasses the page cache (O_DIRECT), because the file is not read
+// again, and falls back to buffered reads if direct I/O is unsupported. It returns io.ErrUnexpectedEOF if the file is
+// shorter. Afterwards f may only be closed.
 func CopyDirect(w io.Writer, f *os.File, size int64) error {
 	buffer := directBuffers.Get().(*[1 << 20]byte)
 	defer directBuffers.Put(buffer)

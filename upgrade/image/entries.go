@@ -24,43 +24,41 @@ const (
 	opaqueMarker   = ".wh..wh..opq"
 	metaPrefix     = ".wh..wh."
 	xattrPrefix    = "SCHILY.xattr."
-	aclPrefix      = "SCHILY.acl." // access lists as text, which GNU tar and bsdtar write
+	aclPrefix      = "SCHILY.acl." // ACLs as text, written by GNU tar and bsdtar
 
-	// What GNU tar writes for --listed-incremental and --label.
+	// Entry types that GNU tar writes for --listed-incremental and --label.
 	typeDumpDir = 'D'
 	typeLabel   = 'V'
 
-	// nobody owns what has an owner that Linux cannot store. The kernel shows the same number for
-	// such (fs.overflowuid).
+	// nobody replaces owner IDs that Linux cannot store. It is the kernel's default fs.overflowuid.
 	nobody = 65534
 )
 
-// entry is one thing that a layer says, its names checked.
+// entry is a tar entry with validated names.
 type entry struct {
 	*tar.Header
 	name   string // relative and clean; empty is the root
 	target string // of a hard link, the same form
 
-	whiteout      bool     // name is to vanish
-	opaque        bool     // what lower layers put into the directory name is to vanish
-	opaqueDir     bool     // a directory that is opaque by itself
-	skippedXattrs []string // attributes that this system does not know
+	whiteout      bool     // removes name
+	opaque        bool     // removes what lower layers put in the directory name
+	opaqueDir     bool     // a directory that is marked opaque by an attribute
+	skippedXattrs []string // unsupported attributes
 	content       io.Reader
 }
 
-// budget is what may still be unpacked, and what doing so may cost. It is that of all layers together: who makes an
-// image may be an enemy, and the agent of a small machine unpacks it.
+// budget limits the resources for unpacking all layers of an image. The image may be malicious, and the machine small.
 type budget struct {
 	bytes   int64
 	entries int
-	memory  int64 // bytes of names, links, attributes and the like, which stay in memory
-	steps   int64 // names looked up on the way to entries
+	memory  int64 // bytes of names, links and attributes that stay in memory
+	steps   int64 // path lookups
 }
 
 const (
-	// maxMetadataBytes is what half a million entries with names as in a root file system take.
+	// maxMetadataBytes suffices for half a million entries with typical names.
 	maxMetadataBytes = 48 << 20
-	// maxSteps take a few seconds. Without links a root file system of a million entries needs a tenth.
+	// maxSteps takes a few seconds. A million entries without links need a tenth of it.
 	maxSteps = 1 << 27
 )
 
@@ -75,7 +73,7 @@ func (b *budget) chargeEntry(h *tar.Header) error {
 		return fmt.Errorf("%w: at %q", ErrTooLarge, sanitize.Truncate(h.Name))
 	}
 	kept := len(h.Name) + len(h.Linkname)
-	for key, value := range h.PAXRecords { // names are among them once more, and are not kept twice
+	for key, value := range h.PAXRecords { // the records repeat the names, which are counted above
 		if strings.HasPrefix(key, xattrPrefix) {
 			kept += len(key) + len(value)
 		}
@@ -83,7 +81,7 @@ func (b *budget) chargeEntry(h *tar.Header) error {
 	return b.chargeMemory(kept)
 }
 
-// chargeMemory takes so many bytes of memory.
+// chargeMemory deducts n bytes from the memory budget.
 func (b *budget) chargeMemory(n int) error {
 	if b.memory -= int64(n); b.memory < 0 {
 		return fmt.Errorf("%w: names, links and attributes of more than %d MiB", ErrTooCostly, maxMetadataBytes>>20)
@@ -91,7 +89,7 @@ func (b *budget) chargeMemory(n int) error {
 	return nil
 }
 
-// chargeSteps takes so many lookups of a name.
+// chargeSteps deducts n path lookups from the budget.
 func (b *budget) chargeSteps(n int) error {
 	if b.steps -= int64(n); b.steps < 0 {
 		return fmt.Errorf("%w: its links and whiteouts take too many steps", ErrTooCostly)
@@ -99,9 +97,9 @@ func (b *budget) chargeSteps(n int) error {
 	return nil
 }
 
-// eachEntry calls do for every entry of a tar. With layered, whiteouts are understood; a plain tree has none.
+// eachEntry calls do for every entry of a tar. It interprets whiteouts only if layered is set.
 func eachEntry(ctx context.Context, r io.Reader, layered bool, b *budget, do func(*entry) error) error {
-	// The headers are paid for too: a tar of nothing but headers is a bomb as well.
+	// Headers count against the budget too, because a tar of only headers can be a bomb.
 	t := tar.NewReader(contextReader{ctx, r})
 	for {
 		h, err := t.Next()
@@ -134,7 +132,7 @@ func eachEntry(ctx context.Context, r io.Reader, layered bool, b *budget, do fun
 	}
 }
 
-// classifyReadError gives the errors of tar and of decompression, which do not say whose fault they are, their sentinel.
+// classifyReadError wraps tar and decompression errors in the matching sentinel.
 func classifyReadError(ctx context.Context, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -147,12 +145,12 @@ func classifyReadError(ctx context.Context, err error) error {
 	return err
 }
 
-// parseEntry returns nil for what is to be ignored.
+// parseEntry validates a header. It returns nil for an entry to ignore.
 func parseEntry(h *tar.Header, layered bool) (*entry, error) {
 	switch h.Typeflag {
 	case tar.TypeReg, tar.TypeDir, tar.TypeSymlink, tar.TypeLink, tar.TypeChar, tar.TypeBlock, tar.TypeFifo,
 		tar.TypeGNUSparse:
-	case tar.TypeCont: // a file whose blocks were to lie side by side
+	case tar.TypeCont: // a contiguous file
 		h.Typeflag = tar.TypeReg
 	case typeDumpDir:
 		h.Typeflag = tar.TypeDir
@@ -200,11 +198,11 @@ func clampOwner(id int) int {
 	return id
 }
 
-// keptXattrPrefixes that are kept; those of macOS and of other file systems mean nothing here.
+// keptXattrPrefixes are the attribute namespaces to keep. Those of macOS and other file systems are meaningless here.
 var keptXattrPrefixes = []string{"user.", "security.", "system.posix_acl_"}
 
-// filterAttributes takes out what this system does not know, and what overlayfs keeps for itself: that is in an archive
-// of an upper directory, and a tree must not have it.
+// filterAttributes removes unsupported attributes, and overlayfs's private ones, which appear in archives of an upper
+// directory and must not be in a tree.
 func (e *entry) filterAttributes() error {
 	for _, key := range slices.Sorted(maps.Keys(e.PAXRecords)) {
 		name, isAttribute := strings.CutPrefix(key, xattrPrefix)
@@ -213,7 +211,7 @@ func (e *entry) filterAttributes() error {
 		switch {
 		case !isAttribute && !strings.HasPrefix(key, aclPrefix):
 			continue
-		case !isAttribute: // an access list as text
+		case !isAttribute: // an ACL as text
 			e.skippedXattrs = append(e.skippedXattrs, name)
 		case isOverlay && (own == "redirect" || own == "metacopy"):
 			return fmt.Errorf("%w: attribute %q: its content is in another place", ErrUnsafe, sanitize.Truncate(name))
@@ -231,8 +229,8 @@ func (e *entry) filterAttributes() error {
 	return nil
 }
 
-// parseWhiteout understands what a layer says of those below it: as the OCI does (.wh.NAME), and as overlayfs has it on the
-// disk (a device 0:0). It returns nil for what is to be ignored.
+// parseWhiteout recognises OCI whiteouts (.wh.NAME) and overlayfs whiteouts (device 0:0). It returns nil for an entry
+// to ignore.
 func (e *entry) parseWhiteout() (*entry, error) {
 	dir, base := path.Split(e.name)
 	switch hidden, ok := strings.CutPrefix(base, whiteoutPrefix); {
@@ -241,7 +239,7 @@ func (e *entry) parseWhiteout() (*entry, error) {
 	case base == opaqueMarker:
 		e.name, e.opaque = strings.TrimSuffix(dir, "/"), true
 	case strings.HasPrefix(base, metaPrefix):
-		return nil, nil // what aufs kept for itself
+		return nil, nil // aufs metadata
 	case hidden == "", hidden == ".", hidden == "..":
 		return nil, fmt.Errorf("%q: %w: whiteout of a directory that is not its own",
 			sanitize.Truncate(e.Name), ErrUnsafe)
@@ -251,8 +249,8 @@ func (e *entry) parseWhiteout() (*entry, error) {
 	return e, nil
 }
 
-// cleanName returns a name as it is below the root of the image, which "/" and "./" at its beginning mean. It refuses
-// what leads out of the tree; the kernel would keep it inside anyway.
+// cleanName returns name relative to the image root, without a leading "/" or "./". It rejects names that escape the
+// root, although the kernel would confine them anyway.
 func cleanName(name string) (string, error) {
 	switch {
 	case name == "" || strings.Contains(name, "\x00"):
@@ -275,7 +273,7 @@ func cleanName(name string) (string, error) {
 	return clean, nil
 }
 
-// contextReader makes reading end with its context.
+// contextReader fails reads once its context is done.
 type contextReader struct {
 	ctx context.Context
 	r   io.Reader

@@ -12,7 +12,8 @@ import (
 	"strings"
 )
 
-// openFiles opens a folder or a tar. A compressed tar takes room in scratch (empty: TMPDIR) while it is open.
+// openFiles opens a directory or a tar. A compressed tar is decompressed into scratch (empty: TempDir) until it is
+// closed.
 func openFiles(ctx context.Context, at, scratch string) (layoutFiles, error) {
 	st, err := os.Stat(at)
 	switch {
@@ -30,7 +31,7 @@ func openFiles(ctx context.Context, at, scratch string) (layoutFiles, error) {
 	return openTarFiles(ctx, at, scratch)
 }
 
-// dirFiles is a layout as a folder.
+// dirFiles is a layout in a directory.
 type dirFiles struct{ root *os.Root }
 
 func (d dirFiles) open(name string) (io.ReadCloser, int64, error) {
@@ -50,7 +51,7 @@ func (d dirFiles) open(name string) (io.ReadCloser, int64, error) {
 
 func (d dirFiles) close() error { return d.root.Close() }
 
-// tarFiles is a layout as a tar, read where it lies.
+// tarFiles is a layout in a tar, which is read in place.
 type tarFiles struct {
 	f     *os.File
 	spans map[string]span
@@ -79,11 +80,11 @@ func openTarFiles(ctx context.Context, at, scratch string) (_ layoutFiles, err e
 		if err != nil {
 			return nil, fmt.Errorf("decompress archive: %w", wrapNoSpace(err))
 		}
-		_ = f.Close() // only read
+		_ = f.Close() // read-only
 		f = plain
 	}
 	t := &tarFiles{f: f, spans: map[string]span{}}
-	links := map[string]string{} // older archives link equal layers to each other
+	links := map[string]string{} // older archives link identical layers to each other
 	r := tar.NewReader(contextReadSeeker{contextReader{ctx, f}, f})
 	for n := 0; ; n++ {
 		h, err := r.Next()
@@ -118,11 +119,11 @@ func openTarFiles(ctx context.Context, at, scratch string) (_ layoutFiles, err e
 	return t, nil
 }
 
-// archivePath is a name as layouts have it, however the archive was made: "/" and "./" mean the archive's root.
+// archivePath returns name relative to the archive's root, without a leading "/" or "./".
 func archivePath(name string) string { return strings.TrimPrefix(path.Clean("/"+name), "/") }
 
-// decompressToTemp is a compressed file as a plain one without a name: it goes with this process, whatever ends that. Blobs are
-// read where they lie, and a compressed file can only be read from its start.
+// decompressToTemp decompresses a file for random access. The result is unlinked, so it disappears however the process
+// exits.
 func decompressToTemp(ctx context.Context, packed *os.File, scratch string) (_ *os.File, err error) {
 	info, err := packed.Stat()
 	if err != nil {

@@ -20,20 +20,20 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// Identity is what an image is known by.
+// Identity identifies an image.
 type Identity struct {
 	// ID is the digest of the manifest for the platform, 64 hex digits; for a plain tree the SHA-256 of its file list.
 	ID string `json:"id"`
-	// Version is what people see: the image's label, else IMAGE_VERSION of its os-release, which for oci: and ocifile:
-	// is known after Pull.
+	// Version is for display. It is the image's label, or else IMAGE_VERSION from os-release, which for oci: and
+	// ocifile: is known only after Pull.
 	Version  string `json:"version"`
 	Platform string `json:"platform"` // "linux/amd64"
-	// FeatureLevel is what the muster in the image knows; 0 when the image does not say, and before it is in a slot.
+	// FeatureLevel is that of the image's muster binary. It is 0 if unknown, and until the image is in a slot.
 	FeatureLevel int `json:"feature_level,omitempty"`
 }
 
-// Progress is how far one step is; Done and Total are bytes, Total is 0 while it is not known. What people should know
-// of an image, and is no reason to refuse it, is a step of its own, without bytes.
+// Progress reports the progress of a step. Done and Total are bytes; Total is 0 while unknown. A warning about the
+// image is reported as a step without bytes.
 type Progress struct {
 	Step        string
 	Done, Total int64
@@ -42,20 +42,20 @@ type Progress struct {
 // Image is an opened image. Its methods must not be called concurrently.
 type Image struct {
 	identity      Identity
-	bytes         int64 // what its files take
-	measured      bool  // bytes and identity are all that reading through could tell
-	limit         int64 // of what may come out of its layers
+	bytes         int64 // unpacked size
+	measured      bool  // bytes and identity are final
+	limit         int64 // maximum unpacked size of the layers
 	layers        []layer
-	layered       bool // whiteouts are whiteouts
+	layered       bool // interpret whiteouts
 	blobs         blobSource
 	progress      func(Progress)
-	signedDigests []v1.Hash // what a signature may be of
+	signedDigests []v1.Hash // the digests that a signature may cover
 	key           crypto.PublicKey
 	trees         []Tree
 	config        v1.Descriptor // none in a plain tree
-	// platforms are the entries of the index that led to it, by platform.
+	// platforms holds the entries of the image's index, by platform.
 	platforms map[string]v1.Descriptor
-	sums      Sums // of the tree that Unpack laid out last
+	sums      Sums // from the last Unpack
 }
 
 // layer is one tar of an image.
@@ -65,14 +65,14 @@ type layer struct {
 	open   func(ctx context.Context) (io.ReadCloser, error) // of a plain tree
 }
 
-// blobSource is where the blobs of an image are.
+// blobSource provides the blobs of an image.
 type blobSource interface {
 	// readMetadata returns a blob that is not a layer, verified.
 	readMetadata(ctx context.Context, d v1.Descriptor) ([]byte, error)
-	// pull makes sure that all layers are at hand. What is in trees need not be pulled, and may turn out to be something
-	// else when a layer is read.
+	// pull makes all layers available locally. It need not download content that is in trees, which is verified only
+	// when the layer is read.
 	pull(ctx context.Context, all []layer, trees []Tree, progress func(Progress)) error
-	// invalidate is called when a layer was not what its digest says. It returns whether the next pull may bring another one.
+	// invalidate is called when a layer fails verification. It reports whether another pull may succeed.
 	invalidate() bool
 	// open opens the blob of a layer that was pulled, or the tar of one that was rebuilt.
 	open(d v1.Descriptor) (io.ReadCloser, error)
@@ -82,21 +82,21 @@ type blobSource interface {
 }
 
 const (
-	// An image that announces nothing may grow hundredfold: gzip could a thousandfold, root trees
-	// do three- to fivefold.
+	// maxGrowth limits the compression ratio of an image that declares no size. gzip can reach 1000; root file systems
+	// reach 3 to 5.
 	maxGrowth     = 100
 	typicalGrowth = 3
 	tarOverhead   = 64 << 20
 
-	// headerBytes is what a tar may take for an entry beside its content: header, padding, attributes.
+	// headerBytes is the allowance for a tar entry's header, padding and attributes.
 	headerBytes = 64 << 10
 )
 
-// Identity returns what the image is known by.
+// Identity returns the image's identity.
 func (i *Image) Identity() Identity { return i.identity }
 
-// Platforms returns the digests ("sha256:…") of what a reference has for each platform, and the digest that stands for
-// all of it: of an index if there are several. A tree is for one platform, and does not say which.
+// Platforms returns the digest ("sha256:…") of the whole reference, which is that of the index if there are several
+// platforms, and the digest for each platform. The map is nil for a plain tree.
 func (i *Image) Platforms() (digest string, all map[string]string) {
 	own := "sha256:" + i.identity.ID
 	if len(i.signedDigests) == 0 {
@@ -112,20 +112,20 @@ func (i *Image) Platforms() (digest string, all map[string]string) {
 	return i.signedDigests[0].String(), all
 }
 
-// Bytes returns what the files of the image take when they are unpacked, in blocks of 4 KiB: exact for dir: and file:,
-// for what Pack made, and for the others after Pull; three times the download before. Where a layer replaces or removes
-// what one below it brought it is the most that is taken on the way, or as much as all layers announce.
+// Bytes returns the unpacked size of the image, with files rounded up to 4 KiB. It is exact for dir:, file: and images
+// made by Pack. For others it is three times the download size until Pull. If layers replace or remove files, it is the
+// peak usage, or the sum of the layers' declared sizes.
 func (i *Image) Bytes() int64 { return i.bytes }
 
-// IsMeasured says whether Bytes is what the image takes, and no guess from its size as it is stored.
+// IsMeasured reports whether Bytes is exact rather than estimated from the compressed size.
 func (i *Image) IsMeasured() bool { return i.measured }
 
-// Reuse names trees of this machine. Pull and Unpack take from them what the image has, too, if its layers are in podman's
-// form zstd:chunked, as those that Pack writes. The trees must stay until Unpack has ended.
+// Reuse offers local trees from which Pull and Unpack take matching files instead of downloading them. This requires
+// zstd:chunked layers, as written by Pack or Podman. The trees must remain available until Unpack returns.
 func (i *Image) Reuse(trees ...Tree) { i.trees = trees }
 
-// Pull brings every blob of the image into the cache, and reads through them once unless the image says what it takes
-// and its version: afterwards Bytes is the room that unpacking it needs. Nothing is pulled twice.
+// Pull downloads the image's missing blobs into the cache. Unless the image declares its size and version, Pull also
+// scans the layers once. Afterwards Bytes is the space that Unpack needs.
 func (i *Image) Pull(ctx context.Context) error {
 	if i.measured && i.blobs == nil {
 		return nil
@@ -144,7 +144,7 @@ func (i *Image) Pull(ctx context.Context) error {
 	})
 }
 
-// retryOnMismatch has read pull the layers and read them, again if what this machine had of them was wrong.
+// retryOnMismatch calls read, and retries it if the local data from which a layer was rebuilt proves wrong.
 func (i *Image) retryOnMismatch(ctx context.Context, read func() error) error {
 	for {
 		err := read()
@@ -156,7 +156,7 @@ func (i *Image) retryOnMismatch(ctx context.Context, read func() error) error {
 	}
 }
 
-// applyModel takes what only the content says.
+// applyModel sets the size and version from the image's contents.
 func (i *Image) applyModel(s *treeModel) {
 	i.bytes, i.measured = s.peak, true
 	if i.identity.Version == "" {
@@ -164,7 +164,7 @@ func (i *Image) applyModel(s *treeModel) {
 	}
 }
 
-// cleanVersion makes of a version what can be shown on a terminal and in a boot menu.
+// cleanVersion sanitizes a version for terminals and the boot menu.
 func cleanVersion(version string) string {
 	runes := []rune(version)
 	for i, r := range runes {
@@ -175,8 +175,8 @@ func cleanVersion(version string) string {
 	return string(runes[:min(len(runes), 100)])
 }
 
-// Unpack lays the image out in dir, which must be empty or not exist; lost+found may be in it. It pulls what is missing
-// first. When it fails, dir is empty again. It does not sync: who makes a file system of the tree does.
+// Unpack pulls any missing blobs and extracts the image to dir, which must not exist or be empty except for lost+found.
+// On failure, dir is emptied again. Unpack does not sync; the caller must.
 func (i *Image) Unpack(ctx context.Context, dir string, progress func(Progress)) error {
 	if progress == nil {
 		progress = func(Progress) {}
@@ -200,7 +200,7 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 		if cleaned := clearDir(dir); cleaned != nil {
 			err = errors.Join(err, fmt.Errorf("clear %s: %w", dir, cleaned))
 		} else if made {
-			_ = os.Remove(dir) // an empty directory does no harm
+			_ = os.Remove(dir) // best effort
 		}
 	}()
 	var done, report int64
@@ -232,7 +232,7 @@ func (i *Image) unpack(ctx context.Context, dir string, progress func(Progress))
 	return nil
 }
 
-// makeEmpty makes dir, or says that it is in use.
+// makeEmpty creates dir if it is missing. It fails if dir is not empty.
 func makeEmpty(dir string) (made bool, err error) {
 	found, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {
@@ -251,7 +251,7 @@ func makeEmpty(dir string) (made bool, err error) {
 
 type addLayer func(ctx context.Context, r io.Reader, layered bool, b *budget) error
 
-// eachLayer hands the layers to add, lowest first, and checks what came out of them.
+// eachLayer passes the layers to add, lowest first, and verifies their digests.
 func (i *Image) eachLayer(ctx context.Context, add addLayer) error {
 	b := newBudget(i.limit)
 	for n, l := range i.layers {
@@ -295,7 +295,7 @@ func (i *Image) applyLayer(ctx context.Context, l layer, add addLayer, b *budget
 	if err := add(ctx, &layerReader{r: hashed, rebuilt: rebuilt}, i.layered, b); err != nil {
 		return err
 	}
-	// What follows the end of the archive belongs to the digest too.
+	// Data after the end of the archive is part of the digest.
 	if _, err := io.Copy(io.Discard, contextReader{ctx, hashed}); err != nil {
 		return classifyReadError(ctx, err)
 	}
@@ -317,7 +317,7 @@ func verifySum(what string, sum hash.Hash, want v1.Hash) error {
 	return nil
 }
 
-// Close frees what Open took; without Options.Cache that is every blob.
+// Close releases the image's resources. Without Options.Cache, it deletes all blobs.
 func (i *Image) Close() error {
 	if i.blobs == nil {
 		return nil

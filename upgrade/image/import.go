@@ -13,9 +13,9 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// Import puts an image from a file into [Options.Cache], for all platforms that it has, where this machine's agent finds it
-// for the other members of its site. It returns the reference by which they, and this machine, have it. A root tree becomes
-// an image. One in a registry needs no keeping, and is returned as it is.
+// Import copies a local image, with all its platforms, into [Options.Cache], from which the agent serves it to the
+// other nodes of the site. It returns the reference by which all nodes can pull it. A root file system is packed first.
+// A registry reference is returned unchanged.
 func (s Source) Import(ctx context.Context, o Options) (Source, error) {
 	switch s.scheme {
 	case "oci", siteScheme:
@@ -39,9 +39,9 @@ func (s Source) Import(ctx context.Context, o Options) (Source, error) {
 	return imported, err
 }
 
-// packToCache makes an image of a root tree in the cache, which has its blobs where a layout has them.
+// packToCache packs a root file system into the cache, which stores blobs as an OCI layout does.
 func (s Source) packToCache(ctx context.Context, o Options) (digest string, err error) {
-	i, err := s.Open(ctx, o) // which refuses a tree where images have to be signed
+	i, err := s.Open(ctx, o) // rejects a plain tree if signatures are required
 	if err != nil {
 		return "", err
 	}
@@ -55,14 +55,14 @@ func (s Source) packToCache(ctx context.Context, o Options) (digest string, err 
 	}
 	defer unlock()
 	c.minFree = o.MinFree
-	// Compressed it takes less, and nobody knows how much.
+	// The compressed size is unknown, so use the unpacked size as an upper bound.
 	if err := c.ensureSpace([]v1.Descriptor{{Digest: v1.Hash{Hex: i.identity.ID}, Size: i.Bytes()}}); err != nil {
 		return "", err
 	}
 	return Pack(ctx, PackOptions{Root: s.rest, Out: o.Cache, Platform: o.Platform})
 }
 
-// importPlatform does so for one platform. It returns the others that the image has.
+// importPlatform imports the image for o.Platform, and returns its other platforms.
 func (s Source) importPlatform(ctx context.Context, o Options) (imported Source, platforms []string, err error) {
 	c, err := openCache(o.Cache)
 	if err != nil {
@@ -88,7 +88,7 @@ func (s Source) importPlatform(ctx context.Context, o Options) (imported Source,
 	return imported, slices.Sorted(maps.Keys(all)), err
 }
 
-// cachingLayout is a layout whose blobs go into a cache as they are read.
+// cachingLayout is a layout that copies blobs into a cache as they are read.
 type cachingLayout struct {
 	*layout
 	cache *cache
@@ -126,7 +126,7 @@ func (cl cachingLayout) pull(ctx context.Context, all []layer, _ []Tree, progres
 	return nil
 }
 
-// copy copies one blob into the cache, which checks it.
+// copy copies one blob into the cache and verifies it.
 func (cl cachingLayout) copy(ctx context.Context, d v1.Descriptor, progress func(int64)) (err error) {
 	if ok, err := cl.cache.has(d); ok || err != nil {
 		return err
@@ -141,7 +141,7 @@ func (cl cachingLayout) copy(ctx context.Context, d v1.Descriptor, progress func
 		return err
 	}
 	defer func() { err = errors.Join(err, p.close()) }()
-	if err := p.reset(); err != nil { // what another source gave of it may be wrong
+	if err := p.reset(); err != nil { // partial data from another source may be wrong
 		return err
 	}
 	report := func() { progress(p.received.bytes()) }
@@ -151,7 +151,7 @@ func (cl cachingLayout) copy(ctx context.Context, d v1.Descriptor, progress func
 	return p.finish()
 }
 
-// signatures keeps them as a registry has them: in one manifest.
+// signatures also caches the signatures, merged into one manifest as in a registry.
 func (cl cachingLayout) signatures(ctx context.Context, signed v1.Hash) ([][]byte, error) {
 	all, err := cl.layout.signatures(ctx, signed)
 	if err != nil || len(all) == 0 {

@@ -23,8 +23,8 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// openLayout opens an OCI layout, as a folder or as a tar, or what `docker save` writes. PATH:NAME is
-// one image of several.
+// openLayout opens an OCI layout (a directory or a tar), or the output of `docker save`. PATH:NAME selects one of
+// several images.
 func openLayout(
 	ctx context.Context, at string, want v1.Platform, key crypto.PublicKey, o Options,
 ) (_ *Image, err error) {
@@ -61,7 +61,7 @@ func openLayout(
 	return openBlobs(ctx, cachingLayout{l, o.importCache}, raw, want, key, o.Progress)
 }
 
-// splitName takes the name of an image off a path, as skopeo has it. A path that exists is one, whatever colons it has.
+// splitName splits PATH:NAME as skopeo does. The longest prefix that exists is the path, even if it contains colons.
 func splitName(ref string) (at, name string) {
 	for end := len(ref); end > 0; end = strings.LastIndexByte(ref[:end], ':') {
 		if _, err := os.Stat(ref[:end]); err == nil {
@@ -74,15 +74,15 @@ func splitName(ref string) (at, name string) {
 // layout is an OCI layout or a docker-archive.
 type layout struct {
 	files layoutFiles
-	// index is what index.json lists.
+	// index holds the entries of index.json.
 	index []v1.Descriptor
-	// renamed says where blobs lie that are not at blobs/sha256/HEX.
+	// renamed holds the paths of blobs that are not at blobs/sha256/HEX.
 	renamed map[v1.Hash]string
-	// flat: all others lie at HEX.
+	// flat is set if the other blobs are at HEX.
 	flat bool
 }
 
-// layoutFiles are where a layout is.
+// layoutFiles provides the files of a layout.
 type layoutFiles interface {
 	open(name string) (io.ReadCloser, int64, error)
 	close() error
@@ -100,7 +100,7 @@ func (l *layout) read(name string, limit int64) ([]byte, error) {
 	return io.ReadAll(f)
 }
 
-// pick returns the manifest or index that is meant.
+// pick returns the manifest or index that matches name and platform.
 func (l *layout) pick(ctx context.Context, raw []byte, name string, want v1.Platform) ([]byte, error) {
 	index, err := v1.ParseIndexManifest(bytes.NewReader(raw))
 	if err != nil {
@@ -125,12 +125,12 @@ func (l *layout) pick(ctx context.Context, raw []byte, name string, want v1.Plat
 	return l.pruneIndex(ctx, raw, want)
 }
 
-// pruneIndex leaves out of an index what the layout lacks for other platforms: Docker lists all of them, and saves those
-// that were pulled. A site would look for the others. A signed index stays as it is.
+// pruneIndex removes the entries for other platforms whose blobs are absent, which a site would otherwise try to fetch.
+// Docker lists all platforms but saves only those that were pulled. A signed index is left unchanged.
 func (l *layout) pruneIndex(ctx context.Context, raw []byte, want v1.Platform) ([]byte, error) {
 	index, err := v1.ParseIndexManifest(bytes.NewReader(raw))
 	if err != nil {
-		return raw, nil // who reads it next says what it is
+		return raw, nil // not an index; the caller reports any error
 	}
 	all := len(index.Manifests)
 	index.Manifests = slices.DeleteFunc(index.Manifests, func(d v1.Descriptor) bool {
@@ -145,7 +145,7 @@ func (l *layout) pruneIndex(ctx context.Context, raw []byte, want v1.Platform) (
 	return json.Marshal(index)
 }
 
-// hasImage tells whether all blobs of an image are there.
+// hasImage reports whether the layout has all blobs of an image.
 func (l *layout) hasImage(ctx context.Context, d v1.Descriptor) bool {
 	if checkDescriptor(d, maxMetadataSize) != nil {
 		return false
@@ -164,8 +164,8 @@ func (l *layout) hasImage(ctx context.Context, d v1.Descriptor) bool {
 	})
 }
 
-// platformVariants returns what a layout has under the name of an image, one entry for each platform. A site with several
-// processors needs all of them, and `muster image pack` puts no index of its own around them.
+// platformVariants returns one entry per platform for the images that have the same name as one. A site with mixed
+// architectures needs them all, and `muster image pack` does not wrap them in an index.
 func platformVariants(entries []v1.Descriptor, one v1.Descriptor) (all []v1.Descriptor) {
 	same := slices.DeleteFunc(slices.Clone(entries), func(d v1.Descriptor) bool {
 		return d.Annotations[annotationRefName] != one.Annotations[annotationRefName]
@@ -178,7 +178,7 @@ func platformVariants(entries []v1.Descriptor, one v1.Descriptor) (all []v1.Desc
 	return all
 }
 
-// isSignature knows signatures as `cosign save` (kind) and as copying tools (the tag) write them.
+// isSignature reports whether d is a signature, as marked by `cosign save` (kind) or by copying tools (the tag).
 func isSignature(d v1.Descriptor) bool {
 	tag := d.Annotations[annotationRefName]
 	namesDigest := strings.HasPrefix(path.Base(tag), "sha256-") || strings.Contains(tag, ":sha256-")
@@ -235,8 +235,8 @@ func (l *layout) open(d v1.Descriptor) (io.ReadCloser, error) {
 	return f, nil
 }
 
-// incompleteArchiveError is the error for an archive that lacks what its index names. Docker and containerd save images so that were
-// pulled for another platform, or in part.
+// incompleteArchiveError returns the error for an archive that lacks a referenced blob. Docker and containerd save such
+// archives for images that were pulled partially or for another platform.
 func incompleteArchiveError(what string) error {
 	return fmt.Errorf("%s: %w: only a part of the image was saved; pull it for the platform of the machines "+
 		"(`docker pull --platform linux/amd64 NAME`) and save it again, or take it from its registry (oci:NAME)",
@@ -258,7 +258,7 @@ func (l *layout) readMetadata(_ context.Context, d v1.Descriptor) ([]byte, error
 
 func (l *layout) invalidate() bool { return false }
 
-// pull verifies: the blobs are at hand.
+// pull only verifies the blobs, which are already local.
 func (l *layout) pull(ctx context.Context, all []layer, _ []Tree, progress func(Progress)) error {
 	var done, total int64
 	for _, layer := range all {
@@ -286,7 +286,7 @@ func (l *layout) pull(ctx context.Context, all []layer, _ []Tree, progress func(
 
 func (l *layout) close() error { return l.files.close() }
 
-// savedImage is what manifest.json of `docker save` says of an image.
+// savedImage is an entry in the manifest.json of `docker save`.
 type savedImage struct {
 	Config   string
 	RepoTags []string
@@ -295,8 +295,8 @@ type savedImage struct {
 	diffIDs []v1.Hash // of its configuration
 }
 
-// readDockerArchive reads the older form of `docker save`. It has no manifest: one is made of what is there, with layers as they
-// lie in the archive, so that the same archive is the same image everywhere.
+// readDockerArchive reads the legacy `docker save` format, which has no manifest. It builds one from the layers as
+// stored, so that the same archive has the same digest everywhere.
 func (l *layout) readDockerArchive(ctx context.Context, name string, want v1.Platform) ([]byte, error) {
 	raw, err := l.read("manifest.json", maxMetadataSize)
 	if errors.Is(err, os.ErrNotExist) {
@@ -306,7 +306,7 @@ func (l *layout) readDockerArchive(ctx context.Context, name string, want v1.Pla
 	if err != nil {
 		return nil, err
 	}
-	if bytes.HasPrefix(bytes.TrimSpace(raw), []byte("{")) { // of one image, as skopeo's dir: has it
+	if bytes.HasPrefix(bytes.TrimSpace(raw), []byte("{")) { // a single manifest, as in skopeo's dir: format
 		l.flat = true
 		return raw, nil
 	}
@@ -316,7 +316,7 @@ func (l *layout) readDockerArchive(ctx context.Context, name string, want v1.Pla
 	}
 	l.renamed = map[v1.Hash]string{}
 	images := map[v1.Hash]savedImage{}
-	var entries []v1.Descriptor // an image once for each of its names
+	var entries []v1.Descriptor // one per image name
 	for _, saved := range all {
 		config, err := l.read(saved.Config, maxMetadataSize)
 		if errors.Is(err, os.ErrNotExist) {
@@ -348,7 +348,7 @@ func (l *layout) readDockerArchive(ctx context.Context, name string, want v1.Pla
 	if len(saved.diffIDs) != len(saved.Layers) {
 		return nil, fmt.Errorf("%w: %d layers, and digests for %d", ErrMalformed, len(saved.Layers), len(saved.diffIDs))
 	}
-	d.Platform, d.Annotations = nil, nil // the same archive is the same image, whatever its name
+	d.Platform, d.Annotations = nil, nil // the digest must not depend on the name
 	m := v1.Manifest{SchemaVersion: 2, MediaType: types.OCIManifestSchema1, Config: d}
 	for n, name := range saved.Layers {
 		layer, err := l.savedLayer(name, saved.diffIDs[n])
@@ -361,7 +361,7 @@ func (l *layout) readDockerArchive(ctx context.Context, name string, want v1.Pla
 	return json.Marshal(m)
 }
 
-// savedLayer describes a layer of a docker-archive: most are plain tars, whose digest is known already.
+// savedLayer returns the descriptor of a docker-archive layer. Most are plain tars, whose digest is the diff ID.
 func (l *layout) savedLayer(name string, diffID v1.Hash) (v1.Descriptor, error) {
 	f, size, err := l.files.open(name)
 	if errors.Is(err, os.ErrNotExist) {

@@ -6,22 +6,22 @@ import (
 	"regexp"
 )
 
-// systemLinkPattern are the names that lead to folders below /usr in all distributions of today.
+// systemLinkPattern matches the paths that are links in distributions with a merged /usr.
 var systemLinkPattern = regexp.MustCompile(`^(usr/)?(bin|sbin|lib|lib32|lib64|libx32)$`)
 
-// replacedLink is a folder that a layer put where one below it had a link of the system.
+// replacedLink records a system link that a later layer replaced with a directory.
 type replacedLink struct {
 	name, target string
 	layer        int
 	dir          *node
 }
 
-// checkSystemLinks refuses a tree in which a folder took the place of a link of the system. Builders that know no files below
-// theirs write `bin/` before `bin/tool`, and /bin/sh is gone. Containers lose it the same way, so the folder is not
-// merged into what the link leads to: an image would be one thing here, and another one wherever it was tried.
+// checkSystemLinks rejects a tree in which a directory has replaced a system link. Builders that ignore lower layers
+// write `bin/` before `bin/tool`, which removes /bin/sh. Container runtimes behave the same way, so the directory is
+// not merged into the link's target: the image must be the same here as where it was tested.
 func (m *treeModel) checkSystemLinks() error {
 	for _, link := range m.replacedLinks {
-		if m.lookup(link.name) != link.dir { // a later layer has put the link back
+		if m.lookup(link.name) != link.dir { // a later layer restored the link
 			continue
 		}
 		to := path.Join("/", path.Dir(link.name), link.target)

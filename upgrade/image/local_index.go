@@ -18,24 +18,24 @@ import (
 	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
-// Tree is a root tree on this machine, and the file in it that lists its files as sha256sum(1) does.
+// Tree is a local root file system. Sums is the path in it of a file list in sha256sum(1) format.
 type Tree struct{ Dir, Sums string }
 
-// location is where on this machine some bytes lie: in a file of a tree.
+// location identifies a file, or a chunk of one, in a local tree.
 type location struct {
 	dir, name string
-	chunk     bool  // else all of the file
+	chunk     bool  // false for a whole file
 	from      int64 // of a chunk
 }
 
-// localIndex finds what an image needs in trees of this machine.
+// localIndex finds the files and chunks of an image in local trees.
 type localIndex struct {
 	files  map[string]location   // by digest, as the trees list them
-	names  map[string][]location // of all files
+	names  map[string][]location // by path
 	chunks map[string]location   // by digest
 }
 
-// newLocalIndex reads what trees say that they hold. A tree that says nothing is of no use, and no error.
+// newLocalIndex reads the trees' file lists. It skips trees without one.
 func newLocalIndex(trees []Tree) *localIndex {
 	idx := &localIndex{files: map[string]location{}, names: map[string][]location{}, chunks: map[string]location{}}
 	seen := map[string]bool{}
@@ -47,23 +47,23 @@ func newLocalIndex(trees []Tree) *localIndex {
 		if sums, err := root.Open(t.Sums); err == nil {
 			for lines := bufio.NewScanner(sums); lines.Scan(); {
 				sum, name, ok := strings.Cut(lines.Text(), "  /")
-				if ok && isHex(sum) { // a name with a newline is marked and escaped, and not worth the trouble
+				if ok && isHex(sum) { // skip names that sha256sum has escaped
 					at := location{dir: t.Dir, name: name}
-					if !seen[lines.Text()] { // to cut a large file takes a while, and most trees have the same ones
+					if !seen[lines.Text()] { // chunking is slow, so skip duplicates across trees
 						idx.names[name] = append(idx.names[name], at)
 					}
 					idx.files["sha256:"+sum], seen[lines.Text()] = at, true
 				}
 			}
-			_ = sums.Close() // only read
+			_ = sums.Close() // read-only
 		}
-		_ = root.Close() // only read
+		_ = root.Close() // read-only
 	}
 	return idx
 }
 
-// rootCache opens the files of trees, and each tree only once: the way to a slot leads through /proc, and takes as long as
-// the way from there to a file. An open tree keeps its slot mounted, so roots last for one pass over a layer.
+// rootCache opens each tree only once, because resolving a slot's path through /proc doubles the cost of a lookup. An
+// open tree keeps its slot mounted, so a rootCache lasts for one pass over a layer.
 type rootCache struct {
 	mu    sync.Mutex
 	byDir map[string]*rootfs.Dir
@@ -75,7 +75,7 @@ func (r *rootCache) open(p location) (f *os.File, err error) {
 	r.mu.Lock()
 	root := r.byDir[p.dir]
 	if root == nil {
-		if root, err = rootfs.Open(p.dir); err == nil { // a link in the tree must not lead out of it
+		if root, err = rootfs.Open(p.dir); err == nil { // links must not escape the tree
 			r.byDir[p.dir] = root
 		}
 	}
@@ -92,7 +92,8 @@ func (r *rootCache) close() {
 	}
 }
 
-// findFiles returns where each of the files lies that a tree has whole, by digest. It reads them only if it has to be sure.
+// findFiles returns the locations of the files that a local tree has in full, by digest. It hashes them only if verify
+// is set.
 func (idx *localIndex) findFiles(ctx context.Context, files []tocFile, verify bool) (map[string]location, error) {
 	found, trees := make([]bool, len(files)), newRootCache()
 	defer trees.close()
@@ -118,7 +119,8 @@ func (idx *localIndex) findFiles(ctx context.Context, files []tocFile, verify bo
 	return all, err
 }
 
-// matches says whether a file is what its tree says. A disk may have forgotten, or the tree may be mounted over.
+// matches reports whether a local file has the expected size and, with verify, digest. The disk may be corrupt, or a
+// mount may hide the file.
 func (r *rootCache) matches(p location, size int64, digest string, verify bool) bool {
 	f, err := r.open(p)
 	if err != nil {
@@ -135,7 +137,7 @@ func (r *rootCache) matches(p location, size int64, digest string, verify bool) 
 	return CopyDirect(sum, f, size) == nil && formatDigest(sum.Sum(nil)) == digest
 }
 
-// indexChunks cuts the files that had a name, so that their chunks can be found.
+// indexChunks adds the chunks of the local files with the given name to the index.
 func (idx *localIndex) indexChunks(ctx context.Context, name string) error {
 	name = path.Clean("/" + name)[1:]
 	trees := newRootCache()
@@ -148,27 +150,27 @@ func (idx *localIndex) indexChunks(ctx context.Context, name string) error {
 		sum, chunks := sha256.New(), newChunker(contextReader{ctx, f})
 		for at.chunk = true; ; {
 			size, _, err := chunks.next(sum)
-			if err != nil { // the end of the file, or of what can be read of it
+			if err != nil { // EOF or a read error
 				break
 			}
 			idx.chunks[formatDigest(sum.Sum(nil))] = at
 			at.from += size
 			sum.Reset()
 		}
-		_ = f.Close() // only read
+		_ = f.Close() // read-only
 	}
 	delete(idx.names, name)
 	return context.Cause(ctx)
 }
 
-// copyTo writes so many bytes of a place. What cannot be read is ErrDigest and nothing else: the file is not what its tree
-// lists, and the image can be had without it.
+// copyTo writes size bytes from a location. It reports every failure as ErrDigest only, so that the caller retries
+// without the local file.
 func (r *rootCache) copyTo(w io.Writer, p location, size int64) error {
 	f, err := r.open(p)
 	if err != nil {
 		return fmt.Errorf("%w: %s", ErrDigest, err.Error())
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	if p.chunk {
 		err = copyChunk(w, f, p.from, size)
 	} else {
@@ -180,10 +182,10 @@ func (r *rootCache) copyTo(w io.Writer, p location, size int64) error {
 	return nil
 }
 
-// copyChunk reads from the page cache, where indexChunks has just brought the file.
+// copyChunk uses buffered reads, because indexChunks has just loaded the file into the page cache.
 func copyChunk(w io.Writer, f *os.File, from, size int64) error {
 	n, err := copyAll(w, io.NewSectionReader(f, from, size))
-	// Nobody reads these bytes again, so their pages need not push out those of the pods. It is only advice.
+	// The data is not read again, so keep it from evicting the pods' pages. Best effort.
 	_ = unix.Fadvise(int(f.Fd()), from, size, unix.FADV_DONTNEED)
 	if err == nil && n < size {
 		return io.ErrUnexpectedEOF

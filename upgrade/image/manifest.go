@@ -20,16 +20,15 @@ import (
 )
 
 const (
-	// maxMetadataSize bounds what is read into memory: manifests, configurations, signatures. Registries
-	// refuse larger manifests.
+	// maxMetadataSize limits the manifests, configurations and signatures that are read into memory. Registries reject
+	// larger manifests.
 	maxMetadataSize = 4 << 20
-	// maxNesting is how many indexes may lie in each other.
+	// maxNesting limits the depth of nested indexes.
 	maxNesting = 3
 
 	labelVersion = "org.opencontainers.image.version"
-	// annotationBytes of a layer is what its files take, in bytes as Bytes counts them. Pack announces it,
-	// so that space can be checked before anything is fetched. A label of the image would be inherited by
-	// what others build on it.
+	// annotationBytes is a layer annotation with the unpacked size, as counted by Image.Bytes. Pack sets it so that
+	// disk space can be checked before a pull. It is not a label, because derived images would inherit that.
 	annotationBytes = "io.github.muster-edge.bytes"
 )
 
@@ -38,12 +37,12 @@ func hashBytes(data []byte) v1.Hash {
 	return v1.Hash{Algorithm: "sha256", Hex: hex.EncodeToString(sum[:])}
 }
 
-// openBlobs opens the image whose manifest or index is raw. What it costs to be sure comes first: the platform, then
-// the signature, then the configuration.
+// openBlobs opens the image whose manifest or index is raw. It checks the platform, then the signature, then the
+// configuration.
 func openBlobs(
 	ctx context.Context, store blobSource, raw []byte, want v1.Platform, key crypto.PublicKey, progress func(Progress),
 ) (*Image, error) {
-	var chain []v1.Hash // what a signature may be of: the indexes that lead here, and the manifest
+	var chain []v1.Hash // digests that a signature may cover: the indexes, then the manifest
 	var platforms map[string]v1.Descriptor
 	for len(chain) < maxNesting {
 		chain = append(chain, hashBytes(raw))
@@ -53,7 +52,7 @@ func openBlobs(
 		}
 		if kind.IsImage() {
 			if key != nil {
-				// One signature is enough, and a signed index vouches for the manifests in it.
+				// One signature is enough, and a signed index covers its manifests.
 				if _, err := validClaims(ctx, store, chain, key, 1); err != nil {
 					return nil, err
 				}
@@ -86,7 +85,7 @@ func openBlobs(
 	return nil, fmt.Errorf("%w: more than %d indexes in each other", ErrMalformed, maxNesting)
 }
 
-// mediaType says whether raw is a manifest or an index by what is in it, and refuses what claims to be both.
+// mediaType detects from its content whether raw is a manifest or an index. It rejects a document that is both.
 func mediaType(raw []byte) (types.MediaType, error) {
 	m, err := v1.ParseManifest(bytes.NewReader(raw))
 	if err != nil {
@@ -157,8 +156,8 @@ func openManifest(
 		held := cmp.Or(string(m.Config.MediaType), "nothing")
 		return nil, fmt.Errorf("%w: it holds no root file system, but %s", ErrMalformed, sanitize.Truncate(held))
 	}
-	// Where it names none the muster in the image tells it, when a slot is written. The variant stands in the index
-	// alone as often as not.
+	// If the configuration names no platform, the contract check verifies the muster binary later. The variant is often
+	// only in the index.
 	if p := configPlatform(config); p != nil {
 		p.Variant = cmp.Or(p.Variant, want.Variant)
 		if !matchesPlatform(p.String(), want) {
@@ -197,7 +196,7 @@ func openManifest(
 	return i, nil
 }
 
-// addAnnouncedSize adds what a layer announces to what those before it do; -1 is for layers of which one announces nothing.
+// addAnnouncedSize adds a layer's declared size to sum. The result is -1 if any layer declares none.
 func addAnnouncedSize(sum int64, annotation string) int64 {
 	bytes, err := strconv.ParseInt(annotation, 10, 64)
 	if err != nil || min(sum, bytes) < 0 || bytes > math.MaxInt64-sum {
@@ -206,7 +205,7 @@ func addAnnouncedSize(sum int64, annotation string) int64 {
 	return sum + bytes
 }
 
-// verifyBlob refuses content that is not what its descriptor says.
+// verifyBlob checks data against the size and digest of its descriptor.
 func verifyBlob(d v1.Descriptor, data []byte) error {
 	if int64(len(data)) < d.Size {
 		return fmt.Errorf("blob %s: %w: %d of %d bytes", d.Digest, ErrTruncated, len(data), d.Size)

@@ -26,19 +26,19 @@ import (
 	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
-// PackOptions say what Pack makes of a tree.
+// PackOptions configures Pack.
 type PackOptions struct {
 	Root     string            // the tree
-	Platform string            // empty is Linux on this machine's processor
-	Version  string            // what people see; empty is IMAGE_VERSION of the tree's os-release
-	Labels   map[string]string // more labels of the image's configuration
-	Out      string            // OCI layout folder; an image for the same platform in it is replaced
-	Tar      string            // OCI archive of the same image; empty is none
+	Platform string            // defaults to DefaultPlatform
+	Version  string            // defaults to IMAGE_VERSION in the tree's os-release
+	Labels   map[string]string // additional image labels
+	Out      string            // OCI layout directory; an image for the same platform is replaced
+	Tar      string            // optional path of an OCI archive
 }
 
-// Pack makes an image of one layer of a tree and returns the digest of its manifest ("sha256:…"). The same tree gives
-// the same digest: entries are sorted, owners are numbers, and no time is later than SOURCE_DATE_EPOCH (seconds since
-// 1970; when it is not set, 0). Sockets are left out, and so is what is mounted inside the tree.
+// Pack builds a single-layer image from a tree and returns the digest of its manifest ("sha256:…"). The digest is
+// reproducible: entries are sorted, owners are numeric, and times are clamped to SOURCE_DATE_EPOCH (Unix seconds;
+// default 0). Sockets and the contents of mounts inside the tree are omitted.
 func Pack(ctx context.Context, o PackOptions) (digest string, err error) {
 	digest, err = pack(ctx, o)
 	if err != nil {
@@ -96,7 +96,7 @@ func pack(ctx context.Context, o PackOptions) (string, error) {
 	return w.writeImage(ctx, o.Out, o.Tar, epoch, config, []v1.Descriptor{layer}, *platform, o.Version)
 }
 
-// writeImage writes the manifest of an image whose blobs are there, lists it, and writes the archive if there is to be one.
+// writeImage writes the manifest for existing blobs, adds it to the index, and writes the archive if one is named.
 func (w blobWriter) writeImage(
 	ctx context.Context, out, archive string, epoch time.Time,
 	config v1.Descriptor, layers []v1.Descriptor, platform v1.Platform, version string,
@@ -122,7 +122,7 @@ func (w blobWriter) writeImage(
 	return manifest.Digest.String(), nil
 }
 
-// sourceDate is https://reproducible-builds.org/specs/source-date-epoch/.
+// sourceDate returns SOURCE_DATE_EPOCH (https://reproducible-builds.org/specs/source-date-epoch/).
 func sourceDate() (time.Time, error) {
 	text := os.Getenv("SOURCE_DATE_EPOCH")
 	if text == "" {
@@ -135,7 +135,7 @@ func sourceDate() (time.Time, error) {
 	return time.Unix(seconds, 0).UTC(), nil
 }
 
-// packLayer writes the tree as a compressed layer and returns what is in it, in bytes as Bytes counts them.
+// packLayer writes the tree as a compressed layer. size is the unpacked size, as counted by Image.Bytes.
 func packLayer(
 	ctx context.Context, w blobWriter, root string, epoch time.Time,
 ) (d v1.Descriptor, diffID v1.Hash, size int64, err error) {
@@ -167,7 +167,7 @@ func packLayer(
 	return d, diffID, s.peak, err
 }
 
-// blobWriter puts blobs into a layout: complete, on the disk, and then by their name.
+// blobWriter adds blobs to a layout. A blob gets its name only when it is complete and synced.
 type blobWriter struct{ dir string }
 
 func newLayout(out string) (blobWriter, error) {
@@ -198,8 +198,8 @@ func (b *pendingBlob) Write(p []byte) (int, error) {
 }
 
 func (b *pendingBlob) discard() {
-	_ = b.f.Close()           // a second close after commit
-	_ = os.Remove(b.f.Name()) // gone after commit
+	_ = b.f.Close()           // already closed after commit
+	_ = os.Remove(b.f.Name()) // already renamed after commit
 }
 
 func (b *pendingBlob) commit(kind types.MediaType) (v1.Descriptor, error) {
@@ -222,8 +222,8 @@ func (w blobWriter) putJSON(kind types.MediaType, what any) (v1.Descriptor, erro
 
 const layoutFile = `{"imageLayoutVersion":"1.0.0"}`
 
-// writeLayout lists the image; images for other platforms stay listed. The index comes last and by rename: before it,
-// the folder holds what it held.
+// writeLayout adds the image to the index, keeping the entries for other platforms. The index is replaced last and
+// atomically.
 func writeLayout(out string, manifest v1.Descriptor) error {
 	index := v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex}
 	raw, err := os.ReadFile(filepath.Join(out, "index.json"))
@@ -248,8 +248,7 @@ func writeLayout(out string, manifest v1.Descriptor) error {
 	return durable.WriteFile(filepath.Join(out, "index.json"), data, 0o644)
 }
 
-// writeArchive writes a layout of this one image as a tar. The manifest.json of a docker-archive is in it as well, for
-// `docker load`.
+// writeArchive writes a layout with this one image as a tar. It includes a manifest.json for `docker load`.
 func writeArchive(
 	ctx context.Context, path, out string, epoch time.Time, manifest, config v1.Descriptor, layers []v1.Descriptor,
 ) error {

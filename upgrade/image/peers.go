@@ -17,29 +17,29 @@ import (
 )
 
 const (
-	// siteScheme is of images that no registry needs to have: site:sha256:HEX is one that members of a site hold.
+	// siteScheme marks images that the nodes of a site hold and no registry need have: site:sha256:HEX.
 	siteScheme = "site"
-	// peersHost stands for the other members of a site, where hosts have names.
+	// peersHost is the placeholder host name for the other nodes of the site.
 	peersHost = "members.invalid"
-	// peerStallTimeout is longer than the agent lets its caller wait: it finds out itself who sends nothing.
+	// peerStallTimeout exceeds the agent's own timeout, because the agent detects stalled peers itself.
 	peerStallTimeout = 10 * time.Minute
-	// signatureSuffix is of the tag, and of the file in the cache, that has an image's signatures.
+	// signatureSuffix is the suffix of the tag, and of the cache file, that holds an image's signatures.
 	signatureSuffix = ".sig"
 )
 
-// IsSiteReference tells whether only members of a site have an image, by its reference.
+// IsSiteReference reports whether ref names an image that only the nodes of a site hold.
 func IsSiteReference(ref string) bool { return strings.HasPrefix(ref, siteScheme+":") }
 
-// siteReference is the reference of an image that members of a site hold.
+// siteReference returns the reference of an image that the nodes of a site hold.
 func siteReference(digest string) (name.Reference, error) {
 	return name.NewDigest(peersHost+"/image@"+digest, name.Insecure)
 }
 
-// newPeersHost is the host that has what other members of this machine's site hold. Its agent listens on the socket.
+// newPeersHost returns the host that serves blobs from other nodes, through the local agent's socket.
 func newPeersHost(socket string) *host {
 	at, err := name.NewRegistry(peersHost, name.Insecure)
 	if err != nil {
-		panic(err) // it is a name
+		panic(err) // peersHost is a valid name
 	}
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return (&net.Dialer{}).DialContext(ctx, "unix", socket)
@@ -49,8 +49,8 @@ func newPeersHost(socket string) *host {
 	return &host{repo: at.Repo("image"), insecure: true, isPeers: true, client: client}
 }
 
-// forTag is the registry as it is asked for a tag. Members know what a digest names. Of signatures they have copies,
-// which are asked for last: a member could keep back the newest one.
+// forTag returns the registry with the hosts to query for a tag. Peers serve content only by digest, except for copies
+// of signatures. They are queried last for those, because a peer could withhold the newest one.
 func (r *registry) forTag(tag string) *registry {
 	with := *r
 	with.hosts = slices.Clone(r.hosts)
@@ -63,13 +63,13 @@ func (r *registry) forTag(tag string) *registry {
 	return &with
 }
 
-// ParseSignatureTag returns the digest that a tag of signatures is about.
+// ParseSignatureTag returns the digest that a signature tag refers to.
 func ParseSignatureTag(tag string) (signed v1.Hash, is bool) {
 	hex, is := strings.CutSuffix(strings.TrimPrefix(tag, "sha256-"), signatureSuffix)
 	return v1.Hash{Algorithm: "sha256", Hex: hex}, is && isHex(hex) && strings.HasPrefix(tag, "sha256-")
 }
 
-// putSignatures has other members find the signatures of an image.
+// putSignatures caches an image's signatures for other nodes.
 func (c *cache) putSignatures(signed v1.Hash, raw []byte) error {
 	if err := durable.WriteFile(c.path(signed)+signatureSuffix, raw, 0o600); err != nil {
 		return fmt.Errorf("cache signatures: %w", err)
@@ -77,10 +77,11 @@ func (c *cache) putSignatures(signed v1.Hash, raw []byte) error {
 	return nil
 }
 
-// errBadPeerData is no ErrDigest: the next member may send the right ones.
+// errBadPeerData deliberately does not wrap ErrDigest, because another peer may send the correct data.
 var errBadPeerData = errors.New("a member sent something else")
 
-// reportBadData tells the agent that what it gave last was wrong. It knows who sent that, and asks others from then on.
+// reportBadData notifies the agent that its last response was corrupt. The agent knows which peer sent it, and prefers
+// others from then on.
 func (h *host) reportBadData(ctx context.Context) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodDelete, "http://"+peersHost+"/", nil)
 	if err == nil {

@@ -9,18 +9,18 @@ import (
 // pipeBuffers is how many buffers the writer of a [stream] may fill before they are read: 1 MiB.
 const pipeBuffers = 4
 
-// bufferedPipe is what a goroutine writes, to be read.
+// bufferedPipe is the reading end of a [stream].
 type bufferedPipe struct {
-	full    chan []byte // closed when the writer has ended
+	full    chan []byte // closed when the writer returns
 	err     error       // of the writer, or io.EOF; set before full is closed
 	stop    func()
 	reading []byte
 	at      int // in reading
 }
 
-// stream has write write while somebody reads. Unlike with io.Pipe the writer does not wait for the reader, so the disk
-// reads the next files of a layer while the processor hashes and writes those before them. The reader gets the
-// writer's error after all that was written.
+// stream runs write in a goroutine and returns a reader of its output. Unlike io.Pipe it is buffered, so the disk reads
+// a layer's next files while the CPU hashes and writes the previous ones. The reader gets the writer's error after all
+// the data.
 func stream(write func(io.Writer) error) *bufferedPipe {
 	stopped := make(chan struct{})
 	r := &bufferedPipe{full: make(chan []byte, pipeBuffers), stop: sync.OnceFunc(func() { close(stopped) })}
@@ -46,15 +46,15 @@ func (r *bufferedPipe) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// Close has the writer fail with io.ErrClosedPipe at its next full buffer, and waits for it.
+// Close makes the writer fail with io.ErrClosedPipe at its next full buffer, and waits for it.
 func (r *bufferedPipe) Close() error {
 	r.stop()
-	for range r.full { // the writer may be waiting for room
+	for range r.full { // unblock the writer
 	}
 	return nil
 }
 
-// pipeWriter is the other end of a bufferedPipe.
+// pipeWriter is the writing end of a bufferedPipe.
 type pipeWriter struct {
 	full    chan<- []byte
 	stopped <-chan struct{}

@@ -17,13 +17,13 @@ const (
 	annotationRefName = "org.opencontainers.image.ref.name" // a tag, or the whole name
 	// annotationImageName is the whole name, as containerd and Docker write it.
 	annotationImageName = "io.containerd.image.name"
-	// maxProbedEntries is how many entries of an index are looked into because they do not say what platform they are for.
+	// maxProbedEntries limits how many index entries without a platform are fetched to find it.
 	maxProbedEntries = 32
 )
 
-// selectByPlatform returns the entries of an index that are images for the platform, each once however many names it has. Where
-// an entry names no platform its configuration does. One that names none either is taken when nothing else is there:
-// the muster in it says what it runs on.
+// selectByPlatform returns the distinct index entries that match the platform. If an entry names no platform, its
+// configuration is used. Images with no platform at all are returned only if there are no others; their muster binary
+// is checked later.
 func selectByPlatform(ctx context.Context, store blobSource, entries []v1.Descriptor, want v1.Platform) ([]v1.Descriptor, error) {
 	var found, unlabelled []v1.Descriptor
 	var offered []string
@@ -58,7 +58,7 @@ func selectByPlatform(ctx context.Context, store blobSource, entries []v1.Descri
 	return nil, platformError(want, offered)
 }
 
-// byPlatform returns what an index has for Linux on each processor, as far as it says so.
+// byPlatform returns an index's Linux images by platform. It skips entries that name none.
 func byPlatform(entries []v1.Descriptor) map[string]v1.Descriptor {
 	all := map[string]v1.Descriptor{}
 	for _, d := range entries {
@@ -73,8 +73,8 @@ func byPlatform(entries []v1.Descriptor) map[string]v1.Descriptor {
 	return all
 }
 
-// isArtifact knows what lies beside images: attestations of BuildKit, lists of what is in them. Of an image crane says
-// there what type its configuration has.
+// isArtifact reports whether d is not an image but, for example, a BuildKit attestation or an SBOM. crane sets an
+// image's artifact type to the type of its configuration.
 func isArtifact(d v1.Descriptor) bool {
 	if d.Platform != nil && d.Platform.OS == "unknown" {
 		return true
@@ -105,8 +105,8 @@ func platformError(want v1.Platform, offered []string) error {
 	return fmt.Errorf("%w: wanted is %s, offered is %s", ErrPlatform, want.String(), all)
 }
 
-// probePlatforms looks into an image, or an index, for what it runs on. What cannot be read is found
-// out when it is opened.
+// probePlatforms fetches an image or index to find its platforms. It ignores read errors, which surface when the image
+// is opened.
 func probePlatforms(ctx context.Context, store blobSource, d v1.Descriptor) (all []string) {
 	read := func(d v1.Descriptor) []byte {
 		if checkDescriptor(d, maxMetadataSize) != nil {
@@ -136,7 +136,7 @@ func probePlatforms(ctx context.Context, store blobSource, d v1.Descriptor) (all
 	return all
 }
 
-// configPlatform returns nil for an image that does not say what it runs on, as some builders make them.
+// configPlatform returns the platform in an image configuration, or nil, because some builders omit it.
 func configPlatform(c *v1.ConfigFile) *v1.Platform {
 	if p := c.Platform(); p != nil && p.OS != "" && p.Architecture != "" {
 		return p
@@ -144,8 +144,8 @@ func configPlatform(c *v1.ConfigFile) *v1.Platform {
 	return nil
 }
 
-// matchesPlatform says whether a platform will do. Who does not name a variant takes any: arm64 is offered as
-// arm64/v8 as often as not.
+// matchesPlatform reports whether offered satisfies want. An empty variant in want matches any, because arm64 is often
+// offered as arm64/v8.
 func matchesPlatform(offered string, want v1.Platform) bool {
 	p, err := v1.ParsePlatform(offered)
 	if err != nil || p.OS != want.OS || p.Architecture != want.Architecture {
@@ -154,7 +154,7 @@ func matchesPlatform(offered string, want v1.Platform) bool {
 	return want.Variant == "" || p.Variant == want.Variant
 }
 
-// compareVariants puts linux/amd64 before linux/amd64/v3, which does not start on older ones.
+// compareVariants sorts linux/amd64 before linux/amd64/v3, which does not run on older CPUs.
 func compareVariants(a, b v1.Descriptor) int {
 	variant := func(d v1.Descriptor) string {
 		if d.Platform == nil {
@@ -165,13 +165,13 @@ func compareVariants(a, b v1.Descriptor) int {
 	return strings.Compare(variant(a), variant(b))
 }
 
-// entryNames returns what people call an entry, the fullest name first.
+// entryNames returns the names of an entry, the most qualified first.
 func entryNames(d v1.Descriptor) []string {
 	names := []string{d.Annotations[annotationImageName], d.Annotations[annotationRefName], d.Digest.String()}
 	return slices.DeleteFunc(names, func(n string) bool { return n == "" })
 }
 
-// filterByName returns the entries with a name: all of it, or its end (box:v8 or v8 for docker.io/library/box:v8).
+// filterByName returns the entries that match name in full or as a suffix (box:v8 or v8 for docker.io/library/box:v8).
 func filterByName(entries []v1.Descriptor, name string) []v1.Descriptor {
 	if name == "" {
 		return entries
@@ -183,8 +183,7 @@ func filterByName(entries []v1.Descriptor, name string) []v1.Descriptor {
 	})
 }
 
-// selectOne returns the entry that is meant of those of a layout or archive: the one with the name, or the only
-// image for the platform.
+// selectOne returns the single entry of a layout or archive that matches the platform and, if given, the name.
 func selectOne(ctx context.Context, store blobSource, entries []v1.Descriptor, name string, want v1.Platform) (
 	one v1.Descriptor, err error,
 ) {
@@ -211,7 +210,7 @@ func selectOne(ctx context.Context, store blobSource, entries []v1.Descriptor, n
 	return found[0], nil
 }
 
-// formatNames names entries, as many as fit into a line or two.
+// formatNames lists the names of up to ten entries.
 func formatNames(entries []v1.Descriptor) string {
 	var names []string
 	for _, d := range entries {

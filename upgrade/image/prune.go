@@ -10,9 +10,9 @@ import (
 	"github.com/muster-edge/muster/internal/flock"
 )
 
-// Prune removes every blob from a cache (Options.Cache): once an image is in a slot nobody needs its blobs. It fails
-// with flock.ErrHeld while another process pulls into the cache, and a pull that begins meanwhile waits for it. A cache
-// that is not there is empty.
+// Prune removes every blob from a cache (Options.Cache), which is no longer needed once the image is in a slot. It
+// returns flock.ErrHeld while another process pulls into the cache; a pull that starts during Prune waits for it. A
+// missing cache is not an error.
 func Prune(dir string) error {
 	c := &cache{BlobStore: BlobStore{dir}}
 	unlock, err := c.lockWith(flock.LockBrief)

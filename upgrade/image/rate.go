@@ -11,10 +11,10 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// Rate is how fast layers are pulled, in bytes a second; 0 is as fast as they come.
+// Rate is a bandwidth limit for pulling layers, in bytes per second. 0 is unlimited.
 type Rate int64
 
-// rateUnits are those of curl's --limit-rate, in thousands as lines are sold.
+// rateUnits are the suffixes of curl's --limit-rate, but decimal, as is usual for bandwidth.
 var rateUnits = map[string]Rate{"": 1, "k": 1000, "K": 1000, "M": 1000 * 1000, "G": 1000 * 1000 * 1000}
 
 // UnmarshalText reads a rate like 500k or 5M.
@@ -33,7 +33,7 @@ func (r *Rate) UnmarshalText(text []byte) error {
 // MarshalText is the inverse of UnmarshalText.
 func (r Rate) MarshalText() ([]byte, error) { return strconv.AppendInt(nil, int64(r), 10), nil }
 
-// minBurst is what is read at once at least: a few packets.
+// minBurst is the minimum burst size in bytes: a few packets.
 const minBurst = 4 << 10
 
 // limiter returns nil for a rate without a limit.

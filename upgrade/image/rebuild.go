@@ -17,38 +17,37 @@ import (
 )
 
 const (
-	// maxRangeGap is how many bytes that nobody needs cost more than one more request: 25 ms at 10 Mbit/s.
+	// maxRangeGap is the largest gap worth downloading to save a request: 25 ms at 10 Mbit/s.
 	maxRangeGap = 32 << 10
-	// maxPartialPercent a blob, in percent: who needs more of it than this takes it whole, in one request.
+	// maxPartialPercent is the share of a blob above which it is pulled whole, in one request.
 	maxPartialPercent = 75
 )
 
-// rebuiltLayer is a layer that was not pulled whole. Its tar is made of files that this machine has, and of ranges of the
-// blob.
+// rebuiltLayer is a partially pulled layer. Its tar is assembled from local files and ranges of the blob.
 type rebuiltLayer struct {
 	store *BlobStore
 	blob  v1.Hash
 	split Range
-	limit int64 // of what the split may unpack to
+	limit int64 // maximum uncompressed size of the split
 	files map[string]rebuiltFile
 }
 
 type rebuiltFile struct {
 	size  int64
 	parts []part
-	// knownDigest is the digest under which a tree of this machine lists all of the file; "" if the file is made of pieces.
+	// knownDigest is the digest under which a local tree lists the whole file, or "" if it is assembled from chunks.
 	knownDigest string
 }
 
 // part is a piece of a file, or all of it.
 type part struct {
 	blobChunk
-	local location // else it is in the blob
+	local location // zero unless the data is local
 }
 
 func (p part) fromBlob() bool { return p.local.dir == "" && !p.hole }
 
-// open returns the layer's tar. Whoever reads it has to compare its digest: the table may have lied.
+// open returns the layer's tar. The caller must verify its digest, because the TOC is untrusted.
 func (l *rebuiltLayer) open() *rebuiltTar {
 	t := &rebuiltTar{}
 	t.bufferedPipe = stream(func(w io.Writer) error { return l.write(context.Background(), &offsetWriter{Writer: w}, t) })
@@ -109,12 +108,12 @@ func (l *rebuiltLayer) write(ctx context.Context, w *offsetWriter, t *rebuiltTar
 	})
 }
 
-// zeroReader is zeros without end.
+// zeroReader reads an endless stream of zeros.
 type zeroReader struct{}
 
 func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
-// chunkReader unpacks pieces of a blob.
+// chunkReader decompresses chunks of a blob.
 type chunkReader struct {
 	blob io.ReaderAt
 	*zstd.Decoder
@@ -125,7 +124,7 @@ func newChunkReader(blob io.ReaderAt) (*chunkReader, error) {
 	return &chunkReader{blob, z}, err
 }
 
-// copyTo writes a piece. However much its frame unpacks to, no more than the size of the piece is unpacked.
+// copyTo writes a chunk. It decompresses at most the chunk's declared size.
 func (z *chunkReader) copyTo(w io.Writer, p blobChunk) error {
 	if err := z.Reset(io.NewSectionReader(z.blob, p.at.From, p.at.To-p.at.From)); err != nil {
 		return wrapDecompressError(err)
@@ -150,11 +149,11 @@ func (z *chunkReader) check(p blobChunk) error {
 	return nil
 }
 
-// errFullPullNeeded says that a blob is better pulled whole.
+// errFullPullNeeded means that the blob should be pulled whole.
 var errFullPullNeeded = errors.New("most of the blob is needed")
 
-// rebuild pulls of a layer what this machine does not have. Whatever is wrong with its table is a reason to pull the
-// blob whole, and no more than that (canFallBack). Whoever reads the layer compares its digest, and tells of a wrong one (invalidate).
+// rebuild pulls the parts of a layer that are not available locally. A bad TOC only causes a full pull (canFallBack).
+// The reader of the layer verifies its digest, and calls invalidate on a mismatch.
 func (r *registry) rebuild(ctx context.Context, p *partialBlob, l layer, at tocPosition, report func()) (err error) {
 	files, err := r.fetchTOC(ctx, p, at, report)
 	if err != nil {
@@ -220,8 +219,8 @@ func (r *registry) rebuild(ctx context.Context, p *partialBlob, l layer, at tocP
 	return nil
 }
 
-// invalidate has layers made anew that were not what their digests say: first without the files here that are not what their
-// tree lists, and then of whole blobs. It returns false when there is nothing left to doubt.
+// invalidate discards the rebuilt layers after a digest mismatch. The next pull verifies the local files before it uses
+// them, and the one after that pulls whole blobs. invalidate returns false if no layer was rebuilt.
 func (r *registry) invalidate() bool {
 	if len(r.rebuilt) == 0 {
 		return false
@@ -231,7 +230,7 @@ func (r *registry) invalidate() bool {
 	return true
 }
 
-// fetchTOC fetches table and split with one request.
+// fetchTOC fetches the TOC and the split with one request.
 func (r *registry) fetchTOC(
 	ctx context.Context, p *partialBlob, at tocPosition, report func(),
 ) (files []tocFile, err error) {
@@ -250,7 +249,7 @@ func (r *registry) fetchTOC(
 		if files, splitSum, err = parseTOC(table, at.toc.From); err != nil {
 			return err
 		}
-		if splitSum == "" { // older Podmans name none, and then anybody may have written it
+		if splitSum == "" { // older Podman versions leave the split unauthenticated
 			return errFullPullNeeded
 		}
 		if hashBytes(split).String() != splitSum {
@@ -261,13 +260,13 @@ func (r *registry) fetchTOC(
 	return files, err
 }
 
-// canFallBack says whether a layer that could not be rebuilt is to be pulled whole: not when this machine fails, for then that
-// fails, too. Where nobody answers, a proxy may only dislike ranges.
+// canFallBack reports whether to pull a layer whole after a failed rebuild. A local error would only recur, but a
+// network error may come from a proxy that rejects range requests.
 func canFallBack(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && !errors.As(err, new(*fs.PathError))
 }
 
-// coalesce are ranges in order, those that lie near each other made one.
+// coalesce merges sorted ranges that are at most gap bytes apart.
 func (r ranges) coalesce(gap int64) (joined ranges) {
 	for _, one := range r {
 		if last := len(joined) - 1; last >= 0 && one.From-joined[last].To <= gap {

@@ -9,19 +9,19 @@ import (
 	"sync"
 )
 
-// rebuiltTar is the tar of a rebuilt layer. It tells its reader which bytes are a whole file of this machine. That
-// file's tree lists the hash, so nobody has to take it again. Most files of a new image are such files, and a processor
-// without instructions for SHA-256 (Raspberry Pi 4) hashes slower than its disk reads.
+// rebuiltTar is the tar of a rebuilt layer. It records which ranges are whole local files, whose hashes are already in
+// their tree's list. Most files of a new image are like that, and a CPU without SHA-256 instructions (Raspberry Pi 4)
+// hashes more slowly than its disk reads.
 //
-// A wrong list installs nothing wrong. The layer's digest shows a file that differs from the image, and reading the
-// slot back shows a file that differs from its hash.
+// A wrong list cannot corrupt a slot unnoticed. The layer's digest detects a file that differs from the image, and
+// verifying the slot detects a file that differs from its hash.
 type rebuiltTar struct {
 	*bufferedPipe
-	// knownDigests has the digests of such files by their Range in the tar, for a table may lie about names.
+	// knownDigests maps a Range of the tar to the file's digest. It is not keyed by name, because the TOC is untrusted.
 	knownDigests sync.Map
 }
 
-// layerReader knows how far a layer's tar has been read.
+// layerReader tracks the read offset in a layer's tar.
 type layerReader struct {
 	r       io.Reader
 	n       int64
@@ -34,15 +34,15 @@ func (l *layerReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// fileSum takes the hash of a file that is written to it, unless a tree of this machine lists the hash.
+// fileSum hashes the file that is written to it, unless a local tree already lists the hash.
 type fileSum struct {
 	hash        hash.Hash
-	layer       *layerReader // nil for a file that comes from no rebuilt layer
+	layer       *layerReader // nil unless the file comes from a rebuilt layer
 	at          Range        // in the layer
 	knownDigest string
 }
 
-// newFileSum is for the file of that size whose content comes next from layer, which may be nil.
+// newFileSum returns a fileSum for the next size bytes of layer, which may be nil.
 func newFileSum(layer *layerReader, size int64) *fileSum {
 	s := &fileSum{hash: sha256.New()}
 	if layer != nil && layer.rebuilt != nil {
@@ -52,7 +52,7 @@ func newFileSum(layer *layerReader, size int64) *fileSum {
 }
 
 func (s *fileSum) Write(p []byte) (int, error) {
-	// Ask with the first bytes. Until they have come, the tar's writer may still be at the file before.
+	// Look up the digest on the first write. Before that, the tar's writer may still be at the previous file.
 	if s.layer != nil && s.knownDigest == "" {
 		if digest, found := s.layer.rebuilt.knownDigests.LoadAndDelete(s.at); found {
 			s.knownDigest = digest.(string)

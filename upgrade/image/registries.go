@@ -19,19 +19,19 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// RegistriesFile is where K3s finds mirrors, logins and certificates of registries, and so does Muster: a machine
-// has them in one place.
+// RegistriesFile is K3s's configuration of registry mirrors, credentials and certificates. Muster uses it too, so that
+// a machine has only one.
 const RegistriesFile = "/etc/rancher/k3s/registries.yaml"
 
-// maxRegistriesSize bounds that file, in bytes.
+// maxRegistriesSize limits RegistriesFile, in bytes.
 const maxRegistriesSize = 1 << 20
 
-// registriesConfig is what the file says, in K3s's form (docs.k3s.io/installation/private-registry).
+// registriesConfig is the format of RegistriesFile (docs.k3s.io/installation/private-registry).
 type registriesConfig struct {
 	path    string
 	Mirrors map[string]struct {
 		Endpoint []string
-		Rewrite  map[string]string // regular expression of the repository to what takes its place
+		Rewrite  map[string]string // repository regexp to replacement
 	}
 	Configs map[string]struct {
 		Auth struct {
@@ -47,8 +47,8 @@ type registriesConfig struct {
 	}
 }
 
-// readRegistries returns what the file says, nothing if there is none, and with an error what of it can be used. Errors
-// do not show its text, which holds passwords.
+// readRegistries parses the file, which may be missing. On error, it also returns the usable part. Errors never quote
+// the file, which holds passwords.
 func readRegistries(path string) (registriesConfig, error) {
 	r := registriesConfig{path: path}
 	if path == "" {
@@ -73,7 +73,7 @@ func readRegistries(path string) (registriesConfig, error) {
 			path)
 	}
 	for _, known := range append(slices.Sorted(maps.Keys(r.Mirrors)), slices.Sorted(maps.Keys(r.Configs))...) {
-		if _, host, isURL := strings.Cut(known, "://"); isURL { // K3s would pass over it without a word
+		if _, host, isURL := strings.Cut(known, "://"); isURL { // K3s would silently ignore it
 			return r, fmt.Errorf("%s: a registry is named like %s there, without https://",
 				path, strings.TrimRight(host, "/"))
 		}
@@ -81,7 +81,7 @@ func readRegistries(path string) (registriesConfig, error) {
 	return r, nil
 }
 
-// registryNames are those by which the file may know a registry: Docker's has several.
+// registryNames returns the keys under which the file may list a registry. Docker Hub has several.
 func registryNames(host string) []string {
 	if host == name.DefaultRegistry {
 		return []string{"docker.io", host, "registry-1.docker.io", "*"}
@@ -89,7 +89,7 @@ func registryNames(host string) []string {
 	return []string{host, "*"}
 }
 
-// mirrors are the places that the file names before the repository's own, as far as they can be used.
+// mirrors returns the usable mirrors of a repository, and an error for the others.
 func (r registriesConfig) mirrors(repo name.Repository, insecure bool) ([]*host, error) {
 	for _, known := range registryNames(repo.RegistryStr()) {
 		m, listed := r.Mirrors[known]
@@ -127,7 +127,7 @@ func (r registriesConfig) mirrors(repo name.Repository, insecure bool) ([]*host,
 	return nil, nil
 }
 
-// splitEndpoint returns an endpoint's host with the prefix of its repositories, and whether it has no TLS.
+// splitEndpoint returns an endpoint's host and repository prefix, and whether it uses plain HTTP.
 func splitEndpoint(endpoint string) (at string, plain bool, err error) {
 	if !strings.Contains(endpoint, "://") {
 		endpoint = "https://" + endpoint
@@ -147,7 +147,7 @@ func splitEndpoint(endpoint string) (at string, plain bool, err error) {
 	return strings.TrimSuffix(u.Host+"/"+prefix, "/"), u.Scheme == "http", nil
 }
 
-// configure gives a host the login and certificates that the file has for it.
+// configure applies the file's credentials and TLS settings to a host.
 func (r registriesConfig) configure(h *host) error {
 	for _, known := range registryNames(h.repo.RegistryStr()) {
 		c, listed := r.Configs[known]
@@ -181,7 +181,7 @@ func (r registriesConfig) configure(h *host) error {
 	return nil
 }
 
-// addRootCAs adds certificates (PEM) to those that count at this host.
+// addRootCAs adds PEM certificates to the CAs that are trusted for this host.
 func (h *host) addRootCAs(certificates string) (err error) {
 	if h.tls == nil {
 		h.tls = &tls.Config{}

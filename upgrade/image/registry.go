@@ -29,45 +29,45 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// timing is how long a registry is waited for.
+// timing holds the timeouts for a registry.
 type timing struct {
-	stall   time.Duration // without a byte
-	backoff time.Duration // before the second try; doubles
+	stall   time.Duration // maximum time without data
+	backoff time.Duration // delay before the first retry; doubles each time
 }
 
 const (
-	maxTries = 4 // in a row without progress worth the name
-	// minProgressBytes is what a broken download must have brought to be tried again as if nothing had happened.
+	maxTries = 4 // consecutive attempts without significant progress
+	// minProgressBytes is how much a failed download must have received to reset the retry counter.
 	minProgressBytes = 1 << 20
-	// maxErrorBodySize is what is read of an error's text.
+	// maxErrorBodySize limits how much of an error response is read.
 	maxErrorBodySize = 4 << 10
 )
 
 var defaultTiming = timing{stall: time.Minute, backoff: time.Second}
 
-// registry is one repository, at its mirrors and at home.
+// registry pulls from one repository, through its mirrors and its upstream registry.
 type registry struct {
 	hosts         []*host
 	cache         *cache
 	timing        timing
-	limiter       *rate.Limiter             // of layers; nil: none
-	local         *localIndex               // what this machine has; nil: nobody said
-	rebuilt       map[v1.Hash]*rebuiltLayer // layers that were not pulled whole
-	invalidations int                       // how often those were wrong
-	// signatureCache are the signatures that were asked for: they are needed when an image is opened, and again for what they claim.
+	limiter       *rate.Limiter             // for layers; nil if unlimited
+	local         *localIndex               // nil if no local trees were offered
+	rebuilt       map[v1.Hash]*rebuiltLayer // partially pulled layers
+	invalidations int                       // how often a rebuilt layer failed verification
+	// signatureCache holds the fetched signatures, which are needed by both Open and Claims.
 	signatureCache map[v1.Hash][][]byte
 }
 
-// host is one place where the repository may be, or one blob of it.
+// host is one endpoint that may serve the repository, or a single blob of it.
 type host struct {
 	repo        name.Repository
-	blobURL     *url.URL // of a layer that its registry may not hand out; nil: everything is in the repository
+	blobURL     *url.URL // URL of a non-distributable layer; otherwise nil
 	insecure    bool
-	credentials authn.Authenticator // nil: what this machine's container tools know
-	tls         *tls.Config         // nil: as the system has it
-	client      *http.Client        // after the first request
-	configErr   error               // in the machine's file of registries; told when this host fails
-	isPeers     bool                // it stands for the other members of this machine's site
+	credentials authn.Authenticator // nil: use the Docker keychain
+	tls         *tls.Config         // nil: system defaults
+	client      *http.Client        // set by the first request
+	configErr   error               // error in the registries file; reported if this host fails
+	isPeers     bool                // represents the other nodes of the site
 }
 
 func (h *host) name() string {
@@ -126,9 +126,9 @@ func newRegistry(ref name.Reference, o Options) (*registry, error) {
 	return r, nil
 }
 
-// resolveHosts are the places to ask for a repository, in that order: members of the site, the mirrors that were asked for,
-// those of the machine, and home. What is wrong in the machine's file may be about other registries, and K3s lives with
-// it. So it is told only when the last host fails, too.
+// resolveHosts returns the hosts to try, in order: peers, the mirrors in o, the mirrors in the registries file, and the
+// upstream registry. An error in that file may concern other registries, and K3s tolerates it, so it is reported only
+// if the last host fails too.
 func resolveHosts(repo name.Repository, o Options) ([]*host, error) {
 	if repo.RegistryStr() == peersHost {
 		return []*host{newPeersHost(o.PeerSocket)}, nil
@@ -149,7 +149,7 @@ func resolveHosts(repo name.Repository, o Options) ([]*host, error) {
 		return nil, err
 	}
 	hosts = append(hosts, mirrors...)
-	// K3s's way to say that a registry has no TLS is an endpoint of its own: it is not asked twice.
+	// K3s marks a plain HTTP registry by listing it as its own mirror. Do not query it twice.
 	if !slices.ContainsFunc(mirrors, func(h *host) bool { return h.repo.Name() == home.repo.Name() }) {
 		hosts = append(hosts, home)
 	}
@@ -162,13 +162,13 @@ func resolveHosts(repo name.Repository, o Options) ([]*host, error) {
 		}
 	}
 	hosts[len(hosts)-1].configErr = configErr
-	if _, err := os.Stat(o.PeerSocket); err == nil { // an agent runs
+	if _, err := os.Stat(o.PeerSocket); err == nil { // the agent is running
 		hosts = slices.Insert(hosts, 0, newPeersHost(o.PeerSocket))
 	}
 	return hosts, nil
 }
 
-// newHost takes a repository with the name of its registry.
+// newHost returns the host for a repository name that includes its registry.
 func newHost(repo string, insecure bool) (*host, error) {
 	var options []name.Option
 	if insecure {
@@ -177,7 +177,7 @@ func newHost(repo string, insecure bool) (*host, error) {
 	if _, err := name.NewRepository(repo, options...); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrReference, err)
 	}
-	// A name without a dot is a host all the same: it would else be somebody's folder on Docker Hub.
+	// Treat the first element as a host even without a dot. It would otherwise be a Docker Hub namespace.
 	at, path, _ := strings.Cut(repo, "/")
 	if at == "" || path == "" {
 		return nil, fmt.Errorf("%w: it names no registry", ErrReference)
@@ -189,8 +189,8 @@ func newHost(repo string, insecure bool) (*host, error) {
 	return &host{repo: registry.Repo(path), insecure: insecure}, nil
 }
 
-// manifest fetches a manifest or index by tag or digest. What a digest names is taken from the cache, so that what was
-// pulled can be unpacked without the registry.
+// manifest fetches a manifest or index by tag or digest. Digests are served from the cache, so that a pulled image can
+// be unpacked offline.
 func (r *registry) manifest(ctx context.Context, id string) ([]byte, error) {
 	hex, byDigest := strings.CutPrefix(id, "sha256:")
 	digest := v1.Hash{Algorithm: "sha256", Hex: hex}
@@ -214,7 +214,7 @@ func (r *registry) manifest(ctx context.Context, id string) ([]byte, error) {
 	})
 	signed, is := ParseSignatureTag(id)
 	onlyPeers := len(r.hosts) == 1 && r.hosts[0].isPeers
-	if is && err != nil && onlyPeers { // this machine may be the one that gives the image to the others
+	if is && err != nil && onlyPeers { // this node may be the one that seeds the image
 		if own, missing := r.cache.Signatures(signed); missing == nil {
 			return own, nil
 		}
@@ -228,7 +228,7 @@ func (r *registry) manifest(ctx context.Context, id string) ([]byte, error) {
 	return raw, errors.Join(err, r.cache.put(hashBytes(raw), raw))
 }
 
-// fetchSmall fetches something small. A host whose answer does not pass the check is a host that does not have it.
+// fetchSmall fetches up to limit bytes into memory. If check rejects a host's response, it tries the next host.
 func (r *registry) fetchSmall(
 	ctx context.Context, kind, id string, limit int64, check func([]byte) error,
 ) (data []byte, err error) {
@@ -317,7 +317,7 @@ func (r *registry) signatures(ctx context.Context, signed v1.Hash) ([][]byte, er
 	}
 	raw, err := r.manifest(ctx, signatureTag(signed))
 	found := [][]byte{raw}
-	// A mirror that has none says nothing while home does not answer.
+	// A mirror's "not found" is inconclusive while the upstream registry is unreachable.
 	if errors.Is(err, ErrNotFound) && !errors.Is(err, ErrUnreachable) {
 		found, err = nil, nil
 	}
@@ -328,8 +328,8 @@ func (r *registry) signatures(ctx context.Context, signed v1.Hash) ([][]byte, er
 	return found, nil
 }
 
-// fetch brings the blob of a layer into the cache, or what of it this machine lacks. It goes on where an earlier
-// attempt ended, at whichever host.
+// fetch downloads a layer's blob, or the parts that are not available locally, into the cache. It resumes an earlier
+// download from any host.
 func (r *registry) fetch(ctx context.Context, l layer, progress func(int64)) (err error) {
 	d := l.blob
 	if ok, err := r.cache.has(d); ok || err != nil || r.rebuilt[d.Digest] != nil {
@@ -340,7 +340,7 @@ func (r *registry) fetch(ctx context.Context, l layer, progress func(int64)) (er
 		return fmt.Errorf("cache blob %s: %w", d.Digest, err)
 	}
 	defer func() {
-		if errors.Is(err, unix.ENOSPC) { // others need the room more
+		if errors.Is(err, unix.ENOSPC) { // free the space for others
 			err = errors.Join(err, p.reset())
 		}
 		err = errors.Join(err, p.close())
@@ -355,7 +355,7 @@ func (r *registry) fetch(ctx context.Context, l layer, progress func(int64)) (er
 	return r.receive(ctx, p, ranges{p.fullRange()}, report, func(Range) error { return p.finish() })
 }
 
-// receive receives ranges of a blob, and checks each of them. A host that sends something else is left for the next.
+// receive downloads and checks ranges of a blob. If a host sends bad data, it tries the next.
 func (r *registry) receive(ctx context.Context, p *partialBlob, wanted ranges, report func(), check func(Range) error) error {
 	return r.withLayerURLs(p.d).tryHosts(ctx, func(ctx context.Context, h *host, keepAlive func()) (int64, error) {
 		before := p.received.bytes()
@@ -367,7 +367,7 @@ func (r *registry) receive(ctx context.Context, p *partialBlob, wanted ranges, r
 			older := !slices.Equal(p.received.missing(at), ranges{at})
 			err := h.receive(ctx, p, at, limit, moved, check)
 			if errors.Is(err, ErrDigest) && older {
-				// The part from an earlier run or another host may be what is wrong: once more, all of it from here.
+				// Data from an earlier run or another host may be at fault, so fetch the whole range from this host.
 				err = h.receive(ctx, p, at, limit, moved, check)
 			}
 			if err != nil {
@@ -378,8 +378,8 @@ func (r *registry) receive(ctx context.Context, p *partialBlob, wanted ranges, r
 	})
 }
 
-// withLayerURLs is the registry with the places that a layer itself names: most registries do not keep layers that are
-// not to be distributed.
+// withLayerURLs returns the registry with the layer's own URLs as additional hosts. Most registries do not store
+// non-distributable layers.
 func (r *registry) withLayerURLs(d v1.Descriptor) *registry {
 	const limit = 4
 	with := *r
@@ -392,12 +392,12 @@ func (r *registry) withLayerURLs(d v1.Descriptor) *registry {
 	return &with
 }
 
-// receive receives what is missing of a range of a blob. What does not pass the check is forgotten.
+// receive downloads the missing parts of a range, and discards the range if check fails.
 func (h *host) receive(
 	ctx context.Context, p *partialBlob, wanted Range, limit *rate.Limiter, keepAlive func(), check func(Range) error,
 ) error {
 	for _, missing := range p.received.missing(wanted) {
-		if p.received.covers(missing) { // asked for a range before this one, the host sent all of the blob
+		if p.received.covers(missing) { // the host answered an earlier range with the whole blob
 			continue
 		}
 		if err := h.download(ctx, p, missing, limit, keepAlive); err != nil {
@@ -411,7 +411,7 @@ func (h *host) receive(
 	return err
 }
 
-// download asks for a range of a blob.
+// download fetches one range of a blob.
 func (h *host) download(ctx context.Context, p *partialBlob, wanted Range, limit *rate.Limiter, keepAlive func()) error {
 	resp, err := h.get(ctx, "blobs", p.d.Digest.String(), wanted, p.d.Size)
 	if err != nil {
@@ -421,7 +421,7 @@ func (h *host) download(ctx context.Context, p *partialBlob, wanted Range, limit
 	var body io.Reader = progressReader{rateLimitedReader{ctx, resp.Body, limit}, keepAlive}
 	if resp.StatusCode == http.StatusPartialContent {
 		body = io.LimitReader(body, wanted.To-wanted.From)
-	} else { // it sends all of it
+	} else { // the host sends the whole blob
 		if err := p.reset(); err != nil {
 			return err
 		}
@@ -438,7 +438,7 @@ func (h *host) download(ctx context.Context, p *partialBlob, wanted Range, limit
 	return err
 }
 
-// get asks for a manifest or blob of so many bytes, or for one range of it.
+// get requests a manifest or a blob of size bytes, or one range of it.
 func (h *host) get(ctx context.Context, kind, id string, wanted Range, size int64) (*http.Response, error) {
 	u := h.blobURL
 	if u == nil {
@@ -493,14 +493,14 @@ func (h *host) get(ctx context.Context, kind, id string, wanted Range, size int6
 	return resp, nil
 }
 
-// auth is what K3s knows about the registry, else this machine's container tools (~/.docker/config.json).
+// auth returns the credentials from the registries file, or else from ~/.docker/config.json.
 func (h *host) auth() authn.Authenticator {
 	if h.credentials != nil {
 		return h.credentials
 	}
 	a, err := authn.DefaultKeychain.Resolve(h.repo)
 	if err != nil {
-		return authn.Anonymous // an unreadable file must not keep a public image away
+		return authn.Anonymous // an unreadable file must not block a public image
 	}
 	return a
 }
@@ -510,13 +510,13 @@ func (h *host) baseTransport() http.RoundTripper {
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: h.tls,
 		DialContext:         (&net.Dialer{Timeout: 20 * time.Second, KeepAlive: 30 * time.Second}).DialContext,
 		TLSHandshakeTimeout: 20 * time.Second, ForceAttemptHTTP2: true, MaxIdleConns: 4, IdleConnTimeout: time.Minute,
-		DisableCompression: true, // a blob's digest is over what was sent
+		DisableCompression: true, // the digest covers the bytes as sent
 	}
-	// NewWithContext falls back to HTTP by itself for private addresses.
+	// NewWithContext would otherwise fall back to HTTP for private addresses.
 	return secureTransport{base, h.insecure}
 }
 
-// secureTransport speaks plain HTTP only to who was meant to be spoken to like this, redirects included.
+// secureTransport rejects plain HTTP, including after redirects, unless insecure is set.
 type secureTransport struct {
 	*http.Transport
 	insecure bool
@@ -533,10 +533,10 @@ func (s secureTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
-// sanitizeErrorBody is what a registry says of why it refuses. Errors quote it.
+// sanitizeErrorBody truncates and sanitizes an error response, because errors quote it.
 func sanitizeErrorBody(body io.ReadCloser) io.ReadCloser {
 	defer body.Close()
-	text, _ := io.ReadAll(io.LimitReader(body, maxErrorBodySize)) // the code says it, too
+	text, _ := io.ReadAll(io.LimitReader(body, maxErrorBodySize)) // the status code suffices
 	text = sanitize.JSON([]byte(sanitize.Text(string(text))), sanitize.Line)
 	return io.NopCloser(bytes.NewReader(text))
 }

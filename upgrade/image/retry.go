@@ -18,12 +18,12 @@ import (
 
 var errStalled = errors.New("stalled")
 
-// tryHosts asks the hosts in turn until one does it. Who answers that it will not or cannot is not asked again; who does not
-// answer is, a bounded number of times, unless the last round brought something. do returns how many bytes it got.
+// tryHosts calls do for each host until one succeeds. It drops hosts that fail permanently, and retries the others a
+// limited number of times; significant progress resets that limit. do returns the number of bytes received.
 func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h *host, keepAlive func()) (int64, error)) error {
 	hosts := slices.Clone(r.hosts)
 	wait := r.timing.backoff
-	var final multiError // of those that are not asked again
+	var final multiError // permanent failures
 	for failures := 1; ; failures++ {
 		var round multiError
 		var again []*host
@@ -35,8 +35,8 @@ func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h 
 			if ctx.Err() != nil {
 				return context.Cause(ctx)
 			}
-			if errors.As(err, new(*fs.PathError)) { // this machine failed
-				return err // a full disk stays full at the next host
+			if errors.As(err, new(*fs.PathError)) { // a local error
+				return err // another host would not help
 			}
 			if got >= minProgressBytes {
 				failures, wait = 0, r.timing.backoff
@@ -47,7 +47,7 @@ func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h 
 				err = fmt.Errorf("%w; beside that, %w", err, h.configErr)
 			}
 			switch {
-			case h.isPeers && len(r.hosts) > 1: // what the registries say is what people need to know
+			case h.isPeers && len(r.hosts) > 1: // report only the registries' errors
 				if transient {
 					again = append(again, h)
 				}
@@ -69,7 +69,7 @@ func (r *registry) tryHosts(ctx context.Context, do func(ctx context.Context, h 
 	}
 }
 
-// attempt gives do a context that ends when nothing arrives any more.
+// attempt calls do with a context that is cancelled if the transfer stalls.
 func (r *registry) attempt(
 	ctx context.Context, h *host, do func(ctx context.Context, h *host, keepAlive func()) (int64, error),
 ) (int64, error) {
@@ -91,12 +91,12 @@ func (r *registry) attempt(
 	return got, err
 }
 
-// classify gives what went wrong with a registry its sentinel and says whether trying again may help.
+// classify wraps a registry error in its sentinel, and reports whether it is transient.
 func classify(err error) (_ error, transient bool) {
 	var dial *net.OpError
 	var certificate *tls.CertificateVerificationError
-	// After HTTPS the library tries plain HTTP. That this was not allowed is no reason where HTTPS reached nobody, or
-	// nobody who could be trusted.
+	// The library tries plain HTTP after HTTPS. If HTTPS failed to connect or to verify, report that instead of
+	// ErrNoTLS.
 	switch {
 	case errors.As(err, &certificate) && errors.As(err, new(x509.UnknownAuthorityError)):
 		return fmt.Errorf("%w: %w: %w", ErrDenied, ErrUnknownAuthority, certificate), false
@@ -125,7 +125,7 @@ func classify(err error) (_ error, transient bool) {
 	return fmt.Errorf("%w: %w", ErrUnreachable, err), true
 }
 
-// progressReader tells of every byte.
+// progressReader calls onRead after every read that returns data.
 type progressReader struct {
 	r      io.Reader
 	onRead func()

@@ -15,9 +15,10 @@ import (
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 )
 
-// openPlain opens a root tree, or the tar of one. Both become one layer, so that there is one way to unpack.
+// openPlain opens a root file system in a directory or tar. Both become a single layer, so that all images share the
+// unpacking code.
 func openPlain(ctx context.Context, scheme, path string, want v1.Platform) (*Image, error) {
-	// The agent may change its directory between Open and Unpack.
+	// The working directory may change between Open and Unpack.
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return nil, err
@@ -58,7 +59,7 @@ func openPlain(ctx context.Context, scheme, path string, want v1.Platform) (*Ima
 	return i, nil
 }
 
-// streamTree is a directory as a tar.
+// streamTree streams a directory as a tar.
 func streamTree(ctx context.Context, dir string) *bufferedPipe {
 	return stream(func(w io.Writer) error { return writeTree(ctx, w, dir, time.Time{}, false) })
 }

@@ -20,16 +20,16 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// What cosign writes beside an image, in its form with keys: an image sha256-HEX.sig whose layers are claims and whose
-// annotations are signatures over them. The newer bundles (referrers of OCI 1.1) and everything keyless, which needs to
-// ask a transparency log, are not read.
+// Cosign's key-based signature format: an image sha256-HEX.sig whose layers are claims and whose annotations are their
+// signatures. Sigstore bundles (OCI 1.1 referrers) and keyless signatures, which need a transparency log, are not
+// supported.
 const (
 	claimType         = "application/vnd.dev.cosign.simplesigning.v1+json"
 	claimText         = "cosign container image signature"
 	signatureKey      = "dev.cosignproject.cosign/signature"
 	signatureKind     = "dev.cosignproject.cosign/sigs"
-	maxClaims         = 64 // signatures pile up under one tag
-	maxReportedErrors = 4  // of what is wrong with them
+	maxClaims         = 64 // signatures accumulate under one tag
+	maxReportedErrors = 4  // per signature manifest
 	minimumRSABits    = 2048
 	publicKeyHeader   = "PUBLIC KEY"
 )
@@ -59,8 +59,8 @@ func parseKey(data []byte) (crypto.PublicKey, error) {
 	return nil, fmt.Errorf("signature key: %w: keys of type %T are not read", ErrSignature, key)
 }
 
-// VerifyBlob refuses a text that the holder of a key has not signed. key is a public one in PEM, and signature what
-// `cosign sign-blob --key` prints. Errors are ErrSignature.
+// VerifyBlob verifies a signature of text. key is a PEM public key, and signature is the output of `cosign sign-blob
+// --key`. Errors are ErrSignature.
 func VerifyBlob(key, text []byte, signature string) error {
 	public, err := parseKey(key)
 	if err != nil {
@@ -82,8 +82,8 @@ func VerifyBlob(key, text []byte, signature string) error {
 	return nil
 }
 
-// Claims returns what the holder of [Options.Key] says of the image beside its digest (`cosign sign -a KEY=VALUE`), for
-// each of the valid signatures. Without a key there are none.
+// Claims returns the annotations (`cosign sign -a KEY=VALUE`) of each signature that is valid for [Options.Key]. It
+// returns nil if there is no key.
 func (i *Image) Claims(ctx context.Context) ([]map[string]string, error) {
 	if i.key == nil {
 		return nil, nil
@@ -109,7 +109,8 @@ func (i *Image) Claims(ctx context.Context) ([]map[string]string, error) {
 	return all, nil
 }
 
-// validClaims returns what the key has signed of one of the digests, as many as are enough. None is an error.
+// validClaims returns up to limit claims that key has signed for any digest in chain. It returns an error if there are
+// none.
 func validClaims(
 	ctx context.Context, store blobSource, chain []v1.Hash, key crypto.PublicKey, limit int,
 ) (claims [][]byte, err error) {
@@ -180,8 +181,8 @@ func verifyManifest(
 	return nil, problems
 }
 
-// verifyClaim checks one signature (base64) and that what it is over speaks of the image. The reference in the claim is
-// not compared, as in cosign: images move to mirrors.
+// verifyClaim checks a claim's base64 signature, and that the claim names the image's digest. Like cosign, it ignores
+// the claim's reference, because images move to mirrors.
 func verifyClaim(claim []byte, signature string, signed v1.Hash, key crypto.PublicKey) error {
 	sig, err := base64.StdEncoding.DecodeString(signature)
 	if err != nil {

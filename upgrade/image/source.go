@@ -18,17 +18,16 @@ const referenceUsage = "use oci:NAME[:TAG][@DIGEST] (in a registry), " +
 	"ocifile:PATH[:NAME] (OCI layout folder or tar, or what docker or podman save writes), " +
 	"dir:PATH (root tree) or file:PATH (tar of a root tree)"
 
-// Source is where an image is.
+// Source is a parsed image reference.
 type Source struct {
 	scheme, rest string
 	remote       name.Reference // of oci:
 }
 
-// Parse reads a reference: oci:NAME[:TAG][@DIGEST], ocifile:PATH[:NAME], dir:PATH or file:PATH. Errors are
+// Parse parses a reference: oci:NAME[:TAG][@DIGEST], ocifile:PATH[:NAME], dir:PATH or file:PATH. Errors are
 // ErrReference.
 //
-// A file system image (ext4, squashfs) is not a source: to read one means to let the kernel mount
-// what came from outside.
+// File system images (ext4, squashfs) are not supported, because the kernel would have to mount untrusted data.
 func Parse(ref string) (Source, error) {
 	scheme, rest, ok := strings.Cut(ref, ":")
 	s := Source{scheme: scheme, rest: rest}
@@ -40,7 +39,7 @@ func Parse(ref string) (Source, error) {
 	case "ocifile", "dir", "file":
 	case "oci":
 		s.remote, err = name.ParseReference(rest)
-	case siteScheme: // nobody types it
+	case siteScheme: // internal
 		s.remote, err = siteReference(rest)
 	default:
 		err = errors.New(referenceUsage)
@@ -54,28 +53,29 @@ func Parse(ref string) (Source, error) {
 // String returns the reference.
 func (s Source) String() string { return s.scheme + ":" + s.rest }
 
-// Options say how an image is opened.
+// Options configures how an image is opened.
 type Options struct {
-	Platform string   // "linux/arm64"; empty is Linux on this machine's processor
-	Insecure bool     // speak plain HTTP to the registry and its mirrors where they have no TLS
-	Mirrors  []string // registries (host[:port][/prefix]) that are asked first, in this order
-	// Registries is a file with mirrors, logins and certificates in K3s's form ([RegistriesFile]); empty: none.
+	Platform string   // "linux/arm64"; defaults to DefaultPlatform
+	Insecure bool     // allow plain HTTP to the registry and its mirrors
+	Mirrors  []string // registries (host[:port][/prefix]) to try first, in order
+	// Registries is the path of an optional file in the format of [RegistriesFile].
 	Registries string
-	// CACerts are certificates (PEM) to trust beside the system's.
+	// CACerts are PEM certificates to trust in addition to the system's.
 	CACerts  []string
-	Key      []byte         // cosign public key (PEM); when set a valid signature is demanded
-	Cache    string         // folder for verified blobs, kept and continued; empty: a temporary one until Close
-	MinFree  int64          // bytes that a pull leaves on the disk of Cache, if need be by removing other images from there
-	Rate     Rate           // of all layers that are pulled from registries
-	Progress func(Progress) // told about pulling
-	// PeerSocket is the socket where this machine's agent gives what other members of its site have; empty: nobody is asked.
+	Key      []byte         // cosign public key (PEM); if set, a valid signature is required
+	Cache    string         // persistent blob cache directory; empty: a temporary one until Close
+	MinFree  int64          // bytes to keep free on the disk of Cache, evicting other images if needed
+	Rate     Rate           // bandwidth limit for layers from registries
+	Progress func(Progress) // receives pull progress
+	// PeerSocket is the socket on which the local agent serves blobs from other nodes. If it is empty, peers are not
+	// used.
 	PeerSocket string
 
-	importCache *cache // gets what is read of an OCI layout
+	importCache *cache // receives the blobs read from an OCI layout
 	timing      timing // for tests
 }
 
-// DefaultPlatform is Linux on this machine's processor.
+// DefaultPlatform returns Linux on this machine's architecture.
 func DefaultPlatform() string { return "linux/" + runtime.GOARCH }
 
 // Open finds the image, its manifest for the platform and its signature. Layers are not fetched yet; dir: and file: are
@@ -91,7 +91,7 @@ func (s Source) Open(ctx context.Context, o Options) (*Image, error) {
 	return i, nil
 }
 
-// Pin returns a reference that leads to the same image when its tag is moved. Only tags of registries are.
+// Pin resolves a registry tag to a reference by digest. Other kinds of sources are returned unchanged.
 func (s Source) Pin(ctx context.Context, o Options) (Source, error) {
 	if s.scheme != "oci" {
 		return s, nil
@@ -132,8 +132,8 @@ func (s Source) open(ctx context.Context, o Options) (*Image, error) {
 	return nil, fmt.Errorf("%w: %s", ErrReference, referenceUsage)
 }
 
-// wrapNotPushed adds ErrNotPushed to a registry's error, where the name may be that of an image which was only built: Podman
-// puts localhost before it, Docker nothing.
+// wrapNotPushed adds ErrNotPushed to a registry's error if the name looks like a local build: Podman prefixes those
+// with localhost, and Docker with nothing.
 func (s Source) wrapNotPushed(err error) error {
 	at := s.remote.Context().RegistryStr()
 	named := strings.HasPrefix(s.rest, "docker.io/") || strings.HasPrefix(s.rest, at+"/")

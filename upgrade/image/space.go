@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// NoSpaceError says of a folder without room how another one is used. It wraps ENOSPC.
+// NoSpaceError reports a full directory, with a hint on how to use another. It wraps ENOSPC.
 type NoSpaceError struct {
 	err    error
 	remedy string // a clause that begins with a verb
@@ -20,8 +20,8 @@ func (e *NoSpaceError) Error() string {
 
 func (e *NoSpaceError) Unwrap() error { return e.err }
 
-// CheckSpace returns a [NoSpaceError] with the numbers when a folder has room for less than so many bytes. remedy is what a person
-// can do beside making room, and begins with a verb.
+// CheckSpace returns a [NoSpaceError] if dir has fewer than the given bytes free. remedy is an alternative to freeing
+// space, and begins with a verb.
 func CheckSpace(dir string, bytes int64, remedy string) error {
 	const mib = 1 << 20
 	free, err := FreeBytes(dir)
@@ -32,7 +32,7 @@ func CheckSpace(dir string, bytes int64, remedy string) error {
 	return err
 }
 
-// FreeBytes returns how much a folder has room for.
+// FreeBytes returns the space available in dir.
 func FreeBytes(dir string) (int64, error) {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {
@@ -41,10 +41,10 @@ func FreeBytes(dir string) (int64, error) {
 	return int64(fs.Bavail) * fs.Bsize, nil
 }
 
-// cacheRemedy is for what is pulled or unpacked on the way.
+// cacheRemedy is the hint for a full cache or scratch directory.
 const cacheRemedy = "name another folder, as --cache DIR or in the variable TMPDIR"
 
-// wrapNoSpace says what to do about a folder that became full on the way.
+// wrapNoSpace adds cacheRemedy to an ENOSPC error.
 func wrapNoSpace(err error) error {
 	if errors.Is(err, unix.ENOSPC) {
 		return &NoSpaceError{err, cacheRemedy}
@@ -52,7 +52,8 @@ func wrapNoSpace(err error) error {
 	return err
 }
 
-// TempDir is where whole images lie for a moment. /tmp is memory on many systems, and too small for them.
+// TempDir returns the directory for temporary copies of whole images. It prefers /var/tmp, because /tmp is often a
+// small tmpfs.
 func TempDir() string {
 	const disk = "/var/tmp"
 	if _, err := os.Stat(disk); err != nil || os.Getenv("TMPDIR") != "" {

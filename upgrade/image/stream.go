@@ -31,12 +31,12 @@ func IsCompressed(start []byte) bool {
 	})
 }
 
-// maxWindow is how many bytes of our memory a compressor's window may take.
+// maxWindow limits the memory for a decompression window, in bytes.
 const maxWindow = 128 << 20
 
-// Decompress returns what r holds once it is unpacked (gzip, zstd, xz, bzip2), or r itself. It looks at how r starts and
-// not at its name or media type: those are often wrong, and a wrong guess would only look like a broken image. The reader
-// must be closed; its errors are ErrTruncated and ErrMalformed.
+// Decompress returns the decompressed contents of r (gzip, zstd, xz, bzip2), or r's data as is. It detects the format
+// from the magic number, because names and media types are often wrong. The reader must be closed; its errors are
+// ErrTruncated and ErrMalformed.
 func Decompress(r io.Reader) (io.ReadCloser, error) {
 	b := bufio.NewReaderSize(r, 256<<10)
 	start, err := b.Peek(len(xzMagic))
@@ -68,7 +68,7 @@ func Decompress(r io.Reader) (io.ReadCloser, error) {
 	return decompressReader{out}, nil
 }
 
-// decompressReader marks the errors of a decompressor.
+// decompressReader wraps decompression errors in sentinels.
 type decompressReader struct{ io.ReadCloser }
 
 func (d decompressReader) Read(p []byte) (int, error) {
@@ -81,7 +81,7 @@ func (d decompressReader) Read(p []byte) (int, error) {
 
 func wrapDecompressError(err error) error {
 	switch {
-	case errors.As(err, new(*fs.PathError)): // the disk, not the image
+	case errors.As(err, new(*fs.PathError)): // a disk error, not a bad image
 		return err
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return fmt.Errorf("%w: %w", ErrTruncated, err)
@@ -89,7 +89,7 @@ func wrapDecompressError(err error) error {
 	return fmt.Errorf("%w: %w", ErrMalformed, err)
 }
 
-// boundedReader refuses to hand out more than was announced.
+// boundedReader fails with ErrTooLarge after the given number of bytes.
 type boundedReader struct {
 	r    io.Reader
 	left int64
@@ -103,7 +103,7 @@ func (r *boundedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// hashingReader hashes what is read through it, on another core: hashing takes as long as decompressing does.
+// hashingReader hashes the data in a separate goroutine, because hashing takes as long as decompression.
 type hashingReader struct {
 	io.Reader
 	pipe *io.PipeWriter
@@ -126,14 +126,14 @@ func (r *hashingReader) Close() {
 	<-r.done
 }
 
-// bufferSize is large: a small machine pays for each read, and for each piece that one goroutine hands to another.
+// bufferSize is large because each read and each handover between goroutines is costly on a small machine.
 const bufferSize = 256 << 10
 
 var buffers = sync.Pool{New: func() any { return new([bufferSize]byte) }}
 
-// copyAll is io.Copy with one of them.
+// copyAll is io.Copy with a pooled buffer.
 func copyAll(w io.Writer, r io.Reader) (int64, error) {
 	buffer := buffers.Get().(*[bufferSize]byte)
 	defer buffers.Put(buffer)
-	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, buffer[:]) // their own ways take other buffers
+	return io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{r}, buffer[:]) // hide ReadFrom and WriteTo, which ignore the buffer
 }

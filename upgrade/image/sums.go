@@ -6,23 +6,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Sums are the SHA-256 hashes of a tree's regular files, taken while the files were written or known from the tree
-// that they came from. A hash that is taken from the disk instead would vouch for whatever a faulty disk has made of
-// the file. A nil Sums knows no file.
+// Sums holds the SHA-256 hashes of a tree's regular files, computed while they were written or taken from their source
+// tree. Hashing the files on the disk instead would hide corruption by a faulty disk. A nil Sums is empty.
 type Sums map[fileState][sha256.Size]byte
 
-// fileState names a file with its present content, under any of its names. Unpack and Patch set the time of each file
-// that they note, and a write by another program changes that time.
+// fileState identifies a version of a file, independently of its name. Unpack and Patch set the mtime of each file that
+// they record, and any later write changes it.
 type fileState struct {
 	inode    uint64
 	size     int64
 	modified unix.Timespec
 }
 
-// Sums returns the hashes of the tree that Unpack laid out last.
+// Sums returns the hashes of the files that the last Unpack wrote.
 func (i *Image) Sums() Sums { return i.sums }
 
-// Lookup returns the hash of the file at path. It returns nil for a file that is not known, or that was changed since.
+// Lookup returns the hash of the file at path, or nil if the file is unknown or has changed.
 func (s Sums) Lookup(path string) []byte {
 	var st unix.Stat_t
 	if len(s) == 0 || unix.Lstat(path, &st) != nil {

@@ -19,30 +19,29 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// A layer in podman's form zstd:chunked is a tar in zstd like any other, in which each file, and each chunk of a large
-// one, is compressed by itself. Behind it, in frames that decompressors skip, are the table of contents and the split.
-// The table says where each file lies. The split is the tar without the content of its files. Annotations of the layer
-// say where these two are. docs/OS.md has the details.
+// A zstd:chunked layer, as defined by Podman, is an ordinary tar.zst in which each file, and each chunk of a large
+// file, is compressed separately. Skippable frames at the end hold the table of contents (TOC), which locates each
+// file, and the split, which is the tar without file contents. These layer annotations locate both. See docs/OS.md.
 const (
 	annotationTOC    = "io.github.containers.zstd-chunked.manifest-position"
 	annotationTOCSum = "io.github.containers.zstd-chunked.manifest-checksum"
 	annotationSplit  = "io.github.containers.zstd-chunked.tarsplit-position"
 )
 
-// Bounds of what a table may cost: a system of 100,000 files stays below.
+// Limits that allow for a system of 100,000 files.
 const (
-	maxTOCSize   = 64 << 20 // bytes of the table, unpacked
-	maxSplitLine = 4 << 20  // bytes of an entry of the split: the headers of one file
+	maxTOCSize   = 64 << 20 // bytes of the uncompressed TOC
+	maxSplitLine = 4 << 20  // bytes of one split entry: the headers of one file
 )
 
-// toc is the table of a layer.
+// toc is a layer's table of contents.
 type toc struct {
 	Version  int        `json:"version"`
 	Entries  []tocEntry `json:"entries"`
 	SplitSum string     `json:"tarSplitDigest,omitempty"` // of the split as it is stored
 }
 
-// tocEntry is a file, or one more chunk of the file before it. The first chunk is in the entry of its file.
+// tocEntry is a file, or a further chunk of the preceding file. A file's entry includes its first chunk.
 type tocEntry struct {
 	Type       string            `json:"type"`
 	Name       string            `json:"name"`
@@ -78,7 +77,7 @@ var tocTypes = map[byte]string{
 	tar.TypeChar: "char", tar.TypeBlock: "block", tar.TypeFifo: "fifo",
 }
 
-// newTOCEntry says of a file what its header does. errNoTOC: the form has no word for it.
+// newTOCEntry converts a tar header. It returns errNoTOC if the format cannot represent it.
 func newTOCEntry(h *tar.Header) (tocEntry, error) {
 	f := tocEntry{
 		Type: tocTypes[h.Typeflag], Name: h.Name, Linkname: h.Linkname, Mode: h.Mode, Size: h.Size, UID: h.Uid, GID: h.Gid,
@@ -103,16 +102,16 @@ func tocTime(t time.Time) *time.Time {
 	if t.IsZero() {
 		return nil
 	}
-	t = t.UTC() // the table is the same on every machine
+	t = t.UTC() // for reproducibility
 	return &t
 }
 
-// splitEntry is a line of the split, in the form of github.com/vbatts/tar-split: bytes of the tar, or where the content
-// of a file goes.
+// splitEntry is a line of the split, in the format of github.com/vbatts/tar-split: raw tar bytes, or a placeholder for
+// a file's content.
 type splitEntry struct {
 	Type     int    `json:"type"`
 	Name     string `json:"name,omitempty"`
-	NameRaw  []byte `json:"name_raw,omitempty"` // in place of a name that is no UTF-8
+	NameRaw  []byte `json:"name_raw,omitempty"` // replaces Name if it is not UTF-8
 	Size     int64  `json:"size,omitempty"`
 	Payload  []byte `json:"payload"` // the bytes, or the CRC-64 of the content
 	Position int    `json:"position"`
@@ -144,7 +143,7 @@ func newDecoder(r io.Reader) (*zstd.Decoder, error) {
 	return zstd.NewReader(r, zstd.WithDecoderMaxWindow(maxWindow), zstd.WithDecoderConcurrency(1))
 }
 
-// eachSplit hands the entries of a split, as it is stored, to do. It may unpack to limit bytes.
+// eachSplit calls do for each entry of a compressed split, which may decompress to at most limit bytes.
 func eachSplit(packed io.Reader, limit int64, do func(splitEntry) error) error {
 	z, err := newDecoder(packed)
 	if err != nil {
@@ -173,13 +172,13 @@ func eachSplit(packed io.Reader, limit int64, do func(splitEntry) error) error {
 	return nil
 }
 
-// tocPosition says where in a blob table and split are.
+// tocPosition locates the TOC and the split in a blob.
 type tocPosition struct {
 	toc, split Range
-	sum        string // of the table as it is stored
+	sum        string // of the compressed TOC
 }
 
-// parseTOCPosition reads the annotations of a layer. There is none in most layers.
+// parseTOCPosition parses a layer's annotations. Most layers have no TOC.
 func parseTOCPosition(annotations map[string]string, size int64) (at tocPosition, found bool) {
 	var length, unpacked, kind, splitLength int64
 	at.sum = annotations[annotationTOCSum]
@@ -199,7 +198,7 @@ func parseTOCPosition(annotations map[string]string, size int64) (at tocPosition
 		}
 		part.at.To = part.at.From + part.length
 	}
-	// Beside each other, and behind everything else: one request brings both.
+	// They must be adjacent, so that one request fetches both.
 	return at, at.split.From >= at.toc.To && at.split.From-at.toc.To < 1<<10
 }
 
@@ -224,11 +223,11 @@ type tocFile struct {
 	chunks []blobChunk
 }
 
-// maxTOCEntries is some times what the largest images have of files and chunks.
+// maxTOCEntries is several times the number of files and chunks in the largest images.
 const maxTOCEntries = 1 << 20
 
-// parseTOC reads a table as it is stored in a blob, of which the first so many bytes are the tar. What it returns lies
-// there, in order, without overlaps: a table cannot have one byte of the blob read twice.
+// parseTOC parses the compressed TOC of a blob whose first end bytes are the tar. The returned chunks are within those
+// bytes, sorted and disjoint, so a TOC cannot make any byte be read twice.
 func parseTOC(packed []byte, end int64) ([]tocFile, string, error) {
 	z, err := newDecoder(bytes.NewReader(packed))
 	if err != nil {
@@ -242,7 +241,7 @@ func parseTOC(packed []byte, end int64) ([]tocFile, string, error) {
 	if err != nil {
 		return nil, "", wrapDecompressError(err)
 	}
-	if bytes.Count(raw, []byte("{")) > maxTOCEntries { // each takes some 200 bytes of memory, and two in the table
+	if bytes.Count(raw, []byte("{")) > maxTOCEntries { // a 2-byte entry takes about 200 bytes of memory
 		return nil, "", fmt.Errorf("read table: %w: more than %d entries", ErrTooLarge, maxTOCEntries)
 	}
 	var all toc

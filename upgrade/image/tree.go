@@ -15,10 +15,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writeTree writes the tree at root as a tar: sorted, owners as numbers, hard links, devices and attributes kept,
-// times no later than latest unless that is zero. Other file systems mounted inside are left out, so that the
-// running system is a tree as well; their mount points are kept. With layer, names that would mean something else in
-// a layer are refused.
+// writeTree writes the tree at root as a sorted tar with numeric owners, preserving hard links, devices and attributes.
+// Times are clamped to latest unless it is zero. It does not descend into mount points, so the running system is a
+// valid tree. If layer is set, it rejects names that would be whiteouts.
 func writeTree(ctx context.Context, w io.Writer, root string, latest time.Time, layer bool) error {
 	var top unix.Stat_t
 	if err := unix.Stat(root, &top); err != nil {
@@ -48,7 +47,7 @@ type treeWriter struct {
 	dev    uint64
 	latest time.Time
 	layer  bool
-	linked map[uint64]string // first name of files with several
+	linked map[uint64]string // first path of each hard-linked inode
 }
 
 func (t *treeWriter) add(path string) error {
@@ -87,7 +86,7 @@ func (t *treeWriter) add(path string) error {
 	case unix.S_IFIFO:
 		h.Typeflag = tar.TypeFifo
 	case unix.S_IFSOCK:
-		return nil // a socket is nothing without its process
+		return nil // sockets cannot be archived
 	default:
 		h.Typeflag, h.Size = tar.TypeReg, st.Size
 	}
@@ -145,7 +144,7 @@ func readAttributes(path string) (map[string]string, error) {
 	}
 	records := map[string]string{}
 	for name := range strings.SplitSeq(strings.Trim(string(names[:size]), "\x00"), "\x00") {
-		// What the machine at hand put there (SELinux labels, overlayfs's marks) is not the tree's.
+		// Skip host-specific attributes, such as SELinux labels and overlayfs markers.
 		if name != "security.capability" && !strings.HasPrefix(name, "user.") &&
 			!strings.HasPrefix(name, "system.posix_acl_") {
 			continue

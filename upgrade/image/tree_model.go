@@ -19,33 +19,33 @@ import (
 
 const (
 	blockSize = 4096
-	maxLinks  = 40 // as the kernel
+	maxLinks  = 40 // the kernel's limit
 )
 
-// treeModel is a tree as its layers make it, without its content: it knows what the tree takes and what it is before a
-// byte is written. It follows the links and whiteouts of the layers, and tells its target what to put where.
+// treeModel is an in-memory model of the tree that layers produce, without file contents. It yields the size and
+// identity of a tree before anything is written. It resolves links and whiteouts, and passes the resulting operations
+// to its target.
 type treeModel struct {
 	target target
-	hash   bool // content too, for the identity of a plain tree
+	hash   bool // also hash contents, for the identity of a plain tree
 	root   *node
-	layer  int // the number of the one that is added
+	layer  int // number of the current layer
 	budget *budget
-	// used is what the tree takes so far, in blocks of 4 KiB, a file with many names
-	// once; peak the most that it took on the way: a layer may replace what one below
-	// it brought.
+	// used is the current disk usage in bytes, with files rounded up to 4 KiB and hard links counted once. peak is its
+	// maximum, which is higher if layers replace files.
 	used, peak    int64
 	replacedLinks []replacedLink
 }
 
-// target is where a treeModel lays its tree out. The names that it gets lead through directories alone, never through
-// links. What has a name makes room for what comes there, but a directory that is written again keeps what is in it.
+// target receives the operations of a treeModel. The paths contain no symbolic links. A new entry replaces an existing
+// one, except that a rewritten directory keeps its contents.
 type target interface {
-	write(name string, e *entry) error // reads a file's content to its end
+	write(name string, e *entry) error // must consume a file's content
 	link(name, existing string) error
 	remove(name string) error
 }
 
-// discardTarget is the target of a treeModel that only looks.
+// discardTarget is the target of a treeModel that only measures.
 type discardTarget struct{}
 
 func (discardTarget) link(string, string) error { return nil }
@@ -57,18 +57,18 @@ func (discardTarget) write(_ string, e *entry) error {
 
 type node struct {
 	children  map[string]child // of a directory
-	parent    *node            // the directory that a directory is in, under the name base; nil for the root
+	parent    *node            // a directory's parent, in which it is named base; nil for the root
 	base      string
 	linkCount int
-	link      string // where a symbolic link leads
+	link      string // target of a symbolic link
 	size      int64
-	head      []byte // of files that are looked into
+	head      []byte // start of os-release and muster files
 
-	// What the file list says of it, only with hash: type, mode, owner and link; hash or device number; attributes.
+	// Fields of the file list, set only if hashing: type, mode, owner and link; hash or device number; attributes.
 	kind, content, attributes string
 }
 
-// child is what a directory has under a name. Links give one thing many names, and each may be of another layer.
+// child is a directory entry. The hard links of one node may come from different layers.
 type child struct {
 	*node
 	layer int
@@ -82,7 +82,7 @@ func newTreeModel(hash bool) *treeModel {
 	return &treeModel{target: discardTarget{}, hash: hash, root: newDirectory(nil, ""), budget: newBudget(0)}
 }
 
-// add lays one more layer over the tree.
+// add applies the next layer.
 func (m *treeModel) add(ctx context.Context, r io.Reader, layered bool, b *budget) error {
 	m.layer++
 	m.budget = b
@@ -131,7 +131,7 @@ func (m *treeModel) apply(e *entry) error {
 	return nil
 }
 
-// hardLink gives a file one more name, in the place of old.
+// hardLink creates a hard link at name, replacing old.
 func (m *treeModel) hardLink(name, existing string, old *node) (*node, error) {
 	dir, base, err := m.parent(existing, false)
 	if err != nil {
@@ -142,7 +142,7 @@ func (m *treeModel) hardLink(name, existing string, old *node) (*node, error) {
 	case n == nil || n.children != nil:
 		return nil, fmt.Errorf("%w: hard link to %q, which is not a file", ErrMalformed, sanitize.Truncate(existing))
 	case n == old:
-		return n, nil // perhaps by the same name
+		return n, nil // already linked, perhaps to itself
 	case old != nil && old.contains(dir):
 		return nil, fmt.Errorf("%w: hard link to %q, which goes with the directory in its place",
 			ErrMalformed, sanitize.Truncate(existing))
@@ -153,7 +153,7 @@ func (m *treeModel) hardLink(name, existing string, old *node) (*node, error) {
 	return n, m.target.link(name, existing)
 }
 
-// write hands an entry to the target, and keeps as much of a file's content as is asked for.
+// write passes an entry to the target, and records the hash and head of a file if they are needed.
 func (m *treeModel) write(n *node, name string, e *entry) error {
 	if e.Typeflag != tar.TypeReg && e.Typeflag != tar.TypeGNUSparse {
 		return m.target.write(name, e)
@@ -175,7 +175,7 @@ func (m *treeModel) write(n *node, name string, e *entry) error {
 	return m.budget.chargeMemory(len(n.head))
 }
 
-// put gives n a name, in the place of what has it.
+// put links n into parent, replacing any existing entry.
 func (m *treeModel) put(parent *node, base string, n *node) {
 	old := parent.children[base].node
 	parent.children[base] = child{n, m.layer}
@@ -191,7 +191,7 @@ func (m *treeModel) put(parent *node, base string, n *node) {
 	}
 }
 
-// unlink takes a name away.
+// unlink drops one link to n, and to its children.
 func (m *treeModel) unlink(n *node) {
 	for _, child := range n.children {
 		m.unlink(child.node)
@@ -201,7 +201,7 @@ func (m *treeModel) unlink(n *node) {
 	}
 }
 
-// diskUsage is what a file or directory takes on the disk.
+// diskUsage returns the node's size rounded up to whole blocks.
 func (n *node) diskUsage() int64 {
 	if n.children != nil {
 		return blockSize
@@ -209,7 +209,7 @@ func (n *node) diskUsage() int64 {
 	return (n.size + blockSize - 1) / blockSize * blockSize
 }
 
-// contains says whether dir is n or lies below it.
+// contains reports whether dir is n or is below it.
 func (n *node) contains(dir *node) bool {
 	for dir != nil && dir != n {
 		dir = dir.parent
@@ -226,7 +226,7 @@ func (m *treeModel) applyWhiteout(e *entry) error {
 	}
 	dir, base, err := m.parent(e.name, false)
 	if err != nil {
-		return nil // there is no such directory, and so nothing to hide
+		return nil // no such directory, so nothing to remove
 	}
 	return m.removeLower(dir, base)
 }
@@ -264,7 +264,7 @@ func (m *treeModel) removeLower(dir *node, base string) error {
 	return m.target.remove(name)
 }
 
-// path returns the name of what dir has under base. No link is in it.
+// path returns the link-free path of the entry base in dir.
 func (m *treeModel) path(dir *node, base string) (string, error) {
 	parts := []string{base}
 	for ; dir.parent != nil; dir = dir.parent {
@@ -294,7 +294,7 @@ func (m *treeModel) parent(name string, create bool) (*node, string, error) {
 	return n, base, nil
 }
 
-// create makes a directory that no entry names, and those that it is in.
+// create adds an implicit directory and its parents.
 func (m *treeModel) create(name string) (*node, error) {
 	up, base, err := m.parent(name, true)
 	if err != nil {
@@ -303,7 +303,7 @@ func (m *treeModel) create(name string) (*node, error) {
 	if up.children[base].node != nil {
 		return nil, fmt.Errorf("%w: %q is a link to nothing", ErrMalformed, sanitize.Truncate(name))
 	}
-	// It costs as much as one that an entry names, and one name may make thousands.
+	// Charge for it like an explicit entry, because one path can imply thousands.
 	if err := m.budget.chargeEntry(&tar.Header{Name: name}); err != nil {
 		return nil, err
 	}
@@ -312,8 +312,8 @@ func (m *treeModel) create(name string) (*node, error) {
 	return n, nil
 }
 
-// walk resolves name as the kernel does inside of a root: links are followed, ".." ends at the root. It
-// returns nil for what is not there.
+// walk resolves name as the kernel does in a chroot: it follows links, and ".." stops at the root. It returns nil if
+// name does not exist.
 func (m *treeModel) walk(name string) (*node, error) {
 	here := m.root
 	todo := strings.Split(name, "/")
@@ -353,7 +353,7 @@ func (m *treeModel) walk(name string) (*node, error) {
 	return here, nil
 }
 
-// lookup returns nil for what is not there or cannot be reached.
+// lookup returns the node at name, or nil if it cannot be resolved.
 func (m *treeModel) lookup(name string) *node {
 	n, err := m.walk(name)
 	if err != nil {
@@ -362,7 +362,7 @@ func (m *treeModel) lookup(name string) *node {
 	return n
 }
 
-// recordMetadata takes what the file list says of an entry: a header would take ten times the memory.
+// recordMetadata stores an entry's fields for the file list. Keeping the header would take ten times the memory.
 func (m *treeModel) recordMetadata(n *node, h *tar.Header) {
 	if !m.hash {
 		return
@@ -384,13 +384,13 @@ func (m *treeModel) recordMetadata(n *node, h *tar.Header) {
 	n.attributes = strings.Join(attributes, ",")
 }
 
-// id is the SHA-256 of the sorted file list (docs/OS.md).
+// id returns the SHA-256 of the sorted file list (docs/OS.md).
 func (m *treeModel) id() string {
 	sum := sha256.New()
 	m.each(func(name string, n *node) {
 		kind := n.kind
 		if kind == "" {
-			kind = "40755\x000:0\x00" // no entry names this directory
+			kind = "40755\x000:0\x00" // an implicit directory
 		}
 		fmt.Fprintf(sum, "%s\x00%s\x00%s\x00%s\n", name, kind, n.content, n.attributes)
 	})
@@ -423,7 +423,7 @@ func (m *treeModel) each(do func(name string, n *node)) {
 	walk("", m.root)
 }
 
-// osRelease returns what the tree's os-release says.
+// osRelease returns the variables of the tree's os-release.
 func (m *treeModel) osRelease() map[string]string {
 	for _, name := range rootfs.OSReleasePaths {
 		if n := m.lookup(name); n != nil && n.head != nil {
@@ -433,7 +433,8 @@ func (m *treeModel) osRelease() map[string]string {
 	return nil
 }
 
-// limitedBuffer keeps the start of what is written to it. It embeds no buffer: io.Copy would hand that all there is.
+// limitedBuffer keeps the first max bytes written to it. It does not embed bytes.Buffer, whose ReadFrom would bypass
+// the limit.
 type limitedBuffer struct {
 	data []byte
 	max  int

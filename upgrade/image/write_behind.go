@@ -7,32 +7,32 @@ import (
 )
 
 const (
-	// writeBehindBatch is how many bytes of a large file are written before the disk is told to begin with them.
+	// writeBehindBatch is the number of bytes of a large file after which writeback starts.
 	writeBehindBatch = 1 << 20
-	// writeBehindMin is the smallest piece that is worth a request of its own. The kernel writes smaller files together.
+	// writeBehindMin is the smallest file that is worth its own writeback request. The kernel batches smaller ones.
 	writeBehindMin = 128 << 10
-	// writeBehindMax is how many bytes the disk may be behind.
+	// writeBehindMax is how many bytes writeback may lag.
 	writeBehindMax = 2 << 20
 )
 
-// writeBehind has the disk write files while the rest of the image is unpacked, and gives their memory back once they
-// are written. Otherwise the image would push the pods' files out of the page cache, the disk would get all of it at
-// the end, and etcd's fsync would wait behind it. RocksDB's bytes_per_sync does the first half, too.
+// writeBehind starts writeback while the image is being unpacked, and drops written pages from the page cache.
+// Otherwise the image would evict the pods' pages and be flushed all at once at the end, blocking etcd's fsync.
+// RocksDB's bytes_per_sync starts writeback in the same way.
 //
-// It makes nothing durable. A write that fails is reported by the sync of the slot.
+// It provides no durability. The final sync of the slot reports write errors.
 type writeBehind struct {
-	pending []pendingRange // that the disk has begun with, the oldest first
+	pending []pendingRange // ranges under writeback, oldest first
 	total   int64          // bytes of all files so far
 }
 
 type pendingRange struct {
 	f     *os.File
 	at    Range
-	total int64 // of the writeBehind, when the piece was complete
-	last  bool  // of its file, which is closed with it
+	total int64 // writeBehind.total when the range was complete
+	last  bool  // the file's last range, which closes it
 }
 
-// writeBehindFile is a new file that is written from its start to its end.
+// writeBehindFile is a new file that is written sequentially.
 type writeBehindFile struct {
 	*writeBehind
 	f                *os.File
@@ -64,13 +64,13 @@ func (w *writeBehindFile) startWriteback(last bool) {
 	w.flushed, w.pending = w.written, append(w.pending, p)
 }
 
-// release waits for the pieces that are writeBehindMax old, and drops them from the page cache. Small files age them too:
-// an open file keeps its blocks, also when a later layer has removed it to make room.
+// release waits for the ranges that lag by writeBehindMax, and drops them from the page cache. Small files count
+// towards the lag too, because an open file keeps its blocks even after a later layer has removed it.
 func (w *writeBehind) release() {
 	for len(w.pending) > 0 && w.total-w.pending[0].total >= writeBehindMax {
 		oldest := w.pending[0]
 		oldest.sync(unix.SYNC_FILE_RANGE_WAIT_BEFORE)
-		// From the start of the file: a page that two pieces share is only dropped with both. It is only advice.
+		// Start at offset 0, so that a page that spans two ranges is dropped too. Best effort.
 		_ = unix.Fadvise(int(oldest.f.Fd()), 0, oldest.at.To, unix.FADV_DONTNEED)
 		oldest.close()
 		w.pending = w.pending[1:]
@@ -86,13 +86,13 @@ func (w *writeBehind) close() {
 }
 
 func (p pendingRange) sync(flags int) {
-	if p.at.To > p.at.From { // a length of 0 means all the rest
+	if p.at.To > p.at.From { // a length of 0 would mean the rest of the file
 		_ = unix.SyncFileRange(int(p.f.Fd()), p.at.From, p.at.To-p.at.From, flags)
 	}
 }
 
 func (p pendingRange) close() {
 	if p.last {
-		_ = p.f.Close() // Linux reports nothing at the close of a local file
+		_ = p.f.Close() // close reports no errors for a local file
 	}
 }

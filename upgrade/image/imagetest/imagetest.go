@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// initBinary is a program that says of itself that it is muster-init.
+// initBinary builds a binary whose build information identifies it as muster-init.
 var initBinary = sync.OnceValues(func() ([]byte, error) {
 	dir, err := os.MkdirTemp("", "muster-init-")
 	if err != nil {
@@ -45,7 +45,7 @@ var initBinary = sync.OnceValues(func() ([]byte, error) {
 	return os.ReadFile(filepath.Join(dir, "init"))
 })
 
-// Tree is a root tree that lacks nothing of the contract. All of its programs are one that ends at once.
+// Tree returns a root file system that satisfies the contract. All of its binaries exit immediately.
 func Tree(t *testing.T, version string) string {
 	t.Helper()
 	root := t.TempDir()
@@ -61,7 +61,7 @@ func Tree(t *testing.T, version string) string {
 	copy(kernel[0x202:], "HdrS")
 	binary.LittleEndian.PutUint16(kernel[0x20e:], 0x100)
 	copy(kernel[0x300:], "6.1.0-56 (somebody@somewhere) #1\x00")
-	// The beginning of a PE program for amd64.
+	// The header of a PE executable for amd64.
 	efiBinary := "MZ" + strings.Repeat("\x00", 0x3a) + "\x40\x00\x00\x00PE\x00\x00\x64\x86"
 	for name, body := range map[string]string{
 		"boot/vmlinuz": string(kernel), "boot/initrd": string(cpio(exe)),
@@ -85,13 +85,13 @@ func Tree(t *testing.T, version string) string {
 	return root
 }
 
-// cpio is an initrd whose /init is the program.
+// cpio returns an initrd whose /init is exe.
 func cpio(exe []byte) []byte {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	at := 0
 	put := func(data string) {
-		n, _ := io.WriteString(z, data) // into memory
+		n, _ := io.WriteString(z, data) // cannot fail
 		at += n
 	}
 	for _, f := range []struct {
@@ -105,11 +105,11 @@ func cpio(exe []byte) []byte {
 		put(string(f.body))
 		put(strings.Repeat("\x00", -at&3))
 	}
-	_ = z.Close() // into memory
+	_ = z.Close() // cannot fail
 	return b.Bytes()
 }
 
-// Packed is an OCI layout of a complete image.
+// Packed returns an OCI layout with a complete image, and the image's digest.
 func Packed(t *testing.T, version string) (layout, digest string) {
 	t.Helper()
 	layout = t.TempDir()
