@@ -13,19 +13,19 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Protocol is what carries this API to operators, one connection in each stream (docs/PROTOCOL.md §24).
+// Protocol carries this API to remote users, one HTTP connection per stream (docs/PROTOCOL.md §24).
 const Protocol = "/muster/api/1"
 
-// Route is what is decided about a route of the API.
+// Route is the access policy of an API route.
 type Route struct {
-	// Level is the right that it takes. It goes by route, never by method: some that only read give secrets away.
+	// Level is the required access level. It is set per route, not per HTTP method, because some reads return secrets.
 	Level roles.AccessLevel
-	// ReadOnly says that it changes nothing, and that nobody can do anything with its answer that they could not do before.
-	// The audit log has a look now and then, and each request of all other routes.
+	// ReadOnly means that the route changes nothing and that its response grants no new access. The audit log samples
+	// requests to such routes, and records every request to other routes.
 	ReadOnly bool
 }
 
-// AllowsRemote tells whether others are answered than root on the machine itself.
+// AllowsRemote reports whether the route is open to callers other than local root.
 func (r Route) AllowsRemote() bool { return r.Level != localOnly }
 
 // WorkerCanServe reports whether a worker may answer for the site while no master does. Any token holder can run a
@@ -34,23 +34,23 @@ func (r Route) WorkerCanServe() bool { return r.ReadOnly && r.Level == roles.Lev
 
 const localOnly roles.AccessLevel = ""
 
-// Declared endpoints write their routes here. The finder finds the route of a request as the agent does.
+// Each endpoint declaration registers its route here. routeMux matches requests the same way as the agent's mux.
 var (
 	routes   = map[string]Route{}
 	routeMux = http.NewServeMux()
 )
 
-// Routes are those of all endpoints, by name: the method and the path.
+// Routes returns the routes of all endpoints, keyed by name (method and path).
 func Routes() iter.Seq2[string, Route] { return maps.All(routes) }
 
-// RouteOf returns which route answers a request, with its name; "" for none.
+// RouteOf returns the route that matches a request, and its name. The name is empty if no route matches.
 func RouteOf(r *http.Request) (name string, route Route) {
 	_, name = routeMux.Handler(r)
 	return name, routes[name]
 }
 
-// RequiredLevel says which right a request takes for whoever has yet to make it: path is what the URL has between host and
-// question mark. Who may not ask is offered nothing.
+// RequiredLevel returns the access level that a request would require, and whether remote users may make it, so that a
+// client can hide forbidden actions. path is the URL's path, without the query.
 func RequiredLevel(method, path string) (roles.AccessLevel, bool) {
 	target, err := url.ParseRequestURI(path)
 	if err != nil {
@@ -60,25 +60,25 @@ func RequiredLevel(method, path string) (roles.AccessLevel, bool) {
 	return route.Level, route.AllowsRemote()
 }
 
-// Caller is who asks, and what for.
+// Caller identifies the sender of a request and the request's target.
 type Caller struct {
 	Me
-	// Key is the ID of an operator's, "" for root.
+	// Key is the ID of the user's key. It is empty for root.
 	Key roles.NodeID
-	// Target is what the request is about, if it names something: a node, an operator. Plans says that it only asks what
-	// would happen. Both are set where the body is read, for the audit log, which sees no bodies.
+	// Target is the object that the request names, such as a node or a user. DryRun marks a request that only asks for
+	// a plan. Both are set when the body is decoded, because the audit log does not see bodies.
 	Target string
 	DryRun bool
 }
 
 type callerKey struct{}
 
-// WithCaller says who asks.
+// WithCaller returns a context that carries the caller.
 func WithCaller(ctx context.Context, c *Caller) context.Context {
 	return context.WithValue(ctx, callerKey{}, c)
 }
 
-// CallerOf returns who asks. Nobody else than root opens the machine's own socket.
+// CallerOf returns the context's caller. It defaults to root, because only root can open the local socket.
 func CallerOf(ctx context.Context) *Caller {
 	if c, ok := ctx.Value(callerKey{}).(*Caller); ok {
 		return c
@@ -86,10 +86,10 @@ func CallerOf(ctx context.Context) *Caller {
 	return &Caller{Me: Root}
 }
 
-// Root is whoever asks on the machine's own socket.
+// Root is the caller on the local socket.
 var Root = Me{Name: "root", Role: roles.LevelAdmin}
 
-// dryRunner is a request that does nothing before somebody says yes.
+// dryRunner is a request that can ask for a plan without applying it.
 type dryRunner interface{ isDryRun() bool }
 
 func (r AbandonRequest) isDryRun() bool       { return !r.Confirm }
@@ -100,7 +100,7 @@ func (r RestoreRequest) isDryRun() bool       { return !r.Confirm && !r.Cancel }
 func (r RevokeRequest) isDryRun() bool        { return !r.Confirm }
 func (r ConfigurationRequest) isDryRun() bool { return r.DryRun }
 
-// What requests are about, for the audit log.
+// Request targets for the audit log.
 func (r ChangeRequest) auditTarget() string  { return joinNonEmpty(string(r.Action), r.Node) }
 func (r MergeRequest) auditTarget() string   { return r.Into }
 func (r UserRequest) auditTarget() string    { return joinNonEmpty(r.Name, string(r.Role)) }
@@ -121,7 +121,7 @@ func (r RolloutRequest) auditTarget() string {
 	return joinNonEmpty(r.Action, r.Node, r.Digest)
 }
 
-// joinNonEmpty joins those that there are.
+// joinNonEmpty joins the non-empty strings with spaces.
 func joinNonEmpty(all ...string) string {
 	return strings.Join(slices.DeleteFunc(all, func(w string) bool { return w == "" }), " ")
 }

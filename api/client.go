@@ -18,19 +18,19 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// Client asks an agent: that of this machine, or one of a site that knows this machine's operator.
+// Client calls the API of the local agent, or of an agent in a site that has authorized this machine's user.
 type Client struct {
 	// Masters is set in the client of a site, for which a worker answers while no master does. It gets every request
 	// except those that [Route.WorkerCanServe]. It is nil in the client of one node.
 	Masters *Client
 
-	socket          string // of this machine's agent
-	remote          string // who is asked in its place
+	socket          string // of the local agent
+	remote          string // name of the remote site or node
 	http            *http.Client
-	maxResponseSize int64 // bytes of an answer
+	maxResponseSize int64 // bytes
 }
 
-// NewClient returns a client of the agent whose run directory this is.
+// NewClient returns a client of the local agent that uses runDir.
 func NewClient(runDir string) *Client {
 	socket := filepath.Join(runDir, SocketName)
 	return newClient(&Client{socket: socket}, func(ctx context.Context) (net.Conn, error) {
@@ -39,7 +39,7 @@ func NewClient(runDir string) *Client {
 	})
 }
 
-// NewRemoteClient returns a client of whoever dial leads to. name is what errors call it: a site, or a node of one.
+// NewRemoteClient returns a client that connects through dial. name identifies the site or node in errors.
 func NewRemoteClient(dial func(context.Context) (net.Conn, error), name string) *Client {
 	return newClient(&Client{remote: name}, dial)
 }
@@ -49,14 +49,14 @@ func newClient(c *Client, dial func(context.Context) (net.Conn, error)) *Client 
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 		},
-		// No agent sends anybody elsewhere.
+		// Agents never redirect.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	c.maxResponseSize = maxResponseSize
 	return c
 }
 
-// Close gives connections back that are kept for the next question.
+// Close closes idle connections.
 func (c *Client) Close() {
 	c.http.CloseIdleConnections()
 	if c.Masters != nil {
@@ -64,7 +64,7 @@ func (c *Client) Close() {
 	}
 }
 
-// Call returns what an agent answers. An error that the agent returned is an [ExitError].
+// Call sends a request to an endpoint and returns the response. An error from the agent is an [ExitError].
 func Call[Req, Resp any](
 	ctx context.Context, c *Client, e Endpoint[Req, Resp], req Req,
 ) (resp Resp, err error) {
@@ -90,7 +90,7 @@ func Call[Req, Resp any](
 	if err != nil {
 		return resp, err
 	}
-	// What the agent says is in other hands, and goes to a terminal or into a page.
+	// The response is untrusted, and is displayed in a terminal or the web UI.
 	if metrics, ok := any(&resp).(*Metrics); ok {
 		*metrics = Metrics(sanitize.Text(string(text)))
 	} else if err = json.Unmarshal(sanitize.JSON(text, sanitize.Text), &resp); err != nil {
@@ -99,7 +99,8 @@ func Call[Req, Resp any](
 	return resp, err
 }
 
-// do returns the answer as it came. A request that changes nothing may be interrupted without a warning.
+// do returns the raw response body. If a request that is not readOnly is interrupted, the error warns that it may still
+// take effect.
 func (c *Client) do(ctx context.Context, method, path string, body []byte, readOnly bool) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, method, "http://muster"+path, bytes.NewReader(body))
 	if err != nil {
@@ -124,7 +125,7 @@ func (c *Client) do(ctx context.Context, method, path string, body []byte, readO
 	}
 	var f ErrorResponse
 	if err != nil || json.Unmarshal(sanitize.JSON(data, sanitize.Text), &f) != nil {
-		// The agent's own words for the code may be anything.
+		// The agent's own status text is untrusted.
 		return nil, fmt.Errorf("agent answered %d %s", response.StatusCode, http.StatusText(response.StatusCode))
 	}
 	if f.Exit <= ExitOK || f.Exit > ExitRefused {
@@ -133,7 +134,7 @@ func (c *Client) do(ctx context.Context, method, path string, body []byte, readO
 	return nil, &ExitError{Code: f.Exit, Err: errors.New(f.Error)}
 }
 
-// readResponse returns all of an answer, which may not be longer than most.
+// readResponse reads and closes the response body. It fails if the body exceeds limit bytes.
 func readResponse(response *http.Response, limit int64) ([]byte, error) {
 	defer response.Body.Close()
 	text, err := io.ReadAll(io.LimitReader(response.Body, limit+1))
@@ -143,14 +144,14 @@ func readResponse(response *http.Response, limit int64) ([]byte, error) {
 	return text, err
 }
 
-// maxResponseSize bounds what a machine may answer, in bytes: it may be in wrong hands, and the laptop that asks is not. The
-// decisions of a site of two thousand take some 10 MB.
+// maxResponseSize limits a response, in bytes, to protect the client from a compromised node. The ledger of a site with
+// 2,000 nodes is about 10 MB.
 const maxResponseSize = 32 << 20
 
-// ErrNoAgent says that nobody listens where the agent should.
+// ErrNoAgent means that no agent is listening on the socket.
 var ErrNoAgent = errors.New("no agent answers")
 
-// wrapTransportError says what to do when there is nobody to ask.
+// wrapTransportError adds a remedy to a connection error.
 func (c *Client) wrapTransportError(err error) error {
 	switch req, ok := errors.AsType[*url.Error](err); {
 	case ok && c.remote != "":
@@ -165,18 +166,18 @@ func (c *Client) wrapTransportError(err error) error {
 	return fmt.Errorf("ask the agent: %w", err)
 }
 
-// Version is that of this program, set by the linker.
+// Version is the version of this binary. The linker sets it.
 var Version = "dev"
 
-// DefaultRunDir is where an agent's socket is.
+// DefaultRunDir is the directory of the agent's socket.
 const DefaultRunDir = "/run/muster"
 
 // SocketName is the status API's socket in the run directory.
 const SocketName = "muster.sock"
 
-// ErrorResponse is an error on the socket.
+// ErrorResponse is the response body of a failed request.
 type ErrorResponse struct {
 	Error string `json:"error"`
-	// Exit is the exit code that the command line should end with.
+	// Exit is the exit code for the CLI.
 	Exit int `json:"exit"`
 }

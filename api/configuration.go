@@ -12,105 +12,105 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// ConfigurationStep is where a machine is on its way to the site's configuration.
+// ConfigurationStep is a node's progress in applying the site's configuration.
 type ConfigurationStep string
 
-// Steps of a machine.
+// Configuration steps.
 const (
-	ConfigurationApplied  ConfigurationStep = "applied"  // it has the site's configuration, and stays with it
-	ConfigurationWaiting  ConfigurationStep = "waiting"  // for its turn, or for the first machine
-	ConfigurationTesting  ConfigurationStep = "testing"  // it has taken the configuration, and judges it
-	ConfigurationRejected ConfigurationStep = "rejected" // it went back, or did not begin
-	ConfigurationLocal    ConfigurationStep = "local"    // a person changed it there: it stays until somebody resumes it
-	ConfigurationOffline  ConfigurationStep = "off"      // it takes the configuration when it is back
+	ConfigurationApplied  ConfigurationStep = "applied"  // applied and kept
+	ConfigurationWaiting  ConfigurationStep = "waiting"  // for its restart lease, or for the canary
+	ConfigurationTesting  ConfigurationStep = "testing"  // applied, health check pending
+	ConfigurationRejected ConfigurationStep = "rejected" // rolled back, or refused
+	ConfigurationLocal    ConfigurationStep = "local"    // overridden on the node until a user resumes it
+	ConfigurationOffline  ConfigurationStep = "off"      // applies it when the node returns
 )
 
-// ConfigurationState is how far the site is.
+// ConfigurationState is the site's progress in applying its configuration.
 type ConfigurationState string
 
 // States of the site's configuration.
 const (
-	ConfigurationNone        ConfigurationState = "none"        // nobody gave the site one: each machine has its own file
-	ConfigurationProgressing ConfigurationState = "progressing" // one machine after another takes it
-	ConfigurationHalted      ConfigurationState = "halted"      // a machine went back, and no other one tries it
-	ConfigurationDone        ConfigurationState = "done"        // every machine that lives has it, or says why not
+	ConfigurationNone        ConfigurationState = "none"        // each node uses its own file
+	ConfigurationProgressing ConfigurationState = "progressing" // nodes apply it one at a time
+	ConfigurationHalted      ConfigurationState = "halted"      // a node rolled back, so no other node applies it
+	ConfigurationDone        ConfigurationState = "done"        // every online node has applied it, or reports a reason
 )
 
-// Configuration says which configuration the site has, without its text.
+// Configuration is the status of the site's configuration. It does not include the text.
 type Configuration struct {
 	State ConfigurationState `json:"state"`
 	// Conditions explain why it has halted.
 	Conditions condition.Reports `json:"conditions,omitempty"`
-	// Revision is the one that the machines take. Before is what `config undo` goes back to; nil if there is none.
+	// Revision is the revision that nodes apply. Previous is the one that `config undo` restores, or nil.
 	Revision *roles.Revision        `json:"revision,omitempty"`
 	Previous *roles.Revision        `json:"previous,omitempty"`
 	Machines []ConfigurationMachine `json:"machines"`
 }
 
-// ConfigurationMachine is one machine on its way.
+// ConfigurationMachine is one node's progress.
 type ConfigurationMachine struct {
 	Hostname string            `json:"hostname"`
 	ID       string            `json:"id"`
 	Role     roles.Role        `json:"role,omitempty"`
 	Step     ConfigurationStep `json:"step"`
-	// RestartScope is what has to start anew on it: "", "agent", "k3s" or "machine". A plan says it beforehand.
+	// RestartScope is what must restart on the node: "", "agent", "k3s" or "machine". In a plan it is a prediction.
 	RestartScope string `json:"restart_scope,omitempty"`
 	// Conditions explain what the node waits for, or why it does not apply the configuration.
 	Conditions condition.Reports `json:"conditions,omitempty"`
-	// Current is the ID of the text that it has, and Rejected that of the last one that it did not stay with.
+	// Current is the ID of the node's configuration, and Rejected the ID of the last one that it rejected.
 	Current  string `json:"current,omitempty"`
 	Rejected string `json:"rejected,omitempty"`
 }
 
-// ConfigurationText is the site's part of the configuration, as a person gave it, without what belongs to one machine.
+// ConfigurationText is the site-wide configuration as the user supplied it, without per-node settings.
 type ConfigurationText struct {
 	// Text is only the worker part if a worker answers.
 	Text string `json:"text"`
-	// ID is that of its revision; "" while the site has none, and this is the file of the machine that was asked.
+	// ID is the revision's ID. It is empty if the site has no configuration; Text is then the responding node's file.
 	ID string `json:"id,omitempty"`
-	// Local is what the machine that was asked has in its place. It may have the name and the role of that machine.
+	// Local is the configuration that the responding node uses instead. It may include the node's name and role.
 	Local string `json:"local,omitempty"`
-	// LastGood is the worker part of the last text that all machines have taken and stayed with: new machines get that.
-	// "" before there is one.
+	// LastGood is the worker part of the last text that all nodes applied successfully. New machines receive it. It is
+	// empty until there is one.
 	LastGood string `json:"last_good,omitempty"`
 }
 
-// What can be asked of a site's configuration, or of one machine's.
+// Actions on the configuration of a site or a node.
 const (
 	ConfigurationApply  = "apply"
 	ConfigurationUndo   = "undo"
-	ConfigurationResume = "resume" // this machine follows its site again
+	ConfigurationResume = "resume" // the node follows the site's configuration again
 )
 
-// ConfigurationRequest asks for another configuration.
+// ConfigurationRequest requests a configuration change.
 type ConfigurationRequest struct {
 	Action string `json:"action"`
-	// Local means the machine that is asked alone, and not its site.
+	// Local limits the change to the node that receives the request.
 	Local bool   `json:"local,omitempty"`
 	Text  string `json:"text,omitempty"`
-	// Signature is what `cosign sign-blob` made of the text; machines with a cosign-key take no text without.
+	// Signature is the output of `cosign sign-blob` for the text. Nodes with a cosign-key require it.
 	Signature string `json:"signature,omitempty"`
 	// WorkerSignature is the signature of what `muster config worker-part` prints. A signed text with settings that
 	// only masters may read needs it, because workers never see the text that Signature covers.
 	WorkerSignature string `json:"worker_signature,omitempty"`
-	// Canary is the name or ID of the machine that tries it before all others.
+	// Canary is the name or ID of the node that applies the configuration first.
 	Canary string `json:"canary,omitempty"`
-	// DryRun changes nothing, and says what would change.
+	// DryRun returns the plan without applying it.
 	DryRun bool `json:"dry_run,omitempty"`
-	// ExpectedID is the ID of the revision that was shown to whoever confirmed this one: it is refused if there is another one
-	// since. nil does not ask.
+	// ExpectedID is the ID of the revision that the user saw when confirming. The request is refused if the revision
+	// has changed since. nil skips the check.
 	ExpectedID *string `json:"expected_id,omitempty"`
 }
 
-// ConfigurationPlan is what comes of a request.
+// ConfigurationPlan is the result of a [ConfigurationRequest].
 type ConfigurationPlan struct {
-	// ID is that of the new revision, "" for a dry run and where nothing changes.
+	// ID is the new revision's ID. It is empty for a dry run and if nothing changes.
 	ID string `json:"id,omitempty"`
-	// Diff is the text before beside the new one, as `diff -u` shows it, without secrets that Muster knows.
+	// Diff is a unified diff of the old and the new text, with known secrets redacted.
 	Diff string `json:"diff,omitempty"`
-	// Changes are the keys that differ, and what each needs.
+	// Changes are the keys that differ, each with the restart that it requires.
 	Changes []ConfigurationChange `json:"changes,omitempty"`
-	// IgnoredKeys are the keys in the text that belong to one machine: each keeps its own.
+	// IgnoredKeys are the per-node keys in the text. Each node keeps its own values for them.
 	IgnoredKeys []string               `json:"ignored_keys,omitempty"`
 	Warnings    []string               `json:"warnings,omitempty"`
 	Machines    []ConfigurationMachine `json:"machines"`
@@ -119,12 +119,12 @@ type ConfigurationPlan struct {
 // ConfigurationChange is a key whose value differs.
 type ConfigurationChange struct {
 	Key  string `json:"key"`
-	Text string `json:"text"` // what differs, without secrets
-	// RestartScope is what has to start anew on machines that the key concerns: "", "agent", "k3s" or "machine".
+	Text string `json:"text"` // the difference, with secrets redacted
+	// RestartScope is what must restart on the affected nodes: "", "agent", "k3s" or "machine".
 	RestartScope string `json:"restart_scope,omitempty"`
 }
 
-// ID is that of the revision that the machines take, "" for none.
+// ID returns the ID of the current revision, or "" if there is none.
 func (c Configuration) ID() string {
 	if c.Revision == nil {
 		return ""
@@ -132,12 +132,12 @@ func (c Configuration) ID() string {
 	return c.Revision.ID()
 }
 
-// IsFinished tells whether nothing moves any more, but for what only a person can move.
+// IsFinished reports whether the change is done, or is halted until a user intervenes.
 func (c Configuration) IsFinished() bool {
 	return c.State == ConfigurationDone || c.State == ConfigurationHalted
 }
 
-// Effects says in sentences what comes of a plan on the machines. Who restarts most comes first.
+// Effects describes the plan's effect on the nodes, starting with the most disruptive restart.
 func (p ConfigurationPlan) Effects() (all []string) {
 	for _, needs := range []string{"machine", "k3s", "agent", ""} {
 		var names []string
@@ -158,7 +158,7 @@ func (p ConfigurationPlan) Effects() (all []string) {
 	return all
 }
 
-// Notes are sentences about a text: what of it does not count for a site, and what may surprise its author.
+// Notes returns messages about the text: ignored keys and warnings.
 func (p ConfigurationPlan) Notes() (all []string) {
 	if len(p.IgnoredKeys) > 0 {
 		all = append(all, "each machine keeps its own "+roles.JoinNames(p.IgnoredKeys))
@@ -169,7 +169,7 @@ func (p ConfigurationPlan) Notes() (all []string) {
 	return all
 }
 
-// maxNames is how many machines a sentence names.
+// maxNames is the maximum number of nodes that a message lists.
 const maxNames = 12
 
 func joinNamesTruncated(names []string) string {
@@ -179,20 +179,20 @@ func joinNamesTruncated(names []string) string {
 	return roles.JoinNames(names)
 }
 
-// restartDescriptions says what a machine needs for a configuration.
+// restartDescriptions describes each restart scope.
 var restartDescriptions = map[string]string{
 	"machine": "the machine restarts", "k3s": "K3s restarts", "agent": "only Muster's agent restarts",
 }
 
-// DescribeRestart says what has to restart on the machine, "" for nothing.
+// DescribeRestart describes the restart that the node requires. It returns "" if there is none.
 func (m ConfigurationMachine) DescribeRestart() string { return restartDescriptions[m.RestartScope] }
 
-// IsExcluded tells whether nobody waits for the machine: it has no part in what the site does now.
+// IsExcluded reports whether the current change proceeds without the node.
 func (m ConfigurationMachine) IsExcluded() bool {
 	return m.Step == ConfigurationLocal || m.Step == ConfigurationOffline || m.Step == ConfigurationRejected
 }
 
-// Describe is where a machine is, in a sentence.
+// Describe returns the node's progress as a sentence.
 func (m ConfigurationMachine) Describe() string {
 	text := cmp.Or(m.Hostname, m.ID) + ": " + map[ConfigurationStep]string{
 		ConfigurationApplied: "has it", ConfigurationWaiting: "waits", ConfigurationTesting: "tries it",
@@ -201,13 +201,13 @@ func (m ConfigurationMachine) Describe() string {
 	return WithConditions(text, m.Conditions)
 }
 
-// DescribeRevision is how people call a revision.
+// DescribeRevision returns a revision's number, author and time for display.
 func DescribeRevision(r roles.Revision) string {
 	return fmt.Sprintf("configuration %d, from %s, %s",
 		r.Number, cmp.Or(r.Author, "nobody known"), r.CreatedAt.Local().Format(time.DateTime))
 }
 
-// WriteConfiguration writes what `muster config status` shows a person.
+// WriteConfiguration writes the output of `muster config status`.
 func WriteConfiguration(w io.Writer, c Configuration) error {
 	var b printer
 	if c.Revision == nil {
@@ -232,7 +232,7 @@ func WriteConfiguration(w io.Writer, c Configuration) error {
 	return b.flush(w)
 }
 
-// WriteConfigurationPlan writes what `muster config apply --dry-run` shows a person.
+// WriteConfigurationPlan writes the output of `muster config apply --dry-run`.
 func WriteConfigurationPlan(w io.Writer, p ConfigurationPlan) error {
 	var b printer
 	if p.Diff != "" {

@@ -1,6 +1,5 @@
-// Package api is how a node is asked: the types that its agent answers with, the client, and the
-// tables that people read.
+// Package api defines the agent's API: its endpoints and types, the client, and the human-readable output.
 //
-// What the types look like in JSON is a promise to scripts and dashboards; a change goes into docs/CHANGELOG.md. The
-// package knows nothing of the mesh, so that its client builds on every operating system.
+// Scripts and dashboards depend on the JSON encoding of these types, so record changes in docs/CHANGELOG.md. The
+// package does not depend on the mesh, so that the client builds on every operating system.
 package api

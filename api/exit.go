@@ -9,7 +9,7 @@ const (
 	ExitRefused = 4
 )
 
-// ExitError is an error that decides the exit code.
+// ExitError is an error with an exit code for the CLI.
 type ExitError struct {
 	Code int
 	Err  error

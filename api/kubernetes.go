@@ -2,18 +2,18 @@ package api
 
 import "time"
 
-// KubernetesProtocol carries an operator's connections to the API server of a master (docs/PROTOCOL.md §24).
+// KubernetesProtocol carries a user's connections to a master's API server (docs/PROTOCOL.md §24).
 const KubernetesProtocol = "/muster/kubernetes/1"
 
-// CertificateRequest asks for a certificate that Kubernetes knows an operator by.
+// CertificateRequest requests a Kubernetes client certificate for the calling user.
 type CertificateRequest struct {
-	PublicKey []byte `json:"public_key"` // in PKIX's form; the other half stays with who asks
+	PublicKey []byte `json:"public_key"` // PKIX; the private key stays with the caller
 }
 
-// Certificate has Kubernetes know its holder. What the operator's role allows there counts, as long as it does.
+// Certificate authenticates a user to Kubernetes. Permissions follow the user's current role.
 type Certificate struct {
 	Certificate string    `json:"certificate"` // PEM
 	Expires     time.Time `json:"expires"`
-	// CA is what the API servers of the cluster prove themselves by, PEM.
+	// CA is the PEM certificate that verifies the cluster's API servers.
 	CA string `json:"ca"`
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// WriteJSON writes v indented, as every `-o json` here does.
+// WriteJSON writes v as indented JSON, for `-o json`.
 func WriteJSON(w io.Writer, v any) error {
 	e := json.NewEncoder(w)
 	e.SetIndent("", "  ")
 	return e.Encode(v)
 }
 
-// WriteTable writes a row for each of all under a header, columns aligned.
+// WriteTable writes a header and one row per item, with aligned columns.
 func WriteTable[T any](w io.Writer, header []string, all []T, row func(T) []string) error {
 	t := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(t, strings.Join(header, "\t"))
@@ -37,7 +37,7 @@ func WriteTable[T any](w io.Writer, header []string, all []T, row func(T) []stri
 	return t.Flush()
 }
 
-// YesNo is how tables and sentences say that something is so.
+// YesNo formats a bool as "yes" or "no".
 func YesNo(ok bool) string {
 	if ok {
 		return "yes"
@@ -45,7 +45,7 @@ func YesNo(ok bool) string {
 	return "no"
 }
 
-// oneLine keeps a text in its place. What [Client] returns can do nothing worse.
+// oneLine keeps text within its table cell. [Client] has already removed all other control characters.
 var oneLine = strings.NewReplacer("\n", " ", "\t", " ")
 
 // WriteNodes writes the table of `muster nodes`.
@@ -71,7 +71,7 @@ func WriteNodes(w io.Writer, nodes []Node) error {
 	})
 }
 
-// shortImage is as much of a digest as tells a site's images apart.
+// shortImage abbreviates a digest enough to distinguish a site's images.
 func shortImage(digest string) string {
 	digest = strings.TrimPrefix(digest, "sha256:")
 	return digest[:min(len(digest), 12)]
@@ -84,7 +84,7 @@ func WriteRoles(w io.Writer, nodes []Node) error {
 	})
 }
 
-// WriteStatus writes what `muster status` shows a person.
+// WriteStatus writes the output of `muster status`.
 func WriteStatus(w io.Writer, s Status) error {
 	rows := [][]string{
 		{"node", s.Hostname},
@@ -160,7 +160,7 @@ func WriteWhy(w io.Writer, s Status) error {
 	return b.flush(w)
 }
 
-// printer is what a person reads, written at once.
+// printer buffers text output, so that it is written in one call.
 type printer struct{ strings.Builder }
 
 func (p *printer) line(format string, args ...any) { fmt.Fprintf(p, format+"\n", args...) }
@@ -183,30 +183,28 @@ func (p *printer) flush(w io.Writer) error {
 	return err
 }
 
-// WriteEvents writes what happened on this node.
+// WriteEvents writes a node's events as a table.
 func WriteEvents(w io.Writer, events []Event) error {
 	return WriteTable(w, []string{"TIME", "KIND", "WHAT", "REASON"}, events, func(e Event) []string {
 		return []string{e.Time.Format(time.RFC3339), e.Kind, e.Message, e.Reason}
 	})
 }
 
-// WriteLedger writes decisions, a line each.
+// WriteLedger writes ledger entries, one per line.
 func WriteLedger(w io.Writer, entries []Entry) error {
 	return WriteTable(w, []string{"INDEX", "KEY", "VALUE"}, entries, func(e Entry) []string {
-		value, _ := json.Marshal(e.Value) // it was JSON
+		value, _ := json.Marshal(e.Value) // cannot fail: it was decoded from JSON
 		return []string{fmt.Sprint(e.Index), e.Key, string(value)}
 	})
 }
 
-// WritePolicy writes the site's policy, a field a line, as `muster policy set`
-// takes them.
+// WritePolicy writes the site's policy, one field per line, in the syntax of `muster policy set`.
 func WritePolicy(w io.Writer, p roles.Policy) error {
 	text, err := json.Marshal(p)
 	if err != nil {
 		return err
 	}
-	// Policy's own encoding knows the names, leaves credentials out and spells
-	// durations for people.
+	// Policy's JSON encoding supplies the field names, omits credentials and formats durations.
 	var fields map[string]any
 	if err := json.Unmarshal(text, &fields); err != nil {
 		return err
@@ -218,14 +216,14 @@ func WritePolicy(w io.Writer, p roles.Policy) error {
 	return b.flush(w)
 }
 
-// WriteDNS writes the records that operators set.
+// WriteDNS writes the user-defined DNS records.
 func WriteDNS(w io.Writer, records []DNSRecord) error {
 	return WriteTable(w, []string{"NAME", "ADDRESSES"}, records, func(r DNSRecord) []string {
 		return []string{r.Name, strings.Trim(fmt.Sprint(r.Addresses), "[]")}
 	})
 }
 
-// WriteAbandon writes it for a person.
+// WriteAbandon writes the output of `muster site abandon`.
 func WriteAbandon(w io.Writer, p AbandonPlan) error {
 	var b printer
 	b.line("This node takes part in the founding of site %s, proposed by %s.", p.Site, p.Proposer)
@@ -239,7 +237,7 @@ func WriteAbandon(w io.Writer, p AbandonPlan) error {
 	return b.flush(w)
 }
 
-// WriteChange writes a change for a person.
+// WriteChange writes the plan or the state of a membership change.
 func WriteChange(w io.Writer, c Change) error {
 	var b printer
 	switch c.State {
@@ -256,7 +254,7 @@ func WriteChange(w io.Writer, c Change) error {
 	return b.flush(w)
 }
 
-// WriteMerge writes it for a person.
+// WriteMerge writes the output of `muster site merge`.
 func WriteMerge(w io.Writer, p MergePlan) error {
 	var b printer
 	b.line("Site %s ends, and its machines join site %s: %s.", p.Site, p.Into, roles.JoinNames(p.Machines))
@@ -275,7 +273,7 @@ func WriteMerge(w io.Writer, p MergePlan) error {
 	return b.flush(w)
 }
 
-// WriteRecovery writes the plan of a recovery, or what was done, for a person.
+// WriteRecovery writes the plan or the result of a ledger recovery.
 func WriteRecovery(w io.Writer, p RecoveryPlan) error {
 	var b printer
 	b.line("Recovery of site %s: generation %s takes the place of %s.\n", p.Site, p.Generation, p.From)

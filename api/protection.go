@@ -106,7 +106,7 @@ var diskUnlockHints = map[DiskUnlockHint]string{
 		"`muster reset` wipes the data and creates a new lock.",
 }
 
-// RecoveryKeyLocation tells where the recovery key of an encrypted disk is stored.
+// RecoveryKeyLocation identifies where the recovery key of an encrypted disk is stored.
 type RecoveryKeyLocation string
 
 // The locations.

@@ -17,7 +17,7 @@ type Confirmation struct {
 	Signature []byte `json:"signature"`
 }
 
-// FollowRequest confirms a Recovery for the node that is asked.
+// FollowRequest confirms a Recovery for the node that receives the request.
 type FollowRequest struct {
 	// Node is the peer ID of the node that started the generation. A host name will not do: nodes choose their own.
 	Node string `json:"node"`

@@ -5,54 +5,54 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// AbandonRequest asks to leave a founding that can neither be finished nor given
-// up.
+// AbandonRequest asks the node to leave a founding that can be neither finished nor aborted.
 type AbandonRequest struct {
-	// Confirm does it; else only the plan is made.
+	// Confirm applies the plan. Without it, the request is a dry run.
 	Confirm bool `json:"confirm"`
-	// Site is the attempt that the operator means; empty takes the one that there is.
+	// Site is the ID of the attempt to abandon. Empty means the current one.
 	Site string `json:"site,omitempty"`
 }
 
-// AbandonPlan is what would be, or was, left.
+// AbandonPlan describes the founding that the node would leave, or has left.
 type AbandonPlan struct {
 	Site     string   `json:"site"`
 	Proposer string   `json:"proposer"`
 	Founders []string `json:"founders"`
 	Masters  []string `json:"masters"`
-	// Unreachable are the founding masters that are not seen, without whom the founding can neither be finished nor given up.
+	// Unreachable are the offline founding masters that block the founding.
 	Unreachable []string `json:"unreachable"`
 	Risk        string   `json:"risk"`
 	Done        bool     `json:"done"`
 }
 
-// ChangeRequest asks for a change of members.
+// ChangeRequest requests a membership change.
 type ChangeRequest struct {
 	// Action is leave, remove or replace. Node is a host name or a peer ID, empty for
 	// this node.
 	Action roles.Request `json:"action"`
 	Node   string        `json:"node"`
-	// Confirm does it; else only the plan is made.
+	// Confirm applies the plan. Without it, the request is a dry run.
 	Confirm bool `json:"confirm"`
-	// Cancel takes back what was asked, if it has not begun.
+	// Cancel withdraws the request if the change has not started.
 	Cancel bool `json:"cancel,omitempty"`
-	// SinceGeneration is the node's RoleGeneration when it was asked: a later one says that it is done.
+	// SinceGeneration is the node's RoleGeneration at the time of the request. A later one means that the change is
+	// done.
 	SinceGeneration *int `json:"since_generation,omitempty"`
 }
 
-// Change is what `muster node leave|remove|replace -o json` shows.
+// Change is the output of `muster node leave|remove|replace -o json`.
 type Change struct {
 	Action   roles.Request `json:"action"`
 	ID       string        `json:"id"`
 	Hostname string        `json:"hostname"`
 	Role     roles.Role    `json:"role"`
-	// RoleGeneration counts how often the node has begun a place anew.
+	// RoleGeneration increases each time the node starts over in a role.
 	RoleGeneration int `json:"role_generation"`
-	// Successor takes the place, empty for nobody.
+	// Successor is the node that takes over the role, if any.
 	Successor string `json:"successor,omitempty"`
-	// Effects are what it comes to, in sentences.
+	// Effects describe the consequences of the change.
 	Effects []string `json:"effects"`
-	// State is planned, requested, running, done or cancelled; Waiting says for what.
+	// State is planned, requested, running, done or cancelled. Waiting explains what blocks it.
 	State   string            `json:"state"`
 	Waiting condition.Reports `json:"waiting,omitempty"`
 }
@@ -66,33 +66,33 @@ const (
 	ChangeCancelled = "cancelled"
 )
 
-// MergeRequest asks to end this site in another one with the same token.
+// MergeRequest requests a merge of this site into another one with the same token.
 type MergeRequest struct {
 	// Into is the other site's ID.
 	Into string `json:"into"`
-	// Confirm does it; else only the plan is made.
+	// Confirm applies the plan. Without it, the request is a dry run.
 	Confirm bool `json:"confirm"`
 }
 
-// MergePlan is what that comes to.
+// MergePlan describes the consequences of a merge.
 type MergePlan struct {
 	Site string `json:"site"`
 	Into string `json:"into"`
-	// Machines that change their site, by name.
+	// Machines are the names of the nodes that move to the other site.
 	Machines []string `json:"machines"`
-	// Lost is what people made in this site's Kubernetes, and what they decided for the site.
+	// Lost lists the Kubernetes objects and site settings that users created and the merge discards.
 	Lost []string `json:"lost"`
 	Done bool     `json:"done"`
 }
 
-// RebootRequest asks for a restart of this machine, or takes that back.
+// RebootRequest requests or cancels a reboot of this node.
 type RebootRequest struct {
 	Cancel bool `json:"cancel,omitempty"`
-	// Force tries the new image although another node did not stay with it.
+	// Force boots the new image even if another node rolled back from it.
 	Force bool `json:"force,omitempty"`
 }
 
-// RebootState is what `muster reboot -o json` shows.
+// RebootState is the output of `muster reboot -o json`.
 type RebootState struct {
 	// Requested is set if the node reboots under a lease. Otherwise it needs none, and the caller reboots it.
 	Requested bool `json:"requested"`
@@ -100,13 +100,12 @@ type RebootState struct {
 	Conditions condition.Reports `json:"conditions,omitempty"`
 }
 
-// RecoveryRequest asks for the recovery of a ledger that has lost its quorum for
-// good.
+// RecoveryRequest requests the recovery of a ledger that has permanently lost quorum.
 type RecoveryRequest struct {
-	// Confirm does it; else only the plan is made.
+	// Confirm applies the plan. Without it, the request is a dry run.
 	Confirm bool `json:"confirm"`
-	// LoseNewer goes on although a node that cannot be reached was seen with newer
-	// decisions, or decisions that a worker alone has are left out.
+	// LoseNewer proceeds even if an unreachable node was seen with newer entries, or if entries that only a worker has
+	// are discarded.
 	LoseNewer bool `json:"lose_newer"`
 }
 
@@ -116,19 +115,18 @@ type RecoveryPlan struct {
 	// From and Generation are the generations before and after.
 	From       string `json:"from"`
 	Generation string `json:"generation"`
-	// Node is the one that decides afterwards; Source is whose copy of the decisions
-	// is taken, up to Index.
+	// Node is the coordinator after the recovery. Source is the node whose copy of the ledger is used, up to Index.
 	Node   string         `json:"node"`
 	NodeID string         `json:"node_id"` // its peer ID
 	Source string         `json:"source"`
 	Index  uint64         `json:"index"`
 	Copies []RecoveryCopy `json:"copies"`
-	// Masters go on, LostMasters are given up.
+	// Masters remain masters. LostMasters are abandoned.
 	Masters     []string `json:"masters"`
 	LostMasters []string `json:"lost_masters"`
 	Kubernetes  string   `json:"kubernetes"`
 	LostData    []string `json:"lost_data"`
-	// Blockers says what speaks against it; empty when nothing does.
+	// Blockers are the reasons why the recovery is refused, if any.
 	Blockers condition.Reports `json:"blockers"`
 	Done     bool              `json:"done"`
 	// NeedsConfirmation reports that Node is a worker, whose generation other nodes follow only once it is confirmed.
@@ -137,7 +135,7 @@ type RecoveryPlan struct {
 	Statement string `json:"statement,omitempty"`
 }
 
-// RecoveryCopy is one copy that was found.
+// RecoveryCopy describes one node's copy of the ledger.
 type RecoveryCopy struct {
 	Node       string `json:"node"`
 	ID         string `json:"id"`
@@ -146,22 +144,22 @@ type RecoveryCopy struct {
 	Voter      bool   `json:"voter"`
 }
 
-// RevokeRequest is what `muster node revoke` asks.
+// RevokeRequest is the request of `muster node revoke`.
 type RevokeRequest struct {
-	// Node is a peer ID, or the host name that the site knows the node by.
+	// Node is a peer ID, or the node's hostname in the site.
 	Node   string `json:"node"`
 	Reason string `json:"reason,omitempty"`
-	// Confirm does it; else it is only said what would happen.
+	// Confirm revokes the node. Without it, the request is a dry run.
 	Confirm bool `json:"confirm,omitempty"`
 }
 
-// RevokeResult is what it did, or would do.
+// RevokeResult is the plan or the result of a revocation.
 type RevokeResult struct {
 	ID       string `json:"id"`
 	Hostname string `json:"hostname"`
 	Done     bool   `json:"done"`
-	// Token is the site's new one: the node knew the one before. Empty until it is done.
+	// Token is the site's new token, since the revoked node knows the old one. It is empty in a dry run.
 	Token string `json:"token"`
-	// Notes say in sentences what is left to do or cannot be taken back.
+	// Notes describe the remaining manual steps, and what cannot be revoked.
 	Notes []string `json:"notes"`
 }

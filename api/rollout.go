@@ -11,19 +11,18 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Rollout is how far a site is on its way to the operating system that it is to run, as `muster rollout status -o json`
-// shows it.
+// Rollout is the status of a site's OS rollout, as shown by `muster rollout status -o json`.
 type Rollout struct {
 	Target RolloutTarget `json:"target"`
 	State  rollout.Phase `json:"state"`
 	// Conditions explain why the rollout is paused, halted, blocked or rolling back.
 	Conditions condition.Reports `json:"conditions"`
 	Machines   []RolloutMachine  `json:"machines"`
-	// History are the targets until now, the present one last.
+	// History lists the targets so far, with the current one last.
 	History []rollout.HistoryEntry `json:"history"`
 	// Followed is the tag that the site follows, if it does.
 	Followed *RolloutTag `json:"followed,omitempty"`
-	// Offers are images on sticks, which an admin may have the site run.
+	// Offers are images on USB drives that an admin can roll out.
 	Offers []RolloutOffer `json:"offers,omitempty"`
 }
 
@@ -35,21 +34,21 @@ type RolloutTag struct {
 	Reason condition.Report `json:"reason,omitzero"`
 }
 
-// RolloutOffer is an image on a stick in a machine.
+// RolloutOffer is an image on a USB drive in a node.
 type RolloutOffer struct {
 	Hostname string `json:"hostname"`
 	Version  string `json:"version"`
-	Source   string `json:"source"` // what `muster rollout start` takes; empty if only a worker vouches for it
+	Source   string `json:"source"` // argument for `muster rollout start`; empty if only a worker reports it
 }
 
-// RolloutTarget is what the site is to run; all of it is empty while nobody said.
+// RolloutTarget is the site's desired image. It is zero if no target is set.
 type RolloutTarget struct {
 	Version string `json:"version"`
 	Digest  string `json:"digest"`
 	Source  string `json:"source"`
 }
 
-// RolloutMachine is where a machine is on its way.
+// RolloutMachine is one node's progress in a rollout.
 type RolloutMachine struct {
 	Hostname string       `json:"hostname"`
 	ID       string       `json:"id"`
@@ -57,20 +56,20 @@ type RolloutMachine struct {
 	Step     rollout.Step `json:"step"`
 	// Held means that the rollout skips the node until `muster rollout resume NODE`, or until its hold expires.
 	Held bool `json:"held"`
-	// ImageVersion is what the machine runs.
+	// ImageVersion is the version of the running image.
 	ImageVersion string `json:"image_version"`
 	// Conditions explain what the node waits for, or why it is skipped.
 	Conditions condition.Reports `json:"conditions"`
-	// Snapshot names the one on a master's disk from before its newer K3s changed the cluster's datastore.
+	// Snapshot names the snapshot that a master took before a newer K3s migrated the datastore.
 	Snapshot string `json:"snapshot,omitempty"`
 }
 
-// IsFinished tells whether nothing moves any more: the rollout is done, or only a person can go on.
+// IsFinished reports whether the rollout is done, or is halted until a user intervenes.
 func (r Rollout) IsFinished() bool {
 	return r.State == rollout.PhaseDone || r.State == rollout.PhaseHalted
 }
 
-// What a person may do to a rollout.
+// Rollout actions.
 const (
 	RolloutStart        = "start"
 	RolloutStop         = "stop"
@@ -80,16 +79,16 @@ const (
 	RolloutUnquarantine = "unquarantine"
 )
 
-// RolloutRequest asks for a change of a rollout.
+// RolloutRequest requests an action on the rollout.
 type RolloutRequest struct {
 	Action string `json:"action"`
-	// Target is for start. Without one it is only said whether this node may. An image with a source and no digest is
-	// fetched by this node first, which takes as long as it takes.
+	// Target is the image for start. If it is nil, the node only checks whether it may start a rollout. If it has a
+	// source but no digest, the node fetches the image first, without a timeout.
 	Target *rollout.Target `json:"target,omitempty"`
-	// Tag is the one that the site follows, when it is what asks for a start.
+	// Tag is the followed tag, if that triggered the start.
 	Tag string `json:"-"`
-	// Resource is the revision of the resource Site, when that asks for a start, and ExpectedDigest the digest of the target
-	// that it is to replace.
+	// Resource is the revision of the Site resource, if that triggered the start. ExpectedDigest is the digest of the
+	// target that it replaces.
 	Resource       string `json:"-"`
 	ExpectedDigest string `json:"-"`
 	// Node is a host name or a peer ID, for pause and resume; empty is the whole site.
@@ -108,7 +107,7 @@ func WithConditions(state string, conditions condition.Reports) string {
 	return state + ": " + conditions.Paragraph()
 }
 
-// WriteRollout writes what `muster rollout status` shows a person.
+// WriteRollout writes the output of `muster rollout status`.
 func WriteRollout(w io.Writer, r Rollout) error {
 	var b printer
 	if tag := r.Followed; tag != nil {

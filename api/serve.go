@@ -11,16 +11,17 @@ import (
 	"time"
 )
 
-// MaxRequestSize bounds the body of a call in bytes.
+// MaxRequestSize limits a request body, in bytes.
 const MaxRequestSize = 64 << 10
 
-// Handler answers the requests of one route.
+// Handler serves one route.
 type Handler struct {
 	Route string
 	http.Handler
 }
 
-// Handle has an endpoint answered. An error decides the caller's exit code: see [UsageError] and [ErrRefused].
+// Handle returns the handler of an endpoint. An error determines the caller's exit code; see [UsageError] and
+// [ErrRefused].
 func Handle[Req, Resp any](
 	e Endpoint[Req, Resp], handle func(context.Context, Req) (Resp, error),
 ) Handler {
@@ -35,17 +36,18 @@ func Handle[Req, Resp any](
 	})}
 }
 
-// WithoutTimeout answers what may take hours, on a server that gives others minutes. Who hangs up ends it.
+// WithoutTimeout lifts the server's deadlines for a handler that may run for hours. A client disconnect still cancels
+// the request.
 func WithoutTimeout(h Handler) Handler {
 	return Handler{h.Route, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		limits := http.NewResponseController(w)
-		_ = limits.SetReadDeadline(time.Time{}) // a server without limits needs none taken away
+		_ = limits.SetReadDeadline(time.Time{}) // fails only on a server without deadlines
 		_ = limits.SetWriteDeadline(time.Time{})
 		h.ServeHTTP(w, r)
 	})}
 }
 
-// NewMux finds the handler of each request. Whoever asks for another route hears that this agent does not know it.
+// NewMux returns a mux for the handlers. Any other route gets a usage error that names the agent's version.
 func NewMux(handlers []Handler) *http.ServeMux {
 	mux := http.NewServeMux()
 	for _, h := range handlers {
@@ -57,7 +59,7 @@ func NewMux(handlers []Handler) *http.ServeMux {
 	return mux
 }
 
-// readRequest returns what is asked. A key that is not known is a mistake and no wish to be passed over.
+// readRequest decodes a request and records its target in the [Caller]. Unknown fields are an error.
 func readRequest[Req, Resp any](
 	w http.ResponseWriter, r *http.Request, e Endpoint[Req, Resp],
 ) (req Req, err error) {
@@ -88,13 +90,13 @@ func readRequest[Req, Resp any](
 	return req, nil
 }
 
-// UsageError is an error that is the caller's fault (ExitUsage).
+// UsageError marks err as the caller's fault (ExitUsage).
 func UsageError(err error) error { return &ExitError{ExitUsage, err} }
 
-// ErrRefused answers what this node may not do, or not now (ExitRefused).
+// ErrRefused means that the node may not perform the request, or not now (ExitRefused).
 var ErrRefused = errors.New("refused")
 
-// WriteResponse writes what came of a call. The error decides the caller's exit code.
+// WriteResponse writes a handler's result or error. The error determines the caller's exit code.
 func WriteResponse(w http.ResponseWriter, value any, err error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
@@ -117,6 +119,6 @@ func WriteResponse(w http.ResponseWriter, value any, err error) {
 	if _, none := value.(Empty); none {
 		value = struct{}{}
 	}
-	// The caller is gone when this fails.
+	// A failure means that the client has disconnected.
 	_ = json.NewEncoder(w).Encode(value)
 }

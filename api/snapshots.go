@@ -15,48 +15,48 @@ import (
 type Snapshot struct {
 	Name      string    `json:"name"`
 	CreatedAt time.Time `json:"created_at"`
-	// K3s is the version that had written the data, "" if nobody knows.
+	// K3s is the version that wrote the data, or "" if unknown.
 	K3s    string `json:"k3s"`
 	Reason string `json:"reason"`
-	// Keep says that only a person removes it.
+	// Keep exempts the snapshot from automatic pruning.
 	Keep bool `json:"keep"`
-	// Sealed says that it takes the key of the site's snapshots to read it.
+	// Sealed means that the snapshot is encrypted with the site's snapshot key.
 	Sealed bool `json:"sealed"`
-	// Datastore is etcd or sqlite, Size in bytes, Path the folder that holds it.
+	// Datastore is "etcd" or "sqlite", Size is in bytes, and Path is the snapshot's directory.
 	Datastore string `json:"datastore"`
 	Size      int64  `json:"size"`
 	Path      string `json:"path"`
 }
 
-// RestoreRequest asks to have the cluster go back to a snapshot.
+// RestoreRequest requests a restore of the cluster from a snapshot.
 type RestoreRequest struct {
-	// Snapshot is the name of one, or the path of a file that K3s or etcdctl made.
+	// Snapshot is a snapshot's name, or the path of a file created by K3s or etcdctl.
 	Snapshot string `json:"snapshot"`
-	// Key opens one that is sealed. A master knows it.
+	// Key decrypts a sealed snapshot. A master already has it.
 	Key string `json:"key,omitempty"`
-	// Confirm does it; else only the plan is made. Cancel calls off the restore that is under way.
+	// Confirm starts the restore; without it, the request is a dry run. Cancel aborts the restore in progress.
 	Confirm bool `json:"confirm"`
 	Cancel  bool `json:"cancel,omitempty"`
 	// LoseNewer is [RecoveryRequest.LoseNewer], for a site whose only master is lost.
 	LoseNewer bool `json:"lose_newer,omitempty"`
 }
 
-// Restore is what that comes to, or how far it has come.
+// Restore is the plan or the progress of a restore.
 type Restore struct {
 	Snapshot string `json:"snapshot"`
-	// Node is the master that has it.
+	// Node is the master that stores the snapshot.
 	Node string `json:"node"`
-	// Locked says that nothing was done because it takes the key of the site's snapshots.
+	// Locked means that nothing was done because the site's snapshot key is required.
 	Locked bool `json:"locked,omitempty"`
-	// Effects are what it comes to, in sentences.
+	// Effects describe the consequences of the restore.
 	Effects []string `json:"effects"`
-	// Step is empty while nothing was asked for.
+	// Step is empty if no restore was requested.
 	Step roles.RestoreStep `json:"step"`
 }
 
-// SnapshotKey opens the sealed snapshots of a site.
+// SnapshotKey decrypts a site's sealed snapshots.
 type SnapshotKey struct {
-	// Key is empty where only masters and admins can say it. Sealed then has it, for the admins' own keys.
+	// Key is empty if the responding node cannot read it. Sealed then holds it, encrypted to the admins' keys.
 	Key    string         `json:"key,omitempty"`
 	Sealed []roles.Sealed `json:"sealed,omitempty"`
 }
@@ -70,18 +70,18 @@ func HashSnapshotKey(key string) string {
 	return fmt.Sprintf("%x", sha256.Sum256([]byte(key)))
 }
 
-// WaitForRestore returns when the restore of that snapshot is done, which was begun. The error is an ExitError with ExitTimeout when ctx
-// ends before; it goes on. Progress hears what this node waits for.
+// WaitForRestore waits until the restore of snapshot is done, and passes what the node is waiting for to progress. If
+// ctx is done first, it returns an [ExitError] with ExitTimeout and the restore continues.
 func (c *Client) WaitForRestore(ctx context.Context, snapshot string, progress func(string)) (last Restore, err error) {
 	err = poll(ctx, progress, func() (waiting []string, done bool, err error) {
-		// A node that enters another generation of its site may still say what there was before.
+		// A node that is switching to a new ledger generation may still report an earlier restore.
 		if current, err := Call(ctx, c, GetRestore, nil); err == nil && current.Snapshot == snapshot {
 			last = current
 		}
 		if last.Step == roles.RestoreCancelled {
 			return nil, false, errors.New("the restore was called off")
 		}
-		status, _ := Call(ctx, c, GetStatus, nil) // a master that restarts is back soon
+		status, _ := Call(ctx, c, GetStatus, nil) // fails briefly while the master restarts
 		return status.Conditions.Blocking().Strings(), last.Step == roles.RestoreDone, nil
 	})
 	return last, err
@@ -94,7 +94,7 @@ func WriteSnapshots(w io.Writer, all []Snapshot) error {
 	})
 }
 
-// WriteRestore writes a restore for a person.
+// WriteRestore writes the plan or the state of a restore.
 func WriteRestore(w io.Writer, r Restore) error {
 	var b printer
 	switch r.Step {

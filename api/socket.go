@@ -13,19 +13,19 @@ import (
 	"time"
 )
 
-// closeTimeout is how long calls that are being answered may take when the agent ends.
+// closeTimeout is the grace period for in-flight requests at shutdown.
 const closeTimeout = time.Second
 
-// Server answers whoever comes in.
+// Server serves the API on one listener.
 type Server struct {
-	path   string // of a socket, which goes with the server
+	path   string // of the Unix socket, removed by Close
 	server *http.Server
 	cancel context.CancelFunc
 	done   sync.WaitGroup
 }
 
-// Serve answers from now on, on a unix socket that only root may open. It is in the run directory of an agent. That is
-// this agent's alone, so a socket that is there is what a dead agent left.
+// Serve starts serving on a Unix socket in runDir that only root can open. The directory belongs to one agent, so an
+// existing socket is stale and is replaced.
 func Serve(runDir, socket string, routes http.Handler, log *slog.Logger) (*Server, error) {
 	path := filepath.Join(runDir, socket)
 	listener, err := listenOwnerOnly(path)
@@ -37,8 +37,8 @@ func Serve(runDir, socket string, routes http.Handler, log *slog.Logger) (*Serve
 	return s, nil
 }
 
-// ServeOn answers who comes in by a listener. server has the routes, and what limits are wanted beside those of every
-// caller.
+// ServeOn starts serving on listener. server provides the handler, and any limits in addition to the header limits that
+// ServeOn sets.
 func ServeOn(listener net.Listener, server *http.Server, log *slog.Logger) *Server {
 	ctx, cancel := context.WithCancel(context.Background())
 	server.ReadHeaderTimeout, server.MaxHeaderBytes = 5*time.Second, MaxRequestSize
@@ -52,7 +52,8 @@ func ServeOn(listener net.Listener, server *http.Server, log *slog.Logger) *Serv
 	return s
 }
 
-// listenOwnerOnly makes a socket that was never open to anybody but its owner: it gets its name after its mode.
+// listenOwnerOnly creates a socket that only its owner can open. It sets the mode before it renames the socket into
+// place.
 func listenOwnerOnly(path string) (net.Listener, error) {
 	tmp := path + ".new"
 	if err := os.Remove(tmp); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -69,14 +70,14 @@ func listenOwnerOnly(path string) (net.Listener, error) {
 	return listener, nil
 }
 
-// Close ends what is being answered, and waits for it.
+// Close cancels in-flight requests and waits for them.
 func (s *Server) Close() error {
 	s.cancel()
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
 	err := s.server.Shutdown(ctx)
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = s.server.Close() // a caller that does not read what it asked for
+		err = s.server.Close() // a client is not reading its response
 	}
 	s.done.Wait()
 	if s.path != "" {

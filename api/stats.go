@@ -5,25 +5,25 @@ import (
 	"strings"
 )
 
-// NodeStats are what a machine says of itself, beside its node.
+// NodeStats describes a node's host and its resource usage.
 type NodeStats struct {
 	Kernel string     `json:"kernel"`
 	Uptime int64      `json:"uptime"` // of the machine, in seconds
-	Load   string     `json:"load"`   // of the last 1, 5 and 15 minutes
+	Load   string     `json:"load"`   // 1, 5 and 15 minute averages
 	Memory Capacity   `json:"memory"`
 	Disks  []Capacity `json:"disks"`
-	// Slots is what `muster state -o json` says, on a machine that has slots.
+	// Slots is the output of `muster state -o json`, on a machine with A/B slots.
 	Slots any `json:"slots,omitempty"`
 }
 
-// Capacity is how much there is of something, in bytes.
+// Capacity is the size of memory or a file system, in bytes.
 type Capacity struct {
 	Path  string `json:"path,omitempty"`
 	Total uint64 `json:"total"`
 	Free  uint64 `json:"free"`
 }
 
-// Metrics is what Prometheus gets, in its own format.
+// Metrics is text in the Prometheus exposition format.
 type Metrics string
 
 // WriteLog writes the lines of a log.

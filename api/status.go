@@ -17,15 +17,15 @@ type Status struct {
 	Voters      []string   `json:"voters"`
 	Quorum      bool       `json:"quorum"`
 	Members     int        `json:"members"`
-	Masters     int        `json:"masters"` // those that are away, too
+	Masters     int        `json:"masters"` // including offline masters
 	Generation  uint64     `json:"generation"`
 	Index       uint64     `json:"index"`
 	Version     string     `json:"version"`
 	VPN         string     `json:"vpn"`
-	// CoordinatorHostname is for people; Coordinator is its ID.
+	// CoordinatorHostname is the display name of Coordinator, which is an ID.
 	CoordinatorHostname string `json:"coordinator_hostname"`
-	// Slot, Image and ImageVersion are what this machine was started from, and
-	// Verdict what it thinks of it; empty where it was not from a slot.
+	// Slot, Image and ImageVersion identify the booted image, and Verdict is the result of its health check. All are
+	// empty if the machine did not boot from a slot.
 	Slot         string  `json:"slot"`
 	Image        string  `json:"image"`
 	ImageVersion string  `json:"image_version"`

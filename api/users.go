@@ -14,35 +14,35 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// User is a row of `muster operator list -o json`.
+// User is a user with remote access to the site, as listed by the CLI.
 type User struct {
 	ID      string            `json:"id"`
 	Name    string            `json:"name"`
 	Role    roles.AccessLevel `json:"role"`
-	Expires time.Time         `json:"expires"`  // about: the coordinator counts it down
-	AddedBy string            `json:"added_by"` // host name of the master that let it in
+	Expires time.Time         `json:"expires"`  // approximate: the coordinator counts it down
+	AddedBy string            `json:"added_by"` // hostname of the master that added the user
 }
 
-// UserRequest asks to let an operator in, or to change what it may.
+// UserRequest adds a user, or changes a user's role.
 type UserRequest struct {
 	ID   string            `json:"id"`
 	Name string            `json:"name"`
 	Role roles.AccessLevel `json:"role"`
-	// Hours is for how long.
+	// Hours is the duration of the access.
 	Hours int `json:"hours"`
 }
 
-// Me is GET /v1/me: what whoever asks may do. Root on the machine's own socket is an admin named "root".
+// Me is the caller's name and role (GET /v1/me). Root on the local socket is an admin named "root".
 type Me struct {
 	Name string            `json:"name"`
 	Role roles.AccessLevel `json:"role"`
 }
 
-// Site is the site file: what a laptop has to know to find the site. It holds no secret, and lets nobody in.
+// Site is the site file, which a remote client needs to find the site. It contains no secret and grants no access.
 type Site struct {
 	Version int    `json:"version"`
 	ID      string `json:"id"`
-	// Name is what the laptop may call it.
+	// Name is the suggested local name for the site.
 	Name    string       `json:"name"`
 	Members []SiteMember `json:"members"`
 	// SnapshotKeyHash is the [HashSnapshotKey] of the site's snapshot key. It is empty if the site has no such key, or
@@ -55,23 +55,23 @@ type SiteMember struct {
 	ID       string `json:"id"`
 	Hostname string `json:"hostname"`
 	Master   bool   `json:"master"`
-	// Addresses are HOST:PORT each, for UDP and TCP; HOST may be a name.
+	// Addresses are HOST:PORT pairs for both UDP and TCP. HOST may be a DNS name.
 	Addresses []string `json:"addresses"`
 }
 
 const (
-	// SiteVersion is that of the site files that this version writes.
+	// SiteVersion is the format version of the site file.
 	SiteVersion = 1
-	// MaxSiteFileSize bounds a site file in bytes: a thousand nodes with their addresses.
+	// MaxSiteFileSize limits a site file, in bytes. It allows for a thousand nodes with their addresses.
 	MaxSiteFileSize = 1 << 20
 )
 
-// ParseSite reads a site file. What a newer version adds is passed over.
+// ParseSite parses a site file. It ignores fields that newer versions add.
 func ParseSite(text []byte) (s Site, err error) {
 	if len(text) > MaxSiteFileSize {
 		return Site{}, fmt.Errorf("read site file: more than %d bytes", MaxSiteFileSize)
 	}
-	// PowerShell writes UTF-16, and some editors a mark in front of UTF-8.
+	// PowerShell writes UTF-16, and some editors add a BOM to UTF-8.
 	text, _, err = transform.Bytes(unicode.BOMOverride(transform.Nop), text)
 	if err != nil {
 		return Site{}, fmt.Errorf("read site file: %w", err)
@@ -95,26 +95,26 @@ func ParseSite(text []byte) (s Site, err error) {
 // AuditEntry is a line of the audit log.
 type AuditEntry struct {
 	Time time.Time `json:"time"`
-	// User is a name; that of whoever is no operator any more is empty. Peer is the ID of the key, empty for root
-	// on the machine itself.
+	// User is the user's name, or empty if the key no longer belongs to a user. Peer is the key's ID, or empty for
+	// local root.
 	User string            `json:"user"`
 	Role roles.AccessLevel `json:"role"`
 	Peer string            `json:"peer,omitempty"`
-	// Route is one of the API's, or what was asked for in place of one.
+	// Route is the API route, or a description of the request if it matches none.
 	Route  string `json:"route"`
 	Target string `json:"target,omitempty"`
 	// Outcome is done, refused, usage-error or failed.
 	Outcome string `json:"outcome"`
 }
 
-// WriteUsers writes the table of `muster operator list`.
+// WriteUsers writes the site's users as a table.
 func WriteUsers(w io.Writer, all []User) error {
 	return WriteTable(w, []string{"NAME", "ROLE", "UNTIL", "LET IN BY", "ID"}, all, func(o User) []string {
 		return []string{o.Name, string(o.Role), o.Expires.Local().Format(time.DateOnly), o.AddedBy, o.ID}
 	})
 }
 
-// WriteAudit writes the table of `muster operator log`.
+// WriteAudit writes the audit log as a table.
 func WriteAudit(w io.Writer, all []AuditEntry) error {
 	return WriteTable(w, []string{"TIME", "WHO", "ROLE", "ASKED", "ABOUT", "OUTCOME"}, all, func(e AuditEntry) []string {
 		return []string{e.Time.Local().Format(time.DateTime), e.User, string(e.Role), e.Route, e.Target, e.Outcome}

@@ -9,18 +9,17 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// pollInterval is between two looks at a change that is under way.
+// pollInterval is the delay between checks of an operation in progress.
 const pollInterval = time.Second
 
-// WaitForChange returns when a change is done that was asked for; progress
-// hears what it waits for. The error is an ExitError with ExitTimeout when ctx ends
-// before; the change goes on.
+// WaitForChange waits until a requested change is done, and passes what it is waiting for to progress. If ctx is done
+// first, it returns an [ExitError] with ExitTimeout and the change continues.
 func (c *Client) WaitForChange(
 	ctx context.Context, req ChangeRequest, started Change, progress func(string),
 ) (last Change, err error) {
 	req.Confirm, req.SinceGeneration = false, &started.RoleGeneration
 	if req.Action != roles.RequestLeave {
-		req.Node = started.ID // the name goes with the node
+		req.Node = started.ID // the name is deleted with the node
 	}
 	last = started
 	return last, poll(ctx, progress, func() (waiting []string, done bool, err error) {
@@ -40,8 +39,8 @@ func (c *Client) WaitForChange(
 	})
 }
 
-// poll looks again and again until something is done that goes on by itself, and hands on what is new of what it waits
-// for. The error is an ExitError with ExitTimeout when ctx ends before.
+// poll calls check until it reports done or fails, and passes each new message to progress. If ctx is done first, it
+// returns an [ExitError] with ExitTimeout.
 func poll(
 	ctx context.Context, progress func(string), check func() (waiting []string, done bool, err error),
 ) error {

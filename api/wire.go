@@ -22,43 +22,41 @@ type DNSRecord struct {
 	Addresses []netip.Addr `json:"addresses"`
 }
 
-// DNSRequest has a name in the mesh resolve to these addresses.
+// DNSRequest sets the addresses of a DNS name in the mesh.
 type DNSRequest struct {
 	Name      string
 	Addresses []string
 }
 
-// Phase is where a node stands on its way from power-on to a working part of a
-// site. It is written to disk before it is acted on, so that a node that lost
-// power can say where it was.
+// Phase is a node's stage between boot and being a working member of a site. It is persisted before the agent acts on
+// it, so that the node can report its last phase after a power failure.
 type Phase string
 
-// The phases, in the order of an undisturbed start.
+// The phases, in the order of a normal start.
 const (
-	// PhaseStarting: identity and configuration are being read.
+	// PhaseStarting means that the agent is loading its identity and configuration.
 	PhaseStarting Phase = "starting"
-	// PhaseSearching: no site yet, looking for other nodes.
+	// PhaseSearching means that the node has no site and is discovering peers.
 	PhaseSearching Phase = "searching"
-	// PhaseFounding: enough nodes are there, they promise each other a site.
+	// PhaseFounding means that enough nodes are present and are founding a site.
 	PhaseFounding Phase = "founding"
-	// PhaseEnrolling: a site exists and is being asked to let this node in.
+	// PhaseEnrolling means that the node is requesting admission to an existing site.
 	PhaseEnrolling Phase = "enrolling"
-	// PhaseJoining: a member that has no role or no address yet.
+	// PhaseJoining means that the node is a member without a role or an address yet.
 	PhaseJoining Phase = "joining"
-	// PhaseConnecting: role and address are known, the mesh is being brought up.
+	// PhaseConnecting means that the node has a role and an address, and is bringing up the mesh.
 	PhaseConnecting Phase = "connecting"
-	// PhaseInstalling: Kubernetes is being installed or started.
+	// PhaseInstalling means that Kubernetes is being installed or started.
 	PhaseInstalling Phase = "installing"
-	// PhaseUnready: Kubernetes was Ready on this node, and is not.
+	// PhaseUnready means that the node was Ready in Kubernetes and no longer is.
 	PhaseUnready Phase = "unready"
-	// PhaseRunning: the node is healthy in its role.
+	// PhaseRunning means that the node is healthy in its role.
 	PhaseRunning Phase = "running"
-	// PhaseBlocked: only somebody else can help; the reason says who.
+	// PhaseBlocked means that the node needs outside intervention. Its conditions give the cause.
 	PhaseBlocked Phase = "blocked"
 )
 
-// Node is one as `muster nodes -o json` shows it. Scripts parse it: changes go
-// into docs/CHANGELOG.md.
+// Node is a node as `muster nodes -o json` shows it. Scripts parse it, so record changes in docs/CHANGELOG.md.
 type Node struct {
 	ID         string     `json:"id"`
 	Hostname   string     `json:"hostname"`
@@ -71,10 +69,10 @@ type Node struct {
 	K3sVersion string     `json:"k3s_version"`
 	Slot       string     `json:"slot"`
 	Image      string     `json:"image"`
-	// ImageVersion is what people call the image.
+	// ImageVersion is the image's human-readable version.
 	ImageVersion string `json:"image_version"`
-	// LastSeen is when this node last had word of the other; now, while it is
-	// seen alive; the zero time if it had none since its agent started.
+	// LastSeen is the time of the last contact with the node. It is the current time while the node is online, and zero
+	// if there was no contact since the reporting agent started.
 	LastSeen time.Time `json:"last_seen"`
 	// Condition is what the node reports about its phase, or why it cannot be reached. Reason is its text.
 	Condition condition.Report `json:"condition,omitzero"`
@@ -83,7 +81,7 @@ type Node struct {
 	Unapproved bool `json:"unapproved,omitempty"`
 }
 
-// Path says how packets reach a node.
+// Path identifies how packets reach a node.
 type Path string
 
 // The paths.
@@ -95,10 +93,10 @@ const (
 	PathNone   Path = "none"
 )
 
-// RecoveryKey is that of a node's encrypted disk.
+// RecoveryKey is the recovery key of a node's encrypted disk.
 type RecoveryKey struct {
-	ID string `json:"id"` // the node's
-	// Key is encrypted for the SSH keys of the machine's owners, as age writes it.
+	ID string `json:"id"` // node ID
+	// Key is encrypted with age to the SSH keys of the machine's owners.
 	Key string `json:"recovery_key"`
 	// SharedWith are the IDs of other nodes that registered the same file.
 	SharedWith []string `json:"shared_with,omitempty"`
@@ -111,16 +109,16 @@ type Entry struct {
 	Index uint64 `json:"index"`
 }
 
-// Verdict is what is thought of the image that runs.
+// Verdict is the result of the running image's health check.
 type Verdict string
 
 // The verdicts.
 const (
-	// VerdictGood: the node is healthy in its role, and has been for a while.
+	// VerdictGood means that the node has been healthy in its role for long enough.
 	VerdictGood Verdict = "good"
-	// VerdictBad: what is this node's own has been dead for upgrade.health_deadline.
+	// VerdictBad means that the node's own components have been failing for upgrade.health_deadline.
 	VerdictBad Verdict = "bad"
-	// VerdictUndecided: neither yet, or nobody can tell.
+	// VerdictUndecided means that the health check is pending or inconclusive.
 	VerdictUndecided Verdict = "undecided"
 )
 

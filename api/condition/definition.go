@@ -7,13 +7,13 @@ import (
 	"slices"
 )
 
-// Severity tells how much a condition matters.
+// Severity is the importance of a condition.
 type Severity string
 
 const (
-	// Error means that the node or the site does not do its job. `muster why` exits with 1.
+	// Error means that the node or the site is not working. `muster why` exits with 1.
 	Error Severity = "error"
-	// Warning means that it does, but needs attention.
+	// Warning means that the node or the site works, but needs attention.
 	Warning Severity = "warning"
 	// Pending means that an operation is in progress or waits for something that is expected to happen.
 	Pending Severity = "pending"
