@@ -9,30 +9,29 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// CertValidity is that of the certificate by which K3s lets this node speak to the cluster,
-// from when it was made. K3s's last a year, and it makes others only when it starts in
-// their last months (docs.k3s.io/cli/certificate). Once they have ended nobody is let in
-// any more.
+// CertValidity is the validity period of the node's K3s client certificate. K3s issues certificates for a year and
+// renews them only when it starts during their last months (docs.k3s.io/cli/certificate). After they expire, the
+// cluster rejects the node.
 type CertValidity struct{ IssuedAt, NotAfter time.Time }
 
-// K3s is restarted when the last sixth of a certificate's life begins, or renewBefore its
-// end if that is later: it renews none that lasts for more than 90 days (120 since 2025).
+// K3s is restarted when the last sixth of a certificate's lifetime begins, or renewBefore its expiry if that is later.
+// K3s does not renew a certificate with more than 90 days left (120 since 2025).
 const (
 	renewDivisor = 6
 	renewBefore  = 60 * 24 * time.Hour
 )
 
-// NeedsRenewal tells whether K3s is to start again for another certificate.
+// NeedsRenewal reports whether K3s must restart to renew the certificate.
 func (v CertValidity) NeedsRenewal(now time.Time) bool {
 	return !v.NotAfter.IsZero() && now.After(v.NotAfter.Add(-min(v.NotAfter.Sub(v.IssuedAt)/renewDivisor, renewBefore)))
 }
 
-// Expired tells whether it has ended.
+// Expired reports whether the certificate has expired.
 func (v CertValidity) Expired(now time.Time) bool {
 	return !v.NotAfter.IsZero() && now.After(v.NotAfter)
 }
 
-// readCertValidity reads it; the zero CertValidity when there is none.
+// readCertValidity returns the validity of the role's certificate, or the zero value if it cannot be read.
 func readCertValidity(root string, role Role) CertValidity {
 	path := upstream.AdminCertificate
 	if role == Agent {
@@ -46,7 +45,7 @@ func readCertValidity(root string, role Role) CertValidity {
 	if err != nil {
 		return CertValidity{}
 	}
-	block, _ := pem.Decode(text) // the first is the node's own
+	block, _ := pem.Decode(text) // the leaf comes first
 	if block == nil {
 		return CertValidity{}
 	}
@@ -54,6 +53,6 @@ func readCertValidity(root string, role Role) CertValidity {
 	if err != nil {
 		return CertValidity{}
 	}
-	// K3s dates them all from the birth of the cluster's CA.
+	// K3s copies NotBefore from the cluster's CA, so use the file's modification time.
 	return CertValidity{info.ModTime(), certificate.NotAfter}
 }

@@ -34,14 +34,15 @@ func checkCertificateDates(err error) condition.Condition {
 	return condition.APIServerCertificateNotYetValid.New("time", invalid.Cert.NotBefore.UTC().Format(layout))
 }
 
-// clockCheck finds out whether the clock keeps a node from joining. A board without a clock begins at the date of its image,
-// before the cluster was made. K3s then refuses the server, tries again for ever, and says so in its log alone.
+// clockCheck detects a wrong clock that keeps a node from joining. A board without an RTC boots with its image's date,
+// which precedes the cluster's certificates. K3s then rejects the server, retries forever, and reports that only in its
+// log.
 type clockCheck struct {
 	lastCheck time.Time // or when the wait began
 	result    condition.Condition
 }
 
-// clockCheckInterval is longer than K3s takes to get its certificates. Each question leaves a line in the server's log.
+// clockCheckInterval is longer than K3s needs to get its certificates. Each probe adds a line to the server's log.
 const clockCheckInterval = 30 * time.Second
 
 // check compares this node's clock with the validity of the server's certificate.
@@ -54,7 +55,7 @@ func (c *clockCheck) check(ctx context.Context, server string, now time.Time) co
 	}
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
-	// No authority is trusted, so the handshake always fails. But x509 looks at the dates first.
+	// No CA is trusted, so the handshake always fails, but x509 checks the dates first.
 	dialer := tls.Dialer{Config: &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}}
 	conn, err := dialer.DialContext(ctx, "tcp", strings.TrimPrefix(server, "https://"))
 	if err == nil {

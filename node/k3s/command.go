@@ -10,13 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// commandPath is where people find the K3s that runs here when they type `k3s`. It leads to a link in the run directory, by
-// which one sees that it is ours. In /usr/local/bin the node would take it for a K3s of the machine's own.
+// commandPath puts the managed K3s binary into users' PATH. It points to a link in the run directory, which marks it as
+// Muster's. In /usr/local/bin the agent would mistake it for the host's own K3s.
 const commandPath = "/usr/local/sbin/k3s"
 
 func (d *Driver) commandLink() string { return filepath.Join(d.opts.RunDir, "k3s") }
 
-// linkCommand has people find a binary that is not in their PATH, unless something else has the name there.
+// linkCommand links commandPath to a binary that is outside PATH, unless commandPath already exists.
 func (d *Driver) linkCommand(binary string) error {
 	if d.binaries.IsWellKnown(binary) {
 		return d.unlinkCommand()
@@ -28,7 +28,7 @@ func (d *Driver) linkCommand(binary string) error {
 	if err == nil {
 		err = os.Symlink(link, d.opts.Root+commandPath)
 	}
-	for _, usual := range []error{fs.ErrExist, fs.ErrNotExist, unix.EROFS} { // the folder may be missing, or never written to
+	for _, usual := range []error{fs.ErrExist, fs.ErrNotExist, unix.EROFS} { // the directory may be missing or read-only
 		if errors.Is(err, usual) {
 			return nil
 		}
@@ -39,10 +39,10 @@ func (d *Driver) linkCommand(binary string) error {
 	return nil
 }
 
-// unlinkCommand removes what linkCommand has made.
+// unlinkCommand removes the links that linkCommand created.
 func (d *Driver) unlinkCommand() error {
 	if is, err := os.Readlink(d.opts.Root + commandPath); err != nil || is != d.commandLink() {
-		return nil // there is none, or it is somebody else's
+		return nil // missing, or not Muster's
 	}
 	if err := errors.Join(remove(d.opts.Root+commandPath), remove(d.commandLink())); err != nil {
 		return fmt.Errorf("take the command k3s away: %w", err)

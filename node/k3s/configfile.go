@@ -16,8 +16,7 @@ import (
 // values (docs.k3s.io/installation/configuration#configuration-file).
 type configValues map[string]any
 
-// render returns the file that makes K3s run as s says. Tokens are in here and
-// not on the command line, which every process of the machine may read.
+// render returns the K3s configuration file for s. Tokens go here because every process can read the command line.
 func (s Spec) render() ([]byte, error) {
 	c := configValues{"node-name": s.NodeName}
 	if s.NodeIP.IsValid() {
@@ -30,7 +29,7 @@ func (s Spec) render() ([]byte, error) {
 		c["server"] = s.ServerURL
 	}
 	for name, values := range s.listFlags() {
-		c[name+"+"] = values // "+" adds to what the user's own files say. A flag of the user's would replace it, see argv.
+		c[name+"+"] = values // "+" appends to the user's own files. A user's flag would replace the list; see argv.
 	}
 	if s.Role == Agent {
 		c["token"] = upstream.SecureToken(s.CAHash, upstream.AgentUser, s.AgentToken)
@@ -56,11 +55,12 @@ func (s Spec) render() ([]byte, error) {
 	return c.encode()
 }
 
-// authzCacheTTLArg has the kubelet ask Kubernetes anew who may do something. By itself it remembers a yes for five minutes,
-// and whoever reaches its port 10250 would go on to run commands in pods after losing that right.
+// authzCacheTTLArg shortens the kubelet's authorization cache. With the default of five minutes, a user who can reach
+// port 10250 could still exec into pods after losing that permission.
 const authzCacheTTLArg = "authorization-webhook-cache-authorized-ttl=5s"
 
-// listFlags are flags that the user may give, too, unless the user's replace all of ours.
+// listFlags returns Muster's values for the repeatable flags that the user may also set. It returns nil if the user's
+// arguments replace Muster's.
 func (s Spec) listFlags() map[string][]string {
 	if s.ReplaceArgs {
 		return nil
@@ -80,7 +80,7 @@ func (c configValues) encode() ([]byte, error) {
 	b.WriteString("# Written by muster at every start; changes here are lost. User arguments belong under k3s.args.\n")
 	e := yaml.NewEncoder(&b)
 	e.SetIndent(2)
-	// A map's order is random, and an unchanged file must stay unchanged.
+	// Sort the keys, so that the same values always render the same file.
 	node := &yaml.Node{Kind: yaml.MappingNode}
 	for _, key := range slices.Sorted(maps.Keys(c)) {
 		var k, v yaml.Node

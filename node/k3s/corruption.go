@@ -40,8 +40,8 @@ func (d *Driver) detectCorruption(ctx context.Context, spec Spec) error {
 	return nil
 }
 
-// checkDatastore reads the datastore of a server that does not run. The error wraps etcd.ErrCorrupt if K3s cannot start
-// with it. Of SQLite's only the beginning is looked at.
+// checkDatastore inspects the datastore of a stopped server. The error wraps etcd.ErrCorrupt if K3s cannot start with
+// it. For SQLite, only the header is checked.
 func checkDatastore(root string) error {
 	const begin = "SQLite format 3\x00" // sqlite.org/fileformat.html
 	file, err := os.Open(root + upstream.SQLite)
@@ -59,8 +59,8 @@ func checkDatastore(root string) error {
 	return nil
 }
 
-// preserveCorruptDatastore sets a datastore aside that K3s cannot start with, in place of the damaged one before, and returns where.
-// It does not if the disk has no room for another one of that size, which the cluster's data may need.
+// preserveCorruptDatastore archives a corrupt datastore, replacing any earlier one, and returns its new path. It does
+// nothing if the disk lacks space for a second datastore of that size, which the cluster's data may need.
 func (d *Driver) preserveCorruptDatastore() (string, error) {
 	if !errors.Is(checkDatastore(d.opts.Root), etcd.ErrCorrupt) && !exists(d.opts.Root+corruptServerDir+partialSuffix) {
 		return "", nil

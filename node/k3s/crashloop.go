@@ -10,34 +10,34 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// crashLoop tells a K3s that ends again and again from one that is starting. Such a K3s looks well for some seconds each
-// time: its API server answers before its kubelet finds out what it cannot take.
+// crashLoop distinguishes a crash-looping K3s from one that is starting. A crash-looping K3s appears healthy for a few
+// seconds each time, because its API server responds before its kubelet rejects a setting.
 type crashLoop struct {
-	initialized  bool // restarts is
-	restarts     int  // systemd's count at the last look
-	count        int  // since K3s was last well for healthyPeriod
+	initialized  bool // restarts is valid
+	restarts     int  // systemd's counter at the last poll
+	count        int  // exits since K3s was last healthy for healthyPeriod
 	exitReason   string
-	lastExit     time.Time // when K3s last was seen to have ended
-	healthySince time.Time // since when K3s looks well; the zero time while it does not
+	lastExit     time.Time // when the last exit was observed
+	healthySince time.Time // zero while K3s is unhealthy
 }
 
 const (
-	// crashLoopThreshold is how often K3s ends before it counts as ill while it looks well: a server that joins may end once when
-	// etcd is busy.
+	// crashLoopThreshold is the number of exits after which K3s is considered unhealthy even while it responds. A
+	// joining server may exit once when etcd is busy.
 	crashLoopThreshold = 2
-	// healthyPeriod is longer than K3s takes from its API server's first answer to its end.
+	// healthyPeriod is longer than a failing K3s runs after its API server first responds.
 	healthyPeriod = 20 * time.Second
-	// crashLoopResetPeriod is for how long K3s has to run until its former ends say nothing of it. Its node may not be Ready for
-	// another reason, for example until somebody installs the CNI.
+	// crashLoopResetPeriod is how long K3s must run before earlier exits are forgotten. The node may be NotReady for
+	// another reason, such as a missing CNI.
 	crashLoopResetPeriod = 5 * time.Minute
 )
 
-// observe takes in what was just seen of K3s, and corrects it while K3s ends again and again. redactedExitReason is asked after each
-// end.
+// observe records a poll of K3s, and overrides the state while K3s is crash-looping. It calls exitReason after each
+// exit.
 func (c crashLoop) observe(state State, role Role, restarts int, now time.Time, exitReason func() string) (State, crashLoop) {
 	exits := 0
 	if c.initialized {
-		exits = max(0, restarts-c.restarts) // it starts from 0 when somebody stops the unit
+		exits = max(0, restarts-c.restarts) // the counter resets when the unit is stopped
 	}
 	c.initialized, c.restarts = true, restarts
 	c.count += exits
@@ -75,7 +75,7 @@ func (c crashLoop) condition(role Role) condition.Condition {
 
 func (c crashLoop) lastError() string { return cmp.Or(c.exitReason, "unknown") }
 
-// argsKey is the key of the configuration that has K3s's arguments in that role.
+// argsKey returns the configuration key that holds K3s's arguments for the role.
 func argsKey(role Role) string {
 	if role == Agent {
 		return "k3s-agent.args"
@@ -89,7 +89,7 @@ var secretPattern = regexp.MustCompile(`\S*:\S*@|K10\w+::\S*|(?i:[\w-]*(passw|se
 
 // redactedExitReason returns the reason that K3s last gave for exiting, on one line and without secrets.
 func redactedExitReason(log string) string {
-	const longest = 300 // every node hears of it
+	const longest = 300 // bytes; the reason is gossiped to every node
 	reason := strings.Join(strings.Fields(secretPattern.ReplaceAllString(upstream.ExitReason(log), "…")), " ")
 	if len(reason) > longest {
 		reason = strings.ToValidUTF8(reason[:longest], "") + "…"

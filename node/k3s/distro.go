@@ -1,41 +1,36 @@
-// Package k3s runs K3s in the role that the site gave this node.
+// Package k3s runs K3s in the role that the site assigned to this node.
 //
-// The agent speaks to it through Distro, so that another distribution can sit
-// beside it. The driver writes K3s's own configuration files, keeps the process
-// running under systemd or by itself, and reads K3s's own endpoints to tell whether
-// the node is healthy; it decides nothing.
+// The agent uses it through [Distro], so that other distributions can be added. The driver writes K3s's configuration
+// files, runs K3s under systemd, and polls K3s's endpoints for the node's health. It makes no decisions.
 //
 // # Configuration and restarts
 //
-// Apply writes configuration and starts K3s. It restarts a K3s that runs in the
-// asked role when an earlier agent started it with other arguments, environment or
-// settings of a person's, for another agent token or certificate, and when its Node
-// was deleted. A server that serves is only restarted when the spec allows that: its
-// State says for what it waits. What the site decides anew (whom to join, above all)
-// is on disk for the next start, whoever makes it: systemd or the driver itself.
+// Apply writes the configuration and starts K3s. If K3s already runs in the requested role, Apply restarts it when an
+// earlier agent started it with different user arguments, environment or settings, when the agent token or a
+// certificate must change, and when its Node was deleted. A serving server restarts only if the spec allows it; until
+// then, State reports the pending restart. Changes that the site makes, above all the server to join, are written to
+// disk and take effect at the next start, whether systemd or the driver initiates it.
 //
-// # A founding start that dies
+// # Interrupted cluster initialisation
 //
-// K3s may die between its start with cluster-init and the moment when the site
-// commits the CA hash. It is then started again with cluster-init still in its
-// configuration, on what it left on disk: with a CA but no etcd it founds with that
-// CA, with neither it founds afresh, and with an etcd directory it goes on with that
-// cluster and ignores the flag. The last may fail for ever: etcd that was killed
-// before its first entries were written never elects a leader (etcd#12578), and K3s
-// that was killed before it kept its keys there refuses them. So the caller asks for
-// DiscardEtcd. All of that is safe, because nobody joins before the CA hash is committed and
-// the driver reports a CA hash only from the file that the running server serves. After the commit the next Apply comes
-// without ClusterInit and takes the flag out of the file, while K3s runs on. If
-// the site gave the epoch to another node in between, this node is told so
-// before it starts K3s, and wipes.
+// K3s may crash after it starts with cluster-init and before the site commits the CA hash. It then restarts with
+// cluster-init still set, on whatever it left on disk. With a CA but no etcd data, it initialises a cluster with that
+// CA. With neither, it starts from scratch. With an etcd directory, it resumes that cluster and ignores the flag.
 //
-// # What is on the machine
+// The last case can fail permanently: an etcd that was killed before it wrote its first entries never elects a leader
+// (etcd#12578), and a K3s that was killed before it stored its keys in etcd rejects the data. The caller therefore sets
+// DiscardEtcd. This is safe because no node joins before the CA hash is committed, and the driver reports a CA hash
+// only from the file that the running server serves.
 //
-// /etc/rancher/k3s/config.yaml.d/50-muster.yaml holds what the site decided,
-// tokens included, mode 0600. config.yaml and other files beside it stay the
-// user's, as long as they do not decide in the site's place. Units and drop-ins
-// lie under /run: nothing of the driver's starts K3s at boot before the agent has
-// asked what it is.
+// After the commit, the next Apply has no ClusterInit and removes the flag from the file while K3s keeps running. If
+// the site assigned the epoch to another node in the meantime, this node learns that before it starts K3s, and wipes
+// its data.
+//
+// # Files
+//
+// /etc/rancher/k3s/config.yaml.d/50-muster.yaml (mode 0600) holds the site's settings, including tokens. config.yaml
+// and the other drop-ins belong to the user, but may not set reserved flags. Units and their drop-ins are under /run,
+// so that K3s does not start at boot before the agent has confirmed the node's role.
 package k3s
 
 import (
@@ -56,44 +51,42 @@ import (
 	"github.com/muster-edge/muster/node/k3s/snapshot"
 )
 
-// Distro is what the agent needs of a Kubernetes distribution.
+// Distro is the agent's interface to a Kubernetes distribution.
 type Distro interface {
-	// Apply makes the node run as spec says: binary, configuration, process. It
-	// is idempotent. What runs already in the same role is restarted for what the package
-	// comment names, a server that serves only with AllowRestart. ErrIncomplete comes once all that is done.
+	// Apply makes the binary, the configuration and the process match spec. It is idempotent. A running K3s is
+	// restarted for the reasons in the package comment; a serving server only with AllowRestart. ErrIncomplete is
+	// returned only after everything else is done.
 	Apply(ctx context.Context, spec Spec) error
-	// State reports what was last observed, without waiting.
+	// State returns the last observed state without blocking.
 	State() State
-	// Changed is closed at the next change of State.
+	// Changed returns a channel that is closed at the next change of State.
 	Changed() <-chan struct{}
-	// Stop ends Kubernetes on this node and keeps its data.
+	// Stop stops Kubernetes on this node and keeps its data.
 	Stop(ctx context.Context) error
-	// Wipe stops and then removes what ties this node to a cluster: datastore,
-	// server and agent certificates, node password. Local volumes stay where they are
-	// for a node that returns to the same cluster, whose pods look for them there. Else
-	// they are moved aside, and the path where they are now is returned ("" when there
-	// were none). So is that of a datastore that could not be read, which somebody may yet want to save something of.
+	// Wipe stops Kubernetes and removes everything that ties the node to a cluster: datastore, server and agent
+	// certificates, and node password. If the node is rejoining the same cluster, local volumes stay in place for its
+	// pods. Otherwise they are moved to a backup directory. kept is that directory, or the directory of a corrupt
+	// datastore that was saved for manual recovery, or "" if there is neither.
 	Wipe(ctx context.Context, rejoining bool) (kept string, err error)
-	// ResetCluster stops a server and makes it the only member of its embedded
-	// etcd, whoever the others were. It is idempotent, and starts nothing.
+	// ResetCluster stops a server and makes it the only member of its embedded etcd. It is idempotent, and leaves the
+	// server stopped.
 	ResetCluster(ctx context.Context, spec Spec) error
 	// TakeSnapshot stops a server and takes a snapshot of its datastore. The next Apply starts it.
 	TakeSnapshot(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error)
-	// Restore stops a server and gives it the datastore of a snapshot; it is the only
-	// member of its etcd then. What it had before is a snapshot, too. It starts nothing, and
-	// may be called again after a power cut.
+	// Restore stops a server, takes a snapshot of its datastore, and replaces the datastore with the named snapshot.
+	// The server is then the only member of its etcd, and stays stopped. Restore can be repeated after a power cut.
 	Restore(ctx context.Context, spec Spec, name string) error
-	// CommitUpgrade says that the K3s that runs stays: what it made of its datastore is not taken back
-	// by itself from now on.
+	// CommitUpgrade marks the running K3s version as permanent. Its datastore changes are no longer rolled back
+	// automatically.
 	CommitUpgrade() error
-	// Sync has the disk hold what Kubernetes has written so far: before anybody
-	// counts on it, and once it has come up.
+	// Sync flushes Kubernetes's files to disk. Call it once Kubernetes has started, and before other nodes depend on
+	// those files.
 	Sync() error
-	// Close ends the driver and leaves Kubernetes running.
+	// Close stops the driver and leaves Kubernetes running.
 	Close() error
 }
 
-// Role is K3s's own word for what a node runs.
+// Role is a node's role in K3s's terms.
 type Role string
 
 // The roles of K3s.
@@ -102,23 +95,21 @@ const (
 	Agent  Role = "agent"
 )
 
-// Spec is what a node is to run.
+// Spec is the desired state of K3s on a node.
 type Spec struct {
 	Role Role
-	// ClusterInit founds a new cluster with embedded etcd, and never together with
-	// Join. It stays in the configuration until the founding start has come to its
-	// end, which is the CA hash that the site commits; see the package comment.
+	// ClusterInit creates a new cluster with embedded etcd. It excludes ServerURL. It stays set until the site commits
+	// the CA hash; see the package comment.
 	ClusterInit bool
-	// DiscardEtcd has ClusterInit begin without what an earlier start left of etcd; see the
-	// package comment.
+	// DiscardEtcd removes the etcd data of an earlier ClusterInit attempt; see the package comment.
 	DiscardEtcd bool
-	// MigrateToEtcd has the only server of a cluster turn its SQLite into an etcd that others can join. That takes a start of
-	// its own, with AllowRestart where it serves.
+	// MigrateToEtcd makes a cluster's only server migrate from SQLite to etcd, so that others can join. That requires a
+	// restart, and so AllowRestart if the server is serving.
 	MigrateToEtcd bool
 	// ServerURL is the URL of a live server, "https://10.1.0.1:6443".
 	ServerURL string
-	// ServerToken is set on servers; AgentToken on servers and agents. They are
-	// different, so that an agent cannot make itself a server.
+	// ServerToken is set on servers, and AgentToken on servers and agents. They differ, so that an agent cannot join as
+	// a server.
 	ServerToken, AgentToken string
 	// CAHash is the SHA-256 of the cluster CA in hex; with it a joining node
 	// refuses any other cluster.
@@ -127,58 +118,58 @@ type Spec struct {
 	NodeIP   netip.Addr
 	// FlannelInterface is the mesh's interface, or empty to let K3s choose.
 	FlannelInterface string
-	// LANInterface stands in for it off the mesh, from the next start on.
+	// LANInterface is used instead of FlannelInterface if Kubernetes does not use the mesh. It takes effect at the next
+	// start.
 	LANInterface      string
 	DatastoreEndpoint string
 	TLSSANs           []string
 	EmbeddedRegistry  bool
-	// Args and Env are the user's, appended to ours; with ReplaceArgs they stand
-	// in place of those of ours that are not reserved, which are the TLSSANs.
+	// Args and Env come from the user and are appended to Muster's. With ReplaceArgs, they replace Muster's unreserved
+	// flags, such as the TLSSANs.
 	Args        []string
 	Env         map[string]string
 	ReplaceArgs bool
-	// NoProxy are the networks and domains that are reached without the proxy that Env names, if any.
+	// NoProxy lists the networks and domains that bypass a proxy set in Env.
 	NoProxy []string
-	// CABundleHash tells apart which authorities this machine trusts beside the system's; K3s reads them when it starts.
+	// CABundleHash identifies the additional CAs that the machine trusts. K3s reads them only at startup.
 	CABundleHash string
-	// TokenEpoch counts the site's tokens, the agent token among them.
+	// TokenEpoch is the generation of the site's tokens, including the agent token.
 	TokenEpoch uint64
 	// AgentTokenReplaced reports that the cluster may have been created with another agent token. K3s then starts only
 	// without upstream.Passwd. Removing that file makes K3s rewrite its CAs, so it is kept otherwise.
 	AgentTokenReplaced bool
-	// RenewCerts asks for other certificates, which K3s makes itself when it starts.
+	// RenewCerts requests a restart, at which K3s renews its certificates.
 	RenewCerts bool
-	// AllowRestart allows to restart a server that serves.
+	// AllowRestart permits restarting a serving server.
 	AllowRestart bool
 
-	migrating bool         // this start of K3s turns SQLite into etcd
+	migrating bool         // this start migrates from SQLite to etcd
 	fileFlags []flags.Flag // from the user's K3s configuration files
 }
 
-// State is what the driver sees of Kubernetes on this node.
+// State is the observed state of Kubernetes on this node.
 type State struct {
-	// Running is set while the K3s process lives.
+	// Running is set while the K3s process exists.
 	Running bool
-	// CrashLooping is set while K3s exits repeatedly. Serving and NodeReady are then false, even if K3s briefly
-	// looks healthy.
+	// CrashLooping is set while K3s exits repeatedly. Serving and NodeReady are then false, even if K3s briefly appears
+	// healthy.
 	CrashLooping bool
 	// Version as K3s prints it, "v1.36.3+k3s1".
 	Version string
-	// Serving is set while this server's own API answers /readyz.
+	// Serving is set while the local API server passes /readyz.
 	Serving bool
-	// NodeReady is the Ready condition of this node's Node object, and NodeMissing is
-	// set when the cluster answers and has none.
+	// NodeReady is the Ready condition of this node's Node object. NodeMissing is set if the API server reports that
+	// the object does not exist.
 	NodeReady, NodeMissing bool
 	// CAHash is the SHA-256 of the cluster CA in hex, empty until there is one.
 	CAHash string
-	// Certificate is this node's own.
+	// Certificate is the validity of this node's client certificate.
 	Certificate CertValidity
 	// RestartReason is the change for which a serving server must restart. It waits for [Spec.AllowRestart].
 	RestartReason condition.Condition
-	// TokenEpoch is the last Spec.TokenEpoch of the agent token that a server was
-	// started with, and lets agents in by.
+	// TokenEpoch is the latest Spec.TokenEpoch whose agent token the running server accepts.
 	TokenEpoch uint64
-	// Datastore is what is known of a server's own.
+	// Datastore is the status of a server's local datastore.
 	Datastore DatastoreStatus
 	// Unready is the reason why the node is not ready in its role.
 	Unready condition.Condition
@@ -192,21 +183,19 @@ func (s State) Conditions() condition.List { return append(s.Unready.List(), s.D
 func (s State) equal(other State) bool { return reflect.DeepEqual(s, other) }
 
 var (
-	// ErrReserved is wrapped when the user's arguments or environment set what
-	// the site decides.
+	// ErrReserved is wrapped when the user's arguments or environment set a reserved option.
 	ErrReserved = errors.New("is decided by the site and may not be set")
-	// ErrNoClusterData is wrapped when a server is to go on with a cluster that is
-	// not the one on its disk.
+	// ErrNoClusterData is wrapped when a server must resume a cluster whose data is not on its disk.
 	ErrNoClusterData = errors.New("this node's disk does not hold the cluster")
 	// ErrCorrupt is wrapped when K3s keeps exiting and its datastore is damaged. Apply still starts K3s, and the error
-	// ends if it serves. ResetCluster refuses, because etcd would drop acknowledged writes.
+	// clears if K3s serves. ResetCluster refuses, because etcd would drop acknowledged writes.
 	ErrCorrupt = errors.New("K3s cannot start")
-	// ErrIncomplete is wrapped when K3s runs as it is to, and something is missing that it
-	// can do without: images of the system.
+	// ErrIncomplete is wrapped when K3s runs as specified but an optional step failed, such as linking the OS image's
+	// container images.
 	ErrIncomplete = errors.New("K3s runs, and something beside it is missing")
 )
 
-// Validate refuses a spec that K3s would misunderstand.
+// Validate rejects a spec that K3s would misinterpret.
 func (s Spec) Validate() error {
 	switch {
 	case s.Role != Server && s.Role != Agent:
@@ -266,19 +255,18 @@ func (s Spec) Validate() error {
 	return nil
 }
 
-// tokenPattern is what survives K3s's token format, YAML and a user's terminal.
+// tokenPattern matches tokens that are safe in K3s's token format, in YAML and in a terminal.
 var tokenPattern = regexp.MustCompile(`^[!-~]+$`)
 
 var envName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 
-// String says what the spec is about and keeps tokens, datastore, arguments and
-// environment to itself.
+// String summarises the spec without tokens, datastore endpoint, arguments or environment.
 func (s Spec) String() string {
 	return fmt.Sprintf("K3s %s %q (cluster-init %t, join %q)", s.Role, s.NodeName, s.ClusterInit, s.ServerURL)
 }
 
-// GoString is String, so that %#v keeps secrets too.
+// GoString calls String, so that %#v does not print secrets either.
 func (s Spec) GoString() string { return s.String() }
 
-// LogValue is String for slog.
+// LogValue calls String, so that slog does not log secrets.
 func (s Spec) LogValue() slog.Value { return slog.StringValue(s.String()) }

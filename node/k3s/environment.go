@@ -8,16 +8,15 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// serviceManagerEnv are the variables by which a service manager speaks to the agent.
-// K3s would answer in its place: a READY=1 of K3s is not one of the agent.
+// serviceManagerEnv are the variables that systemd sets for the agent. K3s must not inherit them, or its READY=1 would
+// be taken for the agent's.
 var serviceManagerEnv = []string{
 	"NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES", "INVOCATION_ID",
 	"JOURNAL_STREAM", "MANAGERPID", "SYSTEMD_EXEC_PID", "CREDENTIALS_DIRECTORY",
 }
 
-// processEnv is what a K3s gets that the agent runs itself, for one answer or to
-// reset the cluster: the agent's own variables without those that are the agent's
-// alone or would decide in the site's place, and then the user's.
+// processEnv returns the environment of a K3s that the agent runs directly, for a query or a cluster reset: the agent's
+// variables, without agent-specific and reserved ones, followed by the user's.
 func processEnv(own []string, user map[string]string) []string {
 	var env []string
 	for _, variable := range own {

@@ -13,17 +13,16 @@ import (
 )
 
 const (
-	// imageArchiveDir are images that the operating system's image brings for sites without a
-	// registry: K3s's own, k3s-airgap-images-amd64.tar.zst, and whatever pods need.
+	// imageArchiveDir holds the container images that the OS image ships for air-gapped sites: K3s's own
+	// (k3s-airgap-images-amd64.tar.zst) and those of workloads.
 	imageArchiveDir = "/usr/lib/muster/k3s-images/"
-	// linkPrefix keeps our links apart from files that a person put beside them.
+	// linkPrefix distinguishes Muster's links from the user's files in the same directory.
 	linkPrefix = "muster-"
 )
 
-// linkImages has K3s import the archives that the system's image holds, and no longer those
-// that a former one held. K3s opens what is in upstream.ImagesDir at each start, links too
-// (pkg/agent/containerd), so nothing is copied, and an upgrade of the system brings the
-// images of its own K3s along.
+// linkImages links the OS image's archives into upstream.ImagesDir and removes the links of earlier images. K3s imports
+// that directory at each start and follows links (pkg/agent/containerd), so nothing is copied, and an OS upgrade brings
+// the container images for its K3s version.
 func linkImages(root string) error {
 	archives, err := os.ReadDir(root + imageArchiveDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -10,25 +10,24 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// joinTimeout is for how long K3s may try to join through one server while the
-// site would have it join through another.
+// joinTimeout is how long K3s may keep trying one server after the site has assigned another.
 const joinTimeout = time.Minute
 
-// joinResetInterval is from when on the site has had no server to name: it names one every ten
-// seconds else. K3s, which finds by itself those that come back, has its patience anew.
+// joinResetInterval is the gap between assignments, normally ten seconds, which shows that no server was available. The
+// join timeout then restarts, because K3s reconnects to a returning server without help.
 const joinResetInterval = 30 * time.Second
 
-// joinState is the server through which K3s is to join, since when K3s runs, and
-// whether that was another server once since. K3s reads its configuration at some
-// time after its start, and tries the server that it finds there for ever.
+// joinState tracks the server to join through, when K3s started, and whether the server has changed since. K3s reads
+// its configuration at some point after it starts, and then retries that server forever.
 type joinState struct {
-	server        string // Spec.joinTarget; empty when there is none to join, or K3s was not started yet
+	server        string // Spec.joinTarget; empty if there is none, or K3s has not started
 	since         time.Time
 	serverChanged bool
 	lastAssigned  time.Time
 }
 
-// joinTarget names the server and the token by which K3s joins. It reads both once, and tries for ever with what it has read.
+// joinTarget identifies the server and the tokens that K3s joins with. K3s reads them once and retries with them
+// forever.
 func (s Spec) joinTarget() string {
 	if s.ServerURL == "" {
 		return ""
@@ -36,7 +35,7 @@ func (s Spec) joinTarget() string {
 	return s.ServerURL + " " + hashOf([]byte(s.ServerToken+" "+s.AgentToken))
 }
 
-// withTarget takes note of the server to join through.
+// withTarget records the server to join through.
 func (j joinState) withTarget(server string, at time.Time) joinState {
 	if server != "" {
 		if at.Sub(j.lastAssigned) >= joinResetInterval {
@@ -49,8 +48,8 @@ func (j joinState) withTarget(server string, at time.Time) joinState {
 	return j
 }
 
-// withResponse takes note that a server answers K3s: it learns of the others from it, and waits
-// for none that is gone.
+// withResponse records that a server responded to K3s. K3s learns the other servers from it, so it is not stuck on a
+// lost one.
 func (j joinState) withResponse(at time.Time) joinState {
 	if j.server != "" {
 		j.since = at
@@ -58,16 +57,15 @@ func (j joinState) withResponse(at time.Time) joinState {
 	return j
 }
 
-// timedOut tells whether K3s may be trying a server that is gone.
+// timedOut reports whether K3s may be retrying a server that is gone.
 func (j joinState) timedOut(now time.Time) bool {
 	return j.serverChanged && now.Sub(j.since) >= joinTimeout
 }
 
-// nodeMissingTimeout is for how long the cluster may have no Node of a node that it had one of.
+// nodeMissingTimeout is how long a registered node's Node object may be missing before K3s is restarted.
 const nodeMissingTimeout = 2 * time.Minute
 
-// registration is whether the cluster had a Node of this node since K3s started, and
-// since when it has none any more.
+// registration tracks whether the Node object has existed since K3s started, and since when it has been missing.
 type registration struct {
 	registered   bool
 	missingSince time.Time
@@ -92,15 +90,14 @@ func (r registration) isLost(now time.Time) bool {
 // etcdBackupDir is where removeEtcdData keeps the first etcd data that it removes.
 const etcdBackupDir = upstream.EtcdDir + "-old-muster"
 
-// hasJoined tells whether a server has been let into etcd, which knows the others for good.
-// An agent's K3s keeps what it learnt of them only for as long as it is told to join
-// through the same one (pkg/agent/loadbalancer), so its disk says nothing.
+// hasJoined reports whether a server is an etcd member, which permanently stores its peers. It is always false for an
+// agent, which keeps its server list only while its configured server is unchanged (pkg/agent/loadbalancer).
 func hasJoined(root string, role Role) bool { return role == Server && exists(root+upstream.EtcdWAL) }
 
-// hasDatastore tells whether a server's datastore is on the disk.
+// hasDatastore reports whether a server's datastore is on disk.
 func hasDatastore(root string) bool {
 	return slices.ContainsFunc([]string{upstream.EtcdWAL, upstream.SQLite}, func(path string) bool {
 		_, err := os.Stat(root + path)
-		return !errors.Is(err, fs.ErrNotExist) // one that cannot be read is there
+		return !errors.Is(err, fs.ErrNotExist) // an unreadable datastore still exists
 	})
 }

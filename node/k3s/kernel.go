@@ -20,7 +20,7 @@ func checkIPForwarding(root string) condition.Condition {
 // checkKernelLimits detects a kernel limit that breaks pods. Kubernetes reports none of them.
 func checkKernelLimits(root string, role Role) condition.Condition {
 	const conntrack = "/proc/sys/net/netfilter/nf_conntrack_"
-	// Connections close all the time, so a table that is 95% full counts as full.
+	// Connections close constantly, so treat a table that is 95% full as full.
 	if limit := readProcInt(root + conntrack + "max"); limit > 0 && readProcInt(root+conntrack+"count") >= limit/20*19 {
 		return condition.ConntrackTableFull.New("limit", limit, "recommended", 4*limit, "args_key", argsKey(role))
 	}

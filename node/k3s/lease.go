@@ -14,17 +14,17 @@ import (
 )
 
 const (
-	// leaseDuration is when Kubernetes itself takes a node for dead.
+	// leaseDuration is the time after which Kubernetes considers a node unreachable.
 	leaseDuration = 40 * time.Second
-	// writeProbeInterval is between two tries to write to Kubernetes, while the lease is not renewed.
+	// writeProbeInterval is the delay between test writes while the lease is stale.
 	writeProbeInterval = 30 * time.Second
 )
 
-// leaseMonitor is what this node's kubelet renews in Kubernetes every ten seconds, as long as anything can be written there.
+// leaseMonitor watches this node's Lease, which the kubelet renews every ten seconds while Kubernetes accepts writes.
 type leaseMonitor struct {
-	renewTime  string    // as the kubelet's clock had it
-	observedAt time.Time // when the observer first read that
-	lastProbe  time.Time // when the observer last wrote, to find out why the kubelet does not
+	renewTime  string    // by the kubelet's clock
+	observedAt time.Time // when renewTime was first read
+	lastProbe  time.Time // time of the last test write
 	diagnosis  condition.Condition
 }
 
@@ -36,7 +36,7 @@ func (l *leaseMonitor) check(
 	path := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/" + url.PathEscape(node)
 	body, err := c.Get(ctx, path)
 	if isClientError(err) {
-		return condition.Condition{}, nil // the kubelet has yet to make it
+		return condition.Condition{}, nil // the kubelet has not created it yet
 	}
 	if err != nil {
 		return condition.Condition{}, err
@@ -53,7 +53,7 @@ func (l *leaseMonitor) check(
 	if now.Spec.RenewTime != l.renewTime || l.observedAt.IsZero() {
 		*l = leaseMonitor{renewTime: now.Spec.RenewTime, observedAt: time.Now()}
 	}
-	// A kubelet may be told to renew it less often (nodeLeaseDurationSeconds).
+	// The kubelet can be configured to renew less often (nodeLeaseDurationSeconds).
 	if time.Since(l.observedAt) < max(leaseDuration, time.Duration(now.Spec.LeaseDurationSeconds)*time.Second) {
 		return condition.Condition{}, nil
 	}

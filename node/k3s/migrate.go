@@ -13,19 +13,19 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// The only server of a cluster keeps its data in SQLite, which no other server can join. Started with cluster-init, K3s
-// migrates the data to a new etcd. If K3s exits before the end, its next start uses the partial etcd or fails (see
+// A cluster's only server stores its data in SQLite, which no other server can join. Started with cluster-init, K3s
+// migrates the data to a new etcd. If K3s exits before it finishes, its next start uses the partial etcd or fails (see
 // upstream.SQLite and upstream.BootstrapKeyPrefix).
 //
-// So the driver takes a snapshot first, and records beside the datastore that the migration has begun. Until it is
-// complete systemd does not restart K3s, and each further attempt starts from SQLite again.
+// So the driver takes a snapshot first, and records in the datastore's metadata that the migration has begun. Until it
+// is complete, systemd does not restart K3s, and each further attempt starts from SQLite again.
 
-// maxMigrationAttempts is how many times K3s may try. Power cuts count, too. Some versions cannot do it (k3s issue 12478), and
-// then the site keeps what it has.
+// maxMigrationAttempts limits the attempts, including those interrupted by a power cut. Some versions cannot migrate
+// (k3s issue 12478), and the site then stays on SQLite.
 const maxMigrationAttempts = 5
 
-// UsesSQLite tells whether the server of this machine has its data in SQLite, or not yet all of them in etcd. After a
-// no they stay in etcd, whenever the power fails.
+// UsesSQLite reports whether the local server uses SQLite or has not finished migrating to etcd. Once it returns false,
+// the data stays in etcd even after a power failure.
 func UsesSQLite() (bool, error) {
 	if exists(upstream.SQLite) {
 		return true, nil
@@ -34,7 +34,7 @@ func UsesSQLite() (bool, error) {
 	return meta.MigrationAttempts > 0, err
 }
 
-// needsMigration tells whether K3s is to turn SQLite into etcd, and has not begun. The error says why it cannot.
+// needsMigration reports whether a migration to etcd is due and has not begun. The error explains why it cannot begin.
 func (d *Driver) needsMigration(spec Spec) (bool, error) {
 	if !spec.MigrateToEtcd || !exists(d.opts.Root+upstream.SQLite) {
 		return false, nil
@@ -47,7 +47,7 @@ func (d *Driver) needsMigration(spec Spec) (bool, error) {
 		return false, fmt.Errorf("K3s %s did not turn SQLite into etcd in %d tries, and no other master can join "+
 			"(its log says why; another version may do it)",
 			meta.K3s, maxMigrationAttempts)
-	case meta.MigrationAttempts > 0, meta.OnTrial: // the K3s before could not read an etcd, were this one taken back
+	case meta.MigrationAttempts > 0, meta.OnTrial: // after a rollback, the previous K3s could not read etcd
 		return false, nil
 	case !hasClusterKeys(d.opts.Root, spec): // K3s is about to restore them
 		return false, nil
@@ -58,8 +58,8 @@ func (d *Driver) needsMigration(spec Spec) (bool, error) {
 	return true, nil
 }
 
-// reconcileMigration tells whether K3s is about to, and runs. What an earlier try has left of etcd goes while K3s does not
-// run.
+// reconcileMigration reports whether a running K3s is migrating. If K3s is stopped, it removes the etcd data of an
+// incomplete attempt.
 func (d *Driver) reconcileMigration(ctx context.Context) (bool, error) {
 	meta, err := d.rollback.readMeta()
 	if err != nil || meta.MigrationAttempts == 0 {
@@ -67,7 +67,7 @@ func (d *Driver) reconcileMigration(ctx context.Context) (bool, error) {
 	}
 	running, err := d.units.isRunning(ctx, Server)
 	if err == nil && !running {
-		err = d.units.stop(ctx, Server) // it may be about to start again
+		err = d.units.stop(ctx, Server) // systemd may be about to restart it
 	}
 	if err != nil {
 		return false, err
@@ -75,7 +75,7 @@ func (d *Driver) reconcileMigration(ctx context.Context) (bool, error) {
 	if d.migrationComplete(running) {
 		d.opts.Log.Info("K3s has turned SQLite into etcd")
 		meta.MigrationAttempts, meta.RollbackSnapshot = 0, ""
-		return false, d.rollback.writeMeta(meta) // which also flushes the new name of the file
+		return false, d.rollback.writeMeta(meta) // also syncs K3s's rename of the SQLite file
 	}
 	if running {
 		return meta.MigrationAttempts <= maxMigrationAttempts, nil
@@ -84,7 +84,7 @@ func (d *Driver) reconcileMigration(ctx context.Context) (bool, error) {
 		return false, fmt.Errorf("undo an incomplete migration from SQLite to etcd: %w", err)
 	}
 	if meta.MigrationAttempts == maxMigrationAttempts {
-		meta.MigrationAttempts++ // K3s goes on with SQLite. Else the last try would pass for that while it is at work
+		meta.MigrationAttempts++ // give up; the extra count distinguishes this from a running last attempt
 		err = d.rollback.writeMeta(meta)
 	}
 	return false, err
@@ -113,7 +113,7 @@ func undoMigration(root string) error {
 	return remove(root + upstream.EtcdDir)
 }
 
-// beginMigration prepares K3s's next start, and tells whether that turns SQLite into etcd.
+// beginMigration prepares K3s's next start and reports whether that start migrates to etcd.
 func (d *Driver) beginMigration(ctx context.Context, spec Spec) (bool, error) {
 	if !spec.MigrateToEtcd || !exists(d.opts.Root+upstream.SQLite) {
 		return false, nil
@@ -125,7 +125,7 @@ func (d *Driver) beginMigration(ctx context.Context, spec Spec) (bool, error) {
 	if err != nil || meta.OnTrial || meta.MigrationAttempts >= maxMigrationAttempts {
 		return false, err
 	}
-	if err := d.units.stop(ctx, Server); err != nil { // it may be about to start again
+	if err := d.units.stop(ctx, Server); err != nil { // systemd may be about to restart it
 		return false, err
 	}
 	if !hasClusterKeys(d.opts.Root, spec) {

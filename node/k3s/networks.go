@@ -10,11 +10,11 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// networkFlags are K3s's settings that name networks, one for each family.
+// networkFlags are the K3s flags that set the pod and service networks.
 var networkFlags = []string{"cluster-cidr", "service-cidr"}
 
-// Networks returns where K3s has pods and services, by its arguments or else its configuration files, and by its
-// defaults where neither says it. What K3s would not understand counts for nothing: it says so itself.
+// Networks returns K3s's pod and service networks from its arguments, or else its configuration files, or else its
+// defaults. Invalid values are ignored, since K3s reports them.
 func Networks(args []string) (pods, services netip.Prefix) { return networks("", args) }
 
 func networks(root string, args []string) (pods, services netip.Prefix) {
@@ -42,7 +42,7 @@ func userSetting(root string, args []string, flag string) string {
 	return cmp.Or(joinValues(parseArgs(args), flag), value)
 }
 
-// parseArgs returns a person's flags. What K3s would not understand counts for nothing: it says so itself.
+// parseArgs returns the user's flags. Invalid arguments are ignored, since K3s reports them.
 func parseArgs(args []string) []flags.Flag {
 	words, err := flags.SplitArgs(args)
 	if err != nil {
@@ -52,7 +52,7 @@ func parseArgs(args []string) []flags.Flag {
 	return parsedFlags
 }
 
-// joinValues returns the networks that a flag is given.
+// joinValues returns a flag's values, joined by commas.
 func joinValues(parsedFlags []flags.Flag, flag string) string {
 	return strings.Join(flags.Values(parsedFlags, flag), ",")
 }

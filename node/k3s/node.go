@@ -14,17 +14,16 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
 
-// CordonAnnotation is an annotation of a Node that Muster made unschedulable, for as long as its pods leave it. A cordon of
-// anybody else's stays.
+// CordonAnnotation marks a Node that Muster cordoned for a drain. Muster never removes a cordon without it.
 const CordonAnnotation = "muster/cordoned"
 
-// nodeResyncInterval is for how long only changes of a Node are asked for. A cluster that went back to a snapshot has none for a
-// while: its versions begin again below the last one.
+// nodeResyncInterval is the time between full reads of the Node. A watch alone misses changes after a snapshot restore,
+// which moves resource versions backwards.
 const nodeResyncInterval = 5 * time.Minute
 
-// node is what is read of this machine's Node.
+// node is the subset of the local Node object that this package reads.
 type node struct {
-	fetchedAt time.Time // all of it
+	fetchedAt time.Time // time of the last full read
 
 	Metadata struct {
 		ResourceVersion string
@@ -37,16 +36,16 @@ type node struct {
 	}
 }
 
-// readNode returns the Node of that name as it is now. All of it is 4 kB, and it changes every five minutes: where it is
-// known as it was, the API server is only asked whether there was a change since.
+// readNode returns the current Node. The object is 4 kB and changes every five minutes, so if it is known, readNode
+// first uses a short watch to check for changes.
 func readNode(ctx context.Context, c *kubeapi.Client, name string, known node) (node, error) {
 	if version := known.Metadata.ResourceVersion; version != "" && time.Since(known.fetchedAt) < nodeResyncInterval {
 		changes := url.Values{
-			"watch": {"true"}, "timeoutSeconds": {"1"}, // 0 would be for ever
+			"watch": {"true"}, "timeoutSeconds": {"1"}, // 0 means no timeout
 			"fieldSelector": {"metadata.name=" + name}, "resourceVersion": {version},
 		}
 		events, err := c.Get(ctx, "/api/v1/nodes?"+changes.Encode())
-		var statusErr *kubeapi.StatusError // the API server remembers changes for some minutes only
+		var statusErr *kubeapi.StatusError // the API server keeps only a few minutes of history
 		if err != nil && !errors.As(err, &statusErr) {
 			return node{}, err
 		}
@@ -65,13 +64,13 @@ func readNode(ctx context.Context, c *kubeapi.Client, name string, known node) (
 	return now, nil
 }
 
-// bootID is another one after each start of this machine.
+// bootID returns the kernel's ID of the current boot.
 func bootID() (string, error) {
 	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	return strings.TrimSpace(string(id)), err
 }
 
-// checkReady returns the reason why the Node is not Ready. A status from before the current boot does not count: it
+// checkReady returns the reason why the Node is not Ready. It ignores a status from before the current boot, which
 // remains for most of a minute after a reboot.
 func (n node) checkReady(name, boot string) condition.Condition {
 	if id := n.Status.NodeInfo.BootID; id != "" && id != boot {
@@ -98,7 +97,7 @@ func (n node) checkPressure(name string) condition.Condition {
 	return condition.Condition{}
 }
 
-// Taints by which Kubernetes itself keeps pods from a Node. A person's have names of their own, and are meant.
+// Taints that Kubernetes sets. Users' taints have other names and are intentional.
 const (
 	taintUnschedulable = "node.kubernetes.io/unschedulable"
 	taintUninitialized = "node.cloudprovider.kubernetes.io/uninitialized"

@@ -17,29 +17,29 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// observeTimeout is the timeout of an observer.
+// observeTimeout limits one health probe.
 const observeTimeout = 3 * time.Second
 
-// observer asks K3s's own endpoints how the node does.
+// observer polls K3s's endpoints for the node's health.
 type observer struct {
 	root string
-	// timeout bounds one question to the API server.
+	// timeout limits one request to the API server.
 	timeout time.Duration
-	// client is kept between questions.
+	// client is reused between polls.
 	client *kubeapi.Client
-	// apiResponded is whether an API server answered at the last look.
+	// apiResponded reports whether an API server responded to the last poll.
 	apiResponded      bool
-	unresponsiveSince time.Time // since when K3s answers nobody; the zero time while it does
-	node              node      // as it was at the last look, while that was Ready
+	unresponsiveSince time.Time // zero while K3s responds
+	node              node      // from the last poll, if it was Ready
 	lease             leaseMonitor
 	podNetwork        podNetworkCheck
 	clock             clockCheck
 }
 
-// observe returns what can be seen now of a node of the given role and name.
+// observe returns the current state of the node with this role and name.
 func (o *observer) observe(ctx context.Context, role Role, name string) State {
 	var s State
-	if !o.apiResponded { // nor was the kubelet, whose lease may be as old as that
+	if !o.apiResponded { // the kubelet could not renew its lease either
 		o.lease = leaseMonitor{}
 	}
 	o.apiResponded = false
@@ -116,7 +116,7 @@ func (o *observer) checkReady(
 	return o.lease.check(ctx, c, role, name)
 }
 
-// ProbeKubelet asks this machine's kubelet whether it is healthy, for as long as observeTimeout.
+// ProbeKubelet checks the local kubelet's health endpoint, with a timeout of observeTimeout.
 func ProbeKubelet(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, observeTimeout)
 	defer cancel()
@@ -129,7 +129,7 @@ func ProbeKubelet(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	_ = response.Body.Close() // the status says it
+	_ = response.Body.Close() // only the status matters
 	if response.StatusCode != http.StatusOK {
 		return errors.New(response.Status)
 	}
@@ -152,8 +152,8 @@ func (o *observer) checkHang(ctx context.Context, role Role, requestErr error) c
 	return condition.K3sUnresponsive.New("unit", shortUnitName(role))
 }
 
-// KubeconfigPath says where K3s writes as whom a node of that role asks the API server: a server as the administrator, an
-// agent as its kubelet.
+// KubeconfigPath returns the path of the kubeconfig that K3s writes for a role: the administrator's on a server, and
+// the kubelet's on an agent.
 func KubeconfigPath(role Role) string {
 	if role == Server {
 		return upstream.AdminKubeconfig
@@ -207,8 +207,7 @@ func KnownCAHash() string {
 // HasDatastore reports whether this machine has the datastore of a server.
 func HasDatastore() bool { return hasDatastore("") }
 
-// AdminKubeconfig reads the admin kubeconfig that K3s wrote on this server. It
-// speaks of 127.0.0.1.
+// AdminKubeconfig returns the admin kubeconfig that K3s wrote on this server. It points to 127.0.0.1.
 func AdminKubeconfig() ([]byte, error) {
 	text, err := os.ReadFile(upstream.AdminKubeconfig)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -221,8 +220,8 @@ func AdminKubeconfig() ([]byte, error) {
 	return text, nil
 }
 
-// IsImportingImages tells whether K3s reads images from this machine's disk, which it does at each
-// start before its kubelet's, for as long as it takes.
+// IsImportingImages reports whether K3s is importing image archives from disk. It does that at each start, without a
+// time limit, before it starts the kubelet.
 func IsImportingImages() bool {
 	open, err := filepath.Glob("/proc/[0-9]*/fd/*")
 	return err == nil && slices.ContainsFunc(open, func(fd string) bool {

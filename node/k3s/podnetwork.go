@@ -22,20 +22,22 @@ import (
 )
 
 const (
-	// podNetworkCheckInterval is between two trials of what pods do all the time. Each costs a question to the cluster's name server.
-	// It is longer than Kubernetes takes to see that the machine of that server is gone.
+	// podNetworkCheckInterval is the delay between pod network probes, each of which queries cluster DNS. It is longer
+	// than Kubernetes needs to notice that the DNS pod's node is down.
 	podNetworkCheckInterval = time.Minute
-	// dnsTimeout is for the name server to answer. It is asked twice, for a packet may be lost.
+	// dnsTimeout limits one DNS query. A query is sent twice, in case a packet is lost.
 	dnsTimeout = 2 * time.Second
-	// maxProbedPods bounds how many pods are asked at once, each for twice dnsTimeout.
+	// maxProbedPods limits the DNS pods that are probed directly. Each can take twice dnsTimeout.
 	maxProbedPods = 3
 )
 
-// podNetworkCheck does what this machine's pods do. Their Node is Ready while they reach nobody.
+// podNetworkCheck probes the network as this node's pods use it. A Node stays Ready even if its pods have no
+// connectivity.
 type podNetworkCheck struct {
 	root      string
-	lastCheck time.Time // of the last one; first: when the Node became Ready
-	// failedOnce says that names did not resolve the last time. Their server may just move, or the machine be busy.
+	lastCheck time.Time // initially, when the Node became Ready
+	// failedOnce means that the last DNS probe failed. One failure is tolerated: the DNS pod may be moving, or the
+	// machine busy.
 	failedOnce bool
 	result     condition.Condition
 }
@@ -44,7 +46,7 @@ type podNetworkCheck struct {
 func (p *podNetworkCheck) check(ctx context.Context, role Role, n node, name string) condition.Condition {
 	now := time.Now()
 	if p.lastCheck.IsZero() {
-		p.lastCheck = now // Kubernetes takes its taints away when the Node is Ready, and the name server may start later
+		p.lastCheck = now // taints are removed, and DNS may start, only after the Node is Ready
 	}
 	if now.Sub(p.lastCheck) < podNetworkCheckInterval {
 		return p.result
@@ -59,7 +61,7 @@ func (p *podNetworkCheck) probe(ctx context.Context, role Role, name string) con
 	p.failedOnce = false
 	limit := checkKernelLimits(p.root, role)
 	server, domain := podResolver(p.root)
-	if _, err := os.Stat(p.root + upstream.FlannelConfig); err != nil || !server.IsValid() { // or no pod has a network
+	if _, err := os.Stat(p.root + upstream.FlannelConfig); err != nil || !server.IsValid() { // no flannel, or no pod uses cluster DNS
 		return limit
 	}
 	if server.Is4() {
@@ -74,12 +76,12 @@ func (p *podNetworkCheck) probe(ctx context.Context, role Role, name string) con
 	return diagnoseDNS(ctx, p.root, role, name, server, domain)
 }
 
-// podResolver returns the name server that Kubernetes gives to pods on this machine, and the cluster's domain. Without a
-// pod that has both the address is not valid.
+// podResolver returns the DNS server that Kubernetes configures for local pods, and the cluster domain. The address is
+// invalid if no pod has both.
 func podResolver(root string) (server netip.Addr, domain string) {
-	files, _ := filepath.Glob(root + upstream.PodResolvConfs) // the pattern is right
+	files, _ := filepath.Glob(root + upstream.PodResolvConfs) // fails only for a malformed pattern
 	for _, path := range files {
-		text, _ := os.ReadFile(path) // the pod may just have ended
+		text, _ := os.ReadFile(path) // the pod may have just exited
 		server, domain = netip.Addr{}, ""
 		for line := range strings.Lines(string(text)) {
 			for i, word := range strings.Fields(line) {
@@ -92,15 +94,15 @@ func podResolver(root string) (server netip.Addr, domain string) {
 				}
 			}
 		}
-		if server.IsValid() && domain != "" { // else the pod has the machine's own
+		if server.IsValid() && domain != "" { // otherwise the pod uses the host's resolver
 			return server, domain
 		}
 	}
 	return netip.Addr{}, ""
 }
 
-// probeDNS asks a name server of the cluster for the name that every cluster has. Any answer will do: the way there and
-// back is what pods need, and one that a person runs in the place of CoreDNS may not know that name.
+// probeDNS queries a cluster DNS server for the name of the Kubernetes Service. Any response is a success: the probe
+// tests connectivity, and a replacement for CoreDNS may not know the name.
 func probeDNS(ctx context.Context, server netip.AddrPort, domain string) (err error) {
 	client := dns.Client{Timeout: dnsTimeout}
 	question := new(dns.Msg).SetQuestion("kubernetes.default.svc."+dns.Fqdn(domain), dns.TypeA)
@@ -134,7 +136,7 @@ func diagnoseDNS(
 	for _, pod := range pods[:min(len(pods), maxProbedPods)] {
 		switch err := probeDNS(ctx, pod.addr, domain); {
 		case errors.Is(err, unix.ECONNREFUSED):
-			return condition.Condition{} // a NetworkPolicy that lets in pods alone
+			return condition.Condition{} // a NetworkPolicy admits only pods
 		case err != nil && pod.node == name:
 			return condition.ClusterDNSUnresponsive.New("server", server)
 		case err != nil:
@@ -147,13 +149,13 @@ func diagnoseDNS(
 	return condition.KubeProxyRulesMissing.New("unit", shortUnitName(role))
 }
 
-// backend is a pod that answers for a Service.
+// backend is a pod endpoint of a Service.
 type backend struct {
 	addr netip.AddrPort
 	node string
 }
 
-// serviceBackends returns the Service that has an address, "" if none does, and the pods that are ready to answer for it.
+// serviceBackends returns the Service with this cluster IP ("" if there is none) and its ready endpoints.
 func serviceBackends(ctx context.Context, c *kubeapi.Client, address netip.Addr) (service string, pods []backend, err error) {
 	var services struct {
 		Items []struct {
@@ -210,7 +212,7 @@ func getJSON(ctx context.Context, c *kubeapi.Client, path string, into any) erro
 	return err
 }
 
-// readProcInt reads a file of /proc that holds one; -1 where there is none.
+// readProcInt returns the integer in a /proc file, or -1 if it cannot be read.
 func readProcInt(path string) int {
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -16,15 +16,14 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// K3s flushes none of its keys, certificates and passwords, nor the programs that it
-// unpacks. After a power cut in the half minute that follows they may be there empty or
-// in part, and K3s makes anew only what is missing.
+// K3s does not sync its keys, certificates, passwords or unpacked binaries. A power cut within half a minute can leave
+// them empty or truncated, and K3s recreates only missing files.
 
-// nonEmptyFiles are the files that K3s cannot start with when they are.
+// nonEmptyFiles are the files that keep K3s from starting if they are empty.
 var nonEmptyFiles = []string{
 	upstream.ServerTLS + "*.crt", upstream.ServerTLS + "*.key", upstream.ServerTLS + "*/*.crt", upstream.ServerTLS + "*/*.key",
 	upstream.ServerTLS + "dynamic-cert.json", upstream.CredDir + "/*", upstream.EtcdDir + "/name",
-	// Without a record that it can read the kubelet wants an image again, and pods wait for the registry.
+	// If a pull record is unreadable, the kubelet pulls the image again, and pods wait for the registry.
 	"/var/lib/kubelet/image_manager/*/sha256-*",
 	upstream.AgentDir + "/*.crt", upstream.AgentDir + "/*.key", upstream.AgentDir + "/*.kubeconfig", upstream.NodePassword,
 }
@@ -32,8 +31,8 @@ var nonEmptyFiles = []string{
 // syncedMarker marks a directory in upstream.BinariesDir that is completely on disk.
 const syncedMarker = ".flushed"
 
-// Sync implements Distro. It includes SQLite's write-ahead log, which K3s does not sync at each commit. It leaves out
-// etcd, which does, and images, which containerd can be told to sync (docs/operations.md).
+// Sync implements Distro. It includes SQLite's write-ahead log, which K3s does not sync at each commit. It omits etcd,
+// which does, and images, which containerd can be configured to sync (docs/operations.md).
 func (d *Driver) Sync() error {
 	errs := syncWAL(d.opts.Root)
 	for _, pattern := range nonEmptyFiles {
@@ -71,7 +70,7 @@ func syncPath(path string) error {
 	return err
 }
 
-// binaryDirs returns the folders of unpacked programs, one for each K3s that ran here.
+// binaryDirs returns the directories of unpacked binaries, one for each K3s version that ran here.
 func binaryDirs(root string) (dirs []string, err error) {
 	entries, err := os.ReadDir(root + upstream.BinariesDir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -85,7 +84,7 @@ func binaryDirs(root string) (dirs []string, err error) {
 	return dirs, err
 }
 
-// unsyncedBinaryDirs returns those of which nobody knows that they are whole on disk.
+// unsyncedBinaryDirs returns the directories that are not known to be complete on disk.
 func unsyncedBinaryDirs(root string) ([]string, error) {
 	dirs, err := binaryDirs(root)
 	return slices.DeleteFunc(dirs, func(dir string) bool {
@@ -94,7 +93,8 @@ func unsyncedBinaryDirs(root string) ([]string, error) {
 	}), err
 }
 
-// unusedBinaryDirs returns those that neither the K3s that ran last nor the one before uses: some 200 MB for each upgrade.
+// unusedBinaryDirs returns the directories that neither the current nor the previous K3s uses. Each upgrade leaves
+// about 200 MB.
 func unusedBinaryDirs(root string) ([]string, error) {
 	used := map[string]bool{}
 	for _, link := range []string{"current", "previous"} {
@@ -103,24 +103,24 @@ func unusedBinaryDirs(root string) ([]string, error) {
 		}
 	}
 	if len(used) == 0 {
-		return nil, nil // nothing is known of what is in use
+		return nil, nil // unknown which are in use
 	}
 	dirs, err := binaryDirs(root)
 	return slices.DeleteFunc(dirs, func(dir string) bool { return used[filepath.Base(dir)] }), err
 }
 
-// repair removes, before K3s starts, what a power cut may have left broken, and sees to a
-// node password that none takes away, as the cluster knows the first one for good.
+// repair removes files that a power cut may have damaged, before K3s starts. It also creates the node password durably,
+// because the cluster permanently keeps the first one that it sees.
 func (d *Driver) repair(ctx context.Context, role Role) error {
 	if running, err := d.units.isRunning(ctx, role); err != nil || running {
 		return err
 	}
 	var errs error
-	// the first start since the machine's: no pod runs on what is removed
+	// This is the first start since boot, so no pod uses the files that are removed.
 	if _, err := d.started.load(); errors.Is(err, fs.ErrNotExist) {
 		broken, err := unsyncedBinaryDirs(d.opts.Root)
 		old, oldErr := unusedBinaryDirs(d.opts.Root)
-		errs = errors.Join(err, oldErr, removeMatching(d.opts.Root, podIPAMPaths...)) // pods that are gone hold them
+		errs = errors.Join(err, oldErr, removeMatching(d.opts.Root, podIPAMPaths...)) // leases of pods from before the boot
 		errs = errors.Join(errs, removeMatching(d.opts.Root, preloadGlob))            // they were never synced
 		for _, dir := range slices.Concat(broken, old) {
 			errs = errors.Join(errs, remove(dir))
@@ -179,7 +179,7 @@ func ensureNodePassword(root string) error {
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	password := make([]byte, 16) // as long as K3s's own
+	password := make([]byte, 16) // the same length as K3s's
 	if _, err := rand.Read(password); err != nil {
 		return fmt.Errorf("draw a node password: %w", err)
 	}

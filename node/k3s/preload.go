@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// preloadPrefix starts the name of a copy in upstream.ImagesDir. K3s ignores the copy while it has the suffix partial.
+	// preloadPrefix starts the name of a copy in upstream.ImagesDir. K3s ignores the copy while it has partialSuffix.
 	preloadPrefix = "muster-staged-"
 	preloadGlob   = upstream.ImagesDir + preloadPrefix + "*"
 	// preloadOpenTimeout is for K3s to notice an archive, and preloadImportTimeout for the import.
@@ -28,12 +28,12 @@ const (
 	preloadGrowth = 5
 )
 
-// PreloadImages has the running K3s import the air-gap archives of another OS image, and returns when K3s has read them.
-// mount calls its argument with that image's root directory. root is "" except in tests.
+// PreloadImages makes the running K3s import the air-gap archives of another OS image, and returns when K3s has read
+// them. mount calls its argument with that image's root directory. root is "" except in tests.
 //
-// Other archives are left for the reboot: an application may reuse a tag, and importing it would replace the version
-// that runs. The copies are removed again. A cancelled rollout leaves only unused images, which K3s pins until its next
-// start.
+// Other archives are left for the reboot: an application may reuse a tag, and importing it would replace the running
+// version. The copies are removed afterwards. A cancelled rollout leaves only unused images, which K3s pins until its
+// next start.
 func PreloadImages(ctx context.Context, root string, mount func(read func(tree string) error) error) (err error) {
 	dir := root + upstream.ImagesDir
 	if err := removeMatching(root, preloadGlob); err != nil { // left by a crash
@@ -119,7 +119,7 @@ func copyArchive(from, to string) error {
 }
 
 // publishArchive renames a complete copy so that K3s imports it, and waits until K3s has opened and closed it. Only
-// K3s's log says whether the import succeeded.
+// K3s's log shows whether the import succeeded.
 func publishArchive(ctx context.Context, path string) error {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
@@ -133,7 +133,7 @@ func publishArchive(ctx context.Context, path string) error {
 	if err := os.Rename(path, strings.TrimSuffix(path, partialSuffix)); err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { _ = events.Close() })() // ends the read
+	defer context.AfterFunc(ctx, func() { _ = events.Close() })() // interrupts the read
 	for timeout := preloadOpenTimeout; ; timeout = preloadImportTimeout {
 		var event unix.InotifyEvent // of a file, so no name follows
 		err := events.SetReadDeadline(time.Now().Add(timeout))

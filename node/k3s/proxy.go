@@ -7,14 +7,14 @@ import (
 	"strings"
 )
 
-// proxyEnvVars are the variables by which programs are told to ask a proxy. With containerdEnvPrefix before them K3s gives them
-// to containerd alone (docs.k3s.io/advanced#configuring-an-http-proxy).
+// proxyEnvVars are the variables that configure an HTTP proxy. With containerdEnvPrefix, K3s applies them only to
+// containerd (docs.k3s.io/advanced#configuring-an-http-proxy).
 var proxyEnvVars = []string{"HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy"}
 
 const containerdEnvPrefix = "CONTAINERD_"
 
-// environment is the user's, and where that leads through a proxy, with what is reached without one. The mesh's
-// addresses are chosen when the site is founded, so that nobody can have written them into NO_PROXY before.
+// environment returns the user's environment, with NoProxy added to NO_PROXY if a proxy is set. The user cannot list
+// the mesh range in advance, because it is chosen when the site is founded.
 func (s Spec) environment() map[string]string {
 	env := maps.Clone(s.Env)
 	for _, prefix := range []string{"", containerdEnvPrefix} {
@@ -29,14 +29,14 @@ func (s Spec) environment() map[string]string {
 				env[name], written = appendNoProxy(list, s.NoProxy), true
 			}
 		}
-		if !written { // containerd's own would take the place of everybody's
+		if !written { // containerd's list overrides the general one, so start from that
 			env[upper] = appendNoProxy(cmp.Or(s.Env["NO_PROXY"], s.Env["no_proxy"]), s.NoProxy)
 		}
 	}
 	return env
 }
 
-// appendNoProxy adds to a list what it lacks.
+// appendNoProxy appends the missing entries to a comma-separated list.
 func appendNoProxy(list string, more []string) string {
 	var all []string
 	for entry := range strings.SplitSeq(list, ",") {

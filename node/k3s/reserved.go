@@ -14,10 +14,10 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// maxUserConfigSize bounds a K3s configuration file that is not ours, in bytes.
+// maxUserConfigSize limits a user's K3s configuration file, in bytes.
 const maxUserConfigSize = 1 << 20
 
-// argv returns the user's arguments as words, and none of them sets what the site decides.
+// argv returns the user's arguments as words. It fails if one sets a reserved flag.
 func (s Spec) argv() ([]string, error) {
 	all, err := flags.SplitArgs(s.Args)
 	if err != nil {
@@ -32,7 +32,7 @@ func (s Spec) argv() ([]string, error) {
 	// K3s's documentation says that a list on the command line replaces that of the files, and its source appends (see
 	// upstream.ConfigDir). Repeating the values is correct in both cases.
 	lists := s.listFlags()
-	for _, name := range slices.Sorted(maps.Keys(lists)) { // an unchanged unit must stay unchanged
+	for _, name := range slices.Sorted(maps.Keys(lists)) { // sorted, so that the unit file is stable
 		for _, value := range lists[name] {
 			if len(flags.Values(parsedFlags, name)) > 0 {
 				all = append(all, "--"+name+"="+value)
@@ -42,9 +42,8 @@ func (s Spec) argv() ([]string, error) {
 	return all, nil
 }
 
-// checkUserConfig refuses what other configuration files of K3s decide in the
-// site's place. K3s merges them all, so that a forgotten "server:" in one would
-// make the first server of a site join elsewhere. root is prepended.
+// checkUserConfig rejects reserved flags in the user's K3s configuration files. K3s merges all files, so a forgotten
+// "server:" would make a site's first server join another cluster. root is prepended to the paths.
 func checkUserConfig(root string) error {
 	for _, path := range userConfigFiles(root) {
 		file, err := readConfig(path)
@@ -90,7 +89,7 @@ func readConfig(path string) ([]flags.Flag, error) {
 		return nil, fmt.Errorf("more than %d bytes", maxUserConfigSize)
 	}
 	file, err := flags.ParseFile(text)
-	if err != nil { // which may quote a secret
+	if err != nil { // the error may quote a secret
 		return nil, errors.New("it is not a YAML mapping")
 	}
 	return file, nil

@@ -19,9 +19,9 @@ import (
 const (
 	// resetTimeout bounds one reset, apart from the time to rewrite the datastore.
 	resetTimeout = 5 * time.Minute
-	// resetGracePeriod is left to K3s to end by itself when it is told to.
+	// resetGracePeriod is how long K3s may take to exit after SIGTERM.
 	resetGracePeriod = 20 * time.Second
-	// resetOutputTail is how much of K3s's output an error repeats.
+	// resetOutputTail is the number of bytes of K3s's output that an error includes.
 	resetOutputTail = 600
 )
 
@@ -49,7 +49,7 @@ func (d *Driver) ResetCluster(ctx context.Context, spec Spec) error {
 		d.setCorruption(err)
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	// Etcd would drop writes that were acknowledged.
+	// Otherwise etcd would drop acknowledged writes.
 	marked, err := etcd.CommitAll(d.opts.Root + upstream.EtcdDir)
 	if err != nil {
 		return fmt.Errorf("reset the cluster: %w", err)
@@ -58,8 +58,8 @@ func (d *Driver) ResetCluster(ctx context.Context, spec Spec) error {
 	return d.reset(ctx, spec, "")
 }
 
-// reset makes a stopped server the only member of its etcd, with the data of the local snapshot file unless that is "".
-// The caller holds acting.
+// reset makes a stopped server the only member of its etcd, and restores snapshotFile unless that is "". The caller
+// holds opMu.
 func (d *Driver) reset(ctx context.Context, spec Spec, snapshotFile string) error {
 	binary, err := d.binaries.Find(ctx)
 	if err != nil {
@@ -96,8 +96,8 @@ func (d *Driver) reset(ctx context.Context, spec Spec, snapshotFile string) erro
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = resetGracePeriod
 	err = cmd.Run()
-	// The exit code decides only if K3s has logged neither success nor a reason for exiting. Other errors in the log say
-	// nothing about the result.
+	// The exit code matters only if K3s logged neither success nor an exit reason. Other errors in the log do not
+	// indicate the result.
 	switch {
 	case strings.Contains(out.String(), upstream.ResetDone):
 		err = nil

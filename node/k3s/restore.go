@@ -68,7 +68,7 @@ func (d *Driver) Restore(ctx context.Context, spec Spec, name string) error {
 		return err
 	}
 	if version, err := d.binaries.Version(ctx, binary); err == nil && version != snap.K3s {
-		meta = datastoreMeta{K3s: version, RollbackSnapshot: snap.Name} // what a newer K3s changes is there already
+		meta = datastoreMeta{K3s: version, RollbackSnapshot: snap.Name} // the snapshot already predates this version's changes
 	}
 	return d.rollback.writeMeta(meta)
 }

@@ -19,32 +19,32 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// rollbackStore keeps the way back to the K3s before. A newer K3s changes its datastore when it first starts on it, and the
-// one before may not read what comes of it. Where that is the only master, and the new image proves bad, both slots
-// would be worth nothing (history S25). So the keeper takes a snapshot before a newer K3s starts.
+// rollbackStore makes K3s upgrades reversible, by taking a snapshot before a newer K3s starts. A newer K3s migrates the
+// datastore at its first start, and the previous version may be unable to read the result. If the new image then failed
+// on a site's only master, neither slot would work.
 type rollbackStore struct {
 	snapshots snapshot.Store
 	log       *slog.Logger
 }
 
-// datastoreMeta lies beside the datastore, and goes with it.
+// datastoreMeta is stored in the datastore's directory and is deleted with it.
 type datastoreMeta struct {
 	// K3s is the newest version that may have changed the datastore.
 	K3s string `json:"k3s"`
-	// RollbackSnapshot names the snapshot from before it did, "" for none.
+	// RollbackSnapshot names the snapshot from before that version first ran, or is empty.
 	RollbackSnapshot string `json:"rollback_snapshot,omitempty"`
-	// OnTrial is set until it is known that this K3s stays (CommitUpgrade).
+	// OnTrial is set until CommitUpgrade confirms that version.
 	OnTrial bool `json:"on_trial,omitempty"`
-	// Restoring names the snapshot that takes the datastore's place, once that was set aside.
+	// Restoring names the snapshot being restored, once the current datastore has been saved.
 	Restoring string `json:"restoring,omitempty"`
-	// MigrationAttempts counts how often K3s has begun to turn SQLite into etcd. It is 0 again once that is done, and more than
-	// maxMigrationAttempts once K3s goes on with SQLite.
+	// MigrationAttempts is the number of attempts to migrate from SQLite to etcd. It is 0 after a success, and exceeds
+	// maxMigrationAttempts once the driver has given up.
 	MigrationAttempts int `json:"migration_attempts,omitempty"`
 }
 
 const metaFile = upstream.DatabaseDir + "/muster.json"
 
-// ErrNoRollbackSnapshot is wrapped when a newer K3s is not started because there would be no way back.
+// ErrNoRollbackSnapshot is wrapped when a newer K3s is not started because no rollback snapshot could be taken.
 var ErrNoRollbackSnapshot = errors.New("no newer K3s is started without a copy of its datastore")
 
 func (r rollbackStore) readMeta() (meta datastoreMeta, err error) {
@@ -73,13 +73,14 @@ func (r rollbackStore) writeMeta(meta datastoreMeta) error {
 	return nil
 }
 
-// DatastoreStatus says who has written the datastore of a server.
+// DatastoreStatus describes a server's datastore and the K3s version that wrote it.
 type DatastoreStatus struct {
 	// RollbackSnapshot names the snapshot from before a newer K3s changed it, empty for none.
 	RollbackSnapshot string
-	// Downgraded says that this K3s is an older one than that, and has not served since: it may not read the datastore.
+	// Downgraded means that this K3s is older than the one that wrote the datastore and has not served yet. It may be
+	// unable to read the data.
 	Downgraded bool
-	// OnTrial says that nobody knows yet whether the newer one stays (Distro.CommitUpgrade).
+	// OnTrial means that the newer K3s is not confirmed yet (Distro.CommitUpgrade).
 	OnTrial bool
 	// Corruption is the damage that keeps K3s from starting, or nil if none is known.
 	Corruption error
@@ -87,7 +88,8 @@ type DatastoreStatus struct {
 	RewriteTime time.Duration
 }
 
-// snapshotBeforeUpgrade takes a snapshot if a newer K3s is about to start on the datastore, and returns what is known of it.
+// snapshotBeforeUpgrade takes a snapshot if a newer K3s is about to start on the datastore, and returns the datastore's
+// status.
 func (r rollbackStore) snapshotBeforeUpgrade(ctx context.Context, units systemd, version string, serving bool) (DatastoreStatus, error) {
 	before, err := r.readMeta()
 	if err != nil {
@@ -96,10 +98,10 @@ func (r rollbackStore) snapshotBeforeUpgrade(ctx context.Context, units systemd,
 	// A K3s of unknown version that is replaced during its trial was rolled back.
 	rolledBack := before.K3s == unknownVersion && before.OnTrial && version != unknownVersion
 	meta, older := before, rolledBack || release.IsOlder(version, before.K3s)
-	meta.Restoring = "" // that was called off
+	meta.Restoring = "" // the restore was cancelled
 	switch {
 	case meta.K3s == version, older && !serving:
-	case older: // and reads what the newer one left
+	case older: // it serves, so it can read the newer version's data
 		meta, older = datastoreMeta{K3s: version}, false
 	default:
 		meta, err = r.beginUpgrade(ctx, units, meta, version)
@@ -111,7 +113,7 @@ func (r rollbackStore) snapshotBeforeUpgrade(ctx context.Context, units systemd,
 }
 
 func (r rollbackStore) status(meta datastoreMeta, older bool) DatastoreStatus {
-	if _, err := r.snapshots.Find(meta.RollbackSnapshot); err != nil { // somebody removed it
+	if _, err := r.snapshots.Find(meta.RollbackSnapshot); err != nil { // the snapshot was removed
 		meta.RollbackSnapshot = ""
 	}
 	return DatastoreStatus{
@@ -120,14 +122,14 @@ func (r rollbackStore) status(meta datastoreMeta, older bool) DatastoreStatus {
 	}
 }
 
-// beginUpgrade is a newer K3s, or one of which nobody knows whether it is newer.
+// beginUpgrade takes the rollback snapshot for a K3s that is, or may be, newer than the datastore.
 func (r rollbackStore) beginUpgrade(ctx context.Context, units systemd, meta datastoreMeta, version string) (datastoreMeta, error) {
 	running, err := units.isRunning(ctx, Server)
 	if err != nil || running {
 		meta.K3s = cmp.Or(meta.K3s, version)
-		return meta, err // else its program was replaced while it ran: the copy is made before this agent starts it
+		return meta, err // if the binary was replaced under it, the snapshot precedes the next start
 	}
-	if err := units.stop(ctx, Server); err != nil { // it may be about to start again
+	if err := units.stop(ctx, Server); err != nil { // systemd may be about to restart it
 		return meta, err
 	}
 	taken, err := r.takeSnapshot(snapshot.Snapshot{K3s: meta.K3s, Reason: "before K3s " + version})
@@ -135,7 +137,7 @@ func (r rollbackStore) beginUpgrade(ctx context.Context, units systemd, meta dat
 	case errors.Is(err, snapshot.ErrNotFound):
 	case err != nil && meta.K3s != "":
 		return meta, fmt.Errorf("%w: %w", ErrNoRollbackSnapshot, err)
-	case err != nil: // it may be the K3s that was there before
+	case err != nil: // the previous version is unknown, and may be the same
 		r.log.Warn("no snapshot of the datastore was taken", "error", err)
 	default:
 		r.log.Info("took a snapshot of the datastore", "reason", taken.Reason)
@@ -143,20 +145,21 @@ func (r rollbackStore) beginUpgrade(ctx context.Context, units systemd, meta dat
 	return datastoreMeta{K3s: version, RollbackSnapshot: taken.Name, OnTrial: taken.Name != ""}, nil
 }
 
-// takeSnapshot takes a snapshot of the datastore of a server that does not run.
+// takeSnapshot takes a snapshot of a stopped server's datastore.
 func (r rollbackStore) takeSnapshot(snap snapshot.Snapshot) (snapshot.Snapshot, error) {
-	snap.Cluster, _ = caHash(r.snapshots.Root + upstream.ServerCA) // without a CA nobody knows whose it is
+	snap.Cluster, _ = caHash(r.snapshots.Root + upstream.ServerCA) // empty if there is no CA
 	snap.Corrupt = errors.Is(checkDatastore(r.snapshots.Root), etcd.ErrCorrupt)
 	return r.snapshots.SaveOffline(snap)
 }
 
-// snapshotBeforeRestore takes a snapshot of what is there, once: what a restore that was cut off left is worth nothing.
+// snapshotBeforeRestore takes a snapshot of the current datastore, once per restore: the data of an interrupted restore
+// is useless.
 func (r rollbackStore) snapshotBeforeRestore(snap snapshot.Snapshot) error {
 	meta, err := r.readMeta()
 	if err != nil || meta.Restoring == snap.Name {
 		return err
 	}
-	r.snapshots.Protected = snap.Name // this once: k is a copy
+	r.snapshots.Protected = snap.Name // only for this call: r is a copy
 	_, err = r.takeSnapshot(snapshot.Snapshot{K3s: meta.K3s, Reason: "before it went back to " + snap.Name, Pinned: true})
 	if err != nil && !errors.Is(err, snapshot.ErrNotFound) {
 		return err
@@ -165,7 +168,7 @@ func (r rollbackStore) snapshotBeforeRestore(snap snapshot.Snapshot) error {
 	return r.writeMeta(meta)
 }
 
-// commit says that the K3s that wrote the datastore last stays.
+// commit confirms the K3s version that last wrote the datastore.
 func (r rollbackStore) commit() error {
 	meta, err := r.readMeta()
 	if err != nil || !meta.OnTrial {

@@ -16,21 +16,19 @@ import (
 	"github.com/muster-edge/muster/node/k3s/release"
 )
 
-// settingsFile, in RunDir, says with what K3s was started. It ends with the boot,
-// and so does K3s.
+// settingsFile, in RunDir, records the settings with which K3s was started. Like the process, it does not survive a
+// reboot.
 const settingsFile = "k3s.settings"
 
-// startConfig is what K3s reads when it starts and never again: hashes, as all of
-// it may hold secrets.
+// startConfig holds the settings that K3s reads only at startup. Those that may contain secrets are hashed.
 type startConfig struct {
-	// settingsHash are what a person can change: everything that K3s is told beside the
-	// site's own decisions.
+	// settingsHash covers the settings that the user can change.
 	settingsHash string
-	// agentTokenHash is what a server lets agents in by; empty on agents.
+	// agentTokenHash identifies the agent token that a server accepts. It is empty on agents.
 	agentTokenHash string
-	epoch          uint64 // Spec.TokenEpoch, the last under which it is that token
+	epoch          uint64 // the latest Spec.TokenEpoch with that token
 	address        string // Spec.NodeIP
-	version        string // of its program
+	version        string // of the K3s binary
 }
 
 func (s Spec) startConfig(version string) (startConfig, error) {
@@ -61,25 +59,25 @@ func hashOf(b []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// lastStart is with what K3s was started last, as far as this agent knows.
+// lastStart is the configuration with which K3s was last started, as far as this agent knows.
 type lastStart struct {
 	startConfig
-	path string // where it is noted for the next agent
-	// compared is set once it was looked at what an earlier agent left running, and reconfigured while that may have been
-	// other settings than a person's present ones.
+	path string // persists it across agent restarts
+	// compared is set once a K3s left by an earlier agent has been checked. reconfigured is set while that K3s may have
+	// outdated user settings.
 	compared, reconfigured bool
-	addressChangedAt       time.Time // since when the node has another address; the zero time while it has that one
+	addressChangedAt       time.Time // zero while the node's address is unchanged
 }
 
-// addressChangeDelay is for how long a node has to have another address before K3s restarts for it: a switch takes minutes to
-// start, and the card behind it may lose its address meanwhile.
+// addressChangeDelay is how long the node must have a different address before K3s restarts. A switch takes minutes to
+// boot, and the NIC may lose its address in the meantime.
 const addressChangeDelay = 10 * time.Minute
 
 // compare compares the running K3s with the wanted configuration. starts is set if K3s is not running, so that the
 // caller must save the configuration. reason is a change that needs a restart.
 //
-// Changed settings count only if an earlier agent started K3s, because the agent reads its configuration when it
-// starts. An address can change at any time if Kubernetes is off the mesh.
+// Changed settings apply only if an earlier agent started K3s, because the agent reads its configuration at startup.
+// The address can change at any time if Kubernetes does not use the mesh.
 func (l *lastStart) compare(
 	wanted startConfig, running func() (bool, error),
 ) (starts bool, reason condition.Condition, err error) {
@@ -109,7 +107,7 @@ func (l *lastStart) compare(
 	if reason = l.restartReason(wanted); !reason.IsZero() || l.epoch == wanted.epoch {
 		return false, reason, nil
 	}
-	// The same token, in the next epoch too.
+	// The new epoch has the same token.
 	wanted.settingsHash, wanted.address, wanted.version = l.settingsHash, l.address, l.version
 	return false, condition.Condition{}, l.save(wanted)
 }
@@ -146,8 +144,8 @@ func (l *lastStart) load() (startConfig, error) {
 	return startConfig{lines[0], lines[1], epoch, lines[3], lines[4]}, err
 }
 
-// save says with what K3s was started. It counts even where it cannot be written:
-// K3s would else be restarted again and again.
+// save records the configuration with which K3s was started. It updates the in-memory copy even if the write fails,
+// since K3s would otherwise be restarted repeatedly.
 func (l *lastStart) save(cfg startConfig) error {
 	l.startConfig, l.reconfigured, l.addressChangedAt = cfg, false, time.Time{}
 	if err := os.MkdirAll(filepath.Dir(l.path), 0o755); err != nil {

@@ -9,9 +9,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// SharedSettings returns a short hash of those of a server's settings that all servers of
-// a cluster have to share, "default" when they are K3s's. Arguments that K3s would not
-// understand do not count: it says so itself.
+// SharedSettings returns a short hash of the settings that must be equal on all servers, or "default" if they are K3s's
+// defaults. Invalid arguments are ignored, since K3s reports them.
 func SharedSettings(args []string, embeddedRegistry bool) string {
 	set := flags.Shared(parseArgs(args), embeddedRegistry)
 	if len(set) == 0 {

@@ -16,7 +16,7 @@ const slowDiskRate = 4_000_000
 func rewriteTime(root, snapshotFile string) time.Duration {
 	var size int64
 	for _, path := range []string{root + upstream.SQLite, root + upstream.EtcdDir + "/member/snap", snapshotFile} {
-		// A missing file counts as empty.
+		// A missing file has size zero.
 		_ = filepath.Walk(path, func(_ string, info fs.FileInfo, err error) error {
 			if err == nil && info.Mode().IsRegular() {
 				size += info.Size()

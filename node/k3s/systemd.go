@@ -18,24 +18,22 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// unitSpec is K3s as systemd keeps it running.
+// unitSpec describes K3s's systemd unit.
 type unitSpec struct {
 	role   Role
 	binary string
 	args   []string
 	env    map[string]string
-	// removeBeforeStart is a file that K3s must not find when it starts, whoever starts it;
-	// empty: there is none.
+	// removeBeforeStart is a file that is deleted before every start of K3s. It may be empty.
 	removeBeforeStart string
-	// skipIfExists is a file with which K3s must not be started again; empty: there is none.
+	// skipIfExists is a file whose existence keeps K3s from starting. It may be empty.
 	skipIfExists string
 }
 
-// systemd runs K3s as its own units, k3s.service and k3s-agent.service. Where
-// the image brings them only a drop-in is written; both lie under unitDir, so that
-// the next boot starts from what the site then says.
+// systemd runs K3s under its standard units, k3s.service and k3s-agent.service. If the OS image ships them, it writes
+// only a drop-in. Everything goes into unitDir, so that the next boot starts from the site's current state.
 type systemd struct {
-	root string // of the machine; empty outside of tests
+	root string // empty except in tests
 	// systemctl runs systemctl(1) and returns what it prints.
 	systemctl func(ctx context.Context, args ...string) (string, error)
 	// journal returns the end of a unit's log.
@@ -48,7 +46,7 @@ func readJournal(ctx context.Context, unit string) (string, error) {
 	return process.Output(ctx, "journalctl", "--unit="+unit, "--lines=2000", "--output=cat", "--no-pager", "--quiet")
 }
 
-// unitName is the unit's name, K3s's own.
+// unitName returns K3s's standard unit name for the role.
 func unitName(role Role) string {
 	if role == Agent {
 		return "k3s-agent.service"
@@ -80,7 +78,7 @@ Restart=always
 RestartSec=5s
 `
 
-// start makes p run; a K3s that runs already in the same role stays. It costs a look when nothing is to be done.
+// start starts p, unless K3s already runs in that role. If nothing has changed, it costs one systemctl query.
 func (s systemd) start(ctx context.Context, p unitSpec) error {
 	name := unitName(p.role)
 	was, err := s.show(ctx, name)
@@ -91,7 +89,7 @@ func (s systemd) start(ctx context.Context, p unitSpec) error {
 	if err != nil {
 		return fmt.Errorf("start K3s: %w", err)
 	}
-	// An earlier agent may have ended between writing and reloading.
+	// An earlier agent may have exited between writing and reloading.
 	if changed || was["NeedDaemonReload"] == "yes" || was["LoadState"] != "loaded" {
 		if _, err := s.systemctl(ctx, "daemon-reload"); err != nil {
 			return fmt.Errorf("start K3s: %w", err)
@@ -99,10 +97,10 @@ func (s systemd) start(ctx context.Context, p unitSpec) error {
 	}
 	switch was["ActiveState"] {
 	case "active", "reloading", "activating":
-		return nil // also between two attempts, which systemd paces
+		return nil // includes the delay between systemd's restarts
 	}
-	// K3s notifies only when it serves, which takes as long as it takes: the
-	// job's end is not waited for, State tells what became of it.
+	// K3s signals readiness only once it serves, which can take arbitrarily long. Do not wait for the job; State
+	// reports the result.
 	if _, err := s.systemctl(ctx, "start", "--no-block", name); err != nil {
 		return fmt.Errorf("start K3s: %w", err)
 	}
@@ -123,7 +121,7 @@ func (s systemd) show(ctx context.Context, name string) (map[string]string, erro
 	return properties, nil
 }
 
-// writeUnit writes what is not on disk yet. was are the unit's properties.
+// writeUnit writes the unit's files if they have changed. was holds the unit's properties.
 func (s systemd) writeUnit(name string, p unitSpec, was map[string]string) (changed bool, err error) {
 	own := s.root + unitDir + "/" + name
 	dropIn, environment := own+".d/50-muster.conf", own+".d/50-muster.env"
@@ -150,13 +148,13 @@ func (s systemd) writeUnit(name string, p unitSpec, was map[string]string) (chan
 func dropInText(p unitSpec, environment string) string {
 	var b strings.Builder
 	b.WriteString("# Written by muster at every start.\n[Service]\n")
-	// The image's unit may read a file that says what the site decides.
+	// The image's unit may read an environment file that sets reserved variables.
 	fmt.Fprintf(&b, "UnsetEnvironment=%s\n", strings.Join(slices.Sorted(maps.Keys(flags.ReservedEnv)), " "))
 	if len(p.env) > 0 {
 		fmt.Fprintf(&b, "EnvironmentFile=%s\n", environment)
 	}
 	if p.skipIfExists != "" {
-		// A condition of the unit is not looked at when systemd restarts it by itself (since 254).
+		// Use ExecCondition: since version 254, systemd ignores a unit's Condition settings on automatic restarts.
 		fmt.Fprintf(&b, "ExecCondition=/bin/sh -c %s %s\n", quoteUnit(`[ ! -e "$0" ]`), quoteUnit(p.skipIfExists))
 	}
 	if p.removeBeforeStart != "" {
@@ -179,24 +177,24 @@ func environmentFile(env map[string]string) string {
 	return b.String()
 }
 
-// isRunning tells whether a K3s process lives in the role.
+// isRunning reports whether a K3s process is running in the role.
 func (s systemd) isRunning(ctx context.Context, role Role) (bool, error) {
 	is, _, err := s.status(ctx, role)
 	return is, err
 }
 
-// status is running, and how often systemd has started K3s again since somebody did.
+// status reports whether K3s is running, and how often systemd has restarted it since it was last started explicitly.
 func (s systemd) status(ctx context.Context, role Role) (running bool, restarts int, err error) {
 	is, err := s.show(ctx, unitName(role))
 	if err != nil {
 		return false, 0, fmt.Errorf("watch K3s: %w", err)
 	}
-	restarts, _ = strconv.Atoi(is["NRestarts"]) // systemd before 235 does not count
-	// The state says activating between two attempts too.
+	restarts, _ = strconv.Atoi(is["NRestarts"]) // missing before systemd 235
+	// ActiveState is also "activating" between restarts, so check the PID.
 	return is["MainPID"] != "" && is["MainPID"] != "0", restarts, nil
 }
 
-// exitReason are those with which K3s last said why it ends, "" where nobody knows.
+// exitReason returns the last exit reason that K3s logged, or "" if it is unknown.
 func (s systemd) exitReason(ctx context.Context, role Role) string {
 	log, err := s.journal(ctx, unitName(role))
 	if err != nil {
@@ -205,8 +203,8 @@ func (s systemd) exitReason(ctx context.Context, role Role) string {
 	return redactedExitReason(log)
 }
 
-// stop ends K3s in the role, keeps it from coming back, and returns when it is
-// gone. It costs a look when there is none.
+// stop stops K3s in the role, cancels pending restarts and waits for it to exit. If the unit is inactive, it costs one
+// systemctl query.
 func (s systemd) stop(ctx context.Context, role Role) error {
 	name := unitName(role)
 	was, err := s.show(ctx, name)
@@ -223,14 +221,14 @@ func (s systemd) stop(ctx context.Context, role Role) error {
 	return nil
 }
 
-// removeUnits removes the units that start wrote. K3s has to be stopped.
+// removeUnits removes the units that start wrote. K3s must be stopped.
 func (s systemd) removeUnits(ctx context.Context) error {
 	removed := false
 	for _, role := range []Role{Server, Agent} {
 		own := s.root + unitDir + "/" + unitName(role)
 		for _, path := range []string{own + ".d/50-muster.conf", own + ".d/50-muster.env", own + ".d", own} {
 			err := os.Remove(path)
-			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) { // a person's own drop-in
+			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) { // the user has another drop-in
 				return err
 			}
 			removed = removed || err == nil
@@ -241,21 +239,22 @@ func (s systemd) removeUnits(ctx context.Context) error {
 	}
 	_, err := s.systemctl(ctx, "daemon-reload")
 	for _, role := range []Role{Server, Agent} {
-		// One that did not end in time would be listed as failed until the machine restarts. Systemd refuses where none did.
+		// A unit that timed out while stopping would be listed as failed until the next reboot. The call fails if there
+		// is none.
 		_, _ = s.systemctl(ctx, "reset-failed", unitName(role))
 	}
 	return err
 }
 
-// quoteUnit makes one word of a unit file (systemd.syntax(7), systemd.service(5)):
-// "%" and "$" are expanded even between quotes.
+// quoteUnit quotes a word for a unit file (systemd.syntax(7), systemd.service(5)). systemd expands "%" and "$" even
+// inside quotes.
 func quoteUnit(word string) string {
 	r := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "%", "%%", "$", "$$")
 	return `"` + r.Replace(word) + `"`
 }
 
-// quoteEnvironment makes one value of an environment file (systemd.exec(5)),
-// where a backslash between double quotes takes the meaning of these alone.
+// quoteEnvironment quotes a value for an environment file (systemd.exec(5)). Inside double quotes, a backslash escapes
+// only these characters.
 func quoteEnvironment(value string) string {
 	r := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "`", "\\`", "$", `\$`)
 	return `"` + r.Replace(value) + `"`

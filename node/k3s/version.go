@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// VersionIn asks the K3s in a system's tree for its version.
+// VersionIn returns the version of the K3s binary in a rootfs.
 func VersionIn(ctx context.Context, root string) (string, error) {
 	b := release.NewFinder(release.Source{}, "", root, nil, processEnv(os.Environ(), nil))
 	path, err := b.Find(ctx)
@@ -24,7 +24,8 @@ func VersionIn(ctx context.Context, root string) (string, error) {
 	return b.Version(ctx, path)
 }
 
-// MinorIn returns the minor version of the K3s in a system's tree: 34 for v1.34.2+k3s1, 0 where there is none.
+// MinorIn returns the Kubernetes minor version of the K3s in a rootfs, such as 34 for v1.34.2+k3s1, or 0 if there is
+// none.
 func MinorIn(ctx context.Context, root string) int {
 	version, err := VersionIn(ctx, root)
 	if err != nil {
@@ -34,7 +35,7 @@ func MinorIn(ctx context.Context, root string) int {
 }
 
 const (
-	// argsProbeTimeout bounds the question that CheckArgs asks.
+	// argsProbeTimeout limits the K3s process that CheckArgs runs.
 	argsProbeTimeout = 10 * time.Second
 	// undefinedFlag is a flag that no K3s has.
 	undefinedFlag = "muster-end-of-arguments"
@@ -48,7 +49,7 @@ func probeArguments(role Role, words []string) []string {
 	parsedFlags, _ := flags.Parse(words)
 	for _, flag := range parsedFlags {
 		if flag.Value == "" && !slices.Contains(flags.Names(string(role)), flag.Name) {
-			flag.Value = "true" // perhaps a switch of a newer K3s
+			flag.Value = "true" // possibly a boolean flag of a newer K3s
 		}
 		args = append(args, "--"+flag.Name+"="+flag.Value)
 	}
@@ -71,7 +72,7 @@ func CheckArgs(ctx context.Context, root string, role Role, args []string) error
 	defer cancel()
 	cmd := exec.CommandContext(ctx, path, probeArguments(role, words)...)
 	cmd.Env = processEnv(os.Environ(), nil)
-	output, _ := cmd.Output() // it fails when it refuses
+	output, _ := cmd.Output() // K3s always exits with an error here
 	line, _, _ := strings.Cut(string(output), "\n")
 	message, rejected := strings.CutPrefix(line, upstream.UsageError)
 	if !rejected || strings.Contains(message, undefinedFlag) {

@@ -12,21 +12,20 @@ import (
 )
 
 const (
-	// startingPollInterval and readyPollInterval pace the questions to the API server, unmanagedPollInterval
-	// that to systemd whether K3s runs that this agent did not start.
+	// startingPollInterval and readyPollInterval pace the polls of the API server. unmanagedPollInterval paces the
+	// checks for a K3s that this agent did not start.
 	startingPollInterval  = time.Second
 	readyPollInterval     = 10 * time.Second
 	unmanagedPollInterval = time.Minute
-	// unresponsiveTimeout is how long a server must not have answered to count as one that serves
-	// nobody. It is longer than etcd takes to elect a leader: while another master's K3s
-	// restarts, this one's API server may be silent, too.
+	// unresponsiveTimeout is how long a server must be unresponsive before it is considered down. It exceeds an etcd
+	// leader election, because the local API server may stall while another master's K3s restarts.
 	unresponsiveTimeout = time.Minute
 	// messageUpdateInterval is the least time between two changes of State.Unready alone. Each change is gossiped and
 	// written to disk, and an error can contain a port or a time.
 	messageUpdateInterval = time.Minute
 )
 
-// watcher looks at K3s again and again, and keeps what it saw.
+// watcher polls K3s and stores its state.
 type watcher struct {
 	root    string
 	units   systemd
@@ -36,21 +35,21 @@ type watcher struct {
 	wake    chan struct{}
 
 	mu      sync.Mutex
-	spec    *Spec // what K3s is to be; nil: nobody has said yet
+	spec    *Spec // nil before the first Apply and after a stop
 	version string
 	state   State
 	join    joinState
-	// registered is as K3s was since it started.
+	// registered covers the time since K3s started.
 	registered registration
-	crashes    crashLoop // those of a restart by Muster included
-	// lastServed is when the server here last answered, or was first to be asked.
+	crashes    crashLoop // not reset when Muster restarts K3s
+	// lastServed is when the local server last responded, or when polling began.
 	lastServed time.Time
-	// generation counts what makes earlier observations worthless: a State from before
-	// a wipe would speak of the old cluster.
+	// generation increases whenever earlier observations become invalid. For example, a State from before a wipe
+	// describes the old cluster.
 	generation int
 }
 
-// start starts the background work, which runs until end.
+// start starts the background goroutines, which run until shutdown.
 func (w *watcher) start(log *slog.Logger) {
 	ctx, cancel := context.WithCancel(context.Background())
 	w.cancel = cancel
@@ -73,20 +72,20 @@ func (w *watcher) State() State {
 // Changed implements Distro.
 func (w *watcher) Changed() <-chan struct{} { return w.changed.Changed() }
 
-// progress returns how far K3s is with the server that it is to join, whether the cluster has lost this node's Node, and
-// whether the server here answers, or did so a moment ago.
+// progress returns the state of the join, whether this node's Node object is lost, and whether the local server has
+// responded recently.
 func (w *watcher) progress(join string, now time.Time) (joinStatus joinState, lost, serves bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.spec == nil {
-		// Until now watch has not asked the server. The first Apply may come long after this driver began, for example
-		// after a slow download: a server that was not asked is not one that serves nobody.
+		// watch has not polled the server yet. The first Apply may come long after the driver started, for example
+		// after a slow download, and a server that was never polled must not be considered down.
 		w.lastServed = now
 	}
 	return w.join.withTarget(join, now), w.registered.isLost(now), now.Sub(w.lastServed) < unresponsiveTimeout
 }
 
-// setApplied takes note of what K3s is to be from now on, and of what only Apply knows: Version, RestartReason, TokenEpoch and
+// setApplied records the applied spec, and the fields that only Apply knows: Version, RestartReason, TokenEpoch and
 // Datastore.
 func (w *watcher) setApplied(spec Spec, starting bool, joinStatus joinState, applied State) {
 	w.mu.Lock()
@@ -100,7 +99,7 @@ func (w *watcher) setApplied(spec Spec, starting bool, joinStatus joinState, app
 		if !first && before.Role != spec.Role {
 			w.crashes = crashLoop{}
 		}
-		// An agent's K3s that runs already was told nobody knows which server.
+		// If a K3s agent is already running, it is unknown which server it was started with.
 		joinStatus = joinState{
 			server: spec.joinTarget(), since: time.Now(), lastAssigned: time.Now(), serverChanged: !starting && first && spec.Role == Agent,
 		}
@@ -126,7 +125,7 @@ func (w *watcher) setCorruption(err error) {
 	w.changed.Notify()
 }
 
-// setStopped takes note that K3s is to be nothing.
+// setStopped records that K3s is stopped.
 func (w *watcher) setStopped() {
 	w.mu.Lock()
 	w.spec, w.crashes = nil, crashLoop{}
@@ -142,18 +141,18 @@ func (w *watcher) resetLocked() {
 	w.state, w.registered, w.lastServed = State{}, registration{}, time.Time{}
 }
 
-// trigger makes watch look now.
+// trigger makes watch poll now.
 func (w *watcher) trigger() {
 	select {
 	case w.wake <- struct{}{}:
-	default: // it will look anyway
+	default: // a poll is already pending
 	}
 }
 
 func (w *watcher) watch(ctx context.Context) {
 	o := &observer{root: w.root, timeout: observeTimeout}
 	defer o.close()
-	var lastChange time.Time // when the state was last another
+	var lastChange time.Time // of the state
 	for {
 		w.mu.Lock()
 		spec, version, generation, crashes := w.spec, w.version, w.generation, w.crashes
@@ -166,9 +165,9 @@ func (w *watcher) watch(ctx context.Context) {
 			now.Version = version
 		}
 		w.mu.Lock()
-		now.RestartReason, now.TokenEpoch = w.state.RestartReason, w.state.TokenEpoch // Apply's
+		now.RestartReason, now.TokenEpoch = w.state.RestartReason, w.state.TokenEpoch // set by Apply
 		if now.Datastore = w.state.Datastore; now.Serving {
-			now.Datastore.Corruption = nil // K3s is the authority
+			now.Datastore.Corruption = nil // a serving K3s disproves the finding
 		} else if err := now.Datastore.Corruption; err != nil {
 			now.Unready = condition.DatastoreCorrupt.New("error", err, "exit_error", crashes.lastError())
 		}
@@ -221,8 +220,7 @@ func differsOnlyInReason(before, now State) bool {
 	return before.equal(now)
 }
 
-// observeUnmanaged is what can be said before the first Apply: whether an earlier agent left
-// K3s running.
+// observeUnmanaged returns the state before the first Apply: whether an earlier agent left K3s running.
 func (w *watcher) observeUnmanaged(ctx context.Context) State {
 	for _, role := range []Role{Server, Agent} {
 		if running, err := w.units.isRunning(ctx, role); err == nil && running {
@@ -247,7 +245,8 @@ func (w *watcher) observe(ctx context.Context, o *observer, spec Spec, before cr
 			o.clock = clockCheck{}
 		}
 		if now.Serving && spec.resumesAlone() && now.CAHash != spec.CAHash {
-			// Other masters discard their data in favour of a server that serves, so this one must not count.
+			// Other masters discard their data in favour of a serving server, so this one must not be reported as
+			// serving.
 			now.Serving, now.NodeReady = false, false
 			actual, expected := fmt.Sprintf("%.12s", now.CAHash), fmt.Sprintf("%.12s", spec.CAHash)
 			now.Unready = condition.K3sClusterMismatch.New("actual", actual, "expected", expected)

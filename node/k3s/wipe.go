@@ -16,39 +16,37 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// wipedPaths is what ties a node to a cluster: datastore, server
-// certificates and credentials, the node password, and the tokens in our own
-// configuration. Manifests stay: they are the user's, or K3s's own.
+// wipedPaths tie a node to a cluster: the datastore, server certificates and credentials, the node password, and the
+// tokens in Muster's drop-in. Manifests are kept, because they belong to the user or to K3s.
 var wipedPaths = []string{
 	configFile, cgroupV1DropIn, upstream.AdminKubeconfig, upstream.NodeDir,
 	upstream.DatabaseDir, upstream.ServerDir + "/tls", upstream.CredDir, upstream.ServerToken,
 	upstream.ServerDir + "/agent-token", upstream.ServerDir + "/node-token",
-	// Pods that start before flannel writes it anew would be given addresses that lead to another node.
+	// Pods that start before flannel rewrites its directory would get addresses of another node's subnet.
 	upstream.FlannelDir, upstream.RunDir,
 }
 
-// ClusterData are what a node has of its cluster and could not get again: the datastore and keys of a server, and the
-// password by which the cluster knows the node.
+// ClusterData returns the directories with cluster state that a node cannot recreate: a server's datastore and keys,
+// and the node password.
 func ClusterData() []string { return []string{upstream.NodeDir, upstream.ServerDir} }
 
 const (
-	// cniStateDir belongs to all who use CNI's plugins: Podman and nerdctl keep there which
-	// container has which address.
+	// cniStateDir is shared by all users of the CNI plugins. Podman and nerdctl store their IP allocations there too.
 	cniStateDir = "/var/lib/cni"
-	// preservedStoragePrefix is the prefix of directories with volumes from earlier wipes. They are beside upstream.StorageDir,
-	// or inside it if it is a mount point.
+	// preservedStoragePrefix is the prefix of directories with volumes from earlier wipes. They are next to
+	// upstream.StorageDir, or inside it if it is a mount point.
 	preservedStoragePrefix = "storage-"
 )
 
-// podIPAMPaths is K3s's own part of cniStateDir. Another cluster gives this node another range.
+// podIPAMPaths are K3s's part of cniStateDir. Another cluster assigns this node another subnet.
 var podIPAMPaths = []string{
 	cniStateDir + "/networks/" + upstream.PodNetwork, cniStateDir + "/flannel", cniStateDir + "/results/" + upstream.PodNetwork + "-*",
 	cniStateDir + "/results/cni-loopback-*",
 }
 
-// preservedAgentFiles are images, the unpacked ones and those that an airgapped node was
-// given as files and could not get again. Of its folder etc, preservedEtcFiles is what the
-// user has the kubelet and containerd do; K3s writes its own part of that anew.
+// preservedAgentFiles survive a wipe: unpacked images, and archives that an air-gapped node could not fetch again. In
+// its etc directory, preservedEtcFiles hold the user's kubelet and containerd settings; K3s rewrites its own files
+// there.
 var (
 	preservedAgentFiles = []string{"containerd", "images", "etc"}
 	preservedEtcFiles   = []string{"kubelet.conf.d", "containerd"}
@@ -56,28 +54,26 @@ var (
 
 const (
 	podLogDir = "/var/log/pods"
-	// containerLogDir are links to those.
+	// containerLogDir holds symlinks into podLogDir.
 	containerLogDir = "/var/log/containers"
 )
 
-// preservedKubeletFiles is what a person puts into the kubelet's folder: credentials of registries, and
-// profiles that pods name.
+// preservedKubeletFiles are the user's files in the kubelet's directory: registry credentials and seccomp profiles.
 var preservedKubeletFiles = []string{"config.json", "seccomp"}
 
-// Where datastores are set aside. That of a disk from elsewhere may be the only one of its cluster, so none of this
-// cluster's takes its place.
+// Archive directories for datastores. They are separate because a disk from another cluster may hold that cluster's
+// only copy, which a corrupt datastore of this cluster must not overwrite.
 const (
 	replacedServerDir = upstream.DataDir + "/server-replaced"
 	corruptServerDir  = upstream.DataDir + "/server-corrupt"
-	// partialSuffix is the suffix of a file or directory that is still being filled.
+	// partialSuffix marks an incomplete file or directory.
 	partialSuffix = ".partial"
 )
 
-// wipe removes what ties the node to its cluster and moves local volumes aside,
-// unless it returns. It is idempotent: what is gone already is no error, and a wipe
-// that was interrupted is finished by the next.
+// wipe removes everything that ties the node to its cluster. Unless the node is rejoining, it moves local volumes to a
+// backup directory. It is idempotent, and finishes an interrupted wipe.
 func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
-	if !rejoining { // first what cannot be made again
+	if !rejoining { // first save what cannot be recreated
 		kept, err = preserveVolumes(root, now)
 	}
 	if err != nil {
@@ -89,7 +85,7 @@ func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
 	}
 	errs = errors.Join(errs, removeMatching(root, upstream.TLSBackups), removeMatching(root, podIPAMPaths...),
 		removeAllExcept(root+upstream.AgentDir, preservedAgentFiles), removeAllExcept(root+upstream.AgentDir+"/etc", preservedEtcFiles))
-	if !rejoining { // the cluster may still have pods for a node that does
+	if !rejoining { // the cluster may still have pods for a rejoining node
 		errs = errors.Join(errs, removeAllExcept(root+pods.KubeletDir, preservedKubeletFiles), remove(root+podLogDir),
 			remove(root+containerLogDir))
 	}
@@ -99,9 +95,8 @@ func wipe(root string, rejoining bool, now time.Time) (kept string, err error) {
 	return kept, nil
 }
 
-// ArchiveDatastore moves the datastore of a server that does not run, and the keys that go with
-// it, beside K3s's own folder, in place of what an earlier call left there, and returns
-// where. It returns "" when there is no datastore.
+// ArchiveDatastore moves a stopped server's datastore and keys to an archive directory next to K3s's server directory,
+// replacing any earlier archive, and returns its path. It returns "" if there is no datastore.
 func ArchiveDatastore() (string, error) { return archiveDatastore("", replacedServerDir) }
 
 func archiveDatastore(root, to string) (string, error) {
@@ -113,7 +108,7 @@ func archiveDatastore(root, to string) (string, error) {
 	for _, name := range []string{"token", "cred", "tls", "db"} {
 		if from := root + upstream.ServerDir + "/" + name; err == nil && exists(from) {
 			err = os.Rename(from, filepath.Join(staging, name))
-			if errors.Is(err, unix.EBUSY) { // on a disk of its own, which the wipe empties
+			if errors.Is(err, unix.EBUSY) { // a mount point, which the wipe empties
 				err = nil
 			}
 		}
@@ -135,7 +130,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// removeMatching removes whatever the patterns match.
+// removeMatching removes all paths that match the glob patterns.
 func removeMatching(root string, patterns ...string) error {
 	var errs error
 	for _, pattern := range patterns {
@@ -148,7 +143,7 @@ func removeMatching(root string, patterns ...string) error {
 	return errs
 }
 
-// removeAllExcept empties a folder, if it is there, of all but these.
+// removeAllExcept removes all entries of dir except those in kept. A missing dir is not an error.
 func removeAllExcept(dir string, kept []string) error {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -162,7 +157,7 @@ func removeAllExcept(dir string, kept []string) error {
 	return err
 }
 
-// remove is os.RemoveAll but for a mount point, which stays and is empty then.
+// remove is like os.RemoveAll, but only empties a mount point.
 func remove(path string) error {
 	err := os.RemoveAll(path)
 	if errors.Is(err, unix.EBUSY) {
@@ -173,28 +168,27 @@ func remove(path string) error {
 	return err
 }
 
-// HasEverRun tells whether K3s ever ran on this machine. If not, the kubelet's folder and pods are of another Kubernetes. A node
-// that was removed from its site has wiped the data, and the note in the run directory says that the kernel's settings are
-// still those of K3s.
+// HasEverRun reports whether K3s ever ran on this machine. If not, the kubelet's directory and pods belong to another
+// Kubernetes. A node that was removed from its site has wiped its data; the sysctl backup in runDir then shows that
+// K3s's sysctls still apply.
 func HasEverRun(runDir string) bool {
 	return exists(upstream.DataDir) || exists(filepath.Join(runDir, SysctlBackupFile))
 }
 
-// HasVolumes tells whether pods keep data on this machine's disk.
+// HasVolumes reports whether pods have local volumes on this machine.
 func HasVolumes() bool { return hasVolumes("") }
 
 func hasVolumes(root string) bool {
 	entries, err := os.ReadDir(root + upstream.StorageDir)
 	if err != nil {
-		return false // none, or nothing that can be said
+		return false // missing or unreadable
 	}
 	return slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
 		return !strings.HasPrefix(entry.Name(), preservedStoragePrefix)
 	})
 }
 
-// preserveVolumes moves the local volumes aside and returns where they are now, ""
-// when there are none.
+// preserveVolumes moves the local volumes to a backup directory and returns its path, or "" if there are none.
 func preserveVolumes(root string, now time.Time) (string, error) {
 	entries, err := os.ReadDir(root + upstream.StorageDir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -221,7 +215,7 @@ func preserveVolumes(root string, now time.Time) (string, error) {
 	if !errors.Is(err, unix.EBUSY) && !errors.Is(err, unix.EXDEV) {
 		return "", err
 	}
-	// The volumes have a disk of their own, mounted here.
+	// The storage directory is a mount point.
 	kept = filepath.Join(upstream.StorageDir, name)
 	if err := os.Mkdir(root+kept, 0o700); err != nil {
 		return "", err

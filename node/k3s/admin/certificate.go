@@ -15,17 +15,17 @@ import (
 )
 
 const (
-	// certificateTTL is short, because Kubernetes takes no certificate back. While nothing can be written to the
-	// datastore, Allow cannot take a right back either, and what the API servers remember can still be read.
+	// certificateTTL is short because Kubernetes cannot revoke certificates. While the datastore rejects writes,
+	// SyncRBAC cannot revoke permissions either, and the API servers still serve reads from their caches.
 	certificateTTL = time.Hour
-	// maxClockSkew is by how much the clocks of two machines may.
+	// maxClockSkew is the tolerated clock difference between two machines.
 	maxClockSkew = 5 * time.Minute
 )
 
-// IssueCertificate returns a certificate for the holder of a key, and what the cluster's API servers prove themselves by, both
-// as PEM. It says which operator that is, by the ID of the key, and no more: Allow says what a person may. A group in
-// the certificate would go on to count after the role has ended. The authority of K3s signs it here: no part of
-// Kubernetes has to run for that.
+// IssueCertificate returns a client certificate for key and the CA of the cluster's API servers, both as PEM. The
+// certificate only identifies the user by key ID; SyncRBAC grants the permissions. It has no group, because a group
+// would stay valid after the user lost the role. It is signed locally with K3s's client CA, so Kubernetes need not be
+// running.
 func (c *Cluster) IssueCertificate(id string, key any) (certificate, caPEM []byte, expires time.Time, err error) {
 	dir := c.Root + upstream.ServerTLS
 	signer, err := tls.LoadX509KeyPair(dir+"client-ca.crt", dir+"client-ca.key")

@@ -1,7 +1,7 @@
-// Package admin does to a cluster of K3s what its administrator would: members of etcd that are gone leave it, pods leave
-// a node that restarts, a node is forgotten, people are kept away. It decides none of that.
+// Package admin performs administrative operations on a K3s cluster, such as removing etcd members, draining and
+// deleting nodes, and managing RBAC. Its callers decide when.
 //
-// It asks the API server and etcd of this machine, as who the machine is. Package k3s runs them.
+// It calls the local API server and etcd with the node's own credentials. Package k3s runs them.
 package admin
 
 import (
@@ -13,19 +13,18 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
 
-// Cluster is what a node can do to the cluster that it is part of, most of it only as
-// a server. The zero value is this machine's. Its methods may be called at the same
-// time.
+// Cluster performs operations on the local node's cluster. Most of them require a server. The zero value is ready to
+// use, and is safe for concurrent use.
 type Cluster struct {
-	// Root is before the paths of K3s's files: tests have a folder there.
+	// Root is prepended to K3s's paths. Tests set it to a temporary directory.
 	Root string
 
 	mu sync.Mutex
-	// etcd is kept between calls: a handshake costs more than all that is said.
+	// etcd is reused between calls, because a TLS handshake costs more than the requests.
 	etcd *etcdClient
 }
 
-// Close gives back what was kept between calls.
+// Close closes the cached etcd connections.
 func (c *Cluster) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -48,13 +47,13 @@ func (c *Cluster) openEtcdClient() (*etcdClient, error) {
 	return c.etcd, nil
 }
 
-// requestTimeout bounds one question to the API server.
+// requestTimeout limits one request to the API server.
 const requestTimeout = 6 * time.Second
 
-// apiClient is an API server with what is asked of it here.
+// apiClient adds this package's requests to a Kubernetes client.
 type apiClient struct{ *kubeapi.Client }
 
-// withClient puts a question to the API server, as who this machine is.
+// withClient calls fn with a client that uses the node's credentials for role.
 func (c *Cluster) withClient(role k3s.Role, fn func(apiClient) error) error {
 	client, err := kubeapi.Open(c.Root+k3s.KubeconfigPath(role), requestTimeout)
 	if err != nil {
@@ -64,8 +63,8 @@ func (c *Cluster) withClient(role k3s.Role, fn func(apiClient) error) error {
 	return fn(apiClient{client})
 }
 
-// IsServing asks this server's API whether it is ready now. The answer in [k3s.State] may be ten seconds old. Serves also
-// returns false when ctx has ended.
+// IsServing reports whether the local API server is ready now, whereas [k3s.State] may be ten seconds old. It returns
+// false if ctx is done.
 func (c *Cluster) IsServing(ctx context.Context) bool {
 	return c.withClient(k3s.Server, func(client apiClient) error {
 		_, err := client.Get(ctx, "/readyz")

@@ -10,12 +10,12 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// ClusterAdminBindings names who may do everything in the cluster, or in a namespace of it, beside the site's admins and what K3s
-// itself binds: "ClusterRoleBinding backup (ServiceAccount default/backup)". An admin who leaves can have made such a
-// binding, and go on by it.
+// ClusterAdminBindings lists the bindings that grant full access to the cluster or to a namespace, except for the
+// site's admins and K3s's own subjects: "ClusterRoleBinding backup (ServiceAccount default/backup)". A former admin may
+// have created one to keep access.
 //
-// It cannot name everything that an admin may leave behind: a token of an account that K3s needs, or a pod, looks like
-// any other.
+// It cannot find every backdoor: a pod, or a token for one of K3s's service accounts, is indistinguishable from a
+// legitimate one.
 func (c *Cluster) ClusterAdminBindings(ctx context.Context) (all []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		roles, err := client.wildcardRoles(ctx)
@@ -40,8 +40,8 @@ func (c *Cluster) ClusterAdminBindings(ctx context.Context) (all []string, err e
 	return all, nil
 }
 
-// wildcardRoles are cluster-admin and its likes. Somebody may have copied it, or added to another one: `view` takes
-// in the rules of each ClusterRole that has a certain label.
+// wildcardRoles returns cluster-admin and all equivalent ClusterRoles. An admin may have copied it or extended another
+// role: `view` aggregates the rules of every ClusterRole with a certain label.
 func (c apiClient) wildcardRoles(ctx context.Context) (map[string]bool, error) {
 	type role struct {
 		Metadata struct{ Name string }
@@ -57,8 +57,8 @@ func (c apiClient) wildcardRoles(ctx context.Context) (map[string]bool, error) {
 	})
 }
 
-// unmanagedSubjects are the subjects of a binding that neither Muster nor K3s put there. Anybody can add one to a binding of
-// theirs.
+// unmanagedSubjects returns the binding's subjects that neither Muster nor K3s added. Their own bindings can be edited
+// too.
 func (b binding) unmanagedSubjects() (all []string) {
 	admins := b.Metadata.Namespace == "" && b.Metadata.Name == adminBinding
 	for _, s := range b.Subjects {

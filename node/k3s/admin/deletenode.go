@@ -13,11 +13,9 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// DeleteNode takes a node's Node object and its node password out of the cluster,
-// through this server's own API, so that a node of this name registers anew. What
-// is not there is no error. The Node is not forced away: finalizers have their
-// say. It looks first, asks still whether what it found may go, and then deletes
-// that and nothing newer of the same name, however long it took.
+// DeleteNode deletes a node's Node object and node password through the local API server, so that a node with this name
+// can register again. Missing objects are not an error, and finalizers are respected. It reads the objects, calls
+// confirm, and then deletes them by UID, so that it never deletes a newer object of the same name.
 func (c *Cluster) DeleteNode(ctx context.Context, name string, confirm func(context.Context) error) error {
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		return client.deleteExisting(ctx, confirm, "/api/v1/nodes/"+url.PathEscape(name), nodePasswordPath(name))
@@ -28,7 +26,7 @@ func (c *Cluster) DeleteNode(ctx context.Context, name string, confirm func(cont
 	return nil
 }
 
-// DeleteNodePassword has the cluster take the password that a node next comes with.
+// DeleteNodePassword deletes a node's password, so that the cluster accepts the next one that the node presents.
 func (c *Cluster) DeleteNodePassword(ctx context.Context, name string) error {
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		return client.deleteExisting(ctx, func(context.Context) error { return nil }, nodePasswordPath(name))
@@ -70,12 +68,12 @@ func (c apiClient) deleteExisting(ctx context.Context, confirm func(context.Cont
 			continue
 		}
 		err := c.Delete(ctx, path, uid)
-		// With a conflict there is another one by now, which stays.
+		// A conflict means that a new object has replaced it, which must be kept.
 		if err != nil && !kubeapi.IsStatus(err, http.StatusNotFound) && !kubeapi.IsStatus(err, http.StatusConflict) {
 			return err
 		}
 	}
-	// A Node has finalizers. A kubelet that came back meanwhile would take it for its own, and lose it.
+	// A Node has finalizers. A kubelet that returned before they finish would adopt the old object and then lose it.
 	for path, uid := range found {
 		if err := c.checkDeleted(ctx, path, uid); err != nil {
 			return err
@@ -84,8 +82,8 @@ func (c apiClient) deleteExisting(ctx context.Context, confirm func(context.Cont
 	return nil
 }
 
-// finalizerTimeout is longer than the lease of K3s's controllers, which the node may have held. A finalizer that nobody
-// answers for longer must not hold everybody up.
+// finalizerTimeout exceeds the lease of K3s's controllers, which the node may have held. A finalizer that is stuck for
+// longer must not block the caller.
 const finalizerTimeout = time.Minute
 
 // checkDeleted returns an error while an object is being deleted.
@@ -103,7 +101,7 @@ func (c apiClient) checkDeleted(ctx context.Context, path, uid string) error {
 	return nil
 }
 
-// objectMeta is what is read of an object here.
+// objectMeta is the subset of an object's metadata that this package reads.
 type objectMeta struct {
 	UID               string
 	DeletionTimestamp time.Time

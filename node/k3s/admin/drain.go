@@ -15,10 +15,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// Drain takes a step of what `kubectl drain` does to this machine's Node, and returns
-// the pods that have yet to go. Only those go that are started elsewhere: not a
-// DaemonSet's, static ones, and pods that nobody manages. It asks as the node itself,
-// which may do that much.
+// Drain performs one step of `kubectl drain` on the local Node and returns the pods that remain. It evicts only pods
+// that are recreated elsewhere, so not DaemonSet, static or unmanaged pods. The node's own credentials suffice.
 func (c *Cluster) Drain(ctx context.Context, role k3s.Role, node string) (remaining []string, err error) {
 	err = c.withClient(role, func(client apiClient) error {
 		if err := client.cordon(ctx, node, true); err != nil {
@@ -38,7 +36,7 @@ func (c *Cluster) Drain(ctx context.Context, role k3s.Role, node string) (remain
 				continue
 			}
 			err := client.evict(ctx, p)
-			// A PodDisruptionBudget says not yet.
+			// 429 means that a PodDisruptionBudget blocks the eviction for now.
 			if err != nil && !kubeapi.IsStatus(err, http.StatusTooManyRequests) && !kubeapi.IsStatus(err, http.StatusNotFound) {
 				errs = errors.Join(errs, err)
 			}
@@ -82,7 +80,7 @@ func (c *Cluster) DNSStarting(ctx context.Context) (starting bool, err error) {
 	return pods > 0 && ready == 0, nil
 }
 
-// Uncordon lets pods come to this machine's Node again, if Drain kept them from it.
+// Uncordon makes the local Node schedulable again if Drain cordoned it.
 func (c *Cluster) Uncordon(ctx context.Context, role k3s.Role, node string) error {
 	err := c.withClient(role, func(client apiClient) error { return client.cordon(ctx, node, false) })
 	if err != nil {
@@ -91,7 +89,7 @@ func (c *Cluster) Uncordon(ctx context.Context, role k3s.Role, node string) erro
 	return nil
 }
 
-// cordon changes a Node only where it is not as it should be, and only as it was read.
+// cordon patches the Node only if it needs to change, conditional on the resourceVersion that it read.
 func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
 	path := "/api/v1/nodes/" + url.PathEscape(name)
 	body, err := c.Get(ctx, path)
@@ -128,7 +126,7 @@ func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
 	return err
 }
 
-// pod is what is read of one here.
+// pod is the subset of a Pod that this package reads.
 type pod struct {
 	Metadata struct {
 		Name, Namespace   string
@@ -143,15 +141,14 @@ type ownerReference struct {
 	Controller bool
 }
 
-// isEvictable tells whether a pod is started elsewhere when it ends here. Static pods are
-// the Node's.
+// isEvictable reports whether a controller recreates the pod on another node. Static pods are owned by the Node.
 func (p pod) isEvictable() bool {
 	return slices.ContainsFunc(p.Metadata.OwnerReferences, func(o ownerReference) bool {
 		return o.Controller && o.Kind != "DaemonSet" && o.Kind != "Node"
 	})
 }
 
-// listPods lists the pods on a node that have not ended.
+// listPods returns the pods on a node that have not terminated.
 func (c apiClient) listPods(ctx context.Context, node string) ([]pod, error) {
 	query := url.Values{"fieldSelector": {"spec.nodeName=" + node + ",status.phase!=Succeeded,status.phase!=Failed"}}
 	body, err := c.Get(ctx, "/api/v1/pods?"+query.Encode())

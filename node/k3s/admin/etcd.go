@@ -17,25 +17,25 @@ import (
 
 // EtcdMember is a member of the cluster's etcd, as one of its servers lists it.
 type EtcdMember struct {
-	// ID names the member for good: a node that is removed and joins again is
-	// another one.
+	// ID is permanent. A node that is removed and rejoins gets a new one.
 	ID      uint64
 	Name    string // empty until it has started
 	Host    string // of its first peer URL
 	Learner bool
-	// Tiebreaker: it is the third vote of two machines, and no machine (node/k3s/thirdmember). Its host is the loopback interface
-	// of whoever asks, and it is never reachable.
+	// Tiebreaker marks the third voter of a two-master site (node/k3s/thirdmember). Its host is the loopback address,
+	// and it is never Reachable.
 	Tiebreaker bool
-	// Reachable: it answered this server within the patience, with a leader.
+	// Reachable means that the member responded to this server in time and has a leader.
 	Reachable bool
-	// NoSpace: its database is as large as it may be. Etcd refuses all writes until that is taken back.
+	// NoSpace means that the member's database has reached its quota. etcd rejects all writes until the alarm is
+	// disarmed.
 	NoSpace bool
 
 	peerURL    string // its first peer URL
 	clientURLs []string
 }
 
-// HexID is the ID as etcd itself prints it.
+// HexID returns the ID as etcd prints it.
 func (m EtcdMember) HexID() string { return strconv.FormatUint(m.ID, 16) }
 
 // maxEtcdMembers bounds a member list, and maxClientURLs the URLs at which a member is tried.
@@ -44,12 +44,11 @@ const (
 	maxClientURLs  = 4
 )
 
-// ErrNoEtcd says that this machine's server has no etcd of its own.
+// ErrNoEtcd means that the local server has no embedded etcd.
 var ErrNoEtcd = errors.New("no etcd on this machine")
 
-// Members lists the members of the etcd of this machine's server and asks each
-// whether it is there. It does not need a majority: it is what this server sees.
-// The error is ErrNoEtcd where the server has none of its own.
+// Members lists the members known to the local etcd and probes each. It does not need quorum. It returns ErrNoEtcd if
+// the server has no embedded etcd.
 func (c *Cluster) Members(ctx context.Context) ([]EtcdMember, error) {
 	client, err := c.openEtcdClient()
 	if err != nil {
@@ -57,7 +56,7 @@ func (c *Cluster) Members(ctx context.Context) ([]EtcdMember, error) {
 	}
 	members, err := client.list(ctx)
 	if err != nil {
-		c.Close() // another server may be there with other certificates
+		c.Close() // the server may have restarted with new certificates
 		return nil, err
 	}
 	for i, m := range members {
@@ -66,7 +65,7 @@ func (c *Cluster) Members(ctx context.Context) ([]EtcdMember, error) {
 	return members, nil
 }
 
-// CheckQuorum asks a majority of etcd's members whether there is one.
+// CheckQuorum verifies that etcd has quorum, with a linearizable read.
 func (c *Cluster) CheckQuorum(ctx context.Context) error {
 	client, err := c.openEtcdClient()
 	if err == nil {
@@ -78,8 +77,8 @@ func (c *Cluster) CheckQuorum(ctx context.Context) error {
 	return nil
 }
 
-// RemoveMember takes a member out of etcd, by ID, and returns once the list of this
-// machine's server holds it no more. One that is not there is no error.
+// RemoveMember removes an etcd member and verifies that the local server no longer lists it. A missing member is not an
+// error.
 func (c *Cluster) RemoveMember(ctx context.Context, id uint64) error {
 	client, err := c.openEtcdClient()
 	if err != nil {
@@ -88,9 +87,9 @@ func (c *Cluster) RemoveMember(ctx context.Context, id uint64) error {
 	return client.remove(ctx, id)
 }
 
-// AddMember adds a voter to etcd that is reached at a peer URL, and returns its ID. If one is there with that URL, it
-// is that one's. Etcd refuses while a member is away, or is there for less than 5 seconds: ask again. Beside a single
-// voter the new member only learns until PromoteMember: that one could write nothing until the new one speaks.
+// AddMember adds an etcd member with the given peer URL and returns its ID, or the ID of an existing member with that
+// URL. etcd refuses while a member is offline or has been connected for less than 5 seconds, so callers must retry. If
+// there is only one voter, the member is a learner until PromoteMember; otherwise writes would stall until it starts.
 func (c *Cluster) AddMember(ctx context.Context, peerURL string) (id uint64, err error) {
 	client, err := c.openEtcdClient()
 	if err == nil {
@@ -102,8 +101,7 @@ func (c *Cluster) AddMember(ctx context.Context, peerURL string) (id uint64, err
 	return id, nil
 }
 
-// PromoteMember has a member vote that has only learnt so far. Etcd refuses until the member has nearly everything: ask
-// again.
+// PromoteMember promotes a learner to a voter. etcd refuses until the learner has caught up, so callers must retry.
 func (c *Cluster) PromoteMember(ctx context.Context, id uint64) error {
 	client, err := c.openEtcdClient()
 	if err == nil {
@@ -115,8 +113,8 @@ func (c *Cluster) PromoteMember(ctx context.Context, id uint64) error {
 	return nil
 }
 
-// MoveLeader has another member lead etcd if this machine's leads it. So nobody waits for an election when K3s stops here.
-// The error is that there is none who could.
+// MoveLeader transfers etcd's leadership away from the local member, so that stopping K3s causes no election. It fails
+// if no other member can take over.
 func (c *Cluster) MoveLeader(ctx context.Context) error {
 	client, err := c.openEtcdClient()
 	if err == nil {
@@ -128,8 +126,8 @@ func (c *Cluster) MoveLeader(ctx context.Context) error {
 	return nil
 }
 
-// MembersInSync tells whether the members of etcd on other machines follow the one of this machine's server, and have nearly all
-// that it has.
+// MembersInSync reports whether etcd has voters on other nodes, and all of them have the local member's leader and
+// nearly all of its log.
 func (c *Cluster) MembersInSync(ctx context.Context) (bool, error) {
 	client, err := c.openEtcdClient()
 	inSync := false
@@ -266,7 +264,8 @@ func (c *etcdClient) moveLeader(ctx context.Context) error {
 	return err
 }
 
-// maxRaftLag is how many entries a member may lack that is in step. A busy site writes as many in a second.
+// maxRaftLag is the number of entries by which a member may lag and still be in sync. A busy site writes that many per
+// second.
 const maxRaftLag = 50
 
 func (c *etcdClient) inSync(ctx context.Context) (bool, error) {
@@ -280,7 +279,7 @@ func (c *etcdClient) inSync(ctx context.Context) (bool, error) {
 	}
 	others := false
 	for _, m := range members {
-		if m.ID == local.Header.GetMemberId() || m.Tiebreaker || m.Learner { // one that does not vote makes no entry count
+		if m.ID == local.Header.GetMemberId() || m.Tiebreaker || m.Learner { // learners do not contribute to quorum
 			continue
 		}
 		others = true
@@ -310,8 +309,8 @@ func (c *etcdClient) remove(ctx context.Context, id uint64) error {
 	return err
 }
 
-// CompactAndDefragment has the etcd of this machine's server give back what old revisions of objects take, and then take writes
-// again. If what is left is still too large, the next write ends that. again says that this was so a moment ago.
+// CompactAndDefragment frees the space of old revisions in the local etcd and disarms the NOSPACE alarm. If the
+// database is still too large, the next write raises the alarm again. repeated means that this happened recently.
 func (c *Cluster) CompactAndDefragment(ctx context.Context, repeated bool) error {
 	client, err := c.openEtcdClient()
 	if err == nil {
@@ -355,13 +354,13 @@ func (c *etcdClient) compactAndDefragment(ctx context.Context, repeated bool) er
 	return err
 }
 
-// defragDivisor is which part of the database has to be free at least before etcd writes the rest anew: a tenth.
+// defragDivisor sets the free fraction of the database (a tenth) that justifies a repeated defragmentation.
 const defragDivisor = 10
 
-// defragTimeout is enough for a slow disk to copy a full database: 2 GB, unless somebody allows for more.
+// defragTimeout lets a slow disk copy a full database, which is 2 GB by default.
 const defragTimeout = 5 * time.Minute
 
-// SaveEtcd writes a snapshot of this server's etcd, which goes on meanwhile: its database, and the SHA-256 of that.
+// SaveEtcd writes an online snapshot of the local etcd: the database, followed by its SHA-256.
 func (c *Cluster) SaveEtcd(ctx context.Context, w io.Writer) error {
 	client, err := c.openEtcdClient()
 	if err == nil {
@@ -399,5 +398,5 @@ func (c *etcdClient) save(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// snapshotStallTimeout is after what time a snapshot is given up of which nothing more comes.
+// snapshotStallTimeout aborts a snapshot stream that makes no progress.
 const snapshotStallTimeout = 30 * time.Second

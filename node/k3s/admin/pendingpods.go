@@ -19,13 +19,13 @@ import (
 )
 
 const (
-	// maxEventAge is how old an event may be that still counts. Kubernetes tries again at least as often.
+	// maxEventAge is the age up to which an event is current. Kubernetes retries at least this often.
 	maxEventAge = 20 * time.Minute
-	// maxEvents bounds how many events are looked into, and so the number of conditions.
+	// maxEvents limits the number of events that are examined, and so the number of conditions.
 	maxEvents = 5
 	// maxFailureSize bounds the arguments of a sandbox failure, in bytes.
 	maxFailureSize = 450
-	// podStartGracePeriod is how old a pod is at least that does not start. On a machine that starts, the first tries fail.
+	// podStartGracePeriod is the minimum age of a pod that is reported as stuck. The first attempts after a boot fail.
 	podStartGracePeriod = time.Minute
 )
 
@@ -44,7 +44,7 @@ func (c *Cluster) DiagnosePendingPods(ctx context.Context) (all condition.List, 
 	return all, nil
 }
 
-// event is what is read of one here.
+// event is the subset of an Event that this package reads.
 type event struct {
 	InvolvedObject struct{ Namespace, Name string }
 	Message        string
@@ -52,7 +52,7 @@ type event struct {
 	Source         struct{ Host string }
 }
 
-// recentEvents returns the latest ones of that reason, one for each that by tells apart.
+// recentEvents returns the latest events with this reason, at most one per key.
 func (c apiClient) recentEvents(ctx context.Context, reason string, keyOf func(event) string) ([]event, error) {
 	query := url.Values{"fieldSelector": {"reason=" + reason}, "limit": {"500"}}
 	body, err := c.Get(ctx, "/api/v1/events?"+query.Encode())
@@ -75,7 +75,7 @@ func (c apiClient) recentEvents(ctx context.Context, reason string, keyOf func(e
 	return latest, nil
 }
 
-// sandboxID is in each message of a kubelet, and another each time.
+// sandboxID matches the ID in a kubelet's messages, which differs for each attempt.
 var sandboxID = regexp.MustCompile(` for sandbox "[0-9a-f]{64}"`)
 
 // sandboxFailures returns a condition for each node that cannot create pod sandboxes.
@@ -89,13 +89,13 @@ func (c apiClient) sandboxFailures(ctx context.Context) (condition.List, error) 
 		}
 		err := c.getJSON(ctx, podsPath(e)+"/"+url.PathEscape(e.InvolvedObject.Name), &p)
 		if err != nil || p.Status.Phase != "Pending" || p.Status.PodIP != "" {
-			continue // it has begun, or is gone
+			continue // the pod has started or was deleted
 		}
 		if time.Since(p.Metadata.CreationTimestamp) < podStartGracePeriod {
 			continue
 		}
 		reason := e.Message
-		if _, cause, found := strings.Cut(reason, "desc = "); found { // what was called by whom is no news
+		if _, cause, found := strings.Cut(reason, "desc = "); found { // drop the RPC wrapping
 			reason = cause
 		}
 		reason = sandboxID.ReplaceAllString(reason, "")
@@ -108,7 +108,7 @@ func (c apiClient) sandboxFailures(ctx context.Context) (condition.List, error) 
 	return all, err
 }
 
-// probePod is let in everywhere, unless a webhook keeps it out. It is never made.
+// probePod passes all built-in admission checks, so only a webhook can reject it. It is only used in dry runs.
 const probePod = `{"metadata": {"generateName": "muster-trial-"}, "spec": {
 	"securityContext": {"runAsNonRoot": true, "runAsUser": 65534, "seccompProfile": {"type": "RuntimeDefault"}},
 	"containers": [{"name": "trial", "image": "trial", "securityContext": {
@@ -122,7 +122,7 @@ func (c apiClient) webhookFailures(ctx context.Context) (condition.List, error) 
 	var all condition.List
 	for _, e := range latest {
 		if !kubeapi.IsWebhookFailure(e.Message) {
-			continue // what else keeps a pod out, somebody has meant
+			continue // other rejections are intentional
 		}
 		_, err := c.Do(ctx, http.MethodPost, podsPath(e)+"?dryRun=All", []byte(probePod))
 		// A webhook that responds may still deny the probe.

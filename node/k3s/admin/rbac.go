@@ -17,9 +17,9 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
 
-// User is an operator of the site.
+// User is a user with remote access to the site.
 type User struct {
-	// ID is that of the key. Kubernetes knows a person by it alone: somebody else may get the same name later.
+	// ID is the ID of the user's key. It is the only identity in Kubernetes, because a name can be reused.
 	ID   string
 	Name string
 }
@@ -34,20 +34,20 @@ const (
 	clusterRoleBindingsPath = rbacPath + "clusterrolebindings"
 
 	clusterAdmin = "cluster-admin"
-	// adminBinding also names the people that it is for, in annotations. One who is no admin any more is named there until
-	// ClearFormerAdmins.
+	// adminBinding also records the admins' names in annotations. A former admin stays there until ClearFormerAdmins.
 	adminBinding          = "muster:admin"
-	adminAnnotationPrefix = "admin.muster-edge.github.io/" // and the ID
+	adminAnnotationPrefix = "admin.muster-edge.github.io/" // followed by the ID
 )
 
-// managedRoles are what viewers and operators may beside the ClusterRole `view`. Who starts pods, or runs commands in them,
-// can be root on a machine, so that is an admin's alone. Whoever administrates the cluster may change these roles: one
-// that is there stays as it is.
+// managedRoles are the permissions of viewers and operators in addition to the ClusterRole `view`. Creating pods and
+// exec give root on a node, so only admins have them. Cluster administrators may edit these roles: an existing role is
+// never overwritten.
 //
 //go:embed rights.json
 var managedRoles []byte
 
-// managedBindings say which ClusterRole each right is. What an admin may comes first: it is the most urgent to take back.
+// managedBindings maps access levels to ClusterRoles. The admin binding comes first, because it is the most urgent to
+// revoke.
 var managedBindings = []struct{ name, role, level string }{
 	{adminBinding, clusterAdmin, "admin"},
 	{"muster:operator", "muster:site-operator", "operator"},
@@ -55,9 +55,9 @@ var managedBindings = []struct{ name, role, level string }{
 	{"muster:viewer", "view", "viewer"},
 }
 
-// SyncRBAC has Kubernetes let people do what each right (viewer, operator, admin) is, and nobody else by these bindings:
-// whatever else somebody wrote into them is gone. It returns which bindings it changed, and who is no admin any more
-// and was not dismissed. One that cannot be written does not keep the others from it.
+// SyncRBAC sets the subjects of the managed bindings to exactly the users of each level (viewer, operator, admin). It
+// returns the bindings that it changed, and the former admins that ClearFormerAdmins has not cleared yet. If one
+// binding fails, the others are still written.
 func (c *Cluster) SyncRBAC(ctx context.Context, usersByLevel map[string][]User) (changed []string, former []User, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		errs := client.ensureRoles(ctx)
@@ -90,7 +90,7 @@ func (c *Cluster) SyncRBAC(ctx context.Context, usersByLevel map[string][]User) 
 	return changed, former, err
 }
 
-// ClearFormerAdmins has SyncRBAC forget former admins: whoever asked for them knows what they may have left behind.
+// ClearFormerAdmins stops SyncRBAC from returning these former admins. Call it after checking what they left behind.
 func (c *Cluster) ClearFormerAdmins(ctx context.Context, former []User) error {
 	removed := map[string]any{}
 	for _, u := range former {
@@ -130,7 +130,7 @@ func (c apiClient) ensureRoles(ctx context.Context) error {
 	return errs
 }
 
-// binding is a ClusterRoleBinding, or a RoleBinding: that one has a namespace.
+// binding is a ClusterRoleBinding, or a RoleBinding if it has a namespace.
 type binding struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
@@ -159,7 +159,7 @@ func (s subject) compare(o subject) int {
 	return cmp.Or(cmp.Compare(s.Kind, o.Kind), cmp.Compare(s.Namespace, o.Namespace), cmp.Compare(s.Name, o.Name))
 }
 
-// ensureBinding makes a binding what is wanted, and returns what it was. Its other annotations stay.
+// ensureBinding updates a binding to match wanted and returns its previous state. It keeps other annotations.
 func (c apiClient) ensureBinding(ctx context.Context, wanted binding) (existing binding, same bool, err error) {
 	path := clusterRoleBindingsPath + "/" + url.PathEscape(wanted.Metadata.Name)
 	err = c.getJSON(ctx, path, &existing)
@@ -172,13 +172,13 @@ func (c apiClient) ensureBinding(ctx context.Context, wanted binding) (existing 
 		return existing, true, nil
 	case existing.RoleRef == wanted.RoleRef:
 		change := map[string]any{"subjects": wanted.Subjects}
-		if len(wanted.Metadata.Annotations) > 0 { // an empty patch would take all away
+		if len(wanted.Metadata.Annotations) > 0 { // a null patch would delete all annotations
 			change["metadata"] = map[string]any{"annotations": wanted.Metadata.Annotations}
 		}
 		return existing, false, c.patchBinding(ctx, wanted.Metadata.Name, change)
 	}
-	// Kubernetes never changes the role of a binding, so another one has to take its place. It gives nobody anything even
-	// where somebody keeps it from being deleted.
+	// roleRef is immutable, so the binding must be recreated. Clear its subjects first, so that it grants nothing even
+	// if the deletion is blocked.
 	err = c.patchBinding(ctx, wanted.Metadata.Name, map[string]any{
 		"subjects": []subject{}, "metadata": map[string]any{"finalizers": nil},
 	})
@@ -212,7 +212,7 @@ func (c apiClient) patchBinding(ctx context.Context, name string, change map[str
 	return err
 }
 
-// matches tells whether a binding is what is wanted, annotations of others aside.
+// matches reports whether the binding equals wanted, ignoring extra annotations.
 func (b binding) matches(wanted binding) bool {
 	for key, value := range wanted.Metadata.Annotations {
 		if b.Metadata.Annotations[key] != value {

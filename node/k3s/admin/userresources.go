@@ -15,11 +15,12 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// maxUserResources is how many things UserResources names: one is enough to know that somebody uses the cluster.
+// maxUserResources limits the result of UserResources. One object is enough to show that the cluster is in use.
 const maxUserResources = 20
 
-// UserResources names what people made in this server's cluster, "Deployment default/shop", up to a bound. What K3s deploys by
-// itself, and what image or cloud-config gave it to deploy, is not among it. A volume is: somebody's data may be on it.
+// UserResources lists up to maxUserResources objects that users created, such as "Deployment default/shop". It omits
+// what K3s deploys, including manifests from the image or the cloud-config. It includes every PersistentVolume, which
+// may hold user data.
 func (c *Cluster) UserResources(ctx context.Context) (found []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		resources, err := client.listResources(ctx)
@@ -55,17 +56,18 @@ func (c *Cluster) UserResources(ctx context.Context) (found []string, err error)
 	return found, nil
 }
 
-// apiResource is a kind of object that the API server keeps.
+// apiResource is a resource type of the API server.
 type apiResource struct {
 	Name, Kind string
 	Verbs      []string
 	path       string // of its list
 }
 
-// ephemeralResources are kinds that programs write about what they do.
+// ephemeralResources are the resources in which components record their own activity.
 var ephemeralResources = []string{"events", "leases"}
 
-// listResources lists them. What another server answers for (an APIService) is left out: somebody made that one, or K3s did.
+// listResources returns the resource types that can be created and listed. It skips unavailable aggregated APIs; their
+// APIService object shows whether a user or K3s added them.
 func (c apiClient) listResources(ctx context.Context) ([]apiResource, error) {
 	var groups struct {
 		Groups []struct {
@@ -112,7 +114,7 @@ func (c apiClient) getJSON(ctx context.Context, path string, out any) error {
 	return nil
 }
 
-// object is what is read of any here.
+// object is the subset of any object that this package reads.
 type object struct {
 	Metadata struct {
 		Name, Namespace     string
@@ -121,14 +123,14 @@ type object struct {
 	}
 }
 
-// metadataList has the API server leave out everything but the metadata.
+// metadataList is the Accept header that requests only metadata.
 const metadataList = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
 func (c apiClient) forEachObject(ctx context.Context, res apiResource, fn func(object)) error {
 	return forEach(ctx, c, res.path, metadataList, fn)
 }
 
-// forEach reads a list in parts, so that answers stay below kubeapi.MaxResponseSize.
+// forEach reads a list in pages, so that responses stay below kubeapi.MaxResponseSize.
 func forEach[T any](ctx context.Context, c apiClient, path, accept string, fn func(T)) error {
 	query := url.Values{"limit": {"250"}}
 	for {
@@ -155,7 +157,7 @@ func forEach[T any](ctx context.Context, c apiClient, path, accept string, fn fu
 
 const systemNamespace = "kube-system"
 
-// writtenByUser tells whether a person wrote any of it. Whoever is not known counts as one.
+// writtenByUser reports whether a user wrote any field of the object. An unknown field manager is treated as a user.
 func (o object) writtenByUser() bool {
 	for _, field := range o.Metadata.ManagedFields {
 		if !o.writtenBySystem(field.Manager) {
@@ -172,18 +174,18 @@ func (o object) writtenBySystem(manager string) bool {
 	case strings.HasPrefix(manager, "k3s"), strings.HasPrefix(manager, "kube-"),
 		strings.HasPrefix(manager, "api-priority-and-fairness-"):
 		return true
-	case strings.Contains(manager, "controller"): // if it is somebody's own, so is what runs it
+	case strings.Contains(manager, "controller"): // a user's own controller is detected by its workload
 		return true
-	case strings.Contains(manager, "@"): // K3s's controllers say at which node: "deploy@n1"
+	case strings.Contains(manager, "@"): // K3s's controllers append the node: "deploy@n1"
 		return true
 	case isHelm(manager):
-		// Made evaluates a release as a whole. Hooks and the CRDs of a chart's crds directory name no release.
+		// UserResources evaluates a release as a whole. Hooks and the CRDs of a chart's crds directory name no release.
 		return o.release() != helmRelease{} || o.Metadata.Namespace == systemNamespace || o.Metadata.Namespace == ""
 	}
 	return false
 }
 
-// freezePolicy refuses what people want of the Kubernetes API. The cluster's own programs go on.
+// freezePolicy is the admission policy that rejects writes by users. Cluster components are not affected.
 const (
 	freezePolicy = "muster-site-merge"
 	policiesPath = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies"
@@ -194,8 +196,8 @@ const (
 const userRequestExpr = `request.userInfo.username == "system:admin" || ` +
 	`!(request.userInfo.username.startsWith("system:") || request.userInfo.username == "` + upstream.CloudControllerUser + `")`
 
-// SetWriteFreeze has the cluster's API servers refuse every change by a person, or take them again. All have heard of it
-// within two seconds. It needs Kubernetes 1.30.
+// SetWriteFreeze makes the API servers reject all writes by users, or accept them again. It takes effect within two
+// seconds and requires Kubernetes 1.30.
 func (c *Cluster) SetWriteFreeze(ctx context.Context, frozen bool) error {
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		if !frozen {
@@ -227,7 +229,7 @@ func (c *Cluster) SetWriteFreeze(ctx context.Context, frozen bool) error {
 	return nil
 }
 
-// create makes an object named freezePolicy, unless it is there.
+// create creates an object named freezePolicy unless it exists.
 func (c apiClient) create(ctx context.Context, path, kind string, spec map[string]any) error {
 	body, err := json.Marshal(map[string]any{
 		"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
@@ -242,7 +244,7 @@ func (c apiClient) create(ctx context.Context, path, kind string, spec map[strin
 	return err
 }
 
-// remove deletes objects that may be gone.
+// remove deletes objects, ignoring missing ones.
 func (c apiClient) remove(ctx context.Context, paths ...string) error {
 	for _, path := range paths {
 		if _, err := c.Do(ctx, http.MethodDelete, path, nil); err != nil && !kubeapi.IsStatus(err, http.StatusNotFound) {

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 )
 
-// WriteCount counts what was changed in the cluster since this server's API server began, but for what programs write about
-// themselves. Without people and pods that come and go it stands still, though leases are renewed all the time.
+// WriteCount returns the number of writes since the local API server started, excluding events, leases and Node status.
+// It stays constant in an idle cluster.
 func (c *Cluster) WriteCount(ctx context.Context) (writes uint64, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		return client.EachLine(ctx, "/metrics", func(line []byte) { writes += parseWriteCount(line) })
@@ -22,7 +22,8 @@ func (c *Cluster) WriteCount(ctx context.Context) (writes uint64, err error) {
 	return writes, nil
 }
 
-// requestMetricPrefix is the metric that counts them (kubernetes.io/docs/reference/instrumentation/metrics, stable).
+// requestMetricPrefix starts the lines of the request counter (kubernetes.io/docs/reference/instrumentation/metrics,
+// stable).
 var requestMetricPrefix = []byte("apiserver_request_total{")
 
 // parseWriteCount reads a line such as
@@ -47,7 +48,7 @@ func parseWriteCount(line []byte) uint64 {
 	case !among("verb", "POST", "PUT", "PATCH", "APPLY", "DELETE", "DELETECOLLECTION"),
 		!among("code", "200", "201", "202"), is(`dry_run="All"`),
 		among("resource", ephemeralResources...), is(`resource="nodes"`) && is(`subresource="status"`),
-		// These are questions, and nothing of them is stored.
+		// These requests store nothing.
 		among("group", "authentication.k8s.io", "authorization.k8s.io"), is(`subresource="token"`):
 		return 0
 	}

@@ -18,8 +18,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/snap/snappb"
 )
 
-// Check reads the data of the etcd in dir as etcd does when it starts. The error wraps ErrCorrupt if etcd cannot start
-// with them, or must not. Any other error says that nobody knows, for example because the disk or the memory failed.
+// Check validates the etcd data in dir as etcd does at startup. The error wraps ErrCorrupt if etcd cannot or must not
+// start with the data. Any other error is inconclusive, for example after a disk or memory failure.
 func Check(dir string) error {
 	fail := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %w", ErrCorrupt, fmt.Errorf(format, args...))
@@ -61,11 +61,11 @@ func Check(dir string) error {
 	if err != nil {
 		return err
 	}
-	// A snapshot of another member has its own database beside it until etcd has taken that over.
+	// A snapshot received from another member has its own database file until etcd adopts it.
 	if _, err := os.Stat(filepath.Join(snapshots, fmt.Sprintf("%016x.snap.db", newest))); applied < newest && err != nil {
 		return fail("its database ends at entry %d, and its log begins behind %d", applied, newest)
 	}
-	// Etcd would start, without what it has promised to the other members.
+	// etcd would start, but without entries that it acknowledged to other members.
 	if applied > max(sum.last, newest) {
 		return fail("its log ends at entry %d, and its database has %d", sum.last, applied)
 	}
@@ -81,7 +81,7 @@ func (sum *walSummary) checkFile(path string, newest bool) error {
 	return sum.readFile(file, newest)
 }
 
-// isValidSnapshot tells whether a snapshot's file has the checksum that it names. Etcd passes over others.
+// isValidSnapshot reports whether a snapshot file matches its checksum. etcd ignores those that do not.
 func isValidSnapshot(path string) bool {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -109,13 +109,14 @@ func HasKey(dir, prefix string) (found bool, err error) {
 	return found, err
 }
 
-// readDatabase reads all of etcd's database, and returns the index of the last entry that is in it, 0 for an empty one.
-// Bbolt maps the file into memory and trusts it. What is damaged shows as a panic, a fault, or keys that are out of
-// order. The free pages are not read: bbolt does so in a goroutine of its own, whose panic would end the agent.
-// It calls visit with each value and the name of its bucket.
+// readDatabase reads etcd's whole database, calling visit with each value and its bucket's name. It returns the index
+// of the last applied entry, or 0 if the database is empty.
+//
+// bbolt memory-maps the file and trusts it, so corruption appears as a panic, a fault or unordered keys. The free pages
+// are not checked: bbolt does that in its own goroutine, where a panic would crash the agent.
 func readDatabase(path string, visit func(bucket, value []byte)) (applied uint64, err error) {
 	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || (err == nil && info.Size() == 0) {
-		return 0, nil // etcd makes a new one from its log
+		return 0, nil // etcd rebuilds it from the WAL
 	}
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
@@ -144,7 +145,7 @@ func readDatabase(path string, visit func(bucket, value []byte)) (applied uint64
 					return fmt.Errorf("%w: its database: keys of %q are out of order", ErrCorrupt, name)
 				}
 				last = key
-				_ = crc32.ChecksumIEEE(value) // touches it
+				_ = crc32.ChecksumIEEE(value) // fault in the value's pages
 				visit(name, value)
 				return nil
 			})

@@ -1,4 +1,4 @@
-// Package etcd reads what an etcd that does not run has left on the disk: its log and its database.
+// Package etcd reads the WAL and the database of a stopped etcd.
 package etcd
 
 import (
@@ -20,7 +20,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// ErrRunning is returned when an etcd still writes the log.
+// ErrRunning is returned when a running etcd has locked the WAL.
 var ErrRunning = errors.New("etcd runs, and writes its log")
 
 // ErrCorrupt is wrapped when etcd cannot start with what is on the disk.
@@ -29,27 +29,27 @@ var ErrCorrupt = errors.New("the datastore is damaged")
 // sectorSize is the unit that a disk writes atomically, in bytes.
 const sectorSize = 512
 
-// CommitAll marks every entry in the log of the etcd in dir as committed, and returns how many were not. It may be
-// called again after a power cut at any moment.
+// CommitAll marks every entry in the WAL of the etcd in dir as committed, and returns the number of entries that were
+// not. It can be repeated after a power cut at any point.
 //
-// # Why a survivor commits all of its log
+// # Why a survivor commits its whole log
 //
-// The leader of two members answers its client when both disks have a write. The follower hears a moment later that
-// the write counts. If the leader is lost in that moment, the follower has the write and does not know that it counts.
-// `k3s server --cluster-reset` has etcd go on alone, and etcd then drops what its disk does not call committed: a write
-// that a client was told of is gone. So the survivor's whole log is marked as committed first.
+// The leader of two members acknowledges a write once it is on both disks. The follower learns of the commit slightly
+// later. If the leader is lost in between, the follower has the write but not the commit index. `k3s server
+// --cluster-reset` restarts etcd as a single member and drops uncommitted entries, which would lose an acknowledged
+// write. So the survivor's whole log is marked as committed first.
 //
-// Some of these entries may never have been acknowledged. That is harmless. Their clients got no answer, so they know
-// that the write may have happened, and a leader that lives commits such entries, too.
+// Some of these entries may never have been acknowledged. That is safe: their clients got no response and must assume
+// that the write may have happened. A live leader commits such entries too.
 //
-// # Of three members or more
+// # Three or more members
 //
-// A member that lost its majority may lack writes that the others acknowledged. Nothing here brings these back. What
-// the member has may still count, so its whole log is kept as well. The log may end in writes of a former leader that
-// the others have overruled since, and these writes come back. They were not acknowledged either, and what overruled
-// them is lost. A choice of fewer entries would be worse: nothing on this disk tells such writes from those that were
-// acknowledged. If several members are left, the one with the newest log has every acknowledged write that any of them
-// has. That is Raft's own rule for who may be elected.
+// A member that lost quorum may lack writes that the others acknowledged, and those cannot be recovered. Its own
+// entries may have been committed, so its whole log is kept too. The log may end with unacknowledged writes of a former
+// leader that the others have since overwritten. Those writes reappear, and the entries that overwrote them are lost.
+// Keeping fewer entries would be worse, because nothing on this disk distinguishes them from acknowledged writes. If
+// several members survive, the one with the newest log has every acknowledged write that any of them has. That is
+// Raft's election rule.
 func CommitAll(dir string) (marked uint64, err error) {
 	fail := func(err error) (uint64, error) { return 0, fmt.Errorf("commit all of etcd's log: %w", err) }
 	files, err := walSegments(dir)
@@ -113,12 +113,12 @@ type walSummary struct {
 	snapshots []walpb.Snapshot
 }
 
-// walSegments returns the files of the log in the order in which etcd began them.
+// walSegments returns the paths of the WAL segments, oldest first.
 func walSegments(dir string) ([]string, error) {
 	return filepath.Glob(filepath.Join(dir, "member/wal", strings.Repeat("?", 16)+"-"+strings.Repeat("?", 16)+".wal"))
 }
 
-// parseSegmentName are in the name of a file of the log: its place, and the index of its first entry.
+// parseSegmentName returns a segment's sequence number and the index of its first entry.
 func parseSegmentName(path string) (seq, index uint64, err error) {
 	_, err = fmt.Sscanf(filepath.Base(path), "%16x-%16x.wal", &seq, &index)
 	return seq, index, err

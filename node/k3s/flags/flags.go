@@ -1,4 +1,4 @@
-// Package flags knows K3s's flags: which there are, which the site sets in a person's place, and how K3s reads them.
+// Package flags lists K3s's flags, identifies those that Muster reserves, and parses them as K3s does.
 package flags
 
 import (
@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// Version is that of the K3s whose flags these are.
+// Version is the K3s version whose flags are listed here.
 const Version = "v1.36"
 
-// The flags of K3s (docs.k3s.io/cli), with "=" behind one that takes a value.
+// K3s's flags (docs.k3s.io/cli). A trailing "=" marks a flag that takes a value.
 const (
 	commonFlags = `
 		config= c= debug v= vmodule= log= l= alsologtostderr bind-address= token= t= token-file= server= s= data-dir= d=
@@ -38,7 +38,7 @@ const (
 		helm-controller-arg= etcd-snapshot-reconcile-interval= supervisor-port= apiserver-port= apiserver-bind-address=`
 )
 
-// K3s's commands for a node.
+// The K3s subcommands that run a node.
 const (
 	Server = "server"
 	Agent  = "agent"
@@ -57,12 +57,12 @@ func isKnown(name string) bool {
 	return slices.Contains(Names(Server), name) || slices.Contains(Names(Agent), name)
 }
 
-// takesValue tells whether the word after a flag is its value.
+// takesValue reports whether the word after a flag is its value.
 func takesValue(name string) bool {
 	return slices.Contains(strings.Fields(commonFlags+serverFlags), name+"=")
 }
 
-// WithDashes is how a flag is written.
+// WithDashes returns the flag as written on a command line.
 func WithDashes(name string) string {
 	if len(name) == 1 {
 		return "-" + name

@@ -10,8 +10,8 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// SplitArgs splits a person's arguments. Kairos joins them into one line of a unit file, so that "--disable traefik" is two
-// words there, and here too. The error shows none of them, for they may hold secrets.
+// SplitArgs splits the user's arguments into words. Kairos joins them into one line of a unit file, where "--disable
+// traefik" is two words, and Muster matches that. The error quotes no argument, since they may contain secrets.
 func SplitArgs(args []string) ([]string, error) {
 	var all []string
 	for i, arg := range args {
@@ -21,7 +21,7 @@ func SplitArgs(args []string) ([]string, error) {
 		}
 		all = append(all, words...)
 	}
-	// K3s takes the value of a switch only behind "=", and would pass over all that follows a lone one.
+	// K3s accepts a boolean's value only after "=". It would ignore everything after a separate "true" or "false".
 	for i := len(all) - 1; i > 0; i-- {
 		before, isBool := all[i-1], all[i] == "true" || all[i] == "false"
 		if isBool && strings.HasPrefix(before, "-") && !strings.Contains(before, "=") {
@@ -68,10 +68,11 @@ func Split(line string) ([]string, error) {
 	return words, nil
 }
 
-// Flag is one that K3s was given.
+// Flag is a K3s flag and its value.
 type Flag struct{ Name, Value string }
 
-// Parse returns the flags in words. stray says that a word belongs to none: K3s passes over it, and over all that follows.
+// Parse returns the flags in words. stray reports a word that belongs to no flag; K3s ignores it and everything after
+// it.
 func Parse(words []string) (all []Flag, stray bool) {
 	for i := 0; i < len(words); i++ {
 		if !strings.HasPrefix(words[i], "-") {
@@ -94,8 +95,8 @@ func Parse(words []string) (all []Flag, stray bool) {
 	return all, stray
 }
 
-// ParseFile returns the flags in a configuration file of K3s's, by name. "name+" appends to what other files say. The error
-// may quote the file.
+// ParseFile returns the flags in a K3s configuration file, sorted by name. It strips the "+" that appends to other
+// files' values. The error may quote the file.
 func ParseFile(text []byte) (all []Flag, err error) {
 	var file map[string]any
 	if err := yaml.Unmarshal(text, &file); err != nil {
@@ -113,7 +114,7 @@ func ParseFile(text []byte) (all []Flag, err error) {
 	return all, nil
 }
 
-// Values returns what a flag is given, in order.
+// Values returns the values of the named flag, in order.
 func Values(all []Flag, name string) (values []string) {
 	for _, f := range all {
 		if f.Name == name {

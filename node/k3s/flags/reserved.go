@@ -1,6 +1,6 @@
 package flags
 
-// Why a flag or variable of K3s is Muster's to set. The clause follows "is reserved, leave it out: ".
+// Reasons why a K3s flag or variable is reserved. Each follows "is reserved, leave it out: ".
 const (
 	reasonServer          = "the site decides whom a node joins (for a cluster that Muster did not make see docs/kairos.md)"
 	reasonToken           = "machines join by p2p.network_token, and K3s's own tokens stay in the site's ledger"
@@ -17,8 +17,8 @@ const (
 	reasonNode            = "a node that does not register cannot become ready"
 )
 
-// Reserved are the flags, long and short, that Muster sets or depends on. A node that sets one by itself would join
-// another cluster, under another name, or twice, or hide its API server from the others.
+// Reserved maps the long and short flags that Muster sets or depends on to the reason. Overriding one could make a node
+// join another cluster, join under another name or twice, or hide its API server from other nodes.
 var Reserved = map[string]string{
 	"server": reasonServer, "s": reasonServer,
 	"token": reasonToken, "t": reasonToken, "token-file": reasonToken, "agent-token": reasonToken, "agent-token-file": reasonToken,
@@ -36,7 +36,7 @@ var Reserved = map[string]string{
 	"disable-controller-manager": reasonNode, "disable-scheduler": reasonNode, "embedded-registry": reasonRegistry,
 }
 
-// ReservedEnv are the variables by which K3s takes the same settings.
+// ReservedEnv lists the environment variables that are equivalent to reserved flags.
 var ReservedEnv = map[string]string{
 	"K3S_URL": reasonServer, "K3S_CLUSTER_SECRET": reasonToken,
 	"K3S_TOKEN": reasonToken, "K3S_TOKEN_FILE": reasonToken, "K3S_AGENT_TOKEN": reasonToken, "K3S_AGENT_TOKEN_FILE": reasonToken,

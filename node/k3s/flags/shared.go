@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// SharedDefaults are the settings that K3s wants equal on all servers, with their defaults
-// (docs.k3s.io/cli/server#critical-configuration-values): one with others ends with
-// "critical configuration value mismatch". What Muster sets itself is left out.
+// SharedDefaults are the settings that must be equal on all servers, with their defaults
+// (docs.k3s.io/cli/server#critical-configuration-values). A server that differs exits with "critical configuration
+// value mismatch". Settings that Muster manages are omitted.
 var SharedDefaults = map[string]string{
 	"cluster-cidr": "10.42.0.0/16", "service-cidr": "10.43.0.0/16",
 	"cluster-dns": "10.43.0.10", "cluster-domain": "cluster.local",
@@ -18,11 +18,11 @@ var SharedDefaults = map[string]string{
 	"secrets-encryption-provider": "aescbc",
 }
 
-// disabledService is the one value of --disable that counts among them.
+// disabledService is the only value of --disable that must be equal on all servers.
 const disabledService = "servicelb"
 
-// Shared returns those of a server's settings that all servers of a cluster have to share, by name, and none with K3s's
-// default.
+// Shared returns the server's settings that must be equal on all servers, by name. It omits those with K3s's default
+// value.
 func Shared(parsedFlags []Flag, embeddedRegistry bool) map[string]string {
 	set := map[string]string{}
 	if embeddedRegistry {

@@ -1,5 +1,4 @@
-// Package kubeapi asks an API server of Kubernetes, as whom a kubeconfig says. It knows how to ask, and nothing of what
-// is asked.
+// Package kubeapi is a minimal Kubernetes API client, configured by a kubeconfig. It knows no resource types.
 package kubeapi
 
 import (
@@ -23,14 +22,13 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// UserAgent names who wrote something, which Kubernetes keeps with every object.
+// UserAgent identifies Muster. Kubernetes records it as the field manager of the objects that Muster writes.
 const UserAgent = "muster"
 
-// MaxResponseSize bounds an answer of the API server in bytes; etcd holds no object
-// above 1.5 MiB.
+// MaxResponseSize limits a response, in bytes. etcd stores no object larger than 1.5 MiB.
 const MaxResponseSize = 4 << 20
 
-// Client asks one API server. Its methods may be called at the same time.
+// Client calls one API server. It is safe for concurrent use.
 type Client struct {
 	file  string
 	mtime time.Time
@@ -39,8 +37,8 @@ type Client struct {
 	skew  atomic.Int64
 }
 
-// Open returns a client for what a kubeconfig names; each question may take as long as timeout. The error is
-// fs.ErrNotExist where there is no such file.
+// Open returns a client for a kubeconfig, with a timeout for each request. The error wraps fs.ErrNotExist if the file
+// is missing.
 func Open(kubeconfig string, timeout time.Duration) (*Client, error) {
 	info, err := os.Stat(kubeconfig)
 	if err != nil {
@@ -60,24 +58,24 @@ func Open(kubeconfig string, timeout time.Duration) (*Client, error) {
 	}, nil
 }
 
-// IsCurrent tells whether the client was made from that kubeconfig, as it is now.
+// IsCurrent reports whether the client was created from the current version of kubeconfig.
 func (c *Client) IsCurrent(kubeconfig string) bool {
 	info, err := os.Stat(kubeconfig)
 	return err == nil && c.file == kubeconfig && c.mtime.Equal(info.ModTime())
 }
 
-// ClockSkew is by how much this machine's clock was ahead of the server's at the last answer, to a second.
+// ClockSkew returns how far the local clock was ahead of the server's at the last response, accurate to a second.
 func (c *Client) ClockSkew() time.Duration { return time.Duration(c.skew.Load()) }
 
-// Close gives connections back that are kept for the next question.
+// Close closes idle connections.
 func (c *Client) Close() { c.http.CloseIdleConnections() }
 
-// Get returns what is at a path.
+// Get returns the response body for path.
 func (c *Client) Get(ctx context.Context, path string) ([]byte, error) {
 	return c.Do(ctx, http.MethodGet, path, nil)
 }
 
-// GetAs returns what is at a path in the form that accept names.
+// GetAs is like Get, with the given Accept header.
 func (c *Client) GetAs(ctx context.Context, path, accept string) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
 	if err != nil {
@@ -87,7 +85,7 @@ func (c *Client) GetAs(ctx context.Context, path, accept string) ([]byte, error)
 	return c.send(request)
 }
 
-// Delete deletes the object with that UID, and no later one of the same name.
+// Delete deletes the object at path only if it has this UID.
 func (c *Client) Delete(ctx context.Context, path, uid string) error {
 	options := map[string]any{
 		"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": map[string]string{"uid": uid},
@@ -99,7 +97,7 @@ func (c *Client) Delete(ctx context.Context, path, uid string) error {
 	return err
 }
 
-// EachLine reads what is at a path line by line, for an answer that may be long.
+// EachLine streams the response for path line by line, so it is not limited to MaxResponseSize.
 func (c *Client) EachLine(ctx context.Context, path string, do func(line []byte)) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
 	if err != nil {
@@ -121,7 +119,7 @@ func (c *Client) EachLine(ctx context.Context, path string, do func(line []byte)
 	return lines.Err()
 }
 
-// Do sends JSON, or nothing, and returns the answer. A patch is a merge patch.
+// Do sends a request with an optional JSON body and returns the response body. PATCH uses a JSON merge patch.
 func (c *Client) Do(ctx context.Context, method, path string, body []byte) ([]byte, error) {
 	request, err := http.NewRequestWithContext(ctx, method, c.base+path, bytes.NewReader(body))
 	if err != nil {
@@ -152,7 +150,7 @@ func (c *Client) send(request *http.Request) ([]byte, error) {
 	}
 	if response.StatusCode/100 != 2 {
 		var status struct{ Message string }
-		_ = json.Unmarshal(body, &status) // what is in between may answer, too, and in its own words
+		_ = json.Unmarshal(body, &status) // a proxy's error need not be a Status
 		return nil, &StatusError{
 			Code: response.StatusCode, method: request.Method, path: request.URL.RequestURI(), status: response.Status,
 			message: status.Message,
@@ -161,11 +159,11 @@ func (c *Client) send(request *http.Request) ([]byte, error) {
 	return body, nil
 }
 
-// StatusError is an answer that says no.
+// StatusError is a response with a non-2xx status.
 type StatusError struct {
-	Code                 int // HTTP's
+	Code                 int // HTTP status code
 	method, path, status string
-	// message is Kubernetes's own sentence. It may name an admission policy that somebody made.
+	// message is the API server's explanation. It may name a user's admission policy.
 	message string
 }
 
@@ -177,12 +175,12 @@ func (e *StatusError) Error() string {
 	return text
 }
 
-// Reason is why the API server said no, in its own words where it has any.
+// Reason returns the API server's message, or the HTTP status if there is none.
 func (e *StatusError) Reason() string {
 	return fmt.Sprintf("%.300s", sanitize.Line(cmp.Or(e.message, e.status)))
 }
 
-// IsStatus tells whether the API server said no with this code.
+// IsStatus reports whether err is a [StatusError] with this code.
 func IsStatus(err error, code int) bool {
 	statusErr, ok := errors.AsType[*StatusError](err)
 	return ok && statusErr.Code == code

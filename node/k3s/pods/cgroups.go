@@ -16,17 +16,16 @@ import (
 
 const (
 	cgroupRoot = "/sys/fs/cgroup"
-	// podCgroup is the control group of all pods, podSlice the same where systemd keeps
-	// them.
+	// podCgroup is the parent cgroup of all pods, and podSlice its name with the systemd cgroup driver.
 	podCgroup, podSlice = "kubepods", "kubepods.slice"
-	// sliceTimeout is what systemd gets to end it.
+	// sliceTimeout limits how long systemd may take to stop podSlice.
 	sliceTimeout = 20 * time.Second
 )
 
-// removeCgroups removes the control groups of pods that have ended. One in which
-// a process lives stays: another Kubernetes on this machine uses the same names.
+// removeCgroups removes the cgroups of terminated pods. It keeps those with processes, because another Kubernetes on
+// this machine would use the same names.
 func removeCgroups(ctx context.Context, root string) error {
-	// Version 1 has a tree for each resource, version 2 one for all.
+	// cgroup v1 has one hierarchy per controller; v2 has a single one.
 	var roots []string
 	for _, pattern := range []string{"/" + podSlice, "/*/" + podSlice, "/" + podCgroup, "/*/" + podCgroup} {
 		found, err := filepath.Glob(root + cgroupRoot + pattern)
@@ -36,10 +35,10 @@ func removeCgroups(ctx context.Context, root string) error {
 		roots = append(roots, found...)
 	}
 	isSlice := func(path string) bool { return filepath.Base(path) == podSlice }
-	if slices.ContainsFunc(roots, isSlice) && !slices.ContainsFunc(roots, hasProcesses) { // systemd would end them
+	if slices.ContainsFunc(roots, isSlice) && !slices.ContainsFunc(roots, hasProcesses) { // stopping the slice would kill them
 		ctx, cancel := context.WithTimeout(ctx, sliceTimeout)
 		defer cancel()
-		// Else systemd would hold it for one that is there. Without systemd nothing does.
+		// Otherwise systemd would still consider the slice active. Without systemd, the call fails harmlessly.
 		_, _ = host.Systemctl(ctx, "stop", podSlice)
 	}
 	for _, top := range roots {
@@ -49,14 +48,14 @@ func removeCgroups(ctx context.Context, root string) error {
 				groups = append(groups, path)
 			}
 			if errors.Is(err, fs.ErrNotExist) {
-				return nil // it went meanwhile
+				return nil // removed concurrently
 			}
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		for _, group := range slices.Backward(groups) { // the innermost first
+		for _, group := range slices.Backward(groups) { // innermost first
 			err := unix.Rmdir(group)
 			inUse := errors.Is(err, unix.EBUSY) || errors.Is(err, unix.ENOTEMPTY)
 			if err != nil && !inUse && !errors.Is(err, unix.ENOENT) {
@@ -67,7 +66,7 @@ func removeCgroups(ctx context.Context, root string) error {
 	return nil
 }
 
-// hasProcesses tells whether a process lives in a control group or below it, or may.
+// hasProcesses reports whether a cgroup or its descendants contain a process. It returns true on errors.
 func hasProcesses(top string) bool {
 	return filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.Name() != "cgroup.procs" {

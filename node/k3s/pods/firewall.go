@@ -17,16 +17,15 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// firewallTimeout bounds one call of iptables, which waits for others of its kind.
+// firewallTimeout limits the iptables calls, which wait for the xtables lock.
 const firewallTimeout = 20 * time.Second
 
-// removeRules removes the firewall rules of kube-proxy, flannel, network policies and
-// host ports. A node that has left would go on sending what is meant for the cluster's
-// Services to machines that know it no more.
+// removeRules removes the firewall rules of kube-proxy, flannel, network policies and host ports. Otherwise a node that
+// has left would keep forwarding Service traffic to its former cluster.
 func (m Machine) removeRules(ctx context.Context) error {
 	var all error
-	// Rules that one of the two made are hidden from the other, and K3s may have used
-	// either. Both programs are iptables and ip6tables under one name.
+	// Each backend's rules are invisible to the other, and K3s may have used either. Both are multi-call binaries for
+	// iptables and ip6tables.
 	for _, binary := range []string{"xtables-nft-multi", "xtables-legacy-multi"} {
 		path := m.findBinary(binary)
 		if path == "" {
@@ -42,8 +41,7 @@ func (m Machine) removeRules(ctx context.Context) error {
 	return errors.Join(all, removeTables())
 }
 
-// findBinary returns where a program is, "" if it is nowhere. K3s brings its own for
-// machines that have none.
+// findBinary returns the path of a binary, or "" if it is missing. It falls back to the copy that K3s bundles.
 func (m Machine) findBinary(name string) string {
 	if path, err := exec.LookPath(name); err == nil {
 		return path
@@ -72,13 +70,12 @@ func removeRulesWith(ctx context.Context, binary, family string) error {
 
 var (
 	quotedPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
-	// cniNetworkPattern finds the network that a rule of a CNI plugin is for.
+	// cniNetworkPattern extracts the network name from a CNI plugin's rule.
 	cniNetworkPattern = regexp.MustCompile(`name: \\"([^"\\]+)\\"`)
 )
 
-// cleanupScript returns what iptables-restore has to do so that what iptables-save
-// printed is without the cluster's chains, and the rules that lead there; "" for nothing.
-// Everything else keeps its place and its counters.
+// cleanupScript takes the output of iptables-save and returns the iptables-restore input that removes the cluster's
+// chains and the rules that jump to them, or "" if there are none. All other rules keep their order and counters.
 func cleanupScript(saved string) string {
 	var changes strings.Builder
 	for _, table := range strings.Split(saved, "\nCOMMIT") {
@@ -100,7 +97,7 @@ func cleanupScript(saved string) string {
 				changes.WriteString("-D" + strings.TrimPrefix(line, "-A") + "\n")
 			}
 		}
-		for _, do := range []string{"-F ", "-X "} { // all are empty before one is deleted: they lead to each other
+		for _, do := range []string{"-F ", "-X "} { // flush all chains before deleting any: they refer to each other
 			for _, chain := range chains {
 				changes.WriteString(do + chain + "\n")
 			}
@@ -110,10 +107,9 @@ func cleanupScript(saved string) string {
 	return changes.String()
 }
 
-// clusterChains returns the chains of a table that are the cluster's. Those that begin
-// with CNI- are made for whoever uses CNI's plugins, as older versions of Podman do. The
-// plugins that K3s uses make them in the table nat alone. Where there are other networks
-// than K3s's, only the chains of its own pods are taken.
+// clusterChains returns the chains of a table that belong to the cluster. Every user of the CNI plugins, such as older
+// Podman, creates CNI- chains. K3s's plugins create them only in the nat table. If there are other CNI networks, only
+// the chains of K3s's pods are returned.
 func clusterChains(lines []string) []string {
 	shared := false
 	var pods []string
@@ -145,10 +141,9 @@ func clusterChains(lines []string) []string {
 	return chains
 }
 
-// parseRule returns the chain that a line of iptables-save adds a rule to, and the one that
-// the rule leads to.
+// parseRule returns the chain and the target of a rule in iptables-save output.
 func parseRule(line string) (chain, target string) {
-	words := strings.Fields(quotedPattern.ReplaceAllString(line, `""`)) // a comment may say anything
+	words := strings.Fields(quotedPattern.ReplaceAllString(line, `""`)) // a comment can contain anything
 	if len(words) < 2 || words[0] != "-A" {
 		return "", ""
 	}
@@ -160,7 +155,7 @@ func parseRule(line string) (chain, target string) {
 	return words[1], target
 }
 
-// clusterTables are those that kube-proxy and flannel make where they use nftables.
+// clusterTables are the tables that kube-proxy and flannel create in nftables mode.
 var clusterTables = []string{"kube-proxy", "flannel-ipv4", "flannel-ipv6"}
 
 func removeTables() error {

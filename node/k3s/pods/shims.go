@@ -10,14 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// containerd's shims keep their state there whatever containerd is told, and leave it when they are killed. Docker's do so,
-// too, in a namespace of their own.
+// containerd's shims store their state here regardless of the configuration, and leave it behind when they are killed.
+// Docker's shims do the same, in their own namespace.
 const (
 	shimStateDir = "/run/containerd/runc/k8s.io"
 	shimSockets  = "/run/containerd/s/*"
 )
 
-// removeShimState removes what the shims of pods left, which have ended.
+// removeShimState removes the state of terminated pods' shims.
 func removeShimState(root string) error {
 	all := os.RemoveAll(root + shimStateDir)
 	sockets, err := filepath.Glob(root + shimSockets)
@@ -25,7 +25,7 @@ func removeShimState(root string) error {
 	for _, path := range sockets {
 		conn, err := net.Dial("unix", path)
 		if err == nil {
-			_ = conn.Close() // it only had to answer
+			_ = conn.Close() // only a liveness probe
 		}
 		if errors.Is(err, unix.ECONNREFUSED) {
 			if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
@@ -34,7 +34,7 @@ func removeShimState(root string) error {
 		}
 	}
 	for _, dir := range []string{"/run/containerd/runc", "/run/containerd/s", "/run/containerd", "/run/netns"} {
-		_ = os.Remove(root + dir) // somebody else's are in it
+		_ = os.Remove(root + dir) // fails if another runtime uses it
 	}
 	return all
 }

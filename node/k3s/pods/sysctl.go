@@ -14,7 +14,7 @@ import (
 
 const sysctlRoot = "/proc/sys/"
 
-// modifiedSysctls are the settings of the kernel that K3s, the kubelet and kube-proxy change for the whole machine.
+// modifiedSysctls are the host-wide sysctls that K3s, the kubelet and kube-proxy change.
 var modifiedSysctls = []string{
 	"vm/overcommit_memory", "vm/panic_on_oom", "kernel/panic", "kernel/panic_on_oops",
 	"kernel/keys/root_maxkeys", "kernel/keys/root_maxbytes",
@@ -26,14 +26,14 @@ var modifiedSysctls = []string{
 
 const sysctlRouteLocalnet = "net/ipv4/conf/all/route_localnet"
 
-// sysctlBridgeIPTables and sysctlBridgeIP6Tables send what goes through a bridge to the firewall. They are there, and
-// on, once K3s has loaded the module br_netfilter.
+// sysctlBridgeIPTables and sysctlBridgeIP6Tables pass bridged traffic through the firewall. They appear, enabled, when
+// K3s loads br_netfilter.
 const (
 	sysctlBridgeIPTables  = "net/bridge/bridge-nf-call-iptables"
 	sysctlBridgeIP6Tables = "net/bridge/bridge-nf-call-ip6tables"
 )
 
-// SaveSysctls notes the kernel's settings as they are before K3s first runs in this boot. Later calls change nothing.
+// SaveSysctls records the sysctl values before K3s first runs in this boot. Later calls do nothing.
 func (m Machine) SaveSysctls() error {
 	if m.SysctlBackup == "" {
 		return nil
@@ -43,7 +43,7 @@ func (m Machine) SaveSysctls() error {
 	}
 	before := map[string]string{sysctlBridgeIPTables: "0", sysctlBridgeIP6Tables: "0"}
 	for _, name := range modifiedSysctls {
-		if value, err := os.ReadFile(m.Root + sysctlRoot + name); err == nil { // else the kernel has no such setting
+		if value, err := os.ReadFile(m.Root + sysctlRoot + name); err == nil { // otherwise the kernel lacks this sysctl
 			before[name] = strings.TrimSpace(string(value))
 		}
 	}
@@ -57,9 +57,9 @@ func (m Machine) SaveSysctls() error {
 	return nil
 }
 
-// RestoreSysctls gives the kernel the settings back that it had before K3s, which has to be gone. What concerns
-// forwarded packets stays while others may need it: a Docker that started after K3s found it on, and left it alone. That
-// others reach 127.0.0.1 here is kube-proxy's wish alone.
+// RestoreSysctls restores the values that SaveSysctls recorded. K3s must be stopped. Forwarding settings are kept if
+// other software may need them: a Docker that started after K3s found them enabled and did not set them. route_localnet
+// is always restored, because only kube-proxy needs it.
 func (m Machine) RestoreSysctls() error {
 	return m.restoreSysctls(m.Root == "" && hasOtherForwarders())
 }
@@ -92,11 +92,11 @@ func (m Machine) restoreSysctls(others bool) error {
 	return all
 }
 
-// hasOtherForwarders tells whether the machine has bridges or tunnels that are not of K3s, whose own are gone.
+// hasOtherForwarders reports whether the machine has bridges or tunnels. K3s's own must have been removed.
 func hasOtherForwarders() bool {
 	links, err := listLinks()
 	if err != nil {
-		return true // rather leave a setting than cut others off
+		return true // keeping a setting is safer than breaking other networks
 	}
 	for _, link := range links {
 		switch link.Type() {

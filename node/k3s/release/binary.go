@@ -19,8 +19,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// Source says where K3s comes from: the image first, then a configured path,
-// then a download.
+// Source configures where to get K3s. A binary in the OS image takes precedence, then Path, then a download.
 type Source struct {
 	// Path is k3s.binary.
 	Path string
@@ -29,14 +28,14 @@ type Source struct {
 	URL, SHA256 string
 }
 
-// wellKnownPaths are the places where images and K3s's own installer put it.
+// wellKnownPaths are where OS images and K3s's installer put the binary.
 var wellKnownPaths = []string{"/usr/bin/k3s", "/usr/local/bin/k3s"}
 
-// checksumRetryDelay is before a URL that serves a wrong binary is asked again: the node
-// is woken many times a minute, and a binary is much for a thin line.
+// checksumRetryDelay is the delay before a download with a wrong checksum is retried. The agent reconciles many times a
+// minute, and the binary is large for a slow uplink.
 const checksumRetryDelay = time.Minute
 
-// versionTimeout bounds the question for a binary's version. K3s is large, and a slow disk takes long to read it.
+// versionTimeout limits `k3s --version`. The binary is large, and takes long to read from a slow disk.
 const versionTimeout = 2 * time.Minute
 
 // ErrNoBinary is wrapped when there is no K3s to run.
@@ -45,12 +44,12 @@ var ErrNoBinary = errors.New("no k3s binary")
 // ErrUnknownVersion is wrapped when a binary can be executed but reports no K3s version.
 var ErrUnknownVersion = errors.New("it reports no K3s version")
 
-// Finder finds K3s and knows its version. It is for one caller at a time.
+// Finder locates the K3s binary and caches its version. It is not safe for concurrent use.
 type Finder struct {
 	source Source
-	// dir keeps downloads; root is prepended to the well-known places.
+	// dir stores downloads. root is prepended to wellKnownPaths.
 	dir, root string
-	// environment is K3s's when it is asked for its version; nil: the caller's own.
+	// environment is used for `k3s --version`. nil inherits the caller's.
 	environment []string
 	download    downloader
 
@@ -59,18 +58,18 @@ type Finder struct {
 	// versionErr wraps ErrUnknownVersion, or is nil.
 	versionErr error
 
-	checksumErr error // why what was downloaded is not what is wanted
+	checksumErr error // from the last download
 	retryAfter  time.Time
 }
 
-// fileIdentity tells whether a file is still the one that was looked at.
+// fileIdentity detects that a file has changed.
 type fileIdentity struct {
 	path  string
 	size  int64
 	mtime time.Time
 }
 
-// NewFinder keeps downloads in dir, and prepends root to the places where images put K3s.
+// NewFinder returns a Finder that stores downloads in dir and prepends root to the well-known paths.
 func NewFinder(source Source, dir, root string, client *http.Client, environment []string) *Finder {
 	return &Finder{
 		source: source, dir: dir, root: root, environment: environment,
@@ -78,10 +77,10 @@ func NewFinder(source Source, dir, root string, client *http.Client, environment
 	}
 }
 
-// SetProgress has progress told how many bytes of a download came and how many there are, -1 if the server does not say.
+// SetProgress sets a callback for the bytes downloaded and the total, which is -1 if unknown.
 func (f *Finder) SetProgress(progress func(done, total int64)) { f.download.progress = progress }
 
-// IsWellKnown tells whether a K3s lies where images and K3s's own installer put it, and people find it by its name.
+// IsWellKnown reports whether path is a standard location of K3s, and therefore in users' PATH.
 func (f *Finder) IsWellKnown(path string) bool {
 	return slices.ContainsFunc(wellKnownPaths, func(known string) bool { return path == f.root+known })
 }
@@ -110,7 +109,7 @@ func (f *Finder) Find(ctx context.Context) (string, error) {
 	if err != nil || len(want) != sha256.Size {
 		return "", fmt.Errorf("%w: k3s.url needs k3s.sha256, 64 hexadecimal digits", ErrNoBinary)
 	}
-	// The name is made of the checksum, so that what is there is what is wanted.
+	// The name includes the checksum, so an existing file is the right one.
 	path := filepath.Join(f.dir, fmt.Sprintf("k3s-%x", want[:8]))
 	if isExecutable(path) {
 		return path, nil
@@ -128,7 +127,7 @@ func (f *Finder) Find(ctx context.Context) (string, error) {
 	return path, nil
 }
 
-// redactURL keeps what may be secret of a URL out of errors: user and query.
+// redactURL removes the user info and the query, which may be secret, from a URL.
 func redactURL(text string) string {
 	u, err := url.Parse(text)
 	if err != nil {

@@ -19,29 +19,27 @@ import (
 )
 
 const (
-	// maxDownloadSize bounds a download in bytes; K3s v1.36 has some 80 MB, and its images have 200 MB.
+	// maxDownloadSize limits a download, in bytes. K3s v1.36 is about 80 MB, and its images 200 MB.
 	maxDownloadSize = 1 << 30
-	// stallTimeout ends a download that brings nothing any more. A slow line that
-	// brings something may take as long as it needs.
+	// stallTimeout aborts a download that makes no progress. A slow download has no time limit.
 	stallTimeout = 30 * time.Second
-	// partialPrefix begins the names of unfinished downloads, for those of all finished ones begin with k3s.
+	// partialPrefix starts the names of unfinished downloads, because all final names start with "k3s".
 	partialPrefix = ".k3s"
 )
 
-// errChecksum marks a download that came whole and is something else.
+// errChecksum marks a complete download with the wrong checksum.
 var errChecksum = errors.New("checksum")
 
-// downloader fetches a file of K3s.
+// downloader downloads a K3s release file.
 type downloader struct {
 	client *http.Client
 	stall  time.Duration
 	max    int64
-	// progress, if set, gets the bytes that came and how many there are, -1 if the server does not say.
+	// progress, if set, receives the bytes downloaded and the total, which is -1 if unknown.
 	progress func(done, total int64)
 }
 
-// fetch puts what is served there under path if its SHA-256 is want, whole or not at
-// all.
+// fetch downloads a URL and atomically writes it to path if its SHA-256 is want.
 func (d downloader) fetch(ctx context.Context, from string, want []byte, path string, perm os.FileMode) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -85,7 +83,7 @@ func (d downloader) fetch(ctx context.Context, from string, want []byte, path st
 	})
 }
 
-// removePartials removes what a power cut left of earlier attempts.
+// removePartials removes downloads that a power cut interrupted.
 func removePartials(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
@@ -102,12 +100,12 @@ func removePartials(dir string) error {
 	return nil
 }
 
-// contextCause prefers the reason why ctx ended to "context canceled".
+// contextCause returns the cause of ctx's cancellation if there is one, and err otherwise.
 func contextCause(ctx context.Context, err error) error {
 	return cmp.Or(context.Cause(ctx), err)
 }
 
-// progressReader calls progress whenever bytes came.
+// progressReader calls progress after each read that returns data.
 type progressReader struct {
 	r        io.Reader
 	progress func(n int)

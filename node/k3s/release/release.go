@@ -1,6 +1,5 @@
-// Package release knows K3s's program: where it is on a machine or comes from, of which version it is, and what has to
-// run between two versions. Whatever is downloaded is whole and has the checksum that it was asked for, or is not
-// there.
+// Package release locates and downloads K3s binaries, reads their versions, and checks upgrade paths between versions.
+// Downloads are atomic and verified against a checksum.
 package release
 
 import (
@@ -22,22 +21,24 @@ import (
 )
 
 const (
-	// DefaultVersion is the K3s that is downloaded if nobody names another; the tests' stand-in goes by the same version.
+	// DefaultVersion is the K3s version that is downloaded by default. The fake K3s of the tests reports the same
+	// version.
 	DefaultVersion = "v1.36.3+k3s1"
 	// DownloadURL is where K3s publishes its releases.
 	DownloadURL = "https://github.com/k3s-io/k3s/releases/download"
 )
 
-// ErrNoRelease is wrapped when what was asked for cannot be a release of K3s.
+// ErrNoRelease is wrapped when a version or an architecture cannot name a K3s release.
 var ErrNoRelease = errors.New("no release of K3s")
 
 var tagPattern = regexp.MustCompile(`^v[0-9]+\.[0-9]+\.[0-9]+(-[a-z0-9.]+)?\+k3s[0-9]+$`)
 
-// maxChecksumsSize bounds a release's list of checksums in bytes; it has some ten lines.
+// maxChecksumsSize limits a release's checksum file, in bytes. It has about ten lines.
 const maxChecksumsSize = 1 << 16
 
-// Locate returns where a release has the program for this machine's processor, with its checksum from the release's own
-// list. See [DownloadURL] for releases. If that list cannot be had, the URL is there all the same.
+// Locate returns the URL of a release's binary for this architecture, with its checksum from the release's checksum
+// file. releases is a base URL such as [DownloadURL]. If the checksum cannot be fetched, it returns the URL along with
+// the error.
 func Locate(ctx context.Context, client *http.Client, releases, version string) (Source, error) {
 	base, binary, err := releaseURL(releases, version, runtime.GOARCH)
 	if err != nil {
@@ -50,7 +51,7 @@ func Locate(ctx context.Context, client *http.Client, releases, version string) 
 	return Source{URL: base + binary, SHA256: hex.EncodeToString(sum)}, nil
 }
 
-// releaseURL returns the URL of a release's files, and the name of the program among them for a processor.
+// releaseURL returns the base URL of a release's files and the name of the binary for arch.
 func releaseURL(releases, version, arch string) (base, binary string, err error) {
 	if !tagPattern.MatchString(version) {
 		return "", "", fmt.Errorf("%w: %q: want e.g. %s", ErrNoRelease, version, DefaultVersion)
@@ -62,11 +63,10 @@ func releaseURL(releases, version, arch string) (base, binary string, err error)
 	return strings.TrimSuffix(releases, "/") + "/" + strings.ReplaceAll(version, "+", "%2B") + "/", binary, nil
 }
 
-// Fetch returns the path of the program of K3s's own release for a processor (amd64, arm64), in a folder of dir. Beside
-// it are the release's images, as the archive that K3s imports on machines without a registry. What is not there yet is
-// downloaded from releases (see [DownloadURL]) and checked against the release's list of checksums; the folder never
-// holds half a file. progress gets the name of the file that comes, its bytes so far and, if the server says it, how
-// many there are, else -1.
+// Fetch returns the path of a K3s release's binary for arch (amd64, arm64), in a subdirectory of dir that also holds
+// the release's air-gap image archive. Missing files are downloaded from releases (see [DownloadURL]), verified against
+// the release's checksums and written atomically. progress receives the file's name, the bytes downloaded and the
+// total, which is -1 if unknown.
 func Fetch(
 	ctx context.Context, releases, version, arch, dir string, progress func(file string, done, total int64),
 ) (string, error) {
@@ -84,7 +84,7 @@ func Fetch(
 		name, path string
 		perm       os.FileMode
 	}{{binary, path, 0o755}, {images, filepath.Join(dir, images), 0o644}} {
-		if _, err := os.Stat(file.path); err == nil { // it has this name since its checksum was right
+		if _, err := os.Stat(file.path); err == nil { // only a verified file gets this name
 			continue
 		}
 		want, err := fetchChecksum(ctx, http.DefaultClient, base, arch, file.name)
@@ -100,7 +100,7 @@ func Fetch(
 	return path, nil
 }
 
-// fetchChecksum returns the checksum of a file of the release at base, from the list for a processor.
+// fetchChecksum returns the checksum of a file of the release at base, from the checksum file for arch.
 func fetchChecksum(ctx context.Context, client *http.Client, base, arch, name string) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, fmt.Errorf("no answer for %s", stallTimeout))
 	defer cancel()

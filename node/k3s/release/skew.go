@@ -7,8 +7,7 @@ import (
 	"strconv"
 )
 
-// release is a version of K3s, "v1.33.7+k3s3": Kubernetes's minor version and patch, and
-// K3s's own count.
+// release is a K3s version such as "v1.33.7+k3s3": the Kubernetes minor and patch version, and the K3s build number.
 type release struct{ minor, patch, build int }
 
 var versionPattern = regexp.MustCompile(`^v1\.(\d+)\.(\d+)[^+]*(?:\+k3s(\d+))?`)
@@ -20,12 +19,13 @@ func parseRelease(text string) (release, bool) {
 	}
 	var numbers [3]int
 	for i, digits := range found[1:] {
-		numbers[i], _ = strconv.Atoi(digits) // none is 0
+		numbers[i], _ = strconv.Atoi(digits) // 0 if absent
 	}
 	return release{numbers[0], numbers[1], numbers[2]}, true
 }
 
-// Minor returns Kubernetes's minor version in a version of K3s: 34 of v1.34.2+k3s1, 0 if it is none.
+// Minor returns the Kubernetes minor version of a K3s version, such as 34 for v1.34.2+k3s1, or 0 if it cannot be
+// parsed.
 func Minor(version string) int {
 	r, _ := parseRelease(version)
 	return r.minor
@@ -36,7 +36,7 @@ func (r release) before(other release) bool {
 		cmp.Compare(r.build, other.build)) < 0
 }
 
-// IsOlder tells whether the first of two versions of K3s is the older one. Of one that is none nobody knows.
+// IsOlder reports whether version is older than than. It returns false if either cannot be parsed.
 func IsOlder(version, than string) bool {
 	a, known := parseRelease(version)
 	b, also := parseRelease(than)

@@ -18,27 +18,27 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// tokenFile is the token's in a snapshot.
+// tokenFile is the server token's file in a snapshot.
 const tokenFile = "token"
 
-// etcdFile is the one file of an etcd snapshot.
+// etcdFile is the data file of an etcd snapshot.
 const etcdFile = "etcd-snapshot"
 
-// datastoreFiles are what is copied of a datastore, below databases. The first is there if the datastore is. Etcd's holds all
-// that etcd had committed when it ended: its log has not more than the last tenth of a second. SQLite's second holds
-// what is to be written into the first yet, after a power cut.
+// datastoreFiles are the files to copy, relative to upstream.DatabaseDir. The first exists if the datastore does.
+// etcd's database has everything that was committed at shutdown; its WAL is at most 100 ms ahead. After a power cut,
+// SQLite's WAL has commits that are not in its database yet.
 var datastoreFiles = map[Kind][]string{
 	Etcd:   {"etcd/member/snap/db"},
 	SQLite: {"state.db", "state.db-wal"},
 }
 
-// Kind returns of which kind this machine's datastore is. The error wraps ErrNotFound if there is none.
+// Kind returns the kind of the local datastore. The error wraps ErrNotFound if there is none.
 func (s Store) Kind() (Kind, error) {
 	kind, _, err := s.statDatastore()
 	return kind, err
 }
 
-// CheckSpace returns an error if a copy of this machine's datastore does not fit beside the snapshots that are there.
+// CheckSpace returns an error if another snapshot of the local datastore does not fit without evicting any.
 func (s Store) CheckSpace() error {
 	_, size, err := s.statDatastore()
 	if errors.Is(err, ErrNotFound) {
@@ -53,9 +53,9 @@ func (s Store) CheckSpace() error {
 	return err
 }
 
-// statDatastore returns of which kind this machine's datastore is, and how many bytes a copy takes.
+// statDatastore returns the kind of the local datastore and the size of a copy in bytes.
 func (s Store) statDatastore() (kind Kind, size int64, err error) {
-	for _, kind := range []Kind{SQLite, Etcd} { // while K3s turns one into the other, etcd has a part of the data
+	for _, kind := range []Kind{SQLite, Etcd} { // SQLite first: during a migration, etcd is incomplete
 		size := int64(0)
 		for _, name := range datastoreFiles[kind] {
 			info, err := os.Stat(filepath.Join(s.Root+upstream.DatabaseDir, name))
@@ -74,14 +74,14 @@ func (s Store) statDatastore() (kind Kind, size int64, err error) {
 	return "", 0, fmt.Errorf("K3s's datastore: %w", ErrNotFound)
 }
 
-// SaveOffline makes a snapshot of the datastore of a K3s that does not run. The error wraps ErrNotFound if there is none.
+// SaveOffline takes a snapshot of a stopped K3s's datastore. The error wraps ErrNotFound if there is no datastore.
 func (s Store) SaveOffline(snap Snapshot) (_ Snapshot, err error) {
 	var size int64
 	if snap.Kind, size, err = s.statDatastore(); err != nil {
 		return Snapshot{}, err
 	}
 	from := s.Root + upstream.DatabaseDir
-	snap.Taken = lastChanged(from, datastoreFiles[snap.Kind]) // a machine that was off for months has data of then
+	snap.Taken = lastChanged(from, datastoreFiles[snap.Kind]) // the data is old if the machine was off for months
 	return s.create(snap, size, func(dir string) error {
 		if err := s.copyToken(dir); err != nil {
 			return err
@@ -111,8 +111,8 @@ func (s Store) copyToken(dir string) error {
 	return err
 }
 
-// copyRunning writes the datastore of a K3s that runs, as it is at one moment, into a folder, and returns which files it
-// is. They may not be on the disk yet.
+// copyRunning writes a consistent copy of a running K3s's datastore to dir and returns the file names. It does not sync
+// them.
 func (s Store) copyRunning(
 	ctx context.Context, kind Kind, dir string, etcd func(io.Writer) error,
 ) (names []string, err error) {
@@ -145,8 +145,7 @@ func (s Store) copyRunning(
 	return names, nil
 }
 
-// copyEtcd makes a snapshot of etcd's database as `etcdctl snapshot save` does: the database, and its SHA-256 behind
-// it.
+// copyEtcd writes etcd's database in the format of `etcdctl snapshot save`: the database, followed by its SHA-256.
 func copyEtcd(from, to string) error {
 	return durable.Write(to, 0o600, func(w io.Writer) error {
 		sum := sha256.New()
@@ -162,7 +161,7 @@ func copyFile(from, to string) error {
 	return durable.Write(to, 0o600, func(w io.Writer) error { return copyTo(from, w) })
 }
 
-// copyTo writes what is in a file.
+// copyTo copies the file at path to a writer.
 func copyTo(path string, to io.Writer) error {
 	file, err := os.Open(path)
 	if err != nil {
@@ -175,11 +174,11 @@ func copyTo(path string, to io.Writer) error {
 	return nil
 }
 
-// bbolt's pages are a multiple of this, so that a sum behind them shows in the size of the file
+// bbolt's page size is a multiple of etcdSectorSize, so the file size reveals an appended checksum
 // (go.etcd.io/etcd/etcdutl/v3/snapshot).
 const etcdSectorSize = 512
 
-// Verify returns an error unless a file is an etcd snapshot, and whole.
+// Verify returns an error unless the file is an intact etcd snapshot.
 func Verify(path string) error {
 	file, err := os.Open(path)
 	if err != nil {
@@ -207,7 +206,7 @@ func Verify(path string) error {
 	return nil
 }
 
-// Import takes an etcd snapshot that K3s or etcdctl made.
+// Import adds an etcd snapshot that K3s or etcdctl created.
 func (s Store) Import(path string, snap Snapshot) (Snapshot, error) {
 	if err := Verify(path); err != nil {
 		return Snapshot{}, fmt.Errorf("take over a snapshot: %w", err)
@@ -220,8 +219,8 @@ func (s Store) Import(path string, snap Snapshot) (Snapshot, error) {
 	return s.create(snap, info.Size(), func(dir string) error { return copyFile(path, filepath.Join(dir, etcdFile)) })
 }
 
-// Newest returns the name of the newest snapshot that is sound, or the path of one that K3s took by itself, and when it
-// was taken. The error wraps ErrNotFound if there is none.
+// Newest returns the name and time of the newest snapshot that is not corrupt. For one of K3s's own snapshots, the name
+// is its path. The error wraps ErrNotFound if there is none.
 func (s Store) Newest() (name string, taken time.Time, err error) {
 	all, err := s.List()
 	if err != nil {
@@ -254,7 +253,7 @@ func copySQLite(from, to string) error {
 	return nil
 }
 
-// EtcdFile returns the path of an etcd snapshot that is whole, for K3s to restore.
+// EtcdFile verifies an etcd snapshot and returns its path, for K3s to restore.
 func (s Store) EtcdFile(snap Snapshot) (string, error) {
 	if snap.Kind != Etcd {
 		return "", fmt.Errorf("snapshot %s is of %s", snap.Name, snap.Kind)
@@ -266,8 +265,8 @@ func (s Store) EtcdFile(snap Snapshot) (string, error) {
 	return path, nil
 }
 
-// RestoreSQLite has a K3s that does not run go on with the database of an SQLite snapshot. A power cut leaves a part of it,
-// and then it is done again.
+// RestoreSQLite replaces a stopped K3s's database with an SQLite snapshot. It is not atomic, and must be repeated after
+// a power cut.
 func (s Store) RestoreSQLite(snap Snapshot) error {
 	fail := func(err error) error { return fmt.Errorf("put back snapshot %s: %w", snap.Name, err) }
 	kind, _, err := s.statDatastore()
@@ -275,7 +274,7 @@ func (s Store) RestoreSQLite(snap Snapshot) error {
 		return fail(errors.Join(err, fmt.Errorf("it is of %s, and K3s here keeps its data in %s", snap.Kind, kind)))
 	}
 	dir := s.Root + upstream.DatabaseDir
-	staging := filepath.Join(dir, "restored") // whole before anything goes
+	staging := filepath.Join(dir, "restored") // copy everything before deleting anything
 	err = errors.Join(os.RemoveAll(staging), os.MkdirAll(staging, 0o700))
 	if err == nil {
 		err = copySQLite(s.dir(snap.Name), staging)
@@ -283,7 +282,7 @@ func (s Store) RestoreSQLite(snap Snapshot) error {
 	if err != nil {
 		return fail(err)
 	}
-	for _, name := range []string{"state.db-shm", "state.db-wal"} { // they belong to the database that goes
+	for _, name := range []string{"state.db-shm", "state.db-wal"} { // they belong to the old database
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return fail(err)
 		}

@@ -19,12 +19,12 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// sealedFile is the one file of a snapshot that is sealed: a tar with the files of an ordinary one, the first of which
-// says what it is, compressed and then encrypted. `age -d -i KEY sealed.age | zstd -d | tar x` opens it without Muster.
+// sealedFile is the data file of a sealed snapshot: a compressed and encrypted tar archive of an ordinary snapshot,
+// with the metadata first. `age -d -i KEY sealed.age | zstd -d | tar x` opens it without Muster.
 const sealedFile = "sealed.age"
 
-// NewKey returns a key to seal snapshots with, and to open them again. Without it nobody can make one that it opens
-// either: the public half of an age key shows in no file that is encrypted to it.
+// NewKey returns a key for sealing and unsealing snapshots. A snapshot cannot be forged without it either, because an
+// age file does not reveal its recipient's public key.
 func NewKey() ([]byte, error) {
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -33,18 +33,18 @@ func NewKey() ([]byte, error) {
 	return []byte(key.String()), nil
 }
 
-// ErrWrongKey says that a snapshot was sealed with another key.
+// ErrWrongKey means that a snapshot was sealed with another key.
 var ErrWrongKey = errors.New("that is not the key that it was sealed with")
 
 func parseKey(text string) (*age.X25519Identity, error) {
 	key, err := age.ParseX25519Identity(strings.TrimSpace(text))
 	if err != nil {
-		return nil, errors.New("that is no key: it begins with AGE-SECRET-KEY-1") // age's error may repeat a part of it
+		return nil, errors.New("that is no key: it begins with AGE-SECRET-KEY-1") // age's error may quote part of the key
 	}
 	return key, nil
 }
 
-// Seal is [Store.Save] for a snapshot that may lie on a machine which must not read it.
+// Seal is like [Store.Save], but encrypts the snapshot, so that it can be stored on a machine that must not read it.
 func (s Store) Seal(
 	ctx context.Context, snap Snapshot, key string, etcd func(io.Writer) error,
 ) (_ Snapshot, err error) {
@@ -56,9 +56,9 @@ func (s Store) Seal(
 	if snap.Kind, size, err = s.statDatastore(); err != nil {
 		return Snapshot{}, err
 	}
-	snap = snap.withTimestamp() // which is sealed, too
+	snap = snap.withTimestamp() // the timestamp is sealed too
 	snap.Sealed = true
-	return s.create(snap, 2*size, func(dir string) error { // for a moment there are both
+	return s.create(snap, 2*size, func(dir string) error { // plaintext and ciphertext briefly coexist
 		names, err := s.copyRunning(ctx, snap.Kind, dir, etcd)
 		if err != nil {
 			return err
@@ -90,7 +90,7 @@ func seal(w io.Writer, snap Snapshot, dir string, names []string, to age.Recipie
 	if err != nil {
 		return err
 	}
-	// One thread and a small window: the agent is to stay small, and this is in no hurry.
+	// One thread and a small window: memory matters more than speed here.
 	compressed, err := zstd.NewWriter(encrypted,
 		zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true), zstd.WithWindowSize(1<<20))
 	if err != nil {
@@ -120,12 +120,12 @@ func pack(archive *tar.Writer, dir, name string) error {
 	return copyTo(filepath.Join(dir, name), archive)
 }
 
-// OpenSealed returns the file of a snapshot that is sealed, for another machine to [Store.Receive].
+// OpenSealed opens a sealed snapshot's file, for another machine's [Store.Receive].
 func (s Store) OpenSealed(snap Snapshot) (*os.File, error) {
 	return os.Open(filepath.Join(s.dir(snap.Name), sealedFile))
 }
 
-// Receive keeps a sealed snapshot of another machine. All of it but its size is that machine's word.
+// Receive stores another machine's sealed snapshot. Except for the size, its metadata is unverified.
 func (s Store) Receive(snap Snapshot, from io.Reader) (Snapshot, error) {
 	snap.Sealed, snap.Pinned = true, false
 	size := snap.Size
@@ -137,8 +137,8 @@ func (s Store) Receive(snap Snapshot, from io.Reader) (Snapshot, error) {
 	})
 }
 
-// Unseal makes an ordinary snapshot of one that is sealed, which stays. What it says of itself then is what was sealed.
-// The error wraps ErrWrongKey if the key is another one.
+// Unseal creates an ordinary snapshot from a sealed one, which is kept. The new snapshot's metadata comes from the
+// encrypted archive. The error wraps ErrWrongKey if the key does not match.
 func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 	fail := func(err error) (Snapshot, error) {
 		return Snapshot{}, fmt.Errorf("open the sealed snapshot %s: %w", name, err)
@@ -169,7 +169,7 @@ func (s Store) Unseal(name, key string) (_ Snapshot, err error) {
 	if err != nil {
 		return fail(err)
 	}
-	if before, err := s.findUnsealed(snap); err == nil { // by a command that was cut off later
+	if before, err := s.findUnsealed(snap); err == nil { // left by an interrupted command
 		return before, nil
 	}
 	snap.Pinned = true
@@ -195,7 +195,7 @@ func readMetadata(archive *tar.Reader) (snap Snapshot, err error) {
 	return snap, err
 }
 
-// findUnsealed returns the snapshot that was made of a sealed one before.
+// findUnsealed returns an existing unsealed copy of a snapshot.
 func (s Store) findUnsealed(of Snapshot) (Snapshot, error) {
 	all, err := s.List()
 	for _, snap := range all {
@@ -229,7 +229,7 @@ func unpack(archive *tar.Reader, dir string) error {
 	}
 }
 
-// ServerToken returns the token of the K3s that a snapshot is of, "" if it has none. No K3s with another one can read the
+// ServerToken returns the server token stored in a snapshot, or "" if there is none. K3s needs it to decrypt the
 // cluster's keys in the datastore.
 func (s Store) ServerToken(snap Snapshot) (string, error) {
 	text, err := durable.ReadFileLimit(filepath.Join(s.dir(snap.Name), tokenFile), maxMetadataSize)

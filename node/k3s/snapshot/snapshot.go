@@ -1,10 +1,10 @@
-// Package snapshot keeps copies of the datastore of this machine's K3s, where a wipe does not find them: on the
-// machine's own disk, a folder for each.
+// Package snapshot stores copies of the local K3s datastore on disk, one directory each, where a wipe does not delete
+// them.
 //
-// Etcd's is the file that `etcdctl snapshot save` and K3s write, so that K3s restores it with or without Muster.
-// SQLite's are the files of the database as it was at one moment. Both hold the cluster's secrets.
+// An etcd snapshot has the format that `etcdctl snapshot save` and K3s write, so K3s can restore it with or without
+// Muster. An SQLite snapshot is a consistent copy of the database files. Both contain the cluster's secrets.
 //
-// A snapshot that is sealed can lie on a machine that may not read them: see [Store.Seal].
+// A sealed snapshot is encrypted, so it can be stored on a machine that must not read them; see [Store.Seal].
 package snapshot
 
 import (
@@ -28,19 +28,19 @@ import (
 )
 
 const (
-	// Dir is where the snapshots lie.
+	// Dir is the directory of the snapshots.
 	Dir = "/var/lib/rancher/k3s/snapshots"
-	// metadataFile, in a snapshot's folder, says what it is. It makes the folder a snapshot.
+	// metadataFile describes a snapshot. A directory without it is not a snapshot.
 	metadataFile = "snapshot.json"
-	// maxMetadataSize bounds it in bytes.
+	// maxMetadataSize limits metadataFile, in bytes.
 	maxMetadataSize = 64 << 10
-	// partialPrefix begins the names of folders that are being written.
+	// partialPrefix starts the names of incomplete snapshot directories.
 	partialPrefix = ".partial-"
-	// maxRetained is how many are kept of those that may go, and as many that are sealed.
+	// maxRetained is the number of unpinned snapshots to keep. It applies separately to sealed and unsealed ones.
 	maxRetained = 3
 )
 
-// ErrNotFound says that there is no such snapshot, or no datastore to make one of.
+// ErrNotFound means that the snapshot or the datastore does not exist.
 var ErrNotFound = errors.New("there is none")
 
 // Snapshot is a copy of a datastore.
@@ -48,23 +48,23 @@ type Snapshot struct {
 	Name string `json:"name"`
 	// Taken is when the data was last changed, as far as that is known.
 	Taken time.Time `json:"taken"`
-	// Cluster is the SHA-256 of the cluster's CA in hex, "" if nobody knows.
+	// Cluster is the SHA-256 of the cluster's CA in hex, or "" if unknown.
 	Cluster string `json:"cluster,omitempty"`
-	// K3s is the version that had written the data, "" if nobody knows.
+	// K3s is the version that wrote the data, or "" if unknown.
 	K3s string `json:"k3s,omitempty"`
-	// Reason says what it was taken for.
+	// Reason describes why the snapshot was taken.
 	Reason string `json:"reason"`
-	// Pinned is set where only a person may remove it.
+	// Pinned exempts the snapshot from automatic pruning.
 	Pinned bool `json:"pinned,omitempty"`
 	// Manual is set if a user requested the snapshot.
 	Manual bool `json:"manual,omitempty"`
-	// Corrupt says that K3s could not start with the data.
+	// Corrupt means that K3s could not start with the data.
 	Corrupt bool `json:"corrupt,omitempty"`
-	// Sealed says that it takes a key to read it.
+	// Sealed means that the snapshot is encrypted.
 	Sealed bool `json:"sealed,omitempty"`
-	// Kind is of which datastore it is.
+	// Kind is the kind of datastore.
 	Kind Kind `json:"kind"`
-	// Size in bytes.
+	// Size is in bytes.
 	Size int64 `json:"size"`
 }
 
@@ -77,11 +77,11 @@ const (
 	SQLite Kind = "sqlite"
 )
 
-// Store has the snapshots of one machine.
+// Store manages the snapshots on one machine.
 type Store struct {
 	// Root is prepended to all paths; empty outside of tests.
 	Root string
-	// Protected names a snapshot that does not make room for another.
+	// Protected names a snapshot that is never pruned or evicted.
 	Protected string
 }
 
@@ -99,7 +99,7 @@ func (s Store) List() ([]Snapshot, error) {
 		if strings.HasPrefix(entry.Name(), partialPrefix) {
 			continue
 		}
-		if snap, err := s.read(entry.Name()); err == nil { // else it is somebody else's folder
+		if snap, err := s.read(entry.Name()); err == nil { // otherwise it is not a snapshot
 			all = append(all, snap)
 		}
 	}
@@ -127,7 +127,7 @@ func (s Store) read(name string) (snap Snapshot, err error) {
 	if err != nil {
 		return Snapshot{}, fmt.Errorf("read snapshot %q: %w", name, err)
 	}
-	snap.Name = name // a person may have renamed it
+	snap.Name = name // the user may have renamed it
 	return snap, nil
 }
 
@@ -138,7 +138,7 @@ func (s Store) Remove(name string) error {
 	if _, err := s.Find(name); err != nil {
 		return err
 	}
-	// One of which a power cut leaves a part is no snapshot any more.
+	// Rename first, so that a power cut cannot leave a partial snapshot that appears valid.
 	evicted := s.dir(partialPrefix + name)
 	err := durable.Rename(s.dir(name), evicted)
 	if err == nil {
@@ -150,8 +150,8 @@ func (s Store) Remove(name string) error {
 	return nil
 }
 
-// Save makes a snapshot of the datastore of a K3s that runs, and goes on meanwhile. For etcd that is what etcd writes,
-// some as much as its database. The error wraps ErrNotFound if there is no datastore.
+// Save takes an online snapshot of a running K3s's datastore. For an etcd datastore, the etcd function writes the
+// snapshot, which is about the size of the database. The error wraps ErrNotFound if there is no datastore.
 func (s Store) Save(ctx context.Context, snap Snapshot, etcd func(io.Writer) error) (_ Snapshot, err error) {
 	var size int64
 	if snap.Kind, size, err = s.statDatastore(); err != nil {
@@ -166,7 +166,7 @@ func (s Store) Save(ctx context.Context, snap Snapshot, etcd func(io.Writer) err
 	})
 }
 
-// create makes a snapshot of what fill puts into an empty folder, some size bytes, and removes old ones that may go.
+// create stores a snapshot of about size bytes, which fill writes to an empty directory, and then prunes old snapshots.
 func (s Store) create(snap Snapshot, size int64, fill func(dir string) error) (_ Snapshot, err error) {
 	snap = snap.withTimestamp()
 	fail := func(err error) (Snapshot, error) { return Snapshot{}, fmt.Errorf("take a snapshot: %w", err) }
@@ -178,7 +178,7 @@ func (s Store) create(snap Snapshot, size int64, fill func(dir string) error) (_
 		return fail(err)
 	}
 	defer done()
-	left, err := filepath.Glob(s.dir(partialPrefix + "*")) // by a power cut, or by an agent that ended
+	left, err := filepath.Glob(s.dir(partialPrefix + "*")) // left by a power cut or a crash
 	if err != nil {
 		return fail(err)
 	}
@@ -196,7 +196,7 @@ func (s Store) create(snap Snapshot, size int64, fill func(dir string) error) (_
 	}
 	defer func() {
 		if err != nil {
-			_ = os.RemoveAll(dir) // else the next one does
+			_ = os.RemoveAll(dir) // on failure, the next snapshot removes it
 		}
 	}()
 	if err := fill(dir); err != nil {
@@ -215,7 +215,7 @@ func (s Store) create(snap Snapshot, size int64, fill func(dir string) error) (_
 	return snap, s.prune(snap)
 }
 
-// withTimestamp says that a snapshot is of now, unless somebody knows better.
+// withTimestamp sets Taken to now if it is unset, and normalises it to whole seconds in UTC.
 func (snap Snapshot) withTimestamp() Snapshot {
 	if snap.Taken.IsZero() {
 		snap.Taken = time.Now()
@@ -224,7 +224,7 @@ func (snap Snapshot) withTimestamp() Snapshot {
 	return snap
 }
 
-// lock waits until nobody else takes a snapshot: who does clears away what is unfinished.
+// lock serialises the creation of snapshots, which removes all incomplete ones.
 func (s Store) lock() (done func(), err error) {
 	dir := flock.New(s.Root+Dir, flock.SetFlag(os.O_RDONLY))
 	if err := dir.Lock(); err != nil {
@@ -233,7 +233,7 @@ func (s Store) lock() (done func(), err error) {
 	return func() { _ = dir.Unlock() }, nil // cannot fail on an open file
 }
 
-// uniqueName returns a name that is free. The clock of a machine may jump back.
+// uniqueName returns an unused name. The timestamp alone is not unique, because the clock can jump back.
 func (s Store) uniqueName(taken time.Time) string {
 	base := taken.Format("20060102-150405")
 	for name, n := base, 2; ; name, n = fmt.Sprintf("%s-%d", base, n), n+1 {
@@ -243,8 +243,8 @@ func (s Store) uniqueName(taken time.Time) string {
 	}
 }
 
-// prunable lists the snapshots that may go, the newest first. Those that are sealed come every few minutes: they take the
-// place of none that are not.
+// prunable lists the snapshots that may be removed, newest first. Sealed snapshots are taken every few minutes, so they
+// are listed separately and never displace unsealed ones.
 func (s Store) prunable(sealed bool) ([]Snapshot, error) {
 	all, err := s.List()
 	return slices.DeleteFunc(all, func(snap Snapshot) bool {
@@ -252,7 +252,7 @@ func (s Store) prunable(sealed bool) ([]Snapshot, error) {
 	}), err
 }
 
-// prune removes the oldest of them. The one that was just taken stays, however wrong the clock is.
+// prune removes the oldest prunable snapshots. It keeps newest even if the clock is wrong.
 func (s Store) prune(newest Snapshot) error {
 	all, err := s.prunable(newest.Sealed)
 	all = slices.DeleteFunc(all, func(snap Snapshot) bool { return snap.Name == newest.Name })
@@ -262,11 +262,11 @@ func (s Store) prune(newest Snapshot) error {
 	return err
 }
 
-// reservedSpace is how much room a snapshot leaves on the disk, in bytes: etcd, K3s and the agent write to the same one.
+// reservedSpace is the disk space that a snapshot leaves free for etcd, K3s and the agent, in bytes.
 const reservedSpace = 64 << 20
 
-// ensureSpace returns an error if another snapshot of that size does not fit. Old ones make room for it if they may, and if
-// that is enough.
+// ensureSpace returns an error if a snapshot of this size does not fit. With mayEvict, it removes old snapshots if that
+// frees enough space.
 func (s Store) ensureSpace(size int64, sealed, mayEvict bool) error {
 	var disk unix.Statfs_t
 	if err := unix.Statfs(s.Root+Dir, &disk); err != nil {
@@ -294,10 +294,11 @@ func (s Store) ensureSpace(size int64, sealed, mayEvict bool) error {
 	return err
 }
 
-// selectEvictions returns which of the old snapshots, the newest first, go for one that lacks some bytes, and what it lacks then.
+// selectEvictions selects the oldest candidates that free the missing bytes, and returns how many bytes are still
+// missing. candidates are sorted newest first.
 func selectEvictions(candidates []Snapshot, missing int64) (evicted []Snapshot, still int64) {
 	if len(candidates) > 0 && candidates[0].Sealed {
-		candidates = candidates[1:] // it is needed if the only master is lost before the next copy is whole
+		candidates = candidates[1:] // needed if the only master is lost before the next backup is complete
 	}
 	for _, snap := range slices.Backward(candidates) {
 		if missing > 0 {

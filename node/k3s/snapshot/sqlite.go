@@ -14,25 +14,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// errNotOpen says that nobody has the database open.
+// errNotOpen means that no process has the database open.
 var errNotOpen = errors.New("K3s does not use its database now")
 
-// lockedSQLite is an SQLite database that stays as it was at one moment, while others go on writing to it.
+// lockedSQLite is a consistent view of an SQLite database that other processes keep writing to.
 //
-// SQLite writes what is new to the end of a log ("WAL"). A checkpoint moves that into the database, and once it has
-// moved all, the log is written from its beginning again. While the locks here are held neither happens, so both files
-// stay as they are up to the last commit. Nobody who writes or reads waits for the locks (sqlite.org/walformat.html).
+// SQLite appends commits to its WAL. A checkpoint copies them into the database, and after a complete checkpoint the
+// WAL restarts from the beginning. The locks held here prevent both, so both files are stable up to the last commit.
+// They block neither readers nor writers (sqlite.org/walformat.html).
 type lockedSQLite struct{ database, log, index *os.File }
 
-// Where SQLite locks the log's index, in bytes.
+// Byte offsets of SQLite's locks in the WAL index.
 const (
 	lockCheckpoint = 121
-	lockLastReader = 127 // who begins the log again needs the locks of all readers
-	lockOpen       = 128 // held while anybody has the database open
+	lockLastReader = 127 // restarting the WAL requires all reader locks
+	lockOpen       = 128 // held while the database is open
 )
 
-// Where SQLite locks the database: each connection holds that range for reading. The last one that goes takes it for
-// itself, and then deletes the log.
+// The byte range of SQLite's shared lock on the database. Each connection read-locks it. The last one to close
+// write-locks it and deletes the WAL.
 const (
 	lockShared     = 0x40000002
 	lockSharedSize = 510
@@ -44,8 +44,8 @@ const (
 	sqliteLockTimeout = 30 * time.Second
 )
 
-// withLockedSQLite hands the files of the database in a folder to keep, as they are at one moment. The error wraps errNotOpen if
-// nobody has it open.
+// withLockedSQLite calls visit with a consistent view of each database file in dir. The error wraps errNotOpen if no
+// process has the database open.
 func withLockedSQLite(ctx context.Context, dir string, visit func(name string, content io.Reader) error) (err error) {
 	var db lockedSQLite
 	defer func() {
@@ -59,7 +59,7 @@ func withLockedSQLite(ctx context.Context, dir string, visit func(name string, c
 		}
 	}()
 	for name, file := range map[string]**os.File{"state.db": &db.database, "state.db-wal": &db.log, "state.db-shm": &db.index} {
-		// A lock for writing takes a file that is open for that.
+		// A write lock requires a file that is open for writing.
 		if *file, err = os.OpenFile(filepath.Join(dir, name), os.O_RDWR, 0); errors.Is(err, fs.ErrNotExist) {
 			return errNotOpen
 		}
@@ -77,14 +77,14 @@ func withLockedSQLite(ctx context.Context, dir string, visit func(name string, c
 	return err
 }
 
-// acquire takes the locks, and returns how many bytes of the log count.
+// acquire takes the locks and returns the committed size of the WAL in bytes.
 func (db lockedSQLite) acquire(ctx context.Context) (walSize int64, err error) {
 	open := unix.Flock_t{Type: unix.F_WRLCK, Start: lockOpen, Len: 1}
 	if err := unix.FcntlFlock(db.index.Fd(), unix.F_OFD_GETLK, &open); err != nil {
 		return 0, err
 	}
 	if open.Type == unix.F_UNLCK {
-		return 0, errNotOpen // the index is what a power cut left
+		return 0, errNotOpen // the index is stale, from a power cut
 	}
 	ctx, cancel := context.WithTimeout(ctx, sqliteLockTimeout)
 	defer cancel()
@@ -104,7 +104,8 @@ func (db lockedSQLite) acquire(ctx context.Context) (walSize int64, err error) {
 	return db.committedWALSize(ctx)
 }
 
-// lock waits until it has the lock. It belongs to the open file: closing another one of the same path leaves it.
+// lock waits for an open file description lock, which is not released when another descriptor of the same path is
+// closed.
 func lock(ctx context.Context, file *os.File, l unix.Flock_t) error {
 	return poll(ctx, func() (done bool, err error) {
 		err = unix.FcntlFlock(file.Fd(), unix.F_OFD_SETLK, &l)
@@ -130,9 +131,9 @@ func poll(ctx context.Context, try func() (done bool, err error)) error {
 	}
 }
 
-// committedWALSize asks the index which frame of the log is the last one of a commit.
+// committedWALSize returns the WAL's size up to its last commit frame, according to the WAL index.
 func (db lockedSQLite) committedWALSize(ctx context.Context) (size int64, err error) {
-	const half = 48 // bytes. The index begins with two of these, which are equal unless one is being written
+	const half = 48 // bytes; the index starts with two headers, which differ only during a write
 	var head [2 * half]byte
 	if err := poll(ctx, func() (bool, error) {
 		_, err := db.index.ReadAt(head[:], 0)
@@ -142,10 +143,10 @@ func (db lockedSQLite) committedWALSize(ctx context.Context) (size int64, err er
 	}
 	page, frames := int64(binary.NativeEndian.Uint16(head[14:])), int64(binary.NativeEndian.Uint32(head[16:]))
 	if page == 1 {
-		page = 1 << 16 // which has no room there
+		page = 1 << 16 // 65536 does not fit in 16 bits
 	}
 	if frames == 0 {
-		return 0, nil // all is in the database
+		return 0, nil // everything is in the database
 	}
 	const logHead, frameHead = 32, 24 // bytes
 	return logHead + frames*(frameHead+page), nil

@@ -1,17 +1,16 @@
-// Package thirdmember speaks for a member of etcd that has no data.
+// Package thirdmember implements an etcd member that votes but stores no data.
 //
-// Of two members neither survives the loss of the other, because one of two is no majority. A third member helps, and so
-// far needed a third machine with a disk for everything that the site writes. The third member of this package is a
-// [witness.Proxy] on each of the two machines, and three numbers on a witness. Its peer URL is an address of the
-// loopback interface, so that each etcd reaches the speaker on its own machine:
+// A two-member cluster loses quorum when either member fails. A regular third member would need a third machine that
+// stores all of the site's data. This member consists of a [witness.Proxy] on each of the two machines, and three
+// numbers stored on a witness. Its peer URL is a loopback address, so each etcd reaches the proxy on its own machine:
 //
 //	machine A                      machine B
 //	etcd A ◄──── every write ────► etcd B
 //	  ▲                              ▲
-//	speaker ──►  the witness  ◄── speaker
+//	proxy ────►  the witness  ◄─── proxy
 //
-// Etcd takes it for an ordinary member that is out of reach now and then. Package rafthttp of etcd is the other end of
-// what is spoken here. [witness] says why no write is lost.
+// To etcd it is an ordinary member that is sometimes unreachable. The wire protocol is that of etcd's package rafthttp.
+// Package [witness] explains why no write is lost.
 package thirdmember
 
 import (
@@ -31,61 +30,61 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// Name is what the third member is called in etcd. K3s cuts names at a hyphen, and takes what is before it for a Node.
+// Name is the third member's name in etcd. It has no hyphen, because K3s treats the part before one as a Node name.
 const Name = "witness"
 
-// Address is where the third member's peer URL leads, on each machine to itself. The ports from 2379 to 2382 are K3s's.
+// Address is the loopback address of the third member's peer URL. K3s uses ports 2379 to 2382.
 const Address = "127.0.0.1:2383"
 
 const (
-	// tickInterval is between two looks whether the witness has to be asked.
+	// tickInterval is the delay between checks for a due witness request.
 	tickInterval = 200 * time.Millisecond
-	// catchUpCheckInterval is between two looks whether the other machine has nearly everything again.
+	// catchUpCheckInterval is the delay between checks whether the other master has caught up.
 	catchUpCheckInterval = time.Second
-	// minSoloDuration is for how long this machine stays alone at least. To find out whether the other one has everything, writes
-	// wait for it, and a machine that comes and goes should not make them wait all the time.
+	// minSoloDuration is the minimum time in solo mode. Leaving it stalls writes until the other master has all
+	// entries, and a flapping master must not stall them constantly.
 	minSoloDuration = 5 * time.Second
-	// requestTimeout is for an answer of the witness, or of the other machine's etcd.
+	// requestTimeout limits a request to the witness or to the other master's etcd.
 	requestTimeout = 2 * time.Second
 
-	// maxConnections is far more than the etcd of this machine has.
+	// maxConnections is far more than the local etcd opens.
 	maxConnections = 32
 )
 
-// Member speaks for the third member of etcd on this machine. Its fields are set before [Member.Run] begins.
+// Member acts as etcd's third member on this machine. Set its fields before calling [Member.Run].
 type Member struct {
-	// ID is the third member's in etcd. Who asks for another one gets no answer.
+	// ID is the third member's etcd ID. Messages for other IDs are ignored.
 	ID uint64
-	// Address is where to listen, see [Address].
+	// Address is the listen address; see [Address].
 	Address string
-	// Root is before the paths of K3s's files.
+	// Root is prepended to K3s's paths.
 	Root string
-	// Witness has what the member has promised.
+	// Witness stores the member's vote state.
 	Witness interface {
 		Do(ctx context.Context, q witness.Request) (witness.Response, error)
 	}
-	// Etcd is the one on this machine.
+	// Etcd is the local etcd.
 	Etcd interface {
-		// MembersInSync tells whether the other members have nearly everything that this machine's has.
+		// MembersInSync reports whether the other members have nearly all of the local member's log.
 		MembersInSync(ctx context.Context) (bool, error)
 	}
 	Log *slog.Logger
 
 	ctx          context.Context
 	tasks        sync.WaitGroup
-	localPeerURL string // the peer URL of this machine's etcd; a test has another one
+	localPeerURL string // overrides the local etcd's peer URL in tests
 
 	mu               sync.Mutex
-	session          *session       // with this machine's etcd; nil without one
+	session          *session       // with the local etcd, or nil
 	proxy            *witness.Proxy // of that session
-	voter            uint64         // for whom it speaks
+	voter            uint64         // ID of the local etcd member
 	namedTerm        uint64         // the term in which the member's name was proposed
-	peerCaughtUp     bool           // the other machine has nearly everything
+	peerCaughtUp     bool           // the other master has nearly all entries
 	lastCatchUpCheck time.Time
-	soloSince        time.Time // since when this machine writes without the other one; zero: it does not
+	soloSince        time.Time // when this master began to write alone, or zero
 }
 
-// Run speaks until ctx ends. It needs no etcd to begin with, and outlives it.
+// Run serves until ctx is done. etcd may start and stop at any time.
 func (m *Member) Run(ctx context.Context) error {
 	listener, err := connlimit.New(maxConnections, nil).Listen(ctx, "tcp", m.Address)
 	if err != nil {
@@ -111,14 +110,14 @@ func (m *Member) serve(ctx context.Context, listener net.Listener) error {
 	return fmt.Errorf("speak for the third member of etcd: %w", err)
 }
 
-// shutdown has nothing begin any more.
+// shutdown prevents new work from starting.
 func (m *Member) shutdown() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.proxy, m.session = nil, nil
 }
 
-// tickLoop does what takes time, and what nobody asks for.
+// tickLoop performs the periodic and slow work that no etcd message triggers.
 func (m *Member) tickLoop(ctx context.Context) {
 	tick := time.NewTicker(tickInterval)
 	defer tick.Stop()
@@ -156,7 +155,7 @@ func (m *Member) checkPeerCaughtUp(ctx context.Context) {
 	m.peerCaughtUp, m.lastCatchUpCheck = caughtUp, time.Now()
 }
 
-// step takes what the local etcd says to the third member. The caller does not hold the lock.
+// step handles a message from the local etcd. The caller must not hold mu.
 func (m *Member) step(msg raftpb.Message) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -198,8 +197,8 @@ func (m *Member) step(msg raftpb.Message) {
 	case m.proxy.HasLease(now):
 		m.respond(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term, Context: msg.Context})
 	case m.session != nil && m.session.fresh:
-		// The last answer of the session before may be lost, and etcd sends no more entries until it has one. Without the
-		// context this answer lets no read pass.
+		// The previous session's last response may have been lost, and etcd sends no more entries until it gets one.
+		// This response omits the context, so it cannot confirm a linearizable read.
 		m.respond(raftpb.Message{Type: raftpb.MsgHeartbeatResp, Term: msg.Term})
 	}
 }
@@ -225,11 +224,11 @@ func (m *Member) send(msg raftpb.Message) {
 	msg.From, msg.To = cmp.Or(msg.From, m.ID), m.voter
 	select {
 	case m.session.out <- encode(msg):
-	default: // etcd says everything again that it has no answer to
+	default: // etcd retransmits unanswered messages
 	}
 }
 
-// queryWitness puts a question to the witness, and passes the answer on.
+// queryWitness sends a request to the witness in the background and forwards the result to etcd.
 func (m *Member) queryWitness(q witness.PendingRequest) {
 	proxy := m.proxy
 	m.tasks.Go(func() {
@@ -253,7 +252,7 @@ func (m *Member) queryWitness(q witness.PendingRequest) {
 		case witness.OpEnterSolo, witness.OpExitSolo:
 			m.peerCaughtUp = false
 			m.acknowledge()
-		case witness.OpLead: // one that has just begun may hear that this machine is alone
+		case witness.OpLead: // a new proxy may learn that this master is in solo mode
 			m.acknowledge()
 		}
 		if more {
@@ -262,8 +261,8 @@ func (m *Member) queryWitness(q witness.PendingRequest) {
 	})
 }
 
-// respondToVote gives the vote, or says no. A candidate that is told of a newer term stands for the one after it. Without
-// that it would ask for the same one for ever.
+// respondToVote grants or rejects the vote. A rejection carries the witness's term, so that the candidate campaigns for
+// a later one instead of repeating the same term forever.
 func (m *Member) respondToVote(q witness.PendingRequest, a witness.Response) {
 	msg := raftpb.Message{Type: raftpb.MsgVoteResp, Term: q.Term}
 	if q.Op == witness.OpPreVote {
@@ -275,7 +274,7 @@ func (m *Member) respondToVote(q witness.PendingRequest, a witness.Response) {
 	m.send(msg)
 }
 
-// setSolo keeps since when this machine is alone.
+// setSolo records and logs changes of solo mode.
 func (m *Member) setSolo(solo bool) {
 	switch {
 	case solo && m.soloSince.IsZero():

@@ -26,22 +26,22 @@ import (
 
 const (
 
-	// streamTimeout is after what time of it a stream is given up. Etcd does the same.
+	// streamTimeout closes a silent stream. etcd uses the same value.
 	streamTimeout = 5 * time.Second
-	// redialInterval is between two tries to hear etcd.
+	// redialInterval is the delay between attempts to connect to etcd.
 	redialInterval = 200 * time.Millisecond
-	// sendQueueSize bounds the words that wait for etcd.
+	// sendQueueSize limits the messages that are queued for etcd.
 	sendQueueSize = 256
 )
 
-// session lasts as long as the etcd of this machine listens. Etcd dials as soon as it runs, and says who it is: nothing
-// of that is configured.
+// session lasts while the local etcd keeps its message stream open. etcd connects as soon as it starts and identifies
+// itself, so none of this is configured.
 type session struct {
 	voter   uint64
 	header  http.Header // of requests to etcd
 	version string
 	out     chan []byte
-	fresh   bool // the third member has answered nothing yet
+	fresh   bool // the third member has not responded yet
 	cancel  context.CancelFunc
 }
 
@@ -64,8 +64,7 @@ func (m *Member) newServer() *http.Server {
 	}
 }
 
-// peerTLSConfig reads those by which members of etcd know each other. K3s changes them now and then, so they are read for
-// each connection.
+// peerTLSConfig loads etcd's peer certificates. K3s rotates them, so they are loaded for each connection.
 func peerTLSConfig(root string) (*tls.Config, error) {
 	dir := root + upstream.EtcdTLS
 	own, err := tls.LoadX509KeyPair(dir+"peer-server-client.crt", dir+"peer-server-client.key")
@@ -86,7 +85,7 @@ func peerTLSConfig(root string) (*tls.Config, error) {
 	}, nil
 }
 
-// openSession takes up a session with the etcd that dialed.
+// openSession starts a session with the etcd that connected, replacing any earlier one.
 func (m *Member) openSession(r *http.Request) (*session, context.Context, error) {
 	voter, err := strconv.ParseUint(r.Header.Get("X-Server-From"), 16, 64)
 	if err != nil {
@@ -121,12 +120,14 @@ func (m *Member) closeSession(s *session) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.session == s {
-		// An etcd that is gone leads no more. A question for it could have the witness wait for it, and not for the other one.
+		// A disconnected etcd is no longer the leader. Further requests on its behalf could make the witness wait for
+		// it instead of the other master.
 		m.session, m.proxy, m.soloSince = nil, nil, time.Time{}
 	}
 }
 
-// handleMessageStream is the stream on which etcd hears the third member. While it lasts, the third member hears etcd on another one.
+// handleMessageStream serves the stream of messages to etcd. While it is open, receiveLoop reads etcd's messages on
+// another stream.
 func (m *Member) handleMessageStream(w http.ResponseWriter, r *http.Request) {
 	s, ctx, err := m.openSession(r)
 	if err != nil {
@@ -137,16 +138,16 @@ func (m *Member) handleMessageStream(w http.ResponseWriter, r *http.Request) {
 	go func() { defer close(done); m.receiveLoop(ctx, s) }()
 	defer func() { <-done }()
 	defer m.closeSession(s)
-	writeStream(ctx, w, r, s.out, encode(raftpb.Message{Type: raftpb.MsgHeartbeat})) // one from nobody: it says that the stream lives
+	writeStream(ctx, w, r, s.out, encode(raftpb.Message{Type: raftpb.MsgHeartbeat})) // a heartbeat without a sender is the keepalive
 }
 
-// handleAppendStream is the stream for entries, of which a follower sends none.
+// handleAppendStream serves the stream of entries, on which a follower sends only keepalives.
 func (m *Member) handleAppendStream(w http.ResponseWriter, r *http.Request) {
-	writeStream(r.Context(), w, r, nil, make([]byte, 1)) // the zero byte, too
+	writeStream(r.Context(), w, r, nil, make([]byte, 1)) // a zero byte is the keepalive
 }
 
 func writeStream(ctx context.Context, w http.ResponseWriter, r *http.Request, out <-chan []byte, alive []byte) {
-	// Etcd wants to see its own version, or an older one that has these streams.
+	// etcd expects its own version, or an older one that supports these streams.
 	w.Header().Set("X-Server-Version", r.Header.Get("X-Server-Version"))
 	w.WriteHeader(http.StatusOK)
 	control := http.NewResponseController(w)
@@ -168,7 +169,7 @@ func writeStream(ctx context.Context, w http.ResponseWriter, r *http.Request, ou
 	}
 }
 
-// receiveLoop hears etcd until the session ends.
+// receiveLoop reads etcd's messages until the session is closed.
 func (m *Member) receiveLoop(ctx context.Context, s *session) {
 	for {
 		err := m.receive(ctx, s)
@@ -202,7 +203,7 @@ func (m *Member) receive(ctx context.Context, s *session) error {
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(response.Body, 1<<10)) // the status says enough
+		text, _ := io.ReadAll(io.LimitReader(response.Body, 1<<10)) // best effort: the status suffices
 		return fmt.Errorf("%s: %s", response.Status, strings.TrimSpace(string(text)))
 	}
 	for in := bufio.NewReader(response.Body); ; {
@@ -215,8 +216,8 @@ func (m *Member) receive(ctx context.Context, s *session) error {
 	}
 }
 
-// forwardLeadership has the other machine's etcd lead in the third member's place. An etcd that ends hands its office to the member to
-// which it has been connected for longest, and that may be the third.
+// forwardLeadership redirects a leadership transfer from the third member to the other master. An etcd that shuts down
+// transfers leadership to its longest-connected peer, which may be the third member.
 func (m *Member) forwardLeadership(ctx context.Context, s *session) error {
 	ctx, cancel := context.WithTimeout(ctx, streamTimeout)
 	defer cancel()
@@ -258,9 +259,9 @@ func (m *Member) peerURL() string {
 	return upstream.EtcdPeerURL
 }
 
-// handleMessage is for what etcd says while the third member does not listen yet.
+// handleMessage receives the messages that etcd posts before the third member's stream is connected.
 func (m *Member) handleMessage(w http.ResponseWriter, r *http.Request) {
-	msg, err := decode(r.Body, uint64(r.ContentLength)) // an unknown length is too long
+	msg, err := decode(r.Body, uint64(r.ContentLength)) // an unknown length is rejected as too large
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -269,7 +270,8 @@ func (m *Member) handleMessage(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// handleSnapshot is for a database that etcd sends because the third member was silent for long. Nobody keeps it.
+// handleSnapshot receives the snapshot that etcd sends when the third member has fallen far behind. It discards the
+// database.
 func (m *Member) handleSnapshot(w http.ResponseWriter, r *http.Request) {
 	msg, err := readMessage(r.Body)
 	if err == nil {
@@ -283,8 +285,8 @@ func (m *Member) handleSnapshot(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// handleVersion says what the etcd of this machine is. The version of the cluster is that of its oldest member, so it rises
-// once both machines have the new one.
+// handleVersion reports the local etcd's version. The cluster version is that of the oldest member, so it advances once
+// both masters are upgraded.
 func (m *Member) handleVersion(w http.ResponseWriter, _ *http.Request) {
 	m.mu.Lock()
 	s := m.session

@@ -73,7 +73,7 @@ var KubeconfigCertificates = map[string]string{
 var BootstrapDirs = []string{CredDir, ServerTLS, EtcdTLS}
 
 // ClusterKeys are the bootstrap files that every cluster has. K3s does not restore them from SQLite in a start with
-// --cluster-init: it generates those that are missing, and the new etcd keeps these for good.
+// --cluster-init: it generates those that are missing, and the new etcd keeps these permanently.
 //
 // Source: pkg/cluster/bootstrap.go (shouldBootstrapLoad) and pkg/etcd/etcd.go (migrateFromSQLite), read for v1.36;
 // pkg/daemons/control/deps/deps.go, read for about v1.34.

@@ -1,4 +1,4 @@
-// Package kubeapitest leads a client of package kubeapi to the server of a test.
+// Package kubeapitest provides a fake API server and kubeconfigs for tests that use package kubeapi.
 package kubeapitest
 
 import (
@@ -11,7 +11,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 )
 
-// Kubeconfig returns one that leads to a server with TLS, and says who asks by a token.
+// Kubeconfig returns a kubeconfig for a TLS test server that authenticates with token.
 func Kubeconfig(t testing.TB, server *httptest.Server, token string) []byte {
 	t.Helper()
 	c := clientcmdapi.NewConfig()

@@ -16,19 +16,19 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Server is an API server that keeps what it is given, and judges none of it. It knows merge patches, UIDs, conflicts
-// and finalizers.
+// Server is a fake API server that stores objects without validation. It supports merge patches, UIDs, conflicts and
+// finalizers.
 type Server struct {
 	mu sync.Mutex
-	// objects has the objects by "clusterroles/NAME" or "rolebindings/NAMESPACE/NAME".
+	// objects is keyed by "clusterroles/NAME" or "rolebindings/NAMESPACE/NAME".
 	objects map[string]map[string]any
 	lastUID int
-	// failStatus is a status that each change is answered with; 0: it is made.
+	// failStatus is the status returned for every write, or 0 to accept writes.
 	failStatus int
 	changes    []string
 }
 
-// Serve has the API server answer whoever reads the kubeconfig.
+// Serve starts the server and writes a kubeconfig for it to the given path.
 func (s *Server) Serve(t testing.TB, kubeconfig string) {
 	t.Helper()
 	server := httptest.NewTLSServer(s)
@@ -37,14 +37,14 @@ func (s *Server) Serve(t testing.TB, kubeconfig string) {
 	require.NoError(t, os.WriteFile(kubeconfig, Kubeconfig(t, server, "secret"), 0o600))
 }
 
-// FailWrites has each change answered with a status from now on, or made again with 0.
+// FailWrites makes all writes fail with status, or succeed again if status is 0.
 func (s *Server) FailWrites(status int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.failStatus = status
 }
 
-// Changes returns what was changed since the last call, "PATCH clusterrolebindings/x".
+// Changes returns the writes since the last call, such as "PATCH clusterrolebindings/x".
 func (s *Server) Changes() (all []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,7 +52,7 @@ func (s *Server) Changes() (all []string) {
 	return all
 }
 
-// Put has an object be there, as if somebody else had made it.
+// Put stores an object as if another client had created it.
 func (s *Server) Put(t testing.TB, key, text string) {
 	t.Helper()
 	var object map[string]any
@@ -62,28 +62,28 @@ func (s *Server) Put(t testing.TB, key, text string) {
 	s.store(key, object)
 }
 
-// Delete has an object be gone.
+// Delete removes an object.
 func (s *Server) Delete(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.objects, key)
 }
 
-// Snapshot returns all objects as they are, and Restore has them be so again: a snapshot of the datastore.
+// Snapshot returns the current objects, like a snapshot of the datastore.
 func (s *Server) Snapshot() map[string]map[string]any {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return maps.Clone(s.objects) // a change makes an object anew
+	return maps.Clone(s.objects) // writes replace objects and never mutate them
 }
 
-// Restore is for what Snapshot returned.
+// Restore replaces all objects with the result of Snapshot.
 func (s *Server) Restore(all map[string]map[string]any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.objects = maps.Clone(all)
 }
 
-// Get reads an object into value, and tells whether there is one.
+// Get decodes an object into value and reports whether it exists.
 func (s *Server) Get(t testing.TB, key string, value any) bool {
 	t.Helper()
 	s.mu.Lock()
@@ -107,12 +107,12 @@ func (s *Server) store(key string, object map[string]any) {
 	s.objects[key] = mergePatch(object, map[string]any{"metadata": metadata})
 }
 
-// ServeHTTP answers as an API server does.
+// ServeHTTP implements [http.Handler].
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	parts := strings.Split(strings.TrimPrefix(strings.TrimPrefix(r.URL.Path, "/apis/"), "/api/"), "/")
-	key := strings.Join(parts[min(2, len(parts)):], "/") // behind group and version
+	key := strings.Join(parts[min(2, len(parts)):], "/") // after group and version
 	below, namespaced := strings.CutPrefix(key, "namespaces/")
 	if namespace, rest, ok := strings.Cut(below, "/"); namespaced && ok {
 		kind, name, _ := strings.Cut(rest, "/")
@@ -121,7 +121,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	object, exists := s.objects[key]
 	var body map[string]any
 	if r.Method != http.MethodGet {
-		_ = json.NewDecoder(r.Body).Decode(&body) // whoever deletes may send nothing
+		_ = json.NewDecoder(r.Body).Decode(&body) // a DELETE may have no body
 		if s.failStatus != 0 {
 			http.Error(w, "refused", s.failStatus)
 			return
@@ -160,7 +160,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.changes = append(s.changes, r.Method+" "+key)
 }
 
-// mergePatch is a merge patch (RFC 7386). It changes neither of the two.
+// mergePatch applies a JSON merge patch (RFC 7386) without modifying its arguments.
 func mergePatch(object, patch map[string]any) map[string]any {
 	next := maps.Clone(object)
 	if next == nil {
