@@ -1,4 +1,4 @@
-// Package memory keeps the agent small beside what it serves.
+// Package memory tunes the garbage collector, so that Muster leaves memory to the workloads.
 package memory
 
 import (
@@ -13,17 +13,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An agent takes some 50 MB, and 0.3 MB more for each machine that it is connected to. So the least is enough for a
-// hundred of them, beside K3s on a machine of 1 GB, and the most for all that a site may have.
+// An agent uses about 50 MB, plus 0.3 MB per connected peer. minLimit suffices for a hundred peers alongside K3s on a
+// machine with 1 GB, and maxLimit for the largest site.
 const (
 	minLimit     = 128 << 20
 	maxLimit     = 1 << 30
-	limitDivisor = 8 // an eighth of what there is
+	limitDivisor = 8 // an eighth of the capacity
 )
 
-// SetLimit keeps the garbage of this process from growing into the memory of the workload: beyond the limit it is
-// collected more often. An agent that needs more gets it, and pays with processor time. GOMEMLIMIT in the environment
-// wins.
+// SetLimit sets Go's soft memory limit, so that garbage does not take memory from the workloads. An agent that needs
+// more still gets it, at the cost of CPU time. GOMEMLIMIT in the environment takes precedence.
 func SetLimit() {
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(limitOf(capacity("/")))
@@ -34,20 +33,20 @@ func limitOf(available uint64) int64 {
 	return int64(min(max(available/limitDivisor, minLimit), maxLimit))
 }
 
-// capacity is the machine's memory in bytes, or twice what the control group of this process may take, if that is less: the
-// agent's own unit may take half of the machine (deploy/systemd/muster.service).
+// capacity returns the machine's memory in bytes, or twice the process's cgroup limit if that is less. The agent's unit
+// is limited to half of the machine's memory (deploy/systemd/muster.service).
 func capacity(root string) uint64 {
 	var machine unix.Sysinfo_t
 	if err := unix.Sysinfo(&machine); err != nil {
 		return 0
 	}
 	available := uint64(machine.Totalram) * uint64(machine.Unit) //nolint:unconvert // Totalram has 32 bits on ARMv7
-	// "0::/system.slice/muster.service" (cgroups(7)); a machine without version 2 has no such line.
+	// "0::/system.slice/muster.service" (cgroups(7)). The line is absent without cgroup v2.
 	groups, _ := os.ReadFile(filepath.Join(root, "proc/self/cgroup"))
 	for line := range strings.Lines(string(groups)) {
 		if group, ok := strings.CutPrefix(line, "0::"); ok {
 			limit, _ := os.ReadFile(filepath.Join(root, "sys/fs/cgroup", strings.TrimSpace(group), "memory.max"))
-			if n, err := strconv.ParseUint(strings.TrimSpace(string(limit)), 10, 64); err == nil { // else "max"
+			if n, err := strconv.ParseUint(strings.TrimSpace(string(limit)), 10, 64); err == nil { // otherwise "max"
 				available = min(available, 2*n)
 			}
 		}
@@ -55,18 +54,18 @@ func capacity(root string) uint64 {
 	return available
 }
 
-// IsLow tells whether what this process uses is more than half of its limit. Garbage may take as much again
-// before Go collects it, so from there on it has to work more.
+// IsLow reports whether the process uses more than half of its memory limit. The heap normally doubles between
+// collections, so beyond that point the collector runs more often.
 func IsLow() bool {
-	half := uint64(debug.SetMemoryLimit(-1)) / 2 // only reads it
+	half := uint64(debug.SetMemoryLimit(-1)) / 2 // a negative value only reads the limit
 	if inUse() <= half {
 		return false
 	}
-	runtime.GC() // what the last collection found may be gone
+	runtime.GC() // the last measurement may be stale
 	return inUse() > half
 }
 
-// inUse is what the last collection left, and stacks.
+// inUse returns the bytes of live heap after the last collection, plus stacks.
 func inUse() uint64 {
 	in := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 	metrics.Read(in)

@@ -7,12 +7,12 @@ import (
 	"runtime/metrics"
 )
 
-// initialHeapSize is in bytes. Go begins with 4 MB.
+// initialHeapSize is in bytes. Go's default is 4 MB.
 const initialHeapSize = 32 << 20
 
-// RaiseInitialHeap is for a short process that is about to work. It lets the heap grow up to 32 MB before the next collection
-// of garbage, and leaves the later ones as they are. Without it a small upgrade collects five times in a heap of 10 MB.
-// Go's compiler does the same (base.AdjustStartingHeap). GOGC in the environment wins. Call it once.
+// RaiseInitialHeap lets the heap of a short-lived process grow to 32 MB before the next garbage collection. Later
+// collections are unaffected. Without it, a delta update collects five times in a heap of 10 MB. Go's compiler does the
+// same (base.AdjustStartingHeap). GOGC in the environment takes precedence. Call it once.
 func RaiseInitialHeap() {
 	sample := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}}
 	metrics.Read(sample)

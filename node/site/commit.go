@@ -10,13 +10,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Proposer makes decisions; *ledger.Ledger is one.
+// Proposer commits ledger transactions. *ledger.Ledger implements it.
 type Proposer interface {
 	Propose(ctx context.Context, t decisions.Txn) (uint64, error)
 }
 
-// Commit writes a record if nobody else has since it was read, and if what else is compared holds. It is not committed
-// when somebody was faster, whose change wakes the caller.
+// Commit writes a record if it is unchanged since it was read and the comparisons in compared hold. On a conflict it
+// returns false and no error; the conflicting change triggers the caller again.
 func Commit[T any](
 	ctx context.Context, l Proposer, key string, record roles.Record[T], compared decisions.Txn,
 ) (committed bool, err error) {
@@ -31,7 +31,7 @@ func Commit[T any](
 	return err == nil, err
 }
 
-// IfUnchanged compares that these records are what they are in view.
+// IfUnchanged returns a transaction that requires these keys to be unchanged since view.
 func IfUnchanged(view decisions.View, keys ...string) (txn decisions.Txn) {
 	for _, key := range keys {
 		txn = txn.If(key, view.IndexOf(key))
@@ -39,14 +39,14 @@ func IfUnchanged(view decisions.View, keys ...string) (txn decisions.Txn) {
 	return txn
 }
 
-// LedgerReader reads decisions, after a majority was asked for the last one if need be; *ledger.Ledger is one.
+// LedgerReader reads the ledger. Sync catches up with the quorum. *ledger.Ledger implements it.
 type LedgerReader interface {
 	View() decisions.View
 	Sync(ctx context.Context) error
 }
 
-// UnchangedCheck asks a majority whether a record is still the one in view: an executor that was frozen since then acts for
-// nobody (history S14).
+// UnchangedCheck returns a function that verifies with the quorum that a record is unchanged since view. It fences an
+// executor that was paused in the meantime and would act on a stale decision.
 func UnchangedCheck(l LedgerReader, view decisions.View, key string) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if err := l.Sync(ctx); err != nil {

@@ -8,8 +8,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// NeedsDatastoreBackup tells whether all that Kubernetes has stored is on the disk of one machine, which therefore has others
-// keep copies: there is one master, or the others have yet to join it.
+// NeedsDatastoreBackup reports whether the Kubernetes datastore exists on only one node and so needs backups on others:
+// the site has one master, or the others have not joined it yet.
 func NeedsDatastoreBackup(state roles.State, health map[roles.NodeID]roles.Health) bool {
 	masters := state.Masters()
 	mayBeJoining := len(masters) > 1 && state.IsFormed()
@@ -19,12 +19,12 @@ func NeedsDatastoreBackup(state roles.State, health map[roles.NodeID]roles.Healt
 	return state.Policy.Kubernetes && state.Policy.ExternalDB == "" && len(masters) == 1
 }
 
-// IsJoiningEtcd tells whether a master is there, and has yet to become a voter of the others' etcd.
+// IsJoiningEtcd reports whether a master is online but not yet an etcd voter.
 func IsJoiningEtcd(state roles.State, h roles.Health) bool {
 	return state.UsesEtcd() && h.Alive && !h.IsEtcdVoter()
 }
 
-// CountEtcdVoters counts the members of an etcd that vote.
+// CountEtcdVoters returns the number of members that are not learners.
 func CountEtcdVoters(seen []EtcdFacts) int {
 	n := 0
 	for _, e := range seen {
@@ -43,7 +43,7 @@ type EtcdOwners struct {
 	untrusted map[roles.NodeID]bool
 }
 
-// EtcdOwners returns the owners according to the site's decisions.
+// EtcdOwners returns the owners according to the ledger.
 func (s *Snapshot) EtcdOwners() EtcdOwners {
 	owners := EtcdOwners{byName: map[string]roles.NodeID{}, untrusted: map[roles.NodeID]bool{}}
 	for id, name := range s.State.Names {
@@ -84,11 +84,11 @@ func (o EtcdOwners) ownerByName(name string) (roles.NodeID, bool) {
 	return owner, known
 }
 
-// etcdReport is what one live master's etcd says of the members.
+// etcdReport is the member list of one online master's etcd.
 type etcdReport struct {
 	master      roles.NodeID
 	members     []EtcdFacts
-	indexByNode map[roles.NodeID]int // of the nodes in seen
+	indexByNode map[roles.NodeID]int // index into members
 }
 
 func (r etcdReport) member(id roles.NodeID) (EtcdFacts, bool) {
@@ -99,27 +99,27 @@ func (r etcdReport) member(id roles.NodeID) (EtcdFacts, bool) {
 	return r.members[i], true
 }
 
-// isServing tells whether that etcd itself answers.
+// isServing reports whether the reporting master's own etcd responds.
 func (r etcdReport) isServing() bool {
 	own, listed := r.member(r.master)
 	return listed && own.Reachable
 }
 
-// applyEtcdHealth writes into all what the live masters' etcd says of each. A member is dead when it answers none
-// of the other live masters that are members, and each of them has spoken (history S13), which is to say that
-// its own etcd answers. It returns whether a member is full.
+// applyEtcdHealth updates all from the online masters' etcd reports, and reports whether any member's database is full.
+// A member is dead only if every other online master that is a member has a serving etcd and cannot reach it. A missing
+// report is not evidence.
 func applyEtcdHealth(
 	reports []etcdReport, hosts map[roles.NodeID]netip.Addr, owners EtcdOwners, all map[roles.NodeID]roles.Health,
 ) (full bool) {
 	indexMembers(reports, hosts, owners)
 	listed := slices.DeleteFunc(slices.Clone(reports), func(r etcdReport) bool { return !r.isServing() })
 	if len(listed) == 0 {
-		listed = reports // what they said last
+		listed = reports // fall back to their last known lists
 	}
 	isMember := func(id roles.NodeID) bool {
 		return slices.ContainsFunc(listed, func(r etcdReport) bool { _, ok := r.member(id); return ok })
 	}
-	// One that has yet to join says nothing: it may not join before the dead one is gone.
+	// Ignore masters that have not joined etcd yet: they may be unable to join until the dead member is removed.
 	observers := slices.DeleteFunc(slices.Clone(reports), func(r etcdReport) bool { return !isMember(r.master) })
 	for id, h := range all {
 		for _, r := range listed {
@@ -151,7 +151,7 @@ func applyEtcdHealth(
 	})
 }
 
-// indexMembers finds whose each member is, the first where there are several.
+// indexMembers maps each node to its member in each report, or to the first if it has several.
 func indexMembers(reports []etcdReport, hosts map[roles.NodeID]netip.Addr, owners EtcdOwners) {
 	at := map[netip.Addr][]roles.NodeID{}
 	for id, host := range hosts {

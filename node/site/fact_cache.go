@@ -15,14 +15,14 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 )
 
-// FactCache are what every node says of itself, each decoded once: everybody who works for the site reads
-// them at every change.
+// FactCache holds the decoded facts of all nodes. Every controller reads them at every change, so each record is
+// decoded only once.
 type FactCache struct {
 	self  peer.ID
 	facts *facts.Store
 	log   *slog.Logger
 
-	own atomic.Pointer[Facts] // never written to
+	own atomic.Pointer[Facts] // the value is immutable
 
 	mu       sync.Mutex
 	entries  map[peer.ID]cacheEntry
@@ -35,15 +35,15 @@ type cacheEntry struct {
 	valid     bool
 }
 
-// NewFactCache reads the facts that self has and gets by gossip.
+// NewFactCache returns a cache of the facts in store. self is the local node.
 func NewFactCache(self peer.ID, store *facts.Store, log *slog.Logger) *FactCache {
 	c := &FactCache{self: self, facts: store, log: log, entries: map[peer.ID]cacheEntry{}}
 	c.own.Store(&Facts{})
 	return c
 }
 
-// Publish says what this node is, with shorter reasons if there is no room for all of it. It counts here even while it
-// cannot be kept.
+// Publish publishes this node's facts, and truncates their messages if they are too large. They take effect locally
+// even if they cannot be stored.
 func (c *FactCache) Publish(f Facts) error {
 	body, err := json.Marshal(f)
 	for limit := maxReasonLength / 2; err == nil && len(body) > facts.MaxSize && limit > 0; limit /= 2 {
@@ -61,13 +61,13 @@ func (c *FactCache) Publish(f Facts) error {
 	return c.facts.Publish(body)
 }
 
-// InConflict tells whether two live machines hold the key of a node.
+// InConflict reports whether two running machines use a node's key.
 func (c *FactCache) InConflict(id peer.ID) bool { return slices.Contains(c.facts.Conflicts(), id) }
 
-// Own returns what this node last said; the zero value before it has.
+// Own returns this node's last published facts, or the zero value if there are none.
 func (c *FactCache) Own() Facts { return *c.own.Load() }
 
-// Get returns what a node says of itself, this one included. What its slices hold is shared.
+// Get returns the facts of a node, which may be this one. Their slices are shared and must not be modified.
 func (c *FactCache) Get(id peer.ID) (Facts, bool) {
 	if id == c.self {
 		own := c.Own()
@@ -98,9 +98,9 @@ func (c *FactCache) Get(id peer.ID) (Facts, bool) {
 	return entry.facts, entry.valid
 }
 
-// Revision grows with every change of the facts but one: how far a node is with fetching and staging an image.
-// Each node reports that several times in a rollout, all nodes within seconds, and few controllers care. During a
-// conflict of identities it grows with each call.
+// Revision returns a counter that increases whenever facts change, except for progress in fetching and staging an
+// image. Each node reports that several times per rollout, all within seconds, and few controllers use it. During an
+// identity conflict, the counter increases with each call.
 func (c *FactCache) Revision() uint64 {
 	versions, conflicts := c.facts.Versions(), c.facts.Conflicts()
 	ids := slices.Collect(maps.Keys(versions))
@@ -112,11 +112,11 @@ func (c *FactCache) Revision() uint64 {
 	}
 	c.mu.Unlock()
 	for _, id := range ids {
-		c.Get(id) // counts what is new, and what is gone
+		c.Get(id) // increments revision for new and removed facts
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	// A conflict ends in silence, so one that was seen before may be new.
+	// A conflict expires without a notification, so one that was seen before may be new.
 	if len(conflicts) > 0 {
 		c.revision++
 	}

@@ -67,7 +67,7 @@ func (s *Snapshot) hasActiveTiebreaker(status ledger.Status) bool {
 	return inEtcd && inLedger
 }
 
-// IsLagging tells whether another master writes without this one, which lacks that.
+// IsLagging reports whether another master accepts writes that this master does not have.
 func (s *Snapshot) IsLagging(id roles.NodeID) bool {
 	return slices.ContainsFunc(s.State.Masters(), func(other roles.NodeID) bool {
 		f, live := s.LiveFacts(other)

@@ -5,7 +5,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// OwnLease returns the turn that this node has for something, the zero value if it has none.
+// OwnLease returns this node's restart lease of the given kind, or the zero value.
 func (s *Snapshot) OwnLease(kind rollout.Kind) rollout.Lease {
 	if lease := s.RolloutState.Leases[string(s.Self)]; lease.Kind == kind {
 		return lease
@@ -13,7 +13,7 @@ func (s *Snapshot) OwnLease(kind rollout.Kind) rollout.Lease {
 	return rollout.Lease{}
 }
 
-// LeasedImage returns the image into which a node restarted in its turn, "" if it did not.
+// LeasedImage returns the image into which a node rebooted under its lease, or "" if there is none.
 func (s *Snapshot) LeasedImage(id roles.NodeID) string {
 	if lease := s.RolloutState.Leases[string(id)]; lease.Started && lease.Kind != rollout.KindConfiguration {
 		return lease.Subject.ID
@@ -21,8 +21,8 @@ func (s *Snapshot) LeasedImage(id roles.NodeID) string {
 	return ""
 }
 
-// holdsActiveLease tells whether a node may restart at any moment, or has not come back since. Who asked for its turn, is alive and
-// asks no more has.
+// holdsActiveLease reports whether a node may restart at any moment, or has not returned from its restart. After a
+// requested reboot, a node has returned once it is online and has cleared its request.
 func (s *Snapshot) holdsActiveLease(id roles.NodeID, n *nodeState) bool {
 	switch lease, has := s.RolloutState.Leases[string(id)]; {
 	case !has:

@@ -10,10 +10,10 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// NodeID is the planner's name for a node.
+// NodeID converts a peer ID to the planners' node ID.
 func NodeID(id peer.ID) roles.NodeID { return roles.NodeID(id.String()) }
 
-// PeerOf turns the planner's name for a node into the mesh's.
+// PeerOf converts a node ID to a peer ID.
 func PeerOf(id roles.NodeID) (peer.ID, error) {
 	p, err := peer.Decode(string(id))
 	if err != nil {
@@ -22,7 +22,7 @@ func PeerOf(id roles.NodeID) (peer.ID, error) {
 	return p, nil
 }
 
-// NameOf returns what name calls a node, or the ID itself if that is no peer's.
+// NameOf resolves a node's name with name. It returns the ID itself if that is not a valid peer ID.
 func NameOf(id roles.NodeID, name func(peer.ID) string) string {
 	node, err := PeerOf(id)
 	if err != nil {
@@ -31,8 +31,7 @@ func NameOf(id roles.NodeID, name func(peer.ID) string) string {
 	return name(node)
 }
 
-// WatchedNodes are the members, and the founding masters that have not come to enrol
-// themselves: they vote all the same.
+// WatchedNodes returns the members, followed by the founding masters that have not enrolled yet but already vote.
 func WatchedNodes(state roles.State) []roles.NodeID {
 	var all []roles.NodeID
 	for _, member := range state.Members {
@@ -46,7 +45,7 @@ func WatchedNodes(state roles.State) []roles.NodeID {
 	return all
 }
 
-// MembersOf are the nodes of a site.
+// MembersOf returns the nodes of a site.
 func MembersOf(view decisions.View) []peer.ID {
 	var all []peer.ID
 	add := func(id roles.NodeID) {
@@ -57,7 +56,7 @@ func MembersOf(view decisions.View) []peer.ID {
 	for _, e := range view.List(roles.PrefixMember) {
 		add(e.Node())
 	}
-	// A founder may not have entered itself yet.
+	// A founder may not have enrolled yet.
 	genesis, _ := view.Genesis()
 	for _, text := range genesis.Founders {
 		id := roles.NodeID(text)
@@ -68,7 +67,7 @@ func MembersOf(view decisions.View) []peer.ID {
 	return all
 }
 
-// PeersOf is PeerOf for several.
+// PeersOf converts node IDs to peer IDs.
 func PeersOf(ids []roles.NodeID) ([]peer.ID, error) {
 	all := make([]peer.ID, len(ids))
 	for i, id := range ids {

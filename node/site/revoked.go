@@ -10,13 +10,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// RevokedNode is a node that was thrown out.
+// RevokedNode is a revoked node and its record.
 type RevokedNode struct {
 	ID     peer.ID
 	Record roles.Revoked
 }
 
-// RevokedNodes returns all of them, sorted.
+// RevokedNodes returns all revoked nodes, sorted by ID.
 func RevokedNodes(view decisions.View) []RevokedNode {
 	var all []RevokedNode
 	for node, r := range roles.All[roles.Revoked](view, roles.PrefixRevoked) {
@@ -28,5 +28,5 @@ func RevokedNodes(view decisions.View) []RevokedNode {
 	return all
 }
 
-// InCluster tells whether Kubernetes may still know the node.
+// InCluster reports whether the node may still exist in Kubernetes.
 func (n RevokedNode) InCluster() bool { return !n.Record.Cleared && n.Record.Hostname != "" }

@@ -14,11 +14,11 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// FactsSettleDelay is how long a node must be visible before its claim to be healthy is believed. After a restart, its
+// FactsSettleDelay is how long a node must be online before its reported health is trusted. After a restart, its
 // earlier facts may still circulate.
 const FactsSettleDelay = 5 * time.Second
 
-// Rollout is the site as the planner of rollouts sees it.
+// Rollout returns the input of the rollout planner.
 func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 	p := rollout.Input{
 		State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(),
@@ -62,8 +62,9 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 	return p
 }
 
-// NextImage is what a master fetches for the site's next rollout, and which master. The zero value is none. An image that
-// was a target is none: its command may still watch the rollout while the site has gone on to another one.
+// NextImage returns the image that a master is fetching for the next rollout, and that master, or zero values. It
+// ignores an image that has already been a target, because the command that started it may still be watching after the
+// site has moved on.
 func (s *Snapshot) NextImage() (next NextImage, by roles.NodeID) {
 	for _, id := range s.State.Masters() {
 		f, alive := s.LiveFacts(id)
@@ -74,7 +75,7 @@ func (s *Snapshot) NextImage() (next NextImage, by roles.NodeID) {
 	return NextImage{}, ""
 }
 
-// Offer is an image on a stick in a live machine.
+// Offer is an image on a USB drive in an online node.
 type Offer struct {
 	OfferedImage
 	Node roles.NodeID
@@ -85,10 +86,10 @@ var (
 	invalidVersionChars = regexp.MustCompile("[^0-9A-Za-z.+-]+")
 )
 
-// Offers are the images on sticks that the site was never told to run. An admin pastes their sources into a shell on a
-// master. So a member that lies can name no other source there, and no command as the version.
+// Offers returns the images on USB drives that have never been a target. An admin pastes their sources into a shell on
+// a master, so source and version are restricted to keep a malicious member from injecting another source or a command.
 //
-// Source is empty unless the offer is this node's or a master's: a worker could name an image of its own.
+// Source is empty unless the offer comes from this node or a master, because a worker could name its own image.
 func (s *Snapshot) Offers() (all []Offer) {
 	for _, m := range s.State.ActiveMembers() {
 		f, alive := s.LiveFacts(m.ID)
@@ -119,7 +120,7 @@ func (s *Snapshot) CommitRollout(ctx context.Context, l Proposer, plan ...rollou
 	return Commit(ctx, l, roles.KeyRollout, record, same)
 }
 
-// isDisruptive tells whether a decision lets a machine, or its K3s, go away from the site.
+// isDisruptive reports whether a decision allows a node or its K3s to restart.
 func isDisruptive(d rollout.Decision) bool {
 	switch d.(type) {
 	case rollout.GrantLease, rollout.BeginRestart:
@@ -128,7 +129,7 @@ func isDisruptive(d rollout.Decision) bool {
 	return false
 }
 
-// machine is what a member says of itself. It names its labels itself, too.
+// machine builds the rollout planner's view of a member from its facts. The labels are self-reported too.
 func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	problem := f.Rollout.Problem
 	m := &rollout.Machine{
@@ -143,14 +144,14 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3sMinor: f.Rollout.K3sMinor},
 	}
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {
-		m.Request = rollout.RestartRequest{} // a worker restarts K3s without a lease, and this kind goes before all others
+		m.Request = rollout.RestartRequest{} // a worker restarts K3s without a lease, and this kind has the highest priority
 	}
 	_, m.Leaving = s.State.Requests[id]
 	if r := s.State.Replacement; r != nil {
 		m.Leaving = m.Leaving || r.Old == id
 		m.Joining = r.Step == roles.StepJoin && r.Successor == id
 	}
-	// Where nobody knows which K3s is in the other slot, it may not read what the present one has written.
+	// If the other slot's K3s version is unknown, it may be unable to read the current version's data.
 	if f.Passive.Good && (f.Passive.K3sMinor > 0 || !s.State.Policy.Kubernetes) {
 		m.Previous = rollout.Image{Digest: f.Passive.Image, Version: f.Passive.Version, K3sMinor: f.Passive.K3sMinor}
 	}
@@ -167,7 +168,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	return m
 }
 
-// restartBlocker returns why no node may begin a restart now, if that is so.
+// restartBlocker returns the reason why no node may begin a restart, if there is one.
 func (s *Snapshot) restartBlocker() condition.Condition {
 	switch r := s.State.Replacement; {
 	case s.State.Restore.InProgress():

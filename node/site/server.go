@@ -8,8 +8,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// LiveServer returns the URL of another master that serves the site's cluster, the init master first and then by
-// ID, so that all nodes lean on the same one. It is empty when there is none.
+// LiveServer returns the URL of another master that serves the site's cluster, or "" if there is none. It prefers the
+// init master and then the lowest ID, so that all nodes choose the same one.
 func (s *Snapshot) LiveServer() string {
 	epoch := s.State.Epoch
 	if epoch == nil || epoch.CAHash == "" {
@@ -23,7 +23,7 @@ func (s *Snapshot) LiveServer() string {
 		if !s.IsServingPeer(id) || f.Kubernetes.CAHash != epoch.CAHash {
 			continue
 		}
-		// One with a former agent token lets no worker in.
+		// Prefer the newest agent token: a server with an old one rejects workers.
 		if at := s.EtcdHost(id); at.IsValid() && (server == "" || f.Kubernetes.TokenEpoch > tokens) {
 			server, tokens = "https://"+net.JoinHostPort(at.String(), upstream.APIPort), f.Kubernetes.TokenEpoch
 		}

@@ -1,8 +1,8 @@
-// Package site is what a node knows of its site at one moment: what was decided, what every node says of
-// itself, who is seen alive.
+// Package site provides a node's view of its site at one moment: the ledger, every node's facts, and which nodes are
+// online.
 //
-// Each controller is handed a [Snapshot]. It is made once for each change and never written to, so a controller needs no
-// lock, and decodes no records or facts itself.
+// Each controller receives a [Snapshot]. It is built once per change and is immutable, so controllers need no locks and
+// decode no records or facts themselves.
 package site
 
 import (
@@ -25,38 +25,39 @@ import (
 type Snapshot struct {
 	Self  roles.NodeID
 	View  decisions.View
-	State roles.State // what View says, in the planners' words
-	// Others are the other nodes of the site, founders that have yet to enrol themselves among them.
+	State roles.State // View, decoded for the planners
+	// Others are the site's other nodes, including founders that have not enrolled yet.
 	Others []peer.ID
-	// Voters make the decisions; only the coordinator knows them.
+	// Voters are the ledger's voters. They are set only on the coordinator.
 	Voters []peer.ID
-	// RolloutState is the operating system that the site is to run, and who restarts.
+	// RolloutState holds the site's target image and its restart leases.
 	RolloutState rollout.State
-	// Configuration is the one that all members are to have.
+	// Configuration is the site-wide configuration record.
 	Configuration roles.Configuration
 	// Disks are the records of the members' encrypted disks.
 	Disks map[roles.NodeID]roles.Disk
-	// OnMesh: Kubernetes and etcd find the nodes at their addresses in the mesh.
+	// OnMesh means that Kubernetes and etcd use the nodes' mesh addresses.
 	OnMesh bool
-	// EtcdFull is set while the masters' etcd refuses all writes, since one of its members is full.
+	// EtcdFull is set while etcd rejects all writes because a member's database is full.
 	EtcdFull bool
-	// LeaderSince is since when this node coordinates the site; the zero time while it does not.
+	// LeaderSince is when this node became the coordinator. It is zero on other nodes.
 	LeaderSince time.Time
 
 	nodes map[roles.NodeID]*nodeState
 }
 
-// nodeState is what is seen of a member, or of a founding master that has yet to enrol itself.
+// nodeState is the observed state of a member, or of a founding master that has not enrolled yet.
 type nodeState struct {
 	facts    Facts
 	hasFacts bool
-	health   roles.Health // but for how long
-	since    time.Time    // it is alive, or not
-	// since when etcd has called it dead, and since when nobody else's has answered; zero: that is not so
+	health   roles.Health // without the durations
+	since    time.Time    // when the node last went online or offline
+	// When etcd began to report the node dead, and when all other etcd members stopped serving. Zero if that is not the
+	// case.
 	etcdDeadSince, etcdPeersDownSince time.Time
 }
 
-// Facts returns what a member says of itself; false if it has said nothing yet.
+// Facts returns a member's facts, or false if none have been received.
 func (s *Snapshot) Facts(id roles.NodeID) (Facts, bool) {
 	n, known := s.nodes[id]
 	if !known {
@@ -65,7 +66,7 @@ func (s *Snapshot) Facts(id roles.NodeID) (Facts, bool) {
 	return n.facts, n.hasFacts
 }
 
-// LiveFacts returns what a member says of itself that gossip sees alive.
+// LiveFacts is like Facts, but returns false for a member that is offline.
 func (s *Snapshot) LiveFacts(id roles.NodeID) (Facts, bool) {
 	n, known := s.nodes[id]
 	if !known || !n.health.Alive {
@@ -74,16 +75,16 @@ func (s *Snapshot) LiveFacts(id roles.NodeID) (Facts, bool) {
 	return n.facts, n.hasFacts
 }
 
-// IsFounded tells whether the site exists: its record is the first decision.
+// IsFounded reports whether the ledger has the site's genesis record.
 func (s *Snapshot) IsFounded() bool {
 	_, founded := s.View.Get(roles.KeyGenesis)
 	return founded
 }
 
-// IsSingleNode tells whether this node is the only one of its site.
+// IsSingleNode reports whether this node is the site's only one.
 func (s *Snapshot) IsSingleNode() bool { return len(s.Others) == 0 }
 
-// Health is how the members do, for the planners.
+// Health returns the members' health for the planners.
 func (s *Snapshot) Health(now time.Time) map[roles.NodeID]roles.Health {
 	elapsed := func(since time.Time) time.Duration {
 		if since.IsZero() {
@@ -108,22 +109,23 @@ func (s *Snapshot) Health(now time.Time) map[roles.NodeID]roles.Health {
 // IsCoordinator reports whether this node is the coordinator.
 func (s *Snapshot) IsCoordinator() bool { return !s.LeaderSince.IsZero() }
 
-// Input is what this node, as the coordinator, gives the planners: they count from when it took office.
+// Input returns the planners' input on the coordinator. The observation period starts with its leadership.
 func (s *Snapshot) Input(now time.Time) roles.Input { return s.InputSince(s.LeaderSince, now) }
 
-// InputSince is what any node gives the planners to say what is waited for: it counts from when it came to the site.
+// InputSince returns the planners' input with an observation period that begins at start. Any node uses it to explain
+// what the site is waiting for.
 func (s *Snapshot) InputSince(start, now time.Time) roles.Input {
 	return roles.Input{State: s.State, Health: s.Health(now), ObservedFor: now.Sub(start), Self: s.Self}
 }
 
-// Ledger is the ledger, as far as a snapshot needs it; *ledger.Ledger is one.
+// Ledger is the part of *ledger.Ledger that a Watcher uses.
 type Ledger interface {
 	View() decisions.View
 	Voters() []peer.ID
 	IsCoordinator() bool
 }
 
-// Watcher makes the snapshots of a member.
+// Watcher builds a member's snapshots.
 type Watcher struct {
 	self      peer.ID
 	ledger    Ledger
@@ -140,26 +142,26 @@ type Watcher struct {
 	leaderSince        time.Time
 	etcdDeadSince      map[roles.NodeID]time.Time
 	etcdPeersDownSince map[roles.NodeID]time.Time
-	changed            []<-chan struct{} // each closed when last is history
+	changed            []<-chan struct{} // each is closed when last becomes stale
 }
 
-// decodedView is a View and its meaning.
+// decodedView is a View and its decoded records.
 type decodedView struct {
 	view    decisions.View
 	state   roles.State
 	rollout rollout.State
 	config  roles.Configuration
 	disks   map[roles.NodeID]roles.Disk
-	peers   map[roles.NodeID]peer.ID // those that are watched
+	peers   map[roles.NodeID]peer.ID // the WatchedNodes
 	others  []peer.ID
 	err     error
 }
 
-// snapshotInputs is what a snapshot was made from that no channel tells.
+// snapshotInputs are the inputs of a snapshot that have no change notification.
 type snapshotInputs struct {
 	own         *Facts
 	gossip      *membership.Membership
-	conflicts   []peer.ID // they end by themselves
+	conflicts   []peer.ID // they expire without a notification
 	voters      []peer.ID
 	leaderSince time.Time
 }
@@ -183,8 +185,8 @@ func NewWatcher(
 	}
 }
 
-// Snapshot returns the site as it is seen at this moment. The error names a decision that cannot be read; what could be
-// is there all the same.
+// Snapshot returns the current snapshot. If a record cannot be decoded, it returns the error along with a snapshot of
+// the rest.
 func (w *Watcher) Snapshot() (*Snapshot, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -205,7 +207,7 @@ func (w *Watcher) Snapshot() (*Snapshot, error) {
 	if sameView && w.lastInputs.equal(inputs) && !w.isStale() {
 		return w.last, d.err
 	}
-	// Taken before anything is read, so that no later change is missed.
+	// Subscribe before reading, so that no later change is missed.
 	w.changed = []<-chan struct{}{w.cache.facts.Changed()}
 	if inputs.gossip != nil {
 		w.changed = append(w.changed, inputs.gossip.Changed())
@@ -226,7 +228,7 @@ func (w *Watcher) isStale() bool {
 	})
 }
 
-// Decisions returns what was decided, and its meaning. Unlike Snapshot it waits for nothing, not even for a disk that hangs.
+// Decisions returns the ledger's view and its decoded state. Unlike Snapshot it never blocks, even on a hung disk.
 func (w *Watcher) Decisions() (decisions.View, roles.State, error) {
 	d := w.decode()
 	return d.view, d.state, d.err
@@ -253,7 +255,8 @@ func (w *Watcher) decode() *decodedView {
 	return d
 }
 
-// disksOf leaves out a record that cannot be read: one node's record must not keep the others from opening their disks.
+// disksOf returns the members' disk records. It skips unreadable ones, so that one node's record cannot keep the others
+// from unlocking their disks.
 func disksOf(view decisions.View, members []roles.Member) map[roles.NodeID]roles.Disk {
 	disks := map[roles.NodeID]roles.Disk{}
 	for _, m := range members {
@@ -264,7 +267,7 @@ func disksOf(view decisions.View, members []roles.Member) map[roles.NodeID]roles
 	return disks
 }
 
-// buildSnapshot puts together what this node sees of the members.
+// buildSnapshot combines the ledger, gossip and facts.
 func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.Time) *Snapshot {
 	s := &Snapshot{
 		Self: NodeID(w.self), View: d.view, State: d.state, Others: d.others, Voters: inputs.voters, LeaderSince: inputs.leaderSince,
@@ -278,7 +281,7 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 		}
 	}
 	level, _, _ := roles.Read[roles.Feature](s.View, roles.KeyFeature) // 0 while it cannot be read
-	serving := map[string]bool{}                                       // by the settings of K3s that all servers share
+	serving := map[string]bool{}                                       // SharedSettings of the serving masters
 	for node, id := range d.peers {
 		n := &nodeState{since: w.startedAt}
 		if m, ok := seen[id]; ok {
@@ -300,16 +303,16 @@ func (w *Watcher) buildSnapshot(d *decodedView, inputs snapshotInputs, now time.
 	for _, n := range s.nodes {
 		n.health.SettingsMismatch = n.hasFacts && len(serving) > 0 && !serving[n.facts.Kubernetes.SharedSettings]
 	}
-	if s.State.Policy.UsesEtcd() { // the first word of an etcd is that there is one
+	if s.State.Policy.UsesEtcd() { // not State.UsesEtcd: a report may be the first sign that etcd exists
 		w.observeEtcd(s, now)
 	}
 	return s
 }
 
-// applyFacts takes into account what a node says of itself.
+// applyFacts updates the node's health from its facts.
 func (n *nodeState) applyFacts(state roles.State, level int) {
 	h, f := &n.health, n.facts
-	h.Conflict = h.Conflict || (h.Alive && f.Conflict) // who is off is in conflict with nobody
+	h.Conflict = h.Conflict || (h.Alive && f.Conflict) // an offline node has no conflict
 	h.K8sReady, h.CAHash = f.Kubernetes.NodeReady, f.Kubernetes.CAHash
 	h.Stopped, h.HasVolumes, h.Corrupt = f.Kubernetes.Stopped, f.Kubernetes.HasVolumes, f.Kubernetes.Corrupt
 	h.LANs = f.LANs
@@ -317,7 +320,7 @@ func (n *nodeState) applyFacts(state roles.State, level int) {
 	h.Outdated = f.FeatureLevel < level
 }
 
-// observeEtcd adds what the masters' etcd says. Since when it calls a member dead is what this node has seen itself.
+// observeEtcd adds the masters' etcd reports to the snapshot. Durations are measured by this node's own observations.
 func (w *Watcher) observeEtcd(s *Snapshot, now time.Time) {
 	var reports []etcdReport
 	hosts, all := map[roles.NodeID]netip.Addr{}, make(map[roles.NodeID]roles.Health, len(s.nodes))
@@ -346,7 +349,7 @@ func (w *Watcher) observeEtcd(s *Snapshot, now time.Time) {
 	}
 }
 
-// EtcdHost is the address that etcd knows a node by; the zero one while it has none.
+// EtcdHost returns a node's address in etcd, or the zero address if it has none.
 func (s *Snapshot) EtcdHost(id roles.NodeID) netip.Addr {
 	if s.OnMesh {
 		return s.State.Addresses[id]
@@ -355,7 +358,8 @@ func (s *Snapshot) EtcdHost(id roles.NodeID) netip.Addr {
 	return f.VPN.Underlay
 }
 
-// trackSince returns since when something is so, the zero time if it is not, and notes it in since.
+// trackSince records in since when a state became true for a node, and returns that time. It returns the zero time
+// while the state is false.
 func trackSince(since map[roles.NodeID]time.Time, id roles.NodeID, is bool, now time.Time) time.Time {
 	if !is {
 		delete(since, id)

@@ -16,8 +16,8 @@ func LogDecisions(log *slog.Logger, event func(kind, desc, reason string), kind 
 	}
 }
 
-// Transaction turns the planner's decisions into one transaction: all of them
-// or none, and only if nothing that they rest on has changed since view.
+// Transaction converts the planner's decisions into one atomic transaction, which commits only if the records that they
+// depend on are unchanged since view.
 func Transaction(view decisions.View, plan []roles.Decision) (decisions.Txn, error) {
 	records, err := roles.BuildMutations(view, plan)
 	if err != nil {
@@ -36,7 +36,7 @@ func Transaction(view decisions.View, plan []roles.Decision) (decisions.Txn, err
 		_, opens := d.(roles.OpenReplacement)
 		return opens
 	}) {
-		txn = txn.If(roles.KeyRollout, view.IndexOf(roles.KeyRollout)) // nobody is replaced while a master restarts
+		txn = txn.If(roles.KeyRollout, view.IndexOf(roles.KeyRollout)) // no replacement may start while a master restarts
 	}
 	return txn, nil
 }

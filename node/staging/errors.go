@@ -29,7 +29,7 @@ type invalidError struct{ error }
 
 func (e invalidError) Unwrap() []error { return []error{ErrInvalid, e.error} }
 
-// sentinels are the errors that survive the process boundary, by the names under which they travel.
+// sentinels are the errors that survive the process boundary, keyed by their wire names.
 var sentinels = map[string]error{
 	"invalid":     ErrInvalid,
 	"disk-full":   unix.ENOSPC,

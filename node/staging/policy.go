@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Policy is what a cloud-config says about images. The keys are Kairos's.
+// Policy is the image policy in a cloud-config. The keys are Kairos's.
 type Policy struct {
 	source, recovery string   // upgrade.system.source, upgrade.recovery-system.source
 	key              []byte   // cosign-key; nil if no signature is required
@@ -66,7 +66,7 @@ func LoadPolicy(ctx context.Context, src config.Sources, withKey bool) (Policy, 
 		return p, err
 	}
 	if !withKey && len(src.Files) == 0 {
-		// source and key are on the command line: a broken configuration must not keep it from being repaired
+		// Source and key are on the command line. A broken configuration must not block its own repair.
 		return Policy{}, nil
 	}
 	err = fmt.Errorf("whether a signature is demanded cannot be read (--key FILE says so in its place): %w", err)

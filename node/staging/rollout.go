@@ -62,13 +62,13 @@ func (s Stager) share(
 func (s Stager) stagePinned(
 	ctx context.Context, source image.Source, running string, imageOptions image.Options, r Reporter,
 ) (found rollout.Image, err error) {
-	minor := 0 // an image without K3s is one for a site without Kubernetes
+	minor := 0 // stays 0 for an image without K3s
 	o := upgrade.Options{Source: source.String(), Stage: true, Inspect: func(root string) {
 		minor = k3s.MinorIn(ctx, root)
 	}}
 	result, err := s.install(ctx, o, imageOptions, r, func(i *image.Image) {
 		found.Digest, found.Platforms = i.Platforms()
-		// If the agent does not hear of it, the others fetch the image later, when it is the target.
+		// If the announcement fails, peers fetch the image later, when it becomes the target.
 		_ = imageshare.Announce(ctx, s.PeerSocket, "sha256:"+i.Identity().ID, source.String(), int64(imageOptions.Rate))
 	})
 	if err != nil {

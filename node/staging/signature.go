@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// cosignKey returns the key that Kairos's cosign and cosign-key name. Whoever names a key wants it used: cosign: true
-// is not needed, cosign: false switches it off.
+// cosignKey returns the key that Kairos's cosign and cosign-key settings select. Setting a key enables verification
+// without cosign: true. cosign: false disables it.
 func cosignKey(cfg *config.Config) ([]byte, error) {
 	var required config.Bool
 	isSet, err := cfg.Block("cosign", &required)
@@ -54,7 +54,7 @@ func ReadKey(path string) ([]byte, error) {
 	return data, checkKey(path, data)
 }
 
-// checkKey finds the usual mistakes before a registry is asked: the private half, or another file.
+// checkKey detects common mistakes, such as a private key or the wrong file, before a registry is contacted.
 func checkKey(name string, data []byte) error {
 	block, _ := pem.Decode(data)
 	switch {

@@ -68,7 +68,7 @@ func (s Stager) install(
 	defaultCache := imageOptions.Cache == ""
 	if defaultCache {
 		imageOptions.Cache = s.Cache
-		if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery { // where it is memory
+		if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery { // in recovery, the cache is in memory
 			imageOptions.MinFree = minFreeBytes
 		}
 	}
@@ -87,10 +87,10 @@ func (s Stager) install(
 	}
 	warn()
 	_, err = os.Stat(s.PeerSocket)
-	agentPrunes := err == nil // it does so when no peer needs the image
+	agentPrunes := err == nil // it prunes once no peer needs the image
 	if defaultCache && !o.Stage && !agentPrunes {
 		if err := image.Prune(imageOptions.Cache); err != nil {
-			r.Warn(err.Error()) // the upgrade is done all the same
+			r.Warn(err.Error()) // the upgrade still succeeded
 		}
 	}
 	return result, nil
@@ -128,8 +128,8 @@ func (s Stager) checkK3sSkew(ctx context.Context, o *upgrade.Options, r Reporter
 	if boot, err := s.Machine.Booted(); err == nil && boot.Slot != upgrade.Recovery && !o.Recovery {
 		before := o.Inspect
 		o.Inspect = func(root string) {
-			if next, err := k3s.VersionIn(ctx, root); err == nil { // an image may be without K3s
-				running, _ := k3s.VersionIn(ctx, "/") // and this machine, too
+			if next, err := k3s.VersionIn(ctx, root); err == nil { // an image may have no K3s
+				running, _ := k3s.VersionIn(ctx, "/") // and so may this machine
 				skew = release.CheckVersionSkew(running, next)
 			}
 			if before != nil {

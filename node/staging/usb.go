@@ -42,8 +42,8 @@ func (s Stager) importUSB(ctx context.Context, o image.Options) (found rollout.I
 	return found, err
 }
 
-// importNewest keeps the image that was last written to a folder, of those that the site can have, unless this machine runs
-// it. Other archives are nobody's business. If there is no image, the error is what is wrong with the newest one.
+// importNewest imports the most recently modified acceptable image in dir, unless this machine runs it. Archives that
+// are not images are ignored. If no image is acceptable, it returns the error of the newest one.
 func importNewest(ctx context.Context, dir, running string, o image.Options) (found rollout.Image, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -71,14 +71,14 @@ func importNewest(ctx context.Context, dir, running string, o image.Options) (fo
 	return found, err
 }
 
-// importArchive keeps the image in a file. The zero value: this machine runs it.
+// importArchive copies the image in a file to the cache. It returns the zero Image if this machine runs it.
 func importArchive(ctx context.Context, path, running string, o image.Options) (found rollout.Image, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return found, err
 	}
 	defer f.Close()
-	// A compressed archive has to be unpacked before anybody knows who signed it, and could fill the disk.
+	// A compressed archive would have to be unpacked before its signature is verified, and could fill the disk.
 	if _, err := tar.NewReader(f).Next(); err != nil {
 		return found, fmt.Errorf("%s: %w: it is no plain tar", path, image.ErrMalformed)
 	}

@@ -22,63 +22,65 @@ import (
 )
 
 const (
-	// retentionDays is how many files there are, one for each day on which somebody asked.
+	// retentionDays is the number of files to keep. There is one for each day with requests.
 	retentionDays = 30
-	// maxFileSize bounds such a file, in bytes.
+	// maxFileSize limits one day's file, in bytes.
 	maxFileSize = 4 << 20
-	// maxBytesPerUser bounds the changes of one operator in it, about 1,200 lines: nobody hides one behind thousands, or leaves no
-	// room for those of others.
+	// maxBytesPerUser limits one user's changes per day, to about 1,200 lines, so that a user can neither bury an entry
+	// nor use up the space of others.
 	maxBytesPerUser = 256 << 10
-	// maxReadBytes bounds looks and refusals in it: whoever may change nothing keeps no change out of the log.
+	// maxReadBytes limits reads and rejected requests per day, so that a user without write access cannot crowd out
+	// changes.
 	maxReadBytes = 128 << 10
-	// dedupInterval is how long the same look, or the same refusal, is not written a second time: a page asks every two
-	// seconds, and the disk may be a card.
+	// dedupInterval is how long identical reads and rejections are suppressed. The web UI polls every two seconds, and
+	// the disk may be an SD card.
 	dedupInterval = time.Hour
-	// maxDedupEntries bounds what is remembered for that.
+	// maxDedupEntries limits the entries that are remembered for deduplication.
 	maxDedupEntries = 1000
-	// maxListSize is how much is read back, in bytes. It is more than one operator can have written in all days: else a
-	// thief would add lines until nobody is shown the first ones.
+	// maxListSize limits how many bytes Entries reads. It exceeds what one user can write in all retained days, so that
+	// an attacker cannot push earlier entries out of view.
 	maxListSize = retentionDays*(maxBytesPerUser+maxReadBytes) + 1<<20
-	// maxFieldLength bounds what a caller can have written of itself, in bytes, and maxLineLength a line with it.
+	// maxFieldLength limits a caller-controlled field, and maxLineLength a whole line, in bytes.
 	maxFieldLength = 256
 	maxLineLength  = 4 * maxFieldLength
 )
 
-// AuditLog is who asked this machine for what: lines of JSON, in a file a day.
+// AuditLog records the API requests to this node as JSON lines, in one file per day.
 type AuditLog struct {
 	dir string
 	log *slog.Logger
 
 	mu         sync.Mutex
 	day        string
-	size       int64            // of the day's file, in bytes,
-	bytesByKey map[string]int64 // what of it each key has taken,
-	readBytes  int64            // and what looks and refusals have, since the agent started
-	torn       bool             // its last line has no end
+	size       int64            // of today's file, in bytes
+	bytesByKey map[string]int64 // bytes written for each user key
+	readBytes  int64            // bytes of reads and rejections since the agent started
+	torn       bool             // the last line is incomplete
 	lastLogged map[api.AuditEntry]time.Time
 }
 
-// NewAuditLog keeps the log in a folder, which the first line makes.
+// NewAuditLog returns a log in dir, which is created on first use.
 func NewAuditLog(dir string, log *slog.Logger) *AuditLog { return &AuditLog{dir: dir, log: log} }
 
-// WrapLocal notes what root changes on the machine's own socket. Root may read without being seen: it could read the disk.
+// WrapLocal audits the changes that root makes on the local socket. Reads are not audited, since root could read the
+// disk anyway.
 func (l *AuditLog) WrapLocal(routes http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		caller, rec := &api.Caller{Me: api.Root}, &statusRecorder{ResponseWriter: w}
 		routes.ServeHTTP(rec, r.WithContext(api.WithCaller(r.Context(), caller)))
 		reads := r.Method == http.MethodGet || r.Method == http.MethodHead || caller.DryRun
-		if !reads && l.hasCapacity("") { // a script of root's may run wild
+		if !reads && l.hasCapacity("") { // a runaway script must not fill the log
 			l.record(r, caller, "", rec.outcome())
 		}
 	})
 }
 
-// hasCapacity tells whether a deed by this key would be written down. One that would not must not be done.
+// hasCapacity reports whether a change by this key would be logged. A change that would not be must be refused.
 func (l *AuditLog) hasCapacity(key string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.rotate(time.Now().UTC()); err != nil {
-		return true // a broken disk must not keep people from mending the site
+		return true // a failed disk must not keep users from repairing the site
 	}
 	return min(maxBytesPerUser-l.bytesByKey[key], maxFileSize-l.size) >= maxLineLength
 }
@@ -97,7 +99,7 @@ func (l *AuditLog) record(r *http.Request, caller *api.Caller, peer, outcome str
 	e.Target = truncate(e.Target)
 	rejected := outcome == outcomeRefused || outcome == outcomeUsageError
 	readOnly := route.ReadOnly || caller.DryRun || rejected
-	if err := l.write(e, readOnly); err != nil { // a full disk costs the line, and not the answer
+	if err := l.write(e, readOnly); err != nil { // a full disk loses the entry but does not fail the request
 		l.log.Warn("the audit log misses a line", "peer", e.Peer,
 			"request", strings.Join([]string{e.User, e.Route, e.Target, e.Outcome}, " "), "error", err)
 	}
@@ -105,7 +107,7 @@ func (l *AuditLog) record(r *http.Request, caller *api.Caller, peer, outcome str
 
 func truncate(text string) string { return text[:min(len(text), maxFieldLength)] }
 
-// write appends a line. A look may be left out.
+// write appends an entry. A read-only entry may be dropped.
 func (l *AuditLog) write(e api.AuditEntry, readOnly bool) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -113,7 +115,7 @@ func (l *AuditLog) write(e api.AuditEntry, readOnly bool) error {
 	if err := l.rotate(now); err != nil {
 		return err
 	}
-	capacity := 2*maxFileSize - l.size // a change was made because there was room: several at once may need more
+	capacity := 2*maxFileSize - l.size // concurrent changes that passed hasCapacity may exceed the limit
 	if readOnly {
 		capacity = min(maxReadBytes-l.readBytes, maxFileSize-l.size)
 		if at, before := l.lastLogged[e]; before && now.Sub(at) < dedupInterval {
@@ -152,7 +154,7 @@ func (l *AuditLog) write(e api.AuditEntry, readOnly bool) error {
 
 const fileSuffix = ".jsonl"
 
-// rotate begins a file at the first line of a day, and goes on with it after a start.
+// rotate switches to the current day's file and deletes old ones. After a restart it resumes the existing file.
 func (l *AuditLog) rotate(now time.Time) error {
 	day := now.Format(time.DateOnly)
 	if day == l.day {
@@ -182,12 +184,12 @@ func (l *AuditLog) rotate(now time.Time) error {
 	return err
 }
 
-// files returns those of all days, oldest first.
+// files returns the paths of all log files, oldest first.
 func (l *AuditLog) files() ([]string, error) {
 	return filepath.Glob(filepath.Join(l.dir, "*"+fileSuffix))
 }
 
-// Entries returns the lines of the last days, oldest first.
+// Entries returns the entries of the most recent days, oldest first.
 func (l *AuditLog) Entries() ([]api.AuditEntry, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -216,7 +218,7 @@ func (l *AuditLog) Entries() ([]api.AuditEntry, error) {
 	return all, nil
 }
 
-// parseEntries are the lines of a file, each with its length. One that a power cut tore is left out.
+// parseEntries yields each entry of a file with its length in bytes. It skips lines that a power cut truncated.
 func parseEntries(text []byte) iter.Seq2[api.AuditEntry, int] {
 	return func(yield func(api.AuditEntry, int) bool) {
 		for line := range bytes.Lines(text) {

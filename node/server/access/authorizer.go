@@ -13,14 +13,15 @@ type Users interface {
 	LookupUser(roles.NodeID) (roles.User, bool)
 }
 
-// Authorizer lets operators ask what their role allows them.
+// Authorizer checks each request of a remote user against the user's role, and audits it.
 type Authorizer struct {
 	Users  Users
-	Routes http.Handler // the agent's
+	Routes http.Handler // the agent's API
 	Log    *AuditLog
 }
 
-// ServeHTTP answers, or says what it takes. The request's RemoteAddr is the ID of the key that asks.
+// ServeHTTP serves the request, or rejects it and names the required role. The request's RemoteAddr is the ID of the
+// caller's key.
 func (a *Authorizer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	user, known := a.Users.LookupUser(roles.NodeID(r.RemoteAddr))
 	caller := &api.Caller{Me: api.Me{Name: user.Name, Role: user.Level}, Key: roles.NodeID(r.RemoteAddr)}
@@ -44,7 +45,7 @@ func (a *Authorizer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.Log.record(r, caller, r.RemoteAddr, rec.outcome())
 }
 
-// statusRecorder knows how a request ended.
+// statusRecorder records the status of a response.
 type statusRecorder struct {
 	http.ResponseWriter
 	status int
@@ -62,7 +63,7 @@ func (r *statusRecorder) WriteHeader(status int) {
 // Unwrap is for [http.ResponseController].
 func (r *statusRecorder) Unwrap() http.ResponseWriter { return r.ResponseWriter }
 
-// outcome is in the words of [api.AuditEntry].
+// outcome returns the status as an Outcome of [api.AuditEntry].
 func (r *statusRecorder) outcome() string {
 	switch r.status {
 	case 0, http.StatusOK:

@@ -1,7 +1,5 @@
-// Package access answers operators: people whose keys the site has let in, and who ask from a laptop what root asks on
-// the machine itself.
+// Package access serves the agent's API to remote users, whose keys the site has authorized.
 //
-// Every node answers for itself, on streams of [api.Protocol]. The other end of a stream is who it says, by TLS, and
-// nobody between the two can read or change anything. A [Authorizer] judges each request anew, by the decisions that this
-// node has; a [AuditLog] keeps who asked for what.
+// Every node serves its own API on streams of [api.Protocol]. TLS authenticates the peer and protects the stream end to
+// end. An [Authorizer] checks each request against the node's copy of the ledger, and an [AuditLog] records it.
 package access

@@ -21,21 +21,21 @@ import (
 )
 
 const (
-	// Requests at a time; each has a stream. An open page needs two or three.
+	// Limits on concurrent requests, each of which uses one stream. The web UI needs two or three.
 	maxRequests, maxRequestsPerPeer = 64, 16
 
-	readTimeout  = 30 * time.Second // for a request to come in
-	writeTimeout = 5 * time.Minute  // for it to be answered; what takes longer goes on, and is asked about
+	readTimeout  = 30 * time.Second // to receive a request
+	writeTimeout = 5 * time.Minute  // to respond; longer operations continue and are polled
 	idleTimeout  = time.Minute      // between two requests
 )
 
-// Host is where operators come in; *p2p.Host is one.
+// Host accepts the users' streams. *p2p.Host implements it.
 type Host interface {
 	Handle(protocol.ID, p2p.Access, func(network.Stream))
 	RemoveHandler(protocol.ID)
 }
 
-// Server answers operators.
+// Server serves the API and the Kubernetes tunnel to remote users.
 type Server struct {
 	host     Host
 	listener *streamListener
@@ -47,7 +47,7 @@ type Server struct {
 	downgradedAt time.Time
 }
 
-// Serve answers from now on.
+// Serve registers the stream handlers on host and starts serving.
 func Serve(host Host, authorizer *Authorizer, log *slog.Logger) *Server {
 	l := &streamListener{
 		limiter: p2p.NewLimiter(maxRequests, maxRequestsPerPeer), streams: make(chan net.Conn), closed: make(chan struct{}),
@@ -60,7 +60,8 @@ func Serve(host Host, authorizer *Authorizer, log *slog.Logger) *Server {
 	}, log)}
 }
 
-// interruptDelay is longer than Kubernetes takes to hear what operators may. Who connects anew is judged by that.
+// interruptDelay exceeds the time that a role change needs to reach Kubernetes's RBAC, so that new connections get the
+// new permissions.
 const interruptDelay = 15 * time.Second
 
 // Info implements [controller.Controller].
@@ -91,7 +92,7 @@ func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.Lis
 	return nil, nil
 }
 
-// Close ends what is being answered, and waits for it.
+// Close cancels in-flight requests and tunnels, and waits for them.
 func (s *Server) Close() error {
 	s.host.RemoveHandler(api.Protocol)
 	s.host.RemoveHandler(api.KubernetesProtocol)
@@ -110,7 +111,7 @@ type streamListener struct {
 func (l *streamListener) handleStream(s network.Stream) {
 	release, ok := l.limiter.Acquire(s.Conn().RemotePeer())
 	if !ok {
-		_ = s.Reset() // refusing is all there is to do
+		_ = s.Reset() // over the limit
 		return
 	}
 	select {
@@ -142,7 +143,7 @@ type streamAddr struct{}
 func (streamAddr) Network() string { return "muster" }
 func (streamAddr) String() string  { return api.Protocol }
 
-// limitedConn gives its place back when it ends.
+// limitedConn releases its limiter slot when it is closed.
 type limitedConn struct {
 	net.Conn
 	release func()

@@ -14,13 +14,13 @@ import (
 	"github.com/muster-edge/muster/p2p"
 )
 
-// apiServerAddr is where K3s's API server answers on a master's own loopback.
+// apiServerAddr is the loopback address of a master's API server.
 const apiServerAddr = "127.0.0.1:" + upstream.APIPort
 
-// dialTimeout is for the API server to take a connection.
+// dialTimeout limits the connection to the API server.
 const dialTimeout = 5 * time.Second
 
-// tunnel carries operators' connections to the API server of this machine. Kubernetes judges them, by their
+// tunnel forwards users' connections to the local API server. Kubernetes authenticates them by their client
 // certificates.
 type tunnel struct {
 	target  string
@@ -48,7 +48,7 @@ func (t *tunnel) handleStream(s network.Stream) {
 	defer t.wg.Done()
 	if err := t.forward(s); err != nil {
 		t.log.Debug("an operator's connection to Kubernetes ended", "peer", s.Conn().RemotePeer().String(), "error", err)
-		_ = s.Reset() // whoever is there sees that it broke
+		_ = s.Reset() // signals the failure to the client
 	}
 }
 
@@ -73,13 +73,13 @@ func (t *tunnel) forward(s network.Stream) error {
 	if err != nil {
 		return err
 	}
-	// A client that is silent would keep the node from ending. Break the stream first: kubectl would take the end of the
-	// other connection for the end of the answer.
+	// An idle client would block shutdown. Reset the stream first: if the other connection closed first, kubectl would
+	// take that for the end of the response.
 	defer context.AfterFunc(ctx, func() { _, _ = s.Reset(), server.Close() })()
 	return p2p.Splice(p2p.NewStreamConn(s), server.(*net.TCPConn))
 }
 
-// interrupt breaks what is open. kubectl connects anew when it is asked the next time.
+// interrupt resets all open connections. kubectl reconnects for its next request.
 func (t *tunnel) interrupt() {
 	t.mu.Lock()
 	defer t.mu.Unlock()

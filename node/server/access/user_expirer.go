@@ -18,8 +18,8 @@ import (
 type UserExpirer struct {
 	controller.Env
 
-	leaderSince time.Time     // since when this node has led
-	counted     time.Duration // of the time since then
+	leaderSince time.Time     // start of this node's leadership
+	counted     time.Duration // time since then that was already deducted
 }
 
 // Info implements [controller.Controller].
@@ -60,7 +60,7 @@ func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	if len(txn.Ops) > 0 {
 		_, err := x.Ledger.Propose(ctx, txn)
 		if errors.Is(err, ledger.ErrConflict) {
-			return nil, nil // somebody was let in or taken out, which wakes this node again
+			return nil, nil // a user was added or removed, which triggers another run
 		}
 		if err != nil {
 			return nil, fmt.Errorf("count down how long operators stay: %w", err)

@@ -43,7 +43,7 @@ type Commands struct {
 	Sites interface {
 		Conflicting() []merge.ConflictingSite
 	}
-	// FetchImage writes the image of a source beside this machine's own, no faster than rate in bytes a second (0: no limit).
+	// FetchImage downloads and stages the image at source. rate limits the download in bytes per second; 0 is no limit.
 	FetchImage func(ctx context.Context, source string, rate int64) (rollout.Image, error)
 	// ConfigStore has this machine's configuration. ConfigReader plans a change to it.
 	ConfigStore  *trial.Store
@@ -58,7 +58,7 @@ type Recoverer interface {
 	RecoverFrom(context.Context, api.RecoveryRequest, *recovery.Backup) (api.RecoveryPlan, error)
 }
 
-// Ledger is what of the ledger commands need; *ledger.Ledger is one.
+// Ledger is the part of *ledger.Ledger that commands use.
 type Ledger interface {
 	merge.MergerLedger
 	Status() ledger.Status
@@ -68,7 +68,8 @@ type Ledger interface {
 	Confirm(ctx context.Context, signature []byte) error
 }
 
-// Handlers are what a member of a site answers by its commands. open returns them, or why there are none.
+// Handlers returns the API handlers of a site member. Each request calls open, which fails if the commands are
+// unavailable.
 func Handlers(open func() (*Commands, error)) []api.Handler {
 	return []api.Handler{
 		handle(open, api.GetSite, (*Commands).Site),
@@ -120,10 +121,10 @@ func handle[Req, Resp any](
 	})
 }
 
-// ErrNoSite answers what only a member can say.
+// ErrNoSite is returned for requests that require site membership.
 var ErrNoSite = errors.New("this node belongs to no site yet; `muster why` says what it waits for")
 
-// requireMaster returns the site if this node may do what only masters may.
+// requireMaster returns the current snapshot, or an error if this node is not a master.
 func (c *Commands) requireMaster(action string) (*site.Snapshot, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -141,7 +142,7 @@ func (c *Commands) requireMaster(action string) (*site.Snapshot, error) {
 
 func (c *Commands) peerName(id peer.ID) string { return c.NodeName(site.NodeID(id)) }
 
-// propose makes an operator's decision.
+// propose commits a user's transaction, and adds a remedy to any error.
 func (c *Commands) propose(ctx context.Context, txn decisions.Txn) error {
 	_, err := c.Ledger.Propose(ctx, txn)
 	if errors.Is(err, ledger.ErrConflict) {
@@ -150,7 +151,7 @@ func (c *Commands) propose(ctx context.Context, txn decisions.Txn) error {
 	return wrapLedgerError(err)
 }
 
-// commit decides a record, if nobody else has since it was read.
+// commit writes a record unless it has changed since it was read.
 func commit[T any](ctx context.Context, c *Commands, key string, record roles.Record[T]) error {
 	value, err := record.Encode()
 	if err != nil {
@@ -159,7 +160,7 @@ func commit[T any](ctx context.Context, c *Commands, key string, record roles.Re
 	return c.propose(ctx, decisions.Txn{}.If(key, record.Index).Set(key, value))
 }
 
-// wrapLedgerError gives the ledger's errors the caller's exit code, and says what to do.
+// wrapLedgerError adds an exit code or a remedy to a ledger error.
 func wrapLedgerError(err error) error {
 	switch {
 	case errors.Is(err, ledger.ErrRefused):

@@ -23,7 +23,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Configuration says which configuration the site has, and how far each machine is on its way to it.
+// Configuration returns the site's configuration revision and each node's progress.
 func (c *Commands) Configuration(context.Context, api.Empty) (api.Configuration, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -104,7 +104,7 @@ func configurationStep(
 	return api.ConfigurationWaiting, rollout.RequestWaitReason(now, m.ID).List()
 }
 
-// hasConfigurationLease tells whether a machine has its turn for a configuration.
+// hasConfigurationLease reports whether any node holds a lease for a configuration change.
 func hasConfigurationLease(s *site.Snapshot) bool {
 	for _, lease := range s.RolloutState.Leases {
 		if lease.Kind == rollout.KindConfiguration {
@@ -114,7 +114,7 @@ func hasConfigurationLease(s *site.Snapshot) bool {
 	return false
 }
 
-// ConfigurationText returns the site's part of the configuration, as a person gave it.
+// ConfigurationText returns the site-wide configuration as the user supplied it.
 func (c *Commands) ConfigurationText(context.Context, api.Empty) (resp api.ConfigurationText, err error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -141,7 +141,7 @@ func (c *Commands) ConfigurationText(context.Context, api.Empty) (resp api.Confi
 	return resp, nil
 }
 
-// sharedText is the text of a slot, without what belongs to one machine: who signed a text may have signed that, too.
+// sharedText returns a slot's text without per-node keys, which a signed text may still contain.
 func (c *Commands) sharedText(s *site.Snapshot, slot string, full bool) (string, error) {
 	given, err := c.openSlot(s, slot, full)
 	if err != nil {
@@ -160,7 +160,7 @@ func (c *Commands) openSlot(s *site.Snapshot, slot string, full bool) (trial.Doc
 	return given, err
 }
 
-// ChangeConfiguration gives the site, or this machine alone, another configuration, or says what would come of it.
+// ChangeConfiguration changes the configuration of the site or of this node, or plans the change in a dry run.
 func (c *Commands) ChangeConfiguration(ctx context.Context, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
 	if req.Local {
 		return c.configureLocal(ctx, req)
@@ -198,12 +198,13 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 	return result, nil
 }
 
-// isHalted tells whether a machine went back from the site's configuration: who gives it again wants it tried again.
+// isHalted reports whether a node rolled back from the site's configuration. Applying the same text again then retries
+// it.
 func isHalted(s *site.Snapshot) bool {
 	return configurationOf(s).State == api.ConfigurationHalted
 }
 
-// nextRevision returns the record that a request asks for, the text, and what is to be said of it.
+// nextRevision returns the new record for a request, its document, and a plan with the document's warnings.
 func (c *Commands) nextRevision(
 	ctx context.Context, s *site.Snapshot, req api.ConfigurationRequest,
 ) (next roles.Configuration, given trial.Document, plan api.ConfigurationPlan, err error) {
@@ -220,7 +221,7 @@ func (c *Commands) nextRevision(
 		if given, plan, err = parseConfigurationRequest(req); err != nil {
 			return next, given, plan, err
 		}
-		if now.Target != "" && now.LastGood != now.Target { // what did not prove good is nothing to go back to
+		if now.Target != "" && now.LastGood != now.Target { // overwrite an unconfirmed revision, which is no rollback target
 			next.Target = now.Target
 		}
 	case api.ConfigurationUndo:
@@ -259,7 +260,7 @@ func (c *Commands) nextRevision(
 	return next, given, plan, nil
 }
 
-// planConfiguration adds to made what would come of a text on each machine.
+// planConfiguration adds the document's effect on each node to result.
 func (c *Commands) planConfiguration(
 	ctx context.Context, s *site.Snapshot, given trial.Document, result api.ConfigurationPlan,
 ) (api.ConfigurationPlan, error) {
@@ -296,7 +297,7 @@ func (c *Commands) planConfiguration(
 		}
 		f, _ := s.Facts(roles.NodeID(row.ID))
 		if need == config.RestartMachine && f.Slot == "" {
-			need = config.RestartNone // it keeps its own system, which runs no stages
+			need = config.RestartNone // a package install runs no stages
 		}
 		if s.Configuration.Target == "" && f.Configuration.ID != ownFacts.Configuration.ID && row.Step != api.ConfigurationOffline {
 			row.Step = api.ConfigurationLocal
@@ -332,7 +333,7 @@ func (c *Commands) planWorkerPart(s *site.Snapshot, before string, given trial.D
 	return config.RestartNone, err
 }
 
-// currentText is what the machines of the site have. After a halt that is not the text which one of them refused.
+// currentText returns the text that the nodes use. After a halt that is the previous text, not the rejected one.
 func (c *Commands) currentText(s *site.Snapshot) (string, error) {
 	if s.Configuration.Target == "" {
 		_, here, err := c.ConfigReader.SiteConfig()
@@ -344,8 +345,8 @@ func (c *Commands) currentText(s *site.Snapshot) (string, error) {
 	return c.sharedText(s, s.Configuration.Target, true)
 }
 
-// commitConfiguration writes the record and the text at once. With the first configuration of a site its machines' former
-// one takes the other slot, so that there is a way back.
+// commitConfiguration commits the record and the text atomically. For a site's first configuration, it stores the
+// nodes' existing one in the other slot as the rollback target.
 func (c *Commands) commitConfiguration(ctx context.Context, s *site.Snapshot, next roles.Configuration, given trial.Document) error {
 	record, _, err := roles.Read[roles.Configuration](s.View, roles.KeyConfiguration)
 	if err != nil {
@@ -385,7 +386,7 @@ func (c *Commands) commitConfiguration(ctx context.Context, s *site.Snapshot, ne
 	return c.propose(ctx, txn.If(roles.KeyConfiguration, record.Index).Set(roles.KeyConfiguration, value))
 }
 
-// configureLocal gives this machine alone another configuration, or has it follow its site again.
+// configureLocal changes only this node's configuration, or makes the node follow its site again.
 func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequest) (result api.ConfigurationPlan, err error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -443,8 +444,8 @@ func (c *Commands) configureLocal(ctx context.Context, req api.ConfigurationRequ
 	return result, c.ConfigStore.SetPending(given)
 }
 
-// parseConfigurationRequest returns the text of a request, and what is to be said of it. The keys that belong to one
-// machine are dropped here, for a token has no place in the ledger, unless somebody has signed them too.
+// parseConfigurationRequest returns a request's document and a plan with its warnings. It drops per-node keys, because
+// a token must not enter the ledger, unless the text is signed.
 func parseConfigurationRequest(req api.ConfigurationRequest) (given trial.Document, plan api.ConfigurationPlan, err error) {
 	given = trial.Document{
 		Text: []byte(req.Text), Signature: req.Signature, WorkerSignature: req.WorkerSignature, NodeOnly: req.Local,
@@ -470,7 +471,7 @@ func parseConfigurationRequest(req api.ConfigurationRequest) (given trial.Docume
 	return given, plan, nil
 }
 
-// unifiedDiff shows two texts as `diff -u` does, without secrets.
+// unifiedDiff returns a unified diff of two texts, with secrets redacted.
 func unifiedDiff(before, after string) string {
 	lines := func(text string) (all []string) {
 		for line := range strings.Lines(text) {
@@ -481,13 +482,13 @@ func unifiedDiff(before, after string) string {
 	text, err := difflib.GetUnifiedDiffString(difflib.UnifiedDiff{
 		A: lines(before), B: lines(after), FromFile: "now", ToFile: "then", Context: 2,
 	})
-	if err != nil { // a Buffer takes everything
+	if err != nil { // writing to a buffer cannot fail
 		return ""
 	}
 	return config.MaskSecrets(text)
 }
 
-// asUsageError gives a mistake in a configuration its exit code.
+// asUsageError marks a configuration error as a usage error.
 func asUsageError(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return err

@@ -13,22 +13,22 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// DNS lists the names that people have given in the mesh.
+// DNS lists the user-defined DNS records.
 func (c *Commands) DNS(context.Context, api.Empty) ([]api.DNSRecord, error) {
 	return network.DNSRecords(c.Ledger.View())
 }
 
-// maxDNSRecords bounds what operators put into the ledger, which has room for so much. Whoever has the key of one would else
-// fill it until nothing can be decided, a revocation neither.
+// maxDNSRecords limits the user-defined records. Otherwise a stolen operator key could fill the ledger and block all
+// writes, including the key's removal.
 const maxDNSRecords = 2000
 
-// SetDNS has a name in the mesh resolve to these addresses. The sentences say who will not find it.
+// SetDNS sets the addresses of a name in the mesh. It warns if this node does not use the mesh's DNS.
 func (c *Commands) SetDNS(ctx context.Context, req api.DNSRequest) (warnings []string, err error) {
 	s, err := c.requireMaster("set a DNS record")
 	if err != nil {
 		return nil, err
 	}
-	if !roles.IsDNSName(strings.ToLower(req.Name)) { // a mistake of usage, and not refused by policy
+	if !roles.IsDNSName(strings.ToLower(req.Name)) { // report a usage error, not a refusal by the ledger
 		return nil, api.UsageError(fmt.Errorf("%q is not a DNS name: labels of letters, digits and inner hyphens "+
 			"with dots between, at most 253 characters, the first may be *", req.Name))
 	}
@@ -66,7 +66,7 @@ func (c *Commands) SetDNS(ctx context.Context, req api.DNSRequest) (warnings []s
 	return warnings, nil
 }
 
-// RemoveDNS takes a name back.
+// RemoveDNS deletes a DNS record.
 func (c *Commands) RemoveDNS(ctx context.Context, name string) (api.Empty, error) {
 	s, err := c.requireMaster("remove a DNS record")
 	if err != nil {

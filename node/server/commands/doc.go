@@ -1,3 +1,3 @@
-// Package commands does what a person asks of a member of a site through its API: it says what a command comes to,
-// refuses it with a reason, and decides it. What is decided here is carried out by the controllers, on every node.
+// Package commands implements the API operations of a site member. A command plans a change, refuses it with a reason,
+// or commits it to the ledger. The controllers on each node then carry it out.
 package commands

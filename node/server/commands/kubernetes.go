@@ -15,17 +15,18 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 )
 
-// Cluster is what commands do in Kubernetes; *admin.Cluster does it.
+// Cluster is the Kubernetes operations that commands use. *admin.Cluster implements it.
 type Cluster interface {
 	merge.Cluster
-	// SaveEtcd writes a snapshot of this server's etcd while that serves.
+	// SaveEtcd writes an online snapshot of the local etcd.
 	SaveEtcd(context.Context, io.Writer) error
-	// IssueCertificate signs that the holder of a key is the operator with that ID, and returns what API servers prove themselves
-	// by, too.
+	// IssueCertificate returns a client certificate that binds key to the user with this ID, and the CA of the API
+	// servers.
 	IssueCertificate(id string, key any) (certificate, authority []byte, expires time.Time, err error)
 }
 
-// IssueCertificate has Kubernetes know whoever asks. What that person may there follows the role: see coordinator.RBACSync.
+// IssueCertificate issues a Kubernetes client certificate to the caller. Its permissions follow the user's role; see
+// coordinator.RBACSync.
 func (c *Commands) IssueCertificate(ctx context.Context, req api.CertificateRequest) (result api.Certificate, err error) {
 	if _, err := c.requireMaster("sign a certificate for Kubernetes"); err != nil {
 		return result, err
@@ -42,8 +43,8 @@ func (c *Commands) IssueCertificate(ctx context.Context, req api.CertificateRequ
 	return api.Certificate{Certificate: string(certificate), CA: string(authority), Expires: expires}, err
 }
 
-// Kubeconfig returns the admin kubeconfig with the site's virtual address as the server, which outlives this master, or
-// else this master's own address. Only masters hold it.
+// Kubeconfig returns the admin kubeconfig, which only masters have. Its server is the site's VIP, which survives the
+// loss of this master, or else this master's address.
 func (c *Commands) Kubeconfig(context.Context, api.Empty) (string, error) {
 	s, err := c.requireMaster("read the admin kubeconfig")
 	if err != nil {

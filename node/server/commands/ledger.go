@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// LedgerEntries are those whose key begins with prefix, what is sealed left out.
+// LedgerEntries returns the entries whose key starts with prefix, with sealed values redacted.
 func (c *Commands) LedgerEntries(_ context.Context, prefix string) ([]api.Entry, error) {
 	entries := c.Ledger.View().List(prefix)
 	all := make([]api.Entry, len(entries))

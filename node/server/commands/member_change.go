@@ -21,7 +21,7 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// planChange says what a change of members would come to. An error that wraps api.ErrRefused says why it cannot be.
+// planChange returns the plan of a membership change. The error wraps api.ErrRefused if the change is not possible.
 func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -52,8 +52,8 @@ func (c *Commands) planChange(req api.ChangeRequest) (api.Change, error) {
 	return change, nil
 }
 
-// checkLeaveWiped holds that a node which leaves has not done so before its disk has nothing
-// of the cluster any more: next, people remove what would finish that.
+// checkLeaveWiped reports a leave as still running until the node has wiped its cluster data. Once it is done, the user
+// may remove the agent that performs the wipe.
 func checkLeaveWiped(stateDir string, change *api.Change) error {
 	if change.Action != roles.RequestLeave {
 		return nil
@@ -65,7 +65,7 @@ func checkLeaveWiped(stateDir string, change *api.Change) error {
 	return err
 }
 
-// resolveSubject is the node that a change is about.
+// resolveSubject returns the node that a change applies to.
 func (c *Commands) resolveSubject(s *site.Snapshot, req api.ChangeRequest) (roles.NodeID, error) {
 	switch req.Action {
 	case roles.RequestLeave:
@@ -79,7 +79,7 @@ func (c *Commands) resolveSubject(s *site.Snapshot, req api.ChangeRequest) (role
 		return "", api.UsageError(fmt.Errorf("%q is nothing that can be asked for a node: leave, remove or replace",
 			req.Action))
 	}
-	// It may have been one when it was asked, and have given its own place on.
+	// A poll is allowed on any node: this one may have been a master at the time of the request, and replaced itself.
 	if role := s.State.Roles[s.Self]; req.SinceGeneration == nil && !role.IsMaster() {
 		return "", fmt.Errorf("%w: this node is no master; ask on one of the masters %s",
 			api.ErrRefused, c.masterNames(s.State))
@@ -88,11 +88,11 @@ func (c *Commands) resolveSubject(s *site.Snapshot, req api.ChangeRequest) (role
 	return site.NodeID(found), err
 }
 
-// findNode returns the one node that a person means by a peer ID or a name: one that was
-// removed only where no other has the name.
+// findNode resolves a peer ID or a name to exactly one node. A removed node matches only if no current member has the
+// name.
 func findNode(s *site.Snapshot, text string, name func(peer.ID) string) (peer.ID, error) {
 	all := append(site.MembersOf(s.View), ledger.Masters(s.View)...)
-	for _, e := range s.View.List(roles.PrefixRemoved) { // they know the token too
+	for _, e := range s.View.List(roles.PrefixRemoved) { // removed nodes also know the token
 		if id, err := site.PeerOf(e.Node()); err == nil && !roles.IsRevoked(s.View, e.Node()) {
 			all = append(all, id)
 		}
@@ -129,8 +129,7 @@ func findNode(s *site.Snapshot, text string, name func(peer.ID) string) (peer.ID
 	return "", api.UsageError(fmt.Errorf("there is no node %q; `muster nodes` shows all", text))
 }
 
-// updateChangeState tells how far a change has come; true when there is nothing left to
-// do.
+// updateChangeState sets the state of a change and reports whether it is done.
 func (c *Commands) updateChangeState(s *site.Snapshot, in roles.Input, change *api.Change, since *int) bool {
 	id := roles.NodeID(change.ID)
 	pending, req := s.State.Requests[id]
@@ -162,15 +161,15 @@ func (c *Commands) report(conditions condition.List) condition.Reports {
 	return conditions.RootCauses(func(id string) string { return c.NodeName(roles.NodeID(id)) })
 }
 
-// isReplaced tells whether a place was given on, or begun anew by the same node where
-// nobody else was there to take it (history S16).
+// isReplaced reports whether a replacement is complete: the master was demoted, or took the role again itself because
+// there was no successor.
 func isReplaced(change api.Change, since *int) bool {
 	demoted := change.Role == roles.Worker && change.RoleGeneration > 0
 	reassigned := since != nil && change.RoleGeneration > *since
 	return change.Action == roles.RequestReplace && (demoted || reassigned)
 }
 
-// changeEffects are what a change comes to, in sentences.
+// changeEffects describes the consequences of a change.
 func changeEffects(change api.Change, kubernetes bool) []string {
 	var all []string
 	add := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
@@ -194,8 +193,7 @@ func changeEffects(change api.Change, kubernetes bool) []string {
 	return all
 }
 
-// ChangeMember says what a change of members would come to. If it is asked to, it has the planner make the change, or takes
-// that back.
+// ChangeMember plans a membership change. With Confirm, it submits the change to the planner, or cancels it.
 func (c *Commands) ChangeMember(ctx context.Context, req api.ChangeRequest) (api.Change, error) {
 	if !req.Confirm {
 		return c.planChange(req)
@@ -213,7 +211,7 @@ func (c *Commands) ChangeMember(ctx context.Context, req api.ChangeRequest) (api
 		return change, err
 	}
 	key := roles.RequestKey(roles.NodeID(change.ID))
-	// One that is pending asks for less.
+	// This may overwrite a pending request, which is a weaker one.
 	if err := c.propose(ctx, decisions.Txn{}.If(key, c.Ledger.View().IndexOf(key)).Set(key, value)); err != nil {
 		return change, fmt.Errorf("ask to %s %s: %w", req.Action, change.Hostname, err)
 	}
@@ -222,9 +220,9 @@ func (c *Commands) ChangeMember(ctx context.Context, req api.ChangeRequest) (api
 	return change, nil
 }
 
-// cancelChange takes a request back that has not begun. Why it could not be done is no matter any more.
+// cancelChange withdraws a request that has not started. It ignores planErr unless the node is unknown.
 func (c *Commands) cancelChange(ctx context.Context, change api.Change, planErr error) (api.Change, error) {
-	if change.ID == "" { // nobody is meant
+	if change.ID == "" { // the node could not be resolved
 		return change, planErr
 	}
 	key := roles.RequestKey(roles.NodeID(change.ID))
@@ -232,7 +230,7 @@ func (c *Commands) cancelChange(ctx context.Context, change api.Change, planErr 
 	if err != nil {
 		return change, err
 	}
-	// It may be dead since it asked to leave.
+	// The node may have failed since it asked to leave, so cancelling a removal also cancels that.
 	same := req.Value.Action == change.Action ||
 		(change.Action == roles.RequestRemove && req.Value.Action == roles.RequestLeave)
 	switch {

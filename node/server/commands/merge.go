@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Merge plans the end of this site in another one in sight, and decides it when it is asked to.
+// Merge plans a merge of this site into another discovered site. With Confirm, it commits the merge.
 func (c *Commands) Merge(ctx context.Context, req api.MergeRequest) (api.MergePlan, error) {
 	s, err := c.requireMaster("end the site")
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Policy is what the site goes by.
+// Policy returns the site's policy.
 func (c *Commands) Policy(context.Context, api.Empty) (roles.Policy, error) {
 	s, err := c.Watch.Snapshot()
 	return s.State.Policy, err
 }
 
-// SetPolicy changes the fields that are named, and leaves the others.
+// SetPolicy changes only the given fields of the policy.
 func (c *Commands) SetPolicy(ctx context.Context, fields map[string]any) (roles.Policy, error) {
 	s, err := c.requireMaster("change the policy")
 	if err != nil {

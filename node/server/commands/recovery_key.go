@@ -74,7 +74,7 @@ func formatMembership(v roles.View, ids []roles.NodeID) string {
 	return strings.Join(all, ", ")
 }
 
-// lastKnownName is what the site calls a node, or called it when it was removed or revoked.
+// lastKnownName returns a node's name in the site, or its name at the time of its removal or revocation.
 func lastKnownName(v roles.View, id roles.NodeID) string {
 	if revoked, exists, err := roles.Read[roles.Revoked](v, roles.RevokedKey(id)); err == nil && exists && revoked.Value.Hostname != "" {
 		return revoked.Value.Hostname

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// SnapshotKey returns what opens the sealed snapshots of this site. A worker cannot read it, and hands it over as it is:
-// an admin's laptop can, also when the only master is lost.
+// SnapshotKey returns the key of the site's sealed snapshots. A worker cannot read it and returns it still sealed. An
+// admin's client can unseal it, even if the only master is lost.
 func (c *Commands) SnapshotKey(context.Context, api.Empty) (api.SnapshotKey, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -35,13 +35,13 @@ func (c *Commands) SnapshotKey(context.Context, api.Empty) (api.SnapshotKey, err
 	return resp, nil
 }
 
-// heldBackup is a snapshot of the site's master that a worker keeps.
+// heldBackup is a backup of the master's datastore that this worker stores.
 type heldBackup struct {
 	site     *site.Snapshot
 	snapshot snapshot.Snapshot
 }
 
-// findHeldBackup returns the snapshot that is meant if this is a worker that keeps it, and nil otherwise.
+// findHeldBackup returns the requested snapshot if this node is a worker that stores it, and nil otherwise.
 func (c *Commands) findHeldBackup(req api.RestoreRequest) (*heldBackup, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -52,13 +52,13 @@ func (c *Commands) findHeldBackup(req api.RestoreRequest) (*heldBackup, error) {
 	}
 	snap, err := snapshotStore.Find(req.Snapshot)
 	if err != nil || !snap.Sealed {
-		return nil, nil // a master is asked for that, which others say
+		return nil, nil // the caller then reports that a master is required
 	}
 	return &heldBackup{s, snap}, nil
 }
 
-// restoreFromBackup makes this worker the master of the cluster whose only master is lost. It takes root on the machine, as
-// every recovery does: nobody can be taken out while nothing can be decided.
+// restoreFromBackup makes this worker the master after the only master was lost. Like every recovery it requires local
+// root, because no user can be removed while quorum is lost.
 func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, req api.RestoreRequest) (api.Restore, error) {
 	fail := func(err error) (api.Restore, error) {
 		return api.Restore{}, fmt.Errorf("restore %s: %w", req.Snapshot, err)
@@ -108,7 +108,7 @@ func (c *Commands) restoreFromBackup(ctx context.Context, backup *heldBackup, re
 	return resp, nil
 }
 
-// backupRestoreEffects say what it comes to.
+// backupRestoreEffects describes the consequences of a restore from a backup.
 func backupRestoreEffects(backup *heldBackup, plan api.RecoveryPlan, name func(roles.NodeID) string) []string {
 	all := []string{fmt.Sprintf("This machine becomes the master in place of %s, which must never start again with "+
 		"its old disk where it cannot see this one.",
@@ -116,7 +116,7 @@ func backupRestoreEffects(backup *heldBackup, plan api.RecoveryPlan, name func(r
 	all = append(all, fmt.Sprintf("What was made or changed in Kubernetes since %s is gone, and so is what pods kept on the lost disk.",
 		backup.snapshot.Taken.Local().Format(time.DateTime)))
 	for _, id := range backup.site.State.Masters() {
-		// The master itself has said so, whatever the keeper of an older copy says.
+		// This comes from the master's own facts, so a worker with an older backup cannot hide it.
 		if f, ok := backup.site.Facts(id); ok && f.Kubernetes.Backup.CreatedAt.After(backup.snapshot.Taken) {
 			all = append(all, fmt.Sprintf("There is a newer copy, of %s, on %s: run this there.",
 				f.Kubernetes.Backup.CreatedAt.Local().Format(time.DateTime), name(f.Kubernetes.Backup.Node)))

@@ -16,9 +16,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Revoke throws a node out for good: in one decision it is no member any more,
-// the token that it knows lets nobody in, and Kubernetes's agent token is
-// another.
+// Revoke permanently revokes a node. One transaction removes its membership and rotates both the site's token and the
+// K3s agent token.
 func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeResult, error) {
 	s, err := c.requireMaster("revoke a node")
 	if err != nil {
@@ -47,8 +46,8 @@ func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeR
 	if !r.Confirm {
 		return out, nil
 	}
-	// The name is what Kubernetes is to forget. What the node says of itself could be another's.
-	// Of a node that was removed it has done so, and may know another by that name.
+	// Hostname is the Node to delete from Kubernetes. Use the assigned name, because the node could report another
+	// node's. A removed node's Node is already deleted, and its name may have been reused.
 	txn, token, err := c.revocationTxn(view, id, roles.Revoked{
 		Hostname: roles.AssignedName(view, site.NodeID(id)),
 		Reason:   r.Reason,
@@ -65,7 +64,7 @@ func (c *Commands) Revoke(ctx context.Context, r api.RevokeRequest) (api.RevokeR
 	return out, nil
 }
 
-// revocationTxn is the one transaction that throws a node out.
+// revocationTxn returns the transaction that revokes a node, and the new token.
 func (c *Commands) revocationTxn(view decisions.View, id peer.ID, record roles.Revoked) (decisions.Txn, string, error) {
 	txn, err := revokeNodeTxn(view, site.NodeID(id), record)
 	if err != nil {
@@ -84,8 +83,8 @@ func (c *Commands) revocationTxn(view decisions.View, id peer.ID, record roles.R
 	return txn, token, nil
 }
 
-// revokeNodeTxn is the part of it that is about the node alone. What the node does not have yet is compared, too: the
-// coordinator may be about to give it a name.
+// revokeNodeTxn returns the part of the revocation that concerns the node's own records. It also compares records that
+// do not exist yet, because the coordinator may be about to assign a name.
 func revokeNodeTxn(view decisions.View, node roles.NodeID, record roles.Revoked) (decisions.Txn, error) {
 	value, err := roles.EncodeRecord(record)
 	if err != nil {
@@ -103,8 +102,8 @@ func revokeNodeTxn(view decisions.View, node roles.NodeID, record roles.Revoked)
 	return txn, nil
 }
 
-// wasMaster tells whether a node is or ever was a master: it is one by its role,
-// or was made another thing, which is from worker to master or back.
+// wasMaster reports whether a node is or ever was a master. Every role change is to or from master, so a RoleGeneration
+// above zero implies it.
 func wasMaster(view decisions.View, id peer.ID) bool {
 	if slices.Contains(ledger.Masters(view), id) {
 		return true
@@ -116,10 +115,10 @@ func wasMaster(view decisions.View, id peer.ID) bool {
 	return err == nil && (removed.Value.Role.IsMaster() || removed.Value.RoleGeneration > 0)
 }
 
-// checkRevokeMaster refuses to revoke a master when that would leave the site without decisions.
+// checkRevokeMaster refuses to revoke a master if the site would lose quorum.
 func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name string) error {
 	if s.State.UsesEtcd() {
-		// etcd has to forget its member before another takes the place.
+		// Its etcd member must be removed before another master can join.
 		return fmt.Errorf("%w: %s is a master of the cluster: `muster node remove %s --yes` takes it out of etcd "+
 			"first, then it is revoked; know that %s",
 			api.ErrRefused, name, name, masterSecretsWarning(name))
@@ -149,7 +148,7 @@ func checkRevokeMaster(s *site.Snapshot, voters []peer.ID, id peer.ID, name stri
 	return nil
 }
 
-// masterSecretsWarning is what no revocation takes back.
+// masterSecretsWarning describes the secrets that a revoked master keeps.
 func masterSecretsWarning(name string) string {
 	return fmt.Sprintf("%s was a master: whoever holds its disk keeps the cluster's CA keys, etcd's keys, the server "+
 		"token and the admin kubeconfig, and with them reaches the Kubernetes API wherever it can be reached (port "+

@@ -17,10 +17,10 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// originCommandLine is the origin of the targets that people give here.
+// originCommandLine is the origin of targets that users set through the API.
 const originCommandLine = "command line"
 
-// Rollout says how far the site is on its way to the operating system that it is to run.
+// Rollout returns the status of the site's OS rollout.
 func (c *Commands) Rollout(context.Context, api.Empty) (api.Rollout, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -58,7 +58,7 @@ func toAPIRollout(now rollout.Input, s *site.Snapshot) api.Rollout {
 	return resp
 }
 
-// ChangeRollout decides what a person asks, and returns what comes of it.
+// ChangeRollout commits a rollout action and returns the resulting status.
 func (c *Commands) ChangeRollout(ctx context.Context, req api.RolloutRequest) (api.Rollout, error) {
 	s, err := c.authorizeRollout(ctx, req.Action)
 	if err != nil {
@@ -73,7 +73,7 @@ func (c *Commands) ChangeRollout(ctx context.Context, req api.RolloutRequest) (a
 			return api.Rollout{}, fmt.Errorf("%s: %w", target.Source, err)
 		}
 		req.Target = &fetched
-		if s, err = c.authorizeRollout(ctx, req.Action); err != nil { // it took a while
+		if s, err = c.authorizeRollout(ctx, req.Action); err != nil { // the fetch may have taken long
 			return api.Rollout{}, err
 		}
 	}
@@ -82,7 +82,7 @@ func (c *Commands) ChangeRollout(ctx context.Context, req api.RolloutRequest) (a
 		if !errors.Is(err, ledger.ErrConflict) || attempt == maxRolloutAttempts {
 			return resp, err
 		}
-		if err := c.Ledger.Sync(ctx); err != nil { // this master may not have the other decision yet
+		if err := c.Ledger.Sync(ctx); err != nil { // this master may not have the conflicting entry yet
 			return api.Rollout{}, fmt.Errorf("%s the rollout: %w", req.Action, err)
 		}
 		if s, err = c.authorizeRollout(ctx, req.Action); err != nil {
@@ -91,11 +91,12 @@ func (c *Commands) ChangeRollout(ctx context.Context, req api.RolloutRequest) (a
 	}
 }
 
-// maxRolloutAttempts is how often a request is decided anew. The coordinator writes the same record at each step of a
-// rollout, and that is just when people pause or undo one.
+// maxRolloutAttempts limits the retries after a conflict. The coordinator writes the same record at each step of a
+// rollout, which is just when users pause or undo it.
 const maxRolloutAttempts = 5
 
-// commitRollout commits what a request makes of the rollout in s. ledger.ErrConflict: the rollout has moved on since.
+// commitRollout applies a request to the rollout in s and commits the result. It returns ledger.ErrConflict if the
+// rollout has changed since.
 func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.RolloutRequest) (api.Rollout, error) {
 	now := s.Rollout(time.Now())
 	l, err := rolloutDecision(now, req)
@@ -120,7 +121,7 @@ func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.
 	return toAPIRollout(now, s), nil
 }
 
-// authorizeRollout returns the site if whoever asks may do that to its rollout, on this node and now.
+// authorizeRollout returns the current snapshot if the caller may perform the action on this node now.
 func (c *Commands) authorizeRollout(ctx context.Context, do string) (*site.Snapshot, error) {
 	s, err := c.requireMaster(do + " a rollout")
 	if err != nil {
@@ -128,7 +129,7 @@ func (c *Commands) authorizeRollout(ctx context.Context, do string) (*site.Snaps
 	}
 	me := api.CallerOf(ctx)
 	level := me.Role
-	if me.Key != "" { // it takes a while to fetch an image, and who asked may be no operator any more
+	if me.Key != "" { // the user may have lost the role during a slow image fetch
 		user, _ := roles.LookupUser(s.View, me.Key)
 		level = user.Level
 	}
@@ -162,7 +163,7 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 			return start, nil
 		}
 		if req.Tag != "" {
-			// It took a while to fetch the image, and somebody may have decided something else.
+			// The rollout may have changed while the image was being fetched.
 			if follow := now.State.Followed; !now.IsTagDue() || follow.Tag != req.Tag || follow.Image.Digest != req.Target.Digest {
 				return nil, fmt.Errorf("%w: the site is not to take %s any more", api.ErrRefused, req.Target.Version)
 			}
@@ -171,7 +172,7 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 		start.Target = *req.Target
 		return start, validateTarget(now, start.Target)
 	case api.RolloutStop:
-		start.Target = now.State.Target // a tag's next image keeps to the window
+		start.Target = now.State.Target // a followed tag's next image uses the same maintenance window
 		start.Target.Image, start.Target.Intermediate = rollout.Image{}, rollout.Image{}
 		return start, nil
 	case api.RolloutPause:
@@ -190,7 +191,7 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 		}
 		return rollout.Undo{}, nil
 	case api.RolloutUnquarantine:
-		prefix := "sha256:" + strings.TrimPrefix(req.Digest, "sha256:") // people copy the beginning
+		prefix := "sha256:" + strings.TrimPrefix(req.Digest, "sha256:") // users paste a prefix of the digest
 		for _, bad := range now.State.Quarantine {
 			if len(prefix) >= len("sha256:")+minDigestPrefix && strings.HasPrefix(bad.Digest, prefix) {
 				return rollout.Unquarantine{Digest: bad.Digest}, nil
@@ -202,7 +203,7 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 	return nil, api.UsageError(fmt.Errorf("a rollout cannot %q", req.Action))
 }
 
-// validateTarget refuses a target that no machine would follow, or none would ever be done with.
+// validateTarget rejects a target that matches no node or could never complete.
 func validateTarget(now rollout.Input, target rollout.Target) error {
 	if target.Soak < 0 {
 		return api.UsageError(fmt.Errorf("no machine can be well for %s", target.Soak))
@@ -216,10 +217,10 @@ func validateTarget(now rollout.Input, target rollout.Target) error {
 	return nil
 }
 
-// minDigestPrefix is how many hexadecimal digits of a digest name an image.
+// minDigestPrefix is the minimum number of hex digits that identify an image.
 const minDigestPrefix = 8
 
-// checkStartable refuses a target that would halt at once.
+// checkStartable rejects a target that would halt immediately.
 func checkStartable(now rollout.Input) error {
 	for _, l := range rollout.Next(now) {
 		if halt, ok := l.(rollout.Halt); ok {

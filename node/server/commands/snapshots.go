@@ -19,16 +19,16 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// snapshotStore has the snapshots of this machine.
+// snapshotStore holds the local snapshots.
 var snapshotStore snapshot.Store
 
-// Distro is the K3s of this machine.
+// Distro is the local K3s.
 type Distro interface {
 	State() k3s.State
 	TakeSnapshot(ctx context.Context, snap snapshot.Snapshot) (snapshot.Snapshot, error)
 }
 
-// Snapshots returns those on this machine.
+// Snapshots lists the local snapshots.
 func (c *Commands) Snapshots(context.Context, api.Empty) ([]api.Snapshot, error) {
 	all, err := snapshotStore.List()
 	resp := []api.Snapshot{}
@@ -45,7 +45,7 @@ func (c *Commands) toAPISnapshot(snap snapshot.Snapshot) api.Snapshot {
 	}
 }
 
-// RemoveSnapshot deletes one.
+// RemoveSnapshot deletes a snapshot, unless it is being restored.
 func (c *Commands) RemoveSnapshot(_ context.Context, name string) (api.Empty, error) {
 	if s, err := c.Watch.Snapshot(); err == nil && s.State.Restore.InProgress() && s.State.Restore.Snapshot == name {
 		return nil, fmt.Errorf("%w: the cluster goes back to snapshot %s just now", api.ErrRefused, name)
@@ -60,7 +60,7 @@ func wrapSnapshotNotFound(err error) error {
 	return err
 }
 
-// TakeSnapshot makes one. K3s goes on meanwhile.
+// TakeSnapshot takes a snapshot. A serving K3s keeps running.
 func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot, error) {
 	if _, err := c.requireDatastore("take a snapshot"); err != nil {
 		return api.Snapshot{}, err
@@ -75,8 +75,8 @@ func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot,
 	now := c.Distro.State()
 	req := snapshot.Snapshot{Cluster: now.CAHash, K3s: now.Version, Reason: "asked here", Pinned: true, Manual: true}
 	snap, err := snapshotStore.Save(ctx, req, func(w io.Writer) error { return c.Cluster.SaveEtcd(ctx, w) })
-	// A K3s that does not run gives nothing, nor does an etcd that has lost its majority. Then nothing is lost when K3s
-	// stops; its controller starts it again.
+	// An online snapshot fails if K3s is down or etcd has lost quorum. Stopping K3s then does no harm, and its
+	// controller starts it again.
 	retryable := err != nil && !errors.Is(err, syscall.ENOSPC)
 	if retryable && !now.Serving && !c.Distro.State().Serving {
 		snap, err = c.Distro.TakeSnapshot(ctx, req)
@@ -88,8 +88,8 @@ func (c *Commands) TakeSnapshot(ctx context.Context, _ api.Empty) (api.Snapshot,
 	return c.toAPISnapshot(snap), nil
 }
 
-// maxManualSnapshots is how many snapshots people may ask for and leave. They are an operator's to take: whoever has the key would
-// else fill the disks of all masters, on which etcd, Kubernetes and the audit log write.
+// maxManualSnapshots limits the snapshots that users can create. Otherwise a stolen operator key could fill every
+// master's disk, which etcd, Kubernetes and the audit log need.
 const maxManualSnapshots = 10
 
 func checkManualSnapshotLimit(all []snapshot.Snapshot) error {
@@ -106,7 +106,8 @@ func checkManualSnapshotLimit(all []snapshot.Snapshot) error {
 	return nil
 }
 
-// requireDatastore returns the site if this is a master with a datastore of its own.
+// requireDatastore returns the current snapshot of the site, or an error unless this node is a master with a local
+// datastore.
 func (c *Commands) requireDatastore(action string) (*site.Snapshot, error) {
 	s, err := c.requireMaster(action)
 	switch {
@@ -121,7 +122,7 @@ func (c *Commands) requireDatastore(action string) (*site.Snapshot, error) {
 	return s, nil
 }
 
-// RestoreSnapshot says what it comes to if the cluster goes back to a snapshot, and decides it when it is asked to.
+// RestoreSnapshot plans a restore of the cluster from a snapshot. With Confirm, it starts the restore.
 func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) (api.Restore, error) {
 	backup, err := c.findHeldBackup(req)
 	if err != nil {
@@ -152,7 +153,7 @@ func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) 
 	if err := c.checkRestore(s, snap); err != nil {
 		return api.Restore{}, fmt.Errorf("%w: restore %s: %w", api.ErrRefused, req.Snapshot, err)
 	}
-	if err := snapshotStore.CheckSpace(); err != nil { // all masters would stop before this one says so
+	if err := snapshotStore.CheckSpace(); err != nil { // otherwise this would fail only after all masters have stopped
 		return api.Restore{}, fmt.Errorf("restore %s: keep what is there now: %w", req.Snapshot, err)
 	}
 	if !req.Confirm {
@@ -177,7 +178,7 @@ func (c *Commands) RestoreSnapshot(ctx context.Context, req api.RestoreRequest) 
 	return c.commitRestore(ctx, record)
 }
 
-// findSnapshot returns the snapshot that is meant. A file goes by its path until it is taken over.
+// findSnapshot returns the requested snapshot. A file is named by its path until it is imported.
 func (c *Commands) findSnapshot(req api.RestoreRequest) (snapshot.Snapshot, error) {
 	path := req.Snapshot
 	if !filepath.IsAbs(path) {
@@ -203,7 +204,7 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 		return errors.New("K3s cannot start with it: the datastore was damaged when it was taken")
 	case snap.Cluster != "" && snap.Cluster != s.State.CAHash():
 		return errors.New("it is of another cluster, whose keys are gone")
-	case s.State.Restore.InProgress() && s.State.Roles[s.Self].IsMaster(): // else the master is lost that was to end it
+	case s.State.Restore.InProgress() && s.State.Roles[s.Self].IsMaster(): // on a worker, the restoring master is lost
 		return fmt.Errorf("the cluster goes back to the snapshot %s of %s already; `muster cluster restore --cancel` calls that off",
 			s.State.Restore.Snapshot, c.NodeName(s.State.Restore.Node))
 	case r != nil && r.Old == s.Self:
@@ -214,7 +215,7 @@ func (c *Commands) checkRestore(s *site.Snapshot, snap snapshot.Snapshot) error 
 	return nil
 }
 
-// restoreEffects say what a restore comes to.
+// restoreEffects describes the consequences of a restore.
 func (c *Commands) restoreEffects(s *site.Snapshot, snap snapshot.Snapshot) []string {
 	all := []string{
 		fmt.Sprintf("What was made or changed in Kubernetes since %s is gone. What is there now is kept as a snapshot on this machine.",
@@ -249,7 +250,7 @@ func (c *Commands) toAPIRestore(r roles.Restore) api.Restore {
 	return api.Restore{Snapshot: r.Snapshot, Node: c.NodeName(r.Node), Effects: []string{}, Step: r.Step}
 }
 
-// RestoreStatus returns how far the last restore has come.
+// RestoreStatus returns the progress of the last restore.
 func (c *Commands) RestoreStatus(context.Context, api.Empty) (api.Restore, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil || s.State.Restore == nil {

@@ -29,7 +29,7 @@ func (c *Commands) RotateToken(ctx context.Context, _ api.Empty) (string, error)
 	return token, nil
 }
 
-// Token returns the token by which newcomers are let in now.
+// Token returns the token that currently admits new nodes.
 func (c *Commands) Token(context.Context, api.Empty) (string, error) {
 	s, err := c.requireMaster("show the site's token")
 	if err != nil {
@@ -39,8 +39,7 @@ func (c *Commands) Token(context.Context, api.Empty) (string, error) {
 	return t.Current, err
 }
 
-// currentTokens are the site's by its decisions; where none was replaced yet, the
-// one that this node was configured with.
+// currentTokens returns the tokens in the ledger, or this node's configured token if it was never rotated.
 func (c *Commands) currentTokens(view decisions.View) (network.Tokens, error) {
 	if t, ok, err := network.ReadTokens(c.Secrets, view); err != nil || ok {
 		return t, err
@@ -50,7 +49,7 @@ func (c *Commands) currentTokens(view decisions.View) (network.Tokens, error) {
 			fmt.Errorf("the token of enrolment epoch %d has not been sealed to this node yet: try again shortly", epoch)
 	}
 	t := c.Tokens.Tokens()
-	t.Epoch = 0 // an override may be of an earlier site of these machines
+	t.Epoch = 0 // an override may come from an earlier site of these machines
 	return t, nil
 }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Users lists the people whom the site answers.
+// Users lists the site's remote users.
 func (c *Commands) Users(context.Context, api.Empty) ([]api.User, error) {
 	all := []api.User{}
 	for id, user := range roles.All[roles.User](c.Ledger.View(), roles.PrefixUser) {
@@ -31,7 +31,7 @@ func (c *Commands) toAPIUser(id roles.NodeID, user roles.User) api.User {
 	}
 }
 
-// AddUser lets an operator in, or changes what one may and until when.
+// AddUser adds a user, or changes a user's role and expiry.
 func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, error) {
 	s, err := c.requireMaster("let an operator in")
 	if err != nil {
@@ -58,7 +58,7 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, 
 	return c.toAPIUser(id, record.Value), nil
 }
 
-// RemoveUser takes an operator out. Every node that hears of it closes what is open to that key.
+// RemoveUser removes a user. Each node closes that key's connections when it receives the change.
 func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error) {
 	s, err := c.requireMaster("take an operator out")
 	if err != nil {
@@ -79,7 +79,7 @@ func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error)
 	return nil, nil
 }
 
-// Site is what a laptop has to know to find this site.
+// Site returns the site file, which a remote client needs to find this site.
 func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {

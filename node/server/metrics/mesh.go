@@ -18,18 +18,18 @@ import (
 // Port is the TCP port on a node's address in the mesh.
 const Port = 4848
 
-// maxConnections bounds who asks at once, or holds a connection for the next question.
+// maxConnections limits concurrent connections, including idle ones.
 const maxConnections = 64
 
-// MeshServer answers Prometheus on this node's address in the mesh, and nowhere else.
+// MeshServer serves Prometheus metrics only on this node's mesh address.
 type MeshServer struct {
 	controller.Env
 
 	Metrics http.Handler
 	// Mesh returns the zero address while the mesh is down.
 	Mesh interface{ Address() netip.Addr }
-	// Allow tells who may ask. Linux takes packets for an address of the machine on every link, so somebody on the LAN could
-	// ask, too.
+	// Allow filters clients by source address. Linux accepts packets for a local address on every interface, so a host
+	// on the LAN could connect too.
 	Allow func(netip.Addr) bool
 
 	addr   netip.Addr
@@ -73,7 +73,7 @@ func (s *MeshServer) Reconcile(ctx context.Context, _ *site.Snapshot) (condition
 	return nil, nil
 }
 
-// Close stops to answer.
+// Close stops the server.
 func (s *MeshServer) Close() error {
 	if s.server == nil {
 		return nil

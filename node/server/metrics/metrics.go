@@ -1,8 +1,8 @@
-// Package metrics shows a node to Prometheus: to root on the agent's socket, and to the cluster on the node's own
-// address in the mesh.
+// Package metrics exports a node's Prometheus metrics: to root on the agent's socket, and to the cluster on the node's
+// mesh address.
 //
-// The figures are read when somebody asks, so they cost an idle node nothing. docs/monitoring.md lists every metric.
-// Another name for one breaks dashboards, and goes into docs/CHANGELOG.md.
+// Values are collected at scrape time, so they cost an idle node nothing. docs/monitoring.md lists every metric.
+// Renaming one breaks dashboards and must be recorded in docs/CHANGELOG.md.
 package metrics
 
 import (
@@ -18,30 +18,29 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Sample is a node at one moment.
+// Sample is a node's state at one moment.
 type Sample struct {
 	api.Status
-	// PhaseSince is when the present phase began.
+	// PhaseSince is when the current phase began.
 	PhaseSince time.Time
-	// Rollout is how far the site is on its way to its image, "" while this node is in no site.
+	// Rollout is the phase of the site's rollout, or "" if this node has no site.
 	Rollout rollout.Phase
-	// Connected is how many peers the control plane is connected to, Refused how many connections were not admitted, by
-	// reason.
+	// Connected is the number of connected mesh peers. Refused is the number of rejected connections, by reason.
 	Connected int
 	Refused   map[string]uint64
-	// Gossip counts the nodes by what gossip says of them; nil before there is any.
+	// Gossip is the number of nodes by gossip status. It is nil before gossip starts.
 	Gossip map[string]int
 	Peers  []Peer
 }
 
-// Peer is another node as WireGuard sees it.
+// Peer is a WireGuard peer.
 type Peer struct {
 	ID             string
 	Path           api.Path
 	Received, Sent int64 // bytes
 }
 
-// Handler answers Prometheus with what look returns.
+// Handler returns a Prometheus handler that calls sample for each scrape.
 func Handler(sample func() Sample) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(collectors.NewGoCollector(),
@@ -49,7 +48,7 @@ func Handler(sample func() Sample) http.Handler {
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{MaxRequestsInFlight: maxRequests})
 }
 
-// maxRequests is how many are answered at once. Each looks at the whole site.
+// maxRequests limits concurrent scrapes. Each reads the whole site's state.
 const maxRequests = 4
 
 // collector implements prometheus.Collector.
@@ -84,7 +83,7 @@ var (
 		"Peers that the control plane is connected to.", nil, nil)
 )
 
-// Describe names nothing: what there is depends on how far the node has come.
+// Describe sends no descriptors, because the set of metrics depends on the node's state.
 func (collector) Describe(chan<- *prometheus.Desc) {}
 
 func (sample collector) Collect(ch chan<- prometheus.Metric) {

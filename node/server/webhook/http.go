@@ -21,21 +21,22 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// requestTimeout is for one answer; the standard asks for 15 to 30 s.
+// requestTimeout limits one request. Standard Webhooks recommends 15 to 30 s.
 const requestTimeout = 20 * time.Second
 
 const (
-	// heartbeatInterval is between two heartbeats. One costs some 6 kB, which is 50 MB in a month.
+	// heartbeatInterval is the delay between heartbeats. Each costs about 6 kB, or 50 MB per month in total.
 	heartbeatInterval = 5 * time.Minute
-	// heartbeatRetryInterval is after one that failed, and until this node looks again whether it coordinates the site.
+	// heartbeatRetryInterval is the delay after a failed heartbeat, and between checks whether this node has become the
+	// coordinator.
 	heartbeatRetryInterval = time.Minute
 )
 
-// errRejected says that the receiver answered, and does not want this.
+// errRejected means that the receiver responded and rejected the request.
 var errRejected = errors.New("it refuses them")
 
-// newClient goes through the proxy that the agent's environment names and trusts ca_certs.trusted, as every client of
-// the default transport does. It keeps no connection, and follows nobody elsewhere.
+// newClient returns a client that, like the default transport, uses the proxy in the agent's environment and trusts
+// ca_certs.trusted. It neither reuses connections nor follows redirects.
 func newClient() *http.Client {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	transport.DisableKeepAlives = true
@@ -45,7 +46,7 @@ func newClient() *http.Client {
 	}
 }
 
-// post sends one notice.
+// post sends one notification.
 func (n *Notifier) post(ctx context.Context, item notification) error {
 	at := time.Now().Unix()
 	header := http.Header{
@@ -57,14 +58,14 @@ func (n *Notifier) post(ctx context.Context, item notification) error {
 	return n.send(ctx, http.MethodPost, n.Notify.Webhook.Reveal(), header, item.Body)
 }
 
-// sign is the standard's symmetric scheme.
+// sign returns the symmetric signature of Standard Webhooks.
 func sign(key []byte, id string, at int64, body []byte) string {
 	mac := hmac.New(sha256.New, key)
 	fmt.Fprintf(mac, "%s.%d.%s", id, at, body)
 	return "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// runHeartbeat says again and again that all is well enough to say so.
+// runHeartbeat sends periodic heartbeats while this node is the coordinator.
 func (n *Notifier) runHeartbeat(ctx context.Context) {
 	lastErr := ""
 	for {
@@ -84,7 +85,7 @@ func (n *Notifier) runHeartbeat(ctx context.Context) {
 	}
 }
 
-// send returns nil if the answer is 2xx. No error of it names the URL.
+// send returns nil for a 2xx response. Its errors never contain the URL.
 func (n *Notifier) send(ctx context.Context, method, url string, header http.Header, body []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -100,7 +101,7 @@ func (n *Notifier) send(ctx context.Context, method, url string, header http.Hea
 		return redactTransportError(err)
 	}
 	defer response.Body.Close()
-	_, _ = io.CopyN(io.Discard, response.Body, 1<<10) // some servers call it a failure when nobody reads
+	_, _ = io.CopyN(io.Discard, response.Body, 1<<10) // some servers report a failure if the body is not read
 	switch code := response.StatusCode; {
 	case code/100 == 2:
 		return nil
@@ -111,7 +112,7 @@ func (n *Notifier) send(ctx context.Context, method, url string, header http.Hea
 	}
 }
 
-// redactTransportError says why nobody answered. The error itself quotes the URL, and often the host's name.
+// redactTransportError describes a connection error without the URL and the hostname that the original contains.
 func redactTransportError(err error) error {
 	var (
 		authorityErr x509.UnknownAuthorityError

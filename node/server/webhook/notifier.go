@@ -1,11 +1,11 @@
-// Package webhook tells somebody outside of the site what happens in it.
+// Package webhook sends a site's events and heartbeats to external receivers.
 //
-// A webhook gets events, each as a Standard Webhook (standardwebhooks.com, version 1.0.0). What it does not take waits
-// on this node's disk and is sent again, so a receiver may see one notice twice, with one webhook-id. A heartbeat says
-// that the site can decide and reaches the Internet: of a site that cannot, the silence tells.
+// Each event is sent as a Standard Webhook (standardwebhooks.com, version 1.0.0). Undelivered notifications are queued
+// on disk and retried, so a receiver may get one twice, with the same webhook-id. A heartbeat shows that the site has
+// quorum and reaches the Internet; missing heartbeats signal an outage.
 //
-// An event is told by the node that has it in its `muster events`. What every node notes for itself, though it is the
-// site's matter, the coordinator tells. URLs are secrets here: no error and no log names one.
+// Each node sends the events in its own `muster events`. Site-wide events, which every node records, are sent only by
+// the coordinator. The URLs are secrets, and never appear in errors or logs.
 package webhook
 
 import (
@@ -28,15 +28,16 @@ import (
 )
 
 const (
-	// maxQueued is how many notices wait, see [TrimByKind]. Each takes some 300 bytes.
+	// maxQueued limits the queue; see [TrimByKind]. Each notification takes about 300 bytes.
 	maxQueued = 100
-	// maxRejections is how often a receiver may refuse a notice that it would get: at maxBackoff, for four days.
+	// maxRejections is how often the receiver may reject a notification before it is dropped. At maxBackoff that takes
+	// four days.
 	maxRejections = 100
-	// minBackoff is before the second try. It doubles up to maxBackoff.
+	// minBackoff is the delay before the first retry. It doubles up to maxBackoff.
 	minBackoff, maxBackoff = 5 * time.Second, time.Hour
 )
 
-// siteWideKinds are the kinds of events that every node notes, and one tells.
+// siteWideKinds are the event kinds that every node records and only the coordinator sends.
 var siteWideKinds = []string{"conflict", "token"}
 
 // Node is the node that sends the notifications.
@@ -46,17 +47,17 @@ type Node interface {
 	IsCoordinator() bool
 }
 
-// Config is what Notifier needs to know.
+// Config configures a Notifier.
 type Config struct {
 	Notify config.Notify
-	// Path is the file of what waits.
+	// Path is the file that stores the queue.
 	Path   string
 	Node   Node
-	Client *http.Client // nil: as all downloads of the agent
+	Client *http.Client // nil selects the default client
 	Log    *slog.Logger
 }
 
-// Notifier tells what happens to whom the configuration names.
+// Notifier sends events and heartbeats to the configured URLs.
 type Notifier struct {
 	Config
 
@@ -68,7 +69,7 @@ type Notifier struct {
 	failure  condition.Condition
 }
 
-// notification is an event on its way.
+// notification is a queued event.
 type notification struct {
 	ID         string          `json:"id"`
 	Kind       string          `json:"kind"`
@@ -76,7 +77,7 @@ type notification struct {
 	Rejections int             `json:"rejections,omitempty"`
 }
 
-// payload is what the receiver gets.
+// payload is the body of a webhook request.
 type payload struct {
 	Type      string      `json:"type"`
 	Timestamp time.Time   `json:"timestamp"`
@@ -90,7 +91,7 @@ type payloadData struct {
 	Reason  string `json:"reason,omitempty"`
 }
 
-// New tells nobody before [Notifier.Run].
+// New returns a Notifier. It sends nothing until [Notifier.Run].
 func New(cfg Config) *Notifier {
 	if cfg.Client == nil {
 		cfg.Client = newClient()
@@ -98,7 +99,7 @@ func New(cfg Config) *Notifier {
 	return &Notifier{Config: cfg, wake: make(chan struct{}, 1)}
 }
 
-// Enqueue takes an event that the receiver wants to hear of. It waits for nothing.
+// Enqueue queues an event if the receiver subscribes to its kind. It does not block.
 func (n *Notifier) Enqueue(e api.Event) {
 	if n.Notify.Webhook == "" || !slices.Contains(n.Notify.Events, e.Kind) {
 		return
@@ -108,7 +109,7 @@ func (n *Notifier) Enqueue(e api.Event) {
 	n.mu.Unlock()
 	select {
 	case n.wake <- struct{}{}:
-	default: // it is already
+	default: // a wake-up is already pending
 	}
 }
 
@@ -125,7 +126,7 @@ func (n *Notifier) setFailure(failure condition.Condition) {
 	n.failure = failure
 }
 
-// Run tells until ctx ends. Without a URL it returns at once.
+// Run sends notifications until ctx is done. It returns immediately if no URL is configured.
 func (n *Notifier) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -149,7 +150,7 @@ func (n *Notifier) runWebhook(ctx context.Context) {
 		case <-n.wake:
 			n.persistIncoming()
 			if !n.Failure().IsZero() {
-				continue // the timer says when it is tried again
+				continue // wait for the retry timer
 			}
 		case <-retry.C:
 		}
@@ -162,7 +163,7 @@ func (n *Notifier) runWebhook(ctx context.Context) {
 	}
 }
 
-// deliver sends what waits, in its order, until something is not taken.
+// deliver sends the queue in order until a delivery fails, and reports whether the queue is empty.
 func (n *Notifier) deliver(ctx context.Context) bool {
 	for len(n.queue) > 0 {
 		next := n.queue[0]
@@ -175,7 +176,7 @@ func (n *Notifier) deliver(ctx context.Context) bool {
 			n.save()
 			continue
 		}
-		if errors.Is(err, errRejected) { // it may be this one alone
+		if errors.Is(err, errRejected) { // move it to the back: the receiver may accept the others
 			n.queue = n.queue[1:]
 			if next.Rejections++; next.Rejections < maxRejections {
 				n.queue = append(n.queue, next)
@@ -192,7 +193,7 @@ func (n *Notifier) deliver(ctx context.Context) bool {
 	return true
 }
 
-// persistIncoming puts what came since the last look on disk.
+// persistIncoming moves new events to the queue and saves it.
 func (n *Notifier) persistIncoming() {
 	n.mu.Lock()
 	incoming := n.incoming
@@ -205,7 +206,7 @@ func (n *Notifier) persistIncoming() {
 		site, node := n.Node.Names()
 		text, err := json.Marshal(payload{e.Kind, e.Time, payloadData{site, node, e.Message, e.Reason}})
 		if err != nil {
-			continue // text and a time always encode
+			continue // strings and a time always encode
 		}
 		n.queue = append(n.queue, notification{ID: "msg_" + rand.Text(), Kind: e.Kind, Body: text})
 	}
@@ -215,7 +216,7 @@ func (n *Notifier) persistIncoming() {
 	}
 }
 
-// save is best effort: on a full disk what waits is lost with the agent.
+// save is best effort. If the disk is full, the queue is lost when the agent exits.
 func (n *Notifier) save() {
 	if err := durable.WriteJSON(n.Path, n.queue); err != nil {
 		n.Log.Debug("notices are not kept", "error", err)

@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// TrimByKind returns as many of all as may be kept, in their order. The oldest go of the kind that there is most of: an
-// operator who asks for a thousand restarts, or a node that comes and goes, pushes out nothing but its own. Else that
-// would hide who was let in meanwhile.
+// TrimByKind returns at most limit elements of all, in order. It drops the oldest elements of the most frequent kind,
+// so that a flood of one kind, such as reboot requests or a flapping node, cannot push out others, such as the
+// admission of a user.
 func TrimByKind[E any](all []E, limit int, kind func(E) string) []E {
 	count, drop := map[string]int{}, map[string]int{}
 	for _, e := range all {

@@ -13,18 +13,18 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Ledger is that of a site with one voter: every decision is made at once whose comparisons hold. Nobody
-// asks who may propose it.
+// Ledger is a fake ledger with one voter. It immediately commits every transaction whose comparisons hold, without
+// authorization.
 type Ledger struct {
 	voter peer.ID
 
 	mu   sync.Mutex
 	view decisions.View
-	// NoQuorum says that nobody coordinates: nothing can be decided.
+	// NoQuorum simulates the loss of quorum: there is no coordinator, and proposals fail.
 	NoQuorum bool
 }
 
-// NewLedger begins with what was decided before.
+// NewLedger returns a ledger that starts with view.
 func NewLedger(voter peer.ID, view decisions.View) *Ledger { return &Ledger{voter: voter, view: view} }
 
 func (l *Ledger) View() decisions.View {

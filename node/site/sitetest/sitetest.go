@@ -1,4 +1,4 @@
-// Package sitetest has small sites for tests.
+// Package sitetest provides small sites and a fake ledger for tests.
 package sitetest
 
 import (
@@ -11,13 +11,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Two nodes whose IDs never change, for golden files.
+// Fixed node IDs, for golden files.
 const (
 	A = "12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq"
 	B = "12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa"
 )
 
-// Record is an entry as the ledger would hold it.
+// Record returns a ledger entry with value encoded as JSON.
 func Record(t testing.TB, key string, index uint64, value any) roles.Entry {
 	t.Helper()
 	text, err := json.Marshal(value)
@@ -25,7 +25,7 @@ func Record(t testing.TB, key string, index uint64, value any) roles.Entry {
 	return roles.Entry{Key: key, Value: text, Index: index}
 }
 
-// Genesis is the record of a site of A and B, whose one master is A.
+// Genesis returns the genesis record of a site of A and B, with A as the only master.
 func Genesis(t testing.TB) roles.Entry {
 	policy, err := json.Marshal(roles.DefaultPolicy())
 	require.NoError(t, err)
@@ -35,7 +35,7 @@ func Genesis(t testing.TB) roles.Entry {
 	})
 }
 
-// Site is a site without Kubernetes whose master is A and whose worker is B.
+// Site returns a site without Kubernetes whose master is A and whose worker is B.
 func Site(t testing.TB) decisions.View {
 	policy := roles.DefaultPolicy()
 	policy.HA, policy.AdditionalMasters = true, 2
