@@ -12,14 +12,14 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// Restart is what has to start anew for a change to count. Each includes those before it.
+// Restart is what must restart for a change to take effect. Each level includes the lower ones.
 type Restart int
 
-// What can start anew.
+// The restart levels, in ascending order.
 const (
 	RestartNone Restart = iota
 	RestartAgent
-	RestartK3s // the agent restarts it, on a master in its turn
+	RestartK3s // by the agent; masters restart one at a time
 	RestartMachine
 )
 
@@ -27,17 +27,18 @@ func (n Restart) String() string { return [...]string{"", "agent", "k3s", "machi
 
 // Change is a key whose value differs between two configurations of one machine.
 type Change struct {
-	Key, Text string // Text has no secrets
+	Key, Text string // Text contains no secrets
 	Restart   Restart
-	// RejectReason says why a site that exists cannot take the change, and what to do instead; "" if it can.
+	// RejectReason explains why an existing site cannot apply the change, and what to do instead. It is empty if the
+	// change is allowed.
 	RejectReason string
-	// SetByPolicy is set where the site's policy decides. With a policy that says the same as the new configuration, RejectReason
-	// does not count: nothing is left to change.
+	// SetByPolicy is true if the site's policy controls the key. RejectReason does not apply if the policy already
+	// matches the new configuration.
 	SetByPolicy bool
 }
 
-// Diff compares two configurations as a machine of that kind loads them. hostOS: it has a system of its own,
-// where no stages of a boot run, so that nothing needs the machine itself.
+// Diff returns the changes between two configurations for a master or a worker. hostOS indicates a package
+// installation, which runs no boot stages and so never needs a reboot.
 func Diff(before, after *Config, master, hostOS bool) []Change {
 	var all []Change
 	for _, f := range musterFields {
@@ -66,7 +67,8 @@ func Diff(before, after *Config, master, hostOS bool) []Change {
 	return all
 }
 
-// equal tells whether a key has one value in both. What nobody wrote follows from other keys, which tell of it.
+// equal reports whether the field has the same value in both configurations. Defaults always compare equal: they derive
+// from other keys, which report the change.
 func (f Field) equal(before, after *Config) bool {
 	if f.Key == "p2p.auto.ha.master_nodes" {
 		return before.P2P.Masters() == after.P2P.Masters()
@@ -79,7 +81,7 @@ func (f Field) equal(before, after *Config) bool {
 	return bothDefault || reflect.DeepEqual(a.Interface(), b.Interface())
 }
 
-// describeChange says how a key's value changes, as far as it may be shown.
+// describeChange describes the change of the field's value, with secrets redacted.
 func (f Field) describeChange(before, after *Config) string {
 	if f.Key == "p2p.auto.ha.master_nodes" {
 		return fmt.Sprintf("%d masters instead of %d", after.P2P.Masters(), before.P2P.Masters())
@@ -120,7 +122,8 @@ func (f Field) describeChange(before, after *Config) string {
 	return is + " instead of " + was
 }
 
-// describeListChange compares lists as they are shown. Two secrets look alike, and a certificate has many lines.
+// describeListChange describes the difference between two redacted lists. Redacted secrets compare equal, and
+// multi-line items such as certificates are only counted.
 func describeListChange(before, after []string) string {
 	var found []string
 	add := func(from, in []string, suffix string) {
@@ -143,7 +146,8 @@ func describeListChange(before, after []string) string {
 	return joinChanges(found)
 }
 
-// joinChanges joins what differs, up to a number that can be read; nothing that may be shown differs where there is nothing.
+// joinChanges joins the first few descriptions. It returns "changed" if there are none, which means that only secrets
+// differ.
 func joinChanges(found []string) string {
 	const maxListed = 5
 	if len(found) == 0 {
@@ -155,7 +159,7 @@ func joinChanges(found []string) string {
 	return strings.Join(found, "; ")
 }
 
-// diffForeign compares what yip does and what others read.
+// diffForeign returns the changes in stages, cloud-init keys and other keys that Muster does not decode.
 func diffForeign(before, after *Config) (all []Change) {
 	compare := func(key string, was, is *tree.Node, restart Restart) {
 		if !tree.Equal(was, is) {
@@ -165,11 +169,11 @@ func diffForeign(before, after *Config) (all []Change) {
 	oldValues, newValues := before.root.Get("stages"), after.root.Get("stages")
 	for _, stage := range unionKeys(oldValues, newValues) {
 		kind, _ := steps.KindOf(stage)
-		restart := RestartNone // nothing runs it by itself
+		restart := RestartNone // the stage never runs automatically
 		switch {
 		case kind.AtBoot:
 			restart = RestartMachine
-		case kind.When != "": // it counts for the agent, or whenever it runs: one machine is to try it first
+		case kind.When != "": // not a boot stage, but one machine must still try it first
 			restart = RestartAgent
 		}
 		compare("stages."+tree.SafeKey(stage), oldValues.Get(stage), newValues.Get(stage), restart)
@@ -195,7 +199,7 @@ func diffForeign(before, after *Config) (all []Change) {
 	return all
 }
 
-// isPassthrough tells whether nothing below is decoded: others read it, or nobody does.
+// isPassthrough reports whether Muster decodes no key at or below b.
 func (b *keyNode) isPassthrough() bool {
 	if b == nil || b.field != nil {
 		return b == nil || b.field.target == nil
@@ -208,7 +212,7 @@ func (b *keyNode) isPassthrough() bool {
 	return true
 }
 
-// cloudInit is a key of cloud-init's in all files that have it: each file's counts by itself.
+// cloudInit returns the entries of a cloud-init key from all files, which are applied separately rather than merged.
 func (c *Config) cloudInit(key string) *tree.Node {
 	all := &tree.Node{Kind: tree.List}
 	for _, file := range c.stages.CloudInit {
@@ -219,7 +223,7 @@ func (c *Config) cloudInit(key string) *tree.Node {
 	return all
 }
 
-// restartFor is what has to start anew for a key of Kairos's or of cloud-init's.
+// restartFor returns what must restart when a Kairos or cloud-init key changes.
 func restartFor(block, key string) Restart {
 	if slices.ContainsFunc(foreignKeysIn(block), func(o foreignKeys) bool { return o.AtBoot && slices.Contains(o.Keys, key) }) {
 		return RestartMachine
@@ -227,7 +231,7 @@ func restartFor(block, key string) Restart {
 	return RestartNone
 }
 
-// unionKeys are those of several maps, each once.
+// unionKeys returns the distinct keys of the maps.
 func unionKeys(maps ...*tree.Node) (keys []string) {
 	for _, m := range maps {
 		if m == nil {
@@ -242,7 +246,8 @@ func unionKeys(maps ...*tree.Node) (keys []string) {
 	return keys
 }
 
-// describeEntryChanges names the entries of a list that differ, by what people call them. Their content may hold secrets.
+// describeEntryChanges lists the changed entries of a list by name or path. It omits their content, which may be
+// secret.
 func describeEntryChanges(before, after *tree.Node) string {
 	switch {
 	case before == nil:

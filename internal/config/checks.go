@@ -14,17 +14,18 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// A check says what is wrong with a text in a clause that follows the key, or nothing. It shows none of the text.
+// Each check function returns "" for a valid value, or else a message that follows the key's name. The message never
+// contains the value.
 
 var (
-	// hostLabel is RFC 1123's: letters, digits and hyphens, no hyphen at an end, at most 63.
+	// hostLabel matches an RFC 1123 label: at most 63 letters, digits and inner hyphens.
 	hostLabel = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9-]{0,61}[A-Za-z0-9])?$`)
 	networkID = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
 	sha256Hex = regexp.MustCompile(`^[0-9a-fA-F]{64}$`)
 	envName   = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*$`)
 )
 
-// maxHostname is Linux's HOST_NAME_MAX less one, which is also what a Kubernetes node name's label can hold.
+// maxHostname is Linux's HOST_NAME_MAX minus one, and also the limit of the Kubernetes label that holds the node name.
 const maxHostname = 63
 
 func checkHostname(text string) string {
@@ -51,24 +52,24 @@ func checkURL(text string) string {
 	u, err := url.Parse(text)
 	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
 	if !isHTTP || u.Host == "" || strings.ContainsAny(text, " \t\n") {
-		return want // err would quote the URL, which may carry a password
+		return want // err would quote the URL, which may contain a password
 	}
 	return ""
 }
 
-// redactURL leaves out what may be secret: user, query and fragment.
+// redactURL removes the parts that may be secret: user info, query and fragment.
 func redactURL(text string) string {
 	u, err := url.Parse(text)
 	if err != nil {
 		return redacted
 	}
-	if template.IsTemplate(u.Path) { // legible, and with the same secrets left out
+	if template.IsTemplate(u.Path) { // keep the template unescaped
 		return u.Scheme + "://" + u.Host + u.Path
 	}
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
 
-// datastoreSchemes are those of kine, K3s's adapter, and etcd's own.
+// datastoreSchemes are the URL schemes of etcd and of kine, K3s's datastore adapter.
 var datastoreSchemes = []string{"postgres", "postgresql", "mysql", "sqlite", "nats", "http", "https"}
 
 // atInQuery finds an "@" in the query of an endpoint. It would be taken for the end of the credentials, and the rest of
@@ -125,7 +126,7 @@ func checkSHA256(text string) string {
 	return ""
 }
 
-// checkDisk takes a name that may have a *.
+// checkDisk accepts "auto" or a device path, which may contain *.
 func checkDisk(text string) string {
 	if text != "auto" && !strings.HasPrefix(text, "/dev/") {
 		return "must be auto, or the path of a disk such as /dev/sda or /dev/disk/by-id/nvme-ACME_*"
@@ -133,7 +134,7 @@ func checkDisk(text string) string {
 	return ""
 }
 
-// checkWipeDevice takes only what names one disk of a machine: "any" has cost people their data.
+// checkWipeDevice accepts only the path of a single disk, because wildcards have caused data loss.
 func checkWipeDevice(text string) string {
 	if !strings.HasPrefix(text, "/dev/") || strings.ContainsAny(text, "*?[") {
 		return "must be the path of one disk such as /dev/nvme0n1, without *"
@@ -141,7 +142,7 @@ func checkWipeDevice(text string) string {
 	return ""
 }
 
-// checkEncryptedPartition says why a partition stays as it is.
+// checkEncryptedPartition accepts COS_PERSISTENT, and explains why other partitions cannot be encrypted.
 func checkEncryptedPartition(text string) string {
 	switch text {
 	case "COS_PERSISTENT":
@@ -155,14 +156,14 @@ func checkEncryptedPartition(text string) string {
 }
 
 func checkOneLine(text string) string {
-	const longest = 500 // what the boot loader's environment has room for
+	const longest = 500 // must fit in the boot loader's environment block
 	if strings.ContainsAny(text, "\n\x00") || len(text) > longest {
 		return fmt.Sprintf("must be one line of at most %d characters", longest)
 	}
 	return ""
 }
 
-// checkInterface is the kernel's dev_valid_name: at most 15 bytes, no slash, colon or space.
+// checkInterface follows the kernel's dev_valid_name: at most 15 bytes, and no slash, colon or space.
 func checkInterface(text string) string {
 	if slices.Contains([]string{"", ".", ".."}, text) || len(text) > 15 || strings.ContainsAny(text, "/: \t\n") {
 		return "must be the name of a network interface, at most 15 characters"
@@ -170,7 +171,7 @@ func checkInterface(text string) string {
 	return ""
 }
 
-// checkLAN takes a network or the name of an interface.
+// checkLAN accepts a CIDR or an interface name.
 func checkLAN(text string) string {
 	if strings.ContainsAny(text, "/:") {
 		if problem := checkCIDR(text); problem != "" || strings.Contains(text, ",") {
@@ -184,7 +185,7 @@ func checkLAN(text string) string {
 	return checkInterface(text)
 }
 
-// checkTag takes a reference that another image may be put under: one with a digest never changes.
+// checkTag accepts only a tag reference. A digest cannot be followed, because it never changes.
 func checkTag(text string) string {
 	name, isRemote := strings.CutPrefix(text, "oci:")
 	colon := strings.LastIndexByte(name, ':')

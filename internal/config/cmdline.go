@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// parseCmdline takes a configuration out of the kernel command line: dotted keys of our blocks and of stages, Kairos's
-// kairos.config=KEY=VALUE, and config_url under its three names. Everything else there is somebody else's.
+// parseCmdline extracts a configuration from the kernel command line: dotted keys of Muster's blocks and of stages,
+// Kairos's kairos.config=KEY=VALUE, and config_url under its three names. It ignores all other parameters.
 func parseCmdline(name, line string, r *tree.Report) *tree.Node {
 	root := &tree.Node{Kind: tree.Map, Origin: Origin{File: name}}
 	for _, w := range splitCmdline(line) {
@@ -82,7 +82,8 @@ func splitCmdline(line string) []cmdlineArg {
 	return words
 }
 
-// cmdlinePath splits a key along the table and turns args[0] into args.0. Below stages every dot parts.
+// cmdlinePath splits a dotted key according to the key tree, and turns args[0] into args.0. Under stages, every dot is
+// a separator.
 func cmdlinePath(key string) []string {
 	key = strings.NewReplacer("[", ".", "]", "").Replace(key)
 	if first, rest, dotted := strings.Cut(key, "."); dotted {
@@ -94,8 +95,8 @@ func cmdlinePath(key string) []string {
 	return []string{key}
 }
 
-// cmdlineValue reads a value as YAML would, so that 3 is a number and false is false. A value that is no scalar to YAML
-// is text: a token may start with any character.
+// cmdlineValue parses numbers and booleans as YAML does. Any other value is a string, because a token may start with
+// any character.
 func cmdlineValue(text string, origin Origin) *tree.Node {
 	n := &tree.Node{Kind: tree.Scalar, Origin: origin, Tag: "!!str", Text: text, Style: yaml.DoubleQuotedStyle}
 	var y yaml.Node
@@ -111,9 +112,9 @@ func cmdlineValue(text string, origin Origin) *tree.Node {
 	return n
 }
 
-// FromCmdline returns what a live system's kernel command line says, as a file for the disk of the machine. The disk's own
-// command line will have what is carried, which must not count twice, and nobody installs it once more: the block install
-// is left out. It is nil when that is all.
+// FromCmdline converts a live system's kernel command line to a cloud-config for the installed disk. It omits the
+// install block, and the carried parameters, which stay on the disk's command line and must not apply twice. It returns
+// nil if nothing remains.
 func FromCmdline(line string, carried ...string) ([]byte, error) {
 	oneSpace := func(text string) string { return " " + strings.Join(strings.Fields(text), " ") + " " }
 	line = oneSpace(line)
@@ -133,8 +134,8 @@ func FromCmdline(line string, carried ...string) ([]byte, error) {
 	return append([]byte(Headers[0]+"\n"), text...), nil
 }
 
-// Resolve reads a configuration for machines that are not there yet, with what its config_url names. What that gives to
-// each machine for itself nobody can know before.
+// Resolve parses a configuration for machines that do not exist yet, and merges in its config_url. A templated URL is
+// not fetched, because it depends on the machine.
 func Resolve(ctx context.Context, text []byte, fetcher Fetcher, check TokenChecker) (*Config, error) {
 	c, _, err := Parse("configuration", text, check)
 	if err != nil || c.ConfigURL == "" || template.IsTemplate(c.ConfigURL) {
@@ -147,11 +148,12 @@ func Resolve(ctx context.Context, text []byte, fetcher Fetcher, check TokenCheck
 	return c, err
 }
 
-// maxDiskCmdlineLen in bytes: the kernel reads 2048 of its command line, and forgets the rest.
+// maxDiskCmdlineLen is in bytes. The kernel truncates its command line at 2048.
 const maxDiskCmdlineLen = 1000
 
-// DiskCmdline say on a kernel command line which disk this configuration wants, for an installer that does not have it
-// yet. They are empty where that cannot be said: a server that config_url names may want another one.
+// DiskCmdline returns the kernel parameters that select the target disk, for an installer that does not have the
+// configuration yet. It returns "" if they would need quoting or be too long, or if an unresolved config_url might
+// select another disk.
 func (c *Config) DiskCmdline() string {
 	words := "install.device=" + c.Install.Device
 	for i, name := range c.Install.Wipe {

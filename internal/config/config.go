@@ -15,29 +15,29 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// Config is the effective configuration of a node: every key of ours with its default applied. What each key means
-// stands in the table of fields and in docs/CONFIG.md.
+// Config is the effective configuration of a node, with defaults applied. The keys are documented in musterFields and
+// docs/CONFIG.md.
 type Config struct {
 	Hostname  string // empty: the system's, or muster-xxxxxxxx
 	ConfigURL string
-	CACerts   []string // PEM; authorities to trust beside the system's
+	CACerts   []string // PEM; CAs to trust in addition to the system's
 	P2P       P2P
 	K3s       K3s
-	K3sAgent  K3s // Binary, URL, SHA256 and EmbeddedRegistry are K3s's alone
+	K3sAgent  K3s // does not use Binary, URL, SHA256 or EmbeddedRegistry
 	KubeVIP   KubeVIP
 	Upgrade   Upgrade
 	Notify    Notify
 	Install   Install
 
 	root    *tree.Node        // merged, foreign blocks included
-	stages  steps.Stages      // but for their Root, which is root
-	origins map[string]Origin // of every key of ours that somebody wrote; map keys as "k3s.env.NAME"
+	stages  steps.Stages      // without Root, which Stages fills in
+	origins map[string]Origin // of every key that is set; map keys as "k3s.env.NAME"
 
 	incomplete bool
-	resolved   bool // what config_url names is in it, for all machines (Whole)
+	resolved   bool // config_url is merged in for all machines; see Resolve
 }
 
-// Stages returns what yip is to do on this machine, and when.
+// Stages returns the stages that yip runs on this machine.
 func (c *Config) Stages() steps.Stages {
 	stages := c.stages
 	stages.Root = c.root
@@ -46,8 +46,8 @@ func (c *Config) Stages() steps.Stages {
 
 var ipv4Pattern = regexp.MustCompile(`\b\d{1,3}(\.\d{1,3}){3}\b`)
 
-// ExternalAddrs are the IPv4 addresses that this machine is to reach beside those of other nodes: of proxies, the datastore, and
-// whoever has K3s or more configuration.
+// ExternalAddrs returns the IPv4 addresses outside the site that this machine must reach: proxies, the datastore, and
+// the hosts of k3s.url and config_url.
 func (c *Config) ExternalAddrs() (all []netip.Addr) {
 	texts := []string{c.ConfigURL, c.K3s.URL, c.P2P.Auto.HA.ExternalDB.Reveal()}
 	for _, env := range []Env{c.K3s.Env, c.K3sAgent.Env} {
@@ -64,27 +64,27 @@ func (c *Config) ExternalAddrs() (all []netip.Addr) {
 			}
 		}
 	}
-	slices.SortFunc(all, netip.Addr.Compare) // a map has no order, and what a node says of itself is to stay the same
+	slices.SortFunc(all, netip.Addr.Compare) // map order is random, and the published fact must be stable
 	return all[:min(len(all), maxExternalAddrs)]
 }
 
-// maxExternalAddrs bounds what a node tells the others of them.
+// maxExternalAddrs limits the external addresses that a node publishes.
 const maxExternalAddrs = 8
 
-// Incomplete reports whether a remote configuration is missing: its server has not given it, and never had before.
+// Incomplete reports whether a remote configuration could not be fetched and has no cached copy.
 func (c *Config) Incomplete() bool { return c.incomplete }
 
-// IsStandalone reports whether this machine is to be a cluster by itself: K3s is wanted, and there is no network to join.
+// IsStandalone reports whether this machine is a single-node cluster: K3s is enabled and there is no network token.
 func (c *Config) IsStandalone() bool { return c.K3s.Enabled && c.P2P.NetworkToken == "" }
 
-// UsesMesh tells whether Kubernetes uses the mesh's addresses.
+// UsesMesh reports whether Kubernetes uses the mesh addresses.
 func (c *Config) UsesMesh() bool { return c.P2P.VPN.Create && c.P2P.VPN.Use }
 
-// P2P is the block that makes a machine a node of a site.
+// P2P is the p2p block, which makes a machine a node of a site.
 type P2P struct {
 	NetworkToken Secret // empty: this machine is in no mesh
 	NetworkID    string
-	Role         string // "master", "worker", or empty: the site decides
+	Role         string // "master", "worker", or empty for automatic assignment
 	DNS          bool
 	LogLevel     string // "debug", "info", "warn" or "error"
 	DisableDHT   bool
@@ -94,12 +94,12 @@ type P2P struct {
 	Bootstrap    []string // see address.ParseBootstrap
 	DHTBootstrap []string // multiaddrs with a peer ID; empty: the public ones
 	DynamicRoles bool
-	LAN          []string // names of interfaces, and networks; empty: all
+	LAN          []string // interface names and CIDRs; empty: all
 	VPN          VPN
 	Auto         Auto
 
 	PromoteUnapproved bool
-	Witness           Secret // the line of one, see witness.ParseSpec; empty: none
+	Witness           Secret // see witness.ParseSpec; empty: none
 
 	dhtEnabled bool // the opposite of DisableDHT, as Kairos 4 writes it
 }
@@ -110,28 +110,28 @@ func (p P2P) LogValue() slog.Value {
 		slog.Int("minimum_nodes", p.MinimumNodes))
 }
 
-// VPN says whether there is a data plane and who uses it. Use is never true without Create.
+// VPN configures the data plane. Use implies Create.
 type VPN struct {
 	Create bool
 	Use    bool
 	Port   int // UDP
-	Env    Env // EdgeVPN's, without effect
+	Env    Env // EdgeVPN's variables; ignored
 }
 
-// Auto is the coordinated choice of roles.
+// Auto configures automatic role assignment.
 type Auto struct {
 	Enable bool
 	HA     HA
 }
 
-// HA asks for several masters.
+// HA configures a control plane with several masters.
 type HA struct {
 	Enable      bool
 	MasterNodes int    // additional masters: the total is one more
-	ExternalDB  Secret // K3s's datastore endpoint in place of etcd; empty: etcd
+	ExternalDB  Secret // K3s's datastore endpoint; empty: embedded etcd
 }
 
-// Masters is how many masters the site wants in all: 1, 2, 3 or 5.
+// Masters returns the desired total number of masters: 1, 2, 3 or 5.
 func (p P2P) Masters() int {
 	if !p.Auto.HA.Enable {
 		return 1
@@ -139,13 +139,13 @@ func (p P2P) Masters() int {
 	return 1 + p.Auto.HA.MasterNodes
 }
 
-// K3s is what the user wants of K3s as a server (k3s) or as an agent (k3s-agent).
+// K3s configures the K3s server (block k3s) or agent (block k3s-agent).
 type K3s struct {
 	Enabled          bool
 	Args             Args
 	Env              Env
 	ReplaceArgs      bool
-	ReplaceEnv       bool // nothing reads it
+	ReplaceEnv       bool // ignored
 	EmbeddedRegistry bool
 	FromSite         bool   // see WorkerPart
 	Binary           string // absolute path
@@ -158,37 +158,37 @@ func (k K3s) LogValue() slog.Value {
 	return slog.GroupValue(slog.Bool("enabled", k.Enabled), slog.Int("args", len(k.Args)), slog.Int("env", len(k.Env)))
 }
 
-// KubeVIP is a virtual address for the API server.
+// KubeVIP configures a virtual IP for the API server.
 type KubeVIP struct {
 	Enable    bool
-	EIP       netip.Addr // invalid: none, as with Enable off
+	EIP       netip.Addr // the zero Addr if Enable is false
 	Interface string
 }
 
-// Upgrade is the part of the upgrade block that is ours. Kairos's keys are kept: Config.Block("upgrade", …).
+// Upgrade holds Muster's keys of the upgrade block. Read Kairos's keys with [Config.Block].
 type Upgrade struct {
 	HealthDeadline time.Duration
 	Tries          int
 	Follow         string // oci:NAME:TAG
 }
 
-// Install is what an installer does with an empty machine (docs/install.md).
+// Install configures the installation on an empty machine (docs/install.md).
 type Install struct {
 	Auto                bool
-	Device              string   // "auto", or a name of the disk, in which * stands for any letters
-	Wipe                []string // names of disks whose data may be lost
-	Reboot              bool     // when it is done; PowerOff comes first
+	Device              string   // "auto", or a device path with optional * wildcards
+	Wipe                []string // disks that may be overwritten
+	Reboot              bool     // after installation; PowerOff takes precedence
 	PowerOff            bool
 	Partitions          Partitions
 	EncryptedPartitions []string // labels of partitions
 	ExtraCmdline        string   // appended to every kernel command line
 }
 
-// Partitions are how large those of the disk are at least, in MiB.
+// Partitions holds the minimum partition sizes, in MiB.
 type Partitions struct{ OEM, Recovery, State, Persistent int }
 
-// Block decodes the merged block of that name, foreign or ours, into a value with yaml tags. It returns false when
-// nobody wrote the block.
+// Block decodes the merged block with the given name into a value with yaml tags. It returns false if the block is
+// absent.
 func (c *Config) Block(name string, into any) (bool, error) {
 	n := c.root.Get(name)
 	if n.IsNull() {
@@ -201,7 +201,7 @@ func (c *Config) Block(name string, into any) (bool, error) {
 	return true, nil
 }
 
-// ForeignBlocks names the blocks that are not ours, or of which some keys are not, in the order of their first appearance.
+// ForeignBlocks returns the names of the blocks that Muster decodes partly or not at all, in order of first appearance.
 func (c *Config) ForeignBlocks() []string {
 	var names []string
 	if c.root != nil {
@@ -216,7 +216,7 @@ func (c *Config) ForeignBlocks() []string {
 	return names
 }
 
-// Origin says who wrote the value of a dotted key of ours; the zero Origin is the default.
+// Origin returns where a dotted key was set, or the zero Origin if it has its default value.
 func (c *Config) Origin(key string) Origin { return c.origins[key] }
 
 // String never shows values; see Redacted.
@@ -227,10 +227,10 @@ func (c *Config) String() string {
 // LogValue keeps the whole configuration out of logs.
 func (c *Config) LogValue() slog.Value { return slog.StringValue(c.String()) }
 
-// Bool is true or false as people write it, for [Config.Block]: to YAML "true" in quotes is text.
+// Bool is a boolean for [Config.Block] that also accepts quoted values, which YAML treats as strings.
 type Bool bool
 
-// UnmarshalYAML refuses what is no switch.
+// UnmarshalYAML accepts the values that [tree.ParseBool] does.
 func (s *Bool) UnmarshalYAML(n *yaml.Node) error {
 	on, ok := tree.ParseBool(n.Value)
 	if n.Kind != yaml.ScalarNode || !ok {

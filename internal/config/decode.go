@@ -15,15 +15,15 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// decoder fills a Config from a tree, by the table.
+// decoder fills a Config from a tree, driven by the field table.
 type decoder struct {
 	tree.Report
 	config     *Config
 	checkToken TokenChecker
-	siteWide   bool // all machines of a site get it, who have the keys of machineKeys and joinKeys themselves
+	siteWide   bool // the text is for all nodes, which have their own machineKeys and joinKeys
 }
 
-// decode walks the whole tree and goes on after a mistake, so that an operator sees them together.
+// decode walks the whole tree. It continues after an error, so that all errors are reported together.
 func (d *decoder) decode(root *tree.Node) {
 	d.config.root = root
 	steps.CheckExpansion(&d.Report, root)
@@ -43,7 +43,7 @@ func (d *decoder) decode(root *tree.Node) {
 	}
 }
 
-// decodeBranch decodes a map whose keys are ours.
+// decodeBranch decodes a map of Muster's keys.
 func (d *decoder) decodeBranch(path string, b *keyNode, n *tree.Node) {
 	switch n.Kind {
 	case tree.Null: // all its keys are commented out
@@ -69,14 +69,14 @@ func (d *decoder) decodeBranch(path string, b *keyNode, n *tree.Node) {
 }
 
 func (d *decoder) reportUnknownKey(path string, b *keyNode, e tree.Entry) {
-	if path == "install" { // checkForeignBlock has them
+	if path == "install" { // reported by checkForeignBlock
 		return
 	}
 	if strings.HasPrefix(path, "install.") || strings.HasPrefix(path, "upgrade.") {
 		d.Warnf(e.Origin, path+"."+tree.SafeKey(e.Key), "has no effect; what counts here is %s", strings.Join(b.names(), ", "))
 		return
 	}
-	first, _, _ := strings.Cut(e.Key, ":") // a forgotten space joins key and value
+	first, _, _ := strings.Cut(e.Key, ":") // a missing space joins key and value
 	if suggestion, ok := tree.Nearest(first, b.names()); ok {
 		d.Errorf(e.Origin, path+"."+tree.SafeKey(e.Key), "unknown key; did you mean %s?", suggestion)
 		return
@@ -85,18 +85,18 @@ func (d *decoder) reportUnknownKey(path string, b *keyNode, e tree.Entry) {
 		d.Errorf(e.Origin, path+"."+tree.SafeKey(e.Key), "unknown key; did you mean %s?", elsewhere)
 		return
 	}
-	if path == "ca_certs" { // cloud-init's block, which other programs read, too
+	if path == "ca_certs" { // cloud-init's block, which other software also reads
 		d.Warnf(e.Origin, path+"."+tree.SafeKey(e.Key), "has no effect: only ca_certs.trusted has")
 		return
 	}
 	d.Errorf(e.Origin, path+"."+tree.SafeKey(e.Key), "unknown key")
 }
 
-// findMisplacedKey finds the one place where a key is known: create belongs under p2p.vpn.
+// findMisplacedKey returns the full path of key if exactly one block has it, such as p2p.vpn.create for create.
 func (d *decoder) findMisplacedKey(key string) string {
 	found := ""
 	for _, f := range musterFields {
-		at := strings.Index("."+f.Key+".", "."+key+".") // also a block, as p2p.auto.ha
+		at := strings.Index("."+f.Key+".", "."+key+".") // also matches a block, such as p2p.auto.ha
 		if at < 0 {
 			continue
 		}
@@ -109,7 +109,7 @@ func (d *decoder) findMisplacedKey(key string) string {
 	return found
 }
 
-// decodeLeaf decodes one value of ours.
+// decodeLeaf decodes the value of one field.
 func (d *decoder) decodeLeaf(key string, f *Field, n *tree.Node) {
 	if n.IsBlank() { // the default, as in Kairos
 		if f.Key == "p2p.network_token" {
@@ -141,7 +141,7 @@ func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {
 	switch into := f.target(d.config).(type) {
 	case *bool:
 		on, ok := tree.ParseBool(n.Text)
-		if ok && n.TypeName() == "text" && n.Style == 0 { // Kairos's YAML takes yes, no, on and off, too
+		if ok && n.TypeName() == "text" && n.Style == 0 { // Kairos also accepts yes, no, on and off
 			*into = on
 		} else if d.expectTag(key, n, "!!bool", "true or false") {
 			*into = on
@@ -249,7 +249,7 @@ func (d *decoder) validateString(key string, f *Field, n *tree.Node) bool {
 			d.Errorf(n.Origin, key, "%s", err)
 			return false
 		}
-		if filled == "" { // the machine itself will see
+		if filled == "" { // only the target machine can validate it
 			return true
 		}
 		text = filled
@@ -277,7 +277,8 @@ func formatChoices(choices []string) string {
 	return strings.Join(named[:last], ", ") + " or " + named[last]
 }
 
-// validateToken asks the checker about the network token. What the checker says is shown, unless it shows the token.
+// validateToken runs the token checker on the network token. It reports the checker's message unless that would leak
+// the token.
 func (d *decoder) validateToken(key string, n *tree.Node) bool {
 	if key != "p2p.network_token" {
 		return true
@@ -295,15 +296,15 @@ func (d *decoder) validateToken(key string, n *tree.Node) bool {
 		return true
 	}
 	reason, _, _ := strings.Cut(err.Error(), "\n")
-	if leaksSecret(strings.ReplaceAll(reason, "muster1-", ""), text) { // with which all tokens begin
+	if leaksSecret(strings.ReplaceAll(reason, "muster1-", ""), text) { // the prefix is not secret
 		reason = "is malformed"
 	}
 	d.Errorf(n.Origin, key, "%s", reason)
 	return false
 }
 
-// leaksSecret reports whether two texts have a run of eight characters in common: enough of a token to be worth hiding, more
-// than words have in common by chance.
+// leaksSecret reports whether message and secret share eight consecutive characters. That is enough to be worth hiding,
+// and unlikely by chance.
 func leaksSecret(message, secret string) bool {
 	const run = 8
 	if len(secret) < run {
@@ -317,7 +318,7 @@ func leaksSecret(message, secret string) bool {
 	return false
 }
 
-// decodeList decodes a list whose items are scalars of any type: "- --v=2" and "- 2" are both what the author wants to pass.
+// decodeList decodes a list of scalars of any type as strings, so that both "- --v=2" and "- 2" are accepted.
 func (d *decoder) decodeList(key string, f *Field, n *tree.Node) []string {
 	all := n.Items
 	switch {
@@ -380,7 +381,7 @@ func (d *decoder) decodeEnv(key string, f *Field, n *tree.Node) Env {
 	return env
 }
 
-// formatDuration prints a duration without its zero tail: 15m, not 15m0s.
+// formatDuration formats a duration without trailing zero units: 15m, not 15m0s.
 func formatDuration(d time.Duration) string {
 	text := d.String()
 	if strings.HasSuffix(text, "m0s") {

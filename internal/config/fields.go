@@ -9,36 +9,36 @@ import (
 	"github.com/muster-edge/muster/internal/config/template"
 )
 
-// Field is one row of the table that everything about our keys comes from.
+// Field describes one configuration key. Decoding, the schema and the documentation derive from the table of fields.
 type Field struct {
 	Key                 string // dotted path, as in a cloud-config
-	Default             string // as an operator would write it; prose where it depends on other keys
+	Default             string // as a user would write it; prose if it depends on other keys
 	Unit                string
 	Description         string
-	KairosNote          string   // how it compares with KairosNote; empty: the same
-	Choices             []string // the only values; the first is the canonical one
-	Min, Max            int      // of a whole number
+	KairosNote          string   // differences from Kairos; empty: none
+	Choices             []string // allowed values; the first is canonical
+	Min, Max            int      // range of an integer
 	Secret              bool     // the value is never shown
-	IgnoredReason       string   // why the key decodes and does nothing
-	UnimplementedReason string   // what this version does not do with the key, but one to come will
+	IgnoredReason       string   // why the key is accepted but has no effect
+	UnimplementedReason string   // what is not implemented yet
 
-	minDuration, maxDuration time.Duration                      // of a duration
-	check                    func(text string) string           // what is wrong with a text, or nothing; must not show the text of a secret
-	allowScalar              bool                               // of a list: one item may stand without it
-	target                   func(*Config) any                  // where the value goes; the pointer's type is the field's type
-	checkItem                func(name string) (problem string) // of a map or list: what is wrong with one name or item
-	redact                   func(text string) string           // the part of a text that may be shown; nil: all
-	tryTemplate              func(text string) (string, error)  // fills a Go template for any machine; empty: only a real one can tell
-	impact                   changeImpact                       // who reads it, and when: what a change takes to count
+	minDuration, maxDuration time.Duration                      // range of a duration
+	check                    func(text string) string           // validates a string; the message must not contain a secret
+	allowScalar              bool                               // a list may be written as a single item
+	target                   func(*Config) any                  // pointer to the destination, which determines the type
+	checkItem                func(name string) (problem string) // validates one map key or list item
+	redact                   func(text string) string           // returns the part that is safe to show; nil: all
+	tryTemplate              func(text string) (string, error)  // renders a template for a sample machine; "": needs a real one
+	impact                   changeImpact                       // what a change requires to take effect
 }
 
-// Block is one of our top-level blocks.
+// Block is one of Muster's top-level blocks.
 type Block struct {
 	Name        string
 	Description string
 }
 
-// Type names the field's type for people.
+// Type returns the name of the field's type for the documentation.
 func (f Field) Type() string {
 	if f.target == nil {
 		return "kept as written"
@@ -70,7 +70,7 @@ var blocks = []Block{
 	{"install", "What an installer does with an empty machine ([install.md](install.md#an-empty-machine-installs-itself)). `partitions` and `grub_options` also count for `muster deploy disk` and `muster install`. Once a machine is installed, these keys do nothing, but for `encrypted_partitions`."},
 }
 
-// Of a partition: the image decides what is needed.
+// Partition sizes are minimums: the image determines how much space is needed.
 const (
 	unitMinMiB      = "MiB, at least"
 	maxPartitionMiB = 1 << 24
@@ -81,7 +81,7 @@ const (
 	kubeVIPHint        = "the masters keep kubevip.eip themselves; for anything else deploy a kube-vip of your own (docs/networks.md)"
 )
 
-// musterFields are the keys with a meaning here.
+// musterFields are the keys that Muster decodes.
 var musterFields = []Field{
 	{
 		Key: "hostname", Default: "the system's own, else muster-xxxxxxxx from the identity",
@@ -439,8 +439,8 @@ var musterFields = []Field{
 	},
 }
 
-// kairosUpgradeKeys are KairosNote's keys of the upgrade block that `muster upgrade` reads through Config.Block, ignoredUpgradeKeys
-// those that it does not.
+// kairosUpgradeKeys are the Kairos keys of the upgrade block that `muster upgrade` reads through Config.Block.
+// ignoredUpgradeKeys are the others.
 var (
 	kairosUpgradeKeys = []string{
 		"system.source", "system.uri", "recovery-system.source", "recovery-system.uri", "reboot", "allow-insecure-registries",
@@ -448,10 +448,10 @@ var (
 	ignoredUpgradeKeys = []string{"entry", "recovery", "grub-entry-name", "poweroff", "extra-dirs-rootfs", "excluded-paths"}
 )
 
-// kubeVIPDeploymentKeys are KairosNote's keys about how kube-vip is deployed.
+// kubeVIPDeploymentKeys are the Kairos keys that control how kube-vip is deployed.
 var kubeVIPDeploymentKeys = []string{"static_pod", "version", "image", "manifest_url", "manifest_sha256"}
 
-// kubeVIPConfigKeys are the keys of kube-vip's own configuration, which KairosNote inlines (kube-vip
+// kubeVIPConfigKeys are the keys of kube-vip's own configuration, which Kairos inlines (kube-vip
 // pkg/kubevip/config_types.go).
 var kubeVIPConfigKeys = []string{
 	"args", "logging", "enableARP", "enableBGP", "enableWireguard", "enableRoutingTable", "enableControlPlane",
@@ -469,7 +469,7 @@ var kubeVIPConfigKeys = []string{
 	"egressClean", "configFile",
 }
 
-// allFields is every key that decodes.
+// allFields lists every accepted key.
 var allFields = slices.Concat(musterFields, kubeVIPFields(), passthroughFields())
 
 func kubeVIPFields() []Field {
@@ -506,13 +506,13 @@ func passthroughFields() []Field {
 	})
 }
 
-// keyNode is a place in the tree of our keys. A leaf has a field, anything above has children.
+// keyNode is a node of the key tree. A leaf has a field; any other node has children.
 type keyNode struct {
 	field    *Field
 	children map[string]*keyNode
 }
 
-// keyTree is the root of the tree that the table spells out.
+// keyTree is the root of the key tree, built from allFields.
 var keyTree = func() *keyNode {
 	root := &keyNode{}
 	for _, f := range allFields {
@@ -535,7 +535,7 @@ func (b *keyNode) insert(f Field) {
 	at.field = &f
 }
 
-// find returns the deepest field or block that the path reaches as a whole, or nil when a part of it is unknown.
+// find returns the field or block at path, or nil if there is none.
 func (b *keyNode) find(path []string) *keyNode {
 	for _, name := range path {
 		if b = b.children[name]; b == nil {

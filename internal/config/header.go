@@ -9,16 +9,16 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// Headers are the first comments that make a YAML file a configuration: cloud-init's own and the two that Kairos adds.
+// Headers are the leading comments that mark a YAML file as a configuration: cloud-init's, and two that Kairos adds.
 var Headers = []string{"#cloud-config", "#kairos-config", "#node-config"}
 
-// maxHeaderLines is how far down the header may stand, behind comments and blank lines; Kairos's number.
+// maxHeaderLines is the last line on which the header may appear, after comments and blank lines. It matches Kairos.
 const maxHeaderLines = 10
 
-// byteOrderMark is what some editors put in front of UTF-8.
+// byteOrderMark is the UTF-8 BOM, which some editors write.
 var byteOrderMark = []byte("\xef\xbb\xbf")
 
-// unsupportedFormats are what cloud-init takes beside a cloud-config, by how it begins, and what to do here.
+// unsupportedFormats lists the prefixes of cloud-init's other user-data formats, each with a hint for the user.
 var unsupportedFormats = []struct{ start, instead string }{
 	{"#!", "this is a script: its lines go under runcmd"},
 	{"#include", "config_url names another configuration"},
@@ -26,12 +26,12 @@ var unsupportedFormats = []struct{ start, instead string }{
 	{"MIME-Version:", "this is a MIME message: write its parts as one configuration"},
 }
 
-// HasHeader reports whether data starts as a configuration does.
+// HasHeader reports whether data starts with a configuration header.
 func HasHeader(data []byte) bool {
 	return checkHeader(data) == ""
 }
 
-// checkHeader says what is wrong with the header, or nothing.
+// checkHeader returns a message if the header is missing or wrong, and "" otherwise.
 func checkHeader(data []byte) string {
 	const want = "the first line must be #cloud-config"
 	near := want

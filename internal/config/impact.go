@@ -7,17 +7,18 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// changeImpact is who reads a key, and when. So it says what a change of the key takes to count. The zero value is that of a
-// key which follows from another one: the other one tells of the change.
+// changeImpact describes what a change to a key requires to take effect. The zero value is for a derived key, whose
+// change is reported through the key that it derives from.
 type changeImpact struct {
 	restart     func(after *Config, master bool) Restart
-	note        string // when the key counts, where that is seldom
-	setByPolicy bool   // the site's policy has taken the key's place
-	// reject says why a site that exists cannot take the change, and what to do instead; "" if it can.
+	note        string // when the key takes effect, if only on rare occasions
+	setByPolicy bool   // the site's policy supersedes the key
+	// reject explains why an existing site cannot apply the change, and what to do instead. It returns "" if the change
+	// is allowed.
 	reject func(f Field, before, after *Config) string
 }
 
-// The readers of our keys.
+// The impacts that musterFields uses.
 var (
 	derived         = changeImpact{}
 	restartsAgent   = changeImpact{restart: always(RestartAgent)}
@@ -30,7 +31,7 @@ var (
 		}
 		return RestartK3s
 	}}
-	// lanImpact is for cards: off the mesh Kubernetes has their addresses.
+	// lanImpact restarts K3s if Kubernetes uses the LAN addresses rather than the mesh.
 	lanImpact = changeImpact{restart: func(after *Config, _ bool) Restart {
 		if after.UsesMesh() {
 			return RestartAgent
@@ -43,7 +44,8 @@ var (
 	atJoin     = changeImpact{restart: always(RestartNone), note: "counts when a machine joins its site"}
 	atFounding = changeImpact{restart: always(RestartNone), note: "counts when a site is founded"}
 
-	// configURLImpact is for what a URL gives: it changes without a turn, and on all machines at once.
+	// configURLImpact rejects a config_url, because its content changes on all machines at once, without a rolling
+	// update.
 	configURLImpact = changeImpact{restart: always(RestartAgent), reject: func(_ Field, _, after *Config) string {
 		if after.ConfigURL == "" {
 			return ""
@@ -57,7 +59,7 @@ var (
 		return "the cluster that runs would have nobody to watch it: `muster node leave` and `muster reset` end it"
 	}}
 	datastoreImpact = changeImpact{restart: onMasters(RestartK3s), reject: func(_ Field, before, after *Config) string {
-		if externalDatastore(before) == externalDatastore(after) { // another password
+		if externalDatastore(before) == externalDatastore(after) { // only credentials or options changed
 			return ""
 		}
 		return "the cluster's data is where it was initialised: leave it as it was"
@@ -80,19 +82,20 @@ func onMasters(need Restart) func(*Config, bool) Restart {
 	}
 }
 
-// immutable is for what a site keeps as long as it lives.
+// immutable returns the impact of a key that is fixed for the lifetime of a site.
 func immutable(reason string) changeImpact {
 	return changeImpact{restart: always(RestartNone), reject: func(Field, *Config, *Config) string { return reason }}
 }
 
-// setByPolicy is for what the site's policy was made of when it was founded. field is its name there.
+// setByPolicy returns the impact of a key that initializes the site's policy at bootstrap. field is its name in the
+// policy.
 func setByPolicy(field string) changeImpact {
 	return changeImpact{restart: always(RestartNone), setByPolicy: true, reject: func(f Field, _, after *Config) string {
 		value := fmt.Sprint(f.redactedValue(after))
 		switch {
 		case f.Key == "p2p.auto.ha.master_nodes":
 			value = fmt.Sprint(after.P2P.Masters() - 1)
-		case after.Origin(f.Key).IsDefault(): // it says nothing any more
+		case after.Origin(f.Key).IsDefault(): // the key was removed
 			return ""
 		case f.Secret:
 			value = "…"
@@ -105,23 +108,23 @@ func policyHint(setting string) string {
 	return "the site's policy decides it: type `muster policy set " + setting + "` first"
 }
 
-// externalDatastore is where an external datastore is, without who asks it and how.
+// externalDatastore returns the external datastore's endpoint without credentials and options.
 func externalDatastore(c *Config) string {
 	return datastoreLocation(c.P2P.Auto.HA.ExternalDB.Reveal())
 }
 
-// clusterNetworkFlags are flags that a cluster is initialised with. All other shared ones can change where one master has
-// nobody to share them with.
+// clusterNetworkFlags are fixed when the cluster is initialized. The other shared flags may change if there is only one
+// master.
 var clusterNetworkFlags = []string{"cluster-cidr", "service-cidr"}
 
-// rejectSharedFlagChange refuses settings that K3s wants alike on all servers: one that starts with others ends, and masters
-// restart one after another (k3s#12745).
+// rejectSharedFlagChange rejects changes to settings that K3s requires to be identical on all servers. Masters restart
+// one at a time, and a server whose settings differ exits (k3s#12745).
 func rejectSharedFlagChange(f Field, before, after *Config) string {
 	if f.Key != "k3s.args" && f.Key != "k3s.embedded_registry" {
 		return ""
 	}
 	shared := func(c *Config) map[string]string {
-		words, _ := flags.SplitArgs(c.K3s.Args) // refused already
+		words, _ := flags.SplitArgs(c.K3s.Args) // already validated
 		parsedFlags, _ := flags.Parse(words)
 		return flags.Shared(parsedFlags, c.K3s.EmbeddedRegistry)
 	}

@@ -2,11 +2,12 @@ package config
 
 import "gopkg.in/yaml.v3"
 
-// ForJoiner returns the cloud-config with which another machine joins this one's site: all that was written here,
-// foreign blocks included, but for the name and the role that this machine insists on and the disk that it lies on.
+// ForJoiner returns the cloud-config with which another machine joins this one's site. It contains everything,
+// including foreign blocks, except machine-specific keys such as the host name, role and install disk.
 //
-// The other one never creates a site, or two machines with minimum_nodes: 1 would be two. With a config_url that stays
-// with what it names, which may say minimum_nodes, too, and have the token: then token is "".
+// The result sets join_only, because two machines with minimum_nodes: 1 would bootstrap two sites. With a config_url
+// this is left to the remote configuration, which may set minimum_nodes too. If that also supplies the token, token is
+// "".
 func (c *Config) ForJoiner(token string) ([]byte, error) {
 	shared, _, _ := splitTree(c.root, isMachineKey)
 	root := shared.YAML()

@@ -19,10 +19,10 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// What K3s does not take ends it on each start, so that no node of the site becomes Ready. Most of it is warned of and not
-// refused: a machine whose K3s never has these settings may run with them.
+// K3s exits on every start if a setting is invalid, so no node of the site becomes Ready. Most findings in this file
+// are warnings rather than errors, because the settings may never apply to this machine's K3s.
 
-// checkK3sArgs judges what a person gives K3s on its command line.
+// checkK3sArgs validates the user's command-line arguments for K3s.
 func (r rules) checkK3sArgs(key, command string, args []string) {
 	at := r.config.Origin(key)
 	if slices.ContainsFunc(args, hasUnicodeDash) {
@@ -31,10 +31,10 @@ func (r rules) checkK3sArgs(key, command string, args []string) {
 	}
 	words, err := flags.SplitArgs(args)
 	if err != nil {
-		return // refused already
+		return // already reported
 	}
 	parsedFlags, stray := flags.Parse(words)
-	if len(words) > 0 && (words[0] == flags.Server || words[0] == flags.Agent) { // k3OS wanted it there
+	if len(words) > 0 && (words[0] == flags.Server || words[0] == flags.Agent) { // k3OS required the subcommand
 		r.Warnf(at, key, "begins with a command of K3s's, and K3s reads no flag behind it: leave the word %s out", words[0])
 	} else if stray {
 		r.Warnf(at, key, "K3s does not read what follows a word that belongs to no flag: put a value with a space in "+
@@ -48,13 +48,13 @@ func (r rules) checkK3sArgs(key, command string, args []string) {
 	r.checkFlagValues(at, key, parsedFlags)
 }
 
-// describeUnknownFlag says what is wrong with a flag that a command of K3s does not have.
+// describeUnknownFlag returns the message for a flag that a K3s subcommand does not have.
 func describeUnknownFlag(command, name string) string {
 	if command == flags.Agent && slices.Contains(flags.Names(flags.Server), name) {
 		return "K3s ends on a worker, for only servers have this flag; write it under k3s.args"
 	}
 	suggestion, ok := tree.Nearest(name, flags.Names(command))
-	if name == "no-deploy" { // as it was called for years
+	if name == "no-deploy" { // the former name of --disable
 		suggestion, ok = "disable", true
 	}
 	if ok {
@@ -63,7 +63,7 @@ func describeUnknownFlag(command, name string) string {
 	return "K3s " + flags.Version + " has no such flag"
 }
 
-// checkFlagValues judges the values of flags, wherever they are written.
+// checkFlagValues validates flag values, from the command line or from K3s's config file.
 func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) {
 	c := r.config
 	meshed := c.P2P.NetworkToken != ""
@@ -80,7 +80,7 @@ func (r rules) checkFlagValues(at Origin, key string, parsedFlags []flags.Flag) 
 	for _, flag := range slices.Sorted(maps.Keys(networkFlags)) {
 		value := last(flags.Values(parsedFlags, flag))
 		network, err := netip.ParsePrefix(value)
-		switch { // K3s ends at each start where these and the node's address differ in their families
+		switch { // K3s exits if their IP family differs from the node address's
 		case strings.Contains(value, ","):
 			r.Errorf(at, key, "%s must be one network: Kubernetes knows a node by one address; name the IPv4 one alone",
 				flags.WithDashes(flag))
@@ -108,7 +108,7 @@ func last(values []string) string {
 	return values[len(values)-1]
 }
 
-// referencedFile is the file that a flag has K3s, or a part of it, read; "" if it names none.
+// referencedFile returns the file that a flag makes K3s or one of its components read, or "".
 func referencedFile(flag flags.Flag) string {
 	name, value := flag.Name, flag.Value
 	if strings.HasSuffix(name, "-arg") {
@@ -122,10 +122,10 @@ func referencedFile(flag flags.Flag) string {
 	return path.Clean(value)
 }
 
-// systemDirs are folders whose files come with the image, or while the machine runs.
+// systemDirs contain files that come with the image or are created at run time.
 var systemDirs = []string{"/usr/", "/run/", "/var/lib/", "/proc/", "/sys/"}
 
-// mayExist tells whether a file is on this machine, or may come to be on one with this configuration.
+// mayExist reports whether a file exists on this machine, or might exist on a machine with this configuration.
 func (r rules) mayExist(file string) bool {
 	if slices.ContainsFunc(systemDirs, func(dir string) bool { return strings.HasPrefix(file, dir) }) {
 		return true
@@ -140,15 +140,15 @@ func (r rules) mayExist(file string) bool {
 	return found
 }
 
-// fileWritingBlocks are the blocks that may make files.
+// fileWritingBlocks are the blocks that can create files.
 var fileWritingBlocks = []string{"write_files", "stages", "runcmd", "bootcmd", "install", "bundles"}
 
-// mentionsFile tells whether a text names a file, or its folder in a command that may fill it.
+// mentionsFile reports whether n mentions the file, or mentions its directory in a command that might create it.
 func mentionsFile(n *tree.Node, file string) bool {
 	if n == nil {
 		return false
 	}
-	if isFileEntry(n) { // its text makes no other
+	if isFileEntry(n) { // its content creates no other file
 		return stringAt(n, "path") == file
 	}
 	dir := path.Dir(file)
@@ -170,11 +170,11 @@ func stringAt(n *tree.Node, key string) string {
 }
 
 const (
-	k3sDir       = "/etc/rancher/k3s/"                     // K3s looks here for files of its own …
-	manifestsDir = "/var/lib/rancher/k3s/server/manifests" // … and here for what it deploys
+	k3sDir       = "/etc/rancher/k3s/"                     // K3s's configuration files
+	manifestsDir = "/var/lib/rancher/k3s/server/manifests" // manifests that K3s deploys automatically
 )
 
-// checkK3sFiles judges those that the configuration writes below n, the value of key.
+// checkK3sFiles validates the K3s files that the configuration writes under n, the value of key.
 func (r rules) checkK3sFiles(key string, n *tree.Node) {
 	if n == nil {
 		return
@@ -218,7 +218,7 @@ func (r rules) checkK3sFiles(key string, n *tree.Node) {
 	}
 }
 
-// registriesConfig is the file that tells containerd of mirrors (docs.k3s.io/installation/private-registry).
+// registriesConfig is K3s's registries.yaml (docs.k3s.io/installation/private-registry).
 type registriesConfig struct {
 	Mirrors map[string]struct {
 		Endpoint []string
@@ -238,7 +238,8 @@ type registriesConfig struct {
 	}
 }
 
-// warnIgnoredRegistryKeys names what K3s passes over without a word: pods then ask another registry, or have no login (k3s#10135).
+// warnIgnoredRegistryKeys warns about entries that K3s silently ignores. Pulls then use the wrong registry or lack
+// credentials (k3s#10135).
 func (r rules) warnIgnoredRegistryKeys(at Origin, key string, text []byte) {
 	var read registriesConfig
 	all := yaml.NewDecoder(bytes.NewReader(text))
@@ -256,7 +257,8 @@ func (r rules) warnIgnoredRegistryKeys(at Origin, key string, text []byte) {
 	}
 }
 
-// checkK3sConfigFile judges flags in K3s's config.yaml. Servers pass over those that they do not have, and agents end (k3s#6565).
+// checkK3sConfigFile validates the flags in K3s's config.yaml. Servers ignore unknown flags, but agents exit
+// (k3s#6565).
 func (r rules) checkK3sConfigFile(at Origin, key string, text []byte) {
 	parsedFlags, err := flags.ParseFile(text)
 	if err != nil {

@@ -11,10 +11,10 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// networkFlags are K3s's flags whose value is a network.
+// networkFlags are the K3s flags whose value is a CIDR.
 var networkFlags = map[string]bool{"cluster-cidr": true, "service-cidr": true}
 
-// checkArg looks at every flag of an argument, which may hold several. It shows the name of a flag of K3s and nothing else.
+// checkArg validates every flag in an argument, which may contain several. The message reveals only the flag's name.
 func checkArg(arg string) string {
 	words, err := flags.Split(arg)
 	if err != nil {
@@ -34,8 +34,8 @@ func checkArg(arg string) string {
 	return ""
 }
 
-// kubeletAllowedLabels are those of Kubernetes's own that a kubelet may give its node, beside all below kubelet.kubernetes.io and
-// node.kubernetes.io (k8s.io/kubelet/pkg/apis/well_known_labels.go).
+// kubeletAllowedLabels are the reserved labels that a kubelet may set, in addition to those under kubelet.kubernetes.io
+// and node.kubernetes.io (k8s.io/kubelet/pkg/apis/well_known_labels.go).
 var kubeletAllowedLabels = []string{
 	"kubernetes.io/hostname", "kubernetes.io/arch", "kubernetes.io/os", "beta.kubernetes.io/arch", "beta.kubernetes.io/os",
 	"beta.kubernetes.io/instance-type", "topology.kubernetes.io/region", "topology.kubernetes.io/zone",
@@ -59,7 +59,7 @@ func nodeLabels(parsedFlags []flags.Flag) (labels []string) {
 	return labels
 }
 
-// checkNodeLabel says why Kubernetes takes no node with a label, "" if it does.
+// checkNodeLabel returns the reason why Kubernetes would reject a node with the label, or "".
 func checkNodeLabel(label string) string {
 	key, value, _ := strings.Cut(label, "=")
 	if strings.Contains(value, ",") {
@@ -80,7 +80,7 @@ func checkNodeLabel(label string) string {
 	return ""
 }
 
-// hasUnicodeDash tells whether an argument is a flag whose hyphens a word processor has joined.
+// hasUnicodeDash reports whether an argument starts with a typographic dash, which word processors substitute for "--".
 func hasUnicodeDash(arg string) bool {
 	return strings.IndexAny(arg, "–—−") == 0
 }
@@ -95,7 +95,7 @@ func checkEnvName(name string) string {
 	return ""
 }
 
-// edgeVPNHints says what stands in for EdgeVPN's variables here. Variables that are not listed have nothing to stand in.
+// edgeVPNHints gives Muster's equivalent of each EdgeVPN variable that has one.
 var edgeVPNHints = map[string]string{
 	"EDGEVPNTOKEN":          "set p2p.network_token",
 	"EDGEVPNDHT":            "set p2p.disable_dht",

@@ -8,14 +8,14 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// foreignKeys are keys of Kairos 4 and of cloud-init outside of our blocks. Validation and docs/kairos.md read the same
-// rows, so that neither can say what the other does not.
+// foreignKeys describes keys of Kairos 4 and cloud-init outside Muster's blocks. Validation and docs/kairos.md use the
+// same table, so they cannot diverge.
 type foreignKeys struct {
-	Block  string // empty: the top of the file
+	Block  string // empty: top level
 	Keys   []string
-	Effect string // what they do here; empty: nothing
-	Hint   string // what to do instead, where they do nothing; a clause
-	AtBoot bool   // a machine does it once in a boot
+	Effect string // effect in Muster; empty: none
+	Hint   string // a clause with the alternative, if there is no effect
+	AtBoot bool   // applied once per boot
 }
 
 const (
@@ -32,7 +32,7 @@ const (
 	hintSquashfs   = "a slot is an ext4 file"
 )
 
-// kairosKeys are in the order of the document.
+// kairosKeys is in the order of docs/kairos.md.
 var kairosKeys = []foreignKeys{
 	{Keys: []string{"stages"}, Effect: "Run as in Kairos; see below."},
 	{
@@ -122,7 +122,7 @@ var kairosKeys = []foreignKeys{
 	}, Hint: hintReset},
 }
 
-// cloudInitOnlyKeys are keys of cloud-init that Kairos does not know either. People bring them all the same.
+// cloudInitOnlyKeys are cloud-init keys that Kairos does not support either, but that users often carry over.
 var cloudInitOnlyKeys = []foreignKeys{
 	{
 		Keys: []string{
@@ -156,14 +156,14 @@ func (o foreignKeys) path(key string) string {
 	return o.Block + "." + key
 }
 
-// foreignKeysIn are the rows of a block.
+// foreignKeysIn returns the table rows for a block.
 func foreignKeysIn(block string) []foreignKeys {
 	return slices.DeleteFunc(slices.Concat(kairosKeys, cloudInitOnlyKeys), func(o foreignKeys) bool {
 		return o.Block != block
 	})
 }
 
-// foreignBlocks are those whose keys have rows: install, of which some keys are ours, and reset.
+// foreignBlocks are the blocks that have rows in the table: reset, and install, which Muster partly decodes.
 var foreignBlocks = func() (names []string) {
 	for _, o := range kairosKeys {
 		if o.Block != "" && !slices.Contains(names, o.Block) {
@@ -173,7 +173,7 @@ var foreignBlocks = func() (names []string) {
 	return names
 }()
 
-// checkForeignKey speaks up for a key that is not ours, where it is without effect or another one may have been meant.
+// checkForeignKey warns if a foreign top-level key has no effect or seems misspelled.
 func (d *decoder) checkForeignKey(e tree.Entry) {
 	switch {
 	case e.Key == "stages":
@@ -206,7 +206,8 @@ func (d *decoder) checkForeignKey(e tree.Entry) {
 	}
 }
 
-// checkForeignBlock says once for each row which keys of a block do nothing: a configuration for Kairos's installer has many.
+// checkForeignBlock warns about the keys of a block that have no effect. It emits one warning per table row, because
+// Kairos installer configurations have many such keys.
 func (d *decoder) checkForeignBlock(e tree.Entry) {
 	if e.Value.Kind != tree.Map {
 		return
@@ -243,7 +244,7 @@ func (d *decoder) checkForeignBlock(e tree.Entry) {
 	}
 }
 
-// supportedForeignKeys are the keys at the top that are not ours and do something.
+// supportedForeignKeys returns the foreign top-level keys that have an effect.
 func supportedForeignKeys() (names []string) {
 	for _, o := range foreignKeysIn("") {
 		if o.Effect != "" {

@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// Notify says whom to tell outside of the site.
+// Notify configures notifications to external services.
 type Notify struct {
 	Webhook   Secret // URL
-	Secret    Secret // whsec_…; empty: notices are not signed
+	Secret    Secret // whsec_…; empty: notifications are unsigned
 	Events    []string
 	Heartbeat Secret // URL
 }
 
-// EventKinds are those of `muster events`.
+// EventKinds are the kinds of events that `muster events` shows.
 var EventKinds = []string{
 	"configuration", "conflict", "coordinator", "decision", "disk", "enrolled", "etcd", "feature", "founding",
 	"generation", "identity", "image", "kubernetes", "ledger", "moved", "phase", "reboot", "recovery",
@@ -22,7 +22,7 @@ var EventKinds = []string{
 	"state-corrupt", "tiebreaker", "token", "uplink", "user", "vip", "vpn",
 }
 
-// defaultEvents are those that somebody has to know, or asked for.
+// defaultEvents are the events that need attention or that result from a user's request.
 var defaultEvents = []string{"site", "replacement", "revoked", "recovery", "restore", "conflict", "site-merged", "state-corrupt"}
 
 func checkEventKind(text string) string {
@@ -32,10 +32,10 @@ func checkEventKind(text string) string {
 	return ""
 }
 
-// webhookSecretPrefix begins a secret of Standard Webhooks.
+// webhookSecretPrefix is the prefix of a Standard Webhooks secret.
 const webhookSecretPrefix = "whsec_"
 
-// checkWebhookSecret asks for 24 to 64 bytes, as the standard does.
+// checkWebhookSecret requires 24 to 64 bytes, as Standard Webhooks does.
 func checkWebhookSecret(text string) string {
 	encoded, found := strings.CutPrefix(text, webhookSecretPrefix)
 	key, err := base64.StdEncoding.DecodeString(encoded)
@@ -46,8 +46,8 @@ func checkWebhookSecret(text string) string {
 	return ""
 }
 
-// SigningKey is what signs notices; nil without a secret.
+// SigningKey returns the key that signs notifications. It is empty if no secret is set.
 func (n Notify) SigningKey() []byte {
-	key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(n.Secret.Reveal(), webhookSecretPrefix)) // it was checked
+	key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(n.Secret.Reveal(), webhookSecretPrefix)) // already validated
 	return key
 }

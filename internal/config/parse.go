@@ -13,12 +13,12 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// MaxSize bounds a file, in bytes. It is far above any real cloud-config (Kairos skips files above the same size) and
-// far below what could hurt a machine of 1 GB.
+// MaxSize limits the size of a file, in bytes. It matches Kairos's limit, far exceeds any real cloud-config, and is
+// safe on a machine with 1 GB of memory.
 const MaxSize = 2 << 20
 
-// parse reads one file into a map. It finds what is wrong with the file as YAML and as a cloud-config; the keys are
-// decode's business. The result is nil when the file is refused as a whole.
+// parse parses one file into a map. It validates the encoding, header and YAML syntax; decode validates the keys. It
+// returns nil if the whole file is rejected.
 func parse(name string, data []byte, r *tree.Report) *tree.Node {
 	if problem := checkEncoding(data); problem != "" {
 		r.Errorf(Origin{File: name}, "", "%s", problem)
@@ -34,10 +34,11 @@ func parse(name string, data []byte, r *tree.Report) *tree.Node {
 	return parseBody(name, data, r)
 }
 
-// CheckFormat says why a file is no cloud-config at all, whatever its keys are, and what to do; nothing if it is one.
+// CheckFormat validates a file's size, encoding and header, but not its keys. It returns a message with a remedy, or ""
+// if they are valid.
 func CheckFormat(data []byte) string { return cmp.Or(checkEncoding(data), checkHeader(data)) }
 
-// checkEncoding says what is wrong with the file before its first line is looked at, or nothing.
+// checkEncoding returns a message if the file's size or encoding is invalid, and "" otherwise.
 func checkEncoding(data []byte) string {
 	switch {
 	case len(data) > MaxSize:
@@ -57,7 +58,7 @@ func checkEncoding(data []byte) string {
 	return ""
 }
 
-// validUTF8Prefix is a text up to its first byte that is not UTF-8.
+// validUTF8Prefix returns data up to the first invalid UTF-8 byte.
 func validUTF8Prefix(data []byte) []byte {
 	rest := data
 	for len(rest) > 0 {
@@ -70,7 +71,7 @@ func validUTF8Prefix(data []byte) []byte {
 	return data[:len(data)-len(rest)]
 }
 
-// parseBody reads a file whatever its first line is.
+// parseBody parses a file without checking its header.
 func parseBody(name string, data []byte, r *tree.Report) *tree.Node {
 	file := Origin{File: name}
 	root := tree.Read(name, data, r)
@@ -91,8 +92,8 @@ func parseBody(name string, data []byte, r *tree.Report) *tree.Node {
 	return withDefaultUser(root)
 }
 
-// withDefaultUser makes an entry of users of the one that cloud-init describes at the top of a file: `user`, `password` and
-// whoever has ssh_authorized_keys there. Proxmox and other hypervisors write it so (terraform-provider-proxmox#603).
+// withDefaultUser converts cloud-init's default user (the top-level user, password and ssh_authorized_keys) into an
+// entry of users. Proxmox and other hypervisors generate this form (terraform-provider-proxmox#603).
 func withDefaultUser(root *tree.Node) *tree.Node {
 	name, users := root.Get("user"), root.Get("users")
 	isDefault := func(item *tree.Node) bool { return item.Text == "default" }
@@ -103,7 +104,7 @@ func withDefaultUser(root *tree.Node) *tree.Node {
 	user := &tree.Node{Kind: tree.Map, Origin: name.Origin}
 	user.Set("name", name.Origin, name)
 	user.Set("groups", name.Origin, &tree.Node{Kind: tree.List, Origin: name.Origin, Items: []*tree.Node{
-		{Kind: tree.Scalar, Origin: name.Origin, Tag: "!!str", Text: "admin"}, // cloud-init's may use sudo, too
+		{Kind: tree.Scalar, Origin: name.Origin, Tag: "!!str", Text: "admin"}, // cloud-init's default user has sudo
 	}})
 	out := &tree.Node{Kind: tree.Map, Origin: root.Origin}
 	for _, e := range root.Entries {
@@ -129,7 +130,8 @@ func withDefaultUser(root *tree.Node) *tree.Node {
 	return out
 }
 
-// normalizeUserKeys gives users the keys that yip has: cloud-init takes ssh-authorized-keys as well (virtlet#460).
+// normalizeUserKeys replaces hyphens with underscores in the keys of users. Unlike yip, cloud-init also accepts
+// ssh-authorized-keys (virtlet#460).
 func normalizeUserKeys(users *tree.Node) {
 	if users == nil {
 		return
@@ -145,8 +147,8 @@ func normalizeUserKeys(users *tree.Node) {
 	}
 }
 
-// normalizeStepUsers makes a map of the users of a step that stand in a list, as they do at the top of a file. yip refuses the
-// list, and with it all stages of the file (kairos#1963).
+// normalizeStepUsers converts a step's users from a list, the top-level form, to a map. yip rejects a list, and with it
+// all stages of the file (kairos#1963).
 func normalizeStepUsers(root *tree.Node) {
 	for _, step := range allSteps(root) {
 		list := step.Get("users")
@@ -165,7 +167,7 @@ func normalizeStepUsers(root *tree.Node) {
 	}
 }
 
-// allSteps are the steps of all stages of a file.
+// allSteps returns the steps of all stages in a file.
 func allSteps(root *tree.Node) (steps []*tree.Node) {
 	if stages := root.Get("stages"); stages != nil {
 		for _, stage := range stages.Entries {
@@ -175,11 +177,11 @@ func allSteps(root *tree.Node) (steps []*tree.Node) {
 	return steps
 }
 
-// modePattern is one as people and programs write it, with what says that it is octal in front.
+// modePattern matches a file mode with an optional octal prefix.
 var modePattern = regexp.MustCompile(`^(0?o?)([0-9]{3,4})$`)
 
-// normalizeFiles gives files their owners, and makes all modes octal numbers. To YAML "0600" is text, which ends all
-// stages of the file, and 600 a decimal number (elemental-toolkit#2429, kairos#4698).
+// normalizeFiles normalizes the owner key of files and converts modes to octal integers. In YAML, "0600" is a string,
+// which makes yip reject all stages of the file, and 600 is decimal (elemental-toolkit#2429, kairos#4698).
 func normalizeFiles(root *tree.Node) {
 	lists := []*tree.Node{root.Get("write_files")}
 	for _, step := range allSteps(root) {
@@ -190,7 +192,7 @@ func normalizeFiles(root *tree.Node) {
 			continue
 		}
 		for _, item := range list.Items {
-			if n := item.Get("owner_string"); n != nil { // as Kairos's documents have it; yip reads the other
+			if n := item.Get("owner_string"); n != nil { // Kairos documents this spelling; yip reads the other
 				item.Set("ownerstring", n.Origin, n)
 			}
 			if n := item.Get("permissions"); n.Is(tree.Scalar) {
@@ -204,7 +206,7 @@ func normalizeFiles(root *tree.Node) {
 	}
 }
 
-// parseMode reads a mode; ok is false for what is none.
+// parseMode parses a file mode. ok is false if text is not one.
 func parseMode(text string) (value uint64, ok bool) {
 	written := modePattern.FindStringSubmatch(text)
 	if written == nil {
@@ -218,16 +220,16 @@ func parseMode(text string) (value uint64, ok bool) {
 	return value, err == nil
 }
 
-// isPlausibleMode tells whether a mode lets the owner read and others do no more than the owner. Programs that write YAML turn
-// 0644 into 420, and nobody means 0420.
+// isPlausibleMode reports whether the owner can read, and the group and others have no additional permissions. YAML
+// generators turn 0644 into 420, whereas 0420 is never intended.
 func isPlausibleMode(mode uint64) bool {
 	owner, group, others := mode>>6&7, mode>>3&7, mode&7
 	narrowing := group&^owner == 0 && others&^group == 0
 	return mode <= 0o7777 && owner&4 != 0 && narrowing
 }
 
-// expandDots gives dotted keys of our blocks their place (p2p.vpn.create: false). Foreign blocks keep theirs: a dot
-// in a sysctl is a dot.
+// expandDots expands dotted keys of Muster's blocks, such as p2p.vpn.create: false. Keys inside foreign blocks, such as
+// sysctl names, keep their dots.
 func expandDots(root *tree.Node, r *tree.Report) *tree.Node {
 	out := &tree.Node{Kind: tree.Map, Origin: root.Origin}
 	for _, e := range root.Entries {
@@ -240,7 +242,7 @@ func expandDots(root *tree.Node, r *tree.Report) *tree.Node {
 				r.Errorf(e.Origin, tree.SafeKey(e.Key), "given twice; the first is on line %d", taken.Line)
 			}
 		case branch == nil:
-			if taken := out.Insert([]string{e.Key}, e.Origin, e.Value); taken != nil { // by a dotted key above
+			if taken := out.Insert([]string{e.Key}, e.Origin, e.Value); taken != nil { // set by an earlier dotted key
 				r.Errorf(e.Origin, tree.SafeKey(e.Key), "given twice; the first is on line %d", taken.Line)
 			}
 		case dotted:
@@ -252,7 +254,7 @@ func expandDots(root *tree.Node, r *tree.Report) *tree.Node {
 	return out
 }
 
-// placeDotted puts one entry below prefix, whose fields are branch, and goes on into the map that it may hold.
+// placeDotted inserts an entry under prefix, whose key tree node is branch, and recurses if the value is a map.
 func placeDotted(out *tree.Node, prefix []string, branch *keyNode, key string, e tree.Entry, r *tree.Report) {
 	path := append(prefix[:len(prefix):len(prefix)], splitKey(branch, key)...)
 	at := keyTree.find(path)
@@ -272,8 +274,8 @@ func placeDotted(out *tree.Node, prefix []string, branch *keyNode, key string, e
 	}
 }
 
-// splitKey cuts a dotted key where the table has children to go to; what is left belongs to a map of free keys, or is a
-// mistake for decode to name.
+// splitKey splits a dotted key as far as the key tree has children. The remainder is a free-form map key, or an unknown
+// key that decode reports.
 func splitKey(at *keyNode, key string) []string {
 	var path []string
 	for at != nil && len(at.children) > 0 {
@@ -285,7 +287,7 @@ func splitKey(at *keyNode, key string) []string {
 	}
 	onlyEnable := at != nil && at.children["enable"] != nil && at.children["enabled"] == nil
 	if key == "enabled" && onlyEnable {
-		key = "enable" // Kairos's newer documents have the other
+		key = "enable" // newer Kairos documentation uses "enabled"
 	}
 	return append(path, key)
 }

@@ -2,7 +2,7 @@ package config
 
 import "github.com/muster-edge/muster/internal/config/tree"
 
-// Mistakes and warnings about a configuration, each with its place in the file.
+// Errors and warnings about a configuration, each with its position in the file.
 type (
 	Origin       = tree.Origin
 	Warning      = tree.Warning

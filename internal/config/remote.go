@@ -18,30 +18,30 @@ import (
 	"github.com/muster-edge/muster/internal/fetch"
 )
 
-// Fetcher gets a remote configuration. Its errors must not show the URL, which may carry a password.
+// Fetcher fetches a remote configuration. Its errors must not contain the URL, which may include a password.
 type Fetcher interface {
 	Fetch(ctx context.Context, url string) ([]byte, error)
 }
 
-// Cache keeps the last good copy of a remote configuration, so that a node starts when the server does not.
+// Cache stores the last valid copy of a remote configuration, so that a node can start while the server is down.
 type Cache interface {
-	// Get returns an error that is fs.ErrNotExist when nothing was remembered.
+	// Get returns an error that matches fs.ErrNotExist if there is no copy.
 	Get(url string) ([]byte, error)
 	Put(url string, data []byte) error
 }
 
-// maxURLChain is how many configurations may name one another by config_url.
+// maxURLChain limits the length of a chain of config_url references.
 const maxURLChain = 5
 
-// remoteConfig is a remote configuration to remember once the whole proves good.
+// remoteConfig is a remote configuration to be cached once the merged result is valid.
 type remoteConfig struct {
 	url    string
 	data   []byte
 	origin Origin
 }
 
-// mergeRemote lays the chain of remote configurations over merged. A link that cannot be had, or is wrong, becomes a warning
-// and its last good copy: a mistake on a server must not stop every node that boots.
+// mergeRemote merges the chain of remote configurations over merged. If one is unavailable or invalid, it warns and
+// uses the cached copy: an error on the server must not stop every node that boots.
 func (l *loader) mergeRemote(ctx context.Context, merged *tree.Node) (*tree.Node, []remoteConfig) {
 	var good []remoteConfig
 	seen := make(map[string]bool)
@@ -94,7 +94,7 @@ func (l *loader) fetch(ctx context.Context, address string) ([]byte, error) {
 	return l.src.Fetcher.Fetch(ctx, address)
 }
 
-// parseRemote is sound with the problems as an error.
+// parseRemote is like parseFile, but returns the first problem as an error.
 func (l *loader) parseRemote(name string, data []byte) (*tree.Node, error) {
 	sub := loader{src: l.src}
 	root := sub.parseFile(name, data)
@@ -120,17 +120,17 @@ func (l *loader) loadCached(address, name string, origin Origin, cause error) *t
 
 // Limits of HTTPFetcher.
 const (
-	fetchAttempts   = 3                // Kairos's number
+	fetchAttempts   = 3                // as in Kairos
 	fetchTimeout    = 10 * time.Second // for one attempt, body included
-	fetchRetryDelay = time.Second      // between attempts, twice as long each time
+	fetchRetryDelay = time.Second      // doubles after each attempt
 )
 
-// HTTPFetcher fetches over HTTP. The zero value is ready.
+// HTTPFetcher fetches over HTTP. The zero value is ready to use.
 type HTTPFetcher struct {
 	Client *http.Client // nil: http.DefaultClient
 }
 
-// Fetch makes up to three attempts of ten seconds each and takes at most MaxSize bytes.
+// Fetch makes up to three attempts of ten seconds each. It fails if the response exceeds MaxSize.
 func (f HTTPFetcher) Fetch(ctx context.Context, address string) ([]byte, error) {
 	delay := fetchRetryDelay
 	for attempt := 1; ; attempt++ {
@@ -157,13 +157,13 @@ func (f HTTPFetcher) fetchOnce(ctx context.Context, address string) ([]byte, err
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address, nil)
 	if err != nil {
-		return nil, errors.New("not a URL") // err would quote it
+		return nil, errors.New("not a URL") // err would quote the URL
 	}
 	response, err := fetch.WithoutDowngrade(f.Client).Do(request)
 	if err != nil {
 		return nil, fetch.CleanError(err)
 	}
-	defer response.Body.Close() // only read
+	defer response.Body.Close() // read-only
 	if response.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("the server answers %d", response.StatusCode)
 	}
@@ -177,13 +177,14 @@ func (f HTTPFetcher) fetchOnce(ctx context.Context, address string) ([]byte, err
 	return data, nil
 }
 
-// DirCache remembers in a directory, one file for each URL, readable by root alone: a configuration holds secrets.
+// DirCache is a [Cache] with one file per URL in a directory. Only root can read it, because configurations contain
+// secrets.
 type DirCache string
 
-// Get reads the copy.
+// Get returns the cached copy.
 func (m DirCache) Get(address string) ([]byte, error) { return readFile(m.path(address)) }
 
-// Put replaces the copy whole, by rename, so that a power cut leaves the old one or the new one.
+// Put replaces the cached copy atomically, even across a power cut.
 func (m DirCache) Put(address string, data []byte) error {
 	if err := os.MkdirAll(string(m), 0o700); err != nil {
 		return err
@@ -194,7 +195,7 @@ func (m DirCache) Put(address string, data []byte) error {
 	return nil
 }
 
-// path names the copy by a hash, because a URL may hold a slash, a secret, or more than a name can.
+// path returns a hashed file name, because a URL may contain slashes or secrets, or be too long.
 func (m DirCache) path(address string) string {
 	sum := sha256.Sum256([]byte(address))
 	return filepath.Join(string(m), hex.EncodeToString(sum[:8])+".yaml")

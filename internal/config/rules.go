@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// defaults are the values of keys that nobody wrote, save those that follow from other keys (implied).
+// defaults returns the static defaults. applyRules sets those that depend on other keys.
 func defaults() *Config {
 	return &Config{
 		P2P: P2P{
@@ -32,10 +32,10 @@ func defaults() *Config {
 	}
 }
 
-// reservedPorts are the UDP ports that something else on a node always has.
+// reservedPorts maps the UDP ports that are always in use on a node to their users.
 var reservedPorts = map[int]string{4847: "the mesh", 8472: "K3s", 53: "the mesh's DNS", 4850: "encrypted disks"}
 
-// applyRules fills in what follows from other keys and refuses combinations that cannot be meant.
+// applyRules sets derived values and rejects contradictory combinations of keys.
 func (d *decoder) applyRules() {
 	r := rules{&d.Report, d.config, d.siteWide}
 	r.applyHostname()
@@ -54,14 +54,14 @@ func (d *decoder) applyRules() {
 	}
 }
 
-// rules are those between keys. Later ones count on what earlier ones filled in.
+// rules implements the cross-key rules. Later rules depend on values that earlier ones set.
 type rules struct {
 	*tree.Report
 	config   *Config
 	siteWide bool // see decoder
 }
 
-// isSet tells whether somebody wrote a key.
+// isSet reports whether the key was set explicitly.
 func (r rules) isSet(key string) bool { _, ok := r.config.origins[key]; return ok }
 
 func (r rules) applyHostname() {
@@ -155,7 +155,7 @@ func (r rules) applyK3s() {
 	r.checkK3sArgs("k3s.args", flags.Server, c.K3s.Args)
 	r.checkK3sArgs("k3s-agent.args", flags.Agent, c.K3sAgent.Args)
 	r.checkProxies()
-	if c.K3s.Enabled { // else it is a K3s that a person looks after
+	if c.K3s.Enabled { // otherwise the user manages K3s
 		r.checkK3sFiles("write_files", c.root.Get("write_files"))
 		r.checkK3sFiles("stages", c.root.Get("stages"))
 	}
@@ -168,7 +168,7 @@ func (r rules) applyK3s() {
 	}
 }
 
-// checkProxies warns of a proxy that half of the machines do not know: they pull no images.
+// checkProxies warns if a proxy is set only for masters or only for workers, because the others cannot pull images.
 func (r rules) checkProxies() {
 	c := r.config
 	if (c.P2P.NetworkToken == "" && !r.siteWide) || c.P2P.Role != "" { // the machine's role is known
@@ -224,7 +224,8 @@ func (r rules) checkInstall() {
 	}
 }
 
-// checkUpgrade refuses a tag that anybody could move: it decides what all sites run.
+// checkUpgrade rejects upgrade.follow without a signing key: anyone who could move the tag would control what all sites
+// run.
 func (r rules) checkUpgrade() {
 	c := r.config
 	if key := "upgrade.follow"; r.isSet(key) && c.root.Get("cosign-key") == nil && !r.siteWide {
@@ -232,8 +233,7 @@ func (r rules) checkUpgrade() {
 	}
 }
 
-// makeStandalone makes K3s a cluster of this machine, as Kairos's quickstart does: on the LAN's address,
-// with nobody to wait for.
+// makeStandalone configures a single-node cluster on the LAN address, like Kairos's quickstart.
 func (c *Config) makeStandalone() {
 	p := defaults().P2P
 	p.NetworkID, p.LogLevel, p.LAN = c.P2P.NetworkID, c.P2P.LogLevel, c.P2P.LAN
@@ -241,8 +241,8 @@ func (c *Config) makeStandalone() {
 	c.P2P = p
 }
 
-// renderHostname fills a template. Where no machine reads the configuration, or it cannot tell, the
-// system's own name stays.
+// renderHostname renders a hostname template. If there is no machine to render it for, or rendering fails, the system's
+// host name is kept.
 func (r rules) renderHostname() {
 	c := r.config
 	var name string
@@ -261,10 +261,11 @@ func (r rules) renderHostname() {
 	}
 }
 
-// allowsLogin tells whether somebody may log in, or could not be looked at: byKey, with an SSH key.
+// allowsLogin reports whether any user can log in, or with byKey, log in with an SSH key. It returns true if the stages
+// are invalid.
 func (c *Config) allowsLogin(byKey bool) bool {
 	keys, err := c.Stages().SSHKeys()
-	if len(keys) > 0 || err != nil { // refused already
+	if len(keys) > 0 || err != nil { // an error was already reported
 		return true
 	}
 	stages, _ := c.Stages().Steps() // as above
@@ -280,8 +281,8 @@ func (c *Config) allowsLogin(byKey bool) bool {
 	return false
 }
 
-// hasRecoveryKey tells whether an SSH key of this configuration can open what is encrypted to it. Names such as
-// github:NAME are no keys before there is a network.
+// hasRecoveryKey reports whether the configuration has an SSH key to which the recovery key can be encrypted. Sources
+// such as github:NAME do not qualify, because they need the network.
 func (c *Config) hasRecoveryKey() bool {
 	keys, err := c.Stages().SSHKeys()
 	return err != nil || slices.ContainsFunc(keys, func(key string) bool {
@@ -289,7 +290,7 @@ func (c *Config) hasRecoveryKey() bool {
 	})
 }
 
-// checkLogins warns of a machine that SSH lets nobody into.
+// checkLogins warns if SSH hardening leaves no user who can log in over SSH.
 func (r rules) checkLogins() {
 	if !r.config.Stages().SSHHardened() || r.config.allowsLogin(true) {
 		return

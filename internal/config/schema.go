@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Schema is a JSON schema (draft 2020-12) of a cloud-config: our blocks closed, everything else open. It accepts what
-// Validate accepts, save that rules between keys are Validate's alone. null and empty text are the default.
+// Schema returns a JSON schema (draft 2020-12) for a cloud-config. It allows unknown keys only outside Muster's blocks.
+// It accepts what [Parse] accepts, but does not check cross-key rules. null and "" select the default.
 func Schema() []byte {
 	root := map[string]any{
 		"$schema":     "https://json-schema.org/draft/2020-12/schema",
@@ -31,7 +31,8 @@ func Schema() []byte {
 	return append(out, '\n')
 }
 
-// schemas are those of the keys below. Where a block is open, other keys give a warning.
+// schemas returns the schemas of b's children. If open is true, unknown keys are allowed, because they only cause a
+// warning.
 func (b *keyNode) schemas(open bool) map[string]any {
 	properties := make(map[string]any, len(b.children))
 	for name, child := range b.children {

@@ -6,16 +6,16 @@ import (
 	"strings"
 )
 
-// redacted stands in every output where a secret was written.
+// redacted replaces secrets in all output.
 const redacted = "redacted"
 
-// Secret is text that prints as "redacted" however it is printed.
+// Secret is a string that is formatted, logged and marshalled as "redacted".
 type Secret string
 
-// Reveal returns the text. Whoever calls it answers for where the text goes.
+// Reveal returns the secret's value. The caller is responsible for not leaking it.
 func (s Secret) Reveal() string { return string(s) }
 
-// String is empty for no secret and "redacted" for any other.
+// String returns "redacted", or "" if the secret is empty.
 func (s Secret) String() string {
 	if s == "" {
 		return ""
@@ -28,10 +28,10 @@ func (s Secret) LogValue() slog.Value         { return slog.StringValue(s.String
 func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 func (s Secret) MarshalYAML() (any, error)    { return s.String(), nil }
 
-// Env is environment variables; values that may be secrets print as "redacted".
+// Env holds environment variables. Values that may be secret are never printed.
 type Env map[string]string
 
-// Redacted is a copy that may be shown.
+// Redacted returns a copy with possible secrets redacted.
 func (e Env) Redacted() map[string]string {
 	out := make(map[string]string, len(e))
 	for name, value := range e {
@@ -43,7 +43,7 @@ func (e Env) Redacted() map[string]string {
 	return out
 }
 
-// String names the variables and no value.
+// String returns the names of the variables, without values.
 func (e Env) String() string {
 	return "[" + strings.Join(sortedKeys(e), " ") + "]"
 }
@@ -51,14 +51,14 @@ func (e Env) String() string {
 func (e Env) GoString() string     { return e.String() }
 func (e Env) LogValue() slog.Value { return slog.StringValue(e.String()) }
 
-// Args is command line arguments; values of flags that may be secrets print as "redacted".
+// Args holds command-line arguments. Flag values that may be secret print as "redacted".
 type Args []string
 
-// Redacted is a copy that may be shown. Nothing of an argument is kept behind the first secret in it: quoting is the
-// shell's business, so where the secret ends is not known here.
+// Redacted returns a copy with possible secrets redacted. It drops the rest of an argument after its first secret,
+// because the end of the secret depends on shell quoting.
 func (a Args) Redacted() []string {
 	out := make([]string, len(a))
-	hide := false // the last argument was a secret flag whose value is this one
+	hide := false // the previous argument was a secret flag, and this is its value
 	for i, arg := range a {
 		var shown []string
 		words := strings.Fields(arg)
@@ -98,12 +98,11 @@ func (a Args) String() string       { return "[" + strings.Join(a.Redacted(), " 
 func (a Args) GoString() string     { return a.String() }
 func (a Args) LogValue() slog.Value { return slog.StringValue(a.String()) }
 
-// MaskSecrets returns the difference of two texts as it may be shown. "redacted" stands for what follows the name of a
-// secret, to the end of its lines, for keys, and for passwords in URLs. What is secret by its meaning alone, such as a word in
-// the contents of a file, nobody here knows.
+// MaskSecrets redacts a unified diff: the values of keys with secret-like names, including continuation lines, key
+// material, and credentials in URLs. It cannot recognize other secrets, such as a word in a file's content.
 func MaskSecrets(difference string) string {
 	var masked strings.Builder
-	hidden := -1 // the indentation of a name whose value goes on in the lines below it
+	hidden := -1 // indentation of a secret key whose value continues on later lines
 	for line := range strings.Lines(difference) {
 		mark, text := line[:1], strings.TrimSuffix(line[1:], "\n")
 		indent := len(text) - len(strings.TrimLeft(text, " "))
@@ -132,9 +131,9 @@ var (
 	secretLine = regexp.MustCompile(`[A-Za-z0-9+/=]{40,}|-----BEGIN`)
 	secretURL  = regexp.MustCompile(`(://)[^/\s@]+@`)
 
-	// secretName matches names of variables and flags whose values are not shown. Too many is right:
-	// show is for reading.
+	// secretName matches the names of variables and flags whose values are redacted. False positives are harmless,
+	// because the output is only for display.
 	secretName = regexp.MustCompile(`(?i)token|secret|passw|passphrase|key|credential|auth|datastore|endpoint|^-?t$`)
-	// secretText matches values that carry a password whatever their name: URLs and DSNs with a user.
+	// secretText matches values that contain a password regardless of their name, such as URLs and DSNs with user info.
 	secretText = regexp.MustCompile(`://[^/\s]*@|//[^/\s:]+:[^/\s]+@|(?i)(token|secret|passw\w*|apikey)=`)
 )

@@ -13,14 +13,14 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// Setting is one key of the effective configuration, fit to be shown.
+// Setting is one key of the effective configuration, safe to display.
 type Setting struct {
 	Key    string `json:"key"`
-	Value  any    `json:"value"` // secrets are "redacted"; durations are text
+	Value  any    `json:"value"` // secrets are "redacted"; durations are strings
 	Origin Origin `json:"origin"`
 }
 
-// Settings lists every key of ours that has an effect, in the order of the documentation.
+// Settings returns every key that has an effect, in the order of the documentation.
 func (c *Config) Settings() []Setting {
 	var settings []Setting
 	for _, f := range musterFields {
@@ -31,7 +31,7 @@ func (c *Config) Settings() []Setting {
 	return settings
 }
 
-// isEmpty reports whether the key has no value, as a text has that nobody wrote and that has no default.
+// isEmpty reports whether the value is an empty string, list or map.
 func (s Setting) isEmpty() bool {
 	switch v := s.Value.(type) {
 	case string:
@@ -44,7 +44,7 @@ func (s Setting) isEmpty() bool {
 	return false
 }
 
-// redactedValue is the field's value in c, redacted.
+// redactedValue returns the field's value in c, with secrets redacted.
 func (f Field) redactedValue(c *Config) any {
 	switch at := f.target(c).(type) {
 	case *bool:
@@ -75,9 +75,8 @@ func (f Field) redactedValue(c *Config) any {
 	return nil
 }
 
-// Redacted prints the effective configuration as a cloud-config, each key that has a value with its origin as
-// a comment, secrets redacted. Foreign blocks may hold secrets that nobody here knows, so only their names
-// and places are shown.
+// Redacted returns the effective configuration as a cloud-config, with secrets redacted and each key's origin in a
+// comment. Foreign blocks may contain unrecognized secrets, so only their names and origins are shown.
 func (c *Config) Redacted() []byte {
 	root := &yaml.Node{Kind: yaml.MappingNode}
 	for _, s := range c.Settings() {
@@ -93,7 +92,7 @@ func (c *Config) Redacted() []byte {
 		}
 		value := &yaml.Node{}
 		if err := value.Encode(s.Value); err != nil {
-			continue // Settings holds nothing that yaml cannot encode
+			continue // all values of Settings are encodable
 		}
 		key := &yaml.Node{Kind: yaml.ScalarNode, Value: path[len(path)-1]}
 		if value.Kind == yaml.ScalarNode || len(value.Content) == 0 {
@@ -110,7 +109,7 @@ func (c *Config) Redacted() []byte {
 	out.WriteString(Headers[0] + "\n")
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
-	if err := encoder.Encode(root); err != nil { // a Buffer takes everything
+	if err := encoder.Encode(root); err != nil { // writing to a Buffer cannot fail
 		fmt.Fprintf(&out, "# %v\n", err)
 	}
 	for _, name := range c.ForeignBlocks() {
@@ -130,7 +129,7 @@ func ensureMap(in *yaml.Node, name string) *yaml.Node {
 	return below
 }
 
-// MarshalJSON is the effective configuration, redacted: {"settings": [{key, value, origin}], "foreign": ["name"]}.
+// MarshalJSON encodes the redacted configuration as {"settings": [{key, value, origin}], "foreign": ["name"]}.
 func (c *Config) MarshalJSON() ([]byte, error) {
 	return json.Marshal(struct {
 		Settings []Setting `json:"settings"`

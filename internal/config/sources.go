@@ -17,43 +17,44 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// DefaultDirs are the directories that make up a configuration, the first weakest.
+// DefaultDirs are the configuration directories, in ascending order of precedence.
 var DefaultDirs = []string{"/oem", "/usr/local/cloud-config", "/etc/muster"}
 
-// CmdlineFile is where Linux shows the kernel's command line.
+// CmdlineFile holds the kernel command line.
 const CmdlineFile = "/proc/cmdline"
 
-// maxFiles bounds what one directory may hold; a directory tree mounted by mistake must not hang a boot.
+// maxFiles limits the files in one directory, so that a large tree mounted by mistake cannot hang the boot.
 const maxFiles = 1000
 
-// Sources are where a configuration comes from. Later ones win: directories in order (each in alphabetical order of
-// path), files in order, the kernel command line, the remote configuration.
+// Sources lists where a configuration comes from. In ascending order of precedence: Dirs (each sorted by path), Files,
+// Inline, the kernel command line, and the remote configuration.
 type Sources struct {
 	Dirs    []string
-	Files   []string // named by the operator: each must be there and valid
+	Files   []string // named by the user; each must exist and be valid
 	Cmdline string   // file that holds the kernel command line; empty: none
 
-	Fetcher Fetcher // nil: a config_url gives a warning and the last good copy
-	Cache   Cache   // nil: nothing is remembered
+	Fetcher Fetcher // nil: use the cached copy of config_url, with a warning
+	Cache   Cache   // nil: no caching
 
-	// Machine answers the templates in hostname and config_url; nil: LocalMachine.
+	// Machine supplies the data for templates in hostname and config_url. The default is template.LocalMachine.
 	Machine func() template.Machine
 
-	// Trust makes this machine trust the authorities of ca_certs.trusted, before anything is fetched; nil: what the
-	// system trusts counts. Until all is fetched, those of before count as well: a server may name them again.
+	// Trust installs the CAs of ca_certs.trusted before anything is fetched. If it is nil, the system's CAs apply.
+	// Until every remote configuration is fetched, before is true and the existing CAs must be kept, because a remote
+	// configuration may list them.
 	Trust func(certificates []string, before bool) error
 
 	CheckToken TokenChecker
 
-	Inline []byte // a configuration that lies in no file yet; nil: none
+	Inline []byte // an in-memory configuration; nil: none
 
-	// Overlay are texts in the place of files, by path, to see what a machine becomes before its disk changes. A file of
-	// Dirs need not be there yet: its text counts where the file would. A nil text: as if the file were not there.
+	// Overlay overrides the content of files by path, to preview a change without writing it. A path under Dirs need
+	// not exist yet. A nil value hides the file.
 	Overlay map[string][]byte
 }
 
-// Load reads, merges and decodes the sources. Mistakes of the operator are an *InvalidError; any other error is the
-// disk's or the context's.
+// Load reads, merges and decodes the sources. It returns an *InvalidError for an invalid configuration. Any other error
+// comes from the file system or from ctx.
 func Load(ctx context.Context, src Sources) (*Config, []Warning, error) {
 	l := loader{src: src}
 	merged, err := l.mergeLocal()
@@ -95,10 +96,9 @@ func Load(ctx context.Context, src Sources) (*Config, []Warning, error) {
 	return d.config, d.Warnings(), nil
 }
 
-// LoadStages reads the sources for their stages and nothing else, whatever Load refuses in them: a slip of the pen
-// under p2p must not keep those from logging in who have to repair it. Of a file that is no YAML nothing is read, and
-// no stage of one with a stage that is wrong; of remote configurations the last good copies count. When a directory
-// cannot be read, all but the first is left out, which is the image's.
+// LoadStages loads only the stages, ignoring other errors: a typo under p2p must not lock out the users who can fix it.
+// It skips files that are not valid YAML, and all stages of a file with an invalid stage. Remote configurations come
+// from the cache. If a directory is unreadable, it loads only the first one, which belongs to the image.
 func LoadStages(src Sources) (*steps.Stages, error) {
 	src.Fetcher = nil
 	l := loader{src: src, stagesOnly: true}
@@ -133,8 +133,8 @@ func (src Sources) machine() func() template.Machine {
 	return template.LocalMachine
 }
 
-// loadLastGood is the configuration with the remote one as it was before, when what the server gives now does
-// not go with the rest.
+// loadLastGood loads the configuration with the cached remote configuration, after the freshly fetched one made the
+// result invalid. It returns nil if that fails too.
 func loadLastGood(ctx context.Context, src Sources, refused *tree.Node, cause error) (*Config, []Warning) {
 	url := refused.Get("config_url")
 	if src.Fetcher == nil || url == nil {
@@ -152,18 +152,18 @@ func loadLastGood(ctx context.Context, src Sources, refused *tree.Node, cause er
 		Warning{Origin: url.Origin, Key: "config_url", Text: "what it gives now is refused: " + cause.Error()})
 }
 
-// loader gathers the sources of one Load.
+// loader holds the state of one Load.
 type loader struct {
 	tree.Report
 	src        Sources
 	incomplete bool // a remote configuration is missing
 	cloudInit  []*tree.Node
 	stagesOnly bool
-	unreadable bool // a file is no YAML
-	skipped    bool // a file was passed over, or some of its stages were
+	unreadable bool // a file is not valid YAML
+	skipped    bool // a file, or its stages, were skipped
 }
 
-// merge lays a file over those before it, and keeps apart what belongs to each.
+// merge merges a file over the earlier ones, and records its cloud-init keys separately.
 func (l *loader) merge(merged, file *tree.Node) *tree.Node {
 	if l.stagesOnly && file != nil {
 		if _, err := (steps.Stages{Root: file}).Steps(); err != nil {
@@ -179,7 +179,7 @@ func (l *loader) merge(merged, file *tree.Node) *tree.Node {
 	return tree.Merge(merged, file)
 }
 
-// mergeLocal merges directories, files and the command line. The error is the disk's.
+// mergeLocal merges the directories, the files and the kernel command line. It returns only I/O errors.
 func (l *loader) mergeLocal() (*tree.Node, error) {
 	merged := &tree.Node{Kind: tree.Map}
 	for _, dir := range l.src.Dirs {
@@ -235,7 +235,7 @@ func (l *loader) mergeLocal() (*tree.Node, error) {
 	return merged, nil
 }
 
-// isMountPoint tells whether a file system of its own is there: without it the disk that has the configuration is missing.
+// isMountPoint reports whether dir is a mount point. If /oem is not, the configuration partition is missing.
 func isMountPoint(dir string) bool {
 	here, err := os.Stat(dir)
 	above, err2 := os.Stat(filepath.Dir(dir))
@@ -247,8 +247,8 @@ func isMountPoint(dir string) bool {
 	return ok && ok2 && a.Dev != b.Dev
 }
 
-// parseStagesOnly reads a file without a header as yip does, which runs its stages; nil if it has none. more says that a
-// configuration may have been meant.
+// parseStagesOnly returns the stages of a file without a header, which yip also runs, or nil if there are none. more
+// reports whether the file has other configuration keys.
 func parseStagesOnly(name string, data []byte) (_ *tree.Node, more bool) {
 	root := parseBody(name, data, new(tree.Report))
 	stages := root.Get("stages")
@@ -263,8 +263,8 @@ func parseStagesOnly(name string, data []byte) (_ *tree.Node, more bool) {
 	return stagesOnly, more
 }
 
-// parseFile parses one file and decodes it strictly by itself, so that a mistake is reported where it was made and not
-// hidden by a later file. It is nil when the file is refused.
+// parseFile parses and validates one file in isolation, so that a later file cannot mask its errors. It returns nil if
+// the file is rejected.
 func (l *loader) parseFile(name string, data []byte) *tree.Node {
 	root := parse(name, data, &l.Report)
 	l.unreadable = l.unreadable || root == nil
@@ -278,14 +278,13 @@ func (l *loader) validate(root *tree.Node) *tree.Node {
 	d := decoder{config: defaults(), checkToken: l.src.CheckToken}
 	d.decode(root)
 	l.MergeErrors(d.Report)
-	return root // its warnings come again when the whole is decoded, less those of values that a later file replaced
+	return root // warnings come from decoding the merged tree, which omits overridden values
 }
 
-// listDir names the YAML files below dir, in alphabetical order of path, and warns of files that
-// look meant and are not.
+// listDir returns the YAML files under dir, sorted by path. It warns about configuration files with another extension.
 func (l *loader) listDir(dir string) ([]string, error) {
 	var files []string
-	root := dir + "/" // it may be a link itself
+	root := dir + "/" // dir may be a symlink
 	err := filepath.WalkDir(root, func(path string, e fs.DirEntry, err error) error {
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -300,7 +299,7 @@ func (l *loader) listDir(dir string) ([]string, error) {
 		case e.IsDir():
 			return nil
 		}
-		info, err := os.Stat(path) // a link counts as what it leads to
+		info, err := os.Stat(path) // follows symlinks
 		if err != nil || !info.Mode().IsRegular() {
 			return nil //nolint:nilerr // a link that leads nowhere holds no configuration
 		}
@@ -318,7 +317,7 @@ func (l *loader) listDir(dir string) ([]string, error) {
 	return l.applyOverlay(dir, files), err
 }
 
-// applyOverlay adds the files of dir that are to come, and leaves out those that are to go.
+// applyOverlay adds the overlay's new files under dir to files, and removes the hidden ones.
 func (l *loader) applyOverlay(dir string, files []string) []string {
 	for path, text := range l.src.Overlay {
 		i := slices.Index(files, path)
@@ -329,13 +328,13 @@ func (l *loader) applyOverlay(dir string, files []string) []string {
 			files = append(files, path)
 		}
 	}
-	slices.SortFunc(files, func(a, b string) int { // as WalkDir goes, folder by folder
+	slices.SortFunc(files, func(a, b string) int { // in the order of WalkDir
 		return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/"))
 	})
 	return files
 }
 
-// read is readFile, or what counts in the file's place.
+// read is like readFile, but applies the overlay.
 func (l *loader) read(path string) ([]byte, error) {
 	text, ok := l.src.Overlay[path]
 	switch {
@@ -352,19 +351,19 @@ func fileHasHeader(path string) bool {
 	if err != nil {
 		return false
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	start := make([]byte, 64)
-	n, _ := io.ReadFull(f, start) // a short file is a short start
+	n, _ := io.ReadFull(f, start) // a short read is fine
 	return HasHeader(start[:n])
 }
 
-// readFile reads at most one byte over the limit, which parse then refuses by name.
+// readFile reads at most one byte more than MaxSize, so that parse can detect an oversized file.
 func readFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	data, err := io.ReadAll(io.LimitReader(f, MaxSize+1))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)

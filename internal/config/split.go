@@ -13,20 +13,21 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// The keys that belong to one machine. All others are its site's: machines that join get them, and a change of the
+// The keys that are local to a machine. All others are site-wide: joining machines receive them, and a change of the
 // site's configuration replaces them.
 var (
-	// machineKeys have a value on each machine. So have those of install, but for sharedInstallKeys.
+	// machineKeys differ per machine, as do the keys of install other than sharedInstallKeys.
 	machineKeys = []string{"hostname", "p2p.role", "p2p.network_token"}
-	// joinKeys are alike on all machines, and count from a machine's entry into its site. A newcomer needs them. Nothing
-	// that comes over the mesh may change them: they say which site a machine is in, and whom it believes.
+	// joinKeys are the same on all machines and are needed to join. They determine which site a machine belongs to and
+	// which signer it trusts, so a configuration received over the mesh must not change them.
 	joinKeys = []string{"p2p.network_id", "cosign", "cosign-key"}
-	// sharedInstallKeys are the keys of the block install that concern the running system. The others choose a disk, and may
-	// allow to overwrite it: on another machine there is other data.
+	// sharedInstallKeys are the install keys that affect the running system. The others select a disk and may allow
+	// overwriting it, which is unsafe on another machine.
 	sharedInstallKeys = []string{"bind_mounts", "ephemeral_mounts", "encrypted_partitions", "ssh_hardening", "grub_options"}
 )
 
-// isMachineKey tells whether a key's value is for one machine alone. A template gives each machine its own.
+// isMachineKey reports whether a key's value applies to one machine only. A hostname template does not, because it
+// renders differently on each.
 func isMachineKey(key string, value *tree.Node) bool {
 	if name, install := strings.CutPrefix(key, "install."); install {
 		return !slices.Contains(sharedInstallKeys, name)
@@ -38,19 +39,19 @@ func isLocalKey(key string, value *tree.Node) bool {
 	return isMachineKey(key, value) || slices.Contains(joinKeys, key)
 }
 
-// overridableKeys are keys of machineKeys that a person may give one machine over the mesh.
+// overridableKeys are the machineKeys that a user may set for one machine over the mesh.
 var overridableKeys = []string{"hostname", "p2p.role"}
 
-// SplitLocal splits a cloud-config. site is the text without the keys that belong to one machine, with its comments and its
-// layout as far as they can stay. own is a cloud-config of those keys alone, nil without any, and left names them. The
-// error is an *InvalidError: the text is no cloud-config.
+// SplitLocal splits a cloud-config. site is the text without the local keys, with comments and layout preserved where
+// possible. local is a cloud-config with only those keys, or nil if there are none, and removed lists their names. The
+// error is an *InvalidError if the text is not a cloud-config.
 func SplitLocal(name string, text []byte) (site, local []byte, removed []string, err error) {
 	site, local, removed, err = splitText(name, text, isLocalKey)
 	return redactCommentTokens(name, site), local, removed, err
 }
 
-// ForNode is a text that a person gives one machine alone, without what no text may change that comes over the mesh. left
-// names these keys.
+// ForNode prepares a configuration for a single machine by removing the keys that must not change over the mesh.
+// removed lists their names.
 func ForNode(name string, text []byte) (kept []byte, removed []string, err error) {
 	kept, _, removed, err = splitText(name, text, func(key string, value *tree.Node) bool {
 		return isLocalKey(key, value) && !slices.Contains(overridableKeys, key)
@@ -58,7 +59,7 @@ func ForNode(name string, text []byte) (kept []byte, removed []string, err error
 	return redactCommentTokens(name, kept), removed, err
 }
 
-// WithoutHostnameTemplate is a text for a machine that has a fixed name of its own: a template would give it another one.
+// WithoutHostnameTemplate removes a hostname template from text, so that it cannot override a machine's fixed name.
 func WithoutHostnameTemplate(text []byte) ([]byte, error) {
 	site, _, _, err := splitText("the configuration", text, func(key string, value *tree.Node) bool {
 		return key == "hostname" && template.IsTemplate(value.Text)
@@ -66,7 +67,7 @@ func WithoutHostnameTemplate(text []byte) ([]byte, error) {
 	return site, err
 }
 
-// Merge lays one configuration over another one, as if they were in two files.
+// Merge merges later over first, as if they were two configuration files.
 func Merge(first, later []byte) ([]byte, error) {
 	a, b := parseRaw("", first), parseRaw("", later)
 	if a == nil {
@@ -75,11 +76,11 @@ func Merge(first, later []byte) ([]byte, error) {
 	return encode(tree.Merge(a, b).YAML())
 }
 
-// tokenPattern finds network tokens: Muster's, and those that EdgeVPN and Kairos make.
+// tokenPattern matches the network tokens of Muster, EdgeVPN and Kairos.
 var tokenPattern = regexp.MustCompile(`(?i:muster1-[a-z2-7]+)|b3RwOg[A-Za-z0-9+/]+=*`)
 
-// redactCommentTokens takes network tokens out of the comments of a text: somebody may have kept an old one there. One in a value
-// stays, for machines may need it.
+// redactCommentTokens redacts network tokens in comments, where a user may have kept an old one. Tokens in values
+// remain, because machines may need them.
 func redactCommentTokens(name string, text []byte) []byte {
 	original := parseRaw(name, text)
 	for from := 0; original != nil; {
@@ -96,7 +97,7 @@ func redactCommentTokens(name string, text []byte) []byte {
 	return text
 }
 
-// splitText is SplitLocal for the keys for which belongs holds.
+// splitText is like SplitLocal, with isLocal selecting the keys.
 func splitText(
 	name string, text []byte, isLocal func(string, *tree.Node) bool,
 ) (site, local []byte, removed []string, err error) {
@@ -117,7 +118,7 @@ func splitText(
 		return nil, nil, nil, err
 	}
 	site = removeKeys(text, removed)
-	if rest := parseRaw(name, site); rest != nil { // else the text is written in a way that no line can be cut out of
+	if rest := parseRaw(name, site); rest != nil { // otherwise the layout does not allow removing lines
 		again, _, more := splitTree(rest, isLocal)
 		if got, err := encode(again.YAML()); err == nil && len(more) == 0 && bytes.Equal(got, want) {
 			return site, local, removed, nil
@@ -126,7 +127,7 @@ func splitText(
 	return want, local, removed, nil
 }
 
-// parseRaw reads a file with each key in its place and all else as written, nil if it cannot be read.
+// parseRaw parses a file and expands dotted keys, without other normalization. It returns nil on error.
 func parseRaw(name string, text []byte) *tree.Node {
 	var r tree.Report
 	root := tree.Read(name, text, &r)
@@ -143,7 +144,7 @@ func parseRaw(name string, text []byte) *tree.Node {
 	return root
 }
 
-// splitTree puts the keys for which belongs holds into a configuration of their own. Neither has an empty p2p or install.
+// splitTree moves the keys that isLocal selects into a separate tree. Neither result has an empty p2p or install block.
 func splitTree(root *tree.Node, isLocal func(string, *tree.Node) bool) (rest, local *tree.Node, removed []string) {
 	part := func(of *tree.Node) *tree.Node { return &tree.Node{Kind: tree.Map, Origin: of.Origin} }
 	rest, local = part(root), part(root)
@@ -175,9 +176,9 @@ func splitTree(root *tree.Node, isLocal func(string, *tree.Node) bool) (rest, lo
 	return rest, local, removed
 }
 
-// encode is a configuration as a file.
+// encode serializes a configuration with its header.
 func encode(root *yaml.Node) ([]byte, error) {
-	if len(root.Content) == 0 { // a file must hold something
+	if len(root.Content) == 0 { // an empty file is invalid
 		ensureMap(root, "p2p")
 	}
 	var out bytes.Buffer
@@ -190,7 +191,7 @@ func encode(root *yaml.Node) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// removeKeys takes keys out of a text: the whole lines of a key that has its own, and of a block on one line the key alone.
+// removeKeys removes keys from the text by deleting their lines, or by rewriting a flow-style block.
 func removeKeys(text []byte, keys []string) []byte {
 	var document yaml.Node
 	if yaml.Unmarshal(text, &document) != nil || len(document.Content) != 1 {
@@ -200,7 +201,7 @@ func removeKeys(text []byte, keys []string) []byte {
 	if root.Style&yaml.FlowStyle != 0 {
 		return nil
 	}
-	for i := len(root.Content) - 2; i >= 0; i -= 2 { // from the last, so that lines keep their numbers
+	for i := len(root.Content) - 2; i >= 0; i -= 2 { // backwards, so that line numbers stay valid
 		key, block := root.Content[i], root.Content[i+1]
 		end := len(lines) + 1
 		if i+2 < len(root.Content) {
@@ -229,19 +230,19 @@ func removeKeys(text []byte, keys []string) []byte {
 		}
 	}
 	site := bytes.Join(lines, nil)
-	if tree.IsEmpty(site) { // a file must hold something
+	if tree.IsEmpty(site) { // an empty file is invalid
 		site = append(bytes.TrimRight(site, "\n"), "\np2p:\n"...)
 	}
 	return site
 }
 
-// removeKeyLines cuts a key and its value. end is the line of the next key. Comments between both are that one's, but for
-// those that are indented as the value is.
+// removeKeyLines removes a key and its value. end is the line of the next key. Comments in between belong to the next
+// key, unless they are indented like the value.
 func removeKeyLines(lines [][]byte, key *yaml.Node, end int) [][]byte {
 	return slices.Delete(lines, key.Line-1, lastLine(lines, key, end))
 }
 
-// lastLine is that of a key's value.
+// lastLine returns the last line of a key's value.
 func lastLine(lines [][]byte, key *yaml.Node, end int) int {
 	last := end - 1
 	for last > key.Line {
@@ -255,13 +256,13 @@ func lastLine(lines [][]byte, key *yaml.Node, end int) int {
 	return last
 }
 
-// rewriteFlowMap writes a block in braces anew, without some of its keys.
+// rewriteFlowMap re-encodes a flow-style block without some of its keys.
 func rewriteFlowMap(lines [][]byte, key, block *yaml.Node, without []int, end int) [][]byte {
 	last := lastLine(lines, key, end)
-	for _, i := range without { // the last is first
+	for _, i := range without { // in descending order
 		block.Content = slices.Delete(block.Content, i, i+2)
 	}
-	key.HeadComment, key.FootComment = "", "" // they are in lines of their own, which stay
+	key.HeadComment, key.FootComment = "", "" // these are on separate lines, which remain
 	text, err := yaml.Marshal(&yaml.Node{Kind: yaml.MappingNode, Content: []*yaml.Node{key, block}})
 	if err != nil {
 		return nil

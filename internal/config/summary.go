@@ -14,11 +14,11 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// SummaryLine is one line about the machine that comes of a configuration.
+// SummaryLine is one line of a configuration's summary.
 type SummaryLine struct{ What, Text string }
 
-// Summary say what machine comes of a configuration, for a person who has written one: a file can be valid, and nobody
-// can log in. They show no secret.
+// Summary describes the machine that the configuration would produce. It exposes problems in valid files, such as
+// having no user who can log in. It contains no secrets.
 func (c *Config) Summary() []SummaryLine {
 	result, err := c.Stages().DryRun()
 	for i, file := range result.NetworkFiles {
@@ -52,13 +52,13 @@ func (c *Config) Summary() []SummaryLine {
 	if len(skipped) > 0 {
 		all = append(all, SummaryLine{"not tried", strings.Join(skipped, ", ")})
 	}
-	for i := range all { // texts of the configuration are in them
+	for i := range all { // they contain text from the configuration
 		all[i].Text = sanitize.Line(all[i].Text)
 	}
 	return all
 }
 
-// describeDisk says whether a new machine encrypts its disk, and if not, why.
+// describeDisk describes whether a new machine encrypts its disk, and if not, why.
 func (c *Config) describeDisk() string {
 	switch {
 	case len(c.Install.EncryptedPartitions) == 0:
@@ -100,7 +100,7 @@ func describeLogins(users []steps.User) string {
 
 func (c *Config) describeHostname() string {
 	name := c.Stages().Hostname()
-	if written := c.root.Get("hostname"); written != nil { // the agent has the last word
+	if written := c.root.Get("hostname"); written != nil { // the agent's host name overrides that of steps
 		name = written.Text
 	}
 	switch {
@@ -146,7 +146,7 @@ func (c *Config) describeKubernetes() string {
 		nodes string
 		args  Args
 	}{{"masters", c.K3s.Args}, {"workers", c.K3sAgent.Args}} {
-		words, _ := flags.SplitArgs(of.args) // else it was refused
+		words, _ := flags.SplitArgs(of.args) // already validated
 		parsedFlags, _ := flags.Parse(words)
 		var names []string // values may be secret
 		for _, flag := range parsedFlags {

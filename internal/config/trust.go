@@ -13,11 +13,12 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// CABundleFile holds the authorities that ca_certs.trusted names. Programs in Go read every file of that folder when
-// they first meet a certificate: Muster, K3s and its containerd.
+// CABundleFile holds the CAs of ca_certs.trusted. Go binaries, including Muster, K3s and containerd, load every file in
+// its directory when they first verify a certificate.
 const CABundleFile = "/etc/ssl/certs/muster-ca-certs.pem"
 
-// InstallCACerts makes this machine trust these certificates (PEM) from now on, and those of before if they are to count.
+// InstallCACerts writes the PEM certificates to [CABundleFile]. If keepExisting is true, the file's existing
+// certificates are kept.
 func InstallCACerts(certificates []string, keepExisting bool) error {
 	return writeCABundle(CABundleFile, certificates, keepExisting)
 }
@@ -48,7 +49,7 @@ func writeCABundle(path string, certificates []string, keepExisting bool) error 
 	return durable.WriteFile(path, []byte(text.String()), 0o644)
 }
 
-// installCACerts hands on what the configuration says so far: a server that it names may have a certificate of the company's.
+// installCACerts installs the CAs configured so far, because the server of config_url may use a private CA.
 func (l *loader) installCACerts(merged *tree.Node, keepExisting bool) {
 	if l.src.Trust == nil {
 		return

@@ -5,11 +5,11 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// TokenChecker says what is wrong with a network token, without showing any of it. nil takes any text.
+// TokenChecker validates a network token. Its error must not contain the token. A nil TokenChecker accepts any token.
 type TokenChecker func(token string) error
 
-// Parse reads one file as if it were the whole configuration, an installer's too. name stands in the messages. The error is an
-// *InvalidError; nothing is ever written or fetched.
+// Parse parses one file as a complete configuration, which may be an installer's. name is used in messages. The error
+// is an *InvalidError. Parse writes and fetches nothing.
 func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, error) {
 	d := decoder{config: defaults(), checkToken: check}
 	if root := parse(name, data, &d.Report); root != nil {
@@ -27,11 +27,12 @@ func Parse(name string, data []byte, check TokenChecker) (*Config, []Warning, er
 	return d.config, d.Warnings(), nil
 }
 
-// CheckSite is Parse for what all machines of a site are to get. The keys that belong to one machine ([SplitLocal]) do not count:
-// each machine has them. What ends K3s or Muster on every machine is refused, so that none has to try it.
+// CheckSite validates a site-wide configuration like [Parse]. It ignores local keys (see [SplitLocal]), which each
+// machine supplies. Settings that would break K3s or Muster on every machine are errors, so that no machine has to try
+// them.
 func CheckSite(name string, data []byte) ([]Warning, error) { return checkSite(name, data, false) }
 
-// CheckNode is [CheckSite] for a text that one node alone is to get, which may be a [WorkerPart].
+// CheckNode is like [CheckSite] for a node-specific configuration, which may be a [WorkerPart].
 func CheckNode(name string, data []byte) ([]Warning, error) { return checkSite(name, data, true) }
 
 func checkSite(name string, data []byte, oneNode bool) ([]Warning, error) {

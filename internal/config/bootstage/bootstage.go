@@ -103,7 +103,7 @@ func (m Machine) Run(ctx context.Context, name string) (Restart, error) {
 }
 
 // isMaintenanceBoot reports whether the machine booted for recovery, reset or installation, or without its data. Such a
-// boot says nothing about a configuration on trial.
+// boot is no evidence for or against a configuration on trial.
 func (m Machine) isMaintenanceBoot() bool {
 	return slices.ContainsFunc([]string{
 		"/run/cos/recovery_mode", "/run/cos/autoreset_mode", "/run/cos/live_mode", filepath.Join(m.RunDir, "no-persistent"),

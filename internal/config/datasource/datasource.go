@@ -1,9 +1,9 @@
-// Package datasource takes a cloud-config from a medium that lies in a machine: a CD, a stick or a small disk as
-// cloud-init's NoCloud has it, with the label cidata and the files user-data and meta-data. What was taken is kept as
-// files below /oem, and is read from there like every other configuration.
+// Package datasource reads a cloud-config from a cloud-init NoCloud volume: a CD, USB drive or small disk with the
+// label cidata and the files user-data and meta-data. The result is saved under /oem and loaded like any other
+// configuration.
 //
-// yip's own step "datasource" would not do. It passes meta-data over, lets everybody read the token, runs what is no
-// cloud-config, and what it brings counts only from the next start.
+// yip's "datasource" step is not suitable. It ignores meta-data, makes the token world-readable, executes user data
+// that is not a cloud-config, and takes effect only on the next boot.
 package datasource
 
 import (
@@ -24,21 +24,21 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Dir is where Kairos keeps it, too. It comes after /oem/90_custom.yaml, and so wins over it.
+// Dir is the directory that Kairos also uses. It sorts after /oem/90_custom.yaml and so overrides it.
 const Dir = "/oem/95_userdata"
 
-// labelLinks are udev's, by the two labels that cloud-init takes.
+// labelLinks are the udev symlinks for the two labels that cloud-init accepts.
 var labelLinks = []string{"/dev/disk/by-label/cidata", "/dev/disk/by-label/CIDATA"}
 
-// pollInterval is the pause between two looks for a medium.
+// pollInterval is the interval between checks for a volume.
 const pollInterval = 200 * time.Millisecond
 
-// deviceTimeout is when the last medium of a machine has appeared, counted from the kernel's start: a stick behind a hub takes
-// some seconds.
+// deviceTimeout is the uptime by which all volumes should have appeared. A USB drive behind a hub takes several
+// seconds.
 const deviceTimeout = 15 * time.Second
 
-// Find returns the device of a medium, empty if there is none. It waits for one that may still appear in a machine that
-// has been up for so long.
+// Find returns the device of the NoCloud volume, or "" if there is none. up is the machine's uptime; Find polls until
+// that reaches deviceTimeout.
 func Find(ctx context.Context, up time.Duration) string {
 	ctx, cancel := context.WithTimeout(ctx, deviceTimeout-up)
 	defer cancel()
@@ -58,18 +58,18 @@ func Find(ctx context.Context, up time.Duration) string {
 	}
 }
 
-// Data is what a medium says.
+// Data is the content of a NoCloud volume.
 type Data struct {
-	UserData     []byte // user-data: a cloud-config, whose keys nobody has looked at
+	UserData     []byte // user-data: a cloud-config whose keys are not yet validated
 	Hostname     string // local-hostname of meta-data; empty: none
-	Network      []byte // a cloud-config that does what network-config says; empty: there is none, or it is NetworkError
-	NetworkError string // why network-config does not count
+	Network      []byte // network-config as a cloud-config; empty if absent or invalid
+	NetworkError string // why network-config was ignored
 }
 
-// ErrInvalid is of a medium whose user-data is no cloud-config. The message says what to do.
+// ErrInvalid indicates a volume with invalid user-data or meta-data. The wrapping error explains how to fix it.
 var ErrInvalid = errors.New("is not taken")
 
-// Read reads a medium, a device or a file. It mounts nothing: the kernel may lack the file system.
+// Read reads a volume from a device or file. It does not mount it, because the kernel may lack the file system driver.
 func Read(device string) (d Data, err error) {
 	defer func() {
 		// go-diskfs 1.9 panics on some damaged file systems.
@@ -81,12 +81,12 @@ func Read(device string) (d Data, err error) {
 	if err != nil {
 		return d, err
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
 		return d, fmt.Errorf("read %s: %w", device, err)
 	}
-	// Not diskfs.Open: it takes the device's block size for that of an ISO 9660, which may lie on a disk.
+	// diskfs.Open would use the device's block size for ISO 9660, which is wrong for an ISO image on a disk.
 	volume, err := (&disk.Disk{
 		Backend: file.New(f, true), Size: size, LogicalBlocksize: 512, DefaultBlocks: true,
 	}).GetFilesystem(0)
@@ -99,7 +99,7 @@ func Read(device string) (d Data, err error) {
 	if reason := config.CheckFormat(d.UserData); reason != "" {
 		return Data{}, fmt.Errorf("user-data of %s %w: %s", device, ErrInvalid, reason)
 	}
-	if meta, err := readFile(volume, "meta-data"); err == nil { // Muster needs none
+	if meta, err := readFile(volume, "meta-data"); err == nil { // meta-data is optional
 		var legacyNetwork bool
 		if d.Hostname, legacyNetwork, err = parseMetaData(meta); err != nil {
 			return Data{}, fmt.Errorf("meta-data of %s %w: %w", device, ErrInvalid, err)
@@ -118,17 +118,18 @@ func Read(device string) (d Data, err error) {
 	return d, nil
 }
 
-// readFile reads at most one byte over the limit, which is then refused by name.
+// readFile reads at most one byte more than config.MaxSize, so that the caller can detect an oversized file.
 func readFile(volume fs.FS, name string) ([]byte, error) {
 	f, err := volume.Open(name)
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	return io.ReadAll(io.LimitReader(f, config.MaxSize+1))
 }
 
-// parseMetaData returns the machine's name. older: the addresses stand there, too, in the form that network-config replaced.
+// parseMetaData returns the host name. legacyNetwork reports whether meta-data has network-interfaces, the predecessor
+// of network-config.
 func parseMetaData(text []byte) (hostname string, legacyNetwork bool, err error) {
 	var parsed struct {
 		Hostname   string    `yaml:"local-hostname"`
@@ -140,8 +141,8 @@ func parseMetaData(text []byte) (hostname string, legacyNetwork bool, err error)
 	return parsed.Hostname, !parsed.Interfaces.IsZero(), nil
 }
 
-// Save makes a configuration of it in a folder, in place of what an earlier medium said. user-data comes last there, so
-// that a hostname of its own wins, as in cloud-init. Only root can read it: it holds the token.
+// Save writes the data to dir as cloud-config files, replacing those of an earlier volume. user-data sorts last, so its
+// hostname wins, as in cloud-init. Only root can read the files, because they contain the token.
 func (d Data) Save(dir string) error {
 	err := os.MkdirAll(dir, 0o700)
 	if err == nil {
@@ -170,7 +171,7 @@ func saveHostname(path, name string) error {
 	return writeOrRemove(path, append([]byte(config.Headers[0]+"\n"), text...))
 }
 
-// writeOrRemove writes a file, or removes it where there is nothing to write.
+// writeOrRemove writes text to path, or removes the file if text is empty.
 func writeOrRemove(path string, text []byte) error {
 	if len(text) > 0 {
 		return durable.WriteFile(path, text, 0o600)

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// nic is what a network-config says of one network card, for systemd-networkd.
+// nic holds the settings of one network interface, for systemd-networkd.
 type nic struct {
 	mac, name string
 	dhcp      string // yes, ipv4, ipv6 or no
@@ -27,7 +27,7 @@ type nic struct {
 
 type route struct{ to, via string }
 
-// stringList is one value, or several.
+// stringList is a YAML list that may also be written as a scalar.
 type stringList []string
 
 func (l *stringList) UnmarshalYAML(n *yaml.Node) error {
@@ -38,7 +38,7 @@ func (l *stringList) UnmarshalYAML(n *yaml.Node) error {
 	return n.Decode((*[]string)(l))
 }
 
-// networkConfigV1 is cloud-init's own form, which Proxmox writes.
+// networkConfigV1 is cloud-init's native format, which Proxmox generates.
 type networkConfigV1 struct {
 	Config []struct {
 		Type    string
@@ -56,7 +56,7 @@ type networkConfigV1 struct {
 	}
 }
 
-// networkConfigV2 is netplan's form.
+// networkConfigV2 is the netplan format.
 type networkConfigV2 struct {
 	Ethernets map[string]struct {
 		Match        struct{ MACAddress, Name string }
@@ -80,7 +80,7 @@ func convertNetworkConfig(text []byte) ([]byte, error) {
 	if err := yaml.Unmarshal(text, &whole); err != nil {
 		return nil, errors.New("it is no YAML")
 	}
-	if whole.Network != nil { // as in a file of netplan's
+	if whole.Network != nil { // netplan files have this top-level key
 		below, err := yaml.Marshal(whole.Network)
 		if err != nil {
 			return nil, err
@@ -110,7 +110,7 @@ func convertNetworkConfig(text []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		// Before the image's own, which asks for addresses by DHCP.
+		// The name sorts before the image's default file, which enables DHCP.
 		files = append(files, file{fmt.Sprintf("/etc/systemd/network/10-medium-%d.network", i+1), unit, 0o644})
 	}
 	steps := map[string]any{"stages": map[string]any{"initramfs": []any{map[string]any{"name": "network", "files": files}}}}
@@ -216,7 +216,7 @@ func addDHCPFamily(dhcp, family string) string {
 	return "yes"
 }
 
-// toCIDR returns an address with the length of its network, which may be written behind it or as a mask.
+// toCIDR returns an address in CIDR notation. The prefix may be part of address, or be given by mask.
 func toCIDR(address, mask string) (string, error) {
 	if strings.Contains(address, "/") {
 		return address, nil
@@ -228,13 +228,14 @@ func toCIDR(address, mask string) (string, error) {
 		}
 		return fmt.Sprintf("%s/%d", address, length), nil
 	}
-	if mask != "" { // the length itself
+	if mask != "" { // a prefix length
 		return address + "/" + mask, nil
 	}
 	return "", fmt.Errorf("the address %.40q has no netmask", address)
 }
 
-// networkdUnit is systemd-networkd's file. Every value is checked: a line break in one could add a setting.
+// networkdUnit returns the systemd-networkd file for the interface. It validates every value, because a newline could
+// inject a setting.
 func (c nic) networkdUnit() (string, error) {
 	var text strings.Builder
 	var firstErr error

@@ -23,20 +23,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// yip asks the system that it runs in who is there, also when it works on the files of another one. And it takes the
-// owner of a home for its user: a step that first writes a file below the home of a newcomer would make the newcomer
-// root. So whatever concerns people is done here, by the lists of the file system that the stages work on.
+// yip looks up users in the running system, even when it operates on another root file system. It also takes a new
+// user's UID from the owner of the home directory, so a step that first writes a file there would make that user root.
+// This file therefore manages accounts itself, in the account files of the target file system.
 
 const (
-	passwdFile = "/etc/passwd" // name, x, number, group's number, comment, home, shell
-	groupFile  = "/etc/group"  // name, x, number, members
-	shadowFile = "/etc/shadow" // name, password, day of its last change, six fields about its age
+	passwdFile = "/etc/passwd" // name, x, UID, GID, comment, home, shell
+	groupFile  = "/etc/group"  // name, x, GID, members
+	shadowFile = "/etc/shadow" // name, password, day of last change, six ageing fields
 
 	homeRoot = "/home"
-	minUID   = 1000 // of the first person in a system (systemd's UIDS-GIDS)
+	minUID   = 1000 // of the first regular user (systemd's UIDS-GIDS)
 )
 
-// accountDB are the lines of such a list, in fields.
+// accountDB holds the lines of an account file, split into fields.
 type accountDB [][]string
 
 func readAccountDB(files vfs.FS, file string) (accountDB, error) {
@@ -48,17 +48,17 @@ func readAccountDB(files vfs.FS, file string) (accountDB, error) {
 	return all, err
 }
 
-// lookup is the line of a name, nil where there is none.
+// lookup returns the entry for name, or nil.
 func (r accountDB) lookup(name string) []string {
 	for _, row := range r {
-		if row[0] == name && len(row) > 3 { // all lists have as many
+		if row[0] == name && len(row) > 3 { // entries of all three files have at least four fields
 			return row
 		}
 	}
 	return nil
 }
 
-// id is the third field of a name's line.
+// id returns the UID or GID of name.
 func (r accountDB) id(name string) (int, error) {
 	row := r.lookup(name)
 	if row == nil {
@@ -67,8 +67,8 @@ func (r accountDB) id(name string) (int, error) {
 	return strconv.Atoi(row[2])
 }
 
-// write replaces a list, which keeps its owner and mode. Programs read lists while stages run, and a list that a full
-// disk has cut off lets nobody in.
+// write replaces an account file atomically, keeping its owner and mode. Other processes read it while stages run, and
+// a file truncated by a full disk would lock everyone out.
 func (r accountDB) write(files vfs.FS, file string) error {
 	var text strings.Builder
 	for _, row := range r {
@@ -79,7 +79,7 @@ func (r accountDB) write(files vfs.FS, file string) error {
 		return err
 	}
 	uid, gid := fileOwner(files, file)
-	next := file + "+" // the name that useradd and its like take
+	next := file + "+" // the same temporary name as useradd
 	if err = files.WriteFile(next, []byte(text.String()), 0o600); err == nil {
 		err = files.Chown(next, uid, gid)
 	}
@@ -92,8 +92,8 @@ func (r accountDB) write(files vfs.FS, file string) error {
 	return err
 }
 
-// lockAccountDBs keeps others from the lists until the file is closed. useradd and its like take the same lock (lckpwdf).
-// That is an fcntl(2) lock, which the flock(2) lock of gofrs/flock would not exclude.
+// lockAccountDBs locks the account files until the returned file is closed. It takes the same lock as useradd
+// (lckpwdf). That is an fcntl(2) lock, which the flock(2) lock of gofrs/flock would not exclude.
 func lockAccountDBs(files vfs.FS) (*os.File, error) {
 	name, err := files.RawPath("/etc/.pwd.lock")
 	if err != nil {
@@ -109,9 +109,9 @@ func lockAccountDBs(files vfs.FS) (*os.File, error) {
 	return f, nil
 }
 
-// ensureUsers makes the users of a step, or sets the passwords of those who are there, and gives them their keys.
+// ensureUsers creates a step's users or updates their passwords, and authorizes their SSH keys.
 func ensureUsers(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
-	var fixedUID, free []string // users whose number is known come first, so that nobody else gets it
+	var fixedUID, free []string // users with a known UID go first, so that it is not allocated to another
 	for _, name := range slices.Sorted(maps.Keys(step.Users)) {
 		user := step.Users[name]
 		if uid, _ := fileOwner(files, homeDir(name, user.Homedir)); uid != 0 || user.UID != "" {
@@ -144,7 +144,7 @@ func ensureUsers(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.
 	return errors.Join(errs...)
 }
 
-// ensureUser writes a user into the lists, and returns the line of one who was not there.
+// ensureUser adds or updates a user in the account files. It returns the passwd entry if the user is new.
 func ensureUser(files vfs.FS, name string, user schema.User) (created []string, err error) {
 	if !userNamePattern.MatchString(name) {
 		return nil, errors.New("a name has letters, digits, dots, hyphens and underscores")
@@ -176,7 +176,7 @@ func ensureUser(files vfs.FS, name string, user schema.User) (created []string, 
 		entry = append([]string{name}, make([]string, 8)...)
 		shadow = append(shadow, entry)
 	}
-	// Day 0 would ask for a new password at the first login. A machine without a clock believes in 1970.
+	// Day 0 would force a password change at the first login, and a machine without an RTC boots in 1970.
 	entry[1], entry[2] = password, strconv.FormatInt(max(time.Now().Unix()/(24*60*60), 1), 10)
 	if err = shadow.write(files, shadowFile); err != nil || created == nil {
 		return nil, err
@@ -184,16 +184,16 @@ func ensureUser(files vfs.FS, name string, user schema.User) (created []string, 
 	if err = groups.write(files, groupFile); err != nil {
 		return nil, err
 	}
-	return created, append(passwd, created).write(files, passwdFile) // last: nobody makes again who stands there
+	return created, append(passwd, created).write(files, passwdFile) // last, because this entry marks the user as created
 }
 
-// cryptHashPattern is a password as crypt(5) writes it. A colon or a line break would spoil the user's line, and PAM would refuse the
-// user's key, too.
+// cryptHashPattern matches a crypt(5) hash. A colon or newline would corrupt the shadow entry, and PAM would then
+// reject the user's SSH key too.
 var cryptHashPattern = regexp.MustCompile(`^\$[^$:\s]+\$[^:\s]+$`)
 
-// hashPassword is what stands for a password in its list.
+// hashPassword returns the password field of the user's shadow entry.
 func hashPassword(user schema.User) (string, error) {
-	password := strings.TrimRight(user.PasswordHash, "\r\n") // a text below | or > ends with a line break
+	password := strings.TrimRight(user.PasswordHash, "\r\n") // YAML block scalars end with a newline
 	switch {
 	case user.LockPasswd || password == "":
 		return "!", nil
@@ -205,10 +205,10 @@ func hashPassword(user schema.User) (string, error) {
 	return sha512_crypt.New().Generate([]byte(password), nil)
 }
 
-// newPasswdEntry adds the groups of a user, and returns the user's line.
+// newPasswdEntry adds a user to its groups and returns its passwd entry.
 //
-// /etc is new with each start, and homes stay. So a user gets the number that owns the home. Who has none yet gets one
-// that owns no home, either: it may be that of a colleague who has left, with all of that colleague's files (kairos#2949).
+// /etc is reset on every boot while home directories persist, so the user gets the UID that owns its home. A user
+// without a home gets a UID that owns no other home, and so cannot inherit a removed user's files (kairos#2949).
 func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountDB, groups *accountDB) ([]string, error) {
 	home := homeDir(name, user.Homedir)
 	taken := map[string]bool{}
@@ -217,7 +217,7 @@ func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountD
 			taken[row[2]] = true
 		}
 	}
-	others, _ := files.ReadDir(homeRoot) // there may be none; and a damaged disk is to keep nobody out
+	others, _ := files.ReadDir(homeRoot) // a missing directory or damaged disk must not prevent logins
 	for _, other := range others {
 		uid, gid := fileOwner(files, path.Join(homeRoot, other.Name()))
 		taken[strconv.Itoa(uid)], taken[strconv.Itoa(gid)] = true, true
@@ -226,7 +226,7 @@ func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountD
 	for taken[strconv.Itoa(free)] {
 		free++
 	}
-	// A home of root's is no user's yet: the power failed when it was made, or a step wrote a file there before.
+	// A home owned by root is unclaimed: the power failed during its creation, or an earlier step wrote a file there.
 	uid, gid := fileOwner(files, home)
 	var err error
 	if uid = cmp.Or(uid, free); user.UID != "" {
@@ -257,8 +257,8 @@ func newPasswdEntry(files vfs.FS, name string, user schema.User, passwd accountD
 	return row, nil
 }
 
-// makeHome makes the home of a user's line, or gives the user one that is there. The user is in the lists by now: a machine
-// whose disk is damaged can be written to no more, and somebody has to log in.
+// makeHome creates the home directory of a passwd entry, or changes its owner. It runs after the account is created, so
+// that the user can log in even if a damaged disk is not writable.
 func makeHome(files vfs.FS, row []string) error {
 	uid, err := strconv.Atoi(row[2])
 	gid, err2 := strconv.Atoi(row[3])
@@ -275,7 +275,7 @@ func makeHome(files vfs.FS, row []string) error {
 	return files.Chown(home, uid, gid)
 }
 
-// loginShell is the shell that a user asks for, or the one that the image gives to everybody.
+// loginShell returns the user's configured shell, or the image's default.
 func loginShell(files vfs.FS, user schema.User) string {
 	defaults, _ := files.ReadFile("/etc/default/useradd") // not every image has it
 	for line := range strings.Lines(string(defaults)) {
@@ -286,7 +286,7 @@ func loginShell(files vfs.FS, user schema.User) string {
 	return cmp.Or(user.Shell, "/bin/sh")
 }
 
-// fileOwner are the numbers that own a file, root's where there is none.
+// fileOwner returns the UID and GID of a file, or 0, 0 if it does not exist.
 func fileOwner(files vfs.FS, name string) (uid, gid int) {
 	if info, err := files.Stat(name); err == nil {
 		if owner, ok := info.Sys().(*syscall.Stat_t); ok {
@@ -296,8 +296,9 @@ func fileOwner(files vfs.FS, name string) (uid, gid int) {
 	return 0, 0
 }
 
-// writeFiles writes the files of a step. One whose owner is not there stays root's. New folders above a file are its
-// owner's, and open to everybody: yip gives them the file's mode, and nobody else gets to the file (coreos/bugs#709).
+// writeFiles writes a step's files. A file whose owner does not exist is owned by root. New parent directories get the
+// file's owner and mode 0755, because yip would give them the file's mode and make the file inaccessible
+// (coreos/bugs#709).
 func writeFiles(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	var errs []error
 	step.Files = slices.Clone(step.Files)
@@ -335,8 +336,7 @@ func downloadFiles(l logger.Interface, step schema.Stage, files vfs.FS, c plugin
 	return errors.Join(errs...)
 }
 
-// restoreSpecialBits gives a file the bits beside those of its users (setuid, setgid, sticky). yip sets them before it gives the
-// file its owner, when Linux takes them away.
+// restoreSpecialBits reapplies the setuid, setgid and sticky bits. yip sets them before chown, which clears them.
 func restoreSpecialBits(files vfs.FS, name string, mode uint32) error {
 	if fs.FileMode(mode)&^fs.ModePerm == 0 {
 		return nil
@@ -344,7 +344,7 @@ func restoreSpecialBits(files vfs.FS, name string, mode uint32) error {
 	return files.Chmod(name, fs.FileMode(mode))
 }
 
-// lookupOwner are the numbers of USER or USER:GROUP.
+// lookupOwner resolves USER or USER:GROUP to numeric IDs.
 func lookupOwner(text string, passwd, groups accountDB) (uid, gid int, err error) {
 	name, group, both := strings.Cut(text, ":")
 	if uid, err = passwd.id(name); err != nil {

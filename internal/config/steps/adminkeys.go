@@ -9,7 +9,7 @@ import (
 // AdminKeys returns the SSH keys that give unrestricted root access: those of root and of the groups admin and sudo. It
 // leaves out keys with options such as command=, keys that are fetched from a URL, and steps with a condition.
 func (s Stages) AdminKeys() []ssh.PublicKey {
-	stages, _ := s.Steps() // Check refuses what cannot be read
+	stages, _ := s.Steps() // Check reports invalid stages
 	admins, lines := map[string]bool{"root": true}, map[string][]string{}
 	grantsRoot := func(group string) bool { return group == "admin" || group == "sudo" }
 	for _, steps := range stages {

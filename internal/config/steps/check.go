@@ -18,7 +18,8 @@ import (
 	"github.com/muster-edge/muster/internal/fetch"
 )
 
-// Check refuses stages that yip will not be able to read, so that a mistake shows here and not at the next boot.
+// Check rejects stages that yip cannot decode, so that the error appears during validation rather than at the next
+// boot.
 func Check(r *tree.Report, e tree.Entry) {
 	var stages map[string][]schema.Stage
 	err := e.Value.YAML().Decode(&stages)
@@ -44,7 +45,7 @@ func Check(r *tree.Report, e tree.Entry) {
 	r.Errorf(place, path, "a step cannot hold this%s", text)
 }
 
-// pathAt is the innermost value that begins on a line, by its keys.
+// pathAt returns the key path of the innermost value that starts on the given line.
 func pathAt(path string, n *tree.Node, line int) (found string) {
 	if n.Origin.Line == line && line > 0 {
 		found = path
@@ -58,8 +59,8 @@ func pathAt(path string, n *tree.Node, line int) (found string) {
 	return found
 }
 
-// explainTypeError takes line and tag out of yaml.v3's "line 3: cannot unmarshal !!str `abc` into []string";
-// the value stays out.
+// explainTypeError converts a yaml.v3 message such as "line 3: cannot unmarshal !!str `abc` into []string" to a line
+// number and an explanation that omits the value.
 func explainTypeError(message string) (line int, text string) {
 	line, message = tree.CutLineNumber(message)
 	from := map[string]string{
@@ -84,8 +85,8 @@ func explainTypeError(message string) (line int, text string) {
 	return line, ""
 }
 
-// afterLast is what follows the last separator, nothing where there is none: a value that is quoted before may hold one,
-// too.
+// afterLast returns the text after the last sep, or "" if there is none. A quoted value earlier in s may also contain
+// sep.
 func afterLast(s, sep string) string {
 	if i := strings.LastIndex(s, sep); i >= 0 {
 		return s[i+len(sep):]
@@ -93,7 +94,7 @@ func afterLast(s, sep string) string {
 	return ""
 }
 
-// CheckCloudInit names the entries of a key of cloud-init's that yip cannot read; the others count.
+// CheckCloudInit warns about the entries of a cloud-init key that yip cannot decode. The other entries still apply.
 func CheckCloudInit(r *tree.Report, e tree.Entry) {
 	if e.Value.Kind == tree.Map {
 		r.Warnf(e.Value.Origin, e.Key, "has no effect: it must be a list, and is %s", e.Value.TypeName())
@@ -126,7 +127,7 @@ func CheckExpansion(r *tree.Report, root *tree.Node) {
 
 const invalidModeMessage = "must be octal digits, such as 0644"
 
-// explainInvalidEntry says why yip cannot read an entry: the one value without which it can.
+// explainInvalidEntry explains why yip cannot decode an entry, by finding the key whose removal makes it valid.
 func explainInvalidEntry(key string, item *tree.Node) (origin tree.Origin, below, reason string) {
 	switch {
 	case key == "runcmd" && item.Kind == tree.Map:
@@ -155,7 +156,7 @@ func explainInvalidEntry(key string, item *tree.Node) (origin tree.Origin, below
 	return item.Origin, "", "has several values of a wrong type"
 }
 
-// checkStageName warns of a stage that nothing runs.
+// checkStageName warns about a stage that never runs automatically.
 func checkStageName(r *tree.Report, e tree.Entry) {
 	if e.Value.IsZero() {
 		return
@@ -179,7 +180,7 @@ func checkStageName(r *tree.Report, e tree.Entry) {
 	r.Warnf(e.Origin, "stages."+tree.SafeKey(e.Key), "is no stage that runs by itself, only by `muster stages run`%s", hint)
 }
 
-// warnIgnoredKeys warns of every key below n that yip passes over in silence, because a value of type t has no such field.
+// warnIgnoredKeys warns about every key under n that yip silently ignores because type t has no such field.
 func warnIgnoredKeys(r *tree.Report, path string, n *tree.Node, t reflect.Type) {
 	switch {
 	case n.Kind == tree.Scalar && isYipTemplate(n.Text):
@@ -216,9 +217,9 @@ func warnIgnoredKeys(r *tree.Report, path string, n *tree.Node, t reflect.Type) 
 			if t == stepType && (e.Key == "packages" || e.Key == "package_pins") {
 				r.Warnf(e.Origin, path+"."+e.Key, "has no effect: %s", BuildIntoImageHint)
 			} else if t == entryTypes["write_files"] && e.Key == "defer" {
-				continue // users are made before files in any case
+				continue // users are always created before files
 			} else if e.Key == "owner_string" && n.Get("ownerstring") != nil {
-				continue // the latter was made of it
+				continue // normalizeFiles copied it to ownerstring
 			} else if below, ok := fields[e.Key]; ok {
 				warnIgnoredKeys(r, path+"."+e.Key, e.Value, below)
 			} else if _, ofFile := yamlFields(reflect.TypeFor[schema.File]())[e.Key]; ofFile && t == stepType {
@@ -240,7 +241,7 @@ func WarnUnauthenticated(r *tree.Report, path string, n *tree.Node) {
 	}
 }
 
-// isK3sFile tells whether a file is K3s's. Root reads it, and nobody else is to read the logins of registries in it.
+// isK3sFile reports whether a file belongs to K3s. Only root needs to read it, and it may contain registry credentials.
 func isK3sFile(file *tree.Node) bool {
 	return file != nil && (strings.HasPrefix(file.Text, "/etc/rancher/") || strings.HasPrefix(file.Text, "/var/lib/rancher/"))
 }
@@ -254,7 +255,7 @@ var (
 	}
 )
 
-// ignoredKeyHints are fields of cloud-init's users and files that yip does not have.
+// ignoredKeyHints has hints for the fields of cloud-init's users and files that yip lacks.
 var ignoredKeyHints = map[string]string{
 	"append":            "the file is written anew; a command of runcmd can append to one",
 	"group":             "owner takes USER:GROUP",
@@ -266,7 +267,7 @@ var ignoredKeyHints = map[string]string{
 	"userid":            "uid is the number of a user",
 }
 
-// yamlFields are the keys by which yaml.v3 decodes into a struct.
+// yamlFields returns the types of a struct's fields by YAML key.
 func yamlFields(t reflect.Type) map[string]reflect.Type {
 	fields := make(map[string]reflect.Type, t.NumField())
 	for i := range t.NumField() {
@@ -275,7 +276,7 @@ func yamlFields(t reflect.Type) map[string]reflect.Type {
 		switch {
 		case name == "":
 			name = strings.ToLower(f.Name)
-		case name == "-" || f.Tag.Get("deprecated") != "": // the latter yip reads, and does nothing with
+		case name == "-" || f.Tag.Get("deprecated") != "": // yip parses deprecated fields but ignores them
 			continue
 		}
 		fields[name] = f.Type

@@ -13,16 +13,16 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// CloudInitKeys are those of cloud-init's own keys that yip makes steps of. growpart is not among them:
-// muster-init grows the disk.
+// CloudInitKeys are the cloud-init keys that yip converts to steps. growpart is excluded, because muster-init grows the
+// disk.
 var CloudInitKeys = []string{"users", "ssh_authorized_keys", "write_files", "runcmd"}
 
-// expandCloudInit are the steps that stand for cloud-init's keys, by stage. Each file speaks for itself, as in Kairos: the
-// keys at its top are those of its own users, and of a person in two files the keys of both count. People come first,
-// of all files: what is written may be theirs.
+// expandCloudInit converts the cloud-init keys to steps, by stage. As in Kairos, each file is converted separately: its
+// top-level SSH keys apply to its own users, and a user defined in two files gets the keys of both. The users of all
+// files come first, because they may own written files.
 func (s Stages) expandCloudInit() map[string][]schema.Stage {
 	files := s.CloudInit
-	if n := s.Root.Get("hostname"); n != nil && template.IsTemplate(n.Text) { // the agent sets one that is plain
+	if n := s.Root.Get("hostname"); n != nil && template.IsTemplate(n.Text) { // the agent sets a literal host name
 		name, filled := &tree.Node{Kind: tree.Map}, *n
 		filled.Text = s.renderHostname(n.Text)
 		name.Set("hostname", n.Origin, &filled)
@@ -49,7 +49,7 @@ func (s Stages) expandCloudInit() map[string][]schema.Stage {
 	return userSteps
 }
 
-// renderHostname fills the template of a hostname. yip would do so, too, but give .UUID and .Random new values with each start.
+// renderHostname renders a hostname template. yip would generate new values for .UUID and .Random on every boot.
 func (s Stages) renderHostname(text string) string {
 	if s.Machine == nil || !template.IsTemplate(text) {
 		return text
@@ -61,7 +61,7 @@ func (s Stages) renderHostname(text string) string {
 	return strings.ToLower(name)
 }
 
-// ExtractCloudInit takes cloud-init's keys out of a file, nil if it has none.
+// ExtractCloudInit returns the cloud-init keys of a file, or nil if it has none.
 func ExtractCloudInit(root *tree.Node) *tree.Node {
 	var cloudInit *tree.Node
 	for _, key := range CloudInitKeys {
@@ -75,8 +75,8 @@ func ExtractCloudInit(root *tree.Node) *tree.Node {
 	return cloudInit
 }
 
-// entriesOf are the entries of such a key, of which one may stand without a list. They are a copy:
-// files merge in place.
+// entriesOf returns the items of a list, or a scalar as a single item. The slice is a copy, because merging modifies
+// lists in place.
 func entriesOf(n *tree.Node) []*tree.Node {
 	switch {
 	case n == nil:
@@ -88,7 +88,7 @@ func entriesOf(n *tree.Node) []*tree.Node {
 	return nil
 }
 
-// dropInvalidEntries leaves out what yip cannot read, of which Load has warned.
+// dropInvalidEntries omits the entries that yip cannot decode. CheckCloudInit warns about them.
 func dropInvalidEntries(file *tree.Node) *tree.Node {
 	all := &tree.Node{Kind: tree.Map, Origin: file.Origin}
 	for _, e := range file.Entries {
@@ -107,7 +107,8 @@ func dropInvalidEntries(file *tree.Node) *tree.Node {
 	return all
 }
 
-// scalarAsList are the items of a user's key that may be one text in place of a list, nil for all else.
+// scalarAsList splits the value of a user's key that may be a string instead of a list. It returns nil for anything
+// else.
 func scalarAsList(key string, value *tree.Node) []string {
 	switch {
 	case value.Kind != tree.Scalar:
@@ -120,8 +121,8 @@ func scalarAsList(key string, value *tree.Node) []string {
 	return nil
 }
 
-// normalizeEntry is an entry of a key of cloud-init's as yip reads it, nil if it cannot be: cloud-init takes groups and keys as
-// one text, too, and a command as a list of words.
+// normalizeEntry converts a cloud-init entry to the form that yip decodes, or returns nil if that is impossible. Unlike
+// yip, cloud-init accepts groups and SSH keys as a string, and a command as a list of words.
 func normalizeEntry(key string, item *tree.Node) *tree.Node {
 	switch {
 	case key == "users" && item.Kind == tree.Map:
@@ -152,7 +153,7 @@ func normalizeEntry(key string, item *tree.Node) *tree.Node {
 	return item
 }
 
-// cloudInitSteps are what yip makes of cloud-init's keys, by stage; nil when it cannot read them.
+// cloudInitSteps returns the steps that yip generates from cloud-init keys, by stage, or nil if it cannot decode them.
 func cloudInitSteps(keys *tree.Node) map[string][]schema.Stage {
 	text, err := yaml.Marshal(quoteStrings(keys.YAML()))
 	if err != nil {
@@ -166,7 +167,7 @@ func cloudInitSteps(keys *tree.Node) map[string][]schema.Stage {
 	for name, all := range loaded.Stages {
 		for _, step := range all {
 			if text, err := yaml.Marshal(step); err != nil || string(text) == "{}\n" {
-				continue // yip has one for each stage that it knows of
+				continue // yip adds an empty step to every stage that it knows
 			}
 			for i := range step.Files {
 				step.Files[i].Permissions = cmp.Or(step.Files[i].Permissions, 0o644)
@@ -178,8 +179,8 @@ func cloudInitSteps(keys *tree.Node) map[string][]schema.Stage {
 	return steps
 }
 
-// quoteStrings makes YAML hold every text byte for byte. In the form that the encoder chooses itself, texts that begin with a
-// space cannot be read again (go-yaml #1071), and carriage returns and the line breaks of Unicode become plain ones.
+// quoteStrings double-quotes every string so that it round-trips exactly. In the encoder's default style, strings with
+// a leading space cannot be parsed again (go-yaml #1071), and carriage returns and Unicode line breaks become newlines.
 func quoteStrings(y *yaml.Node) *yaml.Node {
 	if y.Kind == yaml.ScalarNode && y.Tag == "!!str" {
 		y.Style = yaml.DoubleQuotedStyle

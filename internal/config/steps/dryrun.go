@@ -21,28 +21,27 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 )
 
-// DryRunResult is the machine that comes of stages, as far as one can tell without the machine.
+// DryRunResult describes the machine that the stages would produce, as far as a dry run can determine.
 type DryRunResult struct {
-	Users        []User   // who can log in, by name
-	NetworkFiles []string // files that say how the machine gets its addresses
-	Failures     []string // what a step could not do, and why
+	Users        []User   // users who can log in, sorted by name
+	NetworkFiles []string // network configuration files
+	Failures     []string // errors of steps
 }
 
-// User is somebody who can log in.
+// User is an account that can log in.
 type User struct {
 	Name                string
-	SSHKey, SSHPassword bool   // by which SSH lets the person in
-	ConsolePassword     bool   // a password counts at the console
-	Admin               bool   // is root by sudo, as the members of the groups admin and sudo are in our image
-	Shell               string // of the configuration's own choice; the image has to have it
+	SSHKey, SSHPassword bool   // accepted SSH authentication methods
+	ConsolePassword     bool   // can log in at the console with a password
+	Admin               bool   // can become root; Muster's image gives sudo to the groups admin and sudo
+	Shell               string // login shell, which the image must provide
 }
 
-// dryRunActions are the actions whose effect lies in files alone. Effort counts what the others have to do.
+// dryRunActions are the actions that only affect files. [Stages.SkippedByDryRun] reports the others.
 var dryRunActions = []executor.Plugin{ensureDirs, writeFiles, ensureUsers, authorizeKeys}
 
-// DryRun runs the stages as a machine does, in a folder that is removed afterwards. The configuration may be a stranger's, and
-// this system somebody's laptop: no command runs, nothing is fetched, and nothing outside of the folder is read or
-// written. Steps with conditions run as if these held.
+// DryRun runs the stages in a temporary directory. It is safe for an untrusted configuration on a user's laptop: it
+// runs no command, fetches nothing, and accesses nothing outside that directory. Step conditions are assumed to hold.
 func (s Stages) DryRun() (DryRunResult, error) {
 	stages, err := s.Steps()
 	if err != nil || dryRunSize(stages) > maxDryRunSize {
@@ -54,7 +53,7 @@ func (s Stages) DryRun() (DryRunResult, error) {
 	}
 	defer files.remove()
 	files.writable = findWritableDirs(stages)
-	s.Incomplete = true // nobody had keys here before, so none are taken back
+	s.Incomplete = true // there are no earlier keys to revoke
 	var res DryRunResult
 	for _, kind := range Kinds {
 		for _, stage := range kind.Names {
@@ -72,13 +71,13 @@ func (s Stages) DryRun() (DryRunResult, error) {
 	return res, nil
 }
 
-// maxDryRunSize bounds the files, folders and people of a trial, so that nobody waits for it.
+// maxDryRunSize limits the files, directories and users of a dry run, to keep it fast.
 const maxDryRunSize = 300
 
 var errTooLarge = fmt.Errorf("not tried: more than %d files and people", maxDryRunSize)
 
-// dryRunSize estimates the work of a trial, in files. yip rewrites authorized_keys for each key, and takes quadratic time in
-// the depth of a path.
+// dryRunSize estimates the cost of a dry run, in files. yip rewrites authorized_keys for each key, and takes quadratic
+// time in the depth of a path.
 func dryRunSize(stages map[string][]schema.Stage) (n int) {
 	const keysPerFile, pathBytesPerFile = 10, 128
 	keys := 0
@@ -103,10 +102,11 @@ func dryRunSize(stages map[string][]schema.Stage) (n int) {
 	return n + keys/keysPerFile
 }
 
-// serviceConfigDirs are who reads the files of a folder. systemd's services are users of their own.
+// serviceConfigDirs lists configuration directories and the user that reads each. systemd's services run as dedicated
+// users.
 var serviceConfigDirs = []struct {
 	dir, user  string
-	networkExt string // the end of those that say how the machine's cards get their addresses
+	networkExt string // extension of network configuration files
 }{
 	{"/etc/systemd/network", "systemd-network", ".network"},
 	{"/etc/NetworkManager/system-connections", "root", ".nmconnection"},
@@ -115,8 +115,8 @@ var serviceConfigDirs = []struct {
 	{"/etc/systemd/timesyncd.conf.d", "systemd-timesync", ""},
 }
 
-// prepareDryRun prepares steps for a trial. It marks the keys that a machine would fetch, and removes templates, which yip
-// would fill without limits. Texts that nothing here reads are left out, too: secrets are among them.
+// prepareDryRun prepares steps for a dry run. It marks the keys that a machine would fetch, and removes templates,
+// which yip would render without limits. It also drops content that the dry run does not inspect, which may be secret.
 func prepareDryRun(steps []schema.Stage) []schema.Stage {
 	keys := func(entries []string) []string {
 		lines := keyLines(entries)
@@ -139,7 +139,7 @@ func prepareDryRun(steps []schema.Stage) []schema.Stage {
 		for name, user := range step.Users {
 			user.SSHAuthorizedKeys = keys(user.SSHAuthorizedKeys)
 			if user.PasswordHash != "" && !strings.Contains("!*", user.PasswordHash[:1]) {
-				user.PasswordHash = "$6$x" // to make a real one takes time
+				user.PasswordHash = "$6$x" // real hashing is slow
 			}
 			step.Users[name] = user
 		}
@@ -147,7 +147,7 @@ func prepareDryRun(steps []schema.Stage) []schema.Stage {
 			f := &step.Files[j]
 			text, err := decodeContent(*f)
 			if err != nil {
-				f.Content = "?" // yip says why, or takes a text of an encoding that it does not know as it is
+				f.Content = "?" // yip reports the error, or copies content in an unknown encoding as is
 				continue
 			}
 			if f.Content, f.Encoding = "", ""; path.Base(f.Path) == "authorized_keys" || slices.Contains(loginFiles, f.Path) {
@@ -158,13 +158,13 @@ func prepareDryRun(steps []schema.Stage) []schema.Stage {
 	return steps
 }
 
-// unfetchedKeyPrefix stands before a key that only a machine gets.
+// unfetchedKeyPrefix marks a key source that only a real machine fetches.
 const unfetchedKeyPrefix = "# to be fetched: "
 
-// loginFiles are those that logins reads.
+// loginFiles are the files that inspectLogins reads.
 var loginFiles = []string{passwdFile, groupFile, shadowFile, sshdLoginsFile}
 
-// actions are those that are tried, for the steps of one stage. They never fail: what went wrong is written down.
+// actions returns the dry-run actions for one stage. They record errors in res.Failures instead of returning them.
 func (res *DryRunResult) actions(stage string) []executor.Plugin {
 	all := slices.Clone(dryRunActions)
 	for i, action := range dryRunActions {
@@ -178,7 +178,7 @@ func (res *DryRunResult) actions(stage string) []executor.Plugin {
 	return all
 }
 
-// errorMessages are the single errors of one that yip and errors.Join have put together.
+// errorMessages flattens an error that yip or errors.Join has combined into its individual messages.
 func errorMessages(err error) (all []string) {
 	switch e := err.(type) { //nolint:errorlint // walks the tree of errors itself
 	case nil:
@@ -186,16 +186,16 @@ func errorMessages(err error) (all []string) {
 		for _, one := range e.Unwrap() {
 			all = append(all, errorMessages(one)...)
 		}
-	case interface{ WrappedErrors() []error }: // yip's
+	case interface{ WrappedErrors() []error }: // yip's multi-error
 		for _, one := range e.WrappedErrors() {
 			all = append(all, errorMessages(one)...)
 		}
 	default:
 		if errors.Is(err, syscall.EROFS) {
-			return nil // Harm names the place
+			return nil // Lint reports it with its position
 		}
 		//nolint:errorlint // a wrapped one keeps the text of its wrapper
-		if of, is := err.(*fs.PathError); is { // of a system call, and a path below the folder
+		if of, is := err.(*fs.PathError); is { // from a system call; the path is relative to the scratch directory
 			return []string{path.Join("/", of.Path) + ": " + of.Err.Error()}
 		}
 		return []string{err.Error()}
@@ -203,16 +203,16 @@ func errorMessages(err error) (all []string) {
 	return all
 }
 
-// inspectServiceFiles finds the files that say how the machine gets its addresses, and those that nobody can read. systemd passes
-// over them, and the machine asks DHCP (systemd#13516).
+// inspectServiceFiles records the network configuration files, and reports files that their service cannot read.
+// systemd ignores those, and the machine falls back to DHCP (systemd#13516).
 func (res *DryRunResult) inspectServiceFiles(files vfs.FS) error {
 	passwd, err := readAccountDB(files, passwdFile)
 	for _, r := range serviceConfigDirs {
-		entries, _ := files.ReadDir(r.dir) // most are not there
+		entries, _ := files.ReadDir(r.dir) // most do not exist
 		for _, e := range entries {
 			file, reader := path.Join(r.dir, e.Name()), passwd.lookup(r.user)
 			switch {
-			case path.Ext(file) == ".link": // udev's, which is root
+			case path.Ext(file) == ".link": // read by udev, which runs as root
 			case reader != nil && !canRead(files, reader, file):
 				res.Failures = append(res.Failures, fmt.Sprintf("%s has no effect, for %s may not read it: permissions: 0644 lets it",
 					file, r.user))
@@ -224,7 +224,7 @@ func (res *DryRunResult) inspectServiceFiles(files vfs.FS) error {
 	return err
 }
 
-// canRead tells whether the person of a line of passwdFile gets to a file.
+// canRead reports whether the user of a passwd entry can read a file.
 func canRead(files vfs.FS, row []string, file string) bool {
 	for at, read := file, fs.FileMode(0o4); at != "/"; at, read = path.Dir(at), 0o1 {
 		info, err := files.Stat(at)
@@ -244,7 +244,7 @@ func canRead(files vfs.FS, row []string, file string) bool {
 	return true
 }
 
-// inspectLogins finds out whom a machine with these files lets in.
+// inspectLogins determines which users can log in.
 func (res *DryRunResult) inspectLogins(files vfs.FS) error {
 	passwd, err := readAccountDB(files, passwdFile)
 	groups, err2 := readAccountDB(files, groupFile)
@@ -269,7 +269,7 @@ func (res *DryRunResult) inspectLogins(files vfs.FS) error {
 		if entry := shadow.lookup(p.Name); entry != nil {
 			p.ConsolePassword = strings.HasPrefix(entry[1], "$")
 		}
-		// sudo asks the members of the group sudo for a password.
+		// Members of the group sudo need a password to use sudo.
 		canSudo := p.ConsolePassword && in("sudo", row)
 		p.Admin = row[2] == "0" || in("admin", row) || canSudo
 		p.SSHPassword = p.ConsolePassword && slices.Contains(byPassword, p.Name)
@@ -285,24 +285,24 @@ func (res *DryRunResult) inspectLogins(files vfs.FS) error {
 	return nil
 }
 
-// matchUser finds those whom sshdLoginsFile lets in by password.
+// matchUser extracts the users for whom sshdLoginsFile allows password authentication.
 var matchUser = regexp.MustCompile(`(?m)^Match User (.*)$`)
 
-// hasUsableKey tells whether sshd finds a key for a line of passwdFile. sshd reads it as that person, and believes no file that
-// others may write to (StrictModes).
+// hasUsableKey reports whether sshd would accept a key for a passwd entry. sshd reads authorized_keys as that user, and
+// ignores it if others can write to it (StrictModes).
 func hasUsableKey(files vfs.FS, row []string) (bool, error) {
 	home := path.Join("/", row[5])
 	file := path.Join(home, ".ssh/authorized_keys")
 	text, err := files.ReadFile(file)
 	if err != nil {
-		return false, nil // there is none
+		return false, nil // no authorized_keys file
 	}
 	good := false
 	for line := range strings.Lines(string(text)) {
 		good = good || checkAuthorizedKeys(strings.TrimPrefix(line, unfetchedKeyPrefix)) == ""
 	}
 	if !good {
-		return false, nil // of which validation has warned
+		return false, nil // validation has already warned
 	}
 	for at := file; at != "/" && strings.HasPrefix(at, home); at = path.Dir(at) {
 		info, err := files.Stat(at)
@@ -320,11 +320,11 @@ func hasUsableKey(files vfs.FS, row []string) (bool, error) {
 	return true, nil
 }
 
-// SkippedByDryRun counts what stages have a machine do and a trial does not.
+// SkippedByDryRun summarizes the actions that a dry run skips, such as "2 commands".
 func (s Stages) SkippedByDryRun() (all []string) {
 	stages, err := s.Steps()
 	if err != nil {
-		return nil // Check has refused it
+		return nil // Check reports the error
 	}
 	counts := make([]int, len(skippedActions))
 	for _, steps := range stages {

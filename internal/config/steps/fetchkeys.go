@@ -147,7 +147,7 @@ func getKeys(ctx context.Context, client *http.Client, u *url.URL) (body string,
 		badCertificate := unverified && fetch.DescribeClockSkew(err) == ""
 		return "", !badCertificate && !errors.Is(err, fetch.ErrDowngrade), err
 	}
-	defer response.Body.Close() // only read
+	defer response.Body.Close() // read-only
 	if response.StatusCode != http.StatusOK {
 		return "", false, fmt.Errorf("the server answers %d", response.StatusCode)
 	}

@@ -10,11 +10,11 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// Kairos's installer carries the block install out once. The parts of it that count for a machine's whole life are steps
-// here, which run with each start.
+// Kairos's installer applies the install block once. Muster converts the parts that affect the running system to steps,
+// which run on every boot.
 
-// mountsStep is the step that stands for install.bind_mounts, install.ephemeral_mounts and install.encrypted_partitions.
-// muster-init reads the file that it writes (docs/install.md).
+// mountsStep returns the step that implements install.bind_mounts, install.ephemeral_mounts and
+// install.encrypted_partitions. muster-init reads the file that it writes (docs/install.md).
 func (s Stages) mountsStep() schema.Stage {
 	step := schema.Stage{
 		Name: "mounts", EnvironmentFile: "/run/cos/custom-layout.env", Environment: map[string]string{},
@@ -29,7 +29,7 @@ func (s Stages) mountsStep() schema.Stage {
 			for _, item := range list.Items {
 				paths = append(paths, item.Text)
 			}
-		} else if list != nil && list.Text != "" { // one without a list
+		} else if list != nil && list.Text != "" { // a scalar instead of a list
 			paths = []string{list.Text}
 		}
 		if len(paths) > 0 {
@@ -39,12 +39,12 @@ func (s Stages) mountsStep() schema.Stage {
 	return step
 }
 
-// sshdLoginsFile comes before the image's own files, because sshd takes the first value that it reads.
+// sshdLoginsFile sorts before the image's files, because sshd uses the first value that it reads.
 const sshdLoginsFile = "/etc/ssh/sshd_config.d/05-muster-logins.conf"
 
-// sshdStep is the last step of stage initramfs. It makes a password enough to log in by SSH, for those who have one in
-// the configuration, as on Kairos; the sshd of our image takes keys only. /etc/ssh outlives a start, so that the file
-// is written with each one, also when nobody has a password any more.
+// sshdStep returns the last step of the initramfs stage. As in Kairos, it enables SSH password authentication for users
+// with a configured password; Muster's image accepts only keys by default. /etc/ssh persists, so the file is rewritten
+// on every boot, even if no user has a password.
 func (s Stages) sshdStep(stages map[string][]schema.Stage) schema.Stage {
 	text := "# Written by Muster with each start, from the users of the cloud-config and install.ssh_hardening.\n"
 	if users := usersWithPassword(stages); s.SSHHardened() {
@@ -55,15 +55,15 @@ func (s Stages) sshdStep(stages map[string][]schema.Stage) schema.Stage {
 	return schema.Stage{
 		Name: "logins", If: "[ -d /etc/ssh/sshd_config.d ]",
 		Files: []schema.File{{Path: sshdLoginsFile, Permissions: 0o644, Content: text}},
-		// It runs already when config_url was out of reach until the network was there.
+		// sshd is already running if config_url only became reachable after the network was up.
 		Commands: []string{
 			"[ ! -d /run/systemd/system ] || systemctl --no-block try-reload-or-restart ssh.service || :",
 		},
 	}
 }
 
-// SSHHardened is whether SSH takes keys only: by Kairos's word, or by cloud-init's. A file that could
-// not be read may say so.
+// SSHHardened reports whether SSH accepts only keys, because of install.ssh_hardening or ssh_pwauth. It is also true if
+// a file was unreadable, since that file might have set either.
 func (s Stages) SSHHardened() bool {
 	kairos, cloudInit := s.Root.Get("install").Get("ssh_hardening"), s.Root.Get("ssh_pwauth")
 	isSetTo := func(n *tree.Node, wanted bool) bool {
@@ -76,10 +76,10 @@ func (s Stages) SSHHardened() bool {
 	return s.Unreadable || isSetTo(kairos, true) || isSetTo(cloudInit, false)
 }
 
-// userNamePattern is a name that means itself in sshd_config, where * and ! are patterns.
+// userNamePattern matches names that are literal in sshd_config, where * and ! are special.
 var userNamePattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]*$`)
 
-// usersWithPassword names the people with a password in any stage. Root is not among them: Kairos lets it in by key only.
+// usersWithPassword returns the users that have a password in any stage. It excludes root, who needs a key in Kairos.
 func usersWithPassword(stages map[string][]schema.Stage) []string {
 	var names []string
 	for _, steps := range stages {

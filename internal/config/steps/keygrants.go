@@ -22,11 +22,11 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Homes outlive a start, and yip only adds SSH keys to them: whoever was taken out of the configuration would be let in
-// for ever. So the keys that a configuration gave are written down, and taken back when it has them no more. Those that
-// people added themselves stay.
+// Home directories persist and yip only adds SSH keys, so a key removed from the configuration would stay authorized.
+// Muster therefore records the keys that it adds, and revokes them once they leave the configuration. Keys that users
+// added themselves are kept.
 
-// grantsFile is where they are written down, as a JSON list of grants.
+// grantsFile records the grants as a JSON list.
 const grantsFile = "/usr/local/.muster/ssh-keys.json"
 
 // grant is a set of lines that the configuration put into one authorized_keys file.
@@ -68,7 +68,7 @@ func collectGrants(stages map[string][]schema.Stage, before []grant) []grant {
 	return all
 }
 
-// homeDir is the home of a user, who may have said which.
+// homeDir returns the configured home directory of a user, or the default.
 func homeDir(name, configured string) string {
 	switch {
 	case configured != "":
@@ -79,8 +79,9 @@ func homeDir(name, configured string) string {
 	return path.Join(homeRoot, name)
 }
 
-// authorizeKeys gives people their SSH keys. yip follows links and gives away what they lead to: a user whose ~/.ssh is a link
-// to /etc would own /etc after the next start. Sources such as github:NAME are left to [fetchKeysAction].
+// authorizeKeys adds SSH keys to authorized_keys. It rejects symlinks to files that the user does not own, because yip
+// would chown their targets: a link from ~/.ssh to /etc would make the user own /etc. Sources such as github:NAME are
+// left to [fetchKeysAction].
 func authorizeKeys(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	passwd, err := readAccountDB(files, passwdFile)
 	errs := []error{err}
@@ -89,7 +90,7 @@ func authorizeKeys(l logger.Interface, step schema.Stage, files vfs.FS, c plugin
 		step.SSHKeys[name] = slices.DeleteFunc(keyLines(entries), isKeySource)
 		row := passwd.lookup(name)
 		if len(row) < 6 {
-			continue // yip says that nobody is there
+			continue // yip reports the missing user
 		}
 		for _, file := range []string{".ssh", ".ssh/authorized_keys"} {
 			file = path.Join("/", row[5], file)
@@ -103,7 +104,7 @@ func authorizeKeys(l logger.Interface, step schema.Stage, files vfs.FS, c plugin
 	return errors.Join(append(errs, plugins.SSH(l, step, files, c))...)
 }
 
-// revokeStaleKeys removes the keys that an earlier configuration gave and this one does not.
+// revokeStaleKeys removes the keys that an earlier configuration added and the current one lacks.
 func revokeStaleKeys(files vfs.FS, stages map[string][]schema.Stage) error {
 	return updateGrants(files, func(before []grant) []grant { return collectGrants(stages, before) })
 }
@@ -120,15 +121,14 @@ func recordFetched(files vfs.FS, fetched grant) error {
 	})
 }
 
-// updateGrants replaces the recorded grants with what update makes of them, and removes the keys that no grant has any
-// longer.
+// updateGrants replaces the recorded grants with the result of update, and removes the keys that are no longer granted.
 func updateGrants(files vfs.FS, update func([]grant) []grant) error {
 	text, err := files.ReadFile(grantsFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read which SSH keys were given: %w", err)
 	}
 	var recorded []grant
-	if json.Unmarshal(text, &recorded) != nil { // there is none, or somebody has damaged it
+	if json.Unmarshal(text, &recorded) != nil { // missing or corrupt
 		recorded = nil
 	}
 	wanted, keep := update(slices.Clone(recorded)), map[string][]string{}
@@ -139,7 +139,7 @@ func updateGrants(files vfs.FS, update func([]grant) []grant) error {
 		kept := func(key string) bool { return slices.Contains(keep[g.File], key) }
 		revoked := slices.DeleteFunc(slices.Clone(g.Keys), kept)
 		if err := removeLines(files, g.File, revoked); err != nil {
-			return fmt.Errorf("take SSH keys back: %w", err) // the next start tries again
+			return fmt.Errorf("take SSH keys back: %w", err) // retried on the next boot
 		}
 	}
 	now, err := json.Marshal(wanted)
@@ -155,7 +155,7 @@ func updateGrants(files vfs.FS, update func([]grant) []grant) error {
 	return nil
 }
 
-// replaceFile leaves the old file or the new one, whole and its owner's, wherever the power fails.
+// replaceFile replaces a file atomically, so that its content and owner stay consistent across a power cut.
 func replaceFile(files vfs.FS, name string, data []byte, mode fs.FileMode, owner *syscall.Stat_t) error {
 	real, err := files.RawPath(name)
 	if err != nil {
@@ -172,7 +172,7 @@ func replaceFile(files vfs.FS, name string, data []byte, mode fs.FileMode, owner
 	})
 }
 
-// removeLines removes lines from a file that may not be there.
+// removeLines removes lines from a file. A missing file is not an error.
 func removeLines(files vfs.FS, file string, revoked []string) error {
 	text, err := files.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) || len(revoked) == 0 {

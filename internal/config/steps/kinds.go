@@ -5,15 +5,15 @@ import (
 	"strings"
 )
 
-// Kind is a stage of Kairos 4.
+// Kind describes a stage of Kairos 4.
 type Kind struct {
 	Names  []string
-	When   string // it runs here; empty: never
-	AtBoot bool   // it runs once in a boot: what changes in it waits for the next one
+	When   string // when Muster runs it; empty: never
+	AtBoot bool   // runs once per boot, so a change needs a reboot
 	Hint   string
 }
 
-// BuildIntoImageHint is what to do instead of having a machine install something.
+// BuildIntoImageHint is the advice for configurations that try to install software.
 const BuildIntoImageHint = "what a machine runs is built into its image (docs/os-image.md)"
 
 const (
@@ -22,7 +22,7 @@ const (
 		"stage boot runs with each start, that of a new image too"
 )
 
-// Kinds are in the order in which a machine runs them.
+// Kinds lists the stages in execution order.
 var Kinds = []Kind{
 	{Names: []string{"rootfs"}, AtBoot: true, When: "in the initramfs, before anything but the image and `/oem` is mounted"},
 	{Names: []string{"initramfs"}, AtBoot: true, When: "in the initramfs, with the machine's file systems in their places"},
@@ -48,7 +48,7 @@ var Kinds = []Kind{
 	}, Hint: upgradeStagesHint},
 }
 
-// KindOf finds a stage by its name, or by that of the stage which it comes before or after.
+// KindOf returns the Kind of a stage, whose name may end in .before or .after.
 func KindOf(stage string) (kind Kind, known bool) {
 	part := strings.TrimSuffix(strings.TrimSuffix(stage, ".before"), ".after")
 	i := slices.IndexFunc(Kinds, func(k Kind) bool {
@@ -67,7 +67,7 @@ func roleStages(when string) (names []string) {
 	return names
 }
 
-// FieldDocs are the fields of yip's steps, in the order in which yip acts on them; conditions come first.
+// FieldDocs documents the fields of yip's steps in execution order, starting with the conditions.
 var FieldDocs = [][2]string{
 	{"name", "what errors and the log call the step"},
 	{"after", "steps of the same stage that come first"},
@@ -103,7 +103,7 @@ var FieldDocs = [][2]string{
 	{"unpack_images", "images to unpack below a folder that can be written to"},
 }
 
-// FieldNames are the names of a step's fields.
+// FieldNames returns the names of a step's fields.
 func FieldNames() (names []string) {
 	for _, field := range FieldDocs {
 		names = append(names, field[0])

@@ -14,10 +14,10 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// Lint warns of steps that run as they are written, and cost the machine its site, its network or its data. It says
-// only what the configuration alone can tell. shared: several machines get the configuration.
+// Lint warns about valid steps that would make the machine lose its site, its network or its data. It inspects only the
+// configuration. shared indicates that several machines use it.
 func Lint(r *tree.Report, s Stages, shared bool) {
-	steps, _ := s.Steps() // Check refuses what cannot be read
+	steps, _ := s.Steps() // Check reports invalid stages
 	root, l := s.Root, linter{r, steps, s.SSHHardened(), findWritableDirs(steps), allCommands(steps)}
 	l.checkCommands("runcmd", root.Get("runcmd"), false)
 	l.checkNetworkFiles("write_files", root.Get("write_files"), shared, !reloadsNetwork(root.Get("runcmd")))
@@ -64,14 +64,14 @@ func Lint(r *tree.Report, s Stages, shared bool) {
 type linter struct {
 	*tree.Report
 	stages   map[string][]schema.Stage
-	hardened bool // SSH takes no password
+	hardened bool // SSH accepts no passwords
 	writable writableDirs
-	commands string // all that the configuration runs
+	commands string // all commands in the configuration
 }
 
 const (
 	disablesMusterMessage = "switches a part of Muster off: the machine leaves its site"
-	// musterUnits are those without which a machine is no node, or does not do what its configuration says.
+	// musterUnits matches the units that a node needs to run and to apply its configuration.
 	musterUnits = `(muster|muster-health|cos-setup-\w+)(\.service|\.timer)?( |$)`
 )
 
@@ -79,12 +79,12 @@ var musterUnitPattern = regexp.MustCompile(`^` + musterUnits)
 
 const runOnceHint = ": a step with a condition (if, if_files) can do it once"
 
-// harmfulCommands are patterns of commands, and what those commands do.
+// harmfulCommands lists command patterns and their warnings.
 var harmfulCommands = []struct {
 	command         *regexp.Regexp
 	message         string
 	severe          bool
-	okIfConditional bool // it is harmless in a script, or in a step with a condition
+	okIfConditional bool // harmless in a script or a conditional step
 }{
 	{
 		command: regexp.MustCompile(`^(systemctl )?(reboot|poweroff|halt|shutdown)( [^|&;]*)?$`),
@@ -112,7 +112,7 @@ var harmfulCommands = []struct {
 	},
 }
 
-// checkCommands looks at the lines of a list of commands. asked: the step has a condition.
+// checkCommands checks each line of a list of commands. conditional indicates that the step has a condition.
 func (l linter) checkCommands(keyPath string, list *tree.Node, conditional bool) {
 	for i, item := range entriesOf(list) {
 		text := item.Text
@@ -136,8 +136,8 @@ func (l linter) checkCommands(keyPath string, list *tree.Node, conditional bool)
 	}
 }
 
-// checkDNS looks at a resolv.conf. On our image that is a link to a file of systemd-resolved's, which is not there yet in the
-// initramfs, is written anew later, and is not asked by programs that use glibc.
+// checkDNS warns about a step that writes resolv.conf. In Muster's image that is a symlink to a systemd-resolved file,
+// which does not exist in the initramfs, is overwritten later, and is bypassed by glibc.
 func (l linter) checkDNS(keyPath string, n *tree.Node) {
 	if n == nil || n.Get("nameservers") == nil {
 		return
@@ -148,7 +148,7 @@ func (l linter) checkDNS(keyPath string, n *tree.Node) {
 	}
 }
 
-// checkUsers looks at users, whom a step has by name and cloud-init in a list.
+// checkUsers checks users, which are a map in a step and a list in cloud-init.
 func (l linter) checkUsers(keyPath string, users *tree.Node) {
 	l.checkWritable(keyPath, users, "homedir")
 	forEachEntry(keyPath, users, func(keyPath string, e tree.Entry) {
@@ -162,7 +162,7 @@ func (l linter) checkUsers(keyPath string, users *tree.Node) {
 	})
 }
 
-// checkWritable looks at where the entries of n are to be written, which their key says.
+// checkWritable warns about entries of n whose path, the value of key, is read-only.
 func (l linter) checkWritable(keyPath string, n *tree.Node, key string) {
 	forEachEntry(keyPath, n, func(keyPath string, e tree.Entry) {
 		if target := e.Value.Get(key); target != nil && l.writable.isReadOnly(target.Text) {
@@ -172,7 +172,7 @@ func (l linter) checkWritable(keyPath string, n *tree.Node, key string) {
 	})
 }
 
-// forEachEntry looks at the entries of a list or a map, and says where each is. Those of a list have no key.
+// forEachEntry calls fn with each entry of a list or map and its key path. List entries have no key.
 func forEachEntry(keyPath string, n *tree.Node, fn func(keyPath string, e tree.Entry)) {
 	for i, item := range entriesOf(n) {
 		fn(fmt.Sprintf("%s[%d]", keyPath, i), tree.Entry{Value: item})
@@ -196,14 +196,14 @@ func (l linter) checkLayout(keyPath string, n *tree.Node, conditional bool) {
 	}
 }
 
-// earlyBootFiles are files and folders that systemd reads once in a start, and the programs that read them again.
+// earlyBootFiles maps the files and directories that systemd reads once per boot to the commands that reload them.
 var earlyBootFiles = map[string]string{
 	"/etc/sysctl.conf": "sysctl", "/etc/sysctl.d": "sysctl", "/etc/modules-load.d": "mod", "/etc/tmpfiles.d": "tmpfiles",
 	"/etc/fstab": "mount",
 }
 
-// checkEarlyBootFiles looks at files that are written when systemd has read them. They do not outlive the start, so that no later
-// one has them, either.
+// checkEarlyBootFiles warns about files that are written after systemd has read them. They do not persist, so they have
+// no effect on later boots either.
 func (l linter) checkEarlyBootFiles(keyPath string, list *tree.Node) {
 	for i, item := range entriesOf(list) {
 		target := item.Get("path")
@@ -218,17 +218,18 @@ func (l linter) checkEarlyBootFiles(keyPath string, list *tree.Node) {
 	}
 }
 
-// reloadsNetwork tells whether commands have systemd-networkd read its files once more.
+// reloadsNetwork reports whether the commands appear to reload systemd-networkd.
 func reloadsNetwork(commands *tree.Node) bool {
 	return slices.ContainsFunc(entriesOf(commands), func(n *tree.Node) bool { return strings.Contains(n.Text, "network") })
 }
 
-// defaultNetworkFile gives every Ethernet card its address by DHCP. systemd-networkd takes the first file that fits a card.
+// defaultNetworkFile enables DHCP on every Ethernet interface. systemd-networkd uses the first file that matches an
+// interface.
 const defaultNetworkFile = "80-muster-ethernet.network"
 
 var ethernetMatchPattern = regexp.MustCompile(`(?m)^(Name=e(n|th)|MACAddress=)`)
 
-// checkNetworkFiles looks at those for systemd-networkd. late: it has started when they are written.
+// checkNetworkFiles checks systemd-networkd files. late indicates that they are written after it has started.
 func (l linter) checkNetworkFiles(keyPath string, list *tree.Node, shared, late bool) {
 	for i, item := range entriesOf(list) {
 		name, content := item.Get("path"), item.Get("content")
@@ -249,8 +250,8 @@ func (l linter) checkNetworkFiles(keyPath string, list *tree.Node, shared, late 
 	}
 }
 
-// checkNetworkUnit says what is wrong with a file of systemd-networkd's (systemd.network(5)), "" if the file cannot tell.
-// shared: several machines get it.
+// checkNetworkUnit returns a problem with a systemd.network(5) file, or "" if it finds none. shared indicates that
+// several machines use the file.
 func checkNetworkUnit(text string, shared bool) string {
 	settings := map[string][]string{}
 	for line := range strings.Lines(text) {
@@ -258,7 +259,7 @@ func checkNetworkUnit(text string, shared bool) string {
 		key = strings.TrimSpace(key)
 		settings[key] = append(settings[key], strings.Fields(value)...)
 	}
-	on := func(key string) bool { // what is neither yes nor no says more, as in DHCP=ipv4
+	on := func(key string) bool { // a non-boolean value, as in DHCP=ipv4, also enables the setting
 		return slices.ContainsFunc(settings[key], func(value string) bool {
 			yes, is := tree.ParseBool(value)
 			return yes || !is
@@ -291,5 +292,5 @@ func checkNetworkUnit(text string, shared bool) string {
 	return ""
 }
 
-// wildcardNICPattern is a pattern for names that the cards of any machine have.
+// wildcardNICPattern matches name globs that select the NICs of any machine.
 var wildcardNICPattern = regexp.MustCompile(`^(\*|e[nt]?[a-z]*\*)$`)

@@ -15,15 +15,15 @@ import (
 	"github.com/muster-edge/muster/internal/config/template"
 )
 
-// yip fills Go templates in files and commands, and knows .Values alone. Those of other programs it would spoil: of
-// docker's {{ .Names }} it makes "<no value>", and of a file that defines templates for Prometheus nothing at all.
+// yip renders Go templates in files and commands, and provides only .Values. It would corrupt templates meant for other
+// software: Docker's {{ .Names }} becomes "<no value>", and a file of Prometheus template definitions becomes empty.
 
-// isYipTemplate tells whether a template may be meant for yip.
+// isYipTemplate reports whether a template may be meant for yip.
 func isYipTemplate(text string) bool {
 	return template.IsTemplate(text) && strings.Contains(text, ".Values")
 }
 
-// escapeTemplate returns a text that yip turns into the given one, if that is a template of another program's.
+// escapeTemplate escapes a template that is meant for other software, so that yip reproduces it unchanged.
 func escapeTemplate(text string) string {
 	if !template.IsTemplate(text) || isYipTemplate(text) {
 		return text
@@ -34,7 +34,8 @@ func escapeTemplate(text string) string {
 	return strings.ReplaceAll(text, "{{", `{{"{{"}}`)
 }
 
-// toFileMode is a mode of Unix as yip takes it: Go has other bits for the sticky one and its two neighbours.
+// toFileMode converts a Unix mode to the fs.FileMode that yip expects, which has different setuid, setgid and sticky
+// bits.
 func toFileMode(unix uint32) uint32 {
 	mode := fs.FileMode(unix).Perm()
 	for bit, of := range map[uint32]fs.FileMode{0o1000: fs.ModeSticky, 0o2000: fs.ModeSetgid, 0o4000: fs.ModeSetuid} {
@@ -45,7 +46,8 @@ func toFileMode(unix uint32) uint32 {
 	return uint32(mode)
 }
 
-// normalizeSteps makes the texts of steps literal, and gives nobody an empty password: yip would, to whoever has none.
+// normalizeSteps escapes foreign templates, converts modes, and locks the accounts without a password, for which yip
+// would set an empty one.
 func normalizeSteps(steps []schema.Stage) []schema.Stage {
 	for i := range steps {
 		step := &steps[i]
@@ -79,7 +81,8 @@ func normalizeSteps(steps []schema.Stage) []schema.Stage {
 	return steps
 }
 
-// decodeContent returns what a file holds, only its beginning if that is long. The error is yip's to say.
+// decodeContent returns a file's decoded content. Decompression stops just beyond maxTemplateSize. Callers leave it to
+// yip to report errors.
 func decodeContent(f schema.File) (string, error) {
 	content, err := []byte(f.Content), error(nil)
 	if strings.Contains(f.Encoding, "64") {
@@ -94,5 +97,5 @@ func decodeContent(f schema.File) (string, error) {
 	return string(content), err
 }
 
-// maxTemplateSize bounds what is unpacked to look into it, in bytes.
+// maxTemplateSize limits how much content is decompressed for inspection, in bytes.
 const maxTemplateSize = 1 << 20

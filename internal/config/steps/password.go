@@ -10,7 +10,7 @@ import (
 // PlainTextPasswords returns the sorted names of the users whose passwd is neither a hash nor a lock ("!", "*").
 func (s Stages) PlainTextPasswords() []string {
 	var names []string
-	stages, _ := s.Steps() // Check refuses what cannot be read
+	stages, _ := s.Steps() // Check reports invalid stages
 	for _, steps := range stages {
 		for _, step := range steps {
 			for name, user := range step.Users {

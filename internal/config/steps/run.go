@@ -28,8 +28,8 @@ import (
 
 // Shell runs the commands of steps.
 type Shell interface {
-	// Run runs one line under sh -c and returns what it printed. The error must not show the line:
-	// it may hold a secret.
+	// Run runs a command with sh -c and returns its output. The error must not contain the command, which may include a
+	// secret.
 	Run(ctx context.Context, line string) (output string, err error)
 }
 
@@ -39,19 +39,20 @@ type Runner struct {
 	Shell     Shell        // nil: the system's sh
 	FS        vfs.FS       // nil: the system's
 	HTTP      *http.Client // fetches SSH keys; nil: http.DefaultClient
-	Completed *Stages      // whose steps have run already; may be nil
-	// Previous are the stages before the configuration changed, and OnNewStepError is told what fails in a step that they do not have.
+	Completed *Stages      // steps that have already run; may be nil
+	// Previous holds the stages before a configuration change. OnNewStepError is called with the errors of steps that
+	// are not in Previous.
 	Previous       *Stages
 	OnNewStepError func(error)
 
 	dryRun *DryRunResult // see Stages.DryRun
 }
 
-// stageSuffixes are the three runs of a stage, as Kairos makes them.
+// stageSuffixes are the three phases of a stage, as in Kairos.
 var stageSuffixes = []string{".before", "", ".after"}
 
-// RunStage runs a stage: NAME.before, NAME and NAME.after, each to its end also when a step of it fails. The error
-// joins those of all steps, each with stage and step. A step whose conditions do not hold is passed over.
+// RunStage runs NAME.before, NAME and NAME.after, continuing after a step fails. The error joins the errors of all
+// steps, each with its stage and step name. Steps whose conditions do not hold are skipped.
 func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
 	stages, err := s.Steps()
 	if err != nil {
@@ -71,7 +72,7 @@ func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
 		}
 		previous["initramfs.after"] = append(previous["initramfs.after"], r.Previous.sshdStep(previous))
 	}
-	if name == "initramfs" && !s.Unreadable && !s.Incomplete { // else somebody might be locked out by a slip of the pen
+	if name == "initramfs" && !s.Unreadable && !s.Incomplete { // otherwise a typo could lock users out
 		errs = append(errs, revokeStaleKeys(r.files(), stages))
 	}
 	if last := name + ".after"; name == "initramfs" {
@@ -91,8 +92,8 @@ func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
 	return errors.Join(errs...)
 }
 
-// sortSteps puts steps behind those that their "after" names, as STEP or FILE.STEP. A name that no step has and a circle
-// count for nothing; yip ends the program for the first.
+// sortSteps orders each step after those that its "after" field names, as STEP or FILE.STEP. It ignores cycles and
+// unknown names; yip would exit the process on an unknown name.
 func sortSteps(steps []schema.Stage) []schema.Stage {
 	ordered, placed := make([]schema.Stage, 0, len(steps)), make([]bool, len(steps))
 	var place func(int)
@@ -118,7 +119,7 @@ func sortSteps(steps []schema.Stage) []schema.Stage {
 	return ordered
 }
 
-// run hands one stage to yip.
+// run runs one stage with yip.
 func (r Runner) run(ctx context.Context, stage string, steps, previous []schema.Stage) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("run stage %q: %w", stage, err)
@@ -143,8 +144,8 @@ func (r Runner) run(ctx context.Context, stage string, steps, previous []schema.
 		yip.Plugins(r.dryRun.actions(stage))
 		yip.Conditionals(nil)
 	}
-	// Steps go to yip as they are. As YAML they would be read again, and one text that begins with a space would end
-	// the stage for all files of the machine (see quoted).
+	// Pass the steps as structs. As YAML they would be parsed again, and one string with a leading space would fail the
+	// stage for all files (see quoteStrings).
 	yipConfig := schema.YipConfig{Stages: map[string][]schema.Stage{stage: steps}}
 	return flattenErrors(yip.Apply(stage, yipConfig, r.files(), console{ctx, shell}))
 }
@@ -156,7 +157,7 @@ func (r Runner) files() vfs.FS {
 	return r.FS
 }
 
-// actions are yip's, in yip's order (its executor.NewExecutor).
+// actions returns yip's plugins or their replacements, in the order of yip's executor.NewExecutor.
 func (r Runner) actions(ctx context.Context) []executor.Plugin {
 	return []executor.Plugin{
 		plugins.DNS, downloadFiles, plugins.Git, plugins.Entities, ensureDirs, writeFiles,
@@ -167,8 +168,9 @@ func (r Runner) actions(ctx context.Context) []executor.Plugin {
 	}
 }
 
-// applyLayout leaves the disks alone in a live system: they may be another machine's, and its installer asks first. It also
-// leaves Muster's own partitions alone. Kairos's images make theirs in this way, and two of one name end a machine.
+// applyLayout applies a disk layout, except in a live system, where the disks may belong to another installation and
+// the installer must confirm first. It also skips Muster's partitions: Kairos images create theirs this way, and
+// duplicate labels break a machine.
 func applyLayout(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	if _, err := files.Stat("/run/cos/live_mode"); err == nil || isMusterLayout(step.Layout) {
 		return nil
@@ -182,8 +184,8 @@ func isMusterLayout(l schema.Layout) bool {
 		slices.ContainsFunc(l.Parts, func(p schema.Partition) bool { return strings.HasPrefix(p.FSLabel, ours) })
 }
 
-// ensureDirs makes folders that everybody may look into, unless a mode is given, and leaves one that is there as it is. yip
-// would take it away from its owner (kairos#4707).
+// ensureDirs creates directories, with mode 0755 by default. It leaves an existing directory unchanged if only its path
+// is given, whereas yip would reset its owner (kairos#4707).
 func ensureDirs(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
 	step.Directories = slices.DeleteFunc(slices.Clone(step.Directories), func(d schema.Directory) bool {
 		_, err := files.Stat(d.Path)
@@ -197,7 +199,7 @@ func ensureDirs(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.C
 		d.Permissions = cmp.Or(d.Permissions, 0o755)
 	}
 	err := plugins.EnsureDirectories(l, step, files, c)
-	for _, d := range step.Directories { // the umask took its part
+	for _, d := range step.Directories { // undo the umask
 		if err == nil {
 			err = files.Chmod(d.Path, fs.FileMode(d.Permissions))
 		}
@@ -205,7 +207,7 @@ func ensureDirs(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.C
 	return err
 }
 
-// wrapActions gives errors the step's name and lets a cancelled context stop before the next action: yip does neither.
+// wrapActions adds the step's name to errors and checks ctx before each action. yip does neither.
 func wrapActions(
 	ctx context.Context, log *slog.Logger, stage string, actions []executor.Plugin, blame func(schema.Stage, error),
 ) []executor.Plugin {
@@ -233,7 +235,7 @@ func wrapActions(
 	return out
 }
 
-// flattenErrors takes the errors out of a list of yip's, which begins with how many there are.
+// flattenErrors converts yip's multi-error, whose message starts with a count, to a joined error.
 func flattenErrors(err error) error {
 	list, is := err.(interface{ WrappedErrors() []error })
 	if !is {
@@ -246,23 +248,23 @@ func flattenErrors(err error) error {
 	return errors.Join(all...)
 }
 
-// systemShell is sh of the system.
+// systemShell runs commands with the system's sh.
 type systemShell struct{}
 
 func (systemShell) Run(ctx context.Context, line string) (string, error) {
 	cmd := exec.CommandContext(ctx, "sh", "-c", line)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	// No pipe: a program that the line leaves behind holds it open, and would end with it.
+	// Avoid a pipe: a background process would hold it open, and would be killed when it is closed.
 	fd, err := unix.MemfdCreate("output", unix.MFD_CLOEXEC|unix.MFD_ALLOW_SEALING)
 	if err != nil {
 		return "", fmt.Errorf("run a command: %w", err)
 	}
 	output := os.NewFile(uintptr(fd), "output")
-	defer output.Close() // only read
+	defer output.Close() // read-only
 	cmd.Stdout, cmd.Stderr = output, output
 	err = cmd.Run()
-	// A program that the line left running may write for years. Seal the file, so that its writes fail from now on.
+	// A background process may write indefinitely. Seal the file, so that its writes fail from now on.
 	if _, e := unix.FcntlInt(output.Fd(), unix.F_ADD_SEALS, unix.F_SEAL_GROW); e != nil {
 		err = errors.Join(err, fmt.Errorf("end the output of a command: %w", e))
 	}
@@ -270,25 +272,25 @@ func (systemShell) Run(ctx context.Context, line string) (string, error) {
 	return string(text), errors.Join(err, failed)
 }
 
-// maxOutput bounds what is kept of a command's output, in bytes.
+// maxOutput limits the captured output of a command, in bytes.
 const maxOutput = 1 << 20
 
-// console is what yip's actions run commands through.
+// console runs the commands of yip's actions.
 type console struct {
-	ctx   context.Context // yip's interface passes none
+	ctx   context.Context // yip's interface takes no context
 	shell Shell
 }
 
 func (c console) Run(line string, _ ...func(*exec.Cmd)) (string, error) {
 	out, err := c.shell.Run(c.ctx, line)
 	if err != nil {
-		// yip would put what it printed into the log, secrets included
+		// Drop the output, which yip would log along with any secrets.
 		return "", fmt.Errorf("a command failed: %w", err)
 	}
 	return out, nil
 }
 
-// Start runs a command that yip built; yip waits for it here.
+// Start runs a command that yip built, and waits for it as yip expects.
 func (c console) Start(cmd *exec.Cmd, opts ...func(*exec.Cmd)) error {
 	for _, opt := range opts {
 		opt(cmd)
@@ -309,7 +311,7 @@ func (c console) RunTemplate(items []string, template string) error {
 	return errors.Join(errs...)
 }
 
-// nopLogger is yip's logger. yip logs whole steps, which hold secrets, and its errors come back from Run.
+// nopLogger discards yip's log, which contains whole steps and their secrets. yip also returns its errors.
 type nopLogger struct{}
 
 func (nopLogger) Info(...any)           {}

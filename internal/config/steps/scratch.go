@@ -14,23 +14,23 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 )
 
-// scratchFS is a file system below one folder, and nothing leads out of it. Owners and modes are written down, not set. So a
-// trial needs no rights of root's, and can go on with a file that its owner may not read.
+// scratchFS is a file system confined to one directory. It records owners and modes instead of applying them, so a dry
+// run needs no root privileges and can read files of any mode.
 type scratchFS struct {
-	vfs.EmptyFS // refuses what no action of a trial needs
+	vfs.EmptyFS // rejects the operations that a dry run does not need
 	root        *os.Root
 	attrs       map[string]fileAttrs
-	writable    writableDirs // nil: everywhere
+	writable    writableDirs // nil: everything is writable
 }
 
-// fileAttrs is what a machine would know of a file.
+// fileAttrs holds the simulated mode and owner of a file.
 type fileAttrs struct {
 	mode fs.FileMode
 	syscall.Stat_t
 }
 
-// Debian's services are people, too (base-passwd). Their groups come first, in the same order: who is in one by number may
-// read what belongs to it.
+// Debian's system accounts (base-passwd). Their groups come first and in the same order, so that each user's GID is
+// that of its group.
 const (
 	systemUsers = "daemon bin sys sync games man lp mail news uucp proxy www-data backup list irc nobody _apt " +
 		"systemd-network systemd-resolve systemd-timesync messagebus sshd"
@@ -39,7 +39,7 @@ const (
 		"tty disk kmem dialout cdrom sudo audio shadow utmp video plugdev staff users systemd-journal kvm render"
 )
 
-// formatAccounts makes a line of each name and its number.
+// formatAccounts formats one line per name, with IDs from 1.
 func formatAccounts(form, names string) string {
 	var text strings.Builder
 	for i, name := range strings.Fields(names) {
@@ -48,7 +48,7 @@ func formatAccounts(form, names string) string {
 	return text.String()
 }
 
-// baseFiles is what a machine begins with, as far as people are concerned. A name without text is a folder.
+// baseFiles are the initial account files and directories. An entry without content is a directory.
 var baseFiles = [][2]string{
 	{"etc", ""},
 	{"home", ""},
@@ -85,17 +85,17 @@ func newScratchFS() (*scratchFS, error) {
 	return s, nil
 }
 
-// remove leaves at worst a folder among the temporary files.
+// remove deletes the directory. Errors are ignored, because they only leave temporary files behind.
 func (s *scratchFS) remove() {
 	s.root.Close()
 	os.RemoveAll(s.root.Name())
 }
 
-// relPath is a path below the root, as chroot reads it: ".." ends there.
+// relPath returns name relative to the root. As in a chroot, ".." cannot escape.
 func relPath(name string) string { return cmp.Or(path.Clean("/" + name)[1:], ".") }
 
 func (s *scratchFS) RawPath(name string) (string, error) {
-	return filepath.Join(s.root.Name(), relPath(name)), nil // there are no links
+	return filepath.Join(s.root.Name(), relPath(name)), nil // there are no symlinks
 }
 
 func (s *scratchFS) Chmod(name string, mode fs.FileMode) error {
@@ -118,7 +118,7 @@ func (s *scratchFS) Chown(name string, uid, gid int) error {
 	return err
 }
 
-// checkWritable refuses what would be in the machine's image.
+// checkWritable returns EROFS for paths in the read-only image.
 func (s *scratchFS) checkWritable(name string) error {
 	if s.writable != nil && s.writable.isReadOnly(name) {
 		return &fs.PathError{Op: "write", Path: name, Err: syscall.EROFS}
@@ -178,12 +178,12 @@ func (s *scratchFS) Stat(name string) (fs.FileInfo, error) {
 	}
 	m, known := s.attrs[relPath(name)]
 	if !known {
-		m.mode = info.Mode().Perm() // yip sets it through an open file
+		m.mode = info.Mode().Perm() // yip sets the mode through an open file
 	}
 	return scratchFileInfo{info, m}, nil
 }
 
-// scratchFileInfo is a file with what a machine would know of it.
+// scratchFileInfo is a FileInfo with simulated attributes.
 type scratchFileInfo struct {
 	fs.FileInfo
 	attrs fileAttrs

@@ -11,7 +11,8 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// checkSSHDConfig looks at files of sshd's that keep out whom the configuration makes, or do not keep out whom they mean to.
+// checkSSHDConfig warns about sshd configuration files that lock out the configured users, or that fail to disable
+// passwords.
 func (l linter) checkSSHDConfig(keyPath string, files *tree.Node) {
 	for i, file := range entriesOf(files) {
 		name, content := file.Get("path"), file.Get("content")
@@ -28,7 +29,7 @@ func (l linter) checkSSHDConfig(keyPath string, files *tree.Node) {
 			}
 			switch keyword := strings.ToLower(words[0]); keyword {
 			case "match":
-				return // what follows is for some people, or some addresses
+				return // the rest applies only to some users or addresses
 			case "passwordauthentication":
 				if open := usersWithPassword(l.stages); words[1] == "no" && len(open) > 0 && !l.hardened {
 					warn("does not close SSH to the password of %s, whom Muster lets in by it: write ssh_pwauth: false at the top",
@@ -43,7 +44,7 @@ func (l linter) checkSSHDConfig(keyPath string, files *tree.Node) {
 	}
 }
 
-// loginNames are the users of all steps, or the groups that they are in.
+// loginNames returns the users of all steps, and if groups is true, also their groups.
 func loginNames(stages map[string][]schema.Stage, groups bool) (all []string) {
 	for _, steps := range stages {
 		for _, step := range steps {
@@ -61,7 +62,7 @@ func loginNames(stages map[string][]schema.Stage, groups bool) (all []string) {
 	return all
 }
 
-// matchesAny tells whether a pattern of sshd's (USER or USER@HOST, with * and ?) fits one of the names.
+// matchesAny reports whether an sshd pattern (USER or USER@HOST, with * and ?) matches one of the names.
 func matchesAny(patterns, names []string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		user, _, _ := strings.Cut(pattern, "@")

@@ -11,15 +11,15 @@ import (
 	"github.com/muster-edge/muster/internal/fetch"
 )
 
-// keySourcePattern is a key that a machine fetches when it starts.
+// keySourcePattern matches a source from which keys are fetched at boot.
 var keySourcePattern = regexp.MustCompile(`^(github|gitlab):\S+$|^https://\S+$`)
 
-// keyTypeDSA is the type of key that OpenSSH has given up.
+// keyTypeDSA is the key type that OpenSSH no longer supports.
 const keyTypeDSA = "ssh-dss"
 
-// checkKeys warns of every text below n that sshd would pass over in silence, so that nobody could log in with it.
+// checkKeys warns about every SSH key under n that sshd would silently ignore.
 func checkKeys(r *tree.Report, path string, n *tree.Node) {
-	for _, e := range n.Entries { // by the names of people
+	for _, e := range n.Entries { // keyed by user name
 		checkKeys(r, path+"."+tree.SafeKey(e.Key), e.Value)
 	}
 	for i, item := range n.Items {
@@ -32,8 +32,8 @@ func checkKeys(r *tree.Report, path string, n *tree.Node) {
 	}
 }
 
-// checkAuthorizedKeys says what is wrong with one or more lines for authorized_keys, "" if nothing is. It shows none of the text,
-// which may be a private key.
+// checkAuthorizedKeys validates authorized_keys lines and returns a message, or "" if they are valid. The message never
+// quotes the text, which may be a private key.
 func checkAuthorizedKeys(text string) string {
 	found := false
 	for line := range strings.Lines(text) {

@@ -1,6 +1,6 @@
-// Package steps makes of a cloud-config what a machine does with each start, and has yip do it: the stages that stand
-// in it, cloud-init's keys, and what Kairos's installer would have made once. It also says what yip will not read,
-// before a machine finds out.
+// Package steps converts a cloud-config to steps and runs them with yip. The steps come from the stages block, from
+// cloud-init keys, and from the settings that Kairos's installer would apply once. The package also validates steps
+// before they reach a machine.
 package steps
 
 import (
@@ -19,23 +19,23 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// Stages are those of a configuration: what stands under stages, and what is made of cloud-init's keys and of the block
-// install. The zero value has none.
+// Stages holds the steps of a configuration, from the stages block, the cloud-init keys and the install block. The zero
+// value has no steps.
 type Stages struct {
-	Root       *tree.Node              // of all files together
-	CloudInit  []*tree.Node            // cloud-init's keys of each file, in the order in which they were read
-	Machine    func() template.Machine // that reads the configuration; nil: it is only checked
+	Root       *tree.Node              // all files, merged
+	CloudInit  []*tree.Node            // each file's cloud-init keys, in load order
+	Machine    func() template.Machine // data for templates; nil when only validating
 	Unreadable bool                    // not all files could be read
-	Incomplete bool                    // more may belong to it: a file that was passed over, a server out of reach
+	Incomplete bool                    // a file was skipped or a server was unreachable
 }
 
-// StageSummary is a stage that a configuration has, by names.
+// StageSummary lists the names of a stage's steps.
 type StageSummary struct {
 	Stage string   `json:"stage"` // as written, "boot.before" included
-	Steps []string `json:"steps"` // names in the order they are written; a step without is "step 2"
+	Steps []string `json:"steps"` // in source order; an unnamed step appears as "step 2"
 }
 
-// List names what a configuration would run, in the order of the stages' names.
+// List returns a summary of each stage, sorted by name.
 func (s Stages) List() ([]StageSummary, error) {
 	all := []StageSummary{}
 	stages, err := s.Steps()
@@ -49,7 +49,7 @@ func (s Stages) List() ([]StageSummary, error) {
 	return all, err
 }
 
-// StageEqual tells whether a stage has the same steps in both, with those before and after it.
+// StageEqual reports whether a stage, including its .before and .after phases, has the same steps in s and other.
 func (s Stages) StageEqual(other Stages, name string) bool {
 	a, err := s.Steps()
 	b, err2 := other.Steps()
@@ -58,7 +58,7 @@ func (s Stages) StageEqual(other Stages, name string) bool {
 	})
 }
 
-// Steps returns what yip is to do, by stage. The error says that a step is written in a way that yip cannot hold.
+// Steps returns the steps by stage. It returns an error if a step does not match yip's schema.
 func (s Stages) Steps() (map[string][]schema.Stage, error) {
 	stages := s.expandCloudInit()
 	if mounts := s.mountsStep(); len(mounts.Environment) > 0 {
@@ -86,11 +86,11 @@ func (s Stages) Steps() (map[string][]schema.Stage, error) {
 	return stages, nil
 }
 
-// PreNetworkStages are the stages that run before there is a network, in their order.
+// PreNetworkStages are the stages that run before the network is up, in order.
 var PreNetworkStages = []string{"rootfs", "initramfs", "fs", "boot"}
 
-// deferKeyFetch takes the SSH keys out of a step that have to be fetched, such as github:NAME, and returns the step that gives
-// them to their users once there is a network. Without it, people who have no other key could not log in (kairos#3626).
+// deferKeyFetch removes key sources such as github:NAME from a step, and returns a step that fetches them once the
+// network is up. Otherwise users without another key could not log in (kairos#3626).
 func deferKeyFetch(step *schema.Stage) (later schema.Stage, found bool) {
 	fetched := map[string][]string{}
 	others := func(name string, keys []string) (rest []string) {
@@ -116,9 +116,9 @@ func deferKeyFetch(step *schema.Stage) (later schema.Stage, found bool) {
 	}, len(fetched) > 0
 }
 
-// Hostname is the name that steps without a condition give a machine, "" if none does.
+// Hostname returns the host name that unconditional steps set, or "".
 func (s Stages) Hostname() (name string) {
-	stages, _ := s.Steps() // Check refuses what cannot be read
+	stages, _ := s.Steps() // Check reports invalid stages
 	for _, stage := range slices.Sorted(maps.Keys(stages)) {
 		for _, step := range stages[stage] {
 			if step.If == "" && step.Node == "" && len(step.IfFiles) == 0 {
@@ -129,7 +129,7 @@ func (s Stages) Hostname() (name string) {
 	return name
 }
 
-// SSHKeys are those of all who may log in, as authorized_keys has them, and names such as github:NAME.
+// SSHKeys returns the authorized_keys entries of all users, including sources such as github:NAME.
 func (s Stages) SSHKeys() (keys []string, err error) {
 	stages, err := s.Steps()
 	for _, stage := range slices.Sorted(maps.Keys(stages)) {
@@ -146,7 +146,7 @@ func (s Stages) SSHKeys() (keys []string, err error) {
 	return slices.Compact(keys), err
 }
 
-// LoginConfig is a cloud-config that lets those in who have an SSH key, and does nothing else. No secret is in it.
+// LoginConfig returns a cloud-config that only creates the users and authorizes their SSH keys. It contains no secrets.
 func (s Stages) LoginConfig() ([]byte, error) {
 	stages, err := s.Steps()
 	if err != nil {
@@ -174,5 +174,5 @@ func (s Stages) LoginConfig() ([]byte, error) {
 	return append([]byte("#cloud-config\n"), text...), err
 }
 
-// errInvalidStep is of a file that Check refuses.
+// errInvalidStep is returned for stages that [Check] rejects.
 var errInvalidStep = errors.New("a step is not what yip can hold")

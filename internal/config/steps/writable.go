@@ -9,10 +9,10 @@ import (
 	"github.com/mudler/yip/pkg/schema"
 )
 
-// writableDirs are folders that a machine can write to. All else is its image's, and read-only.
+// writableDirs lists a machine's writable directories. Everything else belongs to the read-only image.
 type writableDirs []string
 
-// defaultWritableDirs are those of every machine. Package upgrade/boot mounts them.
+// defaultWritableDirs are writable on every machine. Package upgrade/boot mounts them.
 var defaultWritableDirs = writableDirs{
 	"/dev", "/etc", "/home", "/oem", "/opt", "/proc", "/root", "/run", "/srv", "/sys", "/tmp", "/usr/libexec/kubernetes",
 	"/usr/local", "/var",
@@ -21,12 +21,12 @@ var defaultWritableDirs = writableDirs{
 // absPathPattern finds absolute paths in commands, in files and in lists of mounts.
 var absPathPattern = regexp.MustCompile(`/[^\s:,"']*`)
 
-// findWritableDirs are those of a machine with these stages, which may mount more.
+// findWritableDirs returns the default writable directories and any that the stages may mount.
 func findWritableDirs(stages map[string][]schema.Stage) writableDirs {
 	var mounts []string
 	for _, steps := range stages {
 		for _, step := range steps {
-			for _, value := range step.Environment { // muster-init's, as VOLUMES
+			for _, value := range step.Environment { // muster-init's variables, such as VOLUMES
 				mounts = append(mounts, value)
 			}
 			for _, command := range step.Commands {
@@ -44,7 +44,7 @@ func findWritableDirs(stages map[string][]schema.Stage) writableDirs {
 	return append(slices.Clone(defaultWritableDirs), absPathPattern.FindAllString(strings.Join(mounts, "\n"), -1)...)
 }
 
-// allCommands are those of all steps, a line each.
+// allCommands returns the commands of all steps, joined by newlines.
 func allCommands(stages map[string][]schema.Stage) string {
 	var all []string
 	for _, steps := range stages {
@@ -55,13 +55,13 @@ func allCommands(stages map[string][]schema.Stage) string {
 	return strings.Join(all, "\n")
 }
 
-// isReadOnly tells whether nothing can be made under this name.
+// isReadOnly reports whether name is in the read-only image.
 func (p writableDirs) isReadOnly(name string) bool {
 	name = path.Clean("/" + name)
 	return !slices.ContainsFunc(p, func(dir string) bool { return isWithin(name, dir) || isWithin(dir, name) })
 }
 
-// isWithin tells whether a path is a folder's own, or below it.
+// isWithin reports whether name is dir or is under it.
 func isWithin(name, dir string) bool {
 	return strings.HasPrefix(name+"/", strings.TrimSuffix(dir, "/")+"/")
 }

@@ -17,8 +17,8 @@ import (
 // A template is a program, and its file may be untrusted. So it can call only the functions that are listed here, and
 // pays for every call, loop iteration and byte of output from a budget that grows linearly with its length.
 
-// Functions are those that a template may call in addition to Go's logic, comparisons, len and index. Each depends on
-// its arguments alone. Its time and memory are linear in their size, unless it is in multiplying.
+// Functions lists the functions that a template may call in addition to Go's logic, comparisons, len and index. Each is
+// pure. Its time and memory are linear in the size of its arguments, unless it is in quadraticFunctions.
 var Functions = []string{
 	"add", "add1", "adler32sum", "atoi", "b32enc", "b64dec", "b64enc", "cat", "coalesce", "contains", "default", "div",
 	"empty", "first", "get", "hasKey", "hasPrefix", "hasSuffix", "html", "int", "join", "js", "last", "list", "lower",
@@ -83,8 +83,8 @@ type evaluation struct {
 	out           strings.Builder
 }
 
-// evaluate fills a template. With stubs, sprig's other functions return "" without running; else they are an error.
-// An error that is a [text/template.ExecError] quotes the template.
+// evaluate renders a template. With stubs, sprig's other functions return "" without running; otherwise they are an
+// error. A [text/template.ExecError] quotes the template.
 func evaluate(text string, data map[string]any, stubs bool) (string, error) {
 	if len(text) > MaxLength {
 		return "", errTooLong

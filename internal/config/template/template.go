@@ -1,5 +1,5 @@
-// Package template fills the Go templates of a cloud-config as Kairos does, with what the machine that reads it knows of
-// itself: in the hostname, in config_url, and in what yip writes and runs.
+// Package template renders the Go templates of a cloud-config with data about the local machine, as Kairos does.
+// Templates may appear in hostname, in config_url, and in yip's files and commands.
 package template
 
 import (
@@ -23,32 +23,32 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// IsTemplate tells whether a text may be a template.
+// IsTemplate reports whether text may be a template.
 func IsTemplate(text string) bool { return strings.Contains(text, "{{") }
 
-// Machine is what the templates in hostname and config_url may ask of the machine that reads them.
+// Machine is the data available to the templates in hostname and config_url.
 type Machine struct {
 	ID     string         // of /etc/machine-id; empty: none yet
 	Values map[string]any // what Kairos calls .Values: product, board, network …
 }
 
-// LocalMachine asks the system. What the system does not know is missing.
+// LocalMachine returns the data of the local system. Unavailable values are omitted.
 func LocalMachine() Machine {
 	var system sysinfo.SysInfo
 	system.GetSysInfo()
-	id, _ := os.ReadFile("/etc/machine-id") // a machine without one has no name by template
+	id, _ := os.ReadFile("/etc/machine-id") // without it, hostname templates stay unresolved
 	return newMachine(strings.TrimSpace(string(id)), system)
 }
 
 func newMachine(id string, system sysinfo.SysInfo) Machine {
 	m := Machine{ID: id, Values: make(map[string]any)}
 	if raw, err := json.Marshal(system); err == nil {
-		_ = json.Unmarshal(raw, &m.Values) // it was written a line above
+		_ = json.Unmarshal(raw, &m.Values) // just marshalled, so it is valid
 	}
 	return m
 }
 
-// sampleMachine has everything that a machine can have: a template is checked on a laptop, before its machine exists.
+// sampleMachine has every field set. It is used to validate a template before the target machine exists.
 var sampleMachine = sync.OnceValue(func() Machine {
 	var system sysinfo.SysInfo
 	fillSample(reflect.ValueOf(&system).Elem())
@@ -74,19 +74,20 @@ func fillSample(v reflect.Value) {
 	}
 }
 
-// ErrUnresolved is of a template that only a real machine can fill, or not even that one.
+// ErrUnresolved indicates a template that cannot be rendered with this machine's data.
 var ErrUnresolved = errors.New("cannot be filled on this machine")
 
-// unknownNameError is of a template that asks for more than a machine has: it is another program's, or has a slip.
+// unknownNameError indicates a template that uses an undefined name. It has a typo, or is meant for other software.
 type unknownNameError string
 
 func (e unknownNameError) Error() string { return string(e) }
 
-// unknownNamePattern finds what text/template misses: at <.Values.product.uid>: map has no entry for key "uid".
+// unknownNamePattern extracts the name from a text/template error such as: at <.Values.product.uid>: map has no entry
+// for key "uid".
 var unknownNamePattern = regexp.MustCompile(`at <(\.[\w.]+)>: (?:map has no entry|nil data|can't evaluate|nil pointer)`)
 
-// render fills a Go template as Kairos does, within the limits of [evaluate]. Errors show nothing of the template but a
-// name that is unknown.
+// render renders a Go template as Kairos does, within the limits of [evaluate]. Errors reveal nothing of the template
+// except an unknown name.
 func render(text string, data map[string]any, stubs bool) (string, error) {
 	filled, err := evaluate(text, data, stubs)
 	if errors.Is(err, errBudget) {
@@ -106,8 +107,9 @@ func render(text string, data map[string]any, stubs bool) (string, error) {
 	return "", ErrUnresolved
 }
 
-// RenderHostname fills a hostname with what Kairos offers: MachineID, ProtectedID, UUID and Random. The last two are new with
-// each start there. A Kubernetes node is its name, so here they follow from the machine's ID as well.
+// RenderHostname renders a hostname with Kairos's variables MachineID, ProtectedID, UUID and Random. Kairos regenerates
+// the last two on every boot. Muster derives them from the machine ID, because a Kubernetes node is identified by its
+// name.
 func (m Machine) RenderHostname(text string) (string, error) {
 	if m.ID == "" {
 		return "", ErrUnresolved
@@ -119,19 +121,21 @@ func (m Machine) RenderHostname(text string) (string, error) {
 	}, false)
 }
 
-// RenderURL fills a config_url. Values are escaped, so that a serial number with a space or an & is one parameter still.
+// RenderURL renders a config_url. Values are query-escaped, so that a serial number with a space or & remains one
+// parameter.
 func (m Machine) RenderURL(text string) (string, error) {
 	return render(text, map[string]any{"Values": queryEscape(m.values("kairos-config-url"))}, false)
 }
 
-// CheckText says what a template asks for that yip does not know in a step: it would write "<no value>". It returns nil for
-// one that yip fills, for what is none to yip, and for one that exceeds the limits of a check.
+// CheckText returns an error if a step's template uses a name that yip does not provide, and would render as "<no
+// value>". It returns nil for a valid template, for text that yip does not parse as one, and for a template that
+// exceeds the evaluation limits.
 func CheckText(text string) error {
 	_, err := render(text, map[string]any{"Values": sampleMachine().values("yip")}, true)
 	if unknown, ok := errors.AsType[unknownNameError](err); ok {
 		return unknown
 	}
-	return nil // what is no template to yip stays as it is
+	return nil // yip leaves an unparsable template unchanged
 }
 
 func (m Machine) values(purpose string) map[string]any {
@@ -141,7 +145,8 @@ func (m Machine) values(purpose string) map[string]any {
 	return values
 }
 
-// derive tells of a machine's ID without telling it, as systemd and Kairos do: HMAC-SHA256 of a purpose.
+// derive returns an application-specific ID that does not reveal the machine ID. Like systemd and Kairos, it uses
+// HMAC-SHA256.
 func (m Machine) derive(purpose string) string {
 	mac := hmac.New(sha256.New, []byte(m.ID))
 	mac.Write([]byte(purpose))
@@ -168,13 +173,12 @@ func queryEscape(value any) any {
 	return value
 }
 
-// TryHostname fills the template of a hostname for a machine that has everything. It returns nothing where only a
-// real machine can tell.
+// TryHostname renders a hostname template for a sample machine. It returns "" if that requires a real machine.
 func TryHostname(text string) (string, error) {
 	return ignoreUnresolved(sampleMachine().RenderHostname(text))
 }
 
-// TryURL does the same for a config_url.
+// TryURL is like [TryHostname] for a config_url.
 func TryURL(text string) (string, error) {
 	filled, err := ignoreUnresolved(sampleMachine().RenderURL(text))
 	if strings.HasPrefix(text, "{{") {

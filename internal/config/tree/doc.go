@@ -1,7 +1,6 @@
-// Package tree reads YAML as people write it: every value knows the file, line and column that it comes from, so that
-// whatever is wrong with it is said with its place. It knows no key of a cloud-config.
+// Package tree parses YAML into nodes that record their file, line and column, so that every error has a position. It
+// is independent of the cloud-config keys.
 //
-// A text is bounded by [MaxDepth] levels, [MaxNodes] values and [MaxText] bytes once aliases are expanded.
-// Trees of several files are
-// laid over each other ([Merge]). A [Report] collects what is found, and shows nothing that may be a secret.
+// Input is limited to [MaxDepth] levels, [MaxNodes] values and [MaxText] bytes after alias expansion. [Merge] combines
+// the trees of several files. A [Report] collects errors and warnings without revealing possible secrets.
 package tree

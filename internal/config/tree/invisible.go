@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// DescribeInvisible names the first character of a text that looks like a space or like nothing, and that YAML, sshd and K3s take
-// for a letter; empty if there is none. They come along when somebody copies from a web page, a chat or a PDF.
+// DescribeInvisible describes the first no-break space or zero-width character in text, or returns "". YAML, sshd and
+// K3s treat these as ordinary characters. They usually come from text copied from a web page, a chat or a PDF.
 func DescribeInvisible(text string) string {
 	for _, r := range text {
 		switch r {
@@ -21,7 +21,8 @@ func DescribeInvisible(text string) string {
 	return ""
 }
 
-// findInvisible looks for such a character, or a tab, that makes YAML fail on a line: there, or in the indentation above.
+// findInvisible finds an invisible character or a tab that explains a syntax error on line broken. It searches that
+// line and the indentation of earlier lines.
 func findInvisible(data []byte, broken int) (line int, text string) {
 	for raw := range bytes.Lines(data) {
 		if line++; line > broken {
@@ -41,7 +42,7 @@ func findInvisible(data []byte, broken int) (line int, text string) {
 	return 0, ""
 }
 
-// indentation is what a line has before its first visible character.
+// indentation returns the part of line before the first visible character.
 func indentation(line string) string {
 	for i, r := range line {
 		if r != ' ' && r != '\t' && DescribeInvisible(string(r)) == "" {
@@ -51,7 +52,7 @@ func indentation(line string) string {
 	return line
 }
 
-// hasSmartQuote tells whether a text begins with a quotation mark of a word processor's, which is part of the text.
+// hasSmartQuote reports whether text starts with a typographic quotation mark, which YAML treats as content.
 func hasSmartQuote(text string) bool {
 	return text != "" && strings.Contains("“”„‘’", firstRune(text))
 }

@@ -1,9 +1,9 @@
 package tree
 
-// Nearest returns the candidate that takes the fewest edits to reach from word, and false when none is near enough to
-// be what the author meant: a third of the word may be wrong, and two letters of one that has more than three.
+// Nearest returns the candidate with the smallest edit distance from word, or false if none is close enough to be a
+// likely typo. Up to a third of the word may differ, or two letters if it has more than three.
 func Nearest(word string, candidates []string) (string, bool) {
-	const longest = 64 // the distance is quadratic and word comes from outside
+	const longest = 64 // the cost is quadratic and word is untrusted
 	if word == "" || len(word) > longest {
 		return "", false
 	}
@@ -19,9 +19,9 @@ func Nearest(word string, candidates []string) (string, bool) {
 	return found, found != ""
 }
 
-// matchPrefix returns the only candidate that begins as most of word does: masters for master_nodes.
+// matchPrefix returns the only candidate that shares most of word as a prefix, such as master_nodes for masters.
 func matchPrefix(word string, candidates []string) string {
-	const least = 4 // letters in common: fewer say little
+	const least = 4 // minimum length of the common prefix
 	found := ""
 	for _, c := range candidates {
 		common := 0
@@ -38,8 +38,8 @@ func matchPrefix(word string, candidates []string) string {
 	return found
 }
 
-// editDistance counts insertions, deletions, substitutions and swaps of neighbours (optimal string alignment). Swaps count
-// as one because they are the commonest slip at a keyboard.
+// editDistance returns the optimal string alignment distance. A transposition is one edit, because it is the most
+// common typo.
 func editDistance(a, b string) int {
 	before, last, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
 	for j := range last {
@@ -62,8 +62,7 @@ func editDistance(a, b string) int {
 	return last[len(b)]
 }
 
-// fold makes - and _ and the two cases of a letter equal: networkID, network-id and network_id are
-// one word to a person.
+// fold ignores case and treats - as _, so that variants such as networkID and network-id match network_id closely.
 func fold(c byte) byte {
 	switch {
 	case c == '-':

@@ -8,10 +8,10 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Kind says what a value is.
+// Kind is the kind of a YAML value.
 type Kind int
 
-// The kinds of YAML.
+// The kinds of YAML values.
 const (
 	Null Kind = iota
 	Scalar
@@ -19,7 +19,7 @@ const (
 	Map
 )
 
-// Node is a YAML value that knows its file. Aliases are resolved and merge keys applied.
+// Node is a YAML value with its origin. Aliases are resolved and merge keys applied.
 type Node struct {
 	Kind    Kind
 	Origin  Origin
@@ -29,12 +29,12 @@ type Node struct {
 	Entries []Entry // of a map, in the order written
 	Items   []*Node // of a list
 
-	Anchored bool // others may be made of it (&name)
+	Anchored bool // has an anchor (&name)
 
 	index map[string]int // of a map: key to entry
 }
 
-// ParseBool reads true or false as people write it, also in quotes; ok is false if it is neither.
+// ParseBool parses true, yes, on and 1 and their opposites, ignoring case. ok is false for any other text.
 func ParseBool(text string) (on, ok bool) {
 	switch strings.ToLower(text) {
 	case "true", "yes", "on", "1":
@@ -52,7 +52,7 @@ type Entry struct {
 	Value  *Node
 }
 
-// TypeName names the kind of a value to the person who wrote it.
+// TypeName returns the name of the value's type for messages.
 func (n *Node) TypeName() string {
 	switch n.Kind {
 	case Null:
@@ -82,7 +82,7 @@ func (n *Node) IsNull() bool { return n == nil || n.Kind == Null }
 // IsBlank reports whether n is nil, null or an empty string.
 func (n *Node) IsBlank() bool { return n.IsNull() || (n.Kind == Scalar && n.Text == "") }
 
-// IsZero tells whether a value asks for nothing, so that nobody misses what it does.
+// IsZero reports whether n is null, empty or false, so that ignoring it has no consequence.
 func (n *Node) IsZero() bool {
 	switch n.Kind {
 	case Null:
@@ -95,7 +95,7 @@ func (n *Node) IsZero() bool {
 	return len(n.Entries) == 0
 }
 
-// Equal tells whether two values mean the same, wherever and however they are written; nil is nothing.
+// Equal reports whether two values are equal, ignoring origin, style and key order. nil equals null.
 func Equal(a, b *Node) bool {
 	if a == nil || b == nil {
 		return a.IsNull() && b.IsNull()
@@ -110,7 +110,7 @@ func Equal(a, b *Node) bool {
 	})
 }
 
-// Get returns the value of a key, nil if n is no map that has it; n may be nil.
+// Get returns the value of a key, or nil if n is nil, is not a map or lacks the key.
 func (n *Node) Get(key string) *Node {
 	if !n.Is(Map) {
 		return nil
@@ -121,7 +121,7 @@ func (n *Node) Get(key string) *Node {
 	return nil
 }
 
-// Set gives a map's key a value, in the place of the one that it has.
+// Set sets a key of a map. An existing key keeps its position.
 func (n *Node) Set(key string, origin Origin, value *Node) {
 	if i, ok := n.index[key]; ok {
 		n.Entries[i] = Entry{key, origin, value}
@@ -134,7 +134,7 @@ func (n *Node) Set(key string, origin Origin, value *Node) {
 	n.Entries = append(n.Entries, Entry{key, origin, value})
 }
 
-// YAML turns the node back into what yaml.v3 decodes, lines and columns kept.
+// YAML converts n to a yaml.v3 node, preserving lines and columns.
 func (n *Node) YAML() *yaml.Node {
 	y := &yaml.Node{Line: n.Origin.Line, Column: n.Origin.Column}
 	switch n.Kind {
@@ -159,9 +159,9 @@ func (n *Node) YAML() *yaml.Node {
 	return y
 }
 
-// Merge lays b over a as Kairos does: maps merge deeply, lists of maps concatenate, lists of anything else take in what
-// they lack, and every other value of b replaces a's. Neither a nor b may be used afterwards. Arguments stay with their
-// flags: of [--disable, a] and [--disable, b] Kairos makes --disable a b, and K3s passes over the last.
+// Merge merges b over a as Kairos does: maps merge recursively, lists of maps concatenate, other lists form a union,
+// and any other value of b replaces a's. Neither a nor b may be used afterwards. Unlike in Kairos, args lists merge by
+// flag: Kairos turns [--disable, a] and [--disable, b] into --disable a b, and K3s ignores b.
 func Merge(a, b *Node) *Node { return merge("", a, b) }
 
 func merge(key string, a, b *Node) *Node {
@@ -197,7 +197,7 @@ func mergeItems(a, b []*Node) []*Node {
 	type scalar struct{ tag, text string }
 	present := make(map[scalar]bool, len(a))
 	for _, item := range a {
-		present[scalar{item.Tag, item.Text}] = true // what is no scalar has neither
+		present[scalar{item.Tag, item.Text}] = true // both are empty for non-scalars
 	}
 	for _, item := range b {
 		if item.Kind != Scalar || !present[scalar{item.Tag, item.Text}] {
@@ -207,8 +207,8 @@ func mergeItems(a, b []*Node) []*Node {
 	return a
 }
 
-// mergeArguments adds the flags of b that a lacks, each with the words behind it. A file that is there twice, as from /oem and
-// from config_url, changes nothing.
+// mergeArguments appends the flags of b that a lacks, each with its values. Merging the same file twice, as from /oem
+// and config_url, changes nothing.
 func mergeArguments(a, b []*Node) []*Node {
 	present := map[string]bool{}
 	for _, flag := range groupByFlag(a) {
@@ -222,7 +222,7 @@ func mergeArguments(a, b []*Node) []*Node {
 	return a
 }
 
-// groupByFlag parts arguments before each word that begins with a hyphen.
+// groupByFlag splits arguments before each word that starts with a hyphen.
 func groupByFlag(arguments []*Node) (flags [][]*Node) {
 	for _, word := range arguments {
 		if len(flags) == 0 || strings.HasPrefix(word.Text, "-") {
@@ -241,8 +241,8 @@ func flagKey(flag []*Node) string {
 	return strings.Join(words, "\x00")
 }
 
-// Insert puts value under a dotted path, making the maps on the way. It returns the place that already holds a value, if
-// one does: two maps join, anything else given twice is the author's mistake to settle.
+// Insert sets the value at path, creating intermediate containers. Two maps at the same path are merged. For any other
+// duplicate, it returns the origin of the existing value.
 func (n *Node) Insert(path []string, origin Origin, value *Node) (taken *Origin) {
 	switch n.Kind {
 	case Map:
@@ -277,7 +277,7 @@ func (n *Node) Insert(path []string, origin Origin, value *Node) (taken *Origin)
 	return present.Insert(path[1:], origin, value)
 }
 
-// insertItem is place for a list: the first part of the path is an index, at most one past the end.
+// insertItem is Insert for a list. path[0] is an index, at most one past the end.
 func (n *Node) insertItem(path []string, origin Origin, value *Node) (taken *Origin) {
 	i, err := strconv.Atoi(path[0])
 	switch {
@@ -295,7 +295,7 @@ func (n *Node) insertItem(path []string, origin Origin, value *Node) (taken *Ori
 	return nil
 }
 
-// newContainer is the empty list or map that can hold a key: a number is an index.
+// newContainer returns an empty list if key is a number, and otherwise an empty map.
 func newContainer(key string, origin Origin) *Node {
 	if _, err := strconv.Atoi(key); err == nil {
 		return &Node{Kind: List, Origin: origin}

@@ -10,24 +10,24 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// MaxLines is how many lines an InvalidError prints. An operator at a serial console reads the first and fixes it;
-// a screenful of consequences hides the cause.
+// MaxLines limits the lines that an InvalidError prints. On a serial console, follow-on errors would hide the first
+// one.
 const MaxLines = 4
 
-// MaxProblems bounds what is kept of a hopeless file.
+// MaxProblems limits the errors, and the warnings, that a Report stores.
 const MaxProblems = 100
 
-// Origin says where a value was written. The zero Origin means the built-in default.
+// Origin is the source position of a value. The zero Origin denotes the built-in default.
 type Origin struct {
 	File   string `json:"file,omitempty"`
 	Line   int    `json:"line,omitempty"`   // from 1; 0 when only the file is known
 	Column int    `json:"column,omitempty"` // from 1; 0 when only the line is known
 }
 
-// IsDefault reports whether nobody wrote the value.
+// IsDefault reports whether the value is the built-in default.
 func (o Origin) IsDefault() bool { return o == Origin{} }
 
-// String is file:line:column as editors and compilers write it, or "default".
+// String returns file:line:column, or "default".
 func (o Origin) String() string {
 	switch {
 	case o.IsDefault():
@@ -44,12 +44,12 @@ func (o Origin) compare(p Origin) int {
 	return cmp.Or(cmp.Compare(o.File, p.File), cmp.Compare(o.Line, p.Line), cmp.Compare(o.Column, p.Column))
 }
 
-// Problem is one mistake in a configuration, in one sentence of one line.
+// Problem is one error in a configuration, described in a single line.
 type Problem struct {
 	Origin
-	Key    string // dotted path; empty when the mistake is not about a key
+	Key    string // dotted path; empty if the problem concerns no key
 	Text   string
-	Severe bool // of a warning: nobody means it, for K3s or this node ends with it on each machine
+	Severe bool // for a warning: the setting breaks K3s or Muster on every machine
 }
 
 func (p Problem) String() string {
@@ -59,18 +59,18 @@ func (p Problem) String() string {
 	return sanitize.Line(fmt.Sprintf("%s: %s: %s", p.Origin, p.Key, p.Text))
 }
 
-// Warning names something in a configuration that is legal and without the effect that its author may expect.
+// Warning describes a valid setting that may not have the intended effect.
 type Warning = Problem
 
-// InvalidError is a refused configuration: everything that is wrong with it, ordered by place.
+// InvalidError lists the problems of a rejected configuration, sorted by position.
 type InvalidError struct {
-	Problems []Problem // the first hundred
-	// Remote: some of the configuration is a server's, which may be put right there.
+	Problems []Problem // at most MaxProblems
+	// Remote is true if part of the configuration came from a server, where the error may yet be fixed.
 	Remote  bool
-	omitted int // beyond those
+	omitted int // problems beyond MaxProblems
 }
 
-// Error prints at most MaxLines lines; the last says how many problems it leaves out.
+// Error returns at most MaxLines lines. If problems are omitted, the last line gives their number.
 func (e *InvalidError) Error() string {
 	shown := e.Problems
 	if len(shown)+min(e.omitted, 1) > MaxLines {
@@ -86,14 +86,14 @@ func (e *InvalidError) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Report collects what a pass over the configuration finds.
+// Report collects the errors and warnings of a validation pass.
 type Report struct {
 	Problems []Problem
 	omitted  int // problems beyond MaxProblems
 	warnings []Warning
 }
 
-// Errorf notes a mistake; key is empty when it is not about one.
+// Errorf records an error. key may be empty.
 func (r *Report) Errorf(o Origin, key, format string, args ...any) {
 	if len(r.Problems) == MaxProblems {
 		r.omitted++
@@ -102,18 +102,18 @@ func (r *Report) Errorf(o Origin, key, format string, args ...any) {
 	r.Problems = append(r.Problems, Problem{Origin: o, Key: key, Text: fmt.Sprintf(format, args...)})
 }
 
-// Warnf notes what is legal and may surprise its author. The same is noted once.
+// Warnf records a warning. Duplicates are dropped.
 func (r *Report) Warnf(o Origin, key, format string, args ...any) {
 	r.warn(Warning{Origin: o, Key: key, Text: fmt.Sprintf(format, args...)})
 }
 
-// WarnSeveref notes what is legal and cannot be meant. A machine that has it already is of more use with its site than
-// without, so it is no mistake there. See [Report.PromoteSevere].
+// WarnSeveref records a warning about a setting that cannot be intended. It is not an error, because a machine that
+// already has the setting should still join its site. See [Report.PromoteSevere].
 func (r *Report) WarnSeveref(o Origin, key, format string, args ...any) {
 	r.warn(Warning{Origin: o, Key: key, Text: fmt.Sprintf(format, args...), Severe: true})
 }
 
-// PromoteSevere makes mistakes of what cannot be meant, before any machine has it.
+// PromoteSevere turns severe warnings into errors. Use it for a configuration that no machine has applied yet.
 func (r *Report) PromoteSevere() {
 	r.warnings = slices.DeleteFunc(r.warnings, func(w Warning) bool {
 		if w.Severe {
@@ -129,7 +129,7 @@ func (r *Report) warn(w Warning) {
 	}
 }
 
-// WarnUnknownKey warns that nobody reads a key, and which one may have been meant.
+// WarnUnknownKey warns about an unknown key and suggests the closest of names.
 func (r *Report) WarnUnknownKey(path string, e Entry, names []string) {
 	if suggestion, ok := Nearest(e.Key, names); ok {
 		r.Warnf(e.Origin, path+"."+SafeKey(e.Key), "has no effect; did you mean %s?", suggestion)
@@ -138,7 +138,7 @@ func (r *Report) WarnUnknownKey(path string, e Entry, names []string) {
 	r.Warnf(e.Origin, path+"."+SafeKey(e.Key), "has no effect: nothing reads it")
 }
 
-// MergeErrors notes the mistakes of another report too, and not its warnings.
+// MergeErrors adds the errors of other to r, without its warnings.
 func (r *Report) MergeErrors(other Report) {
 	for _, p := range other.Problems {
 		r.Errorf(p.Origin, p.Key, "%s", p.Text)
@@ -146,7 +146,7 @@ func (r *Report) MergeErrors(other Report) {
 	r.omitted += other.omitted
 }
 
-// Err is an *InvalidError, or nil when nothing was refused.
+// Err returns an *InvalidError, or nil if there are no errors.
 func (r *Report) Err() error {
 	if len(r.Problems) == 0 {
 		return nil
@@ -156,16 +156,16 @@ func (r *Report) Err() error {
 	return &InvalidError{Problems: slices.Compact(problems), omitted: r.omitted}
 }
 
-// Warnings are the warnings, ordered by place.
+// Warnings returns the warnings, sorted by position.
 func (r *Report) Warnings() []Warning {
 	warnings := slices.Clone(r.warnings)
 	slices.SortStableFunc(warnings, func(a, b Warning) int { return a.compare(b.Origin) })
 	return warnings
 }
 
-// SafeKey makes a key that a stranger wrote fit for a message. A forgotten space turns "network_token: SECRET" into
-// the key "network_token:SECRET", so nothing past the first character that no key of ours has is shown, and nothing
-// as long as a secret.
+// SafeKey sanitizes an untrusted key for use in a message. A missing space turns "network_token: SECRET" into the key
+// "network_token:SECRET", so SafeKey truncates at the first unexpected character, and hides keys long enough to be
+// secrets.
 func SafeKey(key string) string {
 	end := strings.IndexFunc(key, func(r rune) bool {
 		alphanumeric := r < unicode.MaxASCII && (unicode.IsLetter(r) || unicode.IsDigit(r))
@@ -175,7 +175,7 @@ func SafeKey(key string) string {
 	if cut {
 		key = key[:end]
 	}
-	const longest = 32 // our longest is shorter, the shortest secret that matters is longer
+	const longest = 32 // longer than any of Muster's keys, shorter than any important secret
 	if len(key) > longest {
 		return fmt.Sprintf("(a key of %d characters)", len(key))
 	}
@@ -185,7 +185,8 @@ func SafeKey(key string) string {
 	return key
 }
 
-// ValueSuffix quotes a short value and is empty for anything that could be a secret in the wrong place.
+// ValueSuffix returns a message suffix that quotes a short value. It returns "" for a value long enough to be a
+// misplaced secret.
 func ValueSuffix(text string) string {
 	const longest = 20
 	if text == "" || len(text) > longest {

@@ -13,17 +13,17 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// Limits on one file. They are far above any real cloud-config and far below what could hurt a machine of 1 GB.
+// Limits for one file. They far exceed any real cloud-config, and are safe on a machine with 1 GB of memory.
 const (
-	MaxDepth = 64      // maps and lists within one another
+	MaxDepth = 64      // nesting of maps and lists
 	MaxNodes = 100_000 // values, after aliases are expanded
 	MaxText  = 4 << 20 // bytes of keys and values, after aliases are expanded
 )
 
-// maxBisectSize is the size of a file, in bytes, up to which findErrorLine is worth its dozen parses.
+// maxBisectSize is the largest file, in bytes, for which findErrorLine is worth its dozen parses.
 const maxBisectSize = 64 << 10
 
-// Read turns the YAML of a file into a tree: nil when it is refused as a whole, of Null when it holds nothing.
+// Read parses a YAML file. It returns nil if the file is rejected, and a Null node if it is empty.
 func Read(name string, data []byte, r *Report) *Node {
 	document, err := parseYAML(data)
 	if err != nil {
@@ -48,7 +48,7 @@ func Read(name string, data []byte, r *Report) *Node {
 	return root
 }
 
-// IsEmpty tells whether a file is YAML and has no value.
+// IsEmpty reports whether data is valid YAML without a value.
 func IsEmpty(data []byte) bool {
 	document, err := parseYAML(data)
 	return err == nil && (document == nil || document.Tag == "!!null")
@@ -77,18 +77,18 @@ func parseYAML(data []byte) (*yaml.Node, error) {
 
 var yamlLine = regexp.MustCompile(`^line (\d+): `)
 
-// CutLineNumber takes the line out of a message of yaml.v3's, 0 where it names none.
+// CutLineNumber splits the line number from a yaml.v3 message. line is 0 if there is none.
 func CutLineNumber(message string) (line int, rest string) {
 	m := yamlLine.FindStringSubmatch(message)
 	if m == nil {
 		return 0, message
 	}
-	line, _ = strconv.Atoi(m[1]) // at most what int holds: it was printed from one
+	line, _ = strconv.Atoi(m[1]) // cannot overflow: it was printed from an int
 	return line, message[len(m[0]):]
 }
 
-// findErrorLine finds the line that makes YAML fail. yaml.v3 says where the map around it begins, or nothing; but the
-// first lines of the file fail alike from the broken line on and not before, so a binary search finds it.
+// findErrorLine returns the line of a syntax error. yaml.v3 reports the start of the enclosing map, or no line. A
+// prefix of the file fails with the same error only if it includes the bad line, so a binary search finds it.
 func findErrorLine(data []byte, err error) int {
 	lines := bytes.SplitAfter(data, []byte("\n"))
 	ends, end := make([]int, len(lines)), 0
@@ -105,7 +105,7 @@ func findErrorLine(data []byte, err error) int {
 
 const reservedCharHint = "a value begins with a character that YAML keeps for itself, such as % or @: put the value in quotes"
 
-// syntaxHints are what people mostly did when yaml.v3 says that its parser expected something else.
+// syntaxHints maps yaml.v3's syntax errors to their usual causes.
 var syntaxHints = []struct{ match, hint string }{
 	{"unknown anchor", "an alias (*) to an anchor (&) that is not there; quote a value that starts with *"},
 	{"could not find expected ':'", "the line has no colon; a text of several lines is indented deeper than its key"},
@@ -126,8 +126,8 @@ var syntaxHints = []struct{ match, hint string }{
 	{"undefined tag handle", reservedCharHint},
 }
 
-// ExplainError takes the line out of a yaml.v3 error and everything quoted, which may be part of a secret: an unquoted
-// token that starts with * is an "unknown anchor" to YAML.
+// ExplainError returns the line and a description of a yaml.v3 error. It removes quoted text, which may be secret: YAML
+// reports an unquoted token that starts with * as an "unknown anchor".
 func ExplainError(err error) (line int, text string) {
 	line, text = CutLineNumber(strings.TrimPrefix(err.Error(), "yaml: "))
 	if typed, ok := errors.AsType[*yaml.TypeError](err); ok && len(typed.Errors) > 0 {
@@ -152,17 +152,17 @@ func ExplainError(err error) (line int, text string) {
 	return line, "not valid YAML: " + text
 }
 
-// converter turns yaml.v3's nodes into ours, within the limits.
+// converter converts yaml.v3 nodes to Nodes and enforces the limits.
 type converter struct {
 	file        string
 	report      *Report
 	nodes       int
-	textBytes   int      // bytes
-	path        []string // of keys, fit to be shown
-	aliasOrigin *Origin  // the outermost alias being expanded: where the author can act on a limit
+	textBytes   int
+	path        []string // sanitized keys
+	aliasOrigin *Origin  // the outermost alias being expanded, where limit errors are reported
 }
 
-// convert returns false when a limit was passed, which ends the file.
+// convert converts y. It returns false if the file must be rejected, for example because it exceeds a limit.
 func (c *converter) convert(y *yaml.Node, depth int) (*Node, bool) {
 	n := &Node{Origin: Origin{c.file, y.Line, y.Column}, Anchored: y.Anchor != ""}
 	pos := n.Origin

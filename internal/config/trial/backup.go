@@ -16,10 +16,11 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// backupDir holds the folders as they were, each under its number.
+// backupDir holds the backups of directories, each named by its index.
 const backupDir = "backup"
 
-// persistentDirs returns the folders below /etc that have a mount of their own: the others are the image's with each start.
+// persistentDirs returns the directories under /etc that are mount points. The others are reset from the image on every
+// boot.
 func persistentDirs() ([]string, error) {
 	mounts, err := host.Mounts()
 	if err != nil {
@@ -30,18 +31,18 @@ func persistentDirs() ([]string, error) {
 		if !strings.HasPrefix(m.Point, "/etc/") || slices.Contains(all, m.Point) {
 			continue
 		}
-		if info, err := os.Stat(m.Point); err == nil && info.IsDir() { // containers mount single files
+		if info, err := os.Stat(m.Point); err == nil && info.IsDir() { // containers bind-mount single files
 			all = append(all, m.Point)
 		}
 	}
 	return all, nil
 }
 
-// nodePasswordDir are files below folders that persist which K3s draws by lot when it first starts. The cluster knows them, so they
-// are no configuration: a copy of before would make the machine a stranger.
+// nodePasswordDir holds the node password that K3s generates on its first start. It is excluded from backup and
+// restore, because the cluster would reject a node whose password was reverted.
 const nodePasswordDir = "/etc/rancher/node"
 
-// backupDirs copies all folders that persist, and returns their names.
+// backupDirs backs up all persistent directories and returns their paths.
 func (st *Store) backupDirs() ([]string, error) {
 	dirs, err := st.persistentDirs()
 	if err != nil {
@@ -66,7 +67,7 @@ func (st *Store) backupDirs() ([]string, error) {
 	return append([]string{}, dirs...), syncFS(st.dir)
 }
 
-// restoreDirs makes folders what they were. Each is a mount, so what is in it changes, and not the folder.
+// restoreDirs restores directories from their backups. Each is a mount point, so only its contents are replaced.
 func (st *Store) restoreDirs(dirs []string) error {
 	var all error
 	for i, dir := range dirs {
@@ -88,7 +89,6 @@ func (st *Store) restoreDirs(dirs []string) error {
 
 func (st *Store) backupPath(i int) string { return filepath.Join(st.dir, backupDir, strconv.Itoa(i)) }
 
-// removeBackups removes the copies.
 func (st *Store) removeBackups() error {
 	if err := os.RemoveAll(st.path(backupDir)); err != nil {
 		return fmt.Errorf("remove copies of folders: %w", err)
@@ -96,12 +96,12 @@ func (st *Store) removeBackups() error {
 	return nil
 }
 
-// copyDir copies what is in a folder, with owners, modes and times.
+// copyDir copies the contents of a directory, preserving owners, modes and times.
 func copyDir(from, to string) error {
 	return process.Run(context.Background(), "cp", "-a", "--", from+"/.", to+"/")
 }
 
-// syncFS waits until the file system of a folder is on its disk.
+// syncFS flushes the file system that contains dir.
 func syncFS(dir string) error {
 	f, err := os.Open(dir)
 	if err != nil {

@@ -1,18 +1,17 @@
-// Package trial lets a machine try a configuration, and take it back by itself.
+// Package trial applies a configuration provisionally, and rolls it back automatically if it fails.
 //
-// A machine's configuration is one file, which everything reads when it starts. [Store.Begin] replaces that file and keeps
-// the text before beside it. From then on each start counts, and somebody who judges the machine says [Store.Commit] or
-// [Store.Rollback]. If nobody does, the third start goes back, so a configuration needs no working network, no agent and no
-// person to be got rid of.
+// A machine's configuration is one file, which every component reads at startup. [Store.Begin] replaces that file and
+// saves the previous content. From then on every start is counted, until a health check calls [Store.Commit] or
+// [Store.Rollback]. If neither is called, the third start rolls back, so recovery needs no network, agent or user.
 //
-//	Begin        state.json = what is tried, and the text before     then  the file = the new text
-//	RecordStart  counts, and the third one is Rollback
-//	Commit       the text before is forgotten
-//	Rollback     state.json = the reason     then  the file = the text before     then  state.json = refused
+//	Begin        state.json = trial and previous text, then file = new text
+//	RecordStart  increments the count; the third start rolls back
+//	Commit       state.json = new version, without a trial
+//	Rollback     state.json = reason, then file = previous text, then state.json = rejected
 //
-// Every step is one renamed file, so a power cut falls between two of them, and the next start finishes what had begun. A
-// file that a person has changed meanwhile is never written over.
+// Each step is one atomic rename, and the next start completes a sequence that a power cut interrupted. A file that a
+// user has edited in the meantime is never overwritten.
 //
-// Stages write to folders below /etc that persist. Of these Begin keeps copies, and [Store.Restore] puts them back while
-// the machine starts, before the stages that read them.
+// Stages write to persistent directories under /etc. [Store.Prepare] backs these up, and [Store.Restore] restores them
+// during boot, before the stages that read them.
 package trial

@@ -16,30 +16,30 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// Plan is what comes of a text on this machine.
+// Plan describes the effect of a new configuration on this machine.
 type Plan struct {
-	File    string // that it replaces
-	Text    []byte // that comes there: what belongs to one machine is left out
-	Local   []byte // what of the present text belongs to this machine alone
+	File    string // the file to replace
+	Text    []byte // its new content, without machine-specific keys
+	Local   []byte // the machine-specific keys of the current content
 	Changes []config.Change
 	Restart config.Restart
-	// Reconciles says that stage reconcile differs, and that this machine runs it.
+	// Reconciles is true if the reconcile stage changes and this machine runs it.
 	Reconciles bool
 }
 
-// RunsStages tells whether stages of this machine run for the text.
+// RunsStages reports whether applying the configuration runs stages on this machine.
 func (o Plan) RunsStages() bool { return o.Restart == config.RestartMachine || o.Reconciles }
 
-// Planner tells what comes of a text on this machine, which has more sources than the file that is replaced.
+// Planner computes the effect of a new configuration on this machine, taking all its other sources into account.
 type Planner struct {
 	Node
 
 	Store *Store
-	// Current is what the agent has read when it started.
+	// Current is the configuration that the agent loaded at startup.
 	Current *config.Config
-	// Dir is where the file has to be that is replaced: it is there from the first stage of a boot on, and outlives it.
+	// Dir must contain the file to replace. It is persistent, and available from the first boot stage.
 	Dir string
-	// HostOS says that this machine has its own operating system, which runs no stages while it boots.
+	// HostOS is true for a package installation, which runs no boot stages.
 	HostOS bool
 
 	last atomic.Pointer[cachedDocument]
@@ -63,14 +63,14 @@ type cachedDocument struct {
 	effective []byte
 }
 
-// siteFileNames are the names that installers give the file with the site's part, the one that counts first.
+// siteFileNames are the names that installers give the file with the site-wide configuration, in order of precedence.
 var siteFileNames = []string{"95_userdata.yaml", "90_custom.yaml", "site.yaml"}
 
-// SiteConfig returns the file that configurations of the site replace, and what it has now without what belongs to this machine
-// alone. The error says why there is no such file.
+// SiteConfig returns the file that site configurations replace, and its content without machine-specific keys. It
+// returns an error if there is no such file.
 func (p *Planner) SiteConfig() (file string, text []byte, err error) { return p.readCurrent(false) }
 
-// NodeConfig is SiteConfig for a text that this machine alone is to have.
+// NodeConfig is like SiteConfig for a node-specific configuration.
 func (p *Planner) NodeConfig() (text []byte, err error) {
 	_, text, err = p.readCurrent(true)
 	return text, err
@@ -82,7 +82,7 @@ func (p *Planner) readCurrent(nodeOnly bool) (file string, text []byte, err erro
 		return "", nil, err
 	}
 	file = cmp.Or(state.File, p.Current.Origin("p2p.network_token").File)
-	if dir := filepath.Dir(file); filepath.Base(file) == MachineFile { // the state was damaged
+	if dir := filepath.Dir(file); filepath.Base(file) == MachineFile { // the state file was corrupt
 		for _, name := range siteFileNames {
 			if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 				file = filepath.Join(dir, name)
@@ -109,7 +109,7 @@ func (p *Planner) readCurrent(nodeOnly bool) (file string, text []byte, err erro
 	return file, bytes.Clone(last.effective), nil
 }
 
-// Plan returns what comes of a text, or why this machine cannot have it.
+// Plan returns the effect of doc, or an error if this machine cannot apply it.
 func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Plan, err error) {
 	var current []byte
 	if plan.File, current, err = p.readCurrent(doc.NodeOnly); err != nil {
@@ -118,7 +118,7 @@ func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Pla
 	if plan.Text, _, err = doc.Effective(); err != nil {
 		return plan, err
 	}
-	// What the machine had itself needs no signature: it is the way back.
+	// The current and previous configurations need no signature, so that rollback is always possible.
 	if err := p.Verify(doc); err != nil && !matchesFullOrWorkerPart(plan.Text, current) && !p.isPrevious(plan.Text, doc.NodeOnly) {
 		return plan, err
 	}
@@ -146,7 +146,7 @@ func (p *Planner) Plan(ctx context.Context, doc Document, master bool) (plan Pla
 	return plan, p.Preflight(ctx, after, master)
 }
 
-// isPrevious tells whether this machine had a text before the present one.
+// isPrevious reports whether text is this machine's previous configuration.
 func (p *Planner) isPrevious(text []byte, nodeOnly bool) bool {
 	state, err := p.Store.Read()
 	if err != nil || state.Previous == nil {
@@ -165,8 +165,8 @@ func matchesFullOrWorkerPart(text, full []byte) bool {
 	return err == nil && bytes.Equal(text, part)
 }
 
-// LoadWith returns this machine's configuration as it would be with a text of its site, and changes nothing. It returns
-// an error if the machine does not accept the text's signature, or if the result is invalid.
+// LoadWith returns this machine's configuration as it would be with the site configuration doc, and changes nothing. It
+// returns an error if the machine does not accept the signature, or if the result is invalid.
 func (p *Planner) LoadWith(ctx context.Context, doc Document) (*config.Config, error) {
 	file, _, err := p.SiteConfig()
 	if err != nil {
@@ -186,11 +186,11 @@ func (p *Planner) LoadWith(ctx context.Context, doc Document) (*config.Config, e
 	return p.Load(ctx, overlay)
 }
 
-// Overlay returns this machine's files as they would be with a text in the place of one, and what has to come into
-// [MachineFile], nil if nothing. A machine with a fixed name keeps it.
+// Overlay returns the files that change when text replaces file. local is the new content of [MachineFile], or nil if
+// that is unchanged. A machine with a fixed host name keeps it.
 //
-// With the first text that is all of the present one that belongs to this machine alone. Later it is what a person has given
-// the machine since, as soon as a text of the site follows.
+// The first replacement moves all machine-specific keys of the current file to MachineFile. Afterwards, each site
+// configuration moves any that a user has set since.
 func Overlay(file string, text []byte, nodeOnly bool) (files map[string][]byte, local []byte, err error) {
 	kept := filepath.Join(filepath.Dir(file), MachineFile)
 	files = map[string][]byte{file: text}
@@ -211,5 +211,5 @@ func Overlay(file string, text []byte, nodeOnly bool) (files map[string][]byte, 
 	return files, local, err
 }
 
-// hostnamePattern finds a name in what belongs to one machine.
+// hostnamePattern matches the hostname key in MachineFile.
 var hostnamePattern = regexp.MustCompile(`(?m)^hostname:`)

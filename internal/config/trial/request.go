@@ -14,23 +14,24 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// requestFile holds a text that a person gave this machine alone, until it is tried.
+// requestFile holds a node-specific configuration until its trial begins.
 const requestFile = "request.json"
 
-// Document is a text as a person gave it.
+// Document is a configuration as the user submitted it.
 type Document struct {
 	Text []byte `json:"text"`
-	// Signature is what `cosign sign-blob` made of it, "" for none.
+	// Signature is the output of `cosign sign-blob` for Text, or "".
 	Signature string `json:"signature,omitempty"`
 	// WorkerSignature is the signature of the text's worker part, if that differs from the text.
 	WorkerSignature string `json:"worker_signature,omitempty"`
-	// Name becomes [Version.Name] of a text that is given to one machine.
+	// Name becomes [Version.Name] of a node-specific configuration.
 	Name string `json:"name,omitempty"`
-	// NodeOnly says that this machine alone is to have it. Then it may have the machine's name and role.
+	// NodeOnly marks a node-specific configuration, which may set the host name and role.
 	NodeOnly bool `json:"node_only,omitempty"`
 }
 
-// Effective returns what of the text counts. left names keys that each machine keeps as they are.
+// Effective returns the part of the text that applies. removed lists the keys for which each machine keeps its own
+// value.
 func (doc Document) Effective() (text []byte, removed []string, err error) {
 	if doc.NodeOnly {
 		return config.ForNode(documentName, doc.Text)
@@ -56,13 +57,13 @@ func PublicDigest(text []byte) (string, error) {
 	return Digest(part), err
 }
 
-// documentName is what mistakes in a configuration call it that lies in no file yet.
+// documentName is used in errors about a configuration that has no file yet.
 const documentName = "the configuration"
 
-// maxPackedSize leaves room in a record of the ledger for the keys of 150 members.
+// maxPackedSize leaves space in a ledger record for the keys of 150 members.
 const maxPackedSize = 16 << 10
 
-// Pack makes it short enough for the ledger, or says that it is too long.
+// Pack compresses the document for the ledger. It returns an error if the result is too large.
 func (doc Document) Pack() ([]byte, error) {
 	text, err := json.Marshal(doc)
 	if err != nil {
@@ -81,7 +82,7 @@ func (doc Document) Pack() ([]byte, error) {
 	return packed.Bytes(), err
 }
 
-// Unpack reads what Pack made.
+// Unpack reverses [Document.Pack].
 func Unpack(packed []byte) (doc Document, err error) {
 	r, err := gzip.NewReader(bytes.NewReader(packed))
 	if err == nil {
@@ -96,7 +97,7 @@ func Unpack(packed []byte) (doc Document, err error) {
 	return doc, nil
 }
 
-// SetPending notes a text that this machine alone is to take.
+// SetPending stores a node-specific configuration to apply.
 func (st *Store) SetPending(doc Document) error {
 	if err := os.MkdirAll(st.dir, 0o700); err != nil {
 		return fmt.Errorf("keep the configuration: %w", err)
@@ -107,7 +108,7 @@ func (st *Store) SetPending(doc Document) error {
 	return nil
 }
 
-// Pending returns the text that this machine alone is to take, false if there is none.
+// Pending returns the pending node-specific configuration. ok is false if there is none.
 func (st *Store) Pending() (doc Document, ok bool, err error) {
 	text, err := os.ReadFile(st.path(requestFile))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -122,7 +123,7 @@ func (st *Store) Pending() (doc Document, ok bool, err error) {
 	return doc, true, nil
 }
 
-// ClearPending drops it: it is tried, or refused.
+// ClearPending removes the pending configuration, once it is on trial or rejected.
 func (st *Store) ClearPending() error {
 	if err := os.Remove(st.path(requestFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("drop the configuration that this machine was to take: %w", err)

@@ -16,32 +16,32 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// State is what a machine knows of its configuration.
+// State is the persistent state of a machine's configuration.
 type State struct {
-	// File is the one that configurations replace, "" before the first did.
+	// File is the file that new configurations replace. It is empty before the first replacement.
 	File string `json:"file,omitempty"`
-	// Version is what the file has, as far as nobody changed it by hand.
+	// Version identifies the file's content, unless it was edited by hand.
 	Version Version `json:"version,omitzero"`
-	// Previous is the text before the present one, for a person who wants it back.
+	// Previous is the previous content, for a manual rollback.
 	Previous []byte `json:"previous,omitempty"`
 	Trial    *Trial `json:"trial,omitempty"`
-	// Rejected is the last configuration that the machine went back from.
+	// Rejected is the last configuration that was rejected or rolled back.
 	Rejected *Rejection `json:"rejected,omitempty"`
 }
 
-// Version says which text of a configuration it is.
+// Version identifies the text of a configuration.
 type Version struct {
 	Digest string `json:"digest"`
-	// Revision is that of the site, "" for another text.
+	// Revision is the site's revision, or "" if the text is not one.
 	Revision string `json:"revision,omitempty"`
-	// NodeOnly says that a person gave it to this machine: the site's revisions do not replace it.
+	// NodeOnly marks a node-specific configuration, which the site's revisions do not replace.
 	NodeOnly bool `json:"node_only,omitempty"`
 	// Name distinguishes texts that are not revisions: a random string for one that was given to this machine alone,
 	// and the [PublicDigest] for the file that it was installed with. It is empty for a file that was edited by hand.
 	Name string `json:"name,omitempty"`
 }
 
-// ID names the text among all that the machines of a site have. It is published, so it never contains Digest.
+// ID identifies the text within the site. It is published, so it never contains Digest.
 func (v Version) ID() string {
 	name := cmp.Or(v.Name, "local")
 	switch {
@@ -55,14 +55,14 @@ func (v Version) ID() string {
 	return ""
 }
 
-// Trial is a configuration that has yet to prove good.
+// Trial is a configuration that has not yet passed its health check.
 type Trial struct {
 	Options
 	Version Version `json:"version"`
-	// Previous is what the machine goes back to.
+	// Previous is the text to roll back to.
 	Previous        []byte  `json:"previous"`
 	PreviousVersion Version `json:"previous_version"`
-	// BackedUpDirs are those of which there are copies.
+	// BackedUpDirs lists the directories that have a backup.
 	BackedUpDirs []string `json:"backed_up_dirs,omitempty"`
 	Starts       int      `json:"starts,omitempty"`
 	// RollbackReason is set once the machine has decided to roll back.
@@ -72,37 +72,37 @@ type Trial struct {
 // IsRollingBack reports whether the configuration has failed.
 func (t *Trial) IsRollingBack() bool { return !t.RollbackReason.IsZero() }
 
-// Options says how a configuration is tried.
+// Options configures a trial.
 type Options struct {
-	// Reboot says that the whole machine restarts for it, and not its agent alone.
+	// Reboot is true if the change needs a reboot rather than an agent restart.
 	Reboot bool `json:"reboot,omitempty"`
-	// Reconciles says that its stage reconcile differs. No start runs that stage, and a timer has it every hour.
+	// Reconciles is true if the reconcile stage changes. That stage runs from an hourly timer, not at startup.
 	Reconciles bool `json:"reconciles,omitempty"`
-	// Deadline is how long after a start the machine has to be well.
+	// Deadline is the time after a start by which the machine must be healthy.
 	Deadline time.Duration `json:"deadline"`
-	// Masters are the other masters that had a path to this machine before, and Connected says that any member had one.
-	// Resolves says, of a machine that is alone, that it could resolve names.
+	// Masters, Connected and Resolves record the connectivity before the change: the other masters that were connected,
+	// whether any member was, and for a single machine, whether DNS worked.
 	Masters   []string `json:"masters,omitempty"`
 	Connected bool     `json:"connected,omitempty"`
 	Resolves  bool     `json:"resolves,omitempty"`
 }
 
-// RunsStages tells whether stages of this machine run for it. Only a restart of the machine takes back what they do.
+// RunsStages reports whether the trial runs stages on this machine. Only a reboot can undo their effects.
 func (o Options) RunsStages() bool { return o.Reboot || o.Reconciles }
 
-// Rejection says which configuration a machine did not stay with, and why.
+// Rejection records a rejected or rolled-back configuration, and the reason.
 type Rejection struct {
 	Version Version             `json:"version"`
 	Reason  condition.Condition `json:"reason"`
 }
 
-// Digest names a text.
+// Digest returns the SHA-256 hash of text in hexadecimal.
 func Digest(text []byte) string {
 	sum := sha256.Sum256(text)
 	return hex.EncodeToString(sum[:])
 }
 
-// Current is the text that the file has now. One that a person wrote there is this machine's alone.
+// Current returns the version of the file's current content. A hand-edited file is treated as node-specific.
 func (s State) Current() Version {
 	text, err := os.ReadFile(s.File)
 	if s.File == "" || (err == nil && Digest(text) == s.Version.Digest) {
@@ -111,8 +111,8 @@ func (s State) Current() Version {
 	return Version{Digest: Digest(text), NodeOnly: true}
 }
 
-// Read returns the state, the zero value before a configuration was first replaced. A damaged state is set aside: the
-// machine keeps the text that it has, and only the way back from it is lost.
+// Read returns the state, which is zero before the first replacement. A corrupt state file is renamed: the machine
+// keeps its configuration, and only loses the ability to roll back.
 func (st *Store) Read() (State, error) {
 	var s State
 	text, err := os.ReadFile(st.path(stateFile))

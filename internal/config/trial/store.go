@@ -14,12 +14,12 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Dir is where a machine keeps copies of configurations. They hold secrets, and lie nowhere else.
+// Dir is the only place where a machine stores copies of configurations, which contain secrets.
 const Dir = "/oem/muster/configuration"
 
-// MachineFile is in the folder of the file that is replaced, and holds what belongs to this machine alone. The site's texts
-// have none of its keys. It comes before the names that people and installers choose: a person who writes another name or
-// token into the file that always had it means that.
+// MachineFile holds the machine-specific keys, which site configurations never contain. It is in the same directory as
+// the replaced file. It sorts before other files, so that a host name or token that a user sets in the original file
+// takes precedence.
 const MachineFile = "00_machine.yaml"
 
 // errTrialInProgress is returned while another configuration is on trial.
@@ -27,39 +27,40 @@ var errTrialInProgress = errors.New("this machine tries another configuration, a
 
 const (
 	stateFile = "state.json"
-	// startFile is in the run directory, and says who has counted the last start of this boot.
+	// startFile, in the run directory, records the last counted start of this boot.
 	startFile = "configuration-start"
-	// restartFile is in the run directory once the machine has to restart for a configuration.
+	// restartFile exists in the run directory if a configuration requires a reboot.
 	restartFile = "configuration-restarts"
-	// readyFile is in the run directory once the machine was well in this boot, and says how long that took.
+	// readyFile, in the run directory, records how long the machine took to become healthy in this boot.
 	readyFile = "configuration-ready"
 )
 
-// maxStarts is how many starts a configuration gets. A power cut takes one of them, and blames nobody.
+// maxStarts is the number of starts that a trial allows. It tolerates one power cut.
 const maxStarts = 2
 
-// Store keeps this machine's configuration. One process at a time changes it: the stages of a boot end before the agent
-// starts.
+// Store manages this machine's configuration file. Only one process modifies it at a time, because the boot stages
+// finish before the agent starts.
 type Store struct {
 	dir, runDir string
 	uptime      func() (time.Duration, error)
-	startUptime time.Duration // how long the machine had run when this process began
-	// persistentDirs returns those below /etc that outlive a start.
+	startUptime time.Duration // uptime when this process started
+	// persistentDirs returns the directories under /etc that survive a reboot.
 	persistentDirs func() ([]string, error)
-	onStep         func(name string) // for tests: it is told each durable step
+	onStep         func(name string) // test hook, called after each durable step
 
-	backedUp []string              // by Prepare
-	last     atomic.Pointer[State] // that was read or written
+	backedUp []string              // set by Prepare
+	last     atomic.Pointer[State] // last state read or written
 }
 
-// New returns a keeper whose copies are in dir. run is a folder that ends with the boot, uptime that of the machine.
+// New returns a Store that keeps its state and backups in dir. run is a directory that is cleared on reboot, and uptime
+// returns the machine's uptime.
 func New(dir, run string, uptime func() (time.Duration, error)) *Store {
-	began, _ := uptime() // Ready has the error
+	began, _ := uptime() // MarkReady reports the error
 	return &Store{dir: dir, runDir: run, uptime: uptime, startUptime: began, persistentDirs: persistentDirs}
 }
 
-// Prepare does what needs room on the disk, before anybody does without this machine. stages says that those of this
-// machine will run.
+// Prepare does the work that needs disk space, so that it fails before the machine is taken out of service. If stages
+// is true, it backs up the persistent directories.
 func (st *Store) Prepare(stages bool) (err error) {
 	if err := os.MkdirAll(st.dir, 0o700); err != nil {
 		return fmt.Errorf("keep the configuration: %w", err)
@@ -75,11 +76,11 @@ func (st *Store) Prepare(stages bool) (err error) {
 	return err
 }
 
-// minFreeSpace is more than texts and state take, in bytes.
+// minFreeSpace is an upper bound for the size of the configurations and the state, in bytes.
 const minFreeSpace = 256 << 10
 
-// Begin puts a text in the place of file, and own, what belongs to this machine alone, beside it. The next start reads both.
-// [Store.Prepare] comes first.
+// Begin starts a trial. It replaces file with text, and writes local to [MachineFile]. Both take effect on the next
+// start. Call [Store.Prepare] first.
 func (st *Store) Begin(file string, text, local []byte, version Version, opts Options) error {
 	s, err := st.Read()
 	if err != nil {
@@ -105,7 +106,7 @@ func (st *Store) Begin(file string, text, local []byte, version Version, opts Op
 	if t.Reboot {
 		err = st.writeMarker(restartFile, nil)
 	} else {
-		err = errors.Join(st.removeMarker(restartFile), st.removeMarker(startFile)) // the agent's next start is another one
+		err = errors.Join(st.removeMarker(restartFile), st.removeMarker(startFile)) // so that the agent's next start is counted
 	}
 	if err == nil {
 		err = durable.WriteFile(file, text, 0o600)
@@ -118,8 +119,8 @@ func (st *Store) Begin(file string, text, local []byte, version Version, opts Op
 	return nil
 }
 
-// writeMachineFile writes what belongs to this machine alone: the next text does not have it. The present text says the same, so
-// nothing has to be taken back.
+// writeMachineFile saves the machine-specific keys, which the new text lacks. The current text has the same values, so
+// this step needs no rollback.
 func (st *Store) writeMachineFile(path string, local []byte) error {
 	if local == nil {
 		return nil
@@ -131,22 +132,22 @@ func (st *Store) writeMachineFile(path string, local []byte) error {
 	return nil
 }
 
-// Starter is who starts.
+// Starter identifies the component that records a start.
 type Starter string
 
 const (
-	StartedByStages Starter = "stages" // of the boot, before the agent
+	StartedByStages Starter = "stages" // the boot stages, which run before the agent
 	StartedByAgent  Starter = "agent"
 )
 
-// startRecord is what startFile holds.
+// startRecord is the content of startFile.
 type startRecord struct {
 	By Starter       `json:"by"`
-	At time.Duration `json:"at"` // since the machine started
+	At time.Duration `json:"at"` // uptime
 }
 
-// RecordStart counts a start, before anybody reads the configuration, and goes back from one that had its starts. It also
-// finishes what a power cut has interrupted.
+// RecordStart counts a start, and rolls back a trial that has used all its starts. It also completes an operation that
+// a power cut interrupted. Call it before the configuration is loaded.
 func (st *Store) RecordStart(by Starter) error {
 	s, err := st.Read()
 	switch {
@@ -167,7 +168,7 @@ func (st *Store) RecordStart(by Starter) error {
 	case now == t.PreviousVersion.Digest && t.Starts == 0: // the power failed before the file was replaced
 		s.Trial, s.Version = nil, t.PreviousVersion
 		return errors.Join(st.write(s, "dropped"), st.removeBackups())
-	default: // somebody has written another text since, and that counts
+	default: // the file was edited by hand, and the edit wins
 		s.Trial, s.Version = nil, Version{Digest: now, NodeOnly: true}
 		return errors.Join(st.write(s, "dropped"), st.removeBackups())
 	}
@@ -189,8 +190,8 @@ func (st *Store) RecordStart(by Starter) error {
 	return st.write(s, "start")
 }
 
-// isNewStart tells whether a start is not the one that was counted last. The agent's first start belongs to that of the
-// machine.
+// isNewStart records a start and reports whether it must be counted. The agent's first start after the boot stages is
+// part of the same start.
 func (st *Store) isNewStart(by Starter) (bool, error) {
 	last, counted := st.lastStart()
 	up, err := st.uptime()
@@ -209,20 +210,20 @@ func (st *Store) lastStart() (last startRecord, counted bool) {
 	return last, err == nil && json.Unmarshal(text, &last) == nil
 }
 
-// Started tells whether the configuration on trial was read since it was written.
+// Started reports whether the configuration on trial has been loaded since it was written.
 func (st *Store) Started() bool {
 	_, counted := st.lastStart()
 	return counted && !st.RestartPending()
 }
 
-// SinceStart is for how long the present start lasts, that of the machine or of its agent.
+// SinceStart returns the time since the last counted boot or agent start.
 func (st *Store) SinceStart() (time.Duration, error) {
 	last, _ := st.lastStart()
 	up, err := st.uptime()
 	return up - last.At, err
 }
 
-// Commit says that the machine stays with what it tried.
+// Commit makes the configuration on trial permanent.
 func (st *Store) Commit() error {
 	s, err := st.Read()
 	if err != nil || s.Trial == nil || s.Trial.IsRollingBack() {
@@ -233,8 +234,8 @@ func (st *Store) Commit() error {
 	return errors.Join(st.write(s, "good"), st.removeBackups(), st.removeMarker(startFile))
 }
 
-// Rollback has the machine go back to the text before. It returns the trial from which it does, nil if there is none: whatever
-// restarted for that has to restart again.
+// Rollback reverts to the previous configuration. It returns the failed trial, or nil if there is none. The caller must
+// then restart whatever was restarted for the trial.
 func (st *Store) Rollback(reason condition.Condition) (*Trial, error) {
 	s, err := st.Read()
 	if err != nil || s.Trial == nil {
@@ -253,8 +254,8 @@ func (st *Store) Rollback(reason condition.Condition) (*Trial, error) {
 	return t, errors.Join(st.revertFile(s), st.writeMarker(restartFile, nil))
 }
 
-// finishRollback goes back. What stages have changed in folders that persist goes back in stage initramfs ([Store.Restore]), before
-// anything else reads it.
+// finishRollback reverts the file and restores the persistent directories. During boot, it leaves the directories to
+// the initramfs stage, which calls [Store.Restore] before anything reads them.
 func (st *Store) finishRollback(s State, by Starter) error {
 	if err := st.revertFile(s); err != nil {
 		return err
@@ -265,7 +266,7 @@ func (st *Store) finishRollback(s State, by Starter) error {
 	return st.Restore()
 }
 
-// revertFile writes the text before, unless a person wrote another one meanwhile.
+// revertFile restores the previous text, unless the file has been edited by hand.
 func (st *Store) revertFile(s State) error {
 	text, err := os.ReadFile(s.File)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -281,8 +282,8 @@ func (st *Store) revertFile(s State) error {
 	return nil
 }
 
-// Restore ends a trial from which the machine goes back: its stages may have written to folders that persist, and these are
-// again as they were before. A folder that cannot be restored is an error, and does not keep the trial from ending.
+// Restore completes a rollback: it restores the persistent directories that the trial's stages may have changed, and
+// records the rejection. It does so even if restoring a directory fails, and returns that error.
 func (st *Store) Restore() error {
 	s, err := st.Read()
 	if err != nil || s.Trial == nil || !s.Trial.IsRollingBack() {
@@ -297,22 +298,22 @@ func (st *Store) Restore() error {
 	return errors.Join(failed, st.write(s, "refused"), st.removeBackups(), st.removeMarker(startFile))
 }
 
-// Reject notes a configuration that the machine does not try at all.
+// Reject records a configuration that was rejected without a trial.
 func (st *Store) Reject(version Version, reason condition.Condition) error {
 	return st.update(func(s *State) { s.Rejected = &Rejection{Version: version, Reason: reason} })
 }
 
-// FollowSite has the machine take its site's revisions again, whatever text a person gave it.
+// FollowSite makes the machine follow the site's revisions again, even if it has a node-specific configuration.
 func (st *Store) FollowSite() error {
 	return st.update(func(s *State) { s.Version, s.Rejected = Version{Digest: s.Current().Digest}, nil })
 }
 
-// Pin has the machine stay with a text that is its own, though nobody gave it one by the site.
+// Pin marks the existing text of file as node-specific, so that the site's revisions do not replace it.
 func (st *Store) Pin(file string, text []byte) error {
 	return st.update(func(s *State) { s.File, s.Version = file, Version{Digest: Digest(text), NodeOnly: true} })
 }
 
-// update changes the state while nothing is on trial.
+// update modifies the state. It does nothing during a trial.
 func (st *Store) update(do func(*State)) error {
 	s, err := st.Read()
 	if err != nil || s.Trial != nil {
@@ -325,17 +326,17 @@ func (st *Store) update(do func(*State)) error {
 	return st.write(s, "change")
 }
 
-// OnTrial tells whether a configuration is on trial, as far as that was read last: it waits for no disk.
+// OnTrial reports whether a configuration is on trial. It uses the cached state and never blocks on I/O.
 func (st *Store) OnTrial() bool {
 	s := st.last.Load()
 	return s != nil && s.Trial != nil
 }
 
-// maxStartDuration is what a start takes at most: one that took longer has waited for other machines, or for a person.
+// maxStartDuration caps the recorded startup time. A longer startup was waiting for other machines or for a user.
 const maxStartDuration = 10 * time.Minute
 
-// MarkReady notes that the machine is well, the first time in a boot. Somebody may have made it a node weeks after its start:
-// then the start of its agent counts.
+// MarkReady records how long the machine took to become healthy, once per boot. If the agent started long after boot,
+// as when a running machine is made a node, the time is measured from the agent's start.
 func (st *Store) MarkReady() error {
 	if _, err := st.TimeToReady(); err == nil {
 		return nil
@@ -350,7 +351,7 @@ func (st *Store) MarkReady() error {
 	return st.writeMarker(readyFile, min(up, maxStartDuration))
 }
 
-// TimeToReady is how long after the machine's start it was well, in this boot. It is an error before it was.
+// TimeToReady returns the duration that MarkReady recorded in this boot, or an error if there is none.
 func (st *Store) TimeToReady() (took time.Duration, err error) {
 	text, err := os.ReadFile(filepath.Join(st.runDir, readyFile))
 	if err == nil {
@@ -359,7 +360,7 @@ func (st *Store) TimeToReady() (took time.Duration, err error) {
 	return took, err
 }
 
-// RestartPending tells whether this machine is about to restart for a configuration.
+// RestartPending reports whether a configuration change is waiting for a reboot.
 func (st *Store) RestartPending() bool {
 	_, err := os.Stat(filepath.Join(st.runDir, restartFile))
 	return err == nil
