@@ -6,27 +6,27 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// ClientPool lead to the machines of a site, for whoever asks more than one. Each is made when it is first needed.
+// ClientPool holds one client per machine of a site. Each client is created on first use.
 type ClientPool struct {
 	config Config
 	site   string
 
 	mu      sync.Mutex
-	entries map[string]poolEntry // by whom they lead to
+	entries map[string]poolEntry // keyed by host name or ID
 }
 
 type poolEntry struct {
 	connection *Connection
-	client     *api.Client // one for all questions, or a dial that came too late for its own would be nobody's
+	client     *api.Client // shared, so that a late dial serves the next request
 }
 
-// ClientPool returns those to the machines of a site.
+// ClientPool returns an empty pool of clients for a site.
 func (cfg Config) ClientPool(site string) *ClientPool {
 	return &ClientPool{config: cfg, site: site, entries: map[string]poolEntry{}}
 }
 
-// Client returns a client of a machine, by its host name or ID. "" is one that answers for the site, as with
-// [Config.Connection].
+// Client returns the client for a machine, given its host name or ID. The empty string selects any node that can serve
+// the site, as in [Config.Connection].
 func (p *ClientPool) Client(node string) *api.Client {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -39,12 +39,12 @@ func (p *ClientPool) Client(node string) *api.Client {
 	return entry.client
 }
 
-// Close ends them all.
+// Close closes all clients and their connections.
 func (p *ClientPool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, entry := range p.entries {
 		entry.client.Close()
-		_ = entry.connection.Close() // all is said
+		_ = entry.connection.Close() // no request is in flight
 	}
 }

@@ -1,8 +1,7 @@
-// Package remote is the other end of package access: what an operator's laptop keeps, and its way to a site.
+// Package remote is the client side of package access: the state on a user's laptop, and its connections to sites.
 //
-// A [Config] has one key, and a file for each site that knows the key. A [Connection] leads to the machine that is
-// asked, and its client is the one that a command on the machine itself would use. All of it builds on every operating
-// system.
+// A [Config] holds one key, and one file for each site that has authorized the key. A [Connection] provides the same
+// API client that a command running on the node would use. The package builds on every operating system.
 package remote
 
 import (
@@ -24,28 +23,28 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Config is the folder of an operator's machine that holds the key and the sites.
+// Config is the directory on a user's machine that holds the key and the site files.
 type Config struct{ Dir string }
 
-// DefaultConfig is the laptop of whoever runs this program.
+// DefaultConfig returns the Config in the current user's configuration directory.
 func DefaultConfig() (Config, error) {
 	dir, err := os.UserConfigDir()
 	return Config{filepath.Join(dir, "muster")}, err
 }
 
-// Key returns the laptop's key, and makes it the first time. Unlike a node's it is bound to no hardware: a person may
-// take it along to the next laptop.
+// Key returns the user's key, generating it on first use. Unlike a node's key it is not bound to hardware, so it can be
+// copied to another laptop.
 func (cfg Config) Key() (*identity.Identity, error) {
 	key, _, err := identity.Open(cfg.Dir, identity.Hardware{ID: "env:operator"})
 	return key, err
 }
 
-// ErrNoSite means that the laptop has no site of that name.
+// ErrNoSite indicates that there is no site file with the given name.
 var ErrNoSite = errors.New("this machine knows no such site")
 
-// Site returns what is known of a site.
+// Site reads the site file with the given name.
 func (cfg Config) Site(name string) (api.Site, error) {
-	if !roles.IsLabel(name) { // and so no path either
+	if !roles.IsLabel(name) { // also prevents path traversal
 		return api.Site{}, fmt.Errorf("%w: %.64q", ErrNoSite, name)
 	}
 	text, err := durable.ReadFileLimit(cfg.sitePath(name), api.MaxSiteFileSize)
@@ -59,9 +58,9 @@ func (cfg Config) Site(name string) (api.Site, error) {
 	return api.ParseSite(text)
 }
 
-// SnapshotKey returns the key of a site's sealed snapshots. It asks node, or with node "" a master, and a worker while
-// no master answers. A worker can seal any key to this laptop, so the key must match the hash in the site file. If the
-// file has no hash, only a node that the caller names is trusted. Any other key is refused with [api.ExitRefused].
+// SnapshotKey returns the key of a site's sealed snapshots. It queries node, or if node is "" a master, falling back to
+// a worker. A worker can seal any key to this laptop, so the key must match the hash in the site file. If the file has
+// no hash, only a node that the caller names is trusted. Any other key is refused with [api.ExitRefused].
 func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, error) {
 	connection := &Connection{config: cfg, site: site, node: node} // without masterConnection
 	client := connection.Client()
@@ -92,9 +91,9 @@ func (cfg Config) SnapshotKey(ctx context.Context, site, node string) (string, e
 	return key, nil
 }
 
-// RefreshSite replaces the site file by that of a node which the caller trusts to be a master. After a recovery on a former
-// worker, no master in the old file is left to report the new one. Renew fails with [api.ExitRefused], and changes
-// nothing, if the node does not call itself a master of the same site.
+// RefreshSite replaces the site file with that of a node which the caller trusts to be a master. After a recovery on a
+// former worker, no master in the old file is left to report the new one. RefreshSite fails with [api.ExitRefused], and
+// changes nothing, if the node does not report itself as a master of the same site.
 func (cfg Config) RefreshSite(ctx context.Context, site, node string) error {
 	connection := cfg.Connection(site, node)
 	client := connection.Client()
@@ -137,7 +136,7 @@ func (cfg Config) unseal(parts []roles.Sealed) (string, error) {
 	return "", err
 }
 
-// SaveSite writes down where a site is, under its name.
+// SaveSite writes the site file for s, named after the site.
 func (cfg Config) SaveSite(s api.Site) error {
 	if err := os.MkdirAll(filepath.Dir(cfg.sitePath(s.Name)), 0o700); err != nil {
 		return fmt.Errorf("keep site %s: %w", s.Name, err)
@@ -145,9 +144,9 @@ func (cfg Config) SaveSite(s api.Site) error {
 	return durable.WriteJSON(cfg.sitePath(s.Name), s)
 }
 
-// Sites returns the names of all sites that the laptop knows.
+// Sites returns the names of all saved sites.
 func (cfg Config) Sites() []string {
-	files, _ := filepath.Glob(cfg.sitePath("*")) // the pattern is ours
+	files, _ := filepath.Glob(cfg.sitePath("*")) // the pattern is valid
 	for i, file := range files {
 		files[i] = strings.TrimSuffix(filepath.Base(file), ".json")
 	}
@@ -156,9 +155,8 @@ func (cfg Config) Sites() []string {
 
 func (cfg Config) sitePath(name string) string { return filepath.Join(cfg.Dir, "sites", name+".json") }
 
-// mergeSite takes what the site says of itself now. A machine whose place it does not say, because the one that was asked
-// has never met it, is where it was. What a person wrote into the file stays, too: only people write names in place of
-// IP addresses.
+// mergeSite returns latest, completed from old. A member for which the queried node has no address keeps its old
+// addresses. Addresses with a DNS name are always kept, because they can only have been added by hand.
 func mergeSite(old, latest api.Site) api.Site {
 	latest.Name = old.Name
 	latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash) // a former master cannot read the key

@@ -23,26 +23,27 @@ import (
 )
 
 const (
-	// masterDialTimeout is for a master to answer, before the workers are asked: they know less, and may live.
+	// masterDialTimeout is how long to wait for a master before falling back to workers, which have less information.
 	masterDialTimeout = 8 * time.Second
-	// nodeDialTimeout is for one machine, which may have to be reached through another.
+	// nodeDialTimeout is the timeout for a specific node, which may be reachable only through a relay.
 	nodeDialTimeout = 25 * time.Second
-	// maxParallelDials is how many machines are dialled at once, maxRelays through how many a single one is.
+	// maxParallelDials limits concurrent dials. maxRelays limits the relays tried for one node.
 	maxParallelDials, maxRelays = 8, 3
-	// maxPendingDials is how many questions may wait for a machine to be reached.
+	// maxPendingDials limits the requests that may wait for a connection.
 	maxPendingDials = 16
-	// refreshTimeout is for the site to say which machines it has.
+	// refreshTimeout is the timeout for fetching the site's member list.
 	refreshTimeout = 3 * time.Second
 )
 
-// Connection is the way to a site, or to one machine of it. It is made when it is first needed, and anew when it broke.
+// Connection is a connection to a site, or to one of its nodes. It connects on first use and reconnects after a
+// failure.
 type Connection struct {
 	config      Config
 	site, node  string
-	mastersOnly bool // nobody else will do
+	mastersOnly bool // never fall back to a worker
 	// masterConn carries the requests that no worker may answer. It is nil unless the connection can fall back to one.
 	masterConn *Connection
-	// pinned are the nodes of the site. The laptop has no token by which another could prove that it belongs there.
+	// pinned holds the IDs of the site's nodes. The laptop has no token with which it could authenticate other peers.
 	pinned atomic.Pointer[map[peer.ID]bool]
 
 	refreshes sync.WaitGroup
@@ -51,12 +52,12 @@ type Connection struct {
 	mu         sync.Mutex
 	host       *p2p.Host
 	current    peer.ID
-	lastFailed peer.ID // had no answer the last time
+	lastFailed peer.ID // the node that last failed to respond
 }
 
-// Connection returns the connection to a site. With the host name or ID of a node, that node gets every request. With node "",
-// a master does; while none answers, a worker gets the requests that [api.Route.WorkerCanServe], and the others fail
-// with [api.ErrNoAgent].
+// Connection returns a connection to a site. If node is a host name or ID, that node gets every request. If node is "",
+// a master does. While no master responds, a worker gets the requests for which [api.Route.WorkerCanServe] is true, and
+// the others fail with [api.ErrNoAgent].
 func (cfg Config) Connection(site, node string) *Connection {
 	c := &Connection{config: cfg, site: site, node: node}
 	if node == "" {
@@ -65,12 +66,12 @@ func (cfg Config) Connection(site, node string) *Connection {
 	return c
 }
 
-// masterConnection returns the way to a master that answers. The workers have no API server.
+// masterConnection returns a connection to any reachable master. Workers run no API server.
 func (cfg Config) masterConnection(site string) *Connection {
 	return &Connection{config: cfg, site: site, mastersOnly: true}
 }
 
-// Client returns a client of whom the connection leads to.
+// Client returns an API client that uses the connection.
 func (c *Connection) Client() *api.Client {
 	name := "site " + c.site
 	if c.node != "" {
@@ -83,7 +84,7 @@ func (c *Connection) Client() *api.Client {
 	return client
 }
 
-// Close ends the connection.
+// Close closes the connection.
 func (c *Connection) Close() (err error) {
 	if c.masterConn != nil {
 		err = c.masterConn.Close()
@@ -102,7 +103,7 @@ func (c *Connection) Close() (err error) {
 func (c *Connection) dial(ctx context.Context) (net.Conn, error) { return c.open(ctx, api.Protocol) }
 
 func (c *Connection) open(ctx context.Context, proto protocol.ID) (p2p.HalfCloseConn, error) {
-	// A question that was given up leaves its dial behind, and a page asks for as long as it is open.
+	// An abandoned request leaves its dial running, and the web UI polls for as long as it is open.
 	defer c.dials.Add(-1)
 	if c.dials.Add(1) > maxPendingDials {
 		return nil, fmt.Errorf("%w: it is still being dialled", api.ErrNoAgent)
@@ -125,7 +126,7 @@ func openStream(ctx context.Context, host *p2p.Host, id peer.ID, proto protocol.
 	return p2p.NewStreamConn(s), nil
 }
 
-// markFailed has the next question go to another machine than this one, if another can be reached.
+// markFailed makes the next request prefer a node other than id.
 func (c *Connection) markFailed(id string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -134,7 +135,7 @@ func (c *Connection) markFailed(id string) {
 	}
 }
 
-// connect finds a machine that answers.
+// connect connects to a reachable node.
 func (c *Connection) connect(ctx context.Context) error {
 	site, err := c.config.Site(c.site)
 	if err != nil {
@@ -164,7 +165,7 @@ func (c *Connection) connect(ctx context.Context) error {
 		return err
 	}
 	c.current = found.id
-	if found.Master { // a worker in wrong hands must not say where the site is from now on
+	if found.Master { // a compromised worker must not rewrite the site file
 		host := c.host
 		c.refreshes.Go(func() { c.refreshSite(host, found.id, site) })
 	}
@@ -178,7 +179,7 @@ func (c *Connection) membershipStatus(id peer.ID) identity.MembershipStatus {
 	return identity.StatusUnknown
 }
 
-// find returns the node that is meant, or the first one that answers: of the masters, else of the others.
+// find connects to the requested node, or else to the first node that responds, preferring masters.
 func (c *Connection) find(ctx context.Context, nodes []node) (node, error) {
 	if c.node != "" {
 		matches := func(n node) bool { return n.Hostname == c.node || n.ID == c.node }
@@ -206,7 +207,7 @@ func (c *Connection) find(ctx context.Context, nodes []node) (node, error) {
 		}
 	}
 	all := [][]node{masters, others}
-	if !c.mastersOnly { // a worker that can be reached is among the first ones, if a person wrote down where it is
+	if !c.mastersOnly { // a worker with a hand-written DNS name sorts first, so it is included
 		all = slices.AppendSeq(all, slices.Chunk(rest[:min(len(rest), 2*maxParallelDials)], maxParallelDials))
 	}
 	var tried []node
@@ -229,7 +230,7 @@ func unreachableError(nodes []node) error {
 	return fmt.Errorf("%w: from here %s cannot be reached", api.ErrNoAgent, describeNodes(nodes))
 }
 
-// dialFirst dials nodes all at once, and keeps the connection to the one that is there first.
+// dialFirst dials nodes concurrently and keeps the first connection that succeeds.
 func (c *Connection) dialFirst(ctx context.Context, timeout time.Duration, nodes []node) (found node, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -242,7 +243,7 @@ func (c *Connection) dialFirst(ctx context.Context, timeout time.Duration, nodes
 		go func() { results <- result{n, c.host.Connect(ctx, peer.AddrInfo{ID: n.id, Addrs: n.addrs})} }()
 	}
 	refused := false
-	for range nodes { // all of them, so that none outlives this
+	for range nodes { // wait for every dial, so that no goroutine leaks
 		switch res := <-results; {
 		case res.err != nil:
 			refused = refused || errors.Is(res.err, p2p.ErrClosedByPeer)
@@ -264,7 +265,8 @@ func (c *Connection) dialFirst(ctx context.Context, timeout time.Duration, nodes
 	return node{}, unreachableError(nodes)
 }
 
-// refreshSite keeps which machines the site has now, so that the laptop finds it when all of today's are others.
+// refreshSite saves the site's current members, so that the site stays reachable after all known nodes have been
+// replaced.
 func (c *Connection) refreshSite(host *p2p.Host, master peer.ID, old api.Site) {
 	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
 	defer cancel()
@@ -272,21 +274,21 @@ func (c *Connection) refreshSite(host *p2p.Host, master peer.ID, old api.Site) {
 		return openStream(ctx, host, master, api.Protocol)
 	}, c.site)
 	defer client.Close()
-	// Ignore an error: the laptop's list of machines still works, and the next connection asks again.
+	// Ignore errors: the saved member list still works, and the next connection retries.
 	latest, err := api.Call(ctx, client, api.GetSite, nil)
 	if err == nil && latest.Version == api.SiteVersion && len(latest.Members) > 0 {
 		_ = c.config.SaveSite(mergeSite(old, latest))
 	}
 }
 
-// node is a machine of the site, and how it is dialled.
+// node is a member of the site with its dial addresses.
 type node struct {
 	api.SiteMember
 	id    peer.ID
 	addrs []multiaddr.Multiaddr
 }
 
-// nodesOf returns the machines of a site, first those whose place a person wrote down, then the masters.
+// nodesOf returns the members of a site: first those with a DNS name, then masters, then the rest.
 func nodesOf(site api.Site) (all []node) {
 	for _, m := range site.Members {
 		id, ok := identity.Parse(m.ID)
@@ -314,12 +316,12 @@ func nodesOf(site api.Site) (all []node) {
 	return all
 }
 
-// hasDNSName tells whether one of its addresses has a name, as only people write it: the router's, for example.
+// hasDNSName reports whether one of the node's addresses is a DNS name, such as the router's. Only users add those.
 func (n node) hasDNSName() bool {
 	return slices.ContainsFunc(n.Addresses, func(hostPort string) bool { _, err := netip.ParseAddrPort(hostPort); return err != nil })
 }
 
-// withRelays returns the node with ways that lead through others, for one that is behind a router.
+// withRelays returns n with additional addresses relayed through other nodes, in case n is behind NAT.
 func (n node) withRelays(nodes []node) node {
 	relays := 0
 	n.addrs = slices.Clone(n.addrs)

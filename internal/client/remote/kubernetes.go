@@ -29,32 +29,31 @@ import (
 )
 
 const (
-	// credentialTTL is for how long a certificate counts here. It does for an hour, by the master's clock.
+	// credentialTTL is how long the client uses a certificate. It is valid for an hour by the master's clock.
 	credentialTTL = 55 * time.Minute
-	// renewBefore is how long a certificate for kubectl has to be good for.
+	// renewBefore is the minimum remaining validity of a certificate that is given to kubectl.
 	renewBefore = 5 * time.Minute
-	// forwardIdleTimeout is for how long connections are carried that nobody makes.
+	// forwardIdleTimeout is how long the forwarder keeps running without a connection.
 	forwardIdleTimeout = 30 * time.Minute
-	// maxForwarded bounds the connections that are carried at a time.
+	// maxForwarded limits concurrent forwarded connections.
 	maxForwarded = 256
-	// maxCredentialSize bounds what is kept of one, in bytes.
+	// maxCredentialSize limits the size of a credential file, in bytes.
 	maxCredentialSize = 64 << 10
 )
 
-// Credential is what kubectl proves itself by.
+// Credential is the client certificate and key with which kubectl authenticates.
 type Credential struct {
 	api.Certificate
-	Site string `json:"site"` // its ID: names are given anew
+	Site string `json:"site"` // the site's ID, because names can be reused
 	Key  string `json:"key"`  // PEM
-	// Port is where this machine carries kubectl's connections to the site. It is the same each time, because it stands in
-	// kubeconfigs.
+	// Port is the local port that is forwarded to the site. It is stable, because kubeconfigs contain it.
 	Port int `json:"port"`
 }
 
-// Address is where kubectl finds the site on this machine.
+// Address returns the local address that kubectl connects to.
 func (c Credential) Address() string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(c.Port)) }
 
-// Credential returns one for a site, and has a master sign it if there is none that is good for a while.
+// Credential returns the cached credential for a site, or requests a new one if it is missing or about to expire.
 func (cfg Config) Credential(ctx context.Context, site string) (c Credential, err error) {
 	known, err := cfg.Site(site)
 	if err != nil {
@@ -66,14 +65,14 @@ func (cfg Config) Credential(ctx context.Context, site string) (c Credential, er
 	return cfg.renewCredential(ctx, site)
 }
 
-// renewCredential has a master sign a new credential.
+// renewCredential requests a new credential from a master and saves it.
 func (cfg Config) renewCredential(ctx context.Context, site string) (c Credential, err error) {
 	known, err := cfg.Site(site)
 	if err != nil {
 		return c, &api.ExitError{Code: api.ExitUsage, Err: err}
 	}
 	file := cfg.credentialPath(site)
-	if c = readCredential(file); c.Site != known.ID { // kubeconfigs have its port
+	if c = readCredential(file); c.Site != known.ID { // otherwise keep the port, which is in kubeconfigs
 		if c.Port, err = cfg.freePort(known.ID); err != nil {
 			return c, err
 		}
@@ -110,7 +109,7 @@ func (cfg Config) credentialPath(site string) string {
 	return filepath.Join(cfg.Dir, "kubernetes", site+".json")
 }
 
-// readCredential returns an empty one where there is none.
+// readCredential returns the zero Credential if the file is missing or invalid.
 func readCredential(file string) (c Credential) {
 	text, err := durable.ReadFileLimit(file, maxCredentialSize)
 	if err != nil || json.Unmarshal(text, &c) != nil {
@@ -119,19 +118,19 @@ func readCredential(file string) (c Credential) {
 	return c
 }
 
-// The portCount for kubectl are below those that systems give to whoever asks for any.
+// The ports for kubectl are below the ephemeral port range.
 const firstPort, portCount = 20000, 10000
 
-// portOffset is a site's own among them, on this laptop for this person: another one's forwarder would carry the requests
-// in that person's name.
+// portOffset returns the preferred offset into the port range. It depends on the site and the user, because another
+// user's forwarder would send the requests under that user's identity.
 func (cfg Config) portOffset(siteID string) int {
 	sum := fnv.New32a()
-	_, _ = sum.Write([]byte(siteID + "\n" + cfg.Dir)) // it never fails
+	_, _ = sum.Write([]byte(siteID + "\n" + cfg.Dir)) // never fails
 	return int(sum.Sum32() % portCount)
 }
 
-// freePort returns one that no other site has, and where nobody listens now. The search begins at a place of the site's
-// own: a laptop that lost its files mostly finds the port that the kubeconfigs have.
+// freePort returns a port that is free and not assigned to another site. The search starts at portOffset, so a laptop
+// that lost its files usually picks the port that existing kubeconfigs contain.
 func (cfg Config) freePort(siteID string) (int, error) {
 	files, err := filepath.Glob(cfg.credentialPath("*"))
 	if err != nil {
@@ -153,7 +152,8 @@ func (cfg Config) freePort(siteID string) (int, error) {
 	return 0, errors.New("this machine has no port left for kubectl")
 }
 
-// Kubeconfig has kubectl ask a site through [Config.Forward], and who it is of a command that prints a [Credential].
+// Kubeconfig returns a kubeconfig that reaches the site through [Config.Forward]. Its exec plugin is command, which
+// must print a [Credential].
 func (cfg Config) Kubeconfig(ctx context.Context, site string, command string, args ...string) (string, error) {
 	credential, err := cfg.renewCredential(ctx, site)
 	if err != nil {
@@ -177,8 +177,8 @@ func (c Credential) kubeconfig(site string, command string, args ...string) (str
 	return string(text), err
 }
 
-// Forward carries the connections of this machine's kubectl to a master, until ctx ends or nobody has made any for half an
-// hour. ready is called once there is somebody to connect to.
+// Forward forwards kubectl's local connections to a master, until ctx is done or it has been idle for half an hour. It
+// calls ready once a master has responded.
 func (cfg Config) Forward(ctx context.Context, site string, ready func()) (err error) {
 	credential, err := cfg.Credential(ctx, site)
 	if err != nil {
@@ -210,7 +210,7 @@ func (cfg Config) Forward(ctx context.Context, site string, ready func()) (err e
 		conn, err := listener.Accept()
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded) && active.Load() > 0:
-			continue // somebody follows a log
+			continue // for example, kubectl logs -f
 		case errors.Is(err, os.ErrDeadlineExceeded) || ctx.Err() != nil:
 			return nil
 		case err != nil:
@@ -221,11 +221,11 @@ func (cfg Config) Forward(ctx context.Context, site string, ready func()) (err e
 			defer active.Add(-1)
 			stream, err := connection.open(ctx, api.KubernetesProtocol)
 			if err != nil {
-				_ = conn.Close() // kubectl says that it broke
+				_ = conn.Close() // kubectl reports the failure
 				return
 			}
 			tracked := &trackedConn{HalfCloseConn: stream}
-			_ = p2p.Splice(conn.(*connlimit.Conn), tracked) // both ends have seen how it ended
+			_ = p2p.Splice(conn.(*connlimit.Conn), tracked) // both ends have seen any error
 			if tracked.wrote.Load() && !tracked.received.Load() {
 				connection.markFailed(stream.RemoteAddr().String())
 			}
@@ -233,7 +233,7 @@ func (cfg Config) Forward(ctx context.Context, site string, ready func()) (err e
 	}
 }
 
-// trackedConn is a connection to an API server that tells whether there is one.
+// trackedConn records whether data was sent and received, to detect a master without a working API server.
 type trackedConn struct {
 	p2p.HalfCloseConn
 	wrote, received atomic.Bool

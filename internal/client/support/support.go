@@ -1,7 +1,7 @@
-// Package support collects what a maintainer needs to know of machines that he cannot look at.
+// Package support collects a support bundle for diagnosing machines remotely.
 //
-// What goes into the bundle is a list of what is allowed ([files]). Nothing is redacted, for a pattern forgets what it
-// does not know: configurations, keys, tokens and K3s's own files are never asked for.
+// The content of the bundle is an allowlist ([files]). Nothing is redacted, because patterns miss unknown secrets.
+// Instead, configurations, keys, tokens and K3s's files are never requested.
 package support
 
 import (
@@ -22,20 +22,20 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// Machine is one that is asked.
+// Machine is a machine to collect from.
 type Machine struct {
-	// Name is its folder's.
+	// Name is the machine's directory in the bundle.
 	Name   string
 	Client *api.Client
 }
 
-// machineTimeout is for all that one machine is asked; a relay may be slow.
+// machineTimeout covers all requests to one machine. A relay may be slow.
 const machineTimeout = time.Minute
 
-// maxParallel is how many machines are asked at a time.
+// maxParallel is the number of machines queried concurrently.
 const maxParallel = 8
 
-// files are what is asked of a machine, and where it goes.
+// files lists the files collected from each machine.
 var files = []struct {
 	name    string
 	collect func(context.Context, *api.Client, io.Writer) error
@@ -83,8 +83,8 @@ func asJSON[Req, Resp any](
 	}
 }
 
-// Write asks all machines and writes a zip: a folder for each, and failed.txt with what could not be had, a line each,
-// which it also returns. Where nobody answers it writes nothing, and the error says why.
+// Write queries all machines and writes a zip archive with one directory each. Failures are returned, and listed one
+// per line in failed.txt. If no machine responds, Write writes nothing and returns an error.
 func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []string, err error) {
 	results := make([]map[string][]byte, len(machines))
 	missing := make([][]string, len(machines))
@@ -129,7 +129,7 @@ func Write(ctx context.Context, w io.Writer, machines []Machine) (failed []strin
 	return failed, err
 }
 
-// collect returns what the machine answers, by file, and what it does not.
+// collect returns the machine's responses by file name, and a message for each failure.
 func (m Machine) collect(ctx context.Context) (results map[string][]byte, failed []string) {
 	ctx, cancel := context.WithTimeout(ctx, machineTimeout)
 	defer cancel()
@@ -151,7 +151,7 @@ func (m Machine) collect(ctx context.Context) (results map[string][]byte, failed
 	return results, failed
 }
 
-// unsafeNameChars is what no name of a folder may have everywhere. Names of machines come from other machines.
+// unsafeNameChars matches what is not portable in a directory name. Machine names are untrusted input.
 var unsafeNameChars = regexp.MustCompile(`[^A-Za-z0-9.-]|^\.+`)
 
 func (m Machine) dirName() string { return unsafeNameChars.ReplaceAllString(m.Name, "_") }

@@ -12,13 +12,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// action is something that people do to a site here. What it comes to is said first, and a form then asks for it.
+// action is an operation on the site. The UI previews its effects, and then a form confirms it.
 type action struct {
-	// preview says what it comes to; nil where that goes without saying.
+	// preview describes the effects. It is nil if the action needs no confirmation.
 	preview func(context.Context, *Server, actionRequest) (preview, error)
-	// run returns what came of it, in a sentence.
+	// run performs the action and returns a one-sentence result.
 	run func(context.Context, *Server, actionRequest) (string, error)
-	// returnPath is the page that shows it afterwards; "" is that of the machine.
+	// returnPath is the page to show afterwards. If empty, it is the machine's page.
 	returnPath string
 }
 
@@ -38,28 +38,28 @@ var actions = map[string]action{
 	"dismiss":   {previewRemoveUser, removeUser, "access"},
 }
 
-// actionRequest is what somebody wants done.
+// actionRequest is a user's request for an action.
 type actionRequest struct {
 	siteState
-	Machine machine // that it is about, if it is about one
+	Machine machine // the target, if the action has one
 	Form    url.Values
 }
 
-// isCancel tells whether a deed is not to be done after all.
+// isCancel reports whether the user is cancelling an earlier request.
 func (a actionRequest) isCancel() bool { return a.Form.Has("cancel") }
 
-// preview says what a deed comes to.
+// preview describes the effects of an action.
 type preview struct {
 	Title   string
-	Effects []string // a sentence each
-	// Diff is a text before and after, as `diff -u` shows it, and ExpectedID what the new one takes the place of.
+	Effects []string // one sentence each
+	// Diff is a unified diff of the change. ExpectedID identifies the revision that it replaces.
 	Diff, ExpectedID string
-	// ConfirmLabel and CancelLabel are what the buttons say; "" leaves one out. Back is where the way out leads, and
-	// EditURL where somebody can mend what they wrote.
+	// ConfirmLabel and CancelLabel are the button labels; an empty label omits the button. BackURL leaves the preview,
+	// and EditURL returns to the editor.
 	ConfirmLabel, CancelLabel, BackURL, EditURL string
 }
 
-// parseRequest takes down what somebody wants done.
+// parseRequest parses the form, and also returns the path of the page to return to.
 func (act action) parseRequest(ctx context.Context, s *Server, r *http.Request, v view) (a actionRequest, back string, err error) {
 	if err := r.ParseForm(); err != nil {
 		return a, ".", err
@@ -76,7 +76,7 @@ func (act action) parseRequest(ctx context.Context, s *Server, r *http.Request, 
 	return a, cmp.Or(act.returnPath, "machines/"+url.PathEscape(a.Machine.Name())), nil
 }
 
-// handlePreview shows what a deed comes to.
+// handlePreview shows the effects of an action.
 func (s *Server) handlePreview(w http.ResponseWriter, r *http.Request) {
 	act := actions[r.PathValue("action")]
 	if act.preview == nil {
@@ -100,10 +100,10 @@ func (s *Server) handlePreview(w http.ResponseWriter, r *http.Request) {
 	render(w, "preview", v)
 }
 
-// actionTimeout is for how long a site may take to decide something.
+// actionTimeout is how long the site may take to commit an action.
 const actionTimeout = 30 * time.Second
 
-// handleAction does what a form asks for, and sends the browser to a page that can be loaded again.
+// handleAction performs an action and redirects to a page that is safe to reload.
 func (s *Server) handleAction(w http.ResponseWriter, r *http.Request) {
 	act := actions[r.PathValue("action")]
 	if act.run == nil {
@@ -127,8 +127,8 @@ func (s *Server) handleAction(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, s.auth.root+back+"?said="+strconv.Itoa(last), http.StatusSeeOther)
 }
 
-// callMaster asks a master. The client of a site finds one by itself, and does not follow what a worker says. Where the
-// page was opened on a worker, or for one, it asks the coordinator that this worker names.
+// callMaster calls an endpoint on a master. A site-wide client finds a master itself, without trusting a worker. If the
+// UI runs on a worker or targets one, callMaster uses the coordinator that this worker reports.
 func callMaster[Req, Resp any](
 	ctx context.Context, s *Server, site siteState, e api.Endpoint[Req, Resp], a Req,
 ) (resp Resp, err error) {

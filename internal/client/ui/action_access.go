@@ -24,7 +24,7 @@ func rotateToken(ctx context.Context, s *Server, a actionRequest) (string, error
 	return "the site has a new token", err
 }
 
-// user is the one that somebody means.
+// user returns the user that the form selects.
 func (a actionRequest) user() (api.User, error) {
 	i := slices.IndexFunc(a.Users, func(user api.User) bool { return user.ID == a.Form.Get("operator") })
 	if i < 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// draftRequest is what somebody wrote here and wants to give the site.
+// draftRequest returns the request that applies the draft named in the form.
 func (a actionRequest) draftRequest(s *Server) (api.ConfigurationRequest, error) {
 	d, err := s.draft(a.Form.Get("draft"))
 	return api.ConfigurationRequest{
@@ -37,7 +37,7 @@ func previewUndoConfig(ctx context.Context, s *Server, a actionRequest) (preview
 	return p, err
 }
 
-// dryRunConfig asks the site what would come of a request.
+// dryRunConfig previews a configuration request with a dry run.
 func dryRunConfig(ctx context.Context, s *Server, a actionRequest, req api.ConfigurationRequest) (preview, error) {
 	req.DryRun = true
 	plan, err := callMaster(ctx, s, a.siteState, api.ChangeConfig, req)
@@ -70,7 +70,7 @@ func undoConfig(ctx context.Context, s *Server, a actionRequest) (string, error)
 	return submitConfig(ctx, s, a, api.ConfigurationRequest{Action: api.ConfigurationUndo})
 }
 
-// submitConfig does what a proposal has shown, unless the site has another configuration since.
+// submitConfig submits a previewed request. It fails if the site's configuration has changed since the preview.
 func submitConfig(ctx context.Context, s *Server, a actionRequest, req api.ConfigurationRequest) (string, error) {
 	expected := a.Form.Get("instead")
 	req.ExpectedID = &expected
@@ -78,7 +78,7 @@ func submitConfig(ctx context.Context, s *Server, a actionRequest, req api.Confi
 	return "the site takes it, one machine first", err
 }
 
-// resumeConfig has a machine take the site's configuration again. Only that machine itself can.
+// resumeConfig makes a machine follow the site's configuration again. The request must go to that machine.
 func resumeConfig(ctx context.Context, s *Server, a actionRequest) (string, error) {
 	if a.Machine.ID == "" {
 		return "", errUnknownMachine

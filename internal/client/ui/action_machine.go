@@ -22,7 +22,7 @@ func previewReboot(_ context.Context, _ *Server, a actionRequest) (preview, erro
 	}, nil
 }
 
-// reboot asks the machine itself: nobody restarts another one.
+// reboot sends the request to the machine itself, because no node can reboot another.
 func reboot(ctx context.Context, s *Server, a actionRequest) (string, error) {
 	client, err := s.nodeClient(ctx, a.Machine.ID)
 	if err != nil {
@@ -42,7 +42,7 @@ func reboot(ctx context.Context, s *Server, a actionRequest) (string, error) {
 	return fmt.Sprintf("The reboot of %s is queued. %s", name, cmp.Or(resp.Conditions.Paragraph(), "It is next.")), nil
 }
 
-// previewMemberChange shows the site's own plan for a change of members, or how far one has come.
+// previewMemberChange shows the site's plan for a membership change, or the progress of one that was already requested.
 func previewMemberChange(do roles.Request) func(context.Context, *Server, actionRequest) (preview, error) {
 	return func(ctx context.Context, s *Server, a actionRequest) (p preview, err error) {
 		plan, err := callMaster(ctx, s, a.siteState, api.ChangeMember, api.ChangeRequest{Action: do, Node: a.Machine.ID})

@@ -12,14 +12,14 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// selectedImage is the image that somebody wants to start: one that the site was told to run before, or one that only has a
-// source, because no machine has seen it yet.
+// selectedImage returns the image that the form selects: an entry of the rollout history, or a new image of which only
+// the source is known.
 func (a actionRequest) selectedImage() (rollout.Image, error) {
 	if source := strings.TrimSpace(a.Form.Get("source")); source != "" {
 		image := rollout.Image{Source: source}
 		for _, offer := range a.Rollout.Offers {
 			if offer.Source == source {
-				image.Version = fmt.Sprintf("%s (%.24s)", offer.Version, source) // the stick's machine may lie
+				image.Version = fmt.Sprintf("%s (%.24s)", offer.Version, source) // the node with the USB drive is untrusted
 			}
 		}
 		return image, nil
@@ -64,7 +64,7 @@ func startRollout(ctx context.Context, s *Server, a actionRequest) (string, erro
 	return "the site brings itself to " + cmp.Or(image.Version, image.Digest), err
 }
 
-// startFetch has a master fetch an image, and does not wait for it. The page says how it goes.
+// startFetch requests in the background that a master fetches an image. The image page shows the status.
 func (s *Server) startFetch(a actionRequest, req api.RolloutRequest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -105,7 +105,7 @@ func previewUndoRollout(_ context.Context, _ *Server, a actionRequest) (preview,
 	}, nil
 }
 
-// changeRollout asks for what needs no more than its name, and the machine if it is about one.
+// changeRollout returns an action whose only parameters are its name and an optional machine.
 func changeRollout(do string) func(context.Context, *Server, actionRequest) (string, error) {
 	return func(ctx context.Context, s *Server, a actionRequest) (string, error) {
 		req := api.RolloutRequest{Action: do, Node: a.Machine.ID}

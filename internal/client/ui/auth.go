@@ -10,19 +10,18 @@ import (
 	"sync"
 )
 
-// authenticator lets in whoever typed `muster ui`, and keeps out the others on this machine and what else the browser has open.
+// authenticator admits the user who ran `muster ui`. It rejects other local users and other pages in the browser.
 type authenticator struct {
-	// root is the path that all pages are below. A browser shows a cookie to every port of a host, so also to the
-	// server of another user, but only on the cookie's path; and nobody else has this one.
+	// root is a random path prefix for all pages. Browsers send a cookie to every port of a host, including another
+	// user's server, but only under the cookie's path.
 	root string
-	// host is the only name by which the page is asked. A page of another site can have its own name lead here (DNS
-	// rebinding), and would then count as ours.
+	// host is the only accepted Host header. This defeats DNS rebinding, which would make another site same-origin.
 	host string
-	// cookie has the port in its name, so that two pages can be open.
+	// cookie contains the port, so that several UIs can be open at once.
 	cookie, session string
 
 	mu   sync.Mutex
-	code string // "" once it was used
+	code string // single use; "" afterwards
 }
 
 func newAuthenticator(host string) *authenticator {
@@ -41,7 +40,7 @@ func (a *authenticator) loginURL() string {
 
 const loginPath = "login"
 
-// middleware refuses what does not come from the page itself.
+// middleware rejects cross-origin and unauthenticated requests.
 func (a *authenticator) middleware(page http.Handler) http.Handler {
 	var csrf http.CrossOriginProtection
 	page = http.StripPrefix(strings.TrimSuffix(a.root, "/"), page)
@@ -65,7 +64,8 @@ func (a *authenticator) middleware(page http.Handler) http.Handler {
 	})
 }
 
-// securityHeaders keep the browser from loading or running anything that is not ours, and from telling others what it shows.
+// securityHeaders stop the browser from loading or running third-party content, and from leaking the page to other
+// origins.
 var securityHeaders = map[string]string{
 	"Content-Security-Policy": "default-src 'self'; base-uri 'self'; form-action 'self'; " +
 		"frame-ancestors 'none'; object-src 'none'",
@@ -73,7 +73,7 @@ var securityHeaders = map[string]string{
 	"X-Content-Type-Options":       "nosniff",
 	"Cross-Origin-Opener-Policy":   "same-origin",
 	"Cross-Origin-Resource-Policy": "same-origin",
-	// With "no-referrer" a browser also leaves the Origin out of a form.
+	// With "no-referrer", browsers also omit Origin from form submissions.
 	"Referrer-Policy": "same-origin",
 	"Cache-Control":   "no-store",
 }
@@ -82,7 +82,7 @@ func writeForbidden(w http.ResponseWriter, reason string) {
 	http.Error(w, "Refused: "+reason+".", http.StatusForbidden)
 }
 
-// login takes the code from the terminal for a cookie, once.
+// login exchanges the single-use code from the terminal for a session cookie.
 func (a *authenticator) login(w http.ResponseWriter, r *http.Request) {
 	a.mu.Lock()
 	valid := a.code != "" && constantTimeEqual(r.URL.Query().Get("code"), a.code)
@@ -98,8 +98,8 @@ func (a *authenticator) login(w http.ResponseWriter, r *http.Request) {
 	http.SetCookie(w, &http.Cookie{
 		Name: a.cookie, Value: a.session, Path: a.root, HttpOnly: true, SameSite: http.SameSiteStrictMode,
 	})
-	// A redirect would not do: where somebody clicked the link in a page, in a terminal of an editor for example, the
-	// browser counts the redirected request as that page's, and keeps the cookie back.
+	// An HTTP redirect would not work. If the link was clicked in a web page, such as an editor's terminal, the browser
+	// treats the redirected request as cross-site and withholds the cookie.
 	w.Header().Set("Refresh", "0; url="+a.root)
 	_, _ = w.Write([]byte(`<!doctype html><html lang="en"><title>muster</title><p><a href=".">To the site</a>`))
 }

@@ -6,7 +6,7 @@ import (
 	"runtime"
 )
 
-// openBrowser opens a page where there is a desktop. Whoever has none, or no browser, has the URL in the terminal.
+// openBrowser opens url if there is a desktop. Failures are ignored, because the URL is also printed.
 func openBrowser(url string) {
 	var open *exec.Cmd
 	switch runtime.GOOS {
@@ -16,11 +16,11 @@ func openBrowser(url string) {
 		open = exec.Command("open", url)
 	default:
 		if os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
-			return // xdg-open would take this terminal for a text browser
+			return // xdg-open would start a text browser in this terminal
 		}
 		open = exec.Command("xdg-open", url)
 	}
 	if open.Start() == nil {
-		_ = open.Process.Release() // it may be the browser itself, which stays
+		_ = open.Process.Release() // may be the browser itself, which keeps running
 	}
 }

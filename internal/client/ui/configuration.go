@@ -11,15 +11,14 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// draft is a configuration that somebody has written here and not given to the site yet. It is kept so that nobody writes
-// it twice, whatever the site says to it.
+// draft is an edited configuration that has not been applied. It is kept so that the user's edits survive a rejection.
 type draft struct {
 	Text, Signature, WorkerSignature, Canary string
-	// BaseID is the ID of the site's revision that somebody had before them when they began, "" for none.
+	// BaseID is the ID of the revision that the edit started from, or "" if there was none.
 	BaseID string
 }
 
-// handleEditor is where an admin reads the site's configuration, and writes another one.
+// handleEditor shows the configuration editor to an admin.
 func (s *Server) handleEditor(w http.ResponseWriter, r *http.Request) {
 	v := s.view(r, "Change the configuration")
 	v.NoRefresh = true
@@ -37,9 +36,9 @@ func (s *Server) handleEditor(w http.ResponseWriter, r *http.Request) {
 	render(w, "editor", v)
 }
 
-// handleSaveDraft keeps what somebody wrote, and leads to what would come of it.
+// handleSaveDraft saves the draft and redirects to its preview.
 func (s *Server) handleSaveDraft(w http.ResponseWriter, r *http.Request) {
-	r.Body = http.MaxBytesReader(w, r.Body, 4*api.MaxRequestSize) // a form may write each letter as three
+	r.Body = http.MaxBytesReader(w, r.Body, 4*api.MaxRequestSize) // form encoding can triple the size
 	d, err := readDraft(r)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
@@ -57,7 +56,7 @@ func readDraft(r *http.Request) (draft, error) {
 		return draft{}, err
 	}
 	d := draft{
-		Text:      strings.ReplaceAll(r.FormValue("text"), "\r\n", "\n"), // as all browsers send lines
+		Text:      strings.ReplaceAll(r.FormValue("text"), "\r\n", "\n"), // browsers send CRLF
 		Signature: strings.TrimSpace(r.FormValue("signature")), Canary: r.FormValue("first"), BaseID: r.FormValue("over"),
 		WorkerSignature: strings.TrimSpace(r.FormValue("worker-signature")),
 	}
@@ -86,19 +85,19 @@ func (s *Server) draft(number string) (draft, error) {
 	return s.drafts[n], nil
 }
 
-// diffLine is one of a difference.
+// diffLine is one line of a diff.
 type diffLine struct {
 	Text string
 	Tone tone
 }
 
-// DiffLines are those of a difference, with colours. The sign in front of a line says the same.
+// DiffLines returns the lines of a diff with their colours. The leading sign conveys the same information.
 func (v view) DiffLines(diff string) (all []diffLine) {
 	for text := range strings.SplitSeq(strings.TrimRight(diff, "\n"), "\n") {
 		l := diffLine{Text: text}
 		switch {
 		case strings.HasPrefix(text, "---"), strings.HasPrefix(text, "+++"):
-			continue // a person sees which is which
+			continue // omit the file headers
 		case strings.HasPrefix(text, "+"):
 			l.Tone = toneGood
 		case strings.HasPrefix(text, "-"):
@@ -109,7 +108,7 @@ func (v view) DiffLines(diff string) (all []diffLine) {
 	return all
 }
 
-// AppliedCount counts the machines that have the site's configuration.
+// AppliedCount returns the number of machines that have applied the site's configuration.
 func (v view) AppliedCount() (n int) {
 	for _, m := range v.Config.Machines {
 		if m.Step == api.ConfigurationApplied {
@@ -119,7 +118,7 @@ func (v view) AppliedCount() (n int) {
 	return n
 }
 
-// ConfigStepTone is the colour of a machine's step to a configuration.
+// ConfigStepTone returns the colour of a configuration step.
 func (v view) ConfigStepTone(step api.ConfigurationStep) tone {
 	switch step {
 	case api.ConfigurationApplied:
@@ -130,7 +129,7 @@ func (v view) ConfigStepTone(step api.ConfigurationStep) tone {
 	return toneBusy
 }
 
-// ConfigStepLabel is how people call it.
+// ConfigStepLabel returns the display name of a configuration step.
 func (v view) ConfigStepLabel(step api.ConfigurationStep) string {
 	if step == api.ConfigurationLocal {
 		return "has its own"

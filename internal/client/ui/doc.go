@@ -1,12 +1,12 @@
-// Package ui is the page on which people see and steer a site in a browser: `muster ui`.
+// Package ui implements `muster ui`, the web UI for monitoring and managing a site.
 //
-// The page is served where the person sits, on the loopback, and asks the site through the node API, as the command
-// line does. So a site opens no port for it, and no request leaves the laptop but to the site.
+// The UI is served on the loopback interface of the user's machine and calls the node API, like the CLI. The site opens
+// no port for it, and the UI contacts nothing but the site.
 //
-// It is there for the hour in which a site does not work. Every question has a deadline, and until an answer comes the
-// page shows what was last known, and since when it is old. All pages are HTML that this package makes; a script of
-// some lines renews them, and without it a link does.
+// The UI must stay usable during an outage. Every request has a deadline, and until a response arrives a page shows the
+// last known state and its age. All pages are rendered on the server. A small script refreshes them, and a link does so
+// without JavaScript.
 //
-// A browser on this page may do what the operator may. So the page lets only the browser in that has the code from the
-// terminal, and refuses every request of another origin.
+// A browser session has all of the user's permissions. The UI therefore admits only the browser that presents the code
+// from the terminal, and rejects all cross-origin requests.
 package ui

@@ -9,13 +9,13 @@ import (
 	"unicode/utf8"
 )
 
-// span is a piece of a sentence: words, a command to type, or the name of a machine.
+// span is a part of a message: plain text, a command or a machine name.
 type span struct {
 	Text          string
 	Code, Machine bool
 }
 
-// Spans are those of a text that stays in one piece.
+// Spans splits a message into spans and capitalizes it.
 func (s siteState) Spans(text string) (all []span) {
 	if text == "" {
 		return nil
@@ -34,7 +34,7 @@ func (s siteState) Spans(text string) (all []span) {
 		}
 		all = append(all, span{Text: piece[begin:]})
 	}
-	// The name of a machine or a command in front keeps its first letter, for an empty part is before it. So does v8.
+	// A leading machine name or command is not capitalized, because an empty span precedes it. Nor is a word like v8.
 	begin := all[0].Text
 	word, _, _ := strings.Cut(begin, " ")
 	if first, size := utf8.DecodeRuneInString(begin); size > 0 && !strings.ContainsAny(word, "0123456789") {
@@ -43,7 +43,7 @@ func (s siteState) Spans(text string) (all []span) {
 	return all
 }
 
-// namesPattern matches the name of any of the machines, nil if there is none.
+// namesPattern returns a pattern that matches any machine's name, or nil if there are no machines.
 func namesPattern(machines []machine) *regexp.Regexp {
 	var names []string
 	for _, m := range machines {
@@ -52,6 +52,6 @@ func namesPattern(machines []machine) *regexp.Regexp {
 	if names == nil {
 		return nil
 	}
-	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(len(b), len(a)) }) // kiosk is part of kiosk-2
+	slices.SortFunc(names, func(a, b string) int { return cmp.Compare(len(b), len(a)) }) // longest first: kiosk is a prefix of kiosk-2
 	return regexp.MustCompile(`\b(?:` + strings.Join(names, "|") + `)\b`)
 }

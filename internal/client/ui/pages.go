@@ -21,8 +21,8 @@ import (
 //go:embed page
 var assets embed.FS
 
-// templates are the templates of the screens, each in the frame that all have. They are read when the first one is shown: the
-// agent is the same program, and shows none.
+// templates returns the page templates, each combined with the layout. They are parsed lazily, because the agent is the
+// same binary and never needs them.
 var templates = sync.OnceValue(func() map[string]*template.Template {
 	layout := template.Must(template.ParseFS(assets, "page/layout.html"))
 	all := map[string]*template.Template{}
@@ -34,8 +34,8 @@ var templates = sync.OnceValue(func() map[string]*template.Template {
 	return all
 })
 
-// contentTypes are those of the other files. What this machine thinks of their names does not count: Windows may call a script
-// plain text, and the browser would not run it.
+// contentTypes maps the extensions of static files. The system's MIME table is not used: Windows may map .js to
+// text/plain, and the browser would not run the script.
 var contentTypes = map[string]string{
 	".css": "text/css; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".svg": "image/svg+xml",
 }
@@ -65,30 +65,30 @@ func (s *Server) routes() http.Handler {
 	return mux
 }
 
-// view is what a template gets.
+// view is the data passed to a template.
 type view struct {
 	siteState
-	// UpdatedAt is when the site said that, the zero time if nobody has answered yet; Err says why it is not new.
+	// UpdatedAt is when the state was fetched, or zero if it never was. Err is the reason why it is stale.
 	UpdatedAt time.Time
 	Err       error
 
 	Title string
-	// Root is what all links are below, Path the page's own place there, and URL that with all that was asked.
+	// Root is the prefix of all links. Path is the page's path relative to Root, and URL is Path with the query.
 	Root, Path, URL string
-	// NoRefresh says that the page does not renew itself: somebody is about to decide something on it.
+	// NoRefresh disables automatic refresh, for pages that wait for user input.
 	NoRefresh bool
 	Notice    notice
-	// Body is what one screen alone shows.
+	// Body holds page-specific data.
 	Body any
 }
 
-// notice is what came of something that was done here.
+// notice is the result of an action.
 type notice struct {
 	Text   string
 	Failed bool
 }
 
-// view asks for what all screens show.
+// view fetches the data that all pages share.
 func (s *Server) view(r *http.Request, title string) view {
 	site := s.site.get(r.Context(), s.ctx, &s.queries)
 	v := view{siteState: site.Value, UpdatedAt: site.UpdatedAt, Err: site.Err, Title: title, Root: s.auth.root}
@@ -105,7 +105,7 @@ func (s *Server) view(r *http.Request, title string) view {
 	return v
 }
 
-// optionalQueryTimeout is for how long a page waits for what it can do without.
+// optionalQueryTimeout is how long a page waits for optional data.
 const optionalQueryTimeout = 300 * time.Millisecond
 
 // coordinatorStatus returns the status of the coordinator, which alone has the planner's conditions. It is zero if member
@@ -129,15 +129,15 @@ func render(w http.ResponseWriter, name string, v view) {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
-	_, _ = page.WriteTo(w) // the browser is gone when this fails
+	_, _ = page.WriteTo(w) // fails only if the browser has disconnected
 }
 
-// pageHandler is a page that needs nothing but what all of them know.
+// pageHandler returns a handler for a page that needs only the shared data.
 func (s *Server) pageHandler(name, title string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) { render(w, name, s.view(r, title)) }
 }
 
-// handleMachine shows a machine, as the others see it and as it sees itself.
+// handleMachine shows a machine's own status, and its status as the site reports it.
 func (s *Server) handleMachine(w http.ResponseWriter, r *http.Request) {
 	v := s.view(r, r.PathValue("machine"))
 	m, err := v.findMachine(r.PathValue("machine"))
@@ -158,7 +158,7 @@ func (s *Server) handleMachine(w http.ResponseWriter, r *http.Request) {
 	render(w, "machine", v)
 }
 
-// handleAccess shows who may ask the site, and to an admin also who did.
+// handleAccess shows the site's users, and for an admin also the audit log.
 func (s *Server) handleAccess(w http.ResponseWriter, r *http.Request) {
 	v := s.view(r, "Access")
 	if v.CanCall(http.MethodGet, "/v1/audit") {
@@ -167,7 +167,7 @@ func (s *Server) handleAccess(w http.ResponseWriter, r *http.Request) {
 	render(w, "access", v)
 }
 
-// handleToken shows the secret that lets machines in, to whom the site tells it.
+// handleToken shows the network token, if the user may read it.
 func (s *Server) handleToken(w http.ResponseWriter, r *http.Request) {
 	v := s.view(r, "The token")
 	v.NoRefresh = true
@@ -180,7 +180,7 @@ func (s *Server) handleToken(w http.ResponseWriter, r *http.Request) {
 	render(w, "token", v)
 }
 
-// NavLinks are the links on top.
+// NavLinks returns the links of the navigation bar.
 func (v view) NavLinks() []navLink {
 	return []navLink{
 		{".", "What is wrong", v.Path == ""},
@@ -196,10 +196,10 @@ type navLink struct {
 	Active     bool
 }
 
-// phases are those of a rollout that nothing stops, in their order.
+// phases lists the phases of an uninterrupted rollout, in order.
 var phases = []rollout.Phase{rollout.PhaseStaging, rollout.PhaseCanary, rollout.PhaseMasters, rollout.PhaseWorkers, rollout.PhaseDone}
 
-// Phases are all of them, and which ones the rollout has behind it.
+// Phases returns the rollout's phases, marking the completed and current ones.
 func (v view) Phases() (all []phase) {
 	now := slices.Index(phases, v.Rollout.State)
 	for i, name := range phases {
@@ -213,7 +213,7 @@ type phase struct {
 	Done, Current bool
 }
 
-// UpgradedCount counts the machines that run the target.
+// UpgradedCount returns the number of machines that run the target image.
 func (v view) UpgradedCount() (n int) {
 	for _, m := range v.Rollout.Machines {
 		if m.Step == rollout.Done {
@@ -223,7 +223,7 @@ func (v view) UpgradedCount() (n int) {
 	return n
 }
 
-// RolloutStepTone is the colour of a machine's step.
+// RolloutStepTone returns the colour of a rollout step.
 func (v view) RolloutStepTone(step rollout.Step) tone {
 	switch step {
 	case rollout.Done:
@@ -234,7 +234,7 @@ func (v view) RolloutStepTone(step rollout.Step) tone {
 	return toneBusy
 }
 
-// InProgress tells whether a rollout is on its way.
+// InProgress reports whether a rollout is running.
 func (v view) InProgress() bool {
 	return v.Rollout.State != rollout.PhaseDone && slices.Contains(phases, v.Rollout.State)
 }
@@ -245,7 +245,7 @@ func (v view) CanResume() bool {
 	return stopped || v.Rollout.Conditions.Has(condition.RolloutRollingBack)
 }
 
-// PreviousImages are the images that the site was told to run before, the latest first, each once.
+// PreviousImages returns the earlier rollout targets, newest first and without duplicates.
 func (v view) PreviousImages() (all []rollout.HistoryEntry) {
 	for _, entry := range slices.Backward(v.Rollout.History) {
 		same := func(other rollout.HistoryEntry) bool { return other.Digest == entry.Digest }

@@ -9,38 +9,37 @@ import (
 )
 
 const (
-	// renderTimeout is for how long a page waits for the site before it shows what was known before. A person waits as long.
+	// renderTimeout is how long a page waits for the site before it shows cached data.
 	renderTimeout = 1500 * time.Millisecond
-	// requestTimeout is for how long a machine may take to answer. One that is far away, behind a relay, takes seconds.
+	// requestTimeout is how long a machine may take to respond. A distant one behind a relay takes seconds.
 	requestTimeout = 10 * time.Second
-	// staleAfter is for how long nobody calls an answer old.
+	// staleAfter is the age at which a cached result is marked as stale.
 	staleAfter = 5 * time.Second
 )
 
-// cachedQuery is one that a site is asked again and again. Nobody waits for long: while a machine is slow or dead, the
-// last answer counts.
+// cachedQuery is a repeated query that falls back to its last result while the machine is slow or unreachable.
 type cachedQuery[T any] struct {
 	fetch func(context.Context) (T, error)
 
 	mu      sync.Mutex
 	last    queryResult[T]
-	pending chan struct{} // closed when the site has answered; nil while it is not asked
+	pending chan struct{} // closed when the fetch completes; nil if none is running
 }
 
-// queryResult is the last one to a question.
+// queryResult is the latest result of a query.
 type queryResult[T any] struct {
 	Value T
-	// UpdatedAt is when it came; the zero time if there never was one.
+	// UpdatedAt is when Value was fetched, or zero if it never was.
 	UpdatedAt time.Time
-	// Err says why there is no newer one, nil if it is new.
+	// Err is the reason why Value is stale, or nil if it is current.
 	Err error
 }
 
-// errPending is why an answer is old while the site is still being asked.
+// errPending marks a stale result while a fetch is still running.
 var errPending = errors.New("no answer yet")
 
-// get asks the site anew if it is not being asked already. The asking ends with life, not with ctx: whoever asks next
-// has the answer that came too late for this one.
+// get starts a fetch unless one is running, waits up to renderTimeout, and returns the latest result. The fetch uses
+// serverCtx rather than ctx, so that the next caller benefits from a late response.
 func (q *cachedQuery[T]) get(ctx, serverCtx context.Context, wg *sync.WaitGroup) queryResult[T] {
 	q.mu.Lock()
 	if q.pending == nil {
@@ -66,7 +65,7 @@ func (q *cachedQuery[T]) get(ctx, serverCtx context.Context, wg *sync.WaitGroup)
 	return last
 }
 
-// refresh takes down what the site answers.
+// refresh runs the fetch and stores its result.
 func (q *cachedQuery[T]) refresh(serverCtx context.Context) {
 	ctx, cancel := context.WithTimeout(serverCtx, requestTimeout)
 	defer cancel()

@@ -17,19 +17,19 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// siteState is a site as the machine sees it that answers for it.
+// siteState is the state of a site as reported by the queried node.
 type siteState struct {
 	Status   api.Status
 	Machines []machine
 	Rollout  api.Rollout
-	Config   api.Configuration // the site's
+	Config   api.Configuration // site-wide
 	Users    []api.User
-	Me       api.Me // who asks with this page
+	Me       api.Me // the current user
 
-	names *regexp.Regexp // of the machines, for links
+	names *regexp.Regexp // matches machine names, for links
 }
 
-// fetchSite asks for all that the pages have in common.
+// fetchSite fetches the state that all pages share.
 func (s *Server) fetchSite(ctx context.Context) (now siteState, err error) {
 	member, err := s.newClient(ctx, "")
 	if err != nil {
@@ -62,7 +62,7 @@ func fetchSiteState(ctx context.Context, member *api.Client) (now siteState, err
 	wg.Go(func() (err error) { rows, err = api.Call(ctx, member, api.GetNodes, nil); return err })
 	wg.Go(func() (err error) { now.Me, err = api.Call(ctx, member, api.GetMe, nil); return err })
 	wg.Go(func() error {
-		// A machine without a site has none of them, and says so in its status.
+		// These calls fail on a machine without a site, and its status explains that.
 		now.Users, _ = api.Call(ctx, member, api.GetUsers, nil)
 		now.Rollout, _ = api.Call(ctx, member, api.GetRollout, nil)
 		now.Config, _ = api.Call(ctx, member, api.GetConfig, nil)
@@ -76,13 +76,14 @@ func fetchSiteState(ctx context.Context, member *api.Client) (now siteState, err
 	return now, nil
 }
 
-// CanCall tells whether the site lets the person at the page call a route. What they may not do is not offered.
+// CanCall reports whether the current user may call a route. Pages hide the actions that are not permitted.
 func (s siteState) CanCall(method, path string) bool {
 	need, open := api.RequiredLevel(method, path)
 	return open && s.Me.Role.Includes(need)
 }
 
-// nodeClient returns how one machine itself is asked. There may be no way to it but that it answers for the site.
+// nodeClient returns a client for one machine. If the machine cannot be addressed by ID, it falls back to the site's
+// client, provided that this reaches the same machine.
 func (s *Server) nodeClient(ctx context.Context, id string) (*api.Client, error) {
 	client, err := s.newClient(ctx, id)
 	if err == nil {
@@ -99,16 +100,16 @@ func (s *Server) nodeClient(ctx context.Context, id string) (*api.Client, error)
 	return member, nil
 }
 
-// nodeDetails is what a machine says of itself.
+// nodeDetails is a machine's own status and events.
 type nodeDetails struct {
 	Status api.Status
-	Events []api.Event // the latest first
+	Events []api.Event // newest first
 }
 
-// maxEvents is how many lines a page shows of what happened.
+// maxEvents is the number of log entries that a page shows.
 const maxEvents = 100
 
-// detailsQuery is the question that only a machine itself can answer.
+// detailsQuery returns the cached query for a machine's details.
 func (s *Server) detailsQuery(id string) *cachedQuery[nodeDetails] {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -120,7 +121,7 @@ func (s *Server) detailsQuery(id string) *cachedQuery[nodeDetails] {
 	return q
 }
 
-// fetchDetails asks a machine itself.
+// fetchDetails fetches the status and events from the machine itself.
 func (s *Server) fetchDetails(ctx context.Context, id string) (details nodeDetails, err error) {
 	client, err := s.nodeClient(ctx, id)
 	if err != nil {
@@ -135,7 +136,7 @@ func (s *Server) fetchDetails(ctx context.Context, id string) (details nodeDetai
 	return details, err
 }
 
-// fetchAudit asks who asked the machine for what that answers for the site.
+// fetchAudit fetches the audit log of the queried node.
 func (s *Server) fetchAudit(ctx context.Context) ([]api.AuditEntry, error) {
 	member, err := s.newClient(ctx, "")
 	if err != nil {
@@ -146,7 +147,7 @@ func (s *Server) fetchAudit(ctx context.Context) ([]api.AuditEntry, error) {
 	return latest(all), err
 }
 
-// latest turns a log round, and cuts it off.
+// latest reverses log in place and returns its first maxEvents entries.
 func latest[E any](log []E) []E {
 	slices.Reverse(log)
 	return log[:min(len(log), maxEvents)]
@@ -155,17 +156,17 @@ func latest[E any](log []E) []E {
 // machine is a row of `muster nodes`.
 type machine struct {
 	api.Node
-	// OfflineFor is for how long nobody has seen it, 0 while it is seen.
+	// OfflineFor is the time since the machine was last seen, or 0 if it is online.
 	OfflineFor time.Duration
-	// NeverSeen says that it was not seen since the agent started that was asked.
+	// NeverSeen is true if the machine has not been seen since the queried agent started.
 	NeverSeen bool
 }
 
-// lastSeenTolerance is how far two machines' times may lie apart that were looked at together.
+// lastSeenTolerance is the largest difference between the LastSeen times of online machines.
 const lastSeenTolerance = time.Second
 
-// machinesOf tells who is seen. All times are by the clock of the machine that was asked, for which whoever lives was
-// seen just now.
+// machinesOf determines which machines are offline. All times come from the queried node's clock, and it reports online
+// machines as just seen.
 func machinesOf(rows []api.Node) []machine {
 	var now time.Time
 	for _, row := range rows {
@@ -183,13 +184,13 @@ func machinesOf(rows []api.Node) []machine {
 	return all
 }
 
-// Name is how people call it.
+// Name returns the host name, or the ID if there is none.
 func (m machine) Name() string { return cmp.Or(m.Hostname, m.ID) }
 
-// IsOffline tells whether it is not seen.
+// IsOffline reports whether the machine is offline.
 func (m machine) IsOffline() bool { return m.NeverSeen || m.OfflineFor > 0 }
 
-// State is where it stands, in a word or two.
+// State returns the machine's status badge.
 func (m machine) State() badge {
 	switch {
 	case m.NeverSeen:
@@ -204,7 +205,7 @@ func (m machine) State() badge {
 	return badge{cmp.Or(string(m.Phase), "unknown"), toneBusy}
 }
 
-// StateReason is what it says about its state. About one that is not seen, there is no more to say than that.
+// StateReason returns the reason for the machine's state, or "" if it is offline.
 func (m machine) StateReason() string {
 	if m.IsOffline() {
 		return ""
@@ -212,7 +213,7 @@ func (m machine) StateReason() string {
 	return m.Reason
 }
 
-// LastSeenLabel is when.
+// LastSeenLabel describes when the machine was last seen.
 func (m machine) LastSeenLabel() string {
 	switch {
 	case m.NeverSeen:
@@ -223,7 +224,7 @@ func (m machine) LastSeenLabel() string {
 	return "now"
 }
 
-// PathLabel is how packets reach it from the machine that was asked.
+// PathLabel describes the network path from the queried node to the machine.
 func (m machine) PathLabel() string {
 	return map[api.Path]string{
 		api.PathSelf: "this page asks it", api.PathDirect: "direct path", api.PathRelay: "relayed",
@@ -231,7 +232,7 @@ func (m machine) PathLabel() string {
 	}[m.Path]
 }
 
-// formatDuration rounds as people do.
+// formatDuration formats d in a single unit, rounded down.
 func formatDuration(d time.Duration) string {
 	count, unit := int(d.Seconds()), "s"
 	switch {
@@ -245,7 +246,7 @@ func formatDuration(d time.Duration) string {
 	return fmt.Sprintf("%d\u00a0%s", count, unit)
 }
 
-// badge is a word with a colour. The word alone says all.
+// badge is a coloured label. The label must be understandable without the colour.
 type badge struct {
 	Label string
 	Tone  tone
@@ -253,19 +254,19 @@ type badge struct {
 
 type tone string
 
-// The tones, as page.css has them.
+// The tones are defined in page.css.
 const (
 	toneGood tone = "good"
 	toneBusy tone = "busy"
 	toneBad  tone = "bad"
 )
 
-// siteConflicts are the codes for two sites with one token.
+// siteConflicts are the codes that indicate two sites with one token (split brain).
 var siteConflicts = []condition.Code{
 	condition.SiteConflict, condition.SiteConflictAfterRecovery, condition.SiteConflictBlocksJoin,
 }
 
-// Summary is how the site does, in a sentence.
+// Summary returns the site's overall health in one sentence.
 func (s siteState) Summary() badge {
 	var offline, unhealthy []string
 	for _, m := range s.Machines {
@@ -299,7 +300,7 @@ func (s siteState) Summary() badge {
 	return badge{"Nothing is wrong", toneGood}
 }
 
-// countMachines names one machine and counts several.
+// countMachines returns the name of a single machine or the number of several, followed by the matching verb.
 func countMachines(names []string, one, several string) string {
 	if len(names) == 1 {
 		return names[0] + " " + one
@@ -307,15 +308,15 @@ func countMachines(names []string, one, several string) string {
 	return fmt.Sprintf("%d machines %s", len(names), several)
 }
 
-// Unhealthy are the machines that are not ready, or not seen.
+// Unhealthy returns the machines that are offline or not ready.
 func (s siteState) Unhealthy() []machine {
 	return slices.DeleteFunc(slices.Clone(s.Machines), func(m machine) bool { return m.Ready && !m.IsOffline() })
 }
 
-// ReadyCount counts the machines that are.
+// ReadyCount returns the number of machines that are online and ready.
 func (s siteState) ReadyCount() int { return len(s.Machines) - len(s.Unhealthy()) }
 
-// Versions lists what the machines run, each once.
+// Versions returns the distinct values of a version field, sorted and separated by commas.
 func (s siteState) Versions(of func(machine) string) string {
 	var all []string
 	for _, m := range s.Machines {
@@ -327,17 +328,17 @@ func (s siteState) Versions(of func(machine) string) string {
 	return strings.Join(all, ", ")
 }
 
-// ImageVersions are those that the machines run.
+// ImageVersions lists the OS image versions in use.
 func (s siteState) ImageVersions() string {
 	return s.Versions(func(m machine) string { return m.ImageVersion })
 }
 
-// K3sVersions are the versions of K3s that they run.
+// K3sVersions lists the K3s versions in use.
 func (s siteState) K3sVersions() string {
 	return s.Versions(func(m machine) string { return m.K3sVersion })
 }
 
-// errUnknownMachine is for links that are older than the site.
+// errUnknownMachine is returned for stale links.
 var errUnknownMachine = errors.New("there is no such machine: it may have another name now, or be no member any more")
 
 // findMachine returns a machine by name or ID.

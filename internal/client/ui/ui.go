@@ -12,14 +12,14 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
-// maxConnections does for many browsers: each opens six.
+// maxConnections is enough for many browsers, which open six connections each.
 const maxConnections = 128
 
-// ClientFunc returns how a machine of a site is asked, by its ID. "" is any that answers for the site, and may be another one
-// each time. The page closes the client after each question.
+// ClientFunc returns a client for the machine with the given ID. An empty ID selects any node that can serve the site,
+// possibly a different one each time. The UI closes the client after each query.
 type ClientFunc func(ctx context.Context, id string) (*api.Client, error)
 
-// Run serves the page until ctx ends. It tells out where the page is, and opens it in the browser if it is asked to.
+// Run serves the UI until ctx is done. It prints the URL to out, and opens it if browser is true.
 func Run(ctx context.Context, site ClientFunc, browser bool, out io.Writer) error {
 	s, err := Listen(site)
 	if err != nil {
@@ -35,7 +35,7 @@ func Run(ctx context.Context, site ClientFunc, browser bool, out io.Writer) erro
 	return s.Serve(ctx)
 }
 
-// Server is the page of one site.
+// Server serves the UI for one site.
 type Server struct {
 	newClient ClientFunc
 	listener  net.Listener
@@ -44,17 +44,17 @@ type Server struct {
 	audit     *cachedQuery[[]api.AuditEntry]
 
 	queries sync.WaitGroup
-	ctx     context.Context // of the server: no question outlives it
+	ctx     context.Context // bounds the lifetime of all queries
 	cancel  context.CancelFunc
 
 	mu          sync.Mutex
-	details     map[string]*cachedQuery[nodeDetails] // by ID
+	details     map[string]*cachedQuery[nodeDetails] // by node ID
 	notices     []notice
 	drafts      []draft
-	fetchNotice notice // says that a master fetches an image, or why it could not
+	fetchNotice notice // status or error of a master's image fetch
 }
 
-// Listen takes a free port of the loopback. [Server.Serve] answers there.
+// Listen returns a Server that listens on a free loopback port. Call [Server.Serve] to handle requests.
 func Listen(site ClientFunc) (*Server, error) {
 	listener, err := connlimit.New(maxConnections, nil).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -70,15 +70,15 @@ func Listen(site ClientFunc) (*Server, error) {
 	return s, nil
 }
 
-// URL is where the page is. It lets one browser in.
+// URL returns the single-use login URL.
 func (s *Server) URL() string { return s.auth.loginURL() }
 
-// Serve answers until ctx ends.
+// Serve handles requests until ctx is done.
 func (s *Server) Serve(ctx context.Context) error {
 	server := connlimit.NewHTTPServer(s.auth.middleware(s.routes()), nil)
 	stop := context.AfterFunc(ctx, func() {
 		s.cancel()
-		_ = server.Close() // the browser asks again in two seconds, and then nobody is there: nothing is worth a wait
+		_ = server.Close() // no graceful shutdown: the next poll, in two seconds, fails anyway
 	})
 	defer stop()
 	err := server.Serve(s.listener)

@@ -1,4 +1,4 @@
-// Package uitest has sites for the page to show. Their machines answer over the node API, as real ones do.
+// Package uitest provides fake sites for testing the web UI. Their machines serve the node API.
 package uitest
 
 import (
@@ -24,47 +24,47 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Site is what the machines of a site say.
+// Site is the state that the fake machines report.
 type Site struct {
-	mu sync.Mutex // while the machines answer
+	mu sync.Mutex // held while a request is served
 
-	// Status is that of the first machine, which answers for the site.
+	// Status is the status of the first machine, which serves site-wide requests.
 	Status api.Status
 	// CoordinatorConditions are the conditions that only the coordinator reports.
 	CoordinatorConditions condition.Reports
 	Nodes                 []api.Node
-	Events                []api.Event // on every machine
+	Events                []api.Event // the same for every machine
 	Rollout               api.Rollout
-	// Config is the site's configuration, and ConfigText what is in it.
+	// Config is the status of the site's configuration, and ConfigText is its content.
 	Config     api.Configuration
 	ConfigText string
-	// Me is who asks.
+	// Me is the calling user.
 	Me    api.Me
 	Users []api.User
 	Audit []api.AuditEntry
-	// Fetched, if set, is closed when a master has fetched the image that a rollout is to bring.
+	// Fetched, if not nil, blocks rollout requests until it is closed. It simulates a master's image fetch.
 	Fetched  chan struct{}
 	requests []string
 }
 
-// Token is that of all these sites.
+// Token is the network token of every fake site.
 const Token = "muster1-example-of-a-token-that-opens-nothing"
 
-// Update has the machines say something else from now on.
+// Update changes the site's state under its lock.
 func (s *Site) Update(update func(*Site)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	update(s)
 }
 
-// Requests returns what was asked for that changes something.
+// Requests returns the mutating requests received so far.
 func (s *Site) Requests() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.requests)
 }
 
-// Start has all machines answer that are seen, and returns how they are asked.
+// Start serves the API of every reachable machine, and returns a function that creates their clients.
 func (s *Site) Start(t testing.TB) func(context.Context, string) (*api.Client, error) {
 	t.Helper()
 	dirs := map[string]string{}
@@ -72,7 +72,7 @@ func (s *Site) Start(t testing.TB) func(context.Context, string) (*api.Client, e
 		if node.Path == api.PathNone {
 			continue
 		}
-		dir, err := os.MkdirTemp("", "muster") // the path of a socket has to be short
+		dir, err := os.MkdirTemp("", "muster") // socket paths must be short
 		require.NoError(t, err)
 		server, err := api.Serve(dir, api.SocketName, s.routes(node, i == 0), slog.New(slog.DiscardHandler))
 		require.NoError(t, err)
@@ -146,12 +146,12 @@ func (s *Site) routes(node api.Node, first bool) http.Handler {
 	})
 }
 
-// staticHandler answers what stands there then.
+// staticHandler responds with the current value of *resp.
 func staticHandler[Req, Resp any](e api.Endpoint[Req, Resp], resp *Resp) api.Handler {
 	return api.Handle(e, func(context.Context, Req) (Resp, error) { return *resp, nil })
 }
 
-// changeMember replaces or removes a master.
+// changeMember returns a plan to replace or remove a master.
 func (s *Site) changeMember(_ context.Context, req api.ChangeRequest) (api.Change, error) {
 	i := slices.IndexFunc(s.Nodes, func(n api.Node) bool { return n.ID == req.Node })
 	if i < 0 || !s.Nodes[i].Role.IsMaster() {
@@ -166,7 +166,7 @@ func (s *Site) changeMember(_ context.Context, req api.ChangeRequest) (api.Chang
 	}, nil
 }
 
-// changeConfig gives the site another configuration, whose last line is new.
+// changeConfig returns a plan in which the last line of the configuration changes.
 func (s *Site) changeConfig(_ context.Context, req api.ConfigurationRequest) (plan api.ConfigurationPlan, err error) {
 	if strings.Contains(req.Text, "wrong") {
 		return plan, api.UsageError(errors.New("the configuration:3:1: wrong: this key is not known"))
@@ -198,12 +198,12 @@ func (s *Site) changeConfig(_ context.Context, req api.ConfigurationRequest) (pl
 	return plan, nil
 }
 
-// nodeID is that of the nth machine.
+// nodeID returns the ID of the nth machine.
 func nodeID(n int) string {
 	return "12D3KooW" + string(rune('A'+n)) + "kiosk7dQmVfXyTn2sJpLw4RzEbHgUc8aNvKt"
 }
 
-// Healthy is a site in which nothing is wrong.
+// Healthy returns a healthy site.
 func Healthy() *Site {
 	now := time.Now().UTC()
 	s := &Site{Me: api.Me{Name: "anna", Role: roles.LevelAdmin}}
@@ -291,7 +291,7 @@ k3s-agent:
 	return s
 }
 
-// MidRollout is a site on its way to another image, in which a master has died.
+// MidRollout returns a site in the middle of a rollout, with one master offline.
 func MidRollout() *Site {
 	s := Healthy()
 	s.Rollout.State = rollout.PhaseMasters
