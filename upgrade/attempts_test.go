@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// bootedFrom is a machine that was started from the image, in a slot.
+// bootedFrom returns a machine that booted the image from the given slot.
 func bootedFrom(t *testing.T, slot, id string) *Machine {
 	m := &Machine{OEM: t.TempDir(), Run: t.TempDir()}
 	writeFile(t, m.Run+"/boot.json", fmt.Sprintf(`{"slot":%q,"image":%q}`, slot, id))

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Another disk's data must not be wiped, nor its slots be overwritten.
+// Another disk's data must not be wiped, nor its slots overwritten.
 func TestThePartitionsAreThoseOfTheDiskThatTheMachineWasStartedFrom(t *testing.T) {
 	dir := t.TempDir()
 	f := deviceFinder{sysfs: filepath.Join(dir, "class"), linkDir: filepath.Join(dir, "disk"), bootDevice: "/dev/sdb5"}

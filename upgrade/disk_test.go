@@ -22,13 +22,13 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// fakeImage is an image of a few small files, another for each version.
+// fakeImage is an image with a few small files, which differ for each version.
 type fakeImage struct {
 	version string
-	loader  string       // its boot loader; empty: none
+	loader  string       // boot loader contents; empty for none
 	chunk   func() error // before each file; may be nil
 	pulled  bool
-	trees   []string // what each of them said that it is
+	trees   []string // versions of the trees passed to Reuse
 }
 
 func imageID(version string) string {
@@ -89,15 +89,15 @@ func (f *fakeImage) Unpack(ctx context.Context, dir string, progress func(image.
 
 const testSlotSize = mib
 
-// testDisk is a machine on four files with file systems, as after a power cut or a shutdown.
+// testDisk is a powered-off machine, with one file for each partition.
 type testDisk struct{ dir string }
 
-// None so small that mkfs would leave the journal out.
+// The sizes are large enough for mkfs to create a journal.
 var partitions = map[string]string{"oem": "3m", "state": "6m", "recovery": "5m", "persistent": "3m"}
 
 func (d testDisk) file(partition string) string { return filepath.Join(d.dir, partition+".disk") }
 
-// tempDir is in memory: thousands of copies are made.
+// tempDir returns a directory in memory, because the tests make thousands of copies.
 func tempDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "muster-upgrade-test-")
@@ -106,7 +106,8 @@ func tempDir(t testing.TB) string {
 	return dir
 }
 
-// newDisk returns a machine whose active is `active`, passive `passive` and recovery "recovery"; both are good.
+// newDisk returns a disk with the given good versions in the active and passive slots, and version "recovery" in
+// recovery.
 func newDisk(t testing.TB, active, passive string) testDisk {
 	t.Helper()
 	d := testDisk{tempDir(t)}
@@ -139,16 +140,16 @@ func newDisk(t testing.TB, active, passive string) testDisk {
 	return d
 }
 
-// snapshot is what is on a disk at one time, as a power cut would leave it: what is only in memory is not there.
+// snapshot is the content of a disk as a power failure would leave it, without unflushed writes.
 type snapshot struct {
 	data map[string][]byte // by partition
-	sum  [4]uint64         // the same for the same data, within this process
+	sum  [4]uint64         // hashes of data, valid within this process
 }
 
 func (d testDisk) snapshot(t testing.TB) (s snapshot) {
 	t.Helper()
 	s.data = map[string][]byte{}
-	// Of one moment: what the kernel writes into meanwhile is read again. Two that are the same are.
+	// The kernel may write concurrently, so read until two consecutive snapshots are equal.
 	for tries := 0; ; tries++ {
 		before := s.sum
 		for i, partition := range []string{"oem", "state", "recovery", "persistent"} {
@@ -179,13 +180,13 @@ func (d testDisk) copyTo(t testing.TB, dir string) testDisk {
 	return d.snapshot(t).write(t, dir)
 }
 
-// bootedMachine is a machine that runs: /oem mounted, boot.json written.
+// bootedMachine is a running machine, with /oem mounted and boot.json written.
 type bootedMachine struct {
 	*Machine
 	powerOff func()
 }
 
-// start starts the machine from a slot, as muster-init does.
+// start boots the machine from a slot, as muster-init does.
 func (d testDisk) start(t testing.TB, boot Boot) bootedMachine {
 	t.Helper()
 	dir, err := os.MkdirTemp(d.dir, "run-")
@@ -215,14 +216,15 @@ func (d testDisk) start(t testing.TB, boot Boot) bootedMachine {
 		writeBack(t, m.OEM)
 		require.NoError(t, unmount(m.OEM))
 		for _, loop := range loops {
-			_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear does it otherwise
+			_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear is the fallback
 			require.NoError(t, loop.Close())
 		}
 		require.NoError(t, os.RemoveAll(dir))
 	}}
 }
 
-// simulateGRUB reads the file systems without their journals, decides as GRUB does and writes what GRUB would write.
+// simulateGRUB reads the file systems without replaying their journals, selects a slot and updates the environment as
+// GRUB would.
 func (d testDisk) simulateGRUB(t testing.TB) grub.Decision {
 	t.Helper()
 	views := map[string]grub.SlotView{}
@@ -254,7 +256,7 @@ func (d testDisk) simulateGRUB(t testing.TB) grub.Decision {
 	return decision
 }
 
-// hasFilesystem looks for the magic number of ext4.
+// hasFilesystem reports whether the file has ext4's magic number.
 func hasFilesystem(t testing.TB, file string) bool {
 	t.Helper()
 	data, err := os.ReadFile(file)
@@ -268,9 +270,9 @@ func writeFile(t testing.TB, path, text string) {
 	require.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 }
 
-// slotView is what GRUB sees of a slot file.
+// slotView returns GRUB's view of a slot file.
 func slotView(file string) (v grub.SlotView) {
-	_ = WithSlot(file, false, func(dir string) error { // what cannot be read is what is to be seen
+	_ = WithSlot(file, false, func(dir string) error { // errors are reflected in the view
 		id, err := readIdentity(dir)
 		if err != nil {
 			return err
@@ -309,12 +311,12 @@ func mountLoop(t testing.TB, file, at string, flags uintptr, options string, fn 
 		writeBack(t, at)
 	}
 	require.NoError(t, unmount(at))
-	_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear does it otherwise
+	_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear is the fallback
 	require.NoError(t, loop.Close())
 }
 
-// writeBack brings everything to its place. An unmount alone does not while another test has a copy of the mount in a
-// namespace of its own.
+// writeBack flushes a file system and its journal. An unmount does not suffice while another test's namespace has a
+// copy of the mount.
 func writeBack(t testing.TB, at string) {
 	t.Helper()
 	err := retryWhileBusy(context.Background(), func() error {

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// escapingImage has a link out of its tree where the slot's description goes.
+// escapingImage has a link that escapes the tree where the slot's metadata is written.
 type escapingImage struct {
 	fakeImage
 	to string
@@ -36,7 +36,7 @@ func TestALinkInAnImageLeadsNoWriteOutOfIt(t *testing.T) {
 	require.Empty(t, entries)
 }
 
-// copiedImage has what a build and another machine left in it.
+// copiedImage has another machine's fstab.
 type copiedImage struct{ fakeImage }
 
 func (c *copiedImage) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// As in most containers: root, but without the right to mount.
+// As in most containers, the process is root without CAP_SYS_ADMIN.
 func TestWhoMayNotMountIsToldSo(t *testing.T) {
 	const mark = "MUSTER_MAY_NOT_MOUNT"
 	if os.Getenv(mark) != "" {

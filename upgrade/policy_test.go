@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// fallbackState is a machine that runs v0 from passive, for v1 was given up.
+// fallbackState returns a machine that fell back from v1 to v0 in the passive slot.
 func fallbackState(cause string) bootState {
 	return bootState{
 		boot:  Boot{Slot: Passive, Image: "v0"},
@@ -72,7 +72,7 @@ func TestAPolicyThatRefusesAnUpgradeSaysWhatToDo(t *testing.T) {
 	for name, c := range map[string]struct {
 		known  bootState
 		o      Options
-		says   string // empty: it is allowed
+		says   string // empty if the upgrade is allowed
 		forced bool   // --force allows it
 	}{
 		"nothing speaks against it":    {known: good},

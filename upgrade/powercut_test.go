@@ -24,8 +24,8 @@ type cutScenario struct {
 	disk    func(t testing.TB) testDisk
 	boot    Boot
 	run     func(m *Machine, o Options) error
-	verify  func(t testing.TB, d testDisk) // what must hold once it was done, perhaps again
-	mayBoot []string                       // versions that may start after a cut
+	verify  func(t testing.TB, d testDisk) // postcondition of the operation, also when repeated
+	mayBoot []string                       // versions that may boot after a power failure
 }
 
 func upgradeTo(version string, recovery bool) func(*Machine, Options) error {
@@ -144,7 +144,7 @@ func cutScenarios() []cutScenario {
 		{
 			"reset with a lost COS_STATE", func(t testing.TB) testDisk {
 				d := fresh(t)
-				// a journal of 4 MiB comes into it
+				// Leave space for a 4 MiB journal.
 				require.NoError(t, os.WriteFile(d.file("state"), make([]byte, 10*mib), 0o600))
 				m := d.start(t, bootedRecovery)
 				require.NoError(t, m.RequestReset(Options{}))
@@ -160,8 +160,8 @@ func cutScenarios() []cutScenario {
 	}
 }
 
-// cutRounds differ in what the kernel happens to have written back by the time of a cut. One has every step: the race
-// detector, under which a round takes seven times as long, need not see more.
+// cutRounds returns the number of rounds, which differ only in what the kernel has written back. One round covers every
+// step, which suffices for the race detector, where it takes seven times as long.
 func cutRounds() int {
 	if raceEnabled {
 		return 1
@@ -172,7 +172,7 @@ func cutRounds() int {
 func TestAPowerCutAtAnyStepLeavesAGoodImageThatStarts(t *testing.T) {
 	var total, checked atomic.Int64
 	var writtenBack atomic.Int64
-	t.Cleanup(func() { // the scenarios have ended then
+	t.Cleanup(func() { // runs after the parallel subtests
 		t.Logf("power-cut: %d cuts, %d different disks; %d times GRUB and Linux would have seen different images",
 			total.Load(), checked.Load(), mixedBoots.Load())
 		if !raceEnabled {
@@ -182,7 +182,7 @@ func TestAPowerCutAtAnyStepLeavesAGoodImageThatStarts(t *testing.T) {
 	})
 	for _, s := range cutScenarios() {
 		t.Run(s.name, func(t *testing.T) {
-			t.Parallel() // most of the time is waiting for unmounts
+			t.Parallel() // most of the time is spent waiting for unmounts
 			cuts, different := 0, map[[4]uint64]bool{}
 			origin := s.disk(t)
 			cutsDir, free := tempDir(t), make(chan struct{}, 12)
@@ -193,7 +193,7 @@ func TestAPowerCutAtAnyStepLeavesAGoodImageThatStarts(t *testing.T) {
 				random := rand.New(rand.NewPCG(uint64(round), 1)) //nolint:gosec // a test that can be repeated
 				m := work.start(t, s.boot)
 				err := s.run(m.Machine, Options{Step: func(step string) {
-					// Memory reaches the disk when the kernel likes; a cut may come before and after.
+					// The kernel may write back at any time, so cut the power both before and after.
 					for _, writeBack := range []bool{false, true} {
 						if writeBack {
 							if round == 0 || random.IntN(2) == 0 {
@@ -231,8 +231,8 @@ func TestAPowerCutAtAnyStepLeavesAGoodImageThatStarts(t *testing.T) {
 	}
 }
 
-// syncMounted writes back what this process has mounted of a device, and says on how many of its file descriptors it
-// found it: the mounts of package upgrade are in no table.
+// syncMounted syncs this process's mounts of a device and returns their number. It finds them by file descriptor,
+// because they are detached.
 func syncMounted(t testing.TB, device string) (found int) {
 	t.Helper()
 	var disk unix.Stat_t
@@ -245,14 +245,14 @@ func syncMounted(t testing.TB, device string) (found int) {
 		if unix.Stat(path, &st) != nil || st.Mode&unix.S_IFMT != unix.S_IFDIR || st.Dev != disk.Rdev {
 			continue
 		}
-		if syncFS(path+"/.") == nil { // it may be closed meanwhile
+		if syncFS(path+"/.") == nil { // it may have been closed concurrently
 			found++
 		}
 	}
 	return found
 }
 
-// checkAfterCut starts the machine from a disk as the cut left it, and does the operation again.
+// checkAfterCut boots the machine from the disk that a power failure left, and repeats the operation.
 func checkAfterCut(t testing.TB, s cutScenario, d testDisk, when string) {
 	t.Helper()
 	again := d.copyTo(t, filepath.Join(d.dir, "again"))
@@ -263,15 +263,15 @@ func checkAfterCut(t testing.TB, s cutScenario, d testDisk, when string) {
 	}
 
 	m := again.start(t, s.boot)
-	// The cut may have come after the swap: then the machine runs what it ran, from where that is now.
+	// If power failed after the swap, the running image is the same but its slot has moved.
 	err := s.run(m.Machine, Options{})
 	m.powerOff()
 	require.NoError(t, err, when)
 	s.verify(t, again)
 }
 
-// checkBootable tells whether Linux finds the slot that GRUB chose, which must be whole then. GRUB may have seen active before
-// it was renamed, and Linux afterwards: muster-init restarts the machine, and GRUB sees what Linux saw.
+// checkBootable reports whether Linux finds the slot that GRUB chose, which must then be intact. GRUB may see the slot
+// before a rename and Linux after it. muster-init then reboots, and the second boot is consistent.
 func checkBootable(t testing.TB, s cutScenario, d testDisk, when string) (found bool) {
 	t.Helper()
 	decision := d.simulateGRUB(t)
@@ -283,7 +283,7 @@ func checkBootable(t testing.TB, s cutScenario, d testDisk, when string) (found 
 	if s.boot.Reset && !decision.Reset {
 		s.verify(t, d)
 	}
-	// Linux replays the journal; what GRUB chose must be whole for it.
+	// Linux replays the journal, after which GRUB's choice must be intact.
 	at := tempDirIn(t, d.dir)
 	mountLoop(t, d.file(partition), at, unix.MS_RDONLY, "", func() {
 		file := filepath.Join(at, SlotFile(decision.Slot))
@@ -304,5 +304,5 @@ func checkBootable(t testing.TB, s cutScenario, d testDisk, when string) (found 
 	return found
 }
 
-// mixedBoots counts the cuts where the kernel of one image would find the root of the other.
+// mixedBoots counts the power failures after which one image's kernel would find another's root.
 var mixedBoots atomic.Int64

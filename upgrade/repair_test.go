@@ -14,11 +14,11 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// corruptSuperblock has a file system that ext4 cannot mount and e2fsck can repair.
+// corruptSuperblock damages a file system so that it cannot be mounted, but e2fsck can repair it.
 func corruptSuperblock(t *testing.T, file string) {
 	t.Helper()
 	require.NoError(t, os.Truncate(file, 20*mib))
-	// a backup is at 8 MiB
+	// Grow it to include the backup superblock at 8 MiB.
 	out, err := exec.Command("sh", "-c", `e2fsck -fp "$0"; resize2fs "$0"`, file).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	f, err := os.OpenFile(file, os.O_RDWR, 0)
@@ -89,7 +89,7 @@ func TestAGoodImageThatDidNotComeUpIsNotToBlame(t *testing.T) {
 	require.Equal(t, Active, next.simulateGRUB(t).Slot, "it may have been the power")
 	require.Equal(t, Passive, next.simulateGRUB(t).Slot)
 
-	// Its slot is whole: an upgrade to the same image has it started again.
+	// The slot is intact, so an upgrade to the same image makes it boot again.
 	r, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{})
 	require.NoError(t, err)
 	require.True(t, r.Unchanged)

@@ -20,11 +20,11 @@ import (
 
 var bootedRecovery = Boot{Slot: Recovery, Image: imageID("recovery")}
 
-// Some flickers in the first minutes of a machine's life must not cost a journey to it.
+// A few power failures during a machine's first boots must not require a site visit.
 func TestRecoveryThatNobodyAskedForHasTheSlotsTriedAgain(t *testing.T) {
 	d := newDisk(t, "v1", "v1")
 	m := d.start(t, Boot{Slot: Active, Image: imageID("v1")})
-	m.updateEnv(t, func(e *grub.Env) { *e = grub.Env{MaxTries: 2} }) // as a new disk has it
+	m.updateEnv(t, func(e *grub.Env) { *e = grub.Env{MaxTries: 2} }) // as on a new disk
 	m.powerOff()
 	var started []string
 	for range 5 { // the power fails each time
@@ -69,7 +69,7 @@ func TestAFullOEMDoesNotKeepAGoodImageFromBeingGood(t *testing.T) {
 	})
 	hist := filepath.Join(m.OEM, "muster")
 	require.NoError(t, os.RemoveAll(hist))
-	require.NoError(t, os.WriteFile(hist, nil, 0o600)) // no folder for the story, as when the disk is full
+	require.NoError(t, os.WriteFile(hist, nil, 0o600)) // blocks the history directory, simulating a full disk
 	require.Error(t, m.MarkGood(Options{}))
 	require.Equal(t, []string{imageID("v0")}, m.env(t).Good)
 
@@ -80,7 +80,7 @@ func TestAFullOEMDoesNotKeepAGoodImageFromBeingGood(t *testing.T) {
 	require.Len(t, s.Quarantined, 1, "what fell back is not forgotten")
 }
 
-// Three ids are kept: the one that an upgrade leaves behind must be among them after the new image's own.
+// Only three IDs are kept. The previous image must remain among them after the new one is added.
 func TestTheImageThatRanStaysGoodHoweverOldItIs(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v4"), imageID("v3"), imageID("v1")} })
@@ -92,18 +92,18 @@ func TestTheImageThatRanStaysGoodHoweverOldItIs(t *testing.T) {
 
 func TestAnUpgradeInRecoveryKeepsTheOnlyGoodImage(t *testing.T) {
 	_, m := bootFresh(t, bootedRecovery)
-	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v1")} }) // v0 in passive never proved good
+	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v1")} }) // v0 in passive was never marked good
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
 	require.NoError(t, err)
 	require.Equal(t, map[string]string{Active: "v2", Passive: "v1", Recovery: "recovery"}, m.versions(t))
 }
 
-// killedEnv makes the test's program one that is killed while it writes a slot of the device that it names.
+// killedEnv makes the test binary kill itself while it writes a slot on the named device.
 const killedEnv = "MUSTER_TEST_KILLED"
 
 func TestMain(m *testing.M) {
 	if device := os.Getenv(killedEnv); device != "" {
-		fmt.Println(crashWhileWritingSlot(device)) // the parent wants no words
+		fmt.Println(crashWhileWritingSlot(device)) // reached only on error
 		os.Exit(1)
 	}
 	os.Exit(m.Run())

@@ -36,6 +36,6 @@ func TestALoaderIsSignedByWhomTheFirmwareKnows(t *testing.T) {
 	require.True(t, isSignedBy(append([]byte("MZ"), old.RawSubject...), firmware))
 	require.False(t, isSignedBy(append([]byte("MZ"), next.RawSubject...), firmware))
 	for n := range len(firmware) {
-		isSignedBy(old.RawSubject, firmware[:n]) // does not end the program
+		isSignedBy(old.RawSubject, firmware[:n]) // must not panic
 	}
 }

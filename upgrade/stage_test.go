@@ -30,14 +30,14 @@ func (m bootedMachine) requirePending(t testing.TB, digest string) {
 	require.Equal(t, digest, waiting)
 }
 
-// slotsWithStaged is what the slots of `untouched` and an image that is staged hold.
+// slotsWithStaged returns initialVersions with a staged version added.
 func slotsWithStaged(version string) map[string]string {
 	all := maps.Clone(initialVersions)
 	all[Staged] = version
 	return all
 }
 
-// diskWithStaged is a disk with that image beside v1 and v0.
+// diskWithStaged returns a disk with v1 and v0 in its slots, and the given version staged.
 func diskWithStaged(t testing.TB, version string) testDisk {
 	t.Helper()
 	d := newDisk(t, "v1", "v0")
@@ -120,14 +120,14 @@ func TestAStagedImageThatRottedIsNotArmed(t *testing.T) {
 	require.Equal(t, "v2", m.versions(t)[Active])
 }
 
-// unreachableImage is an image whose registry is away.
+// unreachableImage is an image whose registry is down.
 type unreachableImage struct{ fakeImage }
 
 func (*unreachableImage) Pull(context.Context) error { return image.ErrUnreachable }
 
 func TestANewerImageTakesTheRoomOfTheStagedOneOnceItIsAtHand(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
-	m.slotSize = 2 * mib // there is room for one
+	m.slotSize = 2 * mib // only one fits
 	m.stage(t, "v2")
 	_, err := m.Upgrade(t.Context(), &unreachableImage{fakeImage{version: "v3"}}, Options{Stage: true})
 	require.ErrorIs(t, err, image.ErrUnreachable)
@@ -182,7 +182,7 @@ func TestAfterAFallbackTheStagedImageReplacesTheOneThatFailed(t *testing.T) {
 	require.Equal(t, map[string]string{Active: "v2", Passive: "v0", Recovery: "recovery"}, m.versions(t))
 }
 
-// A site that went back, and then goes on after all, has machines that hold the image already.
+// If a site rolls back and then retries the same version, its machines already hold the image.
 func TestWhatWasRolledBackIsStagedAndTriedAgain(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	require.NoError(t, m.Rollback(Options{}))
@@ -195,7 +195,8 @@ func TestWhatWasRolledBackIsStagedAndTriedAgain(t *testing.T) {
 	require.Equal(t, OutcomeStarted, s.LastUpgrade.Outcome)
 }
 
-// An image that was given up for the power's sake is in active still: to stage it must not have the next boot try it.
+// An image whose attempts were exhausted by power failures is still in the active slot. Staging it must not make it
+// boot.
 func TestStagingWhatIsInActiveArmsNothing(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	m.updateEnv(t, func(e *grub.Env) { e.Active = grub.Trial{ID: imageID("v1"), Tries: grub.GoodTries} })
@@ -206,7 +207,7 @@ func TestStagingWhatIsInActiveArmsNothing(t *testing.T) {
 	require.Equal(t, before, m.env(t))
 }
 
-// expectStaged is holds for an image that is staged: the slots are as they were.
+// expectStaged returns a check that the version is staged and the slots are unchanged.
 func expectStaged(version string) func(testing.TB, testDisk) {
 	return func(t testing.TB, d testDisk) {
 		at := tempDirIn(t, d.dir)

@@ -21,7 +21,7 @@ import (
 
 var bootedActive = Boot{Slot: Active, Image: imageID("v1")}
 
-// bootFresh starts a fresh machine (v1 in active, v0 in passive, both good) for the time of a test.
+// bootFresh boots a new machine (v1 in active, v0 in passive, both good) for the duration of a test.
 func bootFresh(t *testing.T, boot Boot) (testDisk, bootedMachine) {
 	t.Helper()
 	d := newDisk(t, "v1", "v0")
@@ -44,7 +44,7 @@ func (m bootedMachine) updateEnv(t testing.TB, change func(*grub.Env)) {
 	require.NoError(t, env.Write(envPath(m.OEM)))
 }
 
-// setBooted makes it a machine that was started from another slot.
+// setBooted simulates a boot from another slot.
 func (m bootedMachine) setBooted(t testing.TB, slot, version string) {
 	t.Helper()
 	require.NoError(t, os.WriteFile(filepath.Join(m.Run, "boot.json"),
@@ -144,7 +144,7 @@ func TestAnUpgradeThatFailsLeavesTheMachineAsItWas(t *testing.T) {
 			require.ErrorIs(t, err, c.want)
 			require.Equal(t, initialVersions, m.versions(t))
 			require.Equal(t, before, m.env(t))
-			expectSlot(Active, "v1")(t, d) // and no transition
+			expectSlot(Active, "v1")(t, d) // also checks that no transition image remains
 			require.Equal(t, !errors.Is(c.want, ErrNoSpace), c.img.pulled, "what has no room is not pulled")
 		})
 	}
@@ -154,7 +154,7 @@ func TestAFullOEMStopsTheUpgradeBeforeTheSwap(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	f, err := os.Create(filepath.Join(m.OEM, "full"))
 	require.NoError(t, err)
-	for _, size := range []int{64 << 10, 1 << 10} { // the last blocks, too
+	for _, size := range []int{64 << 10, 1 << 10} { // fill the last blocks too
 		for err = nil; err == nil; {
 			if _, err = f.Write(make([]byte, size)); err == nil {
 				err = f.Sync()
@@ -173,12 +173,12 @@ func TestOneUpgradeAtATime(t *testing.T) {
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2", chunk: func() error {
 		require.ErrorIs(t, m.Rollback(Options{}), ErrBusy)
 		_, err := m.State(t.Context(), false)
-		return err // which may look meanwhile
+		return err // State does not need the lock
 	}}, Options{})
 	require.NoError(t, err)
 }
 
-// The agent marks the image good some seconds after each start, also when it was good before.
+// The agent marks the image good shortly after each boot, even if it already is.
 func TestAnUpgradeDoesNotFailBecauseTheAgentMakesANote(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	ctx, stop := context.WithCancel(t.Context())
@@ -187,7 +187,7 @@ func TestAnUpgradeDoesNotFailBecauseTheAgentMakesANote(t *testing.T) {
 	defer stop()
 	agent.Go(func() {
 		for ctx.Err() == nil {
-			_ = m.MarkGood(Options{}) // ErrBusy while the upgrade works
+			_ = m.MarkGood(Options{}) // ErrBusy during the upgrade
 		}
 	})
 	for range 20 {
@@ -217,7 +217,7 @@ func TestWhatFellBackIsQuarantinedOnceTheOtherImageProvedGood(t *testing.T) {
 	require.ErrorIs(t, upgrade(false), ErrRefused)
 	require.NoError(t, m.Unquarantine("sha256:"+imageID("v1"), "it was the switch", Options{}))
 	require.ErrorIs(t, m.Unquarantine(imageID("v1"), "again", Options{}), ErrRefused)
-	m.updateEnv(t, func(e *grub.Env) { e.FellBack = "active:tries" }) // a restart
+	m.updateEnv(t, func(e *grub.Env) { e.FellBack = "active:tries" }) // a reboot
 	require.NoError(t, m.MarkGood(Options{}))
 	s, err = m.State(t.Context(), false)
 	require.NoError(t, err)
@@ -315,7 +315,7 @@ func TestWhatWasRolledBackDoesNotProveGoodUntilTheRestart(t *testing.T) {
 
 func TestARollbackThatFailsIsNone(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
-	obstacle := filepath.Dir(historyPath(m.OEM)) // a link to nowhere: nothing to read in it, and nothing can be written
+	obstacle := filepath.Dir(historyPath(m.OEM)) // a dangling link: reads find nothing, and writes fail
 	require.NoError(t, os.RemoveAll(obstacle))
 	require.NoError(t, os.Symlink("nowhere", obstacle))
 	require.Error(t, m.Rollback(Options{}))
@@ -476,7 +476,7 @@ func TestWhatWasRolledBackIsJudgedAgainWhenItIsStartedAgain(t *testing.T) {
 	d, m := bootFresh(t, bootedActive)
 	require.NoError(t, m.Rollback(Options{}))
 	require.NoError(t, syncFS(m.OEM))
-	// A reset, or recovery's last resort, lets it be tried again.
+	// A reset, or recovery as the last resort, allows another attempt.
 	again := d.copyTo(t, filepath.Join(tempDir(t), "again")).start(t, bootedActive)
 	defer again.powerOff()
 	again.updateEnv(t, func(e *grub.Env) { e.Active = grub.Trial{ID: imageID("v1"), Tries: 1} })
@@ -493,7 +493,7 @@ func TestWhoChangesHisMindBeforeTheRestartTakesNoRunningSlotAway(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
 		return WithSlot(v.path(Active), false, func(root string) error {
-			m.Root = root // as that of a machine: the slot file, through a loop device
+			m.Root = root // as on a real machine: the slot file on a loop device
 			for _, version := range []string{"v2", "v1", "v3"} {
 				_, err := m.Upgrade(t.Context(), &fakeImage{version: version}, Options{})
 				require.NoError(t, err, version)
@@ -535,8 +535,8 @@ func FuzzReadIdentity(f *testing.F) {
 	})
 }
 
-// The site asks for its image until it lies on every machine. One that does not start is unpacked once, and costs no
-// restart.
+// A rollout retries until every machine has staged the image. An unbootable one must be unpacked only once, and cost no
+// reboot.
 func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	starts := 0
@@ -565,7 +565,7 @@ func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
 	require.NoError(t, err, "a mended image")
 }
 
-// misreadImage is an image on a faulty disk, which returns its kernel with other bytes than were written.
+// misreadImage simulates a faulty disk that corrupts the kernel after it is written.
 type misreadImage struct{ *image.Image }
 
 func (m misreadImage) Unpack(ctx context.Context, dir string, progress func(image.Progress)) error {

@@ -13,22 +13,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// initramfs is a folder that stands for the root of an initramfs, with an image, in a mount namespace of its own.
+// initramfs is a directory that simulates the root of an initramfs, with an image, in a private mount namespace.
 type initramfs struct {
 	t       *testing.T
 	machine *machine
 	devices map[string]string
-	secrets bool   // COS_OEM has some
-	state   string // the folder that COS_STATE was made from
+	secrets bool   // COS_OEM has an encrypted directory
+	state   string // the source directory of COS_STATE
 }
 
-// inNamespace runs the test on a thread that nothing else runs on afterwards: its mounts go with it.
+// inNamespace runs test in a new mount namespace, on a thread that is discarded afterwards.
 func inNamespace(t *testing.T, test func()) {
 	t.Helper()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runtime.LockOSThread() // not unlocked: the thread ends with this
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		require.NoError(t, unix.Unshare(unix.CLONE_NEWNS|unix.CLONE_FS))
 		require.NoError(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 		test()
@@ -87,7 +87,7 @@ func (i *initramfs) boot(slot string, layout ...[]byte) error {
 	return i.runPlan("root=LABEL=COS_STATE cos-img/filename=/cOS/active.img muster.slot="+slot, layout...)
 }
 
-// runPlan does all of a plan.
+// runPlan executes every step of a plan.
 func (i *initramfs) runPlan(commandLine string, layout ...[]byte) error {
 	i.t.Helper()
 	steps, err := Plan(Input{CommandLine: commandLine, Layout: layout, Devices: i.devices, Secrets: i.secrets})

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newImage is an image with a shell and, as the program of that name, a script.
+// newImage returns a machine whose image has a shell, and script at the path executable.
 func newImage(t *testing.T, executable, script string) *machine {
 	t.Helper()
 	m := newMachine(t.TempDir(), &console{}, nil)

@@ -16,7 +16,7 @@ func TestWhatIsNotFoundIsSaidInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newMachine(t.TempDir(), &console{}, nil).devices
 		d.probe = func(string) superblock { return superblock{} }
-		<-time.After(time.Hour) // a disk was repaired before; each wait has its own time
+		<-time.After(time.Hour) // simulates an earlier fsck; each wait has its own timeout
 		start := time.Now()
 		_, err := d.find(deviceQuery{label: "NO_SUCH_LABEL"}, stateTimeout)
 		require.ErrorIs(t, err, ErrNoState)
@@ -40,7 +40,7 @@ func TestADeviceThatDoesNotAnswerIsGivenUp(t *testing.T) {
 	})
 }
 
-// twoDisks is a machine with sda, which another machine had before, and sdb, which it was started from.
+// twoDisks returns a machine that booted from sdb and also has sda, the disk of an earlier installation.
 func twoDisks(t *testing.T) (*devices, map[string]superblock) {
 	t.Helper()
 	m := newMachine(t.TempDir(), &console{}, nil)
@@ -95,7 +95,7 @@ func TestALiveSystemIsFoundOnACDAndOnAStick(t *testing.T) {
 	d.optical = true
 	require.Equal(t, "/dev/sr0", d.scan(deviceQuery{label: medium.label, uuid: medium.uuid}))
 	delete(on, "/dev/sr0")
-	on["/dev/sdb3"], on["/dev/sdb5"] = medium, medium // the whole stick, and its first partition
+	on["/dev/sdb3"], on["/dev/sdb5"] = medium, medium // the whole USB drive, and its first partition
 	require.Equal(t, "/dev/sdb3", d.scan(deviceQuery{label: medium.label, uuid: medium.uuid}))
 	require.Empty(t, d.problems)
 }

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withNetwork runs the test in a network of its own: a card without an address, and the address that a server there has.
+// withNetwork runs test in a new network namespace, with an unconfigured NIC and the address for a server.
 func withNetwork(t *testing.T, test func(server string, nic NIC)) {
 	t.Helper()
 	inNamespace(t, func() {
@@ -41,12 +41,12 @@ func withNetwork(t *testing.T, test func(server string, nic NIC)) {
 	})
 }
 
-// serve must be called on the test's own thread, which is in the network.
+// serve must be called on the test's thread, which is in the network namespace.
 func serve(t *testing.T, address string, handler http.Handler) {
 	t.Helper()
 	_, port, err := net.SplitHostPort(address)
 	require.NoError(t, err)
-	listener, err := net.Listen("tcp4", ":"+port) // the card has no address yet
+	listener, err := net.Listen("tcp4", ":"+port) // the NIC has no address yet
 	require.NoError(t, err)
 	server := &http.Server{Handler: handler}
 	done := make(chan error)
@@ -57,7 +57,7 @@ func serve(t *testing.T, address string, handler http.Handler) {
 	})
 }
 
-// fileVersion is a file as a server has it.
+// fileVersion is one version of the served file.
 type fileVersion struct {
 	name string
 	data []byte
@@ -67,11 +67,11 @@ func newFileVersion(name string, seed uint64) fileVersion {
 	data := make([]byte, 3<<20)
 	random := rand.NewChaCha8([32]byte{byte(seed)})
 	_, _ = random.Read(data[:1<<20]) // never fails
-	_, _ = random.Read(data[2<<20:]) // what lies between is empty
+	_, _ = random.Read(data[2<<20:]) // the middle stays zero
 	return fileVersion{name, data}
 }
 
-// truncatingWriter ends an answer after so many bytes.
+// truncatingWriter aborts a response after left bytes.
 type truncatingWriter struct {
 	http.ResponseWriter
 	left int
@@ -87,9 +87,9 @@ func (c *truncatingWriter) Write(data []byte) (int, error) {
 func TestASlotFileIsFetchedWhateverTheServerDoes(t *testing.T) {
 	first, second := newFileVersion("first", 1), newFileVersion("second", 2)
 	for name, test := range map[string]struct {
-		answers []string // one after the other; the last one stays
+		answers []string // in order; the last one repeats
 		want    fileVersion
-		ranges  int // how often the server was asked for the rest
+		ranges  int // expected number of range requests
 	}{
 		"at once":                     {[]string{"first"}, first, 0},
 		"cut off twice":               {[]string{"first cut", "first cut", "first"}, first, 2},
@@ -165,7 +165,7 @@ func TestAnImageThatDoesNotFitIsNotFetched(t *testing.T) {
 	require.Greater(t, free, int64(1<<20))
 }
 
-// Machines of an office may try the network first, and the laptop that served them may be gone.
+// Machines may be set to try PXE first, and the laptop that served them may be gone.
 func TestAMachineWithAnotherSystemDoesNotWaitForeverForAServer(t *testing.T) {
 	m := newMachine(t.TempDir(), &console{}, nil)
 	require.False(t, m.devices.hasPartitions())

@@ -15,8 +15,7 @@ import (
 
 const mib = 1 << 20
 
-// newDisk is a disk with a partition of 4 MiB and then one of 20 MiB, as the last one, that was copied to a
-// larger disk of size bytes.
+// newDisk returns a disk with partitions of 4 MiB and 20 MiB that was copied to a larger disk of size bytes.
 func newDisk(t *testing.T, size int64) *os.File {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "disk")
@@ -68,7 +67,7 @@ func TestAPowerCutWhileGrowingLeavesATable(t *testing.T) {
 	f := newDisk(t, 100*mib)
 	g, err := planGrowth(f, 100*mib, 512, 6)
 	require.NoError(t, err)
-	_, err = f.WriteAt(g.backup, g.backupAt) // the power goes here
+	_, err = f.WriteAt(g.backup, g.backupAt) // power fails here
 	require.NoError(t, err)
 	again, err := planGrowth(f, 100*mib, 512, 6)
 	require.NoError(t, err)
@@ -113,14 +112,14 @@ func FuzzPlanGrowth(f *testing.F) {
 	})
 }
 
-// This kernel reads no partition table; partx tells it of the partitions, as the kernel of an image would know them.
+// The test kernel may not parse partition tables, so partx registers the partitions.
 func TestAFileSystemGrowsWithItsPartition(t *testing.T) {
 	f := newDisk(t, 32*mib)
 	runCommand(t, "mkfs.ext4", "-q", "-L", labelPersistent, "-E", fmt.Sprintf("offset=%d", 5*mib), f.Name(), "20M")
 	require.NoError(t, f.Truncate(300*mib))
 	loop := runCommand(t, "losetup", "-f", "--show", f.Name())
 	t.Cleanup(func() { runCommand(t, "losetup", "-d", loop) })
-	// a killed run leaves its partitions to the next holder of the loop device
+	// A killed test run may have left partitions on the loop device.
 	runCommand(t, "partx", "-d", "--nr", "1:128", loop)
 	runCommand(t, "partx", "-a", loop)
 	t.Cleanup(func() { runCommand(t, "partx", "-d", loop) })
@@ -139,7 +138,7 @@ func TestAFileSystemGrowsWithItsPartition(t *testing.T) {
 	require.NoError(t, mount(device, target, "ext4", "rw,noatime"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(target, 0)) })
 	if err := m.resize(device, target); err != nil {
-		// Containers without CAP_SYS_RESOURCE may not; what the machine's own boot does is for the tests in a VM.
+		// Resizing needs CAP_SYS_RESOURCE, which containers may lack. The VM tests cover it.
 		require.ErrorIs(t, err, unix.EPERM)
 	}
 	require.NoError(t, m.grow(device), "the second boot has nothing to do")

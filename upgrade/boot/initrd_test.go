@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newTree is an image's tree with a kernel of some modules.
+// newTree returns an image tree with a few kernel modules.
 func newTree(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()

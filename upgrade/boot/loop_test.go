@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A container has the devices that were there when it was started.
+// A container has only the device nodes that existed when it started.
 func TestALoopDeviceWithoutANodeGetsOne(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(file, make([]byte, 4096), 0o600))

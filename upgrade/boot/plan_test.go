@@ -15,7 +15,7 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files anew")
 
-// A file in testdata/plan is a command line, the devices and the layout files, then `----` and the plan or the error.
+// Each file in testdata/plan has a command line, devices and layout files, then `----` and the expected plan or error.
 func TestPlansAreWhatTheFilesSay(t *testing.T) {
 	files, err := filepath.Glob("testdata/plan/*.txt")
 	require.NoError(t, err)

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// withSecrets is a machine whose COS_OEM has some. A script in muster's place opens them: while they are locked, a
-// folder among them has another name.
+// withSecrets returns a machine whose COS_OEM has secrets. script replaces muster, and simulates unlocking by renaming
+// a directory.
 func withSecrets(t *testing.T, script string) *initramfs {
 	t.Helper()
 	i := newInitramfs(t)

@@ -92,7 +92,7 @@ func TestAMachineKeepsItsID(t *testing.T) {
 	require.Equal(t, first, second)
 }
 
-// Recovery has memory in the place of the machine's data, and networkd asks DHCP by the machine-id.
+// Recovery runs without the persistent data, and networkd derives its DHCP client ID from the machine-id.
 func TestField07RecoveryAsksDHCPAsTheMachineThatItIs(t *testing.T) {
 	dir := t.TempDir()
 	duplicate := dir + "/oem/muster/machine-id"
@@ -106,7 +106,7 @@ func TestField07RecoveryAsksDHCPAsTheMachineThatItIs(t *testing.T) {
 	require.Equal(t, active, id("/memory"))
 	require.Equal(t, active, id("/local"))
 
-	require.NoError(t, os.Remove(duplicate)) // a machine that was installed before there was one
+	require.NoError(t, os.Remove(duplicate)) // a machine installed before the copy existed
 	require.Equal(t, active, id("/local"))
 	require.Equal(t, active, id("/another-memory"))
 	require.NoError(t, os.RemoveAll(dir+"/local")) // a reset
@@ -128,7 +128,7 @@ func TestANonsenseIDIsReplaced(t *testing.T) {
 
 func TestAMachineHasAnIDEvenWhenItCannotBeKept(t *testing.T) {
 	dir := t.TempDir()
-	require.NoError(t, os.WriteFile(dir+"/local", nil, 0o644)) // in the way of a directory
+	require.NoError(t, os.WriteFile(dir+"/local", nil, 0o644)) // blocks the directory
 	require.ErrorContains(t, persistMachineID(dir+"/local/machine-id", dir+"/copy", dir+"/machine-id"), "keep the machine-id")
 	_, err := readMachineID(dir + "/machine-id")
 	require.NoError(t, err)

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withMuster is a machine whose image has a script in muster's place. What it tells is in the file that is returned.
+// withMuster returns a machine whose muster binary is script, and the path of its console output.
 func withMuster(t *testing.T, script string) (m *machine, output string) {
 	t.Helper()
 	output = filepath.Join(t.TempDir(), "console")
@@ -51,7 +51,7 @@ func TestAnEncryptedPartitionIsWhatItsOpenerSays(t *testing.T) {
 				require.Len(t, m.problems, 1)
 				require.Contains(t, m.problems[0], test.problem)
 			}
-			if test.device == "" { // an ext4 of before may shine through
+			if test.device == "" { // an old ext4 superblock may still be visible
 				require.NoError(t, m.runStep(Step{Op: OpCheck, Source: partition}))
 				require.ErrorIs(t, m.execute(Step{Op: OpMount, Source: partition, Target: t.TempDir(), Type: "ext4"}), errLocked)
 			}

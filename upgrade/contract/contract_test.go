@@ -23,7 +23,7 @@ import (
 
 var builtInit []byte
 
-// noopSource is a program that does nothing. Like that of coreutils, it knows its name when it is called true.
+// noopSource is a program that does nothing. Given the argument "true", it prints the version of coreutils' true.
 const noopSource = `package main
 
 import "os"
@@ -35,7 +35,7 @@ func main() {
 }
 `
 
-// buildInit is a real Go program whose build information carries the path of muster-init.
+// buildInit returns a Go binary whose build information has the path of muster-init.
 func buildInit(t testing.TB) []byte {
 	t.Helper()
 	if builtInit != nil {
@@ -68,7 +68,7 @@ func cpio(files ...file) []byte {
 	return b.Bytes()
 }
 
-// fakeKernel is the start of an x86 kernel that says its version.
+// fakeKernel returns the header of an x86 kernel with the given version.
 func fakeKernel(version string) []byte {
 	b := make([]byte, 0x400)
 	copy(b[0x202:], "HdrS")
@@ -77,7 +77,7 @@ func fakeKernel(version string) []byte {
 	return b
 }
 
-// packedKernel is a kernel with that in it, which must be an ELF program to start.
+// packedKernel returns a kernel with the compressed payload exe, which is valid only if it is an ELF binary.
 func packedKernel(t testing.TB, version, exe string) []byte {
 	var packed bytes.Buffer
 	w := lz4.NewWriter(&packed)
@@ -85,7 +85,7 @@ func packedKernel(t testing.TB, version, exe string) []byte {
 	_, err := w.Write([]byte(exe))
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
-	packed.Write([]byte{0, 0, 0, 0}) // the size of the program
+	packed.Write([]byte{0, 0, 0, 0}) // the uncompressed size
 	b := fakeKernel(version)
 	b[0x1f1] = 1
 	binary.LittleEndian.PutUint32(b[0x24c:], uint32(packed.Len()))
@@ -131,7 +131,7 @@ const (
 	arm64 = 183
 )
 
-// completeTree is a tree that lacks nothing.
+// completeTree returns a tree that satisfies the contract.
 func completeTree(t testing.TB, exe []byte) string {
 	t.Helper()
 	root := t.TempDir()
@@ -156,7 +156,7 @@ func completeTree(t testing.TB, exe []byte) string {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 		require.NoError(t, os.WriteFile(path, []byte(body), 0o755))
 	}
-	// as distributions have them: absolute, and good only inside of the tree
+	// As in real distributions, the links are absolute and resolve only inside the tree.
 	require.NoError(t, os.Symlink("/usr/lib/os-release", filepath.Join(root, "etc/os-release")))
 	require.NoError(t, os.Symlink("/usr/sbin", filepath.Join(root, "sbin")))
 	return root
@@ -293,7 +293,7 @@ func TestEverythingThatAnImageLacksIsNamed(t *testing.T) {
 	require.Equal(t, "/", Check("/nowhere", "linux/"+runtime.GOARCH)[0].Path)
 }
 
-// fakeEFIBinary is as much of a program for UEFI as says its processor.
+// fakeEFIBinary returns the header of a UEFI executable for the given architecture.
 func fakeEFIBinary(machine uint16) string {
 	b := make([]byte, 0x80)
 	copy(b, "MZ")
@@ -316,7 +316,7 @@ func TestEachPartOfAnImageIsForItsProcessor(t *testing.T) {
 		{"/usr/lib/muster/grub/BOOTX64.EFI", isOther},
 	}, Check(root, "linux/amd64"))
 
-	// A machine with arm64 has no BIOS.
+	// arm64 machines have no BIOS.
 	for _, name := range []string{"boot.img", "core.img", "BOOTX64.EFI"} {
 		require.NoError(t, os.Remove(filepath.Join(root, loaderDir, name)))
 	}
@@ -335,7 +335,7 @@ func TestEachPartOfAnImageIsForItsProcessor(t *testing.T) {
 	require.ErrorContains(t, checkKernelPayload(bytes.NewReader(kernel[:len(kernel)/2])), "cannot be unpacked")
 }
 
-// Linux would start with a part of it (projectbluefin/server#65).
+// Linux would boot with a truncated initrd (projectbluefin/server#65).
 func TestAnInitrdHasToFitIntoTheMemory(t *testing.T) {
 	fat := file{name: "usr/lib/modules/vmlinux", body: strings.Repeat("x", 2<<20)}
 	init := file{name: "init", body: "x"}

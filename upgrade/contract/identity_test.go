@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// newTree is a folder with these files.
+// newTree returns a directory with the given files.
 func newTree(t *testing.T, files map[string]string) string {
 	t.Helper()
 	root := t.TempDir()
@@ -69,7 +69,7 @@ func TestStorageKnowsEachMachineByNamesOfItsOwn(t *testing.T) {
 	const chosen = "InitiatorName=iqn.2020-01.com.example:box\n"
 	require.Equal(t, chosen, machine(one, map[string]string{kept: chosen})[kept])
 
-	removed := newTree(t, map[string]string{"usr/sbin/nvme": "x"}) // at the end of a build, as is good practice
+	removed := newTree(t, map[string]string{"usr/sbin/nvme": "x"}) // the build removed the names, as is good practice
 	require.NoError(t, os.Chmod(removed+"/usr/sbin/nvme", 0o755))
 	_, err = Tidy(removed, nil)
 	require.NoError(t, err)
@@ -135,7 +135,7 @@ func TestAFolderInThePlaceOfALinkToRunIsPutRight(t *testing.T) {
 	require.False(t, slices.ContainsFunc(notes, func(n Note) bool { return n.Path == "/var/run" }))
 }
 
-// Whoever strips the key of NetBird's configuration means the rest of it for all machines.
+// If the key was stripped from NetBird's configuration, the rest is meant for all machines.
 func TestAConfigurationWithoutAKeyStaysInTheImage(t *testing.T) {
 	const shared = `{"ManagementURL": {"Host": "netbird.example:443"}, "PrivateKey": ""}`
 	root := newTree(t, map[string]string{

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/sandbox"
 )
 
-// startableTree is a tree in which everything starts that has to: each program is one that ends at once.
+// startableTree returns a tree that passes Start. Every binary exits immediately.
 func startableTree(t *testing.T) string {
 	t.Helper()
 	if runtime.GOARCH != "amd64" {
@@ -73,7 +73,7 @@ func TestAnEmulatorIsNoJudgeOfItself(t *testing.T) {
 	require.Equal(t, untested, kind)
 }
 
-// runStart is what Start says of a tree. It skips the test where no program can be started.
+// runStart returns Start's violations and notes. In short mode, it skips the test if the sandbox is unavailable.
 func runStart(t *testing.T, root, platform string) (missing, notes []string) {
 	t.Helper()
 	bad, more, err := Start(t.Context(), sandbox.Tree{Dir: root}, platform)
@@ -171,14 +171,14 @@ func TestWhatDoesNotStartIsNamed(t *testing.T) {
 	}
 }
 
-// What is refused here is in quarantine on all machines of a model.
+// A false positive would quarantine the image on all machines of a model.
 func TestWhatAMachineDoesWithoutIsNotHeldAgainstAnImage(t *testing.T) {
 	root := startableTree(t)
 	writeFile(t, root, "etc/modprobe.d/cis.conf", "install wireguard /bin/false\n")
 	dep := "usr/lib/modules/6.1.0-56/modules.dep"
 	writeFile(t, root, dep, string(mustRead(t, root, dep))+"kernel/tun.ko:\n")
 	writeFile(t, root, "usr/lib/modules/6.1.0-56/kernel/tun.ko", "vermagic=6.1.0-55 SMP __versions __this_module")
-	// Debian's way to remove a package.
+	// Debian masks the units of a removed package.
 	writeFile(t, root, "usr/lib/systemd/system/setup.service", "[Service]\nType=oneshot\nStandardInput=tty\n")
 	for _, unit := range []string{"NetworkManager.service", "setup.service"} {
 		wants := filepath.Join(root, "etc/systemd/system/sysinit.target.wants")

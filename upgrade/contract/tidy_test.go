@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// untidyTree is a tree as `docker build` and a machine that was copied leave it.
+// untidyTree returns a tree with the leftovers of `docker build` and of a cloned machine.
 func untidyTree(t *testing.T) string {
 	root := completeTree(t, buildInit(t))
 	for name, body := range map[string]string{

@@ -17,12 +17,12 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// benchMiB is written and read each time, to a disk in memory: what is left is what the processor can do.
+// benchMiB is the size of each write and read. The disk is in memory, so the benchmark is CPU-bound.
 const benchMiB = 100
 
-// BenchmarkDisk says how fast a disk is, encrypted and not, on the processor that it runs on. With AES instructions that is
-// the kernel here, by the cipher of the secrets in /oem, which is that of the disk. Without them it is Debian's
-// user-mode-linux, whose ciphers are plain C.
+// BenchmarkDisk measures throughput with and without encryption. For AES instructions it uses the host kernel's
+// fscrypt, which has the same cipher as the disk. For CPUs without them it uses Debian's user-mode-linux, whose ciphers
+// are plain C.
 func BenchmarkDisk(b *testing.B) {
 	for _, encrypted := range []bool{false, true} {
 		b.Run(fmt.Sprintf("instructions/encrypted=%t", encrypted), func(b *testing.B) { benchmarkHost(b, encrypted) })
@@ -49,7 +49,7 @@ func benchmarkHost(b *testing.B, encrypted bool) {
 			begun := time.Now()
 			do()
 			took := time.Since(begun)
-			require.NoError(b, unix.Unmount(at, 0)) // nothing is read from memory then
+			require.NoError(b, unix.Unmount(at, 0)) // drops the page cache
 			return took
 		}
 		file := dirErr + "/file"
@@ -61,10 +61,10 @@ func benchmarkHost(b *testing.B, encrypted bool) {
 	reportSpeed(b, "", took)
 }
 
-// reportSpeed reports the fastest of each: whatever else the machine does takes time from the others. took has writes and reads
-// in turn.
+// reportSpeed reports the fastest write and read, which are least affected by other load. took alternates writes and
+// reads.
 func reportSpeed(b *testing.B, of string, took []time.Duration) {
-	b.ReportMetric(0, "ns/op") // says nothing
+	b.ReportMetric(0, "ns/op") // suppress the default metric
 	for i, what := range []string{"written", "read"} {
 		fastest := took[i]
 		for ; i < len(took); i += 2 {
@@ -74,7 +74,7 @@ func reportSpeed(b *testing.B, of string, took []time.Duration) {
 	}
 }
 
-// userModeInit is the first program there. The root file system is the one here, and cannot be written to.
+// userModeInit is the init script of user-mode Linux. Its root is the host's, read-only.
 const userModeInit = `#!/bin/sh
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin DM_DISABLE_UDEV=1
 mount -t proc proc /proc && mount -t sysfs sys /sys && mount -t tmpfs -o size=90% tmpfs /mnt

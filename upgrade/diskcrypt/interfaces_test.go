@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// sysfs is what Linux shows of a machine with many kinds of interfaces: FILE=CONTENT, or LINK>TARGET.
+// sysfs describes many kinds of interfaces, as FILE=CONTENT or LINK>TARGET.
 const sysfs = `
 module/igb/initstate=live module/sfc/initstate=live module/bcmgenet/version=1
 driver/igb/module>module/igb driver/sfc/module>module/sfc driver/bcmgenet/module>module/bcmgenet driver/macb/bind=

@@ -25,13 +25,13 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// testDisk is a machine's disk, as after a power cut: a file for each partition.
+// testDisk is a powered-off disk, with one file for each partition.
 type testDisk struct{ dir string }
 
 func (d testDisk) oem() string        { return filepath.Join(d.dir, "oem.disk") }
 func (d testDisk) persistent() string { return filepath.Join(d.dir, "persistent.disk") }
 
-// newDisk is as `muster deploy disk` leaves it, after it was grown.
+// newDisk returns a disk as written by `muster deploy disk`, after it has been grown.
 func newDisk(t testing.TB) testDisk {
 	t.Helper()
 	d := testDisk{tempDir(t)}
@@ -47,7 +47,7 @@ func (d testDisk) copy(t testing.TB) testDisk {
 	return to
 }
 
-// tempDir is in memory: hundreds of copies are made.
+// tempDir returns a directory in memory, because the tests make hundreds of copies.
 func tempDir(t testing.TB) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("/dev/shm", "muster-persistent-test-")
@@ -62,7 +62,7 @@ func runCommand(t testing.TB, name string, args ...string) {
 	require.NoError(t, err, "%s %v: %s", name, args, out)
 }
 
-// start starts the machine, until off is called.
+// start boots the machine. off shuts it down.
 func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 	t.Helper()
 	run := tempDir(t)
@@ -76,14 +76,14 @@ func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 		opens := slices.Contains(args, "open") && !slices.Contains(args, "--test-passphrase")
 		switch {
 		case call.name == "modprobe", slices.Contains(args, "plain"), slices.Contains(args, "close"):
-			return nil // no device mapper is here: e2e/vm has one
+			return nil // device-mapper is covered by e2e/vm
 		case opens:
 			call.args = append(args[:len(args)-1], "--test-passphrase")
 		}
 		if err := runTool(ctx, call); err != nil || !opens {
 			return err
 		}
-		inside = attach(t, d.persistent(), headerSize) // as if nothing were encrypted
+		inside = attach(t, d.persistent(), headerSize) // simulate the mapping without encryption
 		return os.Symlink(inside.Name(), p.MappedDevice())
 	}
 	return p, func() {
@@ -91,7 +91,7 @@ func (d testDisk) start(t testing.TB) (p *Partition, off func()) {
 		require.NoError(t, unix.Unmount(run, 0))
 		for _, loop := range []*os.File{oem, device, inside} {
 			if loop != nil {
-				_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear does it otherwise
+				_ = unix.IoctlSetInt(int(loop.Fd()), unix.LOOP_CLR_FD, 0) // autoclear is the fallback
 				require.NoError(t, loop.Close())
 			}
 		}
@@ -108,7 +108,7 @@ func attach(t testing.TB, file string, offset uint64) *os.File {
 	return loop
 }
 
-// owner has an SSH key.
+// owner is a user with an SSH key.
 type owner struct {
 	line    string // of authorized_keys
 	private ed25519.PrivateKey
@@ -123,7 +123,7 @@ func newOwner(t testing.TB) owner {
 	return owner{string(ssh.MarshalAuthorizedKey(key)), private}
 }
 
-// recoveryKey is what the owner gets out of the file.
+// recoveryKey decrypts the recovery file with the owner's key.
 func (o owner) recoveryKey(t testing.TB, p *Partition) string {
 	t.Helper()
 	sealed, err := os.ReadFile(p.path(recoveryFile))
@@ -211,7 +211,7 @@ func TestADiskThatCannotBeEncryptedStaysAsItIs(t *testing.T) {
 	}
 }
 
-// emulatedTPM is a machine's, until the test ends.
+// emulatedTPM starts a TPM emulator for the duration of the test.
 func emulatedTPM(t testing.TB) func() (unlock.Sealer, error) {
 	t.Helper()
 	dir := tempDir(t)
@@ -240,7 +240,7 @@ func tryRecoveryKey(t *testing.T, p *Partition, key string) error {
 	return p.tryKey(t.Context(), []byte(key), "--test-passphrase", p.Device)
 }
 
-// forEachPowerCut calls judge with the disk as a power cut would leave it after each step of what do does.
+// forEachPowerCut calls check with the disk as a power failure would leave it after each step of do.
 func forEachPowerCut(t *testing.T, d testDisk, do func(p *Partition) error, check func(t *testing.T, after string, d testDisk)) {
 	t.Helper()
 	p, off := d.start(t)
@@ -341,7 +341,7 @@ func TestAMachineThatNobodyAnswersSaysWhatThatMayMean(t *testing.T) {
 	require.Regexp(t, "^no neighbour answered on eth0, eth1. Switch on .* moved to another site", reason)
 }
 
-// console is where a person stands while a disk is opened.
+// console simulates a user at the unlock prompt.
 type console struct {
 	t        *testing.T
 	keyboard *os.File

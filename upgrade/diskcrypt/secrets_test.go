@@ -18,14 +18,14 @@ const (
 	testRecoveryConfig = "#cloud-config\n"
 )
 
-// newTestSecrets are those of a machine that runs.
+// newTestSecrets returns the Secrets of a running test machine.
 func newTestSecrets(p *Partition) *Secrets {
 	s := NewSecrets(p.OEM)
 	s.consoles, s.run, s.openSealer, s.Notify = nil, p.run, p.openSealer, p.Notify
 	return s
 }
 
-// withToken is a machine whose disk was just encrypted. Its token is in several places, and was in more.
+// withToken returns a newly encrypted disk whose token is in several files and in a deleted one.
 func withToken(t *testing.T) (d testDisk, key string) {
 	t.Helper()
 	d = newDisk(t)
@@ -133,7 +133,8 @@ func TestTheSecretsOpenWithTheKeyOfTheDisk(t *testing.T) {
 	off()
 }
 
-// startWithSecrets starts a machine whose secrets are encrypted, as muster-init shows it: what opens them is mounted into them.
+// startWithSecrets boots a machine with encrypted secrets, and bind-mounts the unlock directory into them as
+// muster-init does.
 func (d testDisk) startWithSecrets(t *testing.T) (p *Partition, off func()) {
 	t.Helper()
 	p, stop := d.start(t)
@@ -193,7 +194,7 @@ func TestAResetThatDidNotComeLeavesNoWayAroundTheNeighbours(t *testing.T) {
 	p, off = d.startWithSecrets(t)
 	require.NoError(t, PrepareReset(p.OEM))
 	require.FileExists(t, p.path(resetLockFile))
-	off() // before GRUB was told
+	off() // before next_entry is set
 	p, off = d.startWithSecrets(t)
 	defer off()
 	require.NoError(t, p.Open(t.Context(), true, nil))

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// memoryDisk is a disk that fails to write after so many writes; it notes where they went.
+// memoryDisk records the offsets of writes. If fail is set, the write with that number fails.
 type memoryDisk struct {
 	data   []byte
 	fail   int
@@ -114,7 +114,7 @@ func TestWhatIsNotGRUBIsNotInstalled(t *testing.T) {
 }
 
 func TestTheCoreHoldsEveryCommandOfTheScript(t *testing.T) {
-	// What GRUB itself calls the modules of the commands that Config uses.
+	// The GRUB modules of the commands that Config uses.
 	for _, module := range []string{
 		"serial", "terminal", "search", "search_label", "loadenv", "regexp", "test", "true", "loopback", "configfile",
 		"hashsum", "gcry_sha256", "echo", "linux", "boot", "sleep", "reboot", "normal", "ext2", "part_gpt",

@@ -22,7 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// emulator runs the script in GRUB itself, as a program (grub-emu), on three small file systems.
+// emulator runs the script in grub-emu, on three small file systems.
 type emulator struct {
 	dir   string
 	slots map[SlotView]string
@@ -48,8 +48,8 @@ func runTool(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// grubEmu runs GRUB until it halts and returns what it showed. GRUB reads keys from a terminal, which is ours:
-// script(1) stops itself, for ever, when the terminal's job control stops GRUB.
+// grubEmu runs GRUB until it halts and returns its output. GRUB needs a terminal, so the test creates one: script(1)
+// hangs when job control stops GRUB.
 func grubEmu(t *testing.T, devices, root, dir string) (console string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
@@ -65,7 +65,7 @@ func grubEmu(t *testing.T, devices, root, dir string) (console string) {
 		read <- err
 	}()
 	err = cmd.Wait()
-	if readErr := <-read; !errors.Is(readErr, syscall.EIO) { // how Linux ends a terminal that nobody holds any more
+	if readErr := <-read; !errors.Is(readErr, syscall.EIO) { // EIO: the other end of the pty is closed
 		require.NoError(t, readErr)
 	}
 	require.NoError(t, err, "%s", out.String())
@@ -94,11 +94,11 @@ func makeSlot(t *testing.T, out string, view SlotView) {
 	runTool(t, "mkfs.ext4", "-q", "-F", "-O", "^has_journal", "-d", tree, out, "1M")
 }
 
-// run returns what GRUB decided.
+// run returns GRUB's decision.
 func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d Decision, console string) {
 	dir, err := os.MkdirTemp(e.dir, "run")
 	require.NoError(t, err)
-	// What the emulator has no hardware for; everything that decides stays.
+	// Stub out the commands that need hardware. The selection logic is unchanged.
 	script := string(Config(0))
 	for from, to := range map[string]string{
 		`(?m)^ +loopback -d .*$`:    "false", // GRUB keeps the device of a kernel that it refused
@@ -131,7 +131,7 @@ func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d D
 	writeFile(t, dir+"/device.map", devices)
 	console = grubEmu(t, dir+"/device.map", "hd0", "/grub2")
 
-	last := console[max(0, strings.LastIndex(console, "MUSTER-GRUB pass over")):] // what was refused did not boot
+	last := console[max(0, strings.LastIndex(console, "MUSTER-GRUB pass over")):] // ignore slots that were refused
 	if m := regexp.MustCompile(`MUSTER-GRUB boot (\w+) try (\d) (muster.reset)?`).FindStringSubmatch(last); m != nil {
 		d.Slot, d.Reset, d.LastResort = m[1], m[3] != "", strings.Contains(console, "muster.last_resort")
 		d.Try, err = strconv.Atoi(m[2])
@@ -154,7 +154,7 @@ func (e *emulator) run(t *testing.T, env []byte, slots map[string]SlotView) (d D
 	return d, console
 }
 
-// isEncoded says whether the block is as Encode writes it.
+// isEncoded reports whether the block is in Encode's canonical form.
 func isEncoded(block []byte) bool {
 	env, err := DecodeEnv(block)
 	if err != nil {
@@ -345,7 +345,7 @@ func TestRecoveryHasAConfigurationOfItsOwn(t *testing.T) {
 	require.Contains(t, grubEmu(t, dir+"/device.map", "hd0", "/embedded"), "CHOSEN-recovery")
 }
 
-// An old disk that is still in the machine has file systems with the same labels.
+// An old disk in the machine may have file systems with the same labels.
 func TestGRUBStaysOnTheDiskThatItWasStartedFrom(t *testing.T) {
 	dir := t.TempDir()
 	for name, embed := range map[string]bool{"grub.cfg": false, "what is in the boot loader": true} {

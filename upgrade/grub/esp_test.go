@@ -18,14 +18,14 @@ import (
 
 const espSize = 4 << 20
 
-// esp is an EFI system partition in memory, which notes each sector that changes since the last Sync.
+// esp is an in-memory EFI system partition that records sector writes.
 type esp struct {
 	data   []byte
-	synced []sectors // what changed before each Sync
+	synced []sectors // the writes before each Sync
 	open   sectors
 }
 
-// sectors are what was written to each, one after the other.
+// sectors maps each offset to the successive contents written there.
 type sectors map[int64][][]byte
 
 func (e *esp) ReadAt(p []byte, at int64) (int, error) {
@@ -64,9 +64,9 @@ func newESP(t require.TestingT, files Files) *esp {
 	return e
 }
 
-// read returns the files as firmware finds them.
+// read returns the files as firmware would see them.
 func (e *esp) read(t require.TestingT, names Files) Files {
-	p, err := openPartition(e, espSize) // firmware looks into the first table alone, and this, too
+	p, err := openPartition(e, espSize) // like firmware, this uses only the first FAT
 	require.NoError(t, err)
 	found := Files{}
 	for name := range names {
@@ -89,7 +89,7 @@ func fakeLoaders(version int) Files {
 
 func TestLoadersAreReplacedAsOftenAsTheyChange(t *testing.T) {
 	e := newESP(t, fakeLoaders(0))
-	for version := range 40 { // more than there is room for one beside the other
+	for version := range 40 { // more versions than fit at once
 		require.NoError(t, fakeLoaders(version).Replace(e, espSize))
 		require.Equal(t, fakeLoaders(version), e.read(t, fakeLoaders(version)))
 	}
@@ -110,7 +110,7 @@ func TestAMachineGetsWhatSecureBootNeeds(t *testing.T) {
 	require.Equal(t, fakeLoaders(1), e.read(t, fakeLoaders(1)))
 }
 
-// signedLoader is a program for UEFI that names its generations.
+// signedLoader returns a UEFI executable with the given SBAT section.
 func signedLoader(generations string) []byte {
 	data := make([]byte, 0x200)
 	copy(data, "MZ")
@@ -124,7 +124,7 @@ func signedLoader(generations string) []byte {
 	return append(data, generations...)
 }
 
-// Firmware that has started a newer loader may refuse the older one.
+// Firmware that has booted a newer loader may refuse the older one.
 func TestANewerLoaderStays(t *testing.T) {
 	const first = "/EFI/BOOT/BOOTX64.EFI"
 	now := Files{first: signedLoader("sbat,1,SBAT Version\nshim,4,UEFI shim\nshim.debian12,2,Debian\n")}
@@ -133,7 +133,7 @@ func TestANewerLoaderStays(t *testing.T) {
 		"shim,5\n":                  true,
 		"shim,3\n":                  false,
 		"shim,4\nshim.debian12,1\n": false,
-		"":                          false, // it is not signed
+		"":                          false, // unsigned
 	} {
 		e := newESP(t, now)
 		files := Files{first: signedLoader("sbat,1\n" + next)}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestAMediumInstallsOnlyWhereNoDiskIsFinished(t *testing.T) {
-	// What the emulator has no hardware for; everything that decides stays.
+	// Stub out the commands that need hardware. The selection logic is unchanged.
 	script := mediumScript
 	for from, to := range map[string]string{
 		`(?m)^ +linux (.*)$`: "echo LINUX $1", `(?m)^ +initrd .*$`: "true", `(?m)^ +(boot|reboot)$`: "halt",
@@ -24,8 +24,8 @@ func TestAMediumInstallsOnlyWhereNoDiskIsFinished(t *testing.T) {
 	const finished = "echo CHOSEN-disk from $root\nhalt\n"
 	for name, test := range map[string]struct {
 		slot SlotView
-		disk map[string]string // what is on COS_STATE
-		oem  string            // a folder on COS_OEM
+		disk map[string]string // files on COS_STATE
+		oem  string            // a directory on COS_OEM
 		want []string
 	}{
 		"an empty disk": {
@@ -79,5 +79,5 @@ func TestAMediumInstallsOnlyWhereNoDiskIsFinished(t *testing.T) {
 	}
 }
 
-// stripWhitespace undoes how GRUB wraps lines: anywhere.
+// stripWhitespace removes all whitespace, because GRUB wraps lines anywhere.
 func stripWhitespace(text string) string { return strings.Join(strings.Fields(text), "") }

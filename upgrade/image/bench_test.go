@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// BenchmarkUpgrade says what an upgrade moves, beside a full pull of the same image in the same run: of an image of 20 MB
-// of which so many percent of the bytes are in files that changed, and of BENCH_TREES=OLD:NEW, two root trees.
+// BenchmarkUpgrade compares the bytes transferred by a delta update and by a full pull. It uses a 20 MB image with
+// varying percentages of changed files, and optionally two root file systems given as BENCH_TREES=OLD:NEW.
 func BenchmarkUpgrade(b *testing.B) {
 	const files, size = 400, 50 << 10
 	before := map[string]string{}
@@ -37,7 +37,7 @@ func BenchmarkUpgrade(b *testing.B) {
 	}
 }
 
-// random does not compress.
+// random returns incompressible data.
 func random(n int, seed uint64) string {
 	data := make([]byte, n)
 	for i := range data {
@@ -47,7 +47,7 @@ func random(n int, seed uint64) string {
 	return string(data)
 }
 
-// indexTree makes the list of files that a slot has of itself.
+// indexTree writes the file list that a slot would have.
 func indexTree(b *testing.B, dir string) Tree {
 	b.Helper()
 	var sums bytes.Buffer

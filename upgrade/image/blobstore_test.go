@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// storePartial has a cache hold a part of a blob.
+// storePartial stores part of a blob in a cache.
 func storePartial(t *testing.T, cache string, d v1.Descriptor, at Range, text string) {
 	t.Helper()
 	c, err := openCache(cache)
@@ -72,7 +72,6 @@ func TestADigestFromOutsideIsNoPath(t *testing.T) {
 	require.ErrorIs(t, err, ErrMalformed)
 }
 
-// Ranges know exactly the bytes that were added to them.
 func TestRangesKnowWhatWasAdded(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const size = 40

@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// splitChunks returns the chunks of a file; those that are holes begin with a zero.
+// splitChunks returns the chunks of data, and checks that exactly the holes are reported as such.
 func splitChunks(t require.TestingT, data string) (all []string) {
 	c := newChunker(strings.NewReader(data))
 	for {
@@ -69,7 +69,7 @@ func lengths(all []string) (n []int) {
 	return n
 }
 
-// A layer with a table is, to whoever does not know tables, the same tar in zstd.
+// A reader that does not know zstd:chunked must see an ordinary tar.zst.
 func TestALayerWithATableIsATar(t *testing.T) {
 	layer := tarOf(t, dir("etc/"), file{name: "etc/x", body: "1"}, file{name: "empty"}, symlink("l", "etc/x"),
 		file{name: "large", body: noise(300 << 10)}, file{name: "naïve\xff", body: "name"})

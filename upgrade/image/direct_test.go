@@ -47,7 +47,7 @@ func TestCopyDirectReadsWhatCannotBeReadDirectly(t *testing.T) {
 	t.Run("the disk refuses the read", func(t *testing.T) {
 		content := random(3*directAlignment, 1)
 		f := tempFile(t, content)
-		_, err := f.Seek(1, io.SeekStart) // as an offset of 4 KiB is to a disk with larger sectors
+		_, err := f.Seek(1, io.SeekStart) // misaligned, as 4 KiB would be on a disk with larger sectors
 		require.NoError(t, err)
 		var got bytes.Buffer
 		require.NoError(t, CopyDirect(&got, f, int64(len(content)-1)))

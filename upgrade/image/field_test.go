@@ -19,7 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Images as people's tools make them. Numbers are those of e2e/COMPLAINTS.md, "Images".
+// These tests cover images as real tools produce them. See e2e/COMPLAINTS.md, "Images".
 
 func TestField01TheRootAndAbsoluteTargetsMeanTheImage(t *testing.T) {
 	for name, files := range map[string][]file{
@@ -99,7 +99,7 @@ func TestField02ArchivesOfDockerHoldSeveralImages(t *testing.T) {
 		require.NoError(t, err)
 		return ref
 	}
-	archive := filepath.Join(t.TempDir(), "box:saved.tar") // a path may have colons of its own
+	archive := filepath.Join(t.TempDir(), "box:saved.tar") // a path may contain colons
 	require.NoError(t, tarball.MultiRefWriteToFile(archive,
 		map[name.Reference]v1.Image{tag("box:v8"): v8, tag("box:latest"): v8}))
 	content := func(ref string) string {
@@ -126,7 +126,7 @@ func TestField02ArchivesOfDockerHoldSeveralImages(t *testing.T) {
 
 func TestAFolderOfSkopeoIsALayout(t *testing.T) {
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
-	blobs := filepath.Join(layout, "blobs", "sha256") // skopeo copy … dir:PATH has no folders, and the manifest by name
+	blobs := filepath.Join(layout, "blobs", "sha256") // skopeo's dir: format is flat, with a manifest.json
 	require.NoError(t, os.Rename(filepath.Join(blobs, digest.Hex), filepath.Join(blobs, "manifest.json")))
 	i := open(t, "ocifile:"+blobs, Options{})
 	require.Equal(t, digest.Hex, i.Identity().ID)
@@ -143,7 +143,7 @@ func TestEveryKindOfLayerIsRead(t *testing.T) {
 		types.DockerLayer: nil, types.DockerUncompressedLayer: plain,
 		"application/vnd.docker.image.rootfs.diff.tar.zstd": packed, types.DockerForeignLayer: nil,
 		types.OCIRestrictedLayer: nil, types.OCIUncompressedRestrictedLayer: plain,
-		"application/vnd.oci.image.layer.nondistributable.v1.tar+zstd": packed, "": plain, types.OCILayer + " ": packed, // wrong, as often
+		"application/vnd.oci.image.layer.nondistributable.v1.tar+zstd": packed, "": plain, types.OCILayer + " ": packed, // mislabelled, which is common
 	} {
 		out := t.TempDir()
 		d := imageSpec{
@@ -194,13 +194,13 @@ func TestWhatIsNoImageOfASystemSaysWhatItIs(t *testing.T) {
 	require.ErrorContains(t, err, "what container tools save (ocifile:PATH)")
 }
 
-// As rules_oci, kaniko and nix write them: a folder for each part of a file's name.
+// rules_oci, kaniko and nix write an entry for each parent directory of a file.
 func TestALayerThatPutsAFolderOverALinkOfTheSystemIsRefused(t *testing.T) {
 	system := tarOf(t, dir("usr"), dir("usr/bin"), dir("usr/lib"), file{name: "usr/bin/sh", body: "x"},
 		symlink("bin", "usr/bin"), symlink("lib", "/usr/lib"), symlink("usr/sbin", "bin"), symlink("srv", "usr/lib"))
 	for name, c := range map[string]struct {
 		layers [][]file
-		want   string // empty: it is taken
+		want   string // empty if the image is accepted
 	}{
 		"bin": {[][]file{{dir("bin"), {name: "bin/tool"}}}, "layer 2 puts a folder /bin in the place of the link to /usr/bin: "},
 		"lib": {
@@ -229,7 +229,7 @@ func TestALayerThatPutsAFolderOverALinkOfTheSystemIsRefused(t *testing.T) {
 	}
 }
 
-// An archive of the real `docker save`: for this machine, and for another one of its site.
+// The archive comes from a real `docker save`. It is opened locally and through a peer.
 func TestWhatDockerSavesReachesASite(t *testing.T) {
 	saved, err := Parse("ocifile:testdata/docker/saved.tar:box:v1")
 	require.NoError(t, err)
@@ -248,7 +248,7 @@ func TestWhatDockerSavesReachesASite(t *testing.T) {
 	}
 }
 
-// What `docker save` writes of an image that was pulled for another platform, or in part.
+// `docker save` writes such archives for images that were pulled partially or for another platform.
 func TestAnArchiveThatLacksLayersSaysHowToGetThem(t *testing.T) {
 	const advice = "only a part of the image was saved; pull it for the platform of the machines"
 	blob := func(layout string, h v1.Hash) string { return filepath.Join(layout, "blobs", "sha256", h.Hex) }
@@ -276,7 +276,7 @@ func TestAnArchiveThatLacksLayersSaysHowToGetThem(t *testing.T) {
 	require.NoError(t, os.Remove(blob(layout, manifest)))
 	require.ErrorContains(t, unpack(layout), advice)
 
-	saved := t.TempDir() // the older form
+	saved := t.TempDir() // the legacy format
 	config := `{"os":"linux","architecture":"amd64","rootfs":{"type":"layers","diff_ids":["` + hashBytes(nil).String() + `"]}}`
 	require.NoError(t, os.WriteFile(saved+"/manifest.json", []byte(`[{"Config":"c.json","Layers":["a/layer.tar"]}]`), 0o600))
 	require.ErrorContains(t, unpack(saved), "image configuration c.json: no such image: "+advice)
@@ -341,7 +341,7 @@ func TestOwnersThatLinuxCannotStoreAreNobody(t *testing.T) {
 	}
 }
 
-// Whatever GNU tar writes of a tree is that tree.
+// Every format of GNU tar must yield the same tree.
 func TestEveryFormOfTarIsRead(t *testing.T) {
 	root := t.TempDir()
 	long := strings.Repeat("long", 30)

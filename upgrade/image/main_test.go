@@ -23,7 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// testTiming is timing for tests.
+// testTiming retries without delay.
 var testTiming = timing{stall: 30 * time.Second, backoff: time.Millisecond}
 
 // file is one entry of a tar under construction.
@@ -77,14 +77,13 @@ func gzipped(t testing.TB, data []byte) []byte {
 	return b.Bytes()
 }
 
-// layoutOf writes an OCI layout of the layers (uncompressed tars) and returns its folder and the
-// digest of the manifest.
+// layoutOf writes an OCI layout of the layers (uncompressed tars), and returns its directory and manifest digest.
 func layoutOf(t testing.TB, platform string, layers ...[]byte) (string, v1.Hash) {
 	t.Helper()
 	return announcedLayout(t, platform, nil, layers...)
 }
 
-// announcedLayout is a layoutOf of which the first layers announce what they take.
+// announcedLayout is like layoutOf, with declared sizes for the first layers.
 func announcedLayout(t testing.TB, platform string, announced []string, layers ...[]byte) (string, v1.Hash) {
 	t.Helper()
 	out := t.TempDir()
@@ -97,14 +96,14 @@ func announcedLayout(t testing.TB, platform string, announced []string, layers .
 	return out, d.Digest
 }
 
-// imageSpec says how an image is made for a test.
+// imageSpec describes a test image.
 type imageSpec struct {
-	platform string                             // empty: it names none
+	platform string                             // empty for no platform
 	pack     func(layer []byte) []byte          // nil: gzip
 	edit     func(*v1.Manifest, *v1.ConfigFile) // may be nil
 }
 
-// writeBlobs puts the blobs of an image into a layout and returns what its index would say.
+// writeBlobs writes an image's blobs to a layout and returns its index entry.
 func (how imageSpec) writeBlobs(t testing.TB, out string, layers ...[]byte) v1.Descriptor {
 	t.Helper()
 	w := blobWriter{filepath.Join(out, "blobs", "sha256")}
@@ -156,7 +155,7 @@ func writeIndex(t testing.TB, out string, entries ...v1.Descriptor) {
 	require.NoError(t, os.WriteFile(filepath.Join(out, "index.json"), data, 0o600))
 }
 
-// open opens a reference that must be good.
+// open opens a reference that must be valid.
 func open(t testing.TB, ref string, o Options) *Image {
 	t.Helper()
 	i, err := tryOpen(t, ref, o)
@@ -176,7 +175,7 @@ func tryOpen(t testing.TB, ref string, o Options) (*Image, error) {
 	return s.Open(t.Context(), o)
 }
 
-// listTree is a tree as text: path, mode and content or target.
+// listTree maps each path of a tree to its content, link target or file type.
 func listTree(t testing.TB, root string) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -204,7 +203,7 @@ func listTree(t testing.TB, root string) map[string]string {
 	return all
 }
 
-// startRegistry is a registry in this process; wrap may break it.
+// startRegistry starts an in-process registry. wrap may inject faults.
 func startRegistry(t testing.TB, wrap func(http.Handler) http.Handler) string {
 	t.Helper()
 	h := fake.New(fake.Logger(log.New(io.Discard, "", 0)))
@@ -244,7 +243,7 @@ func push(t testing.TB, layout, host, tag string) {
 		require.NoError(t, resp.Body.Close())
 		require.Less(t, resp.StatusCode, 300)
 	}
-	for _, name := range blobs { // what an index lists
+	for _, name := range blobs { // the manifests that an index refers to
 		data, err := os.ReadFile(name)
 		require.NoError(t, err)
 		if kind, err := mediaType(data); err == nil && kind.IsImage() {

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fullTree is a tree with one of everything.
+// fullTree returns a tree with every kind of file.
 func fullTree(t testing.TB) string {
 	t.Helper()
 	root := t.TempDir()
@@ -43,7 +43,7 @@ func TestTheSameTreeIsTheSameImage(t *testing.T) {
 	var digests []string
 	var archives [][]byte
 	for n := range 3 {
-		if n == 2 { // another day, another order of names on the disk
+		if n == 2 { // different mtimes and directory order
 			copied := t.TempDir()
 			require.NoError(t, open(t, "dir:"+root, Options{}).Unpack(t.Context(), copied, nil))
 			root = copied
@@ -81,7 +81,7 @@ func TestWhatIsPackedComesOutAgain(t *testing.T) {
 		require.Equal(t, want.Identity().ID, open(t, "dir:"+to, Options{}).Identity().ID)
 	}
 
-	// others read it too
+	// Other implementations can read it too.
 	p, err := oci.FromPath(out)
 	require.NoError(t, err)
 	index, err := p.ImageIndex()
@@ -101,7 +101,7 @@ func inIndex(t *testing.T, index v1.ImageIndex) v1.Image {
 	return i
 }
 
-// requireReadable compares the layers with their digests. The library's own validation takes every layer for gzip.
+// requireReadable verifies the layers' digests. The library's own validation assumes gzip.
 func requireReadable(t *testing.T, i v1.Image) {
 	t.Helper()
 	config, err := i.ConfigFile()
@@ -160,7 +160,7 @@ func TestOnlyWhatIsNotAnnouncedIsReadThrough(t *testing.T) {
 	ours, more := tarOf(t, file{name: "x", body: noise(8 << 10)}), tarOf(t, file{name: "y", body: noise(40 << 10)})
 	for name, c := range map[string]struct {
 		announced   []string
-		before      int64 // 0 is a guess
+		before      int64 // Bytes before the pull; 0 if it is an estimate
 		readThrough bool
 	}{
 		"all layers":               {[]string{"8192", "40960"}, 49152, false},

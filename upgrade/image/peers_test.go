@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// fakeAgent answers on a socket with what a cache has, as it does with what other members have. The first blob that it
-// gives of those in wrong is another one.
+// fakeAgent serves a cache on a socket, as the agent serves its peers' blobs. It corrupts the blobs in wrong until the
+// client reports bad data.
 func fakeAgent(t *testing.T, cache string, wrong map[string]bool) (socket string, blamed *int) {
 	t.Helper()
 	socket = filepath.Join(t.TempDir(), "images.sock")
@@ -57,7 +57,7 @@ func fakeAgent(t *testing.T, cache string, wrong map[string]bool) (socket string
 	return socket, blamed
 }
 
-// One machine has a signed image in a file. Another one has no way to a registry, and demands the signature, too.
+// One node imports a signed image from a file. Another node, which is air-gapped, also requires the signature.
 func TestAnImageFromAFileReachesOtherMembersWithItsSignature(t *testing.T) {
 	key, err := os.ReadFile("testdata/cosign/ec.pub")
 	require.NoError(t, err)
@@ -98,7 +98,7 @@ func TestATreeReachesOtherMembersAsAnImage(t *testing.T) {
 	kept, err := from.Import(t.Context(), Options{Cache: first})
 	require.NoError(t, err)
 	socket, _ := fakeAgent(t, first, nil)
-	for _, cache := range []string{first, t.TempDir()} { // on the machine that has the tree, and on another one
+	for _, cache := range []string{first, t.TempDir()} { // on the importing node, and on a peer
 		i := open(t, kept.String(), Options{Cache: cache, PeerSocket: socket})
 		require.Equal(t, "v1", i.Identity().Version)
 		to := t.TempDir()
@@ -124,7 +124,7 @@ func TestATreeReachesOtherMembersAsAnImage(t *testing.T) {
 	require.ErrorContains(t, err, "unpack it")
 }
 
-// A site has machines with two processors. One file feeds both kinds, and all of them call its image by one name.
+// One file serves a site with two architectures, and all nodes use the same digest for it.
 func TestAnImageForTwoProcessorsReachesBothKindsOfMembers(t *testing.T) {
 	out := t.TempDir()
 	amd64 := imageSpec{platform: "linux/amd64"}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "amd64"}))
@@ -149,7 +149,7 @@ func TestAnImageForTwoProcessorsReachesBothKindsOfMembers(t *testing.T) {
 	}
 	require.Len(t, names, 1)
 
-	// So it is with an index in a registry. Where that has one image, the image's own digest is the name.
+	// The same holds for an index in a registry. If it has one image, that image's digest is used.
 	for _, listed := range [][]v1.Descriptor{{amd64, arm64}, {amd64}} {
 		index, err := blobWriter{filepath.Join(out, "blobs", "sha256")}.putJSON(types.OCIImageIndex, v1.IndexManifest{
 			SchemaVersion: 2, MediaType: types.OCIImageIndex, Manifests: listed,
@@ -168,7 +168,7 @@ func TestAnImageForTwoProcessorsReachesBothKindsOfMembers(t *testing.T) {
 	}
 }
 
-// Docker lists all platforms of an image, and saves the one that was pulled. The site hears of that one.
+// Docker lists all platforms of an image but saves only the pulled one. The site must see only that one.
 func TestOfAnImageThatWasPulledForOneProcessorTheSiteKnowsThatOne(t *testing.T) {
 	out := t.TempDir()
 	amd64 := imageSpec{platform: "linux/amd64"}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "amd64"}))

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// podmanScript runs in a Debian 13, whose /mnt is a folder of this test. $0 is a repository in a registry without TLS.
+// podmanScript runs in Debian 13, with the test's directory on /mnt. $0 is a repository in a plain HTTP registry.
 const podmanScript = `
 p="podman --log-level error --storage-driver vfs --root /var/tmp/images --runroot /run/images --cgroup-manager cgroupfs"
 rm -rf /var/tmp/images /run/images

@@ -18,7 +18,7 @@ func TestAPrunedCacheHoldsNothingAndIsFilledAgain(t *testing.T) {
 	files := func() (n int) {
 		require.NoError(t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 			require.NoError(t, err)
-			if d.Type().IsRegular() && filepath.Dir(path) != dir { // the locks lie at the top
+			if d.Type().IsRegular() && filepath.Dir(path) != dir { // skip the lock files
 				n++
 			}
 			return nil
@@ -45,7 +45,7 @@ func TestACacheIsNotPrunedWhileSomebodyPulls(t *testing.T) {
 	require.NoError(t, Prune(c.dir))
 }
 
-// What an upgrade pulls shares its disk with etcd.
+// The cache shares its disk with etcd.
 func TestAPullLeavesRoomForOthers(t *testing.T) {
 	c, err := openCache(t.TempDir())
 	require.NoError(t, err)

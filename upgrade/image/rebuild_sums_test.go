@@ -24,7 +24,7 @@ func TestOnlyAWholeFileOfThisMachineTakesItsHashFromAList(t *testing.T) {
 	for name, c := range map[string]struct {
 		listedAt Range
 		size     int64
-		read     int64 // of the tar, for the file
+		read     int64 // bytes that the file occupies in the tar
 		want     string
 	}{
 		"the file":                {Range{2, 6}, 4, 4, listed},
@@ -65,7 +65,7 @@ func TestNoFileThatATreeListsIsHashedAgain(t *testing.T) {
 	require.Equal(t, len(files), listed)
 }
 
-// The layer is right byte for byte, so nothing makes the machine doubt the table.
+// The rebuilt layer is correct byte for byte, so its digest does not expose the false TOC.
 func TestATableThatSwapsTheNamesOfTwoFilesSwapsNoHashes(t *testing.T) {
 	files, layer := smallSystem(t)
 	files["usr/lib/01"] = noise(len(files["usr/lib/00"]) + 1)[1:]

@@ -20,7 +20,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// localTree is a tree of this machine that lists its files.
+// localTree returns a local tree with a file list.
 func localTree(t testing.TB, files map[string]string) Tree {
 	t.Helper()
 	tree := Tree{t.TempDir(), "sums"}
@@ -34,7 +34,7 @@ func localTree(t testing.TB, files map[string]string) Tree {
 	return tree
 }
 
-// chunkedLayout is a layout of an image whose layer has a table; spoil may change what is stored.
+// chunkedLayout returns a layout with one zstd:chunked layer. corrupt may modify the stored blob.
 func chunkedLayout(t testing.TB, layer []byte, corrupt func(blob []byte, annotations map[string]string) []byte) string {
 	t.Helper()
 	var blob bytes.Buffer
@@ -76,7 +76,7 @@ func (m meteredWriter) Write(p []byte) (int, error) {
 	return m.ResponseWriter.Write(p)
 }
 
-// smallSystem is a small one, and a tar of it.
+// smallSystem returns the files of a small system, and a function that tars them.
 func smallSystem(t testing.TB) (files map[string]string, layer func(map[string]string) []byte) {
 	files = map[string]string{"usr/bin/k3s": noise(400 << 10)}
 	for i := range 35 {
@@ -125,7 +125,7 @@ func TestAFileThatRottedInItsSlotIsPulled(t *testing.T) {
 	tree := localTree(t, files)
 	require.NoError(t, os.WriteFile(filepath.Join(tree.Dir, "usr/lib/03"), []byte(noise(20<<10+2)+"x"), 0o600))
 	require.NoError(t, os.Remove(filepath.Join(tree.Dir, "usr/lib/04")))
-	require.NoError(t, os.WriteFile(filepath.Join(tree.Dir, "usr/lib/05"), make([]byte, 20<<10+5), 0o600)) // as long as before
+	require.NoError(t, os.WriteFile(filepath.Join(tree.Dir, "usr/lib/05"), make([]byte, 20<<10+5), 0o600)) // same size as before
 	var sent atomic.Int64
 	host := startRegistry(t, metered(&sent))
 	push(t, chunkedLayout(t, layer(files), nil), host, "v2")
@@ -169,7 +169,7 @@ func TestWhoSendsWrongPiecesIsLeftForTheNext(t *testing.T) {
 	require.Less(t, sent.Load(), i.layers[0].blob.Size/4)
 }
 
-// rewriteTOC writes table and split anew, after edit.
+// rewriteTOC returns a function that rewrites a blob's TOC and split with edit.
 func rewriteTOC(
 	t testing.TB, edit func(*toc, *[]splitEntry),
 ) func(blob []byte, annotations map[string]string) []byte {
@@ -195,7 +195,7 @@ func rewriteTOC(
 			require.NoError(t, c.writeSplitEntry(line))
 		}
 		write := c.finish
-		if c.toc.SplitSum == "" { // as older Podmans write it
+		if c.toc.SplitSum == "" { // as older Podman versions write it
 			require.NoError(t, c.splitZ.Close())
 			write = c.writeTrailer
 		}
@@ -206,8 +206,8 @@ func rewriteTOC(
 	}
 }
 
-// What others' readers were attacked with (containers/storage and containers/image, by their numbers), and its
-// siblings. A table can waste time: the image is what its configuration says all the same.
+// These are known attacks on containers/storage and containers/image (by issue number), and variants. A malicious TOC
+// may waste time, but the result must match the image's configuration.
 func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
@@ -311,7 +311,7 @@ func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
 	}
 }
 
-// containers/storage#1627: a layer that claimed another one's digest took its place in the store.
+// containers/storage#1627: a layer that claimed another's digest replaced it in the store.
 func TestALayerThatClaimsAnothersDigestIsRefused(t *testing.T) {
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
@@ -341,7 +341,7 @@ func TestALayerThatClaimsAnothersDigestIsRefused(t *testing.T) {
 	require.ErrorIs(t, i.Unpack(t.Context(), t.TempDir(), nil), ErrDigest)
 }
 
-// A frame may unpack to gigabytes: of a piece no more is unpacked than it has.
+// A frame may decompress to gigabytes, so only the chunk's declared size is read.
 func TestAPieceIsUnpackedNoFurtherThanItGoes(t *testing.T) {
 	var bomb bytes.Buffer
 	z, err := newEncoder(&bomb)
@@ -445,7 +445,7 @@ func FuzzTable(f *testing.F) {
 	})
 }
 
-// A machine sees its image up to four times: as the system that runs, and in its slots.
+// A machine has up to four copies of its image: the running system and the slots.
 func TestAFileThatAllTreesHaveIsCutOnce(t *testing.T) {
 	same := map[string]string{"usr/bin/x": "1", "usr/bin/copy": "1"}
 	n := newLocalIndex([]Tree{localTree(t, same), localTree(t, same), localTree(t, map[string]string{"usr/bin/x": "2"})})

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// privateRegistry is a registry with a certificate of its own authority, and the file with that.
+// privateRegistry starts a registry with a private CA, and returns its host and the CA file.
 func privateRegistry(t *testing.T, login bool) (host, ca string) {
 	t.Helper()
 	var registry http.Handler
@@ -102,7 +102,7 @@ func TestMirrorsAreThoseOfK3s(t *testing.T) {
 		Options{Registries: writeRegistries(t, "mirrors: {'"+plain+"': {endpoint: ['http://"+plain+"']}}\n")})
 }
 
-// k3s#12326: K3s itself finds no login under "*" for a mirror.
+// k3s#12326: K3s itself does not apply the credentials under "*" to a mirror.
 func TestOneLoginForAllRegistriesBehindOneMirror(t *testing.T) {
 	var registry http.Handler
 	plain := startRegistry(t, func(next http.Handler) http.Handler { registry = next; return next })

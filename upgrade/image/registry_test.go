@@ -23,7 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// faultyRegistry is a registry whose answers to GET of a blob go through answer; false leaves the answer to the registry.
+// faultyRegistry passes blob GET requests to resp. If resp returns false, the registry handles the request.
 func faultyRegistry(
 	resp func(w http.ResponseWriter, r *http.Request, next http.Handler) bool,
 ) func(http.Handler) http.Handler {
@@ -37,7 +37,7 @@ func faultyRegistry(
 	}
 }
 
-// noise does not compress, so that blobs are as large as they look.
+// noise returns pseudo-random text that compresses poorly.
 func noise(n int) string {
 	var b strings.Builder
 	for b.Len() < n {
@@ -46,14 +46,14 @@ func noise(n int) string {
 	return b.String()[:n]
 }
 
-// recordResponse keeps an answer's body back.
+// recordResponse returns the registry's response without sending it.
 func recordResponse(next http.Handler, r *http.Request) *httptest.ResponseRecorder {
 	rec := httptest.NewRecorder()
 	next.ServeHTTP(rec, r)
 	return rec
 }
 
-// truncateResponse sends the first n bytes of an answer that announced all of them and breaks the connection.
+// truncateResponse sends the first n bytes of a response and then aborts the connection.
 func truncateResponse(w http.ResponseWriter, r *http.Request, next http.Handler, n int) {
 	rec := recordResponse(next, r)
 	for k, v := range rec.Header() {
@@ -149,7 +149,7 @@ func TestWhatARegistryDoesWrongHasAName(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer func(w http.ResponseWriter, r *http.Request, next http.Handler) bool
 		want   error
-		asked  int // how often
+		asked  int // expected number of requests
 	}{
 		"other content": {func(w http.ResponseWriter, r *http.Request, next http.Handler) bool {
 			data := recordResponse(next, r).Body.Bytes()
@@ -245,7 +245,7 @@ func TestAPartThatRottedIsPulledAnew(t *testing.T) {
 	storePartial(t, o.Cache, i.layers[0].blob, Range{0, 21}, "what a power cut left")
 	require.NoError(t, i.Pull(t.Context()))
 
-	// a whole blob that rotted
+	// Corrupt a complete blob.
 	path := filepath.Join(o.Cache, "blobs", "sha256", digest)
 	require.NoError(t, os.WriteFile(path, []byte("rot"), 0o600))
 	require.NoError(t, open(t, "oci:"+host+"/os:v1", o).Unpack(t.Context(), t.TempDir(), nil))
@@ -338,7 +338,7 @@ func TestARegistryThatIsOffIsOutOfReachAndDidNotRefuse(t *testing.T) {
 	require.ErrorIs(t, err, ErrUnreachable)
 	require.NotErrorIs(t, err, ErrDenied)
 
-	// One that speaks no TLS is another matter.
+	// A registry without TLS is denied, not unreachable.
 	s, err = Parse("oci:" + startRegistry(t, nil) + "/os:v1")
 	require.NoError(t, err)
 	_, err = s.Open(t.Context(), Options{Platform: "linux/amd64", Cache: t.TempDir(), timing: testTiming})
@@ -350,7 +350,7 @@ func TestARegistryThatIsOffIsOutOfReachHoweverLateThatIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		off := secureTransport{
 			Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-				time.Sleep(3 * time.Second) // as Linux looks for a machine on the LAN
+				time.Sleep(3 * time.Second) // the ARP timeout
 				return nil, &net.OpError{Op: "dial", Err: syscall.EHOSTUNREACH}
 			}},
 		}

@@ -32,7 +32,7 @@ func readKey(t testing.TB, name string) []byte {
 	return data
 }
 
-// copyLayout is a layout that a test may spoil.
+// copyLayout returns a copy of a layout that the test may modify.
 func copyLayout(t testing.TB, layout string) string {
 	t.Helper()
 	to := t.TempDir()
@@ -184,7 +184,7 @@ func TestWhatIsSignedWithAnImageIsRead(t *testing.T) {
 	_, forger, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
-	asked := 0 // for the signatures
+	asked := 0 // requests for the signatures
 	host := startRegistry(t, func(registry http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.Method == http.MethodGet && strings.HasSuffix(r.URL.Path, signatureTag(digest)) {

@@ -49,8 +49,8 @@ func TestANameOfAnImageThatWasOnlyBuiltSaysSo(t *testing.T) {
 	}
 }
 
-// FuzzLayout reads what an image says of itself: index, manifest and configuration, or docker's own. Names of
-// blobs are put in, or no change would get past the first digest.
+// FuzzLayout fuzzes an image's metadata: index, manifest and configuration, or Docker's manifest.json. It substitutes
+// the correct digests, or no mutation would pass the first check.
 func FuzzLayout(f *testing.F) {
 	const (
 		config   = `{"architecture":"amd64","os":"linux","rootfs":{"type":"layers","diff_ids":["sha256:0000000000000000000000000000000000000000000000000000000000000000"]}}`

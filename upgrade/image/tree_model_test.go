@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// What the survey says before a byte is written is what lies on the disk afterwards, whatever the layers do.
+// For any layers, the tree model must predict what ends up on the disk.
 func TestTheSurveyAndTheDiskAgree(t *testing.T) {
 	part := rapid.SampledFrom([]string{"a", "b", "c"})
 	path := rapid.Custom(func(t *rapid.T) string {
@@ -33,7 +33,7 @@ func TestTheSurveyAndTheDiskAgree(t *testing.T) {
 			return file{name: name + "/" + opaqueMarker}
 		case 5:
 			return file{name: whiteoutPrefix + part.Draw(r, "hidden")}
-		case 6: // as overlayfs hides
+		case 6: // an overlayfs whiteout
 			return file{name: name, kind: tar.TypeChar}
 		case 7:
 			return file{
@@ -106,8 +106,8 @@ func describeTree(s *treeModel) map[string]string {
 	return all
 }
 
-// A layer that replaces a large file by another needs room for one of them, but one that brings it needs it though
-// it is gone in the end.
+// Replacing a large file needs space for only one copy, but a file that a later layer removes still counts towards the
+// peak.
 func TestWhatALayerReplacesCountsWhileItIsThere(t *testing.T) {
 	big := file{name: "usr/bin/k3s", body: string(make([]byte, 100*blockSize))}
 	small := file{name: "usr/bin/k3s", body: "x"}

@@ -151,7 +151,7 @@ func TestNothingLeavesTheTree(t *testing.T) {
 	up := strings.Repeat("../", 20)
 	for name, c := range map[string]struct {
 		layers [][]file
-		want   error // nil: it stays inside
+		want   error // nil if the entry is confined instead of rejected
 	}{
 		"dots":                            {[][]file{{{name: up[:3] + "x", body: "1"}}}, ErrUnsafe},
 		"dots in the middle":              {[][]file{{dir("a"), {name: "a/../../x", body: "1"}}}, ErrUnsafe},
@@ -229,7 +229,7 @@ func TestNothingLeavesTheTree(t *testing.T) {
 			require.Equal(t, "mine", string(data))
 			require.Len(t, listTree(t, outside), 1)
 
-			// The survey must not be what keeps the applier safe. Here nobody follows links for it.
+			// The applier must be safe on its own, without the tree model resolving links.
 			a, err := newApplier(t.TempDir(), func(int) {})
 			require.NoError(t, err)
 			defer a.close()
@@ -242,7 +242,7 @@ func TestNothingLeavesTheTree(t *testing.T) {
 				default:
 					_ = a.write(e.name, e)
 				}
-				return nil // whatever it refuses, the next entry may get through
+				return nil // ignore errors, so that later entries are tried too
 			}
 			for _, l := range layers {
 				_ = eachEntry(t.Context(), bytes.NewReader(l), true, newBudget(1<<20), alone)

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writeWith writes a file in pieces that end within pages, as those of a tar do.
+// writeWith writes a file in unaligned pieces, as a tar does.
 func writeWith(t *testing.T, behind *writeBehind, size int) *os.File {
 	t.Helper()
 	f, err := os.Create(filepath.Join(t.TempDir(), "file"))
@@ -29,7 +29,7 @@ func isOpen(f *os.File) bool {
 	return err == nil
 }
 
-// cachedBytes is how much of a file is in the page cache.
+// cachedBytes returns how much of a file is in the page cache.
 func cachedBytes(t *testing.T, path string, size int) (cached int) {
 	t.Helper()
 	f, err := os.Open(path)

@@ -56,7 +56,7 @@ func TestSandbox_InheritsNoFileDescriptor(t *testing.T) {
 }
 
 func TestSandbox_InheritsNoKeyring(t *testing.T) {
-	runtime.LockOSThread() // a session keyring belongs to a thread, and this one ends with the test
+	runtime.LockOSThread() // a session keyring is per thread, and this thread exits with the test
 	_, err := unix.KeyctlInt(unix.KEYCTL_JOIN_SESSION_KEYRING, 0, 0, 0, 0)
 	require.NoError(t, err)
 	key, err := unix.AddKey("user", "muster-test-key", []byte("secret"), unix.KEY_SPEC_SESSION_KEYRING)

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// holderEnv is the environment variable by which this test is a program that runs something in a sandbox, for ever.
+// holderEnv makes the test binary run an endless command in a sandbox.
 const holderEnv = "MUSTER_TEST_HOLDER"
 
 func TestMain(m *testing.M) {
@@ -25,13 +25,13 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// shellTree is a tree with a shell, and what the shell needs.
+// shellTree returns a tree with a shell and its libraries.
 func shellTree(t *testing.T) string {
 	t.Helper()
 	tree, err := os.MkdirTemp("", "muster-sandbox-")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(tree)) })
-	require.NoError(t, os.Chmod(tree, 0o755)) // for everybody, see TestAnOrdinaryUserCanDoIt
+	require.NoError(t, os.Chmod(tree, 0o755)) // world-readable, for TestAnOrdinaryUserCanDoIt
 	for _, dir := range []string{"proc", "dev", "run", "tmp", "etc"} {
 		require.NoError(t, os.Mkdir(filepath.Join(tree, dir), 0o755))
 	}
@@ -51,7 +51,7 @@ func shellTree(t *testing.T) string {
 
 func script(text string) Command { return Command{Args: []string{"/bin/sh", "-c", text}} }
 
-// run runs scripts in the tree, and skips the test where nobody can.
+// runAll runs scripts in the tree. In short mode, it skips the test if the sandbox is unavailable.
 func runAll(t *testing.T, tree Tree, timeout time.Duration, scripts ...string) []Result {
 	t.Helper()
 	var commands []Command
@@ -125,7 +125,7 @@ func TestAProgramThatDoesNotEndIsTheLast(t *testing.T) {
 	}
 }
 
-// Whoever gets no process first is chance: the program, or what ends it.
+// Either the fork bomb or the sandbox's init may hit the process limit first.
 func TestAProgramThatMultipliesFails(t *testing.T) {
 	results := runAll(t, Tree{Dir: shellTree(t)}, 500*time.Millisecond, `b() { b & b; }; b; while :; do :; done`)
 	require.Len(t, results, 1)

@@ -17,7 +17,7 @@ func openHelper(t testing.TB, dir string) *Helper {
 	return h
 }
 
-// register has a helper answer a machine, and returns who it is to that machine.
+// register registers a machine with a helper, and returns the helper's identity for it.
 func register(t testing.TB, h *Helper, name string, machine *Lock) (self Identity) {
 	t.Helper()
 	requesterID, err := json.Marshal(machine.Identity())
@@ -28,7 +28,7 @@ func register(t testing.TB, h *Helper, name string, machine *Lock) (self Identit
 	return self
 }
 
-// newPair returns a site of two, each of which needs the other one or the helper, and the keys of their disks.
+// newPair returns two machines, each with the other and the helper as peers, and their disk keys.
 func newPair(t testing.TB, h *Helper, sealers ...Sealer) (machines []*Lock, diskKeys [][]byte) {
 	t.Helper()
 	machines, diskKeys = newSite(t, sealers...)
@@ -54,7 +54,7 @@ func TestOneOfTwoMachinesOpensBesideAHelper(t *testing.T) {
 	dir := t.TempDir()
 	machines, keys := newPair(t, openHelper(t, dir), withoutTPM(2)...)
 	synctest.Test(t, func(t *testing.T) {
-		again := openHelper(t, dir) // its machine was restarted, too
+		again := openHelper(t, dir) // the helper has restarted too
 		for i, l := range machines {
 			require.Equal(t, keys[i], linkWithHelper(again).key(t, l))
 			require.Equal(t, keys[i], newLink(machines...).key(t, l), "beside the other one")
@@ -81,7 +81,7 @@ func TestADestroyedKeyOpensNothingWhateverComesLate(t *testing.T) {
 	})
 }
 
-// Who has the helper, and a copy of a machine's disk, has the share. The key of the disk takes the TPM, too.
+// An attacker with the helper and a copy of the disk has the share, but the disk key also needs the TPM.
 func TestAHelperAloneOpensNothing(t *testing.T) {
 	h := openHelper(t, t.TempDir())
 	machines, _ := newPair(t, h, emulatedTPM(t, t.TempDir()), noTPM{})
@@ -126,7 +126,7 @@ func TestAHelperHelpsSoManyMachines(t *testing.T) {
 	_, err = h.Register("one more", requesterID)
 	require.ErrorIs(t, err, ErrFull, "else a single packet could cost a lot")
 	for i := range maxHelperClients - maxKeysPerClient {
-		h.keys[fmt.Sprint("other", i)] = &helperKey{} // as if they had asked
+		h.keys[fmt.Sprint("other", i)] = &helperKey{} // placeholder clients
 	}
 	require.NoError(t, h.Revoke("0"))
 	register(t, h, "one more", l)

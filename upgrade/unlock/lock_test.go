@@ -19,7 +19,7 @@ func newLock(t testing.TB, sealer Sealer) (l *Lock, diskKey []byte) {
 	diskKey = NewDiskKey()
 	l, err := Create(filepath.Join(t.TempDir(), "unlock.json"), sealer, diskKey)
 	require.NoError(t, err)
-	l.exchange = newLink().exchange // never on the links of the machine that runs the tests
+	l.exchange = newLink().exchange // never use the host's real links
 	return l, diskKey
 }
 
@@ -60,7 +60,7 @@ func TestTheKeyOfADiskIsNotForgotten(t *testing.T) {
 	_, err = Create(made.path+"2", noTPM{}, NewDiskKey())
 	require.ErrorAs(t, err, new(*durable.CorruptError), "somebody has to see first whether the disk is needed")
 
-	// After another mainboard: the recovery key opened the disk.
+	// After a mainboard replacement, the recovery key provides the disk key.
 	again, err := Create(made.path, noTPM{}, diskKey)
 	require.NoError(t, err)
 	require.NotEqual(t, made.Identity(), again.Identity())
@@ -69,7 +69,7 @@ func TestTheKeyOfADiskIsNotForgotten(t *testing.T) {
 	require.Equal(t, diskKey, key)
 }
 
-// clearedSealer seals, and opens nothing.
+// clearedSealer can seal but not open.
 type clearedSealer struct{ noTPM }
 
 func (clearedSealer) open(sealedObject) ([]byte, error) { return nil, ErrOtherMachine }

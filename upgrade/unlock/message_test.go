@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// conversation returns the four messages by which the first machine opens its disk, and the machines.
+// conversation returns the four messages by which the first machine unlocks, and the machines.
 func conversation(t testing.TB) (messages [][]byte, machines []*Lock) {
 	t.Helper()
 	machines, _ = newSite(t, noTPM{}, noTPM{})
@@ -34,7 +34,7 @@ func TestAPacketThatSomebodyTouchedIsNotAnswered(t *testing.T) {
 	}
 }
 
-// Somebody had a machine's box in his hands, and knows everything but the key that cannot leave the TPM.
+// The attacker has had access to the machine, and knows everything except the TPM's signing key.
 func TestNobodyGetsAShareWithoutTheChip(t *testing.T) {
 	messages, machines := conversation(t)
 	locked, peer := machines[0], machines[1]
@@ -51,7 +51,7 @@ func TestNobodyGetsAShareWithoutTheChip(t *testing.T) {
 	require.Nil(t, reply)
 }
 
-// An asker that floods its neighbours gets as much work out of them as one that does not.
+// Flooding a peer with requests must not cause more work.
 func TestAskingWithoutAnEndIsWorkedOnTenTimesASecond(t *testing.T) {
 	messages, machines := conversation(t)
 	requesterID := machines[1].responder.clients[machines[0].Identity().id()]
@@ -74,7 +74,7 @@ func TestAHelloFitsIntoAPacketOfEveryLink(t *testing.T) {
 	require.LessOrEqual(t, maxMessageSize, smallest-headers)
 }
 
-// BenchmarkStranger is what a packet of somebody costs who knows a machine's ID and no key.
+// BenchmarkStranger measures the cost of a packet with a valid machine ID but an invalid tag.
 func BenchmarkStranger(b *testing.B) {
 	messages, machines := conversation(b)
 	text := bytes.Clone(messages[2])
@@ -100,7 +100,7 @@ func FuzzAnswer(f *testing.F) {
 		if r, _ := decode(reply); r.kind == kindShare {
 			require.Equal(t, messages[3], reply, "the one that was given already")
 		}
-		// As somebody would who has the keys of a machine, and its neighbour's tag.
+		// Simulate an attacker who has the machine's keys and can forge its peer's tag.
 		copy(m.sessionKey[:], a.key.PublicKey().Bytes())
 		if ok && len(m.tags) == tagSize {
 			m.from = machines[1].Identity().id()

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// partition is an ext4 in a file.
+// partition is the path of an ext4 image file.
 type partition string
 
 func newPartition(t *testing.T) partition {
@@ -34,12 +34,12 @@ func runCommand(t testing.TB, name string, args ...string) {
 func (p partition) mounted(t *testing.T, do func(path string)) {
 	dir := t.TempDir()
 	runCommand(t, "mount", "-o", "loop", string(p), dir)
-	// Lazily, for a process that another test starts holds this one's files for a moment.
+	// Unmount lazily, because a child forked by another test briefly holds this process's files.
 	defer runCommand(t, "umount", "--lazy", dir)
 	do(filepath.Join(dir, "unlock.json"))
 }
 
-// cut returns the partition as a power cut would leave it, had the file system just written down all that it knows.
+// cut returns a copy of the partition as a power failure would leave it right after a sync.
 func (p partition) cut(t *testing.T, path string) partition {
 	dir, err := os.Open(filepath.Dir(path))
 	require.NoError(t, err)
@@ -50,7 +50,7 @@ func (p partition) cut(t *testing.T, path string) partition {
 	return partition(to)
 }
 
-// has tells whether a thief finds the disk's key anywhere, encrypted as that lock has it.
+// has reports whether the lock's wrapped disk key appears anywhere in the raw partition.
 func (p partition) has(t *testing.T, lock lockFile) bool {
 	raw, err := os.ReadFile(string(p))
 	require.NoError(t, err)
@@ -86,7 +86,7 @@ func TestWhenTheFirstNeighboursComeNoLockStaysThatOpensWithoutThemWheneverThePow
 			l, err := Open(path, noTPM{})
 			require.NoError(t, err, "cut %d", i)
 			require.Equal(t, key, newLink(others...).key(t, l), "cut %d", i)
-			arrive(l) // as the agent does with each start
+			arrive(l) // as the agent does on each boot
 			require.False(t, cut.has(t, first), "cut %d", i)
 			require.True(t, cut.has(t, l.current()), "cut %d", i)
 		})

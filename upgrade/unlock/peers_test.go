@@ -73,7 +73,7 @@ func TestAMachineThatLiesAboutItselfIsLeftOut(t *testing.T) {
 		{},
 		with(func(i *Identity) { i.Sign[64] ^= 1 }),
 		with(func(i *Identity) { i.Seal = i.Seal[1:] }),
-		with(func(i *Identity) { clear(i.Seal) }), // with this key everybody has the same secret in common
+		with(func(i *Identity) { clear(i.Seal) }), // a low-order point: the shared secret is always zero
 	}
 	require.NoError(t, honest.SetClients(identities(l)))
 	l.exchange = newLink(honest).exchange
@@ -99,7 +99,7 @@ func TestNeighboursThatDoNotHelpAreNotKept(t *testing.T) {
 	require.Equal(t, before, again.current())
 }
 
-// An attacker with the token offers more identities than a lock has places, and then leaves.
+// An attacker with the token offers more than maxPeers identities, and then leaves.
 func TestSetNeighbours_NeverDisplacesANeighbour(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	victim := machines[0]

@@ -9,14 +9,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// servingLock is a machine as Serve has it answer: it greets the others before it gives a share away.
+// servingLock responds as Serve does: it queries the other machines before it releases a share.
 type servingLock struct{ *Lock }
 
 func (s servingLock) respond(packet []byte) ([]byte, string) {
 	return s.respondUnlessRevoked(context.Background(), packet)
 }
 
-// servedLink plugs in machines that have just started, and that greet each other.
+// servedLink connects freshly booted machines that check revocations with each other.
 func servedLink(machines ...*Lock) *link {
 	n := &link{}
 	for _, l := range machines {

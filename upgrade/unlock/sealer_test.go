@@ -13,10 +13,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// testTimeout is longer than anything takes on a machine that is busy with other tests.
+// testTimeout is generous, for a host that is busy with other tests.
 const testTimeout = time.Minute
 
-// emulatedTPM starts a TPM that has never been used, and ends it with the test. Its state stays in the folder.
+// emulatedTPM starts a TPM emulator for the duration of the test, with its state in dir.
 func emulatedTPM(t testing.TB, dir string) Sealer {
 	t.Helper()
 	socket := filepath.Join(dir, "tpm")
@@ -43,7 +43,7 @@ func TestAChipKeepsWhatNoOtherOneOpens(t *testing.T) {
 	sealed, err := one.seal(secret)
 	require.NoError(t, err)
 	require.NotContains(t, string(sealed.Private), string(secret))
-	for range 5 { // it holds three objects at a time
+	for range 5 { // more than the TPM's three object slots
 		opened, err := one.open(sealed)
 		require.NoError(t, err)
 		require.Equal(t, secret, opened)
@@ -64,7 +64,7 @@ func TestEveryKindOfChipSignsAlike(t *testing.T) {
 			signer, public, err := sealer.newSigner()
 			require.NoError(t, err)
 			who := Identity{Sign: public}
-			for i := range 20 { // one signature in 128 has a number with a leading zero
+			for i := range 20 { // one signature in 128 has a leading zero in r or s
 				digest := sha256.Sum256([]byte{byte(i)})
 				signed, err := sealer.sign(signer, digest)
 				require.NoError(t, err)
@@ -86,7 +86,7 @@ func TestNeitherFirmwareNorWrongGuessesKeepATPMFromOpening(t *testing.T) {
 	}
 
 	conn := sealer.(*tpm).conn
-	for register := range 16 { // all that firmware, boot loader and kernel measure into
+	for register := range 16 { // all PCRs that firmware, boot loader and kernel extend
 		digest := tpm2.TPMTHA{HashAlg: tpm2.TPMAlgSHA256, Digest: make([]byte, sha256.Size)}
 		_, err := tpm2.PCRExtend{
 			PCRHandle: tpm2.AuthHandle{Handle: tpm2.TPMHandle(register), Auth: tpm2.PasswordAuth(nil)},
@@ -119,7 +119,7 @@ func TestAClearedTPMOpensTheDiskAgainWithItsKey(t *testing.T) {
 	_, err = Open(l.path, sealer)
 	require.ErrorIs(t, err, ErrOtherMachine)
 
-	_, err = Create(l.path, sealer, diskKey) // which the recovery key led to
+	_, err = Create(l.path, sealer, diskKey) // obtained with the recovery key
 	require.NoError(t, err)
 	again, err := Open(l.path, sealer)
 	require.NoError(t, err)

@@ -13,12 +13,12 @@ import (
 	"pgregory.net/rapid"
 )
 
-// link is a cable in memory, in virtual time. Every machine on it answers, and is at the address of its place.
+// link is an in-memory network in virtual time. A machine's index determines its address.
 type link struct {
 	machines []packetResponder
-	lose     func() bool // of each packet; nil loses none
+	lose     func() bool // decides for each packet; nil loses none
 	seen     [][]byte    // all packets
-	served   []string    // who is told to have been
+	served   []string    // the IDs that would be logged
 }
 
 // packetResponder is a machine, or a helper.
@@ -26,7 +26,7 @@ type packetResponder interface {
 	respond(packet []byte) (reply []byte, servedID string)
 }
 
-// newLink plugs machines in that have just started.
+// newLink connects freshly booted machines.
 func newLink(machines ...*Lock) *link {
 	n := &link{}
 	for _, l := range machines {
@@ -36,7 +36,7 @@ func newLink(machines ...*Lock) *link {
 	return n
 }
 
-// newSite returns machines that answer each other and need each other, with the keys of their disks.
+// newSite returns machines that are each other's clients and peers, and their disk keys.
 func newSite(t testing.TB, sealers ...Sealer) (machines []*Lock, diskKeys [][]byte) {
 	t.Helper()
 	for _, sealer := range sealers {
@@ -92,7 +92,7 @@ func (n *link) exchange(a *requester, ctx context.Context) error {
 	return nil
 }
 
-// send returns the replies to a packet, each with the address that it comes from.
+// send returns the replies to a packet, each with its sender's address.
 func (n *link) send(p packet) (replies []packet) {
 	for i, l := range n.machines {
 		at := netip.AddrPortFrom(allNodesAddr, uint16(i+1))
@@ -114,7 +114,7 @@ func (n *link) send(p packet) (replies []packet) {
 
 func (n *link) dropsPacket() bool { return n.lose != nil && n.lose() }
 
-// key returns the key of a machine's disk, nil if nobody helps for a minute.
+// key returns a machine's disk key, or nil if no peer helps within a minute.
 func (n *link) key(t *testing.T, l *Lock) []byte {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -170,7 +170,7 @@ func TestAMachineThatTheOthersDroppedStaysLocked(t *testing.T) {
 	})
 }
 
-// Somebody who had a member's box and disk kept its share of the others. It is worth nothing once they have new ones.
+// An attacker who had a member keeps its shares of the other machines. They are useless once those have new ones.
 func TestAMachineThatWasDroppedIsOfNoHelpToAThief(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	stolen, revoked := machines[0], machines[1]
@@ -207,7 +207,7 @@ func TestWhatWasRecordedOpensNothing(t *testing.T) {
 		recorded := n.seen
 		require.Len(t, recorded, 4)
 
-		a, err := machines[0].shareRequester(machines[0].current()) // the thief has the box's file, and asks with a key of his
+		a, err := machines[0].shareRequester(machines[0].current()) // the thief has the lock file, and uses a new session key
 		require.NoError(t, err)
 		for _, text := range recorded {
 			a.receive(text, netip.AddrPort{})
@@ -238,7 +238,7 @@ func TestAMachineThatAsksWithoutAnEndDoesNotFillTheLog(t *testing.T) {
 	})
 }
 
-// Without its TPM a disk may have been copied as a whole. The copy opens, but it must not lock the machine out.
+// A disk without a TPM may be cloned. The clone unlocks, and must not lock the original out.
 func TestTwoMachinesWithOneFileBothOpen(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(2)...)
 	twin, err := Open(machines[0].path, noTPM{})

@@ -22,12 +22,12 @@ import (
 	"go.uber.org/goleak"
 )
 
-// machineEnv makes the test binary a machine that starts. It holds the path of its lock, the socket of its TPM, and for how
-// long it asks before it says that nobody answered: 0 if it only answers others. It goes on asking, prints the key of its
-// disk once it has that, and ends with its standard input.
+// machineEnv makes the test binary act as a booting machine. Its value is the lock's path, the TPM's socket, and the
+// timeout of each unlock attempt, or 0 to only serve others. The process retries until it can print its disk key, and
+// exits when its standard input closes.
 const machineEnv = "MUSTER_TEST_UNLOCK"
 
-// helperEnv makes it a helper with its keys in that folder, which ends in the same way.
+// helperEnv makes the test binary act as a helper with its keys in the given directory. It exits in the same way.
 const helperEnv = "MUSTER_TEST_HELPER"
 
 func TestMain(m *testing.M) {
@@ -48,7 +48,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// stdinContext returns a context that ends with the standard input.
+// stdinContext returns a context that is cancelled when standard input closes.
 func stdinContext() context.Context {
 	ctx, end := context.WithCancel(context.Background())
 	go func() {
@@ -100,7 +100,7 @@ func startMachine(path, socket, pause string) error {
 	return <-served
 }
 
-// testMachine is in a network namespace of its own, with an emulated TPM.
+// testMachine is a machine with its own network namespace and an emulated TPM.
 type testMachine struct {
 	*Lock
 	diskKey   []byte
@@ -108,13 +108,12 @@ type testMachine struct {
 	namespace string
 }
 
-// newTopology returns machines that need each other, and have one cable or another: links names it for each. No card is
-// up.
+// newTopology returns machines that are each other's peers. links gives the link of each. All NICs are down.
 func newTopology(t testing.TB, links ...int) []*testMachine {
 	return newTopologyWith(t, newSite, links...)
 }
 
-// linkName is the namespace in which a link is, as a bridge.
+// linkName returns the name of the namespace that holds a link's bridge.
 func linkName(link int) string { return fmt.Sprintf("munlock%d-link%d", os.Getpid(), link) }
 
 func newTopologyWith(
@@ -155,7 +154,7 @@ func newNamespace(t testing.TB, name string) {
 
 func ip(t testing.TB, args ...string) { runCommand(t, "ip", args...) }
 
-// process is one start of a machine.
+// process is one boot of a machine.
 type process struct {
 	t     testing.TB
 	cmd   *exec.Cmd
@@ -163,7 +162,7 @@ type process struct {
 	lines *bufio.Reader
 }
 
-// powerOn starts machines, whose cards come up once all are there.
+// powerOn boots machines with their NICs down.
 func powerOn(t testing.TB, pause time.Duration, machines ...*testMachine) (starts []*process) {
 	for _, m := range machines {
 		ip(t, "-n", m.namespace, "link", "set", "eth0", "down")
@@ -175,7 +174,7 @@ func powerOn(t testing.TB, pause time.Duration, machines ...*testMachine) (start
 	return starts
 }
 
-// startProcess starts this test binary as somebody else.
+// startProcess runs the test binary in a namespace, in the role that env selects.
 func startProcess(t testing.TB, namespace, env string) *process {
 	cmd := exec.Command("ip", "netns", "exec", namespace, os.Args[0])
 	cmd.Env = append(os.Environ(), env)
@@ -194,7 +193,7 @@ func plugIn(t testing.TB, machines ...*testMachine) {
 	}
 }
 
-// expect reads what the machine says until it says that. It returns false if the machine ends without.
+// expect reads the machine's output until a line contains what. It returns false on EOF.
 func (s *process) expect(what string) bool {
 	for {
 		line, err := s.lines.ReadString('\n')
@@ -204,7 +203,7 @@ func (s *process) expect(what string) bool {
 	}
 }
 
-// powerOff returns what the machine said since.
+// powerOff stops the machine and returns its remaining output.
 func (s *process) powerOff() string {
 	require.NoError(s.t, s.in.Close())
 	rest, err := io.ReadAll(s.lines)
@@ -215,7 +214,7 @@ func (s *process) powerOff() string {
 
 func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
 	machines := newTopology(t, 1, 1, 1, 1, 1, 1, 2)
-	site, locked := machines[:5], machines[5:] // one was revoked, the other one is on another link
+	site, locked := machines[:5], machines[5:] // one is revoked, and the other is on another link
 	var answered []Identity
 	for _, m := range append(slices.Clone(site), machines[6]) {
 		answered = append(answered, m.Identity())
@@ -224,8 +223,8 @@ func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
 		require.NoError(t, m.SetClients(answered))
 	}
 	starts := powerOn(t, time.Second, machines...)
-	// The agent answers already, and so does what opens the disk. It asks for nothing: an emulated TPM mixes up two programs,
-	// which the kernel keeps apart.
+	// A second process serves on the same machine, as the agent would. It does not request a share, because an emulated
+	// TPM, unlike the kernel's resource manager, cannot serve two processes.
 	second := powerOn(t, 0, site[0])[0]
 	plugIn(t, machines...)
 	for i, m := range site {
@@ -234,7 +233,7 @@ func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
 	second.powerOff()
 	for i, m := range locked {
 		s := starts[len(site)+i]
-		for range 2 { // the second one began to ask when all others were there
+		for range 2 { // the second attempt began when all others were up
 			require.True(t, s.expect("no neighbour answered on eth0"))
 		}
 		require.NotContains(t, s.powerOff(), hex.EncodeToString(m.diskKey))
@@ -282,7 +281,7 @@ func TestALockDoesNotCountOnNeighboursBehindALinkThatItMayNotUse(t *testing.T) {
 	})
 }
 
-// inNamespace has this goroutine's sockets and interfaces be those of a namespace while do runs.
+// inNamespace runs do in the named network namespace.
 func inNamespace(t *testing.T, name string, do func()) {
 	runtime.LockOSThread()
 	own, err := netns.Get()
@@ -299,7 +298,7 @@ func inNamespace(t *testing.T, name string, do func()) {
 	do()
 }
 
-// newPairWithHelper returns the two machines of a site, on links of their own, and what starts their helper on a link.
+// newPairWithHelper returns two machines on separate links, and a function that starts their helper on a link.
 func newPairWithHelper(t testing.TB) (machines []*testMachine, h *Helper, helpOn func(link int) *process) {
 	dir := t.TempDir()
 	h = openHelper(t, dir)
@@ -311,7 +310,7 @@ func newPairWithHelper(t testing.TB) (machines []*testMachine, h *Helper, helpOn
 	}
 }
 
-// One of two machines is lost, or carried away.
+// One of the two machines is lost or stolen.
 func TestOneOfTwoMachinesOpensWhereItsHelperIsAndNowhereElse(t *testing.T) {
 	machines, h, helpOn := newPairWithHelper(t)
 	requireOpen := func(which int) {
@@ -337,12 +336,12 @@ func TestOneOfTwoMachinesOpensWhereItsHelperIsAndNowhereElse(t *testing.T) {
 		requireOpen(i)
 		helper.powerOff()
 	}
-	require.NoError(t, h.Revoke("m0")) // it was revoked
+	require.NoError(t, h.Revoke("m0"))
 	defer helpOn(1).powerOff()
 	requireOpen(-1)
 }
 
-// BenchmarkSurvivor switches on one of two machines beside their helper, as BenchmarkColdStart does with a site.
+// BenchmarkSurvivor is like BenchmarkColdStart, for one of two machines and their helper.
 func BenchmarkSurvivor(b *testing.B) {
 	machines, _, helpOn := newPairWithHelper(b)
 	defer helpOn(1).powerOff()
@@ -358,9 +357,9 @@ func BenchmarkSurvivor(b *testing.B) {
 	report(b, sent)
 }
 
-// BenchmarkColdStart switches on a site of five, and then one with a sixth machine on another link. It measures from
-// the moment when the links come up. Most of the time is the kernel's, which looks whether an address is free before it
-// uses it. For the sixth machine the others wait revocationQueryTimeout.
+// BenchmarkColdStart measures the time from link-up to unlock for a site of five, with and without a sixth machine on
+// another link. Most of it is duplicate address detection. With the sixth machine, the others also wait for
+// revocationQueryTimeout.
 func BenchmarkColdStart(b *testing.B) {
 	for name, links := range map[string][]int{"all are there": {1, 1, 1, 1, 1}, "one is elsewhere": {1, 1, 1, 1, 1, 2}} {
 		b.Run(name, func(b *testing.B) {
@@ -374,7 +373,7 @@ func BenchmarkColdStart(b *testing.B) {
 	}
 }
 
-// coldStart returns how long each machine of the site took. The others have to stay locked.
+// coldStart returns each site machine's unlock time. The others must stay locked.
 func coldStart(b *testing.B, site, others []*testMachine) []time.Duration {
 	all := slices.Concat(site, others)
 	starts := powerOn(b, testTimeout, all...)
