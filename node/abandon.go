@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// abandonFounding takes this node out of a founding whose masters are lost, once the user has accepted the risk.
+// abandonFounding withdraws this node from a founding whose masters are lost, once the user has accepted the risk.
 func (a *Agent) abandonFounding(_ context.Context, req api.AbandonRequest) (api.AbandonPlan, error) {
 	switch _, err := a.asMember(); {
 	case err == nil:

@@ -12,15 +12,15 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// resetClonedDisk removes what a cloned disk brought along outside of the state directory, before anything of it can run.
+// resetClonedDisk archives the K3s data on a cloned disk, before K3s can start with it.
 func resetClonedDisk(self *identity.Identity, distro k3s.Distro, log *slog.Logger) error {
-	if !mayHaveK3sData(self) { // one that is here is the user's own
+	if !mayHaveK3sData(self) { // any existing K3s installation is the user's own
 		log.Warn("this disk was made on another machine: new identity")
 		return self.ConfirmReplaced()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	// A disk that was moved, and not copied, may hold the only data of its cluster.
+	// A disk that was moved rather than copied may hold the only copy of its cluster's data.
 	data, volumes, err := kubernetes.ArchiveData(ctx, distro)
 	if err != nil {
 		return fmt.Errorf("start clean on another machine: %w", err)
@@ -30,7 +30,7 @@ func resetClonedDisk(self *identity.Identity, distro k3s.Distro, log *slog.Logge
 	return self.ConfirmReplaced()
 }
 
-// mayHaveK3sData tells whether Muster may have started K3s from this disk on the other machine.
+// mayHaveK3sData reports whether Muster may have started K3s from this disk on the original machine.
 func mayHaveK3sData(self *identity.Identity) bool {
 	backupDir := self.ReplacedDir()
 	marker, err := kubernetes.ReadDataMarker(filepath.Join(backupDir, kubernetes.DataMarkerFile))

@@ -203,7 +203,7 @@ func (v siteView) describeUnreachable(ids []roles.NodeID) condition.List {
 	return all
 }
 
-// desiredPolicy returns the policy that c asks for. Settings that c leaves at their default follow the site, because
+// desiredPolicy returns the policy that c specifies. Settings that c leaves at their default follow the site, because
 // `muster policy set` may have changed them.
 func desiredPolicy(c *config.Config, site roles.Policy) roles.Policy {
 	own := member.PolicyOf(c)

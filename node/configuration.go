@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/p2p/membership"
 )
 
-// initConfiguration makes those who know this machine's configuration beyond what the agent has read.
+// initConfiguration creates the configuration store and the planner for configuration changes.
 func (a *Agent) initConfiguration() {
 	a.configStore = a.opts.ConfigStore
 	if a.configStore == nil {
@@ -66,7 +66,7 @@ func (n configNode) Preflight(ctx context.Context, c *config.Config, master bool
 	return nil
 }
 
-// peerReachability tells of each member that gossip sees whether packets reach it.
+// peerReachability reports for each live member whether packets reach it.
 func (v *statusView) peerReachability() map[string]bool {
 	all := map[string]bool{}
 	gossip := v.gossip.Load()
@@ -86,7 +86,7 @@ func (v *statusView) peerReachability() map[string]bool {
 	return all
 }
 
-// reachablePeers are members that have a path to this machine.
+// reachablePeers returns the members that have a network path to this machine.
 func (v *statusView) reachablePeers() (all []string) {
 	for id, path := range v.peerReachability() {
 		if path {

@@ -16,9 +16,8 @@ import (
 // maxEvents is how many events a node keeps.
 const maxEvents = 500
 
-// eventLog keeps the last events, appended to a file as they come and written
-// anew when it has grown to twice what is kept. An event that a power cut tore
-// is left out at the next start.
+// eventLog keeps the most recent events. It appends them to a file, which it rewrites at twice maxEvents. An event that
+// a power cut truncated is dropped at the next start.
 type eventLog struct {
 	notifier *webhook.Notifier // receives each event, if it is set
 
@@ -29,9 +28,8 @@ type eventLog struct {
 	events []api.Event
 }
 
-// openEventLog reads what was kept, as far as it can be read. A disk that takes nothing
-// more is an error beside a log that is kept in memory: neither must keep a node from
-// coming up.
+// openEventLog loads the readable events from path. If the file cannot be written, it returns an error and a usable
+// in-memory log, because a disk problem must not prevent the node from starting.
 func openEventLog(path string) (*eventLog, error) {
 	l := &eventLog{path: path}
 	if f, err := os.Open(path); err == nil {
@@ -47,7 +45,7 @@ func openEventLog(path string) (*eventLog, error) {
 	return l, l.rewrite()
 }
 
-// add records an event. A full disk costs the event, not the node.
+// add records an event. It ignores write errors, such as a full disk.
 func (l *eventLog) add(kind, what, reason string) {
 	e := api.Event{Time: time.Now().UTC(), Kind: kind, Message: what, Reason: reason}
 	if l.notifier != nil {
@@ -57,7 +55,7 @@ func (l *eventLog) add(kind, what, reason string) {
 	defer l.mu.Unlock()
 	l.events = append(l.events, e)
 	if len(l.events) > 2*maxEvents {
-		l.trim() // also when nothing can be written
+		l.trim() // even if the file cannot be written
 	}
 	if l.lines >= 2*maxEvents && l.rewrite() == nil {
 		return
@@ -93,7 +91,7 @@ func (l *eventLog) rewrite() error {
 	return nil
 }
 
-// trim drops what is too old to be kept.
+// trim drops old events in excess of maxEvents.
 func (l *eventLog) trim() {
 	if len(l.events) > maxEvents {
 		l.events = webhook.TrimByKind(l.events, maxEvents, func(e api.Event) string { return e.Kind })

@@ -24,7 +24,7 @@ func (factPublisher) Info() controller.Info {
 	return controller.Info{
 		Name: "facts", Description: "Publishes this node's facts to its peers when they change.",
 		Scope: controller.Machine, Period: time.Minute,
-		MinInterval: controller.Debounce, // the site waits for these facts, most of all while the machine is busy
+		MinInterval: controller.Debounce, // the site waits for these facts, especially while the machine is busy
 	}
 }
 
@@ -52,7 +52,7 @@ func (p factPublisher) Reconcile(context.Context, *site.Snapshot) (condition.Lis
 	return lan.List(), err
 }
 
-// reportFacts puts into this node's facts what it is by itself, without a site.
+// reportFacts adds the facts that do not depend on site membership.
 func (a *Agent) reportFacts(f *site.Facts) {
 	phase, c := a.phases.get(), a.opts.Config
 	f.Hostname, f.StaticRole, f.Version, f.FeatureLevel = a.enrolRequest.Hostname, staticRole(c), api.Version, FeatureLevel
@@ -71,12 +71,12 @@ func (a *Agent) reportFacts(f *site.Facts) {
 
 func staticRole(c *config.Config) roles.Role { return roles.Role(c.P2P.Role) }
 
-// reportFacts puts into this node's facts what it is in its site.
+// reportFacts adds the facts of a site member.
 func (m *siteMember) reportFacts(f *site.Facts) {
 	m.restart.ReportFacts(f)
 	if m.agent.bootAssessor != nil {
 		m.osUpgrade.ReportFacts(f)
-	} else { // a rollout leaves this machine alone, and no worker may run a newer K3s than a master
+	} else { // rollouts skip this machine, and no worker may run a newer K3s than a master
 		f.Rollout.K3sMinor = release.Minor(f.Kubernetes.Version)
 	}
 	m.k3s.ReportFacts(f)

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// leaveTimeout bounds the farewell of a membership.
+// leaveTimeout limits the time for leaving a gossip pool.
 const leaveTimeout = 2 * time.Second
 
 // gossipController moves this node from the gossip of unjoined nodes to its site's, once the site exists. Then it
@@ -50,7 +50,7 @@ func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (cond
 		return nil, nil
 	}
 	if a.gossipLabel == label {
-		// The ledger was opened anew, after a recovery that failed. Two of one label would take each other's streams.
+		// The ledger was reopened after a failed recovery. Two pools with one label would receive each other's streams.
 		m.leaveGossip(ctx, a.gossip.Swap(nil))
 	}
 	gossip, err := membership.Join(membership.Config{
@@ -69,7 +69,7 @@ func (c gossipController) Reconcile(ctx context.Context, _ *site.Snapshot) (cond
 	return nil, nil
 }
 
-// leaveGossip leaves a gossip that this node goes on without, if there is one.
+// leaveGossip leaves and closes a gossip pool, which may be nil.
 func (m *siteMember) leaveGossip(ctx context.Context, from *membership.Membership) {
 	if from == nil {
 		return

@@ -10,12 +10,10 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// hardwareHash names a machine to its site without telling its serial number:
-// whoever reads the ledger can see that two identities were one machine, and
-// nobody outside of the network can try serial numbers against it.
+// hardwareHash identifies a machine to its site without revealing its serial number. The ledger shows whether two
+// identities belong to one machine, but serial numbers cannot be brute-forced without the token.
 //
-// The key is the oldest token's that this node knows, so that a rotation does not
-// make another machine of it.
+// The key derives from the oldest known token, so that token rotation does not change the hash.
 func hardwareHash(networks token.Networks, hardware identity.Hardware) string {
 	oldest := append([]token.Network{networks.Current}, networks.Previous...)[len(networks.Previous)]
 	key := oldest.Key("hardware")

@@ -43,14 +43,13 @@ func (a *Agent) openHost() error {
 	return nil
 }
 
-// membershipStatus tells admission who a peer is, from the copy of the decisions that
-// this node has.
+// membershipStatus returns a peer's status for admission, from the local copy of the ledger.
 func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 	if m := a.member.Load(); m != nil {
 		if s := m.members.Status(id); s != identity.StatusUnknown {
 			return s
 		}
-		// One that was removed may hear so, from the decisions that it follows.
+		// A removed node keeps its access, so that it can learn of its removal from the ledger.
 		if roles.IsRemoved(m.ledger.View(), site.NodeID(id)) {
 			return identity.StatusMember
 		}
@@ -67,7 +66,7 @@ func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 	return identity.StatusUnknown
 }
 
-// Peers are who is connected; nobody before the control plane is there.
+// Peers returns the connected peers, or nil before the control plane has started.
 func (a *Agent) Peers() []p2p.Peer {
 	if host := a.sharedHost.Load(); host != nil {
 		return host.Peers()

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// chooseHostname gives the machine a name before anything depends on it: the
-// configuration's, else the machine's own, else one made from the identity.
+// chooseHostname selects and sets the hostname before anything depends on it. It prefers the configured name, then the
+// current hostname, then a name derived from the identity.
 func chooseHostname(opts Options, id peer.ID) (string, error) {
 	if opts.Hostname != "" {
 		return opts.Hostname, nil
@@ -32,17 +32,15 @@ func chooseHostname(opts Options, id peer.ID) (string, error) {
 	if name == current || opts.KeepHostname {
 		return name, nil
 	}
-	// The immutable system forgets it at the next boot, when the agent says it
-	// again.
+	// The immutable OS loses the name on reboot, and the agent then sets it again.
 	if err := unix.Sethostname([]byte(name)); err != nil {
 		return "", fmt.Errorf("set hostname %q: %w", name, err)
 	}
 	return name, nil
 }
 
-// sanitizeHostname is what a machine of that name calls itself in the site: one DNS
-// label, since a member's record holds nothing else. Machines are called
-// "Server1.example.com" too, and must be let in all the same.
+// sanitizeHostname converts a hostname to a single DNS label, as a member record requires. A machine named
+// "Server1.example.com" must still be able to join.
 func sanitizeHostname(hostname string, id peer.ID) string {
 	return cmp.Or(roles.ToLabel(hostname), identity.DefaultHostname(id))
 }
@@ -59,8 +57,7 @@ func RenameWarning(hostname, id, name string) condition.Condition {
 	return condition.HostnameIgnored.New("hostname", hostname, "name", name)
 }
 
-// isPlaceholderHostname are the names of a machine that nobody named: the kernel's, and those
-// that images are built with.
+// isPlaceholderHostname reports whether hostname is a default of the kernel or of an OS image.
 func isPlaceholderHostname(hostname string) bool {
 	switch hostname {
 	case "", "(none)", "localhost", "localhost.localdomain", "debian", "kairos", "muster":

@@ -6,7 +6,7 @@ import (
 	"github.com/muster-edge/muster/node/staging"
 )
 
-// serveImages answers the process that fetches an image on this machine with what the site's other members have of it.
+// serveImages serves the local process that fetches an image, with data from the site's other members.
 func (s *siteState) serveImages(w http.ResponseWriter, r *http.Request) {
 	if m := s.member.Load(); m != nil {
 		m.imageProxy.ServeHTTP(w, r)

@@ -28,34 +28,34 @@ import (
 )
 
 const (
-	// enrolRetryInterval paces a newcomer whose site cannot let it in right now.
+	// enrolRetryInterval is the delay after a failed attempt to enrol.
 	enrolRetryInterval = 2 * time.Second
-	// foundingLabel names the gossip of nodes that have no site yet.
+	// foundingLabel is the gossip label of nodes that have no site yet.
 	foundingLabel = "founding"
 )
 
 // joiner founds a site with other nodes, or joins an existing one.
 type joiner struct {
 	agent  *Agent
-	gossip *membership.Membership // of the nodes without a site
+	gossip *membership.Membership // the pool of nodes without a site
 
-	// Of the founding alone, which asks ten times a second.
+	// A cache that only propose uses. The founding calls it ten times a second.
 	candidates   []planner.Candidate
 	missingFacts condition.List
-	stale        <-chan struct{} // closed when the two above are to be read again
+	stale        <-chan struct{} // closed when the cache must be refreshed
 
 	mu          sync.Mutex
-	lastPlan    string // the founders that were planned last
+	lastPlan    string // the last planned founders
 	settleTimer planner.SettleTimer
 	startedAt   time.Time
 
 	lastRefusal atomic.Value // a condition.Condition: why the site last refused this node
 }
 
-// foundOrJoinSite has this node found a site with others, or be let into one that exists, and returns its ledger.
+// foundOrJoinSite founds a site with other nodes or joins an existing one, and returns its ledger.
 func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 	a.setPhase(api.PhaseSearching, condition.Condition{})
-	// The membership stays until the node has another one to be seen in.
+	// The node stays in this gossip pool until it has joined its site's.
 	gossip, err := membership.Join(membership.Config{
 		Host: a.host, Label: foundingLabel, Access: p2p.AccessAdmitted, Facts: a.facts, Candidates: a.unjoinedPeers,
 		Log: a.log,
@@ -78,7 +78,7 @@ func (a *Agent) foundOrJoinSite(ctx context.Context) (*ledger.Ledger, error) {
 	return j.run(ctx)
 }
 
-// unjoinedPeers are the peers that have no site either.
+// unjoinedPeers returns the connected peers that have no site.
 func (a *Agent) unjoinedPeers() []peer.ID {
 	var all []peer.ID
 	for _, p := range a.host.Peers() {
@@ -128,11 +128,11 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 	}
 }
 
-// sitePollInterval is how often a founder looks whether it may join a site instead.
+// sitePollInterval is how often a founder checks whether it can join a site instead.
 const sitePollInterval = time.Second
 
-// runFounding takes part in a founding until it is complete, or until a site is seen
-// that this node may join instead (nil).
+// runFounding participates in a founding until it completes. It returns nil if it discovers a site that this node can
+// join instead.
 func (j *joiner) runFounding(ctx context.Context, changed <-chan struct{}) (*founding.Certificate, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -142,7 +142,7 @@ func (j *joiner) runFounding(ctx context.Context, changed <-chan struct{}) (*fou
 	}
 	done := make(chan outcome, 1)
 	founding := j.agent.founding.Load()
-	// A founding that is given up elsewhere frees this node, and tells nobody.
+	// Poll, because there is no notification when a founding that is abandoned elsewhere releases this node.
 	ticker := time.NewTicker(sitePollInterval)
 	defer ticker.Stop()
 	go func() {
@@ -170,8 +170,8 @@ func (j *joiner) runFounding(ctx context.Context, changed <-chan struct{}) (*fou
 	}
 }
 
-// propose is what a founder would found right now with those who are present,
-// or with everybody. It is asked by the founding whenever there is none under way.
+// propose returns the genesis for the nodes in present, or for all candidates if present is nil. The founding calls it
+// whenever no proposal is in progress.
 func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
 	if sites := j.agent.sites.Current(); len(sites) > 0 || isTokenReplaced(j.agent.host) {
 		return nil, nil
@@ -203,7 +203,8 @@ func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
 	}, nil
 }
 
-// refreshCandidates reads them again if something changed. Nothing notifies when a conflict of keys ends.
+// refreshCandidates reloads the candidates after a change, and always during an identity conflict, whose end causes no
+// notification.
 func (j *joiner) refreshCandidates() {
 	select {
 	case <-j.stale:
@@ -216,7 +217,7 @@ func (j *joiner) refreshCandidates() {
 	j.candidates, j.missingFacts = j.listCandidates()
 }
 
-// settleDelay returns how long this node still waits for others before it founds what it planned.
+// settleDelay returns how much longer to wait for other nodes before proposing plan.
 func (j *joiner) settleDelay(plan planner.Founding) time.Duration {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -230,8 +231,8 @@ func (j *joiner) settleDelay(plan planner.Founding) time.Duration {
 	return j.settleTimer.Remaining(time.Since(j.startedAt), changed)
 }
 
-// listCandidates returns this node and everybody alive without a site, as far
-// as their facts have come.
+// listCandidates returns this node and all live nodes without a site. Nodes whose facts have not arrived yield a
+// condition instead.
 func (j *joiner) listCandidates() (known []planner.Candidate, unknown condition.List) {
 	for _, m := range j.gossip.Members() {
 		if m.Status != membership.Alive && m.ID != j.agent.host.ID() {
@@ -251,7 +252,7 @@ func (j *joiner) listCandidates() (known []planner.Candidate, unknown condition.
 	return known, unknown
 }
 
-// soleSite returns the one site in sight; with two this node joins neither.
+// soleSite returns the discovered site, if there is exactly one. With several, this node joins none.
 func (j *joiner) soleSite() (ledger.Site, bool) {
 	all := j.agent.sites.Current()
 	if len(all) != 1 {
@@ -260,8 +261,7 @@ func (j *joiner) soleSite() (ledger.Site, bool) {
 	return all[0], true
 }
 
-// openFounding takes part in foundings from now on, where the disk says that
-// this node left off.
+// openFounding resumes participation in foundings from the persisted state.
 func (j *joiner) openFounding() error {
 	now := make(chan struct{})
 	close(now)
@@ -269,8 +269,7 @@ func (j *joiner) openFounding() error {
 	return j.agent.resetFounding(founding.Config{Alive: j.alivePeers, Propose: j.propose})
 }
 
-// join asks the members in sight, one after another, to let this node in. While
-// it asks it promises nothing to anybody else.
+// join tries to enrol through each connected member of the site. Meanwhile, this node makes no promise to any founding.
 func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, err error) {
 	j.agent.founding.Load().Close()
 	defer func() {
@@ -298,9 +297,8 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 	return nil, first
 }
 
-// canJoin tells whether this node may join a site: it is neither bound to a
-// founding without an outcome, nor one of the founders of a site whose ledger it
-// has yet to start. A founding master that enrolled instead would never vote.
+// canJoin reports whether this node may join a site: it is neither bound to an unfinished founding, nor a founder that
+// has yet to start its ledger. A founding master that enrolled instead would never vote.
 func (j *joiner) canJoin() bool {
 	founding := j.agent.founding.Load()
 	_, founded := founding.Certificate()
@@ -342,9 +340,9 @@ func (j *joiner) Reconcile(context.Context, *site.Snapshot) (condition.List, err
 	return waiting, nil
 }
 
-// alivePeers is who a founding may count on: the nodes without a site, and the
-// members in sight, who have left the founding's gossip. A founder that was away
-// when its site was founded hears the outcome from those.
+// alivePeers returns the nodes that a founding can use: those without a site, and connected members, which have left
+// the founding's gossip pool. A founder that was offline when its site was founded learns the outcome from those
+// members.
 func (j *joiner) alivePeers() []peer.ID {
 	all := j.gossip.Alive()
 	for _, p := range j.agent.host.Peers() {

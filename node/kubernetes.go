@@ -44,7 +44,7 @@ func (m *siteMember) IsK3sDown() bool {
 	return isServer && !now.Serving && time.Since(m.startedAt) >= k3sDownThreshold+now.Datastore.RewriteTime
 }
 
-// isKubernetesReady is this node's own verdict on Kubernetes in its role.
+// isKubernetesReady reports whether the node is Ready and, on a master, the API server is serving.
 func isKubernetesReady(s k3s.State, role roles.Role) bool {
 	return s.NodeReady && (s.Serving || !role.IsMaster())
 }

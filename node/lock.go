@@ -9,7 +9,7 @@ import (
 	"github.com/gofrs/flock"
 )
 
-// ErrAlreadyRunning is returned where another agent is at work already.
+// ErrAlreadyRunning is returned if another agent holds the lock.
 var ErrAlreadyRunning = errors.New("another agent is running on this machine")
 
 // lockRunDir reserves the run directory for this agent until the lock is closed. Two agents on one machine would

@@ -32,19 +32,18 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// siteMember is this node's life in a site.
+// siteMember holds the state and controllers of this node while it is a member of a site.
 type siteMember struct {
 	agent  *Agent
 	ledger *ledger.Ledger
-	// startedAt is when this node joined or came back, on the monotonic clock.
+	// startedAt is when this node joined or rejoined the site, on the monotonic clock.
 	startedAt time.Time
 	watch     *site.Watcher
-	// members is who belongs to the site.
-	members *network.MemberSet
-	// gossip is where this node is seen with the others of its site; nil before.
+	members   *network.MemberSet
+	// gossip is the site's gossip pool, or nil until this node has joined it.
 	gossip atomic.Pointer[membership.Membership]
 
-	// Those that others ask.
+	// Controllers that other components call.
 	coordinator   *coordinator.Controller
 	secrets       *member.Secrets
 	restart       *restart.Controller
@@ -65,11 +64,11 @@ type siteMember struct {
 	peerUnlock    *disk.PeerUnlock
 
 	reopenRequests chan reopenRequest
-	done           chan struct{} // closed when no succession is taken any more
+	done           chan struct{} // closed when reopen requests are no longer accepted
 }
 
-// run works in the site until ctx ends, or until the ledger was handed to a succession: then what is on the disk
-// is to be opened anew.
+// run runs the member's controllers until ctx is cancelled or a reopen request has been handled. In the latter case,
+// the caller must reopen the ledger.
 func (m *siteMember) run(ctx context.Context) (err error) {
 	a, l := m.agent, m.ledger
 	m.startedAt, m.reopenRequests, m.done = time.Now(), make(chan reopenRequest), make(chan struct{})
@@ -86,7 +85,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	if err := network.SaveID(a.opts.StateDir, a.opts.Config.P2P.NetworkID); err != nil {
 		a.log.Error("a change of network_id would go unnoticed", "error", err)
 	}
-	// A founder that was away may still ask how the founding ended.
+	// A founder that was offline may still query the outcome of the founding.
 	var corrupt *durable.CorruptError
 	switch err := a.resetFounding(founding.Config{Alive: a.alivePeers}); {
 	case errors.As(err, &corrupt): // a member takes part in no other founding
@@ -120,13 +119,14 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	}
 }
 
-// isFounded tells whether the site exists: its record is the first decision.
+// isFounded reports whether the genesis record, the ledger's first entry, is committed.
 func (m *siteMember) isFounded() bool {
 	_, ok := m.ledger.View().Get(roles.KeyGenesis)
 	return ok
 }
 
-// AdvertiseSite tells the others to which site this node belongs. One that has ended is in nobody's way any more.
+// AdvertiseSite advertises this node's site to its peers. A site that was merged into another is not advertised, so it
+// causes no further conflict.
 func (m *siteMember) AdvertiseSite() {
 	var info p2p.PeerInfo
 	if _, merged := m.conflicts.Merged(); !merged {

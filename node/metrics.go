@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// metricsSample is this node as Prometheus sees it.
+// metricsSample collects this node's Prometheus metrics.
 func (v *statusView) metricsSample() metrics.Sample {
 	s := metrics.Sample{Status: v.status(), PhaseSince: v.phases.get().Since}
 	host := v.host.Load()
@@ -25,7 +25,7 @@ func (v *statusView) metricsSample() metrics.Sample {
 			s.Gossip[m.Status.String()]++
 		}
 	}
-	peers, _ := v.mesh.Peers() // a device that cannot be read says so in `muster why`
+	peers, _ := v.mesh.Peers() // `muster why` reports an unreadable device
 	for _, p := range peers {
 		path, _ := v.mesh.Path(p.Address)
 		s.Peers = append(s.Peers, metrics.Peer{ID: p.ID, Path: path, Received: p.ReceivedBytes, Sent: p.SentBytes})

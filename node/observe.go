@@ -26,7 +26,7 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 		return assessment.Observation{Loading: m == nil && !joining, StateError: s.corruption.get()}
 	}
 	if _, merged := m.conflicts.Merged(); merged {
-		return assessment.Observation{} // like a newcomer: the other site will say what it is to be
+		return assessment.Observation{} // like a joining node: the other site will assign its role
 	}
 	snapshot, err := m.watch.Snapshot()
 	if err != nil {
@@ -35,7 +35,7 @@ func (s *siteState) observation(ctx context.Context) assessment.Observation {
 	a, gossip := m.agent, m.gossip.Load()
 	input := assessment.HealthInput{
 		Site: snapshot, Connected: a.mesh.HasAddress(snapshot.State.Addresses[snapshot.Self]),
-		// A node that has left since was heard, too.
+		// A peer that has since left still qualifies.
 		PeerSeen: gossip != nil && slices.ContainsFunc(gossip.Members(), func(s membership.Member) bool {
 			return s.ID != a.identity.ID()
 		}),

@@ -17,7 +17,7 @@ import (
 // reached directly (docs/PROTOCOL.md).
 const packetsProtocol protocol.ID = "/muster/packets/1"
 
-// carrier is the mesh's control plane as the data plane's last resort.
+// carrier relays data plane packets over the mesh's control plane, as a last resort.
 type carrier struct{ agent *Agent }
 
 func (c carrier) IsConnected(id string) bool {
@@ -30,7 +30,8 @@ func (c carrier) IsNeighbour(id string) bool {
 	return err == nil && !c.agent.members().Topology().IsIndirect(p)
 }
 
-// RequestConn keeps a peer connected that is far. For one that is dead its neighbours look.
+// RequestConn keeps a connection to a live peer that is not a neighbour. Redialling a dead peer is left to its
+// neighbours.
 func (c carrier) RequestConn(id string) {
 	p, err := peer.Decode(id)
 	if gossip := c.agent.gossip.Load(); err == nil && gossip != nil && gossip.IsAlive(p) {
@@ -64,7 +65,7 @@ func (c carrier) StartPaths(v *vpn.VPN, changed func()) (*vpn.PathManager, error
 		id := s.Conn().RemotePeer().String()
 		err := paths.Serve(id, s) // returns only when the stream fails or ends
 		a.log.Debug("relayed packets", "peer", id, "error", err)
-		_ = s.Reset() // nothing is ever said back
+		_ = s.Reset() // the stream is one-way
 	})
 	return paths, nil
 }

@@ -14,10 +14,9 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// phaseTransitions lists what may follow a phase. Every phase may become starting
-// (a restart) and blocked. A newcomer becomes a member through founding or
-// enrolling and never turns back; a member moves among its phases as it is
-// observed, which may skip one that lasted no time.
+// phaseTransitions lists the valid successors of each phase. In addition, any phase may change to starting (a restart)
+// or blocked. A joining node becomes a member through founding or enrolling, and never returns to those phases. A
+// member's phase is sampled, so a short one may be skipped.
 var phaseTransitions = map[api.Phase][]api.Phase{
 	api.PhaseStarting:   {api.PhaseSearching, api.PhaseJoining},
 	api.PhaseSearching:  {api.PhaseFounding, api.PhaseEnrolling},
@@ -34,7 +33,7 @@ var phaseTransitions = map[api.Phase][]api.Phase{
 	},
 }
 
-// ErrInvalidTransition is returned for a phase that may not follow the present one.
+// ErrInvalidTransition is returned for a phase that may not follow the current one.
 var ErrInvalidTransition = errors.New("phase may not follow")
 
 // phaseRecord is the content of phase.json.
@@ -44,8 +43,7 @@ type phaseRecord struct {
 	Condition condition.Condition `json:"condition,omitzero"`
 }
 
-// phaseTracker keeps the present phase and its file. It has a lock of its own because
-// it waits for the disk.
+// phaseTracker holds and persists the current phase. It has its own lock because it blocks on disk I/O.
 type phaseTracker struct {
 	path string
 
@@ -54,19 +52,18 @@ type phaseTracker struct {
 	writeErr error // why current is not on disk
 }
 
-// phaseChange is what entering a phase changed.
+// phaseChange describes the effect of setting a phase.
 type phaseChange int
 
 const (
-	phaseUnchanged     phaseChange = iota // nothing
-	phaseReasonChanged                    // the reason
-	phaseEntered                          // the phase
+	phaseUnchanged phaseChange = iota
+	phaseReasonChanged
+	phaseEntered
 )
 
-// openPhaseTracker reads the file of an earlier run; the phase it holds is history
-// and the node starts anew. A disk that takes nothing more is an error beside
-// phases that are kept in memory: it must not keep a node from coming up. Nor does
-// a file that cannot be read, which costs only the memory of where the node was.
+// openPhaseTracker returns a tracker in the starting phase, and the last phase of the previous run, if that is
+// readable. If the file cannot be written, it returns an error and a usable in-memory tracker, because a disk problem
+// must not prevent the node from starting.
 func openPhaseTracker(path string) (*phaseTracker, api.Phase, error) {
 	p := &phaseTracker{path: path}
 	var last phaseRecord
@@ -76,16 +73,15 @@ func openPhaseTracker(path string) (*phaseTracker, api.Phase, error) {
 	return p, last.Phase, p.write(phaseRecord{Phase: api.PhaseStarting, Since: time.Now()})
 }
 
-// set makes next the present phase, on disk first. Entering the present
-// phase again only renews its reason. A disk that takes nothing more costs the
-// memory of it, not the phase: the error is returned beside the change.
+// set enters the phase next and persists it. Setting the current phase again only updates its reason. If the write
+// fails, the phase still changes in memory, and set returns both the change and the error.
 func (p *phaseTracker) set(next api.Phase, reason condition.Condition) (phaseChange, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	previous := p.current
 	if previous.Phase == next && previous.Condition.Equal(reason) {
 		if p.writeErr != nil {
-			_ = p.write(previous) // it was reported, and unwritten says so until it succeeds
+			_ = p.write(previous) // already reported; writeError returns it until a write succeeds
 		}
 		return phaseUnchanged, nil
 	}
@@ -104,8 +100,7 @@ func (p *phaseTracker) get() phaseRecord {
 	return p.current
 }
 
-// writeError says what keeps the present phase from being on disk, nil if nothing
-// does.
+// writeError returns the error that prevented the current phase from being persisted, or nil.
 func (p *phaseTracker) writeError() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

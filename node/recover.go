@@ -18,16 +18,15 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// recoverTimeout bounds a recovery once it is decided on; the ledger is closed
-// meanwhile.
+// recoverTimeout limits a confirmed recovery, during which the ledger is closed.
 const recoverTimeout = 2 * time.Minute
 
-// recoverLedger plans, and does what was planned when it is asked to.
+// recoverLedger plans a recovery, and executes the plan if the request confirms it.
 func (s *siteState) recoverLedger(ctx context.Context, req api.RecoveryRequest) (api.RecoveryPlan, error) {
 	return s.RecoverFrom(ctx, req, nil)
 }
 
-// RecoverFrom is recoverLedger where the cluster goes on from a snapshot that was found here.
+// RecoverFrom is like recoverLedger, but restores the cluster from a local backup unless backup is nil.
 func (s *siteState) RecoverFrom(
 	ctx context.Context, req api.RecoveryRequest, backup *recovery.Backup,
 ) (api.RecoveryPlan, error) {
@@ -42,7 +41,7 @@ func (s *siteState) RecoverFrom(
 	if err != nil || len(plan.Blockers) > 0 || !req.Confirm {
 		return plan, err
 	}
-	// The command that asked may end before the recovery does. Go on all the same: half a recovery is worse than none.
+	// Continue even if the client disconnects, because a partial recovery is worse than none.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), recoverTimeout)
 	defer cancel()
 	var next ledger.Site
@@ -61,10 +60,11 @@ func (s *siteState) RecoverFrom(
 	return plan, nil
 }
 
-// connectAllTimeout is how long a survey waits for members that are far.
-const connectAllTimeout = 20 * time.Second // a dial through a router, and another through a relay
+// connectAllTimeout is how long a survey waits for members that are not neighbours.
+const connectAllTimeout = 20 * time.Second // one dial through a router, and another through a relay
 
-// connectAll returns when every member is connected, or after a while.
+// connectAll dials the members that are not neighbours, and waits until they are connected or connectAllTimeout
+// expires.
 func (m *siteMember) connectAll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, connectAllTimeout)
 	defer cancel()
@@ -74,7 +74,7 @@ func (m *siteMember) connectAll(ctx context.Context) {
 		for _, id := range m.members.Others() {
 			if m.members.Topology().IsIndirect(id) && !m.agent.host.IsConnected(id) {
 				m.agent.discovery.RequestConn(id)
-				missing = true // gossip may know nobody, where all masters are gone
+				missing = true // gossip may know no peers if all masters are lost
 			}
 		}
 		if !missing {
@@ -88,7 +88,7 @@ func (m *siteMember) connectAll(ctx context.Context) {
 	}
 }
 
-// planRecovery asks everybody in reach what they have of the decisions, and makes the plan.
+// planRecovery surveys the ledgers of all reachable members, and builds the recovery plan.
 func (m *siteMember) planRecovery(
 	ctx context.Context, req api.RecoveryRequest, backup *recovery.Backup,
 ) (api.RecoveryPlan, ledger.RecoveryOptions, error) {
@@ -120,7 +120,7 @@ func (m *siteMember) planRecovery(
 	if in.State, err = roles.ReadState(in.From.View()); err != nil {
 		return api.RecoveryPlan{}, ledger.RecoveryOptions{}, fmt.Errorf("recover the ledger: %w", err)
 	}
-	// Once ctx has ended nobody seems to answer, and nothing would speak against a recovery.
+	// After ctx is cancelled, all peers appear unreachable, so nothing would block the recovery.
 	if err := ctx.Err(); err != nil {
 		return api.RecoveryPlan{}, ledger.RecoveryOptions{}, fmt.Errorf("recover the ledger: %w", err)
 	}

@@ -21,8 +21,8 @@ func refusalByPeers(host *p2p.Host) condition.Condition {
 	return condition.Condition{}
 }
 
-// isTokenReplaced tells that a site has replaced the token that this node was given: to found another with it
-// would make two of one.
+// isTokenReplaced reports whether a site has rotated away from this node's token. Founding another site with it would
+// cause a split brain.
 func isTokenReplaced(host *p2p.Host) bool {
 	return host != nil && slices.ContainsFunc(host.Refusals().ByPeers(), func(r p2p.Refusal) bool {
 		return errors.Is(r.Reason, p2p.ErrTokenReplaced)

@@ -16,28 +16,26 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// DefaultRelayDir keeps a relay's identity; it is not a node's, since a machine
-// may be both.
+// DefaultRelayDir holds a relay's identity. It is separate from the node's, because a machine may run both.
 const DefaultRelayDir = "/usr/local/.muster-relay"
 
-// RelayOptions are what main gives a relay.
+// RelayOptions configures [RunRelay].
 type RelayOptions struct {
-	// Config says which network it serves (token and network_id), and where it looks for other relays (bootstrap and
-	// DHT). Nothing else of it counts.
+	// Config selects the network (token and network_id) and how other relays are discovered (bootstrap and DHT). All
+	// other settings are ignored.
 	Config   *config.Config
 	StateDir string
-	// Port is UDP and TCP; 0 takes one that is free for both.
+	// Port is the UDP and TCP port. Zero selects one that is free for both.
 	Port   int
 	Listen []netip.Addr
-	// Ready is called once with the relay's peer ID, when it can be reached.
+	// Ready is called once with the relay's peer ID, when the relay is listening.
 	Ready func(id string)
 	Log   *slog.Logger
 }
 
-// RunRelay is a host without a role, until ctx ends: it tells nodes of one
-// network where the others are, and relays between those that cannot reach each
-// other. It is never a member, holds no decisions, and reads nothing of what it
-// carries.
+// RunRelay runs a relay until ctx is cancelled. A relay helps the nodes of one network discover each other, and
+// forwards traffic between those that cannot connect directly. It is never a member, holds no ledger, and cannot read
+// the traffic.
 func RunRelay(ctx context.Context, opts RelayOptions) (err error) {
 	opts.StateDir = cmp.Or(opts.StateDir, DefaultRelayDir)
 	if opts.Log == nil {
@@ -68,8 +66,7 @@ func RunRelay(ctx context.Context, opts RelayOptions) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, host.Close()) }()
-	// Other relays of the token are found, so that nodes at one are told of those
-	// at the other.
+	// Discover the token's other relays, so that nodes at different relays learn of each other.
 	disc, err := discovery.Start(discovery.Config{
 		Host: host, Network: network, Bootstrap: opts.Config.P2P.Bootstrap,
 		DHT: dhtConfig(opts.Config.P2P, opts.Listen), Log: opts.Log,
@@ -86,7 +83,7 @@ func RunRelay(ctx context.Context, opts RelayOptions) (err error) {
 	return nil
 }
 
-// dhtConfig is nil where a node keeps away from the DHT.
+// dhtConfig returns nil if the DHT is disabled.
 func dhtConfig(c config.P2P, listen []netip.Addr) *discovery.DHTConfig {
 	if c.DisableDHT {
 		return nil

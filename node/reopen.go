@@ -9,17 +9,16 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger"
 )
 
-// errBusy answers whoever wants to change the ledger under a member that is doing so already, or ends.
+// errBusy is returned for a reopen request while the member is handling another or is stopping.
 var errBusy = errors.New("this node is entering another generation, or ends; ask again in a moment")
 
-// reopenRequest is what is done to a member's ledger while nobody has it open. The member then begins anew with
-// what is on the disk.
+// reopenRequest is a change to apply to the ledger while it is closed. The member then restarts from the state on disk.
 type reopenRequest struct {
 	mutate func(ledger.Config) error
-	done   chan error // buffered: nobody may be listening
+	done   chan error // buffered, because the caller may have stopped waiting
 }
 
-// requestReopen hands the ledger to do, and returns how to wait for the outcome.
+// requestReopen schedules mutate to run on the closed ledger, and returns a channel for its result.
 func (m *siteMember) requestReopen(ctx context.Context, mutate func(ledger.Config) error) (<-chan error, error) {
 	s := reopenRequest{mutate: mutate, done: make(chan error, 1)}
 	select {
@@ -32,7 +31,8 @@ func (m *siteMember) requestReopen(ctx context.Context, mutate func(ledger.Confi
 	}
 }
 
-// Reopen calls requestReopen and waits for the outcome. A controller does not get one: its context ends first.
+// Reopen calls requestReopen and waits for the result. A controller never receives it, because its context is cancelled
+// first.
 func (m *siteMember) Reopen(ctx context.Context, mutate func(ledger.Config) error) error {
 	outcome, err := m.requestReopen(ctx, mutate)
 	if err != nil {
@@ -46,7 +46,7 @@ func (m *siteMember) Reopen(ctx context.Context, mutate func(ledger.Config) erro
 	}
 }
 
-// moveTimeout is for K3s to stop.
+// moveTimeout is the time allowed for K3s to stop.
 const moveTimeout = 2 * time.Minute
 
 // MoveToSite implements [merge.Member].
@@ -54,7 +54,8 @@ func (m *siteMember) MoveToSite(ctx context.Context, from string, to ledger.Site
 	return m.Reopen(ctx, func(cfg ledger.Config) error { return m.changeSite(cfg, from, to) })
 }
 
-// changeSite takes this node from a site that has ended to another. It is called while no controller runs.
+// changeSite moves this node from a merged site to the surviving one. It is called while the member's controllers are
+// stopped.
 func (m *siteMember) changeSite(cfg ledger.Config, from string, to ledger.Site) error {
 	a := m.agent
 	ctx, cancel := context.WithTimeout(context.Background(), moveTimeout)
@@ -62,7 +63,7 @@ func (m *siteMember) changeSite(cfg ledger.Config, from string, to ledger.Site) 
 	if err := m.k3s.Data.Detach(ctx, from); err != nil {
 		return fmt.Errorf("join site %s: %w", to.ID, err)
 	}
-	a.founding.Load().Close() // it would write where the other ledger is then
+	a.founding.Load().Close() // it would write to the new ledger's directory
 	if err := ledger.Move(cfg, to); err != nil {
 		return err
 	}

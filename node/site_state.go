@@ -10,15 +10,15 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// siteState tells whether this node belongs to a site. That is not known before the agent has read its state, nor while the
-// state is damaged.
+// siteState tracks whether this node belongs to a site. That is unknown until the agent has read its state, and while
+// the state is corrupt.
 type siteState struct {
 	member     atomic.Pointer[siteMember] // nil before there is a ledger
-	joining    atomic.Bool                // no site is on this disk
+	joining    atomic.Bool                // the disk holds no site
 	corruption *corruptionReporter
 }
 
-// errAgentStarting is the answer while the agent has not yet read its state from disk.
+// errAgentStarting is returned until the agent has read its state from disk.
 var errAgentStarting = errors.New("the agent has only just started, and does not know its site yet: try again in a moment")
 
 // asMember returns this node's membership of its site.
@@ -34,8 +34,8 @@ func (s *siteState) asMember() (*siteMember, error) {
 	return nil, errAgentStarting
 }
 
-// LedgerState is what the decisions that this node knows say; its zero value before it is a member. What cannot be read of
-// them the controllers report.
+// LedgerState returns the state of the local ledger, or the zero value if this node is not a member. It ignores
+// decoding errors, which the controllers report.
 func (s *siteState) LedgerState() roles.State {
 	var state roles.State
 	if m := s.member.Load(); m != nil {
@@ -44,7 +44,7 @@ func (s *siteState) LedgerState() roles.State {
 	return state
 }
 
-// OwnSite is this node's, false while it has none; over says that it has ended.
+// OwnSite returns this node's site, whether it has one, and whether that site was merged into another.
 func (s *siteState) OwnSite() (own ledger.Site, member, merged bool) {
 	m := s.member.Load()
 	if m == nil {
@@ -54,7 +54,7 @@ func (s *siteState) OwnSite() (own ledger.Site, member, merged bool) {
 	return m.ledger.Site(), true, merged
 }
 
-// members is who belongs to this node's site; nil while it has none.
+// members returns the members of this node's site, or nil if it has none.
 func (s *siteState) members() *network.MemberSet {
 	if m := s.member.Load(); m != nil {
 		return m.members
@@ -62,7 +62,7 @@ func (s *siteState) members() *network.MemberSet {
 	return nil
 }
 
-// LookupUser returns who has a key, by the copy of the decisions that this node has.
+// LookupUser returns the user with the given key ID, from the local copy of the ledger.
 func (s *siteState) LookupUser(id roles.NodeID) (roles.User, bool) {
 	if m := s.member.Load(); m != nil {
 		return roles.LookupUser(m.ledger.View(), id)

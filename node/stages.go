@@ -19,27 +19,27 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Stages of the cloud-config that the agent runs, by Kairos's names.
+// Cloud-config stages that the agent runs. The names are Kairos's, unless noted.
 const (
-	// stageBootstrap runs before this node looks for its site.
+	// stageBootstrap runs before this node starts to discover its site.
 	stageBootstrap = "kairos-agent.bootstrap"
-	// stageBefore and stageAfter run around the first start of Kubernetes, with
-	// the role for their end.
+	// stageBefore and stageAfter run around the first start of Kubernetes. The role is appended to them.
 	stageBefore = "provider-kairos.bootstrap.before."
 	stageAfter  = "provider-kairos.bootstrap.after."
-	// stageRestart runs before this machine restarts in its turn. It is Muster's own.
+	// stageRestart runs before this machine restarts under a lease. It is specific to Muster.
 	stageRestart = "muster.restart"
-	// stageCheck says whether this machine does what its owner has it for. It is Muster's own, too.
+	// stageCheck is the user's custom health check. It is specific to Muster.
 	stageCheck = "muster.check"
 )
 
-// stageTimeout ends a stage that hangs: it must not keep a node out for ever.
+// stageTimeout stops a hung stage, which would otherwise block the node forever.
 const stageTimeout = 10 * time.Minute
 
-// restartStageTimeout is that of stageRestart: a machine has ten minutes to begin its turn, and its pods take some of them.
+// restartStageTimeout limits stageRestart. A machine has ten minutes to start its lease, and the drain needs some of
+// them.
 const restartStageTimeout = 5 * time.Minute
 
-// checkStageTimeout is that of stageCheck: what takes longer to answer does not work.
+// checkStageTimeout limits stageCheck. A slower check fails.
 const checkStageTimeout = time.Minute
 
 // stageRunner runs the agent's stages of the cloud-config.
@@ -61,7 +61,7 @@ func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	defer cancel()
 	err := steps.Runner{Log: s.Log}.RunStage(limited, name, s.config.Stages())
 	if ctx.Err() != nil {
-		return // cut off, and run again at the next start
+		return // interrupted; the stage runs again at the next start
 	}
 	if err = errors.Join(err, markStageDone(marker)); err != nil {
 		s.Log.Warn("stage failed", "stage", name, "error", err)
@@ -70,7 +70,7 @@ func (s *stageRunner) runOnce(ctx context.Context, name string) {
 	}
 }
 
-// beforeRestart returns what fails in its stage, and so keeps this machine from restarting.
+// beforeRestart runs stageRestart. An error prevents the restart.
 func (s *stageRunner) beforeRestart(ctx context.Context) error {
 	return s.runWithTimeout(ctx, stageRestart, restartStageTimeout)
 }
@@ -80,7 +80,7 @@ func (s *stageRunner) Check(ctx context.Context) error {
 	return s.runWithTimeout(ctx, stageCheck, checkStageTimeout)
 }
 
-// runWithTimeout runs a stage each time, and returns what fails in it.
+// runWithTimeout runs a stage unconditionally, and returns its error.
 func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -94,7 +94,7 @@ func (s *stageRunner) runWithTimeout(ctx context.Context, name string, timeout t
 	return nil
 }
 
-// markStageDone notes, until the machine is switched off, that a stage has run.
+// markStageDone records that a stage has run in this boot.
 func markStageDone(marker string) error {
 	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
 		return fmt.Errorf("note that a stage has run: %w", err)

@@ -13,11 +13,11 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// standaloneTokenFile holds the token of a machine that is a cluster by itself: its configuration wants K3s and has no token.
+// standaloneTokenFile holds the token of a standalone machine, whose configuration enables K3s but has no token.
 const standaloneTokenFile = "standalone.token"
 
-// loadOrCreateStandaloneToken reads the token that this machine made for itself, or makes it. A member of a site never gets one: its
-// configuration has lost the site's, and it would go on as a site of its own beside the others.
+// loadOrCreateStandaloneToken loads or generates the token of a standalone machine. It fails on a member of a site
+// whose configuration has lost the token, because that node would otherwise continue as a separate site.
 func loadOrCreateStandaloneToken(dir string) (token.Token, error) {
 	path := filepath.Join(dir, standaloneTokenFile)
 	line, err := os.ReadFile(path)
@@ -46,8 +46,9 @@ func loadOrCreateStandaloneToken(dir string) (token.Token, error) {
 	return tok, nil
 }
 
-// removeStandaloneToken is for a machine that was alone and has the token of a network now, which it must not lose unnoticed.
-// Whatever network_id it had, nobody else was in that mesh, and it has the network's from now on.
+// removeStandaloneToken removes the generated token once a standalone machine is configured with a network's token, so
+// that a later loss of that token is detected. It also adopts the new network_id, which is safe because the old mesh
+// had no other node.
 func removeStandaloneToken(dir, networkID string) error {
 	own := filepath.Join(dir, standaloneTokenFile)
 	if _, err := os.Stat(own); errors.Is(err, fs.ErrNotExist) {
@@ -58,7 +59,7 @@ func removeStandaloneToken(dir, networkID string) error {
 	if err == nil {
 		err = durable.WriteFile(id, []byte(networkID), 0o600)
 	}
-	if err == nil || errors.Is(err, fs.ErrNotExist) { // last, so that a power cut before it changes nothing
+	if err == nil || errors.Is(err, fs.ErrNotExist) { // last, so that a power cut before it is harmless
 		err = os.Remove(own)
 	}
 	if err != nil {

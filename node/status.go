@@ -31,9 +31,9 @@ type statusView struct {
 	agent        controller.Agent
 	state        *siteState
 	self         peer.ID
-	hostname     string // this machine's own; the site may have given it another
+	hostname     string // the machine's own; the site may have assigned another
 	config       *config.Config
-	warnings     []string // of reading the configuration
+	warnings     []string // from loading the configuration
 	phases       *phaseTracker
 	loop         *controller.Loop
 	bootAssessor *assessment.BootAssessor
@@ -42,11 +42,11 @@ type statusView struct {
 	mesh         *network.Mesh
 	sites        *merge.Detector
 	factCache    *site.FactCache
-	host         *atomic.Pointer[p2p.Host] // holds nil until there is one, as does gossip
+	host         *atomic.Pointer[p2p.Host] // holds nil until it has started, as does gossip
 	gossip       *atomic.Pointer[membership.Membership]
 }
 
-// status looks at this node now.
+// status returns the node's current status.
 func (v *statusView) status() api.Status {
 	s := api.Status{
 		ID: v.self.String(), Hostname: v.hostname, Phase: v.phases.get().Phase, Version: api.Version,
@@ -72,7 +72,7 @@ func (v *statusView) status() api.Status {
 		s.FaultTolerance, s.Masters = snapshot.FaultTolerance(ls), len(snapshot.State.Masters())
 	}
 	s.DiskUnlock, s.DiskUnlockHint = m.peerUnlock.Method(), m.peerUnlock.Hint()
-	if v.bootAssessor.Inventory().IsUnencrypted() { // a lock may be there all the same: for the secrets of /oem, or of an attempt that failed
+	if v.bootAssessor.Inventory().IsUnencrypted() { // a lock may still exist, for the secrets in /oem or from a failed attempt
 		s.DiskUnlock, s.DiskUnlockHint = nil, api.HintEncrypt
 	}
 	s.Quorum = ls.HasQuorum
@@ -93,8 +93,7 @@ func (v *statusView) status() api.Status {
 	return s
 }
 
-// nodes returns this node and everybody it knows: members of the site, or before
-// there is one the nodes it gossips with.
+// nodes returns this node and the site's other members or, without a site, its gossip peers.
 func (v *statusView) nodes() []api.Node {
 	host := v.host.Load()
 	if host == nil {
@@ -113,8 +112,7 @@ func (v *statusView) nodes() []api.Node {
 	}
 	var state roles.State
 	if m != nil {
-		// Decisions that do not decode are reported by the controllers; the
-		// table then shows what is known of the nodes themselves.
+		// The controllers report ledger records that do not decode. The table then shows only the nodes' facts.
 		_, state, _ = m.watch.Decisions()
 		known = append(known, m.members.Others()...)
 	}
@@ -171,8 +169,8 @@ func (v *statusView) nodes() []api.Node {
 	return all
 }
 
-// pathTo says how packets reach a node: by the mesh once WireGuard has shaken
-// hands with it, else on the LAN where this node's control plane reaches it.
+// pathTo returns how packets reach a node: over the mesh after a WireGuard handshake or, if the mesh is disabled, over
+// the LAN while the control plane is connected.
 func pathTo(alive, connected, reached, mesh bool) api.Path {
 	switch {
 	case !alive:

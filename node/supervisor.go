@@ -9,11 +9,11 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// Supervisor is told how the agent does; systemd is one (sd_notify(3)).
+// Supervisor receives the agent's state, as systemd does with sd_notify(3).
 type Supervisor struct {
 	// Notify sends lines like "READY=1".
 	Notify func(state string)
-	// WatchdogTimeout is how often "WATCHDOG=1" must be heard at least; 0 for never.
+	// WatchdogTimeout is the maximum interval between "WATCHDOG=1" messages. Zero disables the watchdog.
 	WatchdogTimeout time.Duration
 }
 
@@ -23,19 +23,20 @@ func (s Supervisor) notify(state string) {
 	}
 }
 
-// runWatchdog shows until ctx ends that the agent can still answer: one whose locks hang is silent, and is started anew.
+// runWatchdog pings the watchdog until ctx is cancelled. In a deadlocked agent, probe blocks and the supervisor
+// restarts the agent.
 func (s Supervisor) runWatchdog(ctx context.Context, probe func()) {
 	if s.WatchdogTimeout <= 0 {
 		return
 	}
-	s.notify("WATCHDOG=1")                               // what came before may have taken long
-	for process.Sleep(ctx, s.WatchdogTimeout/2) == nil { // half of the time is what sd_watchdog_enabled(3) recommends
+	s.notify("WATCHDOG=1")                               // startup may have been slow
+	for process.Sleep(ctx, s.WatchdogTimeout/2) == nil { // as sd_watchdog_enabled(3) recommends
 		probe()
 		s.notify("WATCHDOG=1")
 	}
 }
 
-// formatPhase is what the supervisor shows of a phase.
+// formatPhase formats a phase as the supervisor's status line.
 func formatPhase(p api.Phase, reason string) string {
 	if reason == "" {
 		return string(p)

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// tokenFiles are where a rotated token is kept: with the identity, and where a reset of this machine finds it.
+// tokenFiles returns the paths that store a rotated token: one in the state directory, and one that survives a reset.
 func tokenFiles(opts Options) []string {
 	files := []string{filepath.Join(opts.StateDir, network.TokenFile)}
 	if opts.OEMDir != "" {
@@ -16,13 +16,13 @@ func tokenFiles(opts Options) []string {
 	return files
 }
 
-// CurrentToken returns the token by which newcomers are let in now, as far as a member's disk says: the configured one, or
-// the one by which that was replaced.
+// CurrentToken returns the token that currently admits new nodes, according to the local disk: the configured one, or
+// its replacement after a rotation.
 func CurrentToken(opts Options, configured string) (string, error) {
 	tok, err := token.Parse(configured)
 	if err != nil {
 		return "", err
 	}
-	store, _ := network.OpenTokenStore(tok, "", tokenFiles(opts)...) // the agent has warned of files that are of no use
+	store, _ := network.OpenTokenStore(tok, "", tokenFiles(opts)...) // the agent reports unusable files
 	return store.Tokens().Current, nil
 }

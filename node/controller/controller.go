@@ -1,9 +1,9 @@
-// Package controller defines what a controller is, and the loop that runs controllers.
+// Package controller defines the Controller interface and the loop that runs controllers.
 //
-// A controller owns one aspect of the node or the site, and makes it what the ledger and the facts say that it should
-// be. It reads an immutable [site.Snapshot], acts through its [Env] and small interfaces that it declares itself, and
-// returns conditions. The controllers are in the packages below this one. Package node wires them together, and
-// docs/controllers.md lists them.
+// A controller owns one aspect of the node or the site, and reconciles it with the ledger and the facts. It reads an
+// immutable [site.Snapshot], acts through its [Env] and small interfaces that it declares itself, and returns
+// conditions. The controllers are in the subpackages. Package node wires them together, and docs/controllers.md lists
+// them.
 package controller
 
 import (
@@ -43,7 +43,7 @@ type Info struct {
 // ProbeInterval is the MinInterval of controllers that probe the machine.
 const ProbeInterval = 2 * time.Second
 
-// Scope tells when a controller runs.
+// Scope determines when a controller runs.
 type Scope string
 
 const (
@@ -56,7 +56,7 @@ const (
 	Coordinator Scope = "coordinator"
 )
 
-// Input tells which snapshot a controller of a site needs.
+// Input selects the snapshot that a site's controller needs.
 type Input int
 
 const (

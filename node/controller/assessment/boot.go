@@ -61,7 +61,7 @@ type BootAssessor struct {
 	lastReason         condition.Condition // as last logged
 	markedInconclusive bool                // the image has been marked as inconclusive in this boot
 	rebootedAt         time.Time
-	noFallbackAt       time.Time // when the slots were last searched in vain for a good image
+	noFallbackAt       time.Time // when a search of the slots last found no good image
 
 	mu      sync.Mutex
 	verdict api.Verdict
@@ -165,8 +165,8 @@ func (a *BootAssessor) recordProgress(ctx context.Context, reason condition.Cond
 	}
 }
 
-// recordBoot tells the boot loader that the image has booted and how many attempts a new one gets. It adds an event if
-// the image differs from that of the last boot.
+// recordBoot records in the boot loader that the image has booted, and how many attempts a new image gets. It adds an
+// event if the image differs from that of the last boot.
 func (a *BootAssessor) recordBoot(ctx context.Context) {
 	// If an upgrade or a reset holds the lock, MarkGood resets the count later.
 	if err := a.Slots.MarkBooted(a.MaxTries); err != nil && !errors.Is(err, upgrade.ErrBusy) {
@@ -192,14 +192,14 @@ func (a *BootAssessor) recordBoot(ctx context.Context) {
 func (a *BootAssessor) markGood(ctx context.Context, reason condition.Condition) (condition.List, error) {
 	err := a.Slots.MarkGood(upgrade.Options{})
 	if errors.Is(err, upgrade.ErrBusy) {
-		if !a.onTrial { // the site waits for that, and a fetch may take hours
+		if !a.onTrial { // the site waits for this, and a fetch may take hours
 			a.markPassed()
 		}
 		passed := condition.ImagePassed.New("image", a.version(), "slot", a.inventory.boot.Slot)
 		return condition.List{passed, condition.ImageResultDeferred.New()}, nil
 	}
 	if err != nil && a.onTrial {
-		// The boot loader may have the result, and only the history be missing.
+		// The boot loader may have the result even though writing the history failed.
 		if onTrial, trialErr := a.Slots.IsOnTrial(); trialErr == nil {
 			a.onTrial = onTrial
 		}
@@ -286,7 +286,7 @@ func (a *BootAssessor) rollBack(ctx context.Context, r result) (condition.List, 
 	return rebooting, nil
 }
 
-// setVerdict changes what others are shown.
+// setVerdict updates the published verdict.
 func (a *BootAssessor) setVerdict(v api.Verdict) {
 	a.mu.Lock()
 	changed := a.verdict != v

@@ -15,14 +15,14 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// HealthInput is what a member knows of itself when its image is judged.
+// HealthInput is a member's local state, from which an [Observation] is built.
 type HealthInput struct {
 	Site *site.Snapshot
 	// Connected is set if the mesh carries the node's address, and PeerSeen if a peer was seen since the agent started.
 	Connected, PeerSeen bool
 	// DNSFailure is set if the machine has lost its resolver.
 	DNSFailure condition.Condition
-	// Age is for how long the agent has worked in the site.
+	// Age is how long the agent has been running in the site.
 	Age time.Duration
 
 	K3s k3s.State
@@ -32,17 +32,17 @@ type HealthInput struct {
 	NoBackupSpace bool
 }
 
-// imageImportTimeout is for K3s to read images; one that still does may begin again and again.
+// imageImportTimeout is the time allowed for K3s to import images. A longer import may be restarting in a loop.
 const imageImportTimeout = time.Hour
 
-// BuildObservation returns what the verdict needs to know of a member and of the others.
+// BuildObservation returns the observation of a member and its peers.
 func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Observation {
 	s := in.Site
 	o := Observation{
 		Member: true, Kubernetes: s.State.Policy.Kubernetes, Role: s.State.Roles[s.Self],
 		Connected: in.Connected, EtcdFull: s.EtcdFull, ExternalDB: s.State.Policy.ExternalDB != "",
 		DNSFailure: in.DNSFailure,
-		// A node that hears others has a network card, even if Linux shows no device of it, as between namespaces.
+		// A node that sees peers has a NIC even if Linux lists no device, as with a link between network namespaces.
 		NoNIC: !in.PeerSeen && !s.IsSingleNode() && !hasNIC(),
 	}
 	for _, role := range s.State.Roles {
@@ -59,7 +59,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	o.AwaitingUpgrade = !o.BlockedReason.IsZero() && !in.K3s.Running &&
 		rollout.MachineProgress(s.Rollout(time.Now()), string(s.Self)).Step == rollout.CatchingUp
 	o.Serving, o.NodeReady, o.Waiting = in.K3s.Serving, in.K3s.NodeReady, in.K3s.Unready
-	o.Running = in.K3s.Running && !in.K3s.CrashLooping // the next end is seconds away
+	o.Running = in.K3s.Running && !in.K3s.CrashLooping // it will crash again within seconds
 	o.Kubelet = o.NodeReady || (o.Running && k3s.ProbeKubelet(ctx) == nil)
 	if o.Running && !o.Kubelet && o.BlockedReason.IsZero() {
 		switch {
@@ -70,7 +70,7 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 		}
 	}
 	o.observePeers(s)
-	if !o.Running || !o.Kubelet { // else nobody is blamed
+	if !o.Running || !o.Kubelet { // otherwise there is no failure to attribute
 		if server := s.LiveServer(); server != "" {
 			o.APIReachable = isListening(ctx, server)
 		}
@@ -78,13 +78,13 @@ func (a *BootAssessor) BuildObservation(ctx context.Context, in HealthInput) Obs
 	return o
 }
 
-// hasNIC tells whether Linux shows a network card.
+// hasNIC reports whether Linux lists a network interface that is backed by a device.
 func hasNIC() bool {
-	interfaces, _ := filepath.Glob("/sys/class/net/*/device") // the pattern is right
+	interfaces, _ := filepath.Glob("/sys/class/net/*/device") // the pattern is valid
 	return len(interfaces) > 0
 }
 
-// observePeers says how the others do, as far as this node sees them.
+// observePeers fills in the state of the reachable peers.
 func (o *Observation) observePeers(s *site.Snapshot) {
 	onTrial, seen := 1, 1 // masters, this node included
 	for id, role := range s.State.Roles {
@@ -109,10 +109,10 @@ func (o *Observation) observePeers(s *site.Snapshot) {
 	o.AllMastersOnTrial = seesMajority && o.OthersServing == 0 && onTrial == seen
 }
 
-// probeTimeout bounds one question to an API server.
+// probeTimeout limits one probe of an API server.
 const probeTimeout = 2 * time.Second
 
-// isListening tells whether something answers at the URL of an API server that says of itself that it serves.
+// isListening reports whether the API server at the given URL accepts TCP connections.
 func isListening(ctx context.Context, server string) bool {
 	u, err := url.Parse(server)
 	if err != nil {
@@ -123,6 +123,6 @@ func isListening(ctx context.Context, server string) bool {
 	if err != nil {
 		return false
 	}
-	_ = c.Close() // nothing was said
+	_ = c.Close() // nothing was written
 	return true
 }

@@ -12,36 +12,36 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// Slots is the machine's operating system in two slots; *upgrade.Machine is one.
+// Slots gives access to the machine's A/B slots. *upgrade.Machine implements it.
 type Slots interface {
-	// Booted returns upgrade.ErrNotBooted on a machine that is not started from a slot.
+	// Booted returns upgrade.ErrNotBooted on a machine that did not boot from a slot.
 	Booted() (upgrade.Boot, error)
-	// IsOnTrial says whether the running image has yet to prove good.
+	// IsOnTrial reports whether the running image has yet to pass its health check.
 	IsOnTrial() (bool, error)
-	// State looks at the slots, which takes a moment.
+	// State reads the slots, which is slow.
 	State(ctx context.Context, verify bool) (upgrade.State, error)
-	// PendingDigest is the digest of the image that is staged or armed, "" if none is. It is cheaper than State.
+	// PendingDigest returns the digest of the staged or armed image, or "" if there is none. It is cheaper than State.
 	PendingDigest() (string, error)
 	// WithImage calls read with the root directory of an image that is staged or armed.
 	WithImage(id string, read func(root string) error) error
-	// MarkGood says that the running image is good. It may be said again.
+	// MarkGood marks the running image as good. It is idempotent.
 	MarkGood(upgrade.Options) error
-	// RecordBad notes why the running image is not.
+	// RecordBad records why the running image failed.
 	RecordBad(reason condition.Condition, o upgrade.Options) error
-	// MarkInconclusive notes that the running image had its time, and was kept from proving good by others.
+	// MarkInconclusive records that the running image missed its deadline because of other nodes.
 	MarkInconclusive(upgrade.Options) error
-	// Arm has the next boot try an image that is on this machine's disk.
+	// Arm selects a local image for the next boot.
 	Arm(ctx context.Context, id string, o upgrade.Options) (upgrade.Result, error)
-	// MarkBooted says that the running image has started. maxTries is how often one on trial is, 1 to 9; 0: as before.
+	// MarkBooted records that the running image has booted. maxTries is the number of boot attempts for an image on
+	// trial, from 1 to 9. Zero keeps the current limit.
 	MarkBooted(maxTries int) error
 }
 
-// assessedFile is there, in the run directory, once the running image needs no
-// judge in this boot; muster-health.timer then rests.
+// assessedFile is created in the run directory once the running image needs no further assessment in this boot. It
+// disables the checks of muster-health.timer.
 const assessedFile = "image-assessed"
 
-// hasGoodFallback tells whether there is another image that proved good and would be
-// started when the running one is given up.
+// hasGoodFallback reports whether another slot holds a good image to roll back to.
 func hasGoodFallback(s upgrade.State, boot upgrade.Boot) bool {
 	for _, slot := range []string{upgrade.Active, upgrade.Passive} {
 		other := s.Slots[slot]
@@ -53,8 +53,9 @@ func hasGoodFallback(s upgrade.State, boot upgrade.Boot) bool {
 	return false
 }
 
-// rejectImage prepares the reboot that gives the running image up. It records the reason, or with a zero reason, that
-// the image is not at fault. It returns errNoFallback if no other image is good: rebooting would only end in recovery.
+// rejectImage prepares the reboot that rolls back the running image. It records the reason or, if that is zero, that
+// the image is not at fault. It returns errNoFallback if no other image is good, because a reboot would only lead to
+// recovery.
 func rejectImage(
 	ctx context.Context, slots Slots, boot upgrade.Boot, reason condition.Condition, log *slog.Logger,
 ) error {
@@ -73,7 +74,7 @@ func rejectImage(
 	if errors.Is(err, upgrade.ErrBusy) {
 		return err // a recovery upgrade or a reset is in progress
 	}
-	if err != nil { // that must not keep a dead image running
+	if err != nil { // this must not prevent the rollback
 		log.Warn("cannot record the reason for the rollback", "error", err)
 	}
 	return nil
@@ -88,11 +89,11 @@ func logImage(
 	log.Log(ctx, level, "boot assessment", "code", state, "image", boot.Image, "reason", reason.String())
 }
 
-// errNoFallback says that no other slot holds an image that proved good.
+// errNoFallback indicates that no other slot holds a good image.
 var errNoFallback = errors.New("no other slot holds an image that proved good")
 
-// MarkGoodWithoutSite is for a machine that belongs to no site: it reads its configuration,
-// and more is not asked of its image.
+// MarkGoodWithoutSite marks the running image as good on a machine without a site, whose image only needs to load the
+// configuration.
 func MarkGoodWithoutSite(slots Slots, runDir string) error {
 	if _, err := slots.Booted(); errors.Is(err, upgrade.ErrNotBooted) {
 		return nil

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// timesyncDir is where systemd-timesyncd says that it has heard a time server.
+	// timesyncDir is where systemd-timesyncd records that it has synchronised with an NTP server.
 	timesyncDir = "/run/systemd/timesync"
-	// timeSyncTimeout is for how long a new cluster waits for that: there may be no time server.
+	// timeSyncTimeout limits how long a new cluster waits for that, because there may be no NTP server.
 	timeSyncTimeout = 30 * time.Second
 )
 

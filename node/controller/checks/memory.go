@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// lowMemoryDivisor is the part of a machine's memory below which Linux begins to drop the programs that run, and to read
-	// them from the disk again.
+	// lowMemoryDivisor sets the fraction of available memory below which Linux starts to thrash, evicting and rereading
+	// the pages of running binaries.
 	lowMemoryDivisor = 16
-	// lowMemoryGracePeriod is for how long that has to last: a pod that starts may need much for a moment.
+	// lowMemoryGracePeriod is how long a shortage must last, because a starting pod may briefly need a lot of memory.
 	lowMemoryGracePeriod = 5 * time.Minute
 )
 

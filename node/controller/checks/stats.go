@@ -22,7 +22,7 @@ type slotReader interface {
 	State(ctx context.Context, verify bool) (upgrade.State, error)
 }
 
-// Stats are what `muster support` takes of this machine. What cannot be read is left out.
+// Stats collects this machine's statistics for `muster support`. It omits those that cannot be read.
 func Stats(ctx context.Context, slots slotReader, dirs ...string) api.NodeStats {
 	var stats api.NodeStats
 	var kernel unix.Utsname
@@ -51,11 +51,11 @@ func Stats(ctx context.Context, slots slotReader, dirs ...string) api.NodeStats 
 	return stats
 }
 
-// agentLogLine is how the agent's logger begins a line. No field of it holds a secret (node/logging_test.go). What else is in the
-// agent's journal other programs wrote, and may hold anything.
+// agentLogLine matches the lines of the agent's logger, which contain no secrets (see node/logging_test.go). Other
+// lines in the agent's journal come from subprocesses, and may contain anything.
 var agentLogLine = regexp.MustCompile(`^time=\S+ level=[A-Z]+ msg=`)
 
-// AgentLog returns what the agent logged in the last hours, as far as systemd has it.
+// AgentLog returns the agent's log lines of the last six hours from the systemd journal.
 func AgentLog(ctx context.Context) ([]string, error) {
 	text, err := process.Output(ctx, "journalctl", "--unit=muster", "--since=-6h", "--lines=5000", "--output=cat",
 		"--no-pager", "--quiet")

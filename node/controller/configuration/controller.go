@@ -42,7 +42,8 @@ type Controller struct {
 	plan     trial.Plan
 	planErr  error
 	prepared string // the ID of the candidate for which the store holds backups
-	// installed is the file of a machine that never took a configuration. Its Name takes a YAML parse.
+	// installed caches the version of the file on a machine that never applied a configuration, because computing its
+	// Name requires a YAML parse.
 	installed trial.Version
 
 	mu     sync.Mutex
@@ -239,18 +240,18 @@ func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 	return condition.K3sAwaitsConfig.New("revision", revision.Number)
 }
 
-// awaitsMasterSettings reports whether a newcomer waits without a time limit. A K3s server must not start without the
-// masters' settings, which are sealed to a node only after it has become a master.
+// awaitsMasterSettings reports whether a joining node waits without a time limit. A K3s server must not start without
+// the masters' settings, which are sealed to a node only after it has become a master.
 func (c *Controller) awaitsMasterSettings(s *site.Snapshot) bool {
 	if !s.State.Roles[s.Self].IsMaster() {
 		return false
 	}
-	_, _, err := c.Reader.SiteConfig() // without a file to replace it can take no configuration
+	_, _, err := c.Reader.SiteConfig() // without a file to replace, it cannot apply a configuration
 	return err == nil
 }
 
-// initialText returns what a machine has that never took a configuration. One whose file is another than that of the others, when
-// its site was given the first, keeps it: somebody had a reason.
+// initialText returns the version of a machine that never applied a configuration. If its file differs from the one
+// that the site had before its first configuration, the difference is presumed intentional and the file is pinned.
 func (c *Controller) initialText(s *site.Snapshot) (trial.Version, error) {
 	file, text, err := c.Reader.SiteConfig()
 	if err != nil {
@@ -295,7 +296,7 @@ func (c *Controller) hasOwnMasterSettings(s *site.Snapshot, text []byte) bool {
 	return false
 }
 
-// nextCandidate returns what this machine is to take next, false if nothing.
+// nextCandidate returns the configuration to apply next, or false if there is none.
 func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current trial.Version) (want candidate, ok bool, err error) {
 	local, has, err := c.Store.Pending()
 	if err != nil {
@@ -318,20 +319,21 @@ func (c *Controller) nextCandidate(s *site.Snapshot, state trial.State, current 
 		return want, false, err
 	}
 	if doc.Text == nil { // a slot's texts are written in the same transaction as its revision
-		return want, false, nil // it is sealed to this machine in a moment
+		return want, false, nil // it will be sealed to this node shortly
 	}
 	want.Document, want.text = doc, trial.Version{Revision: revision.ID()}
 	want.name = fmt.Sprintf("configuration %d", revision.Number)
 	return want, true, nil
 }
 
-// isDone tells whether a machine need not take a revision of its site: it has it, did not stay with it, or keeps its own text.
+// isDone reports whether a machine can skip a site revision: it has applied or rejected it, or has a node-only
+// configuration.
 func isDone(revision roles.Revision, state trial.State, current trial.Version) bool {
 	refused := state.Rejected != nil && state.Rejected.Version.Revision == revision.ID()
 	return refused || current.NodeOnly || current.Revision == revision.ID()
 }
 
-// compare finds out what comes of a text here. It reads all of this machine's configuration, so it does so once for each.
+// compare plans the change to a candidate. That loads the whole configuration, so the result is cached.
 func (c *Controller) compare(ctx context.Context, s *site.Snapshot, want candidate) (trial.Plan, error) {
 	role := s.State.Roles[s.Self]
 	if key := want.text.ID() + want.text.Digest + string(role); key != c.planKey {
@@ -379,7 +381,7 @@ func (c *Controller) beginTrial(ctx context.Context, s *site.Snapshot, want cand
 	plan := want.plan
 	deadline := agentDeadline
 	if plan.Restart > config.RestartAgent {
-		startupTime, _ := c.Store.TimeToReady() // 0 while that is not known
+		startupTime, _ := c.Store.TimeToReady() // 0 if unknown
 		deadline = max(startDeadline, 2*startupTime)
 	}
 	if c.Node.IsFirstK3sStart() {
@@ -410,7 +412,7 @@ func (c *Controller) clearLocalRequest(want candidate) error {
 	return c.Store.ClearPending()
 }
 
-// recordStartupTime measures how long this machine takes from its start until it is well.
+// recordStartupTime records how long this machine takes from boot until it is healthy.
 func (c *Controller) recordStartupTime(ctx context.Context, s *site.Snapshot) {
 	if _, err := c.Store.TimeToReady(); err == nil {
 		return
@@ -441,13 +443,13 @@ func (c *Controller) currentStatus() status {
 // ReportFacts adds which configuration the node has.
 func (c *Controller) ReportFacts(f *site.Facts) { f.Configuration = c.currentStatus().facts }
 
-// A machine has to be well with another configuration so long after its start at least. An agent takes seconds, and
-// Kubernetes a minute on a small machine.
+// Minimum deadlines for a machine to become healthy with a new configuration. An agent starts in seconds, and
+// Kubernetes needs a minute on a small machine.
 const (
 	agentDeadline = time.Minute
 	startDeadline = 3 * time.Minute
-	// A newcomer starts K3s for the first time, which unpacks images then.
+	// firstStartDeadline applies to the first start of K3s, which unpacks images.
 	firstStartDeadline = 20 * time.Minute
-	// Another stage reconcile runs beside all that.
+	// reconcileAllowance is added if the reconcile stage has to run as well.
 	reconcileAllowance = 2 * time.Minute
 )

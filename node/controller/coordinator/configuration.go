@@ -38,7 +38,7 @@ func (c *ConfigPromoter) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 			continue
 		}
 		if f.Configuration.Rejected == wanted.ID() && !failed {
-			continue // it cannot have it, and says why; nobody else minds
+			continue // it reports its own rejection, which does not block the site
 		}
 		if f.Configuration.ID != wanted.ID() || f.Configuration.Pending != "" {
 			return nil, nil

@@ -66,7 +66,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	_, err = c.Ledger.Propose(ctx, txn)
 	if errors.Is(err, ledger.ErrConflict) {
-		// Somebody else was faster; the change that comes of it wakes us again.
+		// A concurrent proposal won. Its change triggers another run.
 		return nil, nil
 	}
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// offlineEventDelay is for how long a machine may be away before that is news. One that restarts into another image is back
-// before, mostly.
+// offlineEventDelay is how long a node must be offline before an event is recorded. A reboot into a new image is
+// usually shorter.
 const offlineEventDelay = 5 * time.Minute
 
 // EventEmitter records an event when a node goes offline, is blocked or returns, and when the rollout changes its

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// FeatureLevel raises the site's feature level to what every member knows, on the coordinator. Until then nobody writes what
-// a member could not read. It is never lowered: what was written since stays.
+// FeatureLevel raises the site's feature level to the highest that every member supports. Until then, no node writes
+// records that a member could not read. The level is never lowered, because records written since remain.
 type FeatureLevel struct {
 	controller.Env
 }
@@ -37,7 +37,7 @@ func (f *FeatureLevel) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 		return nil, err
 	}
 	members := slices.Clone(s.State.Members)
-	for _, id := range s.State.FoundingMasters { // one that has yet to enrol itself may run an older version, too
+	for _, id := range s.State.FoundingMasters { // a founder that has not enrolled yet may also run an older version
 		if _, enrolled := s.State.Member(id); !enrolled {
 			members = append(members, roles.Member{ID: id})
 		}
@@ -74,8 +74,7 @@ func offlineBlockers(s *site.Snapshot, members []roles.Member, current int) (blo
 	return blockers
 }
 
-// commonLevel returns the highest feature level that all members know, or false
-// as long as one of them has not been heard.
+// commonLevel returns the highest feature level that all members support, or false while the facts of one are missing.
 func commonLevel(members []roles.Member, factsOf func(roles.NodeID) (site.Facts, bool)) (level int, known bool) {
 	for _, member := range members {
 		if member.Removed {

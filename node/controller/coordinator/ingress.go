@@ -14,14 +14,14 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// ingressCheck finds out whether machines let others in after their restart, as they did before it. An image may bring a
-// firewall that lets nobody in. By its own word such a machine is well, for whatever it asks others is answered.
+// ingressCheck verifies that a machine still accepts inbound connections after a restart. A new image may contain a
+// firewall that blocks them. Such a machine reports itself healthy, because its outbound requests succeed.
 type ingressCheck struct {
 	probe        func(context.Context, netip.Addr) bool
-	wasReachable map[string]bool // the machines that let this one in when they got their turn
+	wasReachable map[string]bool // the machines that were reachable when they got their lease
 }
 
-// recordBaseline looks at the machines that are about to get their turn.
+// recordBaseline probes the machines that are about to be granted a lease.
 func (c *ingressCheck) recordBaseline(ctx context.Context, addresses map[roles.NodeID]netip.Addr, decisions []rollout.Decision) {
 	for _, d := range decisions {
 		if grant, ok := d.(rollout.GrantLease); ok {
@@ -30,8 +30,9 @@ func (c *ingressCheck) recordBaseline(ctx context.Context, addresses map[roles.N
 	}
 }
 
-// verify takes the machines that let nobody in any more for ill, so that their turn goes on and no other machine tries
-// their image. It says what a person can do. While the site goes back to the image before, they may go, too.
+// verify marks machines that no longer accept connections as unhealthy, so that they keep their lease and no other
+// machine tries the image. It returns a warning for each. The check is skipped during a site rollback, so that they can
+// roll back too.
 func (c *ingressCheck) verify(
 	ctx context.Context, addresses map[roles.NodeID]netip.Addr, view rollout.Input,
 ) (warnings condition.List) {
@@ -53,12 +54,12 @@ const (
 	kubeletDialTimeout = 2 * time.Second
 )
 
-// isKubeletReachable tells whether packets to a machine's kubelet arrive, which the API server and metrics need.
+// isKubeletReachable reports whether packets reach a machine's kubelet port, which the API server and metrics need.
 func isKubeletReachable(ctx context.Context, address netip.Addr) bool {
 	d := net.Dialer{Timeout: kubeletDialTimeout}
 	c, err := d.DialContext(ctx, "tcp", netip.AddrPortFrom(address, kubeletPort).String())
 	if err == nil {
-		_ = c.Close() // nothing was said
+		_ = c.Close() // nothing was written
 	}
 	return err == nil || errors.Is(err, unix.ECONNREFUSED)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-// pendingPodsInterval is between two looks at pods that do not begin. Each takes two questions to the API server of this machine.
+// pendingPodsInterval is the time between two checks for pending pods. Each makes two requests to the local API server.
 const pendingPodsInterval = time.Minute
 
 // PendingPodMonitor reports why pods do not start, if the cause is in the cluster and not in the pods.

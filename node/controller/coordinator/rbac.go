@@ -14,8 +14,9 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// RBACSync has Kubernetes allow the site's operators what their roles say, while this node coordinates. Their
-// certificates only say who they are: a role that ends or changes does so in Kubernetes, too.
+// RBACSync keeps the Kubernetes permissions of the site's users in sync with their access levels. It runs on the
+// coordinator. A user's certificate carries only an identity, so revoking or changing a level also takes effect in
+// Kubernetes.
 type RBACSync struct {
 	controller.Env
 
@@ -24,12 +25,12 @@ type RBACSync struct {
 	Cluster    RBACCluster
 
 	term      time.Time
-	applied   map[string][]admin.User // what this coordinator last told Kubernetes
-	nextSync  time.Time               // when to look whether it is still so
-	changedAt time.Time               // when it last was not
+	applied   map[string][]admin.User // the bindings that this coordinator last applied
+	nextSync  time.Time               // when to check them for drift
+	changedAt time.Time               // when they last had to be changed
 }
 
-// RBACCluster is a cluster that can be told what people may in it; *admin.Cluster is one.
+// RBACCluster manages a cluster's role bindings. *admin.Cluster implements it.
 type RBACCluster interface {
 	SyncRBAC(ctx context.Context, bindings map[string][]admin.User) (changed []string, former []admin.User, err error)
 	ClusterAdminBindings(ctx context.Context) ([]string, error)
@@ -37,12 +38,12 @@ type RBACCluster interface {
 }
 
 const (
-	// rbacResyncInterval is how often it is looked for what others changed: by hand, or by going back to a snapshot.
+	// rbacResyncInterval is how often the bindings are checked for drift from a manual edit or a snapshot restore.
 	rbacResyncInterval = 30 * time.Second
-	// rbacPropagationDelay is how long another API server may take to hear that somebody is no admin any more. A binding that was
-	// made until then is there afterwards.
+	// rbacPropagationDelay is how long another API server may take to learn that a user is no longer an admin. Any
+	// binding that the user creates until then remains.
 	rbacPropagationDelay = 5 * time.Second
-	// maxReportedAdmins bounds what an event names.
+	// maxReportedAdmins limits the bindings that an event lists.
 	maxReportedAdmins = 20
 )
 
@@ -64,14 +65,15 @@ func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 		return nil, nil
 	}
 	if last := s.State.Restore; last != nil && last.Step == roles.RestoreServing {
-		r.applied = nil // one master serves already, with what operators might when the snapshot was taken
+		r.applied = nil // one master already serves, with the snapshot's outdated bindings
 	}
 	bindings := desiredBindings(s)
 	same := reflect.DeepEqual(bindings, r.applied)
-	// Until this node has begun its place anew, the API server here belongs to a cluster that the site has given up.
+	// Until this node has completed its role change, the local API server belongs to a cluster that the site has
+	// abandoned.
 	if !r.K3s.State().Serving || s.State.RoleGenerations[s.Self].IsPending() {
 		r.nextSync = time.Time{}
-		if same || (len(bindings) == 0 && r.applied == nil) { // a site without operators keeps its coordinator
+		if same || (len(bindings) == 0 && r.applied == nil) { // a site without users keeps its coordinator
 			return nil, nil
 		}
 		return transferToServingMaster(ctx, s, r.Leadership, condition.RBACAwaitsAPIServer.New()), nil
@@ -103,7 +105,7 @@ func (r *RBACSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 	return nil, nil
 }
 
-// desiredBindings returns who may do what each right is, by the decisions.
+// desiredBindings returns the users that hold each access level, according to the ledger.
 func desiredBindings(s *site.Snapshot) map[string][]admin.User {
 	bindings := map[string][]admin.User{}
 	for id, user := range roles.All[roles.User](s.View, roles.PrefixUser) {
@@ -116,8 +118,8 @@ func desiredBindings(s *site.Snapshot) map[string][]admin.User {
 	return bindings
 }
 
-// reportFormerAdmins says who may do everything in Kubernetes beside the site's admins. The power may fail before that is noted: then
-// it is said once more.
+// reportFormerAdmins reports the former admins, and the cluster-admin bindings other than those of the site's admins. A
+// power cut before it clears the former admins makes it report them again.
 func (r *RBACSync) reportFormerAdmins(ctx context.Context, former []admin.User) error {
 	clusterAdmins, err := r.Cluster.ClusterAdminBindings(ctx)
 	if err != nil {
@@ -131,7 +133,7 @@ func (r *RBACSync) reportFormerAdmins(ctx context.Context, former []admin.User) 
 		}
 	}
 	names := roles.SortedNames(former, func(p admin.User) string { return p.Name })
-	// One who foresaw the end could have written the names of thousands there, or a long one.
+	// Truncate, because an admin who expected the revocation could have added thousands of names, or a long one.
 	what := fmt.Sprintf("no admin in Kubernetes any more: %.200s", strings.Join(names, ", "))
 	r.Log.Warn(what, "reason", found)
 	r.Event("user", what, found)

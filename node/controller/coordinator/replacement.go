@@ -21,11 +21,11 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Replacement does, on the coordinator, what a change of members needs beside
-// decisions: the voters follow the masters, and the cluster forgets who left it.
-// Everything that it does it names by an ID that is never given twice, and it
-// says so by compare-and-set, so that one that was frozen in between does no harm
-// (history S14).
+// Replacement carries out membership changes on the coordinator: it makes the masters the Raft voters, and removes
+// former nodes from etcd and Kubernetes.
+//
+// Every operation names its target by an ID that is never reused, and is committed by compare-and-set, so a coordinator
+// that resumes after being frozen does no harm.
 type Replacement struct {
 	controller.Env
 
@@ -47,12 +47,12 @@ type Raft interface {
 // K3s reports the state of K3s on this node.
 type K3s interface{ State() k3s.State }
 
-// Leadership is the coordinator's, which another master can take over.
+// Leadership transfers the coordinator's Raft leadership to another master.
 type Leadership interface {
 	TransferLeadership(ctx context.Context, to peer.ID) error
 }
 
-// EtcdCluster is what a master can do about who is in the cluster that it is part of.
+// EtcdCluster manages the members and Nodes of this master's cluster.
 type EtcdCluster interface {
 	Members(ctx context.Context) ([]admin.EtcdMember, error)
 	CheckQuorum(ctx context.Context) error
@@ -95,12 +95,12 @@ func (r *Replacement) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	return append(waiting, more...), err
 }
 
-// reconcileCluster takes the old node of a replacement out of the cluster, and forgets
-// what nodes were that begin another tenure.
+// reconcileCluster removes the old node of a replacement from the cluster, and cleans up after nodes that begin a new
+// role generation.
 func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	state, serving := s.State, r.K3s.State().Serving
 	if own := state.RoleGenerations[s.Self]; state.Restore.InProgress() || (own.IsPending() && serving) {
-		return nil, nil // what serves here, if anything, is not the site's cluster any more
+		return nil, nil // any local API server no longer belongs to the site's cluster
 	}
 	if !state.Policy.Kubernetes {
 		return nil, r.clearAll(ctx, s, false)
@@ -135,8 +135,8 @@ func (r *Replacement) reconcileCluster(ctx context.Context, s *site.Snapshot) (c
 	return nil, err
 }
 
-// wipedNodes are the nodes that have nothing left of what they were, and wait for the cluster
-// to forget it, too.
+// wipedNodes returns the nodes that have wiped their data for a new role generation, and are waiting for the cluster to
+// be cleaned up.
 func (r *Replacement) wipedNodes(s *site.Snapshot) (all []roles.NodeID) {
 	for id, roleGen := range s.State.RoleGenerations {
 		if roleGen.Cleared >= roleGen.N || s.State.Roles[id] == roles.None {
@@ -152,8 +152,8 @@ func (r *Replacement) wipedNodes(s *site.Snapshot) (all []roles.NodeID) {
 	return all
 }
 
-// transferToServingMaster hands the coordination to another master when one has what this one lacks, an
-// API server that answers. This one's may wait for the very thing that it would do.
+// transferToServingMaster transfers the leadership to a master whose API server is serving, if there is one. The local
+// API server may be waiting for the very operation that needs it.
 func transferToServingMaster(
 	ctx context.Context, s *site.Snapshot, leadership Leadership, reason condition.Condition,
 ) condition.List {
@@ -173,8 +173,8 @@ func transferToServingMaster(
 	return reason.List()
 }
 
-// deleteRevokedNodes takes what nodes were that were revoked out of the cluster. A member has such a name
-// only if it got it before the site enabled Kubernetes (roles.State.IsNameTaken). The Node is then that member's.
+// deleteRevokedNodes deletes the Node objects of revoked nodes. A member can have the same name only if it got it
+// before the site enabled Kubernetes (see roles.State.IsNameTaken). The Node then belongs to that member, and is kept.
 func (r *Replacement) deleteRevokedNodes(ctx context.Context, s *site.Snapshot) error {
 	var all error
 	for _, o := range site.RevokedNodes(s.View) {
@@ -206,15 +206,15 @@ func (r *Replacement) deleteRevokedNodes(ctx context.Context, s *site.Snapshot) 
 	return all
 }
 
-// removeOldMaster commits that it begins, and then removes the etcd member, by its ID, and
-// the Node. A member that the old node came to be after the replacement was planned
-// is named in it first, so that what is removed is always what was committed.
+// removeOldMaster commits the start of the removal, and then removes the etcd member, by ID, and the Node. If the old
+// node became another etcd member after the replacement was planned, that ID is committed first, so that only committed
+// members are ever removed.
 func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pending roles.Replacement) error {
 	fail := func(err error) error {
 		return fmt.Errorf("take %s out of the cluster: %w", r.NodeName(pending.Old), err)
 	}
 	if !pending.Started {
-		// There is no way back from here, and etcd may have lost its majority since the old master began to stop.
+		// The removal is irreversible, and etcd may have lost quorum since the old master began to stop.
 		if s.State.UsesEtcd() {
 			if err := r.Cluster.CheckQuorum(ctx); err != nil {
 				return fail(err)
@@ -253,8 +253,7 @@ func (r *Replacement) removeOldMaster(ctx context.Context, s *site.Snapshot, pen
 	return nil
 }
 
-// commit commits the next decision of the replacement, unless it has changed
-// meanwhile.
+// commit commits the replacement's next decision, unless the replacement has changed since view.
 func (r *Replacement) commit(ctx context.Context, view decisions.View, d roles.Decision) error {
 	txn, err := site.Transaction(view, []roles.Decision{d})
 	if err != nil {
@@ -266,7 +265,7 @@ func (r *Replacement) commit(ctx context.Context, view decisions.View, d roles.D
 	return nil
 }
 
-// membersOf lists what of a node is in the etcd of this node's server.
+// membersOf returns the members of the local etcd that belong to a node.
 func (r *Replacement) membersOf(ctx context.Context, s *site.Snapshot, id roles.NodeID) ([]admin.EtcdMember, error) {
 	at, names := s.EtcdHost(id), s.EtcdOwners()
 	members, err := r.Cluster.Members(ctx)
@@ -275,8 +274,8 @@ func (r *Replacement) membersOf(ctx context.Context, s *site.Snapshot, id roles.
 	}), err
 }
 
-// clearAll lets nodes begin the tenure that they have wiped for, once the cluster
-// holds nothing of what they were: a Node, a node password, an etcd member.
+// clearAll allows wiped nodes to begin their new role generation, once their old Node, node password and etcd member
+// are removed.
 func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, clusterExists bool) error {
 	var all error
 	for _, node := range r.wipedNodes(s) {
@@ -300,8 +299,8 @@ func (r *Replacement) clearAll(ctx context.Context, s *site.Snapshot, clusterExi
 	return all
 }
 
-// clearCluster removes etcd members by their IDs, which were listed while the node
-// had yet to join: what it is after somebody else has let it is not among them.
+// clearCluster removes a wiped node's etcd members and Node. It uses member IDs that were listed before the node could
+// rejoin, so it cannot remove a member that was added after another coordinator cleared the node.
 func (r *Replacement) clearCluster(ctx context.Context, s *site.Snapshot, node roles.NodeID) error {
 	unchanged := site.UnchangedCheck(r.Raft, s.View, roles.RoleKey(node))
 	if s.State.UsesEtcd() {

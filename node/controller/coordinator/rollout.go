@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// LeaseScheduler runs the rollout planner, and commits its decisions about who may restart.
+// LeaseScheduler runs the rollout planner, and commits its decisions about restart leases.
 type LeaseScheduler struct {
 	controller.Env
 

@@ -16,10 +16,10 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-// minRebootInterval is between two restarts of a machine whose disk had an error: one that is worn has them again and again.
+// minRebootInterval is the minimum time between two reboots for disk errors, which recur on a worn disk.
 const minRebootInterval = 24 * time.Hour
 
-// writeProbeInterval is between two looks at whether the disk can be written: each costs it a write.
+// writeProbeInterval is the time between two tests of whether the disk is writable. Each costs a write.
 const writeProbeInterval = time.Minute
 
 // ErrorMonitor reboots the machine after an error in the file system of its state.
@@ -61,7 +61,7 @@ func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (conditi
 	if err == nil {
 		err = errors.Join(probe.Close(), os.Remove(probe.Name()))
 	}
-	// One that is full is no broken one.
+	// A full disk is not a failed one.
 	m.failed = errors.Is(err, unix.EROFS) || errors.Is(err, unix.EIO)
 	if !m.failed {
 		return nil, nil
@@ -74,13 +74,13 @@ func (m *ErrorMonitor) Reconcile(ctx context.Context, _ *site.Snapshot) (conditi
 	}
 	markErr := cmp.Or(os.MkdirAll(filepath.Dir(marker), 0o700), durable.WriteFile(marker, nil, 0o600))
 	if markErr != nil {
-		// All of the disk may be gone, which a restart often cures.
+		// The whole disk may have disappeared, which a reboot often fixes.
 		if up, err := m.Host.Uptime(); err != nil || up < minRebootInterval {
 			return condition.DiskFailed.New("path", m.StateDir).List(), nil
 		}
 	}
 	m.Log.Error("rebooting to check the file system after an error", "path", m.StateDir, "error", err)
-	// The restart ends the agent, which must not pass for one that failed.
+	// The reboot stops the agent, and that cancellation must not be mistaken for a failure.
 	err = m.Host.Reboot(context.WithoutCancel(ctx))
 	if err != nil && markErr != nil {
 		err = m.Host.ForceReboot()

@@ -21,29 +21,29 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// PeerUnlock has this machine's encrypted disk open only beside others of its site, and has this machine help them. A
-// machine that was thrown out of the site is helped by nobody.
+// PeerUnlock binds this machine's encrypted disk to peers on the same link, so that it unlocks only with their help,
+// and helps those peers in return. No peer helps a revoked machine.
 type PeerUnlock struct {
 	controller.Env
 
-	// Path is where the lock lies if the disk is encrypted, and Open reads it.
+	// Path is the lock's file, which exists if the disk is encrypted. Open loads it.
 	Path string
 	Open func(path string) (Lock, error)
-	// KeyPath is the file with the disk's key, among what this machine encrypts. Where there is none, a neighbour has to help
-	// whenever neighbours change.
+	// KeyPath is the file with the disk's key, on an encrypted partition. Without it, changing the peers needs a peer's
+	// help.
 	KeyPath string
 	Witness WitnessSource
-	// WitnessMarkerPath is the file that holds the witness's line once that witness has been a neighbour.
+	// WitnessMarkerPath is the file that stores the witness's spec once that witness has been an unlock peer.
 	WitnessMarkerPath string
 
 	// Only Reconcile uses these.
 	lock Lock
-	// needsWitness is set while the site's witness is one that has been a neighbour, whatever it answers now.
+	// needsWitness is set if the site's current witness has ever been an unlock peer, however it responds now.
 	needsWitness bool
-	// candidates are the machines that it last looked for, and looked is when.
+	// candidates are the lock IDs of the last discovery, which ran at lastDiscovery.
 	candidates    []string
 	lastDiscovery time.Time
-	// lastPeerCheck is when it last looked whether its neighbours still answer, and waits what people have to know of that.
+	// lastPeerCheck is when the peers were last probed. warnings holds the result.
 	lastPeerCheck               time.Time
 	witnessSilence, linkSilence silenceTimer
 	warnings                    condition.List
@@ -55,12 +55,12 @@ type PeerUnlock struct {
 	hint     api.DiskUnlockHint
 }
 
-// WitnessSource returns the site's witness. *Witness implements it.
+// WitnessSource returns the site's witness. *WitnessUnlock implements it.
 type WitnessSource interface {
 	Peer() (WitnessPeer, error)
 }
 
-// Lock keeps the key of the disk (unlock.Lock).
+// Lock protects the disk's key. See [unlock.Lock].
 type Lock interface {
 	Reload() error
 	Identity() unlock.Identity
@@ -75,19 +75,19 @@ type Lock interface {
 }
 
 const (
-	// minPeers is how many neighbours a disk has at least, the witness among them. With a single one the loss of either machine
-	// would keep the other from starting.
+	// minPeers is the minimum number of unlock peers, including the witness. With only one, the loss of either machine
+	// would prevent the other from booting.
 	minPeers = 2
-	// discoveryInterval is between two looks for the same machines. Some may be on another link for good, and Reconcile is called whenever
-	// something changes in the site.
+	// discoveryInterval is the time between two searches for the same candidates. Some may be on another link
+	// permanently, and Reconcile runs after every change in the site.
 	discoveryInterval = 50 * time.Second
-	// discoveryTimeout is for all machines of the link to answer.
+	// discoveryTimeout is the time allowed for all machines on the link to respond.
 	discoveryTimeout = 2 * time.Second
-	// peerCheckInterval is between two looks whether the neighbours still answer, while they did last time.
+	// peerCheckInterval is the time between two probes of the peers, while they are responding.
 	peerCheckInterval = 5 * time.Minute
-	// silenceWarningDelay is for how long they may be silent before people hear of it.
+	// silenceWarningDelay is how long peers may be unresponsive before a warning is reported.
 	silenceWarningDelay = 10 * time.Minute
-	// rekeyTimeout is for one of them to open the disk's key, with a slow TPM.
+	// rekeyTimeout is the time allowed for a peer with a slow TPM to unseal the disk's key.
 	rekeyTimeout = 20 * time.Second
 )
 
@@ -117,7 +117,7 @@ func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if err := u.loadWitnessMarker(witness.Spec); err != nil {
 		return nil, err
 	}
-	// A witness that passes itself off as a member would count twice.
+	// A witness that impersonates a member would be counted twice.
 	if _, member := names[witness.Identity.ID()]; member {
 		witness.Identity = unlock.Identity{}
 	}
@@ -126,7 +126,7 @@ func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		names[witness.Identity.ID()] = "the witness"
 		peers = append([]unlock.Identity{witness.Identity}, peers...)
 	}
-	if isLeaving(s) { // nobody helps a machine that has left
+	if isLeaving(s) { // no peer helps a machine that has left
 		peers = nil
 	}
 	hint := hintFor(s)
@@ -134,13 +134,13 @@ func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if revoked[u.lock.Identity().ID()] && !roles.IsRevoked(s.View, s.Self) {
 		peers, hint = nil, api.HintResetLock
 	}
-	// A node whose copy of the decisions is made anew knows no members. They may need it to start, before it gets that
-	// copy.
+	// A node that is rebuilding its copy of the ledger knows no members. Keep its clients, which may need it to boot
+	// before it has the copy.
 	if s.IsFounded() {
 		err = u.lock.SetClients(members)
 	}
 	err = errors.Join(err, u.signClaim(s.Self))
-	wanted := []string{lockOf(s, s.Self).ID()} // the others answer once the site knows this machine's lock
+	wanted := []string{lockOf(s, s.Self).ID()} // peers respond once the site knows this machine's lock
 	for _, m := range peers {
 		wanted = append(wanted, m.ID())
 	}
@@ -157,7 +157,7 @@ func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	return u.warnings, err
 }
 
-// open reads the lock once, for a TPM takes its time, and again when somebody has made another one.
+// open loads the lock once, because a TPM is slow, and again if the lock has been replaced.
 func (u *PeerUnlock) open() error {
 	if u.lock != nil {
 		if err := u.lock.Reload(); !errors.Is(err, unlock.ErrReplaced) {
@@ -175,7 +175,7 @@ func (u *PeerUnlock) open() error {
 	return err
 }
 
-// signClaim has the lock sign that it belongs to this node, once for each lock.
+// signClaim uses the lock to sign a proof that it belongs to this node, once for each lock.
 func (u *PeerUnlock) signClaim(self roles.NodeID) (err error) {
 	own := u.lock.Identity()
 	if identityOf(u.Claim()).Equal(own) {
@@ -205,8 +205,8 @@ func (u *PeerUnlock) loadWitnessMarker(spec string) error {
 	return nil
 }
 
-// membersWithLocks returns the other members whose disks are encrypted, and by the ID of each what people call it. The
-// earliest to enrol come first, so that a later flood of identities gets no place in a lock before them.
+// membersWithLocks returns the locks of the other members, and their node names by lock ID. They are in enrolment
+// order, so that a later flood of identities cannot displace them in a lock.
 func (u *PeerUnlock) membersWithLocks(
 	s *site.Snapshot, revoked map[string]bool,
 ) (all []unlock.Identity, names map[string]string) {
@@ -214,7 +214,7 @@ func (u *PeerUnlock) membersWithLocks(
 	byEnrolment := func(a, b roles.Member) int { return cmp.Compare(a.JoinIndex, b.JoinIndex) }
 	for _, m := range slices.SortedStableFunc(slices.Values(s.State.Members), byEnrolment) {
 		lock := lockOf(s, m.ID)
-		// Two nodes have one lock when a disk has come to another machine. They are one neighbour.
+		// Two nodes share a lock if a disk was moved to another machine. They are one peer.
 		_, duplicate := names[lock.ID()]
 		own := m.ID == s.Self || lock.Equal(u.lock.Identity())
 		gone := m.Removed || revoked[lock.ID()]
@@ -228,7 +228,7 @@ func (u *PeerUnlock) membersWithLocks(
 	return all, names
 }
 
-// trustedLocks returns those of locks that belong to trusted members. Only they become neighbours: a neighbour can help a
+// trustedLocks returns the locks that belong to trusted members. Only those become unlock peers: a peer can help a
 // thief, and a disk may come to depend on it, so the token alone must not be enough.
 func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
 	trusted := map[string]bool{}
@@ -240,8 +240,8 @@ func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
 	return slices.DeleteFunc(slices.Clone(locks), func(lock unlock.Identity) bool { return !trusted[lock.ID()] })
 }
 
-// isLeaving tells whether the site lets this node go, or has done so. A node that is revoked does not leave: it stays
-// locked.
+// isLeaving reports whether this node is being removed from the site, or has been. A revoked node is not leaving: its
+// disk stays locked.
 func isLeaving(s *site.Snapshot) bool {
 	r := s.State.Replacement
 	beingRemoved := r != nil && r.Old == s.Self && r.RemoveNode
@@ -249,8 +249,8 @@ func isLeaving(s *site.Snapshot) bool {
 	return (leaving || roles.IsRemoved(s.View, s.Self)) && !roles.IsRevoked(s.View, s.Self)
 }
 
-// selectPeers has the disk open beside all members that are on the same link. One that is away stays a neighbour; one that is
-// no member any more does not.
+// selectPeers makes the members on the same link the disk's unlock peers. An offline member remains a peer, but a
+// former member does not.
 func (u *PeerUnlock) selectPeers(ctx context.Context, members []unlock.Identity, witness WitnessPeer) error {
 	current := u.lock.Peers()
 	isCurrent := func(m unlock.Identity) bool { return slices.Contains(current, m.ID()) }
@@ -268,7 +268,7 @@ func (u *PeerUnlock) selectPeers(ctx context.Context, members []unlock.Identity,
 			}
 		}
 	}
-	// A witness that withdraws its help still counts. Otherwise it could reduce both masters to their TPMs alone.
+	// A witness that withdraws its help is still counted. Otherwise it could reduce both masters to their TPMs alone.
 	witnessStays := slices.ContainsFunc(selected, witness.Identity.Equal)
 	witnessWithdrew := u.needsWitness && len(current) > 0 && !witnessStays
 	if len(selected) < minPeers && !witnessWithdrew {
@@ -295,7 +295,7 @@ func (u *PeerUnlock) selectPeers(ctx context.Context, members []unlock.Identity,
 	return u.lock.SetPeers(ctx, key, selected)
 }
 
-// liveLocks returns the locks of the members that gossip sees alive.
+// liveLocks returns the locks of the members that are alive according to gossip.
 func liveLocks(s *site.Snapshot) (all []unlock.Identity) {
 	for _, m := range s.State.Members {
 		if _, alive := s.LiveFacts(m.ID); alive {
@@ -305,9 +305,8 @@ func liveLocks(s *site.Snapshot) (all []unlock.Identity) {
 	return all
 }
 
-// checkPeers looks whether those on whom the disk counts still answer on the link, and notes what to do if they do not. They
-// may answer at their addresses all the same: the witness from another place, members once somebody has made the link a
-// VLAN.
+// checkPeers probes whether the unlock peers still respond on the link, and sets warnings if they do not. They may
+// still be reachable by IP: the witness may have moved, or the link may have become a VLAN.
 func (u *PeerUnlock) checkPeers(ctx context.Context, running []unlock.Identity, witness unlock.Identity) error {
 	if time.Since(u.lastPeerCheck) < peerCheckInterval && !u.witnessSilence.isRunning() && !u.linkSilence.isRunning() {
 		return nil
@@ -336,12 +335,12 @@ func (u *PeerUnlock) checkPeers(ctx context.Context, running []unlock.Identity, 
 	return nil
 }
 
-// silenceTimer is since when somebody does not answer.
+// silenceTimer tracks how long a peer has been unresponsive.
 type silenceTimer struct{ since time.Time }
 
 func (m *silenceTimer) isRunning() bool { return !m.since.IsZero() }
 
-// observe notes whether somebody is silent now, and tells whether that has been so for silenceWarningDelay.
+// observe records whether the peer is unresponsive, and reports whether it has been for silenceWarningDelay.
 func (m *silenceTimer) observe(silent bool) bool {
 	switch {
 	case !silent:
@@ -352,7 +351,7 @@ func (m *silenceTimer) observe(silent bool) bool {
 	return silent && time.Since(m.since) >= silenceWarningDelay
 }
 
-// updateStatus stores what peers and users see. The hint applies only to a disk without neighbours.
+// updateStatus stores the status for peers and users. The hint applies only to a disk without unlock peers.
 func (u *PeerUnlock) updateStatus(names map[string]string, hint api.DiskUnlockHint) {
 	var peers []string
 	for _, id := range u.lock.Peers() {
@@ -379,7 +378,7 @@ func (u *PeerUnlock) updateStatus(names map[string]string, hint api.DiskUnlockHi
 	}
 }
 
-// hintFor returns what would protect a disk that has no neighbours.
+// hintFor returns how to protect a disk that has no unlock peers.
 func hintFor(s *site.Snapshot) api.DiskUnlockHint {
 	switch masters := s.State.Masters(); {
 	case len(masters) != 2 || !slices.Contains(masters, s.Self):
@@ -390,8 +389,8 @@ func hintFor(s *site.Snapshot) api.DiskUnlockHint {
 	return api.HintMoveWitness
 }
 
-// Identity is what others need to help this machine open its disk; the zero value before that is known, or where no disk is
-// encrypted.
+// Identity returns the keys that peers need to help unlock this machine's disk. It returns the zero value until they
+// are known, or if the disk is not encrypted.
 func (u *PeerUnlock) Identity() unlock.Identity {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -420,7 +419,7 @@ func (u *PeerUnlock) Hint() api.DiskUnlockHint {
 	return u.hint
 }
 
-// OpenLock returns the lock of this machine's disk, with its TPM. The error is fs.ErrNotExist where the disk is not
+// OpenLock opens the lock of this machine's disk with its TPM. The error matches fs.ErrNotExist if the disk is not
 // encrypted.
 func OpenLock(path string) (Lock, error) {
 	if _, err := os.Stat(path); err != nil {

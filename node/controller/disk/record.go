@@ -17,8 +17,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// KeyRecorder keeps among the decisions of the site what it takes to open this machine's disk. The other machines learn
-// whom to help, and the owner gets the recovery key from any of them when this one does not start.
+// KeyRecorder stores the disk's public keys and recovery key in the ledger. Other machines learn from it which locks to
+// help, and the owner can get the recovery key from any of them if this machine does not boot.
 type KeyRecorder struct {
 	controller.Env
 
@@ -71,7 +71,7 @@ func (r *KeyRecorder) Reconcile(ctx context.Context, s *site.Snapshot) (warnings
 	return warnings, err
 }
 
-// lockOf returns the identity of the lock of a node's disk. It fails its Check where there is none.
+// lockOf returns the identity of a node's disk lock. It fails Validate if the node has none.
 func lockOf(s *site.Snapshot, id roles.NodeID) unlock.Identity { return identityOf(s.Disks[id]) }
 
 func identityOf(r roles.Disk) unlock.Identity {

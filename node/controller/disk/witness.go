@@ -23,16 +23,17 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// WitnessUnlock has the site's witness help this master to open its disk, as a neighbour does: two masters have one neighbour
-// each, and need another one. Whether the witness is on the same link is for [PeerUnlock] to find out.
+// WitnessUnlock registers this master's disk with the site's witness, so that the witness can be an unlock peer. Each
+// of two masters has only one peer, and needs a second. [PeerUnlock] determines whether the witness is on the same
+// link.
 //
-// The witness has a key for each master. A master asks for its own, and any of them has the witness destroy the keys of
-// those that left the site. So no order of messages counts, and a revoked machine never gets its key back.
+// The witness holds one key for each master. A master requests its own, and any master has the keys of departed nodes
+// destroyed. The order of messages is therefore irrelevant, and a revoked machine never regains its key.
 type WitnessUnlock struct {
 	controller.Env
 
-	// Path keeps what the witness heard last, and who it is to this machine. While the witness is away, the disk goes on to
-	// need it.
+	// Path stores the last update that the witness accepted, and its identity for this machine. The disk still depends
+	// on the witness while that is unreachable.
 	Path    string
 	Secrets WitnessSecrets
 	Disk    LocalDisk
@@ -43,7 +44,7 @@ type WitnessUnlock struct {
 	lastErr  error
 
 	mu    sync.Mutex
-	state *witnessState // nil until it is read
+	state *witnessState // nil until it is loaded
 }
 
 // WitnessSecrets opens the secrets that masters need for the witness. Each is "" until this node has it.
@@ -54,14 +55,14 @@ type WitnessSecrets interface {
 	WitnessSpec(*site.Snapshot) (string, error)
 }
 
-// witnessUpdate is what a master says to a witness.
+// witnessUpdate is the state that a master sends to the witness.
 type witnessUpdate struct {
 	spec, secret string
 	disk         unlock.Identity
 	departed     []roles.NodeID
 }
 
-// witnessState is the file.
+// witnessState is the content of the file at [WitnessUnlock.Path].
 type witnessState struct {
 	Witness  string          `json:"witness,omitempty"`
 	Departed []roles.NodeID  `json:"departed,omitempty"`
@@ -69,11 +70,12 @@ type witnessState struct {
 }
 
 const (
-	// witnessSyncInterval is how often the witness hears again what it knows. It may have lost a key, or have an old one back.
+	// witnessSyncInterval is how often an unchanged update is resent, because the witness may have lost a key or
+	// restored an old one.
 	witnessSyncInterval = time.Hour
-	// witnessRetryInterval is the pause after it did not answer.
+	// witnessRetryInterval is the delay after a failed update.
 	witnessRetryInterval = time.Minute
-	// witnessTimeout is for one answer.
+	// witnessTimeout limits one request.
 	witnessTimeout = 5 * time.Second
 )
 
@@ -111,7 +113,7 @@ func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 		return w.warnings(update)
 	}
 	w.lastSent, w.nextSync = update, time.Now().Add(witnessSyncInterval)
-	if update.disk.Validate() != nil { // it may be read in a moment
+	if update.disk.Validate() != nil { // the lock may not be loaded yet
 		state, err := w.load()
 		if err != nil || state.Witness != update.spec {
 			return nil, err
@@ -121,7 +123,7 @@ func (w *WitnessUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 	return nil, w.save(witnessState{Witness: update.spec, Departed: update.departed, Self: self})
 }
 
-// departedNodes are all who left the site or were thrown out. Some may have been masters.
+// departedNodes returns all removed and revoked nodes. Some may have been masters.
 func departedNodes(s *site.Snapshot) (all []roles.NodeID) {
 	for _, prefix := range []string{roles.PrefixRemoved, roles.PrefixRevoked} {
 		for _, e := range s.View.List(prefix) {
@@ -132,7 +134,8 @@ func departedNodes(s *site.Snapshot) (all []roles.NodeID) {
 	return slices.Compact(all)
 }
 
-// syncWitness returns who the witness is to this master; the zero value where there is no disk, or the witness helps with none.
+// syncWitness sends an update, and returns the witness's identity for this master. That is the zero value if there is
+// no encrypted disk, or the witness does not support unlocking.
 func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (self unlock.Identity, err error) {
 	addr, err := witness.ParseSpec(update.spec)
 	if err != nil {
@@ -180,13 +183,13 @@ func syncWitness(ctx context.Context, update witnessUpdate, own roles.NodeID) (s
 	return self, nil
 }
 
-// warnings is what somebody has to do when the witness does not hear of those who left.
+// warnings returns a condition if the witness could not be notified of departed nodes.
 func (w *WitnessUnlock) warnings(update witnessUpdate) (condition.List, error) {
 	state, err := w.load()
 	if err != nil || w.lastErr == nil {
 		return nil, err
 	}
-	// Disks are encrypted in all of a site, or in none. Another witness has never helped them.
+	// Either all of a site's disks are encrypted or none is. A different witness never held their keys.
 	if update.disk.Validate() != nil || state.Witness != update.spec {
 		return nil, nil
 	}
@@ -202,13 +205,13 @@ func (w *WitnessUnlock) warnings(update witnessUpdate) (condition.List, error) {
 	return condition.WitnessKeyRevocationPending.New("nodes", pending, "error", w.lastErr).List(), nil
 }
 
-// WitnessPeer is the site's witness as a neighbour of this machine's disk.
+// WitnessPeer is the site's witness as an unlock peer of this machine's disk.
 type WitnessPeer struct {
-	Spec     string          // the witness that answered last, as the policy names it; "" if this node has none
+	Spec     string          // the witness that last responded, as the policy names it; "" if this node has none
 	Identity unlock.Identity // the zero value if the witness does not help
 }
 
-// Peer returns what the witness answered last.
+// Peer returns the witness as of its last response.
 func (w *WitnessUnlock) Peer() (WitnessPeer, error) {
 	state, err := w.load()
 	return WitnessPeer{Spec: state.Witness, Identity: state.Self}, err
@@ -225,7 +228,7 @@ func (w *WitnessUnlock) load() (witnessState, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	} else if err == nil && json.Unmarshal(text, &state) != nil {
-		state = witnessState{} // the witness says it again
+		state = witnessState{} // the next sync restores it
 	}
 	if err != nil {
 		return state, fmt.Errorf("who the witness is to this machine's disk: %w", err)

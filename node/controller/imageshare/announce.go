@@ -12,9 +12,9 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-// Announce tells the agent that listens on a socket which image this process fetches for the site's next rollout, so that
-// the other machines fetch it from here meanwhile. It holds until ctx or this process ends. limitRate is for who has to ask
-// a registry, in bytes a second.
+// Announce notifies the agent on socket that this process is fetching an image for the site's next rollout, so that
+// other machines can prefetch it from here. The announcement lasts until ctx is cancelled or the process exits.
+// limitRate applies to registry downloads, in bytes per second.
 func Announce(ctx context.Context, socket, digest, source string, limitRate int64) error {
 	body, err := json.Marshal(site.NextImage{Digest: digest, Source: source, LimitRate: limitRate})
 	if err != nil {
@@ -31,10 +31,10 @@ func Announce(ctx context.Context, socket, digest, source string, limitRate int6
 	if err == nil && resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("the agent answers %s", resp.Status)
 	}
-	return err // the answer stays open, for the agent sees by it that this process lives
+	return err // the response stays open, which shows the agent that this process is alive
 }
 
-// handleAnnounce has the site know of an image for as long as its caller lives.
+// handleAnnounce publishes an image to the site for as long as the client stays connected.
 func (p *Proxy) handleAnnounce(w http.ResponseWriter, r *http.Request) {
 	var next site.NextImage
 	err := json.NewDecoder(io.LimitReader(r.Body, maxMessageSize)).Decode(&next)
@@ -48,7 +48,7 @@ func (p *Proxy) handleAnnounce(w http.ResponseWriter, r *http.Request) {
 	p.Changed()
 	defer func() {
 		p.mu.Lock()
-		if p.next == &next { // no newer one has followed
+		if p.next == &next { // not superseded by a newer announcement
 			p.next = nil
 		}
 		p.mu.Unlock()
@@ -60,7 +60,7 @@ func (p *Proxy) handleAnnounce(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ReportFacts puts into this node's facts which image the site's next rollout is about.
+// ReportFacts adds the image of the site's next rollout to this node's facts.
 func (p *Proxy) ReportFacts(f *site.Facts) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

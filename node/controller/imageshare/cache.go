@@ -23,9 +23,9 @@ type Cache struct {
 
 	Dir   string // the cache
 	Store interface {
-		// HasImage tells whether there is something of an image, and whether all of it is there.
+		// HasImage reports whether the cache holds part of an image, and whether it holds all of it.
 		HasImage(digest string) (some, whole bool)
-		// LastModified is when the last blob came, the zero time for an empty cache.
+		// LastModified returns when the last blob was added, or the zero time for an empty cache.
 		LastModified() time.Time
 	}
 	// MinFree is the free disk space in bytes below which the node stops keeping blobs for others.
@@ -40,8 +40,8 @@ type cachedImage struct {
 	partial bool
 }
 
-// cacheRetention is for how long blobs stay when no rollout is under way: `muster rollout start` fetches before there is one,
-// and a machine that was off may be back.
+// cacheRetention is how long blobs are kept while no rollout is in progress. `muster rollout start` fetches before the
+// rollout exists, and an offline machine may return.
 const cacheRetention = time.Hour
 
 // Info implements [controller.Controller].
@@ -55,8 +55,8 @@ func (c *Cache) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (c *Cache) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, error) {
 	var next cachedImage
-	// Nobody else may have these: an image on a stick here, the next one while it still comes, and one that is in no
-	// registry, for machines that come to the site later.
+	// This node may have the only copy of these: an image from a local USB drive, the next image while it is
+	// downloading, and an image that is in no registry, which machines that join later need.
 	var pinned []string
 	for _, offer := range s.Offers() {
 		if offer.Node == s.Self {
@@ -112,7 +112,7 @@ func (c *Cache) needsSpace(s *site.Snapshot) bool {
 	return !fetching && err == nil && free < c.MinFree
 }
 
-// ReportFacts puts into this node's facts which image it can give others.
+// ReportFacts adds the image that this node can serve to its facts.
 func (c *Cache) ReportFacts(f *site.Facts) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

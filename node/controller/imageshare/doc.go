@@ -1,16 +1,16 @@
-// Package imageshare has the machines of a site give each other image data, so that it comes over the site's uplink once.
+// Package imageshare shares image data between the machines of a site, so that it crosses the site's uplink only once.
 //
-// A machine fetches an image in a worker process (package staging), which asks its agent before it asks a
-// registry ([Proxy], on a socket). The agent reads from the members that say in their facts that they hold the image,
-// whole or in part, over the mesh's control plane: it needs neither Kubernetes nor the VPN. Each member gives what its
-// cache has, also while it still downloads ([BlobServer]).
+// A machine fetches an image in a worker process (package staging), which queries its agent ([Proxy], on a socket)
+// before a registry. The agent reads from the members whose facts list the image, complete or partial. It uses the
+// mesh's control plane, so it needs neither Kubernetes nor the VPN. Each member serves its cache, even while it is
+// still downloading ([BlobServer]).
 //
-// Where no member has it, one machine asks the registry: the first in the order of the rollout's turns. The next one
-// does when nothing has come for ten seconds ([peerTimeout]).
+// If no member has the image, the first machine in rollout order uses the registry. The next one does so after ten
+// seconds without progress ([peerTimeout]).
 //
-// While a master fetches an image for the site's next rollout, and checks it, the machines beside that master fetch the
-// image, too ([Announce]). A machine with a stick tells the site which image is on it ([USBWatcher]).
+// While a master fetches and verifies the image of the next rollout, the machines on its LAN prefetch it ([Announce]).
+// A machine with a USB drive offers the image on it to the site ([USBWatcher]).
 //
-// Nothing here is trusted. Who unpacks the image checks each digest, and tells the agent of wrong bytes: it then
-// prefers other members.
+// No peer is trusted. The process that unpacks the image verifies each digest, and reports corrupt data to the agent,
+// which then prefers other members.
 package imageshare

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// LAN tells which addresses are on this machine's local networks. Traffic to any other address may be metered.
+// LAN reports which addresses are on this machine's local networks. Traffic to any other address may be metered.
 type LAN interface {
 	IsLocal(netip.Addr) bool
 }

@@ -11,39 +11,39 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Protocol carries a part of one blob from a member to another one. The one that wants it sends a request, the other
-// one a reply, and the bytes behind it as it gets them itself.
+// Protocol transfers a range of one blob between members. The client sends a request. The server sends a reply,
+// followed by the bytes as they become available.
 const Protocol protocol.ID = "/muster/image/1"
 
-// SocketName is in an agent's run directory. There [Proxy] answers the process that fetches an image.
+// SocketName is the socket in the agent's run directory on which [Proxy] serves the process that fetches an image.
 const SocketName = "images.sock"
 
 type request struct {
 	// Blob is a digest ("sha256:…"), or the tag of an image's signatures ("sha256-….sig").
 	Blob string `json:"blob"`
-	// From and To are the range that is wanted, To being the first byte that is not; 0 is the end of the blob.
+	// From and To are the requested range. To is exclusive, and 0 means the end of the blob.
 	From int64 `json:"from,omitempty"`
 	To   int64 `json:"to,omitempty"`
 }
 
 type reply struct {
-	// Size is that of the whole blob, 0 where the member does not have the first byte that is wanted.
+	// Size is the size of the whole blob, or 0 if the member lacks the first requested byte.
 	Size int64 `json:"size,omitempty"`
-	// Busy says that it gives to as many as it may already.
+	// Busy is set if the member has reached its upload limit.
 	Busy bool `json:"busy,omitempty"`
 }
 
 const (
 	maxMessageSize = 1 << 10 // bytes
-	// stallTimeout is for how long a member may send nothing.
+	// stallTimeout is how long a member may send nothing.
 	stallTimeout = 10 * time.Second
-	// maxBufferedSize bounds manifests and configurations: they are checked here, before anybody gets them.
+	// maxBufferedSize limits manifests and configurations, which are verified before they are passed on.
 	maxBufferedSize = 4 << 20
 )
 
 var errBadRequest = errors.New("malformed request")
 
-// parseBlobName reads the name of a blob. Its hex becomes a file's name.
+// parseBlobName parses and validates a blob name, whose hex digits become a file name.
 func parseBlobName(blob string) (h v1.Hash, signatures bool, err error) {
 	if h, signatures = image.ParseSignatureTag(blob); signatures {
 		return h, true, nil

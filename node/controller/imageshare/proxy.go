@@ -41,42 +41,44 @@ type Proxy struct {
 	Staging *notify.Notifier
 
 	mu sync.Mutex
-	// image is the one that this machine fetches, and came when a member last gave something of it.
+	// image is the image that this machine is fetching, and lastProgress is when a member last served part of it.
 	image        string
 	lastProgress time.Time
-	// lastFallback is when this machine was last told to ask its registry, unless a member gave something since.
+	// lastFallback is when this machine last fell back to the registry. Progress from a member resets it.
 	lastFallback time.Time
-	// missedBlob is the blob of which no member had a part in time.
+	// missedBlob is the last blob for which no member served a range in time.
 	missedBlob string
-	// currentBlob is the blob that was asked for last, and gave who gave of it.
+	// currentBlob is the last requested blob, and contributors are the members that served it.
 	currentBlob  string
 	contributors map[roles.NodeID]bool
-	// badBlobs counts the wrong blobs to which a member has given. slow are those that gave too little in time.
+	// badBlobs counts the corrupt blobs to which each member contributed. slow marks the members whose last transfer
+	// failed.
 	badBlobs map[roles.NodeID]int
 	slow     map[roles.NodeID]bool
-	// lagging are the members that lacked a part of this image, the latest one last.
+	// lagging lists the members that lacked a part of this image, the most recent last.
 	lagging []roles.NodeID
-	// registryTried are the requests for which this machine was told to ask its registry.
+	// registryTried holds the requests that have fallen back to the registry.
 	registryTried map[request]bool
-	// next is what a process here fetches for the site's next rollout, nil if none does.
+	// next is the image that a local process is fetching for the site's next rollout, or nil.
 	next *site.NextImage
 }
 
 const (
-	// minPeerWait is for the facts of a member that has the image already. They are on their way when a rollout begins.
+	// minPeerWait allows for the facts of a member that already has the image, which may be in transit when a rollout
+	// begins.
 	minPeerWait = 3 * time.Second
-	// maxPeerWait is the longest that anybody waits for others, who may all be out of reach of the registry.
+	// maxPeerWait is the longest wait for other members, all of which may be unable to reach the registry.
 	maxPeerWait = time.Minute
-	// minProgressBytes is what a member gives within stall, or others are asked.
+	// minProgressBytes is the amount that a member must send per stallTimeout, or other members are tried.
 	minProgressBytes = 256 << 10
-	// registryStickiness is for how long the machine that asks the registry does not look who else has a part of a layer.
+	// registryStickiness is how long the machine that uses the registry skips its peers for further ranges of a layer.
 	registryStickiness = time.Second
-	// retryInterval is between two rounds through the members.
+	// retryInterval is the time between two passes over the members.
 	retryInterval = 300 * time.Millisecond
 )
 
-// ServeHTTP answers GET …/blobs/sha256:… and …/manifests/sha256:…, with a Range or without. DELETE says that what came
-// last was wrong, and PUT that the caller fetches an image for the site's next rollout ([Announce]).
+// ServeHTTP serves GET …/blobs/sha256:… and …/manifests/sha256:…, with an optional Range. DELETE reports that the last
+// blob was corrupt. PUT announces an image for the site's next rollout ([Announce]).
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodDelete:
@@ -102,7 +104,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch err := p.fetchFromPeers(r.Context(), resp); {
 	case err == nil:
 	case resp.headerSent:
-		panic(http.ErrAbortHandler) // the caller goes on where it ended, at another host
+		panic(http.ErrAbortHandler) // the client resumes from another host
 	case errors.Is(err, errNoSeeder):
 		http.Error(w, err.Error(), http.StatusNotFound)
 	default:
@@ -115,14 +117,14 @@ var (
 	errUseRegistry = errors.New("this machine asks the registry for the site")
 )
 
-// fetchFromPeers answers with what members have. It returns errUseRegistry when this machine is to use its uplink.
+// fetchFromPeers serves a request from other members. It returns errUseRegistry if this machine should use its uplink.
 func (p *Proxy) fetchFromPeers(ctx context.Context, resp *response) error {
 	swarm, err := p.Mesh.Swarm()
 	if err != nil {
 		return err
 	}
 	registryTried, skipPeers := p.begin(swarm.Image, resp.req)
-	if skipPeers && swarm.Ahead == 0 { // it fetches for the others
+	if skipPeers && swarm.Ahead == 0 { // this machine fetches for the others
 		return errUseRegistry
 	}
 	ticker := time.NewTicker(retryInterval)
@@ -132,7 +134,7 @@ func (p *Proxy) fetchFromPeers(ctx context.Context, resp *response) error {
 		for _, h := range p.rankSeeders(swarm, registryTried) {
 			before := resp.sent
 			err := p.fetchFrom(ctx, h, resp)
-			progressed := err == nil || resp.sent-before >= minProgressBytes // who sends a little now and then must not keep others from being asked
+			progressed := err == nil || resp.sent-before >= minProgressBytes // a trickle of data must not prevent trying other members
 			if resp.sent > before || errors.Is(err, errDigestMismatch) {
 				p.recordResult(h.ID, err, progressed)
 			}
@@ -147,14 +149,14 @@ func (p *Proxy) fetchFromPeers(ctx context.Context, resp *response) error {
 			}
 			busy = busy || errors.Is(err, errBusy)
 			if progressed {
-				break // the best one may be free again
+				break // the best seeder may be free again
 			}
 		}
 		wait := peerTimeout(swarm, registryTried)
 		if !registryTried && p.hasTimedOut(resp.req) {
 			wait = 0
 		}
-		if busy { // it is there
+		if busy { // a member has the blob
 			wait = maxPeerWait
 		}
 		switch {
@@ -175,8 +177,8 @@ func (p *Proxy) fetchFromPeers(ctx context.Context, resp *response) error {
 	}
 }
 
-// begin notes what is asked for. vain says that the registry was asked for it before, and has not given it. alone says
-// that no member had another part a moment ago: a layer may be fetched in hundreds of parts.
+// begin records a request. registryTried reports that it has already fallen back to the registry, which failed to serve
+// it. skipPeers reports that no member had another range a moment ago; a layer may be fetched in hundreds of ranges.
 func (p *Proxy) begin(image string, req request) (registryTried, skipPeers bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -194,12 +196,12 @@ func (p *Proxy) begin(image string, req request) (registryTried, skipPeers bool)
 		p.Staging.Notify()
 	}
 	if registryTried = p.registryTried[req]; registryTried {
-		p.lastProgress = time.Now() // the others have their turns
+		p.lastProgress = time.Now() // give the other members time to fetch it
 	}
 	return registryTried, !registryTried && req.To > 0 && time.Since(p.lastFallback) < registryStickiness
 }
 
-// fallBackAfter tells whether nothing has come for so long that this machine is to ask its registry.
+// fallBackAfter reports whether there has been no progress for wait, and if so records a fallback to the registry.
 func (p *Proxy) fallBackAfter(wait time.Duration, req request) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -210,15 +212,16 @@ func (p *Proxy) fallBackAfter(wait time.Duration, req request) bool {
 	return true
 }
 
-// hasTimedOut tells whether this machine has waited for another part of a blob in vain. Who has an older image than the
-// others needs many parts that they never fetch, and waits once for all of them.
+// hasTimedOut reports whether the wait for another range of the same blob has timed out. A machine with an older image
+// than its peers needs many ranges that they never fetch, and waits only once for all of them.
 func (p *Proxy) hasTimedOut(req request) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return req.To > 0 && p.missedBlob == req.Blob
 }
 
-// recordResult keeps what a member gave, and how it ended. moved says that it was worth to wait for.
+// recordResult records the outcome of a transfer from a member. progressed is set if it sent enough to be worth waiting
+// for.
 func (p *Proxy) recordResult(id roles.NodeID, err error, progressed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -231,15 +234,15 @@ func (p *Proxy) recordResult(id roles.NodeID, err error, progressed bool) {
 	}
 }
 
-// markLagging has a member that lacked a part asked after the others. All machines fetch the same parts in the same
-// order, so the member is likely to lack the next part, too.
+// markLagging deprioritizes a member that lacked a range. All machines fetch the same ranges in the same order, so it
+// probably lacks the next one too.
 func (p *Proxy) markLagging(id roles.NodeID) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.lagging = append(slices.DeleteFunc(p.lagging, func(other roles.NodeID) bool { return other == id }), id)
 }
 
-// penalizeContributors has those that gave wrong bytes asked after all others.
+// penalizeContributors deprioritizes the members that contributed to a corrupt blob.
 func (p *Proxy) penalizeContributors() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -250,16 +253,16 @@ func (p *Proxy) penalizeContributors() {
 	clear(p.contributors)
 }
 
-// rankSeeders returns the members to ask, the best one first. Those that are not near are asked where the registry was asked
-// in vain: their uplink is no better than this machine's.
+// rankSeeders returns the members to try, best first. Members outside the LAN are included only after the registry has
+// failed, because their uplink is no better than this machine's.
 func (p *Proxy) rankSeeders(s Swarm, includeRemote bool) []Seeder {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	all := slices.DeleteFunc(slices.Clone(s.Seeders), func(h Seeder) bool { return !h.Local && !includeRemote })
 	rank := func(h Seeder) []int {
-		// Everybody has an order of its own, so that the load spreads.
+		// Each node breaks ties differently, which spreads the load.
 		own := fnv.New32a()
-		_, _ = own.Write([]byte(s.Self + h.ID)) // into memory
+		_, _ = own.Write([]byte(s.Self + h.ID)) // a hash never fails
 		behind := slices.Index(p.lagging, h.ID)
 		return []int{p.badBlobs[h.ID], boolToInt(p.slow[h.ID]), boolToInt(!h.Local), boolToInt(h.Partial), behind, int(own.Sum32() >> 1)}
 	}
@@ -274,8 +277,9 @@ func boolToInt(b bool) int {
 	return 0
 }
 
-// peerTimeout is for how long a machine waits for others when nothing comes. One machine of a LAN asks the registry, and
-// each of the others ten seconds after the one before it. Where the registry was asked in vain, all others have a turn.
+// peerTimeout returns how long to wait for peers without progress. One machine on a LAN uses the registry, and each of
+// the others does so ten seconds after its predecessor. If the registry has already failed, this machine waits for all
+// the others.
 func peerTimeout(s Swarm, registryTried bool) time.Duration {
 	if s.Image == "" {
 		return 0
@@ -294,25 +298,25 @@ var (
 	errDigestMismatch = errors.New("it sent something else")
 )
 
-// Stream is one of the mesh's.
+// Stream is a stream of the mesh.
 type Stream interface {
 	io.ReadWriter
 	SetDeadline(t time.Time) error
 	Reset() error
 }
 
-// fetchFrom has one member give what is still missing of an answer.
+// fetchFrom fetches the remainder of a response from one member.
 func (p *Proxy) fetchFrom(ctx context.Context, h Seeder, resp *response) error {
 	s, err := p.Mesh.Open(ctx, h.ID)
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // ends what is blocked
-	defer func() { _ = s.Reset() }()                         // nothing more is wanted of it
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // unblocks pending I/O
+	defer func() { _ = s.Reset() }()                         // nothing more is needed from it
 	return receive(s, resp)
 }
 
-// receive reads what a member sends.
+// receive sends the request on s, and copies the member's data to resp.
 func receive(s Stream, resp *response) error {
 	if err := s.SetDeadline(time.Now().Add(stallTimeout)); err != nil {
 		return err
@@ -368,11 +372,11 @@ func receive(s Stream, resp *response) error {
 	return nil
 }
 
-// response is what the process that fetches an image gets.
+// response is the response to the process that fetches an image.
 type response struct {
 	w   http.ResponseWriter
 	req request
-	// digest is what small blobs are checked by, "" for signatures, which say themselves whether they are right.
+	// digest verifies small blobs. It is "" for signatures, which are self-verifying.
 	digest     string
 	headerSent bool
 	length     int64 // of the range
@@ -391,7 +395,7 @@ func (resp *response) parseRange(header string) error {
 	return nil
 }
 
-// writeVerified answers with a whole blob once it is known to be right.
+// writeVerified reads a whole blob, verifies it, and writes it to the response.
 func (resp *response) writeVerified(r io.Reader) error {
 	raw, err := io.ReadAll(r)
 	if err != nil {

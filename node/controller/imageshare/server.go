@@ -19,16 +19,16 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// BlobStore is what this machine's cache has; *image.BlobStore is one.
+// BlobStore reads this machine's image cache. *image.BlobStore implements it.
 type BlobStore interface {
-	// Ranges are those that it has of a blob, in order, and the blob's size.
+	// Ranges returns the cached ranges of a blob, in order, and the blob's size.
 	Ranges(blob v1.Hash) ([]image.Range, int64, error)
 	ReadAt(blob v1.Hash, p []byte, off int64) (int, error)
-	// Signatures are those of an image, as a registry has them.
+	// Signatures returns the signatures of an image, as a registry serves them.
 	Signatures(signed v1.Hash) ([]byte, error)
 }
 
-// BlobServer gives other members of the site what this machine's cache has.
+// BlobServer serves this machine's image cache to other members of the site.
 type BlobServer struct {
 	store BlobStore
 	local LAN
@@ -39,13 +39,14 @@ type BlobServer struct {
 }
 
 const (
-	// maxUploads has a machine go on with its own work, and those that have a part give to others in their turn.
+	// maxUploads leaves capacity for the machine's own work, and makes peers that have received a part serve it to
+	// others.
 	maxUploads = 2
-	// lanRate is half of what a gigabit carries, wanRate what a DSL line sends beside its other work: bytes a second.
+	// Upload rates in bytes per second: half of a gigabit link, and the spare upstream capacity of a DSL connection.
 	lanRate, wanRate = 60 << 20, 512 << 10
-	// chunkSize is read and sent at once. Each takes a look at what the cache has.
+	// chunkSize is the amount that is read and sent at once. Each chunk needs a cache lookup.
 	chunkSize = 256 << 10
-	// cachePollInterval is between two looks at what this machine has got meanwhile.
+	// cachePollInterval is the time between two checks for newly downloaded data.
 	cachePollInterval = 100 * time.Millisecond
 )
 
@@ -57,7 +58,7 @@ func NewBlobServer(store BlobStore, lan LAN, log *slog.Logger) *BlobServer {
 	}
 }
 
-// HandleStream answers one request of a member.
+// HandleStream serves one request from a member.
 func (b *BlobServer) HandleStream(s network.Stream) {
 	limit := b.wan
 	if b.local.IsLocal(address.IP(s.Conn().RemoteMultiaddr())) {
@@ -65,10 +66,10 @@ func (b *BlobServer) HandleStream(s network.Stream) {
 	}
 	if err := b.serve(s, limit); err != nil {
 		b.log.Debug("a member does not get image data", "peer", s.Conn().RemotePeer().String(), "error", err)
-		_ = s.Reset() // it asks another member
+		_ = s.Reset() // the client tries another member
 		return
 	}
-	_ = s.Close() // all was sent
+	_ = s.Close() // everything was sent
 }
 
 func (b *BlobServer) serve(s Stream, limit *rate.Limiter) error {
@@ -101,7 +102,7 @@ func (b *BlobServer) serve(s Stream, limit *rate.Limiter) error {
 	if err != nil || end == r.From {
 		return errors.Join(err, wire.WriteMessage(s, reply{}))
 	}
-	if r.To == 0 || r.To-r.From > minProgressBytes { // who needs many small parts would wait for each of them
+	if r.To == 0 || r.To-r.From > minProgressBytes { // small ranges are exempt, or a client that needs many would wait for each
 		select {
 		case b.uploads <- struct{}{}:
 			defer func() { <-b.uploads }()
@@ -118,7 +119,7 @@ func (b *BlobServer) serve(s Stream, limit *rate.Limiter) error {
 	return b.send(s, limit, blob, r.From, r.To)
 }
 
-// available returns the size of a blob, and the end of what this machine has of it from one byte on.
+// available returns the size of a blob, and the end of the cached range that contains the offset from.
 func (b *BlobServer) available(blob v1.Hash, from int64) (size, end int64, err error) {
 	ranges, size, err := b.store.Ranges(blob)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -132,7 +133,7 @@ func (b *BlobServer) available(blob v1.Hash, from int64) (size, end int64, err e
 	return size, from, err
 }
 
-// send sends a range, and waits for what this machine does not have yet.
+// send sends a range, and waits for parts that are not cached yet.
 func (b *BlobServer) send(s Stream, limit *rate.Limiter, blob v1.Hash, at, to int64) error {
 	buf := make([]byte, min(chunkSize, to-at))
 	ticker := time.NewTicker(cachePollInterval)
@@ -157,7 +158,7 @@ func (b *BlobServer) send(s Stream, limit *rate.Limiter, blob v1.Hash, at, to in
 		if (err != nil && !errors.Is(err, io.EOF)) || n == 0 {
 			return fmt.Errorf("read blob: %w", err)
 		}
-		// A limiter waits for as long as it takes: the context never ends.
+		// The limiter's wait is bounded, so it needs no cancellation.
 		if err := limit.WaitN(context.Background(), n); err != nil {
 			return err
 		}

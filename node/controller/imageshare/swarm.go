@@ -10,14 +10,14 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Swarm is what a machine that fetches an image has to know of the others.
+// Swarm describes the other members to a machine that is fetching an image.
 type Swarm struct {
 	Self    roles.NodeID
 	Seeders []Seeder
-	// Image is the one that this machine takes next, "" if it takes none: then somebody upgrades it alone.
+	// Image is this machine's next image. It is "" if there is none, as during a manual upgrade of this machine alone.
 	Image string
-	// Ahead and Behind count the machines on this one's LANs that fetch the next image, too, by who asks the registry
-	// first.
+	// Ahead and Behind count the machines on this one's LANs that also fetch the next image, and that use the registry
+	// before and after this one.
 	Ahead, Behind int
 }
 
@@ -66,8 +66,8 @@ func nextImage(s *site.Snapshot, isLocal func(netip.Addr) bool) site.NextImage {
 	return next
 }
 
-// forPrefetch is for a machine that fetches an image while a master does so for the site's next rollout. The others ask the
-// registry when nothing comes from the master, one after another by their IDs.
+// forPrefetch returns the swarm of a machine that prefetches an image while a master fetches it for the next rollout.
+// If the master stalls, the others fall back to the registry in the order of their IDs.
 func (swarm Swarm) forPrefetch(s *site.Snapshot, image string, isLocal func(netip.Addr) bool) Swarm {
 	_, by := s.NextImage()
 	swarm.Image = image

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
 
-// The one object that counts.
+// The only Site object that is used.
 const (
 	apiGroup = "muster-edge.github.io"
 	siteName = "site"
@@ -20,18 +20,18 @@ const (
 	crdPath = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
 )
 
-// siteCRD tells Kubernetes what a Site is, and refuses most of what is wrong with one before we see it.
+// siteCRD defines the Site resource. Its schema makes the API server reject most invalid objects.
 //
 //go:embed definition.json
 var siteCRD []byte
 
-// requestTimeout bounds one question to the API server.
+// requestTimeout limits one request to the API server.
 const requestTimeout = 6 * time.Second
 
-// siteClient is the API server of this machine.
+// siteClient accesses the Site resource on the local API server.
 type siteClient struct {
 	client       *kubeapi.Client
-	crdInstalled bool // it knows what a Site is
+	crdInstalled bool
 }
 
 func (c *siteClient) close() {
@@ -68,7 +68,7 @@ func (c *siteClient) get(ctx context.Context, kubeconfig string) (o siteObject, 
 	return o, true, nil
 }
 
-// installCRD writes the definition, or changes that of an earlier version.
+// installCRD creates the CRD, or updates that of an earlier version.
 func (c *siteClient) installCRD(ctx context.Context) error {
 	_, err := c.client.Do(ctx, http.MethodPost, crdPath, siteCRD)
 	if kubeapi.IsStatus(err, http.StatusConflict) {

@@ -18,7 +18,7 @@ type Rollouts interface {
 	ChangeRollout(context.Context, api.RolloutRequest) (api.Rollout, error)
 }
 
-// Registry returns what a tag names now.
+// Registry resolves a tag to its current image.
 type Registry interface {
 	ResolveTag(ctx context.Context, tag string) (rollout.PublishedTag, error)
 }
@@ -40,9 +40,9 @@ type TagFollower struct {
 }
 
 const (
-	// tagPollInterval is between two looks, give or take a quarter: many sites ask one registry.
+	// tagPollInterval is the time between two polls. It has 25% jitter, because many sites poll one registry.
 	tagPollInterval = time.Hour
-	// tagRetryInterval is after a look, or a start, that failed.
+	// tagRetryInterval is the delay after a failed poll or start.
 	tagRetryInterval = 10 * time.Minute
 )
 
@@ -91,7 +91,7 @@ func (f *TagFollower) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		}})
 		f.recordResult(err)
 	} else if startAt := observed.State.StartAt; startAt.After(view.Now) && startAt.Before(f.nextPoll) {
-		f.nextPoll = startAt // its publisher may hold it until then
+		f.nextPoll = startAt // poll again then, because the publisher may still hold the image
 	}
 	return f.failure.List(), nil
 }

@@ -34,7 +34,7 @@ type SiteResource struct {
 	pending     attempt
 }
 
-// attempt is a revision that the site is to take, which may need many tries.
+// attempt tracks a revision that is being applied, which may need many retries.
 type attempt struct {
 	revision       revision
 	previousTarget string    // the digest of the target when it was first seen
@@ -92,19 +92,19 @@ func (c *SiteResource) updateStatus(ctx context.Context, o siteObject, s *site.S
 	return c.client.patchStatus(ctx, status)
 }
 
-// applySpec has the site follow what the spec says now.
+// applySpec applies the current spec to the rollout.
 func (c *SiteResource) applySpec(ctx context.Context, s *site.Snapshot, o siteObject, applied revision) error {
 	next, target := o.revision(), s.RolloutState.Target.Digest
 	if c.pending.revision != next {
 		c.pending = attempt{revision: next, previousTarget: target}
 	}
 	decisions := pauseDecisions(s.RolloutState, o.Spec.Paused)
-	// Somebody who decided something else meanwhile has spoken later than the spec.
+	// If a user has changed the target meanwhile, that change is newer than the spec and wins.
 	if next.specHash == applied.specHash || target != c.pending.previousTarget {
 		decisions = append(decisions, rollout.ObserveOrigin{Origin: rollout.OriginSiteResource, Revision: next.String()})
 	}
 	if len(decisions) > 0 {
-		c.nextPoll = time.Time{} // the rest follows at once
+		c.nextPoll = time.Time{} // apply the rest immediately
 		committed, err := s.CommitRollout(ctx, c.Ledger, decisions...)
 		if err != nil {
 			return fmt.Errorf("follow the resource Site: %w", err)

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// siteObject is a Input as the API server returns it.
+// siteObject is a Site as the API server returns it.
 type siteObject struct {
 	Metadata struct {
 		UID         string            `json:"uid"`
@@ -23,14 +23,14 @@ type siteObject struct {
 	Status siteStatus `json:"status"`
 }
 
-// siteSpec is what people want.
+// siteSpec is the desired state.
 type siteSpec struct {
 	Image  string `json:"image"`
 	Paused bool   `json:"paused"`
 	Window string `json:"window"`
 }
 
-// siteStatus is what came of it. Its fields are always there: what a merge patch leaves out stays as it was.
+// siteStatus is the observed state. No field is omitted, because a merge patch leaves omitted fields unchanged.
 type siteStatus struct {
 	ObservedGeneration int64           `json:"observedGeneration"`
 	Version            string          `json:"version"`
@@ -55,11 +55,11 @@ type kubeCondition struct {
 	LastTransitionTime string `json:"lastTransitionTime"`
 }
 
-// revision names what a Input says. The ledger keeps that of the one which the site has taken last.
+// revision identifies one version of a Site's spec. The ledger stores the last applied revision.
 type revision struct {
 	uid        string
 	generation int64
-	specHash   string // tells whether another operating system is wanted than before
+	specHash   string // detects a change of the image or the window
 }
 
 func (o siteObject) revision() revision {
@@ -69,19 +69,19 @@ func (o siteObject) revision() revision {
 
 func (r revision) String() string { return fmt.Sprintf("%s/%d/%s", r.uid, r.generation, r.specHash) }
 
-// parseRevision returns the zero revision for "": the site has taken none.
+// parseRevision returns the zero revision for "", which means that none was applied.
 func parseRevision(text string) (r revision) {
 	parts := strings.Split(text, "/")
 	if len(parts) != 3 {
 		return r
 	}
 	r.uid, r.specHash = parts[0], parts[2]
-	r.generation, _ = strconv.ParseInt(parts[1], 10, 64) // we wrote it
+	r.generation, _ = strconv.ParseInt(parts[1], 10, 64) // Muster wrote the value
 	return r
 }
 
-// insteadOfAnnotation is the annotation by which a person has the site follow an object that it would not trust. Its value is what
-// the site has taken last, which no backup from before can know.
+// insteadOfAnnotation lets a user confirm an object that the site would not trust. Its value is the last applied
+// revision, which no earlier backup can contain.
 const insteadOfAnnotation = apiGroup + "/instead-of"
 
 // untrustedReason returns why the site does not follow an object, or no condition if it does.
@@ -104,7 +104,7 @@ const (
 	reasonUnavailable = "ImageUnavailable"
 )
 
-// buildStatus is the status that tells where the site is. problem says why the image could not be taken so far.
+// buildStatus returns the status for the site's rollout. problem is why the image could not be applied so far.
 func (o siteObject) buildStatus(site rollout.Input, applied revision, problem error) siteStatus {
 	report := rollout.Status(site)
 	status := siteStatus{
@@ -145,7 +145,7 @@ func (o siteObject) buildStatus(site rollout.Input, applied revision, problem er
 	return status
 }
 
-// transitionTime returns when a condition became what it is.
+// transitionTime returns when a condition changed to value.
 func (s siteStatus) transitionTime(kind, value string, now time.Time) string {
 	for _, c := range s.Conditions {
 		if c.Type == kind && c.Status == value {

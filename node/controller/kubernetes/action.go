@@ -13,37 +13,37 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// actionKind is what is done to this node's K3s and its data.
+// actionKind is an operation on this node's K3s and its data.
 type actionKind string
 
 const (
-	actionNone          actionKind = ""            // nothing
-	actionStop          actionKind = "stop"        // K3s ends, and the data stays
-	actionBackUpAndStop actionKind = "copy"        // a snapshot is taken, and K3s ends
-	actionDrainAndStop  actionKind = "depart"      // pods leave, and then K3s ends
-	actionWipe          actionKind = "wipe"        // K3s ends, and what ties this node to the cluster goes
-	actionResetEtcd     actionKind = "reset"       // etcd goes on with this node alone
-	actionRestore       actionKind = "restore"     // a snapshot takes the datastore's place
-	actionRestart       actionKind = "start again" // K3s ends, to read everything anew when it starts
-	actionStart         actionKind = "start"       // K3s is to run as its spec says
-	actionReinitialize  actionKind = "start anew"  // the same, and what an earlier start left of etcd goes first
+	actionNone          actionKind = ""            // do nothing
+	actionStop          actionKind = "stop"        // stop K3s and keep its data
+	actionBackUpAndStop actionKind = "copy"        // take a snapshot, then stop K3s
+	actionDrainAndStop  actionKind = "depart"      // drain the node, then stop K3s
+	actionWipe          actionKind = "wipe"        // stop K3s and delete its cluster state
+	actionResetEtcd     actionKind = "reset"       // reset etcd to this node alone
+	actionRestore       actionKind = "restore"     // restore the datastore from a snapshot
+	actionRestart       actionKind = "start again" // restart K3s, which drops its caches
+	actionStart         actionKind = "start"       // run K3s according to its spec
+	actionReinitialize  actionKind = "start anew"  // start, after discarding a failed start's etcd data
 )
 
 // action is the next step for this node's K3s and its data. After a wipe, a reset, a restore or a restart, the
 // controller immediately decides again.
 type action struct {
 	kind actionKind
-	// reason is the reason, for the log and for events.
+	// reason is for the log and for events.
 	reason string
 	// waiting is the reason why K3s does not start.
 	waiting condition.Condition
-	// marker is what the data is of from then on. It is written before K3s begins, and after anything else, so that what a
-	// power cut interrupts begins again.
+	// marker describes the data after the action. It is written before a start and after any other action, so that an
+	// action interrupted by a power cut is repeated.
 	marker DataMarker
-	// rejoins says that a node which wipes comes back to the same cluster, whose pods look for their volumes here.
+	// rejoins is set if a wiping node returns to the same cluster, whose pods expect their local volumes here.
 	rejoins bool
-	// confirmKey is the record about which a majority has to say first that it still counts: a node that was frozen or cut
-	// off acts on old decisions.
+	// confirmKey is the record that a quorum must first confirm to be current, because a frozen or partitioned node
+	// acts on stale state.
 	confirmKey string
 }
 
@@ -56,21 +56,22 @@ type dataState struct {
 	generation uint64 // of the ledger
 	recoveries []ledger.Recovery
 
-	marker DataMarker // what the data on the disk is of
-	k3s    k3s.State  // K3s as it was last seen
-	// etcd is what this node's etcd last said of its members, and resetWithout the member without which it was made to go on
-	// since this agent began.
+	marker DataMarker // describes the data on disk
+	k3s    k3s.State  // the last observed state
+	// etcd is the last member list of this node's etcd. resetWithout is the member that an etcd reset has dropped since
+	// this agent started.
 	etcd         []site.EtcdFacts
 	resetWithout string
-	// stopped says that K3s was stopped because this node leaves its place. One that keeps ending does not run at times,
-	// and starts by itself again.
+	// stopped is set if K3s was stopped because this node is giving up its role. A crash-looping K3s is also down at
+	// times, but restarts automatically.
 	stopped bool
-	// initTimedOut says that K3s had its time to come up since this agent had it begin.
+	// initTimedOut is set if clusterInitTimeout has passed since this agent started K3s.
 	initTimedOut bool
 
-	// meshReady says that the mesh carries this node's address.
+	// meshReady is set if the mesh interface has this node's address.
 	meshReady bool
-	// blockedReason and networkConflict say why K3s may not start yet, networkConflict only where it never ran.
+	// blockedReason and networkConflict are reasons why K3s may not start yet. networkConflict applies only without a
+	// datastore.
 	blockedReason, networkConflict condition.Condition
 	// hasDatastore reports that this node's disk holds the datastore of a server.
 	hasDatastore bool
@@ -83,12 +84,12 @@ type dataState struct {
 	runningMasters []roles.NodeID
 }
 
-// nextAction says what becomes of this node's K3s and its data now. The order counts: first what the site has gone on
-// without, then what it waits for, then what the datastore that is kept has to go through, at last the start.
+// nextAction decides what to do with this node's K3s and its data. The order matters: first wipe superseded data, then
+// wait for preconditions, then restore or reset a retained datastore, and finally start.
 func nextAction(s dataState) action {
 	role := s.state.Roles[s.self]
 	switch wipe := s.wipeIfSuperseded(); {
-	case s.revoked && s.k3s.Running: // nobody plans with what runs here
+	case s.revoked && s.k3s.Running: // the site no longer relies on this node's workloads
 		return action{kind: actionStop, reason: "this node was revoked", marker: s.marker}
 	case s.revoked:
 		return action{}
@@ -97,7 +98,7 @@ func nextAction(s dataState) action {
 	case s.removed:
 		return wipe
 	case !s.state.Policy.Kubernetes || role == roles.None || !s.meshReady:
-		return action{} // others explain
+		return action{} // other controllers report the reason
 	case !s.blockedReason.IsZero():
 		return action{waiting: s.blockedReason}
 	case wipe.kind != actionNone:
@@ -123,9 +124,11 @@ func nextAction(s dataState) action {
 	return s.start()
 }
 
-// wipeIfSuperseded wipes data that the site has gone on without: of an epoch that it has given up (history S4: an init master
-// that was away for too long comes back with a cluster of its own, which nobody may ever join), of a generation in which
-// this node was a server and was given up (S7), or of what this node was before it was replaced or promoted (S12).
+// wipeIfSuperseded wipes data that the site has superseded:
+//   - data of an abandoned epoch: an init master that was offline for too long returns with its own cluster, which no
+//     node may ever join
+//   - a server's data from before a ledger recovery that did not keep this node
+//   - data from before this node was replaced or promoted
 func (s dataState) wipeIfSuperseded() action {
 	must, cause := roles.MustWipe(s.state, s.self, s.marker.Data())
 	reason := cause.String()
@@ -135,7 +138,7 @@ func (s dataState) wipeIfSuperseded() action {
 	if !must {
 		return action{}
 	}
-	// Nothing is left that anybody started.
+	// The new marker describes data on which K3s has never run.
 	after := DataMarker{Generation: s.generation, RoleGeneration: s.state.RoleGenerations[s.self].N}
 	if s.state.Epoch != nil && s.state.Roles[s.self] != roles.None && !s.removed {
 		after.Epoch = s.state.Epoch.N
@@ -144,26 +147,26 @@ func (s dataState) wipeIfSuperseded() action {
 	return action{kind: actionWipe, reason: reason, marker: after, rejoins: returns}
 }
 
-// stopIfForbidden ends a K3s that must not go on where its role does not let it start.
+// stopIfForbidden stops K3s, if necessary, on a node that may not start it.
 func (s dataState) stopIfForbidden(role roles.Role, reason condition.Condition) action {
 	act := action{waiting: reason, reason: reason.String(), marker: s.marker}
 	r := s.state.Replacement
 	switch {
 	case role.IsMaster() && s.state.Restore.InProgress() && s.k3s.Running:
-		// Another master starts from a snapshot. What is here goes if that serves, and the disk of the other one may be
-		// lost the next moment.
+		// Another master is restoring a snapshot. The local data is wiped once that master serves, and its disk may
+		// fail right after, so take a backup.
 		act.kind = actionBackUpAndStop
 	case !r.Stops(s.self), s.stopped && !s.k3s.Running:
 	case r.Request != "":
 		act.kind = actionDrainAndStop
-	default: // what is removed from etcd while it runs would join again by itself
+	default: // a running member that is removed from etcd would rejoin automatically
 		act.kind = actionStop
 	}
 	return act
 }
 
-// restoreIfRequested has this node's K3s go with a cluster that goes back to a snapshot, once. It comes before a reset, which fails
-// for ever where the datastore is damaged.
+// restoreIfRequested makes this node's K3s take part in a snapshot restore, once. It precedes a reset, which never
+// succeeds on a corrupt datastore.
 func (s dataState) restoreIfRequested() action {
 	last := s.state.Restore
 	if last == nil || s.marker.Restored == last.N {
@@ -173,7 +176,7 @@ func (s dataState) restoreIfRequested() action {
 	after.Restored = last.N
 	switch {
 	case last.Step == roles.RestoreDone && s.k3s.Running:
-		// It may have watched what the snapshot never heard of, see actionAfterRecovery.
+		// K3s may have watched revisions that the snapshot lacks. See actionAfterRecovery.
 		return action{kind: actionRestart, marker: after, reason: "the cluster went back to a snapshot"}
 	case last.Node != s.self || last.Step != roles.RestoreStarted:
 		return action{}
@@ -185,8 +188,8 @@ func (s dataState) restoreIfRequested() action {
 	return action{kind: actionRestore, marker: after, reason: last.Snapshot, confirmKey: roles.KeyRestore}
 }
 
-// resetIfRecovered does, once, what a recovery of the ledger asks of the K3s that is kept. The server becomes the only member
-// of its etcd, for the votes of the masters that were given up are missing there as they are in Raft.
+// resetIfRecovered applies a ledger recovery to the retained K3s data, once. The server becomes the only member of its
+// etcd, because the lost masters' votes are missing there too.
 func (s dataState) resetIfRecovered() action {
 	kind, _ := actionAfterRecovery(s.marker, s.recoveries, string(s.self))
 	if kind == actionNone || !s.state.HasEtcd() {
@@ -201,8 +204,8 @@ func (s dataState) resetIfRecovered() action {
 	return action{kind: actionResetEtcd, marker: after, reason: "the site was recovered, and the other masters were given up"}
 }
 
-// resetIfSoleSurvivor makes this node the only member of its etcd, once, when the site has decided that the other one is lost and
-// the two were all of it (history S16). It does nothing while its own etcd says anything else.
+// resetIfSoleSurvivor makes this node the only member of its etcd, once, after the site has declared the only other
+// member lost. It does nothing unless the local etcd's member list agrees.
 func (s dataState) resetIfSoleSurvivor() action {
 	r := s.state.Replacement
 	switch {
@@ -218,7 +221,7 @@ func (s dataState) resetIfSoleSurvivor() action {
 	return action{kind: actionResetEtcd, marker: after, reason: s.state.DisplayName(r.Old) + " was the only other member: " + r.Reason}
 }
 
-// waitIfAddressChanged keeps a master from starting with another address than the one by which etcd knows it.
+// waitIfAddressChanged prevents a master from starting with an address other than the one that etcd has for it.
 func (s dataState) waitIfAddressChanged() action {
 	previous := s.marker.Address
 	hasServerData := s.hasDatastore && s.marker.Server
@@ -230,8 +233,8 @@ func (s dataState) waitIfAddressChanged() action {
 	return action{waiting: condition.MasterAddressChanged.New("previous", previous, "current", s.nodeIP, "name", name)}
 }
 
-// restartIfMigrated has an agent's K3s start again when the cluster has gone from SQLite to etcd, where revisions are counted
-// anew. It may have watched later ones, see actionAfterRecovery.
+// restartIfMigrated restarts a K3s agent after the cluster has migrated from SQLite to etcd, which resets the revision
+// counter. The agent may have watched higher revisions. See actionAfterRecovery.
 func (s dataState) restartIfMigrated() action {
 	predatesEtcd := s.marker.Epoch != 0 && !s.marker.Server && !s.marker.Etcd
 	if !s.k3s.Running || !predatesEtcd || !s.state.UsesEtcd() {
@@ -242,7 +245,8 @@ func (s dataState) restartIfMigrated() action {
 	return action{kind: actionRestart, marker: after, reason: "the cluster's data are in etcd now"}
 }
 
-// start has K3s run. The init master begins anew where an earlier start went down before it was ever Ready.
+// start returns the action that runs K3s. The init master reinitialises if an earlier start exited before the node was
+// ever Ready.
 func (s dataState) start() action {
 	act := action{kind: actionStart, marker: DataMarker{
 		Epoch: s.state.Epoch.N, RoleGeneration: s.state.RoleGenerations[s.self].N, Generation: s.generation,
@@ -262,15 +266,15 @@ func (s dataState) start() action {
 	case initFailed && neverReady:
 		act.kind, act.confirmKey = actionReinitialize, roles.KeyEpoch
 	case s.state.Restore.InProgress() && s.state.Restore.Node == s.self && !s.k3s.Running:
-		act.confirmKey = roles.KeyRestore // the others may have called it off
+		act.confirmKey = roles.KeyRestore // the other masters may have cancelled the restore
 	}
 	return act
 }
 
-// actionAfterRecovery judges data that was written in generation note.Generation. A server's survives only on the node that
-// each recovery since kept. What an agent has is of no weight, but it may have watched what the kept server never heard
-// of: the revisions that it waits for come a second time, with other content, and it misses them
-// (github.com/kubernetes/kubernetes issues 131115 and 96842: until the kubelet is started again).
+// actionAfterRecovery decides what to do with data written in marker.Generation. A server's data survives only if every
+// recovery since has kept this node. An agent's data is unimportant, but the agent may have watched revisions that the
+// surviving server lacks. Those revisions recur with other content, and the kubelet misses them until it restarts
+// (github.com/kubernetes/kubernetes issues 131115 and 96842).
 func actionAfterRecovery(marker DataMarker, recoveries []ledger.Recovery, self string) (actionKind, string) {
 	if marker.Epoch == 0 {
 		return actionNone, ""

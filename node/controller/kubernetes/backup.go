@@ -27,8 +27,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// DatastoreBackup has the datastore of a site's only master survive the loss of its disk: the master seals a copy every few
-// minutes, and hands it to another machine on its LAN. All of them keep the last few.
+// DatastoreBackup protects the datastore of a site's only master against disk loss. Every few minutes, the master
+// encrypts a backup and sends it to another machine on its LAN. Both keep the last few.
 type DatastoreBackup struct {
 	controller.Env
 
@@ -38,7 +38,7 @@ type DatastoreBackup struct {
 	Cluster   interface {
 		// SaveEtcd writes a snapshot of etcd.
 		SaveEtcd(ctx context.Context, w io.Writer) error
-		// WriteCount counts what was changed since the API server began.
+		// WriteCount returns the number of writes since the API server started.
 		WriteCount(ctx context.Context) (uint64, error)
 	}
 	Secrets *member.Secrets
@@ -50,34 +50,34 @@ type DatastoreBackup struct {
 		IsLocal(netip.Addr) bool
 	}
 
-	lastCheck  time.Time // when this master last asked whether anything has changed
-	writes     uint64    // what it heard before it took the newest copy
+	lastCheck  time.Time // when this master last checked for changes
+	writes     uint64    // the write count before the newest backup
 	newest     snapshot.Snapshot
-	replicated bool         // the newest is on another machine, too
-	storeNode  roles.NodeID // which took the last one
-	// lastAttempt is when the newest was last offered to others.
+	replicated bool         // the newest backup is also on another machine
+	storeNode  roles.NodeID // the node that received the last backup
+	// lastAttempt is when replication of the newest backup was last attempted.
 	lastAttempt time.Time
 
 	facts     atomic.Pointer[site.BackupFacts]
-	receiving sync.Mutex // one at a time
+	receiving sync.Mutex // one transfer at a time
 }
 
-// BackupProtocol carries a sealed copy from the master to the machine that keeps it. The master sends what the snapshot is,
-// and its bytes; the other one answers with a backupAck.
+// BackupProtocol transfers an encrypted backup from the master to the node that stores it. The master sends the
+// snapshot's metadata and bytes, and the receiver responds with a backupAck.
 const BackupProtocol protocol.ID = "/muster/snapshot/1"
 
 type backupAck struct{}
 
 const (
-	// backupInterval is how much of what people did a lost disk may cost.
+	// backupInterval limits the changes that are lost with a disk.
 	backupInterval = 5 * time.Minute
-	// backupStaleAfter is how old a copy on another machine may be beside the newest one before people are told.
+	// backupStaleAfter is how far the replicated backup may lag behind the newest before a warning is reported.
 	backupStaleAfter = 3 * backupInterval
-	// replicateRetryInterval is how often a copy is offered that nobody takes.
+	// replicateRetryInterval is the delay after no node has accepted a backup.
 	replicateRetryInterval = time.Minute
-	// backupTransferTimeout is for one transfer, on a LAN.
+	// backupTransferTimeout limits one transfer on a LAN.
 	backupTransferTimeout = 10 * time.Minute
-	// maxBackupSize is more than a sealed copy has of the largest database that etcd allows, 8 GB.
+	// maxBackupSize exceeds the size of an encrypted backup of the largest database that etcd allows, 8 GB.
 	maxBackupSize        = 8 << 30
 	maxBackupMessageSize = 4 << 10 // bytes
 )
@@ -101,7 +101,7 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 	if time.Since(b.lastCheck) >= backupInterval {
 		key, err := b.Secrets.Open(s.View, roles.SecretSnapshotKey)
 		if err != nil || key == "" {
-			return nil, err // the coordinator makes it soon
+			return nil, err // the coordinator will create it soon
 		}
 		if err := b.create(ctx, s, now, key); err != nil {
 			return nil, fmt.Errorf("copy the cluster's datastore: %w", err)
@@ -109,7 +109,7 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 		b.lastCheck = time.Now()
 	}
 	if _, alive := s.LiveFacts(b.storeNode); !alive {
-		b.replicated = false // it may come back with another disk
+		b.replicated = false // it may return with another disk
 	}
 	to, unapproved := b.storeCandidates(s)
 	if len(to) == 0 && len(unapproved) > 0 {
@@ -134,9 +134,9 @@ func (b *DatastoreBackup) warnings(s *site.Snapshot) condition.List {
 	return condition.BackupStale.New("store", b.storeNode, "time", facts.CreatedAt.Local().Format(time.DateTime)).List()
 }
 
-// create makes a copy, unless all that has changed since the last one is what programs say about themselves.
+// create takes a backup, unless the only changes since the last one are components' own status updates.
 func (b *DatastoreBackup) create(ctx context.Context, s *site.Snapshot, now k3s.State, key string) error {
-	writes, err := b.Cluster.WriteCount(ctx) // before the copy: what is changed meanwhile is in the next one
+	writes, err := b.Cluster.WriteCount(ctx) // before the backup, so that concurrent changes trigger the next one
 	if err != nil || (writes == b.writes && b.newest.Name != "") {
 		return err
 	}
@@ -152,7 +152,8 @@ func (b *DatastoreBackup) create(ctx context.Context, s *site.Snapshot, now k3s.
 	return nil
 }
 
-// replicate gives the newest copy to one of these machines. Where there is none near enough it is on this master's disk alone.
+// replicate sends the newest backup to one of the candidates. If none is reachable on the LAN, it exists only on this
+// master's disk.
 func (b *DatastoreBackup) replicate(ctx context.Context, candidates []roles.NodeID) {
 	for _, id := range candidates {
 		to, err := site.PeerOf(id)
@@ -173,8 +174,8 @@ func (b *DatastoreBackup) replicate(ctx context.Context, candidates []roles.Node
 	}
 }
 
-// storeCandidates returns the nodes that can take a copy, first the one that has the last, and those that lack only an approval.
-// A restore gives the keeper the snapshot key and makes it the master, so it has to be eligible for promotion.
+// storeCandidates returns the nodes that can store a backup, starting with the current one, and those that lack only
+// approval. A restore gives that node the snapshot key and makes it the master, so it must be eligible for promotion.
 func (b *DatastoreBackup) storeCandidates(s *site.Snapshot) (all, unapproved []roles.NodeID) {
 	for _, m := range s.State.ActiveMembers() {
 		switch f, alive := s.LiveFacts(m.ID); {
@@ -201,16 +202,16 @@ func (b *DatastoreBackup) send(ctx context.Context, to peer.ID) (err error) {
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // ends what is blocked
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // unblocks pending I/O
 	defer func() {
 		if err != nil {
-			_ = s.Reset() // err is what went wrong
+			_ = s.Reset() // err describes the failure
 			return
 		}
-		_ = s.Close() // it has said that it keeps the copy
+		_ = s.Close() // the receiver has acknowledged the backup
 	}()
 	if !b.Network.IsLocal(address.IP(s.Conn().RemoteMultiaddr())) {
-		return errNotOnLAN // another LAN has the same addresses
+		return errNotOnLAN // another LAN uses the same addresses
 	}
 	file, err := b.Snapshots.OpenSealed(b.newest)
 	if err != nil {
@@ -226,7 +227,7 @@ func (b *DatastoreBackup) send(ctx context.Context, to peer.ID) (err error) {
 	return wire.ReadMessage(bufio.NewReader(s), maxBackupMessageSize, &backupAck{})
 }
 
-// HandleStream takes the copy that the site's only master sends.
+// HandleStream receives a backup from the site's only master.
 func (b *DatastoreBackup) HandleStream(s network.Stream) {
 	from := site.NodeID(s.Conn().RemotePeer())
 	err := s.SetDeadline(time.Now().Add(backupTransferTimeout))
@@ -235,11 +236,11 @@ func (b *DatastoreBackup) HandleStream(s network.Stream) {
 	}
 	if err != nil {
 		b.Log.Warn("a copy of the datastore is not kept", "peer", from, "error", err)
-		_ = s.Reset() // else the master would go on sending until its time is over, and ask nobody else
+		_ = s.Reset() // otherwise the master would send until its timeout, and try no other node
 		return
 	}
 	if err := errors.Join(wire.WriteMessage(s, backupAck{}), s.Close()); err != nil {
-		_ = s.Reset() // the master sends it again
+		_ = s.Reset() // the master will resend it
 	}
 }
 
@@ -266,7 +267,8 @@ func (b *DatastoreBackup) receive(from roles.NodeID, r *bufio.Reader) error {
 	return err
 }
 
-// ReportFacts puts into this node's facts who has the newest copy: a machine that keeps older ones can be told by them.
+// ReportFacts adds the location of the newest backup to this node's facts, which distinguishes that node from those
+// with older backups.
 func (b *DatastoreBackup) ReportFacts(f *site.Facts) {
 	if facts := b.facts.Load(); facts != nil {
 		f.Kubernetes.Backup = *facts

@@ -24,7 +24,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Controller keeps K3s running on this node in the role that the site decided.
+// Controller keeps K3s running on this node in its assigned role.
 type Controller struct {
 	controller.Env
 
@@ -43,14 +43,14 @@ type Controller struct {
 	Gate           Gate
 	Stages         Stages
 
-	startedAt  time.Time // when this agent last had K3s begin
+	startedAt  time.Time // when this agent last started K3s
 	renewedAt  time.Time // when K3s was last restarted for its certificates
-	stopped    bool      // K3s, for this node leaves its place
-	drainStart time.Time // since when pods leave before that
+	stopped    bool      // K3s was stopped because this node is giving up its role
+	drainStart time.Time // when the drain before that stop began
 	address    nodeAddress
 
 	roleGeneration atomic.Int64            // the newest for which this node has wiped its old data
-	lastAttempt    atomic.Pointer[Attempt] // nil before the first look
+	lastAttempt    atomic.Pointer[Attempt] // nil before the first run
 }
 
 // Replica is this node's copy of the ledger; *ledger.Ledger implements it.
@@ -105,12 +105,12 @@ type Attempt struct {
 // LastAttempt returns the result of the last attempt, or nil before the first.
 func (c *Controller) LastAttempt() *Attempt { return c.lastAttempt.Load() }
 
-// ReportFacts puts into this node's facts what its data is of, and what its etcd says.
+// ReportFacts adds the role generation of this node's data, and the members of its etcd, to its facts.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	f.Kubernetes.RoleGeneration, f.Kubernetes.Etcd = int(c.roleGeneration.Load()), c.Etcd.Members()
 }
 
-// WasReady tells whether this node has been Ready with the data that it has.
+// WasReady reports whether this node has ever been Ready with its current data.
 func (c *Controller) WasReady() bool {
 	marker, err := ReadDataMarker(c.Data.markerPath())
 	return err == nil && marker.Address.IsValid()
@@ -131,7 +131,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	attempt := &Attempt{}
 	startedBundledK3s := attempted && c.Config.K3s.URL == ""
 	switch {
-	case errors.Is(err, k3s.ErrIncomplete): // K3s runs
+	case errors.Is(err, k3s.ErrIncomplete): // K3s is running
 	case errors.Is(err, k3s.ErrCorrupt):
 		attempt.BlockedReason = corruptionCondition(s, cmp.Or(c.Distro.State().Datastore.Corruption, err))
 		conditions, err = attempt.BlockedReason.List(), nil
@@ -162,8 +162,8 @@ func corruptionCondition(s *site.Snapshot, corruption error) condition.Condition
 		"error", corruption, "snapshot", name, "time", taken.Local().Format(time.DateTime))
 }
 
-// isImageFault tells whether an error of starting K3s may be the image's: not one of the configuration, or of a disk
-// that is full or of another cluster.
+// isImageFault reports whether the OS image may have caused an error in starting K3s, as opposed to the configuration,
+// a full disk or another cluster's data.
 func isImageFault(err error) bool {
 	others := []error{
 		k3s.ErrNoRollbackSnapshot, k3s.ErrReserved, k3s.ErrNoClusterData, syscall.ENOSPC, context.Canceled, context.DeadlineExceeded,
@@ -218,7 +218,7 @@ func (c *Controller) run(ctx context.Context, s *site.Snapshot, attempted *bool)
 	}
 }
 
-// observe finds out what the fate of this node's K3s depends on, and what its spec is where it may start.
+// observe collects the input of [nextAction] and, if K3s may start, its spec.
 func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, k3s.Spec, error) {
 	marker, err := ReadDataMarker(c.Data.markerPath())
 	if err != nil {
@@ -258,11 +258,11 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot) (dataState, 
 	return state, spec, err
 }
 
-// clusterInitTimeout is how long K3s, once started, may go down and come back by itself before the cluster that it
-// initialises is begun anew.
+// clusterInitTimeout is how long K3s may crash and restart on its own before the cluster initialisation starts from
+// scratch.
 const clusterInitTimeout = 5 * time.Minute
 
-// start runs K3s as spec says. It reports whether K3s has to restart for that, and waits for a lease.
+// start runs K3s according to spec. It reports whether K3s needs a restart for that, and is waiting for a lease.
 func (c *Controller) start(
 	ctx context.Context, s *site.Snapshot, spec k3s.Spec, marker DataMarker, attempted *bool,
 ) (needsRestart bool, err error) {
@@ -270,13 +270,13 @@ func (c *Controller) start(
 		return false, err
 	}
 	role, certificate := s.State.Roles[s.Self], c.Distro.State().Certificate
-	spec.RenewCerts, spec.AllowRestart = c.shouldRenew(certificate), certificate.Expired(time.Now()) // then it serves nobody any more
+	spec.RenewCerts, spec.AllowRestart = c.shouldRenew(certificate), certificate.Expired(time.Now()) // with an expired certificate it serves no client
 	if role.IsMaster() {
 		spec.TokenEpoch = roles.EnrolmentEpoch(s.View)
 		// A revocation replaces the agent token. A recovery of the ledger can replace it, or return to an earlier one.
 		spec.AgentTokenReplaced = spec.TokenEpoch > 0 || marker.Generation > 0
 	}
-	var incomplete error // told last: it holds nothing else up
+	var incomplete error // returned last, because it blocks nothing else
 	if err := c.Stages.AroundK3sStart(ctx, role, func() error {
 		*attempted = true
 		err := c.Distro.Apply(ctx, spec)
@@ -348,15 +348,15 @@ func (c *Controller) coordinator() roles.NodeID {
 	return ""
 }
 
-// nodeAddress is this node's address in Kubernetes: on the mesh, or else on the LAN. Etcd knows a master by the address
-// with which it joined, and K3s refuses to start with another (history S19).
+// nodeAddress is this node's address in Kubernetes: on the mesh, or else on the LAN. Etcd identifies a master by the
+// address with which it joined, and K3s refuses to start with another.
 type nodeAddress struct {
-	link       string // with the address on the LAN
+	link       string // the interface with the LAN address
 	address    netip.Addr
-	readySince time.Time // when this node has been Ready under it
+	readySince time.Time // since when the node has been Ready with it
 }
 
-// resolve returns the address on the LAN. A link that is down for a moment changes nothing.
+// resolve returns the LAN address. It remembers the link while that is briefly down.
 func (a *nodeAddress) resolve(network LocalNetwork) (netip.Addr, error) {
 	address, link, err := network.LANAddress()
 	if link != "" {
@@ -369,7 +369,7 @@ func (a *nodeAddress) resolve(network LocalNetwork) (netip.Addr, error) {
 // machine can briefly have another one.
 const addressSettleDelay = 20 * time.Second
 
-// isStable tells whether this node has been Ready under that address for long enough.
+// isStable reports whether this node has been Ready with address for addressSettleDelay.
 func (a *nodeAddress) isStable(address netip.Addr, state k3s.State) bool {
 	if a.address != address || !state.NodeReady {
 		a.address, a.readySince = address, time.Now()

@@ -24,14 +24,14 @@ type DataManager struct {
 	Distro   k3s.Distro
 	Replica  interface{ Site() ledger.Site }
 
-	resetWithout string // the etcd member that this node's etcd was made to go on without
-	flushed      bool   // what K3s wrote until it was Ready, in this life
-	keysFlushed  bool   // the keys of a master's K3s, in this life
+	resetWithout string // the member that an etcd reset dropped
+	flushed      bool   // this process has synced K3s's data after Ready
+	keysFlushed  bool   // this process has synced the K3s server's keys
 }
 
 func (d *DataManager) markerPath() string { return filepath.Join(d.StateDir, DataMarkerFile) }
 
-// apply does to K3s and its data what was decided, and notes what the data is of from then on.
+// apply performs an action on K3s and its data, and then updates the marker.
 func (d *DataManager) apply(ctx context.Context, s *site.Snapshot, act action, spec k3s.Spec) error {
 	event := ""
 	switch act.kind {
@@ -83,8 +83,8 @@ func (d *DataManager) apply(ctx context.Context, s *site.Snapshot, act action, s
 	return nil
 }
 
-// resetEtcd makes this node the only member of its etcd, at whatever address it has then. The former address and the
-// former members are forgotten.
+// resetEtcd makes this node the only member of its etcd, at its current address. It discards the recorded address and
+// member list.
 func (d *DataManager) resetEtcd(ctx context.Context, act action, spec k3s.Spec) error {
 	marker, err := ReadDataMarker(d.markerPath())
 	if err != nil {
@@ -109,8 +109,8 @@ func (d *DataManager) resetEtcd(ctx context.Context, act action, spec k3s.Spec) 
 	return nil
 }
 
-// flushKeys has the keys of a server on the disk before etcd counts on it: a power cut that took them would leave the
-// others without a majority, and it waiting for them.
+// flushKeys syncs a server's keys to disk before etcd depends on it. If a power cut lost them, the other members would
+// lack quorum, and this server would wait for them.
 func (d *DataManager) flushKeys(now k3s.State) error {
 	if now.CAHash == "" || d.keysFlushed {
 		return nil
@@ -120,8 +120,8 @@ func (d *DataManager) flushKeys(now k3s.State) error {
 	return err
 }
 
-// markReady has on the disk what others count on once K3s is Ready, and notes the address that
-// Kubernetes knows this node by.
+// markReady syncs K3s's data to disk once the node is Ready, because other nodes then depend on it, and records the
+// node's Kubernetes address.
 func (d *DataManager) markReady(marker DataMarker, address netip.Addr) error {
 	if !d.flushed || marker.Address != address {
 		if err := d.Distro.Sync(); err != nil {
@@ -133,7 +133,8 @@ func (d *DataManager) markReady(marker DataMarker, address netip.Addr) error {
 	return WriteDataMarker(d.markerPath(), marker)
 }
 
-// Detach stops K3s, which would go on in a mesh that is gone, and notes that its data is of a site which has ended.
+// Detach stops K3s, which would otherwise keep running on the old mesh, and marks its data as belonging to a merged
+// site.
 func (d *DataManager) Detach(ctx context.Context, site string) error {
 	if err := d.Distro.Stop(ctx); err != nil {
 		return fmt.Errorf("stop K3s: %w", err)
@@ -149,7 +150,7 @@ func (d *DataManager) Detach(ctx context.Context, site string) error {
 	return nil
 }
 
-// archiveMergedSiteData sets aside what is here of the cluster of a site that has ended.
+// archiveMergedSiteData archives any local cluster data of a merged site.
 func (d *DataManager) archiveMergedSiteData(ctx context.Context) error {
 	marker, err := ReadDataMarker(d.markerPath())
 	if err != nil || marker.Site == "" || marker.Site == d.Replica.Site().ID {
@@ -168,8 +169,8 @@ func (d *DataManager) archiveMergedSiteData(ctx context.Context) error {
 	return nil
 }
 
-// ArchiveData takes this node out of its cluster without deleting anything of a person's, and returns where
-// datastore and local volumes are now, "" where there were none.
+// ArchiveData removes this node from its cluster without deleting user data. It returns the new paths of the datastore
+// and the local volumes, each "" if there was none.
 func ArchiveData(ctx context.Context, distro k3s.Distro) (data, volumes string, err error) {
 	if err = distro.Stop(ctx); err == nil {
 		data, err = k3s.ArchiveDatastore()

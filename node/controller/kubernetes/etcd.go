@@ -20,17 +20,17 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-// etcdPollInterval is the least time between two looks at etcd, however much changes.
+// etcdPollInterval is the minimum time between two polls of etcd.
 const etcdPollInterval = 4 * time.Second
 
 const (
-	// defragInterval is between two tries to make room in a full etcd. One takes seconds, in which it answers nothing.
+	// defragInterval is the time between two attempts to free space in a full etcd. Each blocks etcd for seconds.
 	defragInterval = 2 * time.Minute
-	// defragEventInterval is how often people are told at most, for etcd may fill up again and again.
+	// defragEventInterval rate-limits the event, because etcd may fill up repeatedly.
 	defragEventInterval = 6 * time.Hour
 )
 
-// EtcdMonitor keeps what this master's etcd says of its members, for its facts, and makes room in it when it is full.
+// EtcdMonitor polls the member list of this master's etcd for its facts, and frees space when etcd is full.
 type EtcdMonitor struct {
 	controller.Env
 
@@ -45,7 +45,7 @@ type EtcdMonitor struct {
 	members                         atomic.Value // []site.EtcdFacts
 }
 
-// Members is what this master's etcd last said of its members.
+// Members returns the last member list of this master's etcd.
 func (e *EtcdMonitor) Members() []site.EtcdFacts {
 	members, _ := e.members.Load().([]site.EtcdFacts)
 	return members
@@ -67,7 +67,7 @@ func (e *EtcdMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (_ condit
 			return nil, nil
 		}
 		e.lastPoll = time.Now()
-		// An etcd that K3s fills from SQLite answers, too. Nobody may join it yet.
+		// Etcd also responds while K3s is migrating from SQLite, but no node may join it yet.
 		migrating := false
 		if s.State.IsMigratingToEtcd() {
 			migrating, err = k3s.UsesSQLite()
@@ -97,9 +97,8 @@ func (e *EtcdMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (_ condit
 	return nil, err
 }
 
-// poll returns what this master's etcd says, or else what it said last, from
-// disk: without a majority etcd does not even list its members once it was started
-// again, and who they were is what the site has to know then (history S16).
+// poll returns the member list of this master's etcd, or else the last one from disk. After a restart without quorum,
+// etcd does not even list its members, which is exactly when the site needs them.
 func (e *EtcdMonitor) poll(ctx context.Context, s *site.Snapshot) ([]site.EtcdFacts, error) {
 	marker, err := ReadDataMarker(filepath.Join(e.StateDir, DataMarkerFile))
 	if err != nil || marker.Epoch == 0 {
@@ -118,36 +117,35 @@ func (e *EtcdMonitor) poll(ctx context.Context, s *site.Snapshot) ([]site.EtcdFa
 		case errors.Is(err, admin.ErrNoEtcd):
 			return nil, nil
 		default:
-			// K3s may just be starting: others see that this master says nothing.
+			// K3s may be starting. The facts then show all members as unreachable.
 			e.Log.Debug("look at etcd", "error", err)
 		}
 	}
 	return readEtcdRecord(filepath.Join(e.StateDir, EtcdFile), marker).Members, nil
 }
 
-// isInSync tells whether this master's etcd has what the others have: it votes, it knows a leader, and no other one goes on
-// without it.
+// isInSync reports whether this master's etcd is up to date: it is a voter, it has a leader, and no other member is
+// running without it.
 func isInSync(s *site.Snapshot, members []site.EtcdFacts) bool {
 	own := s.EtcdHost(s.Self).String()
 	return !s.IsLagging(s.Self) &&
 		slices.ContainsFunc(members, func(e site.EtcdFacts) bool { return e.Host == own && e.Reachable && !e.Learner })
 }
 
-// EtcdFile, in the state directory, says who was in this node's etcd when it last
-// answered.
+// EtcdFile, in the state directory, stores the last member list of this node's etcd.
 const EtcdFile = "etcd.json"
 
 type etcdRecord struct {
-	Marker  DataMarker       `json:"marker"` // the data that the etcd had
+	Marker  DataMarker       `json:"marker"` // identifies etcd's data
 	Members []site.EtcdFacts `json:"members"`
-	// LastInSync is when this master's etcd last had what the others had, to inSyncResolution.
+	// LastInSync is when this master's etcd was last up to date, with a precision of inSyncResolution.
 	LastInSync time.Time `json:"last_in_sync,omitzero"`
 }
 
 const inSyncResolution = time.Minute
 
-// EtcdLastInSync returns when the etcd whose data is on this master's disk last had what the others had, the zero time if that
-// is not known. Whoever goes on with that data goes back to then.
+// EtcdLastInSync returns when the etcd data on this master's disk was last up to date, or the zero time if that is
+// unknown. A recovery from that data loses all later changes.
 func EtcdLastInSync(stateDir string) time.Time {
 	marker, err := ReadDataMarker(filepath.Join(stateDir, DataMarkerFile))
 	if err != nil {
@@ -170,7 +168,7 @@ func writeEtcdRecord(path string, record etcdRecord) error {
 	return nil
 }
 
-// readEtcdRecord returns what was noted for that data. What cannot be read says nothing.
+// readEtcdRecord returns the record for the data that marker describes, or the zero value if there is no readable one.
 func readEtcdRecord(path string, marker DataMarker) (record etcdRecord) {
 	text, err := os.ReadFile(path)
 	if err != nil || json.Unmarshal(text, &record) != nil || !record.Marker.SameData(marker) {
@@ -180,7 +178,7 @@ func readEtcdRecord(path string, marker DataMarker) (record etcdRecord) {
 	return record
 }
 
-// markUnreachable is a list of members of which none answers.
+// markUnreachable returns a copy of members in which all are unreachable.
 func markUnreachable(members []site.EtcdFacts) []site.EtcdFacts {
 	all := slices.Clone(members)
 	for i := range all {
@@ -201,8 +199,7 @@ func etcdFacts(listed []admin.EtcdMember) []site.EtcdFacts {
 	return all[:min(len(all), site.MaxEtcdFacts)]
 }
 
-// IsSoleSurvivor tells whether a lost member and one other were all that voted in an etcd
-// that has no leader.
+// IsSoleSurvivor reports whether etcd has no leader, and has exactly two voters, one of which is lost.
 func IsSoleSurvivor(members []site.EtcdFacts, lost string) bool {
 	reachable := func(e site.EtcdFacts) bool { return e.Reachable }
 	return site.CountEtcdVoters(members) == 2 && !slices.ContainsFunc(members, reachable) &&

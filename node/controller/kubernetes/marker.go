@@ -12,44 +12,42 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// DataMarkerFile, in the state directory, says which cluster epoch the Kubernetes
-// data on this disk is of. It is written before K3s is first started in an
-// epoch, and outlives the data.
+// DataMarkerFile, in the state directory, stores the [DataMarker]. It is written before K3s first starts in an epoch,
+// and outlives the data.
 const DataMarkerFile = "cluster.json"
 
-// DataVersion says what the Kubernetes data on a disk is of.
+// DataMarker records the cluster and role that the Kubernetes data on a disk belongs to.
 type DataMarker struct {
 	Epoch int `json:"epoch"`
-	// RoleGeneration is what the node was then (roles.RoleGeneration).
+	// RoleGeneration is the node's role generation for this data (see roles.RoleGeneration).
 	RoleGeneration int `json:"role_generation,omitempty"`
-	// Generation of the ledger in which K3s was last started.
+	// Generation is the ledger generation in which K3s was last started.
 	Generation uint64 `json:"generation,omitempty"`
-	// Site is set when the node leaves a site that has ended: whatever is here of Kubernetes is that one's.
+	// Site is set when the node leaves a merged site, to which all local Kubernetes data belongs.
 	Site string `json:"site,omitempty"`
-	// Server says that the data is a server's.
+	// Server is set if the data is a server's.
 	Server bool `json:"server,omitempty"`
-	// Restored is the last restore (roles.Restore.N) that the data has been through.
+	// Restored is the last restore (roles.Restore.N) that was applied to the data.
 	Restored int64 `json:"restored,omitempty"`
-	// Etcd says, of an agent's data, that the cluster's were in etcd.
+	// Etcd is set for an agent's data if the cluster's datastore was etcd.
 	Etcd bool `json:"etcd,omitempty"`
-	// Address that Kubernetes knows this node by, once it has been Ready under it.
+	// Address is the node's Kubernetes address, once it has been Ready with it.
 	Address netip.Addr `json:"address,omitzero"`
 }
 
-// Data is what the planners compare.
+// Data returns the part of the marker that the planners compare.
 func (m DataMarker) Data() roles.DataVersion {
 	return roles.DataVersion{Epoch: m.Epoch, RoleGeneration: m.RoleGeneration}
 }
 
-// SameData tells whether both are of the same data, wherever it is.
+// SameData reports whether both markers describe the same data, ignoring the address and the site.
 func (m DataMarker) SameData(o DataMarker) bool {
 	sameHistory := m.Data() == o.Data() && m.Generation == o.Generation && m.Restored == o.Restored
 	return sameHistory && m.Server == o.Server && m.Etcd == o.Etcd
 }
 
-// ReadDataMarker returns what the Kubernetes data on this disk is of: epoch 0 when K3s
-// was never started here. A note that cannot be read is an error: to take it for
-// none would start K3s on another cluster's data.
+// ReadDataMarker reads the marker at path. Its epoch is 0 if K3s was never started here. An unreadable marker is an
+// error, because treating it as absent could start K3s on another cluster's data.
 func ReadDataMarker(path string) (DataMarker, error) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -65,7 +63,7 @@ func ReadDataMarker(path string) (DataMarker, error) {
 	return marker, nil
 }
 
-// WriteDataMarker says that whatever Kubernetes writes from now on is of that.
+// WriteDataMarker persists the marker for all data that Kubernetes writes from now on.
 func WriteDataMarker(path string, marker DataMarker) error {
 	existing, err := ReadDataMarker(path)
 	if err != nil || (existing.SameData(marker) && existing.Address == marker.Address) {

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// publishCluster tells the site what came to be here: the CA of the cluster that this node initialised, and the admin
-// kubeconfig, sealed to the masters.
+// publishCluster commits the CA hash of the cluster that this node initialised, and the admin kubeconfig, sealed to the
+// masters.
 func (c *Controller) publishCluster(ctx context.Context, s *site.Snapshot, state k3s.State) error {
 	epoch := s.State.Epoch
 	isInit := epoch.Init == s.Self
@@ -24,7 +24,7 @@ func (c *Controller) publishCluster(ctx context.Context, s *site.Snapshot, state
 	case state.CAHash != epoch.CAHash:
 		return nil
 	case !isInit && !c.Replica.IsCoordinator():
-		// The init master may be a master no more: then whoever coordinates shares.
+		// The coordinator also publishes, because the init master may no longer be a master.
 		return nil
 	}
 	masters, err := site.PeersOf(s.State.Masters())
@@ -48,14 +48,14 @@ func (c *Controller) commitCAHash(ctx context.Context, s *site.Snapshot, hash st
 		return err
 	}
 	if err := c.Distro.Sync(); err != nil {
-		return err // the site will count on this disk
+		return err // the site is about to depend on this disk
 	}
 	record.Value.CAHash = hash
 	committed, err := site.Commit(ctx, c.Ledger, roles.KeyEpoch, record, decisions.Txn{})
 	if err != nil {
 		return fmt.Errorf("commit the cluster's CA: %w", err)
 	}
-	if committed { // else it was superseded, or done: the next look tells which
+	if committed { // otherwise it was superseded or already done, which the next run detects
 		c.Event("kubernetes", "cluster initialised", fmt.Sprintf("epoch %d, CA %.12s", s.State.Epoch.N, hash))
 	}
 	return nil

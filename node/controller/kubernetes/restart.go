@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// k3sStableDelay is how long K3s must serve before a master counts as recovered. With some wrong settings it serves
-	// briefly before it exits.
+	// k3sStableDelay is how long K3s must serve before a master is considered recovered. With some wrong settings it
+	// serves briefly before it exits.
 	k3sStableDelay = 10 * time.Second
 	// k3sRestartTimeout is how long a master may take to stop K3s after it has committed to. It is less than the time
 	// after which the coordinator abandons the lease.

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Restore has the cluster go back to a snapshot that this master has. Data puts the snapshot in the datastore's place;
-// what comes before and after that is done here.
+// Restore performs the steps before and after the cluster is restored from a snapshot on this master. [DataManager]
+// replaces the datastore itself.
 type Restore struct {
 	controller.Env
 
@@ -29,20 +29,20 @@ type Restore struct {
 		// HasPassed reports whether the running OS image has passed its boot assessment.
 		HasPassed() bool
 	}
-	// Cluster forgets what the snapshot knows of nodes that are others by now.
+	// Cluster deletes the snapshot's stale Nodes and node passwords.
 	Cluster NodeDeleter
 
-	downgradedSince time.Time // since when K3s here is one that may not read its datastore
+	downgradedSince time.Time // since when K3s has been older than its datastore and not serving
 }
 
-// NodeDeleter is a cluster that nodes can be taken out of, or their passwords.
+// NodeDeleter deletes Nodes and node passwords from a cluster.
 type NodeDeleter interface {
 	DeleteNode(ctx context.Context, name string, precondition func(context.Context) error) error
 	DeleteNodePassword(ctx context.Context, name string) error
 }
 
-// K3s does not read what a newer one left if it has ended again and again for crashLoopTimeout, or has run without serving
-// for notServingTimeout: whatever else a machine lacks when it starts is there by then.
+// K3s is presumed unable to read a newer version's datastore if it has crash-looped for crashLoopTimeout, or run
+// without serving for notServingTimeout. Any other startup dependency is available by then.
 const (
 	crashLoopTimeout  = 2 * time.Minute
 	notServingTimeout = 10 * time.Minute
@@ -86,8 +86,8 @@ func (r *Restore) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 	return nil, nil
 }
 
-// deleteStaleNodes takes out of the cluster who left the site since the snapshot was taken (history S37), or was a master
-// then, and the passwords by which it knows the nodes: who began anew has another one.
+// deleteStaleNodes deletes the Nodes that have left the site since the snapshot, or may have been masters then. It
+// deletes the node passwords of the rest, because a node that has wiped its data has a new one.
 func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error {
 	var members, stale []string
 	for id, name := range s.State.Names {
@@ -120,8 +120,8 @@ func (r *Restore) deleteStaleNodes(ctx context.Context, s *site.Snapshot) error 
 	return nil
 }
 
-// restoreAfterRollback has the cluster go back by itself in one case: this machine fell back from an image that never proved
-// good, its old K3s does not read what the new one made of the datastore, and no other master has it (history S25).
+// restoreAfterRollback restores a snapshot automatically in one case: this machine rolled back from an image that never
+// passed its health check, its old K3s cannot read the upgraded datastore, and there is no other master.
 func (r *Restore) restoreAfterRollback(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	now := r.Distro.State()
 	upgraded := now.Datastore.OnTrial && !now.Datastore.Downgraded

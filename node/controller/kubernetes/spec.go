@@ -13,17 +13,17 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// specInput is all that a node's K3s depends on.
+// specInput holds all inputs of a node's K3s spec.
 type specInput struct {
 	self   roles.NodeID
 	state  roles.State
 	config *config.Config
-	// nodeIP is the address that Kubernetes knows this node by.
+	// nodeIP is this node's address in Kubernetes.
 	nodeIP netip.Addr
-	// lanLink has that address when Kubernetes is off the mesh: flannel would take the one of
-	// the default route.
+	// lanLink is the interface with that address if Kubernetes is off the mesh. Flannel would otherwise use the default
+	// route's.
 	lanLink string
-	// lans are the networks where Kubernetes finds the nodes when it is off the mesh.
+	// lans are the networks of the nodes if Kubernetes is off the mesh.
 	lans []netip.Prefix
 	// serverToken and agentToken are empty while they are not sealed to this node.
 	serverToken, agentToken string
@@ -31,7 +31,7 @@ type specInput struct {
 	serverURL string
 	// running is set while K3s runs here, and hasDatastore if this node's disk holds a server's datastore.
 	running, hasDatastore bool
-	// vip is the API server's address beside the masters' own, the zero one for none.
+	// vip is the API server's virtual IP, or the zero value if there is none.
 	vip netip.Addr
 	// coordinator is empty while none is elected.
 	coordinator roles.NodeID
@@ -85,7 +85,7 @@ func (s specInput) apiServerPending() condition.Condition {
 	return condition.APIServerPending.New("masters", condition.IDs(s.state.Masters()))
 }
 
-// noProxy are the networks and domains of the site, which no proxy knows.
+// noProxy returns the site's internal networks and domains, which must bypass a proxy.
 func (s specInput) noProxy() []string {
 	policy := s.state.Policy
 	networks := append(slices.Clone(s.lans), policy.Pods, policy.Services)
@@ -105,25 +105,23 @@ func (s specInput) noProxy() []string {
 	return all
 }
 
-// configureDatastore makes a master found the cluster, join it, or go on from what its
-// disk holds. cluster-init stands in the configuration until the cluster's CA is
-// committed and never again: a server that founds twice is a second cluster
-// (history S12).
+// configureDatastore makes a master initialise the cluster, join it, or resume from its local data. cluster-init is set
+// only until the cluster's CA is committed, because a server that initialises again creates a second cluster.
 func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) condition.Condition {
 	if reason := s.datastoreMismatch(); !reason.IsZero() {
 		return reason
 	}
 	spec.DatastoreEndpoint = s.config.P2P.Auto.HA.ExternalDB.Reveal()
 	isInit := s.state.Epoch != nil && s.state.Epoch.Init == s.self
-	// A server with nobody to join and nothing on disk makes a new cluster.
+	// A server with no peer to join and no local data would create a new cluster.
 	hasData := s.running || (spec.CAHash != "" && s.hasDatastore)
 	switch {
 	case spec.DatastoreEndpoint != "":
-		// The datastore is what the servers share; none of them joins another.
+		// The servers share the external datastore, so none joins another.
 	case s.state.Restore.InProgress():
-		// This is the master whose snapshot takes the datastore's place: the others stand still (roles.CanStart).
+		// This master is restoring its snapshot, and the others are stopped (see roles.CanStart).
 	case role == roles.Master && (spec.CAHash == "" || hasData):
-		// The only master keeps its data in SQLite and has nobody to join, until the site wants more of them.
+		// A single master uses SQLite and has no peer to join, until the site needs more masters.
 		spec.MigrateToEtcd = spec.CAHash != "" && s.state.IsMigratingToEtcd()
 	case role == roles.Master:
 		return condition.DatastoreMissing.New()
@@ -132,17 +130,15 @@ func (s specInput) configureDatastore(spec *k3s.Spec, role roles.Role) condition
 	case s.serverURL != "":
 		spec.ServerURL = s.serverURL
 	case hasData:
-		// Nobody to name: after a power failure of the whole site the servers
-		// find each other by what etcd has on disk.
+		// No server is up, as after a site-wide power failure. The servers find each other through etcd's data on disk.
 	default:
 		return s.apiServerPending()
 	}
 	return condition.Condition{}
 }
 
-// datastoreMismatch refuses to start a server on another datastore than the
-// site's: it would be a cluster of its own. The policy names the datastore
-// without its credentials, which every master has in its own configuration.
+// datastoreMismatch prevents a server from starting on a datastore other than the site's, which would be a separate
+// cluster. The policy names the datastore without its credentials, which every master has in its own configuration.
 func (s specInput) datastoreMismatch() condition.Condition {
 	own := s.state.Policy
 	own.ExternalDB = s.config.P2P.Auto.HA.ExternalDB.Reveal()

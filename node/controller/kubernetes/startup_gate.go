@@ -11,16 +11,15 @@ import (
 )
 
 const (
-	// confirmTimeout bounds how long a node that comes back waits for anybody to tell it whether it is still what
-	// it was (history S12).
+	// confirmTimeout limits how long a returning node waits for confirmation that its role is unchanged.
 	confirmTimeout = 15 * time.Second
-	// extendedConfirmTimeout is for a master that hears from others than masters that it has missed something: after a power failure
-	// the masters may start later than workers.
+	// extendedConfirmTimeout applies to a master that learns from non-masters that its ledger is behind. After a power
+	// failure, the masters may boot later than the workers.
 	extendedConfirmTimeout = time.Minute
 )
 
-// StartupGate lets a node that came back hear whether it is still what it was, before it starts what another cluster
-// might trip over. With nobody there to ask it goes on after a bounded time.
+// StartupGate delays K3s on a returning node until its role is confirmed, because a replaced node could disrupt the
+// cluster. If no peer responds, the gate opens after a timeout.
 type StartupGate struct {
 	controller.Env
 
@@ -31,7 +30,7 @@ type StartupGate struct {
 	confirmed bool
 }
 
-// StartupLedger knows how current this node's copy of the decisions is; *ledger.Ledger does.
+// StartupLedger reports how current this node's copy of the ledger is. *ledger.Ledger implements it.
 type StartupLedger interface {
 	IsCoordinator() bool
 	Status() ledger.Status
@@ -62,6 +61,6 @@ func (g *StartupGate) BlockedReason(s *site.Snapshot) condition.Condition {
 	return condition.RoleUnconfirmed.New("masters", condition.IDs(s.State.Masters()), "timeout", timeout)
 }
 
-// isCaughtUp tells whether another node has said that this copy lacks nothing. A voter that merely hears its coordinator
-// has not caught up yet, and may find that it was replaced.
+// isCaughtUp reports whether another node has confirmed that this copy is complete. A voter that is merely in contact
+// with its coordinator has not caught up yet, and may find that it was replaced.
 func isCaughtUp(s ledger.Status) bool { return s.HasQuorum && s.Lag == 0 && s.Upstream != "" }

@@ -44,7 +44,7 @@ func (e *Enrolment) Reconcile(ctx context.Context, s *site.Snapshot) (condition.
 	}
 	switch err := e.Registrar.Enrol(ctx, req); {
 	case err == nil:
-	case enrolled: // a member that merely changed its name works on without
+	case enrolled: // an existing member keeps working with its old record
 		e.Log.Debug("renew own record", "error", err)
 	default:
 		return condition.EnrolmentRefused.New("error", err).List(), nil

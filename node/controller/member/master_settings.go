@@ -18,7 +18,7 @@ import (
 )
 
 // MasterSettings completes the configuration of a master whose file is only the worker part ([config.WorkerPart]),
-// because it was a worker when it took it. The missing keys come from the ledger and stay in memory, so a promotion
+// because it was a worker when it applied it. The missing keys come from the ledger and stay in memory, so a promotion
 // needs neither a trial nor a restart of the agent. The next revision replaces the file with the full text.
 type MasterSettings struct {
 	Secrets *Secrets
@@ -28,7 +28,7 @@ type MasterSettings struct {
 	full     *config.Config // nil before the first success
 }
 
-// ConfigLoader loads this node's configuration as it would be with another text; *trial.Planner is one.
+// ConfigLoader loads this node's configuration as it would be with another text. *trial.Planner implements it.
 type ConfigLoader interface {
 	// LoadWith returns an error if the node does not accept the text's signature.
 	LoadWith(ctx context.Context, g trial.Document) (*config.Config, error)
@@ -122,8 +122,8 @@ func (k *Secrets) Configuration(view decisions.View, slot string, master bool) (
 	return trial.Unpack([]byte(packed))
 }
 
-// AddConfiguration adds to a transaction that a slot holds another text. Every member can read its worker part. If the
-// text has more than that, it is also sealed in full to the masters.
+// AddConfiguration extends txn to store a text in a slot. Every member can read its worker part. If the text has more
+// than that, it is also sealed in full to the masters.
 func AddConfiguration(view decisions.View, txn decisions.Txn, slot string, full trial.Document) (decisions.Txn, error) {
 	part, removed, err := full.WorkerPart()
 	if err != nil {

@@ -6,8 +6,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// PolicyOf is what a node's own configuration wants the site to be. It counts when the site is founded; afterwards the
-// ledger's counts.
+// PolicyOf returns the site policy that a node's configuration specifies. It applies when the site is founded. After
+// that, the ledger's policy applies.
 func PolicyOf(c *config.Config) roles.Policy {
 	mesh := c.P2P
 	p := roles.Policy{
@@ -18,7 +18,7 @@ func PolicyOf(c *config.Config) roles.Policy {
 		PromoteUnapproved: mesh.PromoteUnapproved,
 		Kubernetes:        c.K3s.Enabled || c.K3sAgent.Enabled,
 	}
-	if roles.Role(mesh.Role) != roles.Worker { // K3s takes them on servers
+	if roles.Role(mesh.Role) != roles.Worker { // only K3s servers accept these flags
 		p.Pods, p.Services = k3s.Networks(c.K3s.Args)
 	}
 	return p

@@ -22,12 +22,12 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// secretBytes is the length of the tokens that we choose for Kubernetes.
+// secretBytes is the length of generated Kubernetes tokens, before hex encoding.
 const secretBytes = 32
 
-// Secrets keeps the site's secrets sealed to exactly those who need them: the server token to the masters, the
-// different agent token to every node. They are chosen by the coordinator beforehand, so that nothing has to be read
-// from a node that may be dead (history S4).
+// Secrets seals the site's secrets to exactly the nodes that need them: the server token to the masters, and the
+// separate agent token to every node. The coordinator generates them in advance, so that nothing has to be read from a
+// node that may be dead.
 type Secrets struct {
 	controller.Env
 
@@ -54,7 +54,7 @@ func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 		roles.SecretNetworkToken, roles.SecretConfiguration + roles.ConfigurationSlots[0],
 		roles.SecretConfiguration + roles.ConfigurationSlots[1],
 	} {
-		if s.View.IndexOf(roles.SecretKey(name)) > 0 { // a person made it, and this keeps it
+		if s.View.IndexOf(roles.SecretKey(name)) > 0 { // a user creates these, so only keep them sealed
 			if err := k.ensureSealed(ctx, s.View, name, TokenRecipients(s.View)); err != nil {
 				return nil, err
 			}
@@ -76,7 +76,7 @@ func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 		k.ensureSealed(ctx, s.View, roles.SecretServerToken, masters),
 		k.ensureSealed(ctx, s.View, roles.SecretAgentToken, allNodes),
 	)
-	// Masters that join learn it, too: any of them may be the only one some day.
+	// Also seal it to masters that join later, because any of them may become the only one.
 	if site.NeedsDatastoreBackup(s.State, s.Health(time.Now())) || s.View.IndexOf(roles.SecretKey(roles.SecretSnapshotKey)) > 0 {
 		readers := append(slices.Clone(masters), adminKeys(s.View)...)
 		err = errors.Join(err, k.ensureSealed(ctx, s.View, roles.SecretSnapshotKey, readers))
@@ -84,11 +84,9 @@ func (k *Secrets) Reconcile(ctx context.Context, s *site.Snapshot) (condition.Li
 	return nil, err
 }
 
-// recipients returns who is to read the server token, and who the agent token,
-// masters first: where not all fit into one decision they read it before others.
-// It returns nobody before the first master has its role. The voters are among both even
-// while they have no role yet: whoever coordinates next must be able to read a
-// secret, or it could not seal it anew to anybody.
+// recipients returns the readers of the server token and of the agent token. Masters come first, so that they are
+// served first if the readers do not fit in one ledger entry. Both lists are empty until the first master has its role.
+// They include voters that have no role yet, because the next coordinator must be able to read a secret to reseal it.
 func recipients(state roles.State, voters []peer.ID) (masters, allNodes []peer.ID, err error) {
 	if masters, err = site.PeersOf(state.Masters()); err != nil || len(masters) == 0 {
 		return nil, nil, err
@@ -104,7 +102,7 @@ func recipients(state roles.State, voters []peer.ID) (masters, allNodes []peer.I
 		}
 	}
 	for _, voter := range voters {
-		// One that lost its place, or was thrown out, may keep its vote for a moment.
+		// A replaced or revoked node may briefly remain a voter.
 		id := site.NodeID(voter)
 		belongs := state.IsMember(id) || slices.Contains(state.FoundingMasters, id)
 		if role := state.Roles[id]; !belongs || (role != roles.None && !role.IsMaster()) {
@@ -120,7 +118,7 @@ func recipients(state roles.State, voters []peer.ID) (masters, allNodes []peer.I
 	return masters, allNodes, nil
 }
 
-// adminKeys returns the keys of the people who may read the site's secrets.
+// adminKeys returns the keys of the users who may read the site's secrets.
 func adminKeys(view decisions.View) (all []peer.ID) {
 	for id, user := range roles.All[roles.User](view, roles.PrefixUser) {
 		if key, err := site.PeerOf(id); err == nil && user.Level == roles.LevelAdmin {
@@ -130,9 +128,8 @@ func adminKeys(view decisions.View) (all []peer.ID) {
 	return all
 }
 
-// ensureSealed makes the secret if there is none and seals it anew when somebody
-// who needs it cannot read it. To take it away from somebody it has to be
-// changed, not sealed anew: who read it once knows it.
+// ensureSealed creates the secret if it does not exist, and seals it to any recipient that cannot read it yet. Revoking
+// access requires replacing the secret, because a former reader already knows it.
 func (k *Secrets) ensureSealed(ctx context.Context, view decisions.View, name string, to []peer.ID) error {
 	secret, err := secrets.Read(view, name)
 	if err != nil {
@@ -175,7 +172,7 @@ func (k *Secrets) createSnapshotKey(ctx context.Context, secret secrets.Secret, 
 	return k.propose(ctx, txn)
 }
 
-// Replace makes a secret another one.
+// Replace commits a new value for a secret, sealed to the given recipients.
 func (k *Secrets) Replace(ctx context.Context, secret secrets.Secret, text []byte, to []peer.ID) error {
 	txn, err := secret.Replace(decisions.Txn{}, text, to)
 	if err != nil {
@@ -184,7 +181,7 @@ func (k *Secrets) Replace(ctx context.Context, secret secrets.Secret, text []byt
 	return k.propose(ctx, txn)
 }
 
-// NewSecret returns a token for Kubernetes.
+// NewSecret returns a random token for Kubernetes.
 func NewSecret() []byte {
 	raw := make([]byte, secretBytes)
 	_, _ = rand.Read(raw) // never fails (crypto/rand since Go 1.24)
@@ -194,13 +191,12 @@ func NewSecret() []byte {
 func (k *Secrets) propose(ctx context.Context, txn decisions.Txn) error {
 	_, err := k.Ledger.Propose(ctx, txn)
 	if errors.Is(err, ledger.ErrConflict) {
-		return nil // another coordinator was faster, and its secret counts
+		return nil // another coordinator committed first, and its secret applies
 	}
 	return err
 }
 
-// Open opens one of the site's secrets; it is empty while there is none for
-// this node.
+// Open decrypts one of the site's secrets. It returns "" if the secret is not sealed to this node.
 func (k *Secrets) Open(view decisions.View, name string) (string, error) {
 	secret, err := secrets.Read(view, name)
 	if err != nil || len(secret.Missing([]peer.ID{k.Identity.ID()})) > 0 {
@@ -213,7 +209,7 @@ func (k *Secrets) Open(view decisions.View, name string) (string, error) {
 	return string(text), nil
 }
 
-// AddSecret adds to a transaction that a secret is another from now on.
+// AddSecret extends txn to replace the value of a secret.
 func AddSecret(view decisions.View, txn decisions.Txn, name string, text []byte, to []peer.ID) (decisions.Txn, error) {
 	secret, err := secrets.Read(view, name)
 	if err != nil {
@@ -222,8 +218,8 @@ func AddSecret(view decisions.View, txn decisions.Txn, name string, text []byte,
 	return secret.Replace(txn, text, to)
 }
 
-// TokenRecipients are all who belong to the site, founders that were never seen
-// since among them, masters first.
+// TokenRecipients returns all nodes of the site, masters first, including founders that have not been seen since the
+// founding.
 func TokenRecipients(view decisions.View) []peer.ID {
 	all, members := ledger.Masters(view), site.MembersOf(view)
 	slices.Sort(members)

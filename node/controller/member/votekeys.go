@@ -19,8 +19,8 @@ import (
 
 // VoteKeys is the plaintext of [roles.SecretVoteStateKey].
 //
-// A vote keeps its key for life. With another key the masters would address other ballots under the same voter's name,
-// and that voter could break its promises. So a rotation only adds a key for the votes that follow.
+// A vote keeps its key for life. With another key the masters would address different vote state under the same voter's
+// name, and that voter could break its promises. So a rotation only adds a key for later votes.
 type VoteKeys struct {
 	// Site is never rotated. It derives the identity of a master's own witness, which serves two votes while one
 	// replaces the other, and the names of disk keys on a witness, which must remain deletable after a master has left.
@@ -31,7 +31,7 @@ type VoteKeys struct {
 	Readers []peer.ID `json:"readers"`
 }
 
-// VoteKey derives the ballots of the votes from number First until the next key's First.
+// VoteKey derives the secrets of the votes from number First until the next key's First.
 type VoteKey struct {
 	First int    `json:"first"`
 	Key   string `json:"key"`
@@ -47,7 +47,7 @@ func (keys VoteKeys) forVote(n int) (key string) {
 	return key
 }
 
-// DeriveSecret derives the secret of one ballot of vote n. Each vote has its own secrets.
+// DeriveSecret derives the secret of one vote state of vote n. Each vote has its own secrets.
 func (keys VoteKeys) DeriveSecret(purpose string, n int) []byte {
 	info := fmt.Sprintf("muster ballot of the %s %d", purpose, n)
 	key, err := hkdf.Key(sha256.New, []byte(keys.forVote(n)), nil, info, sha256.Size)
@@ -57,7 +57,7 @@ func (keys VoteKeys) DeriveSecret(purpose string, n int) []byte {
 	return key
 }
 
-// rotate adds a key for the votes after the current one. It keeps the key of the previous vote, whose ballots may still
+// rotate adds a key for the votes after the current one. It keeps the key of the previous vote, whose state may still
 // have to be deleted.
 func (keys *VoteKeys) rotate(current int) {
 	keys.Votes = []VoteKey{
@@ -87,7 +87,7 @@ func (k *Secrets) DiskSecret(s *site.Snapshot) (string, error) {
 	return keys.Site, err
 }
 
-// ensureVoteKeys creates the ballot keys, seals them to new masters, and rotates them after a master has left.
+// ensureVoteKeys creates the vote keys, seals them to new masters, and rotates them after a master has left.
 func (k *Secrets) ensureVoteKeys(ctx context.Context, s *site.Snapshot, masters []peer.ID) error {
 	secret, err := secrets.Read(s.View, roles.SecretVoteStateKey)
 	if err != nil {
@@ -127,8 +127,8 @@ func (k *Secrets) ensureVoteKeys(ctx context.Context, s *site.Snapshot, masters 
 	return k.propose(ctx, txn)
 }
 
-// markExposedTxn returns a transaction that asks the planner to replace the current vote. It conflicts if a newer vote was
-// placed since view, because the rotation would change that vote's key.
+// markExposedTxn returns a transaction that makes the planner replace the current vote. It conflicts if a newer vote
+// was placed since view, because the rotation would change that vote's key.
 func markExposedTxn(view decisions.View) (decisions.Txn, error) {
 	txn := site.IfUnchanged(view, roles.KeyTiebreaker)
 	record, _, err := roles.Read[roles.Tiebreaker](view, roles.KeyTiebreaker)

@@ -15,15 +15,16 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// VoterController makes this node a voter when it is a master, and none when it is not and the other voters have let it go. One
-// that is no member leaves at once: as coordinator it could let nobody in, since members talk to members only.
+// VoterController runs a Raft voter on this node while it is a master, and stops it once the other voters have removed
+// it. A removed member stops immediately: as coordinator it could admit no node, because members communicate only with
+// members.
 type VoterController struct {
 	controller.Env
 
 	Raft VoterLedger
 }
 
-// VoterLedger is what of the ledger it needs; *ledger.Ledger is one.
+// VoterLedger is the part of the ledger that [VoterController] needs. *ledger.Ledger implements it.
 type VoterLedger interface {
 	Status() ledger.Status
 	InRaftConfig() bool
@@ -65,8 +66,8 @@ func (c *VoterController) Reconcile(_ context.Context, s *site.Snapshot) (condit
 	return nil, nil
 }
 
-// LeaderHandover gives the office of coordinator to another master while this node cannot write: Raft's log has room that was
-// set aside, so a leader with a full disk goes on leading, and could not carry out what it decides (history S9).
+// LeaderHandover transfers the leadership to another master while this node cannot write to its disk. Raft's log is
+// preallocated, so a leader with a full disk would keep leading without being able to act on its decisions.
 type LeaderHandover struct {
 	controller.Env
 
@@ -75,7 +76,7 @@ type LeaderHandover struct {
 	attempts int
 }
 
-// HandoverLedger is what of the ledger it needs; *ledger.Ledger is one.
+// HandoverLedger is the part of the ledger that [LeaderHandover] needs. *ledger.Ledger implements it.
 type HandoverLedger interface {
 	RetryWrite()
 	IsLeader() bool
@@ -83,7 +84,7 @@ type HandoverLedger interface {
 	TransferLeadership(ctx context.Context, to peer.ID) error
 }
 
-// handoverTimeout bounds one try.
+// handoverTimeout limits one attempt.
 const handoverTimeout = 10 * time.Second
 
 // Info implements [controller.Controller].
@@ -103,7 +104,7 @@ func (h *LeaderHandover) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 	}
 	ctx, cancel := context.WithTimeout(ctx, handoverTimeout)
 	defer cancel()
-	// By turns: two with full disks would hand it to each other for ever.
+	// Rotate the target, or two masters with full disks would pass the leadership back and forth forever.
 	others := slices.DeleteFunc(slices.Clone(status.Voters), func(id peer.ID) bool { return site.NodeID(id) == s.Self })
 	h.attempts++
 	if err := h.Raft.TransferLeadership(ctx, others[h.attempts%len(others)]); err != nil {

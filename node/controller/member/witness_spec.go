@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// WitnessSpec returns the line of the policy's witness, including the pass that the policy omits. It returns "" if the
+// WitnessSpec returns the spec of the policy's witness, including the pass that the policy omits. It returns "" if the
 // site has no witness, or if this node does not have the pass.
 func (k *Secrets) WitnessSpec(s *site.Snapshot) (string, error) {
 	sealed, err := k.Open(s.View, roles.SecretWitness)
@@ -27,8 +27,8 @@ func (k *Secrets) WitnessSpec(s *site.Snapshot) (string, error) {
 	return "", nil
 }
 
-// AddWitnessSpec adds to txn that line is sealed to the masters. It returns an error if line is malformed or has no
-// pass. The empty line deletes the secret.
+// AddWitnessSpec extends txn to seal spec to the masters. It returns an error if spec is malformed or has no pass. An
+// empty spec deletes the secret.
 func AddWitnessSpec(view decisions.View, txn decisions.Txn, spec string) (decisions.Txn, error) {
 	if spec == "" {
 		if key := roles.SecretKey(roles.SecretWitness); view.IndexOf(key) > 0 {
@@ -42,8 +42,8 @@ func AddWitnessSpec(view decisions.View, txn decisions.Txn, spec string) (decisi
 	return AddSecret(view, txn, roles.SecretWitness, []byte(spec), ledger.Masters(view))
 }
 
-// ensureWitnessSpec seals the witness's line to all masters. Every master runs it: a site is founded without the secret,
-// and the coordinator may not be the one that has the line in its configuration.
+// ensureWitnessSpec seals the witness's spec to all masters. Every master runs it: a site is founded without the
+// secret, and the coordinator may not have the spec in its configuration.
 func (k *Secrets) ensureWitnessSpec(ctx context.Context, s *site.Snapshot) error {
 	if s.State.Policy.Witness == "" {
 		return nil
@@ -54,7 +54,7 @@ func (k *Secrets) ensureWitnessSpec(ctx context.Context, s *site.Snapshot) error
 		return err
 	}
 	missing, self := secret.Missing(masters), k.Identity.ID()
-	// The sealed line may have a corrected pass, so a configured one must not replace it.
+	// The sealed spec may have a corrected pass, so a configured one must not replace it.
 	cannotRead := secret.Exists() && slices.Contains(missing, self)
 	if len(missing) == 0 || cannotRead || !slices.Contains(masters, self) {
 		return nil

@@ -41,7 +41,7 @@ type Node interface {
 	OwnSite() (own ledger.Site, member, merged bool)
 }
 
-// ConflictingSite is another site with this node's token, and who of it is in sight.
+// ConflictingSite is another site with this node's token, and its connected nodes.
 type ConflictingSite struct {
 	Site  ledger.Site
 	Nodes []peer.ID
@@ -58,12 +58,12 @@ func (s *Detector) discovered() map[ledger.Site][]peer.ID {
 	return seen
 }
 
-// Current are the sites in sight without those that were superseded.
+// Current returns the discovered sites, except superseded ones.
 func (s *Detector) Current() []ledger.Site {
 	return currentSites(slices.Collect(maps.Keys(s.discovered())))
 }
 
-// Conflicting returns the other sites in sight, sorted.
+// Conflicting returns the other discovered sites, sorted by ID.
 func (s *Detector) Conflicting() []ConflictingSite {
 	own, _, _ := s.Node.OwnSite()
 	seen := s.discovered()
@@ -77,8 +77,8 @@ func (s *Detector) Conflicting() []ConflictingSite {
 	return all
 }
 
-// currentSites leaves out repetitions and what was superseded. Two generations of one number are left as two: neither
-// counts more than the other.
+// currentSites removes duplicates and superseded generations. Two generations with the same number are both kept,
+// because neither takes precedence.
 func currentSites(all []ledger.Site) []ledger.Site {
 	var current []ledger.Site
 	for i, s := range all {
@@ -146,8 +146,8 @@ func formatSite(s ledger.Site) string {
 	return s.ID + " generation " + generations.Format(s.Generation)
 }
 
-// Admit refuses newcomers while another site with this token is in sight: one may ask before it sees both, and is to
-// join neither. Who leaves a site that has ended comes to this one for good.
+// Admit refuses enrolment while there is a site conflict. A joining node may enrol before it has discovered both sites,
+// and must join neither. A node that is leaving a merged site is always admitted.
 func (s *Detector) Admit(_ peer.ID, _ ledger.EnrolmentRequest, left string) error {
 	if left != "" {
 		return nil
@@ -181,7 +181,7 @@ func (s *Detector) Report(conflicts condition.List) {
 	s.mu.Lock()
 	before := s.reported
 	if len(conflicts) > 0 {
-		if time.Since(s.reportedAt) < conflictReportInterval { // whoever has the token can make up sites, many a second
+		if time.Since(s.reportedAt) < conflictReportInterval { // any token holder can invent many sites per second
 			s.mu.Unlock()
 			return
 		}

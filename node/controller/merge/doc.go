@@ -1,3 +1,3 @@
-// Package merge detects other sites that use the same network token. It reports the conflict, and ends this site when
-// its nodes are to join the other one.
+// Package merge detects other sites that use the same network token. It reports the conflict and, where the rules
+// allow, merges this site into the other one.
 package merge

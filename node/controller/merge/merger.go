@@ -19,13 +19,13 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// apiFreezeDelay is how long the Kubernetes API has to be closed before the last look: longer than the other masters' API
-// servers take to hear of it, and than a request that they have in hand.
+// apiFreezeDelay is how long the Kubernetes API must be frozen before the final usage check. It exceeds the time that
+// the other API servers need to learn of the freeze and to finish in-flight requests.
 const apiFreezeDelay = 3 * time.Second
 
-// Merger is the coordinator's: it ends this site in another one with the same token, where the rules want that
-// (histories S30 to S34). A site that carries nothing loses nothing. What is done can be done again, by this
-// coordinator or the next one, up to the decision itself.
+// Merger runs on the coordinator, and merges this site into another with the same token if the rules require it. Only
+// an unused site is merged, so no data is lost. Every step up to the final commit can be repeated by this coordinator
+// or the next.
 type Merger struct {
 	controller.Env
 
@@ -34,12 +34,12 @@ type Merger struct {
 	K3s     interface{ State() k3s.State }
 
 	term         time.Time     // when this coordinator's term began
-	graceElapsed time.Duration // of it, that were counted down
-	frozenAt     time.Time     // since when the Kubernetes API takes nothing from people
-	unfrozen     bool          // it was seen to in this term
+	graceElapsed time.Duration // the part of the term that was deducted from the grace period
+	frozenAt     time.Time     // when the Kubernetes API was frozen for users
+	unfrozen     bool          // the API was unfrozen in this term
 }
 
-// MergerLedger is the part of a *ledger.Ledger that ends a site.
+// MergerLedger is the part of a *ledger.Ledger that merges a site.
 type MergerLedger interface {
 	View() decisions.View
 	Claim() ledger.Claim
@@ -49,13 +49,14 @@ type MergerLedger interface {
 	Propose(ctx context.Context, t decisions.Txn) (uint64, error)
 }
 
-// Cluster is a cluster that can say what people made in it, and take nothing more from them.
+// Cluster lists the resources that users have created, and freezes their writes.
 type Cluster interface {
 	UserResources(ctx context.Context) ([]string, error)
 	SetWriteFreeze(ctx context.Context, closed bool) error
 }
 
-// AdvanceGracePeriod counts down how long the site may still end by itself. office is how long this node has been the coordinator.
+// AdvanceGracePeriod counts down the period in which the site may be merged automatically. leaderFor is how long this
+// node has been the coordinator.
 func (m *Merger) AdvanceGracePeriod(ctx context.Context, leaderFor time.Duration) error {
 	view := m.Merges.View()
 	grace, inGrace, err := roles.Read[roles.MergeGracePeriod](view, roles.KeyMergeGracePeriod)
@@ -87,16 +88,16 @@ func (m *Merger) settle(ctx context.Context, why string) error {
 	return nil
 }
 
-// BeginTerm is called with the time at which this node's present term began. What it did in an earlier one another
-// coordinator may have undone.
+// BeginTerm resets the state if term, the start of this node's current term, has changed. Another coordinator may have
+// undone the work of an earlier term.
 func (m *Merger) BeginTerm(term time.Time) {
 	if !m.term.Equal(term) {
 		m.term, m.graceElapsed, m.frozenAt, m.unfrozen = term, 0, time.Time{}, false
 	}
 }
 
-// TryMerge compares this site with another one and ends it if that one stands. It returns what the merge waits
-// for, or nothing if this site stays.
+// TryMerge compares this site with another, and merges into it unless this site outranks it. It returns what the merge
+// is waiting for, or nothing if this site remains.
 func (m *Merger) TryMerge(
 	ctx context.Context, s *site.Snapshot, via peer.ID, other ledger.Claim,
 ) (condition.List, error) {
@@ -139,7 +140,7 @@ func (m *Merger) TryMerge(
 		return pending(condition.MergeFreezesAPI.New()), m.freezeAPI(ctx)
 	}
 	if err := Commit(ctx, m.Merges, other.Site.ID, false); err != nil &&
-		!errors.Is(err, ledger.ErrConflict) { // looked at again at once
+		!errors.Is(err, ledger.ErrConflict) { // the next run retries immediately
 		return nil, errors.Join(err, m.UnfreezeAPI(ctx, state))
 	}
 	return pending(condition.MergeAwaitsSignatures.New()), nil
@@ -162,7 +163,8 @@ func MissingSigners(s *site.Snapshot) condition.Condition {
 	return condition.MergeLacksSigners.New("online", online, "total", len(masters), "master", offline[0])
 }
 
-// Commit commits the site's last decision. Nothing may have begun since the state was looked at that would be lost.
+// Commit commits the merge, which is the site's last ledger entry. It conflicts if the epoch has changed meanwhile,
+// because the new cluster would be lost.
 func Commit(ctx context.Context, l MergerLedger, into string, requested bool) error {
 	view := l.View()
 	genesis, _ := view.Genesis()
@@ -188,7 +190,7 @@ func (m *Merger) freezeAPI(ctx context.Context) error {
 	return nil
 }
 
-// UnfreezeAPI undoes close, and what a coordinator before this one may have left: once in a term.
+// UnfreezeAPI undoes freezeAPI and, once per term, any freeze that a previous coordinator left behind.
 func (m *Merger) UnfreezeAPI(ctx context.Context, state roles.State) error {
 	if m.unfrozen || !HasCluster(state) || !m.K3s.State().Serving {
 		return nil
@@ -200,7 +202,7 @@ func (m *Merger) UnfreezeAPI(ctx context.Context, state roles.State) error {
 	return nil
 }
 
-// HasCluster tells whether anybody can have used the site's Kubernetes.
+// HasCluster reports whether the site's Kubernetes cluster has been initialised, and so may have been used.
 func HasCluster(state roles.State) bool {
 	return state.Policy.Kubernetes && state.Epoch != nil && state.Epoch.CAHash != ""
 }

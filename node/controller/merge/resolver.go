@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// coordinatorPollInterval is between two questions of a coordinator to another site, memberPollInterval between those of anybody else.
+	// Intervals at which the coordinator, during the grace period, and any other node query a conflicting site.
 	coordinatorPollInterval, memberPollInterval = 2 * time.Second, 30 * time.Second
 )
 
-// ConflictResolver is what happens when sites with one token meet: a young one that nobody uses ends, and its
-// machines join the other.
+// ConflictResolver resolves a conflict between sites with one token: a new, unused site is merged, and its machines
+// join the other.
 type ConflictResolver struct {
 	controller.Env
 
@@ -38,11 +38,11 @@ type ConflictResolver struct {
 	// EnrolRequest is this node's request for admission to the other site.
 	EnrolRequest ledger.EnrolmentRequest
 
-	remoteMerge atomic.Pointer[roles.Merge] // of this site, from another one
+	remoteMerge atomic.Pointer[roles.Merge] // this site's merge, as shown by another site
 
-	lastPoll time.Time      // when other sites were last asked
-	polls    int            // how often
-	waiting  condition.List // what that is waiting for
+	lastPoll time.Time      // when other sites were last queried
+	polls    int            // the number of polls
+	waiting  condition.List // the result of the last poll
 }
 
 // Member is this node's membership of its site.
@@ -53,7 +53,7 @@ type Member interface {
 	MoveToSite(ctx context.Context, from string, to ledger.Site) error
 }
 
-// ResolverLedger is what of the ledger it needs; *ledger.Ledger is one.
+// ResolverLedger is the part of the ledger that [ConflictResolver] needs. *ledger.Ledger implements it.
 type ResolverLedger interface {
 	MergerLedger
 	Merged() (roles.Merge, bool)
@@ -63,7 +63,7 @@ type ResolverLedger interface {
 	EnrolAfterMerge(ctx context.Context, via peer.ID, r ledger.EnrolmentRequest, end roles.Merge) (ledger.Site, error)
 }
 
-// Merged tells how this node's site has ended, by its own decisions or by what another site has shown.
+// Merged returns this site's merge, from its own ledger or as proven by another site, and whether there is one.
 func (r *ConflictResolver) Merged() (roles.Merge, bool) {
 	if remote := r.remoteMerge.Load(); remote != nil {
 		return *remote, true
@@ -88,7 +88,8 @@ func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (con
 	if end, merged := r.Merged(); merged {
 		return r.joinTarget(ctx, end, others)
 	}
-	// A node must leave a merged site even if it cannot decode a record of a newer version. The rest needs all.
+	// A node must leave a merged site even if it cannot decode a record of a newer version. The steps below need all
+	// records.
 	if _, err := r.Site.Snapshot(); err != nil {
 		return condition.LedgerRecordUnreadable.New("error", err).List(), nil
 	}
@@ -108,7 +109,7 @@ func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (con
 			}
 		}
 	}
-	if len(others) == 0 { // what the last one was to do is no matter any more
+	if len(others) == 0 { // the conflict is over
 		r.waiting = nil
 		return nil, nil
 	}
@@ -130,7 +131,7 @@ func (r *ConflictResolver) pollSites(
 	ctx context.Context, s *site.Snapshot, others []ConflictingSite, inGrace bool,
 ) (condition.List, error) {
 	for _, other := range others {
-		via := other.Nodes[r.polls%len(other.Nodes)] // not always the same, which may not answer
+		via := other.Nodes[r.polls%len(other.Nodes)] // rotate, because a node may be unresponsive
 		claim, end, err := r.Merges.QuerySite(ctx, via)
 		switch {
 		case err != nil:
@@ -152,14 +153,14 @@ func (r *ConflictResolver) pollSites(
 	return r.waiting, nil
 }
 
-// joinTarget takes this node from a site that has ended into the other one: that one lets it in first, then one rename
-// changes its site, and then it wipes what was Kubernetes's (history S33).
+// joinTarget moves this node from a merged site to the target. The target first admits the node, then an atomic rename
+// switches its site, and finally the node wipes its Kubernetes data.
 func (r *ConflictResolver) joinTarget(
 	ctx context.Context, end roles.Merge, others []ConflictingSite,
 ) (condition.List, error) {
 	r.Member.AdvertiseSite()
 	to := slices.IndexFunc(others, func(f ConflictingSite) bool { return f.Site.ID == end.Into })
-	if to < 0 { // that one may have ended as well
+	if to < 0 { // the target may have been merged as well
 		to = slices.IndexFunc(others, func(f ConflictingSite) bool { return r.Merges.HasAbsorbed(ctx, f.Nodes[0], end.Into) })
 	}
 	switch {

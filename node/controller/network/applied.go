@@ -8,21 +8,21 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// resyncInterval is for how long the device is taken to have the configuration that it was given. After that the next run
-// compares the two, and repairs what somebody has changed by hand.
+// resyncInterval is how long the device is assumed to keep its configuration. After that, the next run compares the two
+// and reverts manual changes.
 const resyncInterval = 10 * time.Second
 
-// appliedConfig remembers the configuration that the device was given last. Most changes in a site are of no concern to the
-// device, and each comparison reads all its peers and all links of the machine.
+// appliedConfig caches the device's last applied configuration. Most changes in a site do not affect the device, and
+// each comparison reads all its peers and all links of the machine.
 type appliedConfig struct {
 	stale atomic.Bool
 
-	// Only ensure touches the fields below.
+	// Only ensure uses the fields below.
 	config vpn.Config
 	at     time.Time
 }
 
-// ensure calls apply, unless the device got this configuration a moment ago.
+// ensure calls apply, unless the same configuration was applied within resyncInterval.
 func (a *appliedConfig) ensure(config vpn.Config, apply func(vpn.Config) error) error {
 	if !a.stale.Swap(false) && time.Since(a.at) < resyncInterval && reflect.DeepEqual(config, a.config) {
 		return nil
@@ -35,5 +35,5 @@ func (a *appliedConfig) ensure(config vpn.Config, apply func(vpn.Config) error) 
 	return nil
 }
 
-// invalidate has the next ensure apply its configuration. Any goroutine may call it.
+// invalidate forces the next ensure to apply its configuration. It is safe for concurrent use.
 func (a *appliedConfig) invalidate() { a.stale.Store(true) }

@@ -21,32 +21,30 @@ import (
 )
 
 const (
-	// dhcpTimeout is for how long a plugged link without an address is left to DHCP.
+	// dhcpTimeout is how long a link with a carrier and no address waits for DHCP.
 	dhcpTimeout = 30 * time.Second
-	// restoredProbeInterval is how often the neighbours are asked whether an address that this
-	// machine took again is another's by now.
+	// restoredProbeInterval is how often a restored address is probed for use by another machine.
 	restoredProbeInterval = time.Minute
-	// duplicateProbeInterval is how often they are asked whether one of them has an address of this machine, too. It costs them three
-	// packets each time.
+	// duplicateProbeInterval is how often assigned addresses are probed for duplicates. Each probe broadcasts three
+	// packets.
 	duplicateProbeInterval = 10 * time.Minute
 )
 
-// DHCPFallback gives a link the address back that it last had, when nothing gives it one and
-// nobody of the site is heard: after a power cut the router may stay dead, or start
-// later than the site. The address goes as soon as there is another.
+// DHCPFallback restores a link's last address when DHCP assigns none and no peer is reachable. After a power cut, the
+// router may stay down or boot later than the site. The restored address is released as soon as the link gets another.
 type DHCPFallback struct {
 	controller.Env
 
-	Path      string // of the file with the last address of each link
+	Path      string // the file with the last address of each link
 	Addresses *LocalAddresses
 	// Gossip holds nil until this node has joined gossip.
 	Gossip *atomic.Pointer[membership.Membership]
 
-	unaddressedSince  time.Time // since when a plugged link has no address, and nobody is heard
-	lastRestoredProbe time.Time // when the neighbours were last asked for an address that was put back
+	unaddressedSince  time.Time // since when a link has had no address, with no peer reachable
+	lastRestoredProbe time.Time // when a restored address was last probed
 
-	lastDuplicateProbe time.Time       // when they were last asked for those that this machine was given
-	assigned           []iface.Address // as it was then
+	lastDuplicateProbe time.Time       // when the assigned addresses were last probed
+	assigned           []iface.Address // the addresses at that probe
 	duplicates         condition.List  // found by that probe
 }
 
@@ -69,7 +67,7 @@ func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 	if err != nil {
 		return nil, err
 	}
-	// One of its own, without a network, moves from machine to machine.
+	// Skip single-IP prefixes, which are floating addresses that move between machines.
 	current = slices.DeleteFunc(current, func(x iface.Address) bool {
 		return x.Prefix.IsSingleIP() || !slices.Contains(own, x.Prefix)
 	})
@@ -91,7 +89,7 @@ func (f *DHCPFallback) Reconcile(ctx context.Context, s *site.Snapshot) (conditi
 		return isCovered(current, x) || !iface.HasCarrier(x.Link)
 	})
 	if len(assigned) > 0 && (!s.OnMesh || s.IsSingleNode()) {
-		// That nobody is heard says nothing here: only what Kubernetes knows this node by is missed.
+		// The absence of peers proves nothing here, so restore only the node's Kubernetes address.
 		known := f.Addresses.Underlay(f.Addresses.Interfaces().Selected(own))
 		unaddressed = slices.DeleteFunc(unaddressed, func(x iface.Address) bool { return x.Prefix.Addr() != known })
 	}
@@ -120,8 +118,7 @@ func (f *DHCPFallback) seesPeer() bool {
 	return gossip != nil && len(gossip.Alive()) > 1
 }
 
-// releaseRestored gives up what was put back where the machine has another address by
-// now, or another machine has it.
+// releaseRestored releases each restored address that an assigned one has replaced, or that another machine uses.
 func (f *DHCPFallback) releaseRestored(ctx context.Context, current, assigned []iface.Address) (condition.List, error) {
 	var conditions condition.List
 	probeDue := time.Since(f.lastRestoredProbe) >= restoredProbeInterval
@@ -152,7 +149,8 @@ func (f *DHCPFallback) releaseRestored(ctx context.Context, current, assigned []
 	return conditions, nil
 }
 
-// detectDuplicates looks for machines that have an address of this one, too. Each loses connections to the other, now and then.
+// detectDuplicates probes for other machines that use one of this machine's addresses, which causes intermittent
+// connection loss on both.
 func (f *DHCPFallback) detectDuplicates(ctx context.Context, assigned []iface.Address) error {
 	interval := duplicateProbeInterval
 	if len(f.duplicates) > 0 || !slices.Equal(f.assigned, assigned) {
@@ -199,8 +197,8 @@ func (f *DHCPFallback) restore(ctx context.Context, x iface.Address) (condition.
 	return nil, iface.Announce(x.Link, address)
 }
 
-// isCovered tells whether the link of x has an address among all, or another link has
-// one of the same network: two ways there would be one too many.
+// isCovered reports whether all has an address on x's link, or on another link in the same network, where x would add a
+// conflicting route.
 func isCovered(all []iface.Address, x iface.Address) bool {
 	return hasLink(all, x.Link) ||
 		slices.ContainsFunc(all, func(y iface.Address) bool { return y.Prefix.Overlaps(x.Prefix) })
@@ -227,12 +225,11 @@ func readLastAddresses(path string) ([]iface.Address, error) {
 	}), nil
 }
 
-// saveLastAddresses notes what links have now. Of one that has nothing now, what it had is
-// kept.
+// saveLastAddresses persists the current address of each link. A link without one keeps its previous entry.
 func saveLastAddresses(path string, previous, assigned []iface.Address) error {
 	after := slices.DeleteFunc(slices.Clone(previous), func(x iface.Address) bool { return hasLink(assigned, x.Link) })
 	for _, x := range assigned {
-		if !hasLink(after, x.Link) { // one each: the first is what packets leave with
+		if !hasLink(after, x.Link) { // one for each link: the first is the source address
 			after = append(after, x)
 		}
 	}

@@ -16,7 +16,6 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// dnsPort is DNS's own.
 const dnsPort = 53
 
 // DNSController serves the site's names on this node's mesh address, and optionally is the machine's resolver.
@@ -49,7 +48,7 @@ func (c *DNSController) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 	if err != nil {
 		return nil, err
 	}
-	if c.server != nil && c.listenAddr != address { // a recovery may have cost this node its address
+	if c.server != nil && c.listenAddr != address { // a recovery may have changed this node's address
 		if err := c.Close(); err != nil {
 			return nil, err
 		}
@@ -72,8 +71,8 @@ func (c *DNSController) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 	return nil, nil
 }
 
-// stop gives the machine its own resolver back once the mesh is gone from it, as after it has left its site: nobody
-// answers at this node's address any more.
+// stop restores the machine's resolver and stops the server once the mesh address is gone, as after the node has left
+// its site.
 func (c *DNSController) stop(ctx context.Context) error {
 	if c.server == nil {
 		return nil
@@ -96,7 +95,7 @@ func (c *DNSController) Close() error {
 	return server.Close()
 }
 
-// zone are the members by their names, and what operators added.
+// zone returns the members' names and the user-defined records.
 func (c *DNSController) zone(s *site.Snapshot) (vpn.Zone, error) {
 	zone := vpn.Zone{}
 	for _, member := range s.State.Members {
@@ -111,7 +110,7 @@ func (c *DNSController) zone(s *site.Snapshot) (vpn.Zone, error) {
 	return zone, err
 }
 
-// DNSRecords returns the records that operators set.
+// DNSRecords returns the user-defined DNS records.
 func DNSRecords(view decisions.View) ([]api.DNSRecord, error) {
 	all := []api.DNSRecord{}
 	for _, e := range view.List(roles.PrefixDNS) {

@@ -1,3 +1,3 @@
-// Package network has a node's end of the mesh as the site decided it: the VPN's device and its peers, names, the
-// virtual address that the masters hold in turn, and the addresses of the machine's own cards.
+// Package network reconciles a node's networking with the ledger: the VPN device and its peers, DNS, the virtual IP
+// that moves between the masters, and the addresses of the machine's own interfaces.
 package network

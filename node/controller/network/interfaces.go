@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// Interfaces are the network cards of this machine. By default all of them lead to it; p2p.lan names the one that does, or
-// its network, for the mesh, for WireGuard and for Kubernetes alike.
+// Interfaces selects among this machine's network interfaces. By default all are used. p2p.lan restricts them by name
+// or network, for the mesh, WireGuard and Kubernetes alike.
 type Interfaces struct {
 	LAN []string // p2p.lan
 
@@ -26,11 +26,11 @@ func (ifs Interfaces) All() ([]netip.Prefix, error) {
 	return slices.DeleteFunc(prefixes, func(p netip.Prefix) bool { return ifs.local.isVIP(p.Addr()) }), err
 }
 
-// addressCacheTTL is how long the addresses that the kernel gave are taken for those that the machine has. Each change in the
-// site has three controllers look at them, and where many machines come up at once, the changes are many.
+// addressCacheTTL is how long the kernel's address list is cached. Three controllers read it after each change in the
+// site, and changes are frequent when many machines boot at once.
 const addressCacheTTL = time.Second
 
-// addressCache remembers for a moment what addresses the machine's links have.
+// addressCache briefly caches the addresses of the machine's links.
 type addressCache struct {
 	mu       sync.Mutex
 	prefixes []netip.Prefix
@@ -56,7 +56,7 @@ func (c *addressCache) invalidate() {
 	c.readAt = time.Time{}
 }
 
-// Selected returns those of all by which this machine is known to others.
+// Selected returns the addresses in all that this machine advertises to its peers.
 func (ifs Interfaces) Selected(all []netip.Prefix) []netip.Prefix {
 	if len(ifs.LAN) == 0 {
 		return all
@@ -105,7 +105,7 @@ func ChooseLANAddress(prefixes []netip.Prefix, known netip.Addr, isClaimed func(
 	return netip.Addr{}, errors.New("this node has no address on any link that p2p.lan allows")
 }
 
-// LinkWith is the name of the interface that has an address, "" if none has.
+// LinkWith returns the name of the interface that has address, or "" if none does.
 func LinkWith(address netip.Addr) string {
 	links, err := net.Interfaces()
 	if err != nil {
@@ -114,7 +114,7 @@ func LinkWith(address netip.Addr) string {
 	for _, link := range links {
 		addresses, err := link.Addrs()
 		if err != nil {
-			continue // it went away meanwhile
+			continue // the link was just removed
 		}
 		for _, a := range addresses {
 			if p, err := netip.ParsePrefix(a.String()); err == nil && p.Addr() == address {

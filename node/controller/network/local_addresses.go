@@ -19,20 +19,20 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// LocalAddresses is where this machine stands among its networks: which addresses are its own, and which lead to no node, for
-// they are the mesh's, of pods and services, or somebody's for the time being.
+// LocalAddresses classifies addresses for this machine: which are its own, and which identify no node because they
+// belong to the mesh, to pods and services, or to the virtual IP.
 type LocalAddresses struct {
 	Config *config.Config
-	// LocalPolicy is the policy by this node's own configuration, which all machines share.
+	// LocalPolicy is the policy in this node's own configuration, which all machines share.
 	LocalPolicy roles.Policy
 	Site        interface{ LedgerState() roles.State }
 	Facts       FactSource
 	// Host holds nil until the control plane has started.
 	Host   *atomic.Pointer[p2p.Host]
 	Tokens *TokenStore
-	// DataMarkerPath is the file that has the address by which Kubernetes knows this node.
+	// DataMarkerPath is the file that records this node's Kubernetes address.
 	DataMarkerPath string
-	Port           int // of WireGuard
+	Port           int // WireGuard's port
 
 	cache addressCache
 }
@@ -48,16 +48,16 @@ func (l *LocalAddresses) Interfaces() Interfaces {
 	return Interfaces{LAN: l.Config.P2P.LAN, local: l}
 }
 
-// Invalidate tells that the machine's addresses are others from now on.
+// Invalidate discards the cached addresses after they have changed.
 func (l *LocalAddresses) Invalidate() { l.cache.invalidate() }
 
-// isVIP tells the address that the masters hold in turn. It is on this node's links for a time only, so nobody may take
-// it for this node's own. The one of the configuration counts as well: the site may have chosen another just now.
+// isVIP reports whether address is the virtual IP, which is only temporarily on this node and must not be mistaken for
+// its own. The configured VIP also matches, because the site may have just changed it.
 func (l *LocalAddresses) isVIP(address netip.Addr) bool {
 	return address.IsValid() && (address == l.Config.KubeVIP.EIP || address == l.Site.LedgerState().Policy.VIP)
 }
 
-// CanHoldVIP tells whether this node has a link for the virtual address that the masters hold in turn, or will.
+// CanHoldVIP reports whether this node has a live link for the site's virtual IP, or else for the configured one.
 func (l *LocalAddresses) CanHoldVIP() bool {
 	address := cmp.Or(l.Site.LedgerState().Policy.VIP, l.Config.KubeVIP.EIP)
 	if !address.IsValid() {
@@ -67,8 +67,9 @@ func (l *LocalAddresses) CanHoldVIP() bool {
 	return err == nil
 }
 
-// IsExcluded are the addresses at which no node is, and which others are not told. Those of pods lead over the mesh, too,
-// into it. What a person named is tried all the same, but for the mesh's own: the control plane would run in itself.
+// IsExcluded reports whether address must be neither advertised nor dialled. Pod addresses are excluded because they
+// are routed over the mesh itself. An explicitly configured address is excluded only if it is a mesh address, over
+// which the control plane would tunnel through itself.
 func (l *LocalAddresses) IsExcluded(address netip.Addr, explicit bool) bool {
 	switch {
 	case l.Site.LedgerState().Policy.Range.Contains(address):
@@ -80,7 +81,7 @@ func (l *LocalAddresses) IsExcluded(address netip.Addr, explicit bool) bool {
 	return isPodOrService || l.isVIP(address) || l.onExcludedInterface(address)
 }
 
-// policy is the site's, or before there is one what this node wants it to be.
+// policy returns the site's policy, or the local one before there is a site.
 func (l *LocalAddresses) policy() roles.Policy {
 	if policy := l.Site.LedgerState().Policy; policy.Range.IsValid() {
 		return policy
@@ -88,7 +89,7 @@ func (l *LocalAddresses) policy() roles.Policy {
 	return l.LocalPolicy
 }
 
-// IsLocal tells whether an address is on a LAN of this machine's, and not on the mesh, which leads everywhere.
+// IsLocal reports whether address is on one of this machine's LANs, and not on the mesh, which may span WANs.
 func (l *LocalAddresses) IsLocal(address netip.Addr) bool {
 	return l.onLAN(address) && !l.Site.LedgerState().Policy.Range.Contains(address)
 }
@@ -97,8 +98,8 @@ func (l *LocalAddresses) onLAN(address netip.Addr) bool {
 	return slices.ContainsFunc(l.Facts.Own().LANs, func(lan netip.Prefix) bool { return lan.Contains(address) })
 }
 
-// onExcludedInterface tells the networks of those of this machine's cards that p2p.lan leaves out. Nobody is reached there,
-// whatever others say: it may be a network that every machine has for itself.
+// onExcludedInterface reports whether address is in the network of an interface that p2p.lan excludes. Peers are never
+// dialled there, whatever they advertise, because each machine may have its own private network with that range.
 func (l *LocalAddresses) onExcludedInterface(address netip.Addr) bool {
 	if len(l.Config.P2P.LAN) == 0 {
 		return false
@@ -110,7 +111,8 @@ func (l *LocalAddresses) onExcludedInterface(address netip.Addr) bool {
 	})
 }
 
-// ReportFacts puts into this node's facts where others reach it, and what of its networks those of the site must not hide.
+// ReportFacts adds this node's endpoints to its facts, and the networks and addresses that the site's ranges must not
+// overlap.
 func (l *LocalAddresses) ReportFacts(f *site.Facts) error {
 	all, err := l.Interfaces().All()
 	if err != nil {
@@ -134,9 +136,9 @@ func (l *LocalAddresses) RangeConflict() condition.Condition {
 	return condition.KubernetesRangeConflict.New("address", address, "range", network, "flag", flag)
 }
 
-// LANAddress is where Kubernetes finds this node off the mesh: the address that it is known by while the node has it,
-// so that another uplink changes nothing, else the first on its own links. Etcd knows a master by the one that it
-// joined with, and K3s refuses to start under another (history S19). The link with it is "" while that is down.
+// LANAddress returns this node's Kubernetes address off the mesh, and its link, which is "" while it is down. It
+// prefers the recorded address while the node has it, so that a new uplink changes nothing, and otherwise takes the
+// first local one. Etcd identifies a master by the address with which it joined, and K3s refuses to start with another.
 func (l *LocalAddresses) LANAddress() (address netip.Addr, link string, err error) {
 	marker, err := kubernetes.ReadDataMarker(l.DataMarkerPath)
 	if err != nil {
@@ -153,12 +155,12 @@ func (l *LocalAddresses) LANAddress() (address netip.Addr, link string, err erro
 	return address, LinkWith(address), nil
 }
 
-// Underlay is, of this node's own addresses, the one that others are told for Kubernetes off the mesh. That of a master
-// which has moved is still the one that etcd lists.
+// Underlay returns the address that this node advertises for Kubernetes off the mesh. A master whose address has
+// changed still advertises the one that etcd lists.
 func (l *LocalAddresses) Underlay(own []netip.Prefix) netip.Addr {
 	marker, err := kubernetes.ReadDataMarker(l.DataMarkerPath)
 	if err != nil {
-		return netip.Addr{} // K3s's controller says so
+		return netip.Addr{} // the K3s controller reports the error
 	}
 	if marker.Address.IsValid() && !l.Config.UsesMesh() {
 		return marker.Address
@@ -177,8 +179,8 @@ func (l *LocalAddresses) isClaimedByPeer(address netip.Addr) bool {
 	})
 }
 
-// ExtraAddresses are the addresses beside this node's own that the site's networks must not hide: those of its other cards, and
-// what its configuration names: where to look for others, a proxy, a datastore.
+// ExtraAddresses returns the other addresses that the site's ranges must not contain: those of unselected interfaces,
+// and configured servers such as bootstrap peers, a proxy or a datastore.
 func (l *LocalAddresses) ExtraAddresses(all, own []netip.Prefix) []netip.Addr {
 	var extra []netip.Addr
 	for _, prefix := range all {

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// MemberSet is who belongs to this node's site, by the decisions that it knows. The mesh asks for every peer and every
-// packet of gossip, so the answers are kept until the next decision.
+// MemberSet holds the members of this node's site, according to the local ledger. The mesh queries it for every peer
+// and gossip packet, so results are cached until the ledger changes.
 type MemberSet struct {
 	Self   peer.ID
 	Ledger interface{ View() decisions.View }
@@ -25,7 +25,7 @@ type MemberSet struct {
 }
 
 type memberCache struct {
-	index    uint64    // of the decisions
+	index    uint64    // the ledger index
 	others   []peer.ID // the members without this node
 	topology *p2p.Topology
 	statuses sync.Map // identity.MembershipStatus by peer.ID
@@ -43,8 +43,7 @@ func (m *MemberSet) load() (*memberCache, decisions.View) {
 	return cached, view
 }
 
-// Others are the other nodes of the site; nobody where there is none, and c is nil. The list is shared:
-// nobody writes into it.
+// Others returns the other nodes of the site, or nil if m is nil. The caller must not modify the result.
 func (m *MemberSet) Others() []peer.ID {
 	if m == nil {
 		return nil
@@ -53,7 +52,8 @@ func (m *MemberSet) Others() []peer.ID {
 	return cached.others
 }
 
-// Topology are whom this node stays connected to; nil for a nil c: whoever looks for a site talks to everybody.
+// Topology returns the peers that this node stays connected to. It returns nil if m is nil, because a node without a
+// site connects to all peers.
 func (m *MemberSet) Topology() *p2p.Topology {
 	if m == nil {
 		return nil
@@ -62,7 +62,7 @@ func (m *MemberSet) Topology() *p2p.Topology {
 	return cached.topology
 }
 
-// Status is what the decisions say of a node.
+// Status returns a node's membership status according to the ledger.
 func (m *MemberSet) Status(id peer.ID) identity.MembershipStatus {
 	cached, view := m.load()
 	if cached, ok := cached.statuses.Load(id); ok {
@@ -77,7 +77,7 @@ func (m *MemberSet) Status(id peer.ID) identity.MembershipStatus {
 	case isUser:
 		s = identity.StatusUser
 	default:
-		return identity.StatusUnknown // not kept: strangers are without number
+		return identity.StatusUnknown // not cached, because unknown peers are unbounded
 	}
 	cached.statuses.Store(id, s)
 	return s

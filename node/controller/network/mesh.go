@@ -38,10 +38,10 @@ type PathStarter interface {
 	StartPaths(device *vpn.VPN, changed func()) (*vpn.PathManager, error)
 }
 
-// Mesh is this node's end of the VPN. It outlives a member's ledger, and where the kernel carries it the agent.
+// Mesh is this node's end of the VPN. It outlives a member's ledger, and a kernel device also outlives the agent.
 type Mesh struct {
 	MeshConfig
-	publicKey wgtypes.Key // of Key; to derive it takes longer than most runs do
+	publicKey wgtypes.Key // cached, because deriving it from Key takes longer than most runs
 
 	mu      sync.Mutex
 	device  *vpn.VPN // nil until this node has an address
@@ -52,7 +52,7 @@ type Mesh struct {
 	applied appliedConfig
 }
 
-// NewMesh makes no device before it is needed.
+// NewMesh returns a Mesh. The device is created when it is first needed.
 func NewMesh(cfg MeshConfig) *Mesh { return &Mesh{MeshConfig: cfg, publicKey: cfg.Key.PublicKey()} }
 
 // apply configures the device of the node self, and returns the conditions of its peers.
@@ -61,7 +61,7 @@ func (m *Mesh) apply(self roles.NodeID, config vpn.Config) (problems condition.L
 	previous, address := m.peers, config.Address.Addr()
 	m.mu.Unlock()
 	if len(previous) == 0 {
-		// The device has outlived an agent. If it is gone, ConfiguredPeers makes a blank one.
+		// The device may have outlived a previous agent. If it is gone, ConfiguredPeers creates an empty one.
 		m.applied.invalidate()
 		if previous, err = m.device.ConfiguredPeers(config.Peers); err != nil {
 			return nil, err
@@ -101,19 +101,19 @@ func (m *Mesh) apply(self roles.NodeID, config vpn.Config) (problems condition.L
 	return problems, nil
 }
 
-// Address is the one that the device has; the zero one without a device.
+// Address returns the device's address, or the zero value if there is no device.
 func (m *Mesh) Address() netip.Addr {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.address
 }
 
-// HasAddress tells whether the device has this node's address. Where Muster makes none, nobody waits for it.
+// HasAddress reports whether the device has address. It is always true if Muster is configured to create no device.
 func (m *Mesh) HasAddress(address netip.Addr) bool {
 	return !m.Create || (address.IsValid() && m.Address() == address)
 }
 
-// Mode says who carries the packets, "" while nobody does.
+// Mode returns the device's implementation, or "" if there is no device.
 func (m *Mesh) Mode() string {
 	if device := m.current(); device != nil {
 		return string(device.Mode())
@@ -121,7 +121,7 @@ func (m *Mesh) Mode() string {
 	return ""
 }
 
-// ReportFacts puts into this node's facts its key, and the endpoints that routers made of its own, as peers see them.
+// ReportFacts adds this node's public key to its facts, and its endpoints behind NAT as peers observe them.
 func (m *Mesh) ReportFacts(f *site.Facts) {
 	if m.Create {
 		f.VPN.PublicKey = m.publicKey.String()
@@ -133,7 +133,7 @@ func (m *Mesh) ReportFacts(f *site.Facts) {
 	}
 }
 
-// Peers are those of the device, and what went to and fro.
+// Peers returns the device's peers and their traffic counters.
 func (m *Mesh) Peers() ([]vpn.PeerStatus, error) {
 	if device := m.current(); device != nil {
 		return device.Peers()
@@ -141,9 +141,9 @@ func (m *Mesh) Peers() ([]vpn.PeerStatus, error) {
 	return nil, nil
 }
 
-// HandshakenPeers are the nodes that WireGuard has shaken hands with.
+// HandshakenPeers returns the nodes that have completed a WireGuard handshake.
 func (m *Mesh) HandshakenPeers() map[peer.ID]bool {
-	peers, _ := m.Peers() // a device that is gone the next Run reports
+	peers, _ := m.Peers() // the next Reconcile reports a missing device
 	all := map[peer.ID]bool{}
 	for _, p := range peers {
 		if id, err := peer.Decode(p.ID); err == nil && !p.LastHandshake.IsZero() {
@@ -183,7 +183,7 @@ func (m *Mesh) current() *vpn.VPN {
 	return m.device
 }
 
-// open may take long, and nobody who asks for this node's status waits for it.
+// open creates the device. That may be slow, so it does not hold the lock that status requests need.
 func (m *Mesh) open() error {
 	if m.current() != nil {
 		return nil
@@ -209,11 +209,12 @@ func (m *Mesh) open() error {
 	return nil
 }
 
-// markerPath is there from before the device is made until it is gone; both end with the boot.
+// markerPath returns the file that exists from before the device is created until it is removed. Neither survives a
+// reboot.
 func (m *Mesh) markerPath() string { return filepath.Join(m.RunDir, "vpn") }
 
-// remove takes the device away that this agent made, or one before it that had another configuration, and leaves that
-// of another agent of this machine alone.
+// remove deletes the device that this agent created, or a predecessor with another configuration. It keeps the device
+// of another agent on this machine.
 func (m *Mesh) remove() error {
 	if _, err := os.Stat(m.markerPath()); errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -227,7 +228,7 @@ func (m *Mesh) remove() error {
 	return os.Remove(m.markerPath())
 }
 
-// Close ends what the agent does for the device. The device stays.
+// Close stops managing the device, but does not remove it.
 func (m *Mesh) Close() error {
 	m.mu.Lock()
 	device, paths := m.device, m.paths

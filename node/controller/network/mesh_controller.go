@@ -77,10 +77,10 @@ func (c *MeshController) peer(s *site.Snapshot, id roles.NodeID, local []netip.P
 	if !decided || !known || !ok {
 		return vpn.Peer{}, false
 	}
-	// An endpoint in the mesh, or in the network of pods, would lead the tunnel through itself.
+	// An endpoint in the mesh or the pod network would route the tunnel through itself.
 	candidates := slices.DeleteFunc(append(vpn.OrderCandidates(facts.VPN.Candidates, local),
 		facts.VPN.Observed...), func(at netip.AddrPort) bool {
-		// Behind VirtualBox's NAT every machine has one address, and would shake hands with itself.
+		// Behind VirtualBox's NAT all machines have the same address, so this node would handshake with itself.
 		own := slices.ContainsFunc(local, func(lan netip.Prefix) bool { return lan.Addr() == at.Addr() })
 		return (own && int(at.Port()) == c.Mesh.Port) || c.Addresses.IsExcluded(at.Addr(), false)
 	})

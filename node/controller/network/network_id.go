@@ -17,9 +17,8 @@ var ErrNetworkIDMismatch = errors.New("the state directory belongs to another me
 // IDFile in the state directory holds the network_id of the site that this node belongs to.
 const IDFile = "network_id"
 
-// CheckID refuses to run a member in a mesh of another network_id: two IDs
-// are two meshes, and the member would lead the newcomers of one into the site of
-// the other.
+// CheckID returns an error if this node is a member of a site with another network_id. Different IDs are different
+// meshes, and the member would lead the joining nodes of one into the site of the other.
 func CheckID(stateDir, own string) error {
 	site, err := os.ReadFile(filepath.Join(stateDir, IDFile))
 	switch {
@@ -35,7 +34,7 @@ func CheckID(stateDir, own string) error {
 	return nil
 }
 
-// SaveID notes the mesh that this node is a member in.
+// SaveID records the network_id of this node's site, unless one is recorded already.
 func SaveID(stateDir, own string) error {
 	path := filepath.Join(stateDir, IDFile)
 	if _, err := os.Stat(path); err == nil {

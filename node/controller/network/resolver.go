@@ -22,30 +22,30 @@ import (
 )
 
 const (
-	// dnsProbeInterval and dnsRetryInterval are between two questions: to a resolver that is as it was, and to one that is lost.
-	// A question costs less than 1 kB.
+	// dnsProbeInterval is the normal time between two probes, and dnsRetryInterval applies while the resolver is lost.
+	// A probe costs less than 1 kB.
 	dnsProbeInterval = 10 * time.Minute
 	dnsRetryInterval = time.Minute
 	dnsProbeTimeout  = 10 * time.Second
 )
 
-// ResolverMonitor finds out whether this machine's resolver answers, as it did before the image that runs.
+// ResolverMonitor checks whether this machine's resolver still works as it did before the running image.
 type ResolverMonitor struct {
 	controller.Env
 
-	// Path is of the file that is there if the resolver answered last. An image on trial does not remove it.
+	// Path is a marker file that exists if the last probe succeeded. It is not removed while an image is on trial.
 	Path string
-	// Probe puts a question to the machine's resolver.
+	// Probe reports whether the machine's resolver responds.
 	Probe func(context.Context) bool
 
 	lastProbe time.Time
 
 	mu       sync.Mutex
-	resolves bool // when it was last asked
-	lost     bool // it did once, and does not
+	resolves bool // the last probe succeeded
+	lost     bool // an earlier probe succeeded, but the last one failed
 }
 
-// ReportFacts puts into this node's facts whether its resolver answered when it was last asked.
+// ReportFacts adds the result of the last probe to this node's facts.
 func (r *ResolverMonitor) ReportFacts(f *site.Facts) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -67,7 +67,7 @@ func (r *ResolverMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 	return r.Failure(s).List(), err
 }
 
-// probeIfDue asks the resolver when it is time to.
+// probeIfDue probes the resolver if the interval has passed.
 func (r *ResolverMonitor) probeIfDue(ctx context.Context, onTrial bool) error {
 	r.mu.Lock()
 	was, lost := r.resolves, r.lost
@@ -137,8 +137,8 @@ type peerResolver struct {
 }
 
 // resolvingPeer reports whether names resolve on a LAN with these other nodes, and names one of them. The result can
-// roll back an image or a configuration, and any token holder can run a worker. So workers count only on a LAN without
-// another master, and only if all of them agree.
+// roll back an image or a configuration, and any token holder can run a worker. So workers are considered only on a LAN
+// without another master, and only if all of them agree.
 func resolvingPeer(masters, workers []peerResolver) (node roles.NodeID, resolves bool) {
 	for _, master := range masters {
 		if master.up {
@@ -158,9 +158,9 @@ func shareLAN(a, b site.Facts) bool {
 	})
 }
 
-// ProbeResolver asks this machine's resolver for a name that nobody has asked for before, and that does not exist. The
-// machine's own cache would answer for others: systemd-resolved's does so for two hours after the Internet is gone, but
-// not on a machine that has just restarted into another image.
+// ProbeResolver reports whether this machine's resolver responds to a query for a random, nonexistent name. Any other
+// name could come from the local cache: systemd-resolved serves it for two hours after the uplink fails, but not on a
+// machine that has just rebooted into a new image.
 func ProbeResolver(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, dnsProbeTimeout)
 	defer cancel()

@@ -23,29 +23,28 @@ import (
 )
 
 const (
-	// TokenFile holds the token that replaced the configuration's, and those that
-	// it replaced. It lies in the state directory and, where there is one, on the
-	// OEM partition, which a reset keeps: the configuration still has the old
-	// token, with which nobody is let in any more (history S20).
+	// TokenFile holds the token that replaced the configured one, and its predecessors. It is stored in the state
+	// directory and, if there is one, on the OEM partition, which survives a reset. After a reset, the configuration
+	// still has the old token, which no longer admits any node.
 	TokenFile = "token.json"
-	// maxTokenFileSize bounds it in bytes.
+	// maxTokenFileSize is its size limit in bytes.
 	maxTokenFileSize = 32 << 10
 )
 
-// Tokens is what a site's tokens are and were: in the ledger it is sealed to
-// every member, on disk it is the override of the configuration's.
+// Tokens holds a site's current and previous tokens. In the ledger it is sealed to every member. On disk it overrides
+// the configured token.
 type Tokens struct {
 	Version int    `json:"version"`
 	Epoch   uint64 `json:"epoch"`
 	Current string `json:"current"`
-	// Previous are those replaced, newest first.
+	// Previous holds the replaced tokens, newest first.
 	Previous []string `json:"previous,omitempty"`
-	// Overrides is, on disk, the public label of the configuration's token: after
-	// more rotations than Previous holds it is what tells that this file replaces it.
+	// Overrides is, on disk, the public label of the configured token. It shows that this file replaces that token,
+	// even after more rotations than Previous holds.
 	Overrides string `json:"overrides,omitempty"`
 }
 
-// ParseTokens reads a file or a secret. No error holds a piece of a token.
+// ParseTokens parses a token file or secret. Its errors never contain part of a token.
 func ParseTokens(b []byte) (Tokens, error) {
 	var t Tokens
 	if len(b) > maxTokenFileSize {
@@ -62,7 +61,7 @@ func ParseTokens(b []byte) (Tokens, error) {
 	return t, err
 }
 
-// Networks derives what the mesh needs of them.
+// Networks derives the mesh's keys from the tokens.
 func (t Tokens) Networks(networkID string) (token.Networks, error) {
 	present, err := token.Parse(t.Current)
 	if err != nil {
@@ -79,8 +78,7 @@ func (t Tokens) Networks(networkID string) (token.Networks, error) {
 	return n, nil
 }
 
-// Next replaces the present token by another, of the same name and bootstrap
-// addresses.
+// Next returns the tokens after a rotation. The new token has the same name and bootstrap addresses.
 func (t Tokens) Next() (Tokens, error) {
 	old, err := token.Parse(t.Current)
 	if err != nil {
@@ -97,7 +95,7 @@ func (t Tokens) Next() (Tokens, error) {
 	}, nil
 }
 
-// contains reports whether a token is the present one or one of those replaced.
+// contains reports whether tok is the current token or a previous one.
 func (t Tokens) contains(tok token.Token) bool {
 	n, err := t.Networks("")
 	if err != nil {
@@ -107,14 +105,14 @@ func (t Tokens) contains(tok token.Token) bool {
 	return n.Current.Equal(own) || slices.ContainsFunc(n.Previous, own.Equal)
 }
 
-// Encode returns them as ParseTokens reads them.
+// Encode returns the encoding that ParseTokens reads.
 func (t Tokens) Encode() ([]byte, error) { return json.Marshal(t) }
 
-// String and its like keep tokens out of logs.
+// String and GoString keep tokens out of logs.
 func (t Tokens) String() string   { return "[tokens]" }
 func (t Tokens) GoString() string { return "[tokens]" }
 
-// TokenStore is which tokens this node goes by, and where it keeps them.
+// TokenStore holds and persists the tokens that this node uses.
 type TokenStore struct {
 	files      []string
 	networkID  string
@@ -122,12 +120,11 @@ type TokenStore struct {
 
 	mu             sync.Mutex
 	current        Tokens
-	hasForeignFile bool // a file holds another site's, of which this node may still be
+	hasForeignFile bool // a file holds the tokens of another site, to which this node may still belong
 }
 
-// OpenTokenStore starts from the configuration's token, or from the one that replaced
-// it while this node was a member. One on disk that has nothing to do with the
-// configuration's is of another site, and a warning.
+// OpenTokenStore returns a store with the configured token, or with its replacement from the first matching file. A
+// file that is unrelated to the configured token belongs to another site, and yields a warning.
 func OpenTokenStore(configured token.Token, networkID string, files ...string) (*TokenStore, condition.List) {
 	var warnings condition.List
 	s := &TokenStore{
@@ -160,17 +157,18 @@ func OpenTokenStore(configured token.Token, networkID string, files ...string) (
 
 func tokenLabel(t token.Token) string { return t.Network("").Label("token") }
 
-// Tokens are those that this node goes by.
+// Tokens returns the tokens that this node uses.
 func (s *TokenStore) Tokens() Tokens {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.current
 }
 
-// Name is what people call the network: the name in its token, or its network_id, which is the same for most.
+// Name returns the network's display name: the name in its token, or else its network_id, which most networks share.
 func (s *TokenStore) Name() string { return cmp.Or(s.configured.Name(), s.networkID) }
 
-// Networks are what the mesh needs of them. They cannot fail for what was parsed before it was kept.
+// Networks derives the mesh's keys from the current tokens. That cannot fail, because they were validated before they
+// were stored.
 func (s *TokenStore) Networks() token.Networks {
 	n, err := s.Tokens().Networks(s.networkID)
 	if err != nil {
@@ -179,7 +177,7 @@ func (s *TokenStore) Networks() token.Networks {
 	return n
 }
 
-// Save makes t the tokens that this node goes by, on disk first.
+// Save persists t and makes it current. It takes effect even if a write fails.
 func (s *TokenStore) Save(t Tokens) error {
 	onDisk := t
 	if !s.hasForeignFile || t.contains(s.configured) {
@@ -191,7 +189,7 @@ func (s *TokenStore) Save(t Tokens) error {
 	}
 	var all error
 	for i, path := range s.files {
-		// The first is the state directory's and has to be there.
+		// The first file is in the state directory, and is mandatory.
 		if _, err := os.Stat(filepath.Dir(filepath.Dir(path))); i > 0 && err != nil {
 			continue
 		}
@@ -217,17 +215,17 @@ type TokenRotation struct {
 
 	Tokens  *TokenStore
 	Secrets Secrets
-	// Mesh admits by the tokens, Discovery finds others by them.
+	// Mesh uses the tokens for admission, and Discovery to find peers.
 	Mesh interface {
 		Networks() token.Networks
 		SetNetworks(token.Networks) error
 	}
 	Discovery interface{ SetNetworks(token.Networks) }
 
-	saved bool // on disk, in this life
+	saved bool // this process has persisted the tokens
 }
 
-// Secrets opens what is sealed to this node; *member.Secrets does.
+// Secrets decrypts the secrets that are sealed to this node. *member.Secrets implements it.
 type Secrets interface {
 	Open(view decisions.View, name string) (string, error)
 }
@@ -247,7 +245,7 @@ func (r *TokenRotation) Reconcile(_ context.Context, s *site.Snapshot) (conditio
 		return nil, err
 	}
 	if !ok {
-		// A token that was replaced in another site of this machine, before a reset, is this one's first.
+		// A token that was rotated in this machine's previous site, before a reset, is this site's first.
 		if n := r.Mesh.Networks(); s.IsFounded() && roles.EnrolmentEpoch(s.View) == 0 && n.Epoch != 0 {
 			n.Epoch = 0
 			return nil, r.Mesh.SetNetworks(n)
@@ -272,8 +270,8 @@ func (r *TokenRotation) Reconcile(_ context.Context, s *site.Snapshot) (conditio
 	return nil, stored
 }
 
-// ReadTokens returns the tokens that the site has decided on; ok is false while the first one still holds, or the
-// secret has not been sealed to this node yet.
+// ReadTokens returns the site's tokens from the ledger. ok is false if the token was never rotated, or the secret is
+// not sealed to this node yet.
 func ReadTokens(secrets Secrets, view decisions.View) (t Tokens, ok bool, err error) {
 	secret, err := secrets.Open(view, roles.SecretNetworkToken)
 	if err != nil || secret == "" {

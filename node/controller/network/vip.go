@@ -17,12 +17,11 @@ import (
 )
 
 const (
-	// vipAnnouncements at first, one with each renewal, in case the first gets
-	// lost; then one each vipAnnounceInterval, for a switch that forgot.
+	// The VIP is announced with each of the first vipAnnouncements renewals, in case one is lost, and then every
+	// vipAnnounceInterval, to refresh the tables of switches.
 	vipAnnouncements    = 3
 	vipAnnounceInterval = time.Minute
-	// vipRenewSlack is by how much a renewal may come before it is due, so that it is
-	// not put off by a whole period.
+	// vipRenewSlack allows a slightly early renewal, so that it is not delayed by a whole period.
 	vipRenewSlack = 500 * time.Millisecond
 )
 
@@ -30,7 +29,7 @@ const (
 type VIPLedger interface {
 	View() decisions.View
 	IsCoordinator() bool
-	Sync(ctx context.Context) error // returns once View holds what a majority had decided before
+	Sync(ctx context.Context) error // returns once View holds all entries that were committed before the call
 }
 
 // VIPSite supplies the state of the site; *site.Watcher implements it.
@@ -51,8 +50,8 @@ type VIP struct {
 	// Interface is the link for the address. If it is empty, the link whose network contains the address is used.
 	Interface string
 
-	// address is on link until the lease of grant fence ends, which runs from
-	// asked; the zero address when this node has none.
+	// address is assigned to link until the lease of grant fence, which began at leaseStart, expires. It is zero while
+	// this node does not hold the VIP.
 	address    netip.Addr
 	link       string
 	fence      uint64
@@ -61,10 +60,10 @@ type VIP struct {
 	announced     int
 	lastAnnounced time.Time
 
-	// revokedAt is when this node first saw grant revokedFence taken away.
+	// revokedAt is when this node first saw that grant revokedFence was revoked.
 	revokedAt    time.Time
 	revokedFence uint64
-	// notServingSince is since when the coordinator has seen an API server not answer.
+	// notServingSince records when the coordinator first saw each master's API server down.
 	notServingSince map[roles.NodeID]time.Time
 }
 
@@ -103,7 +102,7 @@ func (v *VIP) observeRevocation(r roles.VIP) {
 	}
 }
 
-// renew renews the address on this node, or takes it off.
+// renew renews the address on this node, or removes it.
 func (v *VIP) renew(ctx context.Context, address netip.Addr) (condition.List, error) {
 	if v.address.IsValid() && v.address != address {
 		if err := v.drop("the site's virtual address is another now"); err != nil {
@@ -118,8 +117,7 @@ func (v *VIP) renew(ctx context.Context, address netip.Addr) (condition.List, er
 		return nil, v.release(ctx, address, record)
 	}
 	if v.fence != record.Value.Fence || time.Since(v.leaseStart) >= planner.VIPRenewInterval-vipRenewSlack {
-		// The lease runs from before the question: what the ledger then says was
-		// true at that moment.
+		// The lease starts before the Sync, because the result is known to be valid only as of that moment.
 		start := time.Now()
 		if err := v.Raft.Sync(ctx); err != nil {
 			if planner.VIPLifetime(0, time.Since(v.leaseStart)) == 0 {
@@ -140,14 +138,14 @@ func (v *VIP) renew(ctx context.Context, address netip.Addr) (condition.List, er
 	return nil, nil
 }
 
-// isHolder tells whether the ledger's copy says that this node holds the address.
+// isHolder reports whether the local ledger names this node as the holder.
 func (v *VIP) isHolder() (roles.Record[roles.VIP], bool) {
 	record, granted, err := roles.Read[roles.VIP](v.Raft.View(), roles.KeyVIP)
 	held := record.Value.Status == roles.VIPHeld && record.Value.Holder == v.Self
 	return record, err == nil && granted && held
 }
 
-// assign puts the address on its link for what is left of the lease.
+// assign adds the address to its link for the remainder of the lease.
 func (v *VIP) assign(address netip.Addr) error {
 	link, err := iface.FindLiveLink(v.Interface, address)
 	if err != nil {
@@ -165,8 +163,8 @@ func (v *VIP) assign(address netip.Addr) error {
 	if err := iface.AddVIP(link, address, seconds); err != nil {
 		return err
 	}
-	// A process that was stopped between the two lines above has just put on what
-	// may be somebody else's by now. It tells nobody and takes it off again.
+	// If the process was frozen just before AddVIP, another node may hold the address by now. In that case, remove it
+	// again without announcing it.
 	fresh := !v.address.IsValid()
 	v.address, v.link = address, link
 	if planner.VIPLifetime(0, time.Since(v.leaseStart)) == 0 {
@@ -184,8 +182,7 @@ func (v *VIP) assign(address netip.Addr) error {
 	return nil
 }
 
-// drop takes the address off. What an earlier agent put on is the kernel's to
-// drop.
+// drop removes the address. One that an earlier agent added is left to expire in the kernel.
 func (v *VIP) drop(reason string) error {
 	if !v.address.IsValid() {
 		return nil
@@ -199,13 +196,13 @@ func (v *VIP) drop(reason string) error {
 	return nil
 }
 
-// release says that the address, taken away from this node, is off its links,
-// so that the next one need not wait for the lease to end.
+// release commits that this node has removed a revoked address, so that the next holder need not wait for the lease to
+// expire.
 func (v *VIP) release(ctx context.Context, address netip.Addr, record roles.Record[roles.VIP]) error {
 	if record.Value.Status != roles.VIPRevoked || record.Value.Holder != v.Self {
 		return nil
 	}
-	// An agent before this one may have put the address on. Then v does not know of it.
+	// A previous agent may have added the address, in which case v.address is unset.
 	if address.IsValid() {
 		if err := iface.RemoveVIP(address); err != nil {
 			return err
@@ -215,7 +212,7 @@ func (v *VIP) release(ctx context.Context, address netip.Addr, record roles.Reco
 	return v.propose(ctx, record)
 }
 
-// grant decides who holds the address while this node is the coordinator.
+// grant selects the holder of the address. It runs on the coordinator.
 func (v *VIP) grant(ctx context.Context) (condition.List, error) {
 	s, err := v.Site.Snapshot()
 	if err != nil {
@@ -250,7 +247,7 @@ func (v *VIP) grant(ctx context.Context) (condition.List, error) {
 	return conditions, nil
 }
 
-// eligibility is what the masters say of themselves and the address.
+// eligibility returns each master's ability to hold the address, from its facts.
 func (v *VIP) eligibility(s *site.Snapshot) map[roles.NodeID]planner.VIPCandidate {
 	if v.notServingSince == nil {
 		v.notServingSince = map[roles.NodeID]time.Time{}
@@ -275,7 +272,7 @@ func (v *VIP) eligibility(s *site.Snapshot) map[roles.NodeID]planner.VIPCandidat
 	return all
 }
 
-// propose writes the record if nobody else has since it was read.
+// propose commits the record, unless it has changed since it was read.
 func (v *VIP) propose(ctx context.Context, record roles.Record[roles.VIP]) error {
 	if _, err := site.Commit(ctx, v.Ledger, roles.KeyVIP, record, decisions.Txn{}); err != nil {
 		return fmt.Errorf("virtual address: %w", err)

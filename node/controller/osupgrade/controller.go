@@ -25,8 +25,8 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// Controller compares the machine's image with the site's target, so a machine that was off catches up by itself. It is
-// the [restart.Handler] for upgrades.
+// Controller compares the machine's image with the site's target, so a machine that was offline catches up
+// automatically. It is the [restart.Handler] for upgrades.
 type Controller struct {
 	controller.Env
 
@@ -53,7 +53,7 @@ type persistedState struct {
 	// distinguish its own upgrades from manual ones.
 	Armed      string `json:"armed,omitempty"`
 	LastChange string `json:"last_change,omitempty"`
-	// K3s has the minor version of K3s in each image that has run, by digest.
+	// K3s holds the minor version of K3s in each image that has run, by digest.
 	K3s map[string]int `json:"k3s,omitempty"`
 }
 
@@ -120,7 +120,7 @@ func (c *Controller) conditions(at rollout.Progress) condition.List {
 }
 
 // Request implements [restart.Handler]. The coordinator grants the leases of a rollout without a request, so the only
-// request is that of a node whose K3s does not fit the masters'.
+// request is that of a node whose K3s version is incompatible with the masters'.
 func (c *Controller) Request() restart.Request {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -137,7 +137,7 @@ func (c *Controller) setRequest(request restart.Request) {
 	}
 }
 
-// Prepare implements [restart.Handler]. It checks that an operator has not changed the slots in the meantime.
+// Prepare implements [restart.Handler]. It checks that no user has changed the slots in the meantime.
 func (c *Controller) Prepare(ctx context.Context, s *site.Snapshot, lease rollout.Lease) (condition.Condition, error) {
 	c.busy.Lock()
 	defer c.busy.Unlock()
@@ -201,8 +201,8 @@ func (c *Controller) Settled() bool { return c.Inventory != nil && c.Assessor.Is
 // masterDiscoveryDelay is how long a returning node waits to see which K3s the masters run.
 const masterDiscoveryDelay = 15 * time.Second
 
-// K3sBlockedReason returns why K3s must not start yet. After months without power its version may not fit the masters',
-// so the node takes their image first. It does not wait for an image that it cannot get.
+// K3sBlockedReason returns why K3s must not start yet. After months without power, its version may be incompatible with
+// the masters', so the node upgrades to their image first. It does not wait for an image that it cannot get.
 func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 	target := s.RolloutState.Target.K3sMinor
 	if c.Inventory == nil || target == 0 {
@@ -227,7 +227,7 @@ func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
 	return condition.First(at.Conditions...)
 }
 
-// holdIfChanged excludes this node from the rollout if an operator has chosen its image.
+// holdIfChanged excludes this node from the rollout if a user has chosen its image.
 func (c *Controller) holdIfChanged(ctx context.Context, s *site.Snapshot) (held bool, err error) {
 	change := c.Inventory.LastChange()
 	isManual := change.Image != "" && change.Image != c.state.Armed && !s.RolloutState.Target.Matches(change.Image)
@@ -288,7 +288,7 @@ func (c *Controller) open(ctx context.Context) error {
 	return err
 }
 
-// updateState changes the state, on the disk first.
+// updateState persists a change to the state, and then applies it in memory.
 func (c *Controller) updateState(change func(*persistedState)) error {
 	next := c.state
 	change(&next)

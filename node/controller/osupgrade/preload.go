@@ -12,10 +12,11 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// Preloader gives the running K3s the add-on images of the staged OS image. The first upgraded master moves CoreDNS and
-// the other add-ons to those images on every node, so a node reports an OS image as staged only after this step.
+// Preloader imports the add-on images of the staged OS image into the running K3s. The first upgraded master moves
+// CoreDNS and the other add-ons to those images on every node, so a node reports an OS image as staged only after this
+// step.
 //
-// It never blocks a rollout, which may be the cure for the node: it is postponed while the Node is not Ready, and a
+// It never blocks a rollout, which may be what fixes the node: it is postponed while the Node is not Ready, and a
 // failure is only reported. The result is kept in memory, so the step is repeated after a crash or a reboot.
 type Preloader struct {
 	controller.Env

@@ -18,13 +18,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Follower moves this node to a higher generation of its site's ledger, if a master started it or it is confirmed.
-// From then on the node neither votes nor decides in its own. It only reports any other generation.
+// Follower moves this node to a higher generation of its site's ledger, if a master started it or it is confirmed. The
+// node then no longer votes or commits in its old generation. Any other generation is only reported.
 type Follower struct {
 	controller.Env
 
 	Generations Ledger
-	// Host tells who is connected and which generation each peer claims.
+	// Host lists the connected peers and the generation that each claims.
 	Host   ledger.Host
 	Member Reopener
 
@@ -43,7 +43,7 @@ type Reopener interface {
 // probeInterval is how often a generation that this node does not follow is checked for a confirmation.
 const probeInterval = 5 * time.Second
 
-// Ledger is what of the ledger it needs; *ledger.Ledger is one.
+// Ledger is the part of the ledger that [Follower] needs. *ledger.Ledger implements it.
 type Ledger interface {
 	Site() ledger.Site
 	Status() ledger.Status
@@ -82,7 +82,7 @@ func (f *Follower) Reconcile(ctx context.Context, s *site.Snapshot) (condition.L
 
 // Confirm makes this node alone follow the generation that another node has started, and returns that generation. It is
 // for root on this node. The error wraps api.ErrRefused if no master of such a generation is connected. If the copy
-// cannot be fetched, the node goes on in its own generation.
+// cannot be fetched, the node stays in its own generation.
 func (f *Follower) Confirm(ctx context.Context, by peer.ID) (uint64, error) {
 	ahead, _ := f.peers()
 	for _, next := range f.Generations.Successors(ctx, ahead, by) {
@@ -154,8 +154,8 @@ func (f *Follower) adopt(ctx context.Context, next ledger.Successor, decisions l
 	return f.Member.Reopen(ctx, func(cfg ledger.Config) error { return ledger.Adopt(cfg, decisions) })
 }
 
-// pendingConfirmations tells the worker that started a generation which members do not follow it. A stored confirmation is
-// not enough for a member whose copy is older than the key.
+// pendingConfirmations reports, on the worker that started a generation, which members do not follow it. A stored
+// confirmation is not enough for a member whose copy is older than the key.
 func (f *Follower) pendingConfirmations(s *site.Snapshot, behind []peer.ID) condition.List {
 	behind = slices.DeleteFunc(behind, func(id peer.ID) bool { return !ledger.IsMember(s.View, id) })
 	if len(behind) == 0 {

@@ -23,43 +23,42 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Input is all that a recovery depends on.
+// Input holds all inputs of a recovery plan.
 type Input struct {
 	Self       peer.ID
 	Status     ledger.Status
-	Survey     []ledger.SurveyResult  // this node's first
-	Own        decisions.View         // what this node itself has
-	From       ledger.Snapshot        // the source's
-	State      roles.State            // what it says
-	Facts      map[peer.ID]site.Facts // of others
-	Serving    bool                   // this node's own API server answers
-	EtcdVoters int                    // of its etcd, 0 if it has said nothing of them
+	Survey     []ledger.SurveyResult  // starting with this node's result
+	Own        decisions.View         // this node's copy of the ledger
+	From       ledger.Snapshot        // the copy of [Input.Source]
+	State      roles.State            // From, decoded
+	Facts      map[peer.ID]site.Facts // the facts of other nodes
+	Serving    bool                   // the local API server is serving
+	EtcdVoters int                    // the voters of the local etcd, or 0 if unknown
 	KnownCA    string                 // the hash of the CA on this node's disk, "" if there is none
 	// HasDatastore reports that this node's disk holds the datastore of a server.
 	HasDatastore     bool
-	DatastoreCorrupt bool      // that data: K3s cannot start with it
-	Behind           bool      // the other one of two masters has written without this one's etcd
-	LastInSync       time.Time // when that etcd last had what the others had; zero if that is not known
+	DatastoreCorrupt bool      // K3s cannot start with that datastore
+	Behind           bool      // the other of two masters has written without this one's etcd
+	LastInSync       time.Time // when this etcd was last up to date, or zero if unknown
 	LoseNewer        bool
 	Name             func(peer.ID) string
-	// Backup is set where the cluster goes back to a snapshot that this node keeps of a lost master.
+	// Backup is set if the cluster is restored from a lost master's snapshot that this node stores.
 	Backup *Backup
 
 	ignored []peer.ID // unapproved workers that claim a newer copy or a quorum
 }
 
-// Backup is a snapshot of a cluster whose masters are all lost, with what it takes to go on from it.
+// Backup is a snapshot of a cluster whose masters are all lost, with the secrets that are needed to restore it.
 type Backup struct {
 	Snapshot string // its name on this node
 	Kind     snapshot.Kind
 	CAHash   string
-	// ServerToken is the one that the cluster's keys in the datastore are encrypted with, and Key opened the snapshot.
+	// ServerToken encrypts the cluster's keys in the datastore, and Key decrypted the snapshot.
 	ServerToken, Key string
 	Now              time.Time
 }
 
-// Source is who has most of what was decided in this node's generation; of
-// equals this node.
+// Source returns the node with the newest copy of the ledger in this node's generation. This node wins a tie.
 func (in Input) Source() peer.ID {
 	best := in.Survey[0]
 	for _, s := range in.Survey[1:] {
@@ -71,8 +70,8 @@ func (in Input) Source() peer.ID {
 	return best.Node
 }
 
-// DropUnapproved removes the sightings and facts of unapproved workers. Anyone with the token can be such a worker, and
-// could otherwise block every recovery: nodes cannot be revoked while quorum is lost.
+// DropUnapproved removes the survey results and ledger facts of unapproved workers. Any token holder can run such a
+// worker, and could otherwise block every recovery, because nodes cannot be revoked without quorum.
 func (in *Input) DropUnapproved() {
 	unapproved := func(id peer.ID) bool { return !in.isTrusted(id) && !roles.IsApproved(in.Own, site.NodeID(id)) }
 	in.Survey = slices.DeleteFunc(in.Survey, func(s ledger.SurveyResult) bool {
@@ -134,9 +133,8 @@ func (in Input) isReachable(id peer.ID) bool {
 
 func (in Input) isMaster() bool { return in.State.Roles[site.NodeID(in.Self)].IsMaster() }
 
-// holdsClusterData tells whether a node has what Kubernetes has stored. A master that never
-// joined the cluster, or has wiped and not joined again, is one by name only: to go on
-// from it would have all others wipe the data that there is.
+// holdsClusterData reports whether a node has the cluster's datastore. A master that never joined the cluster, or has
+// wiped and not rejoined, has only the role. Recovering from it would make all other nodes wipe the remaining data.
 func (in Input) holdsClusterData(id peer.ID) bool {
 	epoch, roleGen := in.State.Epoch, in.State.RoleGenerations[site.NodeID(id)]
 	switch {
@@ -153,7 +151,7 @@ func (in Input) holdsClusterData(id peer.ID) bool {
 	return in.Facts[id].Kubernetes.CAHash == epoch.CAHash
 }
 
-// Plan says what would happen, and what speaks against it.
+// Plan describes the effects of a recovery, and what blocks it.
 func (in Input) Plan() api.RecoveryPlan {
 	own := in.Status.Site
 	p := api.RecoveryPlan{
@@ -184,14 +182,14 @@ func (in Input) Plan() api.RecoveryPlan {
 	return p
 }
 
-// masters are who holds the role in the copy.
+// masters returns the masters according to the source's copy.
 func (in Input) masters() []peer.ID { return ledger.Masters(in.From.View()) }
 
-// highestGeneration is the highest generation seen anywhere.
+// highestGeneration returns the highest generation seen on any node.
 func (in Input) highestGeneration() uint64 {
 	highest := max(in.Status.Site.Generation, in.Status.Superseded)
 	consider := func(claimed uint64) {
-		// A claim must leave room for a next generation that other nodes still accept.
+		// Ignore a claim so high that other nodes would not accept its successor.
 		if generations.Supersedes(generations.Next(claimed), in.Status.Site.Generation) {
 			highest = max(highest, claimed)
 		}
@@ -280,9 +278,9 @@ func (in Input) reachableMasters() []peer.ID {
 	return slices.DeleteFunc(in.masters(), func(id peer.ID) bool { return id == in.Self || !in.isReachable(id) })
 }
 
-// isStranded tells whether this master decides with the third vote alone, and its Kubernetes waits for what only the other
-// master has: what that one wrote alone, or everything, if this one was about to join it. If the disk of the other one is
-// lost, nothing else ends the wait.
+// isStranded reports whether this master has quorum only through the tiebreaker, while its Kubernetes waits for data
+// that only the other master has: its solo writes, or everything if this master was about to join. If that master's
+// disk is lost, only a recovery ends the wait.
 func (in Input) isStranded() bool {
 	if !in.State.Tiebreaker.IsAssigned() || in.Serving {
 		return false
@@ -312,7 +310,7 @@ func (in Input) unreachableNewerCopies() (all condition.List) {
 	return all
 }
 
-// describeKubernetes says what becomes of the cluster.
+// describeKubernetes describes the effect on the cluster.
 func (in Input) describeKubernetes() string {
 	switch {
 	case !in.State.Policy.Kubernetes:
@@ -334,7 +332,7 @@ func (in Input) describeKubernetes() string {
 	return "Kubernetes goes on with what this node holds."
 }
 
-// describeBackup says who keeps a copy of what the lost masters had stored, "" if nobody does.
+// describeBackup describes which node stores a backup of the lost masters' datastore. It returns "" if none does.
 func (in Input) describeBackup() string {
 	for _, id := range in.masters() {
 		if kept := in.Facts[id].Kubernetes.Backup; kept.Node != "" {
@@ -346,7 +344,7 @@ func (in Input) describeBackup() string {
 	return ""
 }
 
-// losses says what is gone afterwards.
+// losses lists what the recovery discards.
 func (in Input) losses(p api.RecoveryPlan) []string {
 	all := []string{fmt.Sprintf(
 		"decisions after %d of generation %s, if there were any that no node in reach has heard of", p.Index, p.From)}
@@ -390,7 +388,7 @@ func (in Input) losses(p api.RecoveryPlan) []string {
 	return all
 }
 
-// Order is what the ledger has to be told.
+// Order returns the options with which [ledger.Recover] executes the plan.
 func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 	o := ledger.RecoveryOptions{From: in.From, HighestGeneration: in.highestGeneration()}
 	var all error
@@ -402,7 +400,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 	}
 	role := func(id peer.ID, role roles.Role, reason string) {
 		key := roles.RoleKey(site.NodeID(id))
-		// A node that is no master any more wipes its old data (roles.RoleGeneration).
+		// A former master wipes its old data (see roles.RoleGeneration).
 		next := roles.RoleRecord{Role: role, Reason: reason}
 		if old, ok, err := roles.Read[roles.RoleRecord](in.From.View(), key); ok && err == nil {
 			next.RoleGeneration, next.Cleared = old.Value.RoleGeneration, old.Value.Cleared
@@ -420,17 +418,18 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 			o.Record.Lost = append(o.Record.Lost, id.String())
 			role(id, roles.Worker, "was lost as a master when generation "+p.Generation+" began")
 		case in.State.Policy.Kubernetes:
-			// It wipes (actionAfterRecovery in package kubernetes), so the cluster has to forget what it was before it joins anew.
+			// It wipes its data (see actionAfterRecovery in package kubernetes), so the cluster must be cleaned up
+			// before it rejoins.
 			role(id, in.State.Roles[site.NodeID(id)], "joins anew since generation "+p.Generation+" began")
 		}
 	}
 	if in.State.Replacement != nil {
 		o.Changes = append(o.Changes, decisions.Op{Key: roles.KeyReplacement, Delete: true})
 	}
-	if tiebreaker := in.State.Tiebreaker; tiebreaker != nil { // its ballots are for those who decided before
+	if tiebreaker := in.State.Tiebreaker; tiebreaker != nil { // its vote state belongs to the previous voters
 		set(roles.KeyTiebreaker)(roles.EncodeRecord(roles.Tiebreaker{N: tiebreaker.N}))
 	}
-	if in.State.Restore.InProgress() && in.Backup == nil { // the cluster goes on with what this node holds
+	if in.State.Restore.InProgress() && in.Backup == nil { // the cluster continues with this node's data
 		record, _, err := roles.Read[roles.Restore](view, roles.KeyRestore)
 		all = errors.Join(all, err)
 		record.Value.Step = roles.RestoreCancelled
@@ -440,7 +439,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 		o.Record.Kept = []string{in.Self.String()}
 		formed := in.State.Epoch != nil && in.State.Epoch.Formed
 		if formed && in.State.UsesEtcd() && len(in.masters()) > 1 {
-			// Its etcd goes on alone: the control plane forms anew around it.
+			// Its etcd continues alone, and the control plane re-forms around it.
 			record, _, err := roles.Read[roles.Epoch](view, roles.KeyEpoch)
 			all = errors.Join(all, err)
 			record.Value.Formed = false
@@ -448,12 +447,12 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 		}
 	} else {
 		ownRole := roles.Master
-		if in.State.Policy.HA && (in.Backup == nil || in.Backup.Kind != snapshot.SQLite) { // that becomes etcd first
+		if in.State.Policy.HA && (in.Backup == nil || in.Backup.Kind != snapshot.SQLite) { // a SQLite snapshot must first migrate to etcd
 			ownRole = roles.MasterInit
 		}
 		role(in.Self, ownRole, "all masters were lost when generation "+p.Generation+" began")
 		if in.Backup != nil {
-			// The cluster is the same one, so the other machines stay in it.
+			// It is the same cluster, so the other nodes stay in it.
 			epoch, _, err := roles.Read[roles.Epoch](view, roles.KeyEpoch)
 			all = errors.Join(all, err)
 			epoch.Value = *in.State.Epoch
@@ -475,7 +474,7 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 			known[roles.SecretServerToken], known[roles.SecretSnapshotKey] = in.Backup.ServerToken, in.Backup.Key
 			o.ConfirmKey = generations.SnapshotSigningKey(in.Backup.Key)
 		}
-		// Sealed to who is gone.
+		// These secrets are sealed to the lost masters.
 		for _, name := range []string{
 			roles.SecretServerToken, roles.SecretKubeconfig, roles.SecretVoteStateKey, roles.SecretSnapshotKey,
 			roles.SecretWitness,
@@ -499,12 +498,12 @@ func (in Input) Order(p api.RecoveryPlan) (ledger.RecoveryOptions, error) {
 	return o, all
 }
 
-// maxLostAddresses is more than were given in what a recovery loses. A node that
-// claims an address far beyond would use up the range.
+// maxLostAddresses exceeds the number of addresses that lost ledger entries can have assigned. Without this limit, a
+// node that claims a much higher address could exhaust the range.
 const maxLostAddresses = 1024
 
-// nextAddress is behind every address that anybody was seen with: a decision that
-// gave it may be lost.
+// nextAddress returns an address counter beyond every address that a node is seen to use, because the entry that
+// assigned it may be lost.
 func (in Input) nextAddress() uint64 {
 	next := in.State.NextAddress
 	for id, f := range in.Facts {

@@ -61,7 +61,7 @@ type Drainer interface {
 	Uncordon(ctx context.Context, s *site.Snapshot) error
 }
 
-// Raft is this node's part in the ledger; *ledger.Ledger implements it.
+// Raft controls this node's Raft participation. *ledger.Ledger implements it.
 type Raft interface {
 	site.LedgerReader
 	Status() ledger.Status
@@ -85,7 +85,7 @@ type status struct {
 	upgradeProblem condition.Condition
 }
 
-// errOutdated ends a reconciliation whose snapshot was outdated. The next snapshot shows what has happened.
+// errOutdated aborts a reconciliation whose snapshot was outdated. The next snapshot shows what has happened.
 var errOutdated = errors.New("the rollout record has changed")
 
 // Info implements [controller.Controller].
@@ -194,7 +194,7 @@ func (c *Controller) observe(s *site.Snapshot) observation {
 		lease: s.RolloutState.Leases[string(s.Self)], ready: own.Ready,
 		k3sStable: !runsK3sServer || c.K3s.Settled(), onTrial: !c.Reboot.Settled(),
 	}
-	// Done is read before the requests, so that a kind that has just settled is seen with its new request.
+	// Settled is read before the requests, so that a handler that has just settled is seen with its new request.
 	o.settled = c.handler(o.lease.Kind).Settled()
 	o.request = c.request().Subject
 	o.blocked = o.lease.Fence != 0 && !o.lease.Started && !c.blocker(s, o.lease).IsZero()
@@ -270,7 +270,7 @@ func (c *Controller) commit(ctx context.Context, s *site.Snapshot, lease rollout
 	return nil
 }
 
-// restart asks for the pending restart, and asks again after [RetryInterval] if this process is still alive.
+// restart requests the pending restart, and repeats the request after [RetryInterval] if this process is still alive.
 func (c *Controller) restart(ctx context.Context, current state) (condition.Condition, error) {
 	a := &c.attempts
 	wait, restart := condition.AgentRestarting.New(), c.Host.RestartAgent

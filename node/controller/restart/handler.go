@@ -8,10 +8,10 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Handler is one reason to restart. Request and Settled must not block, and may be called from any goroutine. A kind
-// notifies the loop when their results change.
+// Handler implements one kind of restart. Request and Settled must not block, and may be called from any goroutine. A
+// handler notifies the loop when their results change.
 type Handler interface {
-	// Request returns the restart that the kind needs now, or the zero value.
+	// Request returns the restart that the handler needs now, or the zero value.
 	Request() Request
 	// Prepare is the last check before the commit, and runs after the drain. It returns a condition if the restart
 	// has to wait.

@@ -45,7 +45,7 @@ func (r *Reboot) Prepare(ctx context.Context, _ *site.Snapshot, lease rollout.Le
 	})
 }
 
-// Apply implements [Handler]. The request ends with the boot, so a power cut counts as the reboot.
+// Apply implements [Handler]. The request does not survive a boot, so a power cut also satisfies it.
 func (r *Reboot) Apply(context.Context, *site.Snapshot, rollout.Lease) (Scope, error) {
 	if r.Store.RebootRequest().IsZero() {
 		return ScopeNone, nil
@@ -61,7 +61,7 @@ func (r *Reboot) Settled() bool { return r.Image.HasPassed() && !r.Configuration
 func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, force bool) (api.RebootState, error) {
 	isRecovering := s.OwnLease(rollout.KindReboot).Started && c.currentStatus().completed == 0
 	if isRecovering && c.Store.RebootRequest().IsZero() {
-		// The site already does without this node, which must not wait for its own lease.
+		// The site already treats this node as unavailable, so it must not wait for its own lease.
 		return api.RebootState{Conditions: condition.RestartRecovering.New().List().Explain(nil)}, nil
 	}
 	request := rollout.RestartRequest{Subject: rollout.Reboot(c.Reboot.Slots.NextBoot(ctx)), Force: force}

@@ -55,7 +55,7 @@ type observation struct {
 	last action
 }
 
-// action is an effect that step asks for.
+// action is an effect that step requests.
 type action string
 
 const (
@@ -166,8 +166,8 @@ func (o observation) isHealthy() bool {
 	return o.settled && o.k3sStable && asReadyAsPossible
 }
 
-// mayCorrectK3s reports whether K3s may restart without a lease of its own. The site already does without a node that
-// is on trial after a restart, and the K3s restart may be what the node needs to pass.
+// mayCorrectK3s reports whether K3s may restart without a lease of its own. The site already treats a node that is on
+// trial after a restart as unavailable, and the K3s restart may be what the node needs to pass.
 func (o observation) mayCorrectK3s() bool {
 	holdsOtherLease := o.lease.Started && o.lease.Kind != rollout.KindK3sRestart
 	return o.request.Kind == rollout.KindK3sRestart && holdsOtherLease && o.onTrial

@@ -27,7 +27,7 @@ var ErrRestarting = errors.New("the node is already rebooting")
 type record struct {
 	state
 
-	// Reboot is the reboot that an operator has requested in this boot, or zero.
+	// Reboot is the reboot that a user has requested in this boot, or zero.
 	Reboot rollout.RestartRequest `json:"reboot,omitzero"`
 }
 
@@ -41,8 +41,8 @@ type Store struct {
 	current record
 }
 
-// OpenStore reads the state that the previous agent left. It must be called once per process, because it concludes
-// that the agent has restarted. A damaged file counts as empty: the ledger still has the lease.
+// OpenStore reads the state that the previous agent left. It must be called once per process, because it concludes that
+// the agent has restarted. A corrupt file is treated as empty, because the ledger still has the lease.
 func OpenStore(stateDir, runDir string, log *slog.Logger) *Store {
 	st := &Store{path: filepath.Join(stateDir, StateFile), mirror: filepath.Join(runDir, StateFile), log: log}
 	r, err := readRecord(st.mirror)
@@ -73,7 +73,7 @@ func readRecord(path string) (record, error) {
 	return r, nil
 }
 
-// RebootRequest returns the reboot that an operator has requested, or the zero value.
+// RebootRequest returns the reboot that a user has requested, or the zero value.
 func (st *Store) RebootRequest() rollout.RestartRequest { return st.get().Reboot }
 
 // CancelReboot drops the reboot request. It returns [ErrRestarting] if that is too late.

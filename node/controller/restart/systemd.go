@@ -13,7 +13,7 @@ import (
 // Systemd controls the real machine. Controllers declare the methods that they need.
 type Systemd struct{}
 
-// Reboot shuts the machine down in order, and starts it again.
+// Reboot reboots the machine after an orderly shutdown.
 func (Systemd) Reboot(ctx context.Context) error { return RebootMachine(ctx) }
 
 // ForceReboot reboots at once, without running any program.

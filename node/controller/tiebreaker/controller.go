@@ -31,25 +31,25 @@ type Controller struct {
 	Replica Replica
 	Secrets *member.Secrets
 	Cluster EtcdCluster
-	// Store are kept by this master where no witness does.
+	// Store holds the vote state on this master if the site has no witness.
 	Store *VoteStore
-	// Proxy answers in the third member's name to the etcd of this node.
+	// Proxy acts as the third member for this node's etcd.
 	Proxy *Proxy
 
-	voteNumber    int // of the vote that this node counts with
+	voteNumber    int // the vote that this node is attached to
 	ledgerVote    *voteClient
 	etcdVote      *voteClient
-	retired       [][2]*voteClient // of the votes that this node counted with before; nil when the agent has just begun
-	nextPoll      time.Time        // when to ask the witness again
+	retired       [][2]*voteClient // clients of earlier votes; nil right after the agent starts
+	nextPoll      time.Time        // when to poll the witness next
 	unlistedSince time.Time        // since when etcd has not listed the third member
-	lastResponse  time.Time        // when the witness answered last
-	witnessErr    error            // why it did not since
-	recreatedAt   time.Time        // when this master last had the vote begin anew
+	lastResponse  time.Time        // when the witness last responded
+	witnessErr    error            // the error of the last poll
+	recreatedAt   time.Time        // when this master last recreated the vote
 	alone         atomic.Bool
-	behind        atomic.Bool // the other master has written alone, and this one lacks that
+	behind        atomic.Bool // the other master has written alone, and this one lacks those writes
 }
 
-// voteClient asks what the third has promised, in the ledger or in etcd, and notes when that is lost.
+// voteClient accesses the tiebreaker's vote state for the ledger or for etcd, and records when that state is lost.
 type voteClient struct {
 	*witness.Client
 	lost atomic.Bool
@@ -69,12 +69,12 @@ func (b *voteClient) Do(ctx context.Context, q witness.Request) (witness.Respons
 
 // Replica is this node's copy of the ledger; *ledger.Ledger implements it.
 type Replica interface {
-	// SetTiebreaker has a third server vote beside two masters. 0 is for none.
+	// SetTiebreaker adds vote n as a third voter alongside two masters. Zero removes it.
 	SetTiebreaker(n int, ask func(context.Context, witness.Request) (witness.Response, error))
 	Status() ledger.Status
 }
 
-// EtcdCluster is what a master can do about the members of its etcd; *admin.Cluster is one.
+// EtcdCluster manages the members of this master's etcd. *admin.Cluster implements it.
 type EtcdCluster interface {
 	AddMember(ctx context.Context, peerURL string) (id uint64, err error)
 	PromoteMember(ctx context.Context, id uint64) error
@@ -82,25 +82,24 @@ type EtcdCluster interface {
 }
 
 const (
-	// witnessPollInterval is how often a master looks whether the witness is there while all is well, and
-	// witnessFastPollInterval while a master
-	// is away.
+	// witnessPollInterval is how often a master polls the witness normally, and witnessFastPollInterval while a master
+	// is down.
 	witnessPollInterval     = time.Minute
 	witnessFastPollInterval = 10 * time.Second
-	// witnessTimeout bounds a question.
+	// witnessTimeout limits one request.
 	witnessTimeout = 5 * time.Second
-	// minRecreateInterval is the least time between two votes of which each takes the place of one that was forgotten.
+	// minRecreateInterval is the minimum time between two recreations of a lost vote.
 	minRecreateInterval = 10 * time.Minute
-	// witnessWarningDelay is after what time people are told of a witness that does not answer.
+	// witnessWarningDelay is how long the witness may be unresponsive before a warning is reported.
 	witnessWarningDelay = 10 * time.Minute
 )
 
-// ReportFacts puts into this node's facts whether its etcd, or its ledger, goes on without the other master's.
+// ReportFacts adds whether this node's etcd or ledger is running without the other master.
 func (c *Controller) ReportFacts(f *site.Facts) {
 	f.Kubernetes.Degraded = c.alone.Load() || c.Replica.Status().Solo
 }
 
-// IsBehind tells whether the other master's etcd goes on alone, and this one lacks what was written since.
+// IsBehind reports whether the other master's etcd has continued alone, and this one lacks those writes.
 func (c *Controller) IsBehind() bool { return c.behind.Load() }
 
 // Close stops the vote store. The proxy keeps running. Reconcile must not be called afterwards.
@@ -119,7 +118,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	vote := s.State.Tiebreaker
 	if !s.State.Roles[s.Self].IsMaster() {
 		c.detach()
-		c.retired = nil // the masters look after them
+		c.retired = nil // the masters clean them up
 		c.Close()
 		return nil, c.Proxy.Stop()
 	}
@@ -136,7 +135,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	}
 	keys, err := c.Secrets.VoteKeys(s.View)
 	if err != nil || keys.Site == "" {
-		return nil, err // the coordinator seals it to this node
+		return nil, err // the coordinator will seal the keys to this node
 	}
 	spec, err := witness.ParsePublicSpec(vote.Witness)
 	if vote.StoreNode != "" {
@@ -156,7 +155,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	c.Replica.SetTiebreaker(vote.N, c.ledgerVote.Do)
 	settled := vote.EtcdMember != "" || !s.State.UsesEtcd()
 	if settled && c.dropRetired(ctx, vote) && vote.StoreNode != s.Self {
-		// Nobody counts any more with a vote that this master has kept before.
+		// No node uses a vote that this master stored earlier any more.
 		if err := c.Store.Delete(); err != nil {
 			return nil, errors.Join(advanceErr, err)
 		}
@@ -174,10 +173,10 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	return warnings, errors.Join(advanceErr, err)
 }
 
-// attach begins this node's part in a third vote.
+// attach creates this node's clients for a vote.
 func (c *Controller) attach(spec witness.Spec, keys member.VoteKeys, vote roles.Tiebreaker) {
 	if c.retired == nil && vote.Witness != "" {
-		// The agent before this one may have ended before the witness forgot the last vote.
+		// The previous agent may have exited before it deleted the last vote from the witness.
 		c.retired = [][2]*voteClient{newVoteClients(spec, keys, vote.N-1)}
 	}
 	if c.voteNumber == vote.N {
@@ -188,7 +187,8 @@ func (c *Controller) attach(spec witness.Spec, keys member.VoteKeys, vote roles.
 	c.voteNumber, c.lastResponse = vote.N, time.Now()
 }
 
-// localWitness returns where the masters ask one of them for the ballots. That one answers from now on.
+// localWitness returns the spec of the witness that is embedded in the master storeNode. On that master, it also starts
+// the server.
 func (c *Controller) localWitness(
 	ctx context.Context, s *site.Snapshot, storeNode roles.NodeID, secret []byte,
 ) (witness.Spec, error) {
@@ -201,13 +201,13 @@ func (c *Controller) localWitness(
 	return witness.EmbeddedSpec(secret, at.String())
 }
 
-// newVoteClients returns a vote's in the ledger and in etcd.
+// newVoteClients returns the ledger client and the etcd client of vote n.
 func newVoteClients(spec witness.Spec, keys member.VoteKeys, n int) [2]*voteClient {
 	return [2]*voteClient{newVoteClient(spec, keys.DeriveSecret("ledger", n)), newVoteClient(spec, keys.DeriveSecret("etcd", n))}
 }
 
-// detach ends this node's part in a third vote. Others may still count with that one, until there is the next: so what a
-// master has kept for it, it goes on to keep.
+// detach stops using the current vote. Other nodes may use it until the next one exists, so a master that stores its
+// state keeps it.
 func (c *Controller) detach() {
 	if c.voteNumber == 0 {
 		return
@@ -221,9 +221,9 @@ func (c *Controller) detach() {
 	}
 }
 
-// dropRetired has the witness forget the votes before this one, once etcd and Raft have let them go. It returns false while
-// somebody may count with one of them. A witness that does not answer is asked by the other master, or by the next agent, or
-// keeps what it has: it may have been replaced because it is broken.
+// dropRetired deletes earlier votes from the witness, once etcd and Raft have removed them. It returns false while one
+// may still be in use. If the witness does not respond, the other master or the next agent retries, or the state stays
+// there: the witness may have been replaced because it is broken.
 func (c *Controller) dropRetired(ctx context.Context, now *roles.Tiebreaker) bool {
 	isFormer := func(n int) bool { return !now.IsAssigned() || n != now.N }
 	if (now.IsAssigned() && now.PreviousMember != "") || slices.ContainsFunc(c.Replica.Status().Tiebreakers, isFormer) {
@@ -243,15 +243,15 @@ func (c *Controller) dropRetired(ctx context.Context, now *roles.Tiebreaker) boo
 	return true
 }
 
-// advance takes the next step that the third vote lacks. Each is named in the record before the next one begins, and can
-// be taken twice.
+// advance performs the next step in setting up the vote. Each step is idempotent, and is recorded before the next
+// begins.
 func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
 	record, _, err := roles.Read[roles.Tiebreaker](s.View, roles.KeyTiebreaker)
 	if err != nil || record.Value != vote {
 		return err
 	}
 	next, allServing, etcd := &record.Value, c.allMastersServing(s), s.State.UsesEtcd()
-	// Who becomes a master beside the only one joins once there is a third vote.
+	// A second master joins only after the tiebreaker exists.
 	joined := c.areServing(s, slices.DeleteFunc(s.State.Masters(), s.State.IsWaitingForTiebreaker))
 	switch {
 	case !s.State.NeedsTiebreaker():
@@ -267,7 +267,7 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 		if err := c.createVote(ctx, s, vote); err != nil {
 			return err
 		}
-		c.Replica.SetTiebreaker(vote.N, c.ledgerVote.Do) // before anybody takes a seat beside the only master
+		c.Replica.SetTiebreaker(vote.N, c.ledgerVote.Do) // before a second master becomes a voter
 		next.Stored = true
 	case etcd && c.isLearner(s, vote.EtcdMember):
 		id, err := strconv.ParseUint(vote.EtcdMember, 16, 64)
@@ -276,8 +276,8 @@ func (c *Controller) advance(ctx context.Context, s *site.Snapshot, vote roles.T
 		}
 		return err
 	case !joined && etcd && c.hasUnrecordedMember(s, vote):
-		// The coordinator before ended right after it had added the third member, which etcd needs now. A later vote may find
-		// the member of the one before it here, for whom it must not speak.
+		// The previous coordinator exited right after adding the third member, which etcd now needs. This applies only
+		// to the first vote: a later one could find its predecessor's member here, and must not act as that member.
 		next.EtcdMember = c.listedMember(s)
 	case !joined:
 		return nil
@@ -316,7 +316,7 @@ func (c *Controller) hasUnrecordedMember(s *site.Snapshot, vote roles.Tiebreaker
 var errNoWitnessPass = errors.New("the third vote cannot be created. This master does not have the witness's pass. " +
 	"Run `muster policy set witness=LINE` with the line that `muster witness` prints")
 
-// createVote creates the ballots of a vote. It is the only request about a vote that needs the witness's pass.
+// createVote creates the state of a vote. It is the only request about a vote that needs the witness's pass.
 func (c *Controller) createVote(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
@@ -337,7 +337,7 @@ func (c *Controller) createVote(ctx context.Context, s *site.Snapshot, vote role
 	return errors.Join(c.ledgerVote.WithPass(spec).Create(ctx), c.etcdVote.WithPass(spec).Create(ctx))
 }
 
-// listedMember returns the third member that this node's etcd listed last, "" for none.
+// listedMember returns the ID of the third member in this node's last etcd member list, or "" if there is none.
 func (c *Controller) listedMember(s *site.Snapshot) string {
 	own, _ := s.Facts(s.Self)
 	for _, e := range own.Kubernetes.Etcd {
@@ -348,7 +348,7 @@ func (c *Controller) listedMember(s *site.Snapshot) string {
 	return ""
 }
 
-// removeMember takes a third member out of etcd, "" for none.
+// removeMember removes a third member from etcd. It does nothing if etcdMember is "".
 func (c *Controller) removeMember(ctx context.Context, etcdMember string) error {
 	if etcdMember == "" {
 		return nil
@@ -363,7 +363,7 @@ func (c *Controller) removeMember(ctx context.Context, etcdMember string) error 
 	return nil
 }
 
-// moveBeforeReboot has the other master keep the third vote before its keeper restarts.
+// moveBeforeReboot moves the vote to the other master before the one that stores it reboots.
 func (c *Controller) moveBeforeReboot(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker) error {
 	lease := s.RolloutState.Leases[string(vote.StoreNode)]
 	rebootPending := lease.Fence != 0 && !lease.Started && lease.Kind != rollout.KindK3sRestart
@@ -378,14 +378,14 @@ func (c *Controller) moveBeforeReboot(ctx context.Context, s *site.Snapshot, vot
 	return nil
 }
 
-// isLearner tells whether the third member has yet to get its vote, beside the only master.
+// isLearner reports whether the third member is still a learner alongside the only master.
 func (c *Controller) isLearner(s *site.Snapshot, etcdMember string) bool {
 	own, _ := s.Facts(s.Self)
 	return slices.ContainsFunc(own.Kubernetes.Etcd, func(e site.EtcdFacts) bool { return e.ID == etcdMember && e.Learner })
 }
 
-// isUnlisted tells whether this node's etcd has been without the third member for a while: the cluster went back to a
-// snapshot, or somebody removed it.
+// isUnlisted reports whether this node's etcd has not listed the third member for a minute, as after a snapshot restore
+// or a manual removal.
 func (c *Controller) isUnlisted(s *site.Snapshot, etcdMember string) bool {
 	own, _ := s.Facts(s.Self)
 	listed := slices.ContainsFunc(own.Kubernetes.Etcd, func(e site.EtcdFacts) bool { return e.ID == etcdMember })
@@ -398,7 +398,7 @@ func (c *Controller) isUnlisted(s *site.Snapshot, etcdMember string) bool {
 	return !c.unlistedSince.IsZero() && time.Since(c.unlistedSince) >= time.Minute
 }
 
-// allMastersServing tells whether all masters are there, and have all of etcd.
+// allMastersServing reports whether all masters are alive and, with etcd, are serving as its voters.
 func (c *Controller) allMastersServing(s *site.Snapshot) bool {
 	return c.areServing(s, s.State.Masters())
 }
@@ -446,19 +446,19 @@ func (c *Controller) poll(ctx context.Context, s *site.Snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, witnessTimeout)
 	defer cancel()
 	own, _ := strconv.ParseUint(s.Health(time.Now())[s.Self].EtcdMember, 16, 64)    // 0 for none
-	a, err := c.etcdVote.Do(ctx, witness.Request{Op: witness.OpPreVote, From: own}) // no term: it changes nothing
+	a, err := c.etcdVote.Do(ctx, witness.Request{Op: witness.OpPreVote, From: own}) // without a term, it changes nothing
 	if c.witnessErr = err; err != nil {
 		return
 	}
 	c.lastResponse = time.Now()
-	c.behind.Store(a.SoloVoter != 0 && a.SoloVoter != own) // one that has yet to join etcd is nobody there
+	c.behind.Store(a.SoloVoter != 0 && a.SoloVoter != own) // a master that has not joined etcd has ID 0
 	if alone := own != 0 && a.SoloVoter == own; c.alone.Swap(alone) != alone {
 		c.Changed()
 	}
 }
 
-// recreate makes another voter of the third, to whom nobody has promised anything. Writes pause for that, and a witness that
-// forgets all the time, or says so, must not have them pause all the time.
+// recreate replaces the vote with a new voter that has made no promises. That pauses writes, so it is rate-limited
+// against a witness that keeps losing its state, or claims to.
 func (c *Controller) recreate(ctx context.Context, s *site.Snapshot, vote roles.Tiebreaker, reason string) error {
 	if !c.recreatedAt.IsZero() && time.Since(c.recreatedAt) < minRecreateInterval {
 		return nil
@@ -479,7 +479,7 @@ func (c *Controller) proposePlacement(ctx context.Context, s *site.Snapshot, nex
 	return err
 }
 
-// describeStore names who keeps a third vote.
+// describeStore names the node or witness that stores a vote.
 func describeStore(s *site.Snapshot, vote roles.Tiebreaker) string {
 	if vote.StoreNode != "" {
 		return s.State.DisplayName(vote.StoreNode)

@@ -24,11 +24,11 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// Proxy has a process of its own speak for the third member of etcd. While one machine writes alone, each write needs
-// that member. So the process goes on when the agent restarts, crashes or is upgraded.
+// Proxy manages a separate process that acts as the third member of etcd. While one master writes alone, every write
+// needs that member, so the process keeps running when the agent restarts, crashes or is upgraded.
 type Proxy struct {
-	// Dir is the run directory. A file there says for whom to speak. The process has it locked, and ends when it is gone or
-	// is another one.
+	// Dir is the run directory, which holds the process's configuration file. The process keeps that file locked, and
+	// exits when it is removed or replaced.
 	Dir string
 	Log *slog.Logger
 
@@ -36,27 +36,27 @@ type Proxy struct {
 }
 
 const (
-	// ProxyCommand is the hidden command by which a program that has a [Proxy] becomes that process. It hands the word
-	// after it to [ServeProxy].
+	// ProxyCommand is the hidden command that runs the process. A binary that uses [Proxy] must pass the argument after
+	// it to [ServeProxy].
 	ProxyCommand = "third-member"
 
 	proxyConfigFile = "third-member.json"
 	proxyLogFile    = "third-member.log"
-	// proxyPollInterval is between two looks whether the file is still the same, and between two tries to listen: the process
-	// before may have the port for a moment.
+	// proxyPollInterval is the time between two checks of the file, and between two attempts to listen, because the
+	// previous process may briefly hold the port.
 	proxyPollInterval = time.Second
 
 	maxProxyConfigSize = 4 << 10
 )
 
-// proxyConfig is what the process is told. It is secret.
+// proxyConfig is the process's configuration. It contains secrets.
 type proxyConfig struct {
 	Member  uint64 `json:"member"`
 	Witness string `json:"witness"`
 	Secret  []byte `json:"secret"`
 }
 
-// Ensure has the process speak for a member. If it does, nothing happens.
+// Ensure starts the process for member, unless it is already running with the same configuration.
 func (p *Proxy) Ensure(member uint64, spec witness.Spec, vote []byte) error {
 	p.reap()
 	want, err := json.Marshal(proxyConfig{member, spec.String(), vote})
@@ -77,7 +77,7 @@ func (p *Proxy) Ensure(member uint64, spec witness.Spec, vote []byte) error {
 	return nil
 }
 
-// Stop has nobody speak any more.
+// Stop makes the process exit by removing its configuration file.
 func (p *Proxy) Stop() error {
 	p.reap()
 	if err := os.Remove(filepath.Join(p.Dir, proxyConfigFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -112,7 +112,7 @@ func (p *Proxy) start(path string) error {
 	return process.Release()
 }
 
-// reap takes note of the end of a process, which would stay a zombie.
+// reap collects an exited process, which would otherwise remain a zombie.
 func (p *Proxy) reap() {
 	if p.pid == 0 {
 		return
@@ -122,10 +122,11 @@ func (p *Proxy) reap() {
 	}
 }
 
-// ServeProxy speaks for the third member of etcd until the file at path is another one. K3s's files are below root.
+// ServeProxy acts as the third member of etcd until the file at path is removed or replaced. K3s's files are under
+// root.
 func ServeProxy(ctx context.Context, root, path string) error {
 	file := process.InheritedFile(path)
-	defer file.Close() // and with it the lock
+	defer file.Close() // releases the lock
 	text, err := io.ReadAll(io.LimitReader(file, maxProxyConfigSize))
 	var cfg proxyConfig
 	if err != nil || json.Unmarshal(text, &cfg) != nil {
@@ -159,7 +160,7 @@ func ServeProxy(ctx context.Context, root, path string) error {
 	return nil
 }
 
-// isSameFile tells whether an open file is the one at path.
+// isSameFile reports whether an open file is the one at path.
 func isSameFile(file *os.File, path string) bool {
 	opened, err := file.Stat()
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// VoteStore are those of the third vote, on a master of a site without a witness.
+// VoteStore stores and serves the tiebreaker's vote state on a master of a site without a witness.
 type VoteStore struct {
 	Dir string
 	// Allow reports whether a source address may connect; nil allows all. Binding to the mesh address is not enough,
@@ -27,7 +27,7 @@ type VoteStore struct {
 	done   sync.WaitGroup
 }
 
-// Serve answers the masters at this node's address in the mesh.
+// Serve starts serving the masters at this node's mesh address, unless it already does.
 func (s *VoteStore) Serve(ctx context.Context, secret []byte, at netip.AddrPort) error {
 	if s.addr == at && bytes.Equal(s.secret, secret) {
 		return nil
@@ -53,7 +53,7 @@ func (s *VoteStore) Serve(ctx context.Context, secret []byte, at netip.AddrPort)
 	return nil
 }
 
-// Close has nobody answer any more.
+// Close stops the server.
 func (s *VoteStore) Close() {
 	if s.stop != nil {
 		s.stop()
@@ -62,8 +62,8 @@ func (s *VoteStore) Close() {
 	s.addr, s.stop = netip.AddrPort{}, nil
 }
 
-// Delete is Close, once nobody counts with what is kept here. A site whose machines restart each night would else leave
-// some ballots with each restart.
+// Delete stops the server and deletes its state, which must no longer be in use. Otherwise a site that reboots every
+// night would accumulate old votes.
 func (s *VoteStore) Delete() error {
 	s.Close()
 	if err := os.RemoveAll(s.Dir); err != nil {

@@ -11,9 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Announce tells the link's neighbours that address is here, so that they forget
-// where it was: a gratuitous ARP request (RFC 5227 §3), or for IPv6 an
-// unsolicited neighbour advertisement (RFC 4861 §7.2.6).
+// Announce updates the neighbour caches on link for address. It sends a gratuitous ARP request (RFC 5227 §3) or, for
+// IPv6, an unsolicited neighbour advertisement (RFC 4861 §7.2.6).
 func Announce(link string, address netip.Addr) error {
 	l, err := net.InterfaceByName(link)
 	if err == nil && len(l.HardwareAddr) != macSize {
@@ -52,12 +51,11 @@ func arpFrame(mac net.HardwareAddr, sender, target netip.Addr) []byte {
 	return append(f, to[:]...)
 }
 
-// Where an ARP frame has what.
+// Field offsets in an ARP frame.
 const senderMAC, senderIP, targetMAC, targetIP, arpEnd = 22, 28, 32, 38, 42
 
-// isConflict tells whether somebody else than mac says in an ARP frame that it has the
-// address, or, unless mac holds it, asks for it with the same in mind: then the lower MAC
-// address goes first.
+// isConflict reports whether an ARP frame shows that a host other than mac uses address. Unless held is set, a probe
+// for the same address from a lower MAC address is also a conflict.
 func isConflict(frame []byte, mac net.HardwareAddr, address netip.Addr, held bool) bool {
 	if len(frame) < arpEnd {
 		return false
@@ -85,7 +83,7 @@ func advertisementFrame(mac net.HardwareAddr, address netip.Addr) []byte {
 	f := ethernetHeader(allNodesMAC[:], mac, unix.ETH_P_IPV6)
 	f = append(f, 0x60, 0, 0, 0)
 	f = binary.BigEndian.AppendUint16(f, uint16(len(icmp)))
-	f = append(f, unix.IPPROTO_ICMPV6, 255) // a hop limit below says that it came from afar
+	f = append(f, unix.IPPROTO_ICMPV6, 255) // a lower hop limit would mean that it was routed
 	f = append(append(f, ip[:]...), to[:]...)
 	return append(f, icmp...)
 }
@@ -96,7 +94,7 @@ func ethernetHeader(to, from []byte, protocol uint16) []byte {
 	return binary.BigEndian.AppendUint16(f, protocol)
 }
 
-// checksum is the Internet's (RFC 1071), of an even number of bytes.
+// checksum returns the Internet checksum (RFC 1071) of an even number of bytes.
 func checksum(b []byte) uint16 {
 	var sum uint32
 	for i := 0; i+1 < len(b); i += 2 {
@@ -109,7 +107,7 @@ func checksum(b []byte) uint16 {
 }
 
 func sendFrame(index int, protocol uint16, to, frame []byte) error {
-	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0) // 0: it receives nothing
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0) // protocol 0 receives nothing
 	if err != nil {
 		return err
 	}

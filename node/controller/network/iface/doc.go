@@ -1,9 +1,7 @@
-// Package iface puts addresses on this machine's links: the site's virtual one, and
-// those that a link had before nobody gave it any.
+// Package iface assigns addresses to this machine's links: the site's virtual IP, and a link's previous address when
+// DHCP fails.
 //
-// The virtual one is there for a bounded time, and the time is the kernel's
-// (valid_lft): when nobody renews it, because the process that should is stopped,
-// killed, or has lost the right to, the kernel removes the address by itself and
-// answers for it no longer. Who may hold an address, and for how long, is not decided
-// here.
+// The virtual IP has a lifetime that the kernel enforces (valid_lft). If the agent is frozen or killed, or has lost its
+// lease, the kernel removes the address and stops responding for it. This package does not decide which node holds the
+// address, or for how long.
 package iface

@@ -14,16 +14,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Address is an IPv4 address of a link, with the length of its network.
+// Address is an IPv4 address of a link, with its prefix length.
 type Address struct {
 	Link   string       `json:"link"`
 	Prefix netip.Prefix `json:"prefix"`
-	// Restored is an address that is there by [Restore] alone.
+	// Restored is set for an address that only [Restore] has assigned.
 	Restored bool `json:"-"`
 }
 
-// restoredLifetime is for how long an address is put back, in seconds: for good. It stays
-// where no agent runs.
+// restoredLifetime is the lifetime of a restored address in seconds. It is effectively infinite, so that the address
+// remains while no agent runs.
 const restoredLifetime = 1 << 30
 
 // Addresses returns the IPv4 addresses of all Ethernet links.
@@ -53,18 +53,17 @@ func Addresses() ([]Address, error) {
 	return all, nil
 }
 
-// isRestored tells an address of [Restore] by its lifetimes, which differ by a second.
-// A DHCP client that comes to the same address gives it its own.
+// isRestored recognises an address from [Restore] by its lifetimes, which differ by one second. A DHCP client that
+// obtains the same address overwrites them.
 func isRestored(a netlink.Addr) bool { return a.ValidLft-a.PreferedLft == 1 }
 
-// HasCarrier tells whether the link is up, has a carrier, and is no part of another, e.g.
-// of a bridge.
+// HasCarrier reports whether the link is up, has a carrier, and is not a port of another link, such as a bridge.
 func HasCarrier(link string) bool {
 	l, err := netlink.LinkByName(link)
 	return err == nil && l.Attrs().RawFlags&unix.IFF_RUNNING != 0 && l.Attrs().MasterIndex == 0
 }
 
-// Restore puts an address back on the link that had it.
+// Restore assigns a previous address to its link again.
 func Restore(a Address) error {
 	l, err := netlink.LinkByName(a.Link)
 	if err == nil {
@@ -77,9 +76,9 @@ func Restore(a Address) error {
 	return nil
 }
 
-// Release removes an address that was put back.
+// Release removes a restored address.
 func Release(a Address) error {
-	// Else the kernel removes with it whatever came to the same network later.
+	// Otherwise the kernel would also remove addresses that were added to the same subnet later.
 	err := os.WriteFile("/proc/sys/net/ipv4/conf/"+a.Link+"/promote_secondaries", []byte("1"), 0)
 	var l netlink.Link
 	if err == nil {
@@ -99,13 +98,13 @@ func ipNet(p netip.Prefix) *net.IPNet {
 }
 
 const (
-	// probeCount are sent probeInterval apart (RFC 5227 §2.1.1).
+	// probeCount probes are sent, probeInterval apart (RFC 5227 §2.1.1).
 	probeCount    = 3
 	probeInterval = time.Second
 )
 
-// FindHolder asks the link's neighbours for three seconds which of them has an IPv4 address (RFC 5227 §2.1), and returns nil
-// if none does. While this machine does not hold it itself, one that is about to take it counts, too.
+// FindHolder probes link for an IPv4 address for three seconds (RFC 5227 §2.1). It returns the MAC address of the host
+// that uses it, or nil. Unless this machine holds the address, a host that is about to claim it also qualifies.
 func FindHolder(ctx context.Context, link string, address netip.Addr, held bool) (net.HardwareAddr, error) {
 	holder, err := probe(ctx, link, address, held)
 	if err != nil {
@@ -164,7 +163,8 @@ func probe(ctx context.Context, link string, address netip.Addr, held bool) (net
 	return nil, nil
 }
 
-// hardwareAddresses are those of this machine: each of its links answers for all.
+// hardwareAddresses returns this machine's MAC addresses. Each of its links responds to ARP for all of its IP
+// addresses.
 func hardwareAddresses() (map[[macSize]byte]bool, error) {
 	links, err := net.Interfaces()
 	if err != nil {

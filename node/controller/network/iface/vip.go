@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ErrNoLink is wrapped when no link of this machine can carry an address.
+// ErrNoLink indicates that no link of this machine can carry an address.
 var ErrNoLink = errors.New("no link for it")
 
-// FindLink returns the name of the link that carries address: the one called wanted,
-// or, when that is empty, the one with a network that the address is in.
+// FindLink returns the name of the link for address: wanted or, if that is empty, the link whose network contains the
+// address.
 func FindLink(wanted string, address netip.Addr) (string, error) {
 	if wanted != "" {
 		l, err := net.InterfaceByName(wanted)
@@ -47,8 +47,7 @@ func FindLink(wanted string, address netip.Addr) (string, error) {
 	return "", fmt.Errorf("virtual address %s: no interface has a network that it is in: %w", address, ErrNoLink)
 }
 
-// FindLiveLink is [FindLink] where the link has a carrier. One whose cable is out keeps its
-// addresses.
+// FindLiveLink is like [FindLink], but requires a carrier, because an unplugged link keeps its addresses.
 func FindLiveLink(wanted string, address netip.Addr) (string, error) {
 	name, err := FindLink(wanted, address)
 	if err != nil {
@@ -60,7 +59,7 @@ func FindLiveLink(wanted string, address netip.Addr) (string, error) {
 	return name, nil
 }
 
-// AddVIP puts address on the link, or renews it, for seconds more at most.
+// AddVIP adds or renews address on the link, with a lifetime of the given seconds.
 func AddVIP(link string, address netip.Addr, seconds int) error {
 	if seconds < 1 {
 		return fmt.Errorf("hold virtual address %s: for %d seconds, want 1 or more", address, seconds)
@@ -70,12 +69,11 @@ func AddVIP(link string, address netip.Addr, seconds int) error {
 		return fmt.Errorf("hold virtual address %s on %s: %w", address, link, err)
 	}
 	a := kernelAddr(address)
-	// Deprecated from the start: the kernel chooses it for nothing that this
-	// machine sends of itself, where it has a choice.
+	// A preferred lifetime of zero marks the address as deprecated, so the kernel avoids it as a source address.
 	a.ValidLft, a.PreferedLft = seconds, 0
 	a.Flags = unix.IFA_F_NOPREFIXROUTE
 	if address.Is6() {
-		a.Flags |= unix.IFA_F_NODAD // that nobody else has it is the lease's business
+		a.Flags |= unix.IFA_F_NODAD // the lease already guarantees uniqueness
 	}
 	if err := netlink.AddrReplace(l, a); err != nil {
 		return fmt.Errorf("hold virtual address %s on %s: %w", address, link, err)
@@ -83,8 +81,8 @@ func AddVIP(link string, address netip.Addr, seconds int) error {
 	return nil
 }
 
-// RemoveVIP removes address from every link that has it for a bounded time. An
-// address that somebody gave to this machine for good is left alone.
+// RemoveVIP removes address from every link on which it has a finite lifetime. It keeps a permanently configured
+// address.
 func RemoveVIP(address netip.Addr) error {
 	links, err := netlink.LinkList()
 	if err != nil {

@@ -25,7 +25,7 @@ type Scenario interface {
 	HasArrived() bool
 }
 
-// crash is the panic that stands for the death of the agent.
+// crash is the panic value that simulates an agent crash.
 type crash struct{}
 
 func (r *Rig) crashPoint() {

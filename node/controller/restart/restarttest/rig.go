@@ -121,7 +121,7 @@ func (r *Rig) Plan() rollout.Lease {
 	return r.Lease()
 }
 
-// machine implements the controller's collaborators. Each effect lies between two crash points.
+// machine implements the controller's collaborators. There is a crash point before and after each effect.
 type machine struct{ *Rig }
 
 func (m machine) NextBoot(context.Context) string { return m.NextImage }
@@ -179,7 +179,7 @@ func (m machine) accept(scope restart.Scope) {
 	m.effect(func() { m.Due = scope })
 }
 
-// checkedKind adds crash points to a kind, and checks its lease.
+// checkedKind adds crash points to a handler, and checks its lease.
 type checkedKind struct {
 	restart.Handler
 	rig *Rig
