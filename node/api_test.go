@@ -22,17 +22,17 @@ import (
 	"github.com/muster-edge/muster/node/server/metrics"
 )
 
-// startSingleNode returns an agent that is a whole site by itself.
+// startSingleNode returns a running agent that is a single-node site.
 func startSingleNode(t *testing.T) *testAgent {
 	t.Helper()
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.start()
-	// It knows of itself what it has published, a moment after the phase.
+	// The node's own facts are published shortly after its phase changes.
 	a.waitUntil("ready", func() bool { return a.isRunning() && a.nodes()[0].Ready && len(a.waitingFor()) == 0 })
 	return a
 }
 
-// raw calls the socket as no client of ours would.
+// raw sends an arbitrary HTTP request to the socket, bypassing the API client.
 func (a *testAgent) raw(method, path string, body io.Reader) *http.Response {
 	a.t.Helper()
 	request, err := http.NewRequestWithContext(a.t.Context(), method, "http://muster"+path, body)
@@ -118,7 +118,7 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 			{"replace_afer": "30m"},   // unknown
 			{"minimum_nodes": "many"}, // a wrong type
 			{"minimum_nodes": 0},      // impossible
-			{"replace_after": strings.Repeat("x", api.MaxRequestSize)}, // more than is read
+			{"replace_after": strings.Repeat("x", api.MaxRequestSize)}, // exceeds the size limit
 		} {
 			_, err := api.Call(ctx, c, api.SetPolicy, fields)
 			requireExit(t, api.ExitUsage, err)
@@ -169,7 +169,7 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 			require.Contains(t, string(text), line)
 		}
 	})
-	t.Run("looks give no secret away", func(t *testing.T) { // for which the audit log has no room
+	t.Run("looks give no secret away", func(t *testing.T) { // the audit log omits them
 		token, err := api.Call(ctx, c, api.GetToken, nil)
 		require.NoError(t, err)
 		looks := 0
@@ -221,7 +221,7 @@ func TestANodeWithoutASiteSaysSo(t *testing.T) {
 	require.Len(t, nodes, 1)
 }
 
-// textError compares what came over the socket with an error here.
+// textError maps an error from the socket back to its sentinel, by its text.
 func textError(err error) error {
 	if err != nil && err.Error() == commands.ErrNoSite.Error() {
 		return commands.ErrNoSite
@@ -255,7 +255,7 @@ func TestTheSupervisorHearsWhatHappens(t *testing.T) {
 	require.True(t, msg("STOPPING=1"))
 }
 
-// FuzzRequests holds that a body is what was meant or the caller's mistake.
+// FuzzRequests checks that a request body either round-trips or is rejected as a bad request.
 func FuzzRequests(f *testing.F) {
 	for _, body := range []string{
 		`{"confirm":true}`, `{"confirm":true,"lose_newer":false}`, `{"action":"leave","node":""}`, `["192.0.2.1"]`,
@@ -273,7 +273,7 @@ func FuzzRequests(f *testing.F) {
 	})
 }
 
-// requireRoundTrip has a request said back, and that as well.
+// requireRoundTrip echoes a request, and checks that echoing the result again does not change it.
 func requireRoundTrip[T any](t *testing.T, body []byte) {
 	echo := api.Handle(api.Endpoint[T, T]{}, func(_ context.Context, req T) (T, error) { return req, nil })
 	read := func(text []byte) *httptest.ResponseRecorder {

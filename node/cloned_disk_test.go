@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// A machine is another one, too, when it is restored, or gets another mainboard.
+// A machine's hardware ID also changes when it is restored from a backup or gets a new mainboard.
 func TestAK3sThatMusterNeverStartedSurvivesAChangeOfMachines(t *testing.T) {
 	dir := t.TempDir()
 	on := func(machine string) (*identity.Identity, identity.Outcome) {

@@ -32,7 +32,7 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 	worker := test.RandPeerIDFatal(t)
 	state.Roles[site.NodeID(worker)] = roles.Worker
 	n := func(i int) roles.NodeID { return site.NodeID(voters[i-1]) }
-	// alive is a health in which only the given masters are seen.
+	// alive returns a health map in which only the given masters are alive.
 	alive := func(seen ...int) map[roles.NodeID]roles.Health {
 		h := map[roles.NodeID]roles.Health{site.NodeID(worker): {Alive: true}}
 		for _, v := range voters {

@@ -29,7 +29,7 @@ func TestNodesThatOnlyADHTLeadsTogetherFoundASite(t *testing.T) {
 	a, b := newTestAgent(t, "n1", text), newTestAgent(t, "n2", text)
 	a.start()
 	b.start()
-	// The DHT is looked at after 20 to 40 s without anybody.
+	// A node queries the DHT after 20 to 40 s without peers.
 	require.Eventually(t, func() bool {
 		return a.phase().Phase == api.PhaseRunning && b.phase().Phase == api.PhaseRunning && a.status().Members == 2 &&
 			b.status().Members == 2

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// mountSmallDisk mounts a file system of that many bytes and returns what fills it.
+// mountSmallDisk mounts a tmpfs with the given options, and returns a function that fills it.
 func mountSmallDisk(t *testing.T, dir string, options string) (fill func()) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(dir, 0o700))
@@ -39,7 +39,7 @@ func TestANodeComesUpOnAFullDiskAndSaysSo(t *testing.T) {
 	a := newTestAgent(t, "n1", loopbackConfig(testToken(t), "", 1))
 	a.stop()
 	fill := mountSmallDisk(t, a.opts.StateDir, "size=16m")
-	t.Cleanup(a.stop) // before the disk goes away
+	t.Cleanup(a.stop) // before the disk is unmounted
 	a.start()
 	a.waitUntil("it has an address", func() bool {
 		s, err := api.Call(t.Context(), a.client(), api.GetStatus, nil)

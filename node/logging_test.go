@@ -15,9 +15,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// knownLogFields has every field of the agent's log. A field has one name everywhere, so that the logs of a site can be
-// searched together. No field holds a secret (a token, a key, a kubeconfig) or a URL with one: `muster support` hands
-// these lines to others.
+// knownLogFields lists every field of the agent's log. A field has the same name everywhere, so that the logs of a site
+// can be searched together. No field may hold a secret (a token, a key, a kubeconfig) or a URL with one, because
+// `muster support` shares these lines.
 var knownLogFields = map[string]string{
 	"addr":           "where a peer is reached, as a multiaddr",
 	"address":        "a mesh address, with the length of its network",
@@ -73,7 +73,7 @@ var knownLogFields = map[string]string{
 	"warning":        "what is wrong with the configuration, with its place",
 }
 
-// TestEveryLogFieldIsInTheDictionary reads the calls of every package that logs.
+// TestEveryLogFieldIsInTheDictionary parses the log calls of every package.
 func TestEveryLogFieldIsInTheDictionary(t *testing.T) {
 	used := map[string]string{}
 	for _, root := range []string{"p2p", "roles", "vpn", "node", "upgrade", "deploy", "internal", "api"} {
@@ -132,7 +132,7 @@ func logFields(path string, used map[string]string) error {
 	return nil
 }
 
-// isLogger tells by its name whether an expression is a *slog.Logger.
+// isLogger guesses from its name whether an expression is a *slog.Logger.
 func isLogger(x ast.Expr) bool {
 	switch x := x.(type) {
 	case *ast.Ident:

@@ -26,8 +26,8 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// settlingTestMain gives what tests closed last time to end: goleak waits for half a second, which a busy
-// machine may not have.
+// settlingTestMain gives the last test's goroutines time to exit. goleak waits only half a second, which may be too
+// short on a busy machine.
 type settlingTestMain struct{ *testing.M }
 
 func (m settlingTestMain) Run() int {
@@ -39,20 +39,19 @@ func (m settlingTestMain) Run() int {
 func TestMain(m *testing.M) {
 	flag.Parse()
 	goleak.VerifyTestMain(settlingTestMain{m},
-		// Started for good by the first use of libp2p in a process.
+		// The first use of libp2p starts these permanently.
 		goleak.IgnoreTopFunction("github.com/ipfs/go-log/v2/writer.(*MirrorWriter).logRoutine"),
 		goleak.IgnoreAnyFunction("github.com/libp2p/go-flow-metrics.(*sweeper).run"),
-		// A probe in hand outlives memberlist's shutdown by some seconds; a list that
-		// was never shut down shows by its other goroutines.
+		// A probe in progress outlives memberlist's shutdown by a few seconds. A list that was never shut down is still
+		// detected by its other goroutines.
 		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"),
 	)
 }
 
-// waitFor bounds what happens by itself; it is reached only when it never does.
+// waitFor is the timeout for expected events. A passing test never reaches it.
 const waitFor = time.Minute
 
-// testConfig is a configuration whose token is given and that leaves the machine
-// alone.
+// testConfig loads a cloud-config that consists of text, and requires that it has no warnings.
 func testConfig(t *testing.T, text string) *config.Config {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "config.yaml")
@@ -70,8 +69,7 @@ func testToken(t *testing.T) string {
 	return shared.Encode()
 }
 
-// shortDir is a temporary directory whose path leaves room for the name of a
-// socket (108 bytes in all).
+// shortDir returns a temporary directory whose path is short enough for a Unix socket (108 bytes in total).
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "muster")
@@ -92,7 +90,7 @@ type testAgent struct {
 	*Agent
 	t    *testing.T
 	opts Options
-	// distro stands in for K3s, where it is set.
+	// distro, if set, replaces K3s.
 	distro k3s.Distro
 
 	mu     sync.Mutex
@@ -115,7 +113,7 @@ func (a *testAgent) conditions() condition.Reports {
 func (a *testAgent) has(code condition.Code) bool { return a.view.conditions().Has(code) }
 func (a *testAgent) waitingFor() []string         { return a.conditions().Strings() }
 
-// newTestAgent makes an agent that has not begun to run.
+// newTestAgent returns an agent that is not started yet.
 func newTestAgent(t *testing.T, hostname, text string) *testAgent {
 	t.Helper()
 	dir := shortDir(t)
@@ -126,15 +124,15 @@ func newTestAgent(t *testing.T, hostname, text string) *testAgent {
 		Log: slog.New(slog.NewTextHandler(testLog{t}, &slog.HandlerOptions{Level: slog.LevelInfo})).
 			With("host", hostname),
 	}}
-	a.opts.Config.P2P.DisableDHT = len(a.opts.Config.P2P.DHTBootstrap) == 0 // tests leave the Internet alone
+	a.opts.Config.P2P.DisableDHT = len(a.opts.Config.P2P.DHTBootstrap) == 0 // tests must not use the Internet
 	t.Cleanup(a.stop)
 	return a
 }
 
 var portsAllocated atomic.Int64
 
-// allocatePort is one that an agent finds free when it comes back: Linux gives nobody a port above 60999 who
-// does not ask for it.
+// allocatePort returns a port that is still free when an agent restarts, because Linux assigns no ephemeral ports above
+// 60999.
 func allocatePort(t *testing.T) int {
 	t.Helper()
 	const first, count = 61000, 4000
@@ -172,7 +170,7 @@ func (a *testAgent) start() {
 	go func() { a.done <- agent.Run(ctx) }()
 }
 
-// stop ends the agent as SIGTERM does.
+// stop stops the agent as SIGTERM does.
 func (a *testAgent) stop() {
 	a.t.Helper()
 	a.mu.Lock()
@@ -188,7 +186,7 @@ func (a *testAgent) stop() {
 
 func (a *testAgent) client() *api.Client { return api.NewClient(a.opts.RunDir) }
 
-// do asks for what is judged by its error alone.
+// do calls an endpoint and returns only its error.
 func do[Request, Response any](c *api.Client, e api.Endpoint[Request, Response], req Request) error {
 	_, err := api.Call(context.Background(), c, e, req)
 	return err
@@ -209,7 +207,7 @@ func (a *testAgent) waitUntil(what string, ok func() bool) {
 		}
 		select {
 		case <-changed:
-		case <-time.After(time.Second): // what waits says nothing when time alone passes
+		case <-time.After(time.Second): // the passage of time alone causes no notification
 		case <-deadline:
 			require.Failf(a.t, "never came", "%s; %s is in phase %s and says %q", what, a.opts.Hostname,
 				a.phase().Phase, a.waitingFor())
@@ -217,7 +215,7 @@ func (a *testAgent) waitUntil(what string, ok func() bool) {
 	}
 }
 
-// bootstrap is where the others find this agent.
+// bootstrap returns this agent's bootstrap address.
 func (a *testAgent) bootstrap() string {
 	a.t.Helper()
 	a.waitUntil("a control plane", a.isRunning)

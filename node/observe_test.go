@@ -53,7 +53,7 @@ func TestAnImageIsNotJudgedBeforeTheNodeHasReadItsState(t *testing.T) {
 
 const trialImage = "2222222222222222222222222222222222222222222222222222222222222222"
 
-// trialSlots is a machine whose image is on trial for longer than a test lasts.
+// trialSlots is a machine whose image stays on trial throughout a test.
 type trialSlots struct{ assessment.Slots }
 
 func (trialSlots) Booted() (upgrade.Boot, error) {

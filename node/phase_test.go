@@ -136,8 +136,7 @@ func TestEveryPhaseCanBeLeftAndReached(t *testing.T) {
 	require.Len(t, reached, len(phaseTransitions))
 }
 
-// TestPhasesAreOnDiskBeforeTheyAreActedOn walks at random: whatever enter says,
-// file and memory agree.
+// TestPhasesAreOnDiskBeforeTheyAreActedOn performs random transitions, and checks that the file and memory agree.
 func TestPhasesAreOnDiskBeforeTheyAreActedOn(t *testing.T) {
 	var all []api.Phase
 	for p := range phaseTransitions {

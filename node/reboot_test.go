@@ -17,8 +17,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// TestS15WhoRestartsInItsTurnKeepsItsPlace asks three masters and a worker to restart at once. Each is away for longer
-// than a dead master may be.
+// TestS15WhoRestartsInItsTurnKeepsItsPlace requests a reboot on three masters and a worker at once. A rebooting master
+// must keep its role even if it is offline for longer than replace_after.
 func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for half a minute")
@@ -72,7 +72,7 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 	require.Empty(t, restarts)
 	require.Equal(t, before, summarizeNodes(t, all[0]))
 
-	// One that goes without asking is replaced.
+	// A master that goes offline without a lease is replaced.
 	i := slices.IndexFunc(all, func(a *testAgent) bool { return a.status().Role.IsMaster() })
 	lost, other := all[i], all[(i+1)%len(all)]
 	lost.stop()
@@ -81,7 +81,7 @@ func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
 	})
 }
 
-// slowReboot is a machine that takes its time, while the others wait for it.
+// slowReboot returns once all other nodes are waiting for the stopped agent, and have seen it offline for five seconds.
 func slowReboot(t *testing.T, a *testAgent, all []*testAgent) {
 	for _, other := range all {
 		if other == a {
@@ -123,10 +123,10 @@ func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
 	a.waitUntil("it says so", func() bool { return a.has(condition.Rebooting) })
 }
 
-// What is ill after a restart counts as away already, and must not wait for itself.
+// A node that is unhealthy after a reboot is already treated as unavailable, and must not wait for its own lease.
 func TestANodeThatIsBackAndNotWellRestartsWithoutATurn(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
-	a.opts.Slots = trialSlots{} // on trial, and judged for longer than this test lasts
+	a.opts.Slots = trialSlots{} // stays on trial throughout this test
 	rebooted := make(chan struct{}, 1)
 	a.opts.Reboot = func(context.Context) error { rebooted <- struct{}{}; return nil }
 	running := func() bool { return a.phase().Phase == api.PhaseRunning }

@@ -21,13 +21,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// haLoopbackConfig is loopback with three masters.
+// haLoopbackConfig is like loopbackConfig, with three masters.
 func haLoopbackConfig(token, bootstrap string, minimum int) string {
 	return loopbackConfig(token, bootstrap, minimum) + "  auto: {ha: {enable: true, master_nodes: 2}}\n"
 }
 
-// startLoopbackSite starts a site of agents on loopback, whose first is where the
-// others look, and waits until all run.
+// startLoopbackSite starts a site on loopback, with the first agent as the bootstrap peer, and waits until all are
+// running.
 func startLoopbackSite(t *testing.T, nodes int, text func(token, bootstrap string, minimum int) string) []*testAgent {
 	t.Helper()
 	token := testToken(t)
@@ -47,7 +47,7 @@ func startLoopbackSite(t *testing.T, nodes int, text func(token, bootstrap strin
 	return all
 }
 
-// splitByRole tells masters from workers.
+// splitByRole separates masters from workers.
 func splitByRole(all []*testAgent) (masters, workers []*testAgent) {
 	for _, a := range all {
 		if a.status().Role.IsMaster() {
@@ -59,8 +59,8 @@ func splitByRole(all []*testAgent) (masters, workers []*testAgent) {
 	return masters, workers
 }
 
-// requireReachableMastersRejoin looks at what a recovery with all masters in reach would write where there is
-// Kubernetes: the others wipe, so the cluster has to forget what they were, and nobody leaves a place any more.
+// requireReachableMastersRejoin checks what a recovery would write if Kubernetes is enabled and all masters are
+// reachable: the others wipe and get a new role generation, and a pending replacement is cancelled.
 func requireReachableMastersRejoin(t *testing.T, a *testAgent) {
 	t.Helper()
 	m := a.member.Load()
@@ -100,7 +100,7 @@ func requireReachableMastersRejoin(t *testing.T, a *testAgent) {
 	require.NotContains(t, fresh, roles.RoleKey(site.NodeID(in.Self)))
 	require.Contains(t, fresh, roles.KeyReplacement)
 
-	// A master by name only: another one in reach has the data, or else Kubernetes begins anew, and says so.
+	// A master without data: either another reachable master has it, or the plan warns that Kubernetes starts empty.
 	other := ledger.Masters(in.Own)[0]
 	if other == in.Self {
 		other = ledger.Masters(in.Own)[1]
@@ -158,12 +158,12 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	}
 	require.Error(t, setDNS(survivor.client(), "nobody", []string{"192.0.2.1"}), "nothing is decided")
 
-	// A worker sends the operator to the master that is left.
+	// A worker refers the user to the surviving master.
 	plan, err = api.Call(t.Context(), worker.client(), api.RecoverLedger, api.RecoveryRequest{})
 	require.NoError(t, err)
 	require.True(t, containsAny(plan.Blockers.Strings(), survivor.opts.Hostname), plan.Blockers)
 
-	// The plan first, and nothing changes.
+	// A dry run changes nothing.
 	plan, err = api.Call(t.Context(), survivor.client(), api.RecoverLedger, api.RecoveryRequest{})
 	require.NoError(t, err)
 	require.Empty(t, plan.Blockers)
@@ -183,7 +183,7 @@ func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.
 	}
 	require.NoError(t, setDNS(survivor.client(), "after", []string{"192.0.2.1"}))
 
-	// The lost masters come back, both at once: a majority of the old generation.
+	// Both lost masters return at once, and form a majority of the old generation.
 	for _, a := range lost {
 		a.start()
 	}
@@ -263,8 +263,8 @@ func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
 	follows(masters[0])
 }
 
-// requireClusterPreserved looks at what a recovery would write on a worker that has a snapshot of its lost master: the
-// cluster is the same one, so nobody else wipes, and the worker begins anew as its master.
+// requireClusterPreserved checks what a recovery would write on a worker that has a snapshot of its lost master. The
+// cluster stays the same, so no other node wipes, and the worker becomes its master.
 func requireClusterPreserved(t *testing.T, heir, lost *testAgent) {
 	t.Helper()
 	m := heir.member.Load()

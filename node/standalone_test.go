@@ -21,7 +21,7 @@ func TestField15AMachineMakesItsOwnTokenOnce(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, os.FileMode(0o600), info.Mode())
 
-	// Half a token, of a disk that was full.
+	// A token that a full disk has truncated.
 	require.NoError(t, os.WriteFile(filepath.Join(dir, standaloneTokenFile), []byte("muster1-"), 0o600))
 	_, err = loadOrCreateStandaloneToken(dir)
 	require.Error(t, err)
@@ -35,7 +35,7 @@ func TestField15AMemberThatLostItsTokenIsNoClusterByItself(t *testing.T) {
 	_, err = loadOrCreateStandaloneToken(dir)
 	require.NoError(t, err, "it is its own site's")
 
-	require.NoError(t, removeStandaloneToken(dir, "home")) // it got a network's
+	require.NoError(t, removeStandaloneToken(dir, "home")) // it was configured with a network's token
 	require.NoError(t, removeStandaloneToken(dir, "home"))
 	id, err := os.ReadFile(filepath.Join(dir, network.IDFile))
 	require.NoError(t, err)

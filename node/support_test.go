@@ -18,8 +18,8 @@ import (
 	"github.com/muster-edge/muster/internal/client/support"
 )
 
-// plantedSecrets is a configuration with a secret wherever one may stand, and with something that fails wherever an error
-// could quote it.
+// plantedSecrets is a configuration with a secret in every possible place, and with a failure wherever an error could
+// quote one.
 const plantedSecrets = `
   auto: {ha: {external_db: "postgres://u:S3cret@db.example/k3s"}}
 k3s-agent: {args: [--kubelet-arg=token=S3cret], env: {PASSWORD: S3cret}}

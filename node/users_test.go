@@ -21,7 +21,7 @@ func TestAnOperatorIsLetInAsksAndIsTakenOut(t *testing.T) {
 	require.NoError(t, err)
 	let := func(right roles.AccessLevel) {
 		req := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: right, Hours: 24}
-		a.waitUntil("operators are let in", func() bool { // as soon as every node is known to know them
+		a.waitUntil("operators are let in", func() bool { // succeeds once every node is known to support users
 			var user api.User
 			user, err = api.Call(ctx, root, api.AddUser, req)
 			return err == nil && user.AddedBy == "box"
@@ -56,7 +56,7 @@ func TestAnOperatorIsLetInAsksAndIsTakenOut(t *testing.T) {
 	requireExit(t, api.ExitRefused, err)
 	requireExit(t, api.ExitRefused, setDNS(c, "x.example", []string{"192.0.2.1"}))
 
-	// What it may is judged for each request.
+	// Permissions are checked for each request.
 	let(roles.LevelOperator)
 	a.waitUntil("the role counts", func() bool { return setDNS(c, "x.example", []string{"192.0.2.1"}) == nil })
 	let(roles.LevelAdmin)

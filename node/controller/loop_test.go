@@ -88,7 +88,7 @@ func TestLoop_DoesNotMissChangeDuringRun(t *testing.T) {
 		b = startLoop(t, nil, machine(Info{Name: "r", Period: time.Hour}, func(context.Context) (condition.List, error) {
 			<-ready
 			if runs.Add(1) == 1 {
-				b.changed.Notify() // after it has looked, before it returns
+				b.changed.Notify() // after the run has read its input, before it returns
 			}
 			return nil, nil
 		}))

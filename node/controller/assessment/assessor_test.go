@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// healthyWorker is a worker of a site of three masters that lacks nothing.
+// healthyWorker is a healthy worker in a site of three masters.
 var healthyWorker = Observation{
 	Member: true, Kubernetes: true, Role: roles.Worker, Connected: true, Running: true, Kubelet: true, NodeReady: true,
 	Masters: 3, OthersServing: 3, APIReachable: true, OthersReady: 2,
@@ -118,7 +118,7 @@ func TestTheConditionOfANodeNamesWhoIsToBlame(t *testing.T) {
 
 const testDeadline = 10 * time.Minute
 
-// verdictFor is the verdict on a node that was seen like this, every ten seconds.
+// verdictFor returns the verdict after the same observation every ten seconds for the given time.
 func verdictFor(o Observation, lasts time.Duration) api.Verdict {
 	var tr assessor
 	v := api.VerdictUndecided
@@ -134,7 +134,7 @@ func TestS23aAMasterThatIsDownDuringAWorkersTrialIsNotTheImagesFault(t *testing.
 	})
 	require.Equal(t, api.VerdictUndecided, verdictFor(down, 24*time.Hour))
 
-	// When the API is back, the worker has its own time from then on.
+	// When the API is back, the worker gets its full deadline.
 	var tr assessor
 	for now := time.Duration(0); now < time.Hour; now += 10 * time.Second {
 		v := tr.assessImage(now, down)
@@ -149,8 +149,8 @@ func TestS23aAMasterThatIsDownDuringAWorkersTrialIsNotTheImagesFault(t *testing.
 	require.Equal(t, api.VerdictBad, v)
 }
 
-// An image that cannot use the network is left although nobody can say whose fault it is: another node had given
-// the machine its turn.
+// An image that cannot use the network is rolled back although the fault cannot be attributed, because a peer granted
+// the machine its lease just before.
 func TestAMachineThatHearsNobodySinceItsTurnGoesBack(t *testing.T) {
 	o := healthyWorker.with(func(o *Observation) {
 		o.Running, o.Kubelet, o.NodeReady, o.APIReachable, o.OthersServing, o.OthersReady = false, false, false, false,
@@ -164,14 +164,14 @@ func TestAMachineThatHearsNobodySinceItsTurnGoesBack(t *testing.T) {
 	require.Equal(t, api.VerdictBad, verdictFor(o, testDeadline))
 }
 
-// The others may not know yet that names resolve nowhere.
+// The other nodes may not have noticed yet that DNS is down for the whole site.
 func TestAnImageWithoutAResolverIsBadOnceTheOthersHaveLookedAnew(t *testing.T) {
 	o := healthyWorker.with(func(o *Observation) { o.DNSFailure = dnsLost })
 	require.Equal(t, api.VerdictUndecided, verdictFor(o, dnsFailureTimeout-10*time.Second))
 	require.Equal(t, api.VerdictBad, verdictFor(o, dnsFailureTimeout))
 }
 
-// The API server of a busy site answers now and then, and the node's own K3s is dead all the time.
+// The API server of a busy site responds intermittently, while the node's own K3s is always down.
 func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
 	unhealthy := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 	down := unhealthy.with(func(o *Observation) { o.APIReachable, o.OthersServing, o.OthersReady = false, 0, 0 })
@@ -244,7 +244,7 @@ func anyObservation(t *rapid.T) Observation {
 	}
 }
 
-// finalVerdict is the verdict after many looks at random times, and what was seen last.
+// finalVerdict returns the verdict after random observations at random times, and the last observation.
 func finalVerdict(t *rapid.T, change func(*Observation)) (api.Verdict, Observation) {
 	var tr assessor
 	var v api.Verdict
@@ -262,14 +262,14 @@ func finalVerdict(t *rapid.T, change func(*Observation)) (api.Verdict, Observati
 func TestAnImageIsNeverBadWhileOnlyOthersAreIll(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v, o := finalVerdict(t, func(o *Observation) {
-			// All that is this node's own works.
+			// All local components work.
 			o.StateError, o.StartError, o.Running, o.Kubelet = condition.Condition{}, nil, true, true
 		})
 		require.NotEqual(t, api.VerdictBad, v, "%+v", o)
 	})
 	rapid.Check(t, func(t *rapid.T) {
 		v, o := finalVerdict(t, func(o *Observation) {
-			// The whole site is ill, so that no node can be well.
+			// The whole site is down, so no node can be healthy.
 			o.StateError, o.StartError, o.APIReachable, o.OthersServing, o.OthersReady = condition.Condition{}, nil, false, 0, 0
 			if o.Role.IsMaster() {
 				o.Masters = max(o.Masters, 3)

@@ -29,8 +29,7 @@ var (
 	imageTwo = strings.Repeat("2", 64)
 )
 
-// fakeSlots is a machine whose active slot was started with imageTwo, while
-// passive holds imageOne.
+// fakeSlots is a machine that booted imageTwo from the active slot, with imageOne in the passive slot.
 type fakeSlots struct {
 	boot       upgrade.Boot
 	bootErr    error
@@ -271,7 +270,7 @@ func TestRecoveryIsNeverJudged(t *testing.T) {
 func TestTheImageThatWasBootedIsToldWhenItIsAnother(t *testing.T) {
 	f := newAssessorFixture(t, newSlots())
 	f.recordBoot(t.Context())
-	f.recordBoot(t.Context()) // as if the agent had started again
+	f.recordBoot(t.Context()) // simulates an agent restart
 	require.Equal(t, []string{"booted the image v2 in the active slot"}, f.events())
 	f.inventory.boot.Image, f.inventory.boot.Slot = imageOne, upgrade.Passive
 	f.recordBoot(t.Context())

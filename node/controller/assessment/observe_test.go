@@ -18,7 +18,7 @@ func TestJudge_WaitsWhileK3sMayCompactItsDatastore(t *testing.T) {
 	s.State.Roles = map[roles.NodeID]roles.Role{"n1": roles.Master}
 	in := HealthInput{Site: s, Connected: true, K3s: k3s.State{Running: true, Datastore: k3s.DatastoreStatus{RewriteTime: 10 * time.Minute}}}
 	ctx, cancel := context.WithCancel(t.Context())
-	cancel() // no kubelet answers, whatever runs on this host
+	cancel() // no kubelet responds, whatever runs on this host
 	for age, want := range map[time.Duration]Health{9 * time.Minute: Inconclusive, 2 * time.Hour: Unhealthy} {
 		in.Age = age
 		got, reason := (*BootAssessor)(nil).BuildObservation(ctx, in).Health()

@@ -30,7 +30,7 @@ const (
 	newText   = "#cloud-config\np2p:\n  loglevel: debug\n"
 )
 
-// fixture is a machine whose agent restarts in a test's own time.
+// fixture is a machine whose agent can be restarted in virtual time.
 type fixture struct {
 	*Controller
 	t                   *testing.T
@@ -39,12 +39,12 @@ type fixture struct {
 	documents           map[string]trial.Document // by slot
 	runDir              string
 	bootedAt            time.Time
-	peers               []string // that the node reaches before a trial
+	peers               []string // reachable before a trial
 	firstStart, k3sDown bool
 	restarted           int
-	machine             int // how often the whole machine was restarted
+	machine             int // the number of reboots
 	healthy             assessment.Health
-	reconcile           func() // what stage reconcile does
+	reconcile           func() // simulates the reconcile stage
 	check               error
 	others              map[string]bool
 	assessor            *assessment.ConfigAssessor
@@ -65,7 +65,7 @@ func newFixtureIn(t *testing.T, runDir string) *fixture {
 	return b
 }
 
-// start is what an agent does first.
+// start simulates an agent start.
 func (b *fixture) start() {
 	dir := filepath.Dir(b.file)
 	store := trial.New(filepath.Join(dir, "kept"), b.runDir, func() (time.Duration, error) {
@@ -110,7 +110,7 @@ func (m machine) Configuration(_ decisions.View, slot string, _ bool) (trial.Doc
 
 var unreadableState = condition.LedgerRecordUnreadable.New("error", "unknown record")
 
-// decide gives the site another configuration.
+// decide sets a new target configuration for the site.
 func (b *fixture) decide(number uint64, text string) {
 	b.documents["a"] = trial.Document{Text: []byte(text)}
 	b.site.Configuration = roles.Configuration{
@@ -149,7 +149,8 @@ func (b *fixture) facts() site.ConfigurationFacts {
 	return f.Configuration
 }
 
-// assess has the judge look until it has nothing more to say.
+// assess runs the assessor until the trial is over, a restart is requested or most has passed, and returns the elapsed
+// time.
 func (b *fixture) assess(most time.Duration) time.Duration {
 	start, restarted := time.Now(), b.restarted
 	for b.Store.OnTrial() && time.Since(start) < most && b.restarted == restarted {
@@ -235,7 +236,7 @@ func TestConfigurationTrial_WorkerCannotForceRollback(t *testing.T) {
 	oneOfMasters := map[roles.NodeID]roles.Role{"a": roles.MasterHA, "b": roles.MasterInit}
 	for name, c := range map[string]struct {
 		roles    map[roles.NodeID]roles.Role
-		after    paths // of the members that gossip sees; "b" is honest
+		after    paths // paths to the live members; "b" is honest
 		rollback bool
 	}{
 		"worker, attacker drops packets":      {worker, paths{"b": true, "x0": false}, false},
@@ -266,7 +267,7 @@ func TestConfigurationTrial_WorkerCannotForceRollback(t *testing.T) {
 	}
 }
 
-// A timer runs stage reconcile within the hour, on all machines.
+// Otherwise a timer would run the untested reconcile stage on all machines within the hour.
 func TestAnotherStageReconcileRunsWhileItsConfigurationIsTried(t *testing.T) {
 	for _, bad := range []bool{false, true} {
 		t.Run(fmt.Sprint("bad ", bad), func(t *testing.T) {
@@ -317,7 +318,7 @@ func TestAMachineRefusesWhatCannotWorkOnItBeforeItsTurn(t *testing.T) {
 	require.Equal(t, oldText, b.text())
 }
 
-// A person makes one machine a master without a shell on it, and has it go on with its site.
+// A user makes one machine a master without shell access, and then makes it follow the site again.
 func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)

@@ -124,7 +124,7 @@ func TestConfiguration_RepeatsInterruptedTrialUnderSameLease(t *testing.T) {
 		s := newScenario(t, newText)
 		s.tickUntilRestart()
 		require.NoError(t, os.WriteFile(s.node.file, []byte(oldText), 0o600))
-		// Apply had not returned, so the sequence had not moved on.
+		// Apply had not returned, so the sequence had not advanced.
 		require.NoError(t, durable.WriteJSON(filepath.Join(s.rig.RunDir, restart.StateFile), map[string]any{
 			"phase": "committed", "fence": 1, "subject": s.rig.Lease().Subject,
 		}))

@@ -20,7 +20,7 @@ import (
 func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := controllertest.NewSingleNodeSite(t)
-		other := roles.NodeID(sitetest.B) // it is never seen
+		other := roles.NodeID(sitetest.B) // never online
 		member, err := roles.EncodeRecord(roles.MemberRecord{Member: roles.Member{ID: other, Hostname: "b"}})
 		require.NoError(t, err)
 		_, err = b.Ledger.Propose(t.Context(), decisions.Txn{}.Set(roles.MemberKey(other), member))
@@ -65,7 +65,7 @@ func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
 		require.Len(t, msg, 1)
 		require.Contains(t, msg[0], "the rollout of v8 is under way")
 
-		// Whoever has the office next says nothing twice.
+		// The next coordinator repeats no event.
 		b.Ledger.NoQuorum = true
 		run()
 		b.Ledger.NoQuorum = false

@@ -60,7 +60,7 @@ func TestTheFeatureLevelIsRaisedWithTheLastNodeThatKnowsIt(t *testing.T) {
 		return roles.AllSupport(b.Ledger.View(), 2)
 	}
 	self := string(b.Self)
-	b.Publish(func(f *site.Facts) { f.FeatureLevel = 1 }) // that of its other slot
+	b.Publish(func(f *site.Facts) { f.FeatureLevel = 1 }) // the level of its other slot
 	require.False(t, knows(self))
 	b.Publish(func(f *site.Facts) { f.FeatureLevel = 2 })
 	require.False(t, knows(self, sitetest.B), "a founding master has yet to enrol, and may run an older version")

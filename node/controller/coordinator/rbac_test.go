@@ -20,13 +20,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// rbacFixture is a site whose Kubernetes hears what operators may.
+// rbacFixture is a site with an RBACSync and a fake API server.
 type rbacFixture struct {
 	*controllertest.SingleNodeSite
 	*RBACSync
 	t          *testing.T
 	kubernetes *kubeapitest.Server
-	apiDown    bool // this node's API server
+	apiDown    bool // this node's API server is down
 	events     []string
 }
 
@@ -40,7 +40,7 @@ func newRBACFixture(t *testing.T) *rbacFixture {
 	return f
 }
 
-// run has another coordinator take over.
+// run simulates a new coordinator.
 func (f *rbacFixture) run() {
 	c := &admin.Cluster{Root: f.t.TempDir()}
 	f.kubernetes.Serve(f.t, c.Root+k3s.KubeconfigPath(k3s.Server))
@@ -70,7 +70,7 @@ func (f *rbacFixture) removeUser(name string) {
 	require.NoError(f.t, err)
 }
 
-// settle has the controller do all that it has to, whatever time that takes.
+// settle runs the controller until it is idle, skipping its delays.
 func (f *rbacFixture) settle() {
 	f.t.Helper()
 	if f.Info().Scope == controller.Coordinator && !f.Snapshot().IsCoordinator() {
@@ -83,7 +83,7 @@ func (f *rbacFixture) settle() {
 	}
 }
 
-// bindings returns whom Kubernetes lets do what.
+// bindings returns the subjects of each role binding.
 func (f *rbacFixture) bindings() map[string][]string {
 	all := map[string][]string{}
 	for _, name := range []string{"admin", "operator", "viewer"} {
@@ -106,7 +106,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	require.Equal(t, map[string][]string{"admin": {anna}, "operator": {anna}, "viewer": {anna, bert}}, f.bindings())
 	yesterday := f.kubernetes.Snapshot()
 
-	// What changes counts at once, and nothing is written in between.
+	// An unchanged state causes no writes, and a change takes effect immediately.
 	f.kubernetes.Changes()
 	f.settle()
 	require.Empty(t, f.kubernetes.Changes())
@@ -116,14 +116,14 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	require.Equal(t, map[string][]string{"operator": {anna}, "viewer": {anna, bert}}, f.bindings())
 	require.Empty(t, f.events, "another API server may have yet to hear of it, and still take what she makes")
 
-	// The next coordinator says what this one did not come to.
+	// The next coordinator sends the report that this one had not sent yet.
 	f.run()
 	f.kubernetes.Put(t, "clusterrolebindings/forever",
 		`{"roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [{"kind": "User", "name": "eve"}]}`)
 	f.settle()
 	require.Equal(t, []string{"no admin in Kubernetes any more: anna: look whether these are to stay, they may do everything there: ClusterRoleBinding forever (User eve)"}, f.events)
 
-	// Whoever comes under the same name is somebody else.
+	// A new user with the same name is a different identity.
 	f.removeUser("anna")
 	f.put(roles.UserKey("12D3other"), roles.User{Name: "anna", Level: roles.LevelAdmin, TTLSteps: 9})
 	f.settle()
@@ -131,7 +131,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 		"admin": {"muster:12D3other"}, "operator": {"muster:12D3other"}, "viewer": {bert, "muster:12D3other"},
 	}, f.bindings())
 
-	// The cluster goes back to yesterday's snapshot, and who was an admin then is named once more.
+	// The cluster is restored from yesterday's snapshot, and the admin of that time is reported again.
 	f.events = nil
 	run := func() {
 		_, err := f.Reconcile(t.Context(), f.Snapshot())
@@ -147,7 +147,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	f.settle()
 	require.Equal(t, []string{"no admin in Kubernetes any more: anna: nobody else than the site's admins may do everything there"}, f.events)
 
-	// Nobody is left, and the cluster begins anew.
+	// All users are removed, and then the cluster is recreated empty.
 	f.removeUser("other")
 	f.removeUser("bert")
 	f.settle()
@@ -177,7 +177,7 @@ func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
 	require.Equal(t, condition.RBACAwaitsAPIServer, waiting[0].Code)
 
 	f.apiDown = false
-	f.kubernetes.FailWrites(http.StatusForbidden) // by an admission policy that she made
+	f.kubernetes.FailWrites(http.StatusForbidden) // as by an admission policy that she created
 	_, err = f.Reconcile(t.Context(), f.Snapshot())
 	require.ErrorContains(t, err, "have Kubernetes allow operators what their roles say, and no more")
 	require.Equal(t, []string{anna}, f.bindings()["admin"])

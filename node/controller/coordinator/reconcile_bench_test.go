@@ -23,8 +23,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// BenchmarkWake is what one changed fact of one member costs the coordinator, on whom most work: the snapshot, and a
-// look of all whose work grows with the site.
+// BenchmarkWake measures what one changed fact costs the coordinator, the busiest node: a snapshot, and a run of every
+// controller whose work grows with the site.
 func BenchmarkWake(b *testing.B) {
 	for _, members := range []int{10, 250, 1000} {
 		b.Run(fmt.Sprint(members), func(b *testing.B) {
@@ -42,7 +42,7 @@ func BenchmarkWake(b *testing.B) {
 	}
 }
 
-// BenchmarkPowerOn is what it costs the coordinator when all members say who they are, one after another.
+// BenchmarkPowerOn measures the coordinator's cost when all members publish their facts, one after another.
 func BenchmarkPowerOn(b *testing.B) {
 	for _, members := range []int{10, 250} {
 		b.Run(fmt.Sprint(members), func(b *testing.B) {
@@ -63,7 +63,7 @@ func BenchmarkPowerOn(b *testing.B) {
 	}
 }
 
-// newReconcileFunc returns a wake of the first of them, who coordinates a site of all that runs an image.
+// newReconcileFunc returns a function that runs the controllers of the first member, the coordinator of a site of all.
 func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
 	self := all[0]
 	l := sitetest.NewLedger(self.id, newSiteWith(b, all))
@@ -83,7 +83,7 @@ func newReconcileFunc(b *testing.B, all []fakeMember) (wake func()) {
 	}
 }
 
-// fakeMember is a member that says something of itself.
+// fakeMember is a member that publishes facts.
 type fakeMember struct {
 	id        peer.ID
 	facts     *facts.Store
@@ -150,7 +150,7 @@ func newSiteWith(b *testing.B, all []fakeMember) decisions.View {
 	return decisions.NewView(1, records...)
 }
 
-// soleVoterLedger is that of the one voter.
+// soleVoterLedger is the ledger of the only voter.
 type soleVoterLedger struct{ *sitetest.Ledger }
 
 func (soleVoterLedger) InRaftConfig() bool  { return true }

@@ -104,7 +104,7 @@ func TestReplacement_WorkerFactsSelectNoEtcdMember(t *testing.T) {
 					s.Put(roles.KeyReplacement, open.Replacement)
 				}
 			}
-			for range 3 { // begin, name a member that was found late, remove it
+			for range 3 { // begin, record a member that was found late, remove it
 				s.changeCluster("m1")
 			}
 			require.Equal(t, members, s.cluster.members)

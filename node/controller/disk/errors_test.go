@@ -66,7 +66,7 @@ func TestAMachineWhoseDiskCanOnlyBeReadRestartsOnceADay(t *testing.T) {
 	require.ErrorContains(t, err, "no")
 	require.NoFileExists(t, marker, "it is tried again")
 
-	// All of the disk is gone, and nothing tells when the machine restarted for it but how long it has run.
+	// The whole disk has failed, so only the uptime shows when the machine last rebooted.
 	d.OEMDir = d.StateDir
 	host.err, host.uptime = nil, minRebootInterval-time.Minute
 	require.Contains(t, check(), condition.DiskFailed)

@@ -52,7 +52,7 @@ func TestADiskOpensBesideMembersOnItsLink(t *testing.T) {
 	}
 }
 
-// Whoever is asked for the key of a disk is asked only when its neighbours change.
+// The disk key is requested from peers only when the set of peers changes.
 func TestADiskKeepsItsNeighboursWhenNobodyHelpsToChangeThem(t *testing.T) {
 	a, b, c := newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b)}
@@ -65,7 +65,7 @@ func TestADiskKeepsItsNeighboursWhenNobodyHelpsToChangeThem(t *testing.T) {
 	require.ElementsMatch(t, ids(membersOf(a, b)), l.Peers())
 }
 
-// The others may be gone for good.
+// The former peers may be permanently offline.
 func TestADiskIsFreeOfNeighboursThatLeftThoughNobodyHelps(t *testing.T) {
 	a, b := newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), peers: membersOf(a, b), silent: true}
@@ -108,7 +108,7 @@ func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
 	})
 }
 
-// A machine without an encrypted disk has nothing to do with this, and says nothing.
+// Without an encrypted disk, the controller does nothing and reports nothing.
 func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "unlock.json")
 	l := &fakeLock{identity: newDisk(t)}
@@ -138,7 +138,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 	a, b, elsewhere := newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b)}
 	n, s := newPeerUnlock(l), siteWithDisks(t, a, b, elsewhere)
-	for range 3 { // whenever something changes in the site
+	for range 3 { // as after each change in the site
 		_, err := n.Reconcile(t.Context(), s)
 		require.NoError(t, err)
 	}
@@ -221,7 +221,7 @@ func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
 	require.Empty(t, l.Peers())
 	require.Equal(t, api.HintAddWitness, n.Hint())
 
-	s.State.Policy.Witness, witness.Identity = "witness1-…@192.0.2.1:4849", helper // somewhere on the Internet
+	s.State.Policy.Witness, witness.Identity = "witness1-…@192.0.2.1:4849", helper // not on the same link
 	run()
 	require.Empty(t, l.Peers())
 	require.Equal(t, api.HintMoveWitness, n.Hint())
@@ -370,13 +370,13 @@ func ids(all []unlock.Identity) (text []string) {
 	return text
 }
 
-// fakeLock is a lock on a link that a test makes up.
+// fakeLock is a lock on a simulated link.
 type fakeLock struct {
 	identity    unlock.Identity
 	peers       []unlock.Identity
 	answered    []unlock.Identity
-	present     []unlock.Identity // who answers
-	silent      bool              // but gives nothing back
+	present     []unlock.Identity // the peers that respond
+	silent      bool              // they do not return the key
 	keyRequests int
 	discoveries int
 }
@@ -407,7 +407,8 @@ func (l *fakeLock) SetPeers(_ context.Context, _ []byte, all []unlock.Identity) 
 	return nil
 }
 
-// siteWithDisks is what a machine sees of a site in which others have encrypted disks. It has no facts of them.
+// siteWithDisks returns a snapshot of a site whose other members have the given encrypted disks. It contains no facts
+// of them.
 func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
 	t.Helper()
 	var self peer.ID

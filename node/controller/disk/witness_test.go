@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// offLinkHelper is what helps with disks, on no link.
+// offLinkHelper is an unlock helper that listens on no link.
 type offLinkHelper struct{ *unlock.Helper }
 
 func (offLinkHelper) Serve(ctx context.Context, _ *slog.Logger) error {
@@ -25,7 +25,7 @@ func (offLinkHelper) Serve(ctx context.Context, _ *slog.Logger) error {
 	return nil
 }
 
-// startWitness runs a witness on loopback until stop, and returns its line.
+// startWitness runs a witness on loopback until stop is called, and returns its spec.
 func startWitness(t *testing.T, dir, listen string) (line string, stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -66,7 +66,7 @@ func newMasterWithWitness(t *testing.T) *WitnessUnlock {
 	}
 }
 
-// twoMasters is the site as n1 or n2 sees it. Those who left are no masters any more.
+// twoMasters returns the snapshot of n1 or n2. The nodes in left have been removed.
 func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snapshot {
 	s := &site.Snapshot{Self: self, State: roles.State{
 		Policy: roles.Policy{Witness: line}, Roles: map[roles.NodeID]roles.Role{"n1": roles.Master, "n2": roles.Master},
@@ -78,7 +78,7 @@ func twoMasters(self roles.NodeID, line string, left ...roles.NodeID) *site.Snap
 	return s
 }
 
-// runOnce has a master look at its site an hour later, and returns who the witness is to it.
+// runOnce reconciles as if the sync interval had passed, and returns the witness's identity for this master.
 func (w *WitnessUnlock) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Identity, waiting condition.List) {
 	t.Helper()
 	w.nextSync = time.Time{}
@@ -103,7 +103,7 @@ func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {
 	again, waiting = one.runOnce(t, twoMasters("n1", line, "n2"))
 	require.Empty(t, waiting)
 	require.Equal(t, first, again)
-	late, _ := other.runOnce(t, twoMasters("n2", line)) // it has not heard that it was thrown out
+	late, _ := other.runOnce(t, twoMasters("n2", line)) // it has not learned of its removal
 	require.NotEqual(t, stolen, late, "what its disk needs is gone for good")
 	_, _ = one.runOnce(t, twoMasters("n1", line, "n2"))
 	last, _ := other.runOnce(t, twoMasters("n2", line))
@@ -169,7 +169,7 @@ func TestAWitnessIsToldNothingTwiceAnHour(t *testing.T) {
 	w := newMasterWithWitness(t)
 	_, _ = w.runOnce(t, twoMasters("n1", line))
 	stop()
-	for range 3 { // whenever something changes in the site
+	for range 3 { // as after each change in the site
 		_, err := w.Reconcile(t.Context(), twoMasters("n1", line))
 		require.NoError(t, err)
 		require.NoError(t, w.lastErr)

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// fakeCache is a cache with some of one image.
+// fakeCache is a cache that holds all or part of one image.
 type fakeCache struct {
 	digest string
 	part   bool
@@ -31,7 +31,7 @@ type fakeCache struct {
 func (c fakeCache) HasImage(digest string) (some, whole bool) { return digest == c.digest, !c.part }
 func (c fakeCache) LastModified() time.Time                   { return c.newest }
 
-// twoNodeSite is a site as its master sees it. The other machine is a worker that is off.
+// twoNodeSite returns the master's snapshot of a site whose other node is an offline worker.
 func twoNodeSite(t *testing.T, target rollout.Target, own site.Facts, otherRuns string) *site.Snapshot {
 	t.Helper()
 	var (
@@ -48,7 +48,7 @@ func twoNodeSite(t *testing.T, target rollout.Target, own site.Facts, otherRuns 
 		require.NoError(t, ownFacts.Publish(f))
 		ids, known, factCache = append(ids, id.ID()), append(known, store), append(factCache, ownFacts)
 	}
-	fact, _ := known[1].Get(ids[1]) // it has just said it
+	fact, _ := known[1].Get(ids[1]) // it was just published
 	_, err := known[0].Merge(fact)
 	require.NoError(t, err)
 	self, other := site.NodeID(ids[0]), site.NodeID(ids[1])
@@ -80,7 +80,7 @@ func TestACacheIsKeptForAsLongAsAMachineMayNeedIt(t *testing.T) {
 		target rollout.Target
 		own    site.Facts
 		other  string // the image that the other machine runs
-		// part: some of v2 is missing; fresh: the last blob came within the hour; full: the disk has little room.
+		// part: v2 is incomplete; fresh: the last blob arrived within the hour; full: disk space is low.
 		part, fresh, full bool
 		kept, announced   bool
 	}{

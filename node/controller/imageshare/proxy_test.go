@@ -31,7 +31,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// fakeStore is a cache that has one blob up to some byte.
+// fakeStore is a cache that holds a prefix of one blob.
 type fakeStore struct {
 	text []byte
 	hex  string
@@ -69,7 +69,7 @@ func hexOf(text []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// layer is more than what is checked on the way.
+// layer returns a blob that is too large for the proxy to verify.
 func layer() []byte {
 	text := make([]byte, maxBufferedSize+1<<20)
 	_, _ = rand.NewChaCha8([32]byte{7}).Read(text) // it never fails
@@ -80,7 +80,7 @@ type pipe struct{ net.Conn }
 
 func (p pipe) Reset() error { return p.Close() }
 
-// fakeSwarm are the members that a machine sees, by what each does with a stream.
+// fakeSwarm is a [Mesh] whose members are stream handlers.
 type fakeSwarm struct {
 	site     Swarm
 	serve    map[roles.NodeID]func(Stream)
@@ -123,7 +123,7 @@ func servesFrom(held BlobStore) func(Stream) {
 	return func(s Stream) { _ = g.serve(s, g.lan) }
 }
 
-// get asks as the process does that fetches an image.
+// get sends a request as the fetching process does.
 func get(t *testing.T, m *Proxy, blob string, from, to int64) (answer *httptest.ResponseRecorder, cut bool) {
 	t.Helper()
 	r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v2/image/blobs/"+blob, nil)
@@ -168,7 +168,8 @@ func TestAMemberGivesWhileItStillDownloads(t *testing.T) {
 	})
 }
 
-// One sends a byte a second, one nothing at all, and one ends in the middle. The next one goes on where it ended.
+// One member sends a byte per second, one sends nothing, and one disconnects midway. The next member resumes at the
+// same offset.
 func TestAMemberThatStallsIsLeftAlone(t *testing.T) {
 	text := layer()
 	for name, faulty := range map[string]func(Stream){
@@ -212,7 +213,7 @@ func TestAMemberThatStallsIsLeftAlone(t *testing.T) {
 	}
 }
 
-// The registry is asked all the same, where nobody else has the image.
+// The machine falls back to the registry even if no other member has the image.
 func TestTheOnlyMemberThatSendsHardlyAnythingIsWaitedForBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := layer()
@@ -234,7 +235,7 @@ func TestTheOnlyMemberThatSendsHardlyAnythingIsWaitedForBriefly(t *testing.T) {
 	})
 }
 
-// serveFaulty answers a request, and goes on as a member does that is not well.
+// serveFaulty replies to a request, and then calls next for each offset to simulate a faulty member.
 func serveFaulty(s Stream, size int64, next func(at int64) error) error {
 	r, err := readRequest(s)
 	for at := r.From; err == nil && at < size; at++ {
@@ -258,7 +259,7 @@ func TestAMemberThatGaveWrongBytesIsAskedNoMore(t *testing.T) {
 			} else if err == nil {
 				err = errors.Join(writeMessage(s, reply{Size: int64(len(text))}), write(s, make([]byte, len(text))))
 			}
-			_ = err // whoever asked may be gone
+			_ = err // the client may have disconnected
 		}
 		n := fakeSwarm{
 			site: Swarm{Self: "a", Image: "sha256:1", Ahead: 1, Seeders: []Seeder{
@@ -280,7 +281,7 @@ func TestAMemberThatGaveWrongBytesIsAskedNoMore(t *testing.T) {
 	})
 }
 
-// The first one asks the registry after a moment, the next ones in their turns, and nobody waits for ever.
+// The first machine uses the registry after a short wait, the others follow in order, and none waits forever.
 func TestOneMachineAfterAnotherAsksTheRegistry(t *testing.T) {
 	lacks := map[roles.NodeID]func(Stream){"b": servesFrom(newFakeStore(layer(), 0))}
 	holder := []Seeder{{ID: "b", Partial: true, Local: true}}
@@ -381,7 +382,7 @@ func TestAMemberThatLackedAPartIsAskedAfterTheOthers(t *testing.T) {
 	})
 }
 
-// Every other part is one that the members have in their slots, and never fetch.
+// Every second range is one that the members have in their slots, and so never fetch.
 func TestAMachineWithAnOlderImageWaitsOnceForWhatNobodyFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := layer()
@@ -416,7 +417,7 @@ func TestTwoMembersAreGivenToAtATime(t *testing.T) {
 			require.NoError(t, readMessage(pipe{local}, &msg))
 			return msg, func() {
 				_ = local.Close()
-				time.Sleep(time.Second) // the other end may wait for its limit, and notices then
+				time.Sleep(time.Second) // the server may be waiting for its rate limiter before it notices
 				synctest.Wait()
 			}
 		}

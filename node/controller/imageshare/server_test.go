@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeStream is the stream of a member at an address, as far as a Giver uses it.
+// fakeStream is a stream from a member at some address, with the methods that [BlobServer] uses.
 type fakeStream struct {
 	network.Stream
 	pipe net.Conn
@@ -44,7 +44,7 @@ func TestMembersOnTheLANShareOneLimitAndThoseElsewhereAnother(t *testing.T) {
 		lan, uplink         = 60 << 20, 512 << 10
 	)
 	text := layer()
-	// The first piece goes at once.
+	// The first chunk is sent immediately.
 	takes := func(blobs int, rate float64) float64 { return float64(blobs*len(text)-chunkSize) / rate }
 	for name, want := range map[string]map[string]float64{
 		"one on the LAN": {near: takes(1, lan)},
@@ -65,7 +65,7 @@ func TestMembersOnTheLANShareOneLimitAndThoseElsewhereAnother(t *testing.T) {
 					done.Go(func() { g.HandleStream(fakeStream{pipe: other, conn: fakeConn{address: address}}) })
 					require.NoError(t, writeMessage(pipe{local}, request{Blob: "sha256:" + hexOf(text)}))
 					done.Go(func() {
-						_, _ = io.Copy(io.Discard, local) // a stream that is cut ends too early
+						_, _ = io.Copy(io.Discard, local) // a broken stream would finish too early
 						mu.Lock()
 						defer mu.Unlock()
 						elapsed[address] = time.Since(start).Seconds()

@@ -6,7 +6,6 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// readRequest reads a request.
 func readRequest(s Stream) (r request, err error) { return r, readMessage(s, &r) }
 
 func readMessage(s Stream, v any) error {

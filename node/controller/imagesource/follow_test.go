@@ -16,10 +16,10 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// fakeRegistry is a registry's, with what the agent did about it.
+// fakeRegistry publishes one tag, and records the polls and the rollouts that were started.
 type fakeRegistry struct {
 	rollout.PublishedTag
-	unreachable error // why nobody can look
+	unreachable error // returned by ResolveTag
 	polls       int
 	site        *fixture
 	started     []string
@@ -45,7 +45,7 @@ func newTagFollower(b *fixture, r *fakeRegistry) *TagFollower {
 	}
 }
 
-// advance has the controller run each minute for as long, and returns what it waits for then.
+// advance runs the controller once a minute for d, and returns its last conditions.
 func (b *fixture) advance(f *TagFollower, d time.Duration) (waiting condition.List) {
 	b.t.Helper()
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Minute) {
@@ -84,7 +84,7 @@ func TestASiteFollowsItsTag(t *testing.T) {
 		b.advance(f, 24*time.Hour)
 		require.Len(t, at.started, 1)
 
-		// Another node has the office for a while: this one asks nobody.
+		// While another node is the coordinator, this one does not poll.
 		b.ledger.NoQuorum = true
 		polls := at.polls
 		at.Image.Digest, at.Claims[0]["seq"] = "sha256:9", "2"

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// fluxHealth is what the library of Flux makes of a Input, and argoHealth what the script of docs/rollout.md makes of it in the
-// Lua of Argo CD.
+// fluxHealth returns the status that Flux's kstatus library computes for a Site. argoHealth does the same with the Argo
+// CD Lua script in docs/rollout.md.
 func fluxHealth(t *testing.T, site map[string]any) string {
 	result, err := kstatus.Compute(&unstructured.Unstructured{Object: site})
 	require.NoError(t, err)
@@ -41,7 +41,7 @@ func argoHealth(t *testing.T, site map[string]any) string {
 	return health.RawGetString("status").String()
 }
 
-// toLua is how Argo CD hands an object to a script: tables, strings, numbers.
+// toLua converts an object as Argo CD does for a script: into tables, strings and numbers.
 func toLua(state *lua.LState, value any) lua.LValue {
 	switch v := value.(type) {
 	case map[string]any:
@@ -119,7 +119,7 @@ func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var text []byte
-			if c.name == "not seen yet" { // then the API server fills in what the definition says
+			if c.name == "not seen yet" { // the API server fills in the CRD's default
 				var d struct {
 					Spec struct {
 						Versions []struct {

@@ -68,17 +68,17 @@ func (b *fixture) snapshot() *site.Snapshot {
 	return s
 }
 
-// fakeAPIServer is an API server that keeps one Site, and who follows it.
+// fakeAPIServer is an API server that stores one Site, with the controller that follows it.
 type fakeAPIServer struct {
 	*fixture
 	*SiteResource
 
-	defined []string // how the definition was written
+	defined []string // the HTTP methods that wrote the CRD
 	site    *siteObject
-	writes  int // of the status
+	writes  int // status writes
 
 	started     []string // images
-	unreachable error    // why no image can be had
+	unreachable error    // makes every fetch fail
 	during      func()   // runs while an image is fetched
 }
 
@@ -95,7 +95,7 @@ func newFakeAPIServer(t *testing.T) *fakeAPIServer {
 	return b
 }
 
-// ServeHTTP is the API server, as far as it is asked.
+// ServeHTTP implements the part of the API server that the controller uses.
 func (b *fakeAPIServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch at := r.Method + " " + r.URL.Path; {
 	case strings.Contains(at, crdPath):
@@ -127,7 +127,7 @@ func (b *fakeAPIServer) ChangeRollout(ctx context.Context, req api.RolloutReques
 	return api.Rollout{}, b.start(ctx, req)
 }
 
-// start is what `muster rollout start` comes to.
+// start simulates `muster rollout start`.
 func (b *fakeAPIServer) start(ctx context.Context, req api.RolloutRequest) error {
 	if b.unreachable != nil {
 		return b.unreachable
@@ -147,7 +147,7 @@ func (b *fakeAPIServer) start(ctx context.Context, req api.RolloutRequest) error
 	return err
 }
 
-// status has a person give the site another target, on a machine.
+// status simulates a user who sets another target from the command line.
 func (b *fakeAPIServer) status(image string) {
 	b.t.Helper()
 	_, err := b.snapshot().CommitRollout(b.t.Context(), b.ledger, rollout.Start{
@@ -166,7 +166,7 @@ func (b *fakeAPIServer) apply(change func(*siteSpec)) {
 	b.site.Metadata.Generation++
 }
 
-// settle runs the controller until it has nothing more to do, and returns what the condition Ready says.
+// settle runs the controller until it is idle, and returns the status and reason of the Ready condition.
 func (b *fakeAPIServer) settle() string {
 	b.t.Helper()
 	for range 5 {
@@ -205,7 +205,7 @@ func TestASiteFollowsItsResource(t *testing.T) {
 	require.Empty(t, b.snapshot().RolloutState.Holds)
 }
 
-// History S41: what a person decides is not taken back by what stays as it was.
+// An unchanged spec must not revert a target that a user has set from the command line.
 func TestAPersonIsNotOverruledByASpecThatStaysTheSame(t *testing.T) {
 	b := newFakeAPIServer(t)
 	b.apply(func(s *siteSpec) { s.Image = "v8" })
@@ -272,7 +272,7 @@ func TestAnImageThatCannotBeHadIsTriedAgain(t *testing.T) {
 
 func TestAnEarlierDefinitionIsChanged(t *testing.T) {
 	b := newFakeAPIServer(t)
-	b.defined = []string{"POST"} // by the coordinator before
+	b.defined = []string{"POST"} // by the previous coordinator
 	b.settle()
 	require.Equal(t, []string{"POST", "POST", "PATCH"}, b.defined)
 	require.True(t, json.Valid(siteCRD))

@@ -23,14 +23,14 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// TestFates tells what becomes of a node's K3s and its data, story by story, until K3s starts or waits. Read
-// testdata/fates.txt. After a change on purpose:
+// TestFates records the actions for each scenario, until K3s starts or waits, and compares them with
+// testdata/fates.txt. After an intended change, run:
 //
 //	go test ./node/controller/kubernetes -run TestFates -update
 func TestFates(t *testing.T) {
 	const self = "ha1"
 	gen := func(n uint64) uint64 { return n << 32 }
-	ran := func(c *dataState) { // as a server, and is down
+	ran := func(c *dataState) { // it ran as a server, and is down
 		c.marker, c.hasDatastore = DataMarker{Epoch: 1, Server: true, Address: c.nodeIP}, true
 	}
 	running := func(c *dataState) { ran(c); c.k3s.Running = true }
@@ -128,7 +128,7 @@ func TestFates(t *testing.T) {
 	require.Equal(t, string(recorded), out.String())
 }
 
-// transcript carries out one fate after another on a disk that is made up.
+// transcript applies successive actions to a simulated disk, and returns their descriptions.
 func (c dataState) transcript(t *testing.T) string {
 	var lines strings.Builder
 	for range 5 {
@@ -184,7 +184,7 @@ func TestWhatAPowerCutInterruptsBeginsAgain(t *testing.T) {
 	}
 }
 
-func TestAServersDataSurvivesARecoveryOnlyOnTheNodeThatWasKept(t *testing.T) { // S7
+func TestAServersDataSurvivesARecoveryOnlyOnTheNodeThatWasKept(t *testing.T) {
 	gen := func(n uint64) uint64 { return n << 32 }
 	recovery := func(n uint64, kept ...string) ledger.Recovery {
 		return ledger.Recovery{From: gen(n - 1), Generation: gen(n), Kept: kept}

@@ -28,7 +28,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// fakeDatastore is an etcd, and an API server that counts what is written to it.
+// fakeDatastore is an etcd with an API server that counts writes.
 type fakeDatastore struct {
 	text   string
 	writes uint64
@@ -43,7 +43,7 @@ func (c *fakeDatastore) SaveEtcd(_ context.Context, w io.Writer) error {
 	return err
 }
 
-// newSoleMasterBackup is the copying of the only master of a site, and the site as it sees it.
+// newSoleMasterBackup returns the backup controller of a site's only master, its datastore and its snapshot.
 func newSoleMasterBackup(t *testing.T, self *identity.Identity) (*DatastoreBackup, *fakeDatastore, *site.Snapshot) {
 	t.Helper()
 	root := t.TempDir()

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// stuckPods never leave.
+// stuckPods is a node whose pods can never be evicted.
 type stuckPods struct{}
 
 func (stuckPods) Drain(context.Context, k3s.Role, string) ([]string, error) {
@@ -50,7 +50,7 @@ func TestLeave_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
 func TestPodsHaveAsLongAsTheRolloutGivesThem(t *testing.T) {
 	for name, c := range map[string]struct {
 		timeout time.Duration
-		want    time.Duration // 0: they are never forced
+		want    time.Duration // 0 means that the drain never times out
 	}{"nothing": {0, 2 * time.Minute}, "ten minutes": {10 * time.Minute, 10 * time.Minute}, "for ever": {-1, 0}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

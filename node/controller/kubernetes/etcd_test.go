@@ -50,14 +50,14 @@ func TestTheMembersOfEtcdAreKeptForTheDataThatTheyHad(t *testing.T) {
 	require.Equal(t, members, readEtcdRecord(path, of).Members)
 }
 
-// Whoever goes on with the data of a master that was off for months is told to when that goes back.
+// A recovery from a master that was offline for months must report how old its data is.
 func TestAMasterKnowsWhenItsEtcdLastHadEverything(t *testing.T) {
 	dir, of := t.TempDir(), DataMarker{Epoch: 1, Server: true}
 	require.NoError(t, WriteDataMarker(filepath.Join(dir, DataMarkerFile), of))
 	require.Zero(t, EtcdLastInSync(dir))
 	path, members := filepath.Join(dir, EtcdFile), []site.EtcdFacts{{ID: "a1", Host: "10.1.0.1"}}
 	then := time.Unix(1e9, 0)
-	for _, at := range []time.Time{then, then.Add(inSyncResolution / 2), {}} { // each minute is enough, and it may lack something now
+	for _, at := range []time.Time{then, then.Add(inSyncResolution / 2), {}} { // neither a change below the resolution nor a zero time is recorded
 		require.NoError(t, writeEtcdRecord(path, etcdRecord{Marker: of, Members: members, LastInSync: at}))
 		require.True(t, then.Equal(EtcdLastInSync(dir)))
 	}
@@ -87,7 +87,7 @@ func TestEtcdFactsAreInOrderAndBounded(t *testing.T) {
 	require.Len(t, bounded.Kubernetes.Etcd, site.MaxEtcdFacts)
 }
 
-// fullEtcd is the etcd of one master, which is full whatever is done about it.
+// fullEtcd is a single-member etcd that always stays full.
 type fullEtcd struct{ defrags int }
 
 func (e *fullEtcd) Members(context.Context) ([]admin.EtcdMember, error) {

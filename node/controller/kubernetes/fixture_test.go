@@ -78,14 +78,14 @@ func (f *fixture) reconcile() []condition.Code {
 	return f.rig.Run().Codes()
 }
 
-// fakeK3s is restarted when a spec allows that.
+// fakeK3s restarts when a spec allows it.
 type fakeK3s struct {
 	k3s.Distro
 	state k3s.State
 	specs []k3s.Spec
-	err   error // of Apply
-	fails error // of what is done to its data
-	// restored are the snapshots that it was given.
+	err   error // returned by Apply
+	fails error // returned by operations on its data
+	// restored lists the snapshots that were restored.
 	restored []string
 }
 

@@ -29,7 +29,7 @@ func TestKubernetesDataStaysThatOfTheSiteWhichHasEnded(t *testing.T) {
 	require.Equal(t, DataMarker{Epoch: 1, Site: "former"}, stored)
 }
 
-// What a disk gives back need not be what was written.
+// A disk may return corrupt data.
 func FuzzNotes(f *testing.F) {
 	f.Add([]byte(`{"epoch":2,"role_generation":1,"generation":3,"server":true,"address":"10.1.0.2"}`))
 	f.Add([]byte(`{"marker":{"epoch":2,"server":true},"members":[{"id":"a"},{"id":"b"}]}`))

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// fakeNodeDeleter notes who it is to forget.
+// fakeNodeDeleter records the deleted Nodes and node passwords.
 type fakeNodeDeleter struct{ deleted, passwords []string }
 
 func (c *fakeNodeDeleter) DeleteNode(_ context.Context, name string, _ func(context.Context) error) error {
@@ -32,7 +32,7 @@ type passedImage struct{}
 
 func (passedImage) HasPassed() bool { return true }
 
-// newRestoreFixture is a box whose cluster can go back to a snapshot.
+// newRestoreFixture returns a single master that can restore a snapshot.
 func newRestoreFixture(t *testing.T) (*fixture, *Restore, *DataManager, *fakeNodeDeleter) {
 	b, cluster := newFixture(t), &fakeNodeDeleter{}
 	self := b.Self

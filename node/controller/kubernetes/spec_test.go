@@ -14,8 +14,7 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// siteOfThree is a site of two masters beside "init" and one worker, whose
-// cluster has the given CA.
+// siteOfThree returns a site of three masters, including "init", and one worker, whose cluster has the given CA.
 func siteOfThree(ca string) roles.State {
 	policy := roles.DefaultPolicy()
 	policy.HA, policy.AdditionalMasters = true, 2

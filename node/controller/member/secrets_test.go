@@ -16,8 +16,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// A coordinator that cannot read a secret can seal it to nobody else, so the
-// secrets of a site that is just being founded are sealed to all its voters.
+// A coordinator cannot reseal a secret that it cannot read, so the secrets of a new site are sealed to all its voters.
 func TestSecretsAreSealedToWhoeverMayCoordinate(t *testing.T) {
 	var ids []peer.ID
 	for range 5 {
@@ -48,7 +47,8 @@ func TestSecretsAreSealedToWhoeverMayCoordinate(t *testing.T) {
 	require.ElementsMatch(t, ids[:4], allNodes, "the ledger refuses what is sealed to a revoked voter, too")
 }
 
-// A site had one master, then two, and the first one went. The other one has copies made, and lets nodes in.
+// A site had one master, then two, and the first was lost. The remaining one must be able to create backups and admit
+// nodes.
 func TestTheMasterThatIsLeftReadsTheKeyOfTheSnapshots(t *testing.T) {
 	first, second := controllertest.NewIdentity(t), controllertest.NewIdentity(t)
 	a, b := site.NodeID(first.ID()), site.NodeID(second.ID())

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// testWitnessSpec returns a line whose pass consists of the given letter.
+// testWitnessSpec returns a spec whose pass consists of the given letter.
 func testWitnessSpec(pass string) string {
 	return "witness1-" + strings.Repeat("a", 26) + "." + strings.Repeat(pass, 26) + "@192.0.2.9:4849"
 }

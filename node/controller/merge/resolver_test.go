@@ -20,11 +20,11 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// outrankedLedger is the ledger of a small site that has met a larger one.
+// outrankedLedger is the ledger of a small site that has discovered a larger one.
 type outrankedLedger struct {
 	ResolverLedger
 	*sitetest.Ledger
-	agrees error // of the other site
+	agrees error // the other site's response to RequestMerge
 }
 
 func (outrankedLedger) Claim() ledger.Claim {
@@ -82,8 +82,8 @@ func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
 	})
 }
 
-// With a third vote one of two masters decides alone, and cannot sign alone. Were the other one lost for good, the
-// machines would belong to a site that has ended, for ever.
+// With a tiebreaker, one of two masters can commit alone but cannot sign alone. If the other were permanently lost, the
+// nodes would be stuck in a merged site forever.
 func TestASiteEndsOnlyWhileAMajorityOfItsMastersCanSignThat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		self, err := site.PeerOf(sitetest.A)

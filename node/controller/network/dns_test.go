@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// systemd-resolved asks for a name without a dot in the domains that the machine searches, and nowhere else.
+// systemd-resolved looks up a single-label name only in the machine's search domains.
 func TestANameThatAPersonSetIsFoundWithoutADotToo(t *testing.T) {
 	record, err := roles.EncodeRecord(roles.DNS{A: []string{"10.1.0.7"}})
 	require.NoError(t, err)

@@ -24,7 +24,7 @@ func (m loneMachine) Own() site.Facts              { return m.facts }
 func (loneMachine) Get(peer.ID) (site.Facts, bool) { return site.Facts{}, false }
 func (loneMachine) LedgerState() roles.State       { return roles.State{} }
 
-// newLocalAddresses is that of a machine without a site, which says this of itself.
+// newLocalAddresses returns the LocalAddresses of a machine that has no site and the given facts.
 func newLocalAddresses(t *testing.T, text string, own site.Facts) *LocalAddresses {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "config.yaml")
@@ -41,7 +41,7 @@ func newLocalAddresses(t *testing.T, text string, own site.Facts) *LocalAddresse
 	}
 }
 
-// VirtualBox gives every machine 10.0.2.15 on the first card, and the LAN is on the second.
+// VirtualBox assigns 10.0.2.15 to every machine's first NIC, and the LAN is on the second.
 func TestField11OneKeyNamesAMachinesOwnCard(t *testing.T) {
 	all := prefixes("10.0.2.15/24", "192.168.56.11/24")
 	const lan = "  lan: 192.168.56.0/24\n"
@@ -65,7 +65,7 @@ func TestField11OneKeyNamesAMachinesOwnCard(t *testing.T) {
 	require.Equal(t, prefixes("127.0.0.1/8"), byName.Interfaces().Selected(prefixes("127.0.0.1/8", "192.0.2.9/24")))
 }
 
-// A site whose Kubernetes is off, or has other networks, may have machines in 10.43/16.
+// A site without Kubernetes, or with other ranges, may have machines in 10.43/16.
 func TestField08OnlyTheNetworksThatKubernetesHasAreHidden(t *testing.T) {
 	at, pod := netip.MustParseAddr("10.43.7.10"), netip.MustParseAddr("10.42.3.0")
 	p := newLocalAddresses(t, "", site.Facts{})
@@ -81,7 +81,7 @@ func TestField08OnlyTheNetworksThatKubernetesHasAreHidden(t *testing.T) {
 	require.False(t, p.IsExcluded(at, false))
 }
 
-// Flannel's and the bridge's addresses lead over the mesh, and its control plane must not run in itself.
+// The addresses of flannel and the bridge are routed over the mesh, whose control plane must not tunnel through itself.
 func TestAddressesOfPodsAreNobodysWayToANode(t *testing.T) {
 	p := newLocalAddresses(t, "", site.Facts{})
 	require.True(t, p.IsExcluded(netip.MustParseAddr("10.42.3.0"), false))

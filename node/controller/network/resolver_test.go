@@ -55,7 +55,7 @@ func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
 	})
 }
 
-// Each router has Internet, or not.
+// Each LAN's uplink fails independently.
 func TestOnlyMachinesOfTheSameLANTellWhetherNamesResolve(t *testing.T) {
 	at := func(address, lan string) site.Facts {
 		return site.Facts{

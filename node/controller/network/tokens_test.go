@@ -68,7 +68,7 @@ func TestS20TheTokenThatReplacedTheConfiguredOneSurvivesAReset(t *testing.T) {
 	require.Equal(t, next, k.Tokens())
 	require.True(t, k.Networks().Previous[0].Equal(configured.Network("id")))
 
-	// However often it was replaced since.
+	// It survives any number of rotations.
 	for range 2 * token.MaxPreviousNetworks {
 		next, err = k.Tokens().Next()
 		require.NoError(t, err)
@@ -80,14 +80,15 @@ func TestS20TheTokenThatReplacedTheConfiguredOneSurvivesAReset(t *testing.T) {
 	require.Empty(t, warnings)
 	require.Equal(t, next, k.Tokens())
 
-	// The operator has written the new token into the configuration meanwhile.
+	// The user has put the new token into the configuration meanwhile.
 	present, err := token.Parse(next.Current)
 	require.NoError(t, err)
 	k, warnings = OpenTokenStore(present, "id", files...)
 	require.Empty(t, warnings)
 	require.Equal(t, next, k.Tokens())
 
-	// Or another site's; then what was kept is of no use, and stays so while this node has yet to leave the old site.
+	// With another site's token configured, the file is ignored, even if this node saves to it before leaving the old
+	// site.
 	other := generateToken(t)
 	k, warnings = OpenTokenStore(other, "id", files[1])
 	require.Equal(t, condition.TokenFileForeign.New("path", files[1]).List(), warnings)

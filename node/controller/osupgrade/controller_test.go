@@ -31,10 +31,10 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// errPowerCut is what everything returns after the power has failed.
+// errPowerCut is returned by every effect after the power has failed.
 var errPowerCut = errors.New("the power failed")
 
-// fixture is a machine that is a site by itself, and its boot loader. Time is the test's own.
+// fixture is a single-node site and its boot loader, in virtual time.
 type fixture struct {
 	t         *testing.T
 	dir       string // outlives a boot
@@ -44,15 +44,15 @@ type fixture struct {
 	factCache *site.FactCache
 	watch     *site.Watcher
 
-	// On the disk: images by slot, those that proved good, and the last upgrade.
+	// State on disk: the images by slot, the good ones, and the last upgrade.
 	slots map[string]string
 	good  map[string]bool
 	last  *upgrade.LastUpgrade
 	bad   []upgrade.QuarantineEntry
-	// broken are images that never get well, and excused says that this is held against none.
+	// broken images never become healthy. If excused is set, they are not quarantined.
 	broken  map[string]bool
 	excused bool
-	// down says that K3s does not run, whatever the image.
+	// down is set if K3s does not run with any image.
 	down bool
 
 	k3s nodeState
@@ -60,20 +60,20 @@ type fixture struct {
 	reads     int
 	readError error
 
-	// sources are the images that can be had.
+	// sources holds the available images.
 	sources map[string]string
 
 	// next is what another master fetches for the next rollout.
 	next site.NextImage
 
-	// Of this boot.
+	// State of the current boot.
 	boot      upgrade.Boot
 	rebooting bool
 	assessor  *assessment.BootAssessor
 	fetch     *Fetcher
 	rollout   *Controller
 
-	// cut is how many more effects there are before the power fails; after says that the last one still happens.
+	// cut is the number of effects until the power fails. If after is set, the interrupted effect still happens.
 	cut   int
 	after bool
 	died  bool
@@ -117,7 +117,7 @@ func newFixture(t *testing.T) *fixture {
 	return r
 }
 
-// start is a boot: GRUB takes active until it was tried twice and did not prove good.
+// start simulates a boot. GRUB selects the active slot until a broken image has been tried twice.
 func (r *fixture) start() {
 	r.tries++
 	slot := upgrade.Active
@@ -161,7 +161,7 @@ func (r *fixture) Observe(context.Context) assessment.Observation {
 	return assessment.Observation{}
 }
 
-// step is an effect outside of the agent, the last one when the power fails.
+// step performs an effect outside the agent, or simulates the power cut.
 func (r *fixture) step(effect func()) error {
 	if r.cut == 0 {
 		if r.after {
@@ -276,7 +276,7 @@ func (r *fixture) decide(ds ...rollout.Decision) {
 	require.NoError(r.t, err)
 }
 
-// advance is five seconds of the machine and of its coordinator. Whoever meets the end of the power ends the boot.
+// advance runs the machine and its coordinator for five seconds. A power cut reboots the machine.
 func (r *fixture) advance() {
 	time.Sleep(5 * time.Second)
 	r.rig.Plan()
@@ -291,7 +291,7 @@ func (r *fixture) advance() {
 			r.cut, r.died = -1, false
 			r.start()
 			return
-		} else if !errors.Is(err, upgrade.ErrRefused) { // which it says and tries again
+		} else if !errors.Is(err, upgrade.ErrRefused) { // the controller reports it and retries
 			require.NoError(r.t, err)
 		}
 	}
@@ -310,7 +310,7 @@ func (r *fixture) publish() site.Facts {
 	return f
 }
 
-// runUntil lets time pass, and fails when nothing comes of it.
+// runUntil advances time until ok returns true, or fails the test.
 func (r *fixture) runUntil(what string, ok func() bool) {
 	for range 200 {
 		if ok() {
@@ -373,7 +373,7 @@ func TestUpgrade_DoesNotRebootWithoutSavedState(t *testing.T) {
 	})
 }
 
-// Wherever the power fails, the machine ends on the image that its site is to run, and gives its lease back.
+// Wherever the power fails, the machine reaches the target image and returns its lease.
 func TestAPowerCutLosesNoRollout(t *testing.T) {
 	effects := 0
 	for _, after := range []bool{false, true} {
@@ -397,7 +397,7 @@ func TestAPowerCutLosesNoRollout(t *testing.T) {
 	require.LessOrEqual(t, effects, 9, "there are more effects than this test cuts")
 }
 
-// What was staged may be gone when its turn comes: it was damaged, or somebody staged something else by hand.
+// The staged image may be gone when the lease is granted, because it was corrupt or a user staged another.
 func TestAMachineFetchesAnewWhatItLacksInItsTurn(t *testing.T) {
 	for _, begun := range []bool{false, true} {
 		t.Run(fmt.Sprintf("begun %v", begun), func(t *testing.T) {
@@ -420,7 +420,7 @@ func TestAMachineFetchesAnewWhatItLacksInItsTurn(t *testing.T) {
 	}
 }
 
-// What nobody can have any more keeps nobody from the next image.
+// An image that has become unavailable must not block the next one.
 func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -442,7 +442,7 @@ func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 	})
 }
 
-// A pause, or another master that is lost, takes a turn back before it has begun.
+// A pause, or the loss of another master, withdraws a lease before it has started.
 func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -483,7 +483,7 @@ func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
 	})
 }
 
-// It may have been the machine, or the network. A person who has looked lets it try again.
+// The machine or the network may have been at fault, so a user can make it retry.
 func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -498,7 +498,7 @@ func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T)
 	})
 }
 
-// Everything that changes in a site wakes whoever fetches, also what it says itself.
+// Every change in the site wakes the fetcher, including its own facts.
 func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -518,7 +518,7 @@ func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
 	})
 }
 
-// `muster rollout start` stages the image on its master before the site decides on it.
+// `muster rollout start` stages the image on its master before the target is committed.
 func TestAMachineWhoseK3sIsDownStagesTheImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -541,7 +541,7 @@ func TestAMachineFetchesNothingThatIsStagedAlready(t *testing.T) {
 	})
 }
 
-// Who stages an image for tonight gets that one tonight, whatever a master tries meanwhile.
+// A user who stages an image for a later reboot must get that image, whatever a master prefetches meanwhile.
 func TestTheNextImageReplacesNoneThatAPersonStaged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -600,7 +600,7 @@ func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
 	})
 }
 
-// What a machine finds out about an image before its turn costs nobody a restart.
+// A problem that is detected during staging causes no reboot.
 func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -617,7 +617,7 @@ func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
 	})
 }
 
-// Who installs an image by hand wants the machine to keep it.
+// A manually installed image must stay on the machine.
 func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -643,8 +643,8 @@ func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
 	})
 }
 
-// At a start nothing is known of the slots for a moment. A machine must not take its last upgrade for a new one then, nor
-// forget which K3s is in the other slot: it could not go back.
+// The slots are briefly unknown at startup. The machine must then neither mistake its last upgrade for a new one, nor
+// forget the K3s version in the other slot, which it needs for a rollback.
 func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -659,7 +659,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 		r.start()
 		s, err := r.watch.Snapshot()
 		require.NoError(t, err)
-		_, err = r.rollout.Reconcile(t.Context(), s) // before the judge has looked
+		_, err = r.rollout.Reconcile(t.Context(), s) // before the assessor has read the slots
 		require.NoError(t, err)
 		for range 10 {
 			r.advance()
@@ -669,7 +669,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 	})
 }
 
-// An upgrade moves the image that runs into the other slot.
+// An upgrade moves the running image to the other slot.
 func TestAnUpgradeThatWaitsForItsRestartDoesNotRunYet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -684,7 +684,7 @@ func TestAnUpgradeThatWaitsForItsRestartDoesNotRunYet(t *testing.T) {
 	})
 }
 
-// An agent that is started again while the machine is about to restart has not come back from it.
+// An agent that restarts just before the reboot must not assume that the reboot has happened.
 func TestAnAgentThatEndsBeforeTheRestartHasNotReturned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -704,7 +704,7 @@ func TestAnAgentThatEndsBeforeTheRestartHasNotReturned(t *testing.T) {
 	})
 }
 
-// Whether its K3s fits the masters' is known once they are seen.
+// The node cannot know whether its K3s is compatible until it has seen the masters.
 func TestS39AMachineFromAnotherTimeLooksAtTheMastersBeforeItStartsK3s(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)

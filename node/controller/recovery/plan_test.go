@@ -80,13 +80,13 @@ func TestARecoveryBesideAQuorumIsRefused(t *testing.T) {
 		Name:   func(peer.ID) string { return "kiosk-2" },
 	}
 	require.Empty(t, in.refusals())
-	in.Survey[1].Coordinator = self.String() // a worker's word is enough
+	in.Survey[1].Coordinator = self.String() // a worker's claim is enough
 	require.Len(t, in.refusals(), 1)
 	require.Equal(t, condition.QuorumExists.New("node", other, "coordinator", self), in.refusals()[0])
 }
 
-// The agent of the second master has run all the time, and its K3s has not. Then the disk of the first one dies. With the
-// witness the second one decides, and its etcd waits for ever.
+// The second master's agent has been running, but its K3s has not. Then the first master's disk fails. With the
+// witness, the second master has quorum, but its etcd waits forever.
 func TestAMasterWhoseEtcdWaitsForALostDiskMayGoOn(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)

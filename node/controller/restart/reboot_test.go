@@ -21,7 +21,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// fixture is a site of one node on which an operator has requested a reboot.
+// fixture is a site of one node on which a user has requested a reboot.
 type fixture struct {
 	rig   *restarttest.Rig
 	site  *controllertest.SingleNodeSite

@@ -30,13 +30,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// votingLedger is a ledger that takes any third voter.
+// votingLedger is a ledger that accepts any tiebreaker.
 type votingLedger struct{ *sitetest.Ledger }
 
 func (votingLedger) SetTiebreaker(int, func(context.Context, witness.Request) (witness.Response, error)) {
 }
 
-// fakeEtcdCluster takes down what becomes of the members of etcd.
+// fakeEtcdCluster records changes to etcd's members.
 type fakeEtcdCluster struct{ done []string }
 
 func (m *fakeEtcdCluster) AddMember(context.Context, string) (uint64, error) {
@@ -130,7 +130,7 @@ func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
 	witnessErr, behind := errors.New("no answer"), &Controller{}
 	behind.behind.Store(true)
 	for name, c := range map[string]struct {
-		away bool // the other master
+		away bool // the other master is offline
 		vote *Controller
 		kept roles.Tiebreaker
 		want condition.Code
@@ -163,7 +163,7 @@ func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
 	}
 }
 
-// ledgerWithTiebreakers is a ledger whose Raft counts with these third voters.
+// ledgerWithTiebreakers is a ledger whose Raft configuration includes these tiebreakers.
 type ledgerWithTiebreakers struct {
 	votingLedger
 	tiebreakers []int
@@ -219,12 +219,12 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 	}
 }
 
-// Without a witness the vote moves with each planned restart of its keeper. The keeper restarts right after that.
+// Without a witness, the vote moves before each planned reboot of the master that stores it.
 func TestAMasterKeepsNoVoteWithWhichNobodyCounts(t *testing.T) {
 	b := &VoteStore{Dir: filepath.Join(t.TempDir(), "votes"), Log: slog.New(slog.DiscardHandler)}
 	secret := []byte("the masters' own")
 	for n := range 3 {
-		// The agent before had a vote here, and ended with its machine.
+		// The previous agent stored a vote here until its machine rebooted.
 		kept, err := witness.OpenEmbedded(b.Dir, secret, b.Log)
 		require.NoError(t, err)
 		require.NoError(t, kept.Store.Create(fmt.Sprint("vote", n)))

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// TestMain makes this program the process that speaks for the third member, where a [Proxy] starts it as one.
+// TestMain runs the test binary as the proxy process when a [Proxy] starts it.
 func TestMain(m *testing.M) {
 	if len(os.Args) == 3 && os.Args[1] == ProxyCommand {
 		if err := ServeProxy(context.Background(), "/nowhere/", os.Args[2]); err != nil {
@@ -55,7 +55,7 @@ func TestTheThirdMemberIsSpokenForWhileAgentsComeAndGo(t *testing.T) {
 	require.NotContains(t, string(log), "by hand")
 }
 
-// isAlive tells whether a process does; a zombie does not.
+// isAlive reports whether a process exists and is not a zombie.
 func isAlive(pid int) bool {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	return err == nil && !strings.Contains(string(text), ") Z ")

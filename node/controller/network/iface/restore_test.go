@@ -44,11 +44,11 @@ func TestAFormerAddressIsPutBackAndGivenUp(t *testing.T) {
 	})
 }
 
-// DHCP gives out the address that the machine has put back meanwhile.
+// DHCP assigns the same address that the machine has restored meanwhile.
 func TestAFormerAddressThatIsGivenAgainIsNotRestored(t *testing.T) {
 	former := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.77/24")}
 	inNamespace(t, func(lan netlink.Link) error {
-		for _, seconds := range []int{restoredLifetime, 0} { // 0 is for good
+		for _, seconds := range []int{restoredLifetime, 0} { // 0 is permanent
 			require.NoError(t, Restore(former))
 			require.NoError(t, netlink.AddrReplace(lan,
 				&netlink.Addr{IPNet: ipNet(former.Prefix), ValidLft: seconds, PreferedLft: seconds}))

@@ -36,8 +36,8 @@ func TestAnUnsolicitedAdvertisementChecksOut(t *testing.T) {
 	require.Zero(t, checksum(append(pseudo, icmp...)))
 }
 
-// inNamespace runs fn with a link of its own, lan0 with 192.168.1.5/24 and
-// 2001:db8::5/64. The thread is thrown away.
+// inNamespace runs fn in a new network namespace, with a link lan0 that has 192.168.1.5/24 and 2001:db8::5/64. The
+// thread is discarded afterwards.
 func inNamespace(t *testing.T, fn func(lan netlink.Link) error) {
 	t.Helper()
 	if testing.Short() {
@@ -46,7 +46,7 @@ func inNamespace(t *testing.T, fn func(lan netlink.Link) error) {
 	require.Zero(t, os.Getuid(), "network namespaces need root")
 	done := make(chan error, 1)
 	go func() {
-		defer close(done) // also when require ends this goroutine
+		defer close(done) // also when require exits this goroutine
 		runtime.LockOSThread()
 		done <- func() error {
 			if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -109,7 +109,7 @@ func TestTheKernelDropsAnAddressThatNobodyRenews(t *testing.T) {
 			require.NoError(t, Announce(name, address))
 			deadline := time.Now().Add(time.Minute)
 			for on && time.Now().Before(deadline) {
-				// this thread is in another namespace than those of require.Eventually
+				// require.Eventually would poll from a thread in another namespace.
 				time.Sleep(50 * time.Millisecond)
 				on, err = hasAddress(lan, address)
 				require.NoError(t, err)
