@@ -73,7 +73,7 @@ const (
 	minProgressBytes = 256 << 10
 	// registryStickiness is how long the machine that uses the registry skips its peers for further ranges of a layer.
 	registryStickiness = time.Second
-	// retryInterval is the time between two passes over the members.
+	// retryInterval is the time between two rounds of requests to the members.
 	retryInterval = 300 * time.Millisecond
 )
 

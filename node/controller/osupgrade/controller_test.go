@@ -498,7 +498,6 @@ func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T)
 	})
 }
 
-// Every change in the site wakes the fetcher, including its own facts.
 func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -518,7 +517,6 @@ func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
 	})
 }
 
-// `muster rollout start` stages the image on its master before the target is committed.
 func TestAMachineWhoseK3sIsDownStagesTheImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -530,6 +528,7 @@ func TestAMachineWhoseK3sIsDownStagesTheImage(t *testing.T) {
 	})
 }
 
+// `muster rollout start` stages the image on its master before the target is committed.
 func TestAMachineFetchesNothingThatIsStagedAlready(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
@@ -557,6 +556,7 @@ func TestTheNextImageReplacesNoneThatAPersonStaged(t *testing.T) {
 	})
 }
 
+// Every change in the site wakes the fetcher, including its own facts.
 func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
