@@ -13,28 +13,28 @@ import (
 )
 
 const (
-	// readTimeout is for a whole request, the body included.
+	// readTimeout bounds reading a whole request, including the body.
 	readTimeout = 10 * time.Second
-	// idleTimeout is for how long a connection waits for the next request; Prometheus asks twice a minute.
+	// idleTimeout is how long a connection waits for the next request. Prometheus scrapes twice a minute.
 	idleTimeout = 2 * time.Minute
 	// MaxRequestSize bounds a request, its header and its body together, in bytes.
 	MaxRequestSize = 32 << 10
 
-	// writeTimeout is for a caller to take the next piece of an answer: 9 kB/s are enough.
+	// writeTimeout bounds each write of a response. A client that reads 9 kB/s is fast enough.
 	writeTimeout = 30 * time.Second
-	// writeBufferSize bounds what the kernel keeps of an answer that is not taken, in bytes. By itself it would keep 4 MB.
+	// writeBufferSize bounds the kernel's buffer for an unread response, in bytes. By default it grows to 4 MB.
 	writeBufferSize = 256 << 10
 )
 
-// NewHTTPServer returns the server for a [Listener]. It gives the handler whole requests alone, and then as much time as that needs.
-// Log gets what callers do wrong, for who looks for it; nil discards.
+// NewHTTPServer returns a server for a [Listener]. It calls handler only with complete requests, and does not limit the
+// handler's run time. Client errors go to log at debug level; a nil log discards them.
 //
-// Who asks wrongly is not told. Package http would answer, and keep the connection for half a second so that the answer
-// is read, also when its place is somebody else's by then.
+// A bad request gets no response. net/http would respond and keep the connection open for half a second so that the
+// client can read it, even if the connection has been evicted by then.
 func NewHTTPServer(handler http.Handler, log *slog.Logger) *http.Server {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	var protocols http.Protocols
-	protocols.SetHTTP1(true) // where TLS is, HTTP/2 would have hundreds of requests in one place
+	protocols.SetHTTP1(true) // over TLS, HTTP/2 would allow hundreds of requests per slot
 	return &http.Server{
 		Handler: bufferBody(handler), ReadTimeout: readTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: MaxRequestSize, Protocols: &protocols,
@@ -54,7 +54,7 @@ func NewHTTPServer(handler http.Handler, log *slog.Logger) *http.Server {
 func (c *Conn) applyHTTPLimits() {
 	c.readLimit, c.writeTimeout = MaxRequestSize, writeTimeout
 	if tcp, ok := c.Conn.(*net.TCPConn); ok {
-		_ = tcp.SetWriteBuffer(writeBufferSize) // the connection is gone already if it fails
+		_ = tcp.SetWriteBuffer(writeBufferSize) // fails only if the connection is closed
 	}
 }
 
@@ -65,7 +65,8 @@ func bufferBody(handler http.Handler) http.HandlerFunc {
 			panic(http.ErrAbortHandler)
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		// Else the time for asking would end the request's context while the handler works. A recorder in a test has none.
+		// Otherwise the read timeout would cancel the request's context while the handler runs. Test recorders have no
+		// deadline.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Time{})
 		handler.ServeHTTP(w, r)
 	}

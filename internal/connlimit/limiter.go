@@ -1,16 +1,14 @@
-// Package connlimit stands before whatever listens: the mesh's host, and every listener beside the mesh. It decides who may
-// come in when a connection comes, before anything of it is read, and it has so many places, which bounds what callers
-// cost. Nobody keeps others out by standing there.
+// Package connlimit limits concurrent connections to the mesh host and to every other listener. It admits or rejects a
+// connection before any data is read, and a fixed number of slots bounds the resources that clients use.
 //
-// Two rules do that:
+// Two rules keep idle clients from locking out others:
+//   - A source address holds no more slots than remain free. A flood from one address takes half of the slots, and a
+//     flood from three takes three quarters. Machines behind one NAT share half of the slots.
+//   - A client that finds no slot evicts the connection that has gone longest without a response: one from its own
+//     address, or any if no slot is free. Partial requests, unread responses and idle keep-alive connections are
+//     therefore evicted first, and only on demand.
 //
-//   - An address has no more places than are free for others. So a flood from one address takes half of them, and one
-//     from three addresses three quarters. A dozen machines behind one router have half of the places together.
-//   - A caller who finds no place takes that of the caller who was answered nothing for the longest time: of one with
-//     his own address, or of anybody where no place is free at all. So half a request, an answer that nobody reads and a
-//     connection that waits for its next question cost their places first, and only when somebody wants them.
-//
-// An IPv6 address stands for its network of 64 bits, because one machine has all addresses of such a network.
+// IPv6 addresses are grouped by /64, because one machine can use every address in such a network.
 package connlimit
 
 import (
@@ -20,7 +18,7 @@ import (
 	"time"
 )
 
-// Limiter has the places of those who came in. A Door without places lets nobody in.
+// Limiter allocates connection slots. With a limit of 0 it rejects every client.
 type Limiter struct {
 	allow func(netip.Addr) bool
 
@@ -28,23 +26,22 @@ type Limiter struct {
 	limit       int
 	gracePeriod time.Duration
 	slots       []*Slot
-	evicting    int // lost their places, and are not gone yet
+	evicting    int // slots that were evicted but not yet released
 }
 
-// Slot is who wants a place.
+// Slot is a client's claim on a [Limiter].
 type Slot struct {
 	Source netip.Addr
-	// OnEvict is called when the caller loses his place to somebody else, and has him leave soon. A caller without it keeps
-	// his place.
+	// OnEvict is called when the slot is evicted, and must make the client release it soon. If it is nil, the slot is
+	// never evicted.
 	OnEvict func()
 
 	limiter    *Limiter
 	network    netip.Prefix
-	lastActive time.Time // he was answered last, or came
+	lastActive time.Time // time of the last response, or of Acquire
 }
 
-// New returns a door with that many places. May tells whether an address may come at all; nil lets all come that reach
-// the listener.
+// New returns a Limiter with limit slots. allow filters source addresses; nil allows all.
 func New(limit int, allow func(netip.Addr) bool) *Limiter {
 	if allow == nil {
 		allow = func(netip.Addr) bool { return true }
@@ -52,16 +49,15 @@ func New(limit int, allow func(netip.Addr) bool) *Limiter {
 	return &Limiter{limit: limit, allow: allow}
 }
 
-// SetLimit changes how many places there are, and for how long nobody loses his. Callers that have to say much before they
-// can be answered need such a time: under a flood from many addresses few of them come in, instead of none being heard
-// to the end.
+// SetLimit changes the number of slots and the grace period in which a slot cannot be evicted. Protocols with a long
+// handshake need a grace period: under a flood from many addresses, a few clients then complete it instead of none.
 func (l *Limiter) SetLimit(limit int, gracePeriod time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.limit, l.gracePeriod = limit, gracePeriod
 }
 
-// Acquire gives a caller a place, or returns false.
+// Acquire reports whether s was admitted. It may evict another slot.
 func (l *Limiter) Acquire(s *Slot) bool {
 	from := s.Source.Unmap().WithZone("")
 	if !l.allow(from) {
@@ -99,17 +95,17 @@ func (l *Limiter) admit(s *Slot) (victim *Slot, ok bool) {
 	return victim, true
 }
 
-// sourceNetwork is whose places count together.
+// sourceNetwork returns the prefix whose addresses share a limit.
 func sourceNetwork(from netip.Addr) netip.Prefix {
 	bits := from.BitLen()
 	if from.Is6() {
 		bits = 64
 	}
-	network, _ := from.Prefix(bits) // the zero one for the zero address, of a pipe in a test
+	network, _ := from.Prefix(bits) // zero prefix for the zero address, as of a pipe in tests
 	return network
 }
 
-// longestIdle returns who was answered nothing for the longest time, of those who can lose their places.
+// longestIdle returns the evictable slot that has been inactive the longest, or nil.
 func longestIdle(slots []*Slot) (found *Slot) {
 	for _, s := range slots {
 		if s.OnEvict != nil && (found == nil || s.lastActive.Before(found.lastActive)) {
@@ -127,21 +123,21 @@ func (l *Limiter) remove(s *Slot) (removed bool) {
 	return i >= 0
 }
 
-// InUse returns how many places are taken.
+// InUse returns the number of slots in use.
 func (l *Limiter) InUse() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return len(l.slots)
 }
 
-// MarkActive notes that the caller took something of an answer.
+// MarkActive records that part of a response was written to the client.
 func (s *Slot) MarkActive() {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()
 	s.lastActive = time.Now()
 }
 
-// Release gives the place back. Whoever was let in calls it once, also when he lost his place.
+// Release frees the slot. Call it exactly once after a successful Acquire, even if the slot was evicted.
 func (s *Slot) Release() {
 	s.limiter.mu.Lock()
 	defer s.limiter.mu.Unlock()

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// sendfileChunkSize is how much of a file the kernel sends at once, in bytes.
+// sendfileChunkSize is the number of bytes per sendfile call.
 const sendfileChunkSize = 256 << 10
 
-// Listen listens on TCP behind the door.
+// Listen returns a TCP listener that is subject to the limiter.
 func (l *Limiter) Listen(ctx context.Context, network, address string) (*Listener, error) {
 	inner, err := new(net.ListenConfig).Listen(ctx, network, address)
 	if err != nil {
@@ -23,10 +23,10 @@ func (l *Limiter) Listen(ctx context.Context, network, address string) (*Listene
 	return l.WrapListener(inner), nil
 }
 
-// WrapListener puts the door before a listener.
+// WrapListener applies the limiter to an existing listener.
 func (l *Limiter) WrapListener(inner net.Listener) *Listener { return &Listener{inner, l} }
 
-// Listener hands out the connections of those who came in. Each is a [*Conn].
+// Listener accepts only connections that acquire a slot. Each is a [*Conn].
 type Listener struct {
 	net.Listener
 	limiter *Limiter
@@ -49,7 +49,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// IPOf returns whose a connection or a packet is; the zero address for what has none.
+// IPOf returns the IP address of a TCP or UDP address, and the zero address for any other.
 func IPOf(a net.Addr) netip.Addr {
 	switch a := a.(type) {
 	case *net.TCPAddr:
@@ -60,7 +60,7 @@ func IPOf(a net.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// Conn is a connection that has a place.
+// Conn is a connection that holds a slot.
 type Conn struct {
 	net.Conn
 	slot        Slot
@@ -68,17 +68,17 @@ type Conn struct {
 	ctx         context.Context
 	cancel      context.CancelFunc
 
-	// The server of [NewHTTPServer] has bounds. Whoever carries a connection on has none: a program may wait for hours with half an
-	// answer, as kubectl does while somebody reads a log page by page.
-	readLimit    int64         // bytes that are read between two answers; 0: any number
-	writeTimeout time.Duration // for the caller to take what he is sent next; 0: any time
-	bytesRead    atomic.Int64  // since the last answer
+	// Only [NewHTTPServer] sets these limits. Proxied connections have none, because a client may pause for hours in
+	// the middle of a response, as kubectl does when its output goes to a pager.
+	readLimit    int64         // bytes between two responses; 0 means no limit
+	writeTimeout time.Duration // per write; 0 means no limit
+	bytesRead    atomic.Int64  // since the last response
 }
 
-// Context ends with the connection, also when somebody else got its place.
+// Context returns a context that is cancelled when the connection is closed or evicted.
 func (c *Conn) Context() context.Context { return c.ctx }
 
-// abort breaks the connection. Its owner still has to close it.
+// abort terminates the connection. Its owner must still call Close.
 func (c *Conn) abort() {
 	c.cancel()
 	_ = c.Conn.Close()
@@ -92,7 +92,7 @@ func (c *Conn) Close() error {
 	return err
 }
 
-// CloseWrite says that there is no more to come.
+// CloseWrite shuts down the writing side, or closes the connection if it does not support half-close.
 func (c *Conn) CloseWrite() error {
 	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
 		return half.CloseWrite()
@@ -100,7 +100,7 @@ func (c *Conn) CloseWrite() error {
 	return c.Conn.Close()
 }
 
-// Read implements net.Conn. Whoever says more than he may is heard no further.
+// Read implements net.Conn. It returns io.EOF once the read limit is reached.
 func (c *Conn) Read(b []byte) (int, error) {
 	if c.readLimit > 0 {
 		left := c.readLimit - c.bytesRead.Load()
@@ -126,7 +126,7 @@ func (c *Conn) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// extendWriteDeadline begins the time for the caller to take the next piece.
+// extendWriteDeadline restarts the write timeout.
 func (c *Conn) extendWriteDeadline() error {
 	if c.writeTimeout == 0 {
 		return nil
@@ -134,7 +134,7 @@ func (c *Conn) extendWriteDeadline() error {
 	return c.SetWriteDeadline(time.Now().Add(c.writeTimeout))
 }
 
-// ReadFrom has the kernel send a file without a copy in this process, as [net.TCPConn] does.
+// ReadFrom implements io.ReaderFrom. Like [net.TCPConn], it sends files without copying them through user space.
 func (c *Conn) ReadFrom(r io.Reader) (n int64, err error) {
 	part, limited := r.(*io.LimitedReader)
 	if !limited {
@@ -152,7 +152,7 @@ func (c *Conn) ReadFrom(r io.Reader) (n int64, err error) {
 		}
 		var sent int64
 		if sent, err = to.ReadFrom(next); sent == 0 {
-			return n, err // the file is shorter
+			return n, err // the file is shorter than the limit
 		}
 		c.slot.MarkActive()
 		n, part.N = n+sent, part.N-sent
@@ -160,5 +160,5 @@ func (c *Conn) ReadFrom(r io.Reader) (n int64, err error) {
 	return n, err
 }
 
-// writerOnly hides ReadFrom, which would call itself.
+// writerOnly hides ReadFrom, to prevent infinite recursion.
 type writerOnly struct{ io.Writer }

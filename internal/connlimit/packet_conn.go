@@ -5,8 +5,8 @@ import (
 	"net"
 )
 
-// ListenPacket listens on UDP behind the door: packets of those who may not come are gone. What is done for a packet
-// and takes time needs a place, see [Limiter.Acquire].
+// ListenPacket listens on UDP and drops packets from addresses that are not allowed. A caller that does slow work for a
+// packet should hold a slot; see [Limiter.Acquire].
 func (l *Limiter) ListenPacket(ctx context.Context, network, address string) (net.PacketConn, error) {
 	inner, err := new(net.ListenConfig).ListenPacket(ctx, network, address)
 	if err != nil {

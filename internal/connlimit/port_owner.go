@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// PortOwner names the process that listens on a port, "" when none of this machine's is seen to. The
-// protocol is udp or tcp.
+// PortOwner returns the name and PID of the process that listens on a port, or "" if none is visible. protocol is "udp"
+// or "tcp".
 func PortOwner(protocol string, port int) string {
 	sockets := map[string]bool{}
 	for _, table := range []string{protocol, protocol + "6"} {
@@ -21,25 +21,25 @@ func PortOwner(protocol string, port int) string {
 	files, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is well formed
 	for _, file := range files {
 		if to, err := os.Readlink(file); err != nil || !sockets[to] {
-			continue // most are no sockets, and processes end meanwhile
+			continue // not our socket, or the process has exited
 		}
 		process := filepath.Dir(filepath.Dir(file))
-		name, _ := os.ReadFile(process + "/comm") // a PID says enough
+		name, _ := os.ReadFile(process + "/comm") // the PID alone is enough
 		return strings.TrimSpace(string(name)) + " (PID " + filepath.Base(process) + ")"
 	}
 	return ""
 }
 
-// tcpListen is the state of a socket that others connect to (include/net/tcp_states.h).
+// tcpListen is the TCP_LISTEN state (include/net/tcp_states.h).
 const tcpListen = "0A"
 
-// collectSocketInodes adds the sockets of a port, as links in /proc/PID/fd show them (proc_net_udp(5)).
+// collectSocketInodes adds the sockets bound to port, in the form of the links in /proc/PID/fd. See proc_net_udp(5).
 func collectSocketInodes(table string, port int, sockets map[string]bool) {
 	f, err := os.Open(table)
 	if err != nil {
 		return // a kernel without IPv6
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		fields := strings.Fields(lines.Text())
 		if len(fields) < 10 || (strings.Contains(table, "tcp") && fields[3] != tcpListen) {

@@ -2,8 +2,8 @@ package durable
 
 import "fmt"
 
-// CorruptError names a file of this node's state that is there and cannot be read. The founding and the ledger return
-// it: what the node promised or voted may be in that file, so nobody may go on as if there were none.
+// CorruptError describes a state file that exists but cannot be parsed. Packages founding and ledger return it. The
+// file may hold the node's promise or vote, so callers must not treat it as missing.
 type CorruptError struct {
 	File   string
 	Reason string

@@ -1,8 +1,8 @@
-// Package durable replaces files so that a machine which loses power at any moment finds the old content or the new,
-// and nothing in between. Everything that a node must not forget is written with it.
+// Package durable replaces files atomically: after a power failure, a file has either its old or its new content. All
+// state that a node must not lose is written with it.
 //
-// The order is what makes it so: the new content is written beside the file and fsynced, then it takes the file's name,
-// then the folder is fsynced. Without the first fsync the name could come before the content, and the file would be
-// empty. Without the last one the old content could come back after WriteFile has returned: a node would forget a
-// promise that others heard.
+// The new content is written to a temporary file in the same directory and fsynced, the file is renamed, and the
+// directory is fsynced. Without the first fsync, the rename could reach the disk before the content and leave an empty
+// file. Without the second, the old content could reappear after WriteFile has returned, and a node would forget a
+// promise that it has already sent.
 package durable

@@ -6,7 +6,8 @@ import (
 	"os"
 )
 
-// ReadFileLimit reads a whole file. One of more than limit bytes is a *CorruptError: whoever wrote it wrote less.
+// ReadFileLimit reads a whole file. It returns a [*CorruptError] if the file is larger than limit bytes, because no
+// writer produces such a file.
 func ReadFileLimit(path string, limit int64) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"runtime"
 )
 
-// WriteFile replaces path, or makes it, with these permissions whatever the umask is. The folder must exist.
+// WriteFile atomically creates or replaces path. It applies perm regardless of the umask. The directory must exist.
 func WriteFile(path string, data []byte, perm os.FileMode) error {
 	return Write(path, perm, func(w io.Writer) error {
 		if _, err := w.Write(data); err != nil {
@@ -21,7 +21,8 @@ func WriteFile(path string, data []byte, perm os.FileMode) error {
 	})
 }
 
-// WriteIfChanged is WriteFile where the content differs, and makes the folder. It returns whether it wrote.
+// WriteIfChanged is like [WriteFile], but does nothing if the content is unchanged, and creates the directory. It
+// reports whether it wrote the file.
 func WriteIfChanged(path string, data []byte, perm os.FileMode) (wrote bool, err error) {
 	if current, err := os.ReadFile(path); err == nil && bytes.Equal(current, data) {
 		return false, nil
@@ -32,7 +33,7 @@ func WriteIfChanged(path string, data []byte, perm os.FileMode) (wrote bool, err
 	return true, WriteFile(path, data, perm)
 }
 
-// WriteJSON replaces a file, which is its owner's alone, by what value is in JSON.
+// WriteJSON atomically replaces path with the JSON encoding of value, with mode 0600.
 func WriteJSON(path string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
@@ -41,8 +42,8 @@ func WriteJSON(path string, value any) error {
 	return WriteFile(path, text, 0o600)
 }
 
-// Write is WriteFile for what is too large for memory. If content returns an error, so does Write, and
-// path stays what it was.
+// Write is like [WriteFile], but streams the content. If content fails, Write returns its error and leaves path
+// unchanged.
 func Write(path string, perm os.FileMode, content func(io.Writer) error) (err error) {
 	f, err := os.CreateTemp(filepath.Dir(path), filepath.Base(TempPattern(path)))
 	if err != nil {
@@ -50,7 +51,7 @@ func Write(path string, perm os.FileMode, content func(io.Writer) error) (err er
 	}
 	defer func() {
 		if err != nil {
-			// The first error is the one to report; the leftover is only litter.
+			// Best-effort cleanup; report the original error.
 			_ = f.Close()
 			_ = os.Remove(f.Name())
 		}
@@ -67,13 +68,13 @@ func Write(path string, perm os.FileMode, content func(io.Writer) error) (err er
 	return nil
 }
 
-// TempPattern is the pattern, as of filepath.Glob, of what Write leaves beside path when the process is
-// killed in the middle.
+// TempPattern returns a [filepath.Glob] pattern that matches the temporary files that an interrupted [Write] of path
+// leaves behind.
 func TempPattern(path string) string {
 	return filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".*")
 }
 
-// Rename gives a file, whose content is on the disk, or a folder its new name.
+// Rename durably renames a file or directory. A file's content must already be synced.
 func Rename(from, to string) error {
 	if err := os.Rename(from, to); err != nil {
 		return err
@@ -85,8 +86,8 @@ func Rename(from, to string) error {
 	return err
 }
 
-// Sync puts on the disk what is in a file, or which names are in a folder. Windows has no call for a folder: there runs
-// no node, but the laptops of operators.
+// Sync flushes a file's content or a directory's entries to disk. It does nothing on Windows, which cannot sync a
+// directory and runs only the client, never a node.
 func Sync(path string) error {
 	if runtime.GOOS == "windows" {
 		return nil

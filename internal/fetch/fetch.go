@@ -1,5 +1,5 @@
-// Package fetch is for whoever fetches something over HTTP for a machine: configuration, K3s, the steps of a cloud-config.
-// It says why that could not be had.
+// Package fetch provides HTTP clients and error messages for a machine's downloads: configuration, K3s, and files for
+// cloud-config steps.
 package fetch
 
 import (
@@ -14,13 +14,14 @@ import (
 	"time"
 )
 
-// NewClient returns one that trusts these authorities (PEM) beside the system's, for a machine that does not do so yet.
+// NewClient returns a client that trusts caCerts (PEM) in addition to the system's CAs, for a machine that has not
+// installed them yet.
 func NewClient(caCerts []string) *http.Client {
 	if len(caCerts) == 0 {
 		return http.DefaultClient
 	}
 	roots, err := x509.SystemCertPool()
-	if err != nil { // there are none
+	if err != nil { // no system trust store
 		roots = x509.NewCertPool()
 	}
 	for _, cert := range caCerts {
@@ -53,8 +54,8 @@ func WithoutDowngrade(client *http.Client) *http.Client {
 	return &strict
 }
 
-// CleanError returns an error of an [http.Client] without the URL, which may carry a password. If nobody here knows the
-// authority of the server, or the clock lies outside of its certificate's dates, CleanError says what helps.
+// CleanError strips the URL, which may contain a password, from an [http.Client] error. It adds a hint if the server's
+// CA is unknown or the clock is outside the certificate's validity period.
 func CleanError(err error) error {
 	if urlErr, ok := errors.AsType[*url.Error](err); ok {
 		err = urlErr.Err
@@ -68,11 +69,11 @@ func CleanError(err error) error {
 	return err
 }
 
-// ClockHint is what helps a machine whose clock is wrong.
+// ClockHint is the remedy for a wrong system clock.
 const ClockHint = "if `date` is wrong here, give this machine a time server, or set its clock with `date -s`"
 
-// DescribeClockSkew says that a server was refused because this machine's clock lies outside of the dates of a certificate, and
-// what helps. It returns "" for any other error. The error of x509 has the present time; this sentence stays the same.
+// DescribeClockSkew returns a message with a remedy if err means that the system clock is outside a certificate's
+// validity period, and "" otherwise. Unlike the x509 error, the message omits the current time, so it is stable.
 func DescribeClockSkew(err error) string {
 	var invalid x509.CertificateInvalidError
 	if !errors.As(err, &invalid) || invalid.Reason != x509.Expired {

@@ -12,14 +12,15 @@ import (
 	"github.com/gofrs/flock"
 )
 
-// ErrHeld says that a long holder has the lock.
+// ErrHeld means that a long holder has the lock.
 var ErrHeld = errors.New("the lock is held")
 
-// entrySuffix ends the name of a second file. A long holder locks it while it takes the lock, a brief one until its end.
+// entrySuffix names a second lock file. A long holder locks it only while acquiring the main lock; a brief holder keeps
+// it until it unlocks.
 const entrySuffix = ".entry"
 
-// LockLong takes the lock of the file at path until unlock, or until the process ends. It waits for a brief holder, and
-// returns ErrHeld for a long one. The folder must exist.
+// LockLong locks the file at path until unlock is called or the process exits. It waits for a brief holder, and returns
+// [ErrHeld] if there is a long one. The directory must exist.
 func LockLong(path string) (unlock func(), err error) {
 	unlockEntry, err := lock(path + entrySuffix)
 	if err != nil {
@@ -29,7 +30,7 @@ func LockLong(path string) (unlock func(), err error) {
 	return tryLock(path)
 }
 
-// LockBrief is LockLong for a holder that others wait for.
+// LockBrief is like [LockLong], but other callers wait for the lock instead of failing.
 func LockBrief(path string) (unlock func(), err error) {
 	unlockEntry, err := lock(path + entrySuffix)
 	if err != nil {

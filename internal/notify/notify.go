@@ -1,18 +1,17 @@
-// Package notify says that something changed, without saying what: who hears it looks at the state itself.
+// Package notify signals that state has changed. A signal carries no data: the receiver reads the state itself.
 package notify
 
 import "sync"
 
-// Notifier is the one way in which packages say "something changed": a
-// level, not a queue, so that a slow listener costs nothing and misses nothing
-// that it could still act on. The zero value is ready.
+// Notifier broadcasts change notifications. It is level-triggered rather than a queue, so a slow receiver costs nothing
+// and still sees the latest state. The zero value is ready to use.
 type Notifier struct {
 	mu sync.Mutex
 	ch chan struct{}
 }
 
-// Changed returns a channel that is closed at the next Notify. Take it before
-// reading the state that it guards, or a change in between goes unseen.
+// Changed returns a channel that is closed by the next Notify. Call it before reading the state, or a change in between
+// is missed.
 func (n *Notifier) Changed() <-chan struct{} {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -22,7 +21,7 @@ func (n *Notifier) Changed() <-chan struct{} {
 	return n.ch
 }
 
-// Notify wakes everybody who holds the current channel.
+// Notify wakes all goroutines that wait on the current channel.
 func (n *Notifier) Notify() {
 	n.mu.Lock()
 	defer n.mu.Unlock()

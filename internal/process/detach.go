@@ -35,16 +35,17 @@ func StartDetached(logPath string, file *os.File, args ...string) (*os.Process, 
 	return cmd.Process, nil
 }
 
-// InheritedFile returns what [StartDetached] gave this process. If somebody else has started it, that may be anything.
+// InheritedFile returns the file that [StartDetached] passed to this process. If the process was started in another
+// way, the descriptor may be anything.
 func InheritedFile(name string) *os.File { return os.NewFile(inheritedFD, name) }
 
-// InitDetached has this process outlive the one that has started it, and returns its log.
+// InitDetached prepares this process to outlive its parent, and returns its logger.
 func InitDetached() *slog.Logger {
 	signal.Ignore(syscall.SIGPIPE, syscall.SIGHUP)
 	return slog.New(slog.NewTextHandler(&truncatingWriter{file: os.Stderr, limit: maxLogSize}, nil))
 }
 
-// truncatingWriter begins anew when it has grown too long.
+// truncatingWriter truncates its file when it exceeds the limit.
 type truncatingWriter struct {
 	file    *os.File
 	written int64
@@ -54,7 +55,7 @@ type truncatingWriter struct {
 func (w *truncatingWriter) Write(b []byte) (int, error) {
 	if w.written += int64(len(b)); w.written > w.limit {
 		w.written = int64(len(b))
-		_ = w.file.Truncate(0) // not a file: whoever reads it has an end of his own for it
+		_ = w.file.Truncate(0) // fails if not a regular file; the reader then limits the size
 	}
 	return w.file.Write(b)
 }

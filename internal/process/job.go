@@ -40,7 +40,7 @@ func (j Job) Start(args []string, input []byte) error {
 	if err != nil {
 		return err
 	}
-	defer lock.Close() // the process goes on holding it
+	defer lock.Close() // the job keeps holding the lock
 	err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
 	if errors.Is(err, unix.EAGAIN) {
 		return nil
@@ -48,7 +48,7 @@ func (j Job) Start(args []string, input []byte) error {
 	if err != nil {
 		return err
 	}
-	// A new file: somebody may still read how the last one ended.
+	// Create a new file, because a client may still be reading the previous job's log.
 	if err := os.Remove(j.path(".jsonl")); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -75,10 +75,10 @@ func (j Job) Start(args []string, input []byte) error {
 	if err := startInNewSession(cmd, log, lock); err != nil {
 		return err
 	}
-	return cmd.Process.Release() // it may live longer than this command
+	return cmd.Process.Release() // the job may outlive this process
 }
 
-// newMemFile returns a file that nobody else can open. What is given may be secret, and longer than a pipe holds.
+// newMemFile returns an anonymous in-memory file. The data may be secret, and larger than a pipe's buffer.
 func newMemFile(data []byte) (*os.File, error) {
 	fd, err := unix.MemfdCreate("given", unix.MFD_CLOEXEC)
 	if err != nil {
@@ -141,7 +141,7 @@ func (j Job) Follow(wait func() error) (io.ReadCloser, error) {
 	return tailReader{log, j.isRunning, wait}, nil
 }
 
-// tailReader reads a file until nobody writes it any more.
+// tailReader reads a file until its writer has exited.
 type tailReader struct {
 	io.ReadCloser
 	hasWriter func() bool
@@ -150,7 +150,7 @@ type tailReader struct {
 
 func (t tailReader) Read(p []byte) (int, error) {
 	for {
-		hasWriter := t.hasWriter() // before the look: the last words may come in between
+		hasWriter := t.hasWriter() // check before reading, or the last write could be missed
 		n, err := t.ReadCloser.Read(p)
 		if n > 0 || !errors.Is(err, io.EOF) || !hasWriter {
 			return n, err

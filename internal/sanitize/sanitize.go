@@ -1,10 +1,9 @@
-// Package sanitize makes text safe to show that somebody else wrote: another node, a registry, a machine that installs
-// itself. On a terminal control characters move the cursor, change what stands there, or type an answer. Characters that
-// turn the direction of writing show a sentence that was not written.
+// Package sanitize makes untrusted text safe to display, such as text from another node, a registry or a machine that
+// is being installed. On a terminal, control characters can move the cursor, overwrite output or inject input, and
+// bidirectional overrides can disguise text.
 //
-// Whoever decodes what another machine said does it, once, with [JSON], [Text] or [Line]. So nobody who prints has to
-// remember it. What decides by a text decides by the same one that is kept: records of the ledger are judged, and never
-// cleaned.
+// Sanitize remote input once, where it is decoded, with [JSON], [Text] or [Line], so that code that prints it does not
+// have to. Logic must act on the same text that is stored, so ledger records are validated, never sanitized.
 package sanitize
 
 import (
@@ -16,8 +15,7 @@ import (
 	"unicode/utf8"
 )
 
-// Text returns a text without characters that do more than stand there. It keeps its lines and tabs, which a kubeconfig
-// and an error need.
+// Text removes non-printable characters from text. It keeps newlines and tabs, which kubeconfigs and errors need.
 func Text(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r == '\n' || r == '\t' {
@@ -50,7 +48,8 @@ func (w *writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Line is Text on one line, for what stands between other words: there, a second line could pose as somebody else's.
+// Line is like [Text], but replaces all white space with spaces. Use it for text embedded in a line, where a newline
+// could forge another message.
 func Line(text string) string {
 	return strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) {
@@ -70,7 +69,7 @@ func Truncate(text string) string {
 
 func printableRune(r rune) rune {
 	switch {
-	case unicode.Is(unicode.Zs, r): // a no-break space is none that a person could type
+	case unicode.Is(unicode.Zs, r): // such as a no-break space, which a user cannot type
 		return ' '
 	case unicode.IsPrint(r):
 		return r
@@ -78,8 +77,8 @@ func printableRune(r rune) rune {
 	return -1
 }
 
-// JSON returns JSON with every string in it, at any depth and keys too, as clean returns it: [Text] or [Line]. What is no
-// JSON stays none.
+// JSON applies clean ([Text] or [Line]) to every string in a JSON document, including keys, at any depth. Invalid JSON
+// stays invalid.
 func JSON(text []byte, clean func(string) string) []byte {
 	out := make([]byte, 0, len(text))
 	for {
@@ -94,7 +93,7 @@ func JSON(text []byte, clean func(string) string) []byte {
 			}
 			end++
 		}
-		if end >= len(text) { // it was cut off
+		if end >= len(text) { // truncated input
 			return append(out, text...)
 		}
 		out = append(append(out, text[:begin]...), cleanLiteral(text[begin:end+1], clean)...)
@@ -102,7 +101,7 @@ func JSON(text []byte, clean func(string) string) []byte {
 	}
 }
 
-// cleanLiteral cleans one string with its quotes.
+// cleanLiteral cleans one quoted JSON string.
 func cleanLiteral(quoted []byte, clean func(string) string) []byte {
 	if !bytes.ContainsFunc(quoted, func(r rune) bool { return r < ' ' || r > '~' || r == '\\' }) {
 		return quoted

@@ -1,5 +1,5 @@
-// Package wire reads and writes what nodes say to each other and keep: numbers and byte strings (binary.go), which are
-// frozen with the ledger's package decisions, and messages on a stream (message.go).
+// Package wire provides the encodings that nodes send and store: integers and byte strings (binary.go), which are
+// frozen because package decisions depends on them, and messages on a stream (message.go).
 package wire
 
 import (
@@ -9,26 +9,25 @@ import (
 	"fmt"
 )
 
-// ErrShort is what every decoder here returns for input that ends too early.
+// ErrShort is returned by a [Reader] for truncated input.
 var ErrShort = errors.New("ends too early")
 
-// Reader takes apart the frozen binary encodings: unsigned varints (as
-// encoding/binary, minimal form only) and byte strings that carry their length
-// in front. The first error sticks, so that callers check once.
+// Reader decodes the frozen binary encodings: unsigned varints (as in encoding/binary, minimal form only) and
+// length-prefixed byte strings. The first error is sticky, so callers check only once.
 type Reader struct {
-	Rest []byte // what is still to be read
-	Err  error  // the first
+	Rest []byte // unread input
+	Err  error  // first error
 }
 
-// Fail ends the reading, unless an error did before.
+// Fail stops decoding. It records err unless there is an earlier error.
 func (r *Reader) Fail(err error) {
 	r.Err, r.Rest = cmp.Or(r.Err, err), nil
 }
 
-// Byte reads one.
+// Byte reads one byte.
 func (r *Reader) Byte() byte { return r.Fixed(1)[0] }
 
-// Uint reads a number.
+// Uint reads an unsigned varint.
 func (r *Reader) Uint() uint64 {
 	v, n := binary.Uvarint(r.Rest)
 	switch {
@@ -65,12 +64,12 @@ func (r *Reader) Count(what string, limit int) int {
 	return int(n)
 }
 
-// Bytes returns a part of the input, not a copy.
+// Bytes reads a length-prefixed byte string. The result aliases the input.
 func (r *Reader) Bytes(what string, limit int) []byte {
 	return r.Fixed(r.Count("bytes of "+what, limit))
 }
 
-// Fixed returns the next n bytes, zeros if there are fewer.
+// Fixed returns the next n bytes. If fewer remain, it fails and returns zeros.
 func (r *Reader) Fixed(n int) []byte {
 	if len(r.Rest) < n {
 		r.Fail(ErrShort)
@@ -81,7 +80,7 @@ func (r *Reader) Fixed(n int) []byte {
 	return b
 }
 
-// Finish returns the first error, and one if anything is left.
+// Finish returns the first error, or an error if unread input remains.
 func (r *Reader) Finish() error {
 	if r.Err == nil && len(r.Rest) > 0 {
 		r.Err = fmt.Errorf("%d bytes too many", len(r.Rest))
@@ -89,7 +88,7 @@ func (r *Reader) Finish() error {
 	return r.Err
 }
 
-// AppendBytes appends v with its length in front.
+// AppendBytes appends v with a length prefix.
 func AppendBytes[T string | []byte](b []byte, v T) []byte {
 	b = binary.AppendUvarint(b, uint64(len(v)))
 	return append(b, v...)

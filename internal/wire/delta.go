@@ -8,30 +8,29 @@ import (
 	"io"
 )
 
-// Gossip's pings are 170 bytes and Raft's heartbeats 350, mostly names, and differ from the one before
-// in a checksum and a counter, or in nothing. Packets on one stream are therefore sent as what
-// differs from one of the few before: an idle site's bytes are pings and heartbeats.
+// An idle site's traffic consists of gossip pings (170 bytes) and Raft heartbeats (350 bytes). They are mostly names,
+// and differ from their predecessor in at most a checksum and a counter. Each packet on a stream is therefore encoded
+// as a delta against one of the last few.
 //
-// A packet is
+// The format of a packet is
 //
-//	size      uvarint
-//	its bytes, when size is 0 or more than maxDeltaPacket; otherwise
-//	base      1 byte: how many packets back the one is that it is compared
-//	          with, 1 to historySize, or 0 for an empty one
-//	then, until size is reached, (same, differ, bytes): that many bytes as in
-//	the base at the same place, then that many given here; two uvarints
+//	size   uvarint
+//	the raw bytes, if size is 0 or exceeds maxDeltaPacket; otherwise
+//	base   1 byte: how many packets back the base is, 1 to historySize,
+//	       or 0 for an empty base
+//	then, until size is reached, (same, differ, bytes): two uvarints, for the
+//	bytes to copy from the same offset of the base and the literal bytes that follow
 //
-// Only packets that are coded count as packets before. What lies beyond the end
-// of the base is never the same.
+// Only delta-encoded packets enter the history. Bytes beyond the end of the base never match.
 const (
 	maxDeltaPacket = 1 << 10
 	historySize    = 4
 )
 
-// ErrEncoding says that a packet is none that Encode made.
+// ErrEncoding means that a packet was not produced by [DeltaCodec.Encode].
 var ErrEncoding = errors.New("packet: coding is wrong")
 
-// DeltaCodec codes the packets of one direction of a stream. It holds the newest coded ones of a stream, newest first.
+// DeltaCodec encodes or decodes one direction of a stream. It holds the latest delta-encoded packets, newest first.
 type DeltaCodec [historySize][]byte
 
 func (c *DeltaCodec) add(packet []byte) {
@@ -40,7 +39,7 @@ func (c *DeltaCodec) add(packet []byte) {
 	c[0] = append(oldest[:0], packet...)
 }
 
-// Encode appends packet as it goes onto the stream.
+// Encode appends the encoding of packet to b.
 func (c *DeltaCodec) Encode(b, packet []byte) []byte {
 	b = binary.AppendUvarint(b, uint64(len(packet)))
 	if len(packet) == 0 || len(packet) > maxDeltaPacket {
@@ -59,7 +58,7 @@ func (c *DeltaCodec) Encode(b, packet []byte) []byte {
 	return append(b, best...)
 }
 
-// minMatchLen is how many equal bytes are worth the two that naming them costs.
+// minMatchLen is the shortest match that is worth its two bytes of overhead.
 const minMatchLen = 3
 
 func appendDelta(b, base, packet []byte) []byte {
@@ -77,7 +76,7 @@ func appendDelta(b, base, packet []byte) []byte {
 	return b
 }
 
-// matchLen counts the bytes from at on that are the same in both.
+// matchLen returns the length of the common run of base and packet that starts at offset.
 func matchLen(base, packet []byte, offset int) int {
 	n := 0
 	for i := offset; i < min(len(base), len(packet)) && base[i] == packet[i]; i++ {
@@ -86,8 +85,8 @@ func matchLen(base, packet []byte, offset int) int {
 	return n
 }
 
-// Decode reads a packet of at most limit bytes. An error at the end of a packet
-// is io.EOF, in its middle io.ErrUnexpectedEOF.
+// Decode reads a packet of at most limit bytes. It returns io.EOF if the stream ends between packets, and
+// io.ErrUnexpectedEOF if it ends within one.
 func (c *DeltaCodec) Decode(r *bufio.Reader, limit int) ([]byte, error) {
 	size, err := binary.ReadUvarint(r)
 	if err != nil {

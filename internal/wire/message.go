@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// WriteMessage sends v as JSON with its length in front (unsigned varint).
+// WriteMessage writes v as JSON, prefixed with its length as an unsigned varint.
 func WriteMessage(w io.Writer, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -19,8 +19,8 @@ func WriteMessage(w io.Writer, v any) error {
 	return WriteBlock(w, b)
 }
 
-// ReadMessage reads what WriteMessage sent, of at most limit bytes. Fields that this version does not know are ignored:
-// the other side may be newer. Reasons in it are shown to people.
+// ReadMessage reads a message of at most limit bytes that [WriteMessage] wrote. It ignores unknown fields, because the
+// peer may be newer, and sanitizes strings, because they may be shown to users.
 func ReadMessage(r *bufio.Reader, limit int, v any) error {
 	b, err := ReadBlock(r, limit)
 	if err != nil {
@@ -29,13 +29,13 @@ func ReadMessage(r *bufio.Reader, limit int, v any) error {
 	return json.Unmarshal(sanitize.JSON(b, sanitize.Line), v)
 }
 
-// WriteBlock makes one Write, so that a message is one packet.
+// WriteBlock writes b with a length prefix. It uses a single Write, so that a message is one packet.
 func WriteBlock(w io.Writer, b []byte) error {
 	_, err := w.Write(AppendBytes(make([]byte, 0, len(b)+binary.MaxVarintLen64), b))
 	return err
 }
 
-// ReadBlock reads what WriteBlock wrote.
+// ReadBlock reads a block of at most limit bytes that [WriteBlock] wrote.
 func ReadBlock(r *bufio.Reader, limit int) ([]byte, error) {
 	size, err := ReadSize(r, limit)
 	if err != nil {
@@ -44,7 +44,7 @@ func ReadBlock(r *bufio.Reader, limit int) ([]byte, error) {
 	return ReadBody(r, size)
 }
 
-// ReadSize reads how long a block is, for who wants to know before ReadBody.
+// ReadSize reads a block's length prefix, for callers that need it before [ReadBody].
 func ReadSize(r *bufio.Reader, limit int) (int, error) {
 	n, err := binary.ReadUvarint(r)
 	if err != nil {
@@ -56,9 +56,9 @@ func ReadSize(r *bufio.Reader, limit int) (int, error) {
 	return int(n), nil
 }
 
-// ReadBody reads a block of that size.
+// ReadBody reads the size bytes that follow a length prefix.
 func ReadBody(r *bufio.Reader, size int) ([]byte, error) {
-	// Grow as bytes arrive: the length is a claim of the other side.
+	// Grow the buffer as bytes arrive, because the length is untrusted.
 	b, err := io.ReadAll(io.LimitReader(r, int64(size)))
 	if err == nil && len(b) < size {
 		err = io.ErrUnexpectedEOF

@@ -1,4 +1,4 @@
-// Package fetchtest has a server for tests of a machine whose clock is wrong.
+// Package fetchtest provides a server for testing machines whose clock is wrong.
 package fetchtest
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// NewServer returns a server with TLS whose certificate holds in one year alone.
+// NewServer returns a TLS server whose certificate is valid only in the given year.
 func NewServer(t testing.TB, year int) *httptest.Server {
 	t.Helper()
 	public, private, err := ed25519.GenerateKey(rand.Reader)
