@@ -20,14 +20,13 @@ import (
 const (
 	addressBookVersion = 1
 	maxBookPeers       = 1024
-	maxBookNonMembers  = 16 // that are no members, while there are members
+	maxBookNonMembers  = 16 // applies only once there are members
 	maxBookAddrs       = 8
 	maxBookFileSize    = 1 << 20 // bytes
 )
 
-// addressBook remembers where admitted peers were, so that a node finds its site
-// again after a power cut with no other help. It is a cache: losing it loses
-// nothing that discovery could not find again.
+// addressBook stores the addresses of admitted peers, so that a node can find its site after a power cut without any
+// other source. It is only a cache: discovery can rebuild it.
 type addressBook struct {
 	path string // "" keeps it in memory
 
@@ -36,7 +35,7 @@ type addressBook struct {
 	dirty bool
 }
 
-// openAddressBook reads the book at path. One that cannot be read is started anew.
+// openAddressBook loads the book at path. If the file is unreadable, the book starts empty.
 func openAddressBook(path string, log *slog.Logger) *addressBook {
 	b := &addressBook{path: path}
 	if path == "" {
@@ -54,7 +53,7 @@ func openAddressBook(path string, log *slog.Logger) *addressBook {
 	return b
 }
 
-// put notes where a peer is. No addresses leave the old ones.
+// put records a peer's addresses. An empty list keeps the existing ones.
 func (b *addressBook) put(info peer.AddrInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -71,7 +70,6 @@ func (b *addressBook) put(info peer.AddrInfo) {
 	b.dirty = true
 }
 
-// remove forgets a peer.
 func (b *addressBook) remove(p peer.ID) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,7 +85,7 @@ func (b *addressBook) all() []peer.AddrInfo {
 	return slices.Clone(b.peers)
 }
 
-// save writes what changed.
+// save writes the book if it has changed.
 func (b *addressBook) save() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -101,13 +99,13 @@ func (b *addressBook) save() error {
 	return nil
 }
 
-// bookFile is the book on disk.
+// bookFile is the on-disk format.
 type bookFile struct {
 	Version int             `json:"version"`
 	Peers   []peer.AddrInfo `json:"peers"`
 }
 
-// decode puts the peers of a file into the book.
+// decode adds the peers of a bookFile to the book.
 func (b *addressBook) decode(raw []byte) error {
 	var file bookFile
 	if err := json.Unmarshal(raw, &file); err != nil {
@@ -125,8 +123,7 @@ func (b *addressBook) decode(raw []byte) error {
 	return nil
 }
 
-// containerNetworks are those that K3s and Docker make on a machine unless they are told otherwise: their
-// addresses rarely lead to it.
+// containerNetworks are the default networks of K3s and Docker. A machine is rarely reachable at these addresses.
 var containerNetworks = []netip.Prefix{
 	netip.MustParsePrefix("10.42.0.0/16"), netip.MustParsePrefix("10.43.0.0/16"),
 	netip.MustParsePrefix("172.17.0.0/16"), netip.MustParsePrefix("172.18.0.0/16"),
@@ -137,7 +134,8 @@ func inContainerNetwork(addr multiaddr.Multiaddr) bool {
 	return slices.ContainsFunc(containerNetworks, func(n netip.Prefix) bool { return n.Contains(ip) })
 }
 
-// normalizeAddrs sorts, so that the same addresses are the same list, and bounds. What goes first is what containers have.
+// normalizeAddrs sorts, deduplicates and truncates addrs, so that equal sets give equal lists. Container addresses are
+// dropped first.
 func normalizeAddrs(addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
 	out := slices.Clone(addrs)
 	slices.SortFunc(out, func(a, b multiaddr.Multiaddr) int {

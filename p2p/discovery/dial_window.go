@@ -3,20 +3,20 @@ package discovery
 import "time"
 
 const (
-	// minDials go on at a time however slow they are: some of them are for machines that are off.
+	// minDials is the lowest concurrency limit. Some dials are to machines that are powered off.
 	minDials = 4
-	// A handshake takes some milliseconds and the way there and back. One that takes slowDialThreshold waited for a processor.
+	// A handshake takes a few milliseconds plus the round trips. One that takes slowDialThreshold was starved of CPU.
 	slowDialThreshold = time.Second
 	fastDialThreshold = slowDialThreshold / 4
 )
 
-// dialWindow says how many dials go on at a time. Machines that are switched on together are busy, and each dial that
-// does not end before its deadline is work for nothing at both ends, and begins again. So slow ones halve the number,
-// at most once while they last, and quick ones raise it by one: TCP's way with a line that it does not know (RFC 5681).
+// dialWindow limits concurrent dials. Machines that boot together are busy, and a dial that times out wastes work at
+// both ends and is retried. So a slow dial halves the limit, at most once per its duration, and a fast dial raises it
+// by one, as in TCP congestion control (RFC 5681).
 //
-// Only dials that succeed count: what takes long to fail is mostly switched off.
+// Only successful dials are observed, because a slow failure usually means that the machine is off.
 type dialWindow struct {
-	reduction  int // than maxDials
+	reduction  int // subtracted from maxDials
 	lastHalved time.Time
 }
 

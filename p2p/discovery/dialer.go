@@ -20,39 +20,38 @@ import (
 )
 
 const (
-	// Redialling backs off from minRedialBackoff to maxRedialBackoff, with jitter over the
-	// upper half, so that a site that comes back does not dial in step.
+	// Redials back off from minRedialBackoff to maxRedialBackoff, with jitter in the upper half, so that the nodes of a
+	// restarting site do not dial in lockstep.
 	minRedialBackoff = 500 * time.Millisecond
 	maxRedialBackoff = 30 * time.Second
 
-	// A peer that has been away for tcpProbeThreshold is looked for by TCP first. That costs some hundred bytes for each address
-	// where nobody is; QUIC costs 13 kB. Each tcpProbeThreshold the peer is dialled by QUIC all the same, for a firewall may
-	// drop TCP.
+	// A peer that has been offline for tcpProbeThreshold is probed over TCP before it is dialled. A TCP probe of a dead
+	// address costs a few hundred bytes; a QUIC dial costs 13 kB. The peer is still dialled once per tcpProbeThreshold,
+	// because a firewall may drop TCP.
 	tcpProbeThreshold = 5 * time.Minute
 
-	// tiebreakDelay is how much later the end with the greater ID dials: where both find
-	// each other at one instant, one connection is made and not two.
+	// tiebreakDelay delays the side with the greater ID, so that simultaneous discovery creates one connection instead
+	// of two.
 	tiebreakDelay = 400 * time.Millisecond
 
-	// targetTTL is how long somebody is dialled who was only ever sighted.
+	// targetTTL is how long a peer that was only discovered is dialled.
 	targetTTL = 10 * time.Minute
 
-	// rediscoveryDelay is how soon a peer is dialled again because it was sighted.
+	// rediscoveryDelay is the minimum time since the last attempt before rediscovery triggers a dial.
 	rediscoveryDelay = 5 * time.Second
 
-	// minDirectBackoff and maxDirectBackoff are how often a peer that is connected through
-	// others is dialled directly.
+	// minDirectBackoff and maxDirectBackoff bound the interval between direct dials of a relayed peer.
 	minDirectBackoff = 30 * time.Second
 	maxDirectBackoff = 15 * time.Minute
 
-	// Every second attempt asks some of those that are connected to relay.
+	// Every second attempt also tries some connected peers as relays.
 	relayAttemptPeriod = 2
 	maxRelaysPerDial   = 8
 
-	maxDials             = 16                 // at a time for each class (see step), fewer if slow (see dialWindow)
-	maxTargets           = 4 * p2p.MaxMembers // against a flood of sightings
-	dialTimeout          = p2p.DialTimeout    // for one attempt
-	dialerResyncInterval = 5 * time.Second    // between looks at who is wanted
+	maxDials             = 16                 // concurrent, per class (see step); fewer if slow (see dialWindow)
+	maxTargets           = 4 * p2p.MaxMembers // bounds a flood of announcements
+	dialTimeout          = p2p.DialTimeout    // per attempt
+	dialerResyncInterval = 5 * time.Second    // between refreshes of the wanted peers
 )
 
 // dialHost is the part of [p2p.Host] and its [p2p.Paths] that a dialer uses.
@@ -68,44 +67,44 @@ type dialHost interface {
 	AddBootstrapPeer(p peer.ID)
 }
 
-// dialer keeps the host connected to its targets: peers that are wanted, for
-// ever; bootstrap addresses, for ever; peers that were sighted, for a while.
+// dialer keeps the host connected to its targets. It dials wanted peers and bootstrap addresses indefinitely, and
+// discovered peers for targetTTL.
 type dialer struct {
 	host     dialHost
 	log      *slog.Logger
-	wanted   func() (members, others []peer.AddrInfo) // nil: nobody
-	topology func() *p2p.Topology                     // whoever is far is dialled only when asked for
+	wanted   func() (members, others []peer.AddrInfo) // may be nil
+	topology func() *p2p.Topology                     // indirect peers are dialled only on request
 
 	mu          sync.Mutex
 	targets     map[string]*dialTarget
 	window      dialWindow
-	lastHubSeen time.Time // connected, last
+	lastHubSeen time.Time // when a hub was last connected
 	wake        chan struct{}
 	wg          sync.WaitGroup
 }
 
-// dialTarget is a peer, or a bootstrap address at which somebody may be.
+// dialTarget is a peer or a bootstrap address.
 type dialTarget struct {
-	id        peer.ID               // of a bootstrap address: who was there last, or ""
-	addrs     []multiaddr.Multiaddr // where it is said to be, the newest last
-	lastAddrs []multiaddr.Multiaddr // where it was connected last: whatever is said, it is looked for there, too
+	id        peer.ID               // for a bootstrap address, the peer last found there, or ""
+	addrs     []multiaddr.Multiaddr // advertised addresses, newest last
+	lastAddrs []multiaddr.Multiaddr // addresses from the last connection; always tried
 	bootstrap multiaddr.Multiaddr
 
 	persistent     bool
-	priority       bool      // a member, or where the configuration says: dialled whoever else was heard of
-	requestedUntil time.Time // until when a connection is, though it is far
-	lastSeen       time.Time // last
-	offlineSince   time.Time // since when it is not connected
-	lastDial       time.Time // last, and not only knocked for
-	// idMismatch: somebody else was where it should be, and would answer a knock. The machine was installed anew, or another
-	// one has the address by now.
+	priority       bool      // a member or bootstrap address, which discovered peers cannot starve
+	requestedUntil time.Time // dial until then even if the peer is indirect
+	lastSeen       time.Time
+	offlineSince   time.Time
+	lastDial       time.Time // last full dial, as opposed to a TCP probe
+	// idMismatch is set if another peer answered at the address, so a TCP probe would succeed misleadingly. The machine
+	// was reinstalled, or the address was reassigned.
 	idMismatch    bool
 	attempts      int
-	lastAttempt   time.Time // last
+	lastAttempt   time.Time
 	nextAttempt   time.Time
 	dialling      bool
 	wasConnected  bool
-	directBackoff time.Duration // between dials of a peer that others relay; 0: they do not
+	directBackoff time.Duration // between direct dials of a relayed peer; 0 if not relayed
 }
 
 func newDialer(host dialHost, log *slog.Logger) *dialer {
@@ -115,7 +114,7 @@ func newDialer(host dialHost, log *slog.Logger) *dialer {
 	}
 }
 
-// addBootstrap adds an address to try for ever.
+// addBootstrap adds an address to dial indefinitely.
 func (d *dialer) addBootstrap(addr multiaddr.Multiaddr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -123,7 +122,7 @@ func (d *dialer) addBootstrap(addr multiaddr.Multiaddr) {
 	d.trigger()
 }
 
-// addHint adds where a peer may be, and keeps the pace at which it is dialled.
+// addHint adds possible addresses of a peer without resetting its backoff.
 func (d *dialer) addHint(info peer.AddrInfo) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -132,7 +131,7 @@ func (d *dialer) addHint(info peer.AddrInfo) {
 	}
 }
 
-// onDiscovered adds where a peer is known to be up, so it is dialled at once.
+// onDiscovered adds the addresses of a peer that is known to be up, and dials it immediately.
 func (d *dialer) onDiscovered(info peer.AddrInfo) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,21 +139,21 @@ func (d *dialer) onDiscovered(info peer.AddrInfo) {
 	if t == nil {
 		return
 	}
-	// Not each time: it may announce itself and yet refuse us.
+	// Rate-limited, because the peer may announce itself and still refuse us.
 	if t.attempts > 0 && time.Since(t.lastAttempt) >= rediscoveryDelay {
 		t.attempts, t.nextAttempt = 0, time.Time{}
 	}
 	d.trigger()
 }
 
-// connRequestTTL is for how long a peer that is far is dialled, and its connection kept, after somebody asked for it.
+// connRequestTTL is how long an indirect peer is dialled, and its connection kept, after a request.
 const connRequestTTL = time.Minute
 
-// hubLossTimeout is how long no hub has to be connected until a node dials everybody, as in a small site: the hubs may be
-// off for good, or behind one of those who are far.
+// hubLossTimeout is how long a node waits without a connected hub before it dials all members, as in a small site. The
+// hubs may be down permanently, or reachable only through an indirect peer.
 const hubLossTimeout = 15 * time.Second
 
-// requestConn dials a peer that is far.
+// requestConn dials an indirect peer.
 func (d *dialer) requestConn(p peer.ID) {
 	now := time.Now()
 	d.mu.Lock()
@@ -163,14 +162,14 @@ func (d *dialer) requestConn(p peer.ID) {
 	if t == nil {
 		return
 	}
-	if now.After(t.requestedUntil) { // the other end does not know, so nobody yields
+	if now.After(t.requestedUntil) { // the peer is not dialling us, so no tiebreak delay
 		t.attempts, t.nextAttempt, t.offlineSince = 0, time.Time{}, now
 		d.trigger()
 	}
 	t.requestedUntil = now.Add(connRequestTTL)
 }
 
-// isRequested tells whether somebody asked for a connection to a peer lately.
+// isRequested reports whether a connection to p was requested within connRequestTTL.
 func (d *dialer) isRequested(p peer.ID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -178,7 +177,7 @@ func (d *dialer) isRequested(p peer.ID) bool {
 	return t != nil && time.Now().Before(t.requestedUntil)
 }
 
-// hintLocked is targetLocked for what anybody may say. Members have their place however much that is.
+// hintLocked is targetLocked for untrusted input: it enforces maxTargets. Members are added regardless of that limit.
 func (d *dialer) hintLocked(info peer.AddrInfo, now time.Time) *dialTarget {
 	if d.targets["peer "+string(info.ID)] == nil && len(d.targets) >= maxTargets {
 		return nil
@@ -205,24 +204,24 @@ func (d *dialer) targetLocked(info peer.AddrInfo, now time.Time) *dialTarget {
 		t.addrs = slices.DeleteFunc(t.addrs, addr.Equal)
 		t.addrs = append(t.addrs, addr)
 	}
-	// The newest are last; the oldest go.
+	// Drop the oldest addresses.
 	t.addrs = t.addrs[max(0, len(t.addrs)-maxBookAddrs):]
 	return t
 }
 
-// resetBackoff dials at once whoever was dialled in vain.
+// resetBackoff immediately redials the targets whose dials have failed.
 func (d *dialer) resetBackoff() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, t := range d.targets {
-		if t.attempts > 0 { // who was lost just now is left to yield
+		if t.attempts > 0 { // a peer that was just lost keeps its tiebreak delay
 			t.attempts, t.nextAttempt, t.lastDial = 0, time.Time{}, time.Time{}
 		}
 	}
 	d.trigger()
 }
 
-// trigger makes run look again.
+// trigger wakes up run.
 func (d *dialer) trigger() {
 	select {
 	case d.wake <- struct{}{}:
@@ -230,7 +229,7 @@ func (d *dialer) trigger() {
 	}
 }
 
-// run dials until ctx ends.
+// run dials until ctx is done.
 func (d *dialer) run(ctx context.Context) {
 	defer d.wg.Wait()
 	timer := time.NewTimer(0)
@@ -248,7 +247,7 @@ func (d *dialer) run(ctx context.Context) {
 	}
 }
 
-// step starts the dials that are due and returns how long nothing more will be.
+// step starts the dials that are due and returns the time until the next step.
 func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 	d.refreshWanted(now)
 	topology := d.topology()
@@ -257,10 +256,10 @@ func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 	if d.lastHubSeen.IsZero() || slices.ContainsFunc(topology.Hubs(), d.host.IsConnected) {
 		d.lastHubSeen = now
 	}
-	skipIndirect := now.Sub(d.lastHubSeen) < hubLossTimeout // whoever is far
+	skipIndirect := now.Sub(d.lastHubSeen) < hubLossTimeout
 	sleep, reconnected := dialerResyncInterval, false
-	// Members that are preferred have dials of their own, and so have hubs among them. Otherwise somebody with the token
-	// could enrol hundreds of members that are nowhere, and keep all dials busy.
+	// Priority targets have their own dial budget, and so do the hubs among them. Otherwise an attacker with the token
+	// could enrol hundreds of nonexistent members and occupy every dial.
 	type class struct{ first, hub bool }
 	classOf := func(t *dialTarget) class { return class{t.priority, slices.Contains(topology.Hubs(), t.id)} }
 	dials := map[class]int{}
@@ -289,7 +288,7 @@ func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 			delete(d.targets, key)
 			continue
 		case skipIndirect && topology.IsIndirect(t.id) && now.After(t.requestedUntil):
-			t.attempts, t.wasConnected, t.offlineSince = 0, false, now // when it is wanted, it is not one that was away for long
+			t.attempts, t.wasConnected, t.offlineSince = 0, false, now // do not treat it as long offline when it is requested
 			continue
 		}
 		if t.wasConnected && !relayed { // just lost
@@ -303,15 +302,15 @@ func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 			continue
 		}
 		if dials[classOf(t)] >= d.window.limit() {
-			continue // the end of one of them pokes
+			continue // a finishing dial calls trigger
 		}
 		dials[classOf(t)]++
 		t.dialling, t.lastAttempt = true, now
 		attempt := *t
-		attempt.addrs = slices.Clone(t.addrs) // sightings change it in place
+		attempt.addrs = slices.Clone(t.addrs) // targetLocked modifies it in place
 		d.wg.Go(func() { d.dial(ctx, t, attempt) })
 	}
-	if reconnected { // others may have been behind the same line
+	if reconnected { // other peers may be behind the same restored link
 		for _, t := range d.targets {
 			t.lastDial = time.Time{}
 		}
@@ -319,13 +318,12 @@ func (d *dialer) step(ctx context.Context, now time.Time) time.Duration {
 	return sleep
 }
 
-// refreshWanted makes a target of whoever is wanted, and leaves the others to be
-// forgotten in time.
+// refreshWanted makes the wanted peers persistent targets, and lets the others expire.
 func (d *dialer) refreshWanted(now time.Time) {
 	if d.wanted == nil {
 		return
 	}
-	members, others := d.wanted() // not under the lock: it is somebody else's code
+	members, others := d.wanted() // a callback, so call it without the lock
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, t := range d.targets {
@@ -342,7 +340,7 @@ func (d *dialer) refreshWanted(now time.Time) {
 	}
 }
 
-// dial makes one attempt. attempt is what t was when it started.
+// dial makes one attempt. attempt is a snapshot of t.
 func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
@@ -364,7 +362,7 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 	if attempt.bootstrap != nil && err == nil && !self {
 		d.host.AddBootstrapPeer(info.ID)
 	}
-	// Nobody may know where a member is, and yet be connected to it.
+	// A relay may be connected to a member whose address is unknown.
 	relaysDue := attempt.attempts%relayAttemptPeriod == 1 || len(info.Addrs) == 0 || longOffline
 	if relaysDue && attempt.bootstrap == nil && attempt.directBackoff == 0 {
 		info.Addrs = append(info.Addrs, d.host.RelaysFor(info.ID, attempt.attempts/relayAttemptPeriod, maxRelaysPerDial)...)
@@ -390,7 +388,7 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 	if attempt.bootstrap != nil && info.ID != "" {
 		t.id = info.ID
 		if _, configured := peer.SplitAddr(attempt.bootstrap); configured == "" {
-			t.offlineSince = time.Now() // it answers, whatever it thinks of this node
+			t.offlineSince = time.Now() // the address responds, even if it refuses this node
 		}
 	}
 	t.nextAttempt = time.Now().Add(dialJitter(min(maxRedialBackoff, minRedialBackoff<<min(t.attempts, 16))))
@@ -405,7 +403,7 @@ func (d *dialer) dial(ctx context.Context, t *dialTarget, attempt dialTarget) {
 	d.trigger()
 }
 
-// dialAddrs are where it may be, whoever is there.
+// dialAddrs returns all known addresses of the target.
 func (t *dialTarget) dialAddrs() []multiaddr.Multiaddr {
 	if t.bootstrap != nil {
 		return address.DialForms(t.bootstrap)
@@ -419,7 +417,7 @@ func (t *dialTarget) dialAddrs() []multiaddr.Multiaddr {
 	return all
 }
 
-// dialJitter draws from the upper half of d.
+// dialJitter returns a random duration between d/2 and d.
 func dialJitter(d time.Duration) time.Duration {
 	return d/2 + rand.N(d/2+1)
 }

@@ -22,23 +22,20 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// Config says where to look for peers. Each source works without the
-// others.
+// Config configures the sources of peers. Each source works without the others.
 type Config struct {
 	Host    *p2p.Host
 	Network token.Network
 
 	MDNS      bool     // announce and listen on every LAN
-	Bootstrap []string // beside those in the token; see ParseBootstrap
+	Bootstrap []string // in addition to those in the token; see address.ParseBootstrap
 	BookPath  string   // address book on disk; "" keeps it in memory
 
-	// DHT is where to look across the Internet when peers are lacking; nil leaves
-	// it alone.
+	// DHT configures discovery across the Internet, which is used when peers are missing. Nil disables it.
 	DHT *DHTConfig
 
-	// Members are dialled for as long as they are members, wherever they were
-	// last, but for those that are far by Topology. Both are asked often, from
-	// any goroutine, and must not block. Nil: none.
+	// Members returns the peers to dial indefinitely at their last known addresses, except those that Topology marks as
+	// indirect. Both functions are called often, from any goroutine, and must not block. Either may be nil.
 	Members  func() []peer.ID
 	Topology func() *p2p.Topology
 
@@ -59,21 +56,21 @@ type Discovery struct {
 	identified       event.Subscription
 	cancel           context.CancelFunc
 	wg               sync.WaitGroup
-	probingDuplicate atomic.Bool // at whoever has this node's ID
+	probingDuplicate atomic.Bool // a probeDuplicate is in progress
 
-	exchanges      int // since exchangesSince; of maintainBook alone
+	exchanges      int // since exchangesSince; owned by maintainBook
 	exchangesSince time.Time
 }
 
 const (
-	// bookSaveDelay gathers changes, so that a site that starts costs one write.
+	// bookSaveDelay batches changes, so that a starting site causes one write.
 	bookSaveDelay = 2 * time.Second
-	// bookPruneInterval is how often it is looked who of the book is a member.
+	// bookPruneInterval is how often non-members are pruned from the address book.
 	bookPruneInterval = time.Minute
 )
 
-// Start fails on an address of a bootstrap peer or DHT server that cannot be read. mDNS that
-// cannot start is logged: the other sources may do.
+// Start starts discovery. It fails if the address of a bootstrap peer or DHT server is invalid. A failure to start mDNS
+// is only logged, because the other sources may suffice.
 func Start(cfg Config) (*Discovery, error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	if cfg.Members == nil {
@@ -137,29 +134,28 @@ func Start(cfg Config) (*Discovery, error) {
 	return d, nil
 }
 
-// hostAdapter is all of a host that the dialer needs.
+// hostAdapter implements dialHost.
 type hostAdapter struct {
 	*p2p.Host
 	*p2p.Paths
 }
 
-// Connect dials a peer at these addresses and no others. The host would also try all that was said of it in the last
-// minutes, eight at a time, and come to the right one too late.
+// Connect dials a peer at the given addresses only. The host would otherwise also try every recently advertised
+// address, eight at a time, and reach the right one too late.
 func (a hostAdapter) Connect(ctx context.Context, info peer.AddrInfo) error {
 	a.Paths.ClearAddrs(info.ID)
 	return a.Host.Connect(ctx, info)
 }
 
-// SetNetworks changes the names under which nodes find each other, after a
-// rotation of the token.
+// SetNetworks updates the mDNS names after a token rotation.
 func (d *Discovery) SetNetworks(n token.Networks) {
 	if d.mdns != nil {
 		d.mdns.setNetworks(n)
 	}
 }
 
-// probeDuplicate asks an address at which this node's ID was announced who is there: anybody on the LAN can repeat what he
-// heard. The probe reports another holder of the key.
+// probeDuplicate probes an address that announced this node's ID, because any host on the LAN can replay an
+// announcement. The probe reports a conflict if another node holds the key.
 func (d *Discovery) probeDuplicate(ctx context.Context, from netip.Addr, port uint16) {
 	if !d.probingDuplicate.CompareAndSwap(false, true) {
 		return
@@ -174,9 +170,8 @@ func (d *Discovery) probeDuplicate(ctx context.Context, from netip.Addr, port ui
 	})
 }
 
-// onDiscovered dials who is on the LAN. One that knows only a token which was replaced
-// is dialled if it is a member that was away; if not, it will dial, and then it
-// is told.
+// onDiscovered dials a discovered peer. A peer with a previous token is dialled only if it is a member, which must have
+// missed the rotation. Any other such peer learns of the rotation when it dials this node.
 func (d *Discovery) onDiscovered(info peer.AddrInfo, previous bool) {
 	if previous && d.host.MembershipStatus(info.ID) != identity.StatusMember {
 		return
@@ -184,11 +179,11 @@ func (d *Discovery) onDiscovered(info peer.AddrInfo, previous bool) {
 	d.dialer.onDiscovered(info)
 }
 
-// NetworkChanged is to be called when the machine's addresses changed, after [p2p.Host.NetworkChanged]: who could not be reached from
-// where it was is dialled at once.
+// NetworkChanged immediately redials unreachable peers. Call it after [p2p.Host.NetworkChanged] when the machine's
+// addresses have changed.
 func (d *Discovery) NetworkChanged() { d.dialer.resetBackoff() }
 
-// KnownAddrs returns where this node, and those that it was connected to, can be reached: as HOST:PORT, for both transports.
+// KnownAddrs returns the addresses of this node and of the peers in its address book, as HOST:PORT for both transports.
 func (d *Discovery) KnownAddrs() map[peer.ID][]string {
 	all := map[peer.ID][]string{}
 	for _, info := range append(d.book.all(), peer.AddrInfo{ID: d.host.ID(), Addrs: d.host.Addrs()}) {
@@ -201,10 +196,11 @@ func (d *Discovery) KnownAddrs() map[peer.ID][]string {
 	return all
 }
 
-// RequestConn has a member connected that is far, for as long as it is used and connRequestTTL at least. It does not wait for it.
+// RequestConn requests a connection to an indirect member, without waiting for it. The connection is kept while it is
+// in use, and for at least connRequestTTL.
 func (d *Discovery) RequestConn(p peer.ID) { d.dialer.requestConn(p) }
 
-// Close ends discovery and saves the book. Connections stay.
+// Close stops discovery and saves the address book. Connections stay open.
 func (d *Discovery) Close() error {
 	d.cancel()
 	d.host.RemoveHandler(exchangeProtocol)
@@ -213,7 +209,7 @@ func (d *Discovery) Close() error {
 	return errors.Join(err, d.book.save())
 }
 
-// hasMissingMembers tells whether a member is not connected that should be.
+// hasMissingMembers reports whether a member that should be connected is not.
 func (d *Discovery) hasMissingMembers() bool {
 	topology := d.topology()
 	return slices.ContainsFunc(d.members(), func(p peer.ID) bool {
@@ -221,7 +217,7 @@ func (d *Discovery) hasMissingMembers() bool {
 	})
 }
 
-// wantedPeers lists whom the dialer must never give up, with where they were last.
+// wantedPeers returns the peers to dial indefinitely, with their last known addresses.
 func (d *Discovery) wantedPeers() (members, others []peer.AddrInfo) {
 	book := map[peer.ID][]multiaddr.Multiaddr{}
 	for _, info := range d.book.all() {
@@ -237,8 +233,8 @@ func (d *Discovery) wantedPeers() (members, others []peer.AddrInfo) {
 	return members, others
 }
 
-// maintainBook notes where peers are each time that one was identified, asks it for
-// others, and forgets the revoked.
+// maintainBook records the addresses of each identified peer, starts a peer exchange with it, and removes revoked
+// peers.
 func (d *Discovery) maintainBook(ctx context.Context) {
 	save := time.NewTimer(bookSaveDelay)
 	defer save.Stop()
@@ -252,7 +248,7 @@ func (d *Discovery) maintainBook(ctx context.Context) {
 			}
 			identified := e.(event.EvtPeerIdentificationCompleted)
 			if d.host.MembershipStatus(identified.Peer) == identity.StatusUser {
-				continue // it is no node: nobody dials it, or asks it for others
+				continue // users are not dialled or queried for peers
 			}
 			d.book.put(peer.AddrInfo{ID: identified.Peer, Addrs: d.paths.AddrsOf(identified.Peer)})
 			d.exchange(ctx, identified.Peer)
@@ -261,10 +257,10 @@ func (d *Discovery) maintainBook(ctx context.Context) {
 			}
 			save.Reset(bookSaveDelay)
 		case <-save.C:
-			// Somebody with the token can put any number of entries here, and each is dialled for ever. Members must
-			// not wait for them.
+			// An attacker with the token can add any number of entries, each of which is dialled indefinitely. They
+			// must not delay members.
 			members := d.members()
-			nonMembers := 0 // the latest stay, as one may be a relay that only others are configured with
+			nonMembers := 0 // keep the latest: one may be a relay that only other nodes are configured with
 			for _, info := range d.book.all() {
 				nonMember := len(members) > 0 && !slices.Contains(members, info.ID) && !d.host.IsConnected(info.ID)
 				if nonMember {

@@ -19,29 +19,27 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// exchangeProtocol hands out where a node's peers are, so that one bootstrap
-// address leads to the whole network. Both ends of a new connection ask, at once
-// and a little later: of two nodes that connect to a third, the later learns of
-// the earlier, and of two that come at one instant the second question tells.
-// Nothing is sent while nobody comes.
+// exchangeProtocol returns the addresses of a node's peers, so that one bootstrap address leads to the whole network.
+// Both ends of a new connection query it immediately and again after a delay. Of two nodes that connect to a third, the
+// later one learns of the earlier; if they connect simultaneously, the second query finds the other. A stable network
+// sends nothing.
 //
-// The answer is a count, then per peer its ID, a count, and so many binary multiaddrs.
-// Counts are unsigned varints, and so are lengths before what has one. Its end is the
-// end of the stream.
+// The response is a count, then for each peer its ID, a count, and that many binary multiaddrs. Counts and length
+// prefixes are unsigned varints. The response ends with the stream.
 const exchangeProtocol protocol.ID = "/muster/peers/1"
 
 const (
 	exchangeTimeout     = 10 * time.Second
-	maxExchangePeers    = 256 // a random choice of more; the rest comes from the others
+	maxExchangePeers    = 256 // a random sample; other peers supply the rest
 	maxExchangeSize     = 128 << 10
 	exchangeRepeatDelay = 10 * time.Second
 
-	// A node that finds a hundred others at once need not ask them all.
+	// A node that finds a hundred peers at once does not need to query them all.
 	maxExchanges   = 8
 	exchangeWindow = time.Minute
 )
 
-// exchange asks a peer that has just come for others. Only maintainBook calls it.
+// exchange queries a newly connected peer for its peers. Only maintainBook calls it.
 func (d *Discovery) exchange(ctx context.Context, p peer.ID) {
 	if now := time.Now(); now.Sub(d.exchangesSince) > exchangeWindow {
 		d.exchangesSince, d.exchanges = now, 0
@@ -77,7 +75,7 @@ func (d *Discovery) requestPeers(ctx context.Context, p peer.ID) ([]peer.AddrInf
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = s.Reset() }() // all is read, or nothing will be
+	defer func() { _ = s.Reset() }() // nothing more will be read
 	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
 	if err := s.SetDeadline(time.Now().Add(exchangeTimeout)); err != nil {
 		return nil, err
@@ -106,7 +104,7 @@ func (d *Discovery) serveExchange(s network.Stream) {
 	}
 }
 
-// peersToShare lists connected peers other than the one who asks.
+// peersToShare returns the connected peers, except the requester.
 func (d *Discovery) peersToShare(requester peer.ID) []peer.AddrInfo {
 	var out []peer.AddrInfo
 	for _, p := range d.host.Peers() {
@@ -142,7 +140,7 @@ func decodeExchange(b []byte) ([]peer.AddrInfo, error) {
 		}
 		info := peer.AddrInfo{ID: id}
 		for range r.Count("addresses", maxBookAddrs) {
-			// A later version may know transports that we do not.
+			// Skip transports that only a later version knows.
 			if addr, err := multiaddr.NewMultiaddrBytes(r.Bytes("an address", maxExchangeSize)); err == nil {
 				info.Addrs = append(info.Addrs, addr)
 			}

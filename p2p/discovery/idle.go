@@ -9,15 +9,13 @@ import (
 )
 
 const (
-	// idleTimeout is how long nobody has used a connection that is closed for it, and idleCheckInterval how
-	// often that is looked at.
+	// A connection that is unused for idleTimeout is closed. The check runs every idleCheckInterval.
 	idleTimeout       = 30 * time.Second
 	idleCheckInterval = 10 * time.Second
 )
 
-// closeIdleLoop is the one place where a connection ends that works. Members that are far from each other meet while they
-// found a site or join it, or because one asked for the other; what they have to say is said soon. Both ends look, and
-// both see the same streams.
+// closeIdleLoop closes idle connections to indirect members. Such members connect only briefly: during bootstrap, while
+// joining, or on request. Both ends run the check, and both see the same streams.
 func (d *Discovery) closeIdleLoop(ctx context.Context) {
 	ticker := time.NewTicker(idleCheckInterval)
 	defer ticker.Stop()
@@ -35,15 +33,15 @@ func (d *Discovery) closeIdleLoop(ctx context.Context) {
 	}
 }
 
-// idlePeers returns the members that are far and whose connections nobody has used for idleTimeout. since holds
-// since when that is so.
+// idlePeers returns the indirect members whose connections have been unused for idleTimeout. since records when each
+// became idle.
 func (d *Discovery) idlePeers(since map[peer.ID]time.Time, now time.Time) (idle []peer.ID) {
 	topology := d.topology()
-	// Without a hub these connections are all that gossip has.
+	// Without a hub, gossip depends on these connections.
 	hub := slices.ContainsFunc(topology.Hubs(), d.paths.IsSameSite)
 	for _, connected := range d.host.Peers() {
 		p := connected.ID
-		// A node that is of no site yet, or of another generation, chooses other neighbours. It would dial again.
+		// A node without a site, or in another generation, has a different topology and would redial.
 		reachableViaHub := hub && topology.IsIndirect(p) && d.paths.IsSameSite(p)
 		if !reachableViaHub || d.dialer.isRequested(p) || d.paths.IsInUse(p) {
 			delete(since, p)

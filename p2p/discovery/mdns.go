@@ -16,67 +16,65 @@ import (
 )
 
 const (
-	// mdnsJitter spreads what many nodes send on one occasion (RFC 6762 §5.2, §6).
+	// mdnsJitter spreads out packets that many nodes send for the same event (RFC 6762 §5.2, §6).
 	mdnsJitter = 100 * time.Millisecond
-	// mdnsMinGap is the least time between two announcements (RFC 6762 §6).
+	// mdnsMinGap is the minimum time between announcements (RFC 6762 §6).
 	mdnsMinGap = time.Second
 
-	// After a start or a change of addresses a node announces itself and asks at
-	// once and after 1, 2, 4 … seconds, so that nodes which start at the same
-	// instant, or a switch that forwards late, cost a second and not a minute.
+	// After starting or changing addresses, a node announces and queries immediately and then after 1, 2, 4 … seconds.
+	// Simultaneous starts, or a switch that is slow to forward, then cost a second instead of a minute.
 	mdnsInitialInterval = time.Second
-	// mdnsInitialQueries is how often a node asks though somebody was heard. Those that
-	// it missed will be heard with their next announcement.
+	// mdnsInitialQueries is the number of queries that are sent even if a peer has responded. Missed peers are found by
+	// their next announcement.
 	mdnsInitialQueries = 3
-	// After that, rarely, and more rarely the more nodes there are: a LAN carries
-	// one announcement in mdnsIntervalPerPeer seconds, some 30 bytes/s.
+	// In the steady state the interval grows with the number of nodes, so that a LAN carries one announcement per
+	// mdnsIntervalPerPeer, about 30 bytes/s.
 	mdnsIntervalPerPeer = 6 * time.Second
 	mdnsMinInterval     = time.Minute
 	mdnsMaxInterval     = 10 * time.Minute
 
-	// mdnsRefreshInterval is how often the machine's addresses are looked at.
+	// mdnsRefreshInterval is how often the machine's addresses are checked.
 	mdnsRefreshInterval = 10 * time.Second
 
-	// mdnsPeerTTL is how long a node counts as being on the LAN.
+	// mdnsPeerTTL is how long a node is considered present after its last announcement.
 	mdnsPeerTTL = 2 * mdnsMaxInterval
-	// maxMDNSPeersPerIP is how many nodes one address may announce in that time, as a machine that is installed anew is another
-	// node. If nobody answers there, half of the dials are left for others.
+	// maxMDNSPeersPerIP is how many nodes one address may announce within mdnsPeerTTL; a reinstalled machine is a new
+	// node. If none of them responds, half of the dials remain for other peers.
 	maxMDNSPeersPerIP = maxDials / 2
 )
 
-// Multicast is multicast DNS on the LANs that a machine is on.
+// Multicast is a multicast DNS socket on all of a machine's LANs.
 type Multicast interface {
-	// Refresh joins what is new, and reports whether addresses changed.
+	// Refresh joins the group on new interfaces, and reports whether addresses changed.
 	Refresh() (changed bool)
-	// Ports are those that the host listens on, by address: one announcement each.
+	// Ports returns the host's listening port for each address. Each address gets one announcement.
 	Ports() map[netip.Addr]uint16
 	// Send sends one packet from one of the machine's addresses.
 	Send(packet []byte, from netip.Addr) error
-	// Receive blocks until a packet comes or the socket is closed.
+	// Receive blocks until a packet arrives or the socket is closed.
 	Receive(packet []byte) (n int, from netip.Addr, err error)
 	Close() error
 }
 
-// mdns announces this node on its LANs and hears others.
+// mdns announces this node on its LANs and receives other nodes' announcements.
 type mdns struct {
 	socket Multicast
 	self   peer.ID
-	// onDiscovered is told who is there, and whether it knows only a token that was
-	// replaced.
+	// onDiscovered is called for each announced peer. previous is set if the peer used a previous token.
 	onDiscovered func(info peer.AddrInfo, previous bool)
-	// onDuplicate is told where our ID is announced and this node is not. What is heard may be an echo.
+	// onDuplicate is called when our ID is announced from a foreign address. The packet may be an echo.
 	onDuplicate func(from netip.Addr, port uint16)
 	log         *slog.Logger
 
 	mu              sync.Mutex
-	codecs          []*mdnsCodec // of the present token, then of those that it replaced
+	codecs          []*mdnsCodec // for the current token, then the previous ones
 	peers           map[peer.ID]mdnsPeer
-	previousQueried bool          // somebody asked by the name of a former token
-	queried         chan struct{} // somebody asks
-	rotated         chan struct{} // the token was replaced
+	previousQueried bool          // a query used a previous token's name
+	queried         chan struct{} // signals a query
+	rotated         chan struct{} // signals a token rotation
 }
 
-// mdnsPeer is where a node was announced first, and when last.
+// mdnsPeer holds the source of a node's first announcement and the time of its latest.
 type mdnsPeer struct {
 	from     netip.Addr
 	lastSeen time.Time
@@ -100,9 +98,8 @@ func mdnsCodecs(n token.Networks) []*mdnsCodec {
 	return codecs
 }
 
-// setNetworks changes the names under which this node announces itself, asks and
-// answers. Those of former tokens are answered and not announced: whoever was
-// away asks when it starts.
+// setNetworks changes the names that this node announces, queries and answers. Names of previous tokens are only
+// answered, because a node that was offline sends a query when it starts.
 func (m *mdns) setNetworks(n token.Networks) {
 	codecs := mdnsCodecs(n)
 	m.mu.Lock()
@@ -110,11 +107,11 @@ func (m *mdns) setNetworks(n token.Networks) {
 	m.mu.Unlock()
 	select {
 	case m.rotated <- struct{}{}:
-	default: // the announcement is due already
+	default: // already signalled
 	}
 }
 
-// run announces and listens until ctx ends, and closes the socket.
+// run announces and listens until ctx is done, then closes the socket.
 func (m *mdns) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	wg.Go(func() { m.receiveLoop(ctx) })
@@ -164,8 +161,8 @@ func (m *mdns) announceLoop(ctx context.Context) {
 	}
 }
 
-// mdnsInterval is how long to wait after announcing for the round-th time, from
-// 0, with that many others on the LAN.
+// mdnsInterval returns the delay after the given round of announcements, counted from 0, with that many peers on the
+// LAN.
 func mdnsInterval(round, peers int) time.Duration {
 	steady := min(mdnsMaxInterval, max(mdnsMinInterval, time.Duration(peers+1)*mdnsIntervalPerPeer))
 	switch {
@@ -174,11 +171,11 @@ func mdnsInterval(round, peers int) time.Duration {
 	case round < mdnsInitialQueries:
 		return mdnsInitialInterval << round
 	}
-	// Each node counts its neighbours, so that all together speak at most twice as often as on a LAN at rest.
+	// Scale with the number of peers, so that the LAN's total rate is at most twice that of the steady state.
 	return min(steady, max(mdnsInitialInterval<<round, time.Duration(peers)*mdnsIntervalPerPeer/2))
 }
 
-// announce sends an announcement from each address, and the question if asked to.
+// announce sends an announcement from each address, and a query if query is set.
 func (m *mdns) announce(query bool) {
 	m.mu.Lock()
 	codecs := m.codecs
@@ -202,7 +199,7 @@ func (m *mdns) announce(query bool) {
 			err = m.socket.Send(codecs[0].query, from)
 		}
 		if err != nil {
-			// A cable that is out. The next round may do better.
+			// The link may be down. The next round retries.
 			m.log.Debug("mDNS", "from", from.String(), "error", err)
 		}
 	}
@@ -231,7 +228,7 @@ func (m *mdns) receiveLoop(ctx context.Context) {
 			m.mu.Unlock()
 			select {
 			case m.queried <- struct{}{}:
-			default: // an answer is due already
+			default: // already signalled
 			}
 		default:
 			m.handleAnnouncement(a, from, previous)
@@ -239,7 +236,7 @@ func (m *mdns) receiveLoop(ctx context.Context) {
 	}
 }
 
-// decode reads a packet under whichever of this node's names it has.
+// decode decodes a packet with the first codec that accepts it.
 func (m *mdns) decode(packet []byte) (isQuery bool, a announcement, previous bool, err error) {
 	m.mu.Lock()
 	codecs := m.codecs
@@ -260,7 +257,7 @@ func (m *mdns) handleAnnouncement(a announcement, from netip.Addr, previous bool
 	m.onDiscovered(peer.AddrInfo{ID: a.id, Addrs: addrs[:]}, previous)
 }
 
-// recordPeer returns false for a node that is one too many at its address.
+// recordPeer records an announcement. It returns false if the peer exceeds the per-address or total limit.
 func (m *mdns) recordPeer(id peer.ID, from netip.Addr) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -281,7 +278,7 @@ func (m *mdns) recordPeer(id peer.ID, from netip.Addr) bool {
 	return true
 }
 
-// countPeers counts who was heard of late.
+// countPeers removes expired peers and returns the number that remain.
 func (m *mdns) countPeers(now time.Time) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()

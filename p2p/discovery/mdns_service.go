@@ -9,8 +9,8 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-// OpenMulticast is for what is no node and has something to say on the machine's LANs all the same: a service on that
-// port of every address. Who only asks gives any port but 0.
+// OpenMulticast opens multicast DNS for a service that is not a node and listens on port on every address. A client
+// that only queries may pass any port except 0.
 func OpenMulticast(port uint16) (Multicast, error) { return openMulticast(wildcardPort(port)) }
 
 // wildcardPort is a port on all addresses of this machine.
@@ -19,7 +19,7 @@ type wildcardPort uint16
 func (port wildcardPort) LocalAddrs() []multiaddr.Multiaddr {
 	own, err := net.InterfaceAddrs()
 	if err != nil {
-		return nil // looked at again soon
+		return nil // retried at the next refresh
 	}
 	var addrs []multiaddr.Multiaddr
 	for _, a := range own {

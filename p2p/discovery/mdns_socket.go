@@ -25,10 +25,9 @@ var (
 	mdnsGroup6 = netip.MustParseAddrPort("[ff02::fb]:5353")
 )
 
-// lanSocket is multicast DNS on the machine's interfaces, by IPv4, and by IPv6
-// where an interface has no IPv4. Its sockets are bound to the group and not to
-// the machine, so that they share the port with Avahi and systemd-resolved and
-// take no unicast answer away from them.
+// lanSocket implements Multicast on the machine's interfaces, over IPv4, or over IPv6 on an interface without IPv4. It
+// binds to the group instead of a local address, so that it shares the port with Avahi and systemd-resolved without
+// stealing their unicast responses.
 type lanSocket struct {
 	paths interface{ LocalAddrs() []multiaddr.Multiaddr }
 	v4    *ipv4.PacketConn
@@ -78,9 +77,8 @@ func openMulticast(paths interface{ LocalAddrs() []multiaddr.Multiaddr }) (Multi
 	return s, nil
 }
 
-// listenGroup binds to the group's own address, which takes the group's packets
-// and no others. The net package would bind to the wildcard instead. So do we for
-// IPv6, where Linux wants the group bound on one interface or not at all.
+// listenGroup binds to the group address, which receives only the group's packets; package net would bind to the
+// wildcard. For IPv6 it does use the wildcard, because Linux binds a group address only on a single interface.
 func listenGroup(group netip.AddrPort) (_ net.PacketConn, err error) {
 	defer func() {
 		if err != nil {
@@ -99,7 +97,7 @@ func listenGroup(group netip.AddrPort) (_ net.PacketConn, err error) {
 		return nil, err
 	}
 	f := os.NewFile(uintptr(fd), "mdns")
-	// FilePacketConn works on a copy.
+	// FilePacketConn duplicates the descriptor.
 	defer func() { err = errors.Join(err, f.Close()) }()
 	if family == unix.AF_INET6 {
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY, 1)
@@ -115,7 +113,7 @@ func listenGroup(group netip.AddrPort) (_ net.PacketConn, err error) {
 	return net.FilePacketConn(f)
 }
 
-// lanGroup is the multicast group of one family on one interface, by its index.
+// lanGroup identifies the multicast group of one address family on one interface.
 type lanGroup struct {
 	index int
 	v4    bool
@@ -129,14 +127,14 @@ func (s *lanSocket) Refresh() bool {
 	s.lans = lans
 	up := map[lanGroup]bool{}
 	for addr, l := range lans {
-		// An address of the other family may be an interface's first, until DHCP answers.
+		// Track each family separately: an interface may have only IPv6 until DHCP responds.
 		group := lanGroup{l.index, addr.Is4()}
 		up[group] = true
 		if s.joined[group] {
 			continue
 		}
-		// An error is a group that was joined before the interface went down
-		// and came back; the kernel remembers.
+		// Joining fails if the group was joined before the interface went down and up again. The kernel keeps that
+		// membership.
 		ifi := &net.Interface{Index: l.index}
 		if addr.Is4() {
 			_ = s.v4.JoinGroup(ifi, net.UDPAddrFromAddrPort(mdnsGroup4))
@@ -196,13 +194,13 @@ func (s *lanSocket) Close() error {
 	return err
 }
 
-// receiveRetryDelay keeps a socket that fails from spinning.
+// receiveRetryDelay prevents a busy loop on a failing socket.
 const receiveRetryDelay = time.Second
 
-// receive hands on the packets of one family until the socket is closed.
+// receive forwards the packets of one address family until the socket is closed.
 func (s *lanSocket) receive(conn net.PacketConn) {
 	for {
-		b := make([]byte, maxMDNSPacket+1) // one more, so that longer ones are seen to be
+		b := make([]byte, maxMDNSPacket+1) // one extra byte detects oversized packets
 		n, from, err := conn.ReadFrom(b)
 		if errors.Is(err, net.ErrClosed) {
 			return
@@ -226,10 +224,8 @@ func (s *lanSocket) receive(conn net.PacketConn) {
 	}
 }
 
-// hostLANs says from which of the host's addresses, on which interface, to
-// announce which port. One address per interface is enough, IPv4 if there is one;
-// link-local IPv6 is left out, for nobody could dial it without naming his own
-// interface.
+// hostLANs returns the addresses to announce from, each with its interface and port. It picks one address per
+// interface, preferring IPv4. It skips link-local IPv6, which a peer cannot dial without naming its own interface.
 func hostLANs(addrs []multiaddr.Multiaddr) map[netip.Addr]lan {
 	ports := map[netip.Addr]uint16{}
 	for _, m := range addrs {
@@ -245,7 +241,7 @@ func hostLANs(addrs []multiaddr.Multiaddr) map[netip.Addr]lan {
 	out := map[netip.Addr]lan{}
 	interfaces, err := net.Interfaces()
 	if err != nil {
-		return out // looked at again soon
+		return out // retried at the next refresh
 	}
 	for _, ifi := range interfaces {
 		const need = net.FlagUp | net.FlagMulticast

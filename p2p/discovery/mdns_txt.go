@@ -8,29 +8,30 @@ import (
 	"github.com/miekg/dns"
 )
 
-// All of multicast DNS that is needed here is a question for the TXT record of one name, and answers that carry one.
-// Pairing speaks it, too, about a name of its own.
+// Discovery needs only a subset of multicast DNS: a query for the TXT record of one name, and responses with that
+// record. Pairing uses the same subset with its own name.
 
 const (
-	mdnsTTL       = 120  // seconds; nobody caches it
+	mdnsTTL       = 120  // seconds; no node caches it
 	maxMDNSPacket = 1500 // bytes
-	// maxRecords is more than a packet about one name has. A hundred fit, each with a name of a thousand characters.
+	// maxRecords exceeds what a packet about one name needs. Without it, a packet could hold a hundred records, each
+	// with a name of a thousand characters.
 	maxRecords = 4
 )
 
 var errUnrelated = errors.New("of another network")
 
-// TXTQuestion returns a packet that asks for the record of a name, which is fully qualified and short.
+// TXTQuestion returns a query for the TXT record of name, which must be short and fully qualified.
 func TXTQuestion(name string) []byte {
 	m := dns.Msg{Question: []dns.Question{{Name: name, Qtype: dns.TypeTXT, Qclass: dns.ClassINET}}}
 	packet, err := m.Pack()
 	if err != nil {
-		panic("p2p: pack a question: " + err.Error()) // the name is ours
+		panic("p2p: pack a question: " + err.Error()) // the name is not external input
 	}
 	return packet
 }
 
-// TXTAnswer returns a packet with the record of a name.
+// TXTAnswer returns a response with a TXT record for name.
 func TXTAnswer(name, text string) ([]byte, error) {
 	m := dns.Msg{
 		MsgHdr: dns.MsgHdr{Response: true, Authoritative: true},
@@ -41,8 +42,8 @@ func TXTAnswer(name, text string) ([]byte, error) {
 	return m.Pack()
 }
 
-// ParseTXT returns whether a packet asks for the record of a name, or else what the record says. Packets about anything
-// else, whole or not, are errors; on a LAN they are the most.
+// ParseTXT reports whether packet is a query for name, or else returns the text of its TXT record. It returns an error
+// for malformed and unrelated packets, which are the majority on a LAN.
 func ParseTXT(packet []byte, name string) (isQuery bool, text string, err error) {
 	if len(packet) > maxMDNSPacket {
 		return false, "", errors.New("too long")
@@ -70,7 +71,7 @@ func ParseTXT(packet []byte, name string) (isQuery bool, text string, err error)
 	return false, "", errUnrelated
 }
 
-// countRecords counts what the header of a packet announces: questions, answers and whatever else (RFC 1035 §4.1.1).
+// countRecords returns the sum of the four section counts in a packet's header (RFC 1035 §4.1.1).
 func countRecords(packet []byte) (n int) {
 	for addr := 4; addr < 12 && addr+2 <= len(packet); addr += 2 {
 		n += int(binary.BigEndian.Uint16(packet[addr:]))

@@ -11,26 +11,24 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// Nodes of one network find each other on a LAN with multicast DNS messages (RFC
-// 6762) about one name that is derived from the token and the network_id: a
-// question for its TXT record, and answers that carry one. The record is sealed,
-// so that a stranger neither reads who is there nor can invent somebody: base64 of nonce
-// (24) ‖ XChaCha20-Poly1305 of version (1) ‖ port (2) ‖ peer ID, with the name as
-// additional data. The address is the one that the packet comes from, which can
-// never be stale, and an answer is under 200 bytes on the wire.
+// Nodes find each other on a LAN with multicast DNS (RFC 6762) queries and responses for the TXT record of one name,
+// which is derived from the token and the network_id. The record is encrypted and authenticated, so a host without the
+// token can neither read nor forge it. It is the base64 encoding of nonce (24) ‖ XChaCha20-Poly1305 of version (1) ‖
+// port (2) ‖ peer ID, with the name as additional data. The peer's address is the packet's source address, which is
+// never stale. A response is under 200 bytes on the wire.
 const (
 	mdnsVersion   = 1
 	maxMDNSPeerID = 64 // bytes
 )
 
-// mdnsCodec speaks the messages of one network.
+// mdnsCodec encodes and decodes the messages of one network.
 type mdnsCodec struct {
 	name   string // fully qualified, lower case
 	cipher token.Cipher
 	query  []byte
 }
 
-// announcement is what an answer says.
+// announcement is the content of a response.
 type announcement struct {
 	id   peer.ID
 	port uint16
@@ -49,8 +47,8 @@ func (c *mdnsCodec) encode(a announcement) ([]byte, error) {
 	return TXTAnswer(c.name, base64.StdEncoding.EncodeToString(c.cipher.Seal(plain, []byte(c.name))))
 }
 
-// decode returns whether a packet asks for us, or else whom it announces. Packets
-// of others, whole or not, are errors; on a LAN they are the most.
+// decode reports whether packet is a query for this network, or else returns its announcement. It returns an error for
+// malformed and unrelated packets, which are the majority on a LAN.
 func (c *mdnsCodec) decode(packet []byte) (isQuery bool, a announcement, err error) {
 	isQuery, text, err := ParseTXT(packet, c.name)
 	if isQuery || err != nil {

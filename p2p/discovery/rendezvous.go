@@ -28,40 +28,39 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// rendezvousProtocol is spoken by throw-away hosts: who opens a stream is told
-// the sealed record, and nothing is read from it.
+// rendezvousProtocol is served by the ephemeral DHT host. It writes the encrypted record to every stream and reads
+// nothing.
 const rendezvousProtocol protocol.ID = "/muster/rendezvous/1"
 
 const (
-	// A LAN, a bootstrap address or the address book find a site in seconds, and
-	// the public DHT need not know of it.
+	// mDNS, a bootstrap address or the address book find a site within seconds, and then the public DHT does not need
+	// to learn of it.
 	rendezvousStartDelay = 20 * time.Second
 
-	// republishInterval is how often a node says where it is, beside each time that
-	// the name changes: DHT servers forget after a day or two.
+	// republishInterval is how often a node republishes its record, in addition to whenever the name changes. DHT
+	// servers expire records after a day or two.
 	republishInterval = 12 * time.Hour
 
-	// The pause between two looks doubles. Each look costs some tens of kilobytes.
+	// The delay between lookups doubles. Each lookup costs tens of kilobytes.
 	minLookupBackoff         = 30 * time.Second
-	maxLookupBackoffIsolated = 15 * time.Minute // at most, while nobody is connected
-	maxLookupBackoff         = 2 * time.Hour    // at most, while only some are missing: they are dialled where they were too
+	maxLookupBackoffIsolated = 15 * time.Minute // while no peer is connected
+	maxLookupBackoff         = 2 * time.Hour    // while only some are missing; their old addresses are dialled too
 
-	lookupTimeout = 90 * time.Second // of one look
-	recordTimeout = 10 * time.Second // of one host
-	maxProviders  = 32               // hosts that one look asks
+	lookupTimeout = 90 * time.Second // per lookup
+	recordTimeout = 10 * time.Second // per provider
+	maxProviders  = 32               // providers queried per lookup
 
-	// Strangers from all over the Internet may come to a throw-away host, to be told one record. With libp2p's own limits
-	// they could have it hold an eighth of the machine's memory. Each stream may send 256 KB unread.
+	// Any host on the Internet may connect to the ephemeral host to fetch its record. With libp2p's default limits,
+	// such clients could pin an eighth of the machine's memory. Each stream may buffer 256 KB of unread data.
 	maxInboundConns   = 32
 	maxInboundStreams = 2 * maxInboundConns
 )
 
-// DHTConfig says how to use a Kademlia DHT.
+// DHTConfig configures discovery through a Kademlia DHT.
 type DHTConfig struct {
-	// Bootstrap are DHT servers to begin with, multiaddrs with /p2p/ID; none means
-	// the public ones of libp2p.
+	// Bootstrap lists the initial DHT servers, as multiaddrs with /p2p/ID. The default is libp2p's public servers.
 	Bootstrap []string
-	// Listen are the addresses of the throw-away host, all if empty.
+	// Listen lists the addresses of the ephemeral DHT host. The default is all addresses.
 	Listen []netip.Addr
 
 	startDelay time.Duration    // rendezvousStartDelay if 0
@@ -83,9 +82,8 @@ func (c DHTConfig) servers() ([]peer.AddrInfo, error) {
 	return all, nil
 }
 
-// rendezvous talks to a DHT, by a host that has its own key and knows nothing:
-// the node's own host only ever meets members. Between looks it has no
-// connection to anybody; all that is left is a port that answers with a record.
+// rendezvous accesses the DHT through an ephemeral host with its own key, so that the node's own host only ever
+// connects to members. Between lookups the ephemeral host has no connections, only a port that serves the record.
 type rendezvous struct {
 	config            DHTConfig
 	servers           []peer.AddrInfo
@@ -97,7 +95,7 @@ type rendezvous struct {
 	dhtHost        libp2phost.Host // nil until a DHT was reached
 	published      cid.Cid
 	publishedAt    time.Time
-	publishedAddrs []multiaddr.Multiaddr // where this node was then
+	publishedAddrs []multiaddr.Multiaddr // this node's addresses at publishedAt
 }
 
 func newRendezvous(cfg DHTConfig, servers []peer.AddrInfo, d *Discovery) *rendezvous {
@@ -111,7 +109,7 @@ func newRendezvous(cfg DHTConfig, servers []peer.AddrInfo, d *Discovery) *rendez
 	}
 }
 
-// run looks until ctx ends.
+// run publishes and looks up peers until ctx is done.
 func (r *rendezvous) run(ctx context.Context) {
 	defer r.closeHost()
 	first := min(minLookupBackoff, 2*r.config.startDelay)
@@ -142,14 +140,13 @@ func (r *rendezvous) run(ctx context.Context) {
 	}
 }
 
-// isPublishDue tells whether the DHT is to be told where this node is.
+// isPublishDue reports whether this node's DHT record is missing or stale.
 func (r *rendezvous) isPublishDue() bool {
 	return time.Since(r.publishedAt) >= republishInterval || !sameAddrs(r.publishedAddrs, normalizeAddrs(r.host.Addrs())) ||
 		r.published != rendezvousCID(r.host.Networks().Current, r.config.clock(), 0)
 }
 
-// runRound publishes where this node is if that is due, and then, if it lacks peers,
-// asks where others are.
+// runRound publishes this node's record if that is due, and then looks up peers if search is set.
 func (r *rendezvous) runRound(ctx context.Context, search bool) error {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -162,18 +159,18 @@ func (r *rendezvous) runRound(ctx context.Context, search bool) error {
 		return fmt.Errorf("start DHT client: %w", err)
 	}
 	defer func() {
-		_ = kad.Close() // it is thrown away
+		_ = kad.Close() // never reused
 		for _, p := range h.Network().Peers() {
 			_ = h.Network().ClosePeer(p)
 		}
 	}()
 	if err := r.connectServers(ctx, kad); err != nil {
 		if r.publishedAt.IsZero() {
-			r.closeHost() // no Internet, no need for a host
+			r.closeHost() // without Internet access the host is not needed
 		}
 		return err
 	}
-	// Of two that look at once, one finds the other.
+	// Publish first, so that of two nodes that search simultaneously, one finds the other.
 	networks := r.host.Networks()
 	if r.isPublishDue() {
 		err = r.publish(ctx, kad, networks.Current)
@@ -183,7 +180,7 @@ func (r *rendezvous) runRound(ctx context.Context, search bool) error {
 		for _, window := range []int{0, -1, 1} {
 			r.search(ctx, kad, networks.Current, window, queried)
 		}
-		// A member that was away when the token was replaced is under its old name.
+		// A member that missed a token rotation still publishes under the old name.
 		for _, previous := range networks.Previous {
 			r.search(ctx, kad, previous, 0, queried)
 		}
@@ -200,7 +197,7 @@ func (r *rendezvous) publish(ctx context.Context, kad *dht.IpfsDHT, n token.Netw
 	return nil
 }
 
-// connectServers returns when the DHT has somebody to ask.
+// connectServers connects to the DHT servers and waits until the routing table has an entry.
 func (r *rendezvous) connectServers(ctx context.Context, kad *dht.IpfsDHT) error {
 	var errs []error
 	for _, s := range r.servers {
@@ -227,9 +224,8 @@ func (r *rendezvous) connectServers(ctx context.Context, kad *dht.IpfsDHT) error
 	return nil
 }
 
-// search asks everybody who says to be of a network in a window. All at once: the
-// DHT remembers the hosts of a machine's earlier starts for a day, and each of them
-// would cost the whole time of an answer.
+// search fetches the record of every provider of a network's name in a window. It does so concurrently, because the DHT
+// keeps the hosts of a machine's earlier runs for a day, and each of them would cost a full timeout.
 func (r *rendezvous) search(
 	ctx context.Context, kad *dht.IpfsDHT, n token.Network, window int, queried map[peer.ID]bool,
 ) {
@@ -254,7 +250,7 @@ func (r *rendezvous) search(
 	}
 }
 
-// fetchRecord has another's throw-away host tell where its node is.
+// fetchRecord fetches a node's addresses from its ephemeral host.
 func (r *rendezvous) fetchRecord(ctx context.Context, n token.Network, from peer.AddrInfo) (peer.AddrInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
 	defer cancel()
@@ -265,7 +261,7 @@ func (r *rendezvous) fetchRecord(ctx context.Context, n token.Network, from peer
 	if err != nil {
 		return peer.AddrInfo{}, err
 	}
-	defer func() { _ = s.Reset() }() // all is read, or nothing will be
+	defer func() { _ = s.Reset() }() // nothing more will be read
 	if err := s.SetDeadline(time.Now().Add(recordTimeout)); err != nil {
 		return peer.AddrInfo{}, err
 	}
@@ -281,8 +277,8 @@ func (r *rendezvous) fetchRecord(ctx context.Context, n token.Network, from peer
 	return info, nil
 }
 
-// addrsAtIP are the node's ports at the address where its throw-away host was
-// found: a machine whose provider gives it an address does not know that itself.
+// addrsAtIP combines the node's port with the IP address at which its ephemeral host was reached. A machine does not
+// know a public address that its provider maps to it.
 func addrsAtIP(at multiaddr.Multiaddr, addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
 	addr := address.IP(at)
 	if !addr.IsValid() {
@@ -311,7 +307,7 @@ func (r *rendezvous) startHost() error {
 	h, err := libp2p.New(
 		libp2p.NoListenAddrs,
 		libp2p.ResourceManager(limits),
-		libp2p.UserAgent("libp2p"), // not to be told from others
+		libp2p.UserAgent("libp2p"), // indistinguishable from other DHT clients
 		libp2p.DisableRelay(),
 		libp2p.DisableMetrics(),
 		libp2p.Ping(false),
@@ -336,7 +332,7 @@ func (r *rendezvous) startHost() error {
 	return nil
 }
 
-// newDHTResourceManager are libp2p's for the smallest machine, with fewer places for whoever comes.
+// newDHTResourceManager returns libp2p's limits for the smallest machine, with fewer inbound connections and streams.
 func newDHTResourceManager() (network.ResourceManager, error) {
 	limits := rcmgr.PartialLimitConfig{
 		System: rcmgr.ResourceLimits{ConnsInbound: maxInboundConns, StreamsInbound: maxInboundStreams},

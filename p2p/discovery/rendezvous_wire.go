@@ -14,14 +14,12 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// Nodes of one network find each other in a Kademlia DHT under a name that only
-// who knows the token can compute, and that is another one every day, so that
-// whoever stores it cannot follow a network for longer. Clocks may be wrong: the
-// names of yesterday and tomorrow are looked for too.
+// Nodes find each other in a Kademlia DHT under a name that is derived from the token and changes daily, so that DHT
+// servers cannot track a network for longer. To tolerate clock skew, nodes also look up yesterday's and tomorrow's
+// names.
 const rendezvousWindow = 24 * time.Hour
 
-// rendezvousCID is the content ID under which nodes are found, as many windows
-// from now as that.
+// rendezvousCID returns the network's content ID for the window that is offset by window from now.
 func rendezvousCID(n token.Network, now time.Time, window int) cid.Cid {
 	number := now.Unix()/int64(rendezvousWindow/time.Second) + int64(window)
 	label := n.LongLabel("dht " + strconv.FormatInt(number, 10))
@@ -33,8 +31,9 @@ func rendezvousCID(n token.Network, now time.Time, window int) cid.Cid {
 	return cid.NewCidV1(cid.Raw, hash)
 }
 
-// The DHT leads to a throw-away host. That host answers everybody with the same record: nonce (24) ‖ XChaCha20-Poly1305
-// of version (1) ‖ peers, as in the exchange of peers, with one peer, the node itself. A stranger cannot read it.
+// The DHT points to an ephemeral host, which serves the same record to every client: nonce (24) ‖ XChaCha20-Poly1305 of
+// version (1) ‖ peers. The peers are in the format of exchangeProtocol, and list only the node itself. Reading the
+// record requires the token.
 const (
 	rendezvousVersion   = 1
 	maxRendezvousRecord = 4096
