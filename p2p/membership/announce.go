@@ -10,22 +10,22 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 )
 
-// maxAnnounceTargets is how many members get a new fact straight from its author. A worker is connected to fewer; a hub is
-// connected to all, and leaves the rest to gossip.
+// maxAnnounceTargets is how many members receive a new fact directly from its author. A worker has fewer connections
+// than that; a hub is connected to all members and leaves the rest to gossip.
 const maxAnnounceTargets = 16
 
-// announceLoop sends this node's fact to the members that it is connected to, as soon as the fact changes. Gossip alone
-// takes several rounds to find one member of ten, and each step of a rollout waits until the coordinator has a fact. A
-// lost packet does no harm, for gossip carries the fact, too.
+// announceLoop sends this node's fact to connected members as soon as it changes. Gossip alone takes several rounds to
+// reach a given member out of ten, and each step of a rollout waits for a fact to reach the coordinator. A lost packet
+// is harmless, because gossip also carries the fact.
 func (m *Membership) announceLoop() {
 	self := m.cfg.Host.ID()
-	announced, _ := m.cfg.Facts.Get(self) // members compare their facts when they meet
+	announced, _ := m.cfg.Facts.Get(self) // members sync facts when they connect
 	for {
 		changed := m.cfg.Facts.Changed()
 		if own, ok := m.cfg.Facts.Get(self); ok && own.Version > announced.Version {
 			announced = own
 			m.sendToConnected(own)
-			// A fact that changes all the time is sent no more often than gossip is.
+			// Send at most once per gossip interval.
 			if process.Sleep(m.ctx, m.cfg.Timing.GossipInterval) != nil {
 				return
 			}
@@ -38,7 +38,7 @@ func (m *Membership) announceLoop() {
 	}
 }
 
-// sendToConnected sends a fact to members that are alive and connected, first to the hubs: the coordinator is one of them.
+// sendToConnected sends a fact to alive, connected members. Hubs go first, because the coordinator is one of them.
 func (m *Membership) sendToConnected(f facts.Fact) {
 	raw, err := f.MarshalBinary()
 	if err != nil {

@@ -1,12 +1,11 @@
-// Package membership says which nodes are alive, and carries facts between them. It is SWIM with Lifeguard, by
-// hashicorp/memberlist, over the host's streams.
+// Package membership tracks which nodes are alive and distributes facts. It runs hashicorp/memberlist (SWIM with
+// Lifeguard) over the host's streams.
+//   - A [Membership] is this node's view of the nodes that have the same label. It detects a dead node within seconds
+//     and retries lost nodes indefinitely.
+//   - Facts are piggybacked on gossip. Nodes compare digests and pull what they lack (fact_exchange.go). A node also
+//     sends its own new fact directly to its neighbours (announce.go).
+//   - In a large site, a member has few connections. Packets for other members go through a hub (forward.go).
 //
-//   - A [Membership] is this node's part in one group of nodes, those with the same label. It notices a dead node in
-//     seconds and tries lost ones again for ever.
-//   - Facts ride on its gossip. Nodes compare digests and fetch what they lack (fact_exchange.go). A node sends its own new
-//     fact to its neighbours at once (announce.go).
-//   - In a large site a member is connected to few others. What is for one that is far goes through a hub (forward.go).
-//
-// Nothing that concerns two nodes is decided by what is said here: news of a death is anybody's word. The wire formats
-// are in docs/PROTOCOL.md.
+// Any member can declare another dead, so gossip alone never decides anything that affects several nodes. The wire
+// formats are in docs/PROTOCOL.md.
 package membership

@@ -27,21 +27,20 @@ import (
 )
 
 const (
-	// factRetransmitMult times log10(N+1), rounded up, is how often each node
-	// passes a new fact on. Memberlist's default is 4; comparing at each join
-	// catches the rare miss.
+	// Each node retransmits a new fact factRetransmitMult times ceil(log10(N+1)) times. memberlist's default is 4; the
+	// digest comparison at each join catches the rare miss.
 	factRetransmitMult = 3
 
-	// factInboxSize is how many received facts wait to be checked. What does not
-	// fit is pulled at the next comparison.
+	// factInboxSize bounds the received facts that await verification. Dropped facts are pulled after the next digest
+	// comparison.
 	factInboxSize = 128
 
-	// pullQueueSize is how many pulls may wait; more are left to the next comparison. maxListed is how many nodes one of them
-	// names: whoever lacks more asks for everything.
+	// pullQueueSize bounds the queued pulls; further ones are left to the next digest comparison. maxListed bounds the
+	// nodes that one pull lists; a node that lacks more pulls everything.
 	pullQueueSize = 1024
 	maxListed     = 64
-	// pullWorkers is how many of ours are in hand, so that one peer that does not
-	// answer holds up few; maxServedPulls how many of others, maxServedPullsPerPeer of one.
+	// pullWorkers is the number of concurrent outgoing pulls, so that one unresponsive peer does not block the rest.
+	// maxServedPulls and maxServedPullsPerPeer bound incoming pulls.
 	pullWorkers           = 4
 	maxServedPulls        = 64
 	maxServedPullsPerPeer = 2 * pullWorkers
@@ -51,10 +50,9 @@ const (
 
 var errBadDigest = errors.New("bad digest of facts")
 
-// factExchange spreads facts: a new one rides on gossip; when two nodes compare
-// everything they exchange digests only, and each pulls what it lacks. As gossip
-// may miss a node, each answer to a ping carries a hash of the digest, and who
-// sees another one than its own pulls.
+// factExchange distributes facts. A new fact is piggybacked on gossip. In a full state sync, nodes exchange only
+// digests and each pulls what it lacks. Because gossip can miss a node, each ping ack carries a hash of the digest, and
+// a mismatch triggers a pull.
 type factExchange struct {
 	*p2p.TaskGroup
 
@@ -65,23 +63,23 @@ type factExchange struct {
 	proto   protocol.ID
 	timing  Timing
 	queue   *memberlist.TransmitLimitedQueue
-	size    atomic.Int64 // of the site, for the queue
+	size    atomic.Int64 // number of nodes, for queue
 	inbox   chan facts.Fact
 	pulls   chan pullRequest
-	limiter *p2p.Limiter // for pulls of others
+	limiter *p2p.Limiter // for incoming pulls
 
 	mu         sync.Mutex
-	lastChange time.Time // since then no fact has changed
+	lastChange time.Time // when a fact last changed
 }
 
-// pullRequest asks a peer for what it has newer than the versions that we hold.
+// pullRequest is a request for a peer's facts that are newer than versions.
 type pullRequest struct {
 	from     peer.ID
 	versions map[peer.ID]uint64
-	all      bool // everything newer; otherwise only of the nodes in held
+	all      bool // all nodes, not only those in versions
 }
 
-// The first byte of a pull says which; the rest is a digest.
+// The first byte of a pull is its kind. The rest is a digest.
 const (
 	pullListed = 1
 	pullAll    = 2
@@ -114,8 +112,7 @@ func (x *factExchange) close() {
 	x.Wait()
 }
 
-// watch puts the own fact on gossip whenever it changes, says conflicts aloud
-// and keeps the disk up to date.
+// watch broadcasts this node's fact when it changes, logs identity conflicts, and flushes the store.
 func (x *factExchange) watch() {
 	flush := time.NewTicker(x.timing.FlushInterval)
 	defer flush.Stop()
@@ -146,7 +143,7 @@ func (x *factExchange) watch() {
 	}
 }
 
-// waitForChange flushes until something changes, and returns false at the end.
+// waitForChange flushes the store periodically until it changes. It returns false on shutdown.
 func (x *factExchange) waitForChange(changed <-chan struct{}, flush <-chan time.Time) bool {
 	for {
 		select {
@@ -171,8 +168,8 @@ func (x *factExchange) broadcast(f facts.Fact) {
 	x.queue.QueueBroadcast(factBroadcast{f.ID, raw})
 }
 
-// receiveLoop takes facts off gossip. It is one goroutine: a signature costs less
-// than the lock it would fight for.
+// receiveLoop merges the facts received by gossip. One goroutine is enough: verifying a signature costs less than lock
+// contention would.
 func (x *factExchange) receiveLoop() {
 	for {
 		select {
@@ -214,7 +211,7 @@ func (x *factExchange) pull(p pullRequest) error {
 	} else {
 		for id, held := range p.versions {
 			if own, ok := x.facts.Get(id); ok && own.Version > held {
-				delete(p.versions, id) // came meanwhile
+				delete(p.versions, id) // arrived in the meantime
 			}
 		}
 		if kind, expect = pullListed, len(p.versions); expect == 0 {
@@ -228,7 +225,7 @@ func (x *factExchange) pull(p pullRequest) error {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
-	defer func() { _ = s.Reset() }() // all that counts was read
+	defer func() { _ = s.Reset() }() // nothing more will be read
 	if err := wire.WriteBlock(s, append([]byte{kind}, encodeDigest(x.host.ID(), p.versions)...)); err != nil {
 		return fmt.Errorf("ask: %w", err)
 	}
@@ -245,9 +242,8 @@ func (x *factExchange) pull(p pullRequest) error {
 		if err := f.UnmarshalBinary(raw); err != nil {
 			return fmt.Errorf("read: %w", err)
 		}
-		// News of a node that is new to us is no news to the others: it said
-		// so itself. An update that we missed in a partition, others missed,
-		// too; one that only gossip missed, they have.
+		// Rebroadcast only updates that we missed in a partition, because others missed them too. A node that is new to
+		// us has announced itself, and others already have an update that only gossip missed.
 		if x.merge(f) && !p.all && p.versions[f.ID] > 0 {
 			x.broadcast(f)
 		}
@@ -255,7 +251,7 @@ func (x *factExchange) pull(p pullRequest) error {
 	return nil
 }
 
-// servePull answers a pull: the facts that are newer than what the peer holds.
+// servePull responds to a pull with the facts that are newer than the peer's.
 func (x *factExchange) servePull(s network.Stream) {
 	release, ok := x.limiter.Acquire(s.Conn().RemotePeer())
 	if !ok {
@@ -271,7 +267,7 @@ func (x *factExchange) servePull(s network.Stream) {
 		_ = s.Reset()
 		return
 	}
-	_ = s.Close() // the peer has everything, or asks again
+	_ = s.Close() // on error, the peer pulls again
 }
 
 func (x *factExchange) writeNewerFacts(s io.ReadWriter) error {
@@ -307,7 +303,7 @@ func (x *factExchange) writeNewerFacts(s io.ReadWriter) error {
 	return w.Flush()
 }
 
-// compareDigest looks at what a peer has and pulls what is newer.
+// compareDigest queues a pull for the facts that are newer in a peer's digest.
 func (x *factExchange) compareDigest(digest []byte) {
 	from, remote, err := decodeDigest(digest)
 	if err != nil {
@@ -327,9 +323,8 @@ func (x *factExchange) compareDigest(digest []byte) {
 	x.enqueuePull(p)
 }
 
-// pullOwnFact asks a node that came or came back for its own fact: gossip about it may
-// have passed before we were there to hear it, and not every pair of nodes
-// compares soon. What one that is far has said, pings will show if gossip does not.
+// pullOwnFact pulls a node's fact from the node itself when it joins or returns. This node may have missed the gossip,
+// and the next state sync may be far off. For an indirect peer it relies on gossip and pings instead.
 func (x *factExchange) pullOwnFact(id peer.ID) {
 	if x.router.isIndirect(id) {
 		return
@@ -344,11 +339,11 @@ func (x *factExchange) enqueuePull(p pullRequest) {
 	}
 	select {
 	case x.pulls <- p:
-	default: // the next comparison asks again
+	default: // retried after the next digest comparison
 	}
 }
 
-// factBroadcast is a fact on gossip; a newer one of the same node replaces it.
+// factBroadcast is a queued fact. A newer fact of the same node replaces it.
 type factBroadcast struct {
 	id  peer.ID
 	raw []byte
@@ -362,8 +357,7 @@ func (b factBroadcast) Invalidates(other memberlist.Broadcast) bool {
 	return ok && o.id == b.id
 }
 
-// gossipDelegate is the side of the exchange that memberlist calls; it must not
-// block.
+// gossipDelegate adapts factExchange to memberlist's callbacks, which must not block.
 type gossipDelegate struct {
 	x    *factExchange
 	meta func() []byte
@@ -379,7 +373,7 @@ func (d gossipDelegate) NotifyMsg(raw []byte) {
 	}
 	select {
 	case d.x.inbox <- f:
-	default: // pulled at the next comparison
+	default: // pulled after the next digest comparison
 	}
 }
 
@@ -393,7 +387,7 @@ func (d gossipDelegate) LocalState(bool) []byte {
 
 func (d gossipDelegate) MergeRemoteState(raw []byte, _ bool) { d.x.compareDigest(raw) }
 
-// factSettleDelay is how long gossip is given before a difference counts.
+// factSettleDelay is how long gossip may take to converge before a digest mismatch triggers a pull.
 const factSettleDelay = 2 * time.Second
 
 // AckPayload implements [memberlist.PingDelegate].
@@ -414,8 +408,8 @@ func (d gossipDelegate) NotifyPingComplete(other *memberlist.Node, _ time.Durati
 	}
 }
 
-// digestHash is short, as it travels all the time; a collision only delays what
-// the next comparison finds.
+// digestHash returns a short hash, because every ping ack carries it. A collision only delays a pull until the next
+// digest comparison.
 func digestHash(versions map[peer.ID]uint64) []byte {
 	h := sha256.New()
 	for _, id := range slices.Sorted(maps.Keys(versions)) {
@@ -430,9 +424,8 @@ const maxIDSize = 64
 // maxDigestSize bounds an encoded digest, in bytes.
 const maxDigestSize = 1 + (facts.MaxFacts+1)*(maxIDSize+2+binary.MaxVarintLen64)
 
-// encodeDigest: format 1, the sender's peer ID, then for each fact the peer ID
-// and the version. IDs come after their length, lengths and versions as unsigned
-// varints.
+// encodeDigest encodes a digest: format 1, the sender's peer ID, then each fact's peer ID and version. IDs are
+// length-prefixed; lengths and versions are unsigned varints.
 func encodeDigest(from peer.ID, versions map[peer.ID]uint64) []byte {
 	out := wire.AppendBytes([]byte{digestFormat}, string(from))
 	for id, version := range versions {

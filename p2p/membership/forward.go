@@ -18,41 +18,41 @@ import (
 	"github.com/muster-edge/muster/p2p"
 )
 
-// Memberlist wants to talk to every member, and a member of a large site is connected to few (see Topology). What is
-// for one that is far goes to a hub, which sends it on as if it were its own: memberlist asks of no packet who brought
-// it, and any member may say anything anyway.
+// memberlist sends to every member, but in a large site a member has few connections (see [p2p.Topology]). A packet for
+// an indirect peer goes to a hub, which forwards it as its own. memberlist ignores a packet's sender, and any member
+// can gossip anything anyway.
 
 const (
 	forwardProtocolPrefix = "/muster/gossip-pass/1/"
 
-	// A hub that was not heard for hubLivenessTTL is asked to say whether it passes a packet on. One that stays silent
-	// for hubAckTimeout may be dead: then the next gets the packet, while the probe still waits, and this one none
-	// before hubBackoff is over.
+	// A hub that has been silent for hubLivenessTTL must acknowledge a forwarded packet. If it does not within
+	// hubAckTimeout, it may be dead: the packet goes to the next hub while the probe is still pending, and the silent
+	// hub is skipped for hubBackoff.
 	hubLivenessTTL = 3 * time.Second
 	hubAckTimeout  = 400 * time.Millisecond
 	hubBackoff     = 10 * time.Second
 
-	// A node has a hub pass on some 5 packets a second when there is news, and one when there is none. One that floods
-	// waits for its answers, and others' packets do not suffer from it.
+	// A node forwards about 5 packets per second through a hub while state is changing, and one otherwise. A node that
+	// floods is throttled without affecting others.
 	forwardRate  = 50
 	forwardBurst = 100
 
-	// Hubs are slow because their machines are busy. Handshakes with everybody instead would keep them busy for ever, so
-	// a node asks for few.
+	// A slow hub means that the machines are busy. Connecting to every member instead would keep them busy
+	// indefinitely, so connection requests are rate-limited.
 	connRequestInterval = 10 * time.Second
 	connRequestBurst    = 4
 
-	// maxForwardStreamsPerPeer are streams of one peer: its own and the one that it lost.
+	// maxForwardStreamsPerPeer allows for a peer's current stream and one stale stream.
 	maxForwardStreamsPerPeer = 2
 )
 
-// A hub's answers, a byte for each packet that it was asked to pass on.
+// A hub replies with one byte for each packet that requests an ack.
 const (
-	forwardNack byte = 0 // it is not connected to that one
+	forwardNack byte = 0 // the hub is not connected to the destination
 	forwardAck  byte = 1
 )
 
-// router is whom a membership can talk to directly.
+// router decides whether a member is reached directly or through a hub.
 type router struct{ cfg Config }
 
 func (r router) topology() *p2p.Topology {
@@ -62,15 +62,13 @@ func (r router) topology() *p2p.Topology {
 	return r.cfg.Topology()
 }
 
-// isIndirect tells whether a member is to be reached through a hub. A connection that is there is used, for
-// whatever it was made.
+// isIndirect reports whether p must be reached through a hub. An existing connection is always used.
 func (r router) isIndirect(p peer.ID) bool {
 	return r.topology().IsIndirect(p) && !r.cfg.Host.IsConnected(p)
 }
 
-// hubsFor returns the hubs in the order in which they are asked to pass something on to a member. Both ends of a
-// pair begin with the same one: so a probe's answer carries QUIC's acknowledgement, too. Other pairs begin with
-// others, and share the work.
+// hubsFor returns the hubs to try for p, in order. Both ends of a pair start with the same hub, so a probe's reply also
+// carries the QUIC acknowledgement. Different pairs start with different hubs to spread the load.
 func (r router) hubsFor(p peer.ID) []peer.ID {
 	hubs, self := r.topology().Hubs(), r.cfg.Host.ID()
 	if len(hubs) == 0 {
@@ -80,7 +78,7 @@ func (r router) hubsFor(p peer.ID) []peer.ID {
 	return slices.Concat(hubs[first:], hubs[:first])
 }
 
-// syncPeerFor returns whom to ask for what all members know: p itself unless it is far.
+// syncPeerFor returns the peer to fetch shared state from: p, or a connected neighbour if p is indirect.
 func (r router) syncPeerFor(p peer.ID) peer.ID {
 	if !r.isIndirect(p) {
 		return p
@@ -94,7 +92,7 @@ func (r router) syncPeerFor(p peer.ID) peer.ID {
 	return near[rand.N(len(near))]
 }
 
-// waitDirect returns when a member is not far any more, or with the context's end.
+// waitDirect blocks until p is directly reachable or ctx is done.
 func (r router) waitDirect(ctx context.Context, p peer.ID) {
 	for {
 		changed := r.cfg.Host.Changed()
@@ -109,12 +107,12 @@ func (r router) waitDirect(ctx context.Context, p peer.ID) {
 	}
 }
 
-// hubHealth is which peers were heard of late, and which hubs did not answer.
+// hubHealth tracks recently seen peers and unresponsive hubs.
 type hubHealth struct {
 	mu           sync.Mutex
-	lastSeen     map[peer.ID]time.Time // when peers last sent a packet
-	backoffUntil map[peer.ID]time.Time // when hubs that did not answer are asked again
-	slow         map[peer.ID]bool      // hubs of which the last answer did not come in time
+	lastSeen     map[peer.ID]time.Time // when each peer last sent a packet
+	backoffUntil map[peer.ID]time.Time // when each unresponsive hub is retried
+	slow         map[peer.ID]bool      // hubs whose last ack timed out
 }
 
 func newHubHealth() *hubHealth {
@@ -123,7 +121,7 @@ func newHubHealth() *hubHealth {
 	}
 }
 
-// markSeen notes that a peer lives.
+// markSeen records that a packet arrived from p.
 func (h *hubHealth) markSeen(p peer.ID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -136,7 +134,7 @@ func (h *hubHealth) seenRecently(p peer.ID) bool {
 	return time.Since(h.lastSeen[p]) < hubLivenessTTL
 }
 
-// backOff has a hub that did not answer asked for nothing, for a time. A slow one may well have passed the packet on.
+// backOff skips an unresponsive hub for hubBackoff. A slow hub may still have forwarded the packet.
 func (h *hubHealth) backOff(hub peer.ID, slow bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -155,7 +153,7 @@ func (h *hubHealth) isBackingOff(hub peer.ID) bool {
 	return time.Now().Before(h.backoffUntil[hub])
 }
 
-// sendViaHub gives a packet to the next hub that may pass it on. Without one it asks for a connection.
+// sendViaHub queues a packet for the next usable hub. If there is none, it requests a direct connection.
 func (t *gossipTransport) sendViaHub(p outboundPacket) error {
 	for len(p.hubs) > 0 {
 		hub := p.hubs[0]
@@ -166,14 +164,14 @@ func (t *gossipTransport) sendViaHub(p outboundPacket) error {
 	}
 	hubs := t.router.topology().Hubs()
 	if i := slices.IndexFunc(hubs, t.hubs.isSlow); i >= 0 && !t.connRequestLimiter.Allow() {
-		p.noAck = true // late, but it passes packets on
+		p.noAck = true // the hub is slow but still forwards
 		return t.enqueue(hubs[i], p)
 	}
 	t.router.cfg.RequestConn(p.to)
 	return t.enqueue(p.to, p)
 }
 
-// serveForward is the hub's side: it sends on what a peer has for others, never through another hub.
+// serveForward runs on a hub and forwards a peer's packets, never through another hub.
 func (t *gossipTransport) serveForward(s network.Stream) {
 	defer func() { _ = s.Reset() }()
 	release, ok := t.forwardLimiter.Acquire(s.Conn().RemotePeer())
@@ -210,9 +208,9 @@ func (t *gossipTransport) serveForward(s network.Stream) {
 	}
 }
 
-// forwardRequest is a packet on its way to a hub.
+// forwardRequest is a packet sent to a hub for forwarding.
 type forwardRequest struct {
-	wantAck bool // the hub is to answer
+	wantAck bool
 	to      peer.ID
 	packet  []byte
 }
@@ -222,7 +220,7 @@ const (
 	flagWantAck           = 1
 )
 
-// encode returns flags (1) ‖ peer ID after its length ‖ packet.
+// encode returns flags (1) ‖ length-prefixed peer ID ‖ packet.
 func (req forwardRequest) encode() []byte {
 	b := []byte{0}
 	if req.wantAck {

@@ -27,13 +27,13 @@ import (
 // ErrClosed is returned by calls on a closed [Membership].
 var ErrClosed = errors.New("membership is closed")
 
-// Status is what gossip says about a node.
+// Status is a node's liveness according to gossip.
 type Status int
 
 const (
-	Alive Status = iota // or suspect: memberlist keeps its suspicions to itself, and a suspect may yet refute
-	Dead                // did not answer, nor anybody on its behalf
-	Left                // said goodbye
+	Alive Status = iota // includes suspects: memberlist does not expose suspicion, and a suspect may refute it
+	Dead                // failed both direct and indirect probes
+	Left                // left gracefully
 )
 
 func (s Status) String() string {
@@ -48,9 +48,8 @@ func (s Status) String() string {
 	return fmt.Sprintf("MemberStatus(%d)", int(s))
 }
 
-// Member is a node as gossip sees it, and this node itself: one that answers
-// this node is alive, whatever is said about it, as news of a death is anybody's
-// word. Since is this node's own clock.
+// Member is a node's status as seen by this node. A node that responds to this node is Alive regardless of gossip,
+// because any member can declare another dead. Since is by the local clock.
 type Member struct {
 	ID     peer.ID
 	Status Status
@@ -64,37 +63,34 @@ type Host interface {
 	RemoveHandler(proto protocol.ID)
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 	Peers() []p2p.Peer
-	IsConnected(p peer.ID) bool // it is connected
+	IsConnected(p peer.ID) bool
 	Changed() <-chan struct{}
 }
 
-// Config is what a membership is made of. Host, Label and Facts are
-// required.
+// Config configures a [Membership]. Host, Label and Facts are required.
 type Config struct {
 	Host Host
 
-	// Label is part of every protocol name, so that nodes with different labels
-	// have nothing to say to each other: "founding", or site and generation. A
-	// host has one membership per label.
+	// Label is part of every protocol name, so nodes with different labels do not communicate. It is "founding", or the
+	// site and generation. A host has one Membership per label.
 	Label  string
 	Access p2p.Access
 	Facts  *facts.Store
 
-	// Candidates are the nodes to look for; nil means whoever is connected.
-	// Those that gossip does not hold alive are tried again for ever, as
-	// memberlist on its own never heals a partition. It must not block.
+	// Candidates returns the nodes to join; nil means all connected peers. Candidates that are not alive are retried
+	// indefinitely, because memberlist alone never heals a partition. It must not block.
 	Candidates func() []peer.ID
 
-	// Topology says whom this node reaches through a hub; nil: nobody. Where no hub
-	// helps, RequestConn asks for a connection. Neither must block.
+	// Topology returns which peers are reached through a hub; nil means none. RequestConn requests a direct connection
+	// when no hub is usable. Neither may block.
 	Topology    func() *p2p.Topology
 	RequestConn func(peer.ID)
 
-	Timing Timing       // zero: LANTiming
-	Log    *slog.Logger // nil: slog.Default
+	Timing Timing       // default: LANTiming()
+	Log    *slog.Logger // default: slog.Default()
 }
 
-// maxLabel bounds a label, as it is sent whenever a stream is opened.
+// maxLabel bounds a label's length, because it is sent whenever a stream is opened.
 const maxLabel = 64
 
 func (cfg *Config) complete() error {
@@ -113,13 +109,12 @@ func (cfg *Config) complete() error {
 	return nil
 }
 
-// leftMeta is what a node says about itself before it leaves; memberlist keeps
-// to itself whether a node left or died.
+// leftMeta is the metadata that a node publishes before it leaves, because memberlist does not expose whether a node
+// left or died.
 var leftMeta = []byte("left")
 
-// Membership knows which nodes are alive (SWIM with Lifeguard, by
-// hashicorp/memberlist over the host's streams) and spreads [facts.Store] among them.
-// All methods may be called at the same time.
+// Membership tracks which nodes are alive and replicates a [facts.Store] among them. It runs hashicorp/memberlist (SWIM
+// with Lifeguard) over the host's streams, and is safe for concurrent use.
 type Membership struct {
 	cfg       Config
 	log       *slog.Logger
@@ -127,20 +122,19 @@ type Membership struct {
 	exchange  *factExchange
 	list      *memberlist.Memberlist
 	changed   notify.Notifier
-	ctx       context.Context // ends at Close
+	ctx       context.Context // cancelled by Close
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
 
-	listMu sync.Mutex // Leave and Close of memberlist exclude each other
+	listMu sync.Mutex // serializes memberlist's Leave and Shutdown
 	closed bool
 
 	mu             sync.Mutex
-	members        map[peer.ID]Member    // as gossip has it
-	reachableSince map[peer.ID]time.Time // since when nodes that gossip calls dead or left answer this one
+	members        map[peer.ID]Member    // according to gossip
+	reachableSince map[peer.ID]time.Time // nodes that are dead or left in gossip, but respond to us
 }
 
-// Join takes part in the gossip among those with the same label, from
-// now until [Membership.Close].
+// Join starts gossiping with the nodes that have the same label, until [Membership.Close].
 func Join(cfg Config) (*Membership, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, fmt.Errorf("join membership: %w", err)
@@ -155,7 +149,7 @@ func Join(cfg Config) (*Membership, error) {
 	list, err := memberlist.Create(m.listConfig())
 	if err != nil {
 		m.cancel()
-		_ = m.transport.Shutdown() // memberlist may have done so: it may be done twice
+		_ = m.transport.Shutdown() // idempotent; memberlist may have called it
 		m.exchange.close()
 		return nil, fmt.Errorf("join membership: %w", err)
 	}
@@ -173,29 +167,28 @@ func (m *Membership) listConfig() *memberlist.Config {
 	c.ProtocolVersion = gossipVersion
 	c.Transport = m.transport
 	c.RequireNodeNames = true
-	c.DisableTcpPings = true // the same path again: no new evidence
+	c.DisableTcpPings = true // they would use the same path and add no evidence
 	c.ProbeInterval, c.ProbeTimeout = t.ProbeInterval, t.ProbeTimeout
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = t.SuspicionMult, t.SuspicionMaxMult
 	c.GossipInterval, c.PushPullInterval = t.GossipInterval, 0 // see pushPullLoop
 	c.RetransmitMult = stateRetransmitMult
 	c.TCPTimeout = t.StreamTimeout
 	c.UDPBufferSize = maxGossipPacket
-	c.EnableCompression = false // pings are incompressible names, and an expander is one thing less to attack
+	c.EnableCompression = false // pings are incompressible, and a decompressor adds attack surface
 	delegate := gossipDelegate{m.exchange, m.meta}
 	c.Delegate, c.Ping = delegate, delegate
 	c.Events, c.Alive = m, m
-	c.Logger = slog.NewLogLogger(m.log.Handler(), slog.LevelDebug) // what matters of it Membership says itself
+	c.Logger = slog.NewLogLogger(m.log.Handler(), slog.LevelDebug) // Membership logs the important events itself
 	return c
 }
 
-// stateRetransmitMult is factRetransmitMult for who is alive, which is short and has to arrive in time. Memberlist sends
-// news to three random nodes at a time: with 3 of them one node of five misses once in 65 times that a suspect
-// has refuted, with memberlist's own 4 once in 200, and calls a healthy node dead, for no ping tells it. With 6
-// that is once in 20 000.
+// stateRetransmitMult is the equivalent of factRetransmitMult for liveness messages, which are short and time-critical.
+// memberlist gossips to three random nodes at a time. With a multiplier of 3, one node in a site of five misses a
+// refutation once in 65 times, and with memberlist's default of 4 once in 200. It then declares a healthy node dead,
+// because pings do not correct it. With 6, that happens once in 20,000 times.
 const stateRetransmitMult = 6
 
-// Members returns every node that was ever seen since the start, this one
-// included, sorted by ID.
+// Members returns every node seen since Join, including this one, sorted by ID.
 func (m *Membership) Members() []Member {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -210,7 +203,7 @@ func (m *Membership) Members() []Member {
 	return out
 }
 
-// Alive returns the nodes that are alive, this one included, sorted by ID.
+// Alive returns the nodes that are alive, including this one, sorted by ID.
 func (m *Membership) Alive() []peer.ID {
 	var out []peer.ID
 	for _, s := range m.Members() {
@@ -221,11 +214,11 @@ func (m *Membership) Alive() []peer.ID {
 	return out
 }
 
-// Changed is closed when the status of a node changes.
+// Changed returns a channel that is closed when a node's status changes.
 func (m *Membership) Changed() <-chan struct{} { return m.changed.Changed() }
 
-// Leave says goodbye, so that nobody waits for this node. It returns when the
-// news is on its way, or with the context's end. Close is still needed.
+// Leave announces that this node is leaving, so that no peer waits for it. It returns when the message has been sent or
+// ctx is done. The caller must still call Close.
 func (m *Membership) Leave(ctx context.Context) error {
 	m.transport.leave()
 	done := make(chan error, 1)
@@ -251,12 +244,11 @@ func (m *Membership) Leave(ctx context.Context) error {
 	}
 }
 
-// Close ends this node's part without a goodbye: others will find it dead. A
-// probe that memberlist has in hand still waits for its answer, for at most
-// a few ProbeIntervals, and touches nothing of ours.
+// Close stops gossiping without announcing it, so peers will detect this node as dead. A pending memberlist probe may
+// run for a few more ProbeIntervals, but has no effect on m.
 func (m *Membership) Close() error {
 	m.mu.Lock()
-	m.cancel() // nothing is noted from here on
+	m.cancel() // no more status changes are recorded
 	m.mu.Unlock()
 	m.listMu.Lock()
 	if m.closed {
@@ -271,8 +263,8 @@ func (m *Membership) Close() error {
 	return errors.Join(err, m.cfg.Facts.Flush())
 }
 
-// NotifyAlive implements [memberlist.AliveDelegate]: a node is its peer ID, and
-// its address follows from that, so nobody can take another's name.
+// NotifyAlive implements [memberlist.AliveDelegate]. It requires a node's name to be a peer ID and its address to be
+// derived from that, so that no node can take another's name.
 func (m *Membership) NotifyAlive(n *memberlist.Node) error {
 	id, err := peer.Decode(n.Name)
 	if err != nil {
@@ -281,7 +273,7 @@ func (m *Membership) NotifyAlive(n *memberlist.Node) error {
 	if !n.Addr.Equal(gossipIP(id)) || n.Port != gossipPort {
 		return fmt.Errorf("address %s is not the one of %s", n.Addr, n.Name)
 	}
-	// A node that claims another version makes memberlist refuse every exchange of state between any two.
+	// One node that claims another version would make memberlist refuse every state sync in the site.
 	sameProtocol := n.PMin <= gossipVersion && gossipVersion <= n.PMax && n.PCur == gossipVersion
 	if !sameProtocol || n.DMin != 0 || n.DCur != 0 {
 		return fmt.Errorf("%s claims versions %v of the gossip's protocol",
@@ -293,10 +285,10 @@ func (m *Membership) NotifyAlive(n *memberlist.Node) error {
 	return nil
 }
 
-// gossipVersion is memberlist's.
+// gossipVersion is the memberlist protocol version.
 const gossipVersion = memberlist.ProtocolVersion2Compatible
 
-// exceedsUnknownLimit tells whether a node is one too many to be heard of.
+// exceedsUnknownLimit reports whether tracking id would exceed the limit on non-members.
 func (m *Membership) exceedsUnknownLimit(id peer.ID) bool {
 	m.mu.Lock()
 	_, seen := m.members[id]
@@ -333,12 +325,12 @@ func (m *Membership) NotifyUpdate(*memberlist.Node) {}
 func (m *Membership) setStatus(n *memberlist.Node, status Status) {
 	id, err := peer.Decode(n.Name)
 	if err != nil {
-		return // NotifyAlive refused it
+		return // NotifyAlive has rejected it
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.ctx.Err() != nil {
-		return // memberlist's suspicions outlive its shutdown
+		return // memberlist's suspicion timers outlive its shutdown
 	}
 	m.members[id] = Member{ID: id, Status: status, Since: time.Now()}
 	delete(m.reachableSince, id)
@@ -356,7 +348,7 @@ func (m *Membership) setStatus(n *memberlist.Node, status Status) {
 	m.changed.Notify()
 }
 
-// recordRejoin notes whether a node that gossip does not hold alive answered this one.
+// recordRejoin records whether a node that is not alive in gossip responded to this node.
 func (m *Membership) recordRejoin(id peer.ID, reachable bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -377,7 +369,7 @@ func (m *Membership) recordRejoin(id peer.ID, reachable bool) {
 	m.changed.Notify()
 }
 
-// reachableDead are the nodes that answer although gossip does not hold them alive.
+// reachableDead returns the nodes that respond although they are not alive in gossip.
 func (m *Membership) reachableDead() []peer.ID {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -391,7 +383,7 @@ func (m *Membership) meta() []byte {
 	return nil
 }
 
-// IsAlive tells whether gossip holds a node alive.
+// IsAlive reports whether a node is alive according to gossip.
 func (m *Membership) IsAlive(id peer.ID) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/crypto/cryptobyte"
 )
 
-// Memberlist's message types, as far as Muster's packets have them. It would also take compressed ones, and unpack
-// 16 KB to 20 MB.
+// The memberlist message types that Muster sends. memberlist would also accept compressed messages, which can expand
+// from 16 KB to 20 MB.
 const (
 	typePing         = 0
 	typeIndirectPing = 1
@@ -16,19 +16,19 @@ const (
 	typeSuspect      = 3
 	typeAlive        = 4
 	typeDead         = 5
-	typeCompound     = 7 // several others
+	typeCompound     = 7 // contains several messages
 	typeUser         = 8 // a fact
 	typeNack         = 11
-	typeChecksum     = 12 // of what follows
+	typeChecksum     = 12 // CRC of the rest of the packet
 
-	checksumSize = 5 // with its type
+	checksumSize = 5 // including the type byte
 )
 
 var errUnsupportedMessage = errors.New("it holds a kind of message that no node sends")
 
-// isAllowedPacket tells whether a packet is one that Muster sends: a message or a compound of them, with or without a
-// checksum. News travels in compounds. Of questions there is one at most: memberlist asks somebody else for each, and
-// 255 fit in a packet.
+// isAllowedPacket reports whether Muster could have sent packet: a single or compound message, with an optional
+// checksum. Gossip travels in compounds. A compound may contain at most one ping, because memberlist sends a packet for
+// each and 255 would fit.
 func isAllowedPacket(packet []byte) bool {
 	if len(packet) >= checksumSize && packet[0] == typeChecksum {
 		packet = packet[checksumSize:]

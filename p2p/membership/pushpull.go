@@ -11,21 +11,21 @@ import (
 )
 
 const (
-	// pushPullScaleThreshold is up to how many members everything is compared each PushPullInterval.
+	// pushPullScaleThreshold is the largest site that syncs its full state every PushPullInterval.
 	pushPullScaleThreshold = 10
-	// maxPushPullInterval is how rarely that is in the largest site.
+	// maxPushPullInterval caps the interval in large sites.
 	maxPushPullInterval = time.Hour
 )
 
-// scaledPushPullInterval grows with the site, for each comparison names all members: so a node sends and hears as much of them
-// in any company.
+// scaledPushPullInterval returns an interval that grows with the site. Each state sync lists all members, so this keeps
+// a node's traffic constant.
 func (t Timing) scaledPushPullInterval(members int) time.Duration {
 	longest := max(t.PushPullInterval, maxPushPullInterval)
 	return min(t.PushPullInterval*time.Duration(max(members, pushPullScaleThreshold))/pushPullScaleThreshold, longest)
 }
 
-// pushPullLoop looks, now and then, whether a random member knows of others. Memberlist's own way of it costs the more the
-// larger the site is.
+// pushPullLoop periodically syncs state with a random member. It replaces memberlist's own loop, whose cost grows with
+// the site.
 func (m *Membership) pushPullLoop() {
 	for {
 		delay := m.cfg.Timing.scaledPushPullInterval(len(m.Alive()))
@@ -34,7 +34,7 @@ func (m *Membership) pushPullLoop() {
 		}
 		others := slices.DeleteFunc(m.Alive(), func(id peer.ID) bool { return id == m.cfg.Host.ID() })
 		if len(others) > 0 {
-			// The next one makes up for one that fails; why it did is in the log.
+			// memberlist logs a failure, and the next round makes up for it.
 			_, _ = m.list.Join([]string{gossipAddress(others[rand.N(len(others))])})
 		}
 	}

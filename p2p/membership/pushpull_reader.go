@@ -11,34 +11,35 @@ import (
 	"github.com/muster-edge/muster/p2p/facts"
 )
 
-// Memberlist believes the header of a comparison: it makes room for as many nodes as that announces, up to a million,
-// before it has read one. So the header is read here first.
+// memberlist trusts a push/pull header: it allocates for the announced number of nodes, up to a million, before reading
+// any. So the header is validated here first.
 
 const (
-	// typePushPull is memberlist's pushPullMsg, the only message on a stream of its own that Muster sends.
+	// typePushPull is memberlist's pushPullMsg, the only stream message that Muster sends.
 	typePushPull = 6
 
-	// maxPushPullNodes is how many nodes a comparison names: as many as this node keeps facts of.
+	// maxPushPullNodes bounds the nodes in a push/pull. It equals the limit on stored facts.
 	maxPushPullNodes = facts.MaxFacts
-	// pushPullNodeSize is more than one of them takes on average: 130 bytes.
+	// pushPullNodeSize is the byte budget per node. The average is 130 bytes.
 	pushPullNodeSize = 256
-	// pushPullHeadSize is less than the shortest comparison has. It holds the header, which takes 40 bytes at most.
+	// pushPullHeadSize is shorter than any push/pull, but covers the header, which takes at most 40 bytes.
 	pushPullHeadSize = 64
 )
 
 var errPushPullRejected = errors.New("gossip comparison refused")
 
-// newPushPullReader returns what a peer says on a stream, for memberlist to read, and no more than its header announces.
+// newPushPullReader validates the push/pull header in r. It returns a reader for memberlist that is limited to the
+// announced size.
 func newPushPullReader(r io.Reader) (io.Reader, error) {
 	head := make([]byte, pushPullHeadSize)
 	if _, err := io.ReadFull(r, head); err != nil {
-		return nil, err // io.EOF as it is: memberlist compares it
+		return nil, err // unwrapped, because memberlist compares it with io.EOF
 	}
 	if head[0] != typePushPull {
 		return nil, fmt.Errorf("%w: message type %d", errPushPullRejected, head[0])
 	}
 	var announced struct{ Nodes, UserStateLen uint }
-	// Memberlist's own decoder: another one might find another number.
+	// Use memberlist's decoder, because another might parse a different number.
 	if err := codec.NewDecoderBytes(head[1:], &codec.MsgpackHandle{}).Decode(&announced); err != nil {
 		return nil, fmt.Errorf("%w: header: %w", errPushPullRejected, err)
 	}

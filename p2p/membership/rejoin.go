@@ -8,7 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// rejoinState is when and how patiently a candidate is tried again.
+// rejoinState is the retry schedule of one candidate.
 type rejoinState struct {
 	backoff   time.Duration
 	next      time.Time
@@ -21,12 +21,12 @@ type rejoinResult struct {
 	ok bool
 }
 
-// maxRejoins is how many are tried at a time. Each answer tells of all others, so a node that comes to a large site
-// need not ask everybody.
+// maxRejoins bounds concurrent rejoin attempts. Each response lists all members, so a node that joins a large site need
+// not contact them all.
 const maxRejoins = 4
 
-// rejoinLoop looks for candidates that gossip does not hold alive, for ever:
-// memberlist neither probes nor compares with a node it calls dead.
+// rejoinLoop indefinitely retries candidates that are not alive, because memberlist neither probes nor syncs with a
+// node that it considers dead.
 func (m *Membership) rejoinLoop() {
 	states := make(map[peer.ID]*rejoinState)
 	results := make(chan rejoinResult)
@@ -50,7 +50,7 @@ func (m *Membership) rejoinLoop() {
 	}
 }
 
-// startDueRejoins starts what is due and returns when to look again at the latest.
+// startDueRejoins starts the attempts that are due and returns the maximum time until the next call.
 func (m *Membership) startDueRejoins(states map[peer.ID]*rejoinState, results chan<- rejoinResult) time.Duration {
 	connected := make(map[peer.ID]bool)
 	var candidates []peer.ID
@@ -61,9 +61,9 @@ func (m *Membership) startDueRejoins(states map[peer.ID]*rejoinState, results ch
 	if m.cfg.Candidates != nil {
 		candidates = m.cfg.Candidates()
 	}
-	candidates = append(slices.Clone(candidates), m.reachableDead()...) // until they do so no more
+	candidates = append(slices.Clone(candidates), m.reachableDead()...) // retried until they stop responding
 	candidates = slices.DeleteFunc(candidates, func(id peer.ID) bool {
-		far := m.transport.router.isIndirect(id) // its neighbours look for it, and gossip has the last word
+		far := m.transport.router.isIndirect(id) // its neighbours retry it, and gossip decides
 		if far {
 			m.recordRejoin(id, false)
 		}
@@ -99,14 +99,14 @@ func (m *Membership) startDueRejoins(states map[peer.ID]*rejoinState, results ch
 			continue
 		}
 		if inFlight >= maxRejoins {
-			continue // the end of one of them wakes
+			continue // a finishing attempt wakes the loop
 		}
 		inFlight++
 		s.inFlight = true
 		s.backoff = min(max(2*s.backoff, m.cfg.Timing.RejoinMin), m.cfg.Timing.RejoinMax)
-		s.next = now.Add(s.backoff/2 + rand.N(s.backoff/2+1)) // a site that lost the same peer at the same time spreads
+		s.next = now.Add(s.backoff/2 + rand.N(s.backoff/2+1)) // jitter, because all nodes lose a peer at once
 		m.wg.Go(func() {
-			// The next try is due anyway; why this one failed is in the log.
+			// memberlist logs a failure, and a retry is already scheduled.
 			_, err := m.list.Join([]string{gossipAddress(id)})
 			select {
 			case results <- rejoinResult{id, err == nil}:
@@ -116,7 +116,7 @@ func (m *Membership) startDueRejoins(states map[peer.ID]*rejoinState, results ch
 	}
 	for id, s := range states {
 		if !wanted[id] && !s.inFlight {
-			delete(states, id) // a later loss starts with short pauses again
+			delete(states, id) // resets the backoff for a later loss
 		}
 	}
 	return max(wait, time.Millisecond)

@@ -13,42 +13,41 @@ import (
 )
 
 const (
-	// packetTimeout bounds opening a packet stream and writing one packet. It
-	// is longer than a probe waits, so a late stream still serves the next one.
+	// packetTimeout bounds opening a packet stream and writing one packet. It exceeds the probe timeout, so a stream
+	// that opens late still serves the next probe.
 	packetTimeout = 3 * time.Second
 
-	// packetRetryDelay is how long packets to an unreachable peer are dropped before
-	// the next is tried.
+	// packetRetryDelay is how long packets to an unreachable peer are dropped before the next attempt.
 	packetRetryDelay = time.Second
 
-	// packetIdleTimeout is after what silence the packet stream to a peer is given up: it
-	// is dead or was removed, or every probe round would have used the stream.
+	// packetIdleTimeout is how long an unused packet stream stays open. By then the peer is dead or removed, because
+	// every probe round uses the stream.
 	packetIdleTimeout = 5 * time.Minute
 
-	// senderCheckInterval is how often a silent sender looks whether its peer is still connected. A member closes most
-	// connections soon after it joined, and a stream holds on to all that its connection had, some 50 KB.
+	// senderCheckInterval is how often an idle sender checks that its peer is still connected. A member closes most
+	// connections soon after joining, and a stream pins its connection's memory, about 50 KB.
 	senderCheckInterval = 20 * time.Second
 )
 
-// sender has the streams to one peer: for packets that are its own, and for those that it passes on.
+// sender owns the streams to one peer: one for packets addressed to it, and one for packets that it forwards.
 type sender struct {
 	t       *gossipTransport
 	to      peer.ID
 	queue   chan outboundPacket
-	direct  *packetStream // nil until it is needed, and after an error
+	direct  *packetStream // nil until needed, and after an error
 	forward *packetStream
-	retryAt time.Time // of opening own
+	retryAt time.Time // earliest time to reopen direct
 }
 
-// outboundPacket is a packet on its way.
+// outboundPacket is a queued packet.
 type outboundPacket struct {
 	to     peer.ID
 	packet []byte
-	hubs   []peer.ID // to be asked still, for one that is far
-	noAck  bool      // the hub is slow: nobody waits for its answer
+	hubs   []peer.ID // hubs left to try, for an indirect peer
+	noAck  bool      // the hub is slow; do not wait for its ack
 }
 
-// packetStream is a stream and the packets that its other end has had.
+// packetStream is a stream with its delta encoding state.
 type packetStream struct {
 	stream network.Stream
 	codec  wire.DeltaCodec
@@ -63,7 +62,7 @@ func (s *sender) run() {
 	defer func() {
 		for _, open := range []*packetStream{s.direct, s.forward} {
 			if open != nil {
-				_ = open.stream.Reset() // nobody reads what is left
+				_ = open.stream.Reset() // discards unsent data
 			}
 		}
 	}()
@@ -116,7 +115,7 @@ func (s *sender) send(packet []byte) error {
 	return err
 }
 
-// forwardOrFailOver has this peer pass a packet on, or asks the next hub.
+// forwardOrFailOver sends p through this peer, or through the next hub if that fails.
 func (s *sender) forwardOrFailOver(p outboundPacket) {
 	result := forwardNack
 	if p.noAck || !s.t.hubs.isBackingOff(s.to) {
@@ -128,7 +127,7 @@ func (s *sender) forwardOrFailOver(p outboundPacket) {
 		}
 	}
 	if result != forwardAck && !p.noAck {
-		_ = s.t.sendViaHub(p) // it fails at the end only
+		_ = s.t.sendViaHub(p) // fails only on shutdown
 	}
 }
 

@@ -2,44 +2,41 @@ package membership
 
 import "time"
 
-// Timing is how often a membership does what. Every node of a site
-// uses the same.
+// Timing holds the intervals and timeouts of a [Membership]. All nodes of a site use the same values.
 type Timing struct {
-	ProbeInterval    time.Duration // one peer is pinged in each
-	ProbeTimeout     time.Duration // then others are asked to ping it, until the interval ends
+	ProbeInterval    time.Duration // one peer is pinged per interval
+	ProbeTimeout     time.Duration // after this, indirect pings run until the interval ends
 	SuspicionMult    int           // a suspect has SuspicionMult * max(1, log10(N)) intervals to refute
-	SuspicionMaxMult int           // as many times longer while nobody else confirms
-	GossipInterval   time.Duration // news is sent at this pace; nothing is sent without news
-	PushPullInterval time.Duration // everything is compared with one random peer; more rarely in a large site
-	RejoinMin        time.Duration // first pause before a lost peer is tried again
-	RejoinMax        time.Duration // longest such pause
-	StreamTimeout    time.Duration // opening a stream, and one whole exchange on it
-	FlushInterval    time.Duration // facts of others are written to disk
+	SuspicionMaxMult int           // multiplies that time while no other node confirms
+	GossipInterval   time.Duration // nothing is sent unless there are updates
+	PushPullInterval time.Duration // full state sync with one random peer; longer in a large site
+	RejoinMin        time.Duration // initial backoff for retrying a lost peer
+	RejoinMax        time.Duration // maximum backoff
+	StreamTimeout    time.Duration // for opening a stream, and for one exchange on it
+	FlushInterval    time.Duration // for writing other nodes' facts to disk
 }
 
-// LANTiming notices a dead node of a small site within 10 s and has an idle
-// node send some 200 bytes of payload per second.
+// LANTiming returns timings that detect a dead node in a small site within 10 s. An idle node sends about 200 bytes of
+// payload per second.
 func LANTiming() Timing {
 	return Timing{
-		// A dead node is noticed within 10 s in 19 cases of 20 at 1.5 s, in
-		// simulation; this leaves room for a slow machine. Memberlist's default
-		// of 1 s would cost a quarter more, all the time.
+		// In simulation, 1.5 s detects a dead node within 10 s in 19 of 20 cases; this value leaves a margin for slow
+		// machines. memberlist's default of 1 s would permanently cost a quarter more traffic.
 		ProbeInterval: 1250 * time.Millisecond,
-		// Memberlist's LAN default, many times the round trip of a relay.
+		// memberlist's LAN default, many times the round trip through a relay.
 		ProbeTimeout: 500 * time.Millisecond,
-		// 3 is the smallest that wants a second opinion (memberlist waits for
-		// SuspicionMult-2 confirmations): 3.75 s with it, 7.5 s without.
+		// 3 is the smallest value that requires a confirmation (memberlist waits for SuspicionMult-2 of them). The
+		// timeout is 3.75 s with one, and 7.5 s without.
 		SuspicionMult:    3,
 		SuspicionMaxMult: 2,
-		// Memberlist's LAN default: news crosses a site in about a second.
+		// memberlist's LAN default: an update crosses a site in about a second.
 		GossipInterval: 200 * time.Millisecond,
-		// Joining and rejoining compare at once, and answers to pings show
-		// what gossip missed; this is the last resort.
+		// A last resort: joins and rejoins sync immediately, and ping acks reveal what gossip missed.
 		PushPullInterval: 90 * time.Second,
 		RejoinMin:        500 * time.Millisecond,
-		// So that a healed partition is whole again within half a minute.
+		// A healed partition converges within half a minute.
 		RejoinMax:     15 * time.Second,
 		StreamTimeout: 10 * time.Second, // memberlist's default
-		FlushInterval: 30 * time.Second, // losing it costs one pull from a peer
+		FlushInterval: 30 * time.Second, // a lost write costs one pull from a peer
 	}
 }

@@ -26,38 +26,35 @@ import (
 )
 
 const (
-	// gossipPort is a constant for memberlist's sake: names are what counts.
+	// gossipPort is a dummy port that memberlist requires. Peers are addressed by name.
 	gossipPort = 7946
 
-	// maxGossipPacket holds the largest fact beside other news. Packets travel
-	// on streams, so no MTU bounds them; memberlist's own bound is 64 KiB.
+	// maxGossipPacket fits the largest fact along with other messages. Packets travel on streams, so no MTU applies;
+	// memberlist's own limit is 64 KiB.
 	maxGossipPacket = 16 << 10
 
-	// packetQueueSize is how many packets wait for one slow peer. Old news is what
-	// to drop: whatever is still true will be said again.
+	// packetQueueSize bounds the packets queued for one slow peer. The oldest are dropped, because whatever is still
+	// true will be gossiped again.
 	packetQueueSize = 32
 
-	// maxGossipStreams bounds how many comparisons peers may have open here, and
-	// maxGossipStreamsPerPeer one of them: whom nobody can ask counts as dead.
+	// maxGossipStreams bounds incoming push/pull streams. maxGossipStreamsPerPeer keeps one peer from taking them all,
+	// because a node that cannot be queried is considered dead.
 	maxGossipStreams        = 64
 	maxGossipStreamsPerPeer = 4
 
-	// A peer sends some 20 packets a second when there is much news. Each may have memberlist ask or answer somebody, so
-	// one that floods waits.
+	// A peer sends about 20 packets per second at peak. Each may make memberlist send a packet, so a peer that floods
+	// is throttled.
 	receiveRate  = 200
 	receiveBurst = 400
-	// maxPacketStreamsPerPeer are streams of packets of one peer: its own, and those that it lost.
+	// maxPacketStreamsPerPeer allows for a peer's current packet stream and stale ones.
 	maxPacketStreamsPerPeer = 4
 )
 
-// gossipTransport lets memberlist talk over the host's streams: one long-lived
-// stream per peer and direction for packets, and one stream for each comparison
-// of everything. Peers are known by their authenticated IDs; the IP addresses
-// that memberlist wants are made up from those and go nowhere.
-//
-// It is a [memberlist.NodeAwareTransport].
+// gossipTransport implements [memberlist.NodeAwareTransport] on the host's streams. Packets use one long-lived stream
+// per peer and direction, and each push/pull uses its own. Peers are identified by their authenticated IDs. The IP
+// addresses that memberlist requires are derived from those, and never routed.
 type gossipTransport struct {
-	*p2p.TaskGroup // until Shutdown
+	*p2p.TaskGroup // stopped by Shutdown
 
 	host            Host
 	router          router
@@ -68,16 +65,16 @@ type gossipTransport struct {
 	pushPullProto   protocol.ID
 	packets         chan *memberlist.Packet
 	streams         chan net.Conn
-	pushPullLimiter *p2p.Limiter // for comparisons
-	packetLimiter   *p2p.Limiter // for streams of packets
-	forwardLimiter  *p2p.Limiter // for streams of packets to pass on
-	// connRequestLimiter bounds how often a connection is asked for to one that is far.
+	pushPullLimiter *p2p.Limiter
+	packetLimiter   *p2p.Limiter // for packet streams
+	forwardLimiter  *p2p.Limiter // for forwarding streams
+	// connRequestLimiter rate-limits requests for connections to indirect peers.
 	connRequestLimiter *rate.Limiter
 
-	leaving atomic.Bool // no comparison is answered any more
+	leaving atomic.Bool // set by leave; refuses push/pulls
 
 	mu     sync.Mutex
-	queues map[peer.ID]chan outboundPacket // by whom they are sent to first
+	queues map[peer.ID]chan outboundPacket // by next hop
 }
 
 func newGossipTransport(cfg Config) *gossipTransport {
@@ -104,14 +101,14 @@ func newGossipTransport(cfg Config) *gossipTransport {
 	return t
 }
 
-// gossipIP is a unique local address (RFC 4193) that follows from the peer ID,
-// so that a changed address is always a lie.
+// gossipIP derives a unique local address (RFC 4193) from a peer ID, so any other address for that peer is known to be
+// forged.
 func gossipIP(id peer.ID) net.IP {
 	sum := sha256.Sum256([]byte("muster gossip address\x00" + string(id)))
 	return append(net.IP{0xfd}, sum[:net.IPv6len-1]...)
 }
 
-// gossipAddress is how memberlist's Join wants it: name/address.
+// gossipAddress returns the name/address form that memberlist's Join takes.
 func gossipAddress(id peer.ID) string { return id.String() + "/" + gossipEndpoint(id) }
 
 func gossipEndpoint(id peer.ID) string {
@@ -141,8 +138,7 @@ func (t *gossipTransport) PacketCh() <-chan *memberlist.Packet { return t.packet
 // StreamCh implements [memberlist.Transport].
 func (t *gossipTransport) StreamCh() <-chan net.Conn { return t.streams }
 
-// WriteToAddress queues a packet and never blocks; with a full queue the oldest
-// packet is dropped.
+// WriteToAddress queues a packet without blocking. If the queue is full, it drops the oldest packet.
 func (t *gossipTransport) WriteToAddress(b []byte, to memberlist.Address) (time.Time, error) {
 	id, err := peer.Decode(to.Name)
 	if err != nil {
@@ -159,13 +155,13 @@ func (t *gossipTransport) WriteToAddress(b []byte, to memberlist.Address) (time.
 	case t.host.IsConnected(id):
 		err = t.enqueue(id, p)
 	default:
-		// Lost, as on a LAN. Whoever asks names the node that the answer is for, and could name another one each time:
-		// a queue for each would cost 8 KB for 20 s.
+		// Drop the packet, as a LAN would. A ping names the node to reply to, so an attacker could name a new one each
+		// time, and a queue for each would cost 8 KB for 20 s.
 	}
 	return time.Now(), err
 }
 
-// enqueue has a packet sent to a peer, to which it goes or which passes it on.
+// enqueue queues a packet for first, which is its destination or a hub.
 func (t *gossipTransport) enqueue(first peer.ID, p outboundPacket) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -203,7 +199,7 @@ func (t *gossipTransport) removeIdleQueue(to peer.ID, queue chan outboundPacket)
 
 // receivePackets reads a peer's packets until its stream ends.
 func (t *gossipTransport) receivePackets(s network.Stream) {
-	defer func() { _ = s.Reset() }() // nothing is ever written to it
+	defer func() { _ = s.Reset() }() // the stream is read-only
 
 	from := gossipAddr{s.Conn().RemotePeer()}
 	release, ok := t.packetLimiter.Acquire(from.id)
@@ -225,7 +221,7 @@ func (t *gossipTransport) receivePackets(s network.Stream) {
 		t.hubs.markSeen(from.id)
 		if !isAllowedPacket(packet) {
 			t.log.Debug("gossip packet refused", "peer", from.id.String(), "error", errUnsupportedMessage)
-			continue // a later version may have more to say
+			continue // a later version may add message types
 		}
 		select {
 		case t.packets <- &memberlist.Packet{Buf: packet, From: from, Timestamp: time.Now()}:
@@ -235,7 +231,7 @@ func (t *gossipTransport) receivePackets(s network.Stream) {
 	}
 }
 
-// leave ends comparisons: who still answers them counts as alive.
+// leave makes the transport refuse push/pulls, because a node that responds to them is considered alive.
 func (t *gossipTransport) leave() { t.leaving.Store(true) }
 
 func (t *gossipTransport) receiveStream(s network.Stream) {
@@ -256,8 +252,8 @@ func (t *gossipTransport) receiveStream(s network.Stream) {
 	}
 }
 
-// DialAddressTimeout opens a stream on which everything is compared: memberlist picks anybody alive for it, and in the
-// place of one that is far another knows as much.
+// DialAddressTimeout opens a push/pull stream. Any alive member has the same state, so it substitutes a neighbour for
+// an indirect peer.
 func (t *gossipTransport) DialAddressTimeout(to memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	id, err := peer.Decode(to.Name)
 	if err != nil {
@@ -272,8 +268,7 @@ func (t *gossipTransport) DialAddressTimeout(to memberlist.Address, timeout time
 	return t.conn(s, func() {}), nil
 }
 
-// Shutdown ends all streams and returns when nothing uses them any more. It may
-// be called twice.
+// Shutdown closes all streams and waits for their goroutines. It is idempotent.
 func (t *gossipTransport) Shutdown() error {
 	t.host.RemoveHandler(t.packetProto)
 	t.host.RemoveHandler(t.pushPullProto)
@@ -283,10 +278,10 @@ func (t *gossipTransport) Shutdown() error {
 	return nil
 }
 
-// gossipConn is a stream as memberlist wants it.
+// gossipConn adapts a stream to [net.Conn] for memberlist.
 type gossipConn struct {
 	network.Stream
-	pushPull      io.Reader // of Stream; nil before the first read
+	pushPull      io.Reader // wraps Stream; nil before the first read
 	local, remote gossipAddr
 	close         func() error
 }
@@ -303,7 +298,7 @@ func (t *gossipTransport) conn(s network.Stream, release func()) net.Conn {
 	}
 }
 
-// Read implements [net.Conn]. Both ends of a stream have a comparison to read.
+// Read implements [net.Conn]. It validates the push/pull header, which both ends of a stream receive.
 func (c *gossipConn) Read(p []byte) (n int, err error) {
 	if c.pushPull == nil {
 		if c.pushPull, err = newPushPullReader(c.Stream); err != nil {
