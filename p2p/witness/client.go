@@ -17,31 +17,32 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// Client asks a witness about one ballot.
+// Client accesses one vote state on a witness.
 type Client struct {
 	spec      Spec
 	secret    []byte
-	transport *http.Transport // no client, which would go wherever the witness sends it
+	transport *http.Transport // not an http.Client, which would follow redirects
 }
 
 const (
-	// idleConnTimeout is for how long a connection waits for the next question. A speaker that needs nothing asks once a
-	// minute, and a new connection costs more than an open one.
+	// idleConnTimeout is how long an idle connection is kept. An idle proxy sends a request once a minute, and
+	// reconnecting costs more than staying connected.
 	idleConnTimeout = 90 * time.Second
 
-	// dialTimeout is for each half of a new connection, TCP's and TLS's. Package http goes on with it when the question is
-	// given up. Without an end a witness that says nothing would hold one more connection with each question.
+	// dialTimeout bounds the TCP connect and the TLS handshake separately. net/http continues them after a request is
+	// cancelled, so without it an unresponsive witness would leak a connection per request.
 	dialTimeout = 5 * time.Second
 
-	// maxTermJump bounds by how much an answer may raise Raft's term. At the last term nobody is ever elected again.
+	// maxTermJump bounds how far a response may raise the Raft term. At the maximum term, no election could ever
+	// succeed again.
 	maxTermJump = 1 << 32
 )
 
-// NewClient returns a client for a ballot, which is a secret of 32 bytes.
+// NewClient returns a client for the vote state that a 32-byte secret identifies.
 func NewClient(spec Spec, secret []byte) *Client {
 	pinned := &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		// The witness is known by its key. Names and dates in its certificate mean nothing.
+		// The witness's key is pinned. The certificate's names and dates are irrelevant.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(c tls.ConnectionState) error {
 			key, err := fingerprint(c.PeerCertificates[0].PublicKey)
@@ -57,41 +58,41 @@ func NewClient(spec Spec, secret []byte) *Client {
 	}}
 }
 
-// WithSecret returns a client for another ballot, or a machine's disk, on the same connections.
+// WithSecret returns a client for another vote state or disk that shares c's connections.
 func (c *Client) WithSecret(secret []byte) *Client {
 	return &Client{spec: c.spec, secret: secret, transport: c.transport}
 }
 
-// WithPass returns a client for the same ballot and connections that presents the pass of from.
+// WithPass returns a client for the same vote state and connections that presents the pass of from.
 func (c *Client) WithPass(from Spec) *Client {
 	with := *c
 	with.spec.pass = from.pass
 	return &with
 }
 
-// Create has the witness keep this ballot. It may be asked twice.
+// Create creates the vote state on the witness. It is idempotent.
 func (c *Client) Create(ctx context.Context) error {
 	return c.post(ctx, wireRequest{Secret: c.secret, Pass: c.spec.pass[:]}, &Response{})
 }
 
-// ErrUnlockUnsupported: the witness helps no machine to open its disk.
+// ErrUnlockUnsupported means that the witness does not support disk unlocking.
 var ErrUnlockUnsupported = errors.New("this witness helps no machine to open its disk")
 
-// RegisterDisk has the witness help a machine on its link to open its disk, and returns who it is to that machine
-// ([DiskUnlocker]). Whoever has the same secret can end that by Delete.
+// RegisterDisk registers a machine on the witness's link for disk unlocking, and returns the witness's identity for
+// that machine (see [DiskUnlocker]). Delete with the same secret revokes the registration.
 func (c *Client) RegisterDisk(ctx context.Context, machine []byte) (self []byte, err error) {
 	var resp json.RawMessage
 	err = c.post(ctx, wireRequest{Secret: c.secret, Pass: c.spec.pass[:], Disk: machine}, &resp)
 	return resp, err
 }
 
-// Delete has the witness forget what it keeps under this secret.
+// Delete removes everything that the witness stores under this secret.
 func (c *Client) Delete(ctx context.Context) error {
 	return c.post(ctx, wireRequest{Secret: c.secret, Delete: true}, &Response{})
 }
 
-// Do puts a question to the ballot. An error may hide an answer that was given and got lost. [ErrNotFound] says that the
-// witness lost the ballot.
+// Do sends a request to the vote state. After an error, the request may still have been applied. [ErrNotFound] means
+// that the witness has lost the vote state.
 func (c *Client) Do(ctx context.Context, req Request) (Response, error) {
 	var resp Response
 	if err := c.post(ctx, wireRequest{Secret: c.secret, Request: &req}, &resp); err != nil {
@@ -104,10 +105,10 @@ func (c *Client) Do(ctx context.Context, req Request) (Response, error) {
 	return resp, nil
 }
 
-// Close ends idle connections.
+// Close closes idle connections.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// post reads the answer into what the last argument points to.
+// post sends req and decodes the response into resp.
 func (c *Client) post(ctx context.Context, req wireRequest, resp any) error {
 	text, err := c.roundTrip(ctx, req)
 	if err == nil {
@@ -128,8 +129,8 @@ func (c *Client) roundTrip(ctx context.Context, req wireRequest) (resp []byte, e
 	if err != nil {
 		return nil, err
 	}
-	// The witness may have closed a connection that was idle. Who asks twice is answered twice, so package http may ask
-	// again on a new one; this key is not sent.
+	// The witness may have closed an idle connection. Requests are safe to repeat, so let net/http retry on a new one.
+	// A nil header is not sent.
 	r.Header["Idempotency-Key"] = nil
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {

@@ -1,22 +1,22 @@
-// Package witness gives two machines a third vote without a third copy of the data.
+// Package witness gives two machines a tiebreaker vote without a third copy of the data.
 //
-// Two voters survive no failure: each of them alone is no majority. A third voter would help, and would need a disk,
-// bandwidth and trust for all that the site writes. The voter of this package has no log. What it has promised is a
-// [VoteState], some numbers that a [VoteStore] writes to disk on a third machine. On each of the two machines a [Proxy]
-// answers in the third voter's name, to the voter on the same machine alone.
+// Two voters tolerate no failure, because neither has a quorum alone. An ordinary third voter would need disk space,
+// bandwidth and access to everything that the site writes. This package's voter has no log. Its only state is a
+// [VoteState], a few numbers that a [VoteStore] persists on a third machine. On each of the two machines, a [Proxy]
+// acts as the third voter towards the local voter only.
 //
-// Raft needs three promises of a voter, and the ballot keeps them:
+// Raft requires three guarantees of a voter:
+//   - It votes once per term. The store persists a vote before granting it.
+//   - Every entry that it acknowledged is in the log of any later leader. While both machines run, the proxies
+//     acknowledge only entries that are on both disks, so either may win. When one machine is down, the store records
+//     the other as the solo voter, and only that one can get the vote. The record is cleared when both have all entries
+//     again.
+//   - A leader serves reads only while no other can be elected. The vote is leased to the leader, and the proxy
+//     responds to heartbeats only during the lease.
 //
-//   - One vote in each term. The keeper gives it, and writes it down first.
-//   - What the voter has acknowledged is in the log of whoever wins later. While both machines run, the speakers
-//     acknowledge only what both have on their disks: either may win. When one machine is away, the keeper notes that the
-//     other one is alone, and then only that one can have the vote. The note goes when both have everything again.
-//   - Who leads can answer reads only while nobody else can be elected. The vote is leased to a leader for a time, and
-//     the speaker answers heartbeats while that lasts.
+// To etcd and to Muster's ledger, the witness is therefore an ordinary voter that is sometimes unreachable.
+// etcd-io/raft discusses the same idea, with a proof (issue 133, "Witness").
 //
-// So to etcd, and to Muster's own ledger, the third is an ordinary voter that is out of reach now and then. etcd-io/raft
-// discusses the same idea with a proof (issue 133, "Witness").
-//
-// A witness on the link of the two machines can also help them to open their encrypted disks. This package only carries
-// what both sides say about that ([DiskUnlocker]).
+// A witness on the same link as the two machines can also help them unlock their encrypted disks. This package only
+// transports those messages ([DiskUnlocker]).
 package witness

@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// EmbeddedPort is where a master answers for the vote of its own site. It differs from [Port], because the same machine may
-// be the witness of other sites, and that witness listens on all addresses.
+// EmbeddedPort is the port of the witness that is embedded in a master. It differs from [Port] because the same machine
+// may run a witness for other sites, which listens on all addresses.
 const EmbeddedPort = 4851
 
-// OpenEmbedded opens the witness that a site has in one of its masters, where it has no other. All masters know its key, which
-// comes of a secret that they share.
+// OpenEmbedded opens the witness that one of the masters hosts when the site has no external one. Its key is derived
+// from a secret that all masters share.
 func OpenEmbedded(dir string, secret []byte, log *slog.Logger) (*Server, error) {
 	store, err := OpenVoteStore(dir, time.Now)
 	if err != nil {
@@ -23,7 +23,7 @@ func OpenEmbedded(dir string, secret []byte, log *slog.Logger) (*Server, error) 
 	return &Server{Store: store, Log: log, id: deriveIdentity(secret)}, nil
 }
 
-// EmbeddedSpec returns where that witness is, for its HOST:PORT.
+// EmbeddedSpec returns the [Spec] of the embedded witness at address (HOST:PORT).
 func EmbeddedSpec(secret []byte, address string) (Spec, error) {
 	return deriveIdentity(secret).spec(address)
 }
@@ -32,7 +32,7 @@ func deriveIdentity(secret []byte) identity {
 	derive := func(what string, length int) []byte {
 		key, err := hkdf.Key(sha256.New, secret, nil, "muster witness "+what, length)
 		if err != nil {
-			panic(fmt.Sprint("derive a key: ", err)) // only of one that is too long
+			panic(fmt.Sprint("derive a key: ", err)) // only if length is too large
 		}
 		return key
 	}

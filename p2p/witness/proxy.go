@@ -3,77 +3,79 @@ package witness
 import "time"
 
 const (
-	// LeaseDuration is for how long nobody else gets the vote after the ballot heard a leader. It is above SoloTimeout, so that a
-	// leader which goes on alone still has it, and short, for it is the time that a site without its leader waits.
+	// LeaseDuration is how long the vote is withheld from other candidates after a leader's request. It exceeds
+	// SoloTimeout, so that a leader still holds the lease when it enters solo mode. It is short because it delays
+	// failover.
 	LeaseDuration = 3 * time.Second
 
-	// SoloTimeout is for how long an entry may wait for the other machine before this one asks to go on alone. A slow disk
-	// takes some hundred milliseconds.
+	// SoloTimeout is how long an entry may wait for the other machine before the proxy requests solo mode. A slow disk
+	// takes a few hundred milliseconds.
 	SoloTimeout = 1500 * time.Millisecond
 
-	// normalCommitDelay is for how long an entry may wait for the other machine as a matter of course. Until then no lease is needed:
-	// else a site that writes all the time would ask with each write.
+	// normalCommitDelay is how long an entry may wait for the other machine before the proxy needs a lease. Without it,
+	// a busy site would query the witness on every write.
 	normalCommitDelay = 500 * time.Millisecond
 
-	// requestTimeout is after what time a question counts as lost. Over a mobile network an answer takes most of a second.
+	// requestTimeout is the time after which a request is considered lost. Over a mobile network, a response takes most
+	// of a second.
 	requestTimeout = 2 * time.Second
 
-	// leaderTimeout is after what time a local leader that says nothing leads no more. Leaders speak at least once a second.
+	// leaderTimeout is the time after which a silent local leader is assumed to have stepped down. Leaders send at
+	// least one message per second.
 	leaderTimeout = 4 * time.Second
 
-	// keepaliveInterval is after what time a speaker that needs nothing asks whether the keeper is still there.
+	// keepaliveInterval is how often an idle proxy checks that the witness is reachable.
 	keepaliveInterval = time.Minute
 
-	// A machine that went on alone stays so for minSoloHold at least. Each time that it goes alone again soon, it rests twice
-	// as long, up to maxSoloHold: writes pause for SoloTimeout whenever a machine that is too slow is taken back.
+	// Solo mode lasts at least minSoloHold. The hold doubles, up to maxSoloHold, each time that solo mode is soon
+	// re-entered, because writes pause for SoloTimeout whenever a machine that is too slow rejoins.
 	minSoloHold = time.Second
 	maxSoloHold = time.Minute
 )
 
-// Proxy answers in the name of the third voter, to the voter on its own machine alone. It is a pure state machine: it
-// is told what the local voter says, what the ballot answers and what time it is. It remembers nothing that it could not
-// ask again, so it can be started anew at any time.
+// Proxy acts as the third voter towards the local voter. It is a pure state machine whose inputs are the local voter's
+// messages, the witness's responses and the time. It can rebuild all of its state, so it may be restarted at any time.
 type Proxy struct {
 	self         uint64
 	peerCaughtUp func() bool
 
-	term         uint64    // the newest of which it has heard
-	leaderTerm   uint64    // the term in which the local voter leads; 0: in none
-	leaderSeenAt time.Time // when the local leader spoke last
+	term         uint64    // highest term seen
+	leaderTerm   uint64    // term in which the local voter leads, or 0
+	leaderSeenAt time.Time // time of the local leader's last message
 
-	lastIndex    uint64    // the newest entry of the local leader
-	committed    uint64    // the newest entry that counts
-	pendingIndex uint64    // an entry that waits for the other machine, if it is above committed
-	pendingSince time.Time // since when it waits
+	lastIndex    uint64    // the local leader's last index
+	committed    uint64    // the commit index
+	pendingIndex uint64    // an entry that awaits the other machine, if above committed
+	pendingSince time.Time // when pendingIndex started waiting
 
-	synced       bool      // the ballot has heard that the local voter leads, and the speaker what became of each question
-	leaseExpiry  time.Time // until then nobody else gets the vote
-	soloRecorded bool      // the ballot says that this machine is alone
-	solo         bool      // the third acknowledges what only this machine has
-	rejoinIndex  uint64    // marked, and no longer alone: nothing above this entry was acknowledged for one machine. 0: unknown
-	holdUntil    time.Time // until then the other machine is not taken back
+	synced       bool      // an OpLead was granted, and no request has been lost since
+	leaseExpiry  time.Time // no other candidate gets the vote until then
+	soloRecorded bool      // the witness records this machine as the solo voter
+	solo         bool      // acknowledge entries that only this machine has
+	rejoinIndex  uint64    // while leaving solo mode, the last index acknowledged solo; 0 if unknown
+	holdUntil    time.Time // earliest time to leave solo mode
 	hold         time.Duration
 
-	revision     uint64    // of the ballot
-	seq          uint64    // of the question that is under way
-	sentAt       time.Time // when it was asked; zero: it is answered
-	lastResponse time.Time // when the ballot answered last
+	revision     uint64    // of the vote state
+	seq          uint64    // of the outstanding request
+	sentAt       time.Time // when it was sent; zero if none is outstanding
+	lastResponse time.Time // time of the witness's last response
 }
 
-// NewProxy returns a speaker for the voter self. Near tells whether the other voter has nearly all entries: only then
-// is it worth the pause to find out whether it has all. A new ballot needs a new speaker.
+// NewProxy returns a proxy for the voter self. peerCaughtUp reports whether the other voter has nearly all entries;
+// only then is leaving solo mode worth the pause in writes. A new vote state needs a new Proxy.
 func NewProxy(self uint64, peerCaughtUp func() bool) *Proxy {
 	return &Proxy{self: self, peerCaughtUp: peerCaughtUp}
 }
 
-// PendingRequest is a question under way.
+// PendingRequest is a request that awaits its response.
 type PendingRequest struct {
 	Request
 	seq    uint64
 	sentAt time.Time
 }
 
-// Campaign is for a local voter that wants the vote of a term, or wants to know whether it would get it.
+// Campaign returns the request for the local voter's vote or pre-vote in term.
 func (p *Proxy) Campaign(term uint64, pre bool) PendingRequest {
 	op := OpVote
 	if pre {
@@ -82,14 +84,14 @@ func (p *Proxy) Campaign(term uint64, pre bool) PendingRequest {
 	return PendingRequest{Request: Request{Op: op, From: p.self, Term: term, Revision: p.revision}}
 }
 
-// ObserveLeader takes down that the local voter leads in a term, and up to which entry all count. It returns false where
-// somebody else was elected since, see [Proxy.IsLeader].
+// ObserveLeader records that the local voter leads in term with the given commit index. It returns false if a later
+// term is known; see [Proxy.IsLeader].
 func (p *Proxy) ObserveLeader(now time.Time, term, committed uint64) bool {
 	if term < p.term {
 		return false
 	}
 	if term != p.leaderTerm {
-		// What was asked and granted was so in another term.
+		// Requests and grants of an earlier term no longer apply.
 		*p = Proxy{
 			self: p.self, peerCaughtUp: p.peerCaughtUp,
 			leaderTerm: term, seq: p.seq + 1, revision: p.revision, lastResponse: p.lastResponse,
@@ -100,14 +102,15 @@ func (p *Proxy) ObserveLeader(now time.Time, term, committed uint64) bool {
 	return true
 }
 
-// ObserveEntries takes down that the local leader has entries up to last. What the same message says of committed ones must
-// have been told before.
+// ObserveEntries records that the local leader has entries up to last. Pass the same message's commit index to
+// [Proxy.ObserveLeader] first.
 func (p *Proxy) ObserveEntries(now time.Time, last uint64) {
 	p.lastIndex = max(p.lastIndex, last)
 	p.trackPending(now)
 }
 
-// trackPending looks at one entry at a time. Under steady writes there is always one that waits, and none that waits for long.
+// trackPending tracks one uncommitted entry at a time. Under steady writes some entry is always pending, but none for
+// long.
 func (p *Proxy) trackPending(now time.Time) {
 	if p.pendingIndex <= p.committed && p.lastIndex > p.committed {
 		p.pendingIndex, p.pendingSince = p.lastIndex, now
@@ -121,8 +124,8 @@ func (p *Proxy) pendingFor(now time.Time) time.Duration {
 	return now.Sub(p.pendingSince)
 }
 
-// AckIndex returns up to which entry the third voter has all: what both machines have, or everything while this one
-// goes on alone.
+// AckIndex returns the index that the third voter acknowledges: the last entry that both machines have or, in solo
+// mode, the last entry.
 func (p *Proxy) AckIndex() uint64 {
 	if p.solo {
 		return p.lastIndex
@@ -130,41 +133,41 @@ func (p *Proxy) AckIndex() uint64 {
 	return min(p.lastIndex, p.committed)
 }
 
-// HasLease tells whether the third voter may answer a heartbeat. If somebody else could lead already, the local voter would
-// answer a read that is older than that one's writes. While this machine is alone nobody can, whatever the clocks say: it
-// goes on even when the ballot is out of reach.
+// HasLease reports whether the third voter may respond to a heartbeat. If another leader could already exist, the local
+// voter would serve stale reads. In solo mode none can, regardless of clocks, so the leader continues even if the
+// witness is unreachable.
 func (p *Proxy) HasLease(now time.Time) bool { return p.solo || now.Before(p.leaseExpiry) }
 
-// IsLeader tells whether the local voter leads, as far as the ballot knows. Else the third voter says nothing to it, not even
-// of the newer term: it leads no more soon, for want of answers. A witness that lies could else depose a leader at any time,
-// and then give its vote to both machines.
+// IsLeader reports whether the local voter leads in the latest known term. If not, the third voter must send it
+// nothing, not even the newer term; it soon steps down for lack of responses. Otherwise a malicious witness could
+// depose a leader at any time, and then give its vote to both machines.
 func (p *Proxy) IsLeader() bool { return p.leaderTerm != 0 && p.leaderTerm == p.term }
 
-// Term returns the newest term of which the speaker has heard.
+// Term returns the highest term that the proxy has seen.
 func (p *Proxy) Term() uint64 { return p.term }
 
-// IsSolo tells whether the ballot says that the local leader goes on without the other machine. That ends with the first
-// new entry that both have.
+// IsSolo reports whether the witness records the local leader as the solo voter. That ends with the first new entry
+// that both machines have.
 func (p *Proxy) IsSolo() bool { return p.soloRecorded }
 
-// IsRejoining tells whether the speaker waits for a new entry, which shows that the other machine has everything again. Who
-// writes seldom has to write one then.
+// IsRejoining reports whether the proxy needs a new entry to prove that the other machine has caught up. A caller that
+// rarely writes must then append one.
 func (p *Proxy) IsRejoining() bool {
 	leavingSolo := p.soloRecorded && !p.solo
 	return leavingSolo && p.rejoinIndex > 0 && max(p.lastIndex, p.committed) <= p.rejoinIndex
 }
 
-// LastResponse returns when the ballot answered last.
+// LastResponse returns the time of the witness's last response.
 func (p *Proxy) LastResponse() time.Time { return p.lastResponse }
 
-// Next returns the question that the speaker has now, if it has one. Called some times in a second. While both machines
-// run, and while one has gone on alone, it asks once a minute.
+// Next returns the request to send now, if any. Call it several times per second. In a steady state, with both machines
+// or in solo mode, it returns one request per minute.
 func (p *Proxy) Next(now time.Time) (PendingRequest, bool) {
 	isLeader := p.IsLeader() && now.Sub(p.leaderSeenAt) < leaderTimeout
 	if !isLeader || now.Sub(p.sentAt) < requestTimeout {
 		return PendingRequest{}, false
 	}
-	if !p.sentAt.IsZero() { // it is lost, or was granted and the answer is lost
+	if !p.sentAt.IsZero() { // the request or its response was lost
 		p.synced = false
 	}
 	holdExpired := p.solo && !now.Before(p.holdUntil)
@@ -177,11 +180,12 @@ func (p *Proxy) Next(now time.Time) (PendingRequest, bool) {
 	case !p.synced:
 		return p.newRequest(now, OpLead), true
 	case !p.solo && waited > SoloTimeout, leavingSolo && p.rejoinIndex == 0:
-		// Also where the ballot says so already: an OpExitSolo of before, perhaps of the speaker before this one, may still be
-		// on its way. This voids it.
+		// Send it even if solo mode is already recorded. It invalidates any OpExitSolo that is still in flight,
+		// possibly from an earlier proxy.
 		return p.newRequest(now, OpEnterSolo), true
 	case leavingSolo && p.committed > p.rejoinIndex:
-		// The third has acknowledged no such entry before it counted. So the disk that made it count is the other one's.
+		// The third voter acknowledged no entry above rejoinIndex before it was committed, so the other machine must
+		// have it on disk.
 		return p.newRequest(now, OpExitSolo), true
 	case needsLease, now.Sub(p.lastResponse) >= keepaliveInterval:
 		return p.newRequest(now, OpLead), true
@@ -195,15 +199,15 @@ func (p *Proxy) newRequest(now time.Time, op Op) PendingRequest {
 	return PendingRequest{Request{Op: op, From: p.self, Term: p.leaderTerm, Revision: p.revision}, p.seq, now}
 }
 
-// HandleResponse takes the ballot's answer, and returns the question that follows from it at once, if there is one. What
-// [Proxy.AckIndex] returns may have changed.
+// HandleResponse processes the witness's response, and returns a follow-up request to send immediately, if any. It may
+// change [Proxy.AckIndex].
 func (p *Proxy) HandleResponse(now time.Time, req PendingRequest, resp Response) (PendingRequest, bool) {
 	progressed := resp.Granted || resp.Revision > p.revision
 	p.term, p.revision, p.lastResponse = max(p.term, resp.Term), max(p.revision, resp.Revision), now
 	if req.Op == OpPreVote || req.Op == OpVote {
 		return PendingRequest{}, false
 	}
-	// What an old answer says may have changed since. Its question may still be granted: the next OpLead tells.
+	// Ignore a stale response. Its request may still be granted, which the next OpLead reveals.
 	outstanding := req.seq == p.seq && !p.sentAt.IsZero()
 	if !outstanding || req.Term != p.leaderTerm || p.leaderTerm != p.term {
 		return PendingRequest{}, false
@@ -216,10 +220,10 @@ func (p *Proxy) HandleResponse(now time.Time, req PendingRequest, resp Response)
 		p.enterSolo(now)
 	}
 	if resp.Granted && req.Op == OpLead {
-		p.synced, p.leaseExpiry = true, req.sentAt.Add(LeaseDuration*9/10) // clocks run at different speeds
+		p.synced, p.leaseExpiry = true, req.sentAt.Add(LeaseDuration*9/10) // margin for clock drift
 	}
 	if !progressed {
-		return PendingRequest{}, false // the same question would be refused again
+		return PendingRequest{}, false // the same request would be refused again
 	}
 	return p.Next(now)
 }

@@ -17,23 +17,24 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
-// Options are for a witness that is a program of its own.
+// Options configures a standalone witness.
 type Options struct {
-	// Dir has the ballots, and the key by which masters know the witness.
+	// Dir holds the vote states and the witness's key.
 	Dir string
 	// Listen is HOST:PORT, or :PORT for all addresses of this machine.
 	Listen string
-	// Address is HOST or HOST:PORT where masters reach the witness, and is "" for this machine's own addresses.
+	// Address is the HOST or HOST:PORT at which masters reach the witness. The default is this machine's addresses.
 	Address string
-	// Ready is called once, when masters can ask. The places have one key, and the most likely address is the first.
+	// Ready is called once the witness is listening. The specs share one key, and the most likely address is first.
 	Ready func([]Spec) error
-	// OpenUnlocker opens what helps masters on this machine's link to open their disks, from a folder; nil for none.
+	// OpenUnlocker opens the disk unlocker for masters on this machine's link, with its state in dir. Nil disables
+	// unlocking.
 	OpenUnlocker func(dir string) (DiskUnlocker, error)
 	Log          *slog.Logger
 }
 
-// DefaultDir is where root keeps a witness on a machine that it has for itself. Others keep it beside their own files, and
-// who has none has to name a folder: then it is "".
+// DefaultDir returns the default state directory: a system path for root, or one in the user's configuration directory.
+// It returns "" if the user has none.
 func DefaultDir() string {
 	if os.Geteuid() == 0 {
 		return "/usr/local/.muster-witness"
@@ -45,7 +46,7 @@ func DefaultDir() string {
 	return filepath.Join(home, "muster", "witness")
 }
 
-// Validate looks for mistakes, before anything is made.
+// Validate checks the options without creating anything.
 func (o Options) Validate() error {
 	if o.Dir == "" {
 		return errors.New("--dir is missing: where is the witness to keep its promises?")
@@ -62,7 +63,7 @@ func (o Options) Validate() error {
 	return nil
 }
 
-// Run is a witness until ctx ends.
+// Run runs a witness until ctx is done.
 func Run(ctx context.Context, o Options) (err error) {
 	server, err := NewServer(o.Dir, o.Log)
 	if errors.Is(err, ErrLocked) {
@@ -76,7 +77,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("listen for masters: %w; --listen takes another port", err)
 	}
-	defer listener.Close() // Serve has closed it, if it was reached
+	defer listener.Close() // in case Serve is not reached
 	specs, err := server.specs(o.Address, listener.Addr().(*net.TCPAddr).AddrPort())
 	if err != nil {
 		return err
@@ -94,8 +95,8 @@ func Run(ctx context.Context, o Options) (err error) {
 	return server.Serve(ctx, listener)
 }
 
-// startUnlocker begins to answer machines on the same link, until end is called. Where that is not possible, as in many
-// containers, the witness has its vote all the same.
+// startUnlocker serves unlock requests from the local link until stop is called. If serving fails, as it does in many
+// containers, the witness still votes.
 func (s *Server) startUnlocker(ctx context.Context, o Options) (stop func(), err error) {
 	if s.Unlocker, err = o.OpenUnlocker(filepath.Join(o.Dir, "disks")); err != nil {
 		return nil, err
@@ -110,7 +111,7 @@ func (s *Server) startUnlocker(ctx context.Context, o Options) (stop func(), err
 	return func() { cancel(); wg.Wait() }, nil
 }
 
-// specs returns where masters reach a witness that listens there.
+// specs returns a Spec for each address at which masters may reach the witness.
 func (s *Server) specs(address string, listenAddr netip.AddrPort) (all []Spec, err error) {
 	hosts := []string{address}
 	switch {
@@ -132,7 +133,7 @@ func (s *Server) specs(address string, listenAddr netip.AddrPort) (all []Spec, e
 	return all, nil
 }
 
-// hostPort adds a port where an address has none.
+// hostPort appends port to an address that has none.
 func hostPort(address string, port uint16) string {
 	if _, _, err := net.SplitHostPort(address); err == nil {
 		return address
@@ -140,11 +141,10 @@ func hostPort(address string, port uint16) string {
 	return net.JoinHostPort(strings.Trim(address, "[]"), strconv.Itoa(int(port)))
 }
 
-// ErrNoAddress: this machine has no address under which another one could reach it.
+// ErrNoAddress means that this machine has no address that others could reach.
 var ErrNoAddress = errors.New("this machine has no address that others reach; --address names the one that they take")
 
-// localHosts returns this machine's addresses. The one that it would take to a stranger is the first, then come those of
-// IPv4.
+// localHosts returns this machine's addresses: first the source address of the default route, then IPv4, then IPv6.
 func localHosts() ([]string, error) {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -157,10 +157,10 @@ func localHosts() ([]string, error) {
 		}
 	}
 	var first netip.Addr
-	// Connecting by UDP sends nothing: it looks for the way.
+	// Connecting a UDP socket only looks up the route, and sends nothing.
 	if c, err := net.Dial("udp", "192.0.2.1:9"); err == nil {
 		first = connlimit.IPOf(c.LocalAddr())
-		_ = c.Close() // only opened
+		_ = c.Close() // nothing was sent
 	}
 	rank := func(a netip.Addr) int {
 		switch {

@@ -21,42 +21,42 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
-// wireRequest is all that a witness is ever told: no data, no names, no token. Ballot is a secret of the site's masters;
-// the witness keeps its hash. Pass is for opening one.
+// wireRequest is everything that a witness receives; it includes no data, names or token. Secret is shared by the
+// site's masters and identifies the vote state. The witness stores only its hash.
 type wireRequest struct {
 	Secret  []byte   `json:"secret"`
-	Pass    []byte   `json:"pass,omitempty"` // the pass
+	Pass    []byte   `json:"pass,omitempty"` // authorizes creating a vote state
 	Delete  bool     `json:"delete,omitempty"`
 	Request *Request `json:"request,omitempty"`
-	// Disk is a machine whose disk the witness is to help open; the pass goes with it.
+	// Disk registers a machine for disk unlocking. It requires Pass.
 	Disk json.RawMessage `json:"disk,omitempty"`
 }
 
-// secretLen is the length of a ballot's secret, in bytes.
+// secretLen is the length of a vote state's secret, in bytes.
 const secretLen = 32
 
-// maxConnections bounds who asks at once, or holds a connection for the next question.
+// maxConnections bounds concurrent connections, including idle ones.
 const maxConnections = 512
 
-// DiskUnlocker helps machines on the witness's own link to open their disks (upgrade/unlock.Helper). Only the two of them
-// understand what a machine says of itself, and what the answer to that is.
+// DiskUnlocker helps machines on the witness's link unlock their disks (upgrade/unlock.Helper). The arguments and
+// results of Register are opaque to this package.
 type DiskUnlocker interface {
 	Register(name string, machine []byte) (self []byte, err error)
 	Revoke(name string) error
 	Serve(ctx context.Context, log *slog.Logger) error
 }
 
-// Server keeps ballots for any number of sites, over TLS with a key of its own.
+// Server serves vote states for many sites, over TLS with its own key.
 type Server struct {
 	Store    *VoteStore
-	Unlocker DiskUnlocker // nil if this witness helps with none
+	Unlocker DiskUnlocker // nil disables disk unlocking
 	// Allow reports whether a source address may connect; nil allows all.
 	Allow func(netip.Addr) bool
 	Log   *slog.Logger
 	id    identity
 }
 
-// NewServer opens a witness in a folder, or makes one.
+// NewServer opens or creates a witness in dir.
 func NewServer(dir string, log *slog.Logger) (*Server, error) {
 	store, err := OpenVoteStore(dir, time.Now)
 	if err != nil {
@@ -69,10 +69,10 @@ func NewServer(dir string, log *slog.Logger) (*Server, error) {
 	return &Server{Store: store, Log: log, id: id}, nil
 }
 
-// Close lets another process keep the ballots.
+// Close releases the state directory for other processes.
 func (s *Server) Close() error { return s.Store.Close() }
 
-// Spec returns the line with which masters find this witness at HOST:PORT.
+// Spec returns the [Spec] of this witness at address (HOST:PORT).
 func (s *Server) Spec(address string) (Spec, error) {
 	p, err := s.id.spec(address)
 	if err != nil {
@@ -86,7 +86,7 @@ func (s *Server) Listen(ctx context.Context, address string) (net.Listener, erro
 	return connlimit.New(maxConnections, s.Allow).Listen(ctx, "tcp", address)
 }
 
-// Serve answers until ctx ends.
+// Serve handles requests until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	certificate, err := s.certificate()
 	if err != nil {
@@ -103,7 +103,7 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	return err
 }
 
-// certificate is made anew at each start. Who asks compares its key, and nothing else of it.
+// certificate creates a self-signed certificate at each start. Clients check only its key.
 func (s *Server) certificate() (tls.Certificate, error) {
 	key := s.id.key()
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(1)},
@@ -114,7 +114,7 @@ func (s *Server) certificate() (tls.Certificate, error) {
 // ServeHTTP implements [http.Handler].
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var req wireRequest
-	// All of it is in memory already, see package connlimit.
+	// The body is already buffered and bounded; see package connlimit.
 	if err := json.NewDecoder(r.Body).Decode(&req); err != nil || len(req.Secret) != secretLen {
 		http.Error(w, "this is a witness of Muster, and it takes questions of masters alone", http.StatusBadRequest)
 		return
@@ -125,7 +125,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case err == nil:
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(resp) // who asked may be gone
+		_ = json.NewEncoder(w).Encode(resp) // the client may have disconnected
 	case errors.Is(err, errWrongPass):
 		http.Error(w, err.Error(), http.StatusForbidden)
 	case errors.Is(err, ErrNotFound):

@@ -19,30 +19,30 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Port is the one on which a witness listens.
+// Port is the default port of a standalone witness.
 const Port = 4849
 
 const (
 	specPrefix = "witness1-"
-	fieldLen   = 16 // bytes of the fingerprint, and of the pass
+	fieldLen   = 16 // bytes in the fingerprint and in the pass
 )
 
 var specEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// Spec is where a witness is, and how it is known: what `muster witness` prints, and p2p.witness takes. It looks like
-// witness1-KEY.PASS@HOST:PORT. Only PASS is secret.
+// Spec is the address and credentials of a witness, in the form witness1-KEY.PASS@HOST:PORT. `muster witness` prints
+// it, and p2p.witness takes it. Only PASS is secret.
 type Spec struct {
 	// Address is HOST:PORT.
 	Address string
-	key     [fieldLen]byte // the head of the SHA-256 of the witness's public key
-	pass    [fieldLen]byte // who has it may open ballots
+	key     [fieldLen]byte // truncated SHA-256 of the witness's public key
+	pass    [fieldLen]byte // authorizes creating vote states
 }
 
-// ParseSpec reads the line of a witness. The error says what is wrong with it, without its secret part.
+// ParseSpec parses a witness spec. Errors never include the pass.
 func ParseSpec(text string) (Spec, error) { return parseSpec(text, true) }
 
-// ParsePublicSpec parses witness1-KEY@HOST:PORT, a line without its pass. A client for the result can use existing
-// ballots, but cannot open one.
+// ParsePublicSpec parses witness1-KEY@HOST:PORT, a spec without its pass. A client for the result can use existing vote
+// states, but cannot create one.
 func ParsePublicSpec(text string) (Spec, error) { return parseSpec(text, false) }
 
 func parseSpec(text string, needsPass bool) (Spec, error) {
@@ -89,12 +89,12 @@ func (s Spec) validate() error {
 	return nil
 }
 
-// String returns the line.
+// String returns the spec, including its secret pass.
 func (s Spec) String() string {
 	return specPrefix + specEncoding.EncodeToString(s.key[:]) + "." + specEncoding.EncodeToString(s.pass[:]) + "@" + s.Address
 }
 
-// identity is a witness's own, from its folder.
+// identity is a witness's key and pass, as stored in its state directory.
 type identity struct {
 	Seed []byte `json:"seed"` // of its Ed25519 key
 	Pass []byte `json:"pass"`
@@ -102,14 +102,14 @@ type identity struct {
 
 const identityFile = "witness.json"
 
-// openIdentity reads a witness's identity, or makes it. A damaged one is an error: a new one would make a stranger of the
-// witness that all its sites know.
+// openIdentity loads or creates a witness's identity. A corrupt file is an error, because no site would recognise a new
+// identity.
 func openIdentity(dir string) (identity, error) {
 	path := filepath.Join(dir, identityFile)
 	text, err := durable.ReadFileLimit(path, maxFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
 		id := identity{Seed: make([]byte, ed25519.SeedSize), Pass: make([]byte, fieldLen)}
-		_, _ = rand.Read(id.Seed) // it does not fail
+		_, _ = rand.Read(id.Seed) // never fails
 		_, _ = rand.Read(id.Pass)
 		return id, durable.WriteJSON(path, id)
 	}

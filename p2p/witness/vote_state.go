@@ -1,50 +1,49 @@
 package witness
 
-// VoteState is what a voter without a log has promised. The zero VoteState has promised nothing. Candidates are numbers that
-// the voters give themselves, never 0.
+// VoteState is the persistent state of a voter without a log. The zero value has not voted. Candidates are identified
+// by non-zero IDs that the voters choose.
 type VoteState struct {
-	// Revision counts how often the ballot changed.
+	// Revision increases with every change.
 	Revision uint64 `json:"revision"`
-	// Term is the newest term of which the ballot knows, and OpVote the candidate who has the vote in it.
+	// Term is the highest known term, and Vote the candidate that has the vote in it.
 	Term uint64 `json:"term"`
 	Vote uint64 `json:"vote"`
-	// SoloVoter is the candidate that writes without the other machine. Only that candidate has all that was acknowledged, so
-	// nobody else gets the vote. 0: both machines have everything.
+	// SoloVoter is the candidate that commits without the other machine. Only it has all acknowledged entries, so no
+	// other candidate gets the vote. 0 means that both machines have all entries.
 	SoloVoter uint64 `json:"solo_voter,omitempty"`
-	// Invalid: the ballot had promised more than it knows, because an old file came back. It grants nothing any more, and a
-	// new ballot has to take its place.
+	// Invalid is set if the state was rolled back, as when an old file is restored, so that it may have forgotten a
+	// vote. It then grants nothing, and must be replaced by a new vote state.
 	Invalid bool `json:"invalid,omitempty"`
 }
 
-// Op is what a speaker wants of the ballot.
+// Op is the operation that a proxy requests.
 type Op string
 
 const (
 	OpPreVote   Op = "prevote"    // would the candidate get the vote in this term? Changes nothing
-	OpVote      Op = "vote"       // the vote of this term
-	OpLead      Op = "lead"       // the candidate leads in this term, and wants the lease
-	OpEnterSolo Op = "enter-solo" // the other machine is away: the candidate wants to go on without it
-	OpExitSolo  Op = "exit-solo"  // the other machine has everything again
+	OpVote      Op = "vote"       // request the vote for this term
+	OpLead      Op = "lead"       // the candidate leads in this term, and requests the lease
+	OpEnterSolo Op = "enter-solo" // the candidate wants to continue without the other machine
+	OpExitSolo  Op = "exit-solo"  // the other machine has caught up
 )
 
-// Request is what one of the two voters asks of the ballot.
+// Request is one voter's request to the vote state.
 type Request struct {
 	Op   Op     `json:"op"`
 	From uint64 `json:"from"`
 	Term uint64 `json:"term"`
-	// Revision is the highest that the speaker has seen. Alone and OpExitSolo count only when nothing changed since: a
-	// question that arrives late or twice must not undo what came after it.
+	// Revision is the highest revision that the proxy has seen. OpEnterSolo and OpExitSolo are granted only at the
+	// current revision, so that a late or duplicate request cannot undo a later one.
 	Revision uint64 `json:"revision"`
 }
 
-// Response is the ballot after the question, and whether the ballot granted it.
+// Response holds the vote state after a request, and whether the request was granted.
 type Response struct {
 	Granted bool `json:"granted"`
 	VoteState
 }
 
-// Apply returns what becomes of the ballot by a question, and whether the question is granted. Leased says that another
-// candidate has the lease.
+// Apply returns the state after req, and whether req is granted. leased means that another candidate holds the lease.
 func (s VoteState) Apply(req Request, leased bool) (VoteState, bool) {
 	if s.Invalid || req.Revision > s.Revision {
 		s.Invalid = true
@@ -65,9 +64,10 @@ func (s VoteState) Apply(req Request, leased bool) (VoteState, bool) {
 			next.Term, next.Vote = req.Term, req.From
 		}
 	case OpLead:
-		// A leader of a newer term has the vote of the other machine, for the ballot gave none. That machine votes for
-		// nobody who lacks an entry that it has. So if it was alone, the new leader has everything, and nobody is alone any
-		// more. A leader that was alone itself stays so: the machine that elected it may still lack entries.
+		// The witness did not vote in the newer term, so the other machine elected this leader. A machine votes only
+		// for a candidate that has all of its entries. If that machine was the solo voter, the new leader therefore has
+		// everything, and solo mode ends. A leader that was itself the solo voter remains so, because the machine that
+		// elected it may still lack entries.
 		if req.Term > s.Term {
 			next.Term, next.Vote = req.Term, req.From
 			if s.SoloVoter != req.From {
@@ -78,7 +78,7 @@ func (s VoteState) Apply(req Request, leased bool) (VoteState, bool) {
 	case OpEnterSolo:
 		if granted = isLeader && eligible && req.Revision == s.Revision; granted {
 			next.SoloVoter = req.From
-			next.Revision++ // also where nothing else changes: an OpExitSolo on its way is void now
+			next.Revision++ // even if nothing else changes, to invalidate an OpExitSolo in flight
 			return next, true
 		}
 	case OpExitSolo:

@@ -17,29 +17,29 @@ import (
 )
 
 var (
-	// ErrNotFound: the keeper has no such ballot. Who knows that there was one needs a new one.
+	// ErrNotFound means that the store has no such vote state. A caller that had created it needs a new one.
 	ErrNotFound = errors.New("the witness does not know this ballot")
-	// ErrFull: the keeper has as many ballots as it takes.
+	// ErrFull means that the store holds MaxEntries vote states.
 	ErrFull = errors.New("the witness keeps as many ballots as it can")
-	// ErrLocked: another process keeps the ballots in that folder.
+	// ErrLocked means that another process is using the directory.
 	ErrLocked = errors.New("another process keeps the ballots there")
 )
 
 const (
-	// MaxEntries bounds what a keeper has on its disk and in memory: 5,000 sites, in some megabytes.
+	// MaxEntries bounds the vote states on disk and in memory. It is enough for 5,000 sites, and takes a few megabytes.
 	MaxEntries = 10_000
 
-	// maxFileSize is more than any ballot takes, in bytes.
+	// maxFileSize exceeds the size of any vote state, in bytes.
 	maxFileSize = 1 << 10
 
-	// writeCheckInterval is for how long a write that succeeded says that the disk takes the next one.
+	// writeCheckInterval is how long a successful write is taken as proof that the disk is writable.
 	writeCheckInterval = 10 * time.Minute
 
 	fileSuffix = ".vote"
 	lockFile   = "lock"
 )
 
-// VoteStore keeps ballots, each in a file of its own. It can be used by many at once.
+// VoteStore persists vote states, one per file. It is safe for concurrent use.
 type VoteStore struct {
 	dir      string
 	lock     *flock.Flock
@@ -48,21 +48,20 @@ type VoteStore struct {
 
 	mu        sync.Mutex
 	entries   map[string]*storeEntry
-	lastWrite time.Time // when the disk took something last
+	lastWrite time.Time // time of the last successful write
 }
 
 type storeEntry struct {
 	mu          sync.Mutex
 	state       VoteState
 	deleted     bool
-	leaseHolder uint64 // of the lease, until then; not on disk
+	leaseHolder uint64 // until leaseExpiry; not persisted
 	leaseExpiry time.Time
 }
 
-// OpenVoteStore reads the ballots in a folder, and makes the folder. Now is [time.Now], but for tests.
+// OpenVoteStore loads the vote states in dir, which it creates if necessary. now is [time.Now], except in tests.
 //
-// The keeper does not remember leases. So it gives no vote away until those that it may have given before it stopped have
-// ended.
+// Leases are not persisted, so the store grants no vote until any lease from before the restart has expired.
 func OpenVoteStore(dir string, now func() time.Time) (*VoteStore, error) {
 	s := &VoteStore{dir: dir, now: now, lock: flock.New(filepath.Join(dir, lockFile)), entries: map[string]*storeEntry{}}
 	if err := s.open(); err != nil {
@@ -75,7 +74,7 @@ func (s *VoteStore) open() error {
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
-	// Two keepers of one ballot would give its vote away twice.
+	// Two processes with the same vote state could vote twice.
 	locked, err := s.lock.TryLock()
 	if err != nil {
 		return err
@@ -102,12 +101,12 @@ func (s *VoteStore) open() error {
 	return nil
 }
 
-// readVoteState returns a void ballot for a file that is damaged. That is one site's, which hears that its ballot counts no
-// more, and gets another one.
+// readVoteState returns an invalid state for a corrupt file. That affects only one site, which then creates a new vote
+// state.
 func readVoteState(file string) (entry VoteState, err error) {
 	text, err := durable.ReadFileLimit(file, maxFileSize)
 	if errors.Is(err, fs.ErrPermission) {
-		return entry, err // of the wrong user, all would seem to be damaged
+		return entry, err // as the wrong user, every file would appear corrupt
 	}
 	if err != nil || json.Unmarshal(text, &entry) != nil {
 		return VoteState{Invalid: true}, nil
@@ -115,12 +114,12 @@ func readVoteState(file string) (entry VoteState, err error) {
 	return entry, nil
 }
 
-// Close lets another process keep the ballots. The keeper must not be asked any more.
+// Close releases the directory for other processes. The store must not be used afterwards.
 func (s *VoteStore) Close() error { return s.lock.Close() }
 
 func (s *VoteStore) path(name string) string { return filepath.Join(s.dir, name+fileSuffix) }
 
-// Create makes a ballot, or leaves the one that is there. A name is some letters and digits.
+// Create creates a vote state unless it exists. name must be alphanumeric.
 func (s *VoteStore) Create(name string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -137,7 +136,7 @@ func (s *VoteStore) Create(name string) error {
 	return nil
 }
 
-// Delete forgets a ballot that no voter counts with any more.
+// Delete removes a vote state that is no longer in use.
 func (s *VoteStore) Delete(name string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -145,7 +144,7 @@ func (s *VoteStore) Delete(name string) error {
 	if !exists {
 		return nil
 	}
-	entry.mu.Lock() // an answer under way would make the file again
+	entry.mu.Lock() // a concurrent Apply would recreate the file
 	defer entry.mu.Unlock()
 	if err := os.Remove(s.path(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("drop a ballot: %w", err)
@@ -155,8 +154,8 @@ func (s *VoteStore) Delete(name string) error {
 	return nil
 }
 
-// Apply puts a question to a ballot. What the answer promises is on disk first. There is no answer either while the disk
-// takes nothing: the masters have to hear of that before they need the ballot.
+// Apply applies req to a vote state, and persists the result before returning it. Even an unchanged state is written
+// periodically, so that the masters learn of an unwritable disk before they need the vote.
 func (s *VoteStore) Apply(name string, req Request) (Response, error) {
 	s.mu.Lock()
 	entry, ok := s.entries[name]
