@@ -20,14 +20,14 @@ var wordList = strings.Fields(english)
 
 const (
 	wordCount = 6
-	// maxCodeLen is how many characters six words may have, so that their QR code fits on a console: the most that version 2
-	// takes. One code in 300 is longer.
+	// maxCodeLen is the capacity of a version 2 QR code in characters, so that the QR code fits on a console. One
+	// random code in 300 is longer.
 	maxCodeLen = 47
-	// uniquePrefixLen is how many letters stand for a word.
+	// uniquePrefixLen is the number of letters that identify a word.
 	uniquePrefixLen = 4
 )
 
-// Code are the secret that a machine shows and a person types.
+// Code is a pairing code: six secret words that a machine displays and a user types.
 type Code []string
 
 func newCode() Code {
@@ -44,8 +44,8 @@ func newCode() Code {
 	}
 }
 
-// ParseCode reads six words as people type them: in any case, with blanks, commas or dashes between them, and four
-// letters of a word are enough. The error names the word that is none, and the nearest one that is.
+// ParseCode parses a typed pairing code. It ignores case, accepts spaces, commas or dashes as separators, and accepts
+// the first four letters of a word. The error names an unknown word and suggests the closest match.
 func ParseCode(input string) (Code, error) {
 	words := Code(strings.FieldsFunc(strings.ToLower(input), func(r rune) bool { return !unicode.IsLetter(r) }))
 	if len(words) != wordCount {
@@ -64,14 +64,14 @@ func ParseCode(input string) (Code, error) {
 }
 
 func unknownWordError(i int, word string) error {
-	if len(word) > 2*len("abstract") { // a token, say: not to be repeated
+	if len(word) > 2*len("abstract") { // may be a token, so do not echo it
 		return fmt.Errorf("word %d is none of those that a machine shows", i+1)
 	}
 	nearest := slices.MinFunc(wordList, func(a, b string) int { return typoScore(word, a) - typoScore(word, b) })
 	return fmt.Errorf("word %d, %q, is none of those that a machine shows; is it %q?", i+1, word, nearest)
 }
 
-// typoScore is how far a slip of the fingers leads from one word to another. The first letter is seldom wrong.
+// typoScore returns the edit distance weighted for typos, which rarely affect the first letter.
 func typoScore(input, word string) int {
 	d := 2 * editDistance(input, word)
 	if input[0] != word[0] {
@@ -80,7 +80,8 @@ func typoScore(input, word string) int {
 	return d
 }
 
-// editDistance counts letters that are missing, too many, wrong, or swapped with their neighbour (optimal string alignment).
+// editDistance returns the optimal string alignment distance: the number of insertions, deletions, substitutions and
+// adjacent transpositions.
 func editDistance(a, b string) int {
 	d := make([][]int, len(a)+1)
 	for i := range d {
@@ -104,22 +105,22 @@ func editDistance(a, b string) int {
 
 func (w Code) String() string { return strings.Join(w, " ") }
 
-// argonMemory is what Argon2id fills for one guess, in KiB; tests take less. The parameters are the second choice of RFC 9106,
-// §4, for machines that have little memory.
+// argonMemory is Argon2id's memory cost in KiB; tests lower it. The parameters are the second recommendation of RFC
+// 9106 §4, for machines with little memory.
 var argonMemory uint32 = 64 << 10
 
-// key is what the words prove.
+// key derives the proof key from the code.
 func (w Code) key(salt []byte) []byte {
 	return argon2.IDKey([]byte(w.String()), salt, 3, argonMemory, 4, 32)
 }
 
-// QR returns the words as a QR code of 33 columns and 17 lines, for a console with light letters on dark ground.
+// QR returns the code as a QR code of 33 columns and 17 lines, for a console with light text on a dark background.
 func (w Code) QR() string {
-	code, err := qr.Encode(strings.ToUpper(w.String()), qr.L) // upper case takes less room
+	code, err := qr.Encode(strings.ToUpper(w.String()), qr.L) // upper case encodes more compactly
 	if err != nil {
 		panic("pairing: QR code of six words: " + err.Error()) // 2953 characters fit
 	}
-	const margin = 4 // without it many cameras see nothing
+	const margin = 4 // many cameras need this quiet zone
 	var out strings.Builder
 	for y := -margin; y < code.Size+margin; y += 2 {
 		for x := -margin; x < code.Size+margin; x++ {

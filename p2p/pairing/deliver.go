@@ -17,37 +17,37 @@ import (
 )
 
 const (
-	// searchTimeout is how long to look for a machine, settleDelay for another one after that.
+	// searchTimeout is how long to search for the first machine, and settleDelay for each further one.
 	searchTimeout = 15 * time.Second
 	settleDelay   = 2 * time.Second
 	queryInterval = time.Second
-	// dialTimeout is for a machine to take a connection, helloTimeout to say then which words it goes by.
+	// dialTimeout bounds the TCP connect, and helloTimeout the wait for the machine's first message.
 	dialTimeout  = 3 * time.Second
 	helloTimeout = 15 * time.Second
 )
 
-// ErrNoMachine means that no machine on this LAN waits for words.
+// ErrNoMachine means that no machine on this LAN is waiting to be paired.
 var ErrNoMachine = errors.New("no machine in this network shows six words")
 
-// ErrBadProof means that a machine claims to wait for these words and does not know them.
+// ErrBadProof means that a machine claimed to display the code but could not prove that it knows it.
 var ErrBadProof = errors.New("it does not know the words, so it is not the machine that shows them; nothing was sent")
 
-// Delivery is a configuration for the machine that shows the words.
+// Delivery is a configuration for the machine that displays Code.
 type Delivery struct {
 	Code   Code
 	Config []byte
-	// Address is where that machine is, as HOST or HOST:PORT; "" looks for it on this machine's LANs.
+	// Address is the machine's HOST or HOST:PORT. If it is empty, Deliver searches the local LANs.
 	Address string
 }
 
-// Deliver returns where the machine is once that says that it has taken the configuration. Errors are [ErrNoMachine],
-// [ErrBadProof], a [Refusal], or the network's.
+// Deliver sends the configuration, and returns the machine's address once it has accepted it. Errors are
+// [ErrNoMachine], [ErrBadProof], a [Refusal], or a network error.
 func Deliver(ctx context.Context, d Delivery) (addr string, err error) {
 	if len(d.Config) > maxConfigSize {
 		return "", fmt.Errorf("a configuration of %d bytes, at most %d are allowed", len(d.Config), maxConfigSize)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel() // and with it all connections
+	defer cancel() // closes all connections
 	if d.Address != "" {
 		s, err := dial(ctx, withPort(d.Address))
 		if err != nil {
@@ -55,7 +55,7 @@ func Deliver(ctx context.Context, d Delivery) (addr string, err error) {
 		}
 		return s.addr, d.sendTo(s)
 	}
-	lans, err := discovery.OpenMulticast(Port) // which nobody hears of
+	lans, err := discovery.OpenMulticast(Port) // the port is never announced
 	if err != nil {
 		return "", fmt.Errorf("look for the machine: %w", err)
 	}
@@ -69,12 +69,12 @@ func withPort(addr string) string {
 	return net.JoinHostPort(addr, strconv.Itoa(Port))
 }
 
-// search delivers to the machine on a LAN that shows the words. Where none does, the first word is wrong: then every
-// machine that waits is tried, so that its console says so.
+// search delivers to the machine on a LAN that displays the code. If none matches, the first word is wrong. It then
+// tries every waiting machine, so that their consoles report the mistake.
 func (d Delivery) search(ctx context.Context, lans discovery.Multicast) (string, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer lans.Close() // ends listen; nothing is lost with it
+	defer lans.Close() // stops receiveAnnouncements
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	found := make(chan string)
@@ -85,7 +85,7 @@ func (d Delivery) search(ctx context.Context, lans discovery.Multicast) (string,
 	defer query.Stop()
 	deadline := time.NewTimer(searchTimeout)
 	defer deadline.Stop()
-	seen := map[string]bool{} // by salt: a machine may have several addresses
+	seen := map[string]bool{} // keyed by salt, because a machine may have several addresses
 	var others []*session
 	var failed []error
 	var dialErr error
@@ -96,7 +96,7 @@ func (d Delivery) search(ctx context.Context, lans discovery.Multicast) (string,
 		case <-deadline.C:
 			searching = false
 		case <-query.C:
-			// One LAN that fails is no reason to give up on the others; if all do, nobody is found.
+			// Ignore errors on single LANs. If all fail, the search finds nothing.
 			_ = broadcast(lans, func(uint16) []byte { return mdnsQuery })
 			query.Reset(queryInterval)
 		case addr := <-found:
@@ -129,7 +129,7 @@ func (d Delivery) search(ctx context.Context, lans discovery.Multicast) (string,
 	return "", cmp.Or(errors.Join(failed...), dialErr, ErrNoMachine)
 }
 
-// receiveAnnouncements hands on where machines wait.
+// receiveAnnouncements sends the address of each waiting machine to found.
 func receiveAnnouncements(ctx context.Context, lans discovery.Multicast, found chan<- string) {
 	packet := make([]byte, maxPacket+1)
 	for {
@@ -149,7 +149,7 @@ func receiveAnnouncements(ctx context.Context, lans discovery.Multicast, found c
 	}
 }
 
-// session is a machine that waits, as seen from the other side.
+// session is the sender's connection to a waiting machine.
 type session struct {
 	conn  *tls.Conn
 	addr  string
@@ -157,7 +157,7 @@ type session struct {
 	names []string
 }
 
-// dial asks a machine which words it goes by. The connection ends with ctx.
+// dial connects to a machine and reads its salt and names. The connection is closed when ctx is done.
 func dial(ctx context.Context, addr string) (*session, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	raw, err := dialer.DialContext(ctx, "tcp", addr)
@@ -173,7 +173,7 @@ func dial(ctx context.Context, addr string) (*session, error) {
 
 func handshake(ctx context.Context, raw net.Conn) (*session, error) {
 	context.AfterFunc(ctx, func() { _ = raw.Close() })
-	// Nobody has vouched for the certificate: the words prove who is who, on this connection alone.
+	// The certificate is self-signed. The code authenticates both sides, bound to this connection.
 	conn := tls.Client(raw, &tls.Config{MinVersion: tls.VersionTLS13, InsecureSkipVerify: true})
 	if err := conn.SetDeadline(time.Now().Add(helloTimeout)); err != nil {
 		return nil, err
@@ -188,7 +188,7 @@ func handshake(ctx context.Context, raw net.Conn) (*session, error) {
 	return &session{conn: conn, addr: remoteIP(raw), salt: hello.Salt, names: hello.Names}, conn.SetDeadline(time.Time{})
 }
 
-// sendTo proves the words to a machine, has it prove them, and sends the configuration.
+// sendTo authenticates both sides with the code, and then sends the configuration.
 func (d Delivery) sendTo(s *session) error {
 	if err := s.conn.SetDeadline(time.Now().Add(sessionTimeout)); err != nil {
 		return err
@@ -212,7 +212,7 @@ func (d Delivery) sendTo(s *session) error {
 	return err
 }
 
-// roundTrip sends a message and returns the answer, if it is no refusal.
+// roundTrip sends a message and returns the response. It returns a refusal as an error.
 func (s *session) roundTrip(m message) (message, error) {
 	if err := send(s.conn, m); err != nil {
 		return message{}, fmt.Errorf("%s has hung up: look at its console: %w", s.addr, err)
@@ -221,7 +221,7 @@ func (s *session) roundTrip(m message) (message, error) {
 	switch {
 	case err != nil:
 		return message{}, fmt.Errorf("%s has hung up: look at its console: %w", s.addr, err)
-	case resp.Refused == InvalidConfig && m.Config != nil: // else anybody could have a sentence shown here
+	case resp.Refused == InvalidConfig && m.Config != nil: // only an authenticated machine's text is displayed
 		return message{}, fmt.Errorf("%s refuses: %w: %s", s.addr, resp.Refused, resp.Reason)
 	case resp.Refused != "":
 		return message{}, fmt.Errorf("%s refuses: %w", s.addr, resp.Refused)

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-edge/muster/p2p/discovery"
 )
 
-// A machine that waits is found by multicast DNS: whoever has words asks for the TXT record of this name, and the
-// machine answers with its port. The address is the one that the answer comes from.
+// The sender finds waiting machines by multicast DNS. It queries the TXT record of this name, and each machine responds
+// with its port. The machine's address is the source of the response.
 const (
 	service    = "_muster-pairing._tcp.local."
 	portPrefix = "port="
@@ -22,13 +22,12 @@ var mdnsQuery = discovery.TXTQuestion(service)
 func announcement(port uint16) []byte {
 	packet, err := discovery.TXTAnswer(service, portPrefix+strconv.Itoa(int(port)))
 	if err != nil {
-		panic("pairing: pack an answer: " + err.Error()) // all of it is ours and short
+		panic("pairing: pack an answer: " + err.Error()) // the input is internal and short
 	}
 	return packet
 }
 
-// parsePacket returns the port of a machine that waits, or 0 if somebody asks for one. Packets about anything else are
-// errors.
+// parsePacket returns the port in an announcement, or 0 for a query. It returns an error for unrelated packets.
 func parsePacket(packet []byte) (port uint16, err error) {
 	isQuery, text, err := discovery.ParseTXT(packet, service)
 	if isQuery || err != nil {
@@ -41,7 +40,7 @@ func parsePacket(packet []byte) (port uint16, err error) {
 	return 0, errors.New("about something else")
 }
 
-// broadcast sends to every LAN what belongs there.
+// broadcast sends a packet on every LAN.
 func broadcast(lans discovery.Multicast, packet func(port uint16) []byte) error {
 	var all error
 	for from, port := range lans.Ports() {

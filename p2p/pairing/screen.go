@@ -7,19 +7,19 @@ import (
 	"strings"
 )
 
-// Screen is what the console of a machine that waits has to say.
+// Screen is the content of a waiting machine's console.
 type Screen struct {
-	// Code are those that count; nil once the machine has its configuration.
+	// Code is the valid pairing code, or nil once the machine has its configuration.
 	Code Code
 	// Addresses and Port are where the machine can be reached from other networks.
 	Addresses []netip.Addr
 	Port      int
-	// Notice is what happened last, in a sentence: somebody typed a wrong word, the words are new. "" is nothing yet.
+	// Notice describes the latest event, such as a wrong attempt or a new code. It may be empty.
 	Notice string
 }
 
-// String returns all of it, at most 24 lines of 80 columns. The words stand below their QR code: what else the console
-// prints pushes the code away first.
+// String renders the screen in at most 24 lines of 80 columns. The words are below the QR code, so that other console
+// output scrolls the QR code away first.
 func (s Screen) String() string {
 	var out strings.Builder
 	if s.Code != nil {
@@ -39,7 +39,7 @@ func (s Screen) String() string {
 	return out.String()
 }
 
-// address is the first one, of IPv4 if there is any, with the port if that has to be said.
+// address returns the first address, preferring IPv4, with the port unless it is the default.
 func (s Screen) address() string {
 	first := slices.MinFunc(s.Addresses, netip.Addr.Compare)
 	if s.Port == Port {

@@ -28,45 +28,44 @@ import (
 )
 
 const (
-	// Port is where a machine waits, if it is free: the mesh's own number, which firewalls let through already.
+	// Port is the preferred port for pairing. It is the mesh's port, which firewalls already allow.
 	Port = 4847
 
-	// codeTTL is how long words count.
+	// codeTTL is how long a code is valid.
 	codeTTL = time.Hour
-	// maxAttempts is how many wrong words they survive.
+	// maxAttempts is the number of wrong attempts after which the code is replaced.
 	maxAttempts = 5
-	// maxCodes are remembered, so that whoever types words that count no more is told so.
+	// maxCodes is the number of codes that are remembered, so that an expired code is reported as such.
 	maxCodes = 5
 
-	// sessionTimeout is for one caller, from the first byte to the last.
+	// sessionTimeout bounds a whole connection.
 	sessionTimeout = time.Minute
-	// refreshInterval is how often the machine looks at its addresses, and at the age of the words.
+	// refreshInterval is how often the machine checks its addresses and the age of the code.
 	refreshInterval = 2 * time.Second
-	// badHandshakeNoticeInterval is how often the console says that something else than a pairing was spoken.
+	// badHandshakeNoticeInterval rate-limits console notices about failed TLS handshakes.
 	badHandshakeNoticeInterval = 10 * time.Second
 
 	maxConns = 32
 )
 
-// Options are how a machine waits. Show is required.
+// Options configures [Wait]. Show is required.
 type Options struct {
-	// Show is given what is to stand on the console: first, and whenever that changes. One call ends before the next
-	// begins.
+	// Show is called with the console's content, initially and on every change. Calls are serialized.
 	Show func(Screen)
-	// Validate says why this machine can do nothing with a configuration, which both consoles then show; the same words go
-	// on counting. Nil takes any.
+	// Validate returns an error if the machine cannot use a configuration. Both consoles show the error, and the code
+	// stays valid. Nil accepts any configuration.
 	Validate func(config []byte) error
 }
 
-// Wait shows six words and returns the configuration that whoever typed them has sent.
+// Wait displays a pairing code and returns the configuration that a sender with that code delivers.
 //
-// Until ctx ends the machine goes on listening, also after Wait has returned: whoever types the words once more learns
-// that they were used, and Show says so here. That is how a person notices that a stranger was faster. So let ctx live
-// while the machine installs itself.
+// The machine keeps listening until ctx is done, even after Wait has returned. A second use of the code is refused, and
+// reported to both the sender and Show. That is how a user notices that an attacker was faster, so keep ctx alive
+// during the installation.
 func Wait(ctx context.Context, opts Options) ([]byte, error) {
 	limiter := connlimit.New(maxConns, nil)
 	listener, err := limiter.Listen(ctx, "tcp", fmt.Sprintf(":%d", Port))
-	if errors.Is(err, syscall.EADDRINUSE) { // by an agent, or by an earlier Wait
+	if errors.Is(err, syscall.EADDRINUSE) { // by an agent or an earlier Wait
 		listener, err = limiter.Listen(ctx, "tcp", ":0")
 	}
 	if err != nil {
@@ -85,33 +84,33 @@ func Wait(ctx context.Context, opts Options) ([]byte, error) {
 	return s.wait(ctx)
 }
 
-// server is one that waits.
+// server is the machine's side of pairing.
 type server struct {
 	opts           Options
 	listener       *connlimit.Listener
 	lans           discovery.Multicast
 	tls            *tls.Config
 	salt           []byte
-	proofLimiter   *rate.Limiter // of judging proofs
+	proofLimiter   *rate.Limiter // rate-limits proof verification
 	mdnsThrottle   rate.Sometimes
 	noticeThrottle rate.Sometimes
 	accepted       chan []byte
 
 	mu             sync.Mutex
 	codes          []*issuedCode // newest first
-	failedAttempts int           // wrong ones since the newest
+	failedAttempts int           // against the newest code
 	screen         Screen
-	// pairedNotice says who sent the configuration, and who had the same words. It stays on the console whatever comes after:
-	// else a thief would type wrong words until it is gone.
+	// pairedNotice names the sender of the configuration and any client that reused the code. It stays on the console
+	// permanently; otherwise an attacker could displace it with wrong attempts.
 	pairedNotice string
 }
 
-// issuedCode is one set of words.
+// issuedCode is a code that this machine has displayed.
 type issuedCode struct {
 	code          Code
 	key           []byte
 	issuedAt      time.Time
-	invalidReason Refusal // why it counts no more; "" while it does
+	invalidReason Refusal // empty while the code is valid
 }
 
 func newServer(opts Options, listener *connlimit.Listener, lans discovery.Multicast) (*server, error) {
@@ -134,7 +133,8 @@ func newServer(opts Options, listener *connlimit.Listener, lans discovery.Multic
 	return s, nil
 }
 
-// newCertificate makes one because TLS wants one. Nobody checks it: the words prove who is who.
+// newCertificate returns the self-signed certificate that TLS requires. It is never verified; the code authenticates
+// both sides.
 func newCertificate() (tls.Certificate, error) {
 	public, private, err := ed25519.GenerateKey(nil)
 	if err != nil {
@@ -165,14 +165,15 @@ func (s *server) wait(ctx context.Context) ([]byte, error) {
 	}
 }
 
-// refreshLoop keeps addresses and words fresh until ctx ends, and then closes what the others wait on.
+// refreshLoop refreshes the addresses and the code until ctx is done. It then closes the sockets, which stops the other
+// goroutines.
 func (s *server) refreshLoop(ctx context.Context) {
 	ticker := time.NewTicker(refreshInterval)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
-			_, _ = s.listener.Close(), s.lans.Close() // nobody is left to hear of an error
+			_, _ = s.listener.Close(), s.lans.Close() // errors do not matter on shutdown
 			return
 		case <-ticker.C:
 			changed := s.lans.Refresh()
@@ -190,7 +191,7 @@ func (s *server) refreshLoop(ctx context.Context) {
 	}
 }
 
-// serveMDNS tells whoever asks on a LAN that a machine waits here.
+// serveMDNS responds to queries for waiting machines.
 func (s *server) serveMDNS() {
 	packet := make([]byte, maxPacket+1)
 	for {
@@ -201,7 +202,7 @@ func (s *server) serveMDNS() {
 		if port, err := parsePacket(packet[:n]); err != nil || port != 0 {
 			continue
 		}
-		s.mdnsThrottle.Do(func() { _ = broadcast(s.lans, announcement) }) // who does not hear it asks again
+		s.mdnsThrottle.Do(func() { _ = broadcast(s.lans, announcement) }) // the sender repeats its query
 	}
 }
 
@@ -212,7 +213,7 @@ func (s *server) accept(ctx context.Context, wg *sync.WaitGroup) {
 		case err == nil:
 		case ctx.Err() != nil:
 			return
-		default: // too many open files, say
+		default: // such as too many open files
 			_ = process.Sleep(ctx, refreshInterval)
 			continue
 		}
@@ -220,7 +221,7 @@ func (s *server) accept(ctx context.Context, wg *sync.WaitGroup) {
 	}
 }
 
-// serve speaks with one caller.
+// serve handles one connection.
 func (s *server) serve(ctx context.Context, raw *connlimit.Conn) {
 	from := remoteIP(raw)
 	conn := tls.Server(raw, s.tls)
@@ -240,7 +241,7 @@ func (s *server) serve(ctx context.Context, raw *connlimit.Conn) {
 	}
 	req, err := receive(conn, maxPreAuthMessage)
 	if err != nil {
-		return // it has words for another machine
+		return // the sender's code is for another machine
 	}
 	if s.proofLimiter.Wait(ctx) != nil {
 		return
@@ -251,17 +252,17 @@ func (s *server) serve(ctx context.Context, raw *connlimit.Conn) {
 	}
 	sent, err := receive(conn, maxMessage)
 	if err != nil {
-		return // the words count on, and the other console says that it broke off
+		return // the code stays valid, and the sender reports the failure
 	}
 	resp = s.acceptConfig(code, sent.Config, from)
-	_ = send(conn, resp) // else the other console says that it broke off
+	_ = send(conn, resp) // the sender reports a failure
 	if resp.Accepted {
 		s.accepted <- sent.Config
 	}
 }
 
-// reportBadHandshake says that somebody spoke something else: a port scan that hangs up is not worth a word, a recording that is
-// played again is.
+// reportBadHandshake shows a failed TLS handshake, such as a replay, on the console. It ignores port scans, which just
+// disconnect.
 func (s *server) reportBadHandshake(ctx context.Context, from string, err error) {
 	if ctx.Err() != nil || errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 		return
@@ -273,7 +274,7 @@ func (s *server) reportBadHandshake(ctx context.Context, from string, err error)
 	})
 }
 
-// names are the first words of all codes, by which the other side chooses among machines.
+// names returns the first word of each code, by which the sender selects a machine.
 func (s *server) names() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -284,7 +285,7 @@ func (s *server) names() []string {
 	return names
 }
 
-// verifyProof returns the code that a proof was made with, if it counts, and what to answer.
+// verifyProof returns the valid code that matches the proof, or nil, and the response to send.
 func (s *server) verifyProof(mac, binding []byte, from string) (*issuedCode, message) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -310,7 +311,7 @@ func (s *server) verifyProof(mac, binding []byte, from string) (*issuedCode, mes
 	return nil, message{Refused: WrongCode}
 }
 
-// acceptConfig makes a configuration this machine's, unless another one was faster.
+// acceptConfig validates and accepts a configuration, unless the code was used or expired in the meantime.
 func (s *server) acceptConfig(c *issuedCode, config []byte, from string) message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -335,7 +336,7 @@ func (s *server) acceptConfig(c *issuedCode, config []byte, from string) message
 	return message{Accepted: true}
 }
 
-// refuse says on this console that somebody knows words that count no more.
+// refuse reports on the console that a used or expired code was presented, and returns the refusal.
 func (s *server) refuse(c *issuedCode, from string) message {
 	if c.invalidReason == UsedCode {
 		sent, _, _ := strings.Cut(s.pairedNotice, "\n")
@@ -348,7 +349,7 @@ func (s *server) refuse(c *issuedCode, from string) message {
 	return message{Refused: c.invalidReason}
 }
 
-// expireCode ends the present words.
+// expireCode invalidates the current code and issues a new one.
 func (s *server) expireCode(notice string) {
 	s.codes[0].invalidReason = ExpiredCode
 	s.issueCode(notice)
@@ -362,7 +363,7 @@ func (s *server) issueCode(notice string) {
 	s.updateScreen(notice)
 }
 
-// updateScreen changes what stands on the console. Whoever calls it holds mu.
+// updateScreen redraws the console. The caller must hold s.mu.
 func (s *server) updateScreen(notice string) {
 	s.screen.Notice, s.screen.Code = strings.Trim(s.pairedNotice+"\n"+notice, "\n"), nil
 	if current := s.codes[0]; current.invalidReason == "" {

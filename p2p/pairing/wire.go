@@ -15,20 +15,21 @@ import (
 
 const (
 	version = 1
-	// maxPreAuthMessage bounds a message of somebody who has proved nothing, maxMessage one with a configuration, in bytes.
+	// maxPreAuthMessage bounds a message from an unauthenticated peer, and maxMessage one with a configuration, in
+	// bytes.
 	maxPreAuthMessage = 4 << 10
 	maxMessage        = maxConfigSize/3*4 + maxPreAuthMessage // base64
 	maxConfigSize     = 2 << 20
 	maxReasonLen      = 500
 )
 
-// message is all that the two say to each other inside TLS, in this order:
+// message is the only message type. The exchange inside TLS is:
 //
-//	machine   salt, names           what the key is made with; the first words that it goes by
+//	machine   salt, names           the salt of the key; the first word of each code
 //	sender    proof
 //	machine   proof, or refused
 //	sender    configuration
-//	machine   taken, or refused     with a reason
+//	machine   accepted, or refused  with a reason
 type message struct {
 	Version  int      `json:"version"`
 	Salt     []byte   `json:"salt,omitempty"`
@@ -40,7 +41,7 @@ type message struct {
 	Reason   string   `json:"reason,omitempty"`
 }
 
-// Refusal is why a machine takes no configuration. Both consoles say it.
+// Refusal is the reason why a machine rejected a configuration. Both consoles show it.
 type Refusal string
 
 // Reasons for which a machine refuses a configuration.
@@ -71,7 +72,7 @@ func send(w io.Writer, m message) error {
 	return wire.WriteMessage(w, m)
 }
 
-// receive reads one message. The two speak in turns, so nothing is behind it.
+// receive reads one message. The sides alternate, so buffering cannot consume a later one.
 func receive(r io.Reader, limit int) (m message, err error) {
 	if err := wire.ReadMessage(bufio.NewReader(r), limit, &m); err != nil {
 		return message{}, err
@@ -87,7 +88,7 @@ func truncateReason(reason string) string {
 	return strings.ToValidUTF8(reason[:min(len(reason), maxReasonLen)], "")
 }
 
-// side is who proves, so that no proof can be sent back as one's own.
+// side identifies the prover, so that a proof cannot be reflected.
 type side string
 
 const (
@@ -95,7 +96,8 @@ const (
 	senderSide  side = "sender"
 )
 
-// proof shows that a side knows the key, on the one connection that has this binding.
+// proof returns the HMAC by which a side proves that it knows key. It is valid only on the connection with this
+// binding.
 func proof(key []byte, by side, binding []byte) []byte {
 	mac := hmac.New(sha256.New, key)
 	mac.Write(identity.SignedFields("muster pairing proof v1", string(by), string(binding)))
