@@ -10,49 +10,44 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// PeerInfo is what a node says about itself to whom it has admitted.
+// PeerInfo is what a node reports about itself to admitted peers.
 type PeerInfo struct {
-	Site       string // "" : no site yet; at most 64 bytes
+	Site       string // empty if the node has no site yet; at most 64 bytes
 	Generation uint64
 }
 
 var (
-	// ErrAuthFailed means that a peer without a record did not prove that it
-	// knows the token.
+	// ErrAuthFailed means that a peer without an enrolment record did not prove that it knows the token.
 	ErrAuthFailed = errors.New(
 		"neither a member nor a knower of the token (another token, network_id or enrolment epoch)")
-	// ErrClosedByPeer means that the other end closed before it greeted: it does not
-	// know us as a member and our proof did not convince it, or it revoked us.
+	// ErrClosedByPeer means that the peer closed the connection before it sent its info. Either it does not know this
+	// node as a member and rejected the proof, or it has revoked this node.
 	ErrClosedByPeer = errors.New(
 		"the other end refuses us (another token, network_id or enrolment epoch, or we are revoked there)")
-	// ErrBadProtocol means that the peer speaks something else, or damaged.
+	// ErrBadProtocol means that the peer uses another protocol or sent a malformed message.
 	ErrBadProtocol = errors.New("not a Muster node of this protocol version")
 
-	// ErrTokenReplaced means that the peer proved a token which another has
-	// replaced, or that it says so of ours.
+	// ErrTokenReplaced means that the peer proved a token that has been rotated, or reports that ours has been.
 	ErrTokenReplaced = errors.New("the token was replaced by another (`muster token rotate`)")
-	// ErrRevokedByPeer means that the other end says that this node is revoked.
+	// ErrRevokedByPeer means that the peer reports this node as revoked.
 	ErrRevokedByPeer = errors.New("the other end says that this node was revoked")
 
-	// errNoHello means that a dialer went before it said anything, as one does that
-	// only asks who is there (see Paths.Probe).
+	// errNoHello means that a dialer disconnected before its hello, as a probe does (see [Paths.Probe]).
 	errNoHello = errors.New("left without a word")
 )
 
-// handshake is one end of admission, without the connection that carries it.
+// handshake is one side of the admission protocol, independent of the transport.
 type handshake struct {
 	role          admissionRole
-	local, remote peer.ID // as TLS authenticated them
+	local, remote peer.ID // authenticated by TLS
 	binding       []byte  // see transcript
 	keys          enrolmentKeys
 	remoteStatus  identity.MembershipStatus // of remote
 	localInfo     infoMessage
 }
 
-// run speaks admission over rw and returns the other end's greeting. An error
-// means that nothing but hellos and perhaps a proof was given away. The proof
-// is always sent when a key is held, because the other end may know less of us
-// than we of it.
+// run performs the handshake over rw and returns the peer's info. A failed handshake discloses only the hellos and
+// possibly a proof. A side that holds a key always sends its proof, because the peer may not know that it is a member.
 func (h handshake) run(rw io.ReadWriter) (infoMessage, error) {
 	if _, err := identity.PublicKey(h.remote); err != nil {
 		return infoMessage{}, err
@@ -110,8 +105,8 @@ func (h handshake) listen(rw io.ReadWriter, local []byte) (infoMessage, error) {
 	return readInfoMessage(rw)
 }
 
-// authenticate reads the other end's proof. A member needs none, nor does an operator: TLS
-// has shown that it holds the key of its identity.
+// authenticate reads and checks the peer's proof. Members and users need no valid proof, because TLS has authenticated
+// their identity.
 func (h handshake) authenticate(r io.Reader, t transcript, prover admissionRole) error {
 	proof, err := readFrame(r)
 	if err != nil {
@@ -134,24 +129,24 @@ func (h handshake) authenticate(r io.Reader, t transcript, prover admissionRole)
 	return ErrAuthFailed
 }
 
-// replacedError is ErrTokenReplaced with the key that was proved.
+// replacedError wraps ErrTokenReplaced with the key that the peer proved.
 type replacedError struct{ key [32]byte }
 
 func (*replacedError) Error() string { return ErrTokenReplaced.Error() }
 func (*replacedError) Unwrap() error { return ErrTokenReplaced }
 
-// refuse tells a dialer that belonged here once why it does not now; a stranger
-// is told nothing. It returns err.
+// refuse sends the reason to a dialer that is revoked or has a rotated token, and nothing to any other dialer. It
+// returns err.
 func (h handshake) refuse(w io.Writer, t transcript, err error) error {
 	switch replaced, ok := errors.AsType[*replacedError](err); {
 	case ok:
-		// Proved with the key that they know: who does not know it cannot send
-		// the machines of a site away from it.
+		// Authenticate the refusal with the old key, so that an attacker without it cannot turn machines away from
+		// their site.
 		_ = writeFrame(w, t.encodeProof(&replaced.key, roleListener), encodeRefusal(refusedToken))
 	case errors.Is(err, identity.ErrRevoked):
 		_ = writeFrame(w, t.encodeProof(nil, roleListener), encodeRefusal(refusedIdentity))
 	}
-	return err // whether they heard it changes nothing
+	return err // delivery of the refusal is best effort
 }
 
 func readHello(r io.Reader, from admissionRole) ([]byte, error) {
@@ -184,7 +179,7 @@ func readInfoMessage(r io.Reader) (infoMessage, error) {
 	return s, nil
 }
 
-// wrapNoHello reads the end of the stream before the other end's hello, as seen by ours.
+// wrapNoHello classifies an error that occurred before the peer's hello. local is this side's role.
 func wrapNoHello(local admissionRole, err error) error {
 	if local == roleListener && !errors.Is(err, errFrameTooLong) {
 		return fmt.Errorf("%w: %w", errNoHello, err)
@@ -192,7 +187,7 @@ func wrapNoHello(local admissionRole, err error) error {
 	return wrapClosed(err)
 }
 
-// wrapClosed reads the end of the stream before the greetings as what it means there.
+// wrapClosed classifies an I/O error that occurred before the info messages were exchanged.
 func wrapClosed(err error) error {
 	if errors.Is(err, errFrameTooLong) {
 		return fmt.Errorf("%w: %w", ErrBadProtocol, err)

@@ -10,8 +10,8 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// admitConn returns the connection once its two ends accept each other. Over TCP they have done so behind TLS; over QUIC they
-// do so here, on the first stream.
+// admitConn returns conn once both ends have accepted each other. TCP connections were admitted right after TLS; QUIC
+// connections are admitted here, on their first stream.
 func (g *gate) admitConn(
 	ctx context.Context, conn transport.CapableConn, role admissionRole,
 ) (transport.CapableConn, error) {
@@ -29,12 +29,12 @@ func (g *gate) admitConn(
 	if err != nil {
 		return nil, err
 	}
-	// All is said; a stream that ends badly cannot unsay it.
+	// The handshake is complete, so an error from Close does not matter.
 	_ = first.stream.Close()
 	return &admittedConn{conn, admitted}, nil
 }
 
-// quicAdmissionConn has admission spoken on the first stream of a connection.
+// quicAdmissionConn runs admission on the first stream of a connection.
 type quicAdmissionConn struct {
 	transport.CapableConn
 	stream network.MuxedStream
@@ -58,8 +58,7 @@ func (c *quicAdmissionConn) binding() ([]byte, error) {
 	return nil, errors.New("channel binding: not over QUIC")
 }
 
-// muxer is yamux that remembers the connection below it: the muxer is the last that sees it,
-// and what it returns is the first that we see.
+// muxer wraps yamux to keep a reference to the underlying tlsConn, which libp2p does not expose after the upgrade.
 type muxer struct{ network.Multiplexer }
 
 func (m muxer) NewConn(c net.Conn, server bool, scope network.PeerScope) (network.MuxedConn, error) {

@@ -6,13 +6,14 @@ import (
 	"sync"
 )
 
-// bootstrapAddrs are where the bootstrap addresses led of late, names resolved.
+// bootstrapAddrs holds the IP addresses that bootstrap addresses recently resolved to.
 type bootstrapAddrs struct {
 	mu    sync.Mutex
 	addrs []netip.Addr
 }
 
-// maxBootstrapAddrs is more than anybody configures. A name may have other addresses each time.
+// maxBootstrapAddrs exceeds any realistic configuration. The limit exists because a name may resolve differently each
+// time.
 const maxBootstrapAddrs = 64
 
 func (b *bootstrapAddrs) add(ip netip.Addr) {

@@ -12,12 +12,12 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-// connManager keeps one to each peer that works: it merges what is double, and closes what is dead.
+// connManager keeps one working connection per peer by closing duplicate and dead connections.
 type connManager struct {
 	network    network.Network
 	log        *slog.Logger
 	tasks      *TaskGroup
-	duplicates chan struct{} // a peer has more than one connection
+	duplicates chan struct{} // signals that a peer has several connections
 }
 
 func newConnManager(n network.Network, log *slog.Logger, t *TaskGroup) *connManager {
@@ -26,14 +26,14 @@ func newConnManager(n network.Network, log *slog.Logger, t *TaskGroup) *connMana
 	return c
 }
 
-// onOpened looks at what a peer had before this connection: it may have lost it. Dials
-// that crossed are left to mergeOnce.
+// onOpened checks the liveness of the peer's older connections, because the peer may have lost them. Simultaneous dials
+// are left to mergeOnce.
 func (m *connManager) onOpened(c network.Conn) {
 	all := m.network.ConnsToPeer(c.RemotePeer())
 	if len(all) > 1 {
 		select {
 		case m.duplicates <- struct{}{}:
-		default: // already said
+		default: // already signalled
 		}
 	}
 	for _, old := range all {
@@ -44,15 +44,14 @@ func (m *connManager) onOpened(c network.Conn) {
 }
 
 const (
-	// Two nodes that find each other at the same instant end up with two
-	// connections. They are merged after mergeDelay, when the swarm has settled
-	// on one for its streams, and by force after mergeTimeout.
+	// Two nodes that dial each other simultaneously end up with two connections. The extra one is closed after
+	// mergeDelay if it has no streams, and after mergeTimeout in any case.
 	mergeDelay   = 2 * time.Second
 	mergeTimeout = 30 * time.Second
 )
 
-// mergeLoop closes connections that a peer has beyond the first. Only the
-// end with the smaller ID does, lest each end closes the one the other keeps.
+// mergeLoop closes duplicate connections. Only the side with the smaller ID does so; otherwise each side could close
+// the connection that the other keeps.
 func (m *connManager) mergeLoop() {
 	since := map[peer.ID]time.Time{}
 	timer := time.NewTimer(mergeDelay)
@@ -72,8 +71,8 @@ func (m *connManager) mergeLoop() {
 	}
 }
 
-// mergeOnce reports whether connections are left to be merged later. since holds
-// when each peer was first seen with more than one.
+// mergeOnce closes duplicate connections and reports whether any remain. since records when each peer was first seen
+// with duplicates.
 func (m *connManager) mergeOnce(since map[peer.ID]time.Time, now time.Time) (again bool) {
 	duplicated := map[peer.ID]bool{}
 	for _, p := range m.network.Peers() {
@@ -103,8 +102,7 @@ func (m *connManager) mergeOnce(since map[peer.ID]time.Time, now time.Time) (aga
 	return again
 }
 
-// preferredConn is one that goes through nobody else, of these the one with the
-// most streams, and of equals the oldest.
+// preferredConn returns the connection to keep. It prefers direct to relayed, then more streams, then the oldest.
 func preferredConn(conns []network.Conn) network.Conn {
 	best := conns[0]
 	for _, c := range conns[1:] {
@@ -123,36 +121,36 @@ func preferredConn(conns []network.Conn) network.Conn {
 }
 
 const (
-	// staleConnTimeout is for the older connections of a peer that connects again. What
-	// mergeOnce chooses from has answered.
+	// staleConnTimeout is the liveness timeout for the older connections of a peer that reconnects. It is shorter than
+	// mergeDelay, so mergeOnce chooses only among live connections.
 	staleConnTimeout = mergeDelay / 2
-	// networkChangeTimeout is for connections without a second. What is slower carries no Raft.
+	// networkChangeTimeout is the liveness timeout after a network change. A slower connection cannot carry Raft.
 	networkChangeTimeout = 3 * time.Second
 )
 
-// checkAll asks every peer whether it is still there.
+// checkAll checks the liveness of every connection.
 func (m *connManager) checkAll() {
 	for _, c := range m.network.Conns() {
 		m.checkLiveness(c, networkChangeTimeout)
 	}
 }
 
-// checkLiveness closes a connection whose other end stays silent. An empty stream is enough: whoever
-// takes one speaks first (multistream), before any protocol and its access.
+// checkLiveness closes c unless the peer responds within timeout. An empty stream is enough, because the accepting side
+// sends the multistream header first, before any protocol or access check.
 func (m *connManager) checkLiveness(c network.Conn, timeout time.Duration) {
 	m.tasks.Go(func() {
 		timer := time.AfterFunc(timeout, func() {
 			m.log.Debug("connection is dead", "peer", c.RemotePeer().String(), "addr", c.RemoteMultiaddr().String())
-			_ = c.Close() // and with it the stream
+			_ = c.Close() // also closes the stream
 		})
 		defer timer.Stop()
 		s, err := c.NewStream(m.tasks.Ctx)
 		if err != nil {
-			return // it has ended, or a limit speaks
+			return // closed, or a resource limit was reached
 		}
 		defer func() { _ = s.Close() }()
-		if s.CloseWrite() == nil { // QUIC shows a stream with its first frame
-			_, _ = s.Read(make([]byte, 1)) // a reset is an answer, too
+		if s.CloseWrite() == nil { // a QUIC peer sees a stream only with its first frame
+			_, _ = s.Read(make([]byte, 1)) // a reset also proves liveness
 		}
 	})
 }

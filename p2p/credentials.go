@@ -9,30 +9,30 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// credentials are the tokens that this node goes by: what it proves to others, and what newcomers have to prove to it.
+// credentials holds the tokens that this node proves to peers and that joining nodes must prove to it.
 type credentials struct {
 	mu             sync.Mutex
 	networks       token.Networks
-	keys           enrolmentKeys   // of networks
-	bootstrapPeers map[peer.ID]int // attempts with another token than the present one and back; see Paths.Meet
+	keys           enrolmentKeys   // derived from networks
+	bootstrapPeers map[peer.ID]int // attempt counter that selects the token; see tokenIndexFor
 }
 
-// enrolmentKeys are what newcomers prove, by whichever token they have.
+// enrolmentKeys are the keys of the current and previous tokens for one handshake.
 type enrolmentKeys struct {
 	epoch      uint64
-	tokenIndex int       // 0 for the present one, n for the nth before it
-	current    *[32]byte // nil if this end holds none
+	tokenIndex int       // 0 for the current token, n for the nth previous one
+	current    *[32]byte // nil if this side has no token
 	previous   [][32]byte
 }
 
 const (
-	// previousTokenEpoch is that of whoever was asked with a former token.
+	// previousTokenEpoch is the epoch of a peer that was dialled with a previous token.
 	previousTokenEpoch = math.MaxUint64
-	// userEpoch is that of an operator, whom no token lets in.
+	// userEpoch is the epoch of a user, who is admitted without a token.
 	userEpoch = previousTokenEpoch - 1
 )
 
-// maxBootstrapPeers is more than anybody configures.
+// maxBootstrapPeers exceeds any realistic configuration.
 const maxBootstrapPeers = 64
 
 func newCredentials(n token.Networks) *credentials {
@@ -41,7 +41,7 @@ func newCredentials(n token.Networks) *credentials {
 
 func enrolmentKeysOf(n token.Networks) enrolmentKeys {
 	if n.Current.IsZero() {
-		return enrolmentKeys{} // an operator's
+		return enrolmentKeys{} // a user's host
 	}
 	current := n.Current.EnrolmentKey()
 	keys := enrolmentKeys{epoch: n.Epoch, current: &current}
@@ -51,14 +51,15 @@ func enrolmentKeysOf(n token.Networks) enrolmentKeys {
 	return keys
 }
 
-// current returns what the last replace was given.
+// current returns the networks that were set last.
 func (c *credentials) current() token.Networks {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.networks
 }
 
-// replace returns what was there before and, if the present token is another now, who was met.
+// replace sets the networks and returns the old ones. If the current token changed, it also returns the bootstrap
+// peers.
 func (c *credentials) replace(n token.Networks) (before token.Networks, bootstrapped []peer.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,7 +69,7 @@ func (c *credentials) replace(n token.Networks) (before token.Networks, bootstra
 		return before, nil
 	}
 	for p, attempt := range c.bootstrapPeers {
-		// its token is one rotation older now: number t has become t+1, see tokenIndexFor
+		// The peer's token is now one rotation older: index t becomes t+1. See tokenIndexFor.
 		c.bootstrapPeers[p] = (2*tokenIndexFor(attempt) + 1) % (2 * max(1, len(c.keys.previous)))
 		bootstrapped = append(bootstrapped, p)
 	}
@@ -83,7 +84,7 @@ func (c *credentials) addBootstrapPeer(p peer.ID) {
 	}
 }
 
-// isBootstrapPeer tells whether meet was given a peer.
+// isBootstrapPeer reports whether p was added with addBootstrapPeer.
 func (c *credentials) isBootstrapPeer(p peer.ID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -91,8 +92,8 @@ func (c *credentials) isBootstrapPeer(p peer.ID) bool {
 	return bootstrapped
 }
 
-// tokenIndexFor returns which token an attempt is made with: the present one (0) each second
-// time, as a refusal may have had another reason, and in between the former ones.
+// tokenIndexFor returns the token to use for an attempt. Even attempts use the current token (0), because a refusal may
+// have had another cause. Odd attempts go through the previous tokens.
 func tokenIndexFor(attempt int) int {
 	if attempt%2 == 0 {
 		return 0
@@ -100,7 +101,7 @@ func tokenIndexFor(attempt int) int {
 	return (attempt + 1) / 2
 }
 
-// recordRefusal has a meeting asked with another token the next time.
+// recordRefusal makes the next dial of a bootstrap peer use another token.
 func (c *credentials) recordRefusal(by peer.ID, token int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -109,8 +110,8 @@ func (c *credentials) recordRefusal(by peer.ID, token int) {
 	}
 }
 
-// keysFor returns what to prove to others, and what they have to. A stranger that this
-// node dials may be one of its meetings; "" is for everybody else.
+// keysFor returns the keys for a handshake. unknownPeer is the non-member being dialled, which may be a bootstrap peer
+// that needs a previous token, or "" in all other cases.
 func (c *credentials) keysFor(unknownPeer peer.ID) enrolmentKeys {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -12,26 +12,25 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-// minTCPDelay is how long QUIC is tried alone, at least. A connection lasts for weeks, and over TCP an idle one costs
-// about three times the bytes (keepalives, and an acknowledgement of its own for every message); where UDP is blocked
-// this much is lost once. go-libp2p's own 30 ms on a LAN are less than a handshake takes on a box that has just been
-// switched on.
+// minTCPDelay is QUIC's minimum head start over TCP. Connections last for weeks, and an idle one costs about three
+// times the bytes over TCP (keepalives, and a separate ACK per message). Where UDP is blocked, the delay is paid once.
+// go-libp2p's default of 30 ms on a LAN is shorter than a handshake on a machine that has just booted.
 const minTCPDelay = 2 * time.Second
 
-// maxTCPDelay leaves time for TCP, and after as much again for a relay, within DialTimeout.
+// maxTCPDelay leaves time within DialTimeout for TCP and, after the same delay again, for a relay.
 const maxTCPDelay = 5 * time.Second
 
-// dialRanker ranks addresses as go-libp2p does, and holds TCP and relays back where there is QUIC. On a machine that is
-// busy QUIC gets more time, by what its last handshakes took: else TCP is there first on most connections.
+// dialRanker ranks addresses like go-libp2p, but delays TCP and relays if there is a QUIC address. The delay grows with
+// the duration of recent handshakes; otherwise TCP would usually win on a busy machine.
 type dialRanker struct {
-	meanHandshake atomic.Int64 // a mean of the last handshakes over QUIC, in ns
+	meanHandshake atomic.Int64 // moving average of QUIC handshakes, in ns
 }
 
 func (r *dialRanker) observe(elapsed time.Duration) {
 	r.meanHandshake.Store((r.meanHandshake.Load() + int64(elapsed)) / 2)
 }
 
-// tcpDelay is three times the mean: few handshakes take longer.
+// tcpDelay returns three times the mean, within bounds. Few handshakes take longer.
 func (r *dialRanker) tcpDelay() time.Duration {
 	return min(max(3*time.Duration(r.meanHandshake.Load()), minTCPDelay), maxTCPDelay)
 }
@@ -45,7 +44,7 @@ func (r *dialRanker) rank(addrs []multiaddr.Multiaddr) []network.AddrDelay {
 	for i := range ranked {
 		switch {
 		case address.IsCircuit(ranked[i].Addr):
-			ranked[i].Delay += 2 * timeout // what a relay carries is paid for three times: at both ends and in the middle
+			ranked[i].Delay += 2 * timeout // relayed traffic loads three nodes: both ends and the relay
 		case !address.IsQUIC(ranked[i].Addr):
 			ranked[i].Delay += timeout
 		}

@@ -1,25 +1,25 @@
-// Package p2p is the mesh's host: libp2p with a gate in front, so that nodes which were given the same token can speak
-// to each other and nobody else can. It knows nothing of sites' decisions beyond what its callers tell it; those live
-// in p2p/ledger.
+// Package p2p is the mesh's host: libp2p with admission control, so that only nodes with the same token can
+// communicate. It knows about a site's state only through its callers; that state lives in p2p/ledger.
 //
-// # From the bottom up
+// # Layers
 //
-//   - Below it, package token derives every key from the one secret line, package identity has the node's own key, and
-//     package address reads where a node can be reached.
-//   - A [Host] only has connections to peers that have proved that they belong (admission.go). Each protocol says
-//     whether it is for members or for newcomers too ([Access]).
-//   - [Paths] are the ways between the host and others, relays included, and [Topology] say who stays connected to
-//     whom in a large site.
-//   - Above it, package discovery finds peers and dials them, package facts keeps what each node says about itself, and
-//     package membership says who is alive and carries the facts.
+//   - Below this package, token derives every key from the shared secret, identity holds the node's own key, and
+//     address parses node addresses.
+//   - A [Host] has connections only to authenticated peers (admission.go). Each protocol declares whether it is for
+//     members only or also for joining nodes ([Access]).
+//   - [Paths] manages the routes to peers, including relays. [Topology] defines which nodes stay connected in a large
+//     site.
+//   - Above this package, discovery finds and dials peers, facts stores each node's self-reported state, and membership
+//     tracks liveness and spreads facts.
 //
-// # Promises
+// # Guarantees
 //
-//   - A stranger learns nothing but that something speaks TLS here: no protocol, identify included, runs before
-//     admission.
-//   - Whoever is not admitted yet costs little, whatever he sends, and keeps nobody else out (package connlimit, preauth.go).
-//   - Every decoder has a limit, and malformed input changes nothing.
-//   - Whoever starts a goroutine here, or in a package below, waits for it in its Close.
+//   - An unauthenticated peer learns only that the port serves TLS. No protocol runs before admission, not even
+//     identify.
+//   - An unauthenticated peer uses few resources, whatever it sends, and cannot lock out others (package connlimit,
+//     preauth.go).
+//   - Every decoder has a size limit, and malformed input changes no state.
+//   - In this package and its subpackages, a type that starts a goroutine waits for it in Close.
 //
-// The wire formats are in docs/PROTOCOL.md, with vectors in testdata.
+// The wire formats are in docs/PROTOCOL.md, with test vectors in testdata.
 package p2p

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-// Until a TLS handshake over QUIC ends, quic-go holds up to 16 KiB of it, in pieces as small as the sender likes: 2 MB of
-// memory. A node dials 16 others at a time, so about as many dial it.
+// During a TLS handshake, quic-go buffers up to 16 KiB in fragments as small as the sender chooses, which can take 2 MB
+// of memory. A node dials 16 peers at a time, so about as many dial it.
 const (
 	maxHandshakes      = 32
 	maxHandshakesPerIP = 16
@@ -21,15 +21,14 @@ const (
 
 var errTooManyHandshakes = errors.New("too many handshakes over QUIC at once")
 
-// resourceManager are libp2p's resource manager, with places of their own for QUIC connections of which nobody knows yet whose
-// they are.
+// resourceManager extends libp2p's resource manager with a separate limit for inbound QUIC handshakes.
 type resourceManager struct {
 	network.ResourceManager
 	allowlist  *rcmgr.Allowlist // see Paths.ReserveSlots
 	handshakes *Limiter
 }
 
-// OpenConnection is called by each transport before anything is kept of a connection.
+// OpenConnection is called by each transport before it allocates state for a connection.
 func (r *resourceManager) OpenConnection(
 	dir network.Direction, usesFile bool, addr multiaddr.Multiaddr,
 ) (network.ConnManagementScope, error) {
@@ -46,7 +45,7 @@ func (r *resourceManager) OpenConnection(
 	return &handshakeScope{scope, sync.OnceFunc(release)}, nil
 }
 
-// handshakeScope has its place until it is known who came, or that nobody did.
+// handshakeScope holds a handshake slot until the peer is identified or the connection closes.
 type handshakeScope struct {
 	network.ConnManagementScope
 	release func()

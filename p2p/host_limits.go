@@ -16,17 +16,16 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-// The resource manager's limits, for a full mesh of at most MaxMembers. They are
-// backstops: the door keeps strangers to maxPreAuthConns, and what costs the site more than
-// memory has limits of its own, for each member too.
+// Resource manager limits for a full mesh of up to MaxMembers nodes. They are backstops: unauthenticated peers are
+// limited to maxPreAuthConns, and operations that cost more than memory have their own limits, also per member.
 const (
 	MaxMembers = 1000
 
 	connsPerPeer       = 8       // QUIC and TCP from both ends, and a reconnect at the same time
 	streamsPerPeer     = 512     // gossip, Raft, facts and enrolment use a dozen
-	streamsPerProtocol = 64      // of these, by one protocol: as many questions of others a member passes on
+	streamsPerProtocol = 64      // per peer; bounds the requests that a member forwards for others
 	connsPerIP         = 256     // a branch office behind one address
-	maxMemory          = 1 << 30 // bytes; what streams may buffer on a bad day
+	maxMemory          = 1 << 30 // bytes; worst case for stream buffers
 	newConnsPerIP      = 10      // per second, sustained
 	newConnsBurst      = 256     // a branch office after a power cut
 )
@@ -43,8 +42,7 @@ func newResourceManager() (*resourceManager, error) {
 			FD:              2 * MaxMembers,
 			Memory:          maxMemory,
 		},
-		// Connections whose TLS handshake has not ended. Those from where members are
-		// have places of their own, see ReserveSlots.
+		// Connections that are still in the TLS handshake. Members' addresses have separate slots; see ReserveSlots.
 		Transient: rcmgr.ResourceLimits{
 			Conns:        512,
 			ConnsInbound: 256,
@@ -55,8 +53,8 @@ func newResourceManager() (*resourceManager, error) {
 			Conns:   connsPerPeer,
 			Streams: streamsPerPeer,
 		},
-		// Libp2p resets a stream beyond the limit before it reads any of it. A relay has a stream for each connection
-		// through it.
+		// libp2p resets a stream over the limit without reading it. Relays are exempt, because they need a stream per
+		// relayed connection.
 		ProtocolPeerDefault: rcmgr.ResourceLimits{StreamsInbound: streamsPerProtocol},
 		ProtocolPeer: map[protocol.ID]rcmgr.ResourceLimits{
 			circuit.ProtoIDv2Hop:  {StreamsInbound: rcmgr.Unlimited},
@@ -95,13 +93,13 @@ func newResourceManager() (*resourceManager, error) {
 	}, nil
 }
 
-// isAllowlisted tells whether an address is one of those that [Paths.ReserveSlots] was given.
+// isAllowlisted reports whether an address was reserved with [Paths.ReserveSlots].
 func (r *resourceManager) isAllowlisted(from multiaddr.Multiaddr) bool {
 	return !address.IsCircuit(from) && r.allowlist.Allowed(from)
 }
 
-// ReserveSlots keeps places for members' connections from where they are, whoever holds those
-// for connections of which nothing is known yet. It replaces what was said before.
+// ReserveSlots allowlists members' addresses, so that members can connect even if unauthenticated peers hold all slots.
+// It replaces the previous list.
 func (ps *Paths) ReserveSlots(known []peer.AddrInfo, members []peer.ID) {
 	wanted := map[string]multiaddr.Multiaddr{}
 	for _, info := range known {
@@ -110,7 +108,7 @@ func (ps *Paths) ReserveSlots(known []peer.AddrInfo, members []peer.ID) {
 		}
 		addrs := slices.Clone(info.Addrs)
 		for _, conn := range ps.host.inner.Network().ConnsToPeer(info.ID) {
-			addrs = append(addrs, conn.RemoteMultiaddr()) // its router's
+			addrs = append(addrs, conn.RemoteMultiaddr()) // may be its NAT's address
 		}
 		for _, addr := range addrs {
 			ip := address.IP(addr)

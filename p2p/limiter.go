@@ -11,9 +11,8 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// Limiter bounds what a node does for others at a time: all of them together, and
-// each, so that one that floods keeps nobody else from being served. Who that is, a
-// peer or an address, is any value that can be compared.
+// Limiter bounds concurrent work in total and per key, so that one flooding client cannot starve the others. A key is
+// any comparable value, such as a peer ID or an address.
 type Limiter struct {
 	maxTotal, maxPerKey int
 
@@ -22,12 +21,12 @@ type Limiter struct {
 	perKey map[any]int
 }
 
-// NewLimiter returns one for that many things at a time, and for so many of each.
+// NewLimiter returns a Limiter with the given total and per-key limits.
 func NewLimiter(maxTotal, maxPerKey int) *Limiter {
 	return &Limiter{maxTotal: maxTotal, maxPerKey: maxPerKey, perKey: map[any]int{}}
 }
 
-// Acquire returns false when too much is in hand already, for all or for that one.
+// Acquire takes a slot for key. It returns false if the total or the per-key limit is reached.
 func (l *Limiter) Acquire(key any) (release func(), ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,34 +45,33 @@ func (l *Limiter) Acquire(key any) (release func(), ok bool) {
 	}, true
 }
 
-// InUse returns how much is in hand for one.
+// InUse returns the number of slots that key holds.
 func (l *Limiter) InUse(key any) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.perKey[key]
 }
 
-// MessageLimiter bounds what a node holds of messages that peers begin and never end, or that wait to be taken. Small
-// ones have a limit through that of streams: so whoever takes all places for large ones keeps no ordinary question from
-// being read.
+// MessageLimiter bounds the memory used by messages that are incomplete or waiting to be handled. Small messages are
+// bounded only by the stream limits, so a peer that holds all slots for large messages cannot block ordinary requests.
 type MessageLimiter struct{ large *Limiter }
 
 const (
 	maxSmallMessageSize = 16 << 10
-	// Large messages are rare: the founding of a site of fifty, a secret for hundreds of nodes.
+	// Large messages are rare: the bootstrap of a fifty-node site, or a secret for hundreds of nodes.
 	maxLargeMessages        = 8
 	maxLargeMessagesPerPeer = 2
 )
 
-// NewMessageLimiter returns one for the messages of one package.
+// NewMessageLimiter returns a MessageLimiter. Each package uses its own.
 func NewMessageLimiter() MessageLimiter {
 	return MessageLimiter{NewLimiter(maxLargeMessages, maxLargeMessagesPerPeer)}
 }
 
 var errTooManyLargeMessages = errors.New("too many large messages are not at their end yet")
 
-// Read reads the one message that a peer sends on a stream, of so many bytes at most. A large one has its place until
-// take returns.
+// Read reads one message of at most limit bytes from s and passes it to handle. A large message holds its slot until
+// handle returns.
 func (l MessageLimiter) Read(s network.Stream, limit int, handle func([]byte) error) error {
 	in := bufio.NewReader(s)
 	size, err := wire.ReadSize(in, limit)
@@ -92,7 +90,7 @@ func (l MessageLimiter) Read(s network.Stream, limit int, handle func([]byte) er
 	return handle(raw)
 }
 
-// acquire takes a place for a message of that size in bytes. It is called before anything behind the size is read.
+// acquire takes a slot if size, in bytes, is that of a large message. Call it before reading the body.
 func (l MessageLimiter) acquire(from peer.ID, size int) (release func(), err error) {
 	if size <= maxSmallMessageSize {
 		return func() {}, nil

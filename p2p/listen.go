@@ -24,13 +24,13 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// identifyVersion is the protocol version that members tell each other.
+// identifyVersion is the protocol version that libp2p's identify reports.
 const identifyVersion = "muster/1"
 
-// portAttempts bounds the search for a number that is free for UDP and TCP.
+// portAttempts bounds the search for a port that is free for both UDP and TCP.
 const portAttempts = 16
 
-// listenOnPort listens on a port, or for 0 on one that is free for both transports.
+// listenOnPort calls listen with port or, if port is 0, with one that is free for both transports.
 func listenOnPort(port int, listen func(port int) error) error {
 	if port != 0 {
 		return listen(port)
@@ -55,7 +55,7 @@ func freeTCPPort() (int, error) {
 	return l.Addr().(*net.TCPAddr).Port, l.Close()
 }
 
-// listen makes the libp2p host, with the gate before it, and the relay.
+// listen creates the libp2p host with its admission gate, and the relay.
 func listen(h *Host, cfg HostConfig, port int) error {
 	var err error
 	if h.resources, err = newResourceManager(); err != nil {
@@ -66,10 +66,10 @@ func listen(h *Host, cfg HostConfig, port int) error {
 		libp2p.Identity(cfg.Identity.PrivateKey()),
 		libp2p.NoListenAddrs,
 		admittingTransports(h.gate, &upgrader),
-		libp2p.Security(string(tlsProtocol), h.gate.newTLSTransport), // TCP connections, by nothing else
+		libp2p.Security(string(tlsProtocol), h.gate.newTLSTransport), // the only security transport for TCP
 		libp2p.Muxer(yamux.ID, muxer{yamux.DefaultTransport}),
 		libp2p.ResourceManager(h.resources),
-		// Nothing to trim: Discovery knows which connections nobody uses.
+		// No trimming: package discovery closes idle connections.
 		libp2p.ConnectionManager(connmgr.NullConnMgr{}),
 		libp2p.ConnectionGater(hostGater{h}),
 		libp2p.AddrsFactory(h.paths.filterAdvertised),
@@ -77,14 +77,14 @@ func listen(h *Host, cfg HostConfig, port int) error {
 		libp2p.SwarmOpts(swarm.WithDialRanker(h.gate.dialRanker.rank)),
 		libp2p.UserAgent(identifyVersion),
 		libp2p.ProtocolVersion(identifyVersion),
-		// Switch off protocols that talk on idle connections, or that no member needs.
-		// Libp2p's own relay knows no gate: see startRelay.
+		// Disable protocols that cause idle traffic or that no member needs. libp2p's built-in relay would bypass the
+		// gate; see startRelay.
 		libp2p.Ping(false),
 		libp2p.DisableRelay(),
 		libp2p.DisableIdentifyAddressDiscovery(),
 		libp2p.ForceReachabilityPublic(),
 		libp2p.DisableMetrics(),
-		// A site without Internet is no reason to give up on UDP or IPv6.
+		// Failed dials at an air-gapped site must not disable UDP or IPv6.
 		libp2p.UDPBlackHoleSuccessCounter(nil),
 		libp2p.IPv6BlackHoleSuccessCounter(nil),
 	)
@@ -108,8 +108,8 @@ func listen(h *Host, cfg HostConfig, port int) error {
 	return nil
 }
 
-// Listen has a libp2p host listen with both transports on one port of these addresses, or of all that the machine has.
-// It fails if one that was asked for is not to be had.
+// Listen makes a libp2p host listen with both transports on port, on the given addresses or, if there are none, on all.
+// It fails if a given address is unavailable.
 func Listen(inner libp2phost.Host, addrs []netip.Addr, port int) error {
 	optional := len(addrs) == 0
 	if optional {
@@ -123,7 +123,7 @@ func Listen(inner libp2phost.Host, addrs []netip.Addr, port int) error {
 			err = inner.Network().Listen(address.Transports(addr, port)[1])
 		}
 		if err != nil && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) {
-			err = syscall.EADDRINUSE // libp2p keeps the text alone
+			err = syscall.EADDRINUSE // libp2p does not wrap the error
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("listen on %s: %w", netip.AddrPortFrom(addr, uint16(port)), err))
@@ -131,7 +131,7 @@ func Listen(inner libp2phost.Host, addrs []netip.Addr, port int) error {
 		}
 		listening++
 	}
-	// A kernel without IPv6, or without IPv4, is a kernel to run on.
+	// Tolerate a kernel without IPv6 or without IPv4.
 	if optional && listening > 0 &&
 		!slices.ContainsFunc(errs, func(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }) {
 		return nil
@@ -139,8 +139,8 @@ func Listen(inner libp2phost.Host, addrs []netip.Addr, port int) error {
 	return errors.Join(errs...)
 }
 
-// hostGater stops dials before they cost anything. What comes in is judged by
-// the gate, which knows more.
+// hostGater blocks dials to revoked peers and hidden addresses. Inbound connections are left to the gate, which has
+// more information.
 type hostGater struct{ h *Host }
 
 var _ connmgr.ConnectionGater = hostGater{}

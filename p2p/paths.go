@@ -15,17 +15,17 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-// Paths are the ways between this node and others: where somebody is, who answers there, and who relays. They are for
-// whoever looks for peers (package discovery); everybody else speaks to those that are connected.
+// Paths exposes peer addresses, probes and relays. It is meant for package discovery; all other code talks only to
+// connected peers.
 type Paths struct {
 	host      *Host
 	hidden    func(a netip.Addr, named bool) bool
 	bootstrap bootstrapAddrs
 
-	reserving sync.Map // by connection, see ReserveRelay
+	reserving sync.Map // keyed by connection ID; see ReserveRelay
 
 	mu          sync.Mutex
-	probeKeys   map[peer.ID]bool               // of probes under way; true: it came here
+	probeKeys   map[peer.ID]bool               // pending probes; true once a probe has reached this node
 	allowlisted map[string]multiaddr.Multiaddr // see ReserveSlots
 }
 
@@ -33,31 +33,30 @@ func newPaths(h *Host, hidden func(a netip.Addr, named bool) bool) *Paths {
 	return &Paths{host: h, hidden: hidden, probeKeys: map[peer.ID]bool{}, allowlisted: map[string]multiaddr.Multiaddr{}}
 }
 
-// Paths returns the ways between this host and others.
+// Paths returns the host's [Paths].
 func (h *Host) Paths() *Paths { return h.paths }
 
-// SubscribeIdentified tells each time that a connected peer has said where it is, or says it anew
-// ([event.EvtPeerIdentificationCompleted]).
+// SubscribeIdentified subscribes to [event.EvtPeerIdentificationCompleted], which is emitted whenever a connected peer
+// reports its addresses.
 func (ps *Paths) SubscribeIdentified() (event.Subscription, error) {
 	return ps.host.inner.EventBus().Subscribe(new(event.EvtPeerIdentificationCompleted),
 		eventbus.BufSize(MaxMembers), eventbus.Name("muster discovery"))
 }
 
-// AddrsOf returns where a connected peer says that it can be reached. Loopback is
-// left out unless it is all there is.
+// AddrsOf returns a connected peer's advertised addresses. It omits loopback addresses unless there are no others.
 func (ps *Paths) AddrsOf(p peer.ID) []multiaddr.Multiaddr {
 	return ps.filterAdvertised(ps.host.inner.Peerstore().Addrs(p))
 }
 
-// ClearAddrs drops where a peer is said to be that is not connected.
+// ClearAddrs forgets a peer's addresses, unless the peer is connected.
 func (ps *Paths) ClearAddrs(p peer.ID) {
 	if !ps.host.IsConnected(p) {
 		ps.host.inner.Peerstore().ClearAddrs(p)
 	}
 }
 
-// LocalAddrs are those of Addrs that this machine has itself, as they are now: libp2p
-// looks at its links once a minute, and DHCP may answer after the agent has started.
+// LocalAddrs is like [Host.Addrs], but reads the machine's current interface addresses. libp2p refreshes its own only
+// once a minute, and DHCP may respond after the agent has started.
 func (ps *Paths) LocalAddrs() []multiaddr.Multiaddr {
 	links, err := manet.InterfaceMultiaddrs()
 	if err != nil {
@@ -70,7 +69,7 @@ func (ps *Paths) LocalAddrs() []multiaddr.Multiaddr {
 	return ps.filterAdvertised(addrs)
 }
 
-// filterAdvertised filters the addresses that identify and discovery give away.
+// filterAdvertised filters the addresses that identify and discovery publish.
 func (ps *Paths) filterAdvertised(addrs []multiaddr.Multiaddr) []multiaddr.Multiaddr {
 	var loopback, rest []multiaddr.Multiaddr
 	for _, addr := range addrs {
@@ -88,7 +87,8 @@ func (ps *Paths) filterAdvertised(addrs []multiaddr.Multiaddr) []multiaddr.Multi
 	return rest
 }
 
-// isHidden judges an address that is announced, or dialled. What a name resolves to is judged when it is dialled.
+// isHidden reports whether an address must not be announced or, if dialled is set, dialled. A DNS name is checked after
+// resolution, when it is dialled.
 func (ps *Paths) isHidden(addr multiaddr.Multiaddr, dialled bool) bool {
 	ip := address.IP(addr)
 	if !ip.IsValid() {
@@ -97,13 +97,12 @@ func (ps *Paths) isHidden(addr multiaddr.Multiaddr, dialled bool) bool {
 	return ps.hidden(ip, dialled && ps.bootstrap.has(ip))
 }
 
-// AddBootstrapPeer notes who was found at an address that this node was configured with. A relay
-// there has the token that it was given, however often the site has replaced it since:
-// it is asked with the former ones, too, lest a rotation cuts a site that has nothing
-// else in common. What it may ask is AccessBootstrap.
+// AddBootstrapPeer records a peer found at a configured bootstrap address. A relay there keeps its original token
+// across rotations, so it is also dialled with previous tokens. Otherwise a rotation would partition a site that
+// depends on the relay. A peer with a previous token gets only [AccessBootstrap].
 func (ps *Paths) AddBootstrapPeer(p peer.ID) { ps.host.credentials.addBootstrapPeer(p) }
 
-// IsRelayed tells whether a peer is connected, and only through others.
+// IsRelayed reports whether a peer is connected only through relays.
 func (ps *Paths) IsRelayed(p peer.ID) bool {
 	conns := ps.host.inner.Network().ConnsToPeer(p)
 	for _, c := range conns {
@@ -114,11 +113,11 @@ func (ps *Paths) IsRelayed(p peer.ID) bool {
 	return len(conns) > 0
 }
 
-// RelaysFor returns ways to a peer through connected nodes, at most that many. Each turn
-// tries the next ones.
+// RelaysFor returns up to limit circuit addresses for p through directly connected nodes. Each round returns the next
+// batch.
 func (ps *Paths) RelaysFor(p peer.ID, round, limit int) []multiaddr.Multiaddr {
 	var out []multiaddr.Multiaddr
-	for _, r := range ps.host.Peers() { // by their IDs
+	for _, r := range ps.host.Peers() { // sorted by ID
 		if r.ID != p && !ps.IsRelayed(r.ID) {
 			out = append(out, address.CircuitVia(r.ID))
 		}
@@ -130,15 +129,14 @@ func (ps *Paths) RelaysFor(p peer.ID, round, limit int) []multiaddr.Multiaddr {
 	return slices.Concat(out[first:], out[:first])[:limit]
 }
 
-// GossipProtocolPrefix begin the names of the protocols that carry gossip's packets. Those take any connection that is
-// there, so a connection with no other stream is in nobody's use.
+// GossipProtocolPrefix is the prefix of the protocols that carry gossip packets. Gossip uses any existing connection,
+// so a connection with no other streams is idle.
 const GossipProtocolPrefix = "/muster/gossip/1/"
 
-// IsSameSite tells whether a peer is connected that greets with this node's site and generation.
+// IsSameSite reports whether a peer is connected and has this node's site and generation.
 func (ps *Paths) IsSameSite(p peer.ID) bool { return ps.host.peers.isSameSite(p) }
 
-// IsInUse tells whether a peer has a stream with this node, other than of gossip: that takes any
-// connection that is there.
+// IsInUse reports whether a peer has an open stream other than for gossip, which uses any existing connection.
 func (ps *Paths) IsInUse(p peer.ID) bool {
 	for _, c := range ps.host.inner.Network().ConnsToPeer(p) {
 		for _, s := range c.GetStreams() {

@@ -13,8 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// infoProtocol carries one greeting, as in admission, and one byte back once it
-// is known.
+// infoProtocol carries one infoMessage, as in admission, and a one-byte acknowledgement.
 const infoProtocol protocol.ID = "/muster/peer-info/1"
 
 const (
@@ -22,7 +21,7 @@ const (
 	infoRetryInterval = time.Second
 )
 
-// setInfo changes what peers are told.
+// setInfo updates the local info and pushes it to all peers.
 func (t *peerTable) setInfo(info PeerInfo) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -42,8 +41,7 @@ func (t *peerTable) localInfo() infoMessage {
 	return t.local
 }
 
-// startPushLocked sees to it that a peer learns our greeting. At most one goroutine
-// per peer is at it.
+// startPushLocked starts pushing the local info to a peer that lacks it. At most one goroutine runs per peer.
 func (t *peerTable) startPushLocked(p peer.ID, state *peerState) {
 	if state.ackedSeq >= t.local.Sequence || state.pushing || state.epoch == userEpoch {
 		return
@@ -87,12 +85,12 @@ func (t *peerTable) push(p peer.ID, local infoMessage) error {
 		err = writeFrame(s, local.encode())
 	}
 	if err == nil {
-		_, err = io.ReadFull(s, make([]byte, 1)) // QUIC gives the last byte and EOF at once
+		_, err = io.ReadFull(s, make([]byte, 1)) // QUIC may return the last byte together with EOF
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("greet %s: %w", p, err), s.Reset())
 	}
-	_ = s.Close() // they know, and may have hung up first
+	_ = s.Close() // acknowledged; the peer may have closed first
 	return nil
 }
 

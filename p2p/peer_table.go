@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// peerTable has the connected peers, and what this node and each of them have told each other. Operators are in it, and
-// neither shown to anybody nor told anything.
+// peerTable tracks connected peers and the info exchanged with each. It includes users, but neither lists them nor
+// pushes info to them.
 type peerTable struct {
 	host *Host
 
@@ -24,13 +24,13 @@ type peerTable struct {
 
 type peerState struct {
 	connID   string      // ID of the newest connection
-	epoch    uint64      // of the token that let it in
-	info     infoMessage // the newest that it told us
-	ackedSeq uint64      // sequence of ours that it knows
-	pushing  bool        // a goroutine is at it
+	epoch    uint64      // of the token that admitted the peer
+	info     infoMessage // the peer's latest info
+	ackedSeq uint64      // latest sequence of our info that the peer has
+	pushing  bool        // pushLoop is running
 }
 
-// list returns the connected peers, ordered by ID.
+// list returns the connected nodes, sorted by ID.
 func (t *peerTable) list() []Peer {
 	t.mu.Lock()
 	out := make([]Peer, 0, len(t.peers))
@@ -50,7 +50,7 @@ func (t *peerTable) list() []Peer {
 	return out
 }
 
-// epochOf returns by which token a peer is here, 0 for one that is not.
+// epochOf returns the epoch of the token that admitted p, or 0 if p is not connected.
 func (t *peerTable) epochOf(p peer.ID) uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -60,7 +60,7 @@ func (t *peerTable) epochOf(p peer.ID) uint64 {
 	return 0
 }
 
-// revokedUsers returns who came as an operator and is none any more.
+// revokedUsers returns the peers that connected as users and no longer have that status.
 func (t *peerTable) revokedUsers() (out []peer.ID) {
 	t.mu.Lock()
 	for id, p := range t.peers {
@@ -72,7 +72,7 @@ func (t *peerTable) revokedUsers() (out []peer.ID) {
 	return slices.DeleteFunc(out, func(id peer.ID) bool { return t.host.statusOf(id) == identity.StatusUser })
 }
 
-// isSameSite tells whether a peer greets with this node's site and generation.
+// isSameSite reports whether a peer has this node's site and generation.
 func (t *peerTable) isSameSite(p peer.ID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -80,7 +80,7 @@ func (t *peerTable) isSameSite(p peer.ID) bool {
 	return state != nil && state.info.PeerInfo == t.local.PeerInfo
 }
 
-// rotate replaces the tokens while no connection is judged by them. It returns those before.
+// rotate replaces the tokens under the lock, so that no connection is checked concurrently. It returns the old tokens.
 func (t *peerTable) rotate(n token.Networks) token.Networks {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -93,17 +93,17 @@ func (t *peerTable) rotate(n token.Networks) token.Networks {
 	return before
 }
 
-// refresh makes the state of a peer what its connections say. It is called for
-// every event about them and looks at the whole, so no order of events matters.
+// refresh recomputes a peer's state from its connections. It is called for every connection event and is
+// level-triggered, so the order of events does not matter.
 func (t *peerTable) refresh(p peer.ID) {
 	t.mu.Lock()
-	// Asked for under the lock, lest an older answer overwrites a newer one.
+	// Read the connections under the lock, so that a stale list cannot overwrite a newer one.
 	changed := t.refreshLocked(p, t.host.inner.Network().ConnsToPeer(p))
 	state := t.peers[p]
 	late := state != nil && state.epoch != t.host.credentials.current().Epoch && state.epoch < userEpoch
 	t.mu.Unlock()
 	if late && t.host.statusOf(p) != identity.StatusMember {
-		t.host.Disconnect(p) // its handshake began before the token was replaced
+		t.host.Disconnect(p) // its handshake began before the token was rotated
 		return
 	}
 	if changed {
@@ -128,7 +128,7 @@ func (t *peerTable) refreshLocked(p peer.ID, conns []network.Conn) (changed bool
 	}
 	var admitted *admittedConn
 	if !newest.As(&admitted) {
-		return false // the swarm has no connections but ours
+		return false // unreachable: every connection passes the gate
 	}
 	if !known {
 		state = &peerState{info: admitted.remoteInfo, ackedSeq: admitted.sentSeq}
@@ -136,7 +136,7 @@ func (t *peerTable) refreshLocked(p peer.ID, conns []network.Conn) (changed bool
 	} else {
 		if admitted.remoteInfo.isNewerThan(state.info) {
 			if admitted.remoteInfo.Instance != state.info.Instance {
-				state.ackedSeq = 0 // it started anew
+				state.ackedSeq = 0 // the peer restarted
 			}
 			state.info = admitted.remoteInfo
 		}

@@ -17,38 +17,39 @@ import (
 )
 
 const (
-	// maxPreAuthConns is how many may be at the door. What each of them sends is bounded, see preAuthConn and limitQUIC, and with
-	// it what each of them costs, see BenchmarkStranger.
+	// maxPreAuthConns bounds concurrent unauthenticated connections. preAuthConn and limitQUIC bound what each may
+	// send, and therefore what it costs; see BenchmarkStranger.
 	maxPreAuthConns = 64
 
-	// preAuthGracePeriod is for an honest node on a slow line: TCP, TLS and admission take five round trips.
+	// preAuthGracePeriod protects an honest node on a slow link from eviction. TCP, TLS and admission take five round
+	// trips.
 	preAuthGracePeriod = 2 * time.Second
 
-	// maxPreAuthBytes is twice what an honest node sends until it is admitted.
+	// maxPreAuthBytes is twice what an honest node sends before it is admitted.
 	maxPreAuthBytes = 8 << 10
 
-	// maxPreAuthQUICBytes is more, because an honest node may be admitted, and go on, before this one has noticed. Sent byte by byte
-	// it costs fifteen times as much.
+	// maxPreAuthQUICBytes is higher, because an honest peer may complete admission and send more before this side has
+	// finished. Data sent one byte at a time costs fifteen times its size.
 	maxPreAuthQUICBytes = 32 << 10
-	// quicPollInterval is how often they are counted.
+	// quicPollInterval is how often the received bytes are checked.
 	quicPollInterval = 20 * time.Millisecond
 )
 
-// newPreAuthLimiter returns the one for connections that came and are not admitted yet.
+// newPreAuthLimiter returns a limiter for inbound connections that are not yet admitted.
 func newPreAuthLimiter() *connlimit.Limiter {
 	limiter := connlimit.New(maxPreAuthConns, nil)
 	limiter.SetLimit(maxPreAuthConns, preAuthGracePeriod)
 	return limiter
 }
 
-// preAuthUpgrader is libp2p's upgrader with the door before it. An upgrader makes of a TCP or relayed connection one that is
-// secured and has streams.
+// preAuthUpgrader adds the connection limiter to libp2p's upgrader, which adds security and multiplexing to TCP and
+// relayed connections.
 type preAuthUpgrader struct {
 	transport.Upgrader
 	gate *gate
 }
 
-// UpgradeGatedMaListener is how all transports but QUIC listen.
+// UpgradeGatedMaListener wraps the listeners of all transports except QUIC.
 func (u preAuthUpgrader) UpgradeGatedMaListener(t transport.Transport, l transport.GatedMaListener) transport.Listener {
 	return u.Upgrader.UpgradeGatedMaListener(t, preAuthListener{l, u.gate})
 }
@@ -73,8 +74,8 @@ func (l preAuthListener) Accept() (manet.Conn, network.ConnManagementScope, erro
 	}
 }
 
-// acquireSlot gives a connection of which nothing but its address is known a place, unless members are at that address. Those
-// who come through relays wait apart: a relay has admitted them.
+// acquireSlot takes a slot for a new connection, unless it comes from a member's address. Relayed connections have a
+// separate limiter, because a relay has already admitted them.
 func (g *gate) acquireSlot(conn manet.Conn) (*preAuthConn, bool) {
 	if g.isAllowlisted(conn.RemoteMultiaddr()) {
 		return newPreAuthConn(conn, func() {}), true
@@ -91,23 +92,23 @@ func (g *gate) acquireSlot(conn manet.Conn) (*preAuthConn, bool) {
 			g.refusals.record("", conn.RemoteMultiaddr(), roleListener, ErrBadProtocol)
 		}
 	})
-	slot.OnEvict = func() { _ = raw.Close() } // nobody is told why
+	slot.OnEvict = func() { _ = raw.Close() } // the peer gets no reason
 	return raw, limiter.Acquire(slot)
 }
 
-// preAuthConn is a connection whose other end is not admitted yet. It hands out what admission needs. The rest stays with
-// the sender until the connection is let go.
+// preAuthConn is a connection whose peer is not yet admitted. It reads at most maxPreAuthBytes, and then blocks until
+// it is released, which leaves further data with the sender.
 type preAuthConn struct {
 	manet.Conn
 	remaining int           // bytes
 	released  chan struct{} // closed by release
-	release   func()        // called when the other end is admitted, and at the end
+	release   func()        // called on admission and on Close
 
-	gotData    atomic.Bool // the other end has said something
-	negotiated atomic.Bool // it has chosen tlsProtocol, which every node of Muster does with its first words
+	gotData    atomic.Bool // the peer has sent data
+	negotiated atomic.Bool // the peer chose tlsProtocol, as every Muster node does first
 }
 
-// newPreAuthConn calls gone when the connection is let go.
+// newPreAuthConn wraps conn. It calls onRelease once, on admission or Close.
 func newPreAuthConn(conn manet.Conn, onRelease func()) *preAuthConn {
 	raw := &preAuthConn{Conn: conn, remaining: maxPreAuthBytes, released: make(chan struct{})}
 	raw.release = sync.OnceFunc(func() {
@@ -136,7 +137,7 @@ func (c *preAuthConn) Close() error {
 	return err
 }
 
-// Stat is what a relay said of a connection through it.
+// Stat returns the stats of a relayed connection, and the zero value for any other.
 func (c *preAuthConn) Stat() network.ConnStats {
 	if relayed, ok := c.Conn.(network.ConnStat); ok {
 		return relayed.Stat()
@@ -144,8 +145,8 @@ func (c *preAuthConn) Stat() network.ConnStats {
 	return network.ConnStats{}
 }
 
-// limitQUIC is for connections that have streams from the start. What QUIC receives cannot be left with the sender, so a
-// stranger who sends too much has to go.
+// limitQUIC applies the pre-authentication limits to a QUIC connection. QUIC receives data whether or not it is read,
+// so an unauthenticated peer that sends too much is disconnected.
 func (g *gate) limitQUIC(conn transport.CapableConn, role admissionRole) (release func(), err error) {
 	var q *quic.Conn
 	if !conn.As(&q) {
@@ -154,7 +155,7 @@ func (g *gate) limitQUIC(conn transport.CapableConn, role admissionRole) (releas
 	if g.statusOf(conn.RemotePeer()) == identity.StatusMember {
 		return func() {}, nil
 	}
-	if role == roleListener && g.isOwnProbe(conn.RemotePeer()) { // which a crowd at the door must not keep out
+	if role == roleListener && g.isOwnProbe(conn.RemotePeer()) { // must be noticed even if all slots are taken
 		return nil, errNoHello
 	}
 	releaseSlot := func() {}

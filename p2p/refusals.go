@@ -18,19 +18,17 @@ import (
 )
 
 const (
-	// refusalLogInterval is how often one reason is logged; what comes in
-	// between is counted.
+	// refusalLogInterval rate-limits logging per reason. Refusals in between are only counted.
 	refusalLogInterval = 10 * time.Second
 
-	// refusalTTL is how long a refusal is reported after it was last heard:
-	// twice the longest pause between two dials.
+	// refusalTTL is how long a refusal is reported after it was last received: twice the maximum redial backoff.
 	refusalTTL = time.Minute
 
 	// maxRefusals bounds how many peers' refusals are kept.
 	maxRefusals = 64
 )
 
-// Refusals are the handshakes that came to nothing: whom this node did not admit, and who did not admit it.
+// Refusals records failed handshakes, both those that this node refused and those that peers refused.
 type Refusals struct {
 	self      peer.ID
 	connected func(peer.ID) bool
@@ -45,9 +43,8 @@ type Refusals struct {
 	conflictFrom netip.Addr
 }
 
-// Refusal is what a peer said when it did not let this node in: Reason wraps
-// ErrTokenReplaced, from a peer that knows this node's token, or ErrRevokedByPeer,
-// from a member.
+// Refusal is a peer's refusal to admit this node. Reason wraps [ErrTokenReplaced], from a peer that knows this node's
+// token, or [ErrRevokedByPeer], from a member.
 type Refusal struct {
 	Peer   peer.ID
 	Reason error
@@ -63,13 +60,13 @@ func (r *Refusals) Counts() map[string]uint64 {
 	return maps.Clone(r.counts)
 }
 
-// ByPeers returns the refusals of this node by others, of late, the latest first.
+// ByPeers returns recent refusals of this node by peers, newest first.
 func (r *Refusals) ByPeers() []Refusal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []Refusal
 	for id, refusal := range r.byPeer {
-		// A token stays replaced.
+		// A token rotation never expires.
 		stale := time.Since(refusal.At) > refusalTTL && !errors.Is(refusal.Reason, ErrTokenReplaced)
 		if stale || r.connected(id) {
 			delete(r.byPeer, id)
@@ -81,9 +78,8 @@ func (r *Refusals) ByPeers() []Refusal {
 	return out
 }
 
-// IdentityConflict returns an error that wraps [identity.ErrConflict] if of late
-// another live node with this node's key was seen, on the LAN or as it connected.
-// The host's Changed tells when it is first seen, and not when it is over.
+// IdentityConflict returns an error that wraps [identity.ErrConflict] if another live node with this node's key was
+// recently seen, on the LAN or connecting. [Host.Changed] signals the start of a conflict, but not its end.
 func (r *Refusals) IdentityConflict() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -93,8 +89,7 @@ func (r *Refusals) IdentityConflict() error {
 	return fmt.Errorf("%w: %s, seen at %s", identity.ErrConflict, r.self, r.conflictFrom)
 }
 
-// record counts a connection that was not admitted, and logs some of them. Of one that did not come to TLS nobody knows
-// who it was.
+// record counts a failed admission and logs it, rate-limited. remote is empty if the connection failed before TLS.
 func (r *Refusals) record(remote peer.ID, addr multiaddr.Multiaddr, role admissionRole, err error) {
 	reason := refusalReason(err)
 	now := time.Now()
@@ -110,14 +105,14 @@ func (r *Refusals) record(remote peer.ID, addr multiaddr.Multiaddr, role admissi
 	if due {
 		level := slog.LevelWarn
 		if reason == "cancelled" || reason == "no_hello" {
-			level = slog.LevelDebug // a dial that became needless, a probe
+			level = slog.LevelDebug // a superseded dial, or a probe
 		}
 		r.log.Log(context.Background(), level, "peer not admitted", "peer", remote.String(), "addr", addr.String(),
 			"dialled", role == roleDialer, "reason", reason, "total", count, "error", err)
 	}
 }
 
-// recordByPeer keeps what somebody who can know said of this node.
+// recordByPeer records a credible peer's refusal of this node.
 func (r *Refusals) recordByPeer(by peer.ID, reason error) {
 	r.mu.Lock()
 	before, known := r.byPeer[by]
@@ -130,7 +125,7 @@ func (r *Refusals) recordByPeer(by peer.ID, reason error) {
 	}
 }
 
-// reset is for a node that has another token now.
+// reset forgets peers' refusals after this node's token has changed.
 func (r *Refusals) reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -19,15 +19,13 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// Nodes that cannot reach each other meet through one that both reach: circuit
-// relay v2, which every node offers to its own site. Libp2p's limits are for
-// strangers on a public network (128 KiB and two minutes for each connection);
-// among members a connection that ends every two minutes is worth nothing.
+// Nodes that cannot reach each other connect through a third with circuit relay v2, which every node offers to its own
+// site. libp2p's default limits (128 KiB and two minutes per connection) are meant for public relays, and would make
+// connections between members useless.
 const (
-	// reservationTTL outlasts every connection, with which a reservation ends, and
-	// the difference between any two clocks.
+	// reservationTTL exceeds any connection's lifetime and any clock skew. A reservation ends with its connection.
 	reservationTTL = 100 * 365 * 24 * time.Hour
-	// relayBufferSize is twice allocated for each relayed connection.
+	// relayBufferSize is allocated twice per relayed connection.
 	relayBufferSize = 16 << 10
 )
 
@@ -42,9 +40,8 @@ func relayResources() relay.Resources {
 	}
 }
 
-// addCircuitTransport lets a host dial through others. The upgrader is the swarm's own, so a
-// relayed connection is secured from end to end, and the gate stands before it as
-// before any other.
+// addCircuitTransport enables dialling through relays. It uses the swarm's upgrader, so a relayed connection is
+// encrypted end to end and passes the gate like any other.
 func addCircuitTransport(inner libp2phost.Host, upgrader transport.Upgrader, g *gate) (*client.Client, error) {
 	swarm, ok := inner.Network().(transport.TransportNetwork)
 	if !ok {
@@ -62,8 +59,8 @@ func addCircuitTransport(inner libp2phost.Host, upgrader transport.Upgrader, g *
 	return circuits, nil
 }
 
-// nodeOnlyHost is a host that takes no streams of operators. They relay for nobody: one could bring any number of
-// strangers to a machine, and with them take the places of those who come through relays.
+// nodeOnlyHost is a host that rejects streams from users. Users must not act as relays, because one could bring in any
+// number of unauthenticated peers and exhaust the slots for relayed connections.
 type nodeOnlyHost struct {
 	libp2phost.Host
 	host *Host
@@ -73,7 +70,7 @@ func (h nodeOnlyHost) SetStreamHandler(proto protocol.ID, fn network.StreamHandl
 	h.host.Handle(proto, AccessBootstrap, fn)
 }
 
-// startRelay lets a host be dialled through others, and be a relay itself.
+// startRelay makes a host accept relayed connections and act as a relay.
 func startRelay(inner libp2phost.Host, circuits *client.Client, acl relay.ACLFilter) (*relay.Relay, error) {
 	if err := inner.Network().Listen(multiaddr.StringCast("/p2p-circuit")); err != nil {
 		return nil, fmt.Errorf("relay: %w", err)
@@ -87,7 +84,7 @@ func startRelay(inner libp2phost.Host, circuits *client.Client, acl relay.ACLFil
 	return r, nil
 }
 
-// admittingCircuit is the transport of relayed connections behind the gate.
+// admittingCircuit is the circuit transport with admission.
 type admittingCircuit struct {
 	admittingTransport
 	circuits *client.Client
@@ -104,10 +101,9 @@ func (t *admittingCircuit) SkipResolve(ctx context.Context, addr multiaddr.Multi
 
 func (t *admittingCircuit) Close() error { return t.circuits.Close() }
 
-// relayACL decides for whom this node relays. Whoever can ask has been admitted
-// and knows the token. A member of a site relays for its members, and between
-// them and newcomers, who have to reach somebody in order to enrol; nobody
-// relays for the revoked. An operator reaches members, and nobody an operator.
+// relayACL decides which connections this node relays. Every requester has passed admission. A site's node relays
+// between members, and between members and joining nodes, which need to reach a member to enrol. It never relays for
+// revoked peers. Users can reach members, but cannot be reached.
 type relayACL struct{ h *Host }
 
 func (a relayACL) AllowReserve(p peer.ID, _ multiaddr.Multiaddr) bool {
@@ -125,7 +121,6 @@ func (a relayACL) AllowConnect(src peer.ID, _ multiaddr.Multiaddr, dst peer.ID) 
 	if from == identity.StatusMember || to == identity.StatusMember {
 		return true
 	}
-	// Two that are nobody's members: founders, and all that a relay without a
-	// site of its own sees.
+	// Neither is a member. That is allowed only on a node without a site: during bootstrap, or on a standalone relay.
 	return a.h.peers.localInfo().Site == ""
 }

@@ -15,21 +15,20 @@ import (
 const (
 	reserveTimeout = 10 * time.Second
 
-	// The pause doubles between two tries to get a place that was refused.
+	// The delay between retries of a refused reservation doubles.
 	minReserveBackoff = 30 * time.Second
 	maxReserveBackoff = 15 * time.Minute
 )
 
-// ReserveRelay asks the other end of a direct connection for a place, without which a relay
-// lets nobody through. Every node does so on every connection: whoever cannot reach it,
-// for a router, a firewall or a route that is missing, reaches it through anybody that
-// both are connected to.
+// ReserveRelay requests a relay reservation from the peer of a direct connection; without one, the peer relays no
+// connections to this node. Every node does so on every connection. A peer that is blocked by NAT, a firewall or a
+// missing route can then reach it through any common neighbour.
 func (ps *Paths) ReserveRelay(ctx context.Context, conn network.Conn) {
 	if address.IsCircuit(conn.RemoteMultiaddr()) {
 		return
 	}
 	if _, busy := ps.reserving.LoadOrStore(conn.ID(), true); busy {
-		return // a peer is identified again whenever it has news of itself
+		return // a peer is identified again whenever it pushes an update
 	}
 	defer ps.reserving.Delete(conn.ID())
 	for backoff := minReserveBackoff; !conn.IsClosed(); backoff = min(2*backoff, maxReserveBackoff) {
@@ -38,7 +37,7 @@ func (ps *Paths) ReserveRelay(ctx context.Context, conn network.Conn) {
 		_, err := client.Reserve(reqCtx, ps.host.inner, peer.AddrInfo{ID: conn.RemotePeer()})
 		cancel()
 		if err == nil {
-			return // the place lasts as long as the connection
+			return // the reservation lasts as long as the connection
 		}
 		ps.host.log.Debug("reserve a place at a relay", "peer", conn.RemotePeer().String(), "error", err)
 		if process.Sleep(ctx, backoff) != nil {

@@ -9,13 +9,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// HalfCloseConn is a connection whose one direction can end before the other.
+// HalfCloseConn is a connection whose write side can be closed separately.
 type HalfCloseConn interface {
 	net.Conn
 	CloseWrite() error
 }
 
-// NewStreamConn returns a stream as a connection of the standard library. Its addresses are the peer IDs of the two ends.
+// NewStreamConn adapts a stream to [net.Conn]. Its addresses are the peer IDs of the two ends.
 func NewStreamConn(s network.Stream) HalfCloseConn { return streamConn{s} }
 
 type streamConn struct{ network.Stream }
@@ -29,7 +29,7 @@ type PeerAddr peer.ID
 func (PeerAddr) Network() string  { return "muster" }
 func (a PeerAddr) String() string { return peer.ID(a).String() }
 
-// Splice carries what each connection says to the other, until both have said all, or one breaks. It closes both.
+// Splice copies data between a and b until both directions reach EOF or one fails. It closes both.
 func Splice(a, b HalfCloseConn) error {
 	pipe := func(to, from HalfCloseConn) error {
 		_, err := io.Copy(to, from)
@@ -39,7 +39,7 @@ func Splice(a, b HalfCloseConn) error {
 	go func() { errs <- pipe(a, b) }()
 	go func() { errs <- pipe(b, a) }()
 	err := <-errs
-	if err != nil { // the other direction would wait for ever
+	if err != nil { // unblock the other direction
 		err = errors.Join(err, a.Close(), b.Close())
 	}
 	return errors.Join(err, <-errs, a.Close(), b.Close())

@@ -7,23 +7,23 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 )
 
-// TaskGroup are goroutines that end together, and with them the streams that they answer.
+// TaskGroup is a set of goroutines and stream handlers that are stopped together.
 type TaskGroup struct {
-	Ctx context.Context // ends when the tasks have to
+	Ctx context.Context // cancelled by Stop
 
 	cancel context.CancelFunc
 	mu     sync.Mutex // guards wg.Add against wg.Wait
 	wg     sync.WaitGroup
 }
 
-// NewTaskGroup is for tasks that have to end with ctx at the latest.
+// NewTaskGroup returns a TaskGroup that stops, at the latest, when ctx is done.
 func NewTaskGroup(ctx context.Context) *TaskGroup {
 	t := &TaskGroup{}
 	t.Ctx, t.cancel = context.WithCancel(ctx)
 	return t
 }
 
-// Go starts a task. Once the tasks have to end it starts none, and returns false.
+// Go runs task in a goroutine. If the group has stopped, it does nothing and returns false.
 func (t *TaskGroup) Go(task func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -34,7 +34,7 @@ func (t *TaskGroup) Go(task func()) bool {
 	return true
 }
 
-// WrapHandler makes a stream handler that is one of the tasks. Its stream is reset when they have to end.
+// WrapHandler returns a stream handler that runs as one of the group's tasks. The stream is reset when the group stops.
 func (t *TaskGroup) WrapHandler(handler func(network.Stream)) func(network.Stream) {
 	enter := func() bool {
 		t.mu.Lock()
@@ -47,16 +47,16 @@ func (t *TaskGroup) WrapHandler(handler func(network.Stream)) func(network.Strea
 	}
 	return func(s network.Stream) {
 		if !enter() {
-			_ = s.Reset() // nobody is there to answer
+			_ = s.Reset() // the group has stopped
 			return
 		}
 		defer t.wg.Done()
-		defer context.AfterFunc(t.Ctx, func() { _ = s.Reset() })() // ends a blocked read
+		defer context.AfterFunc(t.Ctx, func() { _ = s.Reset() })() // interrupts a blocked read
 		handler(s)
 	}
 }
 
-// Stop tells all tasks to end, and Wait waits for them. It returns false if they had to already.
+// Stop cancels Ctx without waiting for the tasks. It returns false if the group had already stopped.
 func (t *TaskGroup) Stop() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -65,5 +65,5 @@ func (t *TaskGroup) Stop() bool {
 	return open
 }
 
-// Wait returns when all tasks have ended, after Stop.
+// Wait waits for all tasks to return. Call it after Stop.
 func (t *TaskGroup) Wait() { t.wg.Wait() }

@@ -7,29 +7,30 @@ import (
 )
 
 const (
-	// maxFullMeshSize is up to how many members everybody stays connected to everybody.
+	// maxFullMeshSize is the largest site in which all members stay connected to each other.
 	maxFullMeshSize = 8
-	// minHubs are enough that the others find a way to each other while one hub is dead and nobody has noticed yet.
+	// minHubs is enough for members to reach each other while one hub's failure is still undetected.
 	minHubs = 3
-	// ringRadius is how many neighbours a member has on each side of the circle.
+	// ringRadius is the number of neighbours on each side of the ring.
 	ringRadius = 2
 )
 
-// Topology says who of a site's members stay connected to each other. It follows from the decisions alone, so the two
-// ends of a connection agree about it: else one would close what the other dials, for ever.
+// Topology defines which members of a site stay connected. It is derived from the ledger alone, so both ends of a
+// connection agree; otherwise one would keep closing what the other dials.
 //
-// The hubs are connected to everybody: the masters, and the first workers where there are fewer than three masters. The
-// others stand in a circle, in the order of their IDs, and each is connected to two on either side: those find each
-// other again when all hubs die at once. So a worker has 7 connections in a site of 10 and in one of 1000.
+// Hubs are connected to every member. They are the masters, plus the first workers if there are fewer than three
+// masters. The other members form a ring ordered by ID, each connected to two on either side, so that they can
+// reconnect if all hubs fail at once. With three hubs, a worker has 7 connections whether the site has 10 nodes or
+// 1000.
 //
-// A nil *Neighbours knows of nobody that is far.
+// A nil *Topology has no indirect peers.
 type Topology struct {
 	hubs       []peer.ID
 	neighbours []peer.ID
 	indirect   map[peer.ID]bool
 }
 
-// NewTopology returns those of self, for whom nobody is far if it is no member.
+// NewTopology returns the topology as seen from self. If self is not a member, no peer is indirect.
 func NewTopology(self peer.ID, members, masters []peer.ID) *Topology {
 	t := &Topology{indirect: map[peer.ID]bool{}}
 	if len(members) <= maxFullMeshSize || !slices.Contains(members, self) {
@@ -63,11 +64,10 @@ func NewTopology(self peer.ID, members, masters []peer.ID) *Topology {
 	return t
 }
 
-// IsIndirect tells whether a peer is a member that this node talks to through a hub. Strangers, newcomers and members of
-// other sites are not.
+// IsIndirect reports whether p is a member that this node reaches through a hub. It returns false for non-members.
 func (t *Topology) IsIndirect(p peer.ID) bool { return t != nil && t.indirect[p] }
 
-// Hubs returns who passes something on to members that are far; nobody in a site where nobody is.
+// Hubs returns the members that forward packets to indirect peers. A full mesh has none.
 func (t *Topology) Hubs() []peer.ID {
 	if t == nil {
 		return nil
@@ -75,7 +75,7 @@ func (t *Topology) Hubs() []peer.ID {
 	return t.hubs
 }
 
-// Neighbours returns the members that this node stays connected to; none where nobody is far.
+// Neighbours returns the members that this node stays connected to. It returns nil on a hub and in a full mesh.
 func (t *Topology) Neighbours() []peer.ID {
 	if t == nil {
 		return nil

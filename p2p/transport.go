@@ -21,8 +21,8 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-// admittingTransports are libp2p's QUIC and TCP with the gate in front of them. It
-// leaves TCP's upgrader, which relayed connections need too, in upgrader.
+// admittingTransports returns libp2p's QUIC and TCP transports with admission. It stores TCP's upgrader in upgrader,
+// because relayed connections need it too.
 func admittingTransports(g *gate, upgrader *transport.Upgrader) libp2p.Option {
 	return libp2p.ChainOptions(
 		libp2p.Transport(func(
@@ -45,7 +45,7 @@ func admittingTransports(g *gate, upgrader *transport.Upgrader) libp2p.Option {
 	)
 }
 
-// admittingTransport hands out no connection that did not pass the gate.
+// admittingTransport returns only connections that have passed admission.
 type admittingTransport struct {
 	transport.Transport
 	gate *gate
@@ -79,8 +79,7 @@ func (t *admittingTransport) Listen(addr multiaddr.Multiaddr) (transport.Listene
 	return l, nil
 }
 
-// admittingTCP passes on how far a dial has come, by which the swarm paces the
-// dials to a peer's other addresses.
+// admittingTCP also forwards dial progress updates, which the swarm uses to pace dials to a peer's other addresses.
 type admittingTCP struct {
 	admittingTransport
 	tcp *tcp.TcpTransport
@@ -96,7 +95,7 @@ func (t *admittingTCP) DialWithUpdates(
 	return t.gate.admitConn(ctx, conn, roleDialer)
 }
 
-// admittingListener proves many connections at a time and accepts those that passed.
+// admittingListener runs admission on inbound connections concurrently, and returns those that pass.
 type admittingListener struct {
 	transport.Listener
 	gate     *gate
@@ -104,7 +103,7 @@ type admittingListener struct {
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 	admitted chan transport.CapableConn
-	failed   chan struct{} // closed when inner accepts no more, after err is set
+	failed   chan struct{} // closed after err is set, when the inner Accept fails
 	err      error
 }
 
@@ -135,12 +134,12 @@ func (l *admittingListener) acceptLoop() {
 		l.wg.Go(func() {
 			admitted, err := l.gate.admitConn(l.ctx, conn, roleListener)
 			if err != nil {
-				return // noted by the gate; the dialer is told nothing
+				return // recorded by the gate
 			}
 			select {
 			case l.admitted <- admitted:
 			case <-l.ctx.Done():
-				_ = admitted.Close() // on the way down
+				_ = admitted.Close() // shutting down
 			}
 		})
 	}

@@ -13,11 +13,9 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// ParseBootstrap reads the address of a node to dial first: a multiaddr with or
-// without a trailing /p2p/ID, or host:port, which stands for QUIC on UDP and for
-// TCP on that one port. Without an ID whoever answers there is asked who it is:
-// identical images cannot know the identities that will be made on first boot,
-// and admission decides about it in any case.
+// ParseBootstrap parses a bootstrap address: a multiaddr with an optional trailing /p2p/ID, or host:port, which means
+// both QUIC and TCP on that port. Without an ID, the dialer probes the address for it. Identical images cannot know the
+// identities that are created on first boot, and admission authenticates the peer anyway.
 func ParseBootstrap(s string) (multiaddr.Multiaddr, error) {
 	s = strings.TrimSpace(s)
 	if !strings.HasPrefix(s, "/") {
@@ -30,8 +28,8 @@ func ParseBootstrap(s string) (multiaddr.Multiaddr, error) {
 	return addr, CheckBootstrap(addr)
 }
 
-// BootstrapIP returns the IP address that a bootstrap address begins with. It is invalid for a name, and for
-// what does not parse.
+// BootstrapIP returns the IP address of a bootstrap address. The result is invalid if s has a DNS name or does not
+// parse.
 func BootstrapIP(s string) netip.Addr {
 	addr, err := ParseBootstrap(s)
 	if err != nil {
@@ -40,7 +38,7 @@ func BootstrapIP(s string) netip.Addr {
 	return IP(addr)
 }
 
-// ParseDHTServer reads the address of a DHT server.
+// ParseDHTServer parses the address of a DHT server.
 func ParseDHTServer(s string) (peer.AddrInfo, error) {
 	info, err := peer.AddrInfoFromString(s)
 	if err != nil || len(info.Addrs) == 0 {
@@ -65,7 +63,7 @@ func parseHostPort(s string) (multiaddr.Multiaddr, error) {
 			kind = "ip4"
 		}
 	}
-	// UDP without QUIC behind it is our sign for "both transports".
+	// By our convention, /udp without /quic-v1 means both transports.
 	addr, err := multiaddr.NewMultiaddr("/" + kind + "/" + host + "/udp/" + port)
 	if err != nil {
 		return nil, errors.New("has no host that can be dialled")
@@ -73,7 +71,7 @@ func parseHostPort(s string) (multiaddr.Multiaddr, error) {
 	return addr, CheckBootstrap(addr)
 }
 
-// CheckBootstrap refuses what no transport of ours can dial.
+// CheckBootstrap returns an error if no supported transport can dial addr.
 func CheckBootstrap(addr multiaddr.Multiaddr) error {
 	rest := make([]string, 0, len(addr))
 	for _, c := range addr {

@@ -1,5 +1,5 @@
-// Package address reads and writes where a node can be reached: multiaddrs, as libp2p has them, and the shorter form in
-// which people write them. It dials nobody.
+// Package address parses and formats node addresses: libp2p multiaddrs, and the host:port form that users write. It
+// does no I/O.
 package address
 
 import (
@@ -13,8 +13,8 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 )
 
-// IP is the IP address that addr begins with, without its zone. It is invalid where addr begins
-// otherwise, as with a name.
+// IP returns the IP address that addr begins with, without its zone. The result is invalid if addr begins with anything
+// else, such as a DNS name.
 func IP(addr multiaddr.Multiaddr) netip.Addr {
 	ip, err := manet.ToIP(addr)
 	if err != nil {
@@ -24,8 +24,8 @@ func IP(addr multiaddr.Multiaddr) netip.Addr {
 	return a.Unmap()
 }
 
-// HostPort is the IP address and port of addr in the form that ParseBootstrap reads, "" where it has none, where
-// another node is on the way, and for addresses that are of use on one link alone.
+// HostPort returns addr in the host:port form of [ParseBootstrap]. It returns "" if addr lacks an IP address or port,
+// is relayed, or is link-local.
 func HostPort(addr multiaddr.Multiaddr) string {
 	ip := IP(addr)
 	if !ip.IsValid() || ip.IsLinkLocalUnicast() || IsCircuit(addr) {
@@ -47,7 +47,7 @@ func WithIP(ip netip.Addr, rest multiaddr.Multiaddr) (multiaddr.Multiaddr, error
 	return multiaddr.NewMultiaddr(kind + ip.WithZone("").String() + rest.String())
 }
 
-// Transports are the multiaddrs of QUIC and of TCP on one port number.
+// Transports returns the QUIC and the TCP multiaddr for an IP address and port.
 func Transports(addr netip.Addr, port int) [2]multiaddr.Multiaddr {
 	ip := "/ip4/"
 	if addr.Is6() {
@@ -61,7 +61,7 @@ func Transports(addr netip.Addr, port int) [2]multiaddr.Multiaddr {
 	}
 }
 
-// DialForms is the address itself, or QUIC and TCP where it says "this port".
+// DialForms expands a bare /udp address into its QUIC and TCP forms. It returns any other address unchanged.
 func DialForms(addr multiaddr.Multiaddr) []multiaddr.Multiaddr {
 	host, isPort := strings.CutSuffix(addr.String(), "/quic-v1")
 	if isPort || !strings.Contains(host, "/udp/") {
@@ -73,20 +73,20 @@ func DialForms(addr multiaddr.Multiaddr) []multiaddr.Multiaddr {
 	}
 }
 
-// IsQUIC also tells where this node can be told from another with its key: a TCP connection that asks ends
-// before admission sees it.
+// IsQUIC reports whether addr is a QUIC address. Only over QUIC can a node distinguish itself from another node with
+// its key, because a TCP probe closes before admission sees it.
 func IsQUIC(addr multiaddr.Multiaddr) bool {
 	_, err := addr.ValueForProtocol(multiaddr.P_QUIC_V1)
 	return err == nil
 }
 
-// IsCircuit tells the address of a connection through another node.
+// IsCircuit reports whether addr goes through a relay.
 func IsCircuit(addr multiaddr.Multiaddr) bool {
 	_, err := addr.ValueForProtocol(multiaddr.P_CIRCUIT)
 	return err == nil
 }
 
-// CircuitVia is the address of whoever that relay is connected to.
+// CircuitVia returns the address for dialling a peer through relay.
 func CircuitVia(relay peer.ID) multiaddr.Multiaddr {
 	return multiaddr.StringCast("/p2p/" + relay.String() + "/p2p-circuit")
 }

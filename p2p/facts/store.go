@@ -21,24 +21,21 @@ import (
 )
 
 const (
-	// MaxFacts bounds how many nodes' facts are kept: far beyond a site's
-	// size, so that only somebody who misbehaves meets it.
+	// MaxFacts bounds the number of stored facts. It far exceeds a site's size, so only abuse reaches it.
 	MaxFacts = 2048
 
 	ownFactFile    = "own"
 	knownFactsFile = "known"
 )
 
-// ErrTooMany is returned by [Store.Merge] for a new node when [MaxFacts]
-// are held, or as many of strangers as are put up with (see [Store.SetMembership]).
+// ErrTooMany is returned by [Store.Merge] for a new node if the store holds [MaxFacts] facts, or the maximum for
+// non-members (see [Store.SetMembership]).
 var ErrTooMany = errors.New("too many facts")
 
-// Store is what nodes say about themselves: one signed record per node, written
-// and versioned by that node alone, of which the newest is kept. It is safe for
-// concurrent use.
+// Store holds the newest fact of each node. It is safe for concurrent use.
 //
-// Every node can pass a fact on, and only its author can change it. A receiver checks the signature and the version. It
-// needs neither an order of arrival nor trust in the sender.
+// Any node can forward a fact, but only its author can change it. A receiver checks the signature and the version, so
+// it depends neither on the order of arrival nor on trust in the sender.
 type Store struct {
 	dir     string
 	id      *identity.Identity
@@ -46,19 +43,17 @@ type Store struct {
 
 	mu         sync.Mutex
 	facts      map[peer.ID]Fact
-	published  bool                                    // this process published a body of its own
-	superseded int                                     // how often somebody else's version of our fact was ahead of ours
-	conflicts  map[peer.ID]time.Time                   // last seen, by key
-	statusOf   func(peer.ID) identity.MembershipStatus // nil: everybody is a member
-	dirty      bool                                    // facts of others that are not on disk yet
+	published  bool                                    // this process has called Publish
+	superseded int                                     // times that a received version of our fact was ahead of ours
+	conflicts  map[peer.ID]time.Time                   // when each conflict was last seen
+	statusOf   func(peer.ID) identity.MembershipStatus // if nil, every node is a member
+	dirty      bool                                    // other nodes' facts need flushing
 }
 
-// Open loads this node's own fact and the last known ones of others from
-// dir, which is made if it is missing.
+// Open loads this node's fact and the cached facts of other nodes from dir, which it creates if necessary.
 //
-// A missing or damaged file is not an error: facts of others come back by
-// gossip, and so does the own version, as other nodes hold it under our
-// signature.
+// A missing or corrupt file is not an error. Gossip restores the other nodes' facts, and also this node's latest
+// version, of which they hold a signed copy.
 func Open(dir string, id *identity.Identity) (*Store, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open facts: %w", err)
@@ -67,7 +62,7 @@ func Open(dir string, id *identity.Identity) (*Store, error) {
 	for _, name := range []string{ownFactFile, knownFactsFile} {
 		raw, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
-			continue // never written, or on a disk that is worn out
+			continue // never written, or unreadable
 		}
 		for _, fact := range loadFacts(name, raw) {
 			if (fact.ID == id.ID()) == (name == ownFactFile) && fact.Verify() == nil && len(s.facts) < MaxFacts {
@@ -86,13 +81,12 @@ func loadFacts(name string, raw []byte) []Fact {
 		}
 		return []Fact{own}
 	}
-	facts, _ := decodeFacts(raw) // what comes before the damage is good: each is signed
+	facts, _ := decodeFacts(raw) // facts before the corruption are usable: each is signed
 	return facts
 }
 
-// Publish makes body, a JSON value of at most [MaxSize] bytes, this node's
-// fact under the next version. The version is on disk before anybody can see
-// it, so it never goes back. A body that is the same as before changes nothing.
+// Publish makes body, a JSON value of at most [MaxSize] bytes, the next version of this node's fact. The version is
+// persisted before it becomes visible, so it never decreases. Publishing an unchanged body does nothing.
 func (s *Store) Publish(body []byte) error {
 	if len(body) > MaxSize {
 		return fmt.Errorf("publish fact: %w: body of %d bytes, limit %d", ErrInvalid, len(body), MaxSize)
@@ -133,9 +127,9 @@ func (s *Store) setOwnLocked(fact Fact) error {
 	return nil
 }
 
-// SetMembership says whose facts everybody is to hold, from now on: those of members. Of others
-// some are kept all the same, as a newcomer's fact may be ahead of the decision that let
-// it in; of the revoked, none. It is asked from any goroutine.
+// SetMembership sets the function that identifies members, whose facts every node must hold. The store also accepts a
+// limited number of non-members' facts, because a joining node's fact may arrive before its enrolment, but none from
+// revoked nodes. statusOf is called from any goroutine.
 func (s *Store) SetMembership(statusOf func(peer.ID) identity.MembershipStatus) {
 	var unexpected []peer.ID
 	for _, fact := range s.All() {
@@ -146,7 +140,7 @@ func (s *Store) SetMembership(statusOf func(peer.ID) identity.MembershipStatus) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.statusOf = statusOf
-	// They came before anybody was expected, and leave no room for members.
+	// These arrived before membership was known, and would crowd out members.
 	if len(unexpected) > identity.MaxUnexpected {
 		for _, id := range unexpected {
 			delete(s.facts, id)
@@ -155,7 +149,7 @@ func (s *Store) SetMembership(statusOf func(peer.ID) identity.MembershipStatus) 
 	}
 }
 
-// checkAccept tells why a fact that is news is not taken, whatever it says.
+// checkAccept returns an error if a new fact from id must be rejected regardless of its content.
 func (s *Store) checkAccept(id peer.ID) error {
 	s.mu.Lock()
 	statusOf := s.statusOf
@@ -174,8 +168,7 @@ func (s *Store) checkAccept(id peer.ID) error {
 	return nil
 }
 
-// Get returns the newest fact known of a node. Its Body is shared: do not
-// change it.
+// Get returns the newest known fact of a node. The caller must not modify its Body.
 func (s *Store) Get(id peer.ID) (Fact, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -183,8 +176,7 @@ func (s *Store) Get(id peer.ID) (Fact, bool) {
 	return fact, ok
 }
 
-// All returns the newest fact known of every node, this one included, sorted by
-// ID.
+// All returns the newest known fact of every node, including this one, sorted by ID.
 func (s *Store) All() []Fact {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -195,19 +187,17 @@ func (s *Store) allLocked() []Fact {
 	return slices.SortedFunc(maps.Values(s.facts), func(a, b Fact) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// Merge takes a fact that arrived from somewhere and keeps it if it is newer
-// than what is known. It returns an error wrapping [ErrInvalid] for one that is
-// malformed or not signed by its node, and [ErrTooMany].
+// Merge stores a received fact if it is newer than the stored one. The error wraps [ErrInvalid] if the fact is
+// malformed or not signed by its node, or [ErrTooMany].
 //
-// A newer fact of our own comes from a former life whose disk is lost: its
-// version is taken over and gone beyond. When that happens a second time there
-// is another live holder of our key, see [Store.Conflicts].
+// A newer version of this node's own fact means that the node lost its state on disk, so the store continues from that
+// version. If that happens twice, another live node holds our key; see [Store.Conflicts].
 func (s *Store) Merge(fact Fact) (newer bool, err error) {
 	s.mu.Lock()
 	stored, ok := s.facts[fact.ID]
 	s.mu.Unlock()
 	if ok && (fact.Version < stored.Version || fact.equal(stored)) {
-		return false, nil // the usual case, by a wide margin: not worth checking a signature
+		return false, nil // the common case; skip the signature check
 	}
 	if err := s.checkAccept(fact.ID); err != nil {
 		return false, fmt.Errorf("merge fact of %s: %w", fact.ID, err)
@@ -239,14 +229,14 @@ func (s *Store) Merge(fact Fact) (newer bool, err error) {
 	return true, nil
 }
 
-// handleNewerOwnLocked answers a version of our own fact that is ahead of ours.
+// handleNewerOwnLocked handles a received version of our own fact that is ahead of ours.
 func (s *Store) handleNewerOwnLocked(stored, ahead Fact) error {
 	if !s.published {
 		return s.setOwnLocked(ahead)
 	}
 	s.superseded++
 	if s.superseded > 1 {
-		// Two holders that each go beyond the other would never end.
+		// Two holders of the key would otherwise supersede each other forever.
 		s.recordConflictLocked(ahead.ID)
 		return s.setOwnLocked(ahead)
 	}
@@ -266,11 +256,10 @@ func (s *Store) inConflictLocked(id peer.ID) bool {
 	return seen && time.Since(at) < identity.ConflictTTL
 }
 
-// Conflicts returns the nodes whose key two live holders use (a cloned disk,
-// history S6): of late their fact was seen with two bodies under one version, or,
-// for this node itself, somebody else keeps publishing it. Nobody plans with them.
-// Nothing tells when a conflict is over: the holders may happen not to cross for
-// minutes, so it is remembered for longer.
+// Conflicts returns the nodes whose key is used by two live machines, as with a cloned disk. Either their fact was
+// recently seen with two bodies for one version or, for this node, another machine keeps publishing it. Planners
+// exclude these nodes. A conflict expires only after [identity.ConflictTTL], because the holders may not collide for
+// minutes.
 func (s *Store) Conflicts() []peer.ID {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -284,7 +273,7 @@ func (s *Store) Conflicts() []peer.ID {
 	return out
 }
 
-// Versions returns the version held of every node's fact.
+// Versions returns the stored version of each node's fact.
 func (s *Store) Versions() map[peer.ID]uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -295,8 +284,8 @@ func (s *Store) Versions() map[peer.ID]uint64 {
 	return out
 }
 
-// Digest returns the versions of what everybody is to hold. With others' facts nodes
-// would differ for ever, as each takes only some.
+// Digest returns the versions of members' facts. It omits non-members, because each node stores only some of them and
+// digests would never converge.
 func (s *Store) Digest() map[peer.ID]uint64 {
 	s.mu.Lock()
 	statusOf := s.statusOf
@@ -308,10 +297,10 @@ func (s *Store) Digest() map[peer.ID]uint64 {
 	return out
 }
 
-// Changed is closed at the next change of any fact or conflict.
+// Changed returns a channel that is closed at the next change of a fact or conflict.
 func (s *Store) Changed() <-chan struct{} { return s.changed.Changed() }
 
-// Delete drops what is known of a node that left for good. The own fact stays.
+// Delete removes the fact of a node that has left permanently. It never removes this node's own.
 func (s *Store) Delete(id peer.ID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -324,9 +313,8 @@ func (s *Store) Delete(id peer.ID) {
 	s.changed.Notify()
 }
 
-// Flush writes the facts of others to disk if any changed since the last time.
-// They are a cache for the next cold start, so it is enough to call it now and
-// then.
+// Flush writes other nodes' facts to disk if they have changed. They are only a cache for the next cold start, so
+// occasional calls suffice.
 func (s *Store) Flush() error {
 	s.mu.Lock()
 	if !s.dirty {

@@ -15,25 +15,22 @@ import (
 )
 
 const (
-	// MaxSize is the longest body of a fact, in bytes. A fact travels to
-	// every node whenever it changes, so it has to stay small.
+	// MaxSize is the maximum size of a fact's body, in bytes. It is small because every change is sent to every node.
 	MaxSize = 8 << 10
 
-	// A body of a later release is still passed on: the format below frames
-	// it and knows nothing of what it says.
+	// The format treats the body as opaque, so bodies from later releases are still forwarded.
 	factFormat       = 1
 	factContext      = "muster fact 1"
 	maxPeerIDSize    = 64
 	maxSignatureSize = 128
-	maxFactVersion   = 1 << 62 // room to go beyond, for ever
+	maxFactVersion   = 1 << 62 // leaves headroom for increments
 	MaxEncodedSize   = MaxSize + maxPeerIDSize + maxSignatureSize + 32
 )
 
-// ErrInvalid is wrapped by every complaint about a malformed or forged fact.
+// ErrInvalid is wrapped by every error about a malformed or forged fact.
 var ErrInvalid = errors.New("bad fact")
 
-// Fact is what one node says about itself. Body is JSON that this package
-// passes on byte for byte.
+// Fact is a node's signed record about itself. Body is opaque JSON that is forwarded byte for byte.
 type Fact struct {
 	ID        peer.ID
 	Version   uint64
@@ -70,7 +67,7 @@ func (f Fact) checkSizes() error {
 	return nil
 }
 
-// signedBytes is what the node signs; its ID is bound by the key.
+// signedBytes returns the signed message. It omits the ID, which the key implies.
 func (f Fact) signedBytes() []byte {
 	return append(binary.BigEndian.AppendUint64(nil, f.Version), f.Body...)
 }
@@ -94,8 +91,7 @@ func (f Fact) MarshalBinary() ([]byte, error) {
 	return out, nil
 }
 
-// UnmarshalBinary decodes what MarshalBinary wrote, and checks sizes but no
-// signature. Errors wrap [ErrInvalid].
+// UnmarshalBinary decodes the output of MarshalBinary. It checks sizes but not the signature. Errors wrap [ErrInvalid].
 func (f *Fact) UnmarshalBinary(raw []byte) error {
 	r := wire.Reader{Rest: raw}
 	if format := r.Byte(); r.Err == nil && format != factFormat {
@@ -116,7 +112,7 @@ func (f *Fact) UnmarshalBinary(raw []byte) error {
 	return nil
 }
 
-// encodeFacts joins facts, each after its length as an unsigned varint.
+// encodeFacts concatenates facts, each prefixed with its length as an unsigned varint.
 func encodeFacts(facts []Fact) ([]byte, error) {
 	var out []byte
 	for _, fact := range facts {
@@ -129,8 +125,7 @@ func encodeFacts(facts []Fact) ([]byte, error) {
 	return out, nil
 }
 
-// decodeFacts returns the facts before the first damage, and what the damage
-// was.
+// decodeFacts decodes the output of encodeFacts. On error it also returns the facts before the corruption.
 func decodeFacts(raw []byte) (out []Fact, err error) {
 	for r := (wire.Reader{Rest: raw}); len(r.Rest) > 0; {
 		var fact Fact

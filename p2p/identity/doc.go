@@ -1,9 +1,8 @@
-// Package identity says who a node is: an Ed25519 key that it made at its first start, bound to the machine's hardware.
+// Package identity manages a node's identity: an Ed25519 key that is created on first boot and bound to the hardware.
+//   - [Open] loads the [Identity] from the state directory or creates one. On a cloned disk it creates a new one and
+//     moves the other state to a backup directory. It is safe to interrupt at any point.
+//   - [Identity.Sign] and [Verify] take a context, so that a signature is valid for one purpose only.
+//   - A [MembershipStatus] is an identity's status in the ledger, which this package does not depend on.
 //
-//   - [Open] reads the [Identity] from the state directory or makes one. On a disk that was cloned it makes another,
-//     and moves the rest of the state aside. It can be cut off at any line.
-//   - [Identity.Sign] and [Verify] name the use that a signature is for, so that none counts for another.
-//   - A [MembershipStatus] is what a site's decisions say about an identity; the site itself is unknown here.
-//
-// The key never reaches a log, an error or a String method. The file is in docs/PROTOCOL.md.
+// The key never appears in logs, errors or String methods. The file format is in docs/PROTOCOL.md.
 package identity

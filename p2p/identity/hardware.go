@@ -12,25 +12,24 @@ import (
 	"strings"
 )
 
-// HardwareIDEnv names the environment variable that stands in for the machine's
-// own identifiers: the lab's nodes share one mainboard.
+// HardwareIDEnv is the environment variable that overrides the hardware identifiers. Lab nodes need it because they
+// share one machine.
 const HardwareIDEnv = "MUSTER_HARDWARE_ID"
 
-// ErrNoHardware means that the machine has nothing to be told apart by.
+// ErrNoHardware means that the machine has no usable hardware identifier.
 var ErrNoHardware = errors.New("no DMI UUID, no serial number and no network card to bind the identity to; set " +
 	HardwareIDEnv)
 
-// Hardware is what tells one machine from another.
+// Hardware identifies a machine.
 type Hardware struct {
-	// ID is the firmware's: "dmi:" and the DMI UUID, "dt:" and the device
-	// tree's serial number on boards without DMI, or "env:" and the override.
+	// ID is "dmi:" followed by the DMI UUID, "dt:" followed by the device tree's serial number on boards without DMI,
+	// or "env:" followed by the override.
 	ID string `json:"id,omitempty"`
-	// MACs are the permanent addresses of the network cards, sorted.
+	// MACs are the permanent addresses of the NICs, sorted.
 	MACs []string `json:"macs,omitempty"`
 }
 
-// ReadHardware reads what this machine has. It needs root where DMI is to be
-// read. It returns ErrNoHardware when there is nothing.
+// ReadHardware returns this machine's identifiers, or [ErrNoHardware] if it has none. Reading DMI requires root.
 func ReadHardware() (Hardware, error) {
 	if id := strings.TrimSpace(os.Getenv(HardwareIDEnv)); id != "" {
 		return Hardware{ID: "env:" + id}, nil
@@ -38,15 +37,14 @@ func ReadHardware() (Hardware, error) {
 	return readHardware("/")
 }
 
-// IsSameMachine reports whether both describe one machine. Firmware identifiers of one
-// kind decide when both have one. Otherwise one card in common is enough: cards
-// are added, changed and removed, but a card is in one machine at a time. With
-// nothing to compare the answer is yes, because no wipes a node.
+// IsSameMachine reports whether h and other describe the same machine. If both have the same kind of ID, that decides.
+// Otherwise one common MAC is enough, because NICs are added and replaced but belong to one machine at a time. With
+// nothing to compare it returns true, because false wipes the node.
 func (h Hardware) IsSameMachine(other Hardware) bool {
 	if kind, _, ok := strings.Cut(h.ID, ":"); ok && strings.HasPrefix(other.ID, kind+":") {
 		return h.ID == other.ID || swapUUIDByteOrder(h.ID) == other.ID
 	}
-	// The override is a deliberate name for another machine than any real one.
+	// An override deliberately never matches real hardware.
 	if strings.HasPrefix(h.ID, "env:") || strings.HasPrefix(other.ID, "env:") {
 		return false
 	}
@@ -56,8 +54,8 @@ func (h Hardware) IsSameMachine(other Hardware) bool {
 	return slices.ContainsFunc(h.MACs, func(mac string) bool { return slices.Contains(other.MACs, mac) })
 }
 
-// swapUUIDByteOrder is a DMI UUID with its first three fields in the other byte order. Linux tells
-// the order by the version of SMBIOS, which a hypervisor raises with its own.
+// swapUUIDByteOrder reverses the byte order of the first three fields of a DMI UUID. Linux picks the order by the
+// SMBIOS version, which can change when a hypervisor is upgraded.
 func swapUUIDByteOrder(id string) string {
 	uuid, dmi := strings.CutPrefix(id, "dmi:")
 	b, err := hex.DecodeString(strings.ReplaceAll(uuid, "-", ""))
@@ -70,11 +68,11 @@ func swapUUIDByteOrder(id string) string {
 	return fmt.Sprintf("dmi:%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
-// maxMACs bounds the cards that an identity is bound to.
+// maxMACs bounds the number of NICs that an identity is bound to.
 const maxMACs = 16
 
-// merge is what the machine has now and what it had: a card whose driver is missing
-// for one boot is still its own.
+// merge returns the union of the recorded and the current hardware, so that a NIC whose driver is missing for one boot
+// is not forgotten.
 func (h Hardware) merge(now Hardware) Hardware {
 	now.ID = cmp.Or(now.ID, h.ID)
 	macs := slices.Clone(now.MACs)
@@ -94,7 +92,7 @@ func (h Hardware) equal(other Hardware) bool {
 	return h.ID == other.ID && slices.Equal(h.MACs, other.MACs)
 }
 
-// readHardware reads below root, which is "/" but in tests.
+// readHardware reads sysfs below root, which is "/" except in tests.
 func readHardware(root string) (Hardware, error) {
 	var hw Hardware
 	if uuid := firmwareString(filepath.Join(root, "sys/class/dmi/id/product_uuid")); !isPlaceholderUUID(uuid) {
@@ -114,12 +112,12 @@ func readHardware(root string) (Hardware, error) {
 func firmwareString(path string) string {
 	b, err := os.ReadFile(path)
 	if err != nil || len(b) > 256 {
-		return "" // absent, or not for us to read: as good as not there
+		return "" // missing or unreadable
 	}
 	return strings.ToLower(strings.TrimSpace(strings.Trim(string(b), "\x00")))
 }
 
-// isPlaceholderUUID knows the UUIDs that vendors leave in whole product lines.
+// isPlaceholderUUID reports whether uuid is malformed or a default that vendors ship in whole product lines.
 func isPlaceholderUUID(uuid string) bool {
 	digits := strings.ReplaceAll(uuid, "-", "")
 	if len(digits) != 32 {
@@ -135,9 +133,8 @@ func isPlaceholderUUID(uuid string) bool {
 	return strings.Trim(digits, digits[:1]) == "" // all zeros, all f
 }
 
-// permanentMACs lists the addresses that belong to a device (bridges, bonds,
-// VLANs, veth and tunnels have none) and that the device itself came with, not
-// ones that somebody assigned or that the kernel drew at random.
+// permanentMACs returns the factory-assigned addresses of physical NICs. It skips bridges, bonds, VLANs, veths and
+// tunnels, which have no device, and addresses that are user-assigned or random.
 func permanentMACs(classNet string) []string {
 	entries, err := os.ReadDir(classNet)
 	if err != nil {

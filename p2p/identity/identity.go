@@ -19,13 +19,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Outcome says how Open came by the identity.
+// Outcome describes how [Open] obtained the identity.
 type Outcome int
 
 const (
-	Loaded   Outcome = iota // the one on disk
-	Created                 // the first one of this state directory
-	Replaced                // the disk was cloned from another machine: a new one, and the state is moved aside
+	Loaded   Outcome = iota // read from disk
+	Created                 // the first identity in this state directory
+	Replaced                // new, because the disk is a clone; the old state was moved to a backup
 )
 
 func (o Outcome) String() string {
@@ -40,9 +40,8 @@ func (o Outcome) String() string {
 	return fmt.Sprintf("IdentityOutcome(%d)", int(o))
 }
 
-// ErrCorrupt means that the identity file is there and is no identity.
-// Nothing is made in its place: a node that forgot who it was would take a
-// second address, a second role and a second vote.
+// ErrCorrupt means that the identity file exists but is invalid. It is not recreated, because a node with a new
+// identity would take a second address, role and vote.
 var ErrCorrupt = errors.New(
 	"identity file is damaged; restore it, or wipe the whole state directory to start as a new node")
 
@@ -51,12 +50,12 @@ const (
 	identityVersion = 1
 	maxIdentityFile = 16 << 10 // bytes
 
-	// replacedDir keeps what a cloned disk brought along, one copy.
+	// replacedDir holds the state that was found on a cloned disk. Only one backup is kept.
 	replacedDir        = "replaced"
 	replacedPartialDir = "replaced.partial"
 )
 
-// Identity is a node's Ed25519 key and its peer ID. It does not print its key.
+// Identity is a node's Ed25519 key and peer ID. Formatting it never reveals the key.
 type Identity struct {
 	dir  string
 	disk stateDisk
@@ -66,24 +65,21 @@ type Identity struct {
 	id   peer.ID
 }
 
-// identityRecord is the file. The ID is derived from the seed and doubles as its
-// checksum.
+// identityRecord is the on-disk format. The ID is derived from the seed and doubles as its checksum.
 type identityRecord struct {
 	Version  int      `json:"version"`
 	ID       string   `json:"id"`
 	Seed     []byte   `json:"seed"`
 	Hardware Hardware `json:"hardware"`
 
-	// Replaced stays until the caller has cleaned up after the other machine,
-	// so that a power cut in between cannot lose the outcome.
+	// Replaced stays set until the caller has removed the other machine's data, so that the outcome survives a power
+	// cut.
 	Replaced bool `json:"replaced,omitempty"`
 }
 
-// Open reads the identity in dir, the node's state directory, or makes
-// one. It is bound to the hardware: found on another machine, everything in dir
-// is moved to dir/replaced and the node starts clean (Replaced, again at
-// every start until ConfirmReplaced). A file that cannot be read as an identity
-// is ErrCorrupt.
+// Open loads the identity in the node's state directory, or creates one. If the identity belongs to other hardware,
+// Open moves the contents of dir to dir/replaced and creates a new one. It then returns [Replaced] on every call until
+// [Identity.ConfirmReplaced]. An invalid file gives [ErrCorrupt].
 func Open(dir string, hw Hardware) (*Identity, Outcome, error) {
 	return openIdentity(dir, hw, osDisk{})
 }
@@ -103,7 +99,7 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 	case err != nil && !errors.Is(err, os.ErrNotExist):
 		return nil, 0, fmt.Errorf("open identity %s: %w", path, err)
 	case interrupted && record.Replaced && record.Hardware.IsSameMachine(hw):
-		// Only the last step was cut off.
+		// Only the last step was interrupted.
 		if err := commitBackup(dir, disk); err != nil {
 			return nil, 0, err
 		}
@@ -120,8 +116,7 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 		return nil, 0, fmt.Errorf("open identity %s: %w", path, err)
 	}
 	if now := record.Hardware.merge(hw); !record.Hardware.equal(now) {
-		// Bind to what the machine is now, too, so that one changed part a year
-		// never adds up to another machine.
+		// Record the current hardware too, so that replacing parts one at a time never looks like another machine.
 		id.file.Hardware = now
 		if err := id.save(); err != nil {
 			return nil, 0, err
@@ -133,8 +128,8 @@ func openIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, Outcome, 
 	return id, Loaded, nil
 }
 
-// ReplacedDir returns the folder with what the other machine had in the state directory, while the outcome is
-// Replaced. It is "" when that machine had not cleaned up after one before it: what that one had is not kept.
+// ReplacedDir returns the backup of the other machine's state directory while the outcome is [Replaced]. It returns ""
+// if that machine had itself not confirmed a replacement, because the earlier machine's state is not kept.
 func (i *Identity) ReplacedDir() string {
 	dir := filepath.Join(i.dir, replacedDir)
 	if before, err := readIdentity(filepath.Join(dir, identityFile)); err != nil || before.Replaced {
@@ -143,8 +138,8 @@ func (i *Identity) ReplacedDir() string {
 	return dir
 }
 
-// ConfirmReplaced records that everything the other machine left outside of the
-// state directory is gone, and ends the outcome Replaced.
+// ConfirmReplaced records that the other machine's data outside the state directory has been removed. [Open] then no
+// longer returns [Replaced].
 func (i *Identity) ConfirmReplaced() error {
 	i.file.Replaced = false
 	return i.save()
@@ -159,9 +154,8 @@ func (i *Identity) PrivateKey() libp2pcrypto.PrivKey { return i.p2p }
 // Ed25519 returns the key in the standard library's form.
 func (i *Identity) Ed25519() ed25519.PrivateKey { return i.key }
 
-// Sign signs msg for the one use that context names (Ed25519ctx, RFC 8032 §5.1),
-// so that a signature for one use is none for another. The context has 1 to 255
-// bytes.
+// Sign signs msg for the purpose that context names (Ed25519ctx, RFC 8032 §5.1), so that the signature is invalid for
+// any other. context must have 1 to 255 bytes.
 func (i *Identity) Sign(context string, msg []byte) ([]byte, error) {
 	if context == "" {
 		return nil, errors.New("sign: the context is empty")
@@ -173,8 +167,8 @@ func (i *Identity) Sign(context string, msg []byte) ([]byte, error) {
 	return sig, nil
 }
 
-// SignedFields makes one message to sign of several fields: each with its length before it, so that no two different
-// lists give the same bytes.
+// SignedFields encodes fields as one message to sign. Each field has a length prefix, so different lists never give the
+// same bytes.
 func SignedFields(fields ...string) []byte {
 	var msg []byte
 	for _, f := range fields {
@@ -183,10 +177,10 @@ func SignedFields(fields ...string) []byte {
 	return msg
 }
 
-// ErrBadSignature means that the named peer did not sign that message for that use.
+// ErrBadSignature means that the peer did not sign the message with that context.
 var ErrBadSignature = errors.New("signature does not match")
 
-// Verify checks a signature that Sign made.
+// Verify checks a signature from [Identity.Sign].
 func Verify(id peer.ID, context string, msg, sig []byte) error {
 	if context == "" {
 		return errors.New("verify: the context is empty")
@@ -206,8 +200,8 @@ func Verify(id peer.ID, context string, msg, sig []byte) error {
 // ErrInvalidID means that a peer ID is not the canonical encoding of a usable Ed25519 key.
 var ErrInvalidID = errors.New("not a valid Ed25519 peer ID")
 
-// Parse reads the peer ID that a record names. It accepts what [PublicKey] accepts, in base58: another spelling (CID)
-// would be a second name for the same node.
+// Parse parses the peer ID in a record. It accepts what [PublicKey] accepts, and only in base58, because another
+// encoding (CID) would give a node a second name.
 func Parse(text string) (id peer.ID, ok bool) {
 	id, err := peer.Decode(text)
 	if err != nil || id.String() != text {
@@ -242,11 +236,10 @@ func PublicKey(id peer.ID) (ed25519.PublicKey, error) {
 	return ed25519.PublicKey(key), nil
 }
 
-// DefaultHostname is the name of a machine that has none of its own. The tail of
-// the ID is taken: all Ed25519 peer IDs begin alike.
+// DefaultHostname returns the hostname of a machine that has none configured.
 func DefaultHostname(id peer.ID) string { return "muster-" + strings.ToLower(ShortID(id)) }
 
-// ShortID is as much of a peer ID as people need: all of a kind begin alike.
+// ShortID returns the last eight characters of a peer ID, for display. All Ed25519 peer IDs have the same prefix.
 func ShortID(id peer.ID) string {
 	s := id.String()
 	return s[max(0, len(s)-8):]
@@ -256,7 +249,7 @@ func (i *Identity) String() string       { return i.id.String() }
 func (i *Identity) GoString() string     { return i.id.String() }
 func (i *Identity) LogValue() slog.Value { return slog.StringValue(i.id.String()) }
 
-// createIdentity returns no identity unless it is on disk.
+// createIdentity generates an identity, and returns it only once it is on disk.
 func createIdentity(dir string, hw Hardware, disk stateDisk, replaced bool) (*Identity, error) {
 	seed := make([]byte, ed25519.SeedSize)
 	rand.Read(seed)
@@ -296,7 +289,7 @@ func (i *Identity) save() error {
 	return nil
 }
 
-// readIdentity returns os.ErrNotExist, ErrCorrupt, or what the disk says.
+// readIdentity reads the identity file. Errors include os.ErrNotExist and ErrCorrupt.
 func readIdentity(path string) (identityRecord, error) {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -314,7 +307,7 @@ func readIdentity(path string) (identityRecord, error) {
 
 func parseIdentity(b []byte) (identityRecord, error) {
 	var r identityRecord
-	if json.Unmarshal(b, &r) != nil { // its error may quote the file
+	if json.Unmarshal(b, &r) != nil { // the JSON error could quote the seed
 		return identityRecord{}, ErrCorrupt
 	}
 	if r.Version > identityVersion {

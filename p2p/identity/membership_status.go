@@ -9,14 +9,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// MembershipStatus is what the ledger says about an identity.
+// MembershipStatus is an identity's status in the ledger.
 type MembershipStatus int
 
 const (
-	StatusUnknown MembershipStatus = iota // no record: a newcomer, if it knows the token
+	StatusUnknown MembershipStatus = iota // no record; may join with the token
 	StatusMember                          // enrolled
-	StatusRevoked                         // thrown out; it stays out, token or not
-	StatusUser                            // a person's key: no node, and never with the token
+	StatusRevoked                         // refused permanently, even with the token
+	StatusUser                            // a user's key; not a node, and has no token
 )
 
 func (s MembershipStatus) String() string {
@@ -33,25 +33,21 @@ func (s MembershipStatus) String() string {
 	return fmt.Sprintf("Standing(%d)", int(s))
 }
 
-// MaxUnexpected bounds the nodes that are not known to be members, of which a
-// liar can invent any number. A newcomer's news may be ahead of the decision
-// that let it in.
+// MaxUnexpected bounds the tracked nodes that are not known members, because an attacker can invent any number of them.
+// Some must be allowed, because a joining node's gossip may arrive before its enrolment.
 const MaxUnexpected = 128
 
-// TooManyUnexpected tells whether a node that is new is one too many beside those
-// that are held, which it may change.
+// TooManyUnexpected reports whether adding id to known would exceed [MaxUnexpected]. It may modify known.
 func TooManyUnexpected(id peer.ID, known []peer.ID, expected func(peer.ID) bool) bool {
 	return len(known) >= MaxUnexpected && !expected(id) && len(slices.DeleteFunc(known, expected)) >= MaxUnexpected
 }
 
-// ErrRevoked means that the peer's identity is revoked here.
+// ErrRevoked means that the peer's identity is revoked.
 var ErrRevoked = errors.New("the identity is revoked")
 
-// ErrConflict means that somebody else holds this node's key: a disk was
-// cloned, or a key was stolen.
+// ErrConflict means that another machine holds this node's key, because a disk was cloned or the key was stolen.
 var ErrConflict = errors.New("another node holds the same identity")
 
-// ConflictTTL is how long a conflict counts after it was last seen: two
-// announcements on the most crowded LAN, and twenty times as long as each of two
-// holders needs to publish its facts anew.
+// ConflictTTL is how long a conflict is reported after it was last seen. It covers two mDNS announcements on the most
+// crowded LAN, and twenty times the interval at which each holder republishes its facts.
 const ConflictTTL = 20 * time.Minute

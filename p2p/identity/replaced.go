@@ -9,20 +9,17 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// stateDisk is what an identity changes on disk, each call whole or not at all
-// when power fails.
+// stateDisk abstracts an identity's writes to disk. Each call is atomic under power failure.
 type stateDisk interface {
 	Write(path string, data []byte) error // mode 0600
 	Rename(from, to string) error
-	Mkdir(path string) error // mode 0700; no error if it is there
+	Mkdir(path string) error // mode 0700; succeeds if the directory exists
 	RemoveAll(path string) error
 }
 
-// replaceIdentity moves everything in dir into dir/replaced, in place of what an
-// earlier replacement left there, and makes a new identity. It stays on the same
-// file system, where a rename needs no space, and there is never more than one
-// copy. It can be cut at any line: the old identity is moved last, and from then
-// until the new one is on disk the partial directory says what is under way.
+// replaceIdentity moves the contents of dir to dir/replaced, overwriting any earlier backup, and creates a new
+// identity. Renames within a file system need no disk space. It is safe to interrupt: the old identity is moved last,
+// and until the new one is on disk, the partial directory marks the replacement as in progress.
 func replaceIdentity(dir string, hw Hardware, disk stateDisk) (*Identity, error) {
 	if err := stageBackup(dir, disk); err != nil {
 		return nil, fmt.Errorf("move the state of another machine aside in %s: %w", dir, err)
@@ -54,12 +51,12 @@ func stageBackup(dir string, disk stateDisk) error {
 	}
 	err = disk.Rename(filepath.Join(dir, identityFile), filepath.Join(partial, identityFile))
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // moved before the cut
+		return nil // already moved before an interruption
 	}
 	return err
 }
 
-// commitBackup makes what was moved the one copy that is kept.
+// commitBackup replaces the previous backup with the staged one.
 func commitBackup(dir string, disk stateDisk) error {
 	final := filepath.Join(dir, replacedDir)
 	err := disk.RemoveAll(final)
@@ -72,7 +69,7 @@ func commitBackup(dir string, disk stateDisk) error {
 	return nil
 }
 
-// osDisk is the real one.
+// osDisk implements stateDisk on the real file system.
 type osDisk struct{}
 
 func (osDisk) Write(path string, data []byte) error { return durable.WriteFile(path, data, 0o600) }

@@ -1,5 +1,5 @@
-// Package memnet is an in-memory mesh for tests. Its hosts stand in for *p2p.Host, its links can be cut, and it works
-// inside testing/synctest.
+// Package memnet is an in-memory mesh for tests. Its hosts are fakes of *p2p.Host, it can simulate partitions, and it
+// works inside testing/synctest.
 package memnet
 
 import (
@@ -37,7 +37,7 @@ func New() *Network {
 
 // Host is one node's end of a Network.
 type Host struct {
-	// NonMember keeps the host from opening protocols for members.
+	// NonMember prevents the host from opening members-only protocols.
 	NonMember bool
 	// Epoch is the enrolment epoch of the token that admitted the host.
 	Epoch uint64
@@ -58,7 +58,7 @@ type handler struct {
 	fn   func(network.Stream)
 }
 
-// Host starts a host that claims to be of a site. It replaces an earlier one with the same ID.
+// Host starts a host that reports the given site. It replaces an earlier host with the same ID.
 func (n *Network) Host(id peer.ID, site string) *Host {
 	h := &Host{
 		net: n, id: id, up: true, info: p2p.PeerInfo{Site: site}, handlers: map[protocol.ID]handler{},
@@ -112,13 +112,14 @@ func (n *Network) Bytes(p protocol.ID) *atomic.Int64 {
 // ID returns the host's peer ID.
 func (h *Host) ID() peer.ID { return h.id }
 
-// Changed is closed when a host or a link changes.
+// Changed returns a channel that is closed when a host or a link changes.
 func (h *Host) Changed() <-chan struct{} { return h.net.changed.Changed() }
 
 // SetInfo changes what peers see of this host's site.
 func (h *Host) SetInfo(g p2p.PeerInfo) { h.net.update(func() { h.info = g }) }
 
-// SetMembers limits who may open this host's protocols for members. Without it every host may that is not a NonMember.
+// SetMembers restricts which peers may open this host's members-only protocols. By default, every host may unless it is
+// a NonMember.
 func (h *Host) SetMembers(member func(peer.ID) bool) { h.net.update(func() { h.isMember = member }) }
 
 // Handle serves a protocol.
@@ -135,7 +136,7 @@ func (h *Host) RemoveHandler(proto protocol.ID) {
 	delete(h.handlers, proto)
 }
 
-// Peers returns the hosts that this one reaches.
+// Peers returns the hosts that this host can reach.
 func (h *Host) Peers() []p2p.Peer {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
@@ -195,7 +196,7 @@ func (h *Host) reset(match func(*stream) bool) {
 	}
 }
 
-// Kill makes the host vanish as in a power cut, and waits for its handlers.
+// Kill simulates a power cut of the host, and waits for its handlers.
 func (h *Host) Kill() {
 	h.net.update(func() { h.up = false })
 	h.reset(func(*stream) bool { return true })

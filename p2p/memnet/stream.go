@@ -42,7 +42,7 @@ func (s *stream) Write(p []byte) (int, error) {
 func (s *stream) CloseWrite() error { s.out.finish(io.EOF); return nil }
 func (s *stream) CloseRead() error  { s.in.fail(io.ErrClosedPipe); return nil }
 
-// Close fails when the other side closed first, as QUIC's does.
+// Close returns an error if the other side closed first, as in QUIC.
 func (s *stream) Close() error {
 	s.unregister()
 	err := s.out.failure()
@@ -72,18 +72,18 @@ func (s *stream) SetDeadline(t time.Time) error {
 func (s *stream) SetReadDeadline(t time.Time) error { s.in.setDeadline(t); return nil }
 func (s *stream) SetWriteDeadline(time.Time) error  { return nil }
 
-// pipe is one direction of a stream, with a buffer without bounds.
+// pipe is one direction of a stream, with an unbounded buffer.
 type pipe struct {
 	mu           sync.Mutex
 	cond         *sync.Cond
 	buf          []byte
-	eofErr       error // after the buffer
-	resetErr     error // at once
+	eofErr       error // returned once buf is drained
+	resetErr     error // returned immediately
 	readDeadline time.Time
 	timer        *time.Timer
 }
 
-// failure is why writes fail, nil while they do not.
+// failure returns the error that the pipe was reset with, or nil.
 func (p *pipe) failure() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()

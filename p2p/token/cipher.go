@@ -8,13 +8,13 @@ import (
 	"golang.org/x/crypto/chacha20poly1305"
 )
 
-// ErrDecrypt means that something was sealed by another network, for another use or in another context, or is damaged.
+// ErrDecrypt means that a message is corrupt, or was encrypted with another network, label or context.
 var ErrDecrypt = errors.New("sealed by another network")
 
-// Cipher closes what only nodes of one network may read, for one use.
+// Cipher encrypts and authenticates messages among the nodes of one network, for one purpose.
 type Cipher struct{ aead cipher.AEAD }
 
-// Cipher returns the one for the use that label names.
+// Cipher returns the cipher for the purpose that label names.
 func (n Network) Cipher(label string) Cipher {
 	key := n.Key(label)
 	aead, err := chacha20poly1305.NewX(key[:])
@@ -24,14 +24,14 @@ func (n Network) Cipher(label string) Cipher {
 	return Cipher{aead}
 }
 
-// Seal returns a nonce and plain, sealed with it. Only who names the same context can open it.
+// Seal encrypts plain and prepends a random nonce. Opening the result requires the same context.
 func (c Cipher) Seal(plain, context []byte) []byte {
 	nonce := make([]byte, c.aead.NonceSize(), c.aead.NonceSize()+len(plain)+c.aead.Overhead())
 	rand.Read(nonce)
 	return c.aead.Seal(nonce, nonce, plain, context)
 }
 
-// Open returns what Seal was given, or ErrDecrypt.
+// Open decrypts the output of Seal, or returns [ErrDecrypt].
 func (c Cipher) Open(sealed, context []byte) ([]byte, error) {
 	if len(sealed) < c.aead.NonceSize() {
 		return nil, ErrDecrypt

@@ -1,11 +1,10 @@
-// Package token holds the one secret line that every node of a site is given, and what follows from it.
+// Package token implements the shared secret of a site, and the keys derived from it.
+//   - A [Token] is one line that holds 32 secret bytes, an optional display name and optional bootstrap addresses.
+//     EdgeVPN and Kairos tokens are also accepted.
+//   - [Token.Network] derives a separate key or public name for each purpose from the secret and a network_id. No other
+//     package sees the secret.
+//   - A [Cipher] encrypts messages for the nodes of one network.
 //
-//   - A [Token] is that line. It carries 32 secret bytes, perhaps a name for people and addresses to dial first.
-//     Tokens of EdgeVPN and Kairos are read too.
-//   - [Token.Network] derives from the secret and a network_id every key and every public name, each for one use.
-//     Nothing else in Muster ever sees the secret.
-//   - A [Cipher] closes messages that only nodes of one network may read.
-//
-// No error, log or String method shows a secret; only [Token.Encode] gives the line away. The format and the
-// derivations never change: docs/PROTOCOL.md has them, with vectors in testdata.
+// Secrets never appear in errors, logs or String methods; only [Token.Encode] reveals the token. The format and the
+// derivations are frozen. They are in docs/PROTOCOL.md, with test vectors in testdata.
 package token

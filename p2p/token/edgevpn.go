@@ -10,12 +10,12 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-// minEdgeVPNKey is the shortest sealing key that we take for a secret, in
-// characters. EdgeVPN's own are 32 (older) or 43.
+// minEdgeVPNKey is the minimum length of an EdgeVPN encryption key, in characters. EdgeVPN generates 43, or 32 in older
+// versions.
 const minEdgeVPNKey = 16
 
-// edgeVPNToken is what names and protects an EdgeVPN network. Its intervals and
-// sizes only tune EdgeVPN and take no part in our derivation.
+// edgeVPNToken holds the names and keys of an EdgeVPN network. Its intervals and sizes only tune EdgeVPN, and do not
+// affect the derivation.
 type edgeVPNToken struct {
 	OTP struct {
 		DHT struct {
@@ -28,17 +28,17 @@ type edgeVPNToken struct {
 	Room       string `yaml:"room"`
 	Rendezvous string `yaml:"rendezvous"`
 	MDNS       string `yaml:"mdns"`
-	// The last line that EdgeVPN writes. There is no checksum, so only its
-	// presence tells that no key before it was cut short.
+	// EdgeVPN writes this line last. There is no checksum, so its presence is the only evidence that the token is not
+	// truncated.
 	MaxMessageSize string `yaml:"max_message_size"`
 }
 
-// parseEdgeVPNToken reads base64 of EdgeVPN's YAML. Its keys, in a fixed order
-// and whatever order or style the YAML had, are extracted into one secret.
+// parseEdgeVPNToken parses EdgeVPN's base64-encoded YAML. It derives one secret from the keys in a fixed order, so the
+// YAML's order and style do not matter.
 func parseEdgeVPNToken(s string) (Token, error) {
 	raw, err := base64.StdEncoding.Strict().DecodeString(s)
 	if err != nil {
-		if strings.HasPrefix(s, "b3Rw") { // "otp", where EdgeVPN's YAML begins
+		if strings.HasPrefix(s, "b3Rw") { // "otp", the start of EdgeVPN's YAML
 			return Token{}, &Error{"EdgeVPN encoding", "is not whole base64; a character was lost or mistyped"}
 		}
 		return Token{}, &Error{

@@ -9,9 +9,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 )
 
-// Network is what a token and a network_id make together: the source of every
-// key and of every public name. Two network_ids are two networks that cannot
-// tell each other from strangers.
+// Network is derived from a token and a network_id, and is the source of every key and public name. Different
+// network_ids give unrelated networks.
 type Network struct {
 	prk       []byte // HKDF-Extract(secret, salt holding the network_id)
 	bootstrap []multiaddr.Multiaddr
@@ -22,30 +21,30 @@ func (t Token) Network(networkID string) Network {
 	salt := appendField([]byte("muster network v1"), []byte(networkID))
 	prk, err := hkdf.Extract(sha256.New, t.secret, salt)
 	if err != nil {
-		panic("p2p: HKDF-Extract with SHA-256: " + err.Error()) // only FIPS mode with a short secret
+		panic("p2p: HKDF-Extract with SHA-256: " + err.Error()) // only in FIPS mode with a short secret
 	}
 	return Network{prk: prk, bootstrap: t.bootstrap}
 }
 
-// Key returns the secret key for the one use that label names.
+// Key returns the secret key for the purpose that label names.
 func (n Network) Key(label string) [32]byte {
 	return [32]byte(n.expand("key", label, 32))
 }
 
-// IsZero reports whether n comes from no token.
+// IsZero reports whether n was not derived from a token.
 func (n Network) IsZero() bool { return n.prk == nil }
 
-// EnrolmentKey returns the key with which a newcomer proves that it knows the
-// token. Each epoch has a token of its own, so the label counts nothing.
+// EnrolmentKey returns the key with which a joining node proves that it knows the token. The label is constant, because
+// each epoch has its own token.
 func (n Network) EnrolmentKey() [32]byte { return n.Key("enrolment 0") }
 
-// Label returns a public name for the one use that label names: 20 hexadecimal
-// characters that say nothing about the token, nor about any other label.
+// Label returns a public name for the purpose that label names: 20 hexadecimal characters that reveal nothing about the
+// token or any other label.
 func (n Network) Label(label string) string {
 	return hex.EncodeToString(n.expand("label", label, 10))
 }
 
-// LongLabel is Label as 32 bytes, where a short name might be guessed or met by chance.
+// LongLabel is like Label, but returns 32 bytes, for names that must resist guessing and collisions.
 func (n Network) LongLabel(label string) [32]byte {
 	return [32]byte(n.expand("label", label, 32))
 }

@@ -43,25 +43,23 @@ const (
 
 var tokenEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
 
-// Token is the one line that every node of a site is given. It holds a secret,
-// so it redacts itself wherever Go would print it; only Encode gives it away.
-// The zero value is no token.
+// Token is the shared secret of a site. It redacts itself when it is formatted, logged or marshalled; only Encode
+// reveals it. The zero value is not a valid token.
 type Token struct {
 	secret    []byte // input key material of every derivation; 32 bytes
 	name      string
 	bootstrap []multiaddr.Multiaddr
-	edgeVPN   string // the EdgeVPN line that it was read from
+	edgeVPN   string // the original text of an EdgeVPN token
 }
 
-// Options are what a new token carries beside its secret. Neither takes
-// part in a derivation: two tokens that differ only here are one network.
+// Options are the non-secret parts of a new token. They do not affect key derivation, so tokens that differ only in
+// them give the same network.
 type Options struct {
-	Name      string   // for people, at most 63 bytes
-	Bootstrap []string // addresses to dial first, see ParseBootstrap; at most 8
+	Name      string   // display name, at most 63 bytes
+	Bootstrap []string // at most 8; see address.ParseBootstrap
 }
 
-// Error says which part of a token is wrong. It never holds the token,
-// nor a piece of it.
+// Error describes which part of a token is invalid. It never contains any part of the token.
 type Error struct {
 	// Part is "prefix", "encoding", "length", "version", "checksum", "name", "bootstrap address 2",
 	// "EdgeVPN key otp.dht.key" …
@@ -71,7 +69,7 @@ type Error struct {
 
 func (e *Error) Error() string { return "network token: " + e.Part + ": " + e.Reason }
 
-// Generate makes a token with a fresh secret. Errors are *Error.
+// Generate returns a token with a random secret. Errors are of type [*Error].
 func Generate(opts Options) (Token, error) {
 	t := Token{secret: make([]byte, secretSize), name: opts.Name}
 	if err := checkTokenName(opts.Name); err != nil {
@@ -92,12 +90,11 @@ func Generate(opts Options) (Token, error) {
 		}
 		t.bootstrap = append(t.bootstrap, addr)
 	}
-	rand.Read(t.secret) // never fails: crypto/rand ends the program instead
+	rand.Read(t.secret) // never fails; crypto/rand crashes the program instead
 	return t, nil
 }
 
-// Parse reads a token of our own format, or one that EdgeVPN or Kairos
-// made. White space around it is ignored. Errors are *Error.
+// Parse parses a Muster, EdgeVPN or Kairos token. It ignores surrounding white space. Errors are of type [*Error].
 func Parse(s string) (Token, error) {
 	s = strings.TrimSpace(s)
 	switch {
@@ -121,7 +118,7 @@ func Parse(s string) (Token, error) {
 	return parseEdgeVPNToken(s)
 }
 
-// Encode returns the secret line. Whoever prints it publishes the network.
+// Encode returns the token's text, which is secret.
 func (t Token) Encode() string {
 	if t.edgeVPN != "" {
 		return t.edgeVPN
@@ -140,7 +137,7 @@ func (t Token) Encode() string {
 	return tokenPrefix + tokenEncoding.EncodeToString(append(b, tokenChecksum(b)...))
 }
 
-// Name returns what the token's maker called the network, or "".
+// Name returns the network's display name, or "".
 func (t Token) Name() string { return t.name }
 
 const redactedToken = "[network token]"
@@ -176,7 +173,7 @@ func parseNativeToken(body string) (Token, error) {
 	}
 	t, err := decodeTokenBody(head[1:])
 	if !intact {
-		// A cut token fails its checksum too; the length is the better hint.
+		// A truncated token also fails its checksum, but the length error is more helpful.
 		if part, ok := errors.AsType[*Error](err); ok && part.Part == "length" {
 			return Token{}, err
 		}
@@ -248,8 +245,8 @@ func checkTokenName(name string) error {
 
 func bootstrapPart(i int) string { return fmt.Sprintf("bootstrap address %d", i+1) }
 
-// appendField appends b with its length before it, four bytes in big-endian
-// order, so that no two lists of fields serialise alike.
+// appendField appends b with a four-byte big-endian length prefix, so that different lists of fields never serialise
+// alike.
 func appendField(to []byte, b []byte) []byte {
 	return append(binary.BigEndian.AppendUint32(to, uint32(len(b))), b...)
 }

@@ -1,4 +1,4 @@
-// Package identitytest makes identities for tests that are the same in every run, so that vectors and transcripts stay.
+// Package identitytest provides deterministic identities, so that test vectors and transcripts are stable.
 package identitytest
 
 import (
@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// FromSeed returns the identity whose seed is 32 times that byte. It is read from a file, as a node's is, and the file
-// is gone by then.
+// FromSeed returns the identity whose seed is n repeated 32 times. It is loaded from a temporary file, which is removed
+// before FromSeed returns.
 func FromSeed(t require.TestingT, n byte) *identity.Identity {
 	seed := bytes.Repeat([]byte{n}, ed25519.SeedSize)
 	id := peerIDOf(t, seed)
@@ -33,7 +33,7 @@ func FromSeed(t require.TestingT, n byte) *identity.Identity {
 	return opened
 }
 
-// PeerID returns the ID of the n-th of another row of identities, which is longer.
+// PeerID returns the nth ID of a sequence that is separate from, and longer than, that of [FromSeed].
 func PeerID(t require.TestingT, n int) peer.ID {
 	seed := make([]byte, ed25519.SeedSize)
 	seed[0], seed[1] = byte(n), byte(n>>8)
