@@ -8,21 +8,20 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// DefaultPort is the UDP port that WireGuard listens on unless told otherwise.
+// DefaultPort is WireGuard's default UDP port.
 const DefaultPort = 51820
 
 const (
-	// messageOverhead is what WireGuard adds to a packet: its header and the tag, 16 bytes each.
+	// messageOverhead is what WireGuard adds to a packet: a header and a tag of 16 bytes each.
 	messageOverhead = 32
-	// overhead is what a packet grows by in the worst case: IPv6 header 40, UDP 8.
+	// overhead is the worst-case growth of a packet, with IPv6 (40 bytes) and UDP (8) headers.
 	overhead = messageOverhead + 48
 )
 
-// minMTU is what IPv6 asks of any link (RFC 8200 §5); below it a tunnel that
-// carries a Kubernetes overlay is of no use.
+// minMTU is the IPv6 minimum (RFC 8200 §5). A smaller tunnel cannot usefully carry a Kubernetes overlay.
 const minMTU = 1280
 
-// MinUnderlayMTU is what the network between two machines should carry at least, in bytes.
+// MinUnderlayMTU is the minimum recommended MTU of the network between two machines, in bytes.
 const MinUnderlayMTU = minMTU + overhead
 
 // Peer is another node of the mesh, as facts and decisions describe it.
@@ -31,26 +30,24 @@ type Peer struct {
 	ID string
 	// PublicKey is the node's WireGuard key (a fact).
 	PublicKey wgtypes.Key
-	// Address is the node's mesh address (a decision), and all that packets
-	// from it may claim to come from.
+	// Address is the node's mesh address (a decision), and the only source address allowed in its packets.
 	Address netip.Addr
 	// Candidates are the endpoints where the node may be reachable, best first.
 	Candidates []netip.AddrPort
-	// LocalEndpoints are those of them that are addresses of the node itself: what is reached
-	// elsewhere has a router before it. None means not known.
+	// LocalEndpoints are the candidates that are the node's own addresses; any other endpoint is behind NAT. Empty
+	// means unknown.
 	LocalEndpoints []netip.AddrPort
 }
 
-// Config is everything that Apply makes true. The zero value of a field that
-// has a default takes it.
+// Config is the desired state for [VPN.Apply]. Zero values select the defaults.
 type Config struct {
 	PrivateKey wgtypes.Key
 	// Port is the UDP port to listen on; DefaultPort if 0.
 	Port int
-	// Address is this node's mesh address with the length of the site's range,
-	// so that the kernel routes the whole range into the device.
+	// Address is this node's mesh address with the prefix length of the site's range, so that the kernel routes the
+	// whole range to the device.
 	Address netip.Prefix
-	// MTU of the device in bytes; if 0, MTUFor the smallest link that leads out.
+	// MTU is the device's MTU in bytes. If it is 0, it is derived from the smallest underlay link with [MTUFor].
 	MTU   int
 	Peers []Peer
 }
@@ -87,14 +84,14 @@ func MTUFor(link int) int {
 	return max(link-overhead, minMTU)
 }
 
-// PeerStatus is what the device knows of a peer.
+// PeerStatus is the device's view of a peer.
 type PeerStatus struct {
 	ID      string
 	Address netip.Addr
-	// Endpoint is where packets for the peer go now; invalid when nowhere.
+	// Endpoint is the current destination of the peer's packets. It is invalid if there is none.
 	Endpoint netip.AddrPort
-	// LastHandshake is the zero time when there never was one. WireGuard makes
-	// a new one every two minutes, but only while there is traffic.
+	// LastHandshake is zero if there has been none. WireGuard repeats the handshake every two minutes, but only while
+	// there is traffic.
 	LastHandshake            time.Time
 	ReceivedBytes, SentBytes int64
 }

@@ -12,25 +12,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Mode says where WireGuard runs.
+// Mode selects the WireGuard implementation.
 type Mode string
 
 // The modes of a device.
 const (
-	// ModeAuto takes the kernel's device and falls back to user space. A device
-	// that is there already stays what it is.
+	// ModeAuto uses the kernel's implementation and falls back to user space. An existing device keeps its mode.
 	ModeAuto Mode = "auto"
-	// ModeKernel refuses to run without the kernel's device.
+	// ModeKernel requires the kernel's implementation.
 	ModeKernel Mode = "kernel"
-	// ModeUser runs WireGuard in a process of its own, see [ServeDevice].
+	// ModeUser runs WireGuard in a separate process; see [ServeDevice].
 	ModeUser Mode = "user"
 )
 
-// link is a WireGuard interface that answers to wgctrl by name. It belongs to the
-// machine: an agent that ends leaves it in place, with its peers, and packets flow on.
+// link is a WireGuard interface that wgctrl can configure by name. It outlives the agent, with its peers, so traffic
+// continues while the agent is down.
 type link interface {
 	mode() Mode
-	// recreate makes the interface that is gone, or what drives it and does not answer.
+	// recreate restores a missing interface, or replaces its unresponsive process.
 	recreate() error
 }
 
@@ -41,7 +40,7 @@ func openLink(name string, mode Mode, logFile string, log *slog.Logger) (link, e
 		return nil, fmt.Errorf("open VPN device: unknown mode %q (use auto, kernel or user)", mode)
 	}
 	if existing, err := netlink.LinkByName(name); mode == ModeAuto && err == nil && existing.Type() == "tuntap" {
-		mode = ModeUser // also where the kernel has learnt WireGuard since: packets flow
+		mode = ModeUser // even if the kernel now supports WireGuard, to avoid an interruption
 	}
 	if mode != ModeUser {
 		err := ensureKernelLink(name)
@@ -56,7 +55,7 @@ func openLink(name string, mode Mode, logFile string, log *slog.Logger) (link, e
 	return &userLink{name: name, logFile: logFile, log: log}, nil
 }
 
-// kernelLink is the kernel's device of that name.
+// kernelLink is the name of a kernel WireGuard device.
 type kernelLink string
 
 func (kernelLink) mode() Mode        { return ModeKernel }
@@ -68,7 +67,7 @@ func ensureKernelLink(name string) error {
 		if existing.Type() == "wireguard" {
 			return nil
 		}
-		// A TUN device that a run in user space left behind.
+		// A TUN device left over from user-space mode.
 		if err := netlink.LinkDel(existing); err != nil {
 			return fmt.Errorf("remove %s device in the way: %w", existing.Type(), err)
 		}
@@ -76,17 +75,16 @@ func ensureKernelLink(name string) error {
 	return netlink.LinkAdd(&netlink.Wireguard{LinkAttrs: netlink.LinkAttrs{Name: name}})
 }
 
-// Remove takes the interface away, and the process that drives it. Where there is none
-// it does nothing. A [VPN] of it must have been closed.
+// Remove deletes the interface and kills its process, if they exist. Close any [VPN] that uses it first.
 func Remove(name string) error {
 	err := killDeviceProcess(name)
 	if err == nil {
-		err = os.Remove(controlSocket(name)) // wg(8) would complain of it
+		err = os.Remove(controlSocket(name)) // wg(8) would report a stale socket
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove VPN device %s: %w", name, err)
 	}
-	_ = os.Remove(filepath.Dir(controlSocket(name))) // it stays while others have a device
+	_ = os.Remove(filepath.Dir(controlSocket(name))) // fails while other devices exist
 	existing, err := netlink.LinkByName(name)
 	if _, gone := errors.AsType[netlink.LinkNotFoundError](err); gone {
 		return nil

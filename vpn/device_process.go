@@ -19,24 +19,23 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// DeviceCommand is the hidden command by which a program that opens a [VPN] becomes the
-// process of a device in user space. It hands the word after it to [ServeDevice].
+// DeviceCommand is the hidden subcommand that runs a user-space device. A binary that opens a [VPN] must implement it
+// by passing the next argument to [ServeDevice].
 const DeviceCommand = "vpn-device"
 
 const (
-	// replyUp is what the process says to its parent, or why there is no device.
+	// replyUp is the process's reply to its parent on success. Any other reply is an error message.
 	replyUp = "up"
 
-	// deviceGCPercent is how much garbage may lie beside what the process uses, in percent. Of the 27 MB that it uses,
-	// 25 are buffers for batches of packets: a quiet device never touches most of them, and with Go's 100 % it would
-	// touch as much again in garbage. At 1 Gbit/s this makes ten small collections a second, which cost nothing that
-	// can be measured.
+	// deviceGCPercent is the process's GOGC. Of its 27 MB heap, 25 MB are packet batch buffers that an idle device
+	// mostly never touches; with the default of 100, it would touch as much again in garbage. At 1 Gbit/s this value
+	// causes ten small collections per second, at no measurable cost.
 	deviceGCPercent = 10
 )
 
-// ServeDevice runs WireGuard for one interface until ctx ends, or until the interface or
-// its control socket is removed. It knows neither site nor peers: whoever has the right
-// configures it through the socket that wgctrl and wg(8) expect, as the kernel's device.
+// ServeDevice runs WireGuard for one interface until ctx is done, or the interface or its control socket is removed. It
+// has no configuration of its own. Like a kernel device, it is configured with wgctrl or wg(8), through its control
+// socket.
 func ServeDevice(ctx context.Context, name string) error {
 	reply := process.InheritedFile("reply")
 	if info, err := reply.Stat(); err != nil || info.Mode()&os.ModeNamedPipe == 0 {
@@ -49,7 +48,7 @@ func ServeDevice(ctx context.Context, name string) error {
 	if err != nil {
 		answer = err.Error()
 	}
-	_, _ = io.WriteString(reply, answer) // an agent that ended meanwhile finds the device when it is back
+	_, _ = io.WriteString(reply, answer) // if the agent has exited, it finds the device when it restarts
 	_ = reply.Close()
 	if err != nil {
 		return err
@@ -57,7 +56,7 @@ func ServeDevice(ctx context.Context, name string) error {
 	return d.serve(ctx)
 }
 
-// deviceProcess is what this process holds.
+// deviceProcess is a running user-space device and its control socket.
 type deviceProcess struct {
 	device  *device.Device
 	control net.Listener
@@ -85,9 +84,8 @@ func openDevice(name string, log *slog.Logger) (*deviceProcess, error) {
 	return &deviceProcess{dev, control}, nil
 }
 
-// openTUN makes the interface, or takes the one that a process before this one has left:
-// it outlives its process, so that flannel and K3s, which end without it, do not notice
-// when that is replaced.
+// openTUN creates the interface, or attaches to one that an earlier process left. The interface is persistent, so that
+// replacing the process does not affect flannel and K3s, which exit if it disappears.
 func openTUN(name string) (tun.Device, error) {
 	mtu := device.DefaultMTU
 	if existing, err := net.InterfaceByName(name); err == nil {
@@ -129,6 +127,6 @@ func (d *deviceProcess) serve(ctx context.Context) error {
 		err = fmt.Errorf("control socket: %w", err)
 	}
 	d.device.Close()
-	_ = d.control.Close() // this process ends, and whoever comes next removes what is left
+	_ = d.control.Close() // the process is exiting; its successor cleans up
 	return err
 }

@@ -17,20 +17,19 @@ import (
 )
 
 const (
-	// deviceStartTimeout is for a process to have its device; it starts in a tenth of a second.
+	// deviceStartTimeout bounds the start of the device process, which normally takes a tenth of a second.
 	deviceStartTimeout = 30 * time.Second
-	// controlTimeout is for a device to answer: what takes longer hangs, and is replaced.
+	// controlTimeout bounds a request to the device. A slower device is considered hung, and is replaced.
 	controlTimeout = 10 * time.Second
 )
 
-// userLink is an interface whose WireGuard is a process of its own ([ServeDevice]), for an
-// agent that restarts, crashes or is upgraded must not interrupt anybody. The process
-// goes on with the program that it was started from until the machine restarts.
+// userLink is an interface served by a separate process ([ServeDevice]), so that an agent's restart, crash or upgrade
+// does not interrupt traffic. The process keeps running its original binary until the machine reboots.
 type userLink struct {
 	name    string
 	logFile string
 	log     *slog.Logger
-	child   *os.Process // the last that this agent started, if any
+	child   *os.Process // the last process that this agent started, if any
 }
 
 func (*userLink) mode() Mode { return ModeUser }
@@ -44,7 +43,7 @@ func (l *userLink) recreate() error {
 		return fmt.Errorf("start the process of VPN device %s: %w", l.name, err)
 	}
 	defer reply.Close()
-	_ = reply.SetReadDeadline(time.Now().Add(deviceStartTimeout)) // a pipe has deadlines
+	_ = reply.SetReadDeadline(time.Now().Add(deviceStartTimeout)) // pipes support deadlines
 	answer, err := io.ReadAll(reply)
 	if string(answer) == replyUp {
 		l.log.Info("WireGuard runs in a process of its own", "interface", l.name, "pid", l.child.Pid)
@@ -70,10 +69,10 @@ func (l *userLink) start() (reply *os.File, err error) {
 	return reply, nil
 }
 
-// stop kills the process, whoever started it, and waits until its port and its interface are free.
+// stop kills the device process, even if an earlier agent started it, and waits until its port and interface are free.
 func (l *userLink) stop() error {
 	if l.child != nil {
-		_ = l.child.Kill() // it may have ended
+		_ = l.child.Kill() // it may have exited
 		_, _ = l.child.Wait()
 		l.child = nil
 	}
@@ -99,20 +98,20 @@ func killDeviceProcess(name string) error {
 	for {
 		_, err := unix.Poll([]unix.PollFd{{Fd: int32(process), Events: unix.POLLIN}}, -1)
 		if !errors.Is(err, unix.EINTR) {
-			_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil) // a child of this agent's would stay a zombie
+			_, _ = unix.Wait4(pid, nil, unix.WNOHANG, nil) // reap it, if it is our child
 			return err
 		}
 	}
 }
 
-// controlSocket is where wgctrl and wg(8) look for a device in user space.
+// controlSocket returns the path at which wgctrl and wg(8) expect a user-space device.
 func controlSocket(name string) string { return "/var/run/wireguard/" + name + ".sock" }
 
-// devicePID returns the process that listens on a device's control socket; 0 if none does.
+// devicePID returns the PID of the process that listens on a device's control socket, or 0 if there is none.
 func devicePID(name string) (pid int, err error) {
 	c, err := net.Dial("unix", controlSocket(name))
 	if err != nil {
-		return 0, nil // nobody, and what is left of the last is removed by the next
+		return 0, nil // no listener; the next process removes a stale socket
 	}
 	defer c.Close()
 	raw, err := c.(*net.UnixConn).SyscallConn()
@@ -130,8 +129,8 @@ func devicePID(name string) (pid int, err error) {
 	return pid, nil
 }
 
-// timeoutControl is wgctrl for a device that may hang. One that owes an answer for too
-// long is killed, which ends the wait, too; the next Apply makes another.
+// timeoutControl wraps wgctrl for a device that may hang. On timeout it kills the device process, which unblocks the
+// call. The next Apply starts a new one.
 type timeoutControl struct {
 	*wgctrl.Client
 	timeout time.Duration
@@ -147,7 +146,7 @@ func (c timeoutControl) ConfigureDevice(name string, cfg wgtypes.Config) error {
 }
 
 func (c timeoutControl) withTimeout(name string, call func() error) error {
-	overdue := time.AfterFunc(c.timeout, func() { _ = killDeviceProcess(name) }) // what is left is the next Apply's
+	overdue := time.AfterFunc(c.timeout, func() { _ = killDeviceProcess(name) }) // the next Apply cleans up
 	err := call()
 	if !overdue.Stop() {
 		return errors.Join(fmt.Errorf("it did not answer within %s and is made anew", c.timeout), err)

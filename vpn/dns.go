@@ -17,16 +17,15 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
-// Zone holds what the mesh's DNS answers by itself, by name in lower case
-// without the final dot. A name that is here with no address of the asked
-// family answers "no data", so that it does not leak to an upstream server.
+// Zone holds the authoritative records of the mesh's DNS, keyed by lower-case name without the trailing dot. A name
+// without an address of the queried family gets a NODATA response, so that it does not leak upstream.
 type Zone map[string][]netip.Addr
 
-// Suffix is the top of the names that the mesh answers for and never forwards.
+// Suffix is the mesh's top-level domain. Queries below it are never forwarded.
 const Suffix = "muster"
 
-// Set gives a name its addresses, alone and below <network_id>.muster. Machines search that domain, and systemd-resolved
-// asks for a name without a dot there and nowhere else.
+// Set sets the addresses of name, both bare and below <network_id>.muster. That is the machines' search domain, and
+// systemd-resolved resolves a single-label name only there.
 func (z Zone) Set(networkID, name string, addresses ...netip.Addr) {
 	name = strings.ToLower(name)
 	z[name] = addresses
@@ -44,25 +43,24 @@ func (z Zone) lookup(name string) ([]netip.Addr, bool) {
 	return addresses, ok
 }
 
-// answerTTL is short because an address record may be changed by an operator at
-// any time and everybody who asks is near, in seconds.
+// answerTTL is in seconds. It is short because a user may change a record at any time, and all clients are local.
 const answerTTL = 10
 
-// forwardTimeout bounds one upstream server; the stub resolver's own default is
-// five seconds in all (resolv.conf(5)).
+// forwardTimeout bounds a query to one upstream server. The stub resolver's default timeout is five seconds in total
+// (resolv.conf(5)).
 const forwardTimeout = 2 * time.Second
 
-// maxDNSClients bounds the questions that wait for an upstream server, and the connections of who asks by TCP. Each takes
-// one of the agent's files, and anybody on the machine's LANs can ask.
+// maxDNSClients bounds pending upstream queries and TCP connections. Each uses one of the agent's file descriptors, and
+// any host on the machine's LANs can send queries.
 const maxDNSClients = 256
 
-// DNS answers for the mesh on this node.
+// DNS is this node's DNS server for the mesh.
 type DNS struct {
 	log     *slog.Logger
 	limiter *connlimit.Limiter
 	servers []*dns.Server
 	wg      sync.WaitGroup
-	ctx     context.Context // no question to an upstream server outlives it
+	ctx     context.Context // cancels upstream queries on Close
 	cancel  context.CancelFunc
 
 	mu        sync.RWMutex
@@ -70,8 +68,7 @@ type DNS struct {
 	upstreams []netip.AddrPort
 }
 
-// ServeDNS listens on UDP and TCP on every address given. It answers from an
-// empty zone until SetZone.
+// ServeDNS listens on UDP and TCP on the given addresses. The zone is empty until [DNS.SetZone] is called.
 func ServeDNS(listen []netip.AddrPort, log *slog.Logger) (*DNS, error) {
 	log = cmp.Or(log, slog.New(slog.DiscardHandler))
 	d := &DNS{log: log, limiter: connlimit.New(maxDNSClients, nil)}
@@ -89,7 +86,7 @@ func (d *DNS) listen(address netip.AddrPort) error {
 	if err != nil {
 		return err
 	}
-	// With port 0 the kernel chooses, and TCP has to be on the same number.
+	// With port 0 the kernel picks the UDP port, and TCP must use the same one.
 	streams, err := d.limiter.Listen(d.ctx, "tcp", packets.LocalAddr().String())
 	if err != nil {
 		return errors.Join(err, packets.Close())
@@ -122,15 +119,15 @@ func (d *DNS) Addresses() []netip.AddrPort {
 	return all
 }
 
-// SetZone replaces what the server answers by itself.
+// SetZone replaces the server's authoritative records.
 func (d *DNS) SetZone(z Zone) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.zone = z
 }
 
-// SetUpstreams replaces the servers that are asked for everything else, in
-// order. With none, such questions are refused.
+// SetUpstreams replaces the servers to which other queries are forwarded, in order. If there are none, such queries are
+// refused.
 func (d *DNS) SetUpstreams(servers []netip.AddrPort) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -143,11 +140,11 @@ func (d *DNS) ServeDNS(w dns.ResponseWriter, q *dns.Msg) {
 	if reply == nil {
 		reply = d.forward(q, w.RemoteAddr())
 	}
-	// The other end is gone when this fails; it will ask again.
+	// If this fails, the client is gone or will retry.
 	_ = w.WriteMsg(reply)
 }
 
-// answer returns nil when the question is not the mesh's to answer.
+// answer returns the local response to q, or nil if q must be forwarded.
 func (d *DNS) answer(q *dns.Msg) *dns.Msg {
 	m := new(dns.Msg)
 	if q.Opcode != dns.OpcodeQuery || len(q.Question) != 1 {
@@ -183,7 +180,7 @@ func (d *DNS) answer(q *dns.Msg) *dns.Msg {
 	return m
 }
 
-// forward asks the upstream servers in the way in which it was asked.
+// forward sends q to the upstream servers over the transport that the client used.
 func (d *DNS) forward(q *dns.Msg, from net.Addr) *dns.Msg {
 	d.mu.RLock()
 	upstreams := d.upstreams
@@ -195,7 +192,7 @@ func (d *DNS) forward(q *dns.Msg, from net.Addr) *dns.Msg {
 	ctx, cancel := context.WithCancel(d.ctx)
 	defer cancel()
 	client := &dns.Client{Net: from.Network(), Timeout: forwardTimeout}
-	if client.Net == "udp" { // a connection has its place already
+	if client.Net == "udp" { // a TCP connection already holds a slot
 		slot := &connlimit.Slot{Source: connlimit.IPOf(from), OnEvict: cancel}
 		if !d.limiter.Acquire(slot) {
 			return m.SetRcode(q, dns.RcodeServerFailure)
@@ -212,7 +209,7 @@ func (d *DNS) forward(q *dns.Msg, from net.Addr) *dns.Msg {
 	return m.SetRcode(q, dns.RcodeServerFailure)
 }
 
-// exchange ends with ctx, which the client alone does not look at while it waits.
+// exchange sends one query, and aborts it when ctx is done. dns.Client alone ignores cancellation while it waits.
 func exchange(ctx context.Context, client *dns.Client, q *dns.Msg, server string) (*dns.Msg, error) {
 	conn, err := client.DialContext(ctx, server)
 	if err != nil {
@@ -224,7 +221,7 @@ func exchange(ctx context.Context, client *dns.Client, q *dns.Msg, server string
 	return reply, err
 }
 
-// Close stops listening and waits for the servers to end.
+// Close stops the servers and waits for them.
 func (d *DNS) Close() error {
 	d.cancel()
 	var all error

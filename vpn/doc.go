@@ -1,16 +1,12 @@
-// Package vpn is the data plane: one WireGuard device per node, its peers, and
-// the mesh's DNS.
+// Package vpn is the data plane: one WireGuard device per node, its peers, and the mesh's DNS.
 //
-// The device is the kernel's where the kernel has WireGuard, and
-// golang.zx2c4.com/wireguard in a process of its own where it does not
-// ([ServeDevice]). Both are configured through wgctrl, with the same configuration,
-// and both carry packets while no agent runs, so nothing above this package knows
-// which one it is.
+// The device is the kernel's if the kernel supports WireGuard, and otherwise golang.zx2c4.com/wireguard in a separate
+// process ([ServeDevice]). Both are configured identically through wgctrl, and both carry traffic while the agent is
+// down, so callers need not distinguish them.
 //
-// [PathManager] keeps the best way to every peer. It proves endpoints by probes of its
-// own from WireGuard's port before the device uses one, and where no endpoint
-// answers it gives the device one on loopback, behind which packets go through
-// the mesh. Connections inside notice neither.
+// [PathManager] maintains the best path to each peer. It verifies an endpoint with probes from WireGuard's port before
+// the device uses it. If no endpoint responds, it points the device at a loopback proxy that relays packets through the
+// mesh. Path changes are transparent to connections in the tunnel.
 //
-// AllowedIPs hold exactly a peer's own mesh address. So a node cannot speak for another.
+// A peer's AllowedIPs hold only its own mesh address, so a node cannot spoof another.
 package vpn

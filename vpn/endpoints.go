@@ -9,9 +9,8 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// Candidates returns the endpoints under which a node with these addresses may be
-// reachable, best first: IPv4 before IPv6, since a LAN that hands out both routes
-// both, and else as they come.
+// Candidates returns the endpoints at which a node with these addresses may be reachable, best first. IPv4 precedes
+// IPv6, since a LAN that assigns both routes both. Otherwise the order is preserved.
 func Candidates(addresses []netip.Prefix, port int) []netip.AddrPort {
 	var v4, v6 []netip.AddrPort
 	for _, p := range addresses {
@@ -24,9 +23,8 @@ func Candidates(addresses []netip.Prefix, port int) []netip.AddrPort {
 	return append(v4, v6...)
 }
 
-// LocalPrefixes returns this node's addresses with the length of their networks,
-// without loopback, link-local and overlay addresses: the tunnel would be offered as
-// a way to reach itself.
+// LocalPrefixes returns this node's addresses with their prefix lengths. It omits loopback, link-local and overlay
+// addresses, so that the tunnel is never offered as a path to itself.
 func LocalPrefixes() ([]netip.Prefix, error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {
@@ -52,13 +50,13 @@ func LocalPrefixes() ([]netip.Prefix, error) {
 	return all, nil
 }
 
-// isOverlay tells interfaces that run over others: the site's, Docker's, and other VPNs'.
+// isOverlay reports whether an interface is an overlay: the site's, Docker's or another VPN's.
 func isOverlay(name string) bool {
 	return isSiteInterface(name) || strings.HasPrefix(name, "docker") || strings.HasPrefix(name, "wg")
 }
 
-// isSiteInterface tells the interfaces that lead to the site's nodes and pods: this mesh, flannel's, those of the usual other
-// CNIs (Cilium, Calico, Weave, Antrea, OVN), and their per-pod ends.
+// isSiteInterface reports whether an interface leads to the site's nodes or pods: the mesh, flannel, other common CNIs
+// (Cilium, Calico, Weave, Antrea, OVN), and their per-pod interfaces.
 func isSiteInterface(name string) bool {
 	return slices.ContainsFunc([]string{
 		"muster", "flannel", "cni", "veth", "cali", "kube-", "lxc", "cilium", "vxlan.calico", "vxlan-v6.calico", "tunl0",
@@ -66,9 +64,9 @@ func isSiteInterface(name string) bool {
 	}, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
 }
 
-// IsSiteAddr tells whether an address is this machine's, a node's on the mesh, or a pod's here: whether an answer to it
-// leaves by a link of the site. What the address is says less: where no pod has it, an answer to a pod's address goes to
-// the LAN's router, which can ask in the name of any.
+// IsSiteAddr reports whether address belongs to this machine, a mesh node or a local pod, judging by the interface that
+// it is routed through. A range check would be weaker: replies to an unassigned pod address go to the LAN's router,
+// which could spoof any such address.
 func IsSiteAddr(address netip.Addr) bool {
 	routes, err := netlink.RouteGet(address.AsSlice())
 	if err != nil || len(routes) == 0 {
@@ -78,10 +76,9 @@ func IsSiteAddr(address netip.Addr) bool {
 	return err == nil && (link.Flags&net.FlagLoopback != 0 || isSiteInterface(link.Name))
 }
 
-// filterUsable leaves out what no packet can be sent to. Candidates are claims of other
-// nodes: one that WireGuard refuses would keep the whole configuration from being
-// applied, and a zone is free text that would end up in the device's line-based
-// configuration protocol (and names an interface of the claiming node anyway).
+// filterUsable removes endpoints that cannot be sent to. Candidates are untrusted input from other nodes. One that
+// WireGuard rejects would block the whole configuration. A zone is free text that would be injected into the device's
+// line-based configuration protocol, and names the other node's interface anyway.
 func filterUsable(candidates []netip.AddrPort) []netip.AddrPort {
 	return slices.DeleteFunc(slices.Clone(candidates), func(c netip.AddrPort) bool {
 		a := c.Addr()
@@ -100,8 +97,7 @@ func isOnLink(endpoint netip.AddrPort, local []netip.Prefix) bool {
 	return slices.ContainsFunc(local, func(p netip.Prefix) bool { return p.Masked().Contains(endpoint.Addr()) })
 }
 
-// OrderCandidates orders a peer's candidates for this node: first those on a network
-// that this node is on too, otherwise in the peer's own order.
+// OrderCandidates moves a peer's on-link candidates to the front, and otherwise preserves the peer's order.
 func OrderCandidates(candidates []netip.AddrPort, local []netip.Prefix) []netip.AddrPort {
 	ordered := make([]netip.AddrPort, 0, len(candidates))
 	for _, want := range []bool{true, false} {

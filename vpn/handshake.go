@@ -11,25 +11,23 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// Two handshakes that cross leave both ends with half of each, which WireGuard mends
-// only after seconds; and finding a path makes both ends begin at the same moment. So
-// the end with the smaller key leads, and the other gives it time.
+// Simultaneous handshakes leave each end with half of one, and WireGuard takes seconds to recover. Path discovery makes
+// both ends start at the same moment, so the end with the smaller key initiates and the other waits.
 const (
-	// initiatorGrace is also what a handshake that is under way gets: the answer to it
-	// would be lost to a peer that was made anew, and WireGuard takes no other from the
-	// same peer within 20 ms.
+	// initiatorGrace also lets a handshake in progress complete. Recreating the peer would lose the response, and
+	// WireGuard accepts no second initiation from a peer within 20 ms.
 	initiatorGrace = 250 * time.Millisecond
-	responderGrace = time.Second // four ways of the worst of links
+	responderGrace = time.Second // four one-way trips on a very poor link
 )
 
-// isInitiator tells whether this node begins the handshakes with a peer. The caller holds v.mu.
+// isInitiator reports whether this node initiates handshakes with peer. The caller holds v.mu.
 func (v *VPN) isInitiator(peer wgtypes.Key) bool {
 	own := v.applied.PrivateKey.PublicKey()
 	return bytes.Compare(own[:], peer[:]) < 0
 }
 
-// setEndpoint makes the device send a peer's packets to an endpoint. Where there is no
-// handshake yet, insist has to be called after the time that it returns, else zero.
+// setEndpoint points the device at a peer's endpoint. If the peer has had no handshake yet, it returns the delay after
+// which the caller must call retryHandshake; otherwise it returns zero.
 func (v *VPN) setEndpoint(ctx context.Context, p Peer, to netip.AddrPort) (grace time.Duration, err error) {
 	v.mu.Lock()
 	grace, err = v.setEndpointLocked(p, to)
@@ -63,7 +61,7 @@ func (v *VPN) setEndpointLocked(p Peer, to netip.AddrPort) (grace time.Duration,
 	return responderGrace, nil
 }
 
-// retryHandshake begins another handshake with a peer that is still without one.
+// retryHandshake restarts the handshake with a peer that has not completed one.
 func (v *VPN) retryHandshake(ctx context.Context, p Peer, to netip.AddrPort) error {
 	v.mu.Lock()
 	prev, pending, err := v.handshakePending(p)
@@ -78,7 +76,7 @@ func (v *VPN) retryHandshake(ctx context.Context, p Peer, to netip.AddrPort) err
 	return err
 }
 
-// resetPeer makes a peer anew that had a session, and begins a handshake with it.
+// resetPeer recreates a peer that has had a session, and triggers a handshake.
 func (v *VPN) resetPeer(ctx context.Context, p Peer) error {
 	v.mu.Lock()
 	to, pending, err := v.handshakePending(p)
@@ -92,7 +90,8 @@ func (v *VPN) resetPeer(ctx context.Context, p Peer) error {
 	return err
 }
 
-// handshakePending tells whether the device has a peer without a handshake, and the peer's endpoint. The caller holds v.mu.
+// handshakePending returns a peer's endpoint and reports whether the peer has yet to complete a handshake. The caller
+// holds v.mu.
 func (v *VPN) handshakePending(p Peer) (endpoint netip.AddrPort, pending bool, err error) {
 	current, err := v.control.Device(v.name)
 	if err != nil {
@@ -106,8 +105,9 @@ func (v *VPN) handshakePending(p Peer) (endpoint netip.AddrPort, pending bool, e
 	return endpoint, false, nil
 }
 
-// recreatePeer makes a peer anew, since WireGuard begins a handshake with a peer at most every five seconds (RekeyTimeout),
-// wherever that peer is now. Packets that wait for the handshake are lost. The caller holds v.mu.
+// recreatePeer removes and re-adds a peer, because WireGuard initiates at most one handshake per five seconds
+// (RekeyTimeout), even if the endpoint changed. Packets that are queued for the handshake are lost. The caller holds
+// v.mu.
 func (v *VPN) recreatePeer(p Peer, to netip.AddrPort) error {
 	err := v.control.ConfigureDevice(v.name, wgtypes.Config{Peers: []wgtypes.PeerConfig{
 		{PublicKey: p.PublicKey, Remove: true},
@@ -122,7 +122,7 @@ func (v *VPN) recreatePeer(p Peer, to netip.AddrPort) error {
 	return nil
 }
 
-// endpointOf is where the device sends a peer's packets; invalid: nowhere yet.
+// endpointOf returns a peer's endpoint, which is invalid if none is set.
 func endpointOf(p wgtypes.Peer) netip.AddrPort {
 	if p.Endpoint == nil {
 		return netip.AddrPort{}
@@ -131,8 +131,8 @@ func endpointOf(p wgtypes.Peer) netip.AddrPort {
 	return netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
 }
 
-// triggerHandshake sends one empty datagram to the discard port, which makes WireGuard
-// start a handshake. Whether it arrives is the handshake's to tell.
+// triggerHandshake sends one datagram to the discard port, which makes WireGuard start a handshake. Errors are ignored,
+// because the handshake shows the result.
 func triggerHandshake(ctx context.Context, to netip.Addr) {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "udp", netip.AddrPortFrom(to, 9).String())

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// LoadKey returns the WireGuard private key kept in path, and makes it on first use. One
-// that cannot be read is replaced: peers learn the new key from this node's facts.
+// LoadKey returns the WireGuard private key stored at path, and creates it on first use. An unreadable key is replaced;
+// peers learn the new one from this node's facts.
 func LoadKey(path string, log *slog.Logger) (wgtypes.Key, error) {
 	text, err := os.ReadFile(path)
 	if err == nil {
@@ -23,7 +23,7 @@ func LoadKey(path string, log *slog.Logger) (wgtypes.Key, error) {
 		if key, err = wgtypes.ParseKey(strings.TrimSpace(string(text))); err == nil {
 			return key, nil
 		}
-		err = errors.New("it is no base64 key of 32 bytes") // and the parser's words may show it
+		err = errors.New("it is no base64 key of 32 bytes") // the parser's error may quote the key
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		log.Warn("the WireGuard key is damaged, and replaced", "path", path, "error", err)

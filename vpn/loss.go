@@ -2,39 +2,39 @@ package vpn
 
 import "time"
 
-// A card, a cable or a port of a switch may lose one large packet of ten and let the small ones pass. Then every connection
-// works and is slow, and nobody sees why. So once a large ping was lost that arrived in the end, this node counts.
+// A faulty NIC, cable or switch port may drop one large packet in ten while passing small ones. Connections then work,
+// but are slow for no visible reason. So when a large ping succeeds only after a retry, this node measures the loss.
 const (
-	// lossRounds and lossPings make 100 pings within ten seconds: most that lose a tenth show it then.
+	// lossRounds and lossPings give 100 pings in ten seconds, which detects most paths with 10% loss.
 	lossRounds = 10
 	lossPings  = 10
-	// lossThresholdPercent is far beyond what a sound link loses. TCP has an eighth of its speed left, or less.
+	// lossThresholdPercent is far above a healthy link's loss. It cuts TCP throughput to an eighth or less.
 	lossThresholdPercent = 5
-	// lossCheckInterval is between two counts, each of which costs 140 kB. While somebody may mend the way it is
-	// minLossRecheckInterval, and grows to maxLossRecheckInterval: nobody may come for months, and somebody pays
-	// for the bytes.
+	// lossCheckInterval is the minimum time between measurements, each of which costs 140 kB. A lossy path is rechecked
+	// after minLossRecheckInterval, in case it has been repaired. That grows to maxLossRecheckInterval, because a
+	// repair may take months and traffic may be metered.
 	lossCheckInterval      = 10 * time.Minute
 	minLossRecheckInterval = 2 * time.Minute
 	maxLossRecheckInterval = 30 * time.Minute
 )
 
-// lossMeter is how many large packets a way loses. It is pure, as pathState is.
+// lossMeter measures a path's loss of large packets. Like pathState, it does no I/O.
 type lossMeter struct {
-	startedAt   time.Time // the last count
-	ticksLeft   int       // ticks of the count that is under way
-	sent, acked int       // pings of that count
-	lossy       bool      // as the last one found
-	lossySince  time.Time // the first count of those that found it so
+	startedAt   time.Time // start of the last measurement
+	ticksLeft   int       // in the current measurement
+	sent, acked int       // pings in the current measurement
+	lossy       bool      // result of the last measurement
+	lossySince  time.Time // start of the first consecutive lossy measurement
 }
 
-// start begins to count, unless the last time was less than a pause ago.
+// start begins a measurement, unless the last one was too recent.
 func (l *lossMeter) start(now time.Time) {
 	interval := lossCheckInterval
 	if l.lossy {
 		interval = min(max(l.startedAt.Sub(l.lossySince), minLossRecheckInterval), maxLossRecheckInterval)
 	}
 	if l.ticksLeft == 0 && now.Sub(l.startedAt) >= interval {
-		l.startedAt, l.ticksLeft, l.sent, l.acked = now, lossRounds+2, 0, 0 // the last answers need time
+		l.startedAt, l.ticksLeft, l.sent, l.acked = now, lossRounds+2, 0, 0 // two more ticks for the last replies
 	}
 }
 
@@ -47,7 +47,7 @@ func (l *lossMeter) tick(now time.Time) int {
 		return 0
 	}
 	l.ticksLeft--
-	if l.ticksLeft == 0 && l.acked > 0 { // else the path is lost
+	if l.ticksLeft == 0 && l.acked > 0 { // with no replies, the path is down
 		before := l.lossy
 		l.lossy = 100*(l.sent-l.acked) >= lossThresholdPercent*l.sent
 		if l.lossy && !before {
@@ -61,7 +61,7 @@ func (l *lossMeter) tick(now time.Time) int {
 	return lossPings
 }
 
-// onAck notes that a large ping arrived.
+// onAck records a reply to a large ping.
 func (l *lossMeter) onAck() {
 	if l.ticksLeft > 0 {
 		l.acked++

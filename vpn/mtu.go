@@ -12,55 +12,56 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A way may carry less than its links say, and lose larger packets without a word: a VLAN of a cheap switch, DSL, a
-// provider's tunnel. Connections then open and hang at their first full packet. So this node sends pings as large as
-// WireGuard's packets along each way that its full packets take, and bounds the packets to that peer by what arrives:
-// RFC 8899, but all sizes at once, which finds the right one in seconds and needs no search.
+// A path may have a smaller MTU than its links report and silently drop larger packets, as with a VLAN on a cheap
+// switch, DSL or a provider's tunnel. Connections then open but hang at their first full-size packet. So this node
+// sends pings of WireGuard's packet sizes on each path that carries full-size packets, and limits the peer's MTU to the
+// largest that arrives. This follows RFC 8899, but probes all sizes at once, which takes seconds and needs no search.
 const (
-	// mtuProbeInterval is how soon a way is tried again that carries little. For each peer that costs 25 bytes a second.
+	// mtuProbeInterval is how often a lightly used path is probed. That costs 25 bytes/s per peer.
 	mtuProbeInterval = time.Minute
-	// A transfer hangs with its first window sent, ten packets at once (RFC 6928). Two ticks may see half of it each. After
-	// such a burst a way is tried again after mtuProbeBurstDelay.
+	// A transfer hangs after its initial window of ten packets (RFC 6928), which may be split across two ticks. After
+	// such a burst, the path is probed once mtuProbeBurstDelay has passed since the last probe.
 	burstSize          = 5
 	mtuProbeBurstDelay = 5 * time.Second
-	// maxMTUProbeRounds is how often a size may stay without an answer until it counts as lost (MAX_PROBES, RFC 8899 §5.1.2).
+	// maxMTUProbeRounds is the number of unanswered probes after which a size is considered too large (MAX_PROBES, RFC
+	// 8899 §5.1.2).
 	maxMTUProbeRounds = 3
 )
 
-// mtuProbeSizes are the sizes in bytes between which a way is told apart. Over IPv4 they need links of 1452, 1388, 1340, 1212
-// and 572 bytes. WireGuard fills packets up to multiples of 16.
+// mtuProbeSizes are the tunnel MTUs to probe, in bytes. Over IPv4 they need link MTUs of 1452, 1388, 1340, 1212 and 572
+// bytes. WireGuard pads packets to multiples of 16.
 var mtuProbeSizes = []int{1392, 1328, minMTU, 1152, 512}
 
-// mtuProber is how large the packets to one peer may be. It is pure, as pathState is.
+// mtuProber discovers the path MTU to one peer. Like pathState, it does no I/O.
 type mtuProber struct {
-	limit       int            // of what arrives, in bytes; 0: the device's MTU
-	endpoint    netip.AddrPort // the way, as it was tried last
-	deviceMTU   int            // the device's MTU then
-	sentAtProbe int64          // the device's counter then
-	lastProbe   time.Time      // zero: the way is to be tried as soon as it matters
+	limit       int            // path MTU in bytes; 0 means the device's MTU
+	endpoint    netip.AddrPort // at the last probe
+	deviceMTU   int            // at the last probe
+	sentAtProbe int64          // bytes sent, at the last probe
+	lastProbe   time.Time      // zero means probe as soon as there is traffic
 
-	lastTick   time.Time // the last tick
-	sentAtTick int64     // the device's counter then
-	burst      bool      // there was one since the last trial
+	lastTick   time.Time
+	sentAtTick int64 // bytes sent, at the last tick
+	burst      bool  // a burst was sent since the last probe
 
-	rounds       int // of the trial that is under way; 0: none is
-	largestAcked int // the largest size that it has seen an answer to
+	rounds       int // in the current probe; 0 if none is running
+	largestAcked int // largest size acknowledged in the current probe
 
 	loss lossMeter
 }
 
-// reset has the way tried as soon as it matters.
+// reset schedules a probe for as soon as there is traffic.
 func (p *mtuProber) reset() {
 	p.lastProbe, p.sentAtProbe, p.rounds, p.loss = time.Time{}, 0, 0, lossMeter{}
 }
 
-// tick returns the sizes to ping the endpoint with, and whether a trial has ended: bound is what it found.
+// tick returns the sizes to ping endpoint with, and whether a probe has ended. Its result is in p.limit.
 func (p *mtuProber) tick(now time.Time, endpoint netip.AddrPort, d peerStats) (ping []int, ended bool) {
 	if p.endpoint != endpoint || p.deviceMTU != d.mtu || d.sent < p.sentAtProbe {
 		p.reset()
 		p.endpoint, p.deviceMTU = endpoint, d.mtu
 	}
-	// Ticks are five seconds apart while all is well: two packets a second are no burst.
+	// Ticks are five seconds apart on a healthy path, and two packets per second are not a burst.
 	threshold := max(burstSize, int64(2*now.Sub(p.lastTick).Seconds()))
 	p.burst = p.burst || d.sent-p.sentAtTick >= threshold*int64(p.deviceMTU)
 	p.lastTick, p.sentAtTick = now, d.sent
@@ -69,7 +70,7 @@ func (p *mtuProber) tick(now time.Time, endpoint netip.AddrPort, d peerStats) (p
 		p.loss.start(now)
 	}
 	if p.rounds == maxMTUProbeRounds || (p.rounds > 0 && p.largestAcked >= known) {
-		if p.largestAcked > 0 { // else the path is lost, which says nothing of sizes
+		if p.largestAcked > 0 { // with no replies, the path is down and the MTU unknown
 			p.limit, ended = p.largestAcked, true
 		}
 		if p.limit == p.deviceMTU {
@@ -81,7 +82,7 @@ func (p *mtuProber) tick(now time.Time, endpoint netip.AddrPort, d peerStats) (p
 		return slices.Repeat([]int{known}, pings), ended
 	}
 	if p.rounds == 0 {
-		// Less than a full packet is not lost for its size. A new way was last tried in the year 1.
+		// Probe only after a full packet's worth of traffic. For a new path, lastProbe is zero, so a probe is due.
 		since := now.Sub(p.lastProbe)
 		due := since >= mtuProbeInterval || (p.burst && since >= mtuProbeBurstDelay)
 		if !due || d.sent-p.sentAtProbe < int64(p.deviceMTU) {
@@ -99,10 +100,10 @@ func (p *mtuProber) tick(now time.Time, endpoint netip.AddrPort, d peerStats) (p
 	return ping, ended
 }
 
-// isProbing tells that answers are waited for.
+// isProbing reports whether replies are outstanding.
 func (p *mtuProber) isProbing() bool { return p.rounds > 0 || p.loss.ticksLeft > 0 }
 
-// onAck notes that a ping of that size arrived.
+// onAck records a reply to a ping of the given size.
 func (p *mtuProber) onAck(size int) {
 	p.largestAcked = max(p.largestAcked, size)
 	if size >= min(cmp.Or(p.limit, p.deviceMTU), p.deviceMTU) {
@@ -110,8 +111,8 @@ func (p *mtuProber) onAck(size int) {
 	}
 }
 
-// setPeerMTU has the kernel send a peer no packet larger than mtu bytes; 0 ends that. The kernel cuts larger ones, or tells
-// their sender, which may be a pod. The next trial brings back a route that somebody flushed.
+// setPeerMTU sets the MTU of the route to a peer; 0 removes the route. The kernel fragments larger packets or notifies
+// their sender, which may be a pod. If the route is flushed, the next probe restores it.
 func (v *VPN) setPeerMTU(p Peer, mtu int) error {
 	l, err := netlink.LinkByName(v.name)
 	if err != nil {

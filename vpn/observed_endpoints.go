@@ -9,31 +9,31 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// observationTTL is how long an observation counts. What a router shows is looked at
-// each natKeepaliveInterval; a peer that is gone speaks of the router's mapping of then.
+// observationTTL is how long an observation is valid. NAT mappings are checked every natKeepaliveInterval, so an older
+// observation is from an unreachable peer and may be stale.
 const observationTTL = 4 * natKeepaliveInterval
 
-// observedEndpoints are where peers see this node, but for its own addresses: what a router in between has mapped.
+// observedEndpoints tracks this node's NAT mappings: the endpoints at which peers see it, other than its own addresses.
 type observedEndpoints struct {
 	byPeer     map[wgtypes.Key]observation
 	local      []netip.Prefix
-	localKnown bool // local was read
+	localKnown bool // local has been set
 }
 
-// observation is where a peer saw this node last.
+// observation is the endpoint at which a peer last saw this node.
 type observation struct {
 	endpoint netip.AddrPort
 	seenAt   time.Time
 }
 
-// setLocal replaces this node's own addresses, and tells whether they are others than before.
+// setLocal replaces this node's own addresses, and reports whether they changed.
 func (s *observedEndpoints) setLocal(local []netip.Prefix) (moved bool) {
 	moved = s.localKnown && !slices.Equal(s.local, local)
 	s.local, s.localKnown = local, true
 	return moved
 }
 
-// record takes what a peer says, and tells whether that is news.
+// record stores a peer's observation, and reports whether it changed.
 func (s *observedEndpoints) record(peer wgtypes.Key, endpoint netip.AddrPort, now time.Time) (changed bool) {
 	prev, had := s.byPeer[peer]
 	own := slices.ContainsFunc(s.local, func(l netip.Prefix) bool { return l.Addr() == endpoint.Addr() })
@@ -45,16 +45,15 @@ func (s *observedEndpoints) record(peer wgtypes.Key, endpoint netip.AddrPort, no
 	return !had || prev.endpoint != endpoint
 }
 
-// expire tells whether anything was too old.
+// expire removes stale observations, and reports whether there were any.
 func (s *observedEndpoints) expire(now time.Time) bool {
 	known := len(s.byPeer)
 	maps.DeleteFunc(s.byPeer, func(_ wgtypes.Key, o observation) bool { return now.Sub(o.seenAt) > observationTTL })
 	return len(s.byPeer) < known
 }
 
-// majority returns of each address the port that most peers have seen. A router that maps
-// differently for everybody gives nothing that anybody else could use, and one peer that
-// lies changes nothing among three.
+// majority returns, for each address, the endpoint that a majority of its observers saw. A NAT that maps each
+// destination differently yields nothing usable, and one lying peer out of three has no effect.
 func (s *observedEndpoints) majority() []netip.AddrPort {
 	peers, count := map[netip.Addr]int{}, map[netip.AddrPort]int{}
 	for _, o := range s.byPeer {
@@ -71,16 +70,16 @@ func (s *observedEndpoints) majority() []netip.AddrPort {
 	return all
 }
 
-// needsKeepalive tells whether something between here and a peer's endpoint forgets a silent connection.
+// needsKeepalive reports whether a NAT or firewall on the path to endpoint may drop an idle flow.
 func (s *observedEndpoints) needsKeepalive(peer Peer, path Path, endpoint netip.AddrPort) bool {
 	if _, mapped := s.byPeer[peer.PublicKey]; mapped {
-		return true // by a router on this side
+		return true // this node is behind NAT
 	}
 	if path != PathDirect {
 		return false
 	}
-	// An endpoint that the peer does not have itself is one that its router made. A firewall shows itself to nobody,
-	// and may be on every way that leaves this node's own networks.
+	// An endpoint that is not one of the peer's own is a NAT mapping. Firewalls are invisible, so assume one on every
+	// path that leaves the local networks.
 	translated := len(peer.LocalEndpoints) > 0 && !slices.Contains(peer.LocalEndpoints, endpoint)
 	return translated || !isOnLink(endpoint, s.local)
 }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Path says how packets reach a peer.
+// Path describes how packets reach a peer.
 type Path string
 
 // The paths to a peer.
@@ -17,84 +17,79 @@ const (
 )
 
 const (
-	// directTimeout is how long a new peer is looked for directly before packets
-	// for it go through the mesh. A LAN answers in a millisecond; what takes
-	// longer has routers on the way.
+	// directTimeout is how long a direct path to a new peer is sought before its packets are relayed. A LAN responds
+	// within a millisecond; a longer search means that there are routers in between.
 	directTimeout = 3 * time.Second
-	// unconnectedDirectTimeout is the same for a peer that the mesh is not connected to by itself. A connection costs both ends more
-	// than patience: where many machines are switched on at once, most answer within half a minute.
+	// unconnectedDirectTimeout replaces directTimeout for a peer that is not a mesh neighbour. Connecting costs both
+	// ends more than waiting, and when many machines boot at once, most respond within half a minute.
 	unconnectedDirectTimeout = 30 * time.Second
 
-	// Rounds of pings to all candidates of a peer without a direct path, further
-	// and further apart: where there is no way there rarely will be one, and when
-	// the network changes they begin anew.
+	// A peer without a direct path is pinged at all of its candidates in rounds, with exponential backoff, because a
+	// missing path rarely appears later. A network change resets the backoff.
 	minRoundInterval = time.Second
 	maxRoundInterval = 2 * time.Minute
 
-	// upgradeRounds is for how many rounds after a change of the network a better direct
-	// path is sought: a LAN that comes back after the line beside it.
+	// upgradeRounds is the number of rounds after a network change in which a better direct path is sought, such as a
+	// LAN that comes up after the uplink.
 	upgradeRounds = 4
 
-	// A direct path is doubted when nothing came back for as long as suspectTimeout
-	// though something was sent, and lost when maxMissedPings pings, pingInterval apart,
-	// stay without an answer. Together it is less than a TCP connection minds.
+	// A direct path is suspect when sent packets get no reply for suspectTimeout. It is lost after maxMissedPings
+	// unanswered pings, pingInterval apart. TCP connections survive the total delay.
 	suspectTimeout = 4 * time.Second
 	pingInterval   = time.Second
 	maxMissedPings = 4
 
-	// natKeepaliveInterval keeps the mappings of routers and firewalls: Linux forgets UDP that was
-	// answered after 120 s, many boxes after 30 s.
+	// natKeepaliveInterval keeps NAT and firewall mappings alive. Linux expires an established UDP flow after 120 s,
+	// and many routers after 30 s.
 	natKeepaliveInterval = 20 * time.Second
 
-	// WireGuard takes no handshake whose timestamp is not after all that it has seen
-	// of the peer. So a machine whose clock was put back, or that came up without a
-	// battery behind its clock, is not answered until its clock is where it was; it
-	// asks its peers through the mesh, whose connections prove who asks, to forget.
+	// WireGuard rejects a handshake unless its timestamp is later than all previous ones from that peer. A machine
+	// whose clock was set back, or that booted without an RTC battery, is thus ignored until its clock catches up. It
+	// therefore requests a reset from its peers over the authenticated mesh, at this interval.
 	resetRequestInterval = 10 * time.Second
-	// handshakeRetryInterval is less than the 90 s after which WireGuard gives a handshake up (REKEY_ATTEMPT_TIME). It begins
-	// another when there is something to send, and until then the peer would count as not reached.
+	// handshakeRetryInterval is shorter than the 90 s after which WireGuard abandons a handshake (REKEY_ATTEMPT_TIME).
+	// WireGuard retries only when there is traffic, and the peer would be reported as unreachable until then.
 	handshakeRetryInterval = time.Minute
 	// sessionLifetime is how long WireGuard sends with the keys of one handshake
 	// (REJECT_AFTER_TIME).
 	sessionLifetime = 3 * time.Minute
 
-	// maxLearned bounds the endpoints that a peer was heard from beside those it
-	// names.
+	// maxLearned bounds the endpoints learned from a peer's pings, in addition to its candidates.
 	maxLearned = 4
 )
 
-// pathState is what this node knows of the way to one peer. It is pure: time and
-// what happened come in, what to do comes out.
+// pathState is the state machine for the path to one peer. It is pure: it takes the time and events, and returns
+// actions.
 type pathState struct {
 	candidates []netip.AddrPort
-	learned    []netip.AddrPort // where pings of theirs came from, newest first
+	learned    []netip.AddrPort // sources of the peer's pings, newest first
 
 	path        Path
 	endpoint    netip.AddrPort // of a direct path
-	since       time.Time      // of path
+	since       time.Time      // when path was set
 	searchStart time.Time
 
-	nextRound         time.Time // the next
+	nextRound         time.Time
 	roundInterval     time.Duration
-	reapplyEndpoint   bool      // the device is to be told of endpoint again, once it answers
-	upgradeRoundsLeft int       // rounds in which a direct path is sought that the peer's candidates rank higher
-	lastPingBack      time.Time // a ping of theirs was last answered with one of ours
-	missedPings       int       // pings to endpoint without a pong
-	lastPing          time.Time // endpoint, last
-	lastPong          time.Time // endpoint's last pong
+	reapplyEndpoint   bool      // set the device's endpoint again after the next pong
+	upgradeRoundsLeft int       // rounds left to find a higher-ranked candidate
+	lastPingBack      time.Time // when we last pinged in response to the peer
+	missedPings       int       // unanswered pings to endpoint
+	lastPing          time.Time // last ping to endpoint
+	lastPong          time.Time // last pong from endpoint
 
-	received, sent int64     // the device's counters, last
-	unackedSince   time.Time // sent without anything received; zero: all is answered
+	received, sent int64     // the device's counters at the last tick
+	unackedSince   time.Time // first send since the last receive; zero if there is none
 
-	handshake            time.Time // as the device dates it
-	handshakeSeenAt      time.Time // when it became that; zero: never
+	handshake            time.Time // as reported by the device
+	handshakeSeenAt      time.Time // when handshake last changed; zero if never
 	lastResetRequest     time.Time
-	lastHandshakeTrigger time.Time // WireGuard was last made to begin a handshake
+	lastHandshakeTrigger time.Time // when a handshake was last triggered
 
 	mtu mtuProber // of a direct path
 }
 
-// peerStats is what the device says about a peer.
+// peerStats is the device's view of a peer.
 type peerStats struct {
 	endpoint       netip.AddrPort
 	handshake      time.Time
@@ -102,27 +97,27 @@ type peerStats struct {
 	mtu            int // of the device
 }
 
-// isRelayed tells that the device sends the peer's packets to the mesh.
+// isRelayed reports whether the device sends the peer's packets to the relay proxy.
 func (d peerStats) isRelayed() bool { return d.endpoint.IsValid() && d.endpoint.Addr().IsLoopback() }
 
-// pathActions is what to do.
+// pathActions are the effects that the caller of pathState must carry out.
 type pathActions struct {
 	ping             []netip.AddrPort
-	endpoint         netip.AddrPort // for the device to use, if valid
-	relay            bool           // the device is to use the relay
-	announceRound    bool           // the peer, through the mesh, that a round begins
-	requestReset     bool           // the peer, through the mesh, is to forget the handshakes before
-	triggerHandshake bool           // WireGuard is to begin a handshake
-	mtuProbes        []int          // of pings to the endpoint, each as large as WireGuard's packet for one of that size
-	applyMTU         bool           // packets to the peer are to be bound to size.bound
-	changed          bool           // the path is another, or carries other sizes
+	endpoint         netip.AddrPort // if valid, set it on the device
+	relay            bool           // point the device at the relay proxy
+	announceRound    bool           // notify the peer over the mesh that a round is starting
+	requestReset     bool           // request over the mesh that the peer reset its handshake state
+	triggerHandshake bool           // make WireGuard start a handshake
+	mtuProbes        []int          // inner packet sizes to probe the endpoint with
+	applyMTU         bool           // apply mtu.limit to the peer's route
+	changed          bool           // the path, its MTU or its problem changed
 }
 
 func newPathState(now time.Time) *pathState {
 	return &pathState{path: PathNone, searchStart: now, since: now, lastHandshakeTrigger: now, roundInterval: minRoundInterval}
 }
 
-// setCandidates replaces the candidates; new ones are tried at once.
+// setCandidates replaces the candidates. Without a direct path, new ones are tried immediately.
 func (s *pathState) setCandidates(candidates []netip.AddrPort, now time.Time) {
 	fresh := slices.ContainsFunc(candidates, func(c netip.AddrPort) bool { return !slices.Contains(s.candidates, c) })
 	s.candidates = slices.Clone(candidates)
@@ -131,18 +126,18 @@ func (s *pathState) setCandidates(candidates []netip.AddrPort, now time.Time) {
 	}
 }
 
-// restartRounds begins the rounds anew: the network changed, here or there.
+// restartRounds resets the backoff after a network change at either end.
 func (s *pathState) restartRounds(now time.Time) {
 	s.nextRound, s.roundInterval = now, minRoundInterval
 }
 
-// onNetworkChange doubts a direct path and looks for a better one.
+// onNetworkChange marks a direct path as suspect and searches for a better one.
 func (s *pathState) onNetworkChange(now time.Time) {
 	s.learned = nil
 	s.restartRounds(now)
 	s.mtu.reset()
 	if s.path == PathDirect {
-		// The peer learns where we are now by what WireGuard sends it.
+		// The peer learns our new address from the next WireGuard packet.
 		s.reapplyEndpoint = true
 		s.markSuspect(now)
 		s.missedPings, s.lastPing = 0, time.Time{}
@@ -150,13 +145,13 @@ func (s *pathState) onNetworkChange(now time.Time) {
 	}
 }
 
-// markSuspect has a direct path looked at at once, as if nothing had come back for long.
-// What the device really sent is not known to be unanswered.
+// markSuspect forces an immediate check of a direct path, as if suspectTimeout had passed. It defers reset requests,
+// because no real packet is known to be unanswered.
 func (s *pathState) markSuspect(now time.Time) {
 	s.unackedSince, s.lastResetRequest = now.Add(-suspectTimeout), now
 }
 
-// onPing notes a ping of the peer's, and asks back where it came from.
+// onPing handles a ping from the peer. Without a healthy direct path, it pings the source in return.
 func (s *pathState) onPing(from netip.AddrPort, now time.Time) pathActions {
 	if s.path == PathDirect && from == s.endpoint {
 		return pathActions{}
@@ -169,7 +164,7 @@ func (s *pathState) onPing(from netip.AddrPort, now time.Time) pathActions {
 		s.learned = s.learned[:min(len(s.learned), maxLearned)]
 	}
 	if s.isDirectHealthy() {
-		return pathActions{} // ours works
+		return pathActions{} // keep the working path
 	}
 	if now.Sub(s.lastPingBack) < pingInterval/2 {
 		return pathActions{}
@@ -181,7 +176,7 @@ func (s *pathState) onPing(from netip.AddrPort, now time.Time) pathActions {
 // isDirectHealthy reports whether the path is direct and its last ping was answered.
 func (s *pathState) isDirectHealthy() bool { return s.path == PathDirect && s.missedPings == 0 }
 
-// onPong notes a pong: packets pass between here and that endpoint, both ways.
+// onPong handles a pong, which proves that the path to from works in both directions.
 func (s *pathState) onPong(from netip.AddrPort, now time.Time) (actions pathActions) {
 	upgrade := s.upgradeRoundsLeft > 0 && slices.Contains(s.preferred(), from)
 	if s.isDirectHealthy() && from != s.endpoint && !upgrade {
@@ -200,8 +195,8 @@ func (s *pathState) onPong(from netip.AddrPort, now time.Time) (actions pathActi
 	return actions
 }
 
-// tick looks at the device. relay says whether the mesh can carry packets to the
-// peer, remote whether what is between here and the endpoint must be kept awake.
+// tick advances the state with the device's stats. relay is set if the mesh can carry packets to the peer, and remote
+// if the path needs keepalives.
 func (s *pathState) tick(now time.Time, d peerStats, relay, remote bool) (actions pathActions) {
 	s.updateCounters(d, now)
 	actions.requestReset = relay && s.shouldRequestReset(now)
@@ -231,13 +226,13 @@ func (s *pathState) tick(now time.Time, d peerStats, relay, remote bool) (action
 	deviceIsDirect := d.endpoint.IsValid() && !relayed
 	switch {
 	case s.path == PathNone && relay && relayDue:
-		// The peer was carried before, so it has no direct path. Either the mesh lost it for a moment, or an agent before
-		// this one ended.
+		// A peer that is already relayed does not wait for directTimeout: either the mesh lost it briefly, or the agent
+		// restarted.
 		s.setPath(PathRelay, now)
 		actions.relay, actions.changed = true, true
 	case s.path == PathNone && newHandshake && deviceIsDirect:
-		// WireGuard has the way: an agent before this one found it, or the peer did. A handshake from before the path was
-		// lost says nothing.
+		// WireGuard already has a direct path, which an earlier agent or the peer found. A handshake from before the
+		// path was lost proves nothing.
 		s.setPath(PathDirect, now)
 		s.endpoint, actions.changed = d.endpoint, true
 		s.restartRounds(now)
@@ -250,8 +245,8 @@ func (s *pathState) tick(now time.Time, d peerStats, relay, remote bool) (action
 	return actions
 }
 
-// isOverdue tells that a peer had its time to be found directly. One whose packets went through the mesh before, maybe for an
-// agent before this one, has had it, and so has one that does not answer WireGuard where it was found.
+// isOverdue reports whether the time to find a direct path has run out. That is also the case if the peer is already
+// relayed, possibly by an earlier agent, or if its handshake is stalled.
 func (s *pathState) isOverdue(now time.Time, d peerStats, neighbour bool) bool {
 	timeout := unconnectedDirectTimeout
 	if neighbour {
@@ -261,13 +256,13 @@ func (s *pathState) isOverdue(now time.Time, d peerStats, neighbour bool) bool {
 	return relayed || s.isHandshakeStalled(now) || now.Sub(s.searchStart) >= timeout
 }
 
-// needsMesh tells that packets have no direct path, or that pings or handshakes on it stay without an answer.
+// needsMesh reports whether a direct path is overdue, or pings or handshakes go unanswered.
 func (s *pathState) needsMesh(now time.Time, overdue bool) bool {
 	unanswered := s.missedPings > 1 || s.isHandshakeStalled(now)
 	return unanswered || (s.path != PathDirect && overdue)
 }
 
-// startRoundIfDue tells whether a round begins, and sets the next.
+// startRoundIfDue reports whether a round is due and, if so, schedules the next.
 func (s *pathState) startRoundIfDue(now time.Time) bool {
 	if now.Before(s.nextRound) {
 		return false
@@ -277,22 +272,22 @@ func (s *pathState) startRoundIfDue(now time.Time) bool {
 	return true
 }
 
-// checkDirect doubts a direct path over which nothing comes back, and gives it up.
+// checkDirect pings a direct path that gets no replies, and eventually abandons it.
 func (s *pathState) checkDirect(now time.Time, d peerStats, remote bool, actions *pathActions) {
 	if d.endpoint.IsValid() && d.endpoint != s.endpoint {
 		if d.endpoint.Addr().IsLoopback() {
-			// The peer sent through the mesh. If our way still works a pong will say so;
-			// until then the device answers the way it was asked.
+			// The peer sent through the relay. A pong will show whether the direct path still works; until then the
+			// device replies through the relay.
 			s.reapplyEndpoint = true
 			if s.unackedSince.IsZero() {
 				s.markSuspect(now)
 			}
 		} else {
-			s.endpoint = d.endpoint // the peer moved, and WireGuard noticed first
+			s.endpoint = d.endpoint // the peer roamed, and WireGuard noticed first
 		}
 	}
 	if s.lastPong.IsZero() && s.startRoundIfDue(now) {
-		// The peer's answer names the address that a router in between gives this node. Others need that address.
+		// The pong reports this node's NAT mapping, which other peers need.
 		actions.ping = append(actions.ping, s.endpoint)
 	}
 	refresh := remote && now.Sub(s.lastPing) >= natKeepaliveInterval
@@ -324,8 +319,8 @@ func (s *pathState) updateCounters(d peerStats, now time.Time) {
 	}
 }
 
-// shouldRequestReset tells that the peer is to be asked to forget: there is a path, no
-// session, and what the device sends is not answered.
+// shouldRequestReset reports whether to send a reset request: there is a path but no session, and the device gets no
+// replies.
 func (s *pathState) shouldRequestReset(now time.Time) bool {
 	if !s.isHandshakeStalled(now) || now.Sub(s.lastResetRequest) < resetRequestInterval {
 		return false
@@ -349,8 +344,8 @@ func (s *pathState) setPath(p Path, now time.Time) {
 	s.lastPong, s.lastPing, s.endpoint = time.Time{}, time.Time{}, netip.AddrPort{}
 }
 
-// preferred are the candidates before the endpoint in use; all of them where that is
-// none of them, e.g. a router's.
+// preferred returns the candidates that rank above the current endpoint, or all of them if the endpoint is not a
+// candidate, as with a NAT mapping.
 func (s *pathState) preferred() []netip.AddrPort {
 	if i := slices.Index(s.candidates, s.endpoint); i >= 0 {
 		return s.candidates[:i]
@@ -358,7 +353,7 @@ func (s *pathState) preferred() []netip.AddrPort {
 	return s.candidates
 }
 
-// targets are whom a round pings: what the peer names, then where it was heard.
+// targets returns the endpoints to ping in a round: the candidates, then the learned endpoints.
 func (s *pathState) targets() []netip.AddrPort {
 	all := slices.Clone(s.candidates)
 	for _, l := range s.learned {
@@ -369,14 +364,14 @@ func (s *pathState) targets() []netip.AddrPort {
 	return all
 }
 
-// PathProblem is what is wrong with a path that works.
+// PathProblem describes a degraded path.
 type PathProblem string
 
-// The flaws of direct paths. The mesh carries any size.
+// Problems apply only to direct paths, because the relay carries packets of any size.
 const (
 	ProblemNone       PathProblem = ""
-	ProblemLowMTU     PathProblem = "low-mtu"     // it loses packets of MinUnderlayMTU
-	ProblemPacketLoss PathProblem = "packet-loss" // it loses some large packets
+	ProblemLowMTU     PathProblem = "low-mtu"     // drops packets of size MinUnderlayMTU
+	ProblemPacketLoss PathProblem = "packet-loss" // drops some large packets
 )
 
 func (s *pathState) problem() PathProblem {
@@ -391,7 +386,7 @@ func (s *pathState) problem() PathProblem {
 	return ProblemNone
 }
 
-// isSettled tells that there is nothing to look for in the next seconds.
+// isSettled reports whether the state needs no tick in the next few seconds.
 func (s *pathState) isSettled(now time.Time) bool {
 	awaitsAnswer := s.missedPings > 0 || s.mtu.isProbing() || !s.unackedSince.IsZero()
 	if s.path == PathDirect && awaitsAnswer {

@@ -17,36 +17,35 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// PathManagerConfig says what the search for paths works with.
+// PathManagerConfig configures a [PathManager].
 type PathManagerConfig struct {
 	VPN *VPN
-	// Relay takes packets through the mesh; nil: there is no relay.
+	// Relay carries packets through the mesh. Nil disables relaying.
 	Relay Relay
-	// Changed is called when a path or what ObservedEndpoints returns is another, when the device cannot be read, and after
-	// Moved. Any goroutine may call it, and it must not block.
+	// Changed is called when a path or the result of ObservedEndpoints changes, when the device cannot be read, and
+	// after NetworkChanged. It is called from any goroutine, and must not block.
 	Changed func()
-	// NetworkChanged is called when the machine's addresses or the MTU of its links changed, as Changed is.
+	// NetworkChanged is called when the machine's addresses or link MTUs change. The same rules apply as for Changed.
 	NetworkChanged func()
 	Log            *slog.Logger
 }
 
-// PathManager keeps the best way to every peer of the last Apply: directly to an
-// endpoint that was proved to work both ways, else through the mesh. It changes
-// the device's endpoints and nothing else, so connections inside survive.
+// PathManager maintains the best path to each peer of the last Apply: a direct endpoint that is verified in both
+// directions, or else the relay. It does not change tunnel addresses, so connections in the tunnel survive.
 type PathManager struct {
 	vpn            *VPN
 	relay          Relay
 	changed        func()
 	networkChanged func()
 	log            *slog.Logger
-	socket         *probeSocket // nil: this machine forbids it; packets go through the mesh
+	socket         *probeSocket // nil if raw sockets are forbidden; packets are then relayed
 	cancel         context.CancelFunc
 	wg             sync.WaitGroup
 	wake           chan struct{}
 
 	mu           sync.Mutex
 	closed       bool
-	socketFailed bool // there was no socket at the last try, which was said
+	socketFailed bool // the last attempt to open socket failed, and was logged
 	private      wgtypes.Key
 	peers        map[wgtypes.Key]*peerPath
 	byID         map[probeID]*peerPath
@@ -59,25 +58,25 @@ type peerPath struct {
 	peer  Peer
 	keys  probeKeys
 	state *pathState
-	proxy *proxy // nil until it is needed
-	// lastReset is when the peer last asked to be made anew.
+	proxy *proxy // nil until needed
+	// lastReset is when the peer's last reset request was honoured.
 	lastReset time.Time
 }
 
 type sentPing struct {
 	to   netip.AddrPort
-	size int // of the packet that WireGuard would carry; 0: as small as a ping is
+	size int // inner packet size to emulate; 0 for a minimal ping
 	peer wgtypes.Key
 	at   time.Time
 }
 
 const (
-	activeTickInterval = time.Second     // while a path is looked for
+	activeTickInterval = time.Second     // while searching for a path
 	idleTickInterval   = 5 * time.Second // otherwise
 	pingTimeout        = 5 * time.Second
 )
 
-// StartPathManager works until Close, which must come before the VPN's.
+// StartPathManager starts a PathManager. Close it before closing the VPN.
 func StartPathManager(cfg PathManagerConfig) (*PathManager, error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	if cfg.Changed == nil {
@@ -105,7 +104,7 @@ func StartPathManager(cfg PathManagerConfig) (*PathManager, error) {
 	return p, nil
 }
 
-// PathTo returns the path to a peer, by its mesh address, and what is wrong with it.
+// PathTo returns the path to the peer with the given mesh address, and any problem with it.
 func (p *PathManager) PathTo(address netip.Addr) (Path, PathProblem) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,15 +116,15 @@ func (p *PathManager) PathTo(address netip.Addr) (Path, PathProblem) {
 	return PathNone, ProblemNone
 }
 
-// ObservedEndpoints returns the endpoints under which peers see this node, where these are
-// not its own addresses: what a router in between has mapped.
+// ObservedEndpoints returns this node's NAT mappings: the endpoints at which peers see it, other than its own
+// addresses.
 func (p *PathManager) ObservedEndpoints() []netip.AddrPort {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.observed.majority()
 }
 
-// Close ends the search. The device keeps the endpoints that it has.
+// Close stops the PathManager. The device keeps its current endpoints.
 func (p *PathManager) Close() error {
 	p.cancel()
 	p.mu.Lock()
@@ -150,7 +149,7 @@ func (p *PathManager) Close() error {
 	return all
 }
 
-// NetworkChanged looks at every path anew.
+// NetworkChanged re-evaluates every path.
 func (p *PathManager) NetworkChanged() {
 	now := time.Now()
 	p.mu.Lock()
@@ -164,8 +163,8 @@ func (p *PathManager) NetworkChanged() {
 	p.changed()
 }
 
-// ConfigApplied takes up what the VPN was told last. Without it a new peer would be looked
-// for seconds later.
+// ConfigApplied makes the PathManager pick up the last Apply immediately. Otherwise it would notice a new peer seconds
+// later.
 func (p *PathManager) ConfigApplied() { p.trigger() }
 
 func (p *PathManager) trigger() {
@@ -189,12 +188,12 @@ func (p *PathManager) run(ctx context.Context) {
 	}
 }
 
-// tick looks at all peers once and returns when to do so again.
+// tick advances every peer's state, and returns the time until the next tick.
 func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 	config, views, err := p.vpn.snapshot()
 	if err != nil {
 		p.log.Debug("look at the VPN device", "error", err)
-		p.changed() // the next Apply makes it anew
+		p.changed() // the next Apply recreates the device
 		return idleTickInterval
 	}
 	local, err := LocalPrefixes()
@@ -202,7 +201,7 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 		p.log.Debug("read own addresses", "error", err)
 	}
 	p.mu.Lock()
-	moved := err == nil && p.observed.setLocal(local) // the kernel's news may have been too much to hear
+	moved := err == nil && p.observed.setLocal(local) // in case netlink events were dropped
 	p.syncPeers(config, now)
 	expired := p.observed.expire(now)
 	maps.DeleteFunc(p.sent, func(_ uint64, ping sentPing) bool { return now.Sub(ping.at) > pingTimeout })
@@ -227,7 +226,7 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 		direct := peer.state.path == PathDirect && !views[key].isRelayed()
 		if x := peer.proxy; x != nil && direct && x.isIdle(now) {
 			peer.proxy = nil
-			p.wg.Go(func() { _ = x.close() }) // its goroutines may wait for p.mu
+			p.wg.Go(func() { _ = x.close() }) // asynchronously: its goroutines may wait for p.mu
 		}
 	}
 	p.mu.Unlock()
@@ -246,7 +245,7 @@ func (p *PathManager) tick(ctx context.Context, now time.Time) time.Duration {
 	return next
 }
 
-// syncPeers makes the peers those of the device's configuration. The caller holds p.mu.
+// syncPeers reconciles p.peers with the device's configuration. The caller holds p.mu.
 func (p *PathManager) syncPeers(config Config, now time.Time) {
 	if p.socket == nil && config.Port != 0 && !p.closed {
 		socket, err := openProbeSocket(config.Port, p.handleProbe)
@@ -263,7 +262,7 @@ func (p *PathManager) syncPeers(config Config, now time.Time) {
 		if peer == nil || p.private != config.PrivateKey || peer.peer.ID != c.ID {
 			keys, err := newProbeKeys(config.PrivateKey, c.PublicKey)
 			if err != nil {
-				continue // WireGuard will not shake hands with such a key either
+				continue // WireGuard rejects such a key too
 			}
 			if peer != nil {
 				p.removePeer(peer)
@@ -288,11 +287,11 @@ func (p *PathManager) removePeer(peer *peerPath) {
 	delete(p.byID, peer.keys.remoteID)
 	delete(p.observed.byPeer, peer.peer.PublicKey)
 	if x := peer.proxy; x != nil {
-		p.wg.Go(func() { _ = x.close() }) // its goroutines may wait for p.mu
+		p.wg.Go(func() { _ = x.close() }) // asynchronously: its goroutines may wait for p.mu
 	}
 }
 
-// execute carries out what a state asks for.
+// execute carries out a pathState's actions.
 func (p *PathManager) execute(ctx context.Context, peer *peerPath, actions pathActions) {
 	for _, to := range actions.ping {
 		p.ping(peer, to, 0)
@@ -378,7 +377,7 @@ func (p *PathManager) ping(peer *peerPath, to netip.AddrPort, size int) {
 	}
 }
 
-// handleProbe takes a datagram that may be a probe, from anybody.
+// handleProbe handles an untrusted datagram that may be a probe.
 func (p *PathManager) handleProbe(from netip.AddrPort, raw []byte) {
 	raw = raw[:min(len(raw), probeSize)]
 	msg, err := decodeProbe(raw)

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
-// explainPortInUse names who holds WireGuard's port, if that is why err came.
+// explainPortInUse adds the owner of WireGuard's port to an EADDRINUSE error.
 func (v *VPN) explainPortInUse(err error, port int) error {
 	if !errors.Is(err, unix.EADDRINUSE) {
 		return err
@@ -23,7 +23,7 @@ func (v *VPN) explainPortInUse(err error, port int) error {
 		err, port, owner)
 }
 
-// deviceOnPort names a WireGuard interface of the kernel's, which has no process.
+// deviceOnPort describes the kernel WireGuard interface that uses port, since no process owns its socket.
 func (v *VPN) deviceOnPort(port int) string {
 	links, err := netlink.LinkList()
 	if err != nil {

@@ -13,19 +13,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// probeSocket sends and hears probes on WireGuard's own port, which the kernel's
-// device has for itself: what routers have mapped for WireGuard, and nothing
-// else, is what is to be found out. So it is a raw socket beside it. The kernel
-// hands it copies of what passed the firewall, and only of probes.
+// probeSocket sends and receives probes on WireGuard's port, because only that port's NAT mappings matter. The kernel
+// device owns the port exclusively, so this is a raw socket. It receives copies of the packets that pass the firewall,
+// filtered to probes.
 type probeSocket struct {
 	port uint16
 	v4   *os.File
-	v6   *os.File // nil where there is no IPv6
+	v6   *os.File // nil without IPv6
 	wg   sync.WaitGroup
 }
 
-// openProbeSocket calls heard for every datagram that looks like a probe, from
-// goroutines of its own, until close.
+// openProbeSocket opens the raw sockets. Until close, their goroutines call onProbe for every datagram that has the
+// probe magic.
 func openProbeSocket(port int, onProbe func(from netip.AddrPort, b []byte)) (*probeSocket, error) {
 	s := &probeSocket{port: uint16(port)}
 	v4, err := rawSocket(unix.AF_INET, s.port)
@@ -51,7 +50,7 @@ func rawSocket(family int, port uint16) (*os.File, error) {
 		err = unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, filter)
 	}
 	if err == nil && family == unix.AF_INET6 {
-		// The kernel fills in the checksum, at its place in the UDP header.
+		// The kernel writes the checksum at this offset in the UDP header.
 		err = unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_CHECKSUM, 6)
 	}
 	if err == nil {
@@ -64,8 +63,8 @@ func rawSocket(family int, port uint16) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "probes"), nil
 }
 
-// disableFragmentation has nobody cut a socket's packets on their way: a ping that is too large for it is to be lost, whatever the
-// kernel has heard of that way.
+// disableFragmentation sets Don't Fragment and ignores the kernel's cached path MTU, so that an oversized ping is
+// dropped on the path.
 func disableFragmentation(fd, family int) error {
 	if family == unix.AF_INET6 {
 		return unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE)
@@ -73,8 +72,8 @@ func disableFragmentation(fd, family int) error {
 	return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE)
 }
 
-// probeFilter lets through UDP to that port whose payload begins with the magic.
-// A raw IPv4 socket sees the IP header, an IPv6 one does not.
+// probeFilter returns a BPF filter for UDP datagrams to port whose payload starts with probeMagic. A raw IPv4 socket
+// sees the IP header; an IPv6 one does not.
 func probeFilter(family int, port uint16) (*unix.SockFprog, error) {
 	load := func(off uint32, size int) bpf.Instruction { return bpf.LoadAbsolute{Off: off, Size: size} }
 	var head []bpf.Instruction
@@ -105,7 +104,7 @@ const udpHeaderLen = 8
 func (s *probeSocket) receiveLoop(f *os.File, onProbe func(netip.AddrPort, []byte)) {
 	raw, err := f.SyscallConn()
 	if err != nil {
-		return // closed already
+		return // already closed
 	}
 	buffer := make([]byte, 256)
 	for {
@@ -119,7 +118,7 @@ func (s *probeSocket) receiveLoop(f *os.File, onProbe func(netip.AddrPort, []byt
 			return // closed
 		}
 		if rerr != nil {
-			continue // of one datagram; the next may be sound
+			continue // affects only this datagram
 		}
 		packet := buffer[:n]
 		var addr netip.Addr
@@ -140,8 +139,7 @@ func (s *probeSocket) receiveLoop(f *os.File, onProbe func(netip.AddrPort, []byt
 	}
 }
 
-// send lets one probe out of WireGuard's port. That it cannot be sent is no more
-// than that it does not arrive.
+// send sends one probe from WireGuard's port. A send error is treated as packet loss.
 func (s *probeSocket) send(to netip.AddrPort, payload []byte) {
 	packet := make([]byte, 0, udpHeaderLen+len(payload))
 	packet = binary.BigEndian.AppendUint16(packet, s.port)
@@ -151,7 +149,7 @@ func (s *probeSocket) send(to netip.AddrPort, payload []byte) {
 	if to.Addr().Is4() {
 		source, err := sourceFor(to)
 		if err != nil {
-			return // no way there now
+			return // no route
 		}
 		binary.BigEndian.PutUint16(packet[6:], udpChecksum(source, to.Addr(), packet))
 		s.sendOn(s.v4, &unix.SockaddrInet4{Addr: to.Addr().As4()}, packet)
@@ -168,7 +166,7 @@ func (s *probeSocket) sendOn(f *os.File, to unix.Sockaddr, packet []byte) {
 	_ = raw.Control(func(fd uintptr) { _ = unix.Sendto(int(fd), packet, unix.MSG_DONTWAIT, to) })
 }
 
-// close ends hearing and waits for it.
+// close closes the sockets and waits for the receive loops.
 func (s *probeSocket) close() error {
 	err := s.v4.Close()
 	if s.v6 != nil {
@@ -178,7 +176,7 @@ func (s *probeSocket) close() error {
 	return err
 }
 
-// sourceFor asks the kernel which of our addresses it would send from.
+// sourceFor returns the source address that the kernel would use for to.
 func sourceFor(to netip.AddrPort) (netip.Addr, error) {
 	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
 	if err != nil {
@@ -188,7 +186,7 @@ func sourceFor(to netip.AddrPort) (netip.Addr, error) {
 	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap(), nil
 }
 
-// udpChecksum is RFC 768's, over the pseudo header and the datagram.
+// udpChecksum returns the RFC 768 checksum over the pseudo header and the datagram.
 func udpChecksum(from, to netip.Addr, datagram []byte) uint16 {
 	a, b := from.As4(), to.As4()
 	pseudo := append(a[:], b[:]...)
@@ -208,7 +206,7 @@ func udpChecksum(from, to netip.Addr, datagram []byte) uint16 {
 		sum = sum>>16 + sum&0xffff
 	}
 	if sum == 0xffff {
-		return 0xffff // 0 would say that there is none
+		return 0xffff // 0 would mean no checksum
 	}
 	return ^uint16(sum)
 }

@@ -14,21 +14,20 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// A probe is one datagram between two WireGuard ports that asks "do packets pass
-// here, both ways?", or answers it. WireGuard drops it: its messages begin with
-// 1, 2, 3 or 4. Whoever does not hold the key of one of the two ends can neither
-// make a probe nor tell whose it is. Layout (docs/PROTOCOL.md):
+// A probe is a ping or pong datagram between two WireGuard ports that tests a path in both directions. WireGuard drops
+// it, because its own messages start with 1, 2, 3 or 4. Without the key of either end, a probe can be neither forged
+// nor attributed. Layout (docs/PROTOCOL.md):
 //
 //	magic      4 bytes, "mstr"
 //	version    1 byte, 1
 //	kind       1 byte: 1 ping, 2 pong
 //	zero       2 bytes
-//	id         8 bytes: who of which pair of nodes speaks
+//	id         8 bytes: identifies the sender within a pair of nodes
 //	tx         8 bytes, random; a pong repeats the ping's
-//	observed  18 bytes: in a pong, address and port that the ping came from
-//	mac       16 bytes: HMAC-SHA256 over all before, cut
+//	observed  18 bytes: in a pong, the ping's source address and port
+//	mac       16 bytes: truncated HMAC-SHA256 of the above
 //
-// Zeros may follow, with which a ping is as large as a packet of WireGuard's.
+// A ping may be padded with zeros to the size of a WireGuard packet.
 const (
 	probeSize      = 58
 	probeVersion   = 1
@@ -44,27 +43,27 @@ const (
 	pong probeKind = 2
 )
 
-// probeID names the speaker to the one other node that can know it.
+// probeID identifies a probe's sender. Only the other node of the pair can compute it.
 type probeID [8]byte
 
 type probe struct {
 	kind     probeKind
 	id       probeID
 	tx       uint64
-	observed netip.AddrPort // of a pong
+	observed netip.AddrPort // pongs only
 }
 
-// probeKeys are what two nodes have in common by their WireGuard keys.
+// probeKeys are derived from two nodes' WireGuard keys.
 type probeKeys struct {
 	secret   []byte
-	localID  probeID // what we say
-	remoteID probeID // what they say
+	localID  probeID // in our probes
+	remoteID probeID // in the peer's probes
 }
 
 func newProbeKeys(private, peer wgtypes.Key) (probeKeys, error) {
 	shared, err := curve25519.X25519(private[:], peer[:])
 	if err != nil {
-		return probeKeys{}, fmt.Errorf("probe key: %w", err) // a peer's key of low order
+		return probeKeys{}, fmt.Errorf("probe key: %w", err) // the peer's key has low order
 	}
 	self := private.PublicKey()
 	first, second := self, peer
@@ -90,7 +89,7 @@ func (k probeKeys) mac(head []byte) []byte {
 	return mac.Sum(nil)[:probeSize-probeMACOffset]
 }
 
-// encode returns the probe as this end says it.
+// encode returns p with this end's ID and MAC.
 func (k probeKeys) encode(p probe) []byte {
 	b := make([]byte, 0, probeSize)
 	b = append(b, probeMagic[:]...)
@@ -106,15 +105,14 @@ func (k probeKeys) encode(p probe) []byte {
 	return append(b, k.mac(b)...)
 }
 
-// padProbe makes a probe as large as WireGuard's datagram that carries a packet of that size.
+// padProbe pads a probe to the size of the WireGuard datagram that carries a packet of size bytes.
 func padProbe(probe []byte, size int) []byte {
 	return append(probe, make([]byte, max(0, size+messageOverhead-len(probe)))...)
 }
 
 var errInvalidProbe = errors.New("no probe")
 
-// decodeProbe reads a probe without believing it: the id says whose key verify
-// needs.
+// decodeProbe parses a probe without authenticating it. Its id selects the keys for verify.
 func decodeProbe(b []byte) (probe, error) {
 	if len(b) != probeSize || [4]byte(b[:4]) != probeMagic || b[4] != probeVersion {
 		return probe{}, errInvalidProbe
@@ -129,7 +127,7 @@ func decodeProbe(b []byte) (probe, error) {
 	return p, nil
 }
 
-// verify tells whether the other end of this pair said it.
+// verify reports whether b is an authentic probe from the peer.
 func (k probeKeys) verify(b []byte) bool {
 	return len(b) == probeSize && [8]byte(b[8:16]) == k.remoteID && hmac.Equal(b[probeMACOffset:], k.mac(b[:probeMACOffset]))
 }

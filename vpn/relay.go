@@ -16,48 +16,46 @@ import (
 	"time"
 )
 
-// Relay is the mesh as the relay sees it: it opens streams on which this node
-// speaks and the peer only listens. Streams that peers open are given to
-// Paths.Serve. It is an interface so that a test needs no mesh.
+// Relay is the part of the mesh that relays packets. It opens one-way streams to peers. Streams that peers open must be
+// passed to [PathManager.Serve].
 type Relay interface {
-	// IsConnected tells whether the mesh is connected to the peer; it must not block.
+	// IsConnected reports whether the mesh is connected to the peer. It must not block.
 	IsConnected(id string) bool
-	// IsNeighbour tells whether the mesh stays connected to the peer when nobody needs it to; it must not block.
+	// IsNeighbour reports whether the mesh keeps a connection to the peer even when it is unused. It must not block.
 	IsNeighbour(id string) bool
-	// RequestConn is called again and again while packets to the peer have no direct path,
-	// so that the mesh connects to it and stays connected; it must not block.
+	// RequestConn is called repeatedly while the peer has no direct path, so that the mesh connects to it and stays
+	// connected. It must not block.
 	RequestConn(id string)
 	Open(ctx context.Context, id string) (io.WriteCloser, error)
 }
 
-// A frame on such a stream: kind (1 byte), length (2 bytes), and as many bytes.
+// A frame on a relay stream is: kind (1 byte), length (2 bytes), payload.
 const (
-	framePacket byte = 0 // a datagram of WireGuard's
-	frameRound  byte = 1 // empty: the sender is pinging all that it knows, do so too
-	frameReset  byte = 2 // empty: the sender has no session and its handshakes are not answered, forget those before
+	framePacket byte = 0 // a WireGuard datagram
+	frameRound  byte = 1 // empty; the sender is starting a round of pings, and so should the receiver
+	frameReset  byte = 2 // empty; the sender's handshakes go unanswered, so reset its handshake state
 )
 
 const (
 	frameHeaderLen = 3
-	// maxPacket is what WireGuard can send: more does not fit into UDP.
+	// maxPacket bounds a frame's payload. WireGuard cannot send more over UDP.
 	maxPacket = 65535 - frameHeaderLen
-	// maxDatagram is more than the largest frames of Ethernet hold. A buffer for maxPacket would be on the stack of
-	// each proxy, and most members of a site that starts are relayed for a while.
+	// maxDatagram exceeds an Ethernet jumbo frame. A buffer of maxPacket would sit on each proxy's stack, and most
+	// members of a starting site are relayed for a while.
 	maxDatagram = 10 << 10
 
-	// relayQueueSize is how many packets wait for the mesh; about 350 KB. More would
-	// only be delay: WireGuard's traffic retransmits by itself, so the oldest goes.
+	// relayQueueSize bounds the queued packets, to about 350 KB. A longer queue would only add latency. Tunnelled
+	// protocols retransmit, so the oldest packet is dropped.
 	relayQueueSize = 256
 	// relayIdleTimeout is how long a stream without packets stays open.
 	relayIdleTimeout = time.Minute
-	// relayRetryDelay is how long a peer is not asked again that could not be reached.
+	// relayRetryDelay is the delay before retrying an unreachable peer.
 	relayRetryDelay = 2 * time.Second
 	relayTimeout    = 10 * time.Second
 )
 
-// proxy stands in for one peer on loopback: what WireGuard sends there goes
-// through the mesh, and what comes from the mesh goes to WireGuard from there.
-// So the device, in the kernel or not, only ever sees one more endpoint.
+// proxy represents one peer on loopback. It forwards WireGuard's packets to the mesh and injects the mesh's packets
+// into WireGuard, so the device, in either mode, sees just another endpoint.
 type proxy struct {
 	id       string
 	conn     *net.UDPConn
@@ -66,14 +64,14 @@ type proxy struct {
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
 	queue    chan []byte
-	lastUsed atomic.Int64 // when a packet last went either way, in ns since 1970
+	lastUsed atomic.Int64 // time of the last packet in either direction, in Unix ns
 
 	mu          sync.Mutex
-	lastFailure time.Time // of the last stream that could not be opened; zero: none since one was
+	lastFailure time.Time // last failure to open a stream; zero after a success
 }
 
 func newProxy(id string, port int, relay Relay, log *slog.Logger) (*proxy, error) {
-	// Connected, so that nobody else on this machine can speak in the peer's place.
+	// The socket is connected, so that no other local process can impersonate the peer.
 	conn, err := net.DialUDP("udp4", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)},
 		&net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port})
 	if err != nil {
@@ -91,19 +89,19 @@ func (p *proxy) endpoint() netip.AddrPort {
 	return p.conn.LocalAddr().(*net.UDPAddr).AddrPort()
 }
 
-// isHealthy tells whether the mesh has not refused lately.
+// isHealthy reports whether opening a stream has not failed recently.
 func (p *proxy) isHealthy(now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.lastFailure.IsZero() || now.Sub(p.lastFailure) > relayTimeout
 }
 
-// isIdle tells that nothing went either way for as long as a stream stays open.
+// isIdle reports whether no packet has passed for relayIdleTimeout.
 func (p *proxy) isIdle(now time.Time) bool {
 	return now.Sub(time.Unix(0, p.lastUsed.Load())) > relayIdleTimeout
 }
 
-// readLoop takes what WireGuard sends.
+// readLoop queues the packets that WireGuard sends.
 func (p *proxy) readLoop() {
 	buffer := make([]byte, maxDatagram)
 	for {
@@ -112,7 +110,7 @@ func (p *proxy) readLoop() {
 			return
 		}
 		if err != nil {
-			continue // WireGuard does not listen for a moment: its port is being changed
+			continue // WireGuard is briefly not listening while its port changes
 		}
 		p.enqueue(encodeFrame(framePacket, buffer[:n]))
 	}
@@ -125,7 +123,7 @@ func encodeFrame(kind byte, payload []byte) []byte {
 	return append(b, payload...)
 }
 
-// enqueue never blocks: with a full queue the oldest goes.
+// enqueue queues a frame without blocking. If the queue is full, it drops the oldest.
 func (p *proxy) enqueue(b []byte) {
 	p.lastUsed.Store(time.Now().UnixNano())
 	for {
@@ -141,12 +139,12 @@ func (p *proxy) enqueue(b []byte) {
 	}
 }
 
-// writeLoop writes the queue to the mesh, and holds no stream that nobody needs.
+// writeLoop writes queued frames to the mesh. It opens the stream on demand and closes it when idle.
 func (p *proxy) writeLoop(ctx context.Context) {
 	var stream io.WriteCloser
 	drop := func() {
 		if stream != nil {
-			_ = stream.Close() // all that mattered was written, or cannot be
+			_ = stream.Close() // nothing is left to write, or the stream is broken
 			stream = nil
 		}
 	}
@@ -167,7 +165,7 @@ func (p *proxy) writeLoop(ctx context.Context) {
 		idle.Reset(relayIdleTimeout)
 		if stream == nil {
 			if time.Now().Before(retry) {
-				continue // dropped, as a link that is down does
+				continue // drop the packet, like a link that is down
 			}
 			var err error
 			openCtx, cancel := context.WithTimeout(ctx, relayTimeout)
@@ -181,7 +179,7 @@ func (p *proxy) writeLoop(ctx context.Context) {
 			}
 		}
 		if d, ok := stream.(interface{ SetWriteDeadline(time.Time) error }); ok {
-			_ = d.SetWriteDeadline(time.Now().Add(relayTimeout)) // a stream without deadlines ends with its connection
+			_ = d.SetWriteDeadline(time.Now().Add(relayTimeout)) // without a deadline, the stream fails with its connection
 		}
 		if _, err := stream.Write(b); err != nil {
 			p.log.Debug("relay", "peer", p.id, "error", err)
@@ -200,8 +198,7 @@ func (p *proxy) recordResult(err error) {
 	}
 }
 
-// inject gives WireGuard a packet that came through the mesh. Like any datagram it may be lost; false says that
-// the proxy is closed.
+// inject passes a relayed packet to WireGuard, without guaranteeing delivery. It returns false if the proxy is closed.
 func (p *proxy) inject(b []byte) bool {
 	p.lastUsed.Store(time.Now().UnixNano())
 	_, err := p.conn.Write(b)
@@ -215,11 +212,11 @@ func (p *proxy) close() error {
 	return err
 }
 
-// readFrames hands on what a peer sends until its stream ends.
+// readFrames dispatches a peer's frames until its stream ends.
 func readFrames(from io.Reader, packet func([]byte), round, reset func()) error {
 	r := bufio.NewReader(from)
 	var header [frameHeaderLen]byte
-	var b []byte // grows to what the peer really sends
+	var b []byte // grows on demand
 	for {
 		if _, err := io.ReadFull(r, header[:]); err != nil {
 			return err
@@ -239,11 +236,11 @@ func readFrames(from io.Reader, packet func([]byte), round, reset func()) error 
 			round()
 		case frameReset:
 			reset()
-		} // others are a later version's
+		} // ignore kinds from later versions
 	}
 }
 
-// Serve takes a stream that a peer opened by its Relay, until it ends.
+// Serve reads a relay stream that a peer opened, until the stream ends.
 func (p *PathManager) Serve(id string, r io.Reader) error {
 	var to *proxy
 	return readFrames(r, func(b []byte) {
@@ -251,7 +248,7 @@ func (p *PathManager) Serve(id string, r io.Reader) error {
 			to = p.proxyFor(id)
 		}
 		if to != nil && !to.inject(b) {
-			to = nil // it was not needed, or the peer left the configuration; both may be back
+			to = nil // closed because it was idle or the peer was removed; recreate on demand
 		}
 	}, func() { p.handleRound(id) }, func() { p.handleReset(id) })
 }
@@ -264,7 +261,7 @@ func (p *PathManager) proxyFor(id string) *proxy {
 	}
 	peer := p.find(id)
 	if peer == nil {
-		return nil // not a peer, or not any more
+		return nil // unknown or removed peer
 	}
 	if peer.proxy == nil {
 		x, err := newProxy(id, p.vpn.port(), p.relay, p.log)
@@ -277,8 +274,7 @@ func (p *PathManager) proxyFor(id string) *proxy {
 	return peer.proxy
 }
 
-// handleRound begins one because the peer does: what both send at once opens the
-// routers of both.
+// handleRound pings the peer in response to its round. Simultaneous pings punch through the NATs at both ends.
 func (p *PathManager) handleRound(id string) {
 	now := time.Now()
 	p.mu.Lock()
@@ -294,7 +290,7 @@ func (p *PathManager) handleRound(id string) {
 	}
 }
 
-// handleReset makes a peer anew that has no session and whose handshakes are not taken.
+// handleReset recreates a peer that reports that its handshakes go unanswered.
 func (p *PathManager) handleReset(id string) {
 	now := time.Now()
 	p.mu.Lock()

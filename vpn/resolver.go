@@ -15,13 +15,12 @@ import (
 	"github.com/muster-edge/muster/internal/host"
 )
 
-// Resolver points this machine's own resolver at the mesh's DNS: by a drop-in
-// where systemd-resolved runs, else by /etc/resolv.conf. Both are ephemeral on
-// the immutable system, and what was there before comes back with Restore.
+// Resolver points the machine's resolver at the mesh's DNS, with a drop-in if systemd-resolved is running and otherwise
+// through /etc/resolv.conf. Both are ephemeral on the immutable OS, and Restore reverts the change.
 type Resolver struct {
-	// Root is prepended to every path; empty outside of tests.
+	// Root is prepended to every path. It is empty except in tests.
 	Root string
-	// Reload makes systemd-resolved read its drop-ins; nil runs systemctl.
+	// Reload makes systemd-resolved reread its drop-ins. The default runs systemctl.
 	Reload func(context.Context) error
 }
 
@@ -29,10 +28,10 @@ const (
 	resolvConf     = "/etc/resolv.conf"
 	resolvedRun    = "/run/systemd/resolve"
 	resolvedDropIn = "/run/systemd/resolved.conf.d/muster.conf"
-	// resolvedUpstreamConf lists the servers that systemd-resolved itself asks.
+	// resolvedUpstreamConf lists systemd-resolved's upstream servers.
 	resolvedUpstreamConf = "/run/systemd/resolve/resolv.conf"
-	// managedHeader begins a resolv.conf of ours. What was there before is in it as
-	// comments: whatever keeps the one keeps the other.
+	// managedHeader marks a resolv.conf that Muster wrote. The file embeds the original as comments, so that the two
+	// cannot be separated.
 	managedHeader      = "# written by muster; what was here before:\n"
 	originalLinePrefix = "#| "
 )
@@ -75,12 +74,12 @@ func (r Resolver) useResolved(ctx context.Context, server netip.Addr, search str
 		return nameservers(upstream, server), nil
 	}
 	if err := r.reload(ctx); err != nil {
-		return nil, errors.Join(err, os.Remove(path)) // so that it is tried again
+		return nil, errors.Join(err, os.Remove(path)) // so that the next call retries
 	}
 	return nameservers(upstream, server), nil
 }
 
-// Restore puts back what was there before Use. It is idempotent.
+// Restore reverts Use. It is idempotent.
 func (r Resolver) Restore(ctx context.Context) error {
 	if err := os.Remove(r.path(resolvedDropIn)); err == nil {
 		return r.reload(ctx)
@@ -99,7 +98,8 @@ func (r Resolver) Restore(ctx context.Context) error {
 	return nil
 }
 
-// renderConf is a resolv.conf(5) that leads to the mesh's DNS, with the one before in it. Its domains and options count on.
+// renderConf returns a resolv.conf(5) that uses the mesh's DNS and embeds the original, whose search domains and
+// options still apply.
 func renderConf(server netip.Addr, search string, before []byte) []byte {
 	text := []byte(managedHeader)
 	for line := range bytes.Lines(before) {
@@ -112,7 +112,7 @@ func renderConf(server netip.Addr, search string, before []byte) []byte {
 	for line := range strings.Lines(string(before)) {
 		switch words := strings.Fields(line); {
 		case len(words) < 2:
-		case words[0] == "search", words[0] == "domain": // the last line counts
+		case words[0] == "search", words[0] == "domain": // the last line wins
 			search = strings.Join(append([]string{strings.Fields(search)[0]}, words[1:]...), " ")
 		case words[0] == "options":
 			options = fmt.Appendln(options, strings.Join(words, " "))
@@ -121,7 +121,7 @@ func renderConf(server netip.Addr, search string, before []byte) []byte {
 	return append(fmt.Appendf(text, "nameserver %s\nsearch %s\n", server, search), options...)
 }
 
-// originalConf takes out of a resolv.conf of ours the one before; false: it is not ours.
+// originalConf extracts the original from a resolv.conf. ours is false if Muster did not write conf.
 func originalConf(conf []byte) (before []byte, ours bool) {
 	rest, ours := bytes.CutPrefix(conf, []byte(managedHeader))
 	for line := range bytes.Lines(rest) {
@@ -132,9 +132,8 @@ func originalConf(conf []byte) (before []byte, ours bool) {
 	return before, ours
 }
 
-// writeConf replaces resolv.conf, or the file that it is a link to (resolvconf's), in
-// place where it cannot be renamed over because a container or the lab mounted a file
-// there.
+// writeConf replaces resolv.conf, or its symlink's target (as with resolvconf). It writes in place if renaming fails,
+// as when a container or the lab has bind-mounted the file.
 func (r Resolver) writeConf(data []byte) error {
 	path, mode := r.path(resolvConf), os.FileMode(0o644)
 	if real, err := filepath.EvalSymlinks(path); err == nil {
@@ -161,7 +160,7 @@ func (r Resolver) reload(ctx context.Context) error {
 
 func (r Resolver) path(p string) string { return filepath.Join(r.Root, p) }
 
-// nameservers reads a resolv.conf(5) and leaves out ourselves.
+// nameservers returns the servers in a resolv.conf(5), except self.
 func nameservers(conf []byte, self netip.Addr) []netip.AddrPort {
 	var all []netip.AddrPort
 	for line := range strings.Lines(string(conf)) {

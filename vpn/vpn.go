@@ -21,13 +21,13 @@ import (
 // InterfaceName is the mesh's network interface on every node.
 const InterfaceName = "muster0"
 
-// Options say how the device is made.
+// Options configures the device.
 type Options struct {
 	// Interface is the device's name; InterfaceName if empty.
 	Interface string
 	// Mode is ModeAuto if empty.
 	Mode Mode
-	// DeviceLog is the file for what a device in user space says; /dev/null if empty.
+	// DeviceLog is the log file of a user-space device; /dev/null if empty.
 	DeviceLog string
 	Log       *slog.Logger
 }
@@ -43,16 +43,15 @@ type VPN struct {
 	applied Config
 }
 
-// control is wgctrl.
+// control is the subset of wgctrl.Client that VPN uses.
 type control interface {
 	Device(name string) (*wgtypes.Device, error)
 	ConfigureDevice(name string, cfg wgtypes.Config) error
 	Close() error
 }
 
-// Open brings the device up, without an address or peers; Apply gives it those.
-// An existing device is taken over with the peers it has. A device in user space is this
-// program again, with [DeviceCommand].
+// Open creates the device, or adopts an existing one with its peers. [VPN.Apply] sets its address and peers. In
+// user-space mode, Open runs this binary with [DeviceCommand].
 func Open(opts Options) (*VPN, error) {
 	opts.Interface = cmp.Or(opts.Interface, InterfaceName)
 	opts.Mode = cmp.Or(opts.Mode, ModeAuto)
@@ -76,14 +75,14 @@ func Open(opts Options) (*VPN, error) {
 	return v, nil
 }
 
-// device reads the device, and makes it anew if it is gone: somebody removed the interface, or its process ended.
+// device reads the device. It recreates it if the interface was removed or its process exited.
 func (v *VPN) device() (*wgtypes.Device, error) {
 	current, err := v.control.Device(v.name)
 	if err == nil || (v.link.mode() == ModeKernel && !errors.Is(err, os.ErrNotExist)) {
 		return current, err
 	}
 	if errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) {
-		return nil, err // the device is well: this process cannot open its socket, nor start another
+		return nil, err // this process is out of descriptors; the device is fine
 	}
 	if err := v.link.recreate(); err != nil {
 		return nil, err
@@ -91,13 +90,11 @@ func (v *VPN) device() (*wgtypes.Device, error) {
 	return v.control.Device(v.name)
 }
 
-// Mode tells whether WireGuard runs in the kernel or in a process of its own.
+// Mode returns whether WireGuard runs in the kernel or in user space.
 func (v *VPN) Mode() Mode { return v.link.mode() }
 
-// Apply makes the device match the configuration and leaves alone what matches
-// already; running connections survive. Candidates that no packet can be sent to
-// are passed over. It is idempotent. On an error the
-// device may be half configured, and the next Apply repairs it.
+// Apply reconciles the device with cfg. It is idempotent and changes only what differs, so connections survive. It
+// ignores unusable candidates. After an error the device may be partly configured, and the next Apply repairs it.
 func (v *VPN) Apply(cfg Config) error {
 	if err := cfg.validate(); err != nil {
 		return err
@@ -120,14 +117,14 @@ func (v *VPN) Apply(cfg Config) error {
 	if err := v.control.ConfigureDevice(v.name, diffConfig(current, cfg)); err != nil {
 		return fmt.Errorf("configure VPN: %w", v.explainPortInUse(err, cfg.Port))
 	}
-	if err := applyLink(v.name, cfg); err != nil { // only an interface that is up takes its port
+	if err := applyLink(v.name, cfg); err != nil { // the port is bound only when the interface comes up
 		return fmt.Errorf("configure VPN: %w", v.explainPortInUse(err, cfg.Port))
 	}
 	v.applied = cfg
 	return nil
 }
 
-// diffConfig returns the smallest configuration that leads from current to wanted.
+// diffConfig returns the minimal change from current to wanted.
 func diffConfig(current *wgtypes.Device, wanted Config) wgtypes.Config {
 	var c wgtypes.Config
 	if current.PrivateKey != wanted.PrivateKey {
@@ -144,7 +141,7 @@ func diffConfig(current *wgtypes.Device, wanted Config) wgtypes.Config {
 		prev, known := existing[p.PublicKey]
 		delete(existing, p.PublicKey)
 		change := wgtypes.PeerConfig{PublicKey: p.PublicKey, UpdateOnly: known}
-		if !known && len(p.Candidates) > 0 { // from then on Paths chooses
+		if !known && len(p.Candidates) > 0 { // after this, PathManager chooses the endpoint
 			change.Endpoint = net.UDPAddrFromAddrPort(p.Candidates[0])
 		}
 		allowed := hostRoute(p.Address)
@@ -160,7 +157,7 @@ func diffConfig(current *wgtypes.Device, wanted Config) wgtypes.Config {
 	return c
 }
 
-// ConfiguredPeers returns which of the peers the device has already, whoever configured it.
+// ConfiguredPeers returns the subset of peers that the device already has, including from an earlier agent.
 func (v *VPN) ConfiguredPeers(peers []Peer) ([]Peer, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -180,7 +177,7 @@ func (v *VPN) ConfiguredPeers(peers []Peer) ([]Peer, error) {
 	}), nil
 }
 
-// Peers returns what the device knows of every peer of the last Apply.
+// Peers returns the status of each peer of the last Apply.
 func (v *VPN) Peers() ([]PeerStatus, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -207,7 +204,7 @@ func (v *VPN) Peers() ([]PeerStatus, error) {
 	return all, nil
 }
 
-// Close lets go of the device, which stays and goes on carrying packets.
+// Close releases the control connection. The device stays up and keeps carrying traffic.
 func (v *VPN) Close() error { return v.control.Close() }
 
 func applyLink(name string, cfg Config) error {
@@ -254,22 +251,20 @@ func applyLink(name string, cfg Config) error {
 	return nil
 }
 
-// fallbackRoute is a default route that counts while the machine has no other. It leads
-// nowhere, for no peer is allowed to have such packets; but the kernel only looks
-// what a Kubernetes service's address stands for once it has a route for it, and a
-// site whose router is dead, or that never had one, must run on.
+// fallbackRoute returns a default route that applies only while the machine has no other. It is a black hole, because
+// no peer's AllowedIPs match. But the kernel translates a Kubernetes service address only if it has a route for it, and
+// a site must keep working with a dead router or none.
 func fallbackRoute(l netlink.Link, address netip.Addr) *netlink.Route {
 	everywhere := netip.PrefixFrom(address, 0).Masked()
 	return &netlink.Route{
-		// Not among the routes that others look at, to find the machine's uplink.
+		// Keep it out of the main table, where other software looks for the uplink.
 		Table:     unix.RT_TABLE_DEFAULT,
-		LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Priority: math.MaxInt32, // last also where a kernel has one table
+		LinkIndex: l.Attrs().Index, Scope: netlink.SCOPE_LINK, Priority: math.MaxInt32, // also last on a kernel with a single table
 		Dst: &net.IPNet{IP: everywhere.Addr().AsSlice(), Mask: net.CIDRMask(0, address.BitLen())},
 	}
 }
 
-// underlayMTU returns the smallest MTU of the interfaces that packets of the
-// tunnel may leave by.
+// underlayMTU returns the smallest MTU of the interfaces that may carry tunnel packets, at most 1500.
 func underlayMTU() int {
 	mtu := 1500
 	interfaces, err := net.Interfaces()
@@ -281,14 +276,14 @@ func underlayMTU() int {
 			continue
 		}
 		if addresses, err := i.Addrs(); err != nil || !slices.ContainsFunc(addresses, isRoutable) {
-			continue // a port of a bridge, or a pod's end: nothing leaves by it
+			continue // a bridge port or a pod's veth, which is not an egress interface
 		}
 		mtu = min(mtu, i.MTU)
 	}
 	return mtu
 }
 
-// isRoutable tells the addresses that packets leave this machine by.
+// isRoutable reports whether a is a global unicast address.
 func isRoutable(a net.Addr) bool {
 	ip, _, err := net.ParseCIDR(a.String())
 	return err == nil && ip.IsGlobalUnicast()
@@ -298,8 +293,7 @@ func hostRoute(a netip.Addr) net.IPNet {
 	return net.IPNet{IP: a.AsSlice(), Mask: net.CIDRMask(a.BitLen(), a.BitLen())}
 }
 
-// snapshot returns the configuration that was applied last, and what the device says
-// of each of its peers.
+// snapshot returns the last applied configuration and the device's stats for each peer.
 func (v *VPN) snapshot() (Config, map[wgtypes.Key]peerStats, error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -317,7 +311,7 @@ func (v *VPN) snapshot() (Config, map[wgtypes.Key]peerStats, error) {
 	return v.applied, views, nil
 }
 
-// port is where WireGuard listens.
+// port returns WireGuard's listening port.
 func (v *VPN) port() int {
 	v.mu.Lock()
 	defer v.mu.Unlock()

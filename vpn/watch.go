@@ -12,11 +12,11 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// linkDebounceDelay gathers what an interface that comes up makes the kernel say.
+// linkDebounceDelay batches the netlink events of an interface that is coming up.
 const linkDebounceDelay = 300 * time.Millisecond
 
-// watchLinks calls changed whenever the machine's addresses or the MTU of its links are others, until the kernel's news
-// end.
+// watchLinks calls changed whenever the machine's addresses or link MTUs change, until ctx is done or a subscription
+// ends.
 func watchLinks(
 	ctx context.Context, links <-chan netlink.LinkUpdate, addrs <-chan netlink.AddrUpdate, log *slog.Logger,
 	changed func(),
@@ -48,7 +48,7 @@ func watchLinks(
 		for len(addrs) > 0 {
 			<-addrs
 		}
-		// Interfaces say many things; addresses and MTU are what paths hang on.
+		// Of all link events, only address and MTU changes affect paths.
 		now, err := LocalPrefixes()
 		mtu := underlayMTU()
 		if unchanged := slices.Equal(before, now) && mtu == mtuBefore; err != nil || unchanged {

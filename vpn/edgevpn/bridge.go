@@ -1,9 +1,9 @@
-// Package edgevpn makes a machine of a Muster site a machine of an EdgeVPN network, too, and carries TCP connections
-// between the two: for people who come from Kairos, and move workloads before they move machines.
+// Package edgevpn joins a machine of a Muster site to an EdgeVPN network, and proxies TCP connections between the two.
+// It is for Kairos users who migrate workloads before machines.
 //
-// Nothing can be routed between them, because both networks mostly use 10.1.0.0/16. So the kernel never learns of the
-// EdgeVPN network. Its packets end in a TCP of this process, and what crosses are connections to services that
-// somebody has named. To the other EdgeVPN machines this one looks like any of them.
+// The networks cannot be routed to each other, because both usually use 10.1.0.0/16. The kernel therefore never sees
+// the EdgeVPN network. Its packets terminate in a user-space TCP stack, and only connections to configured services
+// cross. To other EdgeVPN machines, this one is an ordinary peer.
 package edgevpn
 
 import (
@@ -26,8 +26,8 @@ import (
 	"github.com/mudler/edgevpn/pkg/vpn"
 )
 
-// Signs of life in EdgeVPN's ledger. A machine of EdgeVPN 0.35 gives one every one to three minutes, and takes others
-// for dead after two. So this machine speaks more often, and listens longer. The other two are EdgeVPN's defaults.
+// Liveness settings for EdgeVPN's ledger. EdgeVPN 0.35 sends a heartbeat every one to three minutes, and considers
+// peers dead after two. So this machine sends more often and waits longer. The last two values are EdgeVPN's defaults.
 const (
 	heartbeatInterval = 30 * time.Second
 	ownershipTTL      = 8 * time.Minute
@@ -35,26 +35,26 @@ const (
 	offlineTimeout    = 15 * time.Minute
 )
 
-// Options are what an operator says on the command line.
+// Options holds the command-line settings.
 type Options struct {
-	Address   string   // this machine's in the EdgeVPN network, as 10.1.0.50/24; no other machine there has it
-	KeyDir    string   // folder of the key by which EdgeVPN knows this machine
-	ToMesh    []string // services here, for the EdgeVPN network: PORT=HOST:PORT
-	ToEdgeVPN []string // services of the EdgeVPN network, for whoever reaches this machine: ADDRESS:PORT=ADDRESS:PORT
+	Address   string   // this machine's unique EdgeVPN address, such as 10.1.0.50/24
+	KeyDir    string   // directory of this machine's EdgeVPN key
+	ToMesh    []string // services to expose to the EdgeVPN network: PORT=HOST:PORT
+	ToEdgeVPN []string // EdgeVPN services to expose on this machine: ADDRESS:PORT=ADDRESS:PORT
 	Log       *slog.Logger
 }
 
-// Bridge is one machine in both networks.
+// Bridge proxies connections between the two networks.
 type Bridge struct {
 	address   netip.Prefix
 	keyDir    string
-	toMesh    map[uint16]string // host and port, by port of address
+	toMesh    map[uint16]string // HOST:PORT by local port
 	toEdgeVPN []service
 	settings  *config.Config
 	statusLog *statusLog
 }
 
-// New checks the options, and EdgeVPN's own settings in the environment. Its errors are for who wrote them.
+// New returns a Bridge after validating the options and EdgeVPN's environment variables. Its errors are usage errors.
 func New(o Options) (*Bridge, error) {
 	b := &Bridge{keyDir: o.KeyDir, statusLog: newStatusLog(cmp.Or(o.Log, slog.Default()))}
 	var err error
@@ -74,15 +74,15 @@ func New(o Options) (*Bridge, error) {
 	return b, err
 }
 
-// Run joins the EdgeVPN network and carries connections until ctx ends. It returns an error if this machine cannot take
-// part at all. Whoever is not there is waited for.
+// Run joins the EdgeVPN network and proxies connections until ctx is done. It returns an error only if this machine
+// cannot join at all; it waits for absent peers.
 func (b *Bridge) Run(ctx context.Context) error {
 	key, err := loadKey(b.keyDir, b.address.Addr())
 	if err != nil {
 		return err
 	}
 	b.settings.Privkey = key
-	b.settings.Address = b.address.String() // EdgeVPN also dials nobody at addresses of its own network
+	b.settings.Address = b.address.String() // also keeps EdgeVPN from dialling peers at its own network's addresses
 	b.settings.Ownership.TTL = cmp.Or(b.settings.Ownership.TTL, ownershipTTL)
 	nodeOptions, vpnOptions, err := b.settings.ToOpts(logger.New(log.LevelError))
 	if err != nil {
@@ -109,7 +109,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 		wg.Go(func() { b.watch(ctx, n.Host(), ledger) })
 		return nil
 	}
-	// In this order: EdgeVPN starts one after another, and the last one carries packets until ctx ends.
+	// Order matters: EdgeVPN starts services in sequence, and the last one blocks until ctx is done.
 	n, err := node.New(slices.Concat(
 		nodeOptions,
 		services.Alive(heartbeatInterval, scrubInterval, offlineTimeout),
@@ -126,7 +126,7 @@ func (b *Bridge) Run(ctx context.Context) error {
 	}
 	err = n.Start(ctx)
 	if host := n.Host(); host != nil {
-		host.Close() // the others notice at once; this process ends in any case
+		host.Close() // lets peers notice immediately; the process exits anyway
 	}
 	if err != nil {
 		return fmt.Errorf("join the EdgeVPN network: %w", err)

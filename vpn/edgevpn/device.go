@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	nicID              = 1    // the only network card of the stack
-	queueLength        = 1024 // packets that wait for EdgeVPN; more are lost, as on any card
-	maxPendingRequests = 1024 // who waits for an answer; who comes later tries again
+	nicID              = 1    // the stack's only NIC
+	queueLength        = 1024 // packets queued for EdgeVPN; more are dropped
+	maxPendingRequests = 1024 // pending inbound connections; further clients retry
 	keepaliveIdle      = time.Minute
 )
 
-// device is what EdgeVPN takes for its TUN device. Behind it are one address, and a TCP that only this process has.
+// device acts as EdgeVPN's TUN device. It is backed by a user-space TCP stack with one address.
 type device struct {
-	ctx     context.Context // Read has none
+	ctx     context.Context // for Read, which takes none
 	packets *channel.Endpoint
 	stack   *stack.Stack
 	inbound chan connRequest
@@ -58,8 +58,8 @@ func newDevice(ctx context.Context, address netip.Addr, mtu int) (*device, error
 	return d, nil
 }
 
-// Read returns the next packet for the EdgeVPN network, and nothing when the context has ended: EdgeVPN looks at the
-// context next, but would log an error first.
+// Read returns the next packet for the EdgeVPN network. Once the context is done it returns 0 and no error, because
+// EdgeVPN would log an error before checking the context.
 func (d *device) Read(packet []byte) (int, error) {
 	next := d.packets.ReadContext(d.ctx)
 	if next == nil {
@@ -71,7 +71,7 @@ func (d *device) Read(packet []byte) (int, error) {
 	return view.Read(packet)
 }
 
-// Write takes one packet from the EdgeVPN network.
+// Write injects one packet from the EdgeVPN network.
 func (d *device) Write(packet []byte) (int, error) {
 	received := stack.NewPacketBuffer(stack.PacketBufferOptions{Payload: buffer.MakeWithData(packet)})
 	defer received.DecRef()
@@ -79,7 +79,7 @@ func (d *device) Write(packet []byte) (int, error) {
 	return len(packet), nil
 }
 
-// Close implements io.Closer for EdgeVPN, which calls it when it reads no more.
+// Close implements io.Closer. EdgeVPN calls it when it stops reading.
 func (d *device) Close() error {
 	d.stack.Destroy()
 	return nil
@@ -92,7 +92,7 @@ func (d *device) dial(ctx context.Context, to netip.AddrPort) (stream, error) {
 	}, ipv4.ProtocolNumber)
 }
 
-// connRequest is a machine of the EdgeVPN network that wants a connection, and waits for an answer or a refusal.
+// connRequest is an inbound connection from the EdgeVPN network that must be accepted or refused.
 type connRequest struct {
 	port    uint16
 	request *tcp.ForwarderRequest
@@ -115,7 +115,7 @@ func (c connRequest) accept() (stream, error) {
 	if err != nil {
 		return nil, errors.New(err.String())
 	}
-	// A machine that lost its power says no goodbye, and its connection would stay for ever.
+	// Without keepalives, the connection of a machine that lost power would stay open forever.
 	endpoint.SocketOptions().SetKeepAlive(true)
 	idle := tcpip.KeepaliveIdleOption(keepaliveIdle)
 	if err := endpoint.SetSockOpt(&idle); err != nil {

@@ -19,7 +19,7 @@ import (
 	"github.com/urfave/cli/v2"
 )
 
-// service is a service of the EdgeVPN network that this machine shows.
+// service is a service of the EdgeVPN network that this machine exposes.
 type service struct {
 	from netip.AddrPort // an address of this machine
 	to   netip.AddrPort // in the EdgeVPN network
@@ -71,8 +71,8 @@ func parseToEdgeVPN(flags []string, network netip.Prefix) (services []service, e
 	return services, nil
 }
 
-// settings returns EdgeVPN's own settings, with its defaults, from the variables that the program edgevpn reads. So the
-// file that Kairos writes for EdgeVPN counts here as it is.
+// settings returns EdgeVPN's settings from its defaults and the environment variables of the edgevpn binary, so that
+// the file that Kairos writes for EdgeVPN works unchanged.
 func settings() (s *config.Config, err error) {
 	app := cli.App{
 		Flags:     cmd.CommonFlags,
@@ -90,7 +90,7 @@ func settings() (s *config.Config, err error) {
 	return s, checkToken(s)
 }
 
-// checkToken finds a token that is missing, cut or something else. EdgeVPN would take half a token, and find nobody.
+// checkToken rejects a missing, truncated or invalid token. EdgeVPN would accept a truncated one and find no peers.
 func checkToken(s *config.Config) error {
 	if s.NetworkToken == "" && s.NetworkConfig == "" {
 		return errors.New("EDGEVPNTOKEN is not set: it is p2p.network_token of the Kairos machines")
@@ -100,21 +100,21 @@ func checkToken(s *config.Config) error {
 		node.FromBase64(false, false, s.NetworkToken, discovery.NewDHT(), &discovery.MDNS{}),
 		node.FromYaml(false, false, s.NetworkConfig, discovery.NewDHT(), &discovery.MDNS{}),
 	)
-	// The last line of a token has the size of messages. The error may quote the token.
+	// A token's last line is the message size. Do not wrap err, which may quote the token.
 	if err != nil || network.RoomName == "" || network.ExchangeKey == "" || network.MaxMessageSize == 0 {
 		return errors.New("EDGEVPNTOKEN is not the whole token of an EdgeVPN network: copy p2p.network_token again")
 	}
 	return nil
 }
 
-// loadKey returns the key by which EdgeVPN knows this machine, and makes it at the first start. Known by another key,
-// the machine would wait for its own address: EdgeVPN keeps it for the old one, for up to eight minutes.
+// loadKey returns this machine's EdgeVPN key, which it creates on first use. With a new key, the machine would have to
+// wait for its address, which EdgeVPN reserves for the old key for up to eight minutes.
 func loadKey(dir string, address netip.Addr) ([]byte, error) {
 	path := filepath.Join(dir, address.String()+".key")
 	if key, err := os.ReadFile(path); err == nil {
 		if _, err := crypto.UnmarshalPrivateKey(key); err == nil {
 			return key, nil
-		} // the power went while it was written: a new one costs those minutes
+		} // corrupted by a power cut, so accept that delay
 	}
 	private, err := node.GenPrivKey(0)
 	if err != nil {

@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	dialTimeout         = 15 * time.Second // a service that takes longer to answer is not there
+	dialTimeout         = 15 * time.Second // a slower service is considered down
 	listenRetryInterval = 5 * time.Second
-	// maxConnsPerService bounds the connections to one service: half of them from one machine, whose programs keep some open that
-	// say nothing for hours.
+	// maxConnsPerService bounds the connections to one service. One machine may hold half of them, and its clients may
+	// leave some idle for hours.
 	maxConnsPerService = 1024
 )
 
-// stream is a TCP connection, the kernel's or this process's own.
+// stream is a TCP connection of the kernel or of the user-space stack.
 type stream interface {
 	net.Conn
 	CloseWrite() error
@@ -41,7 +41,7 @@ func (b *Bridge) serveEdgeVPN(ctx context.Context, d *device) {
 	}
 }
 
-// fromEdgeVPN asks the service before it answers: what refuses here is refused there, too, as probes expect it.
+// fromEdgeVPN dials the service before accepting c, so that a refusal is propagated, as health probes expect.
 func (b *Bridge) fromEdgeVPN(ctx context.Context, c connRequest) {
 	to, known := b.toMesh[c.port]
 	if !known {
@@ -58,15 +58,15 @@ func (b *Bridge) fromEdgeVPN(ctx context.Context, c connRequest) {
 	}
 	b.statusLog.report(subject, "reaches %s", to)
 	remote, err := c.accept()
-	if err != nil { // who called is gone again
+	if err != nil { // the client has disconnected
 		local.Close()
 		return
 	}
 	splice(ctx, local.(*net.TCPConn), remote)
 }
 
-// serveMesh connects whoever comes to an address of this machine to a service of the EdgeVPN network. The address may
-// come later than this process: the mesh's is there when the machine is in its site.
+// serveMesh proxies connections from a local address to a service of the EdgeVPN network. It retries listening, because
+// a mesh address exists only once the machine has joined its site.
 func (b *Bridge) serveMesh(ctx context.Context, d *device, s service) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -86,7 +86,7 @@ func (b *Bridge) serveMesh(ctx context.Context, d *device, s service) {
 	}
 }
 
-// listen calls accepted with each connection, and returns why there will be no more.
+// listen calls accepted for each connection until it fails, and returns the error.
 func (b *Bridge) listen(ctx context.Context, s service, accepted func(*connlimit.Conn)) error {
 	listener, err := connlimit.New(maxConnsPerService, nil).Listen(ctx, "tcp", s.from.String())
 	if err != nil {
@@ -115,7 +115,7 @@ func (b *Bridge) fromMesh(ctx context.Context, d *device, s service, local *conn
 			err = fmt.Errorf("%s has not answered within %s", s.to, dialTimeout)
 		}
 		b.statusLog.report(subject, "%v", err)
-		local.Conn.(*net.TCPConn).SetLinger(0) // a reset says more than an empty answer
+		local.Conn.(*net.TCPConn).SetLinger(0) // a reset is clearer than an empty response
 		local.Close()
 		return
 	}
@@ -123,9 +123,9 @@ func (b *Bridge) fromMesh(ctx context.Context, d *device, s service, local *conn
 	splice(ctx, local, remote)
 }
 
-// splice passes on what each side says until both have said all, one of them breaks, or ctx ends.
+// splice copies data between a and b until both directions reach EOF, one fails, or ctx is done.
 func splice(ctx context.Context, a, b stream) {
-	closeBoth := func() { a.Close(); b.Close() } // closing twice is no harm, and nobody is left to hear of an error
+	closeBoth := func() { a.Close(); b.Close() } // closing twice is harmless
 	stop := context.AfterFunc(ctx, closeBoth)
 	defer stop()
 	defer closeBoth()
@@ -134,7 +134,7 @@ func splice(ctx context.Context, a, b stream) {
 			closeBoth()
 			return
 		}
-		to.CloseWrite() // the other direction goes on; if it cannot, it notices
+		to.CloseWrite() // the other direction continues
 	}
 	var wg sync.WaitGroup
 	wg.Go(func() { pipe(a, b) })

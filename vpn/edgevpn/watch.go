@@ -18,24 +18,24 @@ import (
 
 const (
 	checkInterval        = 10 * time.Second
-	reconnectAfterChecks = 5 // looks; by then the others have given up connections to a process before this one
+	reconnectAfterChecks = 5 // by then, peers have dropped their connections to an earlier process
 )
 
-// watch says who of the EdgeVPN network is in reach, and dials again whoever is not. EdgeVPN alone gives up: it forgets
-// where a machine was a quarter of an hour after the connection broke, and multicast DNS reports each machine once.
+// watch logs which EdgeVPN peers are reachable, and redials the others. EdgeVPN alone gives up: it forgets a machine's
+// addresses 15 minutes after a disconnect, and mDNS reports each machine only once.
 //
-// It also ends silences. When a machine is killed and starts again at once, the others have a new connection to it, and
-// one that is dead. When that one times out, libp2p's pubsub forgets what the machine listens to, and never tells it
-// anything again (handleDeadPeers in go-libp2p-pubsub v0.16.0). So a connection has to be closed everywhere before the
-// next one is made.
+// It also works around a stall in pubsub. When a machine is killed and restarts immediately, its peers have a new
+// connection and a dead one. When the dead one times out, libp2p's pubsub forgets the machine's subscriptions and never
+// sends it anything again (handleDeadPeers in go-libp2p-pubsub v0.16.0). So both ends must close all connections before
+// reconnecting.
 func (b *Bridge) watch(ctx context.Context, h host.Host, ledger *blockchain.Ledger) {
 	ticker := time.NewTicker(checkInterval)
 	defer ticker.Stop()
 	h.Network().Notify(&network.NotifyBundle{DisconnectedF: func(n network.Network, dead network.Conn) {
-		// A relayed connection ends when there is a direct one, which is as it should be.
+		// A relayed connection normally closes once there is a direct one.
 		if !dead.Stat().Limited && n.Connectedness(dead.RemotePeer()) == network.Connected {
 			n.ClosePeer(dead.RemotePeer()) // the other machine was killed
-			ticker.Reset(checkInterval)    // it is dialled then, and not at once
+			ticker.Reset(checkInterval)    // redial at the next check, not immediately
 		}
 	}})
 	for isolatedChecks := 1; ; isolatedChecks++ {
@@ -52,7 +52,7 @@ func (b *Bridge) watch(ctx context.Context, h host.Host, ledger *blockchain.Ledg
 	}
 }
 
-// checkPeers goes through the machines of EdgeVPN's ledger, which has them by their addresses, and returns whether there are
+// checkPeers connects to the machines in EdgeVPN's ledger, which is keyed by address, and reports whether it lists any
 // others.
 func (b *Bridge) checkPeers(ctx context.Context, h host.Host, machines map[string]blockchain.Data) bool {
 	others, reached := 0, 0
@@ -60,7 +60,7 @@ func (b *Bridge) checkPeers(ctx context.Context, h host.Host, machines map[strin
 	for address, data := range machines {
 		var machine types.Machine
 		if err := data.Unmarshal(&machine); err != nil {
-			continue // whoever holds the token can write anything there
+			continue // any holder of the token can write invalid entries
 		}
 		id, err := peer.Decode(machine.PeerID)
 		switch {
@@ -87,8 +87,8 @@ func (b *Bridge) checkPeers(ctx context.Context, h host.Host, machines map[strin
 	return true
 }
 
-// connectAll connects to all machines that speak EdgeVPN, or closes these connections, for the next call to make anew. With a
-// DHT there are also connections to strangers.
+// connectAll connects to all peers that support the EdgeVPN protocol or, if disconnect is set, disconnects them so that
+// the next call reconnects. It skips unrelated DHT peers.
 func connectAll(ctx context.Context, h host.Host, disconnect bool) {
 	for _, id := range h.Peerstore().Peers() {
 		supported, err := h.Peerstore().SupportsProtocols(id, protocol.EdgeVPN.ID())
@@ -109,12 +109,12 @@ func connect(ctx context.Context, h host.Host, id peer.ID) bool {
 	return h.Connect(ctx, peer.AddrInfo{ID: id}) == nil
 }
 
-// statusLog log one sentence about each thing, and another one when it is no longer true.
+// statusLog logs a subject's status whenever it changes.
 type statusLog struct {
 	log *slog.Logger
 
 	mu   sync.Mutex
-	last map[string]string // by what they are about
+	last map[string]string // last message by subject
 }
 
 func newStatusLog(log *slog.Logger) *statusLog {

@@ -60,7 +60,7 @@ func main() {
 func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	options := edgevpn.Options{Log: slog.New(slog.NewTextHandler(stderr, nil))}
 	flags := flag.NewFlagSet("muster-edgevpn", flag.ContinueOnError)
-	flags.SetOutput(io.Discard) // errors are said below, and usage is longer than what flags know
+	flags.SetOutput(io.Discard) // errors and usage are printed below
 	flags.StringVar(&options.Address, "address", "", "")
 	flags.StringVar(&options.KeyDir, "keys", cmp.Or(os.Getenv("STATE_DIRECTORY"), "/var/lib/muster-edgevpn"), "")
 	each := func(list *[]string) func(string) error {
@@ -79,7 +79,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		fmt.Fprintln(stdout, "muster-edgevpn version", version)
 		return exitOK
 	case err == nil && flags.NArg() > 0:
-		err = errors.New("takes no arguments, only flags; see muster-edgevpn --help") // one may be a token: not repeated
+		err = errors.New("takes no arguments, only flags; see muster-edgevpn --help") // an argument may be a token, so do not echo it
 	}
 	var bridge *edgevpn.Bridge
 	if err == nil {
