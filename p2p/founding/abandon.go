@@ -7,22 +7,20 @@ import (
 	"slices"
 )
 
-// BlockedAttempt is what a founder that is bound to an attempt without an outcome
-// would give up.
+// BlockedAttempt describes a stalled attempt that this node has promised to and could abandon.
 type BlockedAttempt struct {
 	Site     string   `json:"site"`
 	Proposer string   `json:"proposer"`
 	Founders []string `json:"founders"`
 	Masters  []string `json:"masters"`
-	// Unreachable are the founding masters that are not seen, without whom the attempt can
-	// neither be finished nor given up.
+	// Unreachable lists the offline founding masters. Without them the attempt can neither commit nor abort.
 	Unreachable []string `json:"unreachable"`
 }
 
 var (
-	// ErrNotPromised: this node is bound to no founding.
+	// ErrNotPromised means that this node has no outstanding promise.
 	ErrNotPromised = errors.New("this node has promised itself to no site that is being founded")
-	// errNotBlocked: the founding is brought to an end without an operator.
+	// errNotBlocked means that the attempt can finish without user intervention.
 	errNotBlocked = errors.New("the founding comes to its end by itself")
 )
 
@@ -44,7 +42,7 @@ func (m *machine) abandon(site string) error {
 func (m *machine) blocked() (BlockedAttempt, error) {
 	a := m.attempts.promised()
 	if a == nil && len(m.attempts) >= maxAttempts {
-		a = m.attempts[slices.Min(slices.Collect(maps.Keys(m.attempts)))] // it promises itself to none for them
+		a = m.attempts[slices.Min(slices.Collect(maps.Keys(m.attempts)))] // a full table blocks new promises
 	}
 	if a == nil || m.state.Founded != nil {
 		return BlockedAttempt{}, ErrNotPromised

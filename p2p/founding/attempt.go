@@ -3,19 +3,18 @@ package founding
 import "slices"
 
 const (
-	// maxAttempts bounds the undecided records that a node remembers. Each is
-	// driven to an outcome, so there are rarely two.
+	// maxAttempts limits the undecided attempts that a node tracks. Each is driven to an outcome, so there are rarely
+	// two.
 	maxAttempts = 32
-	// maxAborted bounds the aborted sites a node remembers; it must not forget
-	// one, so it stops promising instead. With one attempt in ten seconds it is
-	// reached after a day of failing.
+	// maxAborted limits the aborted sites that a node records. It must never forget one, so at the limit it stops
+	// promising. At one attempt every ten seconds, that takes a day of failures.
 	maxAborted = 8192
 )
 
-// attempts are the undecided records that a node knows of, by site.
+// attempts holds the undecided attempts by site ID.
 type attempts map[string]*attempt
 
-// promised returns the attempt to which this node has promised itself.
+// promised returns the attempt that this node has promised to, or nil.
 func (all attempts) promised() *attempt {
 	for _, a := range all {
 		if a.Promise != nil {
@@ -25,19 +24,19 @@ func (all attempts) promised() *attempt {
 	return nil
 }
 
-// attempt is one undecided record on its way to an outcome, with what may be lost in a crash.
+// attempt is an undecided genesis record: its persistent state, plus volatile state that a crash may lose.
 type attempt struct {
 	attemptState
 	node         *node
 	promises     map[string]Promise
-	refusals     map[string]string // founder -> why
+	refusals     map[string]string // founder -> reason
 	proposal     *proposal
-	age          int    // ticks since it was seen first, or since the start
-	absentTicks  int    // ticks for which a needed founder was not alive
-	overdueTicks int    // ticks for which somebody should have taken over
-	backoff      int    // ticks to leave to whoever outbid us
-	highestRound uint64 // round of the highest ballot that we lost to
-	yield        bool   // the proposer gives up in favour of another record
+	age          int    // ticks since first seen, or since startup
+	absentTicks  int    // ticks for which a required founder was unreachable
+	overdueTicks int    // ticks for which a takeover has been due
+	backoff      int    // ticks to wait for the owner of a higher ballot
+	highestRound uint64 // highest round that preempted this node
+	yield        bool   // the proposer aborts in favour of another attempt
 }
 
 func newAttempt(n *node, s attemptState) *attempt {
@@ -48,7 +47,7 @@ func newAttempt(n *node, s attemptState) *attempt {
 	return a
 }
 
-// tick repeats what got no answer and notices what does not move.
+// tick retransmits unanswered messages and takes over a stalled attempt.
 func (a *attempt) tick() {
 	t := a.node.Ticks
 	if a.age%t.Retry == 0 {
@@ -70,7 +69,7 @@ func (a *attempt) tick() {
 	a.advance()
 }
 
-// resend says again whatever has not been answered.
+// resend retransmits all unanswered messages.
 func (a *attempt) resend() {
 	g := a.Genesis
 	if (a.isProposer() && a.Promise != nil) || a.proposal != nil {
@@ -95,7 +94,7 @@ func (a *attempt) promiseMessage() message {
 
 func (a *attempt) isProposer() bool { return a.Genesis.Proposer == a.node.Self }
 
-// isMissingFounder says whether a founder that the attempt still needs is away.
+// isMissingFounder reports whether a founder that the attempt still needs is unreachable.
 func (a *attempt) isMissingFounder() bool {
 	return slices.ContainsFunc(a.node.unreachable(a.Genesis.Founders), func(id string) bool {
 		_, promised := a.promises[id]
@@ -115,14 +114,13 @@ func (a *attempt) takeOver() {
 	a.resend()
 }
 
-// advance takes the attempt as far as what is known allows.
+// advance starts the voting phase once its preconditions hold.
 func (a *attempt) advance() {
 	g := a.Genesis
 	complete := len(a.promises) == len(g.Founders)
 	untouched := a.proposal == nil && a.round() == 0
 	if untouched && complete && a.isProposer() {
-		// Ballot 0 is the proposer's alone and can only ever carry "commit":
-		// there is nothing to ask for beforehand.
+		// Ballot 0 belongs to the proposer and can only carry "commit", so it needs no prepare phase.
 		a.proposal = newProposal(Ballot{})
 		a.proposal.startVoting(a.node, g, true, sortedValues(a.promises))
 	}
@@ -140,17 +138,17 @@ func (a *attempt) advance() {
 	}
 }
 
-// maxRoundJump is by how many rounds a ballot may go beyond what is known. A liar's highest
-// of all could never be gone beyond.
+// maxRoundJump limits how far a ballot may exceed the highest known round. Otherwise a malicious peer could send the
+// maximum round, which no ballot could preempt.
 const maxRoundJump = 1 << 20
 
 func (a *attempt) isPlausible(b Ballot) bool { return b.Round <= a.round()+maxRoundJump }
 
-// round is the highest that this node knows of.
+// round returns the highest known round.
 func (a *attempt) round() uint64 { return max(a.highestRound, a.Prepared.Round, a.LastRound) }
 
-// handleResponse takes what somebody says to this node's question, or of its own promise. It tells whether the masters have
-// decided: [proposal.value] is the outcome, then.
+// handleResponse processes a response or a founder's promise. It reports whether the masters have decided, in which
+// case proposal.value is the outcome.
 func (a *attempt) handleResponse(from string, msg message) (decided bool) {
 	g, p := a.Genesis, a.proposal
 	switch msg.Kind {
@@ -191,13 +189,13 @@ func (a *attempt) handleRefusal(from string, msg message) {
 	}
 	a.refusals[from] = msg.Reason
 	if a.isProposer() {
-		// A node that promised to a proposer with a higher ID will be free soon, for that proposer yields. Any other
-		// promise holds.
+		// A node that promised to a proposer with a higher ID will soon be free, because that proposer yields. After
+		// any other refusal, this one must yield.
 		a.yield = a.yield || msg.Genesis == nil || msg.Genesis.Proposer < a.node.Self
 	}
 }
 
-// handleBallot answers, as a master, whoever prepares a ballot or wants a vote on it.
+// handleBallot is the Paxos acceptor: it answers prepare and accept requests.
 func (a *attempt) handleBallot(from string, msg message) {
 	g := a.Genesis
 	if msg.Ballot.less(a.Prepared) {
@@ -212,7 +210,7 @@ func (a *attempt) handleBallot(from string, msg message) {
 		return
 	}
 	if from != a.node.Self {
-		a.overdueTicks, a.backoff = 0, a.node.Ticks.Stagger // somebody sees to it
+		a.overdueTicks, a.backoff = 0, a.node.Ticks.Stagger // another node has taken over
 	}
 	a.node.send(from, message{Kind: kindPrepared, Site: g.Site, Ballot: msg.Ballot, Accepted: a.Accepted})
 }

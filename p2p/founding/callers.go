@@ -1,14 +1,14 @@
 package founding
 
-// callers are the nodes that call the roll. Several may do so at the same time, and each node follows one of them, so
-// that they do not ask each other's founders away.
+// callers tracks the nodes that are running a roll call. Several may run concurrently. Each node follows only one, so
+// that callers do not compete for founders.
 type callers struct {
 	holdTicks int            // ticks for which a caller is followed
-	ages      map[string]int // ticks since each began to call
+	ages      map[string]int // ticks since each roll call began
 }
 
-// follow notes that a node calls the roll: for a time this one promises nothing to a higher ID. When the caller calls
-// again soon after, nobody waits for it any more: it may see too few.
+// follow records a roll call. For holdTicks, this node promises nothing to a proposer with a higher ID. A repeated call
+// does not extend the hold, because the caller may see too few nodes to ever succeed.
 func (c *callers) follow(caller string) {
 	if _, known := c.ages[caller]; !known && len(c.ages) < maxRollSize {
 		c.ages[caller] = 0
@@ -23,7 +23,7 @@ func (c *callers) tick() {
 	}
 }
 
-// precedingCaller returns whom this node follows before that other one, "" for nobody.
+// precedingCaller returns the followed caller if it takes precedence over other, or "".
 func (c *callers) precedingCaller(other string) string {
 	if first := c.lowest(); first < other {
 		return first
@@ -31,7 +31,7 @@ func (c *callers) precedingCaller(other string) string {
 	return ""
 }
 
-// lowest is whom this node follows, "" for nobody: of several the one with the lowest ID (history S44).
+// lowest returns the followed caller, which is the active one with the lowest ID, or "".
 func (c *callers) lowest() (lowest string) {
 	for id, age := range c.ages {
 		if age < c.holdTicks && (lowest == "" || id < lowest) {

@@ -9,19 +9,16 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// Certificate proves that a site was founded: every founder's promise, and the
-// votes of a majority of the masters that the record stands. From it every
-// founder derives the same Raft configuration. Promises are sorted by founder,
-// votes by master.
+// Certificate proves that a site was founded. It holds every founder's promise and commit votes from a quorum of
+// masters. Every founder derives the same Raft configuration from it. Promises are sorted by founder, votes by master.
 type Certificate struct {
 	Genesis  Genesis   `json:"genesis"`
 	Promises []Promise `json:"promises"`
 	Votes    []Vote    `json:"votes"`
 }
 
-// Promise is one founder's word that it belongs to this record and to no other
-// until the record is aborted. Incarnation names the storage that its Raft
-// would use: a founder that lost its disk is another server (history S5).
+// Promise binds a founder exclusively to one genesis record until that record is aborted. Incarnation identifies the
+// storage that its Raft node would use: a founder that lost its disk is a different server.
 type Promise struct {
 	Site          string `json:"site"`
 	GenesisDigest Digest `json:"genesis_digest"`
@@ -30,9 +27,8 @@ type Promise struct {
 	Signature     []byte `json:"signature"`
 }
 
-// Vote is one founding master's durable choice about a record on which all
-// promises are known (Commit), or that has to be given up (not Commit). A
-// majority of equal votes on one ballot is final, whoever comes back later.
+// Vote is a founding master's durable vote to commit a genesis record, which requires all promises, or to abort it. A
+// quorum of equal votes on one ballot is final.
 type Vote struct {
 	Site          string `json:"site"`
 	GenesisDigest Digest `json:"genesis_digest"`
@@ -42,27 +38,26 @@ type Vote struct {
 	Signature     []byte `json:"signature"`
 }
 
-// Ballot orders attempts to decide about one record. The zero ballot belongs
-// to the proposer alone, which may therefore skip asking for it.
+// Ballot is a Paxos ballot number. The zero ballot belongs to the proposer, which may therefore skip the prepare phase.
 type Ballot struct {
 	Round uint64 `json:"round"`
 	By    string `json:"by,omitempty"` // peer ID, so that no two nodes share a ballot
 }
 
-// abortProof proves that a founding attempt was given up by a majority of its
-// masters and can never become a site. It frees everybody who promised.
+// abortProof proves that a quorum of masters aborted an attempt, which can therefore never become a site. It releases
+// all promises.
 type abortProof struct {
 	Genesis Genesis `json:"genesis"`
 	Votes   []Vote  `json:"votes"`
 }
 
-// Contexts keep a signature made for one purpose from being shown for another.
+// Signature contexts provide domain separation.
 const (
 	promiseContext = "muster genesis promise 1"
 	voteContext    = "muster genesis vote 1"
 )
 
-// Verify checks everything that the certificate claims, signatures included.
+// Verify validates the certificate, including all signatures.
 func (c Certificate) Verify() error { return c.verify(identity.Verify) }
 
 // Incarnation returns the storage incarnation that this founder promised with,
@@ -76,7 +71,7 @@ func (c Certificate) Incarnation(founder string) string {
 	return ""
 }
 
-// verifier is [identity.Verify]; simulations replace it to run thousands of sites.
+// verifier has the signature of [identity.Verify]. Simulations replace it to run thousands of sites.
 type verifier func(id peer.ID, context string, msg, sig []byte) error
 
 func (c Certificate) verify(check verifier) error {
@@ -130,8 +125,7 @@ func (p Promise) signedBytes() []byte {
 	return identity.SignedFields(p.Site, string(p.GenesisDigest[:]), p.Founder, p.Incarnation)
 }
 
-// verifyVotes checks that a majority of the masters voted the same way on the
-// same ballot.
+// verifyVotes checks that a quorum of masters cast the same vote on the same ballot.
 func verifyVotes(g Genesis, votes []Vote, commit bool, check verifier) error {
 	if len(votes) < g.quorum() || len(votes) > len(g.Masters) {
 		return fmt.Errorf("%w: %d votes of %d masters, want at least %d",
@@ -181,7 +175,7 @@ func (b Ballot) less(o Ballot) bool {
 	return cmp.Or(cmp.Compare(b.Round, o.Round), cmp.Compare(b.By, o.By)) < 0
 }
 
-// String is for transcripts and logs.
+// String formats the ballot for signatures, transcripts and logs.
 func (b Ballot) String() string {
 	if b.Round == 0 {
 		return "0"

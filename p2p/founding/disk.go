@@ -16,19 +16,19 @@ const (
 	stateVersion = 1
 )
 
-// diskState is what has to be on disk before a message leaves.
+// diskState is the state that must be persisted before any message is sent.
 type diskState struct {
 	Version  int            `json:"version"`
 	Attempts []attemptState `json:"attempts,omitempty"`
 	outcomes
 }
 
-// outcomes are what became of attempts. They are on the disk for good.
+// outcomes records the results of attempts permanently.
 type outcomes struct {
 	Founded *Certificate  `json:"founded,omitempty"`
 	Aborted []abortedSite `json:"aborted,omitempty"`
 	Proofs  []abortProof  `json:"proofs,omitempty"`
-	// Abandoned are the attempts that an operator took this node out of.
+	// Abandoned lists the attempts that a user withdrew this node from.
 	Abandoned []string `json:"abandoned,omitempty"`
 }
 
@@ -37,17 +37,17 @@ type abortedSite struct {
 	Ballot Ballot `json:"ballot"`
 }
 
-// attemptState is one undecided record: this node's promise to it, and its
-// voice as one of the masters.
+// attemptState is the persistent state of an undecided attempt: this node's promise and, on a master, its acceptor
+// state.
 type attemptState struct {
 	Genesis   Genesis     `json:"genesis"`
 	Promise   *Promise    `json:"promise,omitempty"`
 	Prepared  Ballot      `json:"prepared"`
 	Accepted  *acceptance `json:"accepted,omitempty"`
-	LastRound uint64      `json:"last_round,omitempty"` // last round of our own: a ballot is used once
+	LastRound uint64      `json:"last_round,omitempty"` // this node's last round; ballots are never reused
 }
 
-// readState refuses a damaged file: a promise or vote that was given must not be forgotten (history S5).
+// readState loads the state file. A corrupt file is an error, because a promise or vote must never be forgotten.
 func readState(path string) (diskState, error) {
 	var state diskState
 	corrupt := func(reason string) error {
@@ -69,7 +69,7 @@ func readState(path string) (diskState, error) {
 	return state, nil
 }
 
-// CopyState copies what this node knows of its founding, if anything, from one ledger's directory into another's.
+// CopyState copies the founding state, if any, from one ledger directory to another.
 func CopyState(from, to string) error {
 	raw, err := os.ReadFile(filepath.Join(from, stateFile))
 	if errors.Is(err, fs.ErrNotExist) {

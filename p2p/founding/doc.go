@@ -1,33 +1,33 @@
-// Package founding is how a site comes to be, once. Machines that have the same token, see each other and belong to no
-// site agree on one record, the [Genesis]: who founds the site, who its first masters are, which addresses and which
-// policy it has. What comes out is a [Certificate]; each founder starts its ledger from it, with the record as the
-// first entry.
+// Package founding bootstraps a site. Machines that share a token, can reach each other and belong to no site agree on
+// one [Genesis] record: the founders, the initial masters, the address range and the policy. The result is a
+// [Certificate], from which each founder starts its ledger with the record as the first entry.
 //
-// # What it promises
+// # Guarantees
 //
-//   - A machine founds one site, never two: no two sites share a founder.
-//   - All founders come to the same outcome. Whoever was off when the site came to be asks the others for it.
-//   - Power may fail on any line. A promise or a vote is on the disk before anybody hears of it.
-//   - A majority of the founding masters can always end a founding: as a site, or given up. Without them nobody can.
-//     Then [Founding.WaitReasons] names who is away. If they never return, an operator takes this node out with
-//     [Founding.Abandon]; if they do return, there may be two sites.
+//   - No two sites share a founder.
+//   - All founders reach the same outcome. A founder that was offline learns it from the others.
+//   - Power may fail at any time. A promise or vote is persisted before it is sent.
+//   - A quorum of founding masters can always commit or abort an attempt. Without a quorum the attempt blocks, and
+//     [Founding.WaitReasons] lists the unreachable masters. If they are lost, a user withdraws this node with
+//     [Founding.Abandon]. If they then return, there may be two sites.
 //
-// # The protocol in one paragraph
+// # Protocol
 //
-// A node that is about to propose calls the roll: who is here, and free? Then it asks every founder for a promise; a
-// founder gives one only while it has no other. With all promises in hand the founding masters vote: single-decree
-// Paxos, whose value is "commit" or "abort", with the proposer's ballot 0 as the fast path. A majority of equal votes
-// on one ballot is the outcome, for ever. "Commit" can only be voted for with all promises, so two sites never share a
-// founder; "abort" frees those who promised, and as it needs the majority that the site's Raft would need to elect
-// anybody, an aborted site can never start. Whoever notices that the proposer is gone takes over with a higher ballot:
-// it must repeat what a majority may already have chosen, and is free to abort otherwise.
+// A would-be proposer first runs a roll call to find the nodes that are reachable and free. It then requests a promise
+// from every founder; a founder holds at most one promise at a time. With all promises collected, the founding masters
+// run single-decree Paxos on the value "commit" or "abort", with the proposer's ballot 0 as the fast path. A quorum of
+// equal votes on one ballot is final. "Commit" requires all promises, so two sites never share a founder. "Abort"
+// releases the promises. It needs the same quorum as a Raft election in the new site, so an aborted site can never
+// start. A founder that detects the proposer's failure takes over with a higher ballot. It must repeat any value that a
+// quorum may have chosen, and may abort otherwise.
 //
-// Why votes have more than one round: suppose that one of three masters voted to commit, one refused for ever, and one
-// died. With a single round nobody could finish or give up before the dead one came back.
+// One round of voting would not be enough. If one of three masters voted to commit, one voted to abort and one crashed,
+// the attempt would block until the crashed master returned.
 //
-// # Where to read
+// # Code layout
 //
-// A [Founding] gives the machine its clock, disk and network; a [Stepper] lets a simulation do that. The machine
-// (machine.go) hands each message to one of the steps, in the order in which they are taken: roll_call.go, promise.go,
-// paxos.go, outcome.go. An undecided record is an attempt (attempt.go). docs/PROTOCOL.md has the messages.
+// A [Founding] drives the state machine with a real clock, disk and network; a simulation uses a [Stepper] instead. The
+// state machine (machine.go) dispatches each message to one of the phases, which are, in order: roll_call.go,
+// promise.go, paxos.go and outcome.go. An undecided record is an attempt (attempt.go). docs/PROTOCOL.md describes the
+// messages.
 package founding

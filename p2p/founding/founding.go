@@ -22,18 +22,18 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// Founding takes part in the creation of a site on behalf of this node, and answers other founders about it until it is
-// closed. All methods may be called at the same time.
+// Founding runs the bootstrap protocol for this node, and answers other founders until it is closed. It is safe for
+// concurrent use.
 type Founding struct {
 	cfg       Config
 	self      string
 	log       *slog.Logger
 	transport *transport
 	inbox     chan envelope
-	ctx       context.Context // ends at Close, or when the disk fails
+	ctx       context.Context // cancelled by Close or by a disk error
 	stop      context.CancelCauseFunc
-	done      chan struct{} // the loop has ended
-	ready     chan struct{} // there is a certificate, on disk
+	done      chan struct{} // closed when the loop exits
+	ready     chan struct{} // closed once the certificate is persisted
 
 	mu       sync.Mutex
 	stepper  *Stepper
@@ -47,31 +47,31 @@ type Host interface {
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 }
 
-// Config is what a founding is made of. All but Propose and Log are required.
+// Config configures a [Founding]. All fields except Propose and Log are required.
 type Config struct {
-	// Dir is the ledger's directory: promises, votes and the certificate live
-	// beside the Raft log and are wiped together with it.
+	// Dir is the ledger's directory. Promises, votes and the certificate are stored alongside the Raft log and are
+	// wiped with it.
 	Dir      string
 	Identity *identity.Identity
 	Host     Host
 
-	// Alive returns the peers that gossip sees alive now.
+	// Alive returns the peers that gossip currently reports as alive.
 	Alive func() []peer.ID
 
-	// Propose returns the record that this node would found a site with now, or
-	// nil and why not. Present are those who may found with it,
-	// nil as long as they have not been asked. Version, Site and Proposer are filled in,
-	// Founders and Masters sorted. It is called on every tick, must not block,
-	// and gives the same on every node that sees the same. It is nil on a node
-	// that belongs to a site: that node only helps others to an outcome.
+	// Propose returns the genesis record that this node would propose now, or nil and the reasons. present lists the
+	// eligible founders, and is nil until a roll call completes. The Founding fills in Version, Site and Proposer, and
+	// sorts Founders and Masters.
+	//
+	// Propose is called on every tick. It must not block, and must return the same record on all nodes with the same
+	// view. It is nil on a member of a site, which only helps other nodes reach an outcome.
 	Propose func(present []string) (*Genesis, condition.List)
 
 	Log *slog.Logger // nil: slog.Default
 
-	write func(path string, data []byte, perm os.FileMode) error // tests cut the power
+	write func(path string, data []byte, perm os.FileMode) error // tests inject power cuts
 }
 
-// New picks up what the disk says and takes part from now on.
+// New loads the persisted state and starts the protocol.
 func New(cfg Config) (*Founding, error) {
 	hasNetwork := cfg.Host != nil && cfg.Alive != nil
 	if cfg.Dir == "" || cfg.Identity == nil || !hasNetwork {
@@ -107,9 +107,9 @@ func New(cfg Config) (*Founding, error) {
 	return f, nil
 }
 
-// Run returns the certificate of the site once it is complete and on this node's disk, at once if it was before. Its
-// error is the context's, that the founding is closed, or why the disk did not take a promise or vote; then close this
-// Founding and make a new one, which goes on from the disk.
+// Run blocks until the site's certificate is complete and persisted, and returns it. It fails if ctx is done, the
+// Founding is closed, or a promise or vote cannot be persisted. After a disk error, close the Founding and create a new
+// one, which resumes from the persisted state.
 func (f *Founding) Run(ctx context.Context) (Certificate, error) {
 	select {
 	case <-f.ready:
@@ -122,42 +122,39 @@ func (f *Founding) Run(ctx context.Context) (Certificate, error) {
 	}
 }
 
-// WaitReasons returns what the founding waits for; empty when a site is
-// founded or this node takes no part.
+// WaitReasons returns the conditions that delay the bootstrap. The list is empty once the site is founded, or if this
+// node does not participate.
 func (f *Founding) WaitReasons() condition.List {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.stepper.WaitReasons(f.blockers)
 }
 
-// HasPromised says whether this node is bound to a founding attempt that has no
-// outcome yet. Until it has one, the node may not join another site.
+// HasPromised reports whether this node has promised to an undecided attempt. If so, it must not join another site.
 func (f *Founding) HasPromised() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.stepper.HasPromised()
 }
 
-// Certificate returns the certificate of the site that this node founded with
-// others, if it did.
+// Certificate returns the certificate of the site that this node co-founded, if any.
 func (f *Founding) Certificate() (Certificate, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.stepper.Founded()
 }
 
-// Blocked says which attempt this node is bound to and cannot leave by itself. It is [ErrNotPromised] when there is
-// none, and another error when the founding comes to its end without an operator.
+// Blocked returns the stalled attempt that this node has promised to. It returns [ErrNotPromised] if there is none, and
+// another error if the attempt can finish without user intervention.
 func (f *Founding) Blocked() (BlockedAttempt, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.stepper.blocked()
 }
 
-// Abandon takes back this node's promise to that attempt, whose masters are gone.
-// It is refused from then on, whatever comes of it: if its masters founded the
-// site all the same, or return and do, there are two sites. Errors as Blocked's,
-// or why the disk did not take it.
+// Abandon withdraws this node's promise to an attempt whose masters are lost. The node rejects the attempt from then
+// on, regardless of its outcome: if its masters have founded the site, or return and do so, there will be two sites. It
+// returns the errors of [Founding.Blocked], or a disk error.
 func (f *Founding) Abandon(site string) error {
 	var refused error
 	err := f.execute(func() { refused = f.stepper.abandon(site) })
@@ -169,7 +166,7 @@ func (f *Founding) Abandon(site string) error {
 
 var errClosed = errors.New("founding is closed")
 
-// Close ends this node's part. What it promised stays promised.
+// Close stops the protocol. Promises remain in force.
 func (f *Founding) Close() {
 	f.cfg.Host.RemoveHandler(genesisProtocol)
 	f.stop(errClosed)
@@ -214,14 +211,14 @@ func (f *Founding) loop() {
 	}
 }
 
-// isIdle tells that only a message can give this node something to do.
+// isIdle reports whether the node has no work until a message arrives.
 func (f *Founding) isIdle() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.stepper.IsIdle()
 }
 
-// peerNameCache spells the peers that are seen alive. It is asked ten times a second, and they rarely change.
+// peerNameCache caches the string form of the live peers' IDs, which are needed ten times a second and rarely change.
 type peerNameCache struct {
 	peers  []peer.ID
 	cached []string
@@ -251,7 +248,7 @@ func (f *Founding) propose() (*Genesis, condition.List) {
 	offer := *g
 	offer.Version, offer.Proposer = GenesisVersion, f.self
 	if offer.Site == "" {
-		offer.Site = randomHex(siteIDBytes) // of each attempt, so that an aborted one can be refused for ever
+		offer.Site = randomHex(siteIDBytes) // unique per attempt, so an aborted one can be rejected permanently
 	}
 	offer.Founders, offer.Masters = slices.Clone(offer.Founders), slices.Clone(offer.Masters)
 	slices.Sort(offer.Founders)
@@ -262,7 +259,7 @@ func (f *Founding) propose() (*Genesis, condition.List) {
 	return &offer, blockers
 }
 
-// execute lets the machine act, and lets nobody know before the disk does.
+// execute runs fn on the state machine, persists the new state and only then sends the resulting messages.
 func (f *Founding) execute(fn func()) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

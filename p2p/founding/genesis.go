@@ -13,14 +13,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// GenesisVersion is the only version of the genesis record that this release
-// writes and promises to. The record is hashed and signed, so a founder that
-// does not know every field of it must refuse it rather than pass it on.
+// GenesisVersion is the only version of the genesis record that this release writes or promises to. The record is
+// hashed and signed, so a founder must reject one with unknown fields instead of forwarding it.
 const GenesisVersion = 1
 
 const (
-	// maxFounders bounds a founding: all of them must promise, so a larger
-	// site founds with a part of its nodes and enrols the others.
+	// maxFounders limits the number of founders, all of which must promise. A larger site bootstraps with a subset of
+	// its nodes and enrols the rest.
 	maxFounders = 128
 	// maxGenesisSize bounds the encoded record, policy included.
 	maxGenesisSize = 64 << 10
@@ -28,15 +27,13 @@ const (
 	siteIDBytes = 8
 )
 
-// errBadGenesis is wrapped by every complaint about a genesis record, promise,
-// vote or certificate.
+// errBadGenesis is wrapped by all validation errors for genesis records, promises, votes and certificates.
 var errBadGenesis = errors.New("bad genesis record")
 
-// Genesis is the record that a site is made of: the ledger's first committed
-// entry.
+// Genesis is a site's initial record, and the ledger's first committed entry.
 type Genesis roles.Genesis
 
-// validate says what is wrong with the record, wrapping [errBadGenesis].
+// validate returns an error that wraps [errBadGenesis] if the record is invalid.
 func (g Genesis) validate() error {
 	if g.Version != GenesisVersion {
 		return fmt.Errorf("%w: version %d, this node knows %d", errBadGenesis, g.Version, GenesisVersion)
@@ -53,7 +50,7 @@ func (g Genesis) validate() error {
 	if err := validatePeers("masters", g.Masters); err != nil {
 		return err
 	}
-	if n := len(g.Masters); n%2 == 0 && n != 2 { // two have a third vote, which the site's policy names
+	if n := len(g.Masters); n%2 == 0 && n != 2 { // two masters use the tiebreaker that the policy names
 		return fmt.Errorf("%w: %d masters, want 2 or an odd number", errBadGenesis, n)
 	}
 	for _, m := range g.Masters {
@@ -88,27 +85,27 @@ func validatePeers(what string, ids []string) error {
 	return nil
 }
 
-// IsFounder says whether the node with this peer ID is one of the founders.
+// IsFounder reports whether the peer ID belongs to a founder.
 func (g Genesis) IsFounder(id string) bool {
 	_, ok := slices.BinarySearch(g.Founders, id)
 	return ok
 }
 
-// IsMaster says whether the node with this peer ID is one of the founding masters.
+// IsMaster reports whether the peer ID belongs to a founding master.
 func (g Genesis) IsMaster(id string) bool {
 	_, ok := slices.BinarySearch(g.Masters, id)
 	return ok
 }
 
-// quorum is how many of the founding masters make a majority.
+// quorum returns the size of a majority of the founding masters.
 func (g Genesis) quorum() int { return len(g.Masters)/2 + 1 }
 
-// Digest identifies the record: SHA-256 of its JSON with the fields in the
-// order of [Genesis] and no spaces. It is what promises and votes sign.
+// Digest returns the SHA-256 of the record's compact JSON, with fields in the order of [Genesis]. Promises and votes
+// sign it.
 func (g Genesis) Digest() Digest {
 	raw, err := json.Marshal(g)
 	if err != nil {
-		// Only a Policy that is not JSON comes here; validate refuses it.
+		// Only a Policy that is invalid JSON can fail, and validate rejects that.
 		return Digest{}
 	}
 	return sha256.Sum256(raw)

@@ -18,9 +18,9 @@ const (
 	incarnationBytes = 8
 )
 
-// Incarnation returns the name of the storage in dir, made on first use. A founder promises with it, and the ledger
-// makes it part of the Raft server ID, so a voter whose disk was wiped comes back as a new server and cannot vote twice
-// in one term (history S5). The directory and everything in it are wiped together.
+// Incarnation returns the random ID of the storage in dir, creating it on first use. It is part of a founder's promise
+// and of the Raft server ID, so a voter whose disk was wiped returns as a new server and cannot vote twice in one term.
+// The directory must be wiped as a whole.
 func Incarnation(dir string) (string, error) {
 	path := filepath.Join(dir, incarnationFile)
 	raw, err := os.ReadFile(path)
@@ -45,7 +45,7 @@ func Incarnation(dir string) (string, error) {
 	return s, nil
 }
 
-// NewIncarnation returns a name that no storage had before: 16 hexadecimal characters.
+// NewIncarnation returns a new random storage ID of 16 hexadecimal characters.
 func NewIncarnation() string { return randomHex(incarnationBytes) }
 
 func isValidIncarnation(s string) bool {
@@ -55,6 +55,6 @@ func isValidIncarnation(s string) bool {
 
 func randomHex(n int) string {
 	raw := make([]byte, n)
-	_, _ = rand.Read(raw) // never fails since Go 1.24: it crashes the program instead
+	_, _ = rand.Read(raw) // never returns an error since Go 1.24
 	return hex.EncodeToString(raw)
 }

@@ -1,22 +1,21 @@
 package founding
 
-// machine is the founding of a site as seen by one node: messages and ticks go
-// in, state to persist and messages to send come out ([machine.Output]). It does
-// no I/O, reads no clock and is not safe for concurrent use.
+// machine is one node's bootstrap state machine. It consumes messages and ticks, and produces state to persist and
+// messages to send ([machine.Output]). It does no I/O, reads no clock and is not safe for concurrent use.
 type machine struct {
 	node         *node
 	state        diskState
 	attempts     attempts
 	discovery    *discovery
-	otherSite    string // a site that exists without this node, as long as it is likely to be met
-	otherSiteAge int    // ticks since that was heard
-	abortCost    int    // Ticks.Hold for each abort that others told of, less one a tick
+	otherSite    string // a site that was founded without this node; expires
+	otherSiteAge int    // ticks since otherSite was reported
+	abortCost    int    // rate limit: +Ticks.Hold per reported abort, -1 per tick
 }
 
 type machineConfig struct {
 	Self        string // peer ID
 	Incarnation string
-	IsMember    bool // a member: helps others to an outcome, never promises
+	IsMember    bool // only helps others reach an outcome; never promises
 	Sign        func(context string, msg []byte) ([]byte, error)
 	Verify      verifier
 	Ticks       tickTimeouts
@@ -31,8 +30,7 @@ func newMachine(cfg machineConfig, state diskState) *machine {
 	return m
 }
 
-// Founded returns the outcome once there is a site of which this node is a
-// founder.
+// Founded returns the certificate of the site that this node co-founded, if any.
 func (m *machine) Founded() (Certificate, bool) {
 	if m.state.Founded == nil {
 		return Certificate{}, false
@@ -40,18 +38,18 @@ func (m *machine) Founded() (Certificate, bool) {
 	return *m.state.Founded, true
 }
 
-// IsIdle tells that a Tick would change nothing: this node is a member, and nobody whom it knows needs its help. So
-// the members of a site spend no time on foundings.
+// IsIdle reports whether Tick would be a no-op: this node is a member and tracks no attempt. Members then skip ticking.
 func (m *machine) IsIdle() bool { return m.node.IsMember && len(m.attempts) == 0 }
 
 // hasSite reports whether the node has founded or joined a site.
 func (m *machine) hasSite() bool { return m.state.Founded != nil || m.node.IsMember }
 
-// otherSiteTimeoutFactor is for how many times [tickTimeouts].Stall a node waits for a site that it has only heard of.
+// otherSiteTimeoutFactor is how long a node waits for a site that was only reported to it, in multiples of
+// tickTimeouts.Stall.
 const otherSiteTimeoutFactor = 15
 
-// Tick is to be called at even intervals with the peers that are seen alive and
-// the record that this node would propose, or nil.
+// Tick advances time. Call it at regular intervals with the live peers and the record that this node would propose, or
+// nil.
 func (m *machine) Tick(alive []string, offer *Genesis) {
 	m.node.setAlive(alive)
 	m.abortCost = max(0, m.abortCost-1)
@@ -59,7 +57,7 @@ func (m *machine) Tick(alive []string, offer *Genesis) {
 		a.tick()
 	}
 	if m.otherSiteAge++; m.otherSiteAge > otherSiteTimeoutFactor*m.node.Ticks.Stall {
-		m.otherSite = "" // its masters may have been wiped before its first decision
+		m.otherSite = "" // its masters may have been wiped before its first commit
 	}
 	if m.attempts.promised() != nil || m.hasSite() || m.otherSite != "" {
 		offer = nil
@@ -68,15 +66,14 @@ func (m *machine) Tick(alive []string, offer *Genesis) {
 	m.drainInbox()
 }
 
-// Step takes a message that came from the authenticated peer from. A message
-// that is malformed, forged or out of place changes nothing.
+// Step processes a message from an authenticated peer. It ignores malformed, forged and unexpected messages.
 func (m *machine) Step(from string, msg message) {
-	m.node.alive[from] = true // until the next tick knows better
+	m.node.alive[from] = true // until the next tick
 	m.step(from, msg)
 	m.drainInbox()
 }
 
-// drainInbox delivers what the machine said to itself.
+// drainInbox delivers the messages that the machine sent to itself.
 func (m *machine) drainInbox() {
 	for len(m.node.inbox) > 0 {
 		next := m.node.inbox[0]
@@ -108,7 +105,7 @@ func (m *machine) step(from string, msg message) {
 	case kindFounded:
 		m.onFounded(*msg.Certificate)
 	case kindAborted:
-		// Each is on the disk for good. More than there can be are as good as lost on the way.
+		// Aborts are stored permanently, so drop those that exceed a plausible rate.
 		if m.abortCost < maxAttempts*m.node.Ticks.Hold {
 			m.abortCost += m.node.Ticks.Hold
 			m.onAborted(*msg.Abort)
@@ -118,15 +115,14 @@ func (m *machine) step(from string, msg message) {
 	}
 }
 
-// output is to be carried out in this order: persist State if it is not nil,
-// then send. Err means that nothing may be persisted or sent.
+// output is the work for the caller: first persist State, if it is not nil, then send. If Err is set, do neither.
 type output struct {
 	State *diskState
 	Send  []envelope
 	Err   error
 }
 
-// Output returns what has come up since the last call.
+// Output returns the output accumulated since the last call.
 func (m *machine) Output() output {
 	n := m.node
 	out := output{Send: n.outbox, Err: n.err}

@@ -13,14 +13,14 @@ import (
 // [maxFounders] with the largest policy fits.
 const maxMessageSize = 256 << 10
 
-// maxValues bounds what a message of that many bytes names: an empty value of a list is three bytes of JSON, and 120 in
-// memory. A founding has some 50 bytes for each, and the base is for a policy, which has fewer.
+// maxValues limits the JSON values in a message of size bytes: an empty list element takes three bytes of JSON but 120
+// in memory. Real messages have about 50 bytes per value; the constant allows for the policy, which is denser.
 func maxValues(size int) int { return 512 + size/32 }
 
 var errBadMessage = errors.New("bad genesis message")
 
-// message is one message of the protocol /muster/genesis/1. Which fields are set depends on Kind. Fields of a later
-// release are ignored: what counts is signed, and the record itself has a version.
+// message is a message of the /muster/genesis/1 protocol. Kind determines which fields are set. Unknown fields are
+// ignored: everything that matters is signed, and the record has its own version.
 type message struct {
 	Kind        messageKind  `json:"kind"`
 	Site        string       `json:"site"`
@@ -36,8 +36,8 @@ type message struct {
 	AlivePeers  []string     `json:"alive_peers,omitempty"`
 }
 
-// acceptance is what a master voted for. A vote to commit carries the promises
-// that allow it, so that whoever takes over can repeat it.
+// acceptance is the value that a master voted for. A commit carries the promises that justify it, so that a node that
+// takes over can propose it again.
 type acceptance struct {
 	Ballot   Ballot    `json:"ballot"`
 	Commit   bool      `json:"commit"`
@@ -47,34 +47,30 @@ type acceptance struct {
 type messageKind string
 
 const (
-	// kindRollCall: the sender is about to propose and asks who is free.
+	// kindRollCall: the sender is about to propose and queries which nodes are free.
 	kindRollCall messageKind = "roll-call"
-	// kindRollReply: the sender is free, or BusyWith names the proposer whose founding it
-	// belongs to or waits for; Certificate is of the site that it founded. Sees
-	// are the peers that it sees alive.
+	// kindRollReply: the sender is free unless BusyWith names a proposer that it has promised to or follows.
+	// Certificate is set if it has founded a site. AlivePeers lists its live peers.
 	kindRollReply messageKind = "roll-reply"
 
-	// kindPromiseRequest: the proposer asks a founder to promise itself to Genesis.
+	// kindPromiseRequest: the proposer requests a founder's promise to Genesis.
 	kindPromiseRequest messageKind = "promise-request"
-	// kindPromised: the sender's promise, told to every founder, so that any of
-	// them can finish what the proposer began. Repeated until the outcome is
-	// known, which makes it the question for the outcome, too.
+	// kindPromised: the sender's promise, broadcast so that any founder can take over from the proposer. It is repeated
+	// until the outcome is known, so it also queries the outcome.
 	kindPromised messageKind = "promised"
-	// kindRefused: the sender will not promise to Site; Reason is for people.
-	// Genesis is the record it is bound to instead, or Certificate the site
-	// that it belongs to.
+	// kindRefused: the sender will not promise to Site. Reason is human-readable. Genesis is the record that it has
+	// promised to instead, or Certificate the site that it belongs to.
 	kindRefused messageKind = "refused"
 
-	// kindPrepare: the sender wants to decide about Genesis on Ballot.
+	// kindPrepare: Paxos phase 1a for Genesis on Ballot.
 	kindPrepare messageKind = "prepare"
-	// kindPrepared: the sender will vote on no lower ballot; Accepted is how it
-	// voted last, if it did.
+	// kindPrepared: the sender will not vote on a lower ballot. Accepted is its last vote, if any.
 	kindPrepared messageKind = "prepared"
-	// kindPreempted: the sender promised Ballot, which is higher, to somebody else.
+	// kindPreempted: the sender has already prepared Ballot, which is higher.
 	kindPreempted messageKind = "preempted"
-	// kindAccept: vote for Accepted, please.
+	// kindAccept: requests a vote for Accepted.
 	kindAccept messageKind = "accept"
-	// kindVoted: the sender's vote, durable.
+	// kindVoted: the sender's persisted vote.
 	kindVoted messageKind = "voted"
 
 	// kindFounded and kindAborted: the outcome, with its proof.
@@ -98,12 +94,11 @@ func decodeMessage(raw []byte) (message, error) {
 	if err := json.Unmarshal(raw, &m); err != nil {
 		return message{}, fmt.Errorf("%w: %w", errBadMessage, err)
 	}
-	m.Reason = sanitize.Line(m.Reason) // the rest is signed, or an ID
+	m.Reason = sanitize.Line(m.Reason) // the other fields are signed, or are IDs
 	return m, m.validate()
 }
 
-// validate refuses a message that lacks what its kind needs, before anything acts
-// on it.
+// validate rejects a message that has oversized fields or lacks those that its kind requires.
 func (m message) validate() error {
 	badSite := m.Site == "" || len(m.Site) > 2*siteIDBytes
 	badPeers := max(len(m.Ballot.By), len(m.BusyWith)) > 128 || len(m.AlivePeers) > maxRollSize

@@ -1,13 +1,13 @@
 package founding
 
-// node is this node among the others: who it is, whom it sees, and what it has to say. The parts of a machine share it.
+// node is the state that all parts of a machine share: its identity, its live peers and its pending messages.
 type node struct {
 	machineConfig
-	alive  map[string]bool // itself included
+	alive  map[string]bool // includes this node
 	inbox  []envelope      // messages to itself
 	outbox []envelope
-	dirty  bool  // there is something to persist before anything is sent
-	err    error // of a signature: nothing may be persisted or sent
+	dirty  bool  // state must be persisted before sending
+	err    error // a signing error; nothing may be persisted or sent
 }
 
 type envelope struct {
@@ -19,7 +19,6 @@ func newNode(cfg machineConfig) *node {
 	return &node{machineConfig: cfg, alive: map[string]bool{cfg.Self: true}}
 }
 
-// setAlive replaces the peers that are seen alive.
 func (n *node) setAlive(alive []string) {
 	clear(n.alive)
 	n.alive[n.Self] = true
@@ -28,7 +27,7 @@ func (n *node) setAlive(alive []string) {
 	}
 }
 
-// unreachable returns those of these nodes that are not seen.
+// unreachable returns the ids that are not alive.
 func (n *node) unreachable(ids []string) []string {
 	unreachable := []string{}
 	for _, id := range ids {
@@ -39,7 +38,7 @@ func (n *node) unreachable(ids []string) []string {
 	return unreachable
 }
 
-// rank is how many of these nodes are alive and have a lower ID.
+// rank returns how many of ids are alive and lower than this node's ID.
 func (n *node) rank(ids []string) int {
 	rank := 0
 	for _, id := range ids {
@@ -52,7 +51,7 @@ func (n *node) rank(ids []string) int {
 
 func (n *node) markDirty() { n.dirty = true }
 
-// broadcast sends to all that are alive: to others it would be in vain.
+// broadcast sends msg to the live peers in to.
 func (n *node) broadcast(to []string, msg message) {
 	for _, id := range to {
 		if n.alive[id] && id != n.Self {

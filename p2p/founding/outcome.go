@@ -2,11 +2,10 @@ package founding
 
 import "slices"
 
-// maxAbortProofs is for how many aborted sites the proof is kept. Without it the
-// masters prove the outcome again, by voting.
+// maxAbortProofs limits the stored abort proofs. Once a proof is evicted, the masters can recreate it by voting again.
 const maxAbortProofs = 16
 
-// conclude tells everybody what a majority of the masters has decided.
+// conclude broadcasts and applies the outcome that a quorum has chosen.
 func (m *machine) conclude(a *attempt) {
 	g, value, votes := a.Genesis, a.proposal.value, sortedValues(a.proposal.votes)
 	if value.Commit {
@@ -21,7 +20,7 @@ func (m *machine) conclude(a *attempt) {
 	m.onAborted(proof)
 }
 
-// onFounded takes note of a site: this node is a founder of it, or waits to be let in.
+// onFounded records a founded site. This node is either one of its founders or waits to join it.
 func (m *machine) onFounded(c Certificate) {
 	if m.state.Founded != nil || m.state.isAbandoned(c.Genesis.Site) || c.verify(m.node.Verify) != nil {
 		return
@@ -31,14 +30,14 @@ func (m *machine) onFounded(c Certificate) {
 		return
 	}
 	if c.Incarnation(m.node.Self) != m.node.Incarnation {
-		return // promised by a storage that is gone: this one has no part in it (S5)
+		return // the promise was made before this node's disk was wiped
 	}
 	m.state.Founded = &c
 	delete(m.attempts, c.Genesis.Site)
 	m.node.markDirty()
 }
 
-// onAborted frees this node from an attempt that can never become a site.
+// onAborted releases this node from an aborted attempt.
 func (m *machine) onAborted(proof abortProof) {
 	if proof.verify(m.node.Verify) != nil || len(m.state.Aborted) >= maxAborted {
 		return
@@ -53,12 +52,13 @@ func (m *machine) onAborted(proof abortProof) {
 	if n := len(m.state.Proofs); n > maxAbortProofs {
 		m.state.Proofs = slices.Clone(m.state.Proofs[n-maxAbortProofs:])
 	}
-	// A pause, so that whoever made this attempt fail can ask first.
+	// Back off, so that the competing proposer can go first.
 	m.discovery.waitTicks = -2 * m.node.Ticks.Retry
 	m.node.markDirty()
 }
 
-// replyIfDecided tells whoever still works on an attempt what became of it. It returns false for one without an outcome.
+// replyIfDecided answers a message about a finished attempt with its outcome. It returns false if the attempt is
+// undecided.
 func (o *outcomes) replyIfDecided(n *node, from string, msg message) (known bool) {
 	aborted := slices.IndexFunc(o.Aborted, func(s abortedSite) bool { return s.Site == msg.Site })
 	proof := slices.IndexFunc(o.Proofs, func(p abortProof) bool { return p.Genesis.Site == msg.Site })
@@ -81,8 +81,7 @@ func (o *outcomes) replyIfDecided(n *node, from string, msg message) (known bool
 		if msg.Kind != kindAborted && msg.Kind != kindRefused {
 			n.send(from, message{Kind: kindAborted, Site: msg.Site, Abort: &o.Proofs[proof]})
 		}
-	// The proof is forgotten, the outcome is not. A vote for what was chosen
-	// can be given again, on any ballot.
+	// The proof was evicted, but the outcome is known. It is safe to vote for the chosen value again, on any ballot.
 	case msg.Kind == kindPromiseRequest:
 		n.send(from, message{Kind: kindRefused, Site: msg.Site, Reason: "this attempt was aborted"})
 	case msg.Kind == kindPrepare && msg.Genesis.IsMaster(n.Self):
@@ -95,6 +94,6 @@ func (o *outcomes) replyIfDecided(n *node, from string, msg message) (known bool
 	return true
 }
 
-// isAbandoned says whether an operator took this node out of an attempt. It has no
-// voice in it any more, and is no founder of what comes of it.
+// isAbandoned reports whether a user withdrew this node from an attempt. The node then neither votes in it nor becomes
+// a founder of its site.
 func (o *outcomes) isAbandoned(site string) bool { return slices.Contains(o.Abandoned, site) }

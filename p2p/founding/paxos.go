@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// onBallot answers, as a master, whoever prepares a ballot or wants a vote on it.
+// onBallot validates a prepare or accept request and passes it to the attempt's acceptor.
 func (m *machine) onBallot(from string, msg message) {
 	g, owner := *msg.Genesis, msg.Ballot.By
 	if msg.Ballot.Round == 0 {
@@ -33,7 +33,7 @@ func (m *machine) onBallot(from string, msg message) {
 	}
 }
 
-// isValid says whether a master may vote for that: to commit takes all promises.
+// isValid reports whether a master may vote for v. A commit requires all promises.
 func (v acceptance) isValid(g Genesis, check verifier) bool {
 	if !v.Commit {
 		return v.Ballot.Round > 0
@@ -47,7 +47,7 @@ func (n *node) vote(to string, g Genesis, value acceptance) {
 	n.send(to, message{Kind: kindVoted, Site: g.Site, Vote: &v})
 }
 
-// onResponse takes what is said about an attempt that this node knows.
+// onResponse processes a response about a known attempt.
 func (m *machine) onResponse(from string, msg message) {
 	a := m.attempts[msg.Site]
 	if a == nil {
@@ -61,11 +61,11 @@ func (m *machine) onResponse(from string, msg message) {
 	}
 }
 
-// proposal is this node's try to bring an attempt to its outcome, on a ballot of its own.
+// proposal is this node's Paxos proposer state for one ballot.
 type proposal struct {
 	ballot   Ballot
 	voting   bool                   // false: preparing
-	prepared map[string]*acceptance // master -> how it voted last, nil if it did not
+	prepared map[string]*acceptance // master -> its last vote, or nil
 	value    acceptance
 	votes    map[string]Vote
 }
@@ -84,14 +84,14 @@ func (p *proposal) lastVote() (last *acceptance) {
 	return last
 }
 
-// startVoting asks the masters for their votes on that outcome.
+// startVoting begins the accept phase for the given outcome.
 func (p *proposal) startVoting(n *node, g Genesis, commit bool, promises []Promise) {
 	p.voting = true
 	p.value = acceptance{Ballot: p.ballot, Commit: commit, Promises: promises}
 	p.sendRequests(n, g)
 }
 
-// sendRequests asks those masters that have not answered on this ballot.
+// sendRequests sends the current phase's request to the live masters that have not responded.
 func (p *proposal) sendRequests(n *node, g Genesis) {
 	for _, id := range g.Masters {
 		if !n.alive[id] {
@@ -107,7 +107,7 @@ func (p *proposal) sendRequests(n *node, g Genesis) {
 	}
 }
 
-// recordVote counts a master's vote, and tells whether a majority has decided with it.
+// recordVote records a master's vote and reports whether a quorum has been reached.
 func (p *proposal) recordVote(n *node, g Genesis, from string, v Vote) (decided bool) {
 	requested := p.voting && v.Ballot == p.ballot && v.Commit == p.value.Commit
 	if !requested || v.Master != from || verifyVote(g, v, n.Verify) != nil {

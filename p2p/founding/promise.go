@@ -10,7 +10,7 @@ func (m *machine) onRollReply(from string, msg message) {
 	m.propose(m.discovery.handleReply(from, msg))
 }
 
-// propose has this node be the first to promise itself to its own offer.
+// propose starts an attempt by promising to this node's own offer.
 func (m *machine) propose(offer *Genesis) {
 	if offer == nil || offer.Proposer != m.node.Self || offer.validate() != nil {
 		return
@@ -20,8 +20,8 @@ func (m *machine) propose(offer *Genesis) {
 	}
 }
 
-// busyWith returns the proposer whose founding this node belongs to, or waits for before that of another, and why in
-// words; "" if it is free for that one.
+// busyWith returns the proposer that keeps this node from promising to other, and a human-readable reason. Both are
+// empty if the node is free.
 func (m *machine) busyWith(other string) (proposer, reason string) {
 	bound, first := m.attempts.promised(), m.discovery.callers.precedingCaller(other)
 	switch {
@@ -45,7 +45,7 @@ func (m *machine) onPromiseRequest(from string, g Genesis) {
 	}
 	a := m.attempts[g.Site]
 	if a != nil && a.Genesis.Digest() != g.Digest() {
-		return // two records under one random site ID: somebody lies
+		return // two records with one random site ID: one is forged
 	}
 	if a != nil && a.Promise != nil {
 		m.node.send(from, a.promiseMessage())
@@ -58,7 +58,8 @@ func (m *machine) onPromiseRequest(from string, g Genesis) {
 	}
 	refusal := message{Kind: kindRefused, Site: g.Site, Reason: reason, Certificate: m.state.Founded}
 	if busy == "" {
-		// The new proposer is about to end the attempt. A first promise now would only tie this node to it.
+		// The sender has taken over and is about to finish the attempt. A first promise now would only tie this node to
+		// it.
 		refusal.Reason = "has not promised before its proposer was gone"
 	}
 	own := m.attempts.promised()
@@ -71,7 +72,7 @@ func (m *machine) onPromiseRequest(from string, g Genesis) {
 	m.node.send(from, refusal)
 }
 
-// promise binds this node to g, durably before anybody hears of it.
+// promise binds this node to g. The promise is persisted before it is sent.
 func (m *machine) promise(g Genesis) {
 	a := m.attempts[g.Site]
 	if a == nil {
@@ -82,7 +83,7 @@ func (m *machine) promise(g Genesis) {
 	p.Signature = m.node.sign(promiseContext, p.signedBytes())
 	a.Promise = &p
 	a.promises[p.Founder] = p
-	a.age = 1 // said once, below
+	a.age = 1 // sent below, so skip the first retry
 	m.discovery.reset()
 	m.node.markDirty()
 	a.resend()

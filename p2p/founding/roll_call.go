@@ -7,26 +7,27 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Before anybody promises anything, who is about to propose calls the roll: everybody in sight says whether it is free,
-// and whom it sees itself. So groups that see a part of each other found one site and not one each. Who is silent, or
-// bound to a founding that does not end, is left out and joins later (histories S43, S44). The roll spares the promises
-// a quarrel; it is they that keep a founder from belonging to two sites.
+// Before requesting promises, a proposer runs a roll call: every reachable node reports whether it is free, and lists
+// its own peers. Groups with overlapping views therefore form one site instead of one each. Nodes that do not respond,
+// or are bound to a stalled attempt, are left out and join later. The roll call only reduces contention; the promises
+// are what keep a founder out of two sites.
 
 const (
-	// maxRollSize bounds the names on a roll, and those in an answer to it.
+	// maxRollSize limits the nodes in a roll call and in a reply.
 	maxRollSize = 2 * maxFounders
-	// maxBusyRetries is how many rolls are given up because a node belongs to another founding; the next one leaves it out.
+	// maxBusyRetries is how many roll calls are abandoned because a node belongs to another attempt. The next one
+	// excludes that node.
 	maxBusyRetries = 1
 )
 
-// discovery is how this node finds out when to propose a site, and with whom.
+// discovery determines when this node proposes a site, and with which founders.
 type discovery struct {
 	node       *node
 	callers    callers
-	waitTicks  int            // ticks for which there was something to propose, and nobody did
-	offer      *Genesis       // of the last tick
-	roll       *rollCall      // that this node calls
-	busyCounts map[string]int // rolls that found a node in another founding
+	waitTicks  int            // ticks for which this node has had an offer
+	offer      *Genesis       // from the last tick
+	roll       *rollCall      // this node's own roll call
+	busyCounts map[string]int // per node, roll calls that found it busy
 }
 
 func newDiscovery(n *node) *discovery {
@@ -35,8 +36,8 @@ func newDiscovery(n *node) *discovery {
 	}
 }
 
-// tick calls the roll when nobody with a lower ID does, and returns the offer when it is time to propose it. The order
-// only saves work: any number of proposers is safe. Without an offer this node calls nobody.
+// tick runs a roll call unless a node with a lower ID does, and returns the offer once it should be proposed. The
+// ordering only saves work: any number of proposers is safe. Without an offer there is no roll call.
 func (d *discovery) tick(offer *Genesis) *Genesis {
 	d.callers.tick()
 	d.offer = offer
@@ -57,7 +58,7 @@ func (d *discovery) tick(offer *Genesis) *Genesis {
 	return d.finish()
 }
 
-// handleCall tells whoever calls the roll whether this node is free, and follows it if so.
+// handleCall replies to a roll call, and follows the caller if this node is free.
 func (d *discovery) handleCall(caller string, reply message) {
 	if reply.BusyWith == "" {
 		d.callers.follow(caller)
@@ -73,7 +74,7 @@ func (d *discovery) handleCall(caller string, reply message) {
 	d.node.send(caller, reply)
 }
 
-// handleReply takes the answer of a node that is called, and returns the offer when it is time to propose it.
+// handleReply records a roll call reply, and returns the offer once it should be proposed.
 func (d *discovery) handleReply(from string, reply message) *Genesis {
 	e := d.roll.entries[from]
 	e.free, e.busy = reply.BusyWith == "", reply.BusyWith != ""
@@ -84,7 +85,7 @@ func (d *discovery) handleReply(from string, reply message) *Genesis {
 	return d.finish()
 }
 
-// finish ends a roll: with the offer, if everybody in it is free.
+// finish returns the offer if the roll call is complete and all of the offer's founders are free.
 func (d *discovery) finish() *Genesis {
 	present := d.present()
 	if present == nil || d.offer == nil {
@@ -97,13 +98,13 @@ func (d *discovery) finish() *Genesis {
 	}
 	for _, id := range d.offer.Founders {
 		if !slices.Contains(present, id) {
-			return nil // the next offer is made of those who are
+			return nil // the next offer will use only the free nodes
 		}
 	}
 	return d.offer
 }
 
-// detectConflict says whether the roll found somebody who belongs to another founding, and is not to be left out yet.
+// detectConflict reports whether the roll call found a busy node that should not be excluded yet.
 func (d *discovery) detectConflict() bool {
 	found := false
 	for id, e := range d.roll.entries {
@@ -115,11 +116,11 @@ func (d *discovery) detectConflict() bool {
 	return found
 }
 
-// reset is for a node that has promised itself: it has nothing to propose any more.
+// reset discards the roll call and the offer after this node has promised.
 func (d *discovery) reset() { d.roll, d.offer, d.waitTicks = nil, nil, 0 }
 
-// present returns, once a roll is done, who is free to found a site with this node, itself included: the next offer is
-// to be made of them. It is nil at all other times.
+// present returns the free nodes, including this one, from which the next offer must be built. It returns nil unless a
+// roll call is complete.
 func (d *discovery) present() []string {
 	if d.roll == nil || d.roll.pending() > 0 {
 		return nil
@@ -140,7 +141,7 @@ func (d *discovery) waitReasons() condition.List {
 	return condition.FoundingRollCall.New("total", len(d.roll.entries), "pending", d.roll.pending()).List()
 }
 
-// rollCall is what this node has heard since it began to call.
+// rollCall holds the replies to this node's roll call.
 type rollCall struct {
 	node    *node
 	age     int // ticks
@@ -148,13 +149,12 @@ type rollCall struct {
 }
 
 type rollEntry struct {
-	age  int  // ticks since it was called first
-	free bool // it has said so
-	busy bool // it has said that it belongs to another founding
+	age  int  // ticks since the first call
+	free bool // replied that it is free
+	busy bool // replied that it belongs to another attempt
 }
 
-// add takes names onto the roll, as long as they can answer before those who were called first are free for others
-// again.
+// add adds nodes to the roll call, unless their replies could arrive after the hold on the first nodes has expired.
 func (r *rollCall) add(names []string) {
 	t := r.node.Ticks
 	if r.age >= t.Hold-t.Reply-t.Retry {
@@ -167,7 +167,7 @@ func (r *rollCall) add(names []string) {
 	}
 }
 
-// sendCalls asks whoever has not said that it is free.
+// sendCalls calls the nodes that have not reported being free.
 func (r *rollCall) sendCalls(site string) {
 	t := r.node.Ticks
 	r.age++
@@ -180,7 +180,7 @@ func (r *rollCall) sendCalls(site string) {
 	}
 }
 
-// pending is how many have yet to say that they are free, and still have the time to.
+// pending returns how many nodes have neither reported being free nor timed out.
 func (r *rollCall) pending() (count int) {
 	for _, e := range r.entries {
 		if !e.free && e.age <= r.node.Ticks.Reply {

@@ -7,23 +7,24 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Stepper is the founding of a site as one node sees it, without disk, network and clock: what [Founding] drives
-// in a node, a simulation drives in virtual time. The caller persists what it is told before it sends what it is told.
-// It is not safe for concurrent use.
+// Stepper is one node's bootstrap state machine, without disk, network or clock. [Founding] drives it in production,
+// and simulations drive it in virtual time. The caller must persist each [Output] before sending its messages. It is
+// not safe for concurrent use.
 type Stepper struct{ *machine }
 
-// StepperConfig is what a stepper is made of. All fields but IsMember are required.
+// StepperConfig configures a [Stepper]. All fields except IsMember and State are required.
 type StepperConfig struct {
 	Self        string // peer ID
-	Incarnation string // of the storage, see [Incarnation]
-	IsMember    bool   // a member of a site: helps others to an outcome, never promises
+	Incarnation string // storage ID, see [Incarnation]
+	IsMember    bool   // only helps others reach an outcome; never promises
 	Sign        func(context string, msg []byte) ([]byte, error)
 	Verify      func(id peer.ID, context string, msg, sig []byte) error
-	// State is what was persisted last; nil for a node that starts for the first time.
+	// State is the last persisted state, or nil on the first start.
 	State []byte
 }
 
-// NewStepper picks up what the disk says. A disk that cannot be read is refused: a promise must not be forgotten.
+// NewStepper restores a Stepper from cfg.State. Unreadable state is an error, because a promise must never be
+// forgotten.
 func NewStepper(cfg StepperConfig) (*Stepper, error) {
 	var state diskState
 	if cfg.State != nil {
@@ -41,8 +42,8 @@ func (cfg StepperConfig) newStepper(state diskState) *Stepper {
 	}, state)}
 }
 
-// Tick passes one [TickInterval] with the peers that are seen alive and the record that this node would propose,
-// or nil. Site must be set in it; Version and Proposer are filled in.
+// Tick advances time by one [TickInterval], given the live peers and the record that this node would propose, or nil.
+// The offer's Site must be set; Version and Proposer are filled in.
 func (s *Stepper) Tick(alive []string, offer *Genesis) {
 	if offer != nil {
 		own := *offer
@@ -52,7 +53,8 @@ func (s *Stepper) Tick(alive []string, offer *Genesis) {
 	s.machine.Tick(alive, offer)
 }
 
-// Step takes an encoded message from an authenticated peer. One that is malformed changes nothing.
+// Step processes an encoded message from an authenticated peer. A malformed message returns an error and changes
+// nothing.
 func (s *Stepper) Step(from string, message []byte) error {
 	msg, err := decodeMessage(message)
 	if err != nil {
@@ -68,13 +70,13 @@ type Envelope struct {
 	Payload []byte
 }
 
-// Output is to be carried out in this order: persist State if it is not nil, then send.
+// Output is the work for the caller: first persist State, if it is not nil, then send.
 type Output struct {
 	State []byte
 	Send  []Envelope
 }
 
-// Output returns what has come up since the last call.
+// Output returns the output accumulated since the last call.
 func (s *Stepper) Output() (Output, error) {
 	out := s.machine.Output()
 	if out.Err != nil {
@@ -88,16 +90,15 @@ func (s *Stepper) Output() (Output, error) {
 		}
 	}
 	for _, env := range out.Send {
-		if raw, err := encodeMessage(env.Message); err == nil { // else it is as good as lost on the way
+		if raw, err := encodeMessage(env.Message); err == nil { // otherwise treat it as lost
 			encoded.Send = append(encoded.Send, Envelope{To: env.Peer, Payload: raw})
 		}
 	}
 	return encoded, nil
 }
 
-// Present returns whom the next offer is to be made of; nil: of everybody in sight.
+// Present returns the nodes from which the next offer must be built. nil means all discovered nodes.
 func (s *Stepper) Present() []string { return s.discovery.present() }
 
-// HasPromised says whether this node is bound to an attempt that has no outcome yet. Until it has one, the node may not join
-// another site.
+// HasPromised reports whether this node has promised to an undecided attempt. If so, it must not join another site.
 func (s *Stepper) HasPromised() bool { return s.attempts.promised() != nil }

@@ -15,19 +15,18 @@ import (
 	"github.com/muster-edge/muster/p2p"
 )
 
-// genesisProtocol is what founders speak with each other, see message.go.
+// genesisProtocol is the protocol between founders. See message.go.
 const genesisProtocol protocol.ID = "/muster/genesis/1"
 
 const (
-	// maxQueuedPerPeer is how many messages are on their way to one slow peer. More are
-	// lost, as the machine says again what matters.
+	// maxQueuedPerPeer limits the messages in flight to a slow peer. Excess messages are dropped; the state machine
+	// retransmits.
 	maxQueuedPerPeer = 16
 	// messageTimeout bounds opening a stream and writing one message, and reading it.
 	messageTimeout = 5 * time.Second
 )
 
-// transport carries messages to and from other founders: a stream for each, in any
-// order, no promise of delivery.
+// transport exchanges messages with other founders, one stream per message. Delivery is unordered and best-effort.
 type transport struct {
 	*p2p.TaskGroup
 
@@ -45,11 +44,11 @@ func newTransport(ctx context.Context, host Host, log *slog.Logger, inbox chan<-
 	}
 }
 
-// enqueue never blocks.
+// enqueue sends a message in the background. It never blocks.
 func (t *transport) enqueue(env Envelope) {
 	to, err := peer.Decode(env.To)
 	if err != nil {
-		return // no message ever came from such a name
+		return // an invalid ID cannot belong to a real peer
 	}
 	release, ok := t.outbound.Acquire(to)
 	if !ok {
@@ -70,18 +69,17 @@ func (t *transport) send(to peer.ID, raw []byte) error {
 	if err != nil {
 		return fmt.Errorf("open stream: %w", err)
 	}
-	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // a peer that takes nothing must not hold up Close
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // a peer that does not read must not block Close
 	if err := wire.WriteBlock(s, raw); err != nil {
 		return errors.Join(err, s.Reset())
 	}
-	_ = s.Close() // whoever has read the message has hung up already
+	_ = s.Close() // the receiver may already have reset the stream
 	return nil
 }
 
-// receive reads a peer's message. The sender's name is the one that the connection
-// authenticated.
+// receive reads one message. The sender is the peer that the connection authenticated.
 func (t *transport) receive(s network.Stream) {
-	defer func() { _ = s.Reset() }() // nothing is ever sent back on it
+	defer func() { _ = s.Reset() }() // the stream is one-way
 	err := s.SetReadDeadline(time.Now().Add(2 * messageTimeout))
 	if err == nil {
 		from := s.Conn().RemotePeer().String()
@@ -92,7 +90,7 @@ func (t *transport) receive(s network.Stream) {
 	}
 }
 
-// deliver waits until the machine takes the message: it may be busy with signatures, or with its disk.
+// deliver blocks until the state machine accepts the message; it may be busy with signatures or disk I/O.
 func (t *transport) deliver(from string, raw []byte) error {
 	msg, err := decodeMessage(raw)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package foundingtest founds sites for tests, at once and without a network.
+// Package foundingtest bootstraps sites for tests, synchronously and without a network.
 package foundingtest
 
 import (
@@ -8,14 +8,14 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// Founder is a node with the directory of its ledger.
+// Founder is a node's identity and ledger directory.
 type Founder struct {
 	Identity *identity.Identity
 	Dir      string
 }
 
-// Certify runs the founding protocol and returns its certificate. The founders must be sorted by the text of their IDs.
-// The first masters of them become the masters; the other fields of the genesis record are the caller's.
+// Certify runs the founding protocol and returns its certificate. founders must be sorted by the string form of their
+// IDs, and masters is how many of them, from the start, become masters. The caller sets the other fields of genesis.
 func Certify(t require.TestingT, genesis founding.Genesis, founders []Founder, masters int) founding.Certificate {
 	var ids []string
 	steppers := map[string]*founding.Stepper{}
