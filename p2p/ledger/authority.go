@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Commands and snapshots of the ledger are not signed, so a node accepts them only from a master. It knows the masters
-// of its own copy: its anchor. Any other peer has to prove that it became a master since, with a chain of signed
+// Ledger commands and snapshots are not signed, so a node accepts them only from a master. It trusts the masters in its
+// own replica: its anchor. Any other peer has to prove that it has since become a master, with a chain of signed
 // promotions and recoveries that starts at a master of the anchor or at a confirmation.
 
 const (
@@ -119,7 +119,7 @@ func chainSince(v decisions.View, site Site, index uint64) chain {
 type authority struct {
 	// masters are the nodes that were masters at the anchor or later.
 	masters []peer.ID
-	// recoveries were run by one of them, or confirmed.
+	// recoveries are those that one of the masters ran, or that were confirmed.
 	recoveries []generations.Statement
 }
 
@@ -132,7 +132,7 @@ func (a anchor) extend(c chain, confirmed func(confirmedRecovery) bool) authorit
 				continue
 			}
 			if identity.Verify(p.By, promotionContext, p.signedBytes(), p.Signature) != nil {
-				return // a forged chain gets no more of this node's time
+				return // spend no more CPU on a forged chain
 			}
 			proven.masters = append(proven.masters, p.Nodes...)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// ErrNotRecovered is returned by [Ledger.Confirm] on a node whose ledger is the one that the site was founded with.
+// ErrNotRecovered is returned by [Ledger.Confirm] if the ledger is still in its original generation.
 var ErrNotRecovered = errors.New("this node's ledger was never recovered")
 
 func confirmationKey(generation uint64) string {

@@ -12,8 +12,8 @@ import (
 
 const generationPrefix = "generation-"
 
-// dataDir is where a generation keeps its copy and its Raft state. Each has its own, so that entering another one is a
-// single rename (of ledger.json) and the old one's votes are set aside where nothing reads them.
+// dataDir returns the directory of a generation's replica and Raft state. Each generation has its own, so switching
+// takes a single rename (of ledger.json) and the old Raft state is never read again.
 func dataDir(dir string, s Site) string {
 	if s.Generation == 0 {
 		return dir
@@ -21,8 +21,8 @@ func dataDir(dir string, s Site) string {
 	return filepath.Join(dir, generationPrefix+generations.Format(s.Generation))
 }
 
-// removeUncommittedGenerations removes what an interrupted recovery or adoption left: folders of
-// generations that ledger.json never named.
+// removeUncommittedGenerations cleans up after an interrupted recovery or adoption. It removes the directories of
+// generations that ledger.json never referenced.
 func removeUncommittedGenerations(dir string, current uint64) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -1,19 +1,18 @@
-// Package ledger holds what a site has decided: who its members are, which role
-// and address each has, which secrets are sealed to whom.
+// Package ledger holds the Raft-replicated state of a site: its members, their roles and addresses, and the secrets
+// sealed to them.
 //
-// # How a decision is made
+// # Writes
 //
-// The masters of a site are the voters of a Raft log. Any node may propose a [decisions.Txn]; the proposal is signed by
-// its author, carried to the coordinator (the Raft leader) through any voter, checked there against the table of who
-// may propose what, committed, and pushed to every other node over a stream. A node keeps its own copy on disk, voter
-// or not, and answers reads from it alone, so that a site without quorum, or one that has just been powered on, still
-// knows everything that it knew.
+// The masters are the Raft voters. Any node may propose a [decisions.Txn]. The author signs the proposal, and any voter
+// forwards it to the coordinator (the Raft leader). The coordinator authorizes and commits it, and the change is
+// streamed to all other nodes. Every node, voter or not, keeps a replica on disk and serves reads from it, so the state
+// remains readable without quorum and directly after boot.
 //
-// Package decisions applies the log, by rules that never change. Meaning lives in typed JSON records
-// (package roles), which are checked when they are proposed, never when they are applied.
+// Package decisions applies the log, by frozen rules. Semantics belong to the typed JSON records of package roles,
+// which are validated when proposed, never when applied.
 //
-// # Reading
+// # Reads
 //
-// Reads are local and may lag behind the coordinator by a stream's delay. A proposer reads its own writes:
-// [Ledger.Propose] returns when the local copy holds the result. An index never goes back, not even over a restart.
+// Reads are local and may lag behind the coordinator by the replication delay. A proposer reads its own writes:
+// [Ledger.Propose] returns once the local replica holds the result. The index never decreases, even across a restart.
 package ledger

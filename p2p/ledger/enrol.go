@@ -16,22 +16,22 @@ import (
 const (
 	enrolContext = "muster enrol 1"
 
-	// enrolTimeout bounds one enrolment: a proposal that waits for an election included.
+	// enrolTimeout limits one enrolment, including a proposal that waits for an election.
 	enrolTimeout = 20 * time.Second
 
-	// maxEnrolSize bounds a newcomer's message; it is not a member yet.
+	// maxEnrolSize limits the message of a joining node, which is not yet trusted.
 	maxEnrolSize = 8 << 10
 )
 
-// EnrolmentRequest is what a newcomer says of itself when it asks to be let in.
+// EnrolmentRequest describes a node that requests to join a site.
 type EnrolmentRequest struct {
 	Version    int    `json:"version"`
 	ID         string `json:"id"`
 	Hostname   string `json:"hostname"`
 	StaticRole string `json:"static_role,omitempty"`
 	Hardware   string `json:"hardware"`           // hash of the hardware identity
-	Muster     string `json:"muster,omitempty"`   // version of this program
-	Features   int    `json:"features,omitempty"` // highest feature level that it knows
+	Muster     string `json:"muster,omitempty"`   // Muster version
+	Features   int    `json:"features,omitempty"` // highest supported feature level
 }
 
 // signedRequest is the form that is stored in a Member record.
@@ -43,10 +43,10 @@ type signedRequest struct {
 type enrolRequest struct {
 	Version int           `json:"version"`
 	Signed  signedRequest `json:"signed"`
-	// Epoch is by which of the site's tokens the newcomer was let in where it first asked. A member says it when it passes
-	// the request on; what a newcomer says of itself does not count.
+	// Epoch is the enrolment epoch of the token that the joining node authenticated with. The forwarding member sets
+	// it; a value from the joining node itself is ignored.
 	Epoch uint64 `json:"epoch,omitempty"`
-	// Merge is how the site ended that the newcomer comes from.
+	// Merge is the merge record of the joining node's former site.
 	Merge *roles.Merge `json:"merge,omitempty"`
 }
 
@@ -58,8 +58,9 @@ type enrolResponse struct {
 	RetryReason string `json:"retry_reason,omitempty"`
 }
 
-// Enrol asks a member of a site to let this node in. Once it returns the node is a member, and Join starts its ledger.
-// Errors: ErrRefused with the reason; ErrNoQuorum, try again later; anything else is a failure on the way to via.
+// Enrol requests membership through via, a member of the site. On success the node is a member, and [Join] starts its
+// ledger. It returns ErrRefused with the reason, or ErrNoQuorum, which is retryable. Any other error is a failure to
+// communicate with via.
 func Enrol(ctx context.Context, host Host, via peer.ID, self *identity.Identity, r EnrolmentRequest) (Site, error) {
 	return enrolVia(ctx, host, via, self, r, nil)
 }
@@ -105,7 +106,7 @@ func signEnrolment(self *identity.Identity, r EnrolmentRequest) (signedRequest, 
 	return signedRequest{Request: b, Signature: sig}, err
 }
 
-// memberRecord is the record that a node asks for.
+// memberRecord returns the member record that r requests.
 func (r EnrolmentRequest) memberRecord(id roles.NodeID) roles.MemberRecord {
 	return roles.MemberRecord{
 		Member:   roles.Member{ID: id, Hostname: r.Hostname, StaticRole: roles.Role(r.StaticRole)},
@@ -113,7 +114,7 @@ func (r EnrolmentRequest) memberRecord(id roles.NodeID) roles.MemberRecord {
 	}
 }
 
-// verifyEnrolment reads a signed request of that node.
+// verifyEnrolment decodes a request and verifies that node id signed it.
 func verifyEnrolment(id roles.NodeID, b []byte) (EnrolmentRequest, error) {
 	var s signedRequest
 	if len(b) > maxEnrolSize {
@@ -129,7 +130,7 @@ func verifyEnrolment(id roles.NodeID, b []byte) (EnrolmentRequest, error) {
 	return r, err
 }
 
-// verify returns the request and who signed it.
+// verify checks the signature and returns the signer and the request.
 func (s signedRequest) verify() (peer.ID, EnrolmentRequest, error) {
 	var r EnrolmentRequest
 	if err := json.Unmarshal(s.Request, &r); err != nil {

@@ -11,12 +11,12 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// maxEnrolBatch is how many nodes one decision lets in: so many records fit a transaction, each of up to
-// twice roles.MaxJoinRequestSize.
+// maxEnrolBatch limits the enrolments per transaction. This many records of up to twice roles.MaxJoinRequestSize fit
+// into one.
 const maxEnrolBatch = 32
 
-// enrolBatcher gathers the records of nodes that come while others are being let in. So a hundred machines that were
-// switched on together cost a few decisions, each of which wakes everybody.
+// enrolBatcher batches enrolments that arrive while a commit is in flight. Every commit wakes all nodes, so a hundred
+// machines that boot together should cost only a few.
 type enrolBatcher struct {
 	tasks         *taskGroup
 	propose       func(context.Context, decisions.Txn) (uint64, error)
@@ -38,7 +38,7 @@ type batchResult struct {
 	err   error
 }
 
-// submit commits the records of one node's enrolment, on the coordinator. Errors as [Ledger.Propose]'s.
+// submit commits one node's enrolment records. It runs on the coordinator and returns the errors of [Ledger.Propose].
 func (b *enrolBatcher) submit(ctx context.Context, node peer.ID, txn decisions.Txn) (uint64, error) {
 	item := &batchItem{node: node, txn: txn, result: make(chan batchResult, 1)}
 	b.mu.Lock()
@@ -73,8 +73,8 @@ func (b *enrolBatcher) commitPending() {
 	}
 }
 
-// nextBatch takes those that fit one transaction, which changes no key twice: who asked again waits for the answer
-// to its first request.
+// nextBatch selects the items for one transaction. A transaction cannot change a key twice, so a node's repeated
+// request waits for a later batch.
 func nextBatch(pending []*batchItem) (next, rest []*batchItem) {
 	seen := make(map[peer.ID]bool)
 	for _, b := range pending {
@@ -96,7 +96,7 @@ func (b *enrolBatcher) commitBatch(batch []*batchItem) {
 	}
 	index, err := b.propose(b.tasks.Ctx, txn)
 	rejected := errors.Is(err, ErrConflict) || errors.Is(err, ErrRefused)
-	if half := len(batch) / 2; half > 0 && rejected && b.isCoordinator() { // one of them, of the others
+	if half := len(batch) / 2; half > 0 && rejected && b.isCoordinator() { // bisect to isolate the rejected item
 		b.commitBatch(batch[:half])
 		b.commitBatch(batch[half:])
 		return

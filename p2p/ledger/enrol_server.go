@@ -21,21 +21,21 @@ import (
 )
 
 const (
-	// maxStateSizeForEnrol is how large the ledger may be for a newcomer to be let in, in bytes, and maxMembers how many
-	// members the site may have: whoever has the token can enrol any number. The site has to go on deciding, and every
-	// node looks for every member.
+	// Enrolment stops at maxStateSizeForEnrol bytes of ledger state or at maxMembers members, because a token holder
+	// can enrol any number of identities. The site must remain able to commit, and every node tries to discover every
+	// member.
 	maxStateSizeForEnrol = decisions.MaxStateSize / 2
 	maxMembers           = 2 * p2p.MaxMembers
 
 	maxInFlightEnrols        = 64
 	maxInFlightEnrolsPerPeer = maxInFlightEnrols / 2
-	// minEnrolInterval is the least time between two enrolments of one newcomer.
+	// minEnrolInterval is the minimum time between two requests of one joining node.
 	minEnrolInterval = time.Second
-	// maxTrackedJoiners bounds the memory of who asked when.
+	// maxTrackedJoiners limits the size of the rate limiter's table.
 	maxTrackedJoiners = 1024
 )
 
-// enroller lets nodes into the site.
+// enroller admits nodes to the site.
 type enroller struct {
 	*local
 	raftNode *raftNode
@@ -45,8 +45,8 @@ type enroller struct {
 	batcher  *enrolBatcher
 }
 
-// Enrol writes this node's own Member record, for founders, who are members before they have one, and after a change of
-// hostname or static role. Errors as [Ledger.Propose]'s.
+// Enrol writes this node's own member record. Founders call it because they are members before they have a record;
+// other nodes call it after their hostname or static role changes. It returns the errors of [Ledger.Propose].
 func (e *enroller) Enrol(ctx context.Context, r EnrolmentRequest) error {
 	signed, err := signEnrolment(e.cfg.Identity, r)
 	if err != nil {
@@ -59,7 +59,7 @@ func (e *enroller) Enrol(ctx context.Context, r EnrolmentRequest) error {
 	return err
 }
 
-// serveEnrol answers a newcomer, or a member.
+// serveEnrol serves an enrolment stream from a joining node or a member.
 func (e *enroller) serveEnrol(ctx context.Context, s network.Stream) error {
 	b, err := wire.ReadBlock(bufio.NewReader(s), maxEnrolSize)
 	if err != nil {
@@ -74,7 +74,7 @@ func (e *enroller) serveEnrol(ctx context.Context, s network.Stream) error {
 	return wire.WriteMessage(s, e.handleEnrol(ctx, from, b))
 }
 
-// handleEnrol handles the message of a newcomer, or one that a member passed on.
+// handleEnrol handles a joining node's request, sent directly or forwarded by a member.
 func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, b []byte) enrolResponse {
 	var m enrolRequest
 	if err := json.Unmarshal(b, &m); err != nil {
@@ -96,14 +96,14 @@ func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, b []byte) enro
 	return e.enrol(ctx, id, r, m)
 }
 
-// tokenEpoch returns by which of the site's tokens a newcomer is connected; false for a former one.
+// tokenEpoch returns the enrolment epoch of the token that a peer authenticated with. ok is false for a rotated token.
 func (e *enroller) tokenEpoch(id peer.ID) (epoch uint64, ok bool) {
 	for _, p := range e.cfg.Host.Peers() {
 		if p.ID == id {
 			return p.Epoch, !p.UsesPreviousToken
 		}
 	}
-	return 0, true // it left; the answer will not reach it
+	return 0, true // the peer has disconnected and will get no response
 }
 
 func (e *enroller) enrol(ctx context.Context, id peer.ID, r EnrolmentRequest, m enrolRequest) enrolResponse {
@@ -148,8 +148,8 @@ func (e *enroller) enrol(ctx context.Context, id peer.ID, r EnrolmentRequest, m 
 	}
 }
 
-// forward hands an enrolment to the coordinator. It gives up on one that was lost
-// in the middle, long before its connection does: by then there is another.
+// forward sends an enrolment to the coordinator. If the coordinator fails mid-request, forward times out long before
+// the connection would, by which time a new one is elected.
 func (e *enroller) forward(ctx context.Context, coordinator peer.ID, m enrolRequest) enrolResponse {
 	ctx, cancel := context.WithTimeout(ctx, e.cfg.Timing.ProposeAttemptTimeout)
 	defer cancel()
@@ -173,7 +173,7 @@ func (e *enroller) admit(
 		if reason := enrolLimitReason(v, e.replica.Size()); reason != "" && !IsMember(v, id) {
 			return enrolResponse{Version: 1, Refused: reason}
 		}
-		// Whom it asked may not have heard of the rotation yet.
+		// The forwarding member may not have seen the token rotation yet.
 		if current := roles.EnrolmentEpoch(v); epoch < current && !IsMember(v, id) {
 			return enrolResponse{
 				Version: 1,
@@ -188,7 +188,7 @@ func (e *enroller) admit(
 		if err != nil {
 			return enrolResponse{Version: 1, Refused: err.Error()}
 		}
-		if len(request) > roles.MaxJoinRequestSize { // refused here, not with those who are let in beside it
+		if len(request) > roles.MaxJoinRequestSize { // reject it here, so that it does not fail its batch
 			return enrolResponse{
 				Version: 1,
 				Refused: fmt.Sprintf("the request has %d bytes, more than %d", len(request), roles.MaxJoinRequestSize),
@@ -230,14 +230,14 @@ func (e *enroller) admit(
 	}
 }
 
-// enrolLimitReason says why a site lets nobody in any more; "" while it does.
+// enrolLimitReason returns the reason why the site admits no more nodes, or "" if it is below its limits.
 func enrolLimitReason(v decisions.View, size int) string {
 	const advice = "`muster node revoke` those that are not yours, which replaces the token, too"
 	if size > maxStateSizeForEnrol {
 		return fmt.Sprintf("the site's ledger has %d bytes, and lets nobody in beyond %d: %s", size, maxStateSizeForEnrol, advice)
 	}
 	members := slices.DeleteFunc(v.List(roles.PrefixMember), func(e roles.Entry) bool {
-		return roles.IsRemoved(v, e.Node()) // its record stays
+		return roles.IsRemoved(v, e.Node()) // removed nodes keep their records
 	})
 	if len(members) >= maxMembers {
 		return fmt.Sprintf("the site has %d members, and lets nobody else in: %s", len(members), advice)
@@ -245,12 +245,12 @@ func enrolLimitReason(v decisions.View, size int) string {
 	return ""
 }
 
-// sameMember says whether a request changes nothing: a newcomer that did not hear the answer asks again.
+// sameMember reports whether a request changes nothing, as when a node retries after a lost response.
 func sameMember(a, b roles.MemberRecord) bool {
 	return a.Member == b.Member && a.Hardware == b.Hardware && a.EnrolmentEpoch == b.EnrolmentEpoch
 }
 
-// enrolLimiter keeps newcomers, of whom there may be any number, from filling the coordinator's hands.
+// enrolLimiter keeps an unbounded number of joining nodes from overloading the coordinator.
 type enrolLimiter struct {
 	inFlight *p2p.Limiter
 
@@ -270,13 +270,13 @@ func (e *enrolLimiter) acquire(id peer.ID, member bool, current time.Time) (done
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if !member { // a member also passes on what others ask
+	if !member { // members also forward other nodes' requests
 		if last, ok := e.lastRequest[id]; ok && current.Sub(last) < minEnrolInterval {
 			release()
 			return nil, fmt.Errorf("asked again within %v", minEnrolInterval)
 		}
 		if len(e.lastRequest) >= maxTrackedJoiners {
-			clear(e.lastRequest) // forgetting costs no more than an early answer
+			clear(e.lastRequest) // at worst, a request is served early
 		}
 		e.lastRequest[id] = current
 	}

@@ -9,23 +9,22 @@ var (
 	// ErrNoLedger is returned by Open when the directory holds no ledger.
 	ErrNoLedger = errors.New("no ledger on this disk")
 
-	// ErrConflict: a comparison of the transaction failed, nothing was changed.
-	// Read again and decide again.
+	// ErrConflict means that a comparison failed and nothing was changed. Read the state again before retrying.
 	ErrConflict = errors.New("conflict")
 
-	// ErrRefused: the author may not propose that, or a record is not valid. Trying again unchanged will not help. The
+	// ErrRefused means that the author is not authorized or a record is invalid. Retrying unchanged will not help. The
 	// concrete error is a *RefusedError.
 	ErrRefused = errors.New("refused")
 
-	// ErrNoQuorum: no coordinator took the proposal in time. It says nothing
-	// about the transaction, which may still commit: read before trying again.
+	// ErrNoQuorum means that no coordinator confirmed the proposal in time. The transaction may still commit, so read
+	// before retrying.
 	ErrNoQuorum = errors.New("no quorum")
 
 	// ErrClosed is returned by every call on a closed ledger.
 	ErrClosed = errors.New("ledger is closed")
 )
 
-// RefusedError says in a plain sentence why a proposal or an enrolment was refused.
+// RefusedError holds the human-readable reason why a proposal or an enrolment was refused.
 type RefusedError struct{ Reason string }
 
 func (e *RefusedError) Error() string { return "refused: " + e.Reason }

@@ -12,32 +12,32 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 )
 
-// The follower stream. The client sends one followRequest; the server answers with blocks: a kind, and what that kind
-// says. It begins with a status, sends what the client's copy lacks, and then whatever is committed, at once. In
-// silence it sends a status every KeepaliveInterval.
+// Block kinds of the follower stream. The client sends one followRequest, and the server responds with blocks, each a
+// kind byte and a payload. It sends a status, then the data that the client's replica lacks, then each command as it
+// commits. When idle, it sends a status every KeepaliveInterval.
 const (
 	blockStatus   = 1 // JSON followStatus
-	blockCommands = 2 // commands, each with its place in history
+	blockCommands = 2 // commands with their log positions
 	blockState    = 3 // a snapshot of the whole state
 )
 
 type followRequest struct {
 	Version int    `json:"version"`
 	Site    Site   `json:"site"`
-	Index   uint64 `json:"index"` // of the client's copy
-	// Probe asks for the status alone, with the chain since Site and Index.
+	Index   uint64 `json:"index"` // of the client's replica
+	// Probe requests only the status, with the chain since Site and Index.
 	Probe bool `json:"probe,omitempty"`
 }
 
-// followStatus is what a server knows besides decisions.
+// followStatus describes the server of a follower stream.
 type followStatus struct {
 	Version     int    `json:"version"`
 	Site        Site   `json:"site"`
-	Refused     string `json:"refused,omitempty"` // why nothing will follow
+	Refused     string `json:"refused,omitempty"` // why the request was refused
 	Index       uint64 `json:"index"`
 	Coordinator string `json:"coordinator,omitempty"`
-	// Voter: the server hears of every decision. One that is a follower itself sends what it has and ends the stream: two
-	// followers that followed each other would both believe to be up to date.
+	// Voter is set if the server receives every commit. A server that is itself a follower sends what it has and closes
+	// the stream; otherwise two followers could follow each other and both appear up to date.
 	Voter bool `json:"voter"`
 	// Chain is set in the answer to a probe.
 	Chain chain `json:"chain,omitzero"`
@@ -46,16 +46,17 @@ type followStatus struct {
 const (
 	// maxStatusBlockSize holds the longest chain.
 	maxStatusBlockSize = 256 << 10
-	// maxStatusObjects and maxStatusValues hold it too. Without them a status of "{}," decodes to 50 times its size.
+	// maxStatusObjects and maxStatusValues also fit the longest chain. Without them a status of "{}," decodes to 50
+	// times its size.
 	maxStatusObjects = 4 * (maxPromotions + maxRecoveries)
 	maxStatusValues  = 4096
 	// maxBlockSize holds the largest block, a snapshot, and its kind.
 	maxBlockSize = max(decisions.MaxSnapshotSize, maxStatusBlockSize) + 1
-	// commandBlockSize bounds one block of commands, in bytes before the last.
+	// commandBlockSize limits a block of commands, in bytes, excluding its last command.
 	commandBlockSize = 256 << 10
 )
 
-// block is a decoded part of the stream: one of the three is set.
+// block is a decoded block of the stream. Exactly one field is set.
 type block struct {
 	status   *followStatus
 	commands []replica.Command

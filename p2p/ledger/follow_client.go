@@ -18,17 +18,17 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// followClient keeps the local copy up to date from another node's. On a voter it follows the coordinator: Raft tells a
-// voter what is committed only with the next entry or after CommitInterval, the stream tells it at once.
+// followClient keeps the local replica up to date from another node. A voter follows the coordinator: the stream
+// reports a commit immediately, whereas Raft reports it only with the next entry or after CommitInterval.
 type followClient struct {
 	*local
 	raftNode *raftNode
 	peers    *peerSet
 
 	mu           sync.Mutex
-	preferred    peer.ID // asked first, once
-	avoided      peer.ID // asked last, once
-	server       peer.ID // whose stream is open
+	preferred    peer.ID // tried first in the next round
+	avoided      peer.ID // tried last in the next round
+	server       peer.ID // server of the open stream
 	streamStart  time.Time
 	cancelStream context.CancelFunc
 	lastStatus   followStatus
@@ -36,7 +36,7 @@ type followClient struct {
 	unverifiedIndex uint64
 }
 
-// Coordinator returns the node that decides, as far as this one knows. It may be gone already.
+// Coordinator returns the last known Raft leader, which may have failed since.
 func (f *followClient) Coordinator() (peer.ID, bool) {
 	if v := f.raftNode.currentVoter(); v != nil {
 		if id, known := v.Coordinator(); known || !v.IsLeaderless() {
@@ -46,9 +46,9 @@ func (f *followClient) Coordinator() (peer.ID, bool) {
 	return f.reportedCoordinator()
 }
 
-// InRaftConfig tells whether the voters still count on this node, as far as it knows. One that is no master any more
-// keeps its seat until they have let it go: else the others have one failure less to spare meanwhile (history S9). Raft
-// says so to one that is up; one that was away hears no coordinator any more, while others have one.
+// InRaftConfig reports whether this node believes that it is still in the Raft configuration. A demoted master keeps
+// voting until it is removed, because stopping earlier would reduce fault tolerance. Raft notifies a running node of
+// its removal. A node that was offline infers it from having no leader while other nodes report one.
 func (f *followClient) InRaftConfig() bool {
 	v := f.raftNode.currentVoter()
 	if v == nil || !v.InConfig() {
@@ -61,8 +61,8 @@ func (f *followClient) InRaftConfig() bool {
 	return !others
 }
 
-// ReportDead says that gossip has held a node for dead since then. A follower leaves that node's stream for another's,
-// instead of waiting until its silence is long enough. A stream that began later works in spite of gossip, and stays.
+// ReportDead notifies the client that gossip has considered a node unreachable since the given time. A stream from that
+// node is dropped without waiting for its timeout, unless it began later and therefore evidently works.
 func (f *followClient) ReportDead(id peer.ID, since time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -72,7 +72,7 @@ func (f *followClient) ReportDead(id peer.ID, since time.Time) {
 	}
 }
 
-// reportedCoordinator returns the coordinator that the server named.
+// reportedCoordinator returns the coordinator that the stream's server reported.
 func (f *followClient) reportedCoordinator() (peer.ID, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -83,8 +83,8 @@ func (f *followClient) reportedCoordinator() (peer.ID, bool) {
 	return id, err == nil
 }
 
-// waitForIndex returns when the local copy holds index. The stream may be on its way,
-// or from a server that is itself behind: then via, who knows, is followed.
+// waitForIndex blocks until the local replica reaches index. If that takes too long, the current server may itself be
+// behind, so the client switches to via, which is known to have the index.
 func (f *followClient) waitForIndex(ctx context.Context, index uint64, via peer.ID) error {
 	timeout := time.After(f.cfg.Timing.FollowRetryInterval)
 	for {
@@ -102,7 +102,7 @@ func (f *followClient) waitForIndex(ctx context.Context, index uint64, via peer.
 	}
 }
 
-// prefer leaves the present server for one that is known to be further.
+// prefer switches the stream to a server that is known to be further ahead.
 func (f *followClient) prefer(id peer.ID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -128,13 +128,13 @@ func (f *followClient) run(ctx context.Context) {
 		switch {
 		case outcome == streamCanceled:
 			rounds = 0
-			continue // for somebody better
-		case outcome == streamEnded && f.replica.Err() == nil: // a full disk takes no decisions the next time either
+			continue // switch to a better server immediately
+		case outcome == streamEnded && f.replica.Err() == nil: // a full disk would fail again
 			rounds = 1
 		case len(candidates) > 0:
-			changed = nil // no reason to hurry back to who failed
+			changed = nil // do not retry failed servers early
 		}
-		// Nobody there: ask less often, since each round asks every voter.
+		// Back off, because each round contacts every voter.
 		retry := f.cfg.Timing.FollowRetryInterval * time.Duration(min(rounds, maxFollowBackoff))
 		select {
 		case <-changed:
@@ -144,24 +144,24 @@ func (f *followClient) run(ctx context.Context) {
 	}
 }
 
-// maxFollowBackoff bounds the pause between two rounds, in FollowRetryInterval.
+// maxFollowBackoff limits the delay between rounds, in multiples of FollowRetryInterval.
 const maxFollowBackoff = 6
 
 type streamOutcome int
 
 const (
-	streamFailed   streamOutcome = iota // it brought nothing: ask the next server
-	streamCaughtUp                      // a follower gave what it had
-	streamEnded                         // a voter's stream ended after some time
-	streamCanceled                      // left on purpose
+	streamFailed   streamOutcome = iota // no progress; try the next server
+	streamCaughtUp                      // a follower sent all that it had
+	streamEnded                         // a voter's stream worked, then closed
+	streamCanceled                      // closed deliberately
 )
 
-// maxOtherPeers limits how many peers beside the voters one round asks. Each can stall, and a token holder can be any
-// number of them.
+// maxOtherPeers limits the non-voters that one round contacts. Each can stall, and a token holder can create any number
+// of them.
 const maxOtherPeers = 3
 
-// rankServers returns whom to ask, in turn: the wish, then voters in random order (so
-// that they share the followers), then a few other peers, and last who was lost.
+// rankServers orders the candidates: the preferred server, the voters in random order (to spread the load), a few other
+// peers, and finally the avoided server.
 func (f *followClient) rankServers(from []peer.ID) []peer.ID {
 	voters := f.peers.Voters()
 	rand.Shuffle(len(from), func(i, j int) { from[i], from[j] = from[j], from[i] })
@@ -191,7 +191,7 @@ func (f *followClient) rankServers(from []peer.ID) []peer.ID {
 	})
 }
 
-// runStream follows one server until the stream ends or there is a better one.
+// runStream follows one server until the stream closes or a better server appears.
 func (f *followClient) runStream(ctx context.Context, id peer.ID) streamOutcome {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -215,7 +215,7 @@ func (f *followClient) runStream(ctx context.Context, id peer.ID) streamOutcome 
 	f.server = ""
 	f.mu.Unlock()
 	if hadServer {
-		f.changed.Notify() // the coordinator that it named is hearsay now
+		f.changed.Notify() // the reported coordinator is now stale
 	}
 	select {
 	case <-stopped:
@@ -228,7 +228,7 @@ func (f *followClient) runStream(ctx context.Context, id peer.ID) streamOutcome 
 	return outcome
 }
 
-// watchCoordinator leaves a voter's stream when its server is not the coordinator any more.
+// watchCoordinator stops a voter's stream when its server is no longer the coordinator.
 func (f *followClient) watchCoordinator(ctx context.Context, id peer.ID, stop func()) {
 	for {
 		changed := f.Changed()
@@ -254,7 +254,7 @@ func (f *followClient) readStream(ctx context.Context, id peer.ID) (outcome stre
 	if err != nil {
 		return streamFailed, err
 	}
-	defer func() { _ = s.Reset() }() // nothing is owed to the server
+	defer func() { _ = s.Reset() }() // no graceful close is needed
 	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
 	timeout := 2*f.cfg.Timing.KeepaliveInterval + time.Second
 	if err := s.SetDeadline(time.Now().Add(timeout)); err != nil {
@@ -265,7 +265,7 @@ func (f *followClient) readStream(ctx context.Context, id peer.ID) (outcome stre
 		return streamFailed, err
 	}
 	in := bufio.NewReader(s)
-	leaderless := 0 // keepalives in a row that name no coordinator
+	leaderless := 0 // consecutive statuses without a coordinator
 	for blocks := 0; ; {
 		if err := s.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 			return outcome, err
@@ -282,7 +282,7 @@ func (f *followClient) readStream(ctx context.Context, id peer.ID) (outcome stre
 			return outcome, fmt.Errorf("follow %s: %w", identity.ShortID(id), err)
 		}
 		if blocks++; b.status != nil && blocks > 1 && !f.peers.isKnownMaster(id) {
-			return outcome, nil // a follower has given what it had, whatever it calls itself
+			return outcome, nil // a non-master has sent all it has, even if it claims to vote
 		}
 		switch {
 		case b.state != nil:
@@ -303,18 +303,19 @@ func (f *followClient) readStream(ctx context.Context, id peer.ID) (outcome stre
 			return outcome, err
 		}
 		if leaderless > 2 && len(f.peers.Voters()) > 1 {
-			// It may be on the smaller side of a cut.
+			// The server may be on the minority side of a partition.
 			return streamFailed, errors.New("the server knows no coordinator")
 		}
 	}
 }
 
-// authorize returns nil if this node may take decisions from a peer: the peer is a master in this node's copy, or proves
-// that it became one since. A worker could otherwise forge any decision, such as a configuration with its own commands.
+// authorize returns nil if this node may replicate from a peer: the peer is a master in the local replica, or proves
+// that it has since become one. A worker could otherwise forge any entry, such as a configuration that runs its
+// commands.
 func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
 	own, known := f.peers.anchor()
 	if !known || f.peers.isKnownMaster(id) {
-		return nil // a node that has just enrolled has only the token to go by
+		return nil // a newly enrolled node can rely only on the token
 	}
 	status, err := f.probe(ctx, id, own)
 	if err != nil {
@@ -323,7 +324,7 @@ func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
 	if status.Site != f.site {
 		return fmt.Errorf("the server is of %v", status.Site)
 	}
-	// A recovery makes masters of another generation only.
+	// Ignore recoveries: they create masters only in other generations.
 	proven := own.extend(chain{Promotions: status.Chain.Promotions}, nil)
 	f.peers.recordProven(proven)
 	if slices.Contains(proven.masters, id) {
@@ -337,7 +338,7 @@ func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
 	return fmt.Errorf("%s is not a master", identity.ShortID(id))
 }
 
-// recordStatus keeps what the server says of itself.
+// recordStatus validates and stores the server's status.
 func (f *followClient) recordStatus(id peer.ID, s followStatus) error {
 	if s.Refused != "" {
 		return fmt.Errorf("refused: %s", s.Refused)

@@ -18,14 +18,14 @@ import (
 // blockWriteTimeout bounds one write to a follower that does not read.
 const blockWriteTimeout = 20 * time.Second
 
-// Streams that a node feeds. One that is not read lasts for a blockWriteTimeout: a follower has one, and for that long the one
-// that it lost.
+// Limits on the follower streams that a node serves. An abandoned stream lingers for blockWriteTimeout, so a follower
+// may briefly have more than one.
 const (
 	maxFollowers          = 4096
 	maxStreamsPerFollower = 4
 )
 
-// followServer feeds the copies of others.
+// followServer streams the ledger to other nodes.
 type followServer struct {
 	*local
 	raftNode *raftNode
@@ -33,7 +33,7 @@ type followServer struct {
 	streams  *p2p.Limiter
 }
 
-// serve feeds one follower until it, or the ledger, goes away.
+// serve streams to one follower until it disconnects or the ledger closes.
 func (f *followServer) serve(ctx context.Context, s network.Stream) error {
 	if err := s.SetDeadline(time.Now().Add(blockWriteTimeout)); err != nil {
 		return err
@@ -59,18 +59,18 @@ func (f *followServer) serve(ctx context.Context, s network.Stream) error {
 	if err := s.SetReadDeadline(time.Time{}); err != nil {
 		return err
 	}
-	// The follower says nothing more; its end of the stream ends this one.
+	// The follower sends nothing more. Read only to detect that it has closed the stream.
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watching := make(chan struct{})
 	go func() {
 		defer close(watching)
 		defer cancel()
-		_, _ = io.Copy(io.Discard, s) // any end is the end
+		_, _ = io.Copy(io.Discard, s) // EOF and errors both stop the stream
 	}()
 	err := f.replicate(ctx, s, req.Index, status)
 	if err != nil || ctx.Err() != nil {
-		_ = s.Reset() // ends the read above
+		_ = s.Reset() // unblocks the read above
 	} else {
 		err = s.Close()
 	}
@@ -78,7 +78,7 @@ func (f *followServer) serve(ctx context.Context, s network.Stream) error {
 	return err
 }
 
-// status returns what this node tells its followers.
+// status returns the status to send to followers.
 func (f *followServer) status() followStatus {
 	s := followStatus{Version: 1, Site: f.site, Index: f.Index(), Voter: f.raftNode.currentVoter() != nil}
 	if c, ok := f.follower.Coordinator(); ok {
@@ -87,7 +87,7 @@ func (f *followServer) status() followStatus {
 	return s
 }
 
-// validate says why a request is refused.
+// validate returns an error if the request must be refused.
 func (f *followServer) validate(ctx context.Context, req followRequest) error {
 	switch {
 	case ctx.Err() != nil:
@@ -117,7 +117,7 @@ func (f *followServer) replicate(ctx context.Context, s network.Stream, index ui
 		}
 		index = next
 		if f.raftNode.currentVoter() == nil {
-			return nil // what this node has is all that it can promise
+			return nil // a non-voter cannot guarantee further updates
 		}
 		status := f.status()
 		if status.Coordinator != sent.Coordinator {
@@ -138,14 +138,14 @@ func (f *followServer) replicate(ctx context.Context, s network.Stream, index ui
 	}
 }
 
-// sendSince sends what a copy at that index lacks and returns where it is then.
+// sendSince sends the data that a replica at index lacks, and returns the replica's new index.
 func (f *followServer) sendSince(s network.Stream, index uint64) (uint64, error) {
 	batch, state := f.replica.Since(index)
 	for state != nil {
 		if err := sendState(s, state); err != nil {
 			return index, err
 		}
-		head := &wire.Reader{Rest: state[1:]} // behind the version
+		head := &wire.Reader{Rest: state[1:]} // skip the version byte
 		index = head.Uint()
 		batch, state = f.replica.Since(index)
 	}
@@ -172,7 +172,7 @@ func sendStatus(s network.Stream, st followStatus) error {
 	return sendBlock(s, b)
 }
 
-// sendState sends a block without a copy of what is in it.
+// sendState sends a snapshot block without copying the snapshot.
 func sendState(s network.Stream, state []byte) error {
 	if err := s.SetWriteDeadline(time.Now().Add(blockWriteTimeout)); err != nil {
 		return err

@@ -9,11 +9,11 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// The mesh knows nodes by their binary peer IDs, records by how those are written.
+// nodeID converts the mesh's binary peer ID to the string form that records use.
 
 func nodeID(id peer.ID) roles.NodeID { return roles.NodeID(id.String()) }
 
-// peerIDs returns the peer IDs of nodes, sorted. What is none was never proposed.
+// peerIDs returns the sorted peer IDs of nodes. It skips invalid IDs, which cannot have passed proposal validation.
 func peerIDs[T ~string](nodes []T) (all []peer.ID) {
 	for _, text := range nodes {
 		if id, err := peer.Decode(string(text)); err == nil {
@@ -27,5 +27,5 @@ func peerIDs[T ~string](nodes []T) (all []peer.ID) {
 // Masters returns the nodes that are masters, sorted.
 func Masters(v decisions.View) []peer.ID { return peerIDs(roles.Masters(v)) }
 
-// IsMember tells whether a node belongs to the site.
+// IsMember reports whether a node belongs to the site.
 func IsMember(v decisions.View, id peer.ID) bool { return roles.IsMember(v, nodeID(id)) }

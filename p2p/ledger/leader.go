@@ -14,22 +14,21 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// leader is what this node does as the coordinator.
+// leader implements the coordinator's side of the protocols.
 type leader struct {
 	*local
 	raftNode         *raftNode
-	mergeTargetSince atomic.Pointer[time.Time] // when another site was last told that this one stays
+	mergeTargetSince atomic.Pointer[time.Time] // when this site last accepted a merge
 }
 
-// commit takes a proposal on the coordinator: who is the author, may it propose
-// that, are the records valid, do the comparisons hold; then Raft.
+// commit authenticates, authorizes and validates a proposal on the coordinator, checks its comparisons and submits it
+// to Raft.
 //
-// One proposal at a time, from its check until its outcome is known. So a proposal is checked against exactly the state
-// that it will be applied to, and the author's right to make it cannot change in between by another decision. The one
-// thing that can change is who the coordinator is. A proposal that was checked and appended here may then be committed
-// by the next coordinator; but everything before it in the log was applied here when it was checked, so the state is
-// still the same one. A planner that is worried about having been deposed compares the keys that it planned from, which
-// it should anyway.
+// Proposals are serialized from validation until the outcome is known. Each is therefore validated against exactly the
+// state that it is applied to, and no other commit can change the author's permissions in between. Only leadership can
+// change. The next coordinator may then commit a proposal that was appended here, but all earlier log entries had been
+// applied when it was validated, so the state is the same. A planner guards against lost leadership by comparing the
+// keys that it read, which it should do anyway.
 func (l *leader) commit(ctx context.Context, p proposal) proposeResponse {
 	c, err := p.verify(l.site)
 	if err != nil {
@@ -57,7 +56,7 @@ func (l *leader) commit(ctx context.Context, p proposal) proposeResponse {
 		defer release()
 		res, err := v.Apply(command, l.cfg.Timing.ProposeAttemptTimeout)
 		if err != nil {
-			// Lost leadership, timeout, shutdown: it may commit or not.
+			// After lost leadership, a timeout or a shutdown, the command may still commit.
 			result <- retryLater("%v", err)
 			return
 		}
@@ -75,8 +74,8 @@ func (l *leader) commit(ctx context.Context, p proposal) proposeResponse {
 	}
 }
 
-// stepDown answers the proposal to revoke this node, which another coordinator
-// is to decide: the author asks again until there is one.
+// stepDown handles a proposal to revoke this node by transferring leadership. The author retries with the next
+// coordinator.
 func (l *leader) stepDown(v *voter.Voter) proposeResponse {
 	l.tasks.Go(func() {
 		if err := v.TransferLeadership(""); err != nil {
@@ -86,19 +85,20 @@ func (l *leader) stepDown(v *voter.Voter) proposeResponse {
 	return retryLater("the coordinator hands over before it is revoked")
 }
 
-// prepare answers what needs no Raft: a repetition, and what would not commit. Else it returns the command for the log.
+// prepare validates a proposal and returns the command for the log. If the proposal is a duplicate or would not commit,
+// it returns the response instead, with done set.
 func (l *leader) prepare(c decisions.Command) (resp proposeResponse, command []byte, done bool) {
 	if !l.raftNode.IsCoordinator() {
 		return retryLater("this node is no longer the coordinator"), nil, true
 	}
-	// Before the rules: the author of a repetition may have lost the right that it had when the original was committed.
+	// Deduplicate before authorizing: the author may have lost its permission since the original committed.
 	if res, seen := l.replica.Lookup(c.Author, c.Txn.ID); seen {
 		return l.responseFor(res), nil, true
 	}
 	if c.Txn.Sets(roles.KeyMerge) && l.View().IndexOf(roles.KeyMerge) == 0 && l.isMergeTarget() {
 		return refuse(refusedf("another site has just been told that this one stays")), nil, true
 	}
-	// A transaction that was made from an older state is a conflict, and no offence: the author reads again.
+	// Report a transaction that is based on stale state as a conflict, not a refusal, so that the author retries.
 	if res := l.replica.DryRun(c.Txn); res.Outcome == decisions.Conflict {
 		return l.responseFor(res), nil, true
 	}
@@ -144,9 +144,9 @@ func (l *leader) responseFor(r decisions.Result) proposeResponse {
 	return refuse(refusedf("not a transaction that this version knows"))
 }
 
-// readIndex returns the index of the last decision before the call, once a majority has confirmed, after the call, that
-// this node is still the coordinator. Nobody has a decision that the coordinator has not committed. Its own copy may
-// have it last of all, when its disk is slow.
+// readIndex returns the index of the last commit before the call, once a quorum has confirmed that this node is still
+// the coordinator. No node is ahead of the coordinator's commit index, but its own replica can be the last to catch up
+// if its disk is slow.
 func (l *leader) readIndex(ctx context.Context) (uint64, error) {
 	v := l.raftNode.currentVoter()
 	if v == nil || !v.IsReadyLeader() {
@@ -170,24 +170,24 @@ func (l *leader) readIndex(ctx context.Context) (uint64, error) {
 	case <-ctx.Done():
 		return 0, fmt.Errorf("%w: no majority of the masters has answered", ErrNoQuorum)
 	}
-	// A term that ended in between may have been followed by another of ours.
+	// This node may have lost and regained leadership in the meantime.
 	if !v.IsReadyLeader() {
 		return 0, fmt.Errorf("%w: this node is no longer the coordinator", ErrNoQuorum)
 	}
 	return max(last, l.Index()), nil
 }
 
-// mergeTargetHold is how long a site stays for certain after it has agreed to take another one in. Operators of both may want
-// the other one to end at the same moment.
+// mergeTargetHold is how long a site refuses to merge into another after it has agreed to absorb one. Users of both
+// sites may request opposite merges at the same time.
 const mergeTargetHold = time.Minute
 
-// markMergeTarget has the site stay for a while: another one counts on it.
+// markMergeTarget starts the mergeTargetHold period.
 func (l *leader) markMergeTarget() {
 	now := time.Now()
 	l.mergeTargetSince.Store(&now)
 }
 
-// isMergeTarget tells whether another site counts on this one, on the coordinator.
+// isMergeTarget reports whether this coordinator agreed to absorb another site within mergeTargetHold.
 func (l *leader) isMergeTarget() bool {
 	since := l.mergeTargetSince.Load()
 	return since != nil && time.Since(*since) < mergeTargetHold

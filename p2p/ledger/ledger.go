@@ -34,31 +34,31 @@ type Host interface {
 
 var _ Host = (*p2p.Host)(nil)
 
-// Site names a ledger: whose it is, and how often it was recovered.
+// Site identifies a ledger by site ID and generation.
 type Site = generations.Site
 
-// Config is what a ledger is made of. Dir, Identity and Host are required.
+// Config configures a [Ledger]. Dir, Identity and Host are required.
 type Config struct {
-	// Dir holds everything of the ledger, Raft's votes included. It is wiped together with the identity or not at all.
+	// Dir holds all ledger state, including Raft's. It must only be wiped together with the identity.
 	Dir      string
 	Identity *identity.Identity
 	Host     Host
 	Log      *slog.Logger // nil: slog.Default
 	Timing   Timing       // zero: DefaultTiming
 
-	// Admit decides about a newcomer whose request is well formed and signed, on the node that it asks and again on the
-	// coordinator. left is the site that has ended and that it comes from, or "". An error is the reason that the newcomer
-	// hears. nil lets in everybody who passed admission.
+	// Admit decides whether to accept a well-formed, signed enrolment request. It runs on the contacted node and again
+	// on the coordinator. formerSite is the merged site that the joiner comes from, or "". An error is sent to the
+	// joiner as the reason. If Admit is nil, all authenticated peers are accepted.
 	Admit func(joiner peer.ID, r EnrolmentRequest, formerSite string) error
 
-	// SSHKeys returns the keys of this node's configuration that may confirm a recovery. nil is none.
+	// SSHKeys returns the keys in this node's configuration that may confirm a recovery. It may be nil.
 	SSHKeys func() []ssh.PublicKey
 
-	disk      replica.Disk            // tests break it
-	afterStep func(name string) error // tests cut the power
+	disk      replica.Disk            // tests inject disk faults
+	afterStep func(name string) error // tests inject power cuts
 }
 
-// withDefaults returns c with what was left out.
+// withDefaults returns c with defaults for its unset fields.
 func (c Config) withDefaults() Config {
 	c.Log, c.Timing = cmp.Or(c.Log, slog.Default()), cmp.Or(c.Timing, DefaultTiming())
 	if c.disk == nil {
@@ -67,7 +67,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// stepDone names a durable step of a recovery, after it is on the disk.
+// stepDone calls the afterStep hook once a step has been persisted.
 func (c Config) stepDone(step string) error {
 	if c.afterStep == nil {
 		return nil
@@ -75,24 +75,24 @@ func (c Config) stepDone(step string) error {
 	return c.afterStep(step)
 }
 
-// Ledger is this node's copy of what the site decided, and its part in deciding. It opens and closes its parts, each of
-// which owns one thing. All methods may be called at the same time.
+// Ledger is this node's replica of the site state and its part in consensus. It owns the lifecycle of the embedded
+// components. It is safe for concurrent use.
 type Ledger struct {
-	*local        // this node's copy of the decisions
-	*raftNode     // its vote, if it has one
-	*peerSet      // who decides, and whom this node can ask
-	*followClient // keeps the copy up to date
-	*proposer     // has the coordinator decide
-	*merger       // how this site ends, or that it never does
-	*mergeRPC     // what members of two sites with one token ask each other
-	*enroller     // lets nodes in
-	*surveyor     // what others have of the decisions
+	*local        // the local replica
+	*raftNode     // the Raft voter, if this node is one
+	*peerSet      // the voters and other reachable peers
+	*followClient // keeps the replica up to date
+	*proposer     // submits proposals to the coordinator
+	*merger       // this site's merge state
+	*mergeRPC     // RPCs between two sites that share a token
+	*enroller     // admits nodes
+	*surveyor     // queries the state of other replicas
 }
 
-// Found starts the ledger of a new site on one of its founders. The masters of the certificate bootstrap Raft, all with
-// the same configuration; the others follow. Idempotent: after a power cut it is called again, or Open is.
+// Found starts the ledger of a new site on one of its founders. The certificate's masters bootstrap Raft with identical
+// configurations; the other founders follow. Found is idempotent: after a power cut, call it again or call [Open].
 //
-// The site exists when the ledger shows its genesis record, not before.
+// The site exists only once the ledger contains its genesis record.
 func Found(cfg Config, cert founding.Certificate) (*Ledger, error) {
 	m, err := foundingMeta(cfg, cert)
 	if err != nil {
@@ -101,7 +101,7 @@ func Found(cfg Config, cert founding.Certificate) (*Ledger, error) {
 	return create(cfg, m)
 }
 
-// Join starts the ledger of an enrolled newcomer: a follower with an empty copy.
+// Join starts the ledger of a newly enrolled node, as a follower with an empty replica.
 func Join(cfg Config, site Site) (*Ledger, error) {
 	if !site.HasValidID() {
 		return nil, fmt.Errorf("join %v: not a site ID", site)
@@ -109,11 +109,11 @@ func Join(cfg Config, site Site) (*Ledger, error) {
 	return create(cfg, meta{Version: metaVersion, Site: site, Self: cfg.Identity.ID().String()})
 }
 
-// Open starts the ledger that is on the disk: ErrNoLedger when there is none, a
-// *durable.CorruptError when a file is damaged that cannot be had again; Damage tells of one
-// that can. It needs no other node; what was decided before can be read at once.
+// Open starts the ledger that is on disk. It returns ErrNoLedger if there is none, and a *durable.CorruptError if an
+// irreplaceable file is corrupt; [Ledger.Corruption] reports a replaceable one. Open needs no other node, and committed
+// state is readable immediately.
 func Open(cfg Config) (*Ledger, error) {
-	// An interrupted move left it, or it is the ledger that this node has moved from.
+	// Remove the remains of an interrupted Move, or the old ledger after a completed one.
 	if err := os.RemoveAll(cfg.Dir + nextSuffix); err != nil {
 		return nil, fmt.Errorf("open ledger: %w", err)
 	}
@@ -124,7 +124,7 @@ func Open(cfg Config) (*Ledger, error) {
 	return start(cfg, m)
 }
 
-// create writes m unless the disk already says the same.
+// create writes m, unless the directory already holds that ledger, and starts it.
 func create(cfg Config, m meta) (*Ledger, error) {
 	old, err := readMeta(cfg.Dir)
 	switch {
@@ -194,7 +194,7 @@ func start(cfg Config, m meta) (*Ledger, error) {
 	cfg.Host.Handle(protocolPropose, p2p.AccessMember,
 		serve(withTimeout(attempt, rpcHandler(own.tasks, l.handlePropose, retryLater(busyReason)))))
 	cfg.Host.Handle(protocolFollow, p2p.AccessMember, serve(followers.serve))
-	cfg.Host.Handle(protocolEnrol, p2p.AccessBootstrap, // who has a former token is told so
+	cfg.Host.Handle(protocolEnrol, p2p.AccessBootstrap, // so that a peer with a rotated token learns the reason
 		serve(withTimeout(enrolTimeout, l.serveEnrol)))
 	cfg.Host.Handle(protocolSync, p2p.AccessMember,
 		serve(withTimeout(attempt, rpcHandler(own.tasks, l.handleSync, syncResponse{Version: 1, RetryReason: busyReason}))))
@@ -203,7 +203,7 @@ func start(cfg Config, m meta) (*Ledger, error) {
 	return l, nil
 }
 
-// Close stops following and voting, and waits for everything that it started.
+// Close stops replication and voting, and waits for all goroutines to exit.
 func (l *Ledger) Close() error {
 	if !l.tasks.Stop() {
 		return nil

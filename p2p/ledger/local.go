@@ -16,14 +16,14 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// local is what this node has of its site. Every part of its ledger stands on it.
+// local is the node-local state that all components of a Ledger share.
 type local struct {
 	cfg        Config
 	site       Site
 	genesis    *founding.Genesis // nil on a node that joined later
 	lock       *flock.Flock
 	replica    *replica.Replica
-	corruption *durable.CorruptError // of the copy that was there
+	corruption *durable.CorruptError // set if the previous replica was corrupt
 	changed    notify.Notifier
 	tasks      *taskGroup
 }
@@ -45,8 +45,8 @@ func openLocal(cfg Config, m meta) (_ *local, err error) {
 	return l, nil
 }
 
-// canRebuild tells whether the copy can be made anew: others have what a follower's had, and a master that decides
-// alone has it in Raft's log. Of several masters one that knows no members could not hear the others.
+// canRebuild reports whether a corrupt replica can be recreated. A follower fetches it from its peers, and a sole voter
+// replays its Raft log. One of several voters cannot, because without member records it would not accept its peers.
 func (l *local) canRebuild(dir string, m meta) bool {
 	if !m.Voter {
 		return true
@@ -58,26 +58,26 @@ func (l *local) canRebuild(dir string, m meta) bool {
 	return err == nil && sole
 }
 
-// Site returns what this ledger belongs to.
+// Site returns the ledger's site and generation.
 func (l *local) Site() Site { return l.site }
 
-// Index returns the index of the last decision in the local copy.
+// Index returns the index of the last decision in the local replica.
 func (l *local) Index() uint64 { return l.View().Index() }
 
-// List returns the entries of the local copy with that prefix, sorted by key.
+// List returns the entries of the local replica with that prefix, sorted by key.
 func (l *local) List(prefix string) []roles.Entry { return l.View().List(prefix) }
 
-// View returns the local copy as it is now.
+// View returns the current state of the local replica.
 func (l *local) View() decisions.View { return l.replica.View() }
 
-// Changed is closed when the copy, the coordinator or the status changed. Take it before reading.
+// Changed returns a channel that is closed when the replica, the coordinator or the status changes. Call it before
+// reading.
 func (l *local) Changed() <-chan struct{} { return l.changed.Changed() }
 
-// RetryWrite writes this node's copy of the decisions if the disk did not take it before.
-// Status says what is still in the way.
+// RetryWrite retries a failed write of the replica. [Ledger.Status] reports any remaining error.
 func (l *local) RetryWrite() { _ = l.replica.Retry() }
 
-// Corruption is what was wrong with the copy that was here, if it had to be set aside and begun anew.
+// Corruption returns the error that caused the replica to be recreated at startup, if any.
 func (l *local) Corruption() (*durable.CorruptError, bool) { return l.corruption, l.corruption != nil }
 
 func (l *local) self() peer.ID { return l.cfg.Identity.ID() }

@@ -15,21 +15,21 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Two sites with one token come to be when machines found while they cannot see one another. When they meet, one of
-// them ends and its machines join the other (histories S30 to S34). Only a site that is young and carries nothing that
-// a person made ends by itself. Everything else is for an operator.
+// Machines that bootstrap during a network partition form two sites with one token. When the sites discover each other,
+// one is dissolved and its machines join the other. This is automatic only for a new site that holds no user data. All
+// other cases require a user's decision.
 
-// Claim is what a site says of itself when it meets another one.
+// Claim is a site's self-description, used to decide which of two sites survives a merge.
 type Claim struct {
 	Site     Site `json:"site"`
 	Founders int  `json:"founders"`
-	// Established sites never end by themselves.
+	// Established sites are never dissolved automatically.
 	Established bool `json:"established"`
 }
 
-// Outranks tells which of two sites stands. It compares only what cannot change back: a site settles once and for all,
-// and the rest was signed by its founders. So two sites never both take the other for the one that stands (history
-// S31), however old their news of each other is.
+// Outranks reports whether c survives a merge with o. It compares only monotonic properties: an established site stays
+// established, and the founders signed the rest. Two sites therefore never both yield, however stale their information
+// is.
 func (c Claim) Outranks(o Claim) bool {
 	switch {
 	case c.Established != o.Established:
@@ -40,14 +40,14 @@ func (c Claim) Outranks(o Claim) bool {
 	return c.Site.ID < o.Site.ID
 }
 
-// merger is how this site ends, or that it never does.
+// merger manages this site's merge records and its merge grace period.
 type merger struct {
 	*local
 	peers    *peerSet
 	proposer *proposer
 }
 
-// Claim returns what this node's copy says of its site.
+// Claim returns this site's claim according to the local replica.
 func (m *merger) Claim() Claim {
 	view := m.View()
 	genesis, _ := view.Genesis()
@@ -55,14 +55,14 @@ func (m *merger) Claim() Claim {
 	return Claim{Site: m.site, Founders: len(genesis.Founders), Established: view.Index() > 0 && !inGracePeriod}
 }
 
-// Merged returns how this site ended, if its masters have decided so.
+// Merged returns the record that dissolves this site, if a quorum of its masters has signed it.
 func (m *merger) Merged() (roles.Merge, bool) {
 	r, ok, err := roles.Read[roles.Merge](m.View(), roles.KeyMerge)
 	return r.Value, ok && err == nil && m.VerifyMerge(r.Value)
 }
 
-// VerifyMerge tells whether the masters that this node knows have ended its site: those of its copy, or the founding ones,
-// whom a recovery that came too late does not take that back from.
+// VerifyMerge reports whether a quorum of the current or of the founding masters has signed the dissolution of this
+// site. Accepting the founding masters keeps a later recovery from undoing the merge.
 func (m *merger) VerifyMerge(merge roles.Merge) bool {
 	if merge.Site != m.site.ID {
 		return false
@@ -75,8 +75,8 @@ func (m *merger) VerifyMerge(merge roles.Merge) bool {
 	return hasMergeQuorum(view, merge, m.peers.Voters()) || hasMergeQuorum(view, merge, peerIDs(genesis.Masters))
 }
 
-// hasMergeQuorum tells whether a majority of these masters has signed the end of their site. The signature of a master
-// that was revoked or removed does not count: its key is no longer trusted.
+// hasMergeQuorum reports whether a majority of masters has signed m. It ignores revoked and removed masters, whose keys
+// are no longer trusted.
 func hasMergeQuorum(v decisions.View, m roles.Merge, masters []peer.ID) bool {
 	signed := 0
 	for _, id := range masters {
@@ -88,7 +88,7 @@ func hasMergeQuorum(v decisions.View, m roles.Merge, masters []peer.ID) bool {
 	return signed > len(masters)/2
 }
 
-// SignMerge adds this master's signature to the decision to end its site, if there is one without it.
+// SignMerge adds this master's signature to the site's merge record, if there is one that lacks it.
 func (m *merger) SignMerge(ctx context.Context) error {
 	view, self := m.View(), m.self()
 	r, ok, err := roles.Read[roles.Merge](view, roles.KeyMerge)
@@ -110,13 +110,14 @@ func (m *merger) SignMerge(ctx context.Context) error {
 		return err
 	}
 	_, err = m.proposer.Propose(ctx, decisions.Txn{}.If(roles.KeyMerge, r.Index).Set(roles.KeyMerge, value))
-	if err != nil && !errors.Is(err, ErrConflict) { // another master was faster: again at the next change
+	if err != nil && !errors.Is(err, ErrConflict) { // after a conflict, the next change triggers a retry
 		return fmt.Errorf("sign the end of site %s: %w", r.Value.Site, err)
 	}
 	return nil
 }
 
-// EndMergeGracePeriod says that this site never ends by itself, on the coordinator.
+// EndMergeGracePeriod marks the site as established, so that it is never dissolved automatically. It runs on the
+// coordinator.
 func (m *merger) EndMergeGracePeriod(ctx context.Context) error {
 	for {
 		index := m.View().IndexOf(roles.KeyMergeGracePeriod)
@@ -130,11 +131,11 @@ func (m *merger) EndMergeGracePeriod(ctx context.Context) error {
 	}
 }
 
-// maxMergeRecords is how many ended sites this one remembers. Whoever has the token can make up any number, so the oldest
-// record is evicted for a new one.
+// maxMergeRecords limits the records of absorbed sites. A token holder can forge any number, so a new record evicts the
+// oldest.
 const maxMergeRecords = 32
 
-// recordMerge has this site remember how the one ended that a newcomer leaves, on the coordinator.
+// recordMerge stores the merge record of a joining node's former site. It runs on the coordinator.
 func (m *merger) recordMerge(ctx context.Context, merge roles.Merge) error {
 	view := m.View()
 	key := roles.MergedKey(merge.Site)
@@ -158,15 +159,15 @@ func (m *merger) recordMerge(ctx context.Context, merge roles.Merge) error {
 	}
 	_, err = m.proposer.Propose(ctx, txn)
 	if errors.Is(err, ErrConflict) {
-		return nil // another machine of that site has come at the same time
+		return nil // another node of that site enrolled concurrently
 	}
 	return err
 }
 
-// maxMergeSignatures is more than a site ever has masters.
+// maxMergeSignatures exceeds the number of masters of any site.
 const maxMergeSignatures = 9
 
-// addSignatures adds to an end what another copy of the same decision has, as far as it is genuine.
+// addSignatures returns m with the valid signatures from another copy of the same record added.
 func addSignatures(m, other roles.Merge) roles.Merge {
 	all := map[roles.NodeID][]byte{}
 	maps.Copy(all, m.Signatures)

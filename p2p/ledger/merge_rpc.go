@@ -12,29 +12,30 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// mergeRequest is a node's question to a member of another site with its token.
+// mergeRequest is a request to a member of another site with the same token.
 type mergeRequest struct {
 	Version int   `json:"version"`
-	Claim   Claim `json:"claim"` // of the asker's site
-	// AboutSite is the site of which the asker wants to know how it ended; "" is its own.
+	Claim   Claim `json:"claim"` // of the requesting site
+	// AboutSite selects the site whose merge record is requested. The default is the requesting site.
 	AboutSite string `json:"about_site,omitempty"`
-	// AcceptMerge asks the site to take the asker's in: from then on it never ends by itself.
+	// AcceptMerge requests that the receiving site absorb the requesting one. The receiving site then becomes
+	// established.
 	AcceptMerge bool `json:"accept_merge,omitempty"`
-	// UserRequested is set when an operator wants it.
+	// UserRequested is set if a user initiated the merge.
 	UserRequested bool `json:"user_requested,omitempty"`
-	Hops          int  `json:"hops,omitempty"` // 1: passed on to the coordinator
+	Hops          int  `json:"hops,omitempty"` // 1 once forwarded to the coordinator
 }
 
 type mergeResponse struct {
 	Version int   `json:"version"`
 	Claim   Claim `json:"claim"`
-	// Merge of the site that was asked about, if this one knows of it.
+	// Merge is the merge record of the requested site, if known.
 	Merge       *roles.Merge `json:"merge,omitempty"`
 	Refused     string       `json:"refused,omitempty"`
 	RetryReason string       `json:"retry_reason,omitempty"`
 }
 
-// mergeRPC is what members of two sites with one token ask each other.
+// mergeRPC implements the RPCs between two sites that share a token.
 type mergeRPC struct {
 	*local
 	raftNode *raftNode
@@ -43,27 +44,27 @@ type mergeRPC struct {
 	merger   *merger
 }
 
-// QuerySite asks a member of another site what that site says of itself, and whether it knows how this one ended.
+// QuerySite returns the claim of via's site, and the merge record that it holds for this site, if any.
 func (m *mergeRPC) QuerySite(ctx context.Context, via peer.ID) (Claim, *roles.Merge, error) {
 	resp, err := m.callSite(ctx, via, mergeRequest{})
 	return resp.Claim, resp.Merge, err
 }
 
-// HasAbsorbed asks a member of another site whether a third one has ended in it.
+// HasAbsorbed reports whether via's site has absorbed the given site.
 func (m *mergeRPC) HasAbsorbed(ctx context.Context, via peer.ID, site string) bool {
 	resp, err := m.callSite(ctx, via, mergeRequest{AboutSite: site})
 	return err == nil && resp.Merge != nil && resp.Merge.Site == site
 }
 
-// RequestMerge asks another site, through a member, to take this one in. Once it returns without an error, that site does
-// not end by itself any more. Errors: ErrRefused with the reason, ErrNoQuorum.
+// RequestMerge requests that via's site absorb this one. On success, that site is established. It returns ErrRefused
+// with the reason, or ErrNoQuorum.
 func (m *mergeRPC) RequestMerge(ctx context.Context, via peer.ID, userRequested bool) error {
 	_, err := m.callSite(ctx, via, mergeRequest{AcceptMerge: true, UserRequested: userRequested})
 	return err
 }
 
-// EnrolAfterMerge asks a member of another site to let this node in, whose own site has ended. Once it returns the node
-// is a member of both, and Move takes it to the other. Errors as Enrol's.
+// EnrolAfterMerge enrols this node, whose site was dissolved, in via's site. On success the node is a member of both,
+// and [Move] completes the switch. It returns the errors of [Enrol].
 func (m *mergeRPC) EnrolAfterMerge(ctx context.Context, via peer.ID, r EnrolmentRequest, merge roles.Merge) (Site, error) {
 	return enrolVia(ctx, m.cfg.Host, via, m.cfg.Identity, r, &merge)
 }
@@ -89,7 +90,7 @@ func (m *mergeRPC) callSite(ctx context.Context, via peer.ID, r mergeRequest) (m
 	return resp, nil
 }
 
-// handleMerge answers a member of another site, or of this one that passes such a question on.
+// handleMerge serves a request from another site, sent directly or forwarded by a member of this one.
 func (m *mergeRPC) handleMerge(ctx context.Context, r mergeRequest) mergeResponse {
 	resp := mergeResponse{Version: 1, Claim: m.merger.Claim()}
 	if merge, ok, err := roles.Read[roles.Merge](
@@ -120,7 +121,7 @@ func (m *mergeRPC) handleMerge(ctx context.Context, r mergeRequest) mergeRespons
 	return resp
 }
 
-// acceptMerge settles this site for another one, on the coordinator.
+// acceptMerge agrees to absorb another site and marks this one as established. It runs on the coordinator.
 func (m *mergeRPC) acceptMerge(ctx context.Context, r mergeRequest) error {
 	if !m.raftNode.IsCoordinator() {
 		return fmt.Errorf("%w: no coordinator is known", ErrNoQuorum)

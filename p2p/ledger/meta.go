@@ -21,17 +21,18 @@ const (
 	metaVersion = 1
 )
 
-// meta says what the other files are. It is written before any of them.
+// meta is the content of ledger.json. It describes the other files and is written before them.
 type meta struct {
 	Version        int               `json:"version"`
 	Site           Site              `json:"site"`
-	Self           string            `json:"self"` // peer ID: the folder is of no use to another node
+	Self           string            `json:"self"` // peer ID of the directory's owner
 	Voter          bool              `json:"voter"`
 	Server         string            `json:"server,omitempty"` // Raft server ID
 	InitialServers []raft.Server     `json:"initial_servers,omitempty"`
 	Genesis        *founding.Genesis `json:"genesis,omitempty"`
 	Bootstrapped   bool              `json:"bootstrapped,omitempty"`
-	// Superseded is a generation to which this node has given way and whose copy it does not have yet: it votes no more.
+	// Superseded is a newer generation that this node has accepted but not yet fetched. While it is set, the node does
+	// not vote.
 	Superseded uint64 `json:"superseded,omitempty"`
 }
 
@@ -106,8 +107,8 @@ func writeMeta(dir string, m meta) error {
 	return durable.WriteFile(filepath.Join(dir, metaFile), append(b, '\n'), 0o600)
 }
 
-// lockDir keeps a second process out of the folder: two voters with one log, or
-// a wait without end for the log's own lock. The lock ends with the process.
+// lockDir locks the directory against other processes, which would share the Raft log or block forever on its lock. The
+// lock is released when the process exits.
 func lockDir(dir string) (*flock.Flock, error) {
 	lock := flock.New(filepath.Join(dir, "lock"))
 	locked, err := lock.TryLock()

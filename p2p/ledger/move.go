@@ -12,12 +12,11 @@ import (
 	"github.com/muster-edge/muster/p2p/founding"
 )
 
-// nextSuffix is of the folder in which the ledger of another site is made ready, beside this one's.
+// nextSuffix names the sibling directory in which [Move] stages the new ledger.
 const nextSuffix = ".next"
 
-// Move makes this node, whose ledger must be closed, a follower in another site, which has let it in. The folders of
-// the two ledgers change places in one step: a power cut leaves the node in the one site or in the other, never
-// between them (history S33). Move may be called again.
+// Move makes this node a follower in another site, in which it has already enrolled. The ledger must be closed. The two
+// ledger directories are swapped atomically, so a power cut leaves the node in exactly one site. Move may be retried.
 func Move(cfg Config, to Site) error {
 	if err := move(cfg, to); err != nil {
 		return fmt.Errorf("move to %v: %w", to, err)
@@ -38,7 +37,7 @@ func move(cfg Config, to Site) (err error) {
 	if err := errors.Join(os.RemoveAll(next), os.MkdirAll(dataDir(next, to), 0o700)); err != nil {
 		return err
 	}
-	// A founder of the site that ended, and was off since, still asks how its founding went.
+	// A founder of the dissolved site that has been offline will still query the outcome of its bootstrap.
 	if err := founding.CopyState(cfg.Dir, next); err != nil {
 		return err
 	}

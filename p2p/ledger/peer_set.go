@@ -15,24 +15,24 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 )
 
-// anchorFile holds a copy of the anchor, which outlives a damaged copy of the ledger. Without it that node would accept
-// the ledger from any peer.
+// anchorFile stores the anchor separately, so that it survives a corrupt replica. Without it, the node would accept the
+// ledger from any peer.
 const anchorFile = "masters.json"
 
-// peerSet knows who decides, and whom this node can ask for the decisions.
+// peerSet tracks the voters and the peers that this node can replicate from.
 type peerSet struct {
 	*local
 	raftNode *raftNode
-	saved    anchor                 // from anchorFile when the ledger was opened; without masters if there was none
-	current  atomic.Pointer[anchor] // of the latest view that was asked for
-	proven   sync.Map               // of peer.ID: the masters of all chains that were verified
+	saved    anchor                 // loaded from anchorFile at startup; empty if there was none
+	current  atomic.Pointer[anchor] // cached for the last view
+	proven   sync.Map               // set of peer.ID: the masters of all verified chains
 }
 
 func newPeerSet(own *local, s *raftNode) *peerSet {
 	ps := &peerSet{local: own, raftNode: s}
 	data, err := durable.ReadFileLimit(ps.anchorPath(), 64<<10)
 	if err != nil || json.Unmarshal(data, &ps.saved) != nil || ps.saved.Site != own.site {
-		ps.saved = anchor{} // persistAnchor writes it from the copy
+		ps.saved = anchor{} // persistAnchor rewrites it from the replica
 	}
 	return ps
 }
@@ -41,8 +41,8 @@ func (ps *peerSet) anchorPath() string {
 	return filepath.Join(dataDir(ps.cfg.Dir, ps.site), anchorFile)
 }
 
-// anchor returns the latest masters that this node knows, and false on a node that has never had a copy. Its list is
-// shared.
+// anchor returns the latest known masters, or false if this node has never had a replica. The caller must not modify
+// the list.
 func (ps *peerSet) anchor() (anchor, bool) {
 	view := ps.View()
 	switch {
@@ -55,7 +55,7 @@ func (ps *peerSet) anchor() (anchor, bool) {
 			ps.current.Store(known)
 		}
 		return *known, true
-	case ps.genesis != nil: // a founder before the first decision reached it
+	case ps.genesis != nil: // a founder that has not received the first entry
 		return anchor{Site: ps.site, Masters: peerIDs(ps.genesis.Masters)}, true
 	}
 	return anchor{Site: ps.site}, false
@@ -67,14 +67,14 @@ func (ps *peerSet) recordProven(proven authority) {
 	}
 }
 
-// IsProvenMaster reports whether a peer has shown a valid chain that makes id a master. This node's own copy may not
-// know id yet, and may hold a token that id no longer uses. The chain is then the only ground for admitting it.
+// IsProvenMaster reports whether a peer has presented a valid chain that makes id a master. The local replica may not
+// know id yet, and may hold a token that id no longer uses. The chain is then the only basis for admitting it.
 func (ps *peerSet) IsProvenMaster(id peer.ID) bool {
 	_, proven := ps.proven.Load(id)
 	return proven
 }
 
-// persistAnchor writes anchorFile whenever the masters change, until ctx ends.
+// persistAnchor writes anchorFile whenever the masters change, until ctx is done.
 func (ps *peerSet) persistAnchor(ctx context.Context) {
 	written := ps.saved.Masters
 	for {
@@ -94,8 +94,8 @@ func (ps *peerSet) persistAnchor(ctx context.Context) {
 	}
 }
 
-// Voters returns who makes the decisions, and can take a proposal or serve the follower stream best: the Raft
-// configuration on a voter, else what the copy says.
+// Voters returns the Raft voters, which are the best peers for proposals and follower streams. A voter reads them from
+// the Raft configuration, other nodes from the anchor.
 func (ps *peerSet) Voters() []peer.ID {
 	var out []peer.ID
 	if v := ps.raftNode.currentVoter(); v != nil {
@@ -110,7 +110,7 @@ func (ps *peerSet) Voters() []peer.ID {
 	return slices.Clone(known.Masters)
 }
 
-// sitePeers returns the voters, and then the connected peers that claim to be of this site.
+// sitePeers returns the voters, followed by the connected peers that claim to belong to this site.
 func (ps *peerSet) sitePeers() []peer.ID {
 	out := ps.Voters()
 	for _, p := range ps.cfg.Host.Peers() {
@@ -121,7 +121,7 @@ func (ps *peerSet) sitePeers() []peer.ID {
 	return slices.DeleteFunc(out, func(p peer.ID) bool { return p == ps.self() })
 }
 
-// members returns those of peers that are voters or members. An empty copy knows no members, and returns all.
+// members returns the sitePeers that are voters or members. With an empty replica it returns all of them.
 func (ps *peerSet) members() []peer.ID {
 	voters, view := ps.Voters(), ps.View()
 	return slices.DeleteFunc(ps.sitePeers(), func(id peer.ID) bool {
@@ -129,9 +129,9 @@ func (ps *peerSet) members() []peer.ID {
 	})
 }
 
-// upstreams returns whom a node's copy is fed by: on a voter the coordinator alone, since only it knows first what is
-// committed; nil if this node is it. A voter that hears no coordinator for long may have lost its seat while it was
-// away, which nobody tells it through Raft: it asks like a follower (S12).
+// upstreams returns the peers to replicate from. A voter uses only the coordinator, which learns of commits first, and
+// the coordinator uses none. A voter that stays leaderless may have been removed while offline, which Raft never
+// reports to it, so it uses the same peers as a follower.
 func (ps *peerSet) upstreams() []peer.ID {
 	v := ps.raftNode.currentVoter()
 	if v == nil {
@@ -149,7 +149,7 @@ func (ps *peerSet) upstreams() []peer.ID {
 	return nil
 }
 
-// isKnownMaster tells whether a node was a master as far as this one has heard.
+// isKnownMaster reports whether the anchor or the Raft configuration lists id as a master.
 func (ps *peerSet) isKnownMaster(id peer.ID) bool {
 	known, _ := ps.anchor()
 	return slices.Contains(known.Masters, id) || slices.Contains(ps.Voters(), id)

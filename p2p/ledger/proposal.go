@@ -10,11 +10,11 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// proposalContext keeps a signature of a proposal from being used for anything else.
+// proposalContext provides domain separation for proposal signatures.
 const proposalContext = "muster propose 1"
 
-// proposal is a command on its way to the coordinator. The signature covers
-// site and generation too, so that it means nothing elsewhere.
+// proposal is a signed command for the coordinator. The signature also covers the site and generation, which prevents
+// replay in another ledger.
 type proposal struct {
 	Command   []byte `json:"command"`
 	Signature []byte `json:"signature"`
@@ -62,16 +62,16 @@ type proposeRequest struct {
 type proposeResponse struct {
 	Version int    `json:"version"`
 	Status  string `json:"status"`
-	Index   uint64 `json:"index,omitempty"`  // committed: of the command; conflict: of the state that conflicts
-	Key     string `json:"key,omitempty"`    // conflict
-	Reason  string `json:"reason,omitempty"` // refused, later
+	Index   uint64 `json:"index,omitempty"`  // index of the commit, or of the conflicting state
+	Key     string `json:"key,omitempty"`    // for statusConflict
+	Reason  string `json:"reason,omitempty"` // for statusRefused and statusRetry
 }
 
 const (
 	statusCommitted = "committed"
 	statusConflict  = "conflict"
 	statusRefused   = "refused"
-	statusRetry     = "retry" // not decided, perhaps undecided for good: ask again with the same ID
+	statusRetry     = "retry" // outcome unknown; retry with the same ID
 )
 
 func retryLater(format string, args ...any) proposeResponse {

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// proposer has the coordinator decide, and passes on what others propose.
+// proposer submits this node's proposals to the coordinator and forwards those of other nodes.
 type proposer struct {
 	*local
 	raftNode *raftNode
@@ -22,11 +22,13 @@ type proposer struct {
 	leader   *leader
 }
 
-// Propose asks the coordinator to commit t, in the name of this node, and returns the index when the local copy holds
-// it. The request is repeated with the same ID until somebody knows what became of it, so it takes effect once.
+// Propose commits t with this node as its author, and returns the index once the local replica holds it. It retries
+// with the same ID until the outcome is known, so t is applied at most once.
 //
-// Errors: ErrConflict (read again, decide again; the local copy then holds what was in the way), ErrRefused,
-// ErrNoQuorum when nobody could say within ctx or Timing.ProposeTimeout (t may still commit), ErrClosed.
+// Errors:
+//   - ErrConflict: a comparison failed. The local replica then holds the conflicting state; read it and retry.
+//   - ErrNoQuorum: there was no outcome within ctx or Timing.ProposeTimeout. t may still commit.
+//   - ErrRefused or ErrClosed.
 func (p *proposer) Propose(ctx context.Context, t decisions.Txn) (uint64, error) {
 	if t.ID == (decisions.TxnID{}) {
 		t.ID = decisions.NewTxnID()
@@ -47,7 +49,7 @@ func (p *proposer) Propose(ctx context.Context, t decisions.Txn) (uint64, error)
 		}
 		return v.Index, nil
 	case statusConflict:
-		// An early return only makes the caller decide from old state again.
+		// If this fails, the caller merely retries with stale state.
 		_ = p.follower.waitForIndex(ctx, v.Index, via)
 		return 0, fmt.Errorf("propose: %w on %q", ErrConflict, v.Key)
 	case statusRefused:
@@ -59,7 +61,7 @@ func (p *proposer) Propose(ctx context.Context, t decisions.Txn) (uint64, error)
 	return 0, fmt.Errorf("propose: %w (%s)", ErrNoQuorum, v.Reason)
 }
 
-// sendWithRetry tries until there is a verdict or ctx ends; via is who gave it.
+// sendWithRetry retries until there is a final response or ctx is done. via is the peer that responded.
 func (p *proposer) sendWithRetry(ctx context.Context, signed proposal) (v proposeResponse, via peer.ID) {
 	for try := 1; ; try++ {
 		changed := p.Changed()
@@ -67,13 +69,13 @@ func (p *proposer) sendWithRetry(ctx context.Context, signed proposal) (v propos
 		if v.Status != statusRetry {
 			return v, via
 		}
-		// Another coordinator may be there at once, or after an election.
+		// A new coordinator may be available immediately, or only after an election.
 		wait := time.Duration(1+rand.N(int64(min(try, 10)))) * 50 * time.Millisecond
 		select {
 		case <-ctx.Done():
 			return v, via
 		case <-changed:
-			if process.Sleep(ctx, 20*time.Millisecond) != nil { // not a busy loop when much changes
+			if process.Sleep(ctx, 20*time.Millisecond) != nil { // avoid spinning on frequent changes
 				return v, via
 			}
 		case <-time.After(wait):
@@ -102,8 +104,8 @@ func (p *proposer) attempt(ctx context.Context, signed proposal) (proposeRespons
 	return last, ""
 }
 
-// coordinators returns whom to ask, best first. A voter that knows no coordinator has nobody to ask: the other voters
-// know none either, or will tell it.
+// coordinators returns the peers to send a proposal to, best first. A voter that knows no coordinator returns none: the
+// other voters know none either, or Raft will report it.
 func (p *proposer) coordinators() []peer.ID {
 	var out []peer.ID
 	self := p.self()
@@ -138,7 +140,7 @@ func (p *proposer) send(ctx context.Context, to peer.ID, req proposeRequest) (pr
 	return proposeResponse{}, fmt.Errorf("ask %s: unknown answer %q", identity.ShortID(to), v.Status)
 }
 
-// handlePropose answers a proposal of another node.
+// handlePropose commits or forwards another node's proposal.
 func (p *proposer) handlePropose(ctx context.Context, req proposeRequest) proposeResponse {
 	if req.Version != 1 {
 		return refuse(refusedf("unknown version %d of the proposal", req.Version))

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// Protocols of this package. What they carry is in docs/PROTOCOL.md.
+// Protocol IDs. docs/PROTOCOL.md describes the messages.
 const (
 	protocolPropose = protocol.ID("/muster/propose/1")
 	protocolFollow  = protocol.ID("/muster/follow/1")
@@ -22,18 +22,19 @@ const (
 	protocolMerge   = protocol.ID("/muster/merge/1")
 )
 
-// maxMessageSize bounds a question or an answer: the largest holds a signed proposal in base64.
+// maxMessageSize limits a request or response. The largest holds a signed proposal in base64.
 const maxMessageSize = 512 << 10
 
-// ProtocolRaft names site and generation, so that a voter of a lower generation cannot even ask for a vote.
+// ProtocolRaft returns the Raft protocol ID. It includes the site and generation, so a voter of an older generation
+// cannot even request a vote.
 func ProtocolRaft(s Site) protocol.ID {
 	return protocol.ID(fmt.Sprintf("/muster/raft/1/%s/%d", s.ID, s.Generation))
 }
 
-// streamHandler answers on a stream that ends with it.
+// streamHandler serves a stream, which is closed when the handler returns.
 type streamHandler = func(ctx context.Context, s network.Stream) error
 
-// withTimeout bounds an answer by the time for which somebody waits for it.
+// withTimeout limits a handler to the time that its client waits.
 func withTimeout(timeout time.Duration, fn streamHandler) streamHandler {
 	return func(ctx context.Context, s network.Stream) error {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -46,7 +47,7 @@ func withTimeout(timeout time.Duration, fn streamHandler) streamHandler {
 	}
 }
 
-// call sends one message to a peer and reads one answer.
+// call sends one request to a peer and reads the response.
 func call(ctx context.Context, host Host, to peer.ID, proto protocol.ID, req, resp any) (err error) {
 	s, err := host.Open(ctx, to, proto)
 	if err != nil {
@@ -54,12 +55,12 @@ func call(ctx context.Context, host Host, to peer.ID, proto protocol.ID, req, re
 	}
 	defer func() {
 		if err != nil {
-			_ = s.Reset() // err is what went wrong
+			_ = s.Reset() // err is the more useful error
 			return
 		}
-		_ = s.Close() // the answer is here; the other side may have closed first
+		_ = s.Close() // the peer may have closed first
 	}()
-	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // ends a blocked read
+	defer context.AfterFunc(ctx, func() { _ = s.Reset() })() // unblocks a pending read
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := s.SetDeadline(deadline); err != nil {
 			return err

@@ -23,31 +23,32 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// raftNode is this node's place among the voters, if it has one.
+// raftNode manages this node's Raft voter, if it has one.
 type raftNode struct {
 	*local
-	// superseded is a generation to which this node has given way: it does not vote, and waits for that generation's copy.
+	// superseded is a newer generation that this node has accepted. The node does not vote while it waits for that
+	// generation's snapshot.
 	superseded  uint64
-	changeMu    sync.Mutex                  // held by who takes or leaves the seat
+	changeMu    sync.Mutex                  // held while starting or stopping the voter
 	voter       atomic.Pointer[voter.Voter] // nil on a follower
 	tiebreakers voter.Tiebreakers
 }
 
-// IsCoordinator says whether this node decides now: it leads, has applied everything committed before its term, and the
-// genesis record is there. What it plans from View is therefore planned from all decisions.
+// IsCoordinator reports whether this node is the Raft leader, has applied all entries of earlier terms and has
+// committed the genesis record. If so, View includes every committed decision.
 func (n *raftNode) IsCoordinator() bool {
 	v := n.currentVoter()
 	return v != nil && v.IsReadyLeader()
 }
 
-// IsLeader says whether Raft calls this node the leader, able to decide or not.
+// IsLeader reports whether this node is the Raft leader, even if it is not ready to commit yet.
 func (n *raftNode) IsLeader() bool {
 	v := n.currentVoter()
 	return v != nil && v.IsLeader()
 }
 
-// TransferLeadership makes another voter coordinator, before this node reboots: that one, or for "" the one that knows
-// most. An error when this node is not the coordinator, or nobody can take over.
+// TransferLeadership makes another voter the coordinator, typically before a reboot. If to is empty, it picks the most
+// up-to-date voter. It fails if this node is not the coordinator or no voter can take over.
 func (n *raftNode) TransferLeadership(ctx context.Context, to peer.ID) error {
 	v := n.currentVoter()
 	if v == nil || !v.IsLeader() {
@@ -78,16 +79,16 @@ func (n *raftNode) ReconcileVoters(ctx context.Context, masters []peer.ID) (map[
 	return v.Reconcile(ctx, masters)
 }
 
-// SetTiebreaker has a third voter beside two masters, which is no machine: ask puts a question to its ballot, which a witness
-// keeps. The masters are told the same number, 0 for none. A ballot in another place, or an empty one, has a new number.
-// ReconcileVoters gives the third its vote, and takes it when there are more masters or fewer.
+// SetTiebreaker configures the virtual third voter of a two-master site. query accesses its vote state on the witness.
+// All masters must use the same number; 0 means none. A moved or empty vote state needs a new number. ReconcileVoters
+// adds the tiebreaker to Raft, and removes it when there are more or fewer than two masters.
 func (n *raftNode) SetTiebreaker(number int, query func(context.Context, witness.Request) (witness.Response, error)) {
 	n.tiebreakers.Set(number, query)
 }
 
-// SetVoter gives this node a seat among the voters, or takes it away: the masters are the voters, and masters change. A
-// seat that is taken is a new server to Raft, which counts once the coordinator has let it in (ReconcileVoters); one that is
-// left takes log and votes with it. Idempotent, and resumed at the next Open.
+// SetVoter starts or stops this node's Raft voter after a promotion or demotion. A newly started voter is a new Raft
+// server, which votes once the coordinator has added it (see ReconcileVoters). Stopping deletes the Raft log and votes.
+// SetVoter is idempotent, and the next Open resumes an interrupted call.
 func (n *raftNode) SetVoter(enabled bool) error {
 	n.changeMu.Lock()
 	defer n.changeMu.Unlock()
@@ -96,7 +97,7 @@ func (n *raftNode) SetVoter(enabled bool) error {
 	}
 	v := n.currentVoter()
 	if enabled == (v != nil) || (enabled && n.superseded > 0) {
-		return nil // one that has given way to another generation votes no more in this one
+		return nil // a superseded node must not vote in its old generation
 	}
 	m, err := readMeta(n.cfg.Dir)
 	if err == nil && enabled {
@@ -111,8 +112,8 @@ func (n *raftNode) SetVoter(enabled bool) error {
 	return nil
 }
 
-// retryStartVoter takes the seat once the disk has room. Before the site is founded nobody else would: it may wait for this very
-// vote.
+// retryStartVoter starts the voter once there is free disk space. During bootstrap nothing else would, and the site may
+// be waiting for this node's vote.
 func (n *raftNode) retryStartVoter() {
 	ticker := time.NewTicker(n.cfg.Timing.FollowRetryInterval)
 	defer ticker.Stop()
@@ -123,7 +124,7 @@ func (n *raftNode) retryStartVoter() {
 			return
 		}
 		m, err := readMeta(n.cfg.Dir)
-		if err != nil || !m.Voter { // the site has decided otherwise meanwhile
+		if err != nil || !m.Voter { // the node was demoted in the meantime
 			return
 		}
 		if err := n.SetVoter(true); err != nil {
@@ -132,12 +133,12 @@ func (n *raftNode) retryStartVoter() {
 	}
 }
 
-// currentVoter returns this node's part in Raft, nil on a follower.
+// currentVoter returns the Raft voter, or nil on a follower.
 func (n *raftNode) currentVoter() *voter.Voter { return n.voter.Load() }
 
 func (n *raftNode) startVoter(m meta) error {
 	if !m.Voter {
-		// An interrupted leave may have left Raft's files here, and those must not vote again.
+		// An interrupted stopVoter may have left Raft state, which must not be reused.
 		if err := os.RemoveAll(filepath.Join(dataDir(n.cfg.Dir, n.site), voter.Dir)); err != nil {
 			return err
 		}
@@ -190,11 +191,11 @@ func (n *raftNode) open(m meta) error {
 	return nil
 }
 
-// replayTimeout is for Raft to elect this node, and to apply its log.
+// replayTimeout is how long Raft may take to elect this node and apply its log.
 const replayTimeout = time.Minute
 
-// waitForReplay waits until a master that decides alone, and whose copy of the decisions is gone, has them all again from Raft's
-// log. Else it would begin a cluster that is there, and know none of its members.
+// waitForReplay blocks until a sole voter has rebuilt its lost replica from the Raft log. Otherwise the node would know
+// none of the members and would initialise an existing cluster again.
 func (n *raftNode) waitForReplay() error {
 	if len(n.currentVoter().Servers()) != 1 {
 		return nil
@@ -213,7 +214,7 @@ func (n *raftNode) waitForReplay() error {
 	}
 }
 
-// genesisCommand returns the first command of a site, nil if it is there.
+// genesisCommand returns the site's first command, or nil if it is already committed.
 func (n *raftNode) genesisCommand(g *founding.Genesis) ([]byte, error) {
 	if _, ok := n.replica.View().Get(roles.KeyGenesis); ok || g == nil {
 		return nil, nil

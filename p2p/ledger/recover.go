@@ -24,7 +24,7 @@ import (
 
 // RecoveryOptions describes a new generation.
 type RecoveryOptions struct {
-	// From is the copy that the generation starts with, and Changes are applied to it in the same step.
+	// From is the snapshot that the generation starts with. Changes are applied to it atomically.
 	From    Snapshot
 	Changes []decisions.Op
 	// HighestGeneration is the highest generation that was seen on any node.
@@ -35,11 +35,11 @@ type RecoveryOptions struct {
 	ConfirmKey ed25519.PrivateKey
 }
 
-// Recover begins a new generation of the site on this node, which is its only voter. Other nodes follow it if they know
-// this node as a master, or once it is confirmed (see [Ledger.Successors]).
+// Recover starts a new generation of the site with this node as its only voter. Other nodes follow it if they know this
+// node as a master, or once it is confirmed (see [Ledger.Successors]).
 //
-// The ledger of this node must be closed. Nothing has happened until the last step, a rename, is on the disk; a power
-// cut before it leaves the ledger as it was, and Recover may be called again.
+// The ledger must be closed. The recovery takes effect with a final atomic rename. An earlier power cut leaves the
+// ledger unchanged, and Recover may be retried.
 func Recover(cfg Config, opts RecoveryOptions) (Site, error) {
 	next, err := recoverAs(cfg.withDefaults(), opts)
 	if err != nil {
@@ -90,8 +90,8 @@ func recoverAs(cfg Config, opts RecoveryOptions) (_ Site, err error) {
 	return next, cfg.stepDone("ledger.json")
 }
 
-// recoveredState returns the first state of the generation: the copy's, and on top of
-// it the recovery record and the changes, as one decision of this node.
+// recoveredState returns the generation's initial state: the snapshot plus one transaction with the recovery record and
+// the changes.
 func recoveredState(self *identity.Identity, next Site, opts RecoveryOptions) (*decisions.State, error) {
 	c, r := opts.From, opts.Record
 	r.Version, r.By, r.ByWorker = 1, self.ID().String(), !slices.Contains(Masters(c.View()), self.ID())
@@ -101,7 +101,7 @@ func recoveredState(self *identity.Identity, next Site, opts RecoveryOptions) (*
 	if err != nil {
 		return nil, err
 	}
-	s, err := decisions.Decode(c.state.Encode()) // one of its own
+	s, err := decisions.Decode(c.state.Encode()) // deep copy
 	if err != nil {
 		return nil, err
 	}
@@ -126,9 +126,9 @@ func recoveredState(self *identity.Identity, next Site, opts RecoveryOptions) (*
 	return s, nil
 }
 
-// Adopt makes this node, whose ledger must be closed, a follower in the generation of c. From its first step on the
-// node neither votes nor decides in the old one, whose Raft state stays where nothing reads it. c must come from one
-// of the masters of a valid [Successor]. A power cut leaves the node in the old generation without a vote, or in the new one.
+// Adopt makes this node a follower in c's generation. The ledger must be closed, and c must come from a master of a
+// valid [Successor]. The first step permanently stops the node from voting in the old generation, whose Raft state
+// stays on disk unused. A power cut leaves the node either in the old generation without a vote, or in the new one.
 func Adopt(cfg Config, c Snapshot) error {
 	if err := adopt(cfg.withDefaults(), c); err != nil {
 		return fmt.Errorf("adopt %v: %w", c.site, err)
@@ -156,8 +156,8 @@ func adopt(cfg Config, c Snapshot) (err error) {
 	return errors.Join(writeMeta(cfg.Dir, m), cfg.stepDone("ledger.json"))
 }
 
-// Yield is the first step of Adopt, for a valid [Successor] whose copy cannot be fetched yet: the node never votes in
-// its present generation again. The ledger must be closed.
+// Yield performs only the first step of [Adopt], for a valid [Successor] whose snapshot cannot be fetched yet. The node
+// never votes in its current generation again. The ledger must be closed.
 func Yield(cfg Config, to Site) error {
 	m, unlock, err := lockMeta(cfg)
 	if err == nil {
@@ -177,7 +177,7 @@ func yield(cfg Config, m meta, to Site) error {
 	return errors.Join(writeMeta(cfg.Dir, m), cfg.stepDone("superseded"))
 }
 
-// lockMeta reads what a ledger says of itself and keeps others from opening it.
+// lockMeta reads ledger.json and locks the directory. It returns the unlock function.
 func lockMeta(cfg Config) (meta, func() error, error) {
 	m, err := readMeta(cfg.Dir)
 	if err != nil {
@@ -190,7 +190,7 @@ func lockMeta(cfg Config) (meta, func() error, error) {
 	return m, lock.Close, nil
 }
 
-// initReplica writes the copy of a generation that is not there yet.
+// initReplica writes the initial replica of a new generation.
 func initReplica(cfg Config, site Site, s *decisions.State) error {
 	dir := dataDir(cfg.Dir, site)
 	if err := errors.Join(os.RemoveAll(dir), os.MkdirAll(dir, 0o700)); err != nil {
@@ -204,8 +204,8 @@ func initReplica(cfg Config, site Site, s *decisions.State) error {
 	return errors.Join(r.WriteSnapshot(s), r.Close(), durable.Sync(cfg.Dir), cfg.stepDone("replica.snapshot"))
 }
 
-// initRaft writes the Raft state of a cluster of one that begins with s: a snapshot, and a term. It is what
-// raft.RecoverCluster leaves, made without a log: a follower's copy has none.
+// initRaft writes the Raft state of a single-node cluster that starts from s: a snapshot and a term. The result matches
+// that of raft.RecoverCluster, but needs no Raft log, which a follower lacks.
 func initRaft(cfg Config, dir string, self raft.Server, s *decisions.State) error {
 	dir = filepath.Join(dir, voter.Dir)
 	if err := os.MkdirAll(dir, 0o700); err != nil {

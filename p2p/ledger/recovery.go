@@ -14,32 +14,32 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// recoveryContext keeps the signature of a recovery from being used for anything else.
+// recoveryContext provides domain separation for recovery signatures.
 const recoveryContext = "muster recovery 1"
 
-// Recovery is the first record of a generation: who minted it, from which copy, and who goes on. It is signed, because
-// a node of a lower generation gives way to it, votes and cluster data included.
+// Recovery is the first record of a generation. It names the node that started it, the source snapshot and the
+// surviving masters. It is signed, because it makes nodes of older generations give up their votes and cluster data.
 type Recovery struct {
 	Version    int    `json:"version"`
 	Site       string `json:"site"`
-	From       uint64 `json:"from"` // generation whose copy was taken
+	From       uint64 `json:"from"` // generation of the source snapshot
 	Generation uint64 `json:"generation"`
-	Index      uint64 `json:"index"` // of that copy
-	By         string `json:"by"`    // peer ID of the node that an operator ran it on
-	// Kept are the nodes whose Kubernetes server data goes on. Any other node that
-	// was a server wipes before it starts Kubernetes again.
+	Index      uint64 `json:"index"` // index of the source snapshot
+	By         string `json:"by"`    // peer ID of the node that ran the recovery
+	// Kept lists the nodes that keep their K3s server data. Any other former server wipes its data before it starts K3s
+	// again.
 	Kept []string `json:"kept,omitempty"`
-	// Lost are the masters that were given up.
+	// Lost lists the masters that were declared lost.
 	Lost []string `json:"lost,omitempty"`
 	// ByWorker reports that By was not a master, so that other nodes wait for a confirmation. It is a hint for messages.
 	ByWorker bool `json:"by_worker,omitempty"`
-	// SnapshotKey is the public snapshot key of the copy, which a new generation replaces. Only By reads it, to check a
+	// SnapshotKey is the source's public snapshot key, which the new generation replaces. Only By reads it, to check a
 	// confirmation before storing it.
 	SnapshotKey []byte `json:"snapshot_key,omitempty"`
 	Signature   []byte `json:"signature"`
 }
 
-// recoveryKey is where the record of a generation lies.
+// recoveryKey returns the key of a generation's Recovery.
 func recoveryKey(generation uint64) string {
 	return roles.PrefixRecovery + strconv.FormatUint(generations.Number(generation), 10)
 }
@@ -73,7 +73,7 @@ func LastRecovery(v decisions.View) (Recovery, bool) {
 	return all[len(all)-1], true
 }
 
-// Recoveries returns how a site came to its generation, in order. It verifies no signatures.
+// Recoveries returns the site's recoveries, oldest first. It verifies no signatures.
 func Recoveries(v decisions.View) []Recovery {
 	var out []Recovery
 	for _, e := range v.List(roles.PrefixRecovery) {
@@ -93,16 +93,16 @@ func Recoveries(v decisions.View) []Recovery {
 	return out
 }
 
-// Snapshot is the decisions of a site at one index, in one generation, as some node had them.
+// Snapshot is one node's ledger state at one index of one generation.
 type Snapshot struct {
 	site  Site
 	state *decisions.State
 }
 
-// View returns the decisions.
+// View returns the snapshot's contents.
 func (c Snapshot) View() decisions.View { return c.state.View() }
 
-// signRecovery returns the record as it is stored.
+// signRecovery signs r and returns its stored encoding.
 func signRecovery(self *identity.Identity, r Recovery) (value []byte, err error) {
 	if r.Signature, err = self.Sign(recoveryContext, r.signedBytes()); err != nil {
 		return nil, err

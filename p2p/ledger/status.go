@@ -6,38 +6,38 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// Status is what a node can say about the ledger, for status and why.
+// Status is this node's view of the ledger, for `muster status` and `muster why`.
 type Status struct {
 	Site   Site
 	Voter  bool
 	Voters []peer.ID
-	// HasQuorum: decisions can be made, as far as this node knows.
+	// HasQuorum is set if the ledger can commit, as far as this node knows.
 	HasQuorum bool
-	// Solo: this node decides without the other one of two masters. That one lacks what was decided since, so nobody
-	// decides while this node is away.
+	// Solo is set if this node commits without the other of two masters. The other master lacks those entries, so
+	// nothing can commit while this node is down.
 	Solo bool
-	// Tiebreakers are the numbers of the third voters that count beside two masters, as far as a master knows: mostly one, and
-	// two while one takes the other's place.
+	// Tiebreakers lists the numbers of the voting tiebreakers known to this master: usually one, and two during a
+	// replacement.
 	Tiebreakers []int
 	Index       uint64
 
-	// Upstream is the node that feeds the local copy, "" when nobody does or this node is the coordinator.
+	// Upstream is the node that this one replicates from. It is empty on the coordinator, or if there is none.
 	Upstream peer.ID
-	// Lag is how many indices the copy lacks of what its server last announced.
+	// Lag is how far the replica is behind the index that its upstream last reported.
 	Lag uint64
 	// UnverifiedIndex is the highest index that approved workers report. It is 0 if that is not ahead of Index, or if there is
 	// a coordinator.
 	UnverifiedIndex uint64
 
-	// Superseded is a valid generation higher than ours (see Successors): this copy is history. 0: none seen.
+	// Superseded is a valid newer generation (see [Ledger.Successors]), or 0 if none is known.
 	Superseded uint64
-	// Yielded: this node has given way to it for good and waits for its copy.
+	// Yielded is set if this node has permanently accepted that generation and waits for its snapshot.
 	Yielded bool
-	// WriteErr is what keeps the copy, or Raft's term, from being written to disk.
+	// WriteErr is the error that prevents writing the replica or the Raft term.
 	WriteErr error
 }
 
-// Status returns what is known now. It asks nobody.
+// Status returns the locally known status, without contacting any peer.
 func (l *Ledger) Status() Status {
 	s := Status{
 		Site:     l.site,
@@ -52,7 +52,7 @@ func (l *Ledger) Status() Status {
 	s.Yielded = l.raftNode.superseded > 0
 	if v := l.currentVoter(); v != nil {
 		s.WriteErr = errors.Join(s.WriteErr, v.Err())
-		// A leader without one steps down within its lease.
+		// A leader without quorum steps down within its lease.
 		s.HasQuorum = s.HasQuorum || v.IsLeader()
 		s.Solo = v.IsSolo()
 		s.Tiebreakers = v.Tiebreakers()

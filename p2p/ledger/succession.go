@@ -12,22 +12,23 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
-// Successor is a higher generation of this node's site that a peer has shown.
+// Successor is a newer generation of this node's site, as reported by a peer.
 type Successor struct {
 	Generation uint64
 	// By is the node that started it.
 	By peer.ID
 	// Valid reports whether this node must follow it: a master started it, or it is confirmed.
 	Valid bool
-	// Masters are the peers that may supply its copy (see FetchSnapshot). It is empty unless the generation is valid.
+	// Masters are the peers that may supply its snapshot (see FetchSnapshot). It is empty unless the generation is
+	// valid.
 	Masters []peer.ID
 }
 
-// Successors asks peers for their generation and verifies their proofs against this node's own copy. It returns the
-// higher generations, the one to follow first (see comparePreference). Peers that do not answer within five seconds are
-// left out. Generations that the node confirmed has started are valid; the zero ID confirms none.
+// Successors queries the peers' generations and verifies their proofs against the local replica. It returns the newer
+// generations, preferred first (see comparePreference), and skips peers that do not respond within five seconds. If
+// confirmed is not empty, generations that this peer started are treated as valid.
 //
-// With the zero ID, Status reports this node as superseded from the first valid answer on.
+// If confirmed is empty, Status reports this node as superseded from the first valid response on.
 func (sv *surveyor) Successors(ctx context.Context, peers []peer.ID, confirmed peer.ID) []Successor {
 	own, _ := sv.peers.anchor()
 	keys := sync.OnceValue(func() []ssh.PublicKey { return sv.trustedKeys(snapshotKey(sv.View())) })
@@ -87,8 +88,8 @@ func withSuccessor(all []Successor, found Successor) []Successor {
 	return all
 }
 
-// comparePreference sorts valid generations first, then those of the highest number, then those with a master to fetch
-// from: a worker can replay the proof of a generation whose masters are gone.
+// comparePreference sorts valid generations first, then those with the highest number, then those with a master to
+// fetch from: a worker can replay the proof of a generation whose masters are gone.
 func comparePreference(a, b Successor) int {
 	trueFirst := func(a, b bool) int {
 		switch {

@@ -17,23 +17,23 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// surveyTimeout bounds the question to one node; fetchTimeout the reading of its whole copy.
+// surveyTimeout limits one probe, and fetchTimeout the download of a snapshot.
 const (
 	surveyTimeout = 5 * time.Second
 	fetchTimeout  = 60 * time.Second
 )
 
-// SurveyResult is what a node answered when it was asked for its copy.
+// SurveyResult describes one node's replica.
 type SurveyResult struct {
 	Node  peer.ID
 	Site  Site
 	Index uint64
-	// Voter: it runs Raft. Coordinator is whom it knows to decide, "" for nobody.
+	// Voter is set if the node runs Raft. Coordinator is the leader that it knows, or "".
 	Voter       bool
 	Coordinator string
 }
 
-// surveyor finds what others have of the decisions.
+// surveyor queries the replicas of other nodes.
 type surveyor struct {
 	*local
 	peers     *peerSet
@@ -42,7 +42,7 @@ type surveyor struct {
 	superseded atomic.Uint64 // the valid higher generation that Successors found last
 }
 
-// Survey asks every member in reach what it has. This node's own copy comes first; who does not answer is left out.
+// Survey probes all reachable members. The local replica comes first, and nodes that do not respond are omitted.
 func (sv *surveyor) Survey(ctx context.Context) []SurveyResult {
 	result := func(id peer.ID, s followStatus) SurveyResult {
 		return SurveyResult{Node: id, Site: s.Site, Index: s.Index, Voter: s.Voter, Coordinator: s.Coordinator}
@@ -82,21 +82,21 @@ func (l *local) probe(ctx context.Context, id peer.ID, since anchor) (followStat
 	if err != nil {
 		return followStatus{}, err
 	}
-	_ = s.Reset() // nothing is owed to the server
+	_ = s.Reset() // no graceful close is needed
 	if status.Site.ID != l.site.ID {
 		return followStatus{}, fmt.Errorf("it is of %v", status.Site)
 	}
 	return status, nil
 }
 
-// Snapshot returns this node's own.
+// Snapshot returns a copy of the local replica.
 func (sv *surveyor) Snapshot() (Snapshot, error) {
 	s, err := decisions.Decode(sv.replica.Encode())
 	return Snapshot{sv.site, s}, err
 }
 
-// FetchSnapshot reads a member's whole copy, of the site and generation named. It
-// asks as a follower of that generation does. The copy is not signed: the caller decides whether it trusts the member.
+// FetchSnapshot downloads a member's replica of the given site and generation over a follower stream. The snapshot is
+// not signed, so the caller must decide whether to trust the member.
 func FetchSnapshot(ctx context.Context, host Host, from peer.ID, site Site) (Snapshot, error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -112,7 +112,7 @@ func fetchSnapshot(ctx context.Context, host Host, from peer.ID, site Site) (Sna
 	if err != nil {
 		return Snapshot{}, err
 	}
-	defer func() { _ = s.Reset() }() // nothing is owed to the server
+	defer func() { _ = s.Reset() }() // no graceful close is needed
 	defer context.AfterFunc(ctx, func() { _ = s.Reset() })()
 	if status.Refused != "" {
 		return Snapshot{}, errors.New(status.Refused)
@@ -154,7 +154,7 @@ func openFollow(
 	}
 	defer func() {
 		if err != nil {
-			_ = s.Reset() // err is what went wrong
+			_ = s.Reset() // err is the more useful error
 		}
 	}()
 	stream := s

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// syncRequest asks the coordinator how far the decisions have come.
+// syncRequest requests the coordinator's read index.
 type syncRequest struct {
 	Version int  `json:"version"`
 	Site    Site `json:"site"`
@@ -16,14 +16,14 @@ type syncRequest struct {
 type syncResponse struct {
 	Version     int    `json:"version"`
 	Index       uint64 `json:"index,omitempty"`
-	RetryReason string `json:"retry_reason,omitempty"` // why nothing can be said
+	RetryReason string `json:"retry_reason,omitempty"` // why no index is available
 }
 
-// Sync returns nil when the local copy holds everything that was decided before Sync was called. A majority of the
-// masters has then confirmed, after the call, who coordinates; nothing is written. It is what a lease rests on: what
-// the copy says after Sync was still true when Sync was called.
+// Sync is a linearizable read barrier. It returns nil once the local replica holds everything that was committed before
+// the call. A quorum confirms the coordinator after the call starts, and nothing is written. Leases rely on this: state
+// read after Sync is at least as recent as the start of the call.
 //
-// Errors: ErrNoQuorum when nobody could say within ctx or Timing.ProposeAttemptTimeout, ErrClosed.
+// It returns ErrNoQuorum if there is no confirmation within ctx or Timing.ProposeAttemptTimeout, or ErrClosed.
 func (p *proposer) Sync(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.Timing.ProposeAttemptTimeout)
 	defer cancel()
@@ -64,7 +64,7 @@ func (p *proposer) waitCaughtUp(ctx context.Context, index uint64) error {
 	return fmt.Errorf("sync: %w (decision %d is not here yet)", ErrNoQuorum, index)
 }
 
-// handleSync answers Sync of another node.
+// handleSync serves another node's Sync.
 func (p *proposer) handleSync(ctx context.Context, req syncRequest) syncResponse {
 	if req.Version != 1 || req.Site != p.site {
 		return syncResponse{Version: 1, RetryReason: fmt.Sprintf("the question is for %v, this is %v", req.Site, p.site)}

@@ -11,19 +11,19 @@ import (
 	"github.com/muster-edge/muster/p2p"
 )
 
-// Proposals and questions that a node has in hand for others. A voter passes on those of many.
+// Limits on concurrent inbound requests. One voter may forward the requests of many nodes.
 const (
 	maxInFlight        = 64
 	maxInFlightPerPeer = 16
 )
 
-// taskGroup is what a ledger has in hand. All of it ends before the ledger is closed.
+// taskGroup tracks a ledger's goroutines and inbound requests. Close waits for all of them.
 type taskGroup struct {
 	*p2p.TaskGroup
 
 	log      *slog.Logger
-	inbound  p2p.MessageLimiter // questions and proposals of others, until they are read
-	inFlight *p2p.Limiter       // those that are being answered
+	inbound  p2p.MessageLimiter // requests that are being read
+	inFlight *p2p.Limiter       // requests that are being handled
 }
 
 func newTaskGroup(log *slog.Logger) *taskGroup {
@@ -33,28 +33,28 @@ func newTaskGroup(log *slog.Logger) *taskGroup {
 	}
 }
 
-// serve makes a stream handler that ends, with its stream, when the ledger does.
+// serve returns a stream handler that is cancelled when the ledger closes.
 func (g *taskGroup) serve(fn streamHandler) func(network.Stream) {
 	return g.WrapHandler(func(s network.Stream) {
 		if err := fn(g.Ctx, s); err != nil {
 			g.log.Debug("ledger stream ended", "protocol", s.Protocol(), "peer", s.Conn().RemotePeer(), "error", err)
-			_ = s.Reset() // the error is the news
+			_ = s.Reset() // signals the error to the peer
 			return
 		}
-		_ = s.Close() // the answer is on its way; the other side reads to its end
+		_ = s.Close() // the peer still reads the response
 	})
 }
 
-// read reads the one message that a peer has for this node.
+// read reads one request from s.
 func (g *taskGroup) read(s network.Stream, message any) error {
 	return g.inbound.Read(s, maxMessageSize, func(raw []byte) error {
-		return json.Unmarshal(raw, message) // what is signed in it is as it came
+		return json.Unmarshal(raw, message) // signed fields are left unmodified
 	})
 }
 
 const busyReason = "too many questions in hand"
 
-// rpcHandler reads one question and answers it; busy is for a peer that has asked too much already.
+// rpcHandler serves one request. It responds with busy if the in-flight limit is reached.
 func rpcHandler[Q, A any](g *taskGroup, handle func(context.Context, Q) A, busy A) streamHandler {
 	return func(ctx context.Context, s network.Stream) error {
 		var req Q

@@ -6,28 +6,28 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/voter"
 )
 
-// Timing holds every duration and threshold of a ledger; DefaultTiming has those of sites.
+// Timing holds all durations and thresholds of a ledger. [DefaultTiming] returns the production values.
 type Timing struct {
 	voter.Timing
 
-	// ProposeAttemptTimeout bounds one try to reach the coordinator and hear its answer; ProposeTimeout all tries of one Propose.
+	// ProposeAttemptTimeout limits one request to the coordinator, and ProposeTimeout all attempts of one Propose.
 	ProposeAttemptTimeout time.Duration
 	ProposeTimeout        time.Duration
 
-	// KeepaliveInterval is how often a silent follower stream says that it lives. A
-	// stream silent for twice this and a second is given up.
+	// KeepaliveInterval is how often an idle follower stream sends a status. A stream times out after twice this plus
+	// one second.
 	KeepaliveInterval time.Duration
-	// FollowRetryInterval is the pause before another server is asked (plus up to as much again, at random).
+	// FollowRetryInterval is the delay before trying another server, plus up to 100% jitter.
 	FollowRetryInterval time.Duration
 }
 
-// DefaultTiming suits a site: nodes are on LANs or behind ordinary Internet links, idle bytes cost money, and a new
-// coordinator within ten seconds is soon enough because nothing that runs depends on it.
+// DefaultTiming suits nodes on a LAN or on ordinary Internet links, where idle traffic costs money. Electing a
+// coordinator within ten seconds is fast enough, because running workloads do not depend on it.
 func DefaultTiming() Timing {
 	return Timing{
 		Timing: voter.DefaultTiming(),
 
-		// Longer than the lease: a coordinator cut off from its quorum finds out, and says so, within it.
+		// Longer than the leader lease, so that a partitioned coordinator steps down and reports it in time.
 		ProposeAttemptTimeout: 4 * time.Second,
 		// Longer than nearly every election.
 		ProposeTimeout: 15 * time.Second,

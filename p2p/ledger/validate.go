@@ -9,9 +9,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// validateCommand returns a transaction as it is to be committed, in its author's name: each record as it was read. Err is a
-// *RefusedError when the author may not propose this, or a record is not valid. What a record means, and what must hold,
-// is package roles's.
+// validateCommand returns the transaction to commit, with its records normalized. It returns a *RefusedError if the
+// author is not authorized or a record is invalid. Package roles defines the rules.
 func validateCommand(v decisions.View, coordinator peer.ID, c decisions.Command) (decisions.Txn, error) {
 	p := roles.Proposal{Author: nodeID(c.Author), Coordinator: nodeID(coordinator), Before: v, Verifier: proofs{}}
 	var changes []roles.Mutation
@@ -30,7 +29,7 @@ func validateCommand(v decisions.View, coordinator peer.ID, c decisions.Command)
 	return txn, nil
 }
 
-// proofs answers what roles cannot know without keys.
+// proofs implements [roles.Verifier].
 type proofs struct{}
 
 func (proofs) IsNodeID(id roles.NodeID) bool {
@@ -54,12 +53,12 @@ func (proofs) Recipients(secret []byte) ([]roles.NodeID, error) {
 
 func (proofs) HasSignedMerge(e roles.Merge, id roles.NodeID) bool { return hasSignedMerge(e, id) }
 
-// mergeContext keeps the signature of an Merge from being used for anything else.
+// mergeContext provides domain separation for merge signatures.
 const mergeContext = "muster site end 1"
 
 func mergeSignedBytes(e roles.Merge) []byte { return identity.SignedFields(e.Site, e.Into) }
 
-// hasSignedMerge tells whether a node has signed the end of its site.
+// hasSignedMerge reports whether e has a valid signature of node id.
 func hasSignedMerge(e roles.Merge, id roles.NodeID) bool {
 	signature, ok := e.Signatures[id]
 	node, err := peer.Decode(string(id))

@@ -1,13 +1,12 @@
-// Package decisions is the machine that a site's log is fed to: a key/value store whose keys change in transactions,
-// all or none.
+// Package decisions is the ledger's replicated state machine: a key/value store with atomic transactions.
 //
-// # What is frozen
+// # Compatibility
 //
-// During every upgrade a site runs two versions of this program, and they must turn the same log into the same state.
-// So the encoding of a [Command], the rules of [State.Apply], the limits in txn.go and the encoding of a snapshot never
-// change; testdata/ holds vectors that say so. Meaning lives in typed JSON records (package roles), which are checked
-// when they are proposed, never when they are applied.
+// During an upgrade a site runs two versions of Muster, which must derive the same state from the same log. The
+// encoding of a [Command], the rules of [State.Apply], the limits in txn.go and the snapshot encoding are therefore
+// frozen, and pinned by the vectors in testdata/. Semantics belong to the typed JSON records of package roles, which
+// are validated when proposed, never when applied.
 //
-// The machine is pure: no disk, no network, no clock. Package ledger keeps it on disk and has the masters agree on what
-// it is fed; whoever reads the decisions gets a [View], which never changes.
+// The state machine is pure: it uses no disk, network or clock. Package ledger persists and replicates it. Readers get
+// an immutable [View].
 package decisions

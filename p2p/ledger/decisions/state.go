@@ -13,39 +13,36 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// dedupWindow is how many outcomes the state machine remembers. A retry that
-// comes later than so many other transactions could take effect twice; a
-// proposer gives up after seconds, a site decides a few times per second at
+// dedupWindow is how many results the state machine retains. A retry that arrives after this many other transactions
+// could be applied twice, but a proposer gives up within seconds, and a site commits a few transactions per second at
 // most. Frozen.
 const dedupWindow = 1024
 
-// Outcome says what became of a command. The numbers are part of the snapshot
-// encoding. Frozen.
+// Outcome classifies the result of a command. The values are part of the snapshot encoding. Frozen.
 type Outcome uint8
 
 const (
 	Committed Outcome = 1
 	Conflict  Outcome = 2 // a comparison failed
-	Full      Outcome = 3 // the state would outgrow MaxStateSize
-	Malformed Outcome = 4 // not a command of a version known here
+	Full      Outcome = 3 // the state would exceed MaxStateSize
+	Malformed Outcome = 4 // undecodable, or of an unknown version
 )
 
-// Result is the answer of the state machine to one command.
+// Result is the result of applying a command.
 type Result struct {
 	Outcome Outcome
-	Index   uint64 // where the command was first applied
-	Key     string // Conflict: the first key that did not compare
+	Index   uint64 // index at which the command was first applied
+	Key     string // for Conflict, the first key whose comparison failed
 }
 
-// dedupKey is what makes two commands the same intent. The author is part of
-// it: nobody can pre-empt another node's ID.
+// dedupKey identifies retries of one command. It includes the author, so that a node cannot pre-empt another node's ID.
 type dedupKey struct {
 	author peer.ID
 	id     TxnID
 }
 
-// State is the frozen key/value machine. It is pure: what it holds is a
-// function of the commands applied, nothing else. Not safe for concurrent use.
+// State is the frozen key/value state machine. Its contents depend only on the commands applied. It is not safe for
+// concurrent use.
 type State struct {
 	index   uint64 // of the last command applied
 	size    int    // bytes of all keys and values
@@ -61,28 +58,26 @@ func NewState() *State {
 	return &State{entries: map[string]roles.Entry{}, genesis: new(genesisRecord), results: map[dedupKey]Result{}}
 }
 
-// Index returns where the last command was applied.
+// Index returns the index of the last applied command.
 func (s *State) Index() uint64 { return s.index }
 
-// Size returns how many bytes all keys and values have together.
+// Size returns the total size of all keys and values in bytes.
 func (s *State) Size() int { return s.size }
 
-// View returns what the state holds now.
+// View returns an immutable view of the current state.
 func (s *State) View() View {
 	s.shared = true
 	return View{index: s.index, entries: s.entries, genesis: s.genesis}
 }
 
-// Apply is the whole of the machine's behaviour. Every voter and every follower
-// calls it with the same commands at the same, growing indices.
+// Apply applies a command. Every voter and follower calls it with the same commands at the same increasing indices.
+// These cases advance the index but change no key:
 //
-//   - An author's ID seen within the window: the old result, no change.
-//   - A comparison that does not hold: conflict, no change.
-//   - A state that would outgrow MaxStateSize: full, no change.
-//   - Bytes that are no command: malformed, no change. (A newer version's
-//     command is never proposed before every node knows it: feature level.)
-//
-// The index advances in each case.
+//   - The author used the ID within the dedup window: Apply returns the earlier result.
+//   - A comparison fails: Conflict.
+//   - The state would exceed MaxStateSize: Full.
+//   - The data is not a valid command: Malformed. The feature level ensures that a newer command version is proposed
+//     only once every node supports it.
 func (s *State) Apply(index uint64, data []byte) Result {
 	s.index = index
 	c, err := DecodeCommand(data)
@@ -102,13 +97,13 @@ func (s *State) Apply(index uint64, data []byte) Result {
 	return res
 }
 
-// Lookup returns what became of an intent, if the window still holds it.
+// Lookup returns the result of a transaction that is still in the dedup window.
 func (s *State) Lookup(author peer.ID, id TxnID) (Result, bool) {
 	r, ok := s.results[dedupKey{author, id}]
 	return r, ok
 }
 
-// ResultOf returns the answer to a command that has been applied at that index.
+// ResultOf returns the result of a command that was already applied at index.
 func (s *State) ResultOf(index uint64, data []byte) Result {
 	cmd, err := DecodeCommand(data)
 	if err != nil {
@@ -117,12 +112,12 @@ func (s *State) ResultOf(index uint64, data []byte) Result {
 	if r, ok := s.Lookup(cmd.Author, cmd.Txn.ID); ok {
 		return r
 	}
-	// Only a command more than dedupWindow ago comes here, replayed by a Raft
-	// that is far behind its own copy; nobody waits for its answer.
+	// The command has left the dedup window. This happens only when Raft replays entries far behind the replica, and no
+	// caller waits for those results.
 	return Result{Outcome: Malformed, Index: index}
 }
 
-// DryRun says what would become of a transaction that is applied next.
+// DryRun returns the result that t would have if it were applied next.
 func (s *State) DryRun(t Txn) Result {
 	for _, c := range t.Compare {
 		if s.entries[c.Key].Index != c.Index {
@@ -176,8 +171,8 @@ func (s *State) recordResult(key dedupKey, res Result) {
 
 const snapshotVersion = 1
 
-// MaxSnapshotSize bounds what a decoder accepts: the state itself, the index
-// and author beside each entry, and the dedup window with its keys.
+// MaxSnapshotSize limits the input of [Decode]. It covers the state, each entry's index and author, and the dedup
+// window with its keys.
 const MaxSnapshotSize = 2*MaxStateSize + dedupWindow*(MaxKeySize+maxAuthorSize+64)
 
 // Encode writes the frozen snapshot form:

@@ -16,8 +16,7 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// Limits of the state machine. They are part of the frozen rules: a voter that
-// allowed more than another would come to another state.
+// Limits of the state machine. They are frozen, because voters with different limits would diverge.
 const (
 	MaxKeySize   = 256       // bytes of one key
 	MaxValueSize = 64 << 10  // bytes of one value
@@ -29,8 +28,8 @@ const (
 	maxAuthorSize = 64 // bytes of a peer ID; an Ed25519 one has 38
 )
 
-// TxnID names one intent. A proposal that is sent again, because nobody could
-// say what became of it, carries the same ID and takes effect at most once.
+// TxnID is an idempotency key. A proposal that is retried after an unknown outcome keeps its ID and is applied at most
+// once.
 type TxnID [16]byte
 
 // NewTxnID returns a random ID.
@@ -42,7 +41,7 @@ func NewTxnID() TxnID {
 
 func (id TxnID) String() string { return hex.EncodeToString(id[:]) }
 
-// Txn changes some keys, all or none: it commits if every comparison holds.
+// Txn is an atomic transaction. It commits if every comparison holds.
 type Txn struct {
 	// ID is chosen by Propose when it is zero.
 	ID      TxnID
@@ -57,8 +56,7 @@ type Compare struct {
 	Index uint64
 }
 
-// Op sets a key to a value, or deletes it. Deleting what does not exist is
-// no change.
+// Op sets or deletes a key. Deleting a missing key is a no-op.
 type Op struct {
 	Key    string
 	Value  []byte
@@ -83,12 +81,12 @@ func (t Txn) If(key string, index uint64) Txn {
 	return t
 }
 
-// Sets tells whether t writes a key.
+// Sets reports whether t writes key.
 func (t Txn) Sets(key string) bool {
 	return slices.ContainsFunc(t.Ops, func(op Op) bool { return op.Key == key && !op.Delete })
 }
 
-// validate says what about t can never be applied.
+// validate returns an error if t is malformed or exceeds a limit.
 func (t Txn) validate() error {
 	if t.ID == (TxnID{}) {
 		return errors.New("transaction has no ID")
@@ -140,8 +138,7 @@ func validateKey(key string) error {
 	return nil
 }
 
-// Command is what the Raft log and the follower stream carry: a transaction and
-// its author.
+// Command is a transaction and its author, as carried by the Raft log and the follower stream.
 type Command struct {
 	Author peer.ID
 	Txn    Txn

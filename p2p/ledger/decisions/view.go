@@ -9,23 +9,21 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// View is the ledger at one index. It never changes, costs nothing to take, and
-// is what the planners are given.
+// View is an immutable snapshot of the ledger at one index. It is cheap to take, and is the planners' input.
 type View struct {
 	index   uint64
 	entries map[string]roles.Entry // never written after the View was made
 	genesis *genesisRecord
 }
 
-// genesisRecord is what the entry says that the site was made of, decoded once: it never changes, is large, and is
-// asked for at every look at a peer.
+// genesisRecord caches the decoded genesis record, which is immutable, large, and read on every peer check.
 type genesisRecord struct {
 	once    sync.Once
 	genesis roles.Genesis
 	valid   bool
 }
 
-// NewView makes a View by hand, for tests of planners.
+// NewView builds a View from entries, for planner tests.
 func NewView(index uint64, entries ...roles.Entry) View {
 	m := make(map[string]roles.Entry, len(entries))
 	for _, e := range entries {
@@ -43,13 +41,12 @@ func (v View) Get(key string) (roles.Entry, bool) {
 	return e, ok
 }
 
-// IndexOf returns what a Compare on the key must say: the index of its last
-// change, 0 if it does not exist.
+// IndexOf returns the index of the key's last change, or 0 if it does not exist. It is the value to use in a [Compare].
 func (v View) IndexOf(key string) uint64 { return v.entries[key].Index }
 
-// Genesis returns the record that the site was made of, and false before there is a site.
+// Genesis returns the site's genesis record, or false if it is not committed yet.
 func (v View) Genesis() (roles.Genesis, bool) {
-	if v.genesis == nil { // not made by NewView, or of nothing
+	if v.genesis == nil { // the zero View
 		v.genesis = new(genesisRecord)
 	}
 	v.genesis.once.Do(func() {
@@ -59,7 +56,7 @@ func (v View) Genesis() (roles.Genesis, bool) {
 	return v.genesis.genesis, v.genesis.valid
 }
 
-// With returns the View with some changes. Nobody changes the genesis record.
+// With returns a copy of the View with changes applied. They must not modify the genesis record.
 func (v View) With(changes []roles.Mutation) View {
 	entries := make(map[string]roles.Entry, len(v.entries))
 	maps.Copy(entries, v.entries)

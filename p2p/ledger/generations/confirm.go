@@ -50,7 +50,7 @@ func (s Statement) Verify(signature []byte, trusted []ssh.PublicKey) error {
 	if err != nil {
 		return fmt.Errorf("read the signature: %w", err)
 	}
-	// The key comes first: an attacker could choose one that is slow to verify.
+	// Check the key first: an attacker could choose one that is slow to verify.
 	fingerprint := ssh.FingerprintSHA256(parsed.PublicKey)
 	if !slices.ContainsFunc(trusted, func(key ssh.PublicKey) bool { return ssh.FingerprintSHA256(key) == fingerprint }) {
 		return fmt.Errorf("%w %s", ErrUntrustedKey, fingerprint)

@@ -1,5 +1,5 @@
-// Package generations tells a site's ledgers apart: the founded one, and each that an operator recovered from a copy of
-// one before. A lower generation never votes or decides again.
+// Package generations distinguishes the incarnations of a site's ledger: the original, and one for each disaster
+// recovery. A superseded generation never votes or commits again.
 package generations
 
 import (
@@ -9,8 +9,7 @@ import (
 	"strconv"
 )
 
-// Site names a ledger: the site that it belongs to, and how often it has been
-// recovered. A lower generation never votes or decides again (history S7).
+// Site identifies a ledger by site ID and generation.
 type Site struct {
 	ID         string `json:"id"`
 	Generation uint64 `json:"generation"`
@@ -20,40 +19,39 @@ func (s Site) String() string {
 	return fmt.Sprintf("site %q generation %s", s.ID, Format(s.Generation))
 }
 
-// MaxSiteIDSize is more than any site ID has.
+// MaxSiteIDSize is an upper bound on the length of a site ID.
 const MaxSiteIDSize = 64
 
 // HasValidID reports whether the site's ID has 1 to MaxSiteIDSize bytes.
 func (s Site) HasValidID() bool { return s.ID != "" && len(s.ID) <= MaxSiteIDSize }
 
-// A generation says how often a site's ledger was recovered by an operator. Its
-// number is in the upper half; the lower half is random, so that two operators
-// who recover two halves of a cut site make two generations that can be told
-// apart: neither follows, votes for or feeds the other. 0 is the founded site.
+// The upper half of a generation is its number: how often the ledger was recovered. The lower half is random, so that
+// recovering both sides of a partition yields distinct generations, which never replicate from or vote for each other.
+// The original generation is 0.
 const nonceBits = 32
 
-// Number returns how often the ledger was recovered, for people.
+// Number returns how often the ledger was recovered.
 func Number(generation uint64) uint64 { return generation >> nonceBits }
 
-// maxGenerationGap is more recoveries than a site ever had while a node was away. Whoever
-// claims more lies: the highest number of all would leave nothing to mint.
+// maxGenerationGap exceeds the number of recoveries that a node could plausibly miss. A larger gap is treated as
+// forged, because the maximum number would block further recoveries.
 const maxGenerationGap = 1024
 
-// Supersedes says whether generation a ends generation b. Two that were minted
-// from the same one end neither each other nor themselves: an operator has to.
+// Supersedes reports whether generation a replaces generation b. Of two generations with the same number, neither
+// supersedes the other; a user has to resolve that.
 func Supersedes(a, b uint64) bool {
 	gap := Number(a) - Number(b)
 	return Number(a) > Number(b) && gap <= maxGenerationGap
 }
 
-// Next mints a generation above the highest that was seen.
+// Next returns a new generation that supersedes highest.
 func Next(highest uint64) uint64 {
 	var nonce [nonceBits / 8]byte
 	_, _ = rand.Read(nonce[:]) // never fails (crypto/rand since Go 1.24)
 	return (Number(highest)+1)<<nonceBits | uint64(binary.BigEndian.Uint32(nonce[:]))
 }
 
-// Format writes a generation so that two of one number differ.
+// Format formats a generation with its nonce, so that generations with the same number differ.
 func Format(generation uint64) string {
 	if generation>>nonceBits == 0 {
 		return strconv.FormatUint(generation, 10)

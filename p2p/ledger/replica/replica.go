@@ -1,5 +1,6 @@
-// Package replica keeps a node's own copy of what its site has decided, in memory and on disk. What it shows has been
-// written first, so it never goes back, not even over a power cut. It does not ask where the commands come from.
+// Package replica stores a node's copy of the committed ledger state, in memory and on disk. State is persisted before
+// it becomes visible, so it never regresses, even after a power cut. The caller authenticates the source of the
+// commands.
 package replica
 
 import (
@@ -28,30 +29,27 @@ const (
 	logFile       = "replica.log"
 	snapshotMagic = "MUSTERC1"
 
-	// compactThreshold bounds the copy's log: beyond it the whole state is written
-	// anew. A state has some hundred kB, so a full write per MiB of changes
-	// wears a flash disk less than the changes themselves.
+	// compactThreshold is the log size in bytes above which the replica writes a snapshot. The state is a few hundred
+	// kB, so one snapshot per MiB of changes wears flash less than the changes do.
 	compactThreshold = 1 << 20
 
-	// maxRecentCommands is how many commands are kept in memory for followers that
-	// were away for a moment. One that lags further gets the whole state.
+	// maxRecentCommands is how many commands are cached for followers that were briefly disconnected. A follower that
+	// lags further gets a snapshot.
 	maxRecentCommands = 512
 	maxRecentBytes    = 2 << 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Command is one command with its place in history: prev is the index of the
-// command before it. Raft's indices have gaps (elections, configurations), so
-// without prev a follower could not tell a gap from a loss.
+// Command is a command with its log position. Prev is the index of the preceding command. Raft indices have gaps for
+// elections and configuration changes, so a follower needs Prev to detect a lost command.
 type Command struct {
 	Prev, Index uint64
 	Data        []byte
 }
 
-// Replica is this node's copy of the committed decisions, in memory and on disk.
-// Commands reach it from Raft, from the follower stream, or both; it takes each
-// once, in order, and never goes back. What it shows has been fsynced first.
+// Replica is this node's copy of the committed state, in memory and on disk. It receives commands from Raft, the
+// follower stream or both, and applies each once, in order. State is synced to disk before it becomes visible.
 type Replica struct {
 	dir  string
 	site generations.Site
@@ -64,16 +62,16 @@ type Replica struct {
 	state       *decisions.State
 	log         *os.File
 	logSize     int64
-	stale       bool // the log on disk lacks commands that memory has
+	stale       bool // the on-disk log lacks commands that are in memory
 	writeErr    error
 	recent      []Command
 	recentBytes int // of the commands in recent
-	// snapshot is the state at snapshotIndex, as it is sent to copies that lag.
+	// snapshot caches the encoded state at snapshotIndex for lagging followers.
 	snapshot      []byte
 	snapshotIndex uint64
 }
 
-// Disk is the seam for tests that break the disk.
+// Disk abstracts writes, so that tests can inject faults.
 type Disk interface {
 	Append(f *os.File, b []byte) error
 	WriteFile(path string, b []byte) error
@@ -90,9 +88,8 @@ func (OSDisk) Append(f *os.File, b []byte) error {
 
 func (OSDisk) WriteFile(path string, b []byte) error { return durable.WriteFile(path, b, 0o600) }
 
-// Open reads the copy in dir, or begins an empty one. A file that is not
-// what it should be is a *durable.CorruptError; a log whose last write was cut short by
-// a power failure is not, since that write was never shown to anybody.
+// Open loads the replica in dir, or creates an empty one. It returns a *durable.CorruptError for a corrupt file. A torn
+// final write to the log is not corruption, because that write never became visible.
 func Open(dir string, site generations.Site, disk Disk, changed *notify.Notifier) (*Replica, error) {
 	r := &Replica{dir: dir, site: site, disk: disk, changed: changed}
 	if err := r.readSnapshot(); err != nil {
@@ -110,8 +107,8 @@ func Open(dir string, site generations.Site, disk Disk, changed *notify.Notifier
 	return r, nil
 }
 
-// Recreate begins an empty copy in the place of a damaged one, which is kept
-// beside it: the last one, under names that nothing reads.
+// Recreate replaces a corrupt replica with an empty one. It keeps the most recent corrupt files with the suffix
+// ".damaged".
 func Recreate(dir string, site generations.Site, disk Disk, changed *notify.Notifier) (*Replica, error) {
 	for _, name := range []string{snapshotFile, logFile} {
 		path := filepath.Join(dir, name)
@@ -130,14 +127,14 @@ func (r *Replica) Close() error {
 
 func (r *Replica) View() decisions.View { return *r.current.Load() }
 
-// Err says what keeps the copy from being written, nil if nothing does.
+// Err returns the error that prevents the replica from being written, if any.
 func (r *Replica) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.writeErr
 }
 
-// Retry writes what could not be written, without waiting for the next decision.
+// Retry retries a failed write without waiting for the next command.
 func (r *Replica) Retry() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -147,9 +144,8 @@ func (r *Replica) Retry() error {
 	return r.writeErr
 }
 
-// Apply takes commands from Raft, which are committed, durable on a quorum and
-// in order. A disk that refuses the copy cannot stop them: they are applied in
-// memory, and the whole copy is written as soon as the disk takes it.
+// Apply applies committed commands from Raft, which are in order and durable on a quorum. A write error does not stop
+// them: they are applied in memory, and a snapshot is written once the disk recovers.
 func (r *Replica) Apply(batch []Command) []decisions.Result {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -171,8 +167,8 @@ func (r *Replica) Apply(batch []Command) []decisions.Result {
 	return results
 }
 
-// Follow takes commands from another node's stream. Nothing is shown that could
-// not be written. A gap is an error: the caller asks again from r's own index.
+// Follow applies commands from a follower stream, but only after persisting them. It returns an error for a gap; the
+// caller then requests the stream again from the replica's index.
 func (r *Replica) Follow(batch []Command) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -195,8 +191,8 @@ func (r *Replica) Follow(batch []Command) error {
 	return nil
 }
 
-// Install replaces the state by a snapshot, if that is further. One that is kept
-// elsewhere counts also when this disk does not take it.
+// Install replaces the state with a newer snapshot, and ignores an older one. If storedElsewhere is set, the snapshot
+// takes effect even if it cannot be written.
 func (r *Replica) Install(encoded []byte, storedElsewhere bool) error {
 	s, err := decisions.Decode(encoded)
 	if err != nil {
@@ -218,11 +214,11 @@ func (r *Replica) Install(encoded []byte, storedElsewhere bool) error {
 	return nil
 }
 
-// Since returns what a copy at index lacks: commands, or a whole state when
-// the commands are no longer here. Both are empty when it lacks nothing.
+// Since returns the commands after index, or a snapshot if they are no longer cached. Both are empty if index is
+// current.
 //
-// A state may have megabytes, and may be read slowly. All who lag get the same one, which nobody may change, for as long
-// as the commands after it are here: those are the next thing to ask for.
+// A snapshot can be megabytes long and be read slowly, so all lagging followers share one for as long as the commands
+// after it are cached. The caller must not modify it, and should request those commands next.
 func (r *Replica) Since(index uint64) (batch []Command, snapshot []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -234,7 +230,7 @@ func (r *Replica) Since(index uint64) (batch []Command, snapshot []byte) {
 			return append(batch, r.recent[i:]...), nil
 		}
 	}
-	oldest := r.state.Index() // from which on commands are here
+	oldest := r.state.Index() // commands after this index are cached
 	if len(r.recent) > 0 {
 		oldest = r.recent[0].Prev
 	}
@@ -244,7 +240,7 @@ func (r *Replica) Since(index uint64) (batch []Command, snapshot []byte) {
 	return nil, r.snapshot
 }
 
-// Size is that of all keys and values, in bytes.
+// Size returns the total size of all keys and values in bytes.
 func (r *Replica) Size() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -258,14 +254,14 @@ func (r *Replica) Encode() []byte {
 	return r.state.Encode()
 }
 
-// Lookup returns what became of an intent, if the window still holds it.
+// Lookup returns the result of a transaction that is still in the dedup window.
 func (r *Replica) Lookup(author peer.ID, id decisions.TxnID) (decisions.Result, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.state.Lookup(author, id)
 }
 
-// DryRun says what would become of t if it were the next command.
+// DryRun returns the result that t would have if it were applied next.
 func (r *Replica) DryRun(t decisions.Txn) decisions.Result {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -300,7 +296,7 @@ func (r *Replica) publish() {
 	r.changed.Notify()
 }
 
-// persist makes the batch durable before it is shown.
+// persist writes the batch to disk before it becomes visible.
 func (r *Replica) persist(batch []Command) error {
 	if r.stale || r.logSize > compactThreshold {
 		if err := r.WriteSnapshot(r.state); err != nil {
@@ -314,8 +310,8 @@ func (r *Replica) persist(batch []Command) error {
 	frame := appendFrame(nil, batch)
 	if err := r.disk.Append(r.log, frame); err != nil {
 		r.stale = true
-		// Take back half a frame, so that the next one is not lost behind it. If that fails too, stale makes the
-		// next write replace the whole log.
+		// Remove a partial frame, which would hide later ones. If that fails too, stale makes the next write replace
+		// the whole log.
 		_ = r.truncateLog(r.logSize)
 		return fmt.Errorf("write ledger copy %s: %w", r.log.Name(), err)
 	}
@@ -323,8 +319,8 @@ func (r *Replica) persist(batch []Command) error {
 	return nil
 }
 
-// WriteSnapshot writes s and empties the log. A power cut between the two
-// leaves commands in the log that the snapshot has; replay skips them.
+// WriteSnapshot writes s and truncates the log. A power cut between the two leaves commands in the log that the
+// snapshot already includes; replay skips them.
 func (r *Replica) WriteSnapshot(s *decisions.State) error {
 	payload := wire.AppendBytes(nil, r.site.ID)
 	payload = binary.AppendUvarint(payload, r.site.Generation)
@@ -349,7 +345,7 @@ func (r *Replica) readSnapshot() error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
-	case err != nil: // of a disk that is worn out
+	case err != nil: // such as an I/O error from a failing disk
 		return &durable.CorruptError{File: path, Reason: err.Error()}
 	}
 	corrupt := func(reason string) error { return &durable.CorruptError{File: path, Reason: reason} }
@@ -376,7 +372,7 @@ func (r *Replica) readSnapshot() error {
 	return nil
 }
 
-// replay applies what the log has beyond the snapshot.
+// replay applies the log's commands that follow the snapshot.
 func (r *Replica) replay() error {
 	b, err := io.ReadAll(io.LimitReader(r.log, maxLogSize+1))
 	if err != nil {
@@ -389,7 +385,7 @@ func (r *Replica) replay() error {
 			if size > 0 && startsWithFrame(b[offset+size:]) {
 				return &durable.CorruptError{File: r.log.Name(), Reason: fmt.Sprintf("at byte %d: %v", offset, err)}
 			}
-			break // the write that a power cut interrupted: the last one
+			break // a torn final write
 		}
 		for _, c := range batch {
 			if c.Index <= r.state.Index() {
@@ -428,8 +424,8 @@ const (
 	maxLogSize      = compactThreshold + maxFrameSize + frameHeaderSize
 )
 
-// appendFrame writes a batch as one frame with one checksum: a batch is shown
-// as a whole, so it must survive as a whole.
+// appendFrame encodes a batch as one frame with one checksum. A batch becomes visible atomically, so it must be
+// persisted atomically.
 func appendFrame(b []byte, batch []Command) []byte {
 	start := len(b)
 	b = append(b, make([]byte, frameHeaderSize)...)
@@ -440,8 +436,8 @@ func appendFrame(b []byte, batch []Command) []byte {
 	return b
 }
 
-// decodeFrame returns the first frame and its size. On an error size is that of
-// the frame as its head claims, 0 if the input is shorter.
+// decodeFrame returns the first frame and its size. On error, size is the size that the header declares, or 0 if the
+// input is shorter.
 func decodeFrame(b []byte) (batch []Command, size int, err error) {
 	if len(b) < frameHeaderSize {
 		return nil, 0, wire.ErrShort
@@ -459,8 +455,8 @@ func decodeFrame(b []byte) (batch []Command, size int, err error) {
 	return batch, size, err
 }
 
-// startsWithFrame says whether b begins with a whole frame: then the bad one
-// before it was not the last write, and its loss is damage.
+// startsWithFrame reports whether b begins with a valid frame. If so, a bad frame before it is corruption, not a torn
+// final write.
 func startsWithFrame(b []byte) bool {
 	_, _, err := decodeFrame(b)
 	return err == nil

@@ -1,8 +1,8 @@
-// Package secrets seals what only some nodes of a site may read, so that the ledger can lie on every disk.
+// Package secrets encrypts values to specific nodes, so that the ledger can be stored on every disk.
 //
-//   - [Seal] closes one record to up to 150 nodes, by the keys that are their identities. The record names them.
-//   - A [Secret] is as many records as a site needs. It returns the transactions that replace it, or seal it to more
-//     nodes; whoever proposes them is a caller's business.
+//   - [Seal] encrypts one record to the identity keys of up to 150 nodes. The record lists its recipients.
+//   - A [Secret] spans as many records as a site needs. It builds the transactions that replace it or add recipients;
+//     the caller proposes them.
 //
-// The form of a record is in docs/PROTOCOL.md.
+// docs/PROTOCOL.md describes the record format.
 package secrets

@@ -20,8 +20,8 @@ import (
 
 const (
 	maxSecretSize = 32 << 10 // bytes before sealing; an admin kubeconfig has 3 kB
-	// maxRecipients: each takes some 200 bytes of the record. A secret for more
-	// nodes is sealed in parts, under names like "agent-token/2".
+	// maxRecipients limits the recipients of one record, each of which takes about 200 bytes. A secret for more nodes
+	// is split into parts with names like "agent-token/2".
 	maxRecipients = 150
 )
 
@@ -77,7 +77,7 @@ func Seal(secret []byte, to []peer.ID) (Sealed, error) {
 	return s, nil
 }
 
-// Open returns the secret, and an error when it is sealed to others.
+// Open decrypts the secret. It fails if id is not a recipient.
 func (s Sealed) Open(id *identity.Identity) ([]byte, error) {
 	key, err := agessh.NewEd25519Identity(id.Ed25519())
 	if err != nil {
@@ -100,7 +100,7 @@ func (s Sealed) Open(id *identity.Identity) ([]byte, error) {
 	return secret, nil
 }
 
-// Recipients returns whom the secret says it is sealed to.
+// Recipients returns the recipients that the record lists.
 func (s Sealed) Recipients() []peer.ID {
 	var out []peer.ID
 	for _, to := range s.To {
@@ -111,7 +111,7 @@ func (s Sealed) Recipients() []peer.ID {
 	return out
 }
 
-// Missing returns those of want that cannot read the secret.
+// Missing returns the nodes in want that are not recipients.
 func (s Sealed) Missing(want []peer.ID) []peer.ID {
 	have := s.Recipients()
 	return slices.DeleteFunc(slices.Clone(want), func(id peer.ID) bool { return slices.Contains(have, id) })
@@ -120,8 +120,7 @@ func (s Sealed) Missing(want []peer.ID) []peer.ID {
 // Encode returns the secret as a ledger record.
 func (s Sealed) Encode() ([]byte, error) { return roles.EncodeRecord(s) }
 
-// ParseSealed reads a ledger record. It needs no key, so it cannot tell whether
-// the list of recipients is true.
+// ParseSealed decodes a ledger record. It uses no key, so it cannot verify the list of recipients.
 func ParseSealed(b []byte) (Sealed, error) {
 	var s Sealed
 	if len(b) > decisions.MaxValueSize {

@@ -12,14 +12,12 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Secret is one of the site's secrets, as the ledger holds it. A record has room
-// for maxRecipients nodes; in a larger site there are further parts at the keys
-// "secret/NAME/2", "secret/NAME/3" …, sealed to the rest. Whoever changes the
-// secret writes the first part and deletes the others, and whoever writes another
-// does so on the condition that the first is as it was: all hold the same.
+// Secret is a site secret as stored in the ledger. One record holds maxRecipients nodes, so a larger site has further
+// parts at "secret/NAME/2", "secret/NAME/3" and so on. All parts hold the same value: a change writes the first part
+// and deletes the others, and a write to another part requires that the first is unchanged.
 type Secret struct {
 	key   string
-	parts []secretPart // by key, so the first part is the first
+	parts []secretPart // sorted by key, so the first part comes first
 }
 
 type secretPart struct {
@@ -28,12 +26,12 @@ type secretPart struct {
 	sealed Sealed
 }
 
-// Read returns what a View has of a secret, by its name (roles.SecretServerToken …).
+// Read returns the secret with the given name, such as roles.SecretServerToken.
 func Read(v decisions.View, name string) (Secret, error) {
 	s := Secret{key: roles.SecretKey(name)}
 	for _, e := range v.List(s.key) {
 		if e.Key != s.key && !strings.HasPrefix(e.Key, s.key+"/") {
-			continue // another, whose name begins alike
+			continue // another secret with the same prefix
 		}
 		f, err := roles.Decode[Sealed](e)
 		if err != nil {
@@ -44,10 +42,10 @@ func Read(v decisions.View, name string) (Secret, error) {
 	return s, nil
 }
 
-// Exists tells whether there is such a secret.
+// Exists reports whether the secret is in the ledger.
 func (s Secret) Exists() bool { return s.first().index > 0 }
 
-// Missing returns those of want that cannot read the secret.
+// Missing returns the nodes in want that are not recipients.
 func (s Secret) Missing(want []peer.ID) []peer.ID {
 	for _, p := range s.parts {
 		want = p.sealed.Missing(want)
@@ -55,7 +53,7 @@ func (s Secret) Missing(want []peer.ID) []peer.ID {
 	return want
 }
 
-// Open returns the secret, and an error when it is sealed to others.
+// Open decrypts the secret. It fails if id is not a recipient.
 func (s Secret) Open(id *identity.Identity) ([]byte, error) {
 	for _, p := range s.parts {
 		if len(p.sealed.Missing([]peer.ID{id.ID()})) == 0 {
@@ -65,12 +63,11 @@ func (s Secret) Open(id *identity.Identity) ([]byte, error) {
 	return nil, fmt.Errorf("open sealed secret: %w", errNotRecipient)
 }
 
-// Replace adds to a transaction that the secret is another from now on, or the
-// first. It is sealed to as many as fit into one record, the first of them first;
-// [Secret.Extend] seals it to the rest.
+// Replace extends txn to create the secret or replace its value. It seals the value to as many nodes from the start of
+// to as fit into one record; [Secret.Extend] adds the rest.
 func (s Secret) Replace(txn decisions.Txn, secret []byte, to []peer.ID) (decisions.Txn, error) {
 	first := s.first()
-	// A part that was added since s was read would keep the former secret.
+	// A part that was added since s was read would keep the old value.
 	txn = txn.If(s.freeKey(), 0)
 	txn, err := first.set(txn, secret, to[:min(len(to), maxRecipients)])
 	if err != nil {
@@ -84,9 +81,8 @@ func (s Secret) Replace(txn decisions.Txn, secret []byte, to []peer.ID) (decisio
 	return txn, nil
 }
 
-// Extend returns the transaction that seals the secret, which the caller has
-// opened, to those of want that cannot read it, or to as many of them as fit into
-// one record: after it is decided, ask again.
+// Extend returns a transaction that seals the decrypted secret to the nodes in want that cannot read it. It adds only
+// as many as fit into one record, so call it again after the commit.
 func (s Secret) Extend(secret []byte, want []peer.ID) (decisions.Txn, error) {
 	part := secretPart{}
 	var to []peer.ID
@@ -116,7 +112,7 @@ func (s Secret) first() secretPart {
 	return secretPart{key: s.key}
 }
 
-// freeKey is the first after the first part that the ledger does not have.
+// freeKey returns the first unused key for an additional part.
 func (s Secret) freeKey() string {
 	for n := 2; ; n++ {
 		key := fmt.Sprintf("%s/%d", s.key, n)

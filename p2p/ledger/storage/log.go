@@ -1,6 +1,5 @@
-// Package storage keeps what a Raft voter must not forget, its log, its votes and its snapshots, on a disk that fills
-// up, fails or loses power. raft-wal and Raft's own snapshot store do the work; here is what they leave undone on such
-// a disk. The process does not end because of it: a voter whose disk does not write waits.
+// Package storage persists a Raft voter's log, votes and snapshots. It wraps raft-wal and Raft's file snapshot store to
+// handle full disks, I/O errors and power cuts. A voter that cannot write waits instead of crashing the process.
 package storage
 
 import (
@@ -24,21 +23,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// walSegmentSize is what raft-wal preallocates per file; a decision has some hundred
-// bytes, so one segment holds more than TrailingLogs of them.
+// walSegmentSize is what raft-wal preallocates per file. An entry is a few hundred bytes, so one segment holds more
+// than TrailingLogs entries.
 const walSegmentSize = 1 << 20
 
-// Log is Raft's log and its votes on disk, each write fsynced.
+// Log stores the Raft log and votes. Every write is synced.
 type Log struct {
 	dir    string
 	logger hclog.Logger
 
-	mu     sync.RWMutex // for writing while wal is replaced
+	mu     sync.RWMutex // write-locked while wal is replaced
 	wal    *wal.WAL
 	closed bool
 }
 
-// OpenLog opens the log in dir, or begins one. An error other than syscall.ENOSPC means that the log is damaged.
+// OpenLog opens or creates the log in dir. An error other than syscall.ENOSPC means that the log is corrupt.
 func OpenLog(dir string, logger hclog.Logger) (*Log, error) {
 	if err := checkMeta(filepath.Join(dir, metadb.FileName)); err != nil {
 		return nil, err
@@ -53,7 +52,7 @@ func OpenLog(dir string, logger hclog.Logger) (*Log, error) {
 func (l *Log) open() error {
 	meta := &metadb.BoltMetaDB{}
 	if err := unsealTail(l.dir, meta); err != nil {
-		// It can be read all the same; StoreLogs tries again.
+		// The log is still readable, and StoreLogs retries.
 		l.logger.Error("the log takes no entries", "error", err)
 	}
 	w, err := wal.Open(l.dir, wal.WithMetaStore(meta), wal.WithSegmentSize(walSegmentSize), wal.WithLogger(l.logger))
@@ -74,8 +73,8 @@ func (l *Log) DeleteRange(first, last uint64) error {
 	return l.mutate(func(w *wal.WAL) error { return w.DeleteRange(first, last) })
 }
 
-// mutate does it, and opens a log anew that got stuck: raft-wal v0.4.1 tries once to begin another segment. If the disk
-// is full at that moment, the log refuses every entry from then on.
+// mutate runs fn, and reopens the log if it is stuck. raft-wal v0.4.1 tries only once to create the next segment. If
+// the disk is full at that moment, it rejects all further entries.
 func (l *Log) mutate(fn func(*wal.WAL) error) error {
 	l.mu.RLock()
 	err := fn(l.wal)
@@ -148,16 +147,16 @@ func (l *Log) SetUint64(key []byte, value uint64) error {
 	return l.wal.SetUint64(key, value)
 }
 
-// GetUint64 implements raft.StableStore; a value that is not there is 0.
+// GetUint64 implements raft.StableStore. It returns 0 for a missing key.
 func (l *Log) GetUint64(key []byte) (uint64, error) {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	return l.wal.GetUint64(key)
 }
 
-// checkMeta reads all of the log's meta data. raft-wal v0.4.1 keeps them in bbolt v1.5.1, which maps the file into
-// memory and trusts it, so that a damaged one ends the process, at once or when the damaged part is met. A copy in
-// memory is read: a database that panicked can neither be closed nor opened again.
+// checkMeta reads all of the log's metadata to detect corruption. raft-wal v0.4.1 stores it in bbolt v1.5.1, which
+// memory-maps the file and trusts it, so corruption crashes the process, on open or on a later access. checkMeta reads
+// an in-memory copy, because a database that has panicked can be neither closed nor reopened.
 func checkMeta(path string) (err error) {
 	raw, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -171,7 +170,7 @@ func checkMeta(path string) (err error) {
 		return fmt.Errorf("copy %s: %w", path, err)
 	}
 	f := os.NewFile(uintptr(fd), path)
-	defer func() { _ = f.Close() }() // it was in memory
+	defer func() { _ = f.Close() }() // in-memory file
 	if _, err := f.Write(raw); err != nil {
 		return fmt.Errorf("copy %s: %w", path, err)
 	}
@@ -196,14 +195,14 @@ func readMetaDB(path string) (err error) {
 	return db.View(func(tx *bbolt.Tx) error {
 		return tx.ForEach(func(_ []byte, bucket *bbolt.Bucket) error {
 			return bucket.ForEach(func(key, value []byte) error {
-				_ = crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value) // touches them
+				_ = crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value) // touches every byte
 				return nil
 			})
 		})
 	})
 }
 
-// Close closes the log for good.
+// Close closes the log permanently.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,17 +10,17 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// snapshotStore is Raft's own store without what that (v1.8.0) leaves of a snapshot that failed: on a full disk it would
-// take all room that there is, again and again, and give none back.
+// snapshotStore wraps Raft's file snapshot store to remove failed snapshots. Raft v1.8.0 leaves them behind, so on a
+// nearly full disk its retries would consume all free space.
 type snapshotStore struct {
 	*raft.FileSnapshotStore
 	dir string
 }
 
-// retainSnapshots is one more than is needed, in case the newest is damaged.
+// retainSnapshots includes one spare, in case the newest is corrupt.
 const retainSnapshots = 2
 
-// OpenSnapshots opens the snapshots in dir, and removes those that are not whole.
+// OpenSnapshots opens the snapshot store in dir and removes incomplete snapshots.
 func OpenSnapshots(dir string, logger hclog.Logger) (raft.SnapshotStore, error) {
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, retainSnapshots, logger)
 	if err != nil {
@@ -37,7 +37,7 @@ func OpenSnapshots(dir string, logger hclog.Logger) (raft.SnapshotStore, error) 
 	return s, nil
 }
 
-// tmpSuffix ends the name of a snapshot until it is whole.
+// tmpSuffix marks an incomplete snapshot.
 const tmpSuffix = ".tmp"
 
 // Create implements raft.SnapshotStore.
@@ -46,7 +46,7 @@ func (s snapshotStore) Create(
 ) (raft.SnapshotSink, error) {
 	sink, err := s.FileSnapshotStore.Create(version, index, term, c, configIndex, t)
 	if err != nil {
-		// the pattern is right
+		// The pattern is valid, so Glob cannot fail.
 		partial, _ := filepath.Glob(filepath.Join(s.dir, fmt.Sprintf("%d-%d-*%s", term, index, tmpSuffix)))
 		for _, path := range partial {
 			err = errors.Join(err, os.RemoveAll(path))
@@ -58,14 +58,14 @@ func (s snapshotStore) Create(
 
 type cleanupSink struct {
 	raft.SnapshotSink
-	path string // nothing is there any more when it became a snapshot
+	path string // temporary directory; gone once the snapshot is complete
 }
 
 func (s cleanupSink) Close() error  { return errors.Join(s.SnapshotSink.Close(), s.cleanup()) }
 func (s cleanupSink) Cancel() error { return errors.Join(s.SnapshotSink.Cancel(), s.cleanup()) }
 
 func (s cleanupSink) cleanup() error {
-	// Raft's store may have the file open still, which keeps the room taken.
-	_ = os.Truncate(filepath.Join(s.path, "state.bin"), 0) // it is gone, as a rule
+	// Raft's store may still have the file open, which would keep its space allocated.
+	_ = os.Truncate(filepath.Join(s.path, "state.bin"), 0) // usually already gone
 	return os.RemoveAll(s.path)
 }

@@ -11,25 +11,22 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// unsealTail gives the log a last segment that takes entries. raft-wal ends a full
-// segment with an index, and then notes in the meta data that it is full and which one
-// is next. After a power cut in the middle of the first, or between the two, it opens
-// the full segment as the last one and refuses every entry, at every start (v0.4.1,
-// ErrSealed). Nobody knows whether that index is whole, so the entries are copied to a
-// segment without one.
+// unsealTail makes the log's last segment writable again. raft-wal seals a full segment by appending an index, and then
+// records the rotation in its metadata. After a power cut during the first step or between the two, it opens the sealed
+// segment as the tail and rejects every entry, on every start (v0.4.1, ErrSealed). The index may be incomplete, so the
+// entries are copied to a new segment without one.
 //
-// Nothing has happened until the meta data names the copy, in one step. raft-wal
-// removes the segment that they do not name.
+// The repair takes effect atomically when the metadata references the copy. raft-wal deletes the unreferenced segment.
 func unsealTail(dir string, meta types.MetaStore) (err error) {
 	state, err := meta.Load(dir)
 	if err != nil || len(state.Segments) == 0 {
-		return nil // wal.Open meets the same error, and says so
+		return nil // wal.Open reports the same error
 	}
 	tail := &state.Segments[len(state.Segments)-1]
 	files := segment.NewFiler(dir, fs.New())
 	full, err := files.RecoverTail(*tail)
 	if err != nil {
-		return nil // not begun yet, or again what wal.Open says
+		return nil // not created yet, or an error that wal.Open reports
 	}
 	defer func() { err = errors.Join(err, full.Close()) }()
 	if sealed, _, err := full.Sealed(); err != nil || !sealed {
@@ -38,7 +35,7 @@ func unsealTail(dir string, meta types.MetaStore) (err error) {
 
 	next := *tail
 	next.ID, next.BaseIndex, next.CreateTime = state.NextSegmentID, tail.MinIndex, time.Now()
-	next.SizeLimit = walSegmentSize // beyond what is copied, or the copy would be full too
+	next.SizeLimit = walSegmentSize // on top of the copied data, or the copy would be full too
 	var entries []types.LogEntry
 	for i := tail.MinIndex; i <= full.LastIndex(); i++ {
 		b, err := full.GetLog(i)
@@ -46,10 +43,10 @@ func unsealTail(dir string, meta types.MetaStore) (err error) {
 			return fmt.Errorf("read entry %d of a full segment: %w", i, err)
 		}
 		entries = append(entries, types.LogEntry{Index: i, Data: bytes.Clone(b.Bs)})
-		next.SizeLimit += uint32(len(b.Bs)) + 32 // its frame, and its place in an index
-		_ = b.Close()                            // only gives the buffer back
+		next.SizeLimit += uint32(len(b.Bs)) + 32 // frame header and index entry
+		_ = b.Close()                            // only releases the buffer
 	}
-	_ = files.Delete(next.BaseIndex, next.ID) // a copy that a power cut ended; Create fails if it is still there
+	_ = files.Delete(next.BaseIndex, next.ID) // left by a power cut; Create fails if it exists
 	w, err := files.Create(next)
 	if err != nil {
 		return fmt.Errorf("copy a full segment: %w", err)

@@ -10,16 +10,14 @@ import (
 )
 
 const (
-	// TermKey is where Raft keeps its term, the one value whose loss it answers
-	// with a panic.
+	// TermKey is the key of Raft's current term, the only value whose write error makes Raft panic.
 	TermKey           = "CurrentTerm"
 	termRetryInterval = time.Second
 )
 
-// TermStore is the Raft storage of terms and votes on a disk that may refuse
-// to write. Raft v1.8.0 ends the whole process when a term cannot be saved, and with it
-// a data path in user space; here it waits until the disk writes again. A voter
-// that waits is as good as dead to the others, who go on without it.
+// TermStore is a raft.StableStore that tolerates write errors. Raft v1.8.0 panics if it cannot save a term, which would
+// also take down the user-space data path. TermStore blocks until the disk recovers instead. Meanwhile the other voters
+// see this one as failed and continue without it.
 type TermStore struct {
 	raft.StableStore
 	log  *slog.Logger
@@ -30,19 +28,17 @@ type TermStore struct {
 	writeErr error
 }
 
-// NewTermStore returns the storage of terms and votes in inner. Stop it before Raft shuts down.
+// NewTermStore wraps inner. Call Stop before Raft shuts down.
 func NewTermStore(inner raft.StableStore, log *slog.Logger) *TermStore {
 	s := &TermStore{StableStore: inner, log: log, done: make(chan struct{})}
 	s.stop = sync.OnceFunc(func() { close(s.done) })
 	return s
 }
 
-// SetUint64 implements raft.StableStore. After Stop a term that could not be
-// saved is none the less reported as saved: nothing follows from it, since the
-// vote that would is saved separately, and refused when that fails.
+// SetUint64 implements raft.StableStore. After Stop, it reports success for a term that could not be saved. That is
+// safe, because a vote is saved separately and is refused if that write fails.
 //
-// A term that is on disk already is not written again: Raft does that at every
-// start, which must work on a disk that cannot be written.
+// An unchanged term is not rewritten. Raft sets it on every start, which must work on an unwritable disk.
 func (s *TermStore) SetUint64(key []byte, value uint64) error {
 	if saved, err := s.GetUint64(key); string(key) == TermKey && err == nil && saved == value {
 		return nil
@@ -64,7 +60,7 @@ func (s *TermStore) SetUint64(key []byte, value uint64) error {
 	}
 }
 
-// Stop ends every wait. It may be called again.
+// Stop unblocks all pending writes. It is idempotent.
 func (s *TermStore) Stop() { s.stop() }
 
 func (s *TermStore) recordErr(err error) {
@@ -79,7 +75,7 @@ func (s *TermStore) recordErr(err error) {
 	}
 }
 
-// Err says what keeps a term from being saved, nil if nothing does.
+// Err returns the error that prevents the term from being saved, if any.
 func (s *TermStore) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

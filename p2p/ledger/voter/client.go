@@ -9,18 +9,18 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// client is Raft, with a count of what it was asked and has not answered.
+// client wraps Raft and tracks its outstanding requests.
 type client struct {
 	*raft.Raft
 	inFlight sync.WaitGroup
 
 	mu     sync.Mutex
-	closed bool // Raft is asked nothing any more
+	closed bool // no new requests are accepted
 }
 
-// doRequest makes a request to Raft and waits for the answer, and Close waits for that before it shuts Raft down: what was
-// committed but not applied by then would never be answered. While Raft runs everything is, at the latest when the
-// coordinator's lease ends.
+// doRequest makes a Raft request and waits for its result. Close waits for all requests before it shuts Raft down,
+// because the future of a committed but unapplied entry would never complete afterwards. While Raft runs, every future
+// completes, at the latest when the leader lease expires.
 func doRequest[F raft.Future](c *client, request func() F) (F, error) {
 	c.mu.Lock()
 	if c.closed {
@@ -46,7 +46,7 @@ func (c *client) apply(command []byte, timeout time.Duration) (decisions.Result,
 
 func (c *client) isLeader() bool { return c.State() == raft.Leader }
 
-// servers are all that Raft counts with.
+// servers returns the Raft configuration.
 func (c *client) servers() []raft.Server {
 	f := c.GetConfiguration()
 	if f.Error() != nil {
@@ -55,7 +55,7 @@ func (c *client) servers() []raft.Server {
 	return f.Configuration().Servers
 }
 
-// close has nothing more asked. What was asked may take until it is answered.
+// close rejects new requests. Outstanding ones continue.
 func (c *client) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

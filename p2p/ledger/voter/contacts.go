@@ -9,14 +9,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// contactTracker are what Raft notices of the other voters.
+// contactTracker records Raft's observations of the leader and the other voters.
 type contactTracker struct {
 	observations chan raft.Observation
 	observer     *raft.Observer
 
 	mu              sync.Mutex
-	unreachable     map[raft.ServerID]time.Time // voters that miss heartbeats: last contact
-	leaderlessSince time.Time                   // since when no coordinator is known, zero while one is
+	unreachable     map[raft.ServerID]time.Time // last contact of voters that miss heartbeats
+	leaderlessSince time.Time                   // zero while a leader is known
 }
 
 func newContactTracker() *contactTracker {
@@ -62,21 +62,21 @@ func (c *contactTracker) observe(observation any) {
 	}
 }
 
-// unreachableVoters returns the voters that the coordinator misses, with the time of their last answer.
+// unreachableVoters returns the voters that miss the coordinator's heartbeats, with their last contact.
 func (c *contactTracker) unreachableVoters() map[raft.ServerID]time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return maps.Clone(c.unreachable)
 }
 
-// reset is for a voter that Raft begins anew to miss.
+// reset forgets a voter's missed heartbeats, because Raft is about to track it from scratch.
 func (c *contactTracker) reset(id raft.ServerID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.unreachable, id)
 }
 
-// leaderlessFor is for how long none has been known, 0 while one is.
+// leaderlessFor returns how long no leader has been known, or 0 if there is one.
 func (c *contactTracker) leaderlessFor() time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

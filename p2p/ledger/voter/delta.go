@@ -9,11 +9,10 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// Raft's heartbeats are 350 bytes, and each is the same as the one before. They are sent as what differs from
-// earlier ones (see [wire.DeltaCodec]), which makes a heartbeat six bytes: at two per second and voter that is the
-// difference between a mesh that is idle and one that is not.
+// Raft heartbeats are 350 bytes and identical. Delta encoding (see [wire.DeltaCodec]) reduces each to six bytes. At two
+// per second and voter, they would otherwise dominate an idle mesh's traffic.
 
-// maxDeltaChunk is the largest piece of a write, in bytes.
+// maxDeltaChunk is the maximum size of an encoded chunk's input, in bytes.
 const maxDeltaChunk = 64 << 10
 
 type deltaWriter struct {
@@ -39,8 +38,8 @@ func (d *deltaWriter) Write(p []byte) (int, error) {
 type deltaReader struct {
 	r        *bufio.Reader
 	received wire.DeltaCodec
-	rest     []byte // of the last piece, not yet handed out
-	err      error  // after the first nothing is read
+	rest     []byte // unread part of the last chunk
+	err      error  // sticky
 }
 
 func (d *deltaReader) Read(p []byte) (int, error) {

@@ -1,6 +1,5 @@
-// Package voter is a master's part in Raft (hashicorp/raft): its log and its votes on disk, elections, the office of the
-// coordinator, and which masters vote.
+// Package voter runs hashicorp/raft on a master. It handles storage, elections, leadership and membership changes.
 //
-// It commits commands and applies them to a [replica.Replica]. What they mean, and who may propose them, package ledger
-// knows. [Plan] is pure: it says which vote is given or taken next.
+// It commits commands and applies them to a [replica.Replica]; package ledger validates and authorizes them. [Plan] is
+// a pure function that computes the next membership change.
 package voter

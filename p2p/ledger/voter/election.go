@@ -8,12 +8,9 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// campaignEarly elects a first coordinator without waiting for a heartbeat timeout,
-// which is long because heartbeats are rare: a voter that has just started asks
-// the others. When a majority is up, none of them knows a coordinator, and this
-// one has the longest log (ties: the smallest ID), it starts an election at
-// once. Whom it may elect is Raft's business, so a wrong guess costs an election
-// and no more.
+// campaignEarly speeds up the first election after startup, which would otherwise wait for the long heartbeat timeout.
+// It probes the other voters, and campaigns immediately if a majority is up, none knows a leader, and this voter has
+// the longest log (the lowest ID breaks ties). Raft still runs the election, so a wrong guess only wastes one.
 func (v *Voter) campaignEarly(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 2*v.timing.HeartbeatTimeout)
 	defer cancel()
@@ -32,7 +29,7 @@ func (v *Voter) campaignEarly(ctx context.Context) {
 }
 
 func (v *Voter) shouldCampaign(ctx context.Context) bool {
-	// The guess leaves out voters that do not answer in time.
+	// Ignore voters that do not respond in time.
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	servers := v.Servers()
@@ -48,7 +45,7 @@ func (v *Voter) shouldCampaign(ctx context.Context) bool {
 		}
 		wg.Go(func() {
 			if h, err := v.layer.probe(ctx, p); err == nil && h.Server == string(s.ID) {
-				hellos[i] = h // else it is not there, or not with the storage that votes
+				hellos[i] = h // stays empty if the peer is down or has other storage
 			}
 		})
 	}
@@ -56,7 +53,7 @@ func (v *Voter) shouldCampaign(ctx context.Context) bool {
 	return isBestCandidate(v.hello(), hellos)
 }
 
-// isBestCandidate tells whether an election is this voter's to win. Whoever does not answer is an empty hello.
+// isBestCandidate reports whether this voter should win an election. A voter that did not respond has an empty hello.
 func isBestCandidate(local hello, voters []hello) bool {
 	up := 1
 	for _, h := range voters {
@@ -74,9 +71,8 @@ func isBestCandidate(local hello, voters []hello) bool {
 // campaignOffset is by how much Campaign shortens the heartbeat timeout.
 const campaignOffset = time.Millisecond
 
-// Campaign makes Raft look now, not at the end of its heartbeat timeout, whether it
-// hears a coordinator: that is what it does when the timeout is shortened. If it
-// heard none it stands for election, with a pre-vote.
+// Campaign makes Raft check for a leader immediately instead of at the end of its heartbeat timeout, which is a side
+// effect of shortening that timeout. If Raft has not heard from a leader, it starts an election with a pre-vote.
 func (v *Voter) Campaign() {
 	c := v.raft.ReloadableConfig()
 	c.HeartbeatTimeout = v.timing.HeartbeatTimeout

@@ -11,13 +11,12 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 )
 
-// fsm shows the replica to Raft.
+// fsm adapts a replica to raft.FSM.
 type fsm struct{ replica *replica.Replica }
 
 var _ raft.BatchingFSM = fsm{}
 
-// ApplyBatch implements raft.BatchingFSM: one write to disk for what Raft
-// committed together.
+// ApplyBatch implements raft.BatchingFSM, with one disk write per batch.
 func (f fsm) ApplyBatch(logs []*raft.Log) []any {
 	out := make([]any, len(logs))
 	var batch []replica.Command
@@ -40,10 +39,8 @@ func (f fsm) ApplyBatch(logs []*raft.Log) []any {
 // Apply implements raft.FSM.
 func (f fsm) Apply(l *raft.Log) any { return f.ApplyBatch([]*raft.Log{l})[0] }
 
-// Snapshot implements raft.FSM. The copy may be ahead of what Raft has applied
-// here (the follower stream is faster); a snapshot that holds more than its
-// index says is sound, because everything in it is committed and what comes
-// twice is skipped.
+// Snapshot implements raft.FSM. The replica may be ahead of Raft's applied index, because the follower stream is
+// faster. Such a snapshot is safe: all of it is committed, and duplicate commands are skipped.
 func (f fsm) Snapshot() (raft.FSMSnapshot, error) { return Snapshot(f.replica.Encode()), nil }
 
 // Restore implements raft.FSM.
@@ -59,13 +56,13 @@ func (f fsm) Restore(rc io.ReadCloser) error {
 	return nil
 }
 
-// Snapshot is an encoded state, as Raft keeps it.
+// Snapshot is an encoded state. It implements raft.FSMSnapshot.
 type Snapshot []byte
 
 // Persist implements raft.FSMSnapshot.
 func (s Snapshot) Persist(sink raft.SnapshotSink) error {
 	if _, err := io.Copy(sink, bytes.NewReader(s)); err != nil {
-		_ = sink.Cancel() // the first error says more
+		_ = sink.Cancel() // the write error is more useful
 		return fmt.Errorf("write ledger snapshot: %w", err)
 	}
 	return sink.Close()

@@ -15,14 +15,14 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// IsReadyLeader says whether this node decides: it leads, and has applied everything that was committed before it did.
+// IsReadyLeader reports whether this node is the leader and has applied all entries of earlier terms.
 func (v *Voter) IsReadyLeader() bool { return v.leadership.isEstablished() }
 
-// IsLeader says whether Raft calls this node the leader, able to decide or not.
+// IsLeader reports whether this node is the Raft leader, even if it is not ready to commit yet.
 func (v *Voter) IsLeader() bool { return v.raft.isLeader() }
 
-// LockProposals waits until nobody else decides. One proposal at a time has it, from its check until its outcome is known. It
-// returns false when ctx ended first.
+// LockProposals serializes proposals. Hold the lock from a proposal's validation until its outcome is known. It returns
+// false if ctx is done first.
 func (v *Voter) LockProposals(ctx context.Context) (release func(), ok bool) {
 	select {
 	case v.proposalLock <- struct{}{}:
@@ -32,14 +32,14 @@ func (v *Voter) LockProposals(ctx context.Context) (release func(), ok bool) {
 	}
 }
 
-// Apply has Raft commit a command, for which the caller has its turn, and returns what came of it. After an error it may
-// commit or not.
+// Apply commits a command and returns its result. The caller must hold the proposal lock. After an error, the command
+// may still commit.
 func (v *Voter) Apply(command []byte, timeout time.Duration) (decisions.Result, error) {
 	return v.raft.apply(command, timeout)
 }
 
-// ReadIndex returns the index of the last decision before the call, once a majority has confirmed, after the call, that
-// this node still leads. It is 0 when a snapshot has taken the place of that decision: the copy has it.
+// ReadIndex returns the index of the last command committed before the call, once a quorum has confirmed that this node
+// is still the leader. It returns 0 if that command was compacted into a snapshot, in which case the replica has it.
 func (v *Voter) ReadIndex() (last uint64, err error) {
 	_, err = doRequest(v.raft, func() raft.Future {
 		var err error
@@ -51,12 +51,13 @@ func (v *Voter) ReadIndex() (last uint64, err error) {
 	return last, err
 }
 
-// errorFuture is a request that never came to Raft.
+// errorFuture is a request that failed before it reached Raft.
 type errorFuture struct{ err error }
 
 func (f errorFuture) Error() error { return f.err }
 
-// lastCommandIndex returns the index of the last decision up to one of Raft's log, whose other entries reach no copy.
+// lastCommandIndex returns the index of the last command at or before index. Other kinds of log entry never reach a
+// replica.
 func lastCommandIndex(log raft.LogStore, index uint64) (uint64, error) {
 	for ; index > 0; index-- {
 		var entry raft.Log
@@ -72,8 +73,8 @@ func lastCommandIndex(log raft.LogStore, index uint64) (uint64, error) {
 	return 0, nil
 }
 
-// TransferLeadership makes another voter coordinator: that one, or for "" the one that knows most. Raft's own choice could be the
-// third voter, which cannot lead.
+// TransferLeadership makes another voter the coordinator. If to is empty, it picks the most up-to-date master. Raft's
+// own choice could be the tiebreaker, which cannot lead.
 func (v *Voter) TransferLeadership(to peer.ID) error {
 	server, ok := v.transport.successor()
 	if to != "" {
@@ -89,14 +90,14 @@ func (v *Voter) TransferLeadership(to peer.ID) error {
 	return err
 }
 
-// leadership is the coordinator's. The leader takes it once it has applied what earlier coordinators committed, and the
-// ledger begins with its genesis record.
+// leadership tracks whether the leader is ready to commit. It is ready once it has applied the entries of earlier terms
+// and the genesis record is committed.
 type leadership struct {
 	raft    *client
 	genesis func() ([]byte, error) // see Config
 	timing  Timing
 	log     *slog.Logger
-	term    atomic.Uint64 // in which this node has it, 0 if it has not
+	term    atomic.Uint64 // term in which leadership was established, or 0
 }
 
 func (l *leadership) isEstablished() bool {
@@ -119,7 +120,7 @@ func (l *leadership) watch(ctx context.Context, changed func()) {
 	}
 }
 
-// establishRetries is how often in a heartbeat timeout a leader tries to take office.
+// establishRetries is how often per heartbeat timeout a leader tries to establish its leadership.
 const establishRetries = 6
 
 func (l *leadership) establish(ctx context.Context) {

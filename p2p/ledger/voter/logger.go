@@ -6,9 +6,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// Logger hands what hashicorp/raft says to slog, at debug level whatever
-// raft thinks of it: a lost link is an error to raft and a Tuesday to an edge
-// site. What matters the ledger says itself.
+// Logger adapts slog for hashicorp/raft. It logs everything at debug level, because Raft reports a lost link as an
+// error, and that is routine at an edge site. The ledger logs significant events itself.
 func Logger(log *slog.Logger) hclog.Logger {
 	return hclog.FromStandardLogger(slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 		&hclog.LoggerOptions{Name: "raft", Level: hclog.Debug})

@@ -13,9 +13,9 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Reconcile makes the masters the voters, one change at a time, on the coordinator; elsewhere it does nothing. A new master is
-// let in to listen, gets its vote when it has caught up, and only then is one that is no master any more sent away
-// (history S9). It returns the peers that it waits for, and why.
+// Reconcile changes the Raft configuration, one step at a time, until the masters are the voters. It does nothing
+// except on the coordinator. A new master is added as a non-voter and promoted once it has caught up; only then is a
+// former master removed. Reconcile returns the peers that it waits for, with the reasons.
 func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[peer.ID]condition.Condition, err error) {
 	waiting = map[peer.ID]condition.Condition{}
 	for range maxChanges {
@@ -43,17 +43,17 @@ func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[p
 	return waiting, nil
 }
 
-// tiebreakerCandidate returns the voter that two masters are to have beside them, if the site has one.
+// tiebreakerCandidate returns the desired tiebreaker, if the site has one.
 func (v *Voter) tiebreakerCandidate() Candidate {
 	id := v.transport.witnesses.desiredID()
 	tb, ok := v.transport.tiebreakerFor(id)
 	return Candidate{Server: id, CaughtUp: ok && tb.isReady()}
 }
 
-// maxChanges bounds the changes of one call: two for each of five masters.
+// maxChanges limits the changes per call: two for each of five masters.
 const maxChanges = 10
 
-// changeTimeout bounds one change, which a majority has to acknowledge.
+// changeTimeout limits one configuration change, which a quorum must acknowledge.
 const changeTimeout = 10 * time.Second
 
 func (v *Voter) applyStep(step Step, index uint64) error {
@@ -73,8 +73,8 @@ func (v *Voter) applyStep(step Step, index uint64) error {
 	return err
 }
 
-// probeCandidates asks the masters that do not vote, or do not answer as the voters
-// that they are, which storage they have and how far it is. Last is where the coordinator's log ends.
+// probeCandidates queries the server ID and last log index of the masters that are non-voters or unreachable. last is
+// the coordinator's last log index.
 func probeCandidates(
 	ctx context.Context, probe func(context.Context, peer.ID) (hello, error), masters []peer.ID,
 	servers []raft.Server, unreachable map[raft.ServerID]time.Time, last uint64,
@@ -95,7 +95,7 @@ func probeCandidates(
 		switch {
 		case err == nil && ok && p == id:
 			all = append(all, Candidate{ID: id, Server: raft.ServerID(h.Server), CaughtUp: h.LastIndex+MaxLag >= last})
-		case isVoter: // a voter that is merely away keeps its seat
+		case isVoter: // an unreachable voter stays a voter
 			all = append(all, Candidate{ID: id, Server: server.ID, CaughtUp: true})
 		default:
 			all = append(all, Candidate{ID: id})
@@ -105,6 +105,6 @@ func probeCandidates(
 	return all, absent
 }
 
-// MaxLag is by how many entries a voter may be behind and count as caught up:
-// fewer than any follower is behind in a site that decides all the time.
+// MaxLag is how many entries a voter may lag and still be considered caught up. It allows for the lag of a follower in
+// a site that commits continuously.
 const MaxLag = 8

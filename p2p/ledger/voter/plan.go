@@ -10,15 +10,14 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Candidate is a master, with the storage that it votes with; an empty server
-// has not answered.
+// Candidate is a master and its Raft server ID. Server is empty if the master has not responded.
 type Candidate struct {
 	ID       peer.ID
 	Server   raft.ServerID
 	CaughtUp bool
 }
 
-// Action is what happens to one voter.
+// Action is a kind of membership change.
 type Action string
 
 const (
@@ -36,9 +35,9 @@ type Step struct {
 	Waiting map[peer.ID]condition.Condition
 }
 
-// Plan returns the next change that makes the candidates the voters. It is
-// pure, and exported for package e2e/sim. lost are the servers that miss the coordinator's heartbeats. third is the voter
-// that two masters have beside them, without an ID; the zero Candidate where the site has none.
+// Plan returns the next change towards a configuration in which the candidates are the voters. It is pure, and exported
+// for package e2e/sim. unreachable holds the servers that miss the coordinator's heartbeats. tb is the tiebreaker of a
+// two-master site, which has no peer ID, or the zero Candidate if there is none.
 func Plan(
 	servers []raft.Server, self raft.ServerID, candidates []Candidate, unreachable map[raft.ServerID]time.Time, tb Candidate,
 ) Step {
@@ -69,7 +68,7 @@ func planMasters(
 		}
 	}
 	voters, live := countVoters(servers, unreachable)
-	// New voters answer masters only, so a coordinator that is none can let nobody in.
+	// New voters accept Raft streams only from masters, so a demoted coordinator cannot add them.
 	if !wanted[self] {
 		for _, s := range servers {
 			if _, missing := unreachable[s.ID]; wanted[s.ID] && s.Suffrage == raft.Voter && !missing {
@@ -78,8 +77,8 @@ func planMasters(
 			}
 		}
 	}
-	// Remove a dead voter before the new one gets its vote, a live one after. At no moment may one more failure cost the
-	// majority.
+	// Remove an unreachable voter before promoting its replacement, and a live one afterwards, so that one more failure
+	// never costs the quorum.
 	deferred := Step{Waiting: step.Waiting}
 	for _, s := range servers {
 		_, missing := unreachable[s.ID]
@@ -90,7 +89,7 @@ func planMasters(
 			step.Action, step.Server = Remove, s.ID
 			return step
 		case !complete:
-			// Its vote may be needed until there is another one.
+			// Its vote may be needed until a replacement is ready.
 		case s.ID == self:
 		case live-1 <= (voters-1)/2:
 			step.Waiting[id] = condition.VoterStillRequired.New()

@@ -9,18 +9,18 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// maxMastersWithTiebreaker is with how many masters a third may vote. With four of them a decision could count that two masters
-// and the third have, and then the other two and the third could elect a leader without it.
+// maxMastersWithTiebreaker is the most masters that may vote alongside a tiebreaker. With four, two masters and the
+// tiebreaker could commit an entry, and the other two and the tiebreaker could then elect a leader that lacks it.
 const maxMastersWithTiebreaker = 3
 
-// planTiebreaker returns the next change of the masters' votes, or one of the third's that has to come first. Two masters have
-// a third voter beside them, so that either one can go on without the other. It gets its vote before there are two, and
-// loses it after.
+// planTiebreaker returns next, or a tiebreaker change that must precede it. A tiebreaker lets either of two masters
+// continue without the other. It is promoted before the number of voting masters becomes two, and removed after it has
+// changed again.
 func planTiebreaker(next Step, masters, tiebreakers []raft.Server, unreachable map[raft.ServerID]time.Time, tb Candidate) Step {
 	before, live := countVoters(masters, unreachable)
 	after := votersAfter(next, masters, before)
 	_, dead := unreachable[next.Server]
-	dead = dead && next.Action == Remove // it goes first, as among masters
+	dead = dead && next.Action == Remove // an unreachable voter is removed first, as in planMasters
 
 	var voting, nonvoter raft.ServerID
 	for _, s := range tiebreakers {
@@ -44,14 +44,14 @@ func planTiebreaker(next Step, masters, tiebreakers []raft.Server, unreachable m
 		case tb.CaughtUp:
 			return Step{Action: Promote, Server: tb.Server, Waiting: next.Waiting}
 		case before != 2:
-			return waitForTiebreaker(next) // one vote, or three, survive more than two
+			return waitForTiebreaker(next) // two voters tolerate fewer failures than one or three
 		}
 		return next
 	}
 	ready := voting == tb.Server && tb.CaughtUp
 	unneeded := next.Action == NoChange && before != 2
-	blocking := after == 1 && !dead && !ready                // the master that is left would need it, and it does not answer
-	replaced := wanted && voting != tb.Server && tb.CaughtUp // the new one takes its place
+	blocking := after == 1 && !dead && !ready                // the remaining master would need it, but it is unreachable
+	replaced := wanted && voting != tb.Server && tb.CaughtUp // its replacement is ready
 	removable := unneeded || blocking || replaced
 	if after > maxMastersWithTiebreaker || (removable && live > before/2) {
 		return Step{Action: Remove, Server: voting, Waiting: next.Waiting}
@@ -59,7 +59,7 @@ func planTiebreaker(next Step, masters, tiebreakers []raft.Server, unreachable m
 	return next
 }
 
-// votersAfter is how many masters vote after a step.
+// votersAfter returns the number of voting masters after a step.
 func votersAfter(next Step, masters []raft.Server, before int) int {
 	switch {
 	case next.Action == Promote:
@@ -70,7 +70,7 @@ func votersAfter(next Step, masters []raft.Server, before int) int {
 	return before
 }
 
-// waitForTiebreaker has a step wait for the third's ballot to answer.
+// waitForTiebreaker defers a step until the witness responds.
 func waitForTiebreaker(next Step) Step {
 	reason := condition.VoterAwaitsWitness.New()
 	if next.Action == Remove {

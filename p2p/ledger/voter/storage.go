@@ -15,14 +15,14 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/storage"
 )
 
-// raftStorage is where a voter keeps its log, its votes and its snapshots.
+// raftStorage holds a voter's log, votes and snapshots.
 type raftStorage struct {
 	log         *storage.Log
 	snapshots   raft.SnapshotStore
-	initialized bool // Raft has its first configuration, or waits for the coordinator's
+	initialized bool // Raft has its first configuration, or will get it from the leader
 }
 
-// openStorage refuses a disk that is empty though the voter is not fresh.
+// openStorage opens the Raft storage in dir. Empty storage is an error unless fresh is set.
 func openStorage(dir string, fresh bool, logger hclog.Logger) (_ *raftStorage, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open Raft storage: %w", err)
@@ -54,7 +54,7 @@ func openStorage(dir string, fresh bool, logger hclog.Logger) (_ *raftStorage, e
 	if err != nil {
 		return nil, &durable.CorruptError{File: dir, Reason: err.Error()}
 	}
-	// Snapshots alone say nothing: whoever had storage before had a term.
+	// Snapshots alone are not enough: initialised storage always has a term.
 	if !fresh && (!has || term == 0) {
 		const reason = "this voter's log and votes are gone; wipe the whole state directory, and it joins again as a new node"
 		return nil, &durable.CorruptError{File: dir, Reason: reason}
@@ -62,8 +62,8 @@ func openStorage(dir string, fresh bool, logger hclog.Logger) (_ *raftStorage, e
 	return &raftStorage{log: w, snapshots: snaps, initialized: has}, nil
 }
 
-// IsSoleVoter tells whether the voter that keeps its log in a ledger's directory is the only one of its site: then that log has
-// all that was ever decided. Its errors are those of [Open].
+// IsSoleVoter reports whether the voter in a ledger directory is the only one of its site, in which case its log holds
+// every committed entry. It returns the errors of [Open].
 func IsSoleVoter(dir string, self raft.ServerID, t Timing, log *slog.Logger) (sole bool, err error) {
 	logger := Logger(log)
 	s, err := openStorage(filepath.Join(dir, Dir), false, logger)
@@ -81,11 +81,9 @@ func IsSoleVoter(dir string, self raft.ServerID, t Timing, log *slog.Logger) (so
 	return len(config.Servers) == 1 && config.Servers[0].ID == self, nil
 }
 
-// checkBootstrap says whether a bootstrap that nobody knows to have finished
-// did. raft.BootstrapCluster writes a term and then the configuration; after a
-// power cut between the two it would refuse to go on ("has state"), and a voter
-// without configuration never elects anybody. Nothing can have happened in that
-// term, so it is taken back and everything is written again.
+// checkBootstrap reports whether an unconfirmed bootstrap completed. raft.BootstrapCluster writes a term and then the
+// configuration. After a power cut between the two it refuses to run again, and a voter without a configuration never
+// holds an election. Nothing can have happened in that term, so checkBootstrap resets it and the bootstrap is repeated.
 func checkBootstrap(w *storage.Log, snaps raft.SnapshotStore) (bool, error) {
 	last, err := w.LastIndex()
 	if err != nil {
@@ -105,10 +103,11 @@ func checkBootstrap(w *storage.Log, snaps raft.SnapshotStore) (bool, error) {
 	return false, w.SetUint64([]byte(storage.TermKey), 0)
 }
 
-// bootstrap writes the first configuration. Without one the seat was taken later, and the coordinator gives it.
+// bootstrap writes the initial configuration. A voter that was promoted later has none, and receives it from the
+// coordinator.
 func (s *raftStorage) bootstrap(conf *raft.Config, trans raft.Transport, servers []raft.Server) error {
 	if len(servers) == 0 {
-		// The term tells from now on that there was a log here (history S5).
+		// The term marks the storage as initialised, so that its loss can be detected.
 		if err := s.log.SetUint64([]byte(storage.TermKey), 1); err != nil {
 			return fmt.Errorf("begin Raft storage: %w", err)
 		}

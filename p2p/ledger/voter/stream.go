@@ -21,19 +21,19 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// hello opens every Raft stream, both ways. It is how a voter learns that
-// another one is up, and whether a coordinator is known there.
+// hello is the handshake that both sides send on every Raft stream. It shows that a voter is up, and which leader it
+// knows.
 type hello struct {
 	Version   int    `json:"version"`
 	Server    string `json:"server"`           // Raft server ID of the sender
 	Leader    string `json:"leader,omitempty"` // Raft server ID of the coordinator that the sender knows
 	LastIndex uint64 `json:"last_index"`       // last index in the sender's log
-	Probe     bool   `json:"probe,omitempty"`  // only asking; no Raft messages follow
+	Probe     bool   `json:"probe,omitempty"`  // no Raft messages follow
 }
 
 const helloTimeout = 3 * time.Second
 
-// maxHelloSize is more than any node says of itself, in bytes.
+// maxHelloSize limits an encoded hello, in bytes.
 const maxHelloSize = 4 << 10
 
 // Host is the part of *p2p.Host that a voter uses.
@@ -44,20 +44,20 @@ type Host interface {
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 }
 
-// streamLayer carries Raft's connections over streams of the mesh. Addresses
-// are peer IDs: they stay what they are when the IP addresses change (S19).
+// streamLayer implements raft.StreamLayer over mesh streams. Addresses are peer IDs, so they survive changes of IP
+// address.
 type streamLayer struct {
 	host      Host
 	proto     protocol.ID
 	hello     func() hello
-	isAllowed func(peer.ID) bool // may this member speak Raft to us
+	isAllowed func(peer.ID) bool // whether a member may open Raft streams
 
 	accepted chan net.Conn
 	done     chan struct{}
 
 	mu     sync.Mutex
 	closed bool
-	conns  map[net.Conn]struct{} // raft forgets inbound ones at shutdown
+	conns  map[net.Conn]struct{} // Raft does not close inbound connections at shutdown
 }
 
 func newStreamLayer(host Host, proto protocol.ID, localHello func() hello, isAllowed func(peer.ID) bool) *streamLayer {
@@ -72,15 +72,14 @@ func newStreamLayer(host Host, proto protocol.ID, localHello func() hello, isAll
 	}
 }
 
-// listen begins to take streams. Called when Raft is there to answer them, so
-// that an answered hello means a live voter.
+// listen starts accepting streams. It is called once Raft runs, so that a hello response implies a live voter.
 func (l *streamLayer) listen() { l.host.Handle(l.proto, p2p.AccessMember, l.handle) }
 
-// handle takes a stream of another master. Raft believes whoever names a higher
-// term, so a worker that could speak to it would decide for the site.
+// handle accepts a stream from another master. Raft trusts any peer with a higher term, so a worker with access could
+// take over the site.
 func (l *streamLayer) handle(s network.Stream) {
 	if !l.isAllowed(s.Conn().RemotePeer()) {
-		_ = s.Reset() // refusing is all there is to do
+		_ = s.Reset() // nothing to do on error
 		return
 	}
 	conn, ok := l.track(s)
@@ -89,7 +88,7 @@ func (l *streamLayer) handle(s network.Stream) {
 	}
 	remote, err := conn.exchange(l.hello())
 	if err != nil || remote.Probe {
-		_ = conn.Close() // the other side sees the end, whatever Close says
+		_ = conn.Close() // the peer sees the close regardless
 		return
 	}
 	select {
@@ -109,7 +108,7 @@ func (l *streamLayer) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. It ends every connection too.
+// Close implements net.Listener. It also closes all connections.
 func (l *streamLayer) Close() error {
 	l.mu.Lock()
 	if !l.closed {
@@ -125,7 +124,7 @@ func (l *streamLayer) Close() error {
 	return nil
 }
 
-// track makes a connection that Close will end. A closed layer resets it.
+// track wraps s in a connection that Close will close. If the layer is already closed, it resets s.
 func (l *streamLayer) track(s network.Stream) (*streamConn, bool) {
 	conn := &streamConn{
 		HalfCloseConn: p2p.NewStreamConn(s),
@@ -136,7 +135,7 @@ func (l *streamLayer) track(s network.Stream) (*streamConn, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed {
-		_ = s.Reset() // nobody to tell
+		_ = s.Reset() // shutting down
 		return nil, false
 	}
 	l.conns[conn] = struct{}{}
@@ -149,12 +148,12 @@ func (l *streamLayer) untrack(c net.Conn) {
 	delete(l.conns, c)
 }
 
-// Addr implements net.Listener; raft takes it for its own address.
+// Addr implements net.Listener. Raft uses it as the local address.
 func (l *streamLayer) Addr() net.Addr { return p2p.PeerAddr(l.host.ID()) }
 
-// Dial implements raft.StreamLayer. The address of a voter that took its seat later is its whole server ID, and
-// nobody else answers there: what a node that lost its seat and took another one
-// acknowledges must not count for the old one (history S5).
+// Dial implements raft.StreamLayer. A voter that was added later uses its full server ID as its address, and Dial
+// requires exactly that server. Otherwise the acknowledgements of a node that was demoted and promoted again would be
+// credited to its old server.
 func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id, ok := PeerOf(raft.ServerID(address))
 	if !ok {
@@ -164,19 +163,19 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	defer cancel()
 	conn, remote, err := l.connect(ctx, id, false)
 	if err == nil && string(address) != id.String() && remote.Server != string(address) {
-		_ = conn.Close() // it is not who was called
+		_ = conn.Close() // wrong server
 		return nil, fmt.Errorf("dial voter %s: it answers with another storage", identity.ShortID(id))
 	}
 	return conn, err
 }
 
-// probe says hello to another voter and returns its answer.
+// probe exchanges hellos with another voter.
 func (l *streamLayer) probe(ctx context.Context, id peer.ID) (hello, error) {
 	conn, remote, err := l.connect(ctx, id, true)
 	if err != nil {
 		return hello{}, err
 	}
-	_ = conn.Close() // it has answered, and may have closed first
+	_ = conn.Close() // the peer may have closed first
 	return remote, nil
 }
 
@@ -193,7 +192,7 @@ func (l *streamLayer) connect(ctx context.Context, id peer.ID, probe bool) (net.
 	local.Probe = probe
 	remote, err := conn.exchange(local)
 	if err != nil {
-		_ = conn.Close() // the exchange's error says more
+		_ = conn.Close() // the exchange error is more useful
 		return nil, hello{}, fmt.Errorf("dial voter %s: %w", identity.ShortID(id), err)
 	}
 	return conn, remote, nil
@@ -235,8 +234,7 @@ func readHello(r *bufio.Reader) (hello, error) {
 func (c *streamConn) Read(p []byte) (int, error)  { return c.in.Read(p) }
 func (c *streamConn) Write(p []byte) (int, error) { return c.out.Write(p) }
 
-// Close ends both directions at once: raft closes a connection only when it is
-// done with it or has given up on it.
+// Close closes both directions. Raft closes a connection only when it no longer needs it.
 func (c *streamConn) Close() error {
 	c.layer.untrack(c)
 	return errors.Join(c.CloseWrite(), c.HalfCloseConn.Close())

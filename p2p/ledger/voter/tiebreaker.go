@@ -17,19 +17,19 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// WitnessFunc puts a question to the ballot of a third voter.
+// WitnessFunc sends a request to a tiebreaker's vote store.
 type WitnessFunc func(context.Context, witness.Request) (witness.Response, error)
 
-// Tiebreakers are the third voters of a site with two masters: what they promise lies with a witness (package witness). The
-// zero value has none.
+// Tiebreakers holds the virtual third voters of a two-master site. A witness stores their vote state (see package
+// witness). The zero value has none.
 type Tiebreakers struct {
 	mu        sync.Mutex
 	number    int
 	witnesses map[int]WitnessFunc
 }
 
-// Set has the third with this number vote beside two masters; 0 is for none. A ballot in another place is another voter,
-// and has a new number. The former one answers until Raft has let it go.
+// Set selects the tiebreaker with the given number; 0 means none. A moved vote state is a different voter and needs a
+// new number. The previous tiebreaker keeps responding until Raft has removed it.
 func (ts *Tiebreakers) Set(number int, query WitnessFunc) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -42,7 +42,7 @@ func (ts *Tiebreakers) Set(number int, query WitnessFunc) {
 	ts.witnesses[number] = query
 }
 
-// desiredID returns the third that is to vote, "" for none.
+// desiredID returns the server ID of the selected tiebreaker, or "".
 func (ts *Tiebreakers) desiredID() raft.ServerID {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
@@ -52,8 +52,8 @@ func (ts *Tiebreakers) desiredID() raft.ServerID {
 	return tiebreakerID(ts.number)
 }
 
-// witnessTimeout bounds one question to a ballot. Over a mobile network an answer takes most of a second. A candidate has time
-// for two questions.
+// witnessTimeout limits one witness request, which can take most of a second over a mobile network. A candidate has
+// time for two.
 const witnessTimeout = 1500 * time.Millisecond
 
 func (ts *Tiebreakers) query(ctx context.Context, number int, req witness.Request) (witness.Response, error) {
@@ -68,7 +68,7 @@ func (ts *Tiebreakers) query(ctx context.Context, number int, req witness.Reques
 	return query(ctx, req)
 }
 
-// No peer ID begins with tiebreakerPrefix, so [PeerOf] fails for a third.
+// No peer ID begins with tiebreakerPrefix, so [PeerOf] fails for a tiebreaker.
 const tiebreakerPrefix = "third/"
 
 func tiebreakerID(number int) raft.ServerID {
@@ -86,15 +86,15 @@ func isTiebreaker(s raft.Server) bool {
 	return ok
 }
 
-// candidateID is a voter's name on a ballot, never 0.
+// candidateID returns a voter's non-zero ID in the witness's vote state.
 func candidateID(id raft.ServerID) uint64 {
 	sum := sha256.Sum256([]byte(id))
 	return max(1, binary.BigEndian.Uint64(sum[:8]))
 }
 
-// tiebreaker answers Raft on this machine in the name of the third voter. What it says, a [witness.Proxy] decides. Raft has two
-// requests under way at most, a heartbeat and some entries, and each waits here until there is an answer: after an error
-// Raft would ask again at growing distances.
+// tiebreaker responds to the local Raft instance on behalf of the virtual third voter, as directed by a
+// [witness.Proxy]. Raft has at most two requests in flight, a heartbeat and a batch of entries. Each blocks until it
+// can be answered, because an error would make Raft back off.
 type tiebreaker struct {
 	id        raft.ServerID
 	number    int
@@ -103,14 +103,14 @@ type tiebreaker struct {
 
 	mu    sync.Mutex
 	proxy *witness.Proxy
-	term  uint64 // the newest in which this node led
+	term  uint64 // the latest term in which this node was leader
 }
 
 func newTiebreaker(t *transport, id raft.ServerID, number int) *tiebreaker {
 	return &tiebreaker{id: id, number: number, transport: t, proxy: witness.NewProxy(candidateID(t.self), t.peersCaughtUp)}
 }
 
-// run looks after the speaker, some times between two heartbeats.
+// run polls the proxy several times per heartbeat.
 func (tb *tiebreaker) run() {
 	tick := time.NewTicker(tb.transport.timing.HeartbeatTimeout / 20)
 	defer tick.Stop()
@@ -125,7 +125,7 @@ func (tb *tiebreaker) run() {
 	}
 }
 
-// poll has the speaker ask what it wants to know.
+// poll sends the proxy's next witness request, if one is due.
 func (tb *tiebreaker) poll() {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
@@ -140,15 +140,15 @@ func (tb *tiebreaker) poll() {
 	}
 }
 
-// syncProxy tells the speaker what Raft has. It returns false when this node does not lead in that term, or the ballot knows a
-// newer one.
+// syncProxy passes Raft's state to the proxy. It returns false if this node is not the leader in that term, or the
+// witness knows a newer term.
 func (tb *tiebreaker) syncProxy(term uint64) bool {
 	r, now := tb.transport.raft.Load(), time.Now()
 	if r == nil {
 		return false
 	}
 	last, committed := r.LastIndex(), r.CommitIndex()
-	// Asked afterwards: else these could be what another leader has sent meanwhile.
+	// Check leadership afterwards, or the indices could have come from another leader.
 	if !tb.transport.isLeaderWith(tb.id, term) || !tb.proxy.ObserveLeader(now, term, committed) {
 		return false
 	}
@@ -156,8 +156,8 @@ func (tb *tiebreaker) syncProxy(term uint64) bool {
 	return true
 }
 
-// needsEntry tells whether the speaker waits for an entry, and an idle ledger writes none. An entry shows that the other
-// master has everything again, or that it is away.
+// needsEntry reports whether the proxy waits for a log entry, which an idle ledger would never write. An entry reveals
+// whether the other master has caught up or is unreachable.
 func (tb *tiebreaker) needsEntry() bool {
 	r := tb.transport.raft.Load()
 	switch {
@@ -174,13 +174,13 @@ func (tb *tiebreaker) query(req witness.PendingRequest) {
 		resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
 		if err != nil {
 			tb.transport.log.Debug("the ballot does not answer", "op", string(req.Op), "error", err)
-			return // the speaker asks again
+			return // the proxy retries
 		}
 		req, more = tb.handleResponse(req, resp)
 	}
 }
 
-// handleResponse hands an answer of the ballot to the speaker, and returns what the speaker asks then.
+// handleResponse passes a witness response to the proxy and returns its next request, if any.
 func (tb *tiebreaker) handleResponse(req witness.PendingRequest, resp witness.Response) (next witness.PendingRequest, more bool) {
 	tb.mu.Lock()
 	before, first := tb.proxy.IsSolo(), tb.proxy.LastResponse().IsZero()
@@ -202,7 +202,7 @@ func (tb *tiebreaker) handleResponse(req witness.PendingRequest, resp witness.Re
 
 var errNotLeading = errors.New("this node leads no more, or Raft has let the third voter go")
 
-// waitForAck returns when the third voter has everything up to an entry, and may say so.
+// waitForAck blocks until the tiebreaker may acknowledge all entries up to last.
 func (tb *tiebreaker) waitForAck(term, last uint64) error {
 	for {
 		changed := tb.changed.Changed()
@@ -227,13 +227,13 @@ func (tb *tiebreaker) canAck(term, last uint64) bool {
 	return tb.syncProxy(term) && tb.proxy.HasLease(time.Now()) && tb.proxy.AckIndex() >= last
 }
 
-// requestVote asks for the vote of a term, or whether there would be one. Newest is the term of which Raft is to hear.
+// requestVote requests the tiebreaker's vote or pre-vote. newest is the term to report to Raft.
 func (tb *tiebreaker) requestVote(term uint64, pre bool) (granted bool, newest uint64, err error) {
 	tb.mu.Lock()
 	req := tb.proxy.Campaign(term, pre)
 	tb.mu.Unlock()
 	resp, err := tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
-	if err != nil { // it got lost, and Raft itself would ask again only after seconds
+	if err != nil { // retry now; Raft would wait for seconds
 		resp, err = tb.transport.witnesses.query(tb.transport.ctx, tb.number, req.Request)
 	}
 	if err != nil {
@@ -242,23 +242,24 @@ func (tb *tiebreaker) requestVote(term uint64, pre bool) (granted bool, newest u
 	tb.handleResponse(req, resp)
 	newest = max(term, resp.Term)
 	if pre && !resp.Granted && resp.Term >= term {
-		// Raft has not taken the term yet for which it would stand, and takes one only if it is above that.
+		// In a pre-vote, Raft adopts a term only if it is higher than the one that it proposed.
 		newest = resp.Term + 1
 	}
 	return resp.Granted, newest, nil
 }
 
-// isReady tells whether the third could vote now: its ballot has answered, and knows no newer term than this node.
+// isReady reports whether the tiebreaker could vote: the witness has responded recently and knows no newer term.
 func (tb *tiebreaker) isReady() bool {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()
 	return tb.proxy.Term() == tb.term && time.Since(tb.proxy.LastResponse()) < witnessSilenceTimeout
 }
 
-// witnessSilenceTimeout is after what time without an answer a ballot does not count. The speaker asks once a minute.
+// witnessSilenceTimeout is how long a witness may be silent before it is considered unreachable. The proxy queries it
+// once a minute.
 const witnessSilenceTimeout = 150 * time.Second
 
-// isSolo tells whether this node decides without the other master.
+// isSolo reports whether this node commits without the other master.
 func (tb *tiebreaker) isSolo() bool {
 	tb.mu.Lock()
 	defer tb.mu.Unlock()

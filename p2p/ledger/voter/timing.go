@@ -6,44 +6,40 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Timing holds the durations and thresholds of Raft; DefaultTiming has those of sites.
+// Timing holds Raft's durations and thresholds. [DefaultTiming] returns the production values.
 type Timing struct {
-	// HeartbeatTimeout: a voter that heard nothing from the coordinator for
-	// this long (drawn between once and twice) asks for a pre-vote. Raft sends
-	// a heartbeat at random between a tenth and a fifth of it.
+	// HeartbeatTimeout is how long a voter waits for the leader before it requests a pre-vote, randomized up to twice
+	// this. Raft sends heartbeats at random intervals between a tenth and a fifth of it.
 	HeartbeatTimeout time.Duration
-	// ElectionTimeout: a candidate without a majority tries again after once to
-	// twice this. Not below HeartbeatTimeout (a rule of hashicorp/raft).
+	// ElectionTimeout is how long a candidate waits before it retries, randomized up to twice this. hashicorp/raft
+	// requires at least HeartbeatTimeout.
 	ElectionTimeout time.Duration
-	// LeaderLeaseTimeout: a coordinator that did not reach a quorum for this long
-	// steps down. Below HeartbeatTimeout, so that the old one has stopped
-	// deciding before a new one can start.
+	// LeaderLeaseTimeout is how long a leader may be without quorum before it steps down. It is below HeartbeatTimeout,
+	// so that the old leader stops before a new one can start.
 	LeaderLeaseTimeout time.Duration
-	// CommitInterval: how often Raft itself tells voters, unasked, how far the
-	// log is committed (once to twice this). They hear it at once on the
-	// follower stream, so this is only the way for a stream that is broken.
+	// CommitInterval is how often an idle leader sends its commit index, randomized up to twice this. The follower
+	// stream reports commits immediately, so this is only a fallback.
 	CommitInterval time.Duration
-	// RPCTimeout bounds one Raft message and its answer.
+	// RPCTimeout limits one Raft RPC.
 	RPCTimeout time.Duration
 
-	// SnapshotInterval is how often Raft looks whether SnapshotThreshold
-	// commands have come since the last snapshot; TrailingLogs commands stay in
-	// its log then, for voters that were away for a moment.
+	// SnapshotInterval is how often Raft checks whether SnapshotThreshold entries have accumulated since the last
+	// snapshot. After a snapshot it keeps TrailingLogs entries for voters that were briefly offline.
 	SnapshotInterval  time.Duration
 	SnapshotThreshold uint64
 	TrailingLogs      uint64
 }
 
-// DefaultTiming suits a site: nodes are on LANs or behind ordinary Internet links, idle bytes cost money, and a new
-// coordinator within ten seconds is soon enough because nothing that runs depends on it.
+// DefaultTiming suits nodes on a LAN or on ordinary Internet links, where idle traffic costs money. Electing a
+// coordinator within ten seconds is fast enough, because running workloads do not depend on it.
 func DefaultTiming() Timing {
 	return Timing{
-		// 3 s: heartbeats each 0.3 to 0.6 s, about 2 per second and voter of
-		// some 60 bytes and as many of headers (see delta.go). The vote needs a
-		// majority that has lost the coordinator: 3 to 9 s, p95 about 8.
+		// 3 s gives a heartbeat every 0.3 to 0.6 s: about 2 per second and voter, each of about 60 bytes plus as much
+		// in headers (see delta.go). An election needs a majority that has lost the leader, which takes 3 to 9 s (p95
+		// about 8).
 		HeartbeatTimeout: 3 * time.Second,
 		ElectionTimeout:  3 * time.Second,
-		// Four heartbeats may get lost before a coordinator steps down.
+		// The leader steps down only after four lost heartbeats.
 		LeaderLeaseTimeout: 2500 * time.Millisecond,
 		CommitInterval:     5 * time.Second,
 		RPCTimeout:         3 * time.Second,
@@ -65,6 +61,6 @@ func (t Timing) raftConfig(self raft.ServerID) *raft.Config {
 	c.SnapshotThreshold = t.SnapshotThreshold
 	c.TrailingLogs = t.TrailingLogs
 	c.NoLegacyTelemetry = true
-	c.ShutdownOnRemove = false // only Close ends Raft: see doRequest
+	c.ShutdownOnRemove = false // only Close shuts Raft down; see doRequest
 	return c
 }

@@ -14,7 +14,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transport is Raft's. It answers itself for the third voter, which is no machine, and notes what the others answer.
+// transport wraps Raft's network transport. It responds locally for the tiebreaker, and tracks the progress of the
+// other voters.
 type transport struct {
 	*raft.NetworkTransport
 	self      raft.ServerID
@@ -23,23 +24,23 @@ type transport struct {
 	log       *slog.Logger
 	notify    func()
 
-	raft atomic.Pointer[client] // nil until it runs
+	raft atomic.Pointer[client] // nil until Raft runs
 	ctx  context.Context
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
-	writing atomic.Bool // an entry for the third
+	writing atomic.Bool // an appendBarrier is in flight
 
 	mu          sync.Mutex
 	tiebreakers map[raft.ServerID]*tiebreaker
 	progress    map[raft.ServerID]progress
 }
 
-// progress is what a voter said last to this node, which leads.
+// progress is a voter's replication state, as seen by the leader.
 type progress struct {
 	term        uint64
 	lastContact time.Time
-	matchIndex  uint64 // up to this entry it has all
+	matchIndex  uint64 // highest replicated index
 }
 
 func newTransport(inner *raft.NetworkTransport, cfg Config) *transport {
@@ -51,7 +52,8 @@ func newTransport(inner *raft.NetworkTransport, cfg Config) *transport {
 	return t
 }
 
-// shutdown is for when Raft owes nobody an answer any more. Raft ends after its requests have.
+// shutdown unblocks pending tiebreaker requests, which Raft's shutdown waits for. Call it once no client request is
+// outstanding.
 func (t *transport) shutdown() {
 	t.mu.Lock()
 	t.stop()
@@ -97,7 +99,8 @@ func (t *transport) AppendEntries(
 	return err
 }
 
-// InstallSnapshot implements [raft.Transport]. What a snapshot has counts already, so the third voter needs none of it.
+// InstallSnapshot implements [raft.Transport]. A snapshot holds only committed entries, so the tiebreaker needs none of
+// its data.
 func (t *transport) InstallSnapshot(
 	id raft.ServerID, to raft.ServerAddress, req *raft.InstallSnapshotRequest, a *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
@@ -138,7 +141,7 @@ func (t *transport) RequestPreVote(
 	return err
 }
 
-// isLeaderWith tells whether this node leads in a term, with that server.
+// isLeaderWith reports whether this node is the leader in term, with id in its configuration.
 func (t *transport) isLeaderWith(id raft.ServerID, term uint64) bool {
 	r := t.raft.Load()
 	leading := r != nil && r.isLeader() && r.CurrentTerm() == term
@@ -147,7 +150,7 @@ func (t *transport) isLeaderWith(id raft.ServerID, term uint64) bool {
 
 func (t *transport) servers() []raft.Server { return t.raft.Load().servers() }
 
-// recordRequest notes from when on a voter owes an answer, in a new term.
+// recordRequest starts a voter's silence timer at the first request of a term.
 func (t *transport) recordRequest(id raft.ServerID, term uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -164,7 +167,7 @@ func (t *transport) recordResponse(id raft.ServerID, term, last uint64) {
 	}
 }
 
-// peersCaughtUp tells whether the other masters that vote have nearly everything.
+// peersCaughtUp reports whether the other voting masters are responsive and within MaxLag.
 func (t *transport) peersCaughtUp() bool {
 	last := t.raft.Load().LastIndex()
 	peers := t.peerProgress()
@@ -172,8 +175,8 @@ func (t *transport) peersCaughtUp() bool {
 		!slices.ContainsFunc(peers, func(a progress) bool { return a.matchIndex+MaxLag < last })
 }
 
-// hasSilentPeer tells whether another master that votes owes an answer for longer than usual. That is well before this node
-// steps down, so the third voter can still take that one's place.
+// hasSilentPeer reports whether another voting master's response is overdue. That happens well before this node would
+// step down, so the tiebreaker can still take over that master's part in the quorum.
 func (t *transport) hasSilentPeer() bool {
 	silent := func(a progress) bool { return time.Since(a.lastContact) > t.timing.HeartbeatTimeout/4 }
 	return slices.ContainsFunc(t.peerProgress(), silent)
@@ -184,7 +187,7 @@ func (t *transport) isVotingPeer(s raft.Server) bool {
 	return s.Suffrage == raft.Voter && s.ID != t.self && !isTiebreaker(s)
 }
 
-// peerProgress returns what the other masters that vote answered last.
+// peerProgress returns the progress of the other voting masters.
 func (t *transport) peerProgress() (all []progress) {
 	servers := t.servers()
 	t.mu.Lock()
@@ -197,7 +200,7 @@ func (t *transport) peerProgress() (all []progress) {
 	return all
 }
 
-// successor returns the voter that has most of the log, and of those the one that answered last.
+// successor returns the voter with the longest log. The most recent contact breaks ties.
 func (t *transport) successor() (next raft.Server, ok bool) {
 	servers := t.servers()
 	t.mu.Lock()
@@ -213,19 +216,19 @@ func (t *transport) successor() (next raft.Server, ok bool) {
 	return next, ok
 }
 
-// appendBarrier has Raft write an entry that decides nothing, one at a time.
+// appendBarrier appends a no-op entry, unless one is already in flight.
 func (t *transport) appendBarrier() {
 	if t.writing.Swap(true) {
 		return
 	}
 	t.wg.Go(func() {
 		defer t.writing.Store(false)
-		// Without an entry the speaker learns nothing, and this is called again.
+		// On failure the proxy still needs an entry, so poll calls this again.
 		_, _ = doRequest(t.raft.Load(), func() raft.Future { return t.raft.Load().Barrier(t.timing.RPCTimeout) })
 	})
 }
 
-// isSolo tells whether this node decides without the other master.
+// isSolo reports whether this node commits without the other master.
 func (t *transport) isSolo() bool {
 	t.mu.Lock()
 	tiebreakers := slices.Collect(maps.Values(t.tiebreakers))

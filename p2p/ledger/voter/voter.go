@@ -18,13 +18,13 @@ import (
 )
 
 const (
-	// Dir is where a voter keeps its log and votes, in the directory of its ledger.
+	// Dir is the subdirectory of the ledger directory that holds the Raft state.
 	Dir = "raft"
 
 	logCacheSize = 128 // log entries kept in memory for voters that lag a little
 )
 
-// Voter is a master's part in Raft. All methods may be called at the same time.
+// Voter is a master's Raft node. It is safe for concurrent use.
 type Voter struct {
 	raft       *client
 	ready      chan struct{} // closed when raft is set
@@ -45,40 +45,40 @@ type Voter struct {
 	proposalLock chan struct{}
 }
 
-// ServerID names a voter together with its storage: one that lost its disk, and with it its votes, comes back as a
-// stranger (history S5).
+// ServerID returns the Raft server ID for a peer and its storage. A voter that lost its disk, and with it its votes,
+// returns as a new server.
 func ServerID(id peer.ID, incarnation string) raft.ServerID {
 	return raft.ServerID(id.String() + "/" + incarnation)
 }
 
-// PeerOf returns whose storage a server is; false for what is none.
+// PeerOf returns the peer ID in a server ID, or false if it has none.
 func PeerOf(id raft.ServerID) (peer.ID, bool) {
 	s, _, _ := strings.Cut(string(id), "/")
 	p, err := peer.Decode(s)
 	return p, err == nil
 }
 
-// Config is what a voter is made of.
+// Config configures a [Voter].
 type Config struct {
-	Dir            string // of the ledger
+	Dir            string // the ledger's directory
 	Host           Host
-	Protocol       protocol.ID // of Raft's streams: it names site and generation
+	Protocol       protocol.ID // includes the site and generation
 	Self           raft.ServerID
-	InitialServers []raft.Server      // the first configuration; none where the coordinator gives it
-	Fresh          bool               // it has not begun yet, as far as anybody knows
-	Replica        *replica.Replica   // to which decisions are applied
-	IsMaster       func(peer.ID) bool // a member that may speak Raft though the configuration lacks it
-	Tiebreakers    *Tiebreakers       // of the third voter beside two masters
+	InitialServers []raft.Server      // empty if the coordinator will send the configuration
+	Fresh          bool               // not known to have been bootstrapped
+	Replica        *replica.Replica   // receives committed commands
+	IsMaster       func(peer.ID) bool // admits Raft streams from masters not yet in the configuration
+	Tiebreakers    *Tiebreakers       // for two-master sites
 	Timing         Timing
 	Log            *slog.Logger
-	Changed        func() // the coordinator, or whom it hears, is another; must not block
+	Changed        func() // called when the leader or its contacts change; must not block
 
-	// Genesis returns the first command of a site, nil if it is there.
+	// Genesis returns the site's first command, or nil if it is already committed.
 	Genesis func() ([]byte, error)
 }
 
-// Open starts Raft. A voter that has voted before and finds its storage empty refuses, for it could vote twice: its error
-// is a [*durable.CorruptError].
+// Open starts Raft. If a voter that has run before finds its storage empty, it could vote twice, so Open returns a
+// [*durable.CorruptError].
 func Open(cfg Config) (_ *Voter, err error) {
 	logger := Logger(cfg.Log)
 	dir := filepath.Join(cfg.Dir, Dir)
@@ -111,7 +111,8 @@ func Open(cfg Config) (_ *Voter, err error) {
 		MaxPool: 2, // one for heartbeats, one for entries
 		Timeout: cfg.Timing.RPCTimeout,
 		Logger:  logger,
-		// The ledger decides one thing at a time, so there is nothing to send ahead, and each answer is seen.
+		// The ledger commits one proposal at a time, so pipelining gains nothing, and without it the transport sees
+		// every response.
 		MaxRPCsInFlight: 1,
 	}), cfg)
 	defer func() {
@@ -152,7 +153,7 @@ func (v *Voter) start() {
 	v.layer.listen()
 }
 
-// Close ends this voter's part, after what it was asked has an answer.
+// Close waits for outstanding requests and shuts Raft down.
 func (v *Voter) Close() error {
 	v.raft.close()
 	v.stop()
@@ -166,7 +167,7 @@ func (v *Voter) Close() error {
 	return errors.Join(err, v.transport.Close(), v.wal.Close())
 }
 
-// hello is what this voter says of itself to another one.
+// hello returns this voter's handshake message.
 func (v *Voter) hello() hello {
 	h := hello{Version: 1, Server: string(v.self)}
 	select {
@@ -179,10 +180,10 @@ func (v *Voter) hello() hello {
 	return h
 }
 
-// Self is this voter to Raft.
+// Self returns this voter's Raft server ID.
 func (v *Voter) Self() raft.ServerID { return v.self }
 
-// Err is what keeps Raft's term from being written to disk.
+// Err returns the error that prevents the Raft term from being saved, if any.
 func (v *Voter) Err() error { return v.stable.Err() }
 
 // Coordinator returns the leader that this voter knows.
@@ -191,11 +192,10 @@ func (v *Voter) Coordinator() (peer.ID, bool) {
 	return PeerOf(id)
 }
 
-// Servers are all that Raft counts with: the voters, and those that listen until they are some. The third voter of a site
-// with two masters is one of them, and no peer.
+// Servers returns the Raft configuration, including non-voters and any tiebreaker, which is not a peer.
 func (v *Voter) Servers() []raft.Server { return v.raft.servers() }
 
-// Tiebreakers are the numbers of the third voters among them, without one that has yet to get its vote.
+// Tiebreakers returns the numbers of the tiebreakers that are voters.
 func (v *Voter) Tiebreakers() (numbers []int) {
 	for _, s := range v.Servers() {
 		if number, ok := tiebreakerNumber(s.ID); ok && s.Suffrage == raft.Voter {
@@ -214,11 +214,11 @@ func findServer(servers []raft.Server, id peer.ID) (raft.Server, bool) {
 	return raft.Server{}, false
 }
 
-// InConfig tells whether the voters count on this one, as far as it knows.
+// InConfig reports whether this server is in its latest known Raft configuration.
 func (v *Voter) InConfig() bool { return hasServer(v.Servers(), v.self) }
 
-// IsSolo tells whether this voter decides without the other one of two masters.
+// IsSolo reports whether this voter commits without the other of two masters.
 func (v *Voter) IsSolo() bool { return v.transport.isSolo() }
 
-// IsLeaderless tells whether this voter has known no coordinator for longer than an election takes.
+// IsLeaderless reports whether this voter has known no leader for longer than an election takes.
 func (v *Voter) IsLeaderless() bool { return v.contacts.leaderlessFor() > 2*v.timing.HeartbeatTimeout }
