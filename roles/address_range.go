@@ -7,15 +7,15 @@ import (
 	"net/netip"
 )
 
-// errRangeExhausted says that a range has given all its addresses. They are never reused, so only
-// the operator can help.
+// errRangeExhausted means that all addresses of a range are allocated. They are never reused, so this needs user
+// intervention.
 var errRangeExhausted = errors.New("address range exhausted")
 
-// maxRangeBits is the longest prefix that may be a mesh range: 6 addresses.
+// maxRangeBits is the longest prefix allowed for a mesh range, which leaves 6 addresses.
 const maxRangeBits = 29
 
-// AddressAt returns address number n of a range. Numbers start at 1; the network and the broadcast address are
-// left out. A number that the range does not have is errRangeExhausted.
+// AddressAt returns the nth address of a range, counting from 1 and excluding the network and broadcast addresses. It
+// returns errRangeExhausted if n is too large.
 func AddressAt(r netip.Prefix, n uint64) (netip.Addr, error) {
 	if !r.IsValid() || !r.Addr().Is4() {
 		return netip.Addr{}, fmt.Errorf("address %d: range %s is not IPv4", n, formatRange(r))
@@ -33,7 +33,7 @@ func AddressAt(r netip.Prefix, n uint64) (netip.Addr, error) {
 	return netip.AddrFrom4(addr), nil
 }
 
-// AddressNumber returns which address of a range addr is, the reverse of AddressAt.
+// AddressNumber is the inverse of [AddressAt].
 func AddressNumber(r netip.Prefix, addr netip.Addr) (uint64, error) {
 	if !r.IsValid() || !r.Addr().Is4() || !r.Contains(addr) {
 		return 0, fmt.Errorf("address %s is not in %s", addr, formatRange(r))
@@ -58,8 +58,8 @@ func capacity(r netip.Prefix) uint64 {
 	return size - 2
 }
 
-// checkRange returns why a range cannot be the mesh range of a site with at least nodes nodes, or nil.
-// cluster are the networks of pods and services: a mesh that overlaps them cannot route to either.
+// checkRange returns an error if r cannot be the mesh range for the given number of nodes. cluster holds the pod and
+// service networks: with an overlap, routing would fail.
 func checkRange(r netip.Prefix, nodes int, cluster []netip.Prefix) error {
 	switch {
 	case !r.Addr().Is4():

@@ -11,7 +11,7 @@ var (
 	defaultServiceCIDR = netip.MustParsePrefix("10.43.0.0/16")
 )
 
-// KubernetesNetworks are those of pods and services, K3s's defaults where the policy has none.
+// KubernetesNetworks returns the pod and service networks, using K3s's defaults for unset ones.
 func (p Policy) KubernetesNetworks() []netip.Prefix {
 	if !p.Pods.IsValid() {
 		p.Pods = defaultPodCIDR
@@ -22,15 +22,15 @@ func (p Policy) KubernetesNetworks() []netip.Prefix {
 	return []netip.Prefix{p.Pods, p.Services}
 }
 
-// IsKubernetesAddr tells the addresses that are pods' or services' where there is a cluster: nothing else
-// can be reached there.
+// IsKubernetesAddr reports whether Kubernetes is enabled and address is in the pod or service network, where no other
+// host is reachable.
 func (p Policy) IsKubernetesAddr(address netip.Addr) bool {
 	return p.Kubernetes &&
 		slices.ContainsFunc(p.KubernetesNetworks(), func(n netip.Prefix) bool { return n.Contains(address) })
 }
 
-// FindNetworkConflict names the setting of K3s's whose network has one of the addresses, and that network: the machine with that
-// address would lose its connections once K3s runs. The flag is empty when there is none.
+// FindNetworkConflict returns an address that is in the pod or service network, with that network and its K3s flag. A
+// machine with that address would lose connectivity once K3s runs. The flag is empty if there is no conflict.
 func (p Policy) FindNetworkConflict(addresses []netip.Addr) (address netip.Addr, flag string, network netip.Prefix) {
 	if !p.Kubernetes {
 		return netip.Addr{}, "", netip.Prefix{}

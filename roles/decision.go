@@ -2,19 +2,19 @@ package roles
 
 import "fmt"
 
-// Decision is a change to the state of a site. Each says, under Requires, what must still hold when it commits; one
-// whose requirement fails changes nothing, which makes a second, a late or a stale proposal harmless. A ledger with
-// compare-and-set gets all of them at once when the transactions that carry plans compare and rewrite one common key
-// (the address counter serves): then only a plan made from the present state commits.
+// Decision is a change to a site's state. Each type documents its preconditions under "Requires". If one does not hold,
+// the decision changes nothing, so duplicate, late and stale proposals are harmless. The ledger enforces all
+// preconditions at once: every plan's transaction compares and rewrites the address counter, so only a plan that is
+// based on the current state commits.
 type Decision interface {
-	// Describe returns whom it concerns, "" for the site, and what it gives. Others are called as in s.
+	// Describe returns the affected node, or "" for the site, and a description that uses the node names in s.
 	Describe(s State) (NodeID, string)
-	// writes is what it means: the records that it writes, none if what it requires does not hold in s. The state is
-	// what the records say, so that what a plan builds on is what is read from the ledger afterwards.
+	// writes returns the records that the decision writes, or none if its preconditions do not hold in s. State is
+	// derived only from records, so a plan builds on exactly what is later read from the ledger.
 	writes(s State) []recordWrite
 }
 
-// Describe says a decision in a sentence, with the names that the nodes have in s.
+// Describe returns a one-line description of d, using the node names in s.
 func (s State) Describe(d Decision) string {
 	id, desc := d.Describe(s)
 	if id == "" {
@@ -23,8 +23,8 @@ func (s State) Describe(d Decision) string {
 	return fmt.Sprintf("%s: %s", s.DisplayName(id), desc)
 }
 
-// Apply returns the state after decisions, one after another; the given one is not changed. A decision about somebody
-// who is not a member, or was removed, changes nothing either.
+// Apply returns a copy of s with the decisions applied in order. A decision about a non-member or a removed member has
+// no effect.
 func Apply(s State, decisions ...Decision) State {
 	next := s.Clone()
 	for _, d := range decisions {
@@ -33,10 +33,10 @@ func Apply(s State, decisions ...Decision) State {
 	return next
 }
 
-// ApplyInPlace is Apply for one decision, on s itself.
+// ApplyInPlace applies one decision to s.
 func (s *State) ApplyInPlace(d Decision) { s.apply(d) }
 
-// apply returns the records that the decision has written.
+// apply applies d and returns the records that it wrote.
 func (s *State) apply(d Decision) []recordWrite {
 	records := d.writes(*s)
 	for _, w := range records {
@@ -46,18 +46,18 @@ func (s *State) apply(d Decision) []recordWrite {
 	return records
 }
 
-// recordWrite is a record that a decision writes: a pointer to it, or nil, which deletes it. A record that is deleted first
-// begins anew: the fields of newer versions that it had are not its successor's.
+// recordWrite is a write of one record: a pointer to the new value, or nil to delete it. Deleting a record before
+// rewriting it also drops the unknown fields that newer versions added.
 type recordWrite struct {
 	key    string
 	record any
 }
 
-// Mutation is a record that a plan changes.
+// Mutation is a change to one record.
 type Mutation struct {
 	Key   string
 	Value []byte // nil: the record is deleted
-	Index uint64 // of the one that it replaces, 0 for none
+	Index uint64 // index of the replaced record, or 0
 }
 
 // BuildMutations returns the records that decisions change, in the order in which they are first written.

@@ -6,11 +6,10 @@ import (
 	"strings"
 )
 
-// shortIDLength is the length up to which an ID is shown whole. Peer IDs are longer, and only their end tells them apart.
+// shortIDLength is how many trailing characters of an ID are displayed. Peer IDs share a common prefix.
 const shortIDLength = 8
 
-// DisplayName names a node in a sentence: its hostname, and as much of its ID as it takes to tell machines
-// of one hostname apart.
+// DisplayName returns a node's hostname with a short ID, which distinguishes machines with the same hostname.
 func DisplayName(hostname string, id NodeID) string {
 	short := string(id)
 	if len(short) > shortIDLength {
@@ -22,7 +21,7 @@ func DisplayName(hostname string, id NodeID) string {
 	return fmt.Sprintf("%s (%s)", hostname, short)
 }
 
-// SortedNames returns what each of all is called, sorted.
+// SortedNames returns the sorted names of all.
 func SortedNames[T any](all []T, name func(T) string) []string {
 	names := make([]string, len(all))
 	for i, one := range all {
@@ -32,7 +31,7 @@ func SortedNames[T any](all []T, name func(T) string) []string {
 	return names
 }
 
-// JoinNames writes "a, b and c".
+// JoinNames formats names as "a, b and c".
 func JoinNames(names []string) string {
 	switch last := len(names) - 1; last {
 	case -1:
@@ -44,7 +43,7 @@ func JoinNames(names []string) string {
 	}
 }
 
-// DisplayName names a node by its unique name when it has one.
+// DisplayName returns a node's assigned name, or else its hostname and short ID.
 func (s State) DisplayName(id NodeID) string {
 	if name := s.Names[id]; name != "" {
 		return name

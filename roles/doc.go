@@ -1,23 +1,23 @@
-// Package roles holds what a site decides: every kind of record that its ledger has, what they come to together (a
-// [State]), and what each decision requires and means. Who decides is package planner below it; those who only keep,
-// check or read decisions need not know it.
+// Package roles defines a site's replicated state: the kinds of ledger record, the [State] that they add up to, and the
+// preconditions and effects of each decision. The subpackage planner makes the decisions; code that only stores,
+// validates or reads them does not need it.
 //
-// It does no I/O, has no clock, no goroutine and no randomness, and imports nothing of Muster but the planner whose
-// record the site's target is.
+// The package is pure: it uses no I/O, clock, goroutines or randomness. Of Muster, it imports only roles/rollout and
+// api/condition.
 //
 // # Records
 //
-// The table of all kinds of records is in record_kinds.go: who may propose what, what must hold, and what it means to the
-// planner. [Proposal.Validate] is the coordinator's look at a transaction, [ReadState] what the decisions come to, and
-// [BuildMutations] turns a plan into records. A decision is nothing but the records that it writes, and a [State] nothing but
-// what the records say: what a plan builds on is therefore what is read from the ledger after it. What takes keys and
-// signatures comes in as [Verifier].
+// The table in record_kinds.go lists every kind of record with its authorization rule, validation and effect on the
+// State. [Proposal.Validate] checks a transaction on the coordinator, [ReadState] builds the State from the ledger, and
+// [BuildMutations] converts a plan into records. A decision is defined by the records that it writes, and a State is
+// derived only from records, so a plan builds on exactly what is later read from the ledger. Checks that need keys or
+// signatures are delegated to a [Verifier].
 //
 // # Decisions
 //
-// Every [Decision] names what must still hold when it commits. A ledger that checks this with compare-and-set makes a
-// duplicate, a late or a stale proposal change nothing. [Apply] is the meaning of a decision.
+// Every [Decision] has preconditions. The ledger enforces them with compare-and-set, so duplicate, late and stale
+// proposals change nothing. [Apply] computes a decision's effect.
 //
-// Every node, not just the coordinator, consults [CanStart] before it starts Kubernetes, and [MustWipe] before it joins
-// with data that it already holds.
+// Every node, not just the coordinator, calls [CanStart] before it starts Kubernetes, and [MustWipe] before it joins
+// with existing data.
 package roles

@@ -10,12 +10,12 @@ import (
 	"strings"
 )
 
-// maxUnknownFieldsSize bounds the fields of a record that this version does not know, in bytes. Whoever writes the record next
-// carries them along, so nobody could take them out again.
+// maxUnknownFieldsSize limits a record's unknown fields, in bytes. Every later write preserves them, so they could
+// never be removed.
 const maxUnknownFieldsSize = 1 << 10
 
-// encode returns a record of type T in the one form that the ledger keeps. The fields of from that T does not have, at
-// every depth, go with it: a newer version wrote them, and the node that changes another field must not undo that.
+// encode returns the canonical encoding of a record. It preserves the fields of from that T lacks, at every depth: a
+// newer version wrote them, and changing another field must not drop them.
 func encode[T any](value T, from []byte) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err != nil {
@@ -42,7 +42,7 @@ func encode[T any](value T, from []byte) ([]byte, error) {
 	return text, nil
 }
 
-// parseJSON returns a JSON text as maps, lists, strings and numbers as they are written; nil if it is no JSON.
+// parseJSON decodes text into generic values, with numbers kept verbatim. It returns nil for invalid JSON.
 func parseJSON(text []byte) any {
 	var tree any
 	d := json.NewDecoder(bytes.NewReader(text))
@@ -53,9 +53,9 @@ func parseJSON(text []byte) any {
 	return tree
 }
 
-// mergeUnknown adds to a value of type t, as JSON, what another one has in fields that t does not have. A known field that is
-// absent was cleared (omitempty) and stays away. So does one in another spelling, such as "Leases" for "leases":
-// encoding/json would read it, and nobody has judged it.
+// mergeUnknown copies the fields that type t lacks from one parsed JSON value to another. It does not restore a known
+// field that omitempty cleared. It also drops case variants of known fields, such as "Leases" for "leases", because
+// encoding/json would read them without their having been validated.
 func mergeUnknown(t reflect.Type, value, from any) {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -88,7 +88,7 @@ func mergeUnknownFields(t reflect.Type, value, from map[string]any) {
 			known[name] = field.Type
 		}
 	}
-	for name := range value { // a type that encodes itself may have others
+	for name := range value { // a custom marshaler may add fields
 		if known[name] == nil {
 			known[name] = reflect.TypeFor[any]()
 		}
@@ -105,7 +105,7 @@ func mergeUnknownFields(t reflect.Type, value, from map[string]any) {
 	}
 }
 
-// mergeUnknownItems does the same for the items of a list. An item may have moved, so it is found by what t knows of it.
+// mergeUnknownItems is mergeUnknown for list items. Items may have moved, so it matches them by their known fields.
 func mergeUnknownItems(t reflect.Type, value, from []any) {
 	if !slices.ContainsFunc(value, func(item any) bool { _, isObject := item.(map[string]any); return isObject }) {
 		return
@@ -127,8 +127,8 @@ func mergeUnknownItems(t reflect.Type, value, from []any) {
 	}
 }
 
-// canonicalJSON returns a parsed JSON value as text, with its fields in order.
+// canonicalJSON encodes a parsed JSON value with sorted keys.
 func canonicalJSON(value any) string {
-	text, _ := json.Marshal(value) // it was JSON before
+	text, _ := json.Marshal(value) // cannot fail for parsed JSON
 	return string(text)
 }

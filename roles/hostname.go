@@ -6,12 +6,12 @@ import (
 	"strings"
 )
 
-// MaxLabelLength is the length of a DNS label (RFC 1035), which a node's name has to be for the mesh DNS.
+// MaxLabelLength is the maximum length of a DNS label (RFC 1035). Node names must be labels for the mesh DNS.
 const MaxLabelLength = 63
 
 var labelPattern = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
 
-// IsLabel tells whether a name is one DNS label in lower case, as nodes' names are.
+// IsLabel reports whether name is a lower-case DNS label, as node names must be.
 func IsLabel(name string) bool { return labelPattern.MatchString(name) }
 
 // ToLabel returns the first label of a hostname with everything that DNS does not allow replaced or trimmed;
@@ -31,8 +31,8 @@ func ToLabel(hostname string) string {
 	return strings.Trim(clean[:min(len(clean), MaxLabelLength)], "-")
 }
 
-// IsNameTaken tells whether a member has a name. That of one that was removed is free again. That of a revoked
-// node stays taken until its Node object is deleted, so that the object never belongs to two identities.
+// IsNameTaken reports whether a name is in use. A removed member's name is free again. A revoked node's name stays
+// taken until its Node object is deleted, so that the object never belongs to two identities.
 func (s State) IsNameTaken(name string) bool {
 	if s.Policy.Kubernetes && slices.Contains(s.RevokedNames, name) {
 		return true

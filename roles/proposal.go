@@ -9,38 +9,37 @@ import (
 	"strings"
 )
 
-// Proposal is a transaction that somebody wants decided, as the coordinator judges it.
+// Proposal is the context in which the coordinator validates a transaction.
 type Proposal struct {
 	Author, Coordinator NodeID
-	// Before is what the transaction will be applied to. After is what comes of it; [Proposal.Validate] fills it in.
+	// Before is the state that the transaction applies to, and After the result. [Proposal.Validate] sets After.
 	Before, After View
 	Verifier      Verifier
 }
 
-// Verifier is what only somebody can tell who knows keys and signatures: the ledger.
+// Verifier performs the checks that need keys and signatures. Package ledger implements it.
 type Verifier interface {
-	// IsNodeID tells whether a text is a node's ID, in the one spelling that counts: another would be
-	// a second name for it.
+	// IsNodeID reports whether id is a peer ID in canonical form. Any other encoding would be an alias of the node.
 	IsNodeID(id NodeID) bool
-	// VerifyJoinRequest returns what a node said of itself when it enrolled, if the node has signed it.
+	// VerifyJoinRequest verifies that the node signed request, and returns the member record that it describes.
 	VerifyJoinRequest(id NodeID, request []byte) (MemberRecord, error)
-	// Recipients returns who can read a secret, sorted.
+	// Recipients returns the sorted recipients of a sealed secret.
 	Recipients(secret []byte) ([]NodeID, error)
-	// HasSignedMerge tells whether a node has signed the end of its site.
+	// HasSignedMerge reports whether e has a valid signature of the node.
 	HasSignedMerge(e Merge, id NodeID) bool
 	// HoldsLock reports whether d.Proof is valid for the node.
 	HoldsLock(id NodeID, d Disk) bool
 }
 
-// maxOwnRecordSize bounds what a node may write of itself, in bytes: whoever has the token can be many nodes, and a full
-// ledger decides nothing.
+// maxOwnRecordSize limits a record that a node writes about itself, in bytes. A token holder can create many nodes, and
+// a full ledger cannot commit.
 const maxOwnRecordSize = 2 * MaxJoinRequestSize
 
-// Validate returns the changes as they are to be committed, or why the author may not make them. after returns the ledger
-// with some changes.
+// Validate authorizes and validates changes, and returns them in the form to commit. after returns the state with the
+// given changes applied.
 //
-// The ledger keeps what was judged: Judge decodes every record and writes it anew before any rule looks at it. So a text
-// cannot hide anything from the rules, such as the same field in two spellings.
+// The ledger stores exactly what was validated: every record is decoded and re-encoded before any rule checks it. An
+// encoding therefore cannot hide anything from the rules, such as one field in two spellings.
 func (p Proposal) Validate(changes []Mutation, after func([]Mutation) View) ([]Mutation, error) {
 	if !IsMember(p.Before, p.Author) {
 		return nil, fmt.Errorf("%s is not a member of the site", p.Author)
@@ -64,9 +63,9 @@ func (p Proposal) Validate(changes []Mutation, after func([]Mutation) View) ([]M
 	return normalized, nil
 }
 
-// normalize returns a proposed record as the ledger keeps it. Fields that this version does not know are those of the author
-// where a master writes, or a node writes about itself. From anybody else the ones of the present record stay: they
-// cannot be judged, and everybody would carry them along.
+// normalize returns the canonical encoding of a proposed record. Unknown fields are taken from the proposal only if the
+// author is a master or writes its own record. Otherwise those of the current record are kept, because unknown fields
+// cannot be validated and every later write would preserve them.
 func (p Proposal) normalize(key string, text []byte) ([]byte, error) {
 	k, known := kindOf(key)
 	if !known {
@@ -88,7 +87,7 @@ func (p Proposal) checkKey(key string) error {
 	old, _ := p.Before.Get(key)
 	next, normalized := p.After.Get(key)
 	if !normalized && p.revokesNodeOf(key) {
-		k.proposer = byMaster // what a node was goes with it
+		k.proposer = byMaster // a revocation also deletes the node's records
 	}
 	if err := p.authorize(k.proposer, key, old, next); err != nil {
 		return err
@@ -105,7 +104,7 @@ func (p Proposal) checkKey(key string) error {
 	return k.check(p, old, next)
 }
 
-// authorize returns why the author may not change a record at all, or nil. next is the zero Entry when the record is deleted.
+// authorize returns an error if the author may not change the record. next is the zero Entry for a deletion.
 func (p Proposal) authorize(by proposer, key string, old, next Entry) error {
 	excludesCoordinator := by == byNobody || by == byMaster || by == byOwner
 	if p.Author == p.Coordinator && !excludesCoordinator {
@@ -158,7 +157,7 @@ func checkOwnRecordSize(e Entry) error {
 	return nil
 }
 
-// checkNotMerged refuses what a person wants of a site that is about to be gone: it would be lost.
+// checkNotMerged refuses user changes to a dissolved site, because they would be lost.
 func (p Proposal) checkNotMerged(k recordKind) error {
 	if (k.proposer != byMaster && k.proposer != byRequester) || k.key == KeyMerge {
 		return nil
@@ -174,14 +173,14 @@ func (p Proposal) isFromMaster() bool { return slices.Contains(Masters(p.Before)
 
 func (p Proposal) isFromCoordinator() bool { return p.Author == p.Coordinator }
 
-// writesKey tells whether the transaction writes a record.
+// writesKey reports whether the transaction sets key.
 func (p Proposal) writesKey(key string) bool {
 	old, _ := p.Before.Get(key)
 	next, exists := p.After.Get(key)
 	return exists && next.Index != old.Index
 }
 
-// revokesNodeOf tells whether the transaction throws out the node that a key is about.
+// revokesNodeOf reports whether the transaction revokes the node that key refers to.
 func (p Proposal) revokesNodeOf(key string) bool {
 	for _, prefix := range []string{PrefixMember, PrefixRole, PrefixName} {
 		if name, ok := strings.CutPrefix(key, prefix); ok {
@@ -191,7 +190,7 @@ func (p Proposal) revokesNodeOf(key string) bool {
 	return false
 }
 
-// checkNodeID refuses a record whose key names no node.
+// checkNodeID refuses a record whose key has no valid node ID.
 func (c change[T]) checkNodeID() error {
 	if !c.Verifier.IsNodeID(c.node) {
 		kind, _, _ := strings.Cut(c.key, "/")
@@ -200,7 +199,7 @@ func (c change[T]) checkNodeID() error {
 	return nil
 }
 
-// checkMembership refuses a record about somebody who will not be a member.
+// checkMembership refuses a record about a node that is not a member after the transaction.
 func (c change[T]) checkMembership() error {
 	if err := c.checkNodeID(); err != nil {
 		return err

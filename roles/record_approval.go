@@ -5,7 +5,7 @@ import (
 	"net/netip"
 )
 
-// PrefixApproval is where the site records which nodes are more than holders of its token.
+// PrefixApproval is the key prefix of the records of nodes that are trusted beyond holding the token.
 const PrefixApproval = "approval/"
 
 // ApprovalKey returns the key of a node's Approval.
@@ -47,7 +47,7 @@ func IsAutoApproved(v View, id NodeID) bool {
 }
 
 // IsReservedForApproved reports whether an address (see AddressAt) is in the last quarter of the mesh range. Addresses
-// are never reused, so token holders could otherwise use up the range for good.
+// are never reused, so token holders could otherwise exhaust the range permanently.
 func IsReservedForApproved(mesh netip.Prefix, number uint64) bool {
 	_, err := AddressAt(mesh, number+number/3)
 	return err != nil

@@ -5,26 +5,25 @@ import (
 	"net/netip"
 )
 
-// Records about what the site gives a member: an address, a name and a role.
+// Keys of the records that assign a member's address, name and role.
 const (
-	KeyCounter    = "counter" // of addresses
+	KeyCounter    = "counter" // the address counter
 	PrefixAddress = "address/"
 	PrefixName    = "name/"
 	PrefixRole    = "role/"
 )
 
-// AddressKey is where a node's Address lies.
+// AddressKey returns the key of a node's Address.
 func AddressKey(id NodeID) string { return PrefixAddress + string(id) }
 
-// NameKey is where a node's Name lies.
+// NameKey returns the key of a node's Name.
 func NameKey(id NodeID) string { return PrefixName + string(id) }
 
-// RoleKey is where a node's RoleRecord lies.
+// RoleKey returns the key of a node's RoleRecord.
 func RoleKey(id NodeID) string { return PrefixRole + string(id) }
 
-// Counter is where addresses come from: the number in the range of the next one. It only grows, so no address is
-// used twice. Every plan rewrites it, so that of two plans made from the same state only one can commit,
-// whatever they are about.
+// Counter holds the number of the next mesh address. It only increases, so no address is reused. Every plan rewrites
+// it, so of any two plans based on the same state only one can commit.
 type Counter struct {
 	Next uint64 `json:"next"`
 }
@@ -36,7 +35,7 @@ func checkCounter(c change[Counter]) error {
 	return nil
 }
 
-// nextAddressNumber is where the counter stands; a site without one begins with the first host of the range.
+// nextAddressNumber returns the counter's value, or 1 if there is no counter yet.
 func nextAddressNumber(v View) uint64 {
 	r, _, _ := Read[Counter](v, KeyCounter) // checked when it was proposed
 	return max(r.Value.Next, 1)
@@ -44,13 +43,13 @@ func nextAddressNumber(v View) uint64 {
 
 func loadCounter(s *State, _ Entry, r *Counter) { s.NextAddress = r.Next }
 
-// Address is a node's address in the mesh, for the life of the site.
+// Address is a node's permanent mesh address.
 type Address struct {
 	Addr netip.Addr `json:"addr"`
 }
 
-// checkAddress holds that addresses come from the counter, in the transaction that moves it, and that an identity keeps
-// the one that it has.
+// checkAddress requires that an address is allocated by advancing the counter in the same transaction, and never
+// changes.
 func checkAddress(c change[Address]) error {
 	if err := c.checkMembership(); err != nil {
 		return err
@@ -88,12 +87,12 @@ func checkAddress(c change[Address]) error {
 
 func loadAddress(s *State, e Entry, r *Address) { s.Addresses[e.Node()] = r.Addr }
 
-// AssignAddress gives a member its mesh address, for good.
-// Requires: the member has none, and NextAddress has not reached Counter.
+// AssignAddress gives a member its permanent mesh address. Requires: the member has none, and NextAddress is below
+// Counter.
 type AssignAddress struct {
 	ID   NodeID
 	Addr netip.Addr
-	// Counter is what NextAddress becomes, in the same transaction.
+	// Counter is the new NextAddress, written in the same transaction.
 	Counter uint64
 }
 
@@ -131,8 +130,7 @@ func loadName(s *State, e Entry, r *Name) {
 	s.Names[e.Node()] = r.Name
 }
 
-// AssignName gives a member its name, for good.
-// Requires: the member has none, and no member that was not removed has this one.
+// AssignName gives a member its permanent name. Requires: the member has none, and the name is not taken.
 type AssignName struct {
 	ID   NodeID
 	Name string
@@ -147,8 +145,8 @@ func (d AssignName) writes(s State) []recordWrite {
 	return []recordWrite{{NameKey(d.ID), &Name{Name: d.Name}}}
 }
 
-// AssignedName returns what the site calls a node, or called one that it has removed; "" if it never gave it a name. What
-// a node says of itself is another matter.
+// AssignedName returns the name that the site assigned to a current or removed node, or "". It may differ from the
+// hostname that the node reports.
 func AssignedName(v View, id NodeID) string {
 	if r, ok, err := Read[Name](v, NameKey(id)); err == nil && ok {
 		return r.Value.Name
@@ -157,7 +155,7 @@ func AssignedName(v View, id NodeID) string {
 	return r.Value.Name
 }
 
-// RoleRecord is what the planner made of a node, and why, with the node's RoleGeneration.
+// RoleRecord holds a node's role, the reason for it, and its RoleGeneration.
 type RoleRecord struct {
 	Role           Role   `json:"role"`
 	Reason         string `json:"reason,omitempty"`
@@ -165,9 +163,9 @@ type RoleRecord struct {
 	Cleared        int    `json:"cleared,omitempty"`
 }
 
-// RoleGeneration counts what a node was in the site: N grows whenever it is made master in place of worker, or the reverse, and
-// its Kubernetes data of before has to go. Cleared is the last one for which the masters have forgotten what the node
-// was (its Node, its node password, its etcd member), so that it may join as what it is.
+// RoleGeneration counts a node's role changes. N increases whenever the node is promoted, demoted or made to rejoin,
+// and must wipe its Kubernetes data. Cleared is the last generation for which the masters have deleted its old Node
+// object, node password and etcd member, so that it can join in its new role.
 type RoleGeneration struct{ N, Cleared int }
 
 // IsPending reports whether the current generation has not been cleared yet.
@@ -193,11 +191,12 @@ func loadRole(s *State, e Entry, r *RoleRecord) {
 	}
 }
 
-// AssignRole gives a member its role. The only role that ever changes is a master's: between master/clusterinit and
-// master/ha, when the epoch that it should have initialised is superseded, and from master to master/clusterinit, when
-// others can join what was the only one. Requires: the member's role is still From;
-// for a new master, that there are fewer than asked; for master/clusterinit, that nobody holds it and that the current
-// epoch, if there is one, is the member's to initialise.
+// AssignRole gives a member its role. It changes an existing role only among the master roles: between
+// master/clusterinit and master/ha when an epoch is superseded, and from master to master/clusterinit once other
+// masters can join.
+//
+// Requires: the member's role is still From. A new master needs an open slot. master/clusterinit must have no other
+// holder, and the member must be the init node of the current epoch, if there is one.
 type AssignRole struct {
 	ID     NodeID
 	From   Role
@@ -222,7 +221,7 @@ func (d AssignRole) writes(s State) []recordWrite {
 	}
 }
 
-// isPermitted checks what is required beside From.
+// isPermitted checks the preconditions other than From.
 func (d AssignRole) isPermitted(s State) bool {
 	inits := 0
 	for _, m := range s.ActiveMembers() {

@@ -7,37 +7,36 @@ import (
 	"time"
 )
 
-// KeyConfiguration is which configuration the machines of the site are to have.
+// KeyConfiguration is the key of the site's Configuration.
 const KeyConfiguration = "configuration"
 
-// Configuration names the two revisions of the site's configuration that the ledger holds, as a machine's disk holds two
-// images. Their texts are secrets ([SecretConfiguration], [SecretMasterConfiguration]).
+// Configuration describes the two revisions of the site configuration that the ledger holds, analogous to A/B images.
+// Their contents are secrets ([SecretConfiguration], [SecretMasterConfiguration]).
 type Configuration struct {
-	Slots map[string]Revision `json:"slots"` // by the letters of [ConfigurationSlots]
-	// Target is the slot whose revision every machine takes. Proved is the one that all have taken and stayed with, "" before
-	// there is one.
+	Slots map[string]Revision `json:"slots"` // keyed by [ConfigurationSlots]
+	// Target is the slot that all nodes should apply. LastGood is the slot that all nodes applied successfully, or "".
 	Target   string `json:"target"`
 	LastGood string `json:"last_good,omitempty"`
-	// InitialDigest is the digest of the worker part of what the machines had before the first revision. A machine with another
-	// file had its reasons, and keeps it.
+	// InitialDigest is the digest of the worker part of the nodes' configuration before the first revision. A node with
+	// a different file is assumed to differ on purpose, and keeps it.
 	InitialDigest string `json:"initial_digest,omitempty"`
-	// Canary is the machine that tries the target before all others, "" for any.
+	// Canary is the node that tries the target first, or "" for any.
 	Canary NodeID `json:"canary,omitempty"`
 }
 
 // ConfigurationSlots are the names of the two slots.
 var ConfigurationSlots = [2]string{"a", "b"}
 
-// Revision is a configuration that a person gave the site.
+// Revision is one configuration that a user applied to the site.
 type Revision struct {
-	// Number counts the site's revisions. A text that is given again is another revision: somebody wants it tried again.
+	// Number counts the site's revisions. Applying the same text again creates a new revision, which retries it.
 	Number    uint64    `json:"number"`
 	Digest    string    `json:"digest"` // SHA-256 of the text's worker part, in hexadecimal digits
 	Author    string    `json:"author"`
-	CreatedAt time.Time `json:"created_at"` // on the wall, for people
+	CreatedAt time.Time `json:"created_at"` // wall-clock time, for display only
 }
 
-// ID names a revision among all of its site.
+// ID returns an identifier that is unique within the site, or "" for the zero Revision.
 func (r Revision) ID() string {
 	if r.Number == 0 {
 		return ""
@@ -45,10 +44,10 @@ func (r Revision) ID() string {
 	return fmt.Sprintf("%d-%.12s", r.Number, r.Digest)
 }
 
-// TargetRevision is the revision that every machine takes, the zero value before anybody gave one.
+// TargetRevision returns the revision that all nodes should apply, or the zero value if there is none.
 func (c Configuration) TargetRevision() Revision { return c.Slots[c.Target] }
 
-// OtherSlot is the slot that does not hold the target.
+// OtherSlot returns the slot that does not hold the target.
 func (c Configuration) OtherSlot() string {
 	if c.Target == ConfigurationSlots[0] {
 		return ConfigurationSlots[1]
@@ -56,7 +55,7 @@ func (c Configuration) OtherSlot() string {
 	return ConfigurationSlots[0]
 }
 
-// maxAuthorLength bounds the name of who gave a revision, in bytes.
+// maxAuthorLength limits a revision's Author, in bytes.
 const maxAuthorLength = 128
 
 func checkConfiguration(c change[Configuration]) error {

@@ -7,19 +7,21 @@ import (
 	"strings"
 )
 
-// PrefixDisk is where the nodes keep the recovery keys of their disks, and the public keys of their locks.
+// PrefixDisk is the key prefix of the records that hold each node's disk recovery key and the public keys of its lock.
 const PrefixDisk = "disk/"
 
-// DiskKey is where a node's Disk lies.
+// DiskKey returns the key of a node's Disk.
 func DiskKey(id NodeID) string { return PrefixDisk + string(id) }
 
-// Disk is what the site knows of a node's encrypted disk. It stays when the node is gone: somebody may want its data then.
+// Disk describes a node's encrypted disk. The record outlives the node, because its data may still need to be
+// recovered.
 type Disk struct {
-	// RecoveryKey opens the disk. It is a text of age's, encrypted for the SSH keys of the machine's owners.
-	// It is written once.
+	// RecoveryKey unlocks the disk. It is age-encrypted text for the SSH keys of the machine's owners, and is written
+	// once.
 	RecoveryKey string `json:"recovery_key,omitempty"`
-	// SigningKey and SealingKey are the public keys by which other machines help the node to open the disk (PROTOCOL.md §28). They are
-	// no fact: a machine that has forgotten them would leave the node locked, and a locked node cannot say them again.
+	// SigningKey and SealingKey are the public keys that other machines use to help the node unlock its disk
+	// (PROTOCOL.md §28). They are not gossiped as a fact, because a locked node could not publish them again to a peer
+	// that has lost them.
 	SigningKey []byte `json:"signing_key,omitempty"`
 	SealingKey []byte `json:"sealing_key,omitempty"`
 	// Proof shows that the node holds the lock: the ECDSA signature of [Disk.ProofDigest] by SigningKey, as r and s of 32 bytes
@@ -32,11 +34,11 @@ func (d Disk) ProofDigest(id NodeID) [32]byte {
 	return sha256.Sum256(fmt.Appendf(nil, "muster disk owner v1 %s %x %x", id, d.SigningKey, d.SealingKey))
 }
 
-// MaxRecoveryKeySize is how long one may be, in bytes: enough for three RSA keys of 4096 bits, or 20 of Ed25519.
+// MaxRecoveryKeySize limits a recovery key, in bytes. It fits three 4096-bit RSA recipients or 20 Ed25519 recipients.
 const MaxRecoveryKeySize = maxOwnRecordSize - 512
 
-// maxDiskRecordsSize bounds all these records together, in bytes: whoever has the token can be many nodes, and a full ledger decides
-// nothing.
+// maxDiskRecordsSize limits the total size of all Disk records, in bytes. A token holder can create many nodes, and a
+// full ledger cannot commit.
 const maxDiskRecordsSize = 4 << 20
 
 func checkDisk(c change[Disk]) error {
@@ -46,7 +48,7 @@ func checkDisk(c change[Disk]) error {
 	if size := len(c.new.RecoveryKey); size > MaxRecoveryKeySize {
 		return fmt.Errorf("the recovery key has %d bytes, more than %d", size, MaxRecoveryKeySize)
 	}
-	// It is printed on people's terminals.
+	// The key is printed to terminals.
 	if strings.ContainsFunc(c.new.RecoveryKey, func(r rune) bool { return (r < ' ' || r > '~') && r != '\n' }) {
 		return errors.New("the recovery key is not what age writes")
 	}

@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// PrefixDNS is where names lie that people set.
+// PrefixDNS is the key prefix of user-defined DNS names.
 const PrefixDNS = "dns/"
 
-// DNSKey is where a name lies.
+// DNSKey returns the key of a name's DNS record.
 func DNSKey(name string) string { return PrefixDNS + name }
 
-// DNS is what a name in the mesh resolves to.
+// DNS holds the addresses that a mesh DNS name resolves to.
 type DNS struct {
 	A    []string `json:"a,omitempty"`
 	AAAA []string `json:"aaaa,omitempty"`
@@ -23,13 +23,13 @@ const (
 	maxDNSAnswers    = 32
 )
 
-// IsDNSName tells whether people may set a name: labels with dots between, of which the first of several may be "*".
+// IsDNSName reports whether name is valid for a DNS record: dot-separated labels, optionally with a leading "*.".
 func IsDNSName(name string) bool {
 	_, invalid := firstInvalidLabel(name)
 	return !invalid && len(name) <= maxDNSNameLength
 }
 
-// firstInvalidLabel returns the first label of a name that DNS does not allow there, if any.
+// firstInvalidLabel returns the first invalid label of name, if any.
 func firstInvalidLabel(name string) (first string, invalid bool) {
 	for i, part := range strings.Split(name, ".") {
 		wildcard := i == 0 && strings.HasPrefix(name, "*.")

@@ -7,23 +7,22 @@ import (
 	"slices"
 )
 
-// KeyEpoch is where the cluster epoch of Kubernetes lies.
+// KeyEpoch is the key of the Kubernetes cluster's Epoch.
 const KeyEpoch = "epoch"
 
-// Epoch is one attempt at a Kubernetes cluster, and its CA once it has come to be.
+// Epoch is one attempt to initialise a Kubernetes cluster, with its CA hash once it has succeeded.
 type Epoch struct {
 	N    int    `json:"n"` // counts from 1
 	Init NodeID `json:"init"`
-	// CAHash is committed by Init itself, by compare-and-set against this epoch. Empty: nobody but Init may start.
+	// CAHash is committed by Init, with compare-and-set against this epoch. While it is empty, only Init may start.
 	CAHash string `json:"ca_hash,omitempty"`
-	// Formed is set once all masters were Ready together. Only a recovery of the ledger takes it back,
-	// which leaves one of them.
+	// Formed is set once all masters were Ready together. Only a ledger recovery, which leaves one master, clears it.
 	Formed bool `json:"formed,omitempty"`
 }
 
 var caHashPattern = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
-// checkEpoch allows the steps in the life of a cluster epoch, and no other.
+// checkEpoch allows only valid epoch transitions.
 func checkEpoch(c change[Epoch]) error {
 	next, old := c.new, c.old
 	if !c.Verifier.IsNodeID(next.Init) {
@@ -66,8 +65,8 @@ func checkEpoch(c change[Epoch]) error {
 
 func loadEpoch(s *State, _ Entry, r *Epoch) { s.Epoch = r }
 
-// StartEpoch lets Init initialise a Kubernetes cluster. Supersedes is the epoch that is given up, 0 for the first.
-// Requires: the current epoch is Supersedes, has no CA hash, and N follows it.
+// StartEpoch lets Init initialise a Kubernetes cluster. Supersedes is the abandoned epoch, or 0 for the first.
+// Requires: the current epoch is Supersedes and has no CA hash, and N follows it.
 type StartEpoch struct {
 	N          int
 	Init       NodeID

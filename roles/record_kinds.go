@@ -9,8 +9,8 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// recordKinds is the table of all records: who may propose what, what must hold, and what it means to the planner. What is
-// not in it cannot be proposed. A State is read in this order: who is a member comes before who is one no more.
+// recordKinds lists every kind of record with its authorization rule, validation and effect on the State. Other keys
+// cannot be proposed. ReadState loads records in this order, so members must precede removals and revocations.
 var recordKinds = []recordKind{
 	{KeyGenesis, byNobody, permanent, handler[Genesis]{}}, // readSite reads it, and the policy
 	{KeyPolicy, byMaster, permanent, handler[Policy]{validate: checkPolicy}},
@@ -19,7 +19,7 @@ var recordKinds = []recordKind{
 	{KeyMerge, byMaster, permanent, handler[Merge]{validate: checkMerge}},
 	{PrefixMerged, byCoordinator, deletable, handler[Merge]{validate: checkMerged}},
 	{PrefixRecovery, byNobody, permanent, handler[json.RawMessage]{}},  // ledger.Recovery
-	{PrefixPromotion, byNobody, deletable, handler[json.RawMessage]{}}, // the coordinator's ledger adds them by itself
+	{PrefixPromotion, byNobody, deletable, handler[json.RawMessage]{}}, // added by the coordinator's ledger
 	{PrefixConfirmation, byMaster, permanent, handler[Confirmation]{validate: checkConfirmation}},
 	{KeySnapshotKey, byCoordinatorOrMaster, permanent, handler[SnapshotKey]{validate: checkSnapshotKey}},
 
@@ -49,19 +49,19 @@ var recordKinds = []recordKind{
 	{PrefixUser, byMaster, deletable, handler[User]{validate: checkUser}},
 }
 
-// recordKind is one line of the table.
+// recordKind is one row of recordKinds.
 type recordKind struct {
 	key       string // exact, or a prefix that ends in a slash
 	proposer  proposer
-	deletable bool // may be deleted, by the same
+	deletable bool // by the same proposer
 	recordHandler
 }
 
 const permanent, deletable = false, true
 
-// readLenient makes an entry part of a State, also one that a newer version has written in another way. If it is
-// about one node, the others are none the worse for it. Who is gone is so by the key alone. Addresses have to
-// be known, all of them.
+// readLenient loads an entry into s, and tolerates some records that a newer version encoded incompatibly. It skips an
+// unreadable per-node record, which does not affect other nodes. Removals and revocations need only their key. All
+// addresses must be readable.
 func (k recordKind) readLenient(s *State, e Entry) error {
 	err := k.read(s, e)
 	switch {
@@ -75,20 +75,20 @@ func (k recordKind) readLenient(s *State, e Entry) error {
 	return err
 }
 
-// proposer is who may change a kind of record.
+// proposer is the authorization rule for a kind of record.
 type proposer int
 
 const (
-	byNobody              proposer = iota // only the founding, or a recovery, writes it
-	byCoordinator                         // the planner, where it runs now
-	byMaster                              // an operator, through a master
+	byNobody              proposer = iota // written only by genesis or a recovery
+	byCoordinator                         // the planner, on the coordinator
+	byMaster                              // a user, through a master
 	byCoordinatorOrOwner                  // the coordinator; the node that the key names, once the record exists
 	byCoordinatorOrMaster                 // the coordinator or a master: secrets that all masters hold
 	byRequester                           // the coordinator, a master, or the node that the key names
 	byInitNode                            // the coordinator; the init node for its CA hash (see checkEpoch)
-	byAnyMember                           // any member, within what the record allows it (see checkRollout)
-	byVIPHolder                           // the coordinator; the holder, for what only it knows (see checkVIP)
-	byOwner                               // the node that the key names, and nobody else
+	byAnyMember                           // any member, as limited by checkRollout
+	byVIPHolder                           // the coordinator; the holder, to release it (see checkVIP)
+	byOwner                               // only the node that the key names
 )
 
 func kindOf(key string) (recordKind, bool) {
@@ -104,39 +104,37 @@ func kindOf(key string) (recordKind, bool) {
 	return recordKinds[i], true
 }
 
-// recordHandler is what can be done with a kind of record whatever its type; of is the only one.
+// recordHandler is the type-erased interface of handler.
 type recordHandler interface {
-	// normalize returns a proposed text as the ledger keeps it: what this version reads in it, and of fields that this
-	// version does not know those of newer.
+	// normalize returns the canonical encoding of the known fields in text plus the unknown fields in unknown.
 	normalize(text, unknown []byte) ([]byte, error)
-	// check returns why a record may not follow the old one, or nil.
+	// check returns an error if next may not replace old.
 	check(p Proposal, old, next Entry) error
-	// affectsState tells whether records of the kind are part of a State.
+	// affectsState reports whether records of this kind are part of a State.
 	affectsState() bool
-	// read makes an entry part of a State.
+	// read decodes an entry and loads it into s.
 	read(s *State, e Entry) error
-	// load does the same with a record that a decision writes, a pointer to it; nil deletes it.
+	// load loads a pointer to a decoded record into s. A nil value deletes the record.
 	load(s *State, e Entry, value any)
-	// encode returns such a record as it follows the one that v has. One that begins anew has nothing of that.
+	// encode encodes a record. It preserves the unknown fields of the current record in v, unless reset is set.
 	encode(v View, key string, value any, reset bool) ([]byte, error)
 }
 
-// handler is a record of type T.
+// handler implements recordHandler for records of type T.
 type handler[T any] struct {
-	// validate returns why a change is refused, or nil. It is nil itself where nobody may propose one.
+	// validate returns an error for an invalid change. It is nil for kinds that cannot be proposed.
 	validate func(change[T]) error
-	// loader makes the record part of a State, or takes it away where it is nil. It is nil itself where no
-	// planner asks for it.
+	// loader adds a record to a State, or deletes it if the record is nil. It is nil for kinds that no planner reads.
 	loader func(*State, Entry, *T)
 }
 
-// change is one record of a proposal.
+// change is the change to one record in a proposal.
 type change[T any] struct {
 	Proposal
 	key      string
-	node     NodeID // that the key names, if it names one
+	node     NodeID // the node in the key, if any
 	value    []byte
-	created  bool // there was no such record
+	created  bool // the record did not exist
 	old, new T
 }
 

@@ -9,40 +9,40 @@ import (
 	"unicode/utf8"
 )
 
-// Records about who belongs to the site.
+// Keys of the membership records.
 const (
-	// KeyEnrolment is by which of the site's tokens newcomers are let in.
+	// KeyEnrolment is the key of the Enrolment record, which identifies the token that new nodes need.
 	KeyEnrolment  = "enrolment"
 	PrefixMember  = "member/"
-	PrefixRemoved = "removed/" // nodes that are members no more
+	PrefixRemoved = "removed/" // former members
 	PrefixRevoked = "revoked/"
 )
 
-// MemberKey is where a node's MemberRecord lies.
+// MemberKey returns the key of a node's MemberRecord.
 func MemberKey(id NodeID) string { return PrefixMember + string(id) }
 
-// RemovedKey is where a node's Removed lies.
+// RemovedKey returns the key of a node's Removed record.
 func RemovedKey(id NodeID) string { return PrefixRemoved + string(id) }
 
-// RevokedKey is where a node's Revoked lies.
+// RevokedKey returns the key of a node's Revoked record.
 func RevokedKey(id NodeID) string { return PrefixRevoked + string(id) }
 
-// Member is a node that was let in.
+// Member is an enrolled node.
 type Member struct {
 	ID       NodeID `json:"id"`
 	Hostname string `json:"hostname"`
-	// StaticRole is the role that the node's own configuration asks for: None, Master or Worker.
+	// StaticRole is the role in the node's own configuration: None, Master or Worker.
 	StaticRole Role `json:"static_role,omitempty"`
 	// JoinIndex is the ledger index of the enrolment. Founders share one.
 	JoinIndex uint64 `json:"-"`
-	// Removed members stay listed, so that their addresses stay theirs. Nothing is decided about them.
+	// Removed members stay listed, so that their addresses are not reused. The planner ignores them.
 	Removed bool `json:"-"`
 	// Approved reports whether the member has an [Approval].
 	Approved bool `json:"-"`
 }
 
-// MemberRecord is a Member as it was let in. Request is what the node asked for, signed by itself; the other fields
-// repeat that for those who only read.
+// MemberRecord is the stored form of a Member. Request is the node's signed enrolment request; the other fields repeat
+// its contents for readers.
 type MemberRecord struct {
 	Member
 	Hardware       string `json:"hardware"`
@@ -50,7 +50,8 @@ type MemberRecord struct {
 	Request        []byte `json:"request"`
 }
 
-// MaxJoinRequestSize bounds a member's request, in bytes. It is kept for good, what a newer version adds included.
+// MaxJoinRequestSize limits a member's request, in bytes. The request is stored permanently, including fields of newer
+// versions.
 const MaxJoinRequestSize = 2 << 10
 
 func checkMember(c change[MemberRecord]) error {
@@ -86,14 +87,14 @@ func loadMember(s *State, e Entry, r *MemberRecord) {
 	s.Members = append(s.Members, member)
 }
 
-// Removed says that a node is no member any more. The record stays, and so does the node's address.
+// Removed marks a former member. The record and the node's address are kept permanently.
 type Removed struct {
 	Reason string `json:"reason"`
-	// Role is what it was, and RoleGeneration how often it had been made another thing; who was a master once
-	// keeps what masters know.
+	// Role and RoleGeneration are the node's last values. They reveal a former master, which still knows the masters'
+	// secrets.
 	Role           Role `json:"role,omitempty"`
 	RoleGeneration int  `json:"role_generation,omitempty"`
-	// Name is what the site called it, which others may be called by now.
+	// Name is the node's former name, which another node may have by now.
 	Name string `json:"name,omitempty"`
 }
 
@@ -115,26 +116,25 @@ func loadRemoved(s *State, e Entry, _ *Removed) {
 	removeFoundingMaster(s, id)
 }
 
-// removeFoundingMaster forgets that a node founded the site as a master. It may never have come to enrol itself.
+// removeFoundingMaster removes a node from the founding masters. It may never have enrolled.
 func removeFoundingMaster(s *State, id NodeID) {
 	s.FoundingMasters = slices.DeleteFunc(s.FoundingMasters, func(master NodeID) bool { return master == id })
 }
 
-// Revoked is a node that was thrown out for good. Hostname is what it was called, by which Kubernetes
-// knows it until Cleared.
+// Revoked marks a permanently revoked node. Hostname is the name of its Node object, which exists until Cleared is set.
 type Revoked struct {
 	Hostname string `json:"hostname,omitempty"`
 	Reason   string `json:"reason,omitempty"`
-	// Cleared: the cluster has forgotten it.
+	// Cleared is set once the node has been deleted from the cluster.
 	Cleared bool `json:"cleared,omitempty"`
 }
 
-// maxRevokedTextLength bounds what is said of a revoked node, in bytes.
+// maxRevokedTextLength limits the strings of a Revoked record, in bytes.
 const maxRevokedTextLength = 256
 
-// checkRevoked holds that a node is thrown out once and for good, together with the token that it knows: it could else
-// come back under another key (history S20). Nobody revokes the last master, nor itself. Afterwards the coordinator may
-// say that the cluster has forgotten it, and nothing else.
+// checkRevoked requires that a revocation is permanent and also rotates the token, because the node could otherwise
+// rejoin with another key. A node cannot revoke itself or the last master. Afterwards only the coordinator may change
+// the record, and only to set Cleared.
 func checkRevoked(c change[Revoked]) error {
 	if err := c.checkNodeID(); err != nil {
 		return err
@@ -172,13 +172,12 @@ func loadRevoked(s *State, e Entry, r *Revoked) {
 	}
 }
 
-// Enrolment says how often the site's token was replaced. The token itself is the secret SecretNetworkToken, written by
-// the same transaction.
+// Enrolment counts the rotations of the site's token. The same transaction writes the token to SecretNetworkToken.
 type Enrolment struct {
 	Epoch uint64 `json:"epoch"`
 }
 
-// checkEnrolment holds that an epoch follows the one before, and that no epoch begins without its token.
+// checkEnrolment requires that the epoch increases by one, together with a new token.
 func checkEnrolment(c change[Enrolment]) error {
 	switch {
 	case c.new.Epoch != c.old.Epoch+1:
@@ -189,26 +188,25 @@ func checkEnrolment(c change[Enrolment]) error {
 	return nil
 }
 
-// EnrolmentEpoch returns how often the site's token was replaced.
+// EnrolmentEpoch returns how often the site's token was rotated.
 func EnrolmentEpoch(v View) uint64 {
 	r, _, _ := Read[Enrolment](v, KeyEnrolment) // checked when it was proposed
 	return r.Value.Epoch
 }
 
-// IsRemoved tells whether a node was a member and is none any more.
+// IsRemoved reports whether a node was removed from the site.
 func IsRemoved(v View, id NodeID) bool {
 	_, removed := v.Get(RemovedKey(id))
 	return removed
 }
 
-// IsRevoked tells whether a node was thrown out.
+// IsRevoked reports whether a node was revoked.
 func IsRevoked(v View, id NodeID) bool {
 	_, revoked := v.Get(RevokedKey(id))
 	return revoked
 }
 
-// IsMember tells whether a node belongs to the site: it was let in, or founded it; and nobody has removed
-// or revoked it since.
+// IsMember reports whether a node enrolled in or founded the site, and has not been removed or revoked since.
 func IsMember(v View, id NodeID) bool {
 	if IsRemoved(v, id) || IsRevoked(v, id) {
 		return false

@@ -8,40 +8,40 @@ import (
 )
 
 const (
-	// KeyReplacement is the one change of members that is under way, so that there are never two.
+	// KeyReplacement is the key of the Replacement in progress. A single key ensures that there are never two.
 	KeyReplacement = "replacement"
-	PrefixRequest  = "request/" // what an operator, or the node itself, asks for a node
+	PrefixRequest  = "request/" // pending requests to remove or replace a node
 )
 
-// RequestKey is where what is asked for a node lies.
+// RequestKey returns the key of a node's RequestRecord.
 func RequestKey(id NodeID) string { return PrefixRequest + string(id) }
 
-// ReplacementStep is how far a replacement has come.
+// ReplacementStep is the phase of a replacement.
 type ReplacementStep string
 
 const (
-	StepRemove  ReplacementStep = "remove"  // a master takes the old node's etcd member and its Node away
-	StepRemoved ReplacementStep = "removed" // that is done: the place can be given on
+	StepRemove  ReplacementStep = "remove"  // a master deletes the old node's etcd member and Node object
+	StepRemoved ReplacementStep = "removed" // the role can be transferred
 	StepJoin    ReplacementStep = "join"    // the successor becomes a master
 )
 
-// Replacement is a change of members under way. There is one at a time. Each step is a compare-and-set, and the etcd
-// member is named by its ID, so that an executor who comes late removes nobody else (history S14).
+// Replacement is a membership change in progress. Only one runs at a time. Each step is a compare-and-set, and the etcd
+// member is identified by ID, so that a delayed executor cannot remove the wrong member.
 type Replacement struct {
-	// Old leaves its place. Member is its etcd member's ID in hexadecimal, "" when it is none.
+	// Old is the departing node. EtcdMember is its etcd member ID in hexadecimal, or "" if it has none.
 	Old        NodeID `json:"old"`
 	EtcdMember string `json:"etcd_member,omitempty"`
-	// Survivor goes on alone with etcd's data when it is not "": Old and it were all of etcd (history S16).
+	// Survivor, if set, continues as a single-member etcd cluster, because it and Old were the only voters.
 	Survivor NodeID `json:"survivor,omitempty"`
-	// Successor takes the place, "" when nobody does.
+	// Successor is the worker to promote, or "".
 	Successor NodeID          `json:"successor,omitempty"`
 	Step      ReplacementStep `json:"step"`
-	// Started says that a master takes Old out of the cluster: there is no way back. Until then the replacement may be
-	// called off, which deletes the record.
+	// Started means that a master has begun to remove Old from the cluster, which is irreversible. Until then the
+	// replacement can be cancelled, which deletes the record.
 	Started bool `json:"started,omitempty"`
-	// RemoveNode: Old is no member afterwards. Else it is a worker.
+	// RemoveNode removes Old from the site. Otherwise it becomes a worker.
 	RemoveNode bool `json:"remove_node,omitempty"`
-	// Request is the request that is answered, "" for a loss.
+	// Request is the request that caused the replacement, or "" for a lost master.
 	Request Request `json:"request,omitempty"`
 	Reason  string  `json:"reason"`
 }
@@ -53,12 +53,12 @@ const maxReasonLength = 512 // bytes
 
 var etcdMemberIDPattern = regexp.MustCompile(`^[0-9a-f]{1,16}$`)
 
-// checkReplacement allows the steps of a replacement in their order.
+// checkReplacement allows only valid replacement transitions.
 func checkReplacement(c change[Replacement]) error {
 	next, old := c.new, c.old
 	for _, id := range []NodeID{next.Old, next.Successor, next.Survivor} {
 		if id == "" && next.Old != "" {
-			continue // nobody takes the place, or goes on alone
+			continue // the successor and the survivor are optional
 		}
 		if !c.Verifier.IsNodeID(id) {
 			return fmt.Errorf("the replacement names %q, which is not a peer ID", string(id))
@@ -93,7 +93,7 @@ func (r Replacement) follows(old Replacement, created bool) bool {
 	case !slices.Contains(steps, r.Step):
 		return false
 	case created, old.Step == StepJoin && r.Old == old.Successor:
-		return true // where there is no cluster to be taken out of, several steps are one decision
+		return true // without a cluster, one transaction covers several steps
 	case r.Old != old.Old, r.RemoveNode != old.RemoveNode, old.Survivor != "" && r.Survivor != old.Survivor:
 		return false
 	}
@@ -107,18 +107,18 @@ func (r Replacement) follows(old Replacement, created bool) bool {
 
 func loadReplacement(s *State, _ Entry, r *Replacement) { s.Replacement = r }
 
-// Request is what somebody asks for a node.
+// Request is a requested membership change for a node.
 type Request string
 
 const (
-	// RequestLeave is a node's own wish, RequestRemove an operator's for a node that does not come back, and
-	// RequestReplace an operator's for a master: give its place to a worker now.
+	// RequestLeave comes from the node itself. A user issues RequestRemove for a node that will not return, and
+	// RequestReplace to replace a master with a worker immediately.
 	RequestLeave   Request = "leave"
 	RequestRemove  Request = "remove"
 	RequestReplace Request = "replace"
 )
 
-// RequestRecord is a Request on its way to the planner.
+// RequestRecord is a pending Request.
 type RequestRecord struct {
 	Action Request `json:"action"`
 }

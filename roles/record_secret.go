@@ -6,11 +6,11 @@ import (
 	"strings"
 )
 
-// PrefixSecret is where secrets lie, sealed to those who need them.
+// PrefixSecret is the key prefix of sealed secrets.
 const PrefixSecret = "secret/"
 
-// Sealed is a secret that only its recipients can read. It lists them, so that everybody can see whom it must be sealed
-// to anew.
+// Sealed is a secret that only its recipients can read. It lists them, so that any node can see when it must be sealed
+// again.
 type Sealed struct {
 	To   []string `json:"to"`  // peer IDs, sorted
 	Data []byte   `json:"age"` // age file, binary
@@ -22,23 +22,23 @@ const (
 	SecretAgentToken  = "agent-token"  // to every member
 	SecretKubeconfig  = "kubeconfig"   // the admin's, to masters
 
-	SecretVoteStateKey = "vote-state-key" // to masters: who has it may vote in the third member's name
-	SecretWitness      = "witness"        // to masters: the line of the policy's witness, including its pass
-	SecretSnapshotKey  = "snapshot-key"   // to masters and admins: it opens copies of the cluster's datastore
-	SecretNetworkToken = "network-token"  // to every member, once the first was replaced
+	SecretVoteStateKey = "vote-state-key" // to masters: authorizes votes on the tiebreaker's behalf
+	SecretWitness      = "witness"        // to masters: the witness connection string, including its pass
+	SecretSnapshotKey  = "snapshot-key"   // to masters and admins: decrypts datastore backups
+	SecretNetworkToken = "network-token"  // to every member, after the first rotation
 
 	// These two are followed by the name of a slot.
 	SecretConfiguration       = "configuration-"        // the worker part of the text, to every member
 	SecretMasterConfiguration = "master-configuration-" // the full text if it has more, to masters
 )
 
-// SecretKey is where a secret lies.
+// SecretKey returns the key of a secret.
 func SecretKey(name string) string { return PrefixSecret + name }
 
-// checkSecret holds that secrets of masters are sealed to masters only (a worker cannot make itself one), and
-// all to members only. Admins can read the snapshots' key, for the only master may be lost.
+// checkSecret requires that master secrets are sealed only to masters, so that a worker cannot escalate, and other
+// secrets only to members. Admins may also read the snapshot key, because the only master may be lost.
 func checkSecret(c change[Sealed]) error {
-	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // the rest numbers parts
+	name, _, _ := strings.Cut(strings.TrimPrefix(c.key, PrefixSecret), "/") // strip the part number
 	mastersOnly := slices.Contains([]string{
 		SecretServerToken, SecretKubeconfig, SecretVoteStateKey, SecretWitness, SecretSnapshotKey,
 		SecretMasterConfiguration + ConfigurationSlots[0], SecretMasterConfiguration + ConfigurationSlots[1],

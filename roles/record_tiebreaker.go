@@ -7,34 +7,35 @@ import (
 	"slices"
 )
 
-// KeyTiebreaker is where the vote of two masters lies that none of them has.
+// KeyTiebreaker is the key of a two-master site's Tiebreaker.
 const KeyTiebreaker = "tiebreaker"
 
-// Tiebreaker is a voter without data, beside two masters. It votes on the site's decisions and in the masters' etcd. What it
-// promised are some numbers (package p2p/witness), which a witness keeps, or one of the two masters.
+// Tiebreaker is the data-less third voter of a two-master site. It votes in the ledger and in etcd. Its vote state
+// (package p2p/witness) is stored on a witness or on one of the masters.
 type Tiebreaker struct {
-	// N counts from 1. In another place it is another voter: what the last one promised binds nobody any more. Without a
-	// keeper and a witness there is no third vote, and N was the last one's.
+	// N counts from 1. A tiebreaker with another store is a new voter, and is not bound by the votes of the previous
+	// one. If Witness and StoreNode are both empty, there is no tiebreaker and N is the last one's number.
 	N int `json:"n"`
-	// Witness is the line, without its pass, of the machine that keeps the promises; "" where StoreNode does, a master.
+	// Witness is the witness's connection string without its pass. It is empty if a master, StoreNode, stores the vote
+	// state.
 	Witness   string `json:"witness,omitempty"`
 	StoreNode NodeID `json:"store_node,omitempty"`
-	// Stored says that the ballots are there. Until then nobody counts with the vote.
+	// Stored is set once the vote state has been created. Until then the tiebreaker is not counted towards quorum.
 	Stored bool `json:"stored,omitempty"`
 	// EtcdMember is the voter's ID in etcd, in hexadecimal; "" until it is a member.
 	EtcdMember string `json:"etcd_member,omitempty"`
-	// PreviousMember is the member of etcd that the vote before this one was; "" once it is removed.
+	// PreviousMember is the previous tiebreaker's etcd member ID, until that member is removed.
 	PreviousMember string `json:"previous_member,omitempty"`
-	// Exposed is set when a former master knows the key of this vote's ballots. The next vote has a new key.
+	// Exposed is set if a former master knows the key to the vote state. The next tiebreaker gets a new key.
 	Exposed bool `json:"exposed,omitempty"`
 }
 
-// checkTiebreaker allows the steps in the life of a third vote.
+// checkTiebreaker allows only valid tiebreaker transitions.
 func checkTiebreaker(c change[Tiebreaker]) error {
 	next, old := c.new, c.old
 	unused := !next.Stored && next.EtcdMember == ""
 	switch {
-	case !c.created && next == Tiebreaker{N: old.N}: // there are more masters than two, or fewer
+	case !c.created && next == Tiebreaker{N: old.N}: // the site no longer has two masters
 		return nil
 	case next.StoreNode == "" && (witnessAddress(next.Witness) == "" || len(next.Witness) > maxWitnessSpecSize):
 		return errors.New("nobody keeps the third vote")
@@ -56,13 +57,13 @@ func checkTiebreaker(c change[Tiebreaker]) error {
 	return nil
 }
 
-// lastEtcdMember is the member of etcd that has to go before there is another third one.
+// lastEtcdMember returns the etcd member that must be removed before a new tiebreaker joins.
 func (t Tiebreaker) lastEtcdMember() string { return cmp.Or(t.EtcdMember, t.PreviousMember) }
 
 func loadTiebreaker(s *State, _ Entry, r *Tiebreaker) { s.Tiebreaker = r }
 
-// AssignTiebreaker gives two masters a third vote, in the place of the one that they had. Either a witness keeps it, or a
-// master. Requires: N follows it.
+// AssignTiebreaker creates or replaces the tiebreaker, stored on either a witness or a master. Requires: N follows the
+// current number.
 type AssignTiebreaker struct {
 	N         int
 	Witness   string
@@ -89,25 +90,25 @@ func (d AssignTiebreaker) writes(s State) []recordWrite {
 	}}}
 }
 
-// IsAssigned tells whether somebody keeps the vote, or is to keep it. Else there is none.
+// IsAssigned reports whether there is a tiebreaker with a designated store. t may be nil.
 func (t *Tiebreaker) IsAssigned() bool { return t != nil && (t.Witness != "" || t.StoreNode != "") }
 
-// NeedsTiebreaker tells whether a vote beside the masters' helps them: there are two, or one of three is to go until there
-// are two. A master that is left alone would only depend on who keeps the vote.
+// NeedsTiebreaker reports whether the site has two masters, or is scaling down from three. For a single master, a
+// tiebreaker would only add a dependency.
 func (s State) NeedsTiebreaker() bool {
 	masters := len(s.Masters())
 	return masters == 2 || (masters == 3 && s.Policy.MasterCount() < 3)
 }
 
-// IsWaitingForTiebreaker tells whether a master that begins anew may not join the etcd of the other one yet. Without a third
-// vote the loss of either one would stop all writes.
+// IsWaitingForTiebreaker reports whether a joining master must wait until the tiebreaker is an etcd member. Without it,
+// the loss of either master would block all writes.
 func (s State) IsWaitingForTiebreaker(id NodeID) bool {
 	joining := s.Roles[id].IsMaster() && s.RoleGenerations[id].IsPending()
 	pending := s.HasEtcd() && s.Tiebreaker.IsAssigned() && s.Tiebreaker.EtcdMember == ""
 	return joining && pending && len(s.Masters()) == 2
 }
 
-// TiebreakerVotes returns 1 where a third vote counts beside those of the masters, else 0.
+// TiebreakerVotes returns 1 if a tiebreaker votes, and otherwise 0.
 func (s State) TiebreakerVotes() int {
 	if s.Tiebreaker != nil && s.Tiebreaker.Stored {
 		return 1
@@ -115,5 +116,5 @@ func (s State) TiebreakerVotes() int {
 	return 0
 }
 
-// WitnessAddress returns where the witness of the third vote is, "" where a master keeps it.
+// WitnessAddress returns the witness's address, or "" if a master stores the vote state.
 func (t Tiebreaker) WitnessAddress() string { return witnessAddress(t.Witness) }

@@ -7,56 +7,57 @@ import (
 	"time"
 )
 
-// PrefixUser is where the people are that a site answers, by their keys.
+// PrefixUser is the key prefix of the remote users, who are identified by their keys.
 const PrefixUser = "user/"
 
-// UserKey is where the User lies that has a key.
+// UserKey returns the key of a User record.
 func UserKey(id NodeID) string { return PrefixUser + string(id) }
 
-// AccessLevel is what an operator may ask of the nodes of a site.
+// AccessLevel is a user's RBAC role.
 type AccessLevel string
 
 const (
-	LevelViewer   AccessLevel = "viewer"   // looks, and changes nothing
-	LevelOperator AccessLevel = "operator" // also keeps the site running: restarts, names, pauses
-	LevelAdmin    AccessLevel = "admin"    // also says who belongs to the site, and reads its secrets
+	LevelViewer   AccessLevel = "viewer"   // read-only access
+	LevelOperator AccessLevel = "operator" // also day-to-day operations: restarts, names, pauses
+	LevelAdmin    AccessLevel = "admin"    // also membership and secrets
 )
 
-// AccessLevels are all of them, each with what those before it may.
+// AccessLevels lists all levels in ascending order. Each includes the ones before it.
 var AccessLevels = []AccessLevel{LevelViewer, LevelOperator, LevelAdmin}
 
-// Includes tells whether who has r may do what takes need. What is no right includes nothing, and nothing includes it.
+// Includes reports whether r grants at least need. It is false if either level is invalid.
 func (r AccessLevel) Includes(need AccessLevel) bool {
 	minLevel := slices.Index(AccessLevels, need)
 	return minLevel >= 0 && slices.Index(AccessLevels, r) >= minLevel
 }
 
-// User is a person whom the site answers, from a machine that is no node and never has the token.
+// User grants remote access to a user on a machine that is not a node and never has the token.
 type User struct {
 	Name  string      `json:"name"`
 	Level AccessLevel `json:"level"`
-	// TTLSteps is for how long, in UserTTLStep. The coordinator counts it down on its own clock, and deletes the record
-	// when nothing is left: no wall clocks are compared. A change of coordinators costs a step at most.
+	// TTLSteps is the remaining lifetime in units of UserTTLStep. The coordinator counts it down on its own clock and
+	// deletes the record at zero, so no wall clocks are compared. A change of coordinator loses at most one step.
 	TTLSteps int `json:"ttl_steps"`
-	// AddedBy is the master that let the operator in.
+	// AddedBy is the master that added the user.
 	AddedBy NodeID `json:"added_by"`
 }
 
 const (
-	// UserTTLStep is small beside any end that a person has in mind, and a decision an hour costs a site nothing.
+	// UserTTLStep is small compared with any practical lifetime, and one commit per hour is negligible.
 	UserTTLStep = time.Hour
-	// MaxUserTTL is a year: a key that nobody needs any more ends by itself.
+	// MaxUserTTL is one year, so that forgotten keys expire.
 	MaxUserTTL = 366 * 24 * time.Hour
-	// MaxUsers bounds what is counted down in one transaction.
+	// MaxUsers is limited so that one transaction can count all users down.
 	MaxUsers = 64
 )
 
-// UserTTLSteps is what TTLSteps has to be for an operator to stay that long at least: the first step may be over at once.
+// UserTTLSteps returns the TTLSteps for a lifetime of at least ttl. It adds one step, because the first may elapse
+// immediately.
 func UserTTLSteps(ttl time.Duration) int {
 	return int((ttl+UserTTLStep-1)/UserTTLStep) + 1
 }
 
-// checkUser lets masters say who is an operator, and the coordinator count the time down.
+// checkUser lets masters manage users, and the coordinator count down their lifetimes.
 func checkUser(c change[User]) error {
 	if !c.Verifier.IsNodeID(c.node) {
 		return fmt.Errorf("%.64q is not the ID of an operator's key, as `muster login` prints it", string(c.node))
@@ -85,7 +86,7 @@ func checkUser(c change[User]) error {
 	return nil
 }
 
-// LookupUser returns the operator whose key that is, false for anybody else.
+// LookupUser returns the user with the given ID, or false if there is none.
 func LookupUser(v View, id NodeID) (User, bool) {
 	r, exists, err := Read[User](v, UserKey(id))
 	return r.Value, exists && err == nil

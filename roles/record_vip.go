@@ -6,28 +6,28 @@ import (
 	"slices"
 )
 
-// KeyVIP is who holds the virtual address.
+// KeyVIP is the key of the virtual IP lease.
 const KeyVIP = "vip"
 
-// VIPStatus is what became of a grant of the virtual address.
+// VIPStatus is the state of a virtual IP lease.
 type VIPStatus string
 
 const (
 	VIPHeld     VIPStatus = "held"
-	VIPRevoked  VIPStatus = "revoked"  // taken away; the address may still be on the holder's interface
-	VIPReleased VIPStatus = "released" // nobody has it, as the last holder has said
+	VIPRevoked  VIPStatus = "revoked"  // the address may still be on the holder's interface
+	VIPReleased VIPStatus = "released" // the last holder has confirmed that it removed the address
 )
 
-// VIP is the lease of the site's virtual address. Whoever holds it keeps the address for a bounded time after each
-// question to a majority that still shows this record. Holder is the last one while nobody holds the address.
+// VIP is the lease on the site's virtual IP. The holder keeps the address for a limited time after each quorum read
+// that still shows this record. While the lease is not held, Holder is the last holder.
 type VIP struct {
 	Holder NodeID    `json:"holder"`
 	Fence  uint64    `json:"fence"`
 	Status VIPStatus `json:"status"`
 }
 
-// checkVIP allows the steps in the life of a virtual address, and no other. That the coordinator waits between taking
-// it away and giving it to somebody else is beyond a rule: it is the planner's (planner.NextVIP).
+// checkVIP allows only valid lease transitions. It cannot enforce the delay between a revocation and the next grant;
+// planner.NextVIP does that.
 func checkVIP(c change[VIP]) error {
 	next, old := c.new, c.old
 	if !c.Verifier.IsNodeID(next.Holder) {
@@ -53,7 +53,7 @@ func checkVIP(c change[VIP]) error {
 		case next.Status == VIPRevoked && (!c.isFromCoordinator() || old.Status != VIPHeld):
 			return errors.New("only the coordinator may take the virtual address away, from who holds it")
 		case next.Status == VIPReleased && (c.Author != next.Holder || old.Status != VIPRevoked):
-			// A release that was still on its way could else end a grant that was renewed since.
+			// Otherwise a delayed release could cancel a lease that has since been renewed.
 			return errors.New("only who held the virtual address may say that it is put down, once it was taken away")
 		}
 		return nil

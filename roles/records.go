@@ -7,26 +7,26 @@ import (
 	"strings"
 )
 
-// View is the ledger at one moment; ledger.View is one.
+// View is an immutable snapshot of the ledger. decisions.View implements it.
 type View interface {
 	// Get returns the entry of a key, and false if there is none.
 	Get(key string) (Entry, bool)
 	// List returns the entries whose key begins with prefix, sorted by key.
 	List(prefix string) []Entry
-	// Genesis returns the record that the site was made of. It is asked for at every look at a peer, so it is decoded
-	// once; its lists are everybody's: never write into them.
+	// Genesis returns the site's genesis record. It is read on every peer check, so it is decoded only once. Its slices
+	// are shared and must not be modified.
 	Genesis() (Genesis, bool)
 }
 
 // Entry is one key of the ledger.
 type Entry struct {
 	Key    string
-	Value  []byte // shared with every other reader: never write into it
+	Value  []byte // shared; must not be modified
 	Index  uint64 // index of the last change
-	Author string // who proposed the last change: a peer ID in its binary form
+	Author string // binary peer ID of the last change's author
 }
 
-// Node returns the node that a key like "role/ID" is about, "" for a key that names none.
+// Node returns the node ID in a key like "role/ID", or "" if the key has none.
 func (e Entry) Node() NodeID {
 	_, name, _ := strings.Cut(e.Key, "/")
 	return NodeID(name)
@@ -35,8 +35,8 @@ func (e Entry) Node() NodeID {
 // recordVersion is written into every record as "version".
 const recordVersion = 1
 
-// Record is a typed record with what is needed to change it: its index for the comparison, and the text that it was read
-// from, which may have fields that this version does not know.
+// Record is a decoded record with what is needed to update it: its index for compare-and-set, and its original
+// encoding, which may have unknown fields.
 type Record[T any] struct {
 	Value T
 	Index uint64
@@ -63,8 +63,8 @@ func Decode[T any](e Entry) (Record[T], error) {
 	return r, nil
 }
 
-// All returns the records under a prefix whose keys name nodes, sorted by key. Records that cannot be decoded are left
-// out: they are checked when they are proposed, so only a newer version can have written them.
+// All iterates over the per-node records under a prefix, sorted by key. It skips records that cannot be decoded: they
+// were validated when proposed, so only a newer version can have written them.
 func All[T any](v View, prefix string) iter.Seq2[NodeID, T] {
 	return func(yield func(NodeID, T) bool) {
 		for _, e := range v.List(prefix) {
@@ -76,7 +76,7 @@ func All[T any](v View, prefix string) iter.Seq2[NodeID, T] {
 	}
 }
 
-// Encode returns the record as JSON, with the fields of a newer version that it was read with.
+// Encode returns the record as JSON, including any unknown fields that it was read with.
 func (r Record[T]) Encode() ([]byte, error) { return encode(r.Value, r.raw) }
 
 // EncodeRecord returns a new record as JSON.

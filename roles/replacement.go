@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// OpenReplacement begins a replacement, and answers the request for it if there is one.
-// Requires: no replacement is open but one whose successor is Old.
+// OpenReplacement starts a replacement and deletes the request for it, if any. Requires: no replacement is open, except
+// one whose successor is Old.
 type OpenReplacement struct{ Replacement }
 
 func (d OpenReplacement) Describe(s State) (NodeID, string) {
@@ -32,8 +32,8 @@ func (d OpenReplacement) writes(s State) []recordWrite {
 	return []recordWrite{{RequestKey(d.Old), nil}, {KeyReplacement, nil}, {KeyReplacement, &d.Replacement}}
 }
 
-// SetEtcdMember says which etcd member the old node is, when it came to be one after the replacement was planned, and who
-// goes on alone if only one other was. Requires: the replacement of Old is at StepRemove.
+// SetEtcdMember records the old node's etcd member if it joined after the replacement was planned, and the survivor if
+// etcd had only one other voter. Requires: the replacement of Old is at StepRemove.
 type SetEtcdMember struct {
 	Old        NodeID
 	EtcdMember string
@@ -53,9 +53,8 @@ func (d SetEtcdMember) writes(s State) []recordWrite {
 	return []recordWrite{{KeyReplacement, &r}}
 }
 
-// BeginRemoval says that a master now takes the old node out of the cluster. It comes before the first thing that
-// is done, so that a master which is late does nothing to a node that kept its place. Requires: the replacement of
-// Old is at StepRemove.
+// BeginRemoval records that a master starts to remove the old node from the cluster. It commits before any action, so
+// that a delayed master cannot act on a cancelled replacement. Requires: the replacement of Old is at StepRemove.
 type BeginRemoval struct{ Old NodeID }
 
 func (d BeginRemoval) Describe(State) (NodeID, string) { return d.Old, "is taken out of the cluster" }
@@ -69,9 +68,9 @@ func (d BeginRemoval) writes(s State) []recordWrite {
 	return []recordWrite{{KeyReplacement, &r}}
 }
 
-// CancelReplacement leaves the old node its place: without it the removal cannot go on, or something graver waits for
-// its end. What was asked stays asked. Requires: the replacement of Old is at StepRemove, the removal has not begun,
-// and nobody goes on alone.
+// CancelReplacement lets the old node keep its role, because the removal cannot proceed without it or a more urgent
+// replacement is waiting. The request, if any, stays pending. Requires: the replacement of Old is at StepRemove, has
+// not started, and has no survivor.
 type CancelReplacement struct{ Old NodeID }
 
 func (d CancelReplacement) Describe(State) (NodeID, string) { return d.Old, "keeps its place" }
@@ -88,8 +87,8 @@ func (d CancelReplacement) writes(s State) []recordWrite {
 	return records
 }
 
-// AdvanceReplacement says that the old node is out of the cluster.
-// Requires: the replacement of Old is at StepRemove.
+// AdvanceReplacement records that the old node has been removed from the cluster. Requires: the replacement of Old is
+// at StepRemove.
 type AdvanceReplacement struct{ Old NodeID }
 
 func (d AdvanceReplacement) Describe(State) (NodeID, string) { return d.Old, "is out of the cluster" }
@@ -103,9 +102,9 @@ func (d AdvanceReplacement) writes(s State) []recordWrite {
 	return []recordWrite{{KeyReplacement, &r}}
 }
 
-// TransferRole makes the old node a worker, or no member, and the successor a master, at once. An old node that is its own
-// successor keeps its place, and begins it anew.
-// Requires: the replacement of Old is at StepRemoved, and another successor is a worker.
+// TransferRole atomically demotes or removes the old node and promotes the successor. If the old node is its own
+// successor, it keeps its role and rejoins. Requires: the replacement of Old is at StepRemoved, and any other successor
+// is a worker.
 type TransferRole struct {
 	Old, Successor NodeID
 	RemoveNode     bool
@@ -156,13 +155,13 @@ func (d TransferRole) writes(s State) []recordWrite {
 		Old: d.Old, EtcdMember: r.EtcdMember, Survivor: r.Survivor, Successor: d.Successor,
 		Step: StepJoin, RemoveNode: d.RemoveNode, Reason: d.Reason,
 	}
-	// Begin the record anew. A newer version may have added fields about the old place, which say nothing of the new one.
+	// Recreate the record. Fields that a newer version added describe the old master, not the successor.
 	return append(records, s.roleChange(d.Successor, MasterHA, d.Reason), recordWrite{KeyReplacement, nil},
 		recordWrite{KeyReplacement, &joins})
 }
 
-// RejoinMaster has a master keep its place and lose its copy of Kubernetes's data, which is damaged. It wipes what is left,
-// the masters forget what it was in the cluster, and it joins. Requires: it is a master, and does not leave its place.
+// RejoinMaster makes a master with a corrupt datastore wipe its Kubernetes data and rejoin in the same role, once the
+// masters have deleted it from the cluster. Requires: it is a master and is not being replaced.
 type RejoinMaster struct {
 	ID     NodeID
 	Reason string
@@ -179,8 +178,7 @@ func (d RejoinMaster) writes(s State) []recordWrite {
 	return []recordWrite{s.roleChange(d.ID, s.Roles[d.ID], d.Reason)}
 }
 
-// CloseReplacement ends a replacement.
-// Requires: it is that of Old, and at StepJoin.
+// CloseReplacement completes a replacement. Requires: the replacement of Old is at StepJoin.
 type CloseReplacement struct{ Old NodeID }
 
 func (d CloseReplacement) Describe(State) (NodeID, string) { return d.Old, "replacement finished" }
@@ -192,8 +190,8 @@ func (d CloseReplacement) writes(s State) []recordWrite {
 	return []recordWrite{{KeyReplacement, nil}}
 }
 
-// Promote makes a worker a master where there are fewer than asked.
-// Requires: it is a worker, a place is open, and nobody is replaced.
+// Promote promotes a worker to fill an open master slot. Requires: it is a worker, a slot is open, and no replacement
+// is in progress.
 type Promote struct {
 	ID     NodeID
 	Reason string
@@ -215,13 +213,13 @@ func (s State) canPromote(id, leaving NodeID) bool {
 	return s.IsMember(id) && s.Roles[id] == Worker && s.countMastersExcept(leaving) < s.Policy.MasterCount()
 }
 
-// DropRequest takes back a request that has nothing left to ask.
+// DropRequest deletes an obsolete request.
 type DropRequest struct{ ID NodeID }
 
 func (d DropRequest) Describe(State) (NodeID, string) { return d.ID, "request answered" }
 func (d DropRequest) writes(State) []recordWrite      { return []recordWrite{{RequestKey(d.ID), nil}} }
 
-// describeSurvivor is what is said of a survivor, "" for none.
+// describeSurvivor returns the description suffix for a survivor, or "" for none.
 func describeSurvivor(s State, survivor NodeID) string {
 	if survivor == "" {
 		return ""
@@ -237,18 +235,18 @@ func (s State) replacementAt(old NodeID, at ReplacementStep) (Replacement, bool)
 	return *s.Replacement, true
 }
 
-// roleChange is the record of a node that begins another tenure.
+// roleChange returns the role record that starts a node's next role generation.
 func (s State) roleChange(id NodeID, role Role, reason string) recordWrite {
 	generation := s.nextRoleGeneration(id)
 	return recordWrite{RoleKey(id), &RoleRecord{Role: role, Reason: reason, RoleGeneration: generation.N, Cleared: generation.Cleared}}
 }
 
-// countMastersExcept counts the masters without one, "" for all.
+// countMastersExcept returns the number of masters other than id, which may be empty.
 func (s State) countMastersExcept(id NodeID) int {
 	return len(slices.DeleteFunc(s.Masters(), func(master NodeID) bool { return master == id }))
 }
 
-// nextRoleGeneration counts. Where there is no cluster yet, nothing is to be forgotten.
+// nextRoleGeneration returns a node's next role generation. It is already cleared if there is no cluster yet.
 func (s State) nextRoleGeneration(id NodeID) RoleGeneration {
 	generation := s.RoleGenerations[id]
 	generation.N++
@@ -258,19 +256,19 @@ func (s State) nextRoleGeneration(id NodeID) RoleGeneration {
 	return generation
 }
 
-// IsFormed tells whether the loss of a master is somebody's loss. A site without Kubernetes has nothing to form.
+// IsFormed reports whether the control plane has formed and may hold user data. It is true for a site without
+// Kubernetes.
 func (s State) IsFormed() bool {
 	return !s.Policy.Kubernetes || (s.Epoch != nil && s.Epoch.Formed)
 }
 
-// UsesEtcd tells whether the masters keep Kubernetes's data among themselves, or are about to.
+// UsesEtcd reports whether the masters use embedded etcd, or will once the cluster is initialised.
 func (s State) UsesEtcd() bool { return s.Policy.UsesEtcd() && !s.IsMigratingToEtcd() }
 
-// HasEtcd tells whether the masters are members of one etcd.
+// HasEtcd reports whether an etcd cluster has been initialised.
 func (s State) HasEtcd() bool { return s.UsesEtcd() && s.CAHash() != "" }
 
-// IsMigratingToEtcd tells whether the only master, who began without HA, has yet to turn its datastore into an etcd that
-// others can join.
+// IsMigratingToEtcd reports whether the only master of a formerly non-HA site has yet to migrate from SQLite to etcd.
 func (s State) IsMigratingToEtcd() bool {
 	return s.Policy.UsesEtcd() && slices.ContainsFunc(s.Masters(), func(id NodeID) bool { return s.Roles[id] == Master })
 }

@@ -2,10 +2,10 @@ package roles
 
 import "github.com/muster-edge/muster/api/condition"
 
-// CanStart reports whether a node may start Kubernetes in its role, and if not, what it waits for. It reads
-// decisions only, so a node asks it of its own copy: an old copy can say no for too long, but never yes too early,
-// except to the init master of an epoch that was superseded meanwhile. That one's CA hash is then refused, and it
-// wipes (see MustWipe).
+// CanStart reports whether a node may start Kubernetes in its role, and if not, what it waits for. It reads only
+// committed state, so a node can call it on its own replica. A stale replica may delay a start but never allows one too
+// early, except on the init master of a superseded epoch. That master's CA hash is then refused, and it wipes its data
+// (see MustWipe).
 func CanStart(s State, id NodeID) (bool, condition.Condition) {
 	m, known := s.Member(id)
 	role := s.Roles[id]
@@ -35,7 +35,7 @@ func CanStart(s State, id NodeID) (bool, condition.Condition) {
 	initialises := s.Epoch.Init == id
 	generation := s.RoleGenerations[id]
 	switch {
-	case generation.IsPending() && !(s.Restore.InProgress() && s.Restore.Node == id): // that one joins nobody
+	case generation.IsPending() && !(s.Restore.InProgress() && s.Restore.Node == id): // the restoring master joins no cluster
 		return false, condition.ClusterCleanupPending.New("role", role)
 	case s.Epoch.CAHash != "" && (role == MasterHA || role == Worker):
 		return true, condition.Condition{}

@@ -12,7 +12,7 @@ import (
 // NodeID is a node's libp2p peer ID, opaque here.
 type NodeID string
 
-// Role is what a node is in the Kubernetes cluster. The names are Kairos's, which cloud-configs already use.
+// Role is a node's role in the Kubernetes cluster. The names are Kairos's, which cloud-configs already use.
 type Role string
 
 const (
@@ -26,52 +26,54 @@ const (
 // IsMaster reports whether r is one of the master roles.
 func (r Role) IsMaster() bool { return r == MasterInit || r == MasterHA || r == Master }
 
-// Health is what the observer knows about one member: what it saw itself, and the member's newest facts.
+// Health is an observer's view of one member: its own observations and the member's latest facts.
 type Health struct {
-	// Alive is the verdict of gossip. AliveFor or DeadFor says for how long the observer has seen it so, on its own
-	// monotonic clock. Whoever has taken office counts anew from then, also for a member that it has not heard yet.
+	// Alive is the liveness according to gossip. AliveFor or DeadFor is how long the observer has seen that state, on
+	// its monotonic clock. A new coordinator restarts these timers, even for members that it has not heard from yet.
 	Alive             bool
 	AliveFor, DeadFor time.Duration
 
-	// K8sReady is the member's own verdict that Kubernetes is Ready in its role, and CAHash the cluster that it runs.
+	// K8sReady is the member's report that Kubernetes is Ready in its role. CAHash identifies the cluster that it runs.
 	K8sReady bool
 	CAHash   string
 
-	// EtcdMember is the member's ID in etcd, "" when no live master's etcd lists it (or listed it, when none answers
-	// any more). EtcdLearner: it does not vote there yet. EtcdVoters is how many voters its own etcd last listed, 0 for
-	// a member that never had any. EtcdServing: its own etcd answers and has a leader. EtcdDead: that of every other
-	// live master cannot reach it, which the observer has seen for EtcdDeadFor. EtcdPeersDownFor is for how long it has
-	// seen no other live master's etcd answer.
+	// The member's state in etcd:
+	//   - EtcdMember is its member ID, or "" if no live master lists it. If no etcd responds, the last listing applies.
+	//   - EtcdLearner means that it does not vote yet.
+	//   - EtcdVoters is how many voters its own etcd last listed, or 0 if it never listed any.
+	//   - EtcdServing means that its own etcd responds and has a leader.
+	//   - EtcdDead means that no other live master's etcd can reach it, which the observer has seen for EtcdDeadFor.
+	//   - EtcdPeersDownFor is how long the observer has seen no other live master's etcd respond.
 	EtcdMember            string
 	EtcdLearner           bool
 	EtcdVoters            int
 	EtcdServing, EtcdDead bool
 	EtcdDeadFor           time.Duration
 	EtcdPeersDownFor      time.Duration
-	// HoldsLease says that the member restarts, or may at any moment, and so will be back (history S15).
+	// HoldsLease means that the member holds a restart lease, and so is expected to return.
 	HoldsLease bool
-	// Voter says that the member is a voter of the ledger. Only the coordinator knows.
+	// Voter means that the member is a ledger voter. Only the coordinator knows this.
 	Voter bool
-	// Stopped says that Kubernetes does not run on the member, in its own words.
+	// Stopped means that the member reports K3s as stopped.
 	Stopped bool
-	// Corrupt says that the member's copy of Kubernetes's data is: as a master it starts again only without it.
+	// Corrupt means that the member's datastore is corrupt. A master can start again only after wiping it.
 	Corrupt bool
-	// HasVolumes says that pods keep data on the member's disk.
+	// HasVolumes means that pods store data on the member's disk.
 	HasVolumes bool
-	// DatastoreMismatch says that the member's configuration leads to another external datastore than the site's, or to
-	// none: it could not serve.
+	// DatastoreMismatch means that the member's external datastore is missing or differs from the site's, so it cannot
+	// be a master.
 	DatastoreMismatch bool
-	// SettingsMismatch says that its configuration gives K3s other settings than those that all servers
-	// share: it could not serve.
+	// SettingsMismatch means that its K3s settings differ from those that all servers must share, so it cannot be a
+	// master.
 	SettingsMismatch bool
-	// Outdated says that one of its two images has a Muster that does not know all that the site decides by now.
+	// Outdated means that the Muster version in one of its two images is below the site's feature level.
 	Outdated bool
 
-	// NoFacts says that the member's own facts have not come yet: what it says of itself, its LANs too, is not known. A
-	// member without an entry is unheard as well.
+	// NoFacts means that the member's facts have not arrived, so its self-reported fields, including LANs, are unknown.
+	// The same applies to a member without a Health entry.
 	NoFacts bool
 
-	// Conflict says that two live machines hold the member's key. Nobody plans with either.
+	// Conflict means that two live machines hold the member's key. The planner uses neither.
 	Conflict bool
 
 	// LANs are the networks of the member's own interfaces, the mesh's excluded.
@@ -81,7 +83,7 @@ type Health struct {
 // IsEtcdVoter reports whether the node is a voting member of etcd.
 func (h Health) IsEtcdVoter() bool { return h.EtcdMember != "" && !h.EtcdLearner }
 
-// State is what the ledger holds, as far as this package reads it.
+// State is the part of the ledger that the planner reads.
 type State struct {
 	// Policy is the site's policy. Its Range is the one that genesis chose.
 	Policy Policy
@@ -93,25 +95,25 @@ type State struct {
 	Names           map[NodeID]string
 	// RevokedNames are the names of revoked nodes whose Node objects have not been deleted yet.
 	RevokedNames []string
-	// NextAddress numbers the next address to give, see AddressAt. It only grows; 0 and 1 both mean
-	// that none was given.
+	// NextAddress is the number of the next address to assign; see AddressAt. It only increases. Both 0 and 1 mean that
+	// none has been assigned.
 	NextAddress uint64
 	// Epoch is nil until the first one starts.
 	Epoch *Epoch
-	// RoleGenerations has an entry for everybody that was made something else once.
+	// RoleGenerations has an entry for every node whose role has ever changed.
 	RoleGenerations map[NodeID]RoleGeneration
-	// Replacement is the change of members under way, nil for none.
+	// Replacement is the membership change in progress, or nil.
 	Replacement *Replacement
-	// Tiebreaker is the one beside two masters, nil for none.
+	// Tiebreaker is the third voter of a two-master site, or nil.
 	Tiebreaker *Tiebreaker
-	// Restore is the last time that the cluster went back to a snapshot, nil for never.
+	// Restore is the most recent snapshot restore, or nil.
 	Restore *Restore
-	// Requests are what operators ask, and nodes of themselves.
+	// Requests holds the pending membership requests.
 	Requests map[NodeID]Request
 }
 
-// ReadState returns what the decisions say. The error names those that cannot be read; what could be
-// is there all the same.
+// ReadState builds the State from the ledger. If some records cannot be read, it returns an error that names them,
+// together with the rest of the state.
 func ReadState(v View) (State, error) {
 	s, err := readSite(v)
 	if _, founded := v.Genesis(); !founded {
@@ -128,20 +130,20 @@ func ReadState(v View) (State, error) {
 	return s, err
 }
 
-// Input is all that the planner looks at.
+// Input is the planner's input.
 type Input struct {
 	State State
 	// Health has an entry for every member that is watched, Self included.
 	Health map[NodeID]Health
-	// ObservedFor is how long Self has been in office as coordinator (or, to explain, how long it has watched the others), on
-	// its own monotonic clock. Nobody counts as dead for longer than that: an observation inherited from somebody else
-	// never condemns a node (history S10).
+	// ObservedFor is how long Self has been the coordinator (or, for explanations, how long it has watched its peers),
+	// on its monotonic clock. No node is considered unreachable for longer than that, so an inherited observation never
+	// causes a replacement.
 	ObservedFor time.Duration
-	// Self is the observer. It counts as alive.
+	// Self is the observer, which is always considered alive.
 	Self NodeID
 }
 
-// DeadFor returns for how long the observer has seen a member dead; 0 when it is alive or was never observed.
+// DeadFor returns how long the observer has seen a member as unreachable, or 0 if it is alive or was never observed.
 func (in Input) DeadFor(id NodeID) time.Duration {
 	h, observed := in.Health[id]
 	if id == in.Self || !observed || h.Alive {
@@ -150,7 +152,7 @@ func (in Input) DeadFor(id NodeID) time.Duration {
 	return min(h.DeadFor, in.ObservedFor)
 }
 
-// IsAlive tells whether the observer sees a member alive. It sees itself so.
+// IsAlive reports whether the observer sees a member as alive. Self is always alive.
 func (in Input) IsAlive(id NodeID) bool { return id == in.Self || in.Health[id].Alive }
 
 // Clone returns a copy that Apply may change.
@@ -189,7 +191,8 @@ func cloneMap[V any](m map[NodeID]V) map[NodeID]V {
 	return maps.Clone(m)
 }
 
-// IsReplacingMaster tells whether a master's place is being given on: a worker that leaves concerns nobody else.
+// IsReplacingMaster reports whether the open replacement, if any, involves a master. A worker's removal affects no
+// other node.
 func (s State) IsReplacingMaster() bool {
 	r := s.Replacement
 	if r == nil {
@@ -204,7 +207,7 @@ func (s State) CountsAsWorker(id NodeID) bool {
 	return role == Worker || (role == None && !slices.Contains(s.FoundingMasters, id))
 }
 
-// Member returns what is known of a node that is a member, or was one.
+// Member returns a current or removed member.
 func (s State) Member(id NodeID) (Member, bool) {
 	i := slices.IndexFunc(s.Members, func(m Member) bool { return m.ID == id })
 	if i < 0 {
@@ -213,13 +216,13 @@ func (s State) Member(id NodeID) (Member, bool) {
 	return s.Members[i], true
 }
 
-// IsMember tells whether a node is a member and was not removed: nothing is decided about anybody else.
+// IsMember reports whether a node is a member and was not removed. Decisions apply only to such nodes.
 func (s State) IsMember(id NodeID) bool {
 	m, known := s.Member(id)
 	return known && !m.Removed
 }
 
-// ActiveMembers returns the members that were not removed, in the order of their joining.
+// ActiveMembers returns the members that were not removed, in join order.
 func (s State) ActiveMembers() []Member {
 	members := slices.DeleteFunc(slices.Clone(s.Members), func(m Member) bool { return m.Removed })
 	slices.SortFunc(members, func(a, b Member) int {
@@ -228,7 +231,7 @@ func (s State) ActiveMembers() []Member {
 	return members
 }
 
-// Masters returns the members that hold a master's role, in the order of their joining.
+// Masters returns the members with a master role, in join order.
 func (s State) Masters() []NodeID {
 	var all []NodeID
 	for _, m := range s.ActiveMembers() {
@@ -239,7 +242,7 @@ func (s State) Masters() []NodeID {
 	return all
 }
 
-// Voters returns who votes on decisions: the masters, and the founding ones that have no role yet.
+// Voters returns the desired ledger voters: the masters, and the founding masters that have no role yet.
 func (s State) Voters() []NodeID {
 	all := s.Masters()
 	for _, id := range s.FoundingMasters {

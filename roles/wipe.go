@@ -2,13 +2,12 @@ package roles
 
 import "github.com/muster-edge/muster/api/condition"
 
-// DataVersion says what the Kubernetes data on a node's disk is of: the epoch that it noted before it first started
-// Kubernetes, 0 for no data, and its tenure then.
+// DataVersion identifies the Kubernetes data on a node's disk by the epoch and role generation that the node recorded
+// before it first started Kubernetes. Epoch is 0 if there is no data.
 type DataVersion struct{ Epoch, RoleGeneration int }
 
-// MustWipe reports whether the Kubernetes data that a node holds belongs to an epoch that the site has given up, or
-// to what the node was before it was replaced or promoted, and why. Data that is newer than the state only means
-// that the copy is behind.
+// MustWipe reports whether a node must wipe its Kubernetes data, and why: the node was removed, or the data is from a
+// superseded epoch or an earlier role generation. Data that is newer than s only means that the replica is behind.
 func MustWipe(s State, id NodeID, data DataVersion) (bool, condition.Condition) {
 	m, known := s.Member(id)
 	switch {

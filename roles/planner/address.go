@@ -8,7 +8,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// planAddress reports whether the member has an address, or has one now. The first node of a site gets the first one.
+// planAddress assigns an address if the member needs one, and reports whether it has one afterwards. The site's first
+// node gets the first address.
 func (p *planner) planAddress(m roles.Member, masters []roles.NodeID) bool {
 	if p.Health[m.ID].Conflict {
 		p.wait(m.ID, condition.IdentityConflict.New())
@@ -45,8 +46,8 @@ func (p *planner) planAddress(m roles.Member, masters []roles.NodeID) bool {
 	return true
 }
 
-// nextAddress returns the next address and its number. The counter alone prevents reuse; one that somebody holds all
-// the same is passed over, because after a recovery from an old copy the counter may be behind.
+// nextAddress returns the next free address and its number. The counter normally prevents reuse, but it may be behind
+// after a recovery from an old replica, so assigned addresses are skipped.
 func nextAddress(s roles.State) (uint64, netip.Addr, error) {
 	held := make(map[netip.Addr]bool, len(s.Addresses))
 	for _, addr := range s.Addresses {

@@ -1,44 +1,35 @@
-// Package planner decides who is what in a site: which nodes found it, who is a master and who a worker, which address
-// and which name each has, who initialises the Kubernetes cluster, who follows a master that is lost, and who holds the
-// virtual address. What a site can decide at all, and what that means, is package roles.
+// Package planner computes a site's decisions: its founders, each node's role, address and name, the master that
+// initialises the Kubernetes cluster, the successor of a lost master, and the holder of the virtual IP. Package roles
+// defines the decisions and their effects.
 //
-// It is pure. Facts, decisions and a duration go in, proposed decisions and conditions come out; it does no I/O, has no
-// clock, no goroutine and no randomness, and imports nothing of Muster but roles and api/condition. The same input
-// gives the same output on every machine, whatever the order of its slices.
+// The planner is pure. It maps facts, committed state and durations to proposed decisions and conditions. It uses no
+// I/O, clock, goroutines or randomness, and of Muster it imports only roles and api/condition. The same input gives the
+// same output on every machine, regardless of the order of its slices.
 //
-// # How it is driven
+// # Usage
 //
-// Before there is a site, [PlanFounding] turns the nodes that see each other into the one record that genesis agrees
-// on, or into the conditions that say what is missing. Afterwards the coordinator calls [Next] with the state that the
-// ledger holds and the health that it observed itself, proposes the decisions in their order, and calls again
-// whenever something changes. Next is idempotent: once its decisions are applied ([roles.Apply]) it has none left. A
-// plan may also be applied only up to some decision, because every prefix is a state that Next carries on from.
+// Before a site exists, [PlanFounding] maps the discovered nodes to a genesis record, or to conditions that explain
+// what is missing. Afterwards the coordinator calls [Next] with the ledger's state and its own health observations,
+// proposes the decisions in order, and repeats on every change. Next is idempotent: once its decisions are applied
+// ([roles.Apply]), it returns none. Any prefix of a plan is also a valid state from which Next continues.
 //
-// Every node consults [Explain] when somebody asks what it waits for.
+// Any node can call [Explain] to report what a member waits for.
 //
-// # Promises
+// # Guarantees
 //
-//   - A Kubernetes cluster is initialised once per cluster epoch {n, init node, CA hash}. Nobody else starts before
-//     the CA hash is committed. An epoch that has one is never superseded here.
-//
-//   - Addresses come from a counter and are never given twice in the life of a site. An identity keeps its address.
-//
-//   - Names are unique among the members. An identity keeps its name; a removed member's name is free again.
-//
-//   - There are never more masters than asked, and a static role is obeyed or refused with a reason.
-//
-//   - No member stays without a role for no reason: it has one, or [Plan] says why not.
-//
-//   - No wall clocks are compared. A node counts as gone after it was seen dead for long enough by the coordinator in
-//     office, see [roles.Input].
-//
-//   - There is one replacement at a time. A master that is lost while the control plane forms is replaced after a
-//     grace; one of a formed control plane only when gossip and etcd on all other live masters call it dead for the
-//     policy's replace_after, and never when that costs a majority, when it holds a reboot lease, or when it is the
-//     only one.
-//
-//   - A master's place that nobody could take when it came free is given to a worker later, if that leaves an odd
-//     number of masters. Where roles do not change by themselves (DynamicRoles false) it goes to who joins next.
-//
-//   - Nothing that holds cluster data becomes something else without a wipe (see [roles.MustWipe] and [roles.RoleGeneration]).
+//   - A Kubernetes cluster is initialised once per cluster epoch {n, init node, CA hash}. No other node starts before
+//     the CA hash is committed, and the planner never supersedes an epoch that has one.
+//   - Addresses come from a counter and are never reused. An identity keeps its address.
+//   - Names are unique among members. An identity keeps its name; a removed member's name is free again.
+//   - There are never more masters than configured. A static role is either honoured or refused with a reason.
+//   - Every member has a role, or the [Plan] explains why not.
+//   - Wall clocks are never compared. A node is considered lost only after the current coordinator has observed it as
+//     unreachable for long enough; see [roles.Input].
+//   - Only one replacement runs at a time. A master that is lost while the control plane forms is replaced after a
+//     grace period. In a formed control plane, a master is replaced only after gossip and etcd on all other live
+//     masters have reported it unreachable for the policy's replace_after. It is never replaced if that would lose
+//     quorum, if it holds a reboot lease, or if it is the only master.
+//   - A master slot that could not be filled at once goes to a worker later, provided that leaves an odd number of
+//     masters. Without DynamicRoles it goes to the next node that joins.
+//   - A node with cluster data never changes its role without a wipe (see [roles.MustWipe] and [roles.RoleGeneration]).
 package planner

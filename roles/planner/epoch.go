@@ -8,15 +8,15 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// FormationGracePeriod is how long the init master of an epoch without CA hash must be seen dead before another
-// master takes over. A box that lost power is back within it, and keeps its part: superseding an epoch costs
-// the old init master a wipe.
+// FormationGracePeriod is how long the init master of an epoch without a CA hash must be unreachable before another
+// master takes over. It outlasts a reboot after a power cut, because superseding an epoch forces the old init master to
+// wipe its data.
 const FormationGracePeriod = 60 * time.Second
 
-// initMaster returns who initialises the cluster, "" if nobody can. Once there is an epoch that is its init node, for
-// good. Before that it is who holds the role already, or else the first founding master by ID of those that are
-// members, so that one which is down for a moment changes nothing; only one that is unusable or seen dead for
-// FormationGracePeriod is passed over.
+// initMaster returns the master that initialises the cluster, or "" if none can. Once an epoch exists, that is its init
+// node. Before that, it is the current holder of the role, or else the enrolled founding master with the lowest ID, so
+// that a brief outage changes nothing. A master is skipped only if it is unusable or has been unreachable for
+// FormationGracePeriod.
 func initMaster(in roles.Input, masters []roles.NodeID) roles.NodeID {
 	if in.State.Epoch != nil {
 		return in.State.Epoch.Init
@@ -38,7 +38,7 @@ func initMaster(in roles.Input, masters []roles.NodeID) roles.NodeID {
 	return ""
 }
 
-// initHolder returns the member with the role of the master that initialises, "" if there is none.
+// initHolder returns the member with the role master/clusterinit or master, or "".
 func initHolder(s roles.State) roles.NodeID {
 	for _, m := range s.ActiveMembers() {
 		if role := s.Roles[m.ID]; role == roles.MasterInit || role == roles.Master {
@@ -48,7 +48,7 @@ func initHolder(s roles.State) roles.NodeID {
 	return ""
 }
 
-// isUsable reports whether a master can be planned with at all.
+// isUsable reports whether a master has no identity conflict and has, or can get, an address.
 func isUsable(in roles.Input, id roles.NodeID) bool {
 	if in.Health[id].Conflict {
 		return false
@@ -58,9 +58,9 @@ func isUsable(in roles.Input, id roles.NodeID) bool {
 	return addressed || !overlaps
 }
 
-// planEpoch starts the first epoch, or supersedes one whose init master is gone and has not committed a CA hash.
-// The ledger accepts a CA hash only for the current epoch, so an init master that was merely cut off finds its
-// own refused, and wipes.
+// planEpoch starts the first epoch, or supersedes one whose init master was lost before it committed a CA hash. The
+// ledger accepts a CA hash only for the current epoch, so an init master that was merely partitioned has its hash
+// refused and wipes its data.
 func (p *planner) planEpoch(masters []roles.NodeID) {
 	if !p.State.Policy.Kubernetes {
 		return
@@ -81,7 +81,7 @@ func (p *planner) planEpoch(masters []roles.NodeID) {
 
 func (p *planner) superviseInit(epoch roles.Epoch, masters []roles.NodeID) {
 	m, known := p.State.Member(epoch.Init)
-	gone := !known || m.Removed || p.State.Roles[epoch.Init] == roles.Worker // one whose place was given on
+	gone := !known || m.Removed || p.State.Roles[epoch.Init] == roles.Worker // it was replaced
 	dead := p.DeadFor(epoch.Init)
 	if !gone && dead == 0 {
 		return

@@ -7,8 +7,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Explain returns what keeps member id from running in its role. The member's own conditions name no node. Any node may
-// call it for any other, with its own copy of the state and its own observations.
+// Explain returns the conditions that keep member id from running in its role. The member's own conditions name no
+// node. Any node may call it for any other, with its own replica and observations.
 func Explain(in roles.Input, id roles.NodeID) condition.List {
 	canStart, startBlocker := roles.CanStart(in.State, id)
 	if !in.State.IsMember(id) {

@@ -5,9 +5,9 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// planControlPlane marks the control plane as formed once all masters are Ready at the same time, and says which are
-// missing. Until then the loss of a master costs nobody's data, afterwards a dead master is somebody's: hence the mark
-// is committed, and never taken back.
+// planControlPlane marks the control plane as formed once all masters are Ready at the same time, and reports the
+// missing ones. Before that point losing a master costs no user data; afterwards it might. The mark is therefore
+// committed, and the planner never clears it.
 func (p *planner) planControlPlane() {
 	if !p.State.Policy.Kubernetes || p.State.CAHash() == "" {
 		return
@@ -22,7 +22,7 @@ func (p *planner) planControlPlane() {
 		}
 	}
 	missingNodes := promotionBatchSize(p.State, len(masters)) - len(p.slot("").successors())
-	// After a recovery there may be too few nodes for all places: three that are Ready are somebody's cluster.
+	// After a recovery there may be too few nodes to fill all slots. Three Ready masters are enough to hold user data.
 	cannotGrow := missingNodes > 0 || !p.State.Policy.DynamicRoles
 	smaller := ready >= 3 && ready == len(masters) && cannotGrow
 	if !formed && (ready >= wanted || smaller) {

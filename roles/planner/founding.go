@@ -9,38 +9,38 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Candidate is a node without a site, as its facts describe it. The node that plans is one too.
+// Candidate describes a node that has no site yet, based on its facts. The planning node is a candidate too.
 type Candidate struct {
 	ID       roles.NodeID
 	Hostname string
 	// StaticRole is None, Master or Worker.
 	StaticRole roles.Role
-	// JoinOnly nodes never found a site and do not count.
+	// JoinOnly nodes never found a site, and are not counted towards the minimum.
 	JoinOnly bool
 	// LANs are the networks of the node's own interfaces.
 	LANs []netip.Prefix
-	// Addresses are the node's own, and those that its configuration names: they must stay within reach.
+	// Addresses are the node's own addresses and those in its configuration. They must remain reachable.
 	Addresses []netip.Addr
 	Policy    roles.Policy
-	// Conflict says that two live machines hold the node's key. It does not count either.
+	// Conflict means that two live machines hold the node's key. The node is then not counted either.
 	Conflict bool
 }
 
-// Founding is what all founders promise.
+// Founding is the content of the genesis record that all founders promise to.
 type Founding struct {
 	Founders, Masters []roles.NodeID // sorted by ID
-	// Policy is the one that all founders carry, with its Range set to the chosen one.
+	// Policy is the founders' common policy, with Range set to the chosen range.
 	Policy roles.Policy
 	Range  netip.Prefix
 }
 
-// PlanFounding returns what the candidates would found together, or else conditions that say what is missing. It
-// depends on the candidates alone: nodes that see each other propose the same, whoever proposes and in whatever
-// order they were seen.
+// PlanFounding returns the site that the candidates would found, or conditions that explain what is missing. The result
+// depends only on the set of candidates, so nodes that see each other propose the same record.
 //
-// All that are here found, not just as many as must be: who is there at the beginning need not join. Masters are nodes
-// with that static role first, never static workers, and otherwise the lowest IDs, which are random. Nobody founds
-// while the policies of the candidates differ: to go on with those that agree would make two sites of one.
+// All eligible candidates become founders, not just the required minimum, so they need not enrol later. Masters are
+// chosen first from nodes with that static role and then by lowest ID, which is random; static workers are never
+// chosen. No site is founded while policies differ, because proceeding with the nodes that agree would split the site
+// in two.
 func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, condition.List) {
 	eligible, exclusions := eligibleCandidates(candidates)
 	own := slices.IndexFunc(eligible, func(c Candidate) bool { return c.ID == self })
@@ -82,8 +82,8 @@ func PlanFounding(self roles.NodeID, candidates []Candidate) (Founding, conditio
 	}, nil
 }
 
-// eligibleCandidates returns those that may found, sorted by ID, and a condition for each that may not. An ID listed
-// twice is a key with two holders.
+// eligibleCandidates returns the eligible candidates, sorted by ID, and a condition for each excluded one. A duplicate
+// ID means that two machines hold one key.
 func eligibleCandidates(candidates []Candidate) (eligible []Candidate, exclusions condition.List) {
 	sorted := slices.SortedFunc(slices.Values(candidates), func(a, b Candidate) int { return cmp.Compare(a.ID, b.ID) })
 	for i, c := range sorted {
@@ -124,7 +124,7 @@ func policyMismatches(own Candidate, eligible []Candidate) (mismatches condition
 	return mismatches
 }
 
-// chooseMasters returns exactly policy.MasterCount() of the eligible, or why not.
+// chooseMasters returns exactly policy.MasterCount() candidates, or the reason why it cannot.
 func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, condition.Condition) {
 	var masters, others []Candidate
 	for _, c := range eligible {
@@ -147,7 +147,7 @@ func chooseMasters(policy roles.Policy, eligible []Candidate) ([]Candidate, cond
 		"required", policy.MasterCount(), "eligible", len(masters), "names", names, "present", len(eligible))
 }
 
-// chooseFounders returns the masters and as many others as there is room for.
+// chooseFounders returns the masters and other candidates, up to roles.MaxFounders in total.
 func chooseFounders(masters, eligible []Candidate) []Candidate {
 	founders := slices.Clone(masters)
 	for _, c := range eligible {
@@ -159,9 +159,9 @@ func chooseFounders(masters, eligible []Candidate) []Candidate {
 	return founders
 }
 
-// meshRanges are what genesis chooses from, in order. They are spread over all three private blocks, because a router
-// that hands out 10.0.0.0/8 takes the whole first one, and stay off what home routers and Docker use by default. The
-// last is shared address space (RFC 6598), which some carriers use on their side.
+// meshRanges are the default mesh ranges, in order of preference. They span all three private blocks, because a LAN on
+// 10.0.0.0/8 rules out the whole first block, and they avoid the defaults of home routers and Docker. The last is
+// shared address space (RFC 6598), which some carriers use internally.
 var meshRanges = []netip.Prefix{
 	netip.MustParsePrefix("10.1.0.0/16"),
 	netip.MustParsePrefix("10.101.0.0/16"),
@@ -172,8 +172,8 @@ var meshRanges = []netip.Prefix{
 	netip.MustParsePrefix("100.101.0.0/16"),
 }
 
-// chooseRange returns the policy's range, or the first of meshRanges that is clear of every founder's networks, of what
-// founders are told to reach, of the virtual address, and of Kubernetes's networks.
+// chooseRange returns the policy's range, or else the first of meshRanges that overlaps none of the founders' networks
+// and configured addresses, the virtual IP, or the Kubernetes networks.
 func chooseRange(policy roles.Policy, founders []Candidate) (netip.Prefix, condition.List) {
 	if r := policy.Range; r.IsValid() {
 		if conflict := rangeConflict(r, policy, founders); !conflict.IsZero() {

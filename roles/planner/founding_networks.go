@@ -8,8 +8,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// withNetworksOf takes the networks that p does not name from the first candidate that does. A static worker's
-// configuration says nothing of them, and it has to propose what the others do.
+// withNetworksOf fills in p's unset pod and service networks from the first candidate that sets them. A static worker's
+// configuration omits them, but it must propose the same record as the others.
 func withNetworksOf(p roles.Policy, candidates []Candidate) roles.Policy {
 	for _, c := range candidates {
 		if !p.Pods.IsValid() {
@@ -39,7 +39,7 @@ func networkConflictReason(policy roles.Policy, founders []Candidate) condition.
 	return condition.Condition{}
 }
 
-// findFreeNetwork is one for pods or services that is clear of all that the founders are on or reach.
+// findFreeNetwork returns a possible pod or service network that overlaps none of the founders' networks and addresses.
 func findFreeNetwork(policy roles.Policy, founders []Candidate) (netip.Prefix, bool) {
 	for _, start := range [][4]byte{{10, 44}, {172, 20}} {
 		for i := range byte(10) {

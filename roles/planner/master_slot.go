@@ -8,14 +8,14 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// masterSlot is a master's place, as the site sees who holds it. Its methods say whether the cluster can do without that
-// master, and who would follow. Nobody holds a place that is open.
+// masterSlot is one master position in the control plane. Its methods determine whether the cluster can do without the
+// holder, and which node would succeed it. An open slot has no holder.
 type masterSlot struct {
 	roles.Input
 	holder roles.NodeID
 }
 
-// lossTimeout is for how long a master must be seen dead before its place is given on.
+// lossTimeout returns how long a master must be unreachable before it is replaced.
 func lossTimeout(s roles.State) time.Duration {
 	if s.IsFormed() {
 		return s.Policy.ReplaceAfter
@@ -70,7 +70,7 @@ func (p masterSlot) isInitialising() bool {
 	return p.State.Epoch != nil && p.State.Epoch.Init == p.holder && p.State.CAHash() == ""
 }
 
-// isReplacementDue tells whether the place would be given on now if no replacement were open.
+// isReplacementDue reports whether the holder would be replaced now if no other replacement were open.
 func (p masterSlot) isReplacementDue() bool {
 	request, requested := p.State.Requests[p.holder]
 	if requested && len(RequestBlockers(p.Input, p.holder, request)) == 0 {
@@ -80,8 +80,8 @@ func (p masterSlot) isReplacementDue() bool {
 	return lost != nil
 }
 
-// restartingPeer returns another master that is away for a restart, "" if there is none. One that is away for longer than
-// that may take holds nobody up.
+// restartingPeer returns another master that holds a restart lease, or "". It ignores one that has been unreachable for
+// the loss timeout.
 func (p masterSlot) restartingPeer() roles.NodeID {
 	for _, other := range slotHolders(p.State) {
 		if other != p.holder && p.Health[other].HoldsLease && p.DeadFor(other) < lossTimeout(p.State) {
@@ -146,10 +146,10 @@ func (p masterSlot) removalBlocker(requested bool) condition.Condition {
 		}
 	}
 	if tiebreaker := p.State.Tiebreaker; tiebreaker != nil && tiebreaker.EtcdMember != "" && serving > 0 {
-		// The tiebreaker runs on a machine that serves.
+		// The tiebreaker's etcd member runs on a serving master.
 		members, serving = members+1, serving+1
 	}
-	// Its Kubernetes stops first, so the others decide the removal.
+	// The holder stops K3s first, so the other members must have quorum for the removal.
 	switch {
 	case requested && serving == 0 && p.otherVoter(true) != "":
 		return condition.EtcdSurvivorPending.New("other", p.otherVoter(true), "timeout", lossTimeout(p.State))
@@ -161,7 +161,7 @@ func (p masterSlot) removalBlocker(requested bool) condition.Condition {
 	return condition.Condition{}
 }
 
-// survivor returns who goes on alone without a master that is dead for long enough, "" if nobody does.
+// survivor returns the master that continues alone once the holder has been unreachable for the loss timeout, or "".
 func (p masterSlot) survivor(requested bool) roles.NodeID {
 	if dead := p.DeadFor(p.holder); dead == 0 || dead < lossTimeout(p.State) {
 		return ""
@@ -169,11 +169,10 @@ func (p masterSlot) survivor(requested bool) roles.NodeID {
 	return p.otherVoter(requested)
 }
 
-// otherVoter returns the one master that has all of etcd's data when one that does not run and it are etcd's only
-// voters, which happens while the control plane forms (history S16): nothing is written, and nobody joins. Every write
-// that was acknowledged is on both disks, and the survivor keeps all that is on its own (node/k3s/etcd), so nothing
-// is lost when it goes on alone. Once the control plane has formed an operator has to ask for that. It is "" in every
-// other case, and while anything speaks against it.
+// otherVoter returns the other master if it and the unreachable holder are etcd's only two voters. That can happen
+// while the control plane forms, and it blocks all writes and joins. Every acknowledged write is on both disks, and the
+// survivor keeps its whole log (node/k3s/etcd), so it can continue alone without data loss. Once the control plane has
+// formed, a user must request that. In all other or doubtful cases otherVoter returns "".
 func (p masterSlot) otherVoter(requested bool) roles.NodeID {
 	if p.State.IsFormed() && !requested {
 		return ""
@@ -192,7 +191,7 @@ func (p masterSlot) otherVoter(requested bool) roles.NodeID {
 			return ""
 		case !h.IsEtcdVoter():
 		case survivor != "", h.EtcdVoters != 2, min(h.AliveFor, p.ObservedFor) < lossTimeout(p.State):
-			return "" // one that has just come back may yet find others
+			return "" // a master that has just returned may still find other members
 		default:
 			survivor = m.ID
 		}

@@ -8,10 +8,10 @@ import (
 )
 
 const (
-	// defaultSuffixLength is how many characters of the peer ID a machine without a hostname is called by.
+	// defaultSuffixLength is how many characters of the peer ID name a machine without a hostname.
 	defaultSuffixLength = 8
 
-	// uniqueSuffixLength is how many characters of the peer ID tell two machines of one hostname apart.
+	// uniqueSuffixLength is how many characters of the peer ID distinguish machines with the same hostname.
 	uniqueSuffixLength = 5
 )
 
@@ -21,9 +21,9 @@ func (p *planner) planName(m roles.Member) {
 	}
 }
 
-// uniqueName returns the name of a member: its hostname, as one DNS label in lower case. Kubernetes needs names to be
-// unique, and machines flashed from one image often share a hostname, so a name that is taken is refused and the end of
-// the peer ID appended: the first holder keeps the plain name. (The beginning of a peer ID is the same on every node.)
+// uniqueName returns a member's name: its hostname as a lower-case DNS label. Kubernetes requires unique names, but
+// machines flashed from one image often share a hostname. The first one keeps the plain name, and later ones get the
+// end of their peer ID appended. (All peer IDs begin alike.)
 func uniqueName(hostname string, id roles.NodeID, taken func(string) bool) string {
 	base := roles.ToLabel(hostname)
 	if base == "" || base == "localhost" {
@@ -48,7 +48,7 @@ func uniqueName(hostname string, id roles.NodeID, taken func(string) bool) strin
 	}
 }
 
-// IsDerivedName tells whether a site that calls a node name may have made that of this hostname.
+// IsDerivedName reports whether the planner could have derived name from hostname and id.
 func IsDerivedName(name, hostname string, id roles.NodeID) bool {
 	attempts := 0
 	return name == uniqueName(hostname, id, func(other string) bool {

@@ -7,8 +7,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// canFillSlot tells whether there are fewer masters than asked, and a cluster that another can join: after a recovery,
-// or when nobody could take the place of one that was removed. A site without HA has one master for life.
+// canFillSlot reports whether a master slot is open and the cluster can accept another master. Slots open after a
+// recovery, or when a removed master had no successor. A site without HA always has one master.
 func canFillSlot(s roles.State) bool {
 	hasOpenSlot := s.Policy.HA && len(slotHolders(s)) < s.Policy.MasterCount()
 	changing := s.IsMigratingToEtcd() || s.Replacement != nil
@@ -16,8 +16,9 @@ func canFillSlot(s roles.State) bool {
 	return hasOpenSlot && !changing && !awaitsCA
 }
 
-// promotionBatchSize is two where there is an odd number of masters: one more than that bears no more losses, and
-// has one more to lose. Beside the only master of a formed site one comes first, for two have a third vote.
+// promotionBatchSize returns how many workers to promote together. With an odd number of masters it is two, because one
+// more would add a point of failure but no fault tolerance. The only master of a formed site gets one peer first,
+// because two masters have a tiebreaker.
 func promotionBatchSize(s roles.State, masters int) int {
 	if s.Policy.MasterCount() == 2 || (masters == 1 && hasFormed(s)) {
 		return 1
@@ -25,10 +26,10 @@ func promotionBatchSize(s roles.State, masters int) int {
 	return 1 + masters%2
 }
 
-// hasFormed tells whether a cluster has, which nobody knows of a site without Kubernetes.
+// hasFormed reports whether the Kubernetes control plane has formed. It is false for a site without Kubernetes.
 func hasFormed(s roles.State) bool { return s.Policy.Kubernetes && s.IsFormed() }
 
-// planOpenSlot makes workers masters. Who joins has to find all members of etcd there, or it is not let in.
+// planOpenSlot promotes workers to fill open slots. A new master can join etcd only while all members are up.
 func (p *planner) planOpenSlot() {
 	if !canFillSlot(p.State) {
 		return
@@ -44,7 +45,7 @@ func (p *planner) planOpenSlot() {
 	case !p.State.Policy.DynamicRoles:
 		p.wait("", condition.PromotionDisabled.New("worker", workers[0]))
 	case slices.ContainsFunc(masters, func(id roles.NodeID) bool { return !hasJoined(p.Input, id) }):
-		// planControlPlane names it.
+		// planControlPlane reports that master.
 	default:
 		for _, id := range workers[:due] {
 			p.decide(roles.Promote{ID: id, Reason: "a master's place was open"})
@@ -52,7 +53,7 @@ func (p *planner) planOpenSlot() {
 	}
 }
 
-// hasJoined tells whether a master votes, on decisions and in etcd.
+// hasJoined reports whether a master is a voter in both the ledger and etcd.
 func hasJoined(in roles.Input, id roles.NodeID) bool {
 	h := in.Health[id]
 	if !in.IsAlive(id) || h.Conflict || !h.Voter {
@@ -61,8 +62,8 @@ func hasJoined(in roles.Input, id roles.NodeID) bool {
 	return !in.State.HasEtcd() || (h.EtcdServing && !h.EtcdLearner)
 }
 
-// hasOpenSlot reports whether there are fewer masters than asked. A site without HA has one master for life: nobody
-// can join its datastore.
+// hasOpenSlot reports whether there are fewer masters than configured. A site without HA always has one master, because
+// no other can join its datastore.
 func hasOpenSlot(s roles.State) bool {
 	return s.Policy.HA && !s.IsMigratingToEtcd() && len(desiredMasters(s)) < s.Policy.MasterCount()
 }

@@ -7,20 +7,22 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Plan is what the coordinator should propose, in this order, and what cannot be decided yet.
+// Plan holds the decisions that the coordinator should propose, in order, and the conditions that block others.
 type Plan struct {
 	Decisions []roles.Decision
 	// Waiting has the conditions of members, which name their node, and those of the site, which name none.
 	Waiting condition.List
 }
 
-// maxBatchSize is how many decisions one transaction carries: few change more than two records, and the ledger allows 256.
+// maxBatchSize limits the decisions per transaction. Few change more than two records, and the ledger allows 256
+// changes.
 const maxBatchSize = 100
 
-// FirstBatch returns what of the plan is one transaction, in that state of the site. The next plan goes on where it ends.
-// A replacement is one record, whose steps follow one another: where one ends, the next begins in a transaction of its
-// own. So does the removal of a member: whoever is none any more is given nothing in the same transaction.
-// A placement of the third vote ends the transaction: later decisions may demote its keeper, or place it again.
+// FirstBatch returns the prefix of the plan that forms one transaction in state s. The next plan continues from there.
+//
+// Replacements share one record, so a new one cannot open in the transaction that closes the previous one. A member's
+// removal starts a new transaction, because one transaction cannot both assign something to a node and remove it. A
+// tiebreaker assignment closes the transaction, because later decisions may demote its store node or assign it again.
 func (p Plan) FirstBatch(s roles.State) []roles.Decision {
 	ended := false
 	for i, d := range p.Decisions {
@@ -41,19 +43,18 @@ func (p Plan) FirstBatch(s roles.State) []roles.Decision {
 	return p.Decisions[:min(len(p.Decisions), maxBatchSize)]
 }
 
-// Next returns what is to be decided now. It depends on nothing but its input, does not change it, and has no decisions
-// left once those that it returned are applied.
+// Next returns the decisions that are due. It is pure, does not modify its input, and returns no decisions once its
+// result is applied.
 //
-// Liveness plays no part in who gets which address, name or role, so that a node which is down for a moment
-// gets what it would have had. It counts only for who initialises the cluster (epoch.go) and for when the
-// control plane is formed.
+// Liveness does not affect which address, name or role a node gets, so a brief outage changes nothing. It matters only
+// for the choice of the init master (epoch.go) and for when the control plane is formed.
 func Next(in roles.Input) Plan {
 	var decisions []roles.Decision
 	for {
 		pass := runPass(in)
 		decisions = append(decisions, pass.Decisions...)
-		// Report what still waits after the last pass. Each pass settles something, so the loop ends; maxDecisions is
-		// the safety net.
+		// Report the conditions of the last pass. Each pass makes progress, so the loop terminates; maxDecisions is a
+		// safeguard.
 		if len(pass.Decisions) == 0 || len(decisions) > maxDecisions {
 			return Plan{Decisions: decisions, Waiting: pass.Waiting}
 		}
@@ -61,10 +62,10 @@ func Next(in roles.Input) Plan {
 	}
 }
 
-// maxDecisions bounds a plan. A site of a thousand newcomers is planned in several.
+// maxDecisions limits the size of a plan. A thousand joining nodes take several plans.
 const maxDecisions = 5000
 
-// runPass is one pass.
+// runPass runs every planning step once.
 func runPass(in roles.Input) *planner {
 	in.State = in.State.Clone()
 	p := &planner{Input: in}
@@ -87,7 +88,7 @@ func runPass(in roles.Input) *planner {
 	p.planRoles(members, masters)
 	p.planTiebreaker()
 	if p.planRestore() {
-		return p // nobody is lost whose Kubernetes is to stand still
+		return p // masters that are stopped for a restore are not lost
 	}
 	p.planControlPlane()
 	p.planReplacement()
@@ -98,8 +99,8 @@ func invalidPolicy(err error) condition.Condition {
 	return condition.PolicyInvalid.New("error", strings.ReplaceAll(err.Error(), "\n", "; "))
 }
 
-// planner is one pass of Next: who decides is its method, who only asks is a function of what is known. State takes
-// every decision as it is made, so that later ones build on it.
+// planner is one pass of Next. Steps that make decisions are methods; queries are functions of the input. Each decision
+// is applied to State immediately, so that later ones build on it.
 type planner struct {
 	roles.Input
 	Plan

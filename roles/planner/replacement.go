@@ -10,8 +10,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// planReplacement carries on the replacement that is open, or opens one: what was asked for masters first, then for
-// those that were lost, then what was asked for others.
+// planReplacement continues the open replacement, or opens one. Requests for masters come first, then lost masters,
+// then requests for other nodes.
 func (p *planner) planReplacement() {
 	if r := p.State.Replacement; r != nil && canCancelReplacement(p.State) {
 		if etcdNeedsOldMaster(p.Input, *r) || blocksMasterReplacement(p.Input, *r) {
@@ -64,7 +64,7 @@ func (p *planner) continueReplacement(r roles.Replacement) {
 		if p.State.Replacement.Old == r.Old {
 			p.superviseSuccessor(r)
 		}
-		// Without such a master the successor may never be Ready, or it is that one.
+		// A corrupt master may keep the successor from becoming Ready, or may be the successor itself.
 		for _, id := range slotHolders(p.State) {
 			if p.IsAlive(id) && p.Health[id].Corrupt {
 				p.repairMaster(id)
@@ -90,14 +90,14 @@ func (p *planner) transferRole(r roles.Replacement) {
 			successor = p.slot(r.Old).successor()
 		}
 		if successor == "" && !r.RemoveNode {
-			successor = r.Old // there is nobody else, and it has lost nothing but its data
+			successor = r.Old // there is no other candidate, and it has lost only its data
 		}
 	}
 	p.decide(roles.TransferRole{Old: r.Old, Successor: successor, RemoveNode: r.RemoveNode, Reason: r.Reason})
 }
 
-// surplusMaster returns the master that is to become a worker where a site has more masters than it is to have by now: one that
-// is dead, or else the one that came last. It is "" where none is.
+// surplusMaster returns the master to demote if the site has more than configured, or "". It prefers an unreachable
+// master, and otherwise the last to join.
 func (p *planner) surplusMaster() (last roles.NodeID) {
 	if p.State.Replacement != nil || len(slotHolders(p.State)) <= p.State.Policy.MasterCount() || !p.State.IsFormed() {
 		return ""
@@ -137,8 +137,8 @@ func pluralize(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// superviseMaster gives the place of a dead master on, when both views call it dead and nothing is at risk, and else
-// says what it waits for.
+// superviseMaster replaces a lost master once gossip and etcd agree and it is safe. Otherwise it reports what blocks
+// the replacement.
 func (p *planner) superviseMaster(id roles.NodeID) {
 	if r := p.State.Replacement; r != nil && (r.Step != roles.StepJoin || r.Successor != id) {
 		return
@@ -154,8 +154,8 @@ func (p *planner) superviseMaster(id roles.NodeID) {
 	p.wait(id, reasons...)
 }
 
-// repairMaster has a master whose datastore is damaged join anew, where the others have the data and can decide without it.
-// The only master says itself what helps.
+// repairMaster makes a master with a corrupt datastore rejoin, provided the others have the data and a quorum without
+// it. A sole master reports its own remedy.
 func (p *planner) repairMaster(id roles.NodeID) {
 	generation := p.State.RoleGenerations[id]
 	switch {
@@ -179,18 +179,18 @@ func (p *planner) superviseSuccessor(r roles.Replacement) {
 	}
 }
 
-// canCancelReplacement tells whether nothing was done yet that cannot be undone.
+// canCancelReplacement reports whether the open replacement has done nothing irreversible yet.
 func canCancelReplacement(s roles.State) bool {
 	r := s.Replacement
 	untouched := r.Step == roles.StepRemove && !r.Started && r.Survivor == ""
 	return untouched && s.CAHash() != ""
 }
 
-// etcdOutageGracePeriod is for how long no other master's etcd answers until the one that was to leave is needed again.
+// etcdOutageGracePeriod is how long etcd must be down on all other masters before a departing master is needed again.
 const etcdOutageGracePeriod = time.Minute
 
-// etcdNeedsOldMaster tells whether no other master's etcd has answered for a while: it can neither remove a member nor do
-// without what this one holds.
+// etcdNeedsOldMaster reports whether etcd has been down on all other masters for a while. It can then neither remove a
+// member nor do without the departing master's data.
 func etcdNeedsOldMaster(in roles.Input, r roles.Replacement) bool {
 	h := in.Health[r.Old]
 	stoppedMember := h.EtcdMember != "" && in.IsAlive(r.Old) && h.Stopped
@@ -198,33 +198,33 @@ func etcdNeedsOldMaster(in roles.Input, r roles.Replacement) bool {
 	return stoppedMember && outage && masterSlot{in, r.Old}.otherVoter(r.Request != "") == ""
 }
 
-// blocksMasterReplacement tells whether masters wait for the end of what a worker was asked that does not stop its Kubernetes.
+// blocksMasterReplacement reports whether a worker's stalled removal delays a master's replacement.
 func blocksMasterReplacement(in roles.Input, r roles.Replacement) bool {
-	// Without an API server a worker that is gone cannot leave either: that comes back with the masters alone.
+	// Even a stopped worker cannot be removed without an API server, which only the masters can restore.
 	down := in.State.HasEtcd() && !isEtcdServing(in)
 	running := in.IsAlive(r.Old) && !in.Health[r.Old].Stopped
 	if !in.State.CountsAsWorker(r.Old) || (!down && !running) {
 		return false
 	}
-	in.State = roles.Apply(in.State, roles.CancelReplacement{Old: r.Old}) // who is asked to leave is no successor
+	in.State = roles.Apply(in.State, roles.CancelReplacement{Old: r.Old}) // a node with a pending request cannot be a successor
 	return slices.ContainsFunc(slotHolders(in.State), func(id roles.NodeID) bool { return masterSlot{in, id}.isReplacementDue() })
 }
 
-// isEtcdServing tells whether the etcd of any master answers and has a leader.
+// isEtcdServing reports whether etcd on any master responds and has a leader.
 func isEtcdServing(in roles.Input) bool {
 	return slices.ContainsFunc(slotHolders(in.State), func(id roles.NodeID) bool {
 		return in.IsAlive(id) && in.Health[id].EtcdServing
 	})
 }
 
-// isReadyVoter tells whether a master is all that a master is: a voter, and Ready.
+// isReadyVoter reports whether a master is a ledger voter and Ready.
 func isReadyVoter(in roles.Input, id roles.NodeID) bool {
 	ready := in.State.CAHash() != "" && notReadyReason(in, id).IsZero()
 	return in.Health[id].Voter && (ready || !in.State.Policy.Kubernetes)
 }
 
-// isJoinBlocked tells whether another master is lost for good while a successor joins. Nobody joins an etcd that misses a
-// member, so that one has to go first.
+// isJoinBlocked reports whether another master was lost while the successor is joining. No node can join etcd while a
+// member is down, so that master must be removed first.
 func isJoinBlocked(in roles.Input, r roles.Replacement) bool {
 	in.State = roles.Apply(in.State, roles.CloseReplacement{Old: r.Old})
 	return slices.ContainsFunc(slotHolders(in.State), func(id roles.NodeID) bool {
@@ -232,12 +232,11 @@ func isJoinBlocked(in roles.Input, r roles.Replacement) bool {
 	})
 }
 
-// slotHolders are the masters, and the founding ones that never came to have a role: their places are taken too,
-// unless they are to be workers.
+// slotHolders returns the masters, plus the founding masters that have no role yet and are not static workers.
 func slotHolders(s roles.State) []roles.NodeID {
 	all := s.Masters()
 	for _, id := range slices.Sorted(slices.Values(s.FoundingMasters)) {
-		m, _ := s.Member(id) // it may never have come to enrol
+		m, _ := s.Member(id) // it may never have enrolled
 		pending := s.Roles[id] == roles.None && !m.Removed && m.StaticRole != roles.Worker
 		if pending && len(all) < s.Policy.MasterCount() {
 			all = append(all, id)

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// planRequest begins what somebody asks for a node, if anything, or says why not.
+// planRequest starts the pending request for a node, if any, or reports what blocks it.
 func (p *planner) planRequest(id roles.NodeID) {
 	request, requested := p.State.Requests[id]
 	if !requested {
@@ -28,14 +28,14 @@ func (p *planner) planRequest(id roles.NodeID) {
 		return
 	}
 	if r := p.State.Replacement; r != nil && (r.Step != roles.StepJoin || r.Successor != id) {
-		return // its turn comes
+		return // wait for the open replacement
 	}
 	r := roles.Replacement{
 		Old: id, EtcdMember: p.Health[id].EtcdMember, Survivor: p.slot(id).survivor(true), Step: roles.StepRemove,
 		RemoveNode: request != roles.RequestReplace, Request: request, Reason: "asked to " + string(request),
 	}
 	if request == roles.RequestLeave {
-		r.Request = roles.RequestRemove // the wish was the node's own, and is the site's now
+		r.Request = roles.RequestRemove // the site now owns the node's own request
 	}
 	if slices.Contains(slotHolders(p.State), id) {
 		r.Successor = p.slot(id).successor()

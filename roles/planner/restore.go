@@ -5,13 +5,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// planRestore ends a restore that is through, and reports whether one is under way.
+// planRestore finishes a completed or cancelled restore, and reports whether one is in progress.
 func (p *planner) planRestore() bool {
 	r := p.State.Restore
 	switch {
 	case !r.InProgress():
 		return false
-	case r.Step == roles.RestoreCancelling, r.Step == roles.RestoreServing && p.IsAlive(r.Node): // else it may be lost
+	case r.Step == roles.RestoreCancelling, r.Step == roles.RestoreServing && p.IsAlive(r.Node): // an unreachable source may be lost
 		p.decide(roles.FinishRestore{N: r.N})
 	case p.IsAlive(r.Node):
 		p.wait("", condition.ClusterRestoring.New("snapshot", r.Snapshot, "master", r.Node))

@@ -7,8 +7,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// desiredMasters returns the members that hold a master role, and then, as long as fewer are there than asked, the founding
-// masters that have no role yet. Everybody else is a worker, unless it asks for an open place (see hasOpenSlot).
+// desiredMasters returns the members with a master role, followed by founding masters without a role, up to the
+// configured count. All other members become workers, unless they claim an open slot (see hasOpenSlot).
 func desiredMasters(s roles.State) []roles.NodeID {
 	var holders, due []roles.NodeID
 	for _, m := range s.ActiveMembers() {
@@ -26,8 +26,7 @@ func desiredMasters(s roles.State) []roles.NodeID {
 	return append(holders, due[:min(open, len(due))]...)
 }
 
-// membersByPriority returns the members in the order in which they are given what they lack: who initialises the cluster, the
-// other masters, the rest.
+// membersByPriority returns the members in assignment order: the init master, the other masters, then the rest.
 func membersByPriority(in roles.Input, masters []roles.NodeID) []roles.Member {
 	init := initMaster(in, masters)
 	rank := func(m roles.Member) int {
@@ -45,8 +44,8 @@ func membersByPriority(in roles.Input, masters []roles.NodeID) []roles.Member {
 	return members
 }
 
-// planRoles takes master/clusterinit from an old holder before it gives it to a new one, so that no prefix of the plan
-// has two. The role follows the epoch: without one it stays where it is.
+// planRoles assigns roles. It takes master/clusterinit from the old holder before assigning it to a new one, so that no
+// prefix of the plan has two. The role follows the epoch, and does not move while there is none.
 func (p *planner) planRoles(members []roles.Member, masters []roles.NodeID) {
 	init := initMaster(p.Input, masters)
 	if holder := initHolder(p.State); p.State.Epoch == nil && holder != "" {
@@ -87,7 +86,7 @@ func (p *planner) planRole(m roles.Member, masters []roles.NodeID, init roles.No
 	}
 }
 
-// planEtcdMigration lets others join the only master once its K3s has turned SQLite into etcd.
+// planEtcdMigration lets other masters join the only one once K3s has migrated its datastore from SQLite to etcd.
 func (p *planner) planEtcdMigration(id roles.NodeID) {
 	if p.State.IsMigratingToEtcd() && !p.Health[id].EtcdServing {
 		p.wait(id, condition.EtcdMigrationPending.New())

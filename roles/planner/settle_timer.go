@@ -3,25 +3,25 @@ package planner
 import "time"
 
 const (
-	// minSettleDelay is for how long at least nobody may have come: machines that were switched on
-	// together found together.
+	// minSettleDelay is the minimum time without new arrivals, so that machines that boot together found the site
+	// together.
 	minSettleDelay = 1500 * time.Millisecond
-	// maxSettleDelay ends the waiting for ever new arrivals.
+	// maxSettleDelay limits the wait if nodes keep arriving.
 	maxSettleDelay = 30 * time.Second
 )
 
-// SettleTimer is the wait of those who are enough to found a site for those who are still to come. The longer they have
-// been coming, the longer the next one may take. Its zero value is ready for use; times are the node's own.
+// SettleTimer delays the bootstrap, once enough nodes are present, to wait for more. The longer nodes have been
+// arriving, the longer it waits for the next. The zero value is ready for use. Times are on the node's own clock.
 type SettleTimer struct {
 	started, expired bool
 	first, last      time.Duration
 }
 
-// Reset begins anew: there are not enough any more.
+// Reset restarts the timer. Call it when there are no longer enough nodes.
 func (t *SettleTimer) Reset() { *t = SettleTimer{} }
 
-// Remaining returns how long a node waits yet before it proposes to found; once that is over nobody who comes begins it
-// anew. Changed says that the founders are others than the last time.
+// Remaining returns how much longer to wait before proposing. changed means that the set of founders differs from the
+// last call. Once the timer has expired, new arrivals do not restart it.
 func (t *SettleTimer) Remaining(now time.Duration, changed bool) time.Duration {
 	if !t.started {
 		t.started, t.first, t.last = true, now, now

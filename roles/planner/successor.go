@@ -8,10 +8,10 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Successor returns who would take the place of a master now, "" if nobody would.
+// Successor returns the worker that would replace master id now, or "".
 func Successor(in roles.Input, id roles.NodeID) roles.NodeID { return masterSlot{in, id}.successor() }
 
-// successor returns the live worker that takes the place, "" if there is none.
+// successor returns the best of the successors, or "".
 func (p masterSlot) successor() roles.NodeID {
 	if all := p.successors(); len(all) > 0 {
 		return all[0]
@@ -19,11 +19,11 @@ func (p masterSlot) successor() roles.NodeID {
 	return ""
 }
 
-// successors returns the live workers that may take the place: who asks to be a master first, then who holds no volumes
-// of pods, which nobody has while it wipes and joins again (history S17), then who is Ready, then who came first.
+// successors returns the live workers that can fill the slot, best first. It prefers static masters, then nodes without
+// pod volumes (which are unavailable while the node wipes and rejoins), then Ready nodes, then the earliest to join.
 func (p masterSlot) successors() []roles.NodeID {
 	if len(slotHolders(p.State)) > p.State.Policy.MasterCount() {
-		return nil // the site has fewer masters without this one, as it is to have
+		return nil // the site is scaling down
 	}
 	var candidates []roles.Member
 	for _, m := range p.State.ActiveMembers() {
@@ -51,7 +51,7 @@ func (p masterSlot) successors() []roles.NodeID {
 	return ids
 }
 
-// canPromote tells whether a member may become a master now: it is a live worker, and nothing speaks against it.
+// canPromote reports whether a member is a live worker that may be promoted now.
 func canPromote(in roles.Input, m roles.Member) bool {
 	s, h := in.State, in.Health[m.ID]
 	_, addressed := s.Addresses[m.ID]
@@ -105,7 +105,7 @@ func (p masterSlot) workerBlockers() condition.List {
 	return promotionBlockers(p.Input, workers...)
 }
 
-// noSuccessorReasons returns that no worker can fill the slot, and why.
+// noSuccessorReasons returns the conditions that explain why no worker can fill the slot.
 func (p masterSlot) noSuccessorReasons() condition.List {
 	return append(condition.NoSuccessor.New().List(), p.workerBlockers()...)
 }

@@ -7,15 +7,15 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// planTiebreaker gives two masters the vote that decides which of them goes on when they lose each other. The site's witness
-// keeps it. Without a witness a master does, and the loss of that one is not survived.
+// planTiebreaker assigns the third vote that determines which of two masters continues after a partition. The site's
+// witness stores it. Without a witness a master does, and the site does not survive the loss of that master.
 func (p *planner) planTiebreaker() {
 	tiebreaker := p.State.Tiebreaker
 	if !p.State.NeedsTiebreaker() {
 		return
 	}
 	if p.State.Policy.MasterCount() > 2 && !tiebreaker.IsAssigned() && !hasFormed(p.State) {
-		return // the third master of a site that forms is on its way
+		return // the site is still forming, and its third master will follow
 	}
 	now := roles.Tiebreaker{}
 	if tiebreaker != nil {
@@ -26,7 +26,7 @@ func (p *planner) planTiebreaker() {
 		next.StoreNode = p.chooseStoreNode(now.StoreNode)
 	}
 	sameStore := next.Witness == now.Witness && next.StoreNode == now.StoreNode
-	// A master that goes on alone needs the vote where it is.
+	// A master that runs alone needs the tiebreaker to stay where it is.
 	hasStore := now.StoreNode == "" || p.State.Roles[now.StoreNode].IsMaster()
 	needed := now.Stored && hasStore && !allJoined(p.Input)
 	switch {
@@ -42,8 +42,8 @@ func (p *planner) planTiebreaker() {
 	}
 }
 
-// chooseStoreNode returns the master that is to keep the third vote: the one that does, unless it leaves its place and another one
-// can take the vote over.
+// chooseStoreNode returns the master that should store the tiebreaker's vote: the current one, unless it is leaving and
+// another can take over.
 func (p *planner) chooseStoreNode(now roles.NodeID) roles.NodeID {
 	masters := p.State.Masters()
 	others := slices.DeleteFunc(slices.Clone(masters), func(id roles.NodeID) bool { return p.isLeaving(id) || p.DeadFor(id) > 0 })
@@ -54,18 +54,18 @@ func (p *planner) chooseStoreNode(now roles.NodeID) roles.NodeID {
 	case len(others) == 0:
 		return masters[0]
 	}
-	// Without the vote the only master could write nothing, were the second one to go away before it has joined.
+	// Prefer a joined master. Without the tiebreaker it could not write if the second master failed while joining.
 	return others[max(0, slices.IndexFunc(others, func(id roles.NodeID) bool { return hasJoined(p.Input, id) }))]
 }
 
-// isLeaving tells whether a master is to leave its place.
+// isLeaving reports whether a master is about to be demoted or removed.
 func (p *planner) isLeaving(id roles.NodeID) bool {
 	_, requested := p.State.Requests[id]
 	return requested || p.State.Replacement.Stops(id) || id == p.surplusMaster()
 }
 
-// isWaitingForTiebreaker tells whether a master may not leave its place yet, because the others could neither decide nor write without
-// the third vote, and it is about to come to them.
+// isWaitingForTiebreaker reports whether the holder must stay until the tiebreaker is available to the other masters,
+// which would otherwise lose quorum in the ledger and in etcd.
 func (p masterSlot) isWaitingForTiebreaker() bool {
 	tiebreaker := p.State.Tiebreaker
 	storedElsewhere := tiebreaker.IsAssigned() && tiebreaker.Stored && tiebreaker.StoreNode != p.holder

@@ -8,15 +8,15 @@ import (
 	"maps"
 )
 
-// Author is who wants to change a State.
+// Author identifies the node that proposes a change to a State.
 type Author struct {
 	ID string
-	// Master may choose what the site runs, and Coordinator who restarts.
+	// A Master may set the target, and the Coordinator may also grant leases.
 	Master, Coordinator bool
 }
 
-// Check returns why the author may not make after of before, or nil. Whoever is root on one stolen worker must not
-// choose everybody's system: a worker only says that it restarts in its turn, and that it stays as it is.
+// Check returns an error if the author may not change before to after. Root on one stolen worker must not control the
+// OS of all nodes, so a worker may only mark its own lease as started and hold itself.
 func Check(before, after State, by Author) error {
 	if after.Fence < before.Fence {
 		return fmt.Errorf("lease %d cannot follow lease %d", after.Fence, before.Fence)

@@ -20,7 +20,8 @@ type ConfigurationStatus struct {
 	Local bool
 }
 
-// requestsSiteConfiguration reports whether a node asks to restart for the site's configuration, not for a local one.
+// requestsSiteConfiguration reports whether a node requests a restart for the site's configuration, not for a local
+// one.
 func (s *Input) requestsSiteConfiguration(m *Machine) bool {
 	return m.Request.Subject == Configuration(s.Configuration)
 }

@@ -11,12 +11,12 @@ import (
 
 // Decision is a change to the state of a site.
 type Decision interface {
-	// Describe tells it in a sentence, with the names that people give the machines.
+	// Describe returns a one-line description. name maps node IDs to display names.
 	Describe(name func(id string) string) string
 	apply(s *State)
 }
 
-// Apply returns the state after decisions, one after another. The given state does not change.
+// Apply returns a copy of s with the decisions applied in order.
 func Apply(s State, decisions ...Decision) State {
 	s = s.clone()
 	for _, d := range decisions {
@@ -25,30 +25,30 @@ func Apply(s State, decisions ...Decision) State {
 	return s
 }
 
-// OriginSiteResource is the origin of the targets that the site's own Kubernetes gives it, by the resource Site.
+// OriginSiteResource is the origin of targets that come from the Site resource in Kubernetes.
 const OriginSiteResource = "the resource Site"
 
-// Decisions of a person, or of a program in a person's place.
+// Decisions of a user, or of automation acting for one.
 type (
-	// Start gives the site another target, also while one is under way. One without an image ends the rollout, and all
-	// machines stay as they are. Each Origin counts once for each Revision of its own. So a tag that still names the
-	// same image does not bring back what somebody has undone (history S41).
+	// Start sets a new target, even during a rollout. A target without an image cancels the rollout and leaves all
+	// machines as they are. Each Revision of an Origin takes effect only once, so an unchanged tag does not reapply an
+	// image that a user has rolled back.
 	Start struct {
 		Target           Target
 		Origin, Revision string
-		At               time.Time // on the wall, for people
+		At               time.Time // wall-clock time, for display only
 	}
-	// ObserveOrigin notes what an origin says last, when that asks for no other target.
+	// ObserveOrigin records an origin's latest revision when that does not change the target.
 	ObserveOrigin struct{ Origin, Revision string }
-	// Hold keeps a machine as it is, or the site if ID is "". An upgrade or a rollback by hand holds its machine. One
-	// that is held and does not come back from its restart is no longer waited for.
+	// Hold pins a machine to its image, or pauses the rollout if ID is "". A manual upgrade or rollback holds its
+	// machine. The rollout does not wait for a held machine that fails to return from a restart.
 	Hold struct {
 		ID string
 		HoldInfo
 	}
-	// Resume ends a hold. That of the site, ID "", also goes on after a halt, and forward again after an undo.
+	// Resume removes a hold. With ID "" it also clears a halt and cancels a rollback.
 	Resume struct{ ID string }
-	// Undo takes back the machines that moved. The coordinator decides it too, where the target says so.
+	// Undo rolls back the upgraded machines. The coordinator also issues it if Target.UndoOnFailure is set.
 	Undo struct{}
 	// Unquarantine lets an image be tried again, on all hardware.
 	Unquarantine struct{ Digest string }
@@ -56,17 +56,17 @@ type (
 
 // Decisions of the coordinator, see Next.
 type (
-	// MarkStaged says that the image lies on every machine that can have it: the first one may restart.
+	// MarkStaged records that the image is staged on every machine that can stage it, so restarts may begin.
 	MarkStaged struct{}
-	// GrantLease gives a machine its turn.
+	// GrantLease allows a machine to restart.
 	GrantLease struct {
 		ID      string
 		Subject Subject
 		Image   Image // of an upgrade
 	}
-	// ReleaseLease ends a lease.
+	// ReleaseLease deletes a lease.
 	ReleaseLease struct{ ID string }
-	// Quarantine says that an image does not do on a model of hardware.
+	// Quarantine marks an image as faulty on a hardware model.
 	Quarantine struct{ QuarantineEntry }
 	// RecordFailure records that a node rolled back from an image or a configuration.
 	RecordFailure struct{ Failure }
@@ -75,8 +75,8 @@ type (
 	// ForgetNode deletes the hold, failures, quarantine entries and halt that a removed node caused. A rollback that has
 	// begun continues.
 	ForgetNode struct{ ID string }
-	// Halt stops the rollout until a person has looked. Who is away comes back, and nobody else begins.
-	// By is the ID of the node that caused it.
+	// Halt stops the rollout until a user resumes it. Restarts in progress complete, and no new ones begin. By is the
+	// ID of the node that caused it.
 	Halt struct {
 		Reason condition.List
 		By     string
@@ -88,8 +88,7 @@ func GrantUpgrade(id string, image Image) GrantLease {
 	return GrantLease{ID: id, Subject: Subject{KindUpgrade, image.Digest}, Image: image}
 }
 
-// BeginRestart is the holder's own last word before it restarts. It restarts only after it has seen this
-// committed (history S21).
+// BeginRestart is the lease holder's commitment to restart. The holder restarts only after it has seen this committed.
 type BeginRestart struct {
 	ID    string
 	Fence uint64
@@ -101,10 +100,10 @@ func (d Start) apply(s *State) {
 	}
 	setKey(&s.OriginRevisions, d.Origin, d.Revision)
 	if f := s.Followed; d.Origin != f.Tag && f.Reason.IsZero() && f.Image.Digest != "" {
-		setKey(&s.OriginRevisions, f.Tag, f.Image.Digest) // a person knows better than a tag what the site is to run
+		setKey(&s.OriginRevisions, f.Tag, f.Image.Digest) // a user's target overrides the followed tag
 	}
 	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false
-	// Only a new target makes room in these lists: a worker's report must not push out that of another node.
+	// Only a new target evicts entries from these lists: a worker's report must not displace that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == KindReboot })
 	s.History = append(s.History, HistoryEntry{Image: d.Target.Image, Origin: d.Origin, At: d.At})

@@ -38,8 +38,7 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 		return m.Running, condition.TargetLacksArchitecture.New("image", image.Version, "platform", m.Platform).List()
 	}
 	if m.Master && image.K3sMinor > 0 && image.K3sMinor < m.Running.K3sMinor {
-		// To go back would take a datastore from before, and with it back what was removed since: a person
-		// decides that (history S37).
+		// A downgrade needs an older datastore, which would bring back deleted objects, so it is left to a user.
 		return m.Running, condition.TargetDowngradesK3s.New("current", m.Running.K3sMinor, "minor", image.K3sMinor).List()
 	}
 	for _, bad := range s.State.Quarantine {
@@ -50,7 +49,7 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 	return image, nil
 }
 
-// matchingImage returns what m runs once it has the image of another machine, whose processor may be another one.
+// matchingImage returns the image that o runs, resolved for m's platform.
 func (s *Input) matchingImage(o, m *Machine) (_ Image, supported bool) {
 	if o.Platform == m.Platform {
 		return o.Running, true
@@ -62,7 +61,7 @@ func (s *Input) matchingImage(o, m *Machine) (_ Image, supported bool) {
 	return image.ForPlatform(m.Platform)
 }
 
-// isUpgrading tells whether a machine is on its way, or would be if it had its turn.
+// isUpgrading reports whether a machine is upgrading, or is online and has an upgrade pending.
 func (s *Input) isUpgrading(m *Machine) bool {
 	image, _ := s.desiredImage(m)
 	return s.isUnavailable(m) || (m.Alive && image.Digest != m.Running.Digest)

@@ -1,48 +1,44 @@
-// Package rollout decides who in a site may restart, and when. Most of it is about how the site comes to its operating
-// system: which machine takes the image next, how many may be away meanwhile, and when all of them stop because the
-// image is bad. But a machine that a person restarts, and K3s on a master, take their turns by the same leases ([RestartRequest]).
+// Package rollout plans when a site's nodes may restart. Most of it concerns rolling OS upgrades: which machine
+// upgrades next, how many may be unavailable, and when a faulty image halts the rollout. Requested reboots and K3s
+// restarts on masters use the same leases ([RestartRequest]).
 //
-// Nothing here touches a machine. What the ledger holds, what the machines say of themselves and the time go in; the
-// coordinator's next decisions come out. The same input gives the same decisions on every machine.
+// The package is pure. It maps the ledger state, the machines' reported status and the time to the coordinator's next
+// decisions. The same input gives the same decisions on every machine.
 //
-// # The way of an image
+// # Upgrades
 //
-// A person, a tag or a resource in Kubernetes sets the [Target], once. Nobody tells the machines: every agent
-// asks [Status], over its own copy of the decisions, for the [Step] that its machine is in.
+// A user, a followed tag or a Kubernetes resource sets the [Target]. No commands are sent to machines: each agent
+// derives its own [Step] from its replica, as [Status] does.
 //
 //	staging ───► waiting ───► draining ───► restarting ───► soaking ───► done
 //	              ▲    [GrantLease]   │   [BeginRestart]                      [ReleaseLease]
 //	              └──── [ReleaseLease] ───┘
 //
-// The image first lies on every machine that lives ([MarkStaged]). One machine tries it, the canary. Then the masters
-// restart one after another, and then the workers, as many at once as the target allows. From [GrantLease] to [ReleaseLease] a machine
-// holds a lease, and the site does without it.
+// The image is first staged on every online machine ([MarkStaged]). One canary tries it. Then the masters restart one
+// at a time, followed by the workers, as many at once as the target allows. From [GrantLease] to [ReleaseLease] a
+// machine holds a lease and is considered unavailable.
 //
 // # Requested restarts
 //
-// Nodes request the other kinds of restart ([Subject]) as soon as they need them, and the planner alone orders them. For
-// a configuration the order is: the canary that the user chose, the workers, the masters, the coordinator. A node that
-// needs no restart for a configuration applies it at once, without a lease.
+// Nodes request the other kinds of restart ([Subject]) as soon as they need them, and the planner alone orders them.
+// For a configuration the order is: the canary that the user chose, the workers, the masters, the coordinator. A node
+// that needs no restart for a configuration applies it at once, without a lease.
 //
-// # How it is driven
+// # Usage
 //
-// The coordinator calls [StepTimers.Advance] and then [Next] whenever something changes, and at least every minute. It commits
-// what [Apply] makes of the decisions, if the [State] is still the one that they were made from. So two operators at
-// once, or a coordinator that froze, change nothing by mistake.
+// The coordinator calls [StepTimers.Advance] and then [Next] on every change, and at least once a minute. It commits
+// the result of [Apply] with compare-and-set on the [State], so concurrent users or a stalled coordinator cannot commit
+// stale decisions.
 //
-// # Promises
+// # Guarantees
 //
-//   - Two masters are never away at once, and no master goes while another one is not well.
-//
-//   - No more workers are away than the target allows. Those that a person holds are not waited for, and do not count.
-//
-//   - A lease ends when its holder is well again, or no member any more. Time alone ends one that has begun only where a
-//     K3s does not come up again, or where a worker that was asked to restart keeps a master from its certificates.
-//
-//   - An image that a machine did not stay with halts the rollout. If the machine blames the image, no other of its
-//     model tries it.
-//
-//   - K3s on a master moves by one minor version at a time, and on a worker never before all masters.
-//
-//   - Every machine that lives ends on the target, or says why not.
+//   - Two masters never restart at once, and no master restarts while another is unhealthy.
+//   - No more workers are unavailable than the target allows. Held workers are neither waited for nor counted.
+//   - A lease is released when its holder is healthy again or is no longer a member. A started lease times out only if
+//     K3s or a new configuration does not recover, or if a worker's requested restart keeps a master from loading its
+//     certificates.
+//   - A rollback on any machine halts the rollout. If the machine blames the image, no other machine of its model tries
+//     it.
+//   - K3s on a master advances one minor version at a time, and is never newer on a worker than on any master.
+//   - Every online machine reaches the target or reports why not.
 package rollout

@@ -10,14 +10,14 @@ import (
 	_ "time/tzdata" // a machine's image may have none, and every machine has to read the record
 )
 
-// targetFields has Target's fields without its methods, so that encoding/json does not call itself.
+// targetFields is Target without its methods, which avoids recursion in encoding/json.
 type targetFields Target
 
-// targetJSON spells durations as Go does ("5m0s"): the ledger is read by people.
+// targetJSON encodes durations in Go's human-readable format ("5m0s").
 type targetJSON struct {
 	targetFields
 	Soak string `json:"soak"`
-	// DrainTimeout is "0s" where pods are never forced, as with `kubectl drain`.
+	// DrainTimeout is "0s" for no timeout, as in `kubectl drain`.
 	DrainTimeout string `json:"drain_timeout,omitempty"`
 }
 
@@ -54,7 +54,7 @@ func (t *Target) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// String is "3" or "10%".
+// String returns a form like "3" or "10%".
 func (s IntOrPercent) String() string {
 	if s.Percent > 0 {
 		return strconv.Itoa(s.Percent) + "%"
@@ -62,10 +62,10 @@ func (s IntOrPercent) String() string {
 	return strconv.Itoa(max(1, s.Count))
 }
 
-// MarshalText is String.
+// MarshalText implements [encoding.TextMarshaler].
 func (s IntOrPercent) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText reads a number of workers, or a part of them in percent.
+// UnmarshalText parses a number or a percentage of workers.
 func (s *IntOrPercent) UnmarshalText(text []byte) error {
 	digits, percent := strings.CutSuffix(string(text), "%")
 	n, err := strconv.Atoi(digits)
@@ -83,10 +83,10 @@ func (s *IntOrPercent) UnmarshalText(text []byte) error {
 // dayNames are the names of the days in a Window.
 var dayNames = []string{"Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat"}
 
-// timeOfDayLayout is how a Window spells a time of day.
+// timeOfDayLayout is the format of times in a Window.
 const timeOfDayLayout = "15:04"
 
-// String is like "Sat,Sun 22:00-04:00 Europe/Berlin"; "" is always.
+// String returns a form like "Sat,Sun 22:00-04:00 Europe/Berlin", or "" if the window is always open.
 func (w Window) String() string {
 	if w.Length <= 0 {
 		return ""
@@ -105,11 +105,11 @@ func (w Window) String() string {
 	return text
 }
 
-// MarshalText is String.
+// MarshalText implements [encoding.TextMarshaler].
 func (w Window) MarshalText() ([]byte, error) { return []byte(w.String()), nil }
 
-// UnmarshalText reads "[DAY,…] FROM-TO [ZONE]". A window that ends before it begins does so on the next day. Without a
-// zone, the times are UTC.
+// UnmarshalText parses "[DAY,…] FROM-TO [ZONE]". If TO is not after FROM, it is on the next day. The default zone is
+// UTC.
 func (w *Window) UnmarshalText(text []byte) error {
 	words := strings.Fields(string(text))
 	if len(words) == 0 {

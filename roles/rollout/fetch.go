@@ -2,9 +2,9 @@ package rollout
 
 import "slices"
 
-// Fetchers are the machines that lack the image which they take next, by their IDs. The first one asks the registry for
-// all of them, and the next one when nothing comes. That is the order of their turns: the canary needs the image first.
-// Machines that have tried in vain come last.
+// Fetchers returns the IDs of the machines that have yet to stage their next image. The first one pulls it from the
+// registry for all of them, and the next takes over if it stalls. They are in upgrade order, because the canary needs
+// the image first. Machines whose attempt failed come last.
 func Fetchers(s Input) []string {
 	var ids, failed []string
 	for _, m := range s.queue() {
@@ -19,8 +19,8 @@ func Fetchers(s Input) []string {
 	return slices.Concat(ids, failed)
 }
 
-// PendingDigests are the digests of the images that machines of the site still have to get, those that are off included. The
-// target is among them until all have arrived.
+// PendingDigests returns the digests of the images that machines, including offline ones, have yet to run. The target
+// is among them until all machines have upgraded.
 func PendingDigests(s Input) (digests []string) {
 	for _, m := range s.Machines {
 		switch step, image := s.step(m); {

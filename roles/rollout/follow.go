@@ -13,16 +13,16 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// TagState is what a site knows of the tag that it follows. It is part of the record: so every machine can say it, and
-// whoever coordinates next refuses an older policy, too.
+// TagState is the state of the tag that a site follows. It is stored in the ledger, so that every node can report it
+// and a new coordinator also rejects an older release policy.
 type TagState struct {
 	// Tag is the reference: oci:registry.example/box:stable.
 	Tag string `json:"tag"`
-	// Image is the one that the tag names.
+	// Image is the image that the tag points to.
 	Image Image `json:"image"`
-	// Sequence is that of the newest policy that was seen. An older one counts no more.
+	// Sequence is the highest release policy sequence seen. Older policies are rejected.
 	Sequence uint64 `json:"sequence"`
-	// StartAt is when this site's turn is; the zero time is at once.
+	// StartAt is when this site's rollout starts. The zero time means immediately.
 	StartAt time.Time `json:"start_at,omitzero"`
 	// Reason is set if the site does not take the image.
 	Reason condition.Condition `json:"reason,omitzero"`
@@ -32,36 +32,36 @@ type TagState struct {
 	HoldReason condition.Condition `json:"hold_reason,omitzero"`
 }
 
-// hold notes that an image is held. The one that the site is on its way to matters more than what the tag names now:
-// that does not begin in any case.
+// hold records that the publisher holds an image. A hold on the current target takes precedence over one on the tag's
+// new image, whose rollout does not start anyway.
 func (f *TagState) hold(digest string, reason condition.Condition, target Target) {
 	if f.HeldDigest == "" || f.HeldDigest == digest || f.HeldDigest != target.Digest {
 		f.HeldDigest, f.HoldReason = digest, reason
 	}
 }
 
-// PublishedTag is what a registry has under a tag.
+// PublishedTag is the content of a tag in a registry.
 type PublishedTag struct {
 	Image Image `json:"image"`
-	// Claims are what the holder of the site's key says of the image, one for each signature.
+	// Claims holds the annotations of each signature by the site's trusted key.
 	Claims []map[string]string `json:"claims"`
 }
 
-// ReleasePolicy is what a publisher signs together with an image: who takes it when. The names are those of the annotations
-// (`cosign sign -a NAME=VALUE`).
+// ReleasePolicy is signed together with an image, and controls which sites take it and when. It is read from the
+// signature's annotations (`cosign sign -a NAME=VALUE`).
 type ReleasePolicy struct {
-	// Channel is the tag that the policy is for: who can move a tag must not make the image of a test the stable one.
+	// Channel is the tag that the policy applies to, so that moving a tag cannot promote a test image to stable.
 	Channel string
-	// Sequence orders the policies of a channel ("seq"). The highest one counts.
+	// Sequence ("seq") orders the policies of a channel. The highest one applies.
 	Sequence uint64
-	// Start is when the first sites begin, and Spread (in "hours") the time until the last ones do.
+	// Start is when the first sites begin, and Spread ("hours") the time until the last ones do.
 	Start  time.Time
 	Spread time.Duration
-	// MinVersion is the oldest version that can follow on, "" for all.
+	// MinVersion ("from") is the oldest version that may upgrade to the image, or "" for any.
 	MinVersion string
-	// Expires is when no site begins any more, the zero time for never.
+	// Expires ("until") is the time after which no site starts, or zero for never.
 	Expires time.Time
-	// HoldReason says why nobody begins for now, "" if they may.
+	// HoldReason ("hold"), if set, explains why no site may start.
 	HoldReason string
 }
 
@@ -92,19 +92,18 @@ func ParseReleasePolicy(annotations map[string]string) (ReleasePolicy, error) {
 	return p, nil
 }
 
-// maxSpreadHours is how long a policy may take to reach the last site: a year.
+// maxSpreadHours limits Spread to one year.
 const maxSpreadHours = 366 * 24
 
-// StartTime is when a site begins. It follows from the site and the image, so each site knows it alone, and other sites are
-// the first ones the next time.
+// StartTime returns when a site starts its rollout. It is a hash of the site and the image, so it needs no
+// coordination, and different sites go first for each release.
 func (p ReleasePolicy) StartTime(site, digest string) time.Time {
 	sum := sha256.Sum256([]byte(site + "\x00" + digest))
 	part := float64(binary.BigEndian.Uint64(sum[:8])>>11) / (1 << 53)
 	return p.Start.Add(time.Duration(part * float64(p.Spread)))
 }
 
-// EvaluateTag returns what a site knows of a tag once it has seen what is there now. before is what it knew. It depends on
-// nothing but its input.
+// EvaluateTag returns the new TagState, given what the registry currently publishes. It is pure.
 func (s Input) EvaluateTag(site, tag string, found PublishedTag) TagState {
 	before := s.State.Followed
 	if before.Tag != tag {
@@ -114,7 +113,7 @@ func (s Input) EvaluateTag(site, tag string, found PublishedTag) TagState {
 	now.HeldDigest, now.HoldReason = before.HeldDigest, before.HoldReason
 	channel := tag[strings.LastIndexByte(tag, ':')+1:]
 	var policy ReleasePolicy
-	var parseErr error // of a policy that may be the newest: it may hold the image
+	var parseErr error // from a policy that may be the newest, and may be a hold
 	for _, annotations := range found.Claims {
 		if annotations["channel"] != channel {
 			continue
@@ -130,7 +129,7 @@ func (s Input) EvaluateTag(site, tag string, found PublishedTag) TagState {
 	switch old := oldestMachine(s.Machines); {
 	case parseErr != nil:
 		now.Reason = bounded(condition.ReleasePolicyInvalid.New("error", parseErr), MaxReasonLength)
-		now.hold(found.Image.Digest, now.Reason, s.State.Target) // it may say so
+		now.hold(found.Image.Digest, now.Reason, s.State.Target) // the unreadable policy may be a hold
 		return now
 	case policy.Sequence == 0:
 		now.Reason = condition.ReleasePolicyMissing.New("channel", channel)
@@ -156,8 +155,8 @@ func (s Input) EvaluateTag(site, tag string, found PublishedTag) TagState {
 	return now
 }
 
-// oldestMachine returns the machine that runs the oldest image, nil if there is none. One that is lost, or without images,
-// keeps nobody waiting.
+// oldestMachine returns the machine with the oldest image, or nil. It ignores offline machines and package
+// installations, so that they cannot block a release.
 func oldestMachine(machines []*Machine) (oldest *Machine) {
 	for _, m := range machines {
 		if !m.Alive || m.Running.Version == "" {
@@ -170,7 +169,7 @@ func oldestMachine(machines []*Machine) (oldest *Machine) {
 	return oldest
 }
 
-// compareVersions compares what people call versions: v9 comes before v10.
+// compareVersions compares versions in natural order: v9 sorts before v10.
 func compareVersions(a, b string) int {
 	for a != "" && b != "" {
 		numberA, restA := leadingNumber(a)
@@ -190,37 +189,37 @@ func compareVersions(a, b string) int {
 	return cmp.Compare(len(a), len(b))
 }
 
-// leadingNumber cuts the digits off that a text begins with, and returns them without zeros in front.
+// leadingNumber splits off the leading digits of text, and strips their leading zeros.
 func leadingNumber(text string) (digits, rest string) {
 	rest = strings.TrimLeft(text, "0123456789")
 	return strings.TrimLeft(text[:len(text)-len(rest)], "0"), rest
 }
 
-// IsTagDue tells whether the site is to take the image of its tag now. It does so once, and not when a person has decided
-// something else since the tag names it (history S41).
+// IsTagDue reports whether the site should start rolling out its tag's image now. Each image starts once, and not at
+// all if a user has set another target since the tag moved.
 func (s Input) IsTagDue() bool {
 	f := s.State.Followed
 	isNew := !slices.Contains([]string{"", s.State.OriginRevisions[f.Tag], s.State.Target.Digest}, f.Image.Digest)
 	return isNew && f.Reason.IsZero() && !s.Now.Before(f.StartAt)
 }
 
-// StartFromOrigin is the start that a tag asks for. Whoever gave the last target said how the site moves, and when.
+// StartFromOrigin returns the Start for a tag's image. It keeps the previous target's strategy and window.
 func (s State) StartFromOrigin(tag string, image Image, at time.Time) Start {
 	target := s.Target
-	if target.Digest == "" && len(s.History) == 0 { // nobody ever gave one
+	if target.Digest == "" && len(s.History) == 0 { // there has never been a target
 		target = NewTarget(image)
 	}
 	target.Image, target.Intermediate, target.Only = image, Image{}, nil
 	return Start{Target: target, Origin: tag, Revision: image.Digest, At: at}
 }
 
-// isHeldByPublisher tells whether the site's image is one that it took from its tag, and that its publisher holds by now.
+// isHeldByPublisher reports whether the target came from the followed tag and its publisher has since put it on hold.
 func (s State) isHeldByPublisher() bool {
 	held := s.Followed.HeldDigest != "" && s.Followed.HeldDigest == s.Target.Digest
 	return held && len(s.History) > 0 && s.History[len(s.History)-1].Origin == s.Followed.Tag
 }
 
-// ObserveTag notes what a tag names, and when the site's turn is.
+// ObserveTag records the followed tag's image and the site's start time.
 type ObserveTag struct{ State TagState }
 
 func (d ObserveTag) apply(s *State) { s.Followed = d.State }

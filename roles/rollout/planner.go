@@ -9,28 +9,28 @@ import (
 )
 
 const (
-	// stagingTimeout is how long the others wait for a worker that fetches the image.
+	// stagingTimeout is how long the rollout waits for a worker to stage the image.
 	stagingTimeout = time.Hour
-	// beginTimeout is how long a machine that may restart has to begin: its pods leave within two minutes. One whose
-	// disk is full never hears that it may.
+	// beginTimeout is how long a lease holder has to begin its restart. A drain takes up to two minutes, but a node
+	// with a full disk never sees its lease.
 	beginTimeout = 10 * time.Minute
-	// idleHoldDuration is for how long others go before a machine that made no use of its turn.
+	// idleHoldDuration is how long a machine is held after it has failed to use its lease.
 	idleHoldDuration = time.Hour
-	// restartTimeout is how long a restart may take: two tries of 10 minutes (upgrade.tries,
-	// upgrade.health_deadline), and the way back.
+	// restartTimeout is how long a restart may take: two attempts of 10 minutes (upgrade.tries,
+	// upgrade.health_deadline), plus the rollback.
 	restartTimeout = 30 * time.Minute
-	// requestedRestartTimeout is how long others wait for a restart that somebody asked for, where they can go on without that
-	// machine: longer than a new image is on trial (upgrade.health_deadline, 10 minutes).
+	// requestedRestartTimeout is how long other nodes wait for a requested restart if they can proceed without that
+	// machine. It exceeds a new image's health check deadline (upgrade.health_deadline, 10 minutes).
 	requestedRestartTimeout = 15 * time.Minute
 )
 
-// Next returns what the coordinator should decide now. It depends on nothing but its input, does not change it, and has
-// no decisions left once those that it returned are applied.
+// Next returns the decisions that are due. It is pure, does not modify its input, and returns no decisions once its
+// result is applied.
 func Next(s Input) []Decision {
 	p := &planner{Input: s}
 	p.collectGarbage()
-	// A decision may speak against a turn that was granted before: a machine that falls back stops those that have not
-	// begun. So go round until there is nothing left to decide.
+	// A decision can invalidate an earlier lease: a rollback stops the machines that have not begun. So iterate to a
+	// fixed point.
 	for before := -1; before < len(p.decisions); {
 		before = len(p.decisions)
 		for _, id := range slices.Sorted(maps.Keys(p.State.Leases)) {
@@ -66,8 +66,8 @@ func (p *planner) halt(by *Machine, reason ...condition.Condition) {
 	}
 }
 
-// hold keeps a node on its image. If the record has no room for that, it pauses the rollout: the node would otherwise
-// get one lease after another.
+// hold pins a node to its image. If the record is too full for that, it pauses the rollout, because the node would
+// otherwise get one lease after another.
 func (p *planner) hold(m *Machine, held HoldInfo) {
 	hold := Hold{m.ID, held}
 	if Apply(p.State, hold).holdsSize() > maxHoldsSize {
@@ -76,7 +76,7 @@ func (p *planner) hold(m *Machine, held HoldInfo) {
 	p.decide(hold)
 }
 
-// quarantine keeps an image from the nodes of m's model.
+// quarantine blocks an image on all nodes of m's model.
 func (p *planner) quarantine(m *Machine, image Image, reason condition.Condition) {
 	if m.canAddEntry(len(p.State.Quarantine), maxQuarantine) {
 		p.decide(Quarantine{QuarantineEntry{image.Digest, m.Model, reason, m.ID}})
@@ -112,7 +112,7 @@ func (p *planner) handleRollback(m *Machine, tried Image) {
 	rolledBack := condition.NodeRolledBack.New("node", m.ID, "image", tried.Version, "previous", m.Running.Version)
 	p.decide(ReleaseLease{m.ID})
 	outcome := condition.HaltedByRollback.New("node", m.ID)
-	// Only the node knows whether the image is at fault: it also rolls back if it alone is not Ready (history S36).
+	// Only the node knows whether the image is at fault: it also rolls back if it alone is not Ready.
 	if m.Rejected == tried.Digest {
 		p.quarantine(m, tried, rolledBack)
 		outcome = condition.HaltedByFaultyImage.New()
@@ -129,8 +129,9 @@ func (p *planner) handleRollback(m *Machine, tried Image) {
 	}
 }
 
-// planStaging waits until the image lies everywhere. Workers that cannot have it are left out, and take their turn when they
-// can. Masters are waited for, however long: a registry may be away for a weekend, and nobody be there to say go on.
+// planStaging waits until the image is staged on all machines. Workers that cannot stage it in time are skipped, and
+// upgrade later. Masters are waited for indefinitely, because a registry may be down for a weekend with no user there
+// to resume the rollout.
 func (p *planner) planStaging() {
 	if p.State.Target.Digest == "" || p.State.Undo || p.State.IsHalted() {
 		return

@@ -6,10 +6,10 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Phase is how far a rollout has come. The values are those of `muster rollout status -o json`.
+// Phase is the overall state of a rollout. The values appear in `muster rollout status -o json`.
 type Phase string
 
-// Phases, in their order; a rollout that pauses or has halted can be in any of them.
+// Phases, in order. A rollout can pause or halt in any of them.
 const (
 	PhaseStaging Phase = "staging"
 	PhaseCanary  Phase = "canary"
@@ -20,23 +20,23 @@ const (
 	PhaseHalted  Phase = "halted"
 )
 
-// Step is what a machine has to do now. Nobody tells it: its agent asks [MachineProgress], over its own copy of the decisions.
+// Step is a machine's current upgrade step. Its agent derives it from the local replica with [MachineProgress].
 type Step string
 
 // Steps of a machine.
 const (
-	Staging    Step = "staging"     // write the image beside those in its slots
-	Waiting    Step = "waiting"     // for its turn
-	Draining   Step = "draining"    // let its pods leave, then commit Begin, arm the image and restart
-	Restarting Step = "restarting"  // come back, and be well
-	Soaking    Step = "soaking"     // stay well for as long as the target asks
+	Staging    Step = "staging"     // download the image, without changing the slots
+	Waiting    Step = "waiting"     // wait for a lease
+	Draining   Step = "draining"    // drain, commit BeginRestart, arm the image and reboot
+	Restarting Step = "restarting"  // boot and become healthy
+	Soaking    Step = "soaking"     // stay healthy for Target.Soak
 	CatchingUp Step = "catching-up" // stage the image and restart into it at once, before K3s starts
 	Done       Step = "done"
-	Skipped    Step = "skipped" // it does not take part, and the reason says why
-	Offline    Step = "off"     // it catches up when it is back
+	Skipped    Step = "skipped" // excluded; the conditions explain why
+	Offline    Step = "off"     // upgrades once it is online again
 )
 
-// Report is what people see of a rollout.
+// Report is the user-facing status of a rollout.
 type Report struct {
 	Phase Phase
 	// Conditions explain why the rollout is paused, halted, blocked or rolling back.
@@ -44,19 +44,19 @@ type Report struct {
 	Machines   []Progress // in the order of Input.Machines
 }
 
-// Progress is where a machine is on its way.
+// Progress is one machine's upgrade status.
 type Progress struct {
 	ID   string
 	Step Step
 	// Held means that the node is [Skipped] until its hold ends.
 	Held bool
-	// Image is the one that the step is about.
+	// Image is the image that the step applies to.
 	Image Image
 	// Conditions explain what the node waits for, or why it is skipped. They may repeat what the node itself reported.
 	Conditions condition.List
 }
 
-// Status tells where a site is on its way to the target.
+// Status returns the rollout's progress.
 func Status(s Input) Report {
 	report := Report{Phase: PhaseDone}
 	moving := []Step{Waiting, Draining, Restarting, Soaking}
@@ -65,7 +65,7 @@ func Status(s Input) Report {
 		progress := s.progress(m)
 		report.Machines = append(report.Machines, progress)
 		_, held := s.activeHold(m.ID)
-		fetching := progress.Step == Staging && m.Problem.IsZero() // else nobody can say when it ends
+		fetching := progress.Step == Staging && m.Problem.IsZero() // a failing download may never finish
 		if !held && (fetching || slices.Contains(moving, progress.Step)) {
 			masters, workers = masters || m.Master, workers || !m.Master
 		}
@@ -94,7 +94,7 @@ func Status(s Input) Report {
 	return report
 }
 
-// needsCanary tells whether a machine moves to an image that no machine has tried.
+// needsCanary reports whether a machine is upgrading to an image that is not proven on any machine.
 func (s *Input) needsCanary(m *Machine) bool {
 	image, supported := s.State.Target.ForPlatform(m.Platform)
 	return supported && s.isUpgrading(m) && !s.isProven(image.Digest, "")
@@ -110,7 +110,7 @@ func (s *Input) stagingBlocker() condition.List {
 	return nil
 }
 
-// MachineProgress tells what one machine has to do now. Its agent asks this whenever something changes.
+// MachineProgress returns one machine's status. Its agent calls it on every change.
 func MachineProgress(s Input, id string) Progress {
 	if m := s.machine(id); m != nil {
 		return s.progress(m)
@@ -125,8 +125,8 @@ func (s *Input) progress(m *Machine) Progress {
 	return Progress{ID: m.ID, Step: step, Held: held, Image: image, Conditions: conditions}
 }
 
-// step returns what a machine does now, and with which image. It depends on no time, so that time
-// can be measured by it.
+// step returns a machine's current step and its image. It does not depend on the step timers, which are derived from
+// it.
 func (s *Input) step(m *Machine) (Step, Image) {
 	lease := s.State.Leases[m.ID]
 	leased := lease.Kind == KindUpgrade
@@ -152,7 +152,7 @@ func (s *Input) step(m *Machine) (Step, Image) {
 	return Waiting, image
 }
 
-// hasCompletedRestart tells whether the holder of a lease is back from the restart that it was for, and well.
+// hasCompletedRestart reports whether the holder has completed the lease's restart and is healthy.
 func (s *Input) hasCompletedRestart(m *Machine, lease Lease) bool {
 	return lease.Started && m.isHealthy() && m.CompletedFence == lease.Fence
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// RestartRequest is a restart that a node asks for outside of a rollout: a user requested a reboot, there is a new
-// configuration, or K3s on a master has settings, a token or certificates that it reads only at its start. One node at
-// a time holds a lease for a request, and no upgrade begins meanwhile.
+// RestartRequest is a restart that a node requests outside of a rollout: a user requested a reboot, there is a new
+// configuration, or K3s on a master has new settings, a token or certificates that it reads only at startup. One node
+// at a time holds a lease for a request, and no upgrade begins meanwhile.
 type RestartRequest struct {
 	Subject
 	// Force tries the subject although another node rolled back from it.
@@ -30,7 +30,7 @@ func (r RestartRequest) Validated() RestartRequest {
 	return RestartRequest{}
 }
 
-// IsAboutRequest tells whether a decision is about a restart that a machine asked for, and not about the rollout.
+// IsAboutRequest reports whether a decision concerns a requested restart, as opposed to the rollout.
 func (s State) IsAboutRequest(d Decision) bool {
 	switch d := d.(type) {
 	case GrantLease:
@@ -43,7 +43,7 @@ func (s State) IsAboutRequest(d Decision) bool {
 	return false
 }
 
-// requestedLease returns who has its turn because it asked for it, if anybody does.
+// requestedLease returns the lease for a requested restart and its holder, if there is one.
 func (s *Input) requestedLease() (id string, lease Lease, has bool) {
 	for _, id := range slices.Sorted(maps.Keys(s.State.Leases)) {
 		if lease := s.State.Leases[id]; lease.isRequested() {
@@ -72,7 +72,8 @@ func (s *Input) waitingForHolder(id string, lease Lease) condition.Condition {
 	return condition.WaitingForReboot.New("node", id)
 }
 
-// superviseRequestedLease ends the turn of a machine that is well again, or that can no longer be spared before it begins.
+// superviseRequestedLease releases the lease once its holder is healthy again, or if the holder can no longer be spared
+// before it starts.
 func (p *planner) superviseRequestedLease(id string, lease Lease) {
 	m := p.machine(id)
 	switch tried := lease.Subject.ID; {
@@ -107,7 +108,7 @@ func (p *planner) recordFailure(m *Machine, f Failure) {
 	}
 }
 
-// current returns what a machine runs of that which turns of a kind try.
+// current returns the ID of the machine's current configuration or image, depending on kind.
 func (m *Machine) current(kind Kind) string {
 	if kind == KindConfiguration {
 		return m.Configuration.Current
@@ -221,7 +222,7 @@ func (m *Machine) coversFor(requester *Machine) bool {
 	return m.Alive && (m.HealthyFor > 0 || servingSuffices)
 }
 
-// upgradingMaster returns a master that has its turn in the rollout, nil if none does.
+// upgradingMaster returns a master that holds an upgrade lease, or nil.
 func (s *Input) upgradingMaster() *Machine {
 	for _, m := range s.masters() {
 		if s.State.Leases[m.ID].Kind == KindUpgrade {
@@ -231,7 +232,7 @@ func (s *Input) upgradingMaster() *Machine {
 	return nil
 }
 
-// hasRecovered tells whether a machine has what it did not stay with after all, and is well: it was only late.
+// hasRecovered reports whether a failed node now runs the subject and is healthy, so that it was only slow.
 func (s *Input) hasRecovered(f Failure) bool {
 	m := s.machine(f.Node)
 	return m != nil && m.isHealthy() && m.current(f.Kind) == f.Subject.ID

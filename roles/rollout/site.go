@@ -6,12 +6,12 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Input is all that is known to whoever plans: the decisions, what the machines say of themselves, and the time.
+// Input is the planner's input: the committed state, the machines' reported status and the time.
 type Input struct {
 	State    State
 	Machines []*Machine
-	// Coordinator is the ID of the coordinator. It restarts after the other masters, so that its office changes hands
-	// once and not with each of them.
+	// Coordinator is the ID of the coordinator. It restarts after the other masters, so that leadership changes only
+	// once.
 	Coordinator string
 	// BlockedReason is set while no node may restart, for example because a master is being replaced.
 	BlockedReason condition.Condition
@@ -19,15 +19,15 @@ type Input struct {
 	Configuration string
 	// ConfigurationCanary is the ID of the node that the user chose to try it first, or empty.
 	ConfigurationCanary string
-	// Timers is the coordinator's measure of time.
+	// Timers holds the coordinator's step timers.
 	Timers StepTimers
-	// Now is the wall clock's time. Only windows and the ends of holds ask for it.
+	// Now is the wall-clock time. It is used for maintenance windows, hold expiry and release policies.
 	Now time.Time
 
 	cachedMasters masterSet // see masters
 }
 
-// Machine is a member of the site. What it says of itself is its last word, also while it is off.
+// Machine is a member of the site. An offline machine keeps its last reported status.
 type Machine struct {
 	ID, Name string
 	Master   bool
@@ -35,38 +35,37 @@ type Machine struct {
 	// roll back the other nodes.
 	Untrusted bool
 	Labels    map[string]string
-	// Model is its hardware's: an image may be bad on one and good on the others. Platform is its processor's, as in
-	// Image.Platforms.
+	// Model is the hardware model; an image may be faulty on only one model. Platform is as in Image.Platforms.
 	Model, Platform string
 
-	// Alive is the verdict of gossip.
+	// Alive is the liveness according to gossip.
 	Alive bool
-	// HealthyFor is for how long the machine has done what its role asks of it, on an image that proved good, by its own
-	// clock: a new coordinator does not begin to count again (history S38). It is 0 while the machine is not well.
+	// HealthyFor is how long the machine has been healthy in its role, on an image that passed its health check, or 0
+	// if it is unhealthy. The machine measures it, so it survives a change of coordinator.
 	HealthyFor time.Duration
-	// CompletedFence is the fence of the lease from which it has returned. A holder that lost power before it tried the image of
-	// its lease tries it now, and has not returned.
+	// CompletedFence is the fence of the last lease whose restart the machine has completed. A holder that lost power
+	// before it tried the new image tries it on the next boot, and has not completed its restart yet.
 	CompletedFence uint64
 
-	// Request is the restart that it asks for.
+	// Request is the machine's pending restart request.
 	Request RestartRequest
-	// Serving says that its API server answers, also while the machine is not well.
+	// Serving means that its API server responds, even if the machine is unhealthy.
 	Serving bool
-	// Joining says that it takes a lost master's place now, which is done once it is well. Leaves says that it is on its
-	// way out of the site: nobody waits for it.
+	// Joining means that it is replacing a lost master, which completes once it is healthy. Leaving means that it is
+	// being removed from the site, so the planner does not wait for it.
 	Joining, Leaving bool
 
-	// Running is the image that it runs, Previous the good one in its other slot. A machine that keeps its own system has an
-	// image without a digest, and of that K3s's version alone.
+	// Running is the booted image, and Previous the known-good image in the other slot. On a package installation the
+	// image has only a K3s version and no digest.
 	Running, Previous Image
 	Configuration     ConfigurationStatus
-	// Staged is the digest of the image that lies beside them, whole and not armed.
+	// Staged is the digest of a fully downloaded image that is not armed yet.
 	Staged string
 	// Rejected is the digest of an image that the node found faulty.
 	Rejected string
 	// RollbackReason is why the node last rolled back.
 	RollbackReason condition.Condition
-	// NeedsIntermediate says that it runs something older than the target can follow on. Target.Via comes first.
+	// NeedsIntermediate means that its image is too old to upgrade directly, so Target.Intermediate comes first.
 	NeedsIntermediate bool
 	// Problem is what blocks the node's step: a full disk, an unreachable registry, a pod that may not be evicted.
 	Problem condition.Condition
@@ -86,7 +85,7 @@ func (s *Input) masters() masterSet {
 	return s.cachedMasters
 }
 
-// needsDownload tells whether a machine has to fetch an image before it can restart into it.
+// needsDownload reports whether the machine must fetch an image before it can boot it.
 func (m *Machine) needsDownload(image Image) bool {
 	return m.Staged != image.Digest && m.Previous.Digest != image.Digest
 }
@@ -110,7 +109,7 @@ func (s *Input) machine(id string) *Machine {
 	return nil
 }
 
-// Name is how people call a machine. One that is no member any more has only its ID.
+// Name returns a machine's display name, or its ID if it is no longer a member.
 func (s *Input) Name(id string) string {
 	if m := s.machine(id); m != nil {
 		return m.Name
@@ -118,15 +117,14 @@ func (s *Input) Name(id string) string {
 	return id
 }
 
-// activeHold tells whether a hold lasts. The one of "" is the site's.
+// activeHold returns a node's hold, or the site's for "", and reports whether it is in effect.
 func (s *Input) activeHold(id string) (HoldInfo, bool) {
 	hold, has := s.State.Holds[id]
 	return hold, has && (hold.Until.IsZero() || s.Now.Before(hold.Until))
 }
 
-// isUnavailable tells whether the site has to do without a machine because of a rollout: it restarts, or it did and is ill
-// now. The site no longer waits for one that is held. A machine that is ill on an older image does not count: the
-// target may be its cure.
+// isUnavailable reports whether a machine holds a lease, or is unhealthy on the target image. Held machines are
+// excluded. So are those that are unhealthy on an older image, because the target may fix them.
 func (s *Input) isUnavailable(m *Machine) bool {
 	if _, leased := s.State.Leases[m.ID]; !leased {
 		unhealthy := m.Alive && m.HealthyFor == 0 && s.State.Target.Matches(m.Running.Digest)
@@ -138,7 +136,8 @@ func (s *Input) isUnavailable(m *Machine) bool {
 	return !held
 }
 
-// isProven tells whether an image does well on a machine that somebody let restart into it, or on one of a model.
+// isProven reports whether a healthy machine without a lease runs the image. If model is set, the machine must be of
+// that model.
 func (s *Input) isProven(digest, model string) bool {
 	for _, m := range s.Machines {
 		_, leased := s.State.Leases[m.ID]

@@ -1,13 +1,13 @@
 package rollout
 
-// masterSet are the few with whose K3s every machine's is compared. The numbers are Kubernetes' own: API servers are one
-// minor version apart at most, and a kubelet is up to three older than they, and never newer (version skew policy).
+// masterSet holds the masters, against which version skew is checked. Under the Kubernetes version skew policy, API
+// servers differ by at most one minor version, and a kubelet may be up to three minor versions older, but never newer.
 type masterSet []*Machine
 
 func isOlder(a, b *Machine) bool { return a.Running.K3sMinor < b.Running.K3sMinor }
 func isNewer(a, b *Machine) bool { return a.Running.K3sMinor > b.Running.K3sMinor }
 
-// firstServing returns the first of those that serve beside m, nil if there is none.
+// firstServing returns the healthy master other than m that sorts first under before, or nil.
 func (all masterSet) firstServing(m *Machine, before func(a, b *Machine) bool) (first *Machine) {
 	for _, o := range all {
 		serving := o != m && o.isHealthy() && o.Running.K3sMinor > 0
@@ -18,8 +18,8 @@ func (all masterSet) firstServing(m *Machine, before func(a, b *Machine) bool) (
 	return first
 }
 
-// intermediateFor returns a master whose image m takes on its way to the target, for K3s on a master goes from one minor
-// version to the next. That is so where a newer target came before all masters ran the one before (history S40).
+// intermediateFor returns a master whose image m must run before the target, because K3s on a master cannot skip a
+// minor version. That happens if a new target is set before all masters run the previous one.
 func (all masterSet) intermediateFor(m *Machine, target Image) *Machine {
 	if !m.Master || target.K3sMinor <= m.Running.K3sMinor+1 {
 		return nil
@@ -30,15 +30,15 @@ func (all masterSet) intermediateFor(m *Machine, target Image) *Machine {
 	return nil
 }
 
-// violatesSkew tells whether a machine that is back after a long time must not start its K3s: it does not fit that of the
-// masters. It takes their image first, without a lease or a window, for it stops nothing that serves (history S39).
+// violatesSkew reports whether a long-offline machine must not start K3s, because its version is incompatible with the
+// masters'. It first takes their image, without a lease or maintenance window, because it serves nothing yet.
 func (s *Input) violatesSkew(m *Machine) bool {
 	if m.HealthyFor > 0 || m.Running.K3sMinor == 0 {
 		return false
 	}
 	oldest, newest := s.masters().firstServing(m, isOlder), s.masters().firstServing(m, isNewer)
 	switch {
-	case oldest == nil, oldest.Running.Digest == "": // a master that keeps its own system has no image to give
+	case oldest == nil, oldest.Running.Digest == "": // a package installation has no image to offer
 		return false
 	case m.Master:
 		return m.Running.K3sMinor < newest.Running.K3sMinor-1 || m.Running.K3sMinor > oldest.Running.K3sMinor+1

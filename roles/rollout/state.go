@@ -8,46 +8,47 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// State is what a site has decided about its operating system, and about who may restart. It is one record of the ledger
-// and only changed by compare-and-set, so a decision that was made from an older one changes nothing.
+// State is a site's committed rollout state and restart leases. It is one ledger record, updated only by
+// compare-and-set, so a decision based on stale state has no effect.
 type State struct {
 	Target Target `json:"target"`
-	// OriginRevisions is the last revision of each origin that gave a target: a tag, a resource in Kubernetes, the command line.
+	// OriginRevisions holds the last revision of each source of targets: a tag, a Kubernetes resource or the command
+	// line.
 	OriginRevisions map[string]string `json:"origin_revisions,omitempty"`
 	// Followed is the tag that the site follows, if it does.
 	Followed TagState `json:"followed,omitzero"`
-	// History are the targets until now, the present one last.
+	// History lists the recent targets, with the current one last.
 	History []HistoryEntry `json:"history,omitempty"`
-	// Staged says that the first image on the way to the target lies on every machine that can have it.
-	// Nobody restarts before.
+	// Staged means that the first image on the way to the target is staged on every machine that can stage it. No
+	// upgrade restart begins before that.
 	Staged bool `json:"staged,omitempty"`
 
-	// Leases are the machines that have their turn, by their IDs: they restart, or are about to.
+	// Leases holds the restart leases by node ID.
 	Leases map[string]Lease `json:"leases,omitempty"`
-	// Fence is that of the last lease.
+	// Fence is the fence of the most recent lease.
 	Fence uint64 `json:"fence,omitempty"`
 	// Failures are the images and configurations that nodes rolled back from outside of a rollout. Other nodes do not
 	// try them.
 	Failures []Failure `json:"failures,omitempty"`
 
-	// Holds are the machines that a person, or an idle turn, keeps from moving, by their IDs. The one of ""
-	// holds the whole site.
+	// Holds lists the machines that are pinned to their image by a user or after an unused lease, by node ID. The key
+	// "" pauses the whole rollout.
 	Holds map[string]HoldInfo `json:"holds,omitempty"`
-	// Quarantine are the images that did not do on some hardware.
+	// Quarantine lists the images that failed on a hardware model.
 	Quarantine []QuarantineEntry `json:"quarantine,omitempty"`
 	// HaltReason explains why the planner has halted the rollout. It is empty while the rollout continues.
 	HaltReason condition.List `json:"halt_reason,omitempty"`
 	// HaltedBy is the ID of the node that caused the halt. It is empty if several did.
 	HaltedBy string `json:"halted_by,omitempty"`
-	// Undo says that the machines that run the target go back to what they ran before.
+	// Undo means that machines that run the target roll back to their previous image.
 	Undo bool `json:"undo,omitempty"`
 }
 
-// HistoryEntry is a target that somebody gave the site.
+// HistoryEntry is a past or current target.
 type HistoryEntry struct {
 	Image
 	Origin string `json:"origin"`
-	// At is the time on the wall where it was given.
+	// At is the wall-clock time on the node that set it.
 	At time.Time `json:"at"`
 }
 
@@ -91,7 +92,7 @@ type HoldInfo struct {
 	Until  time.Time      `json:"until,omitzero"`
 }
 
-// QuarantineEntry is an image that machines of a model did not stay with.
+// QuarantineEntry is an image that failed on a hardware model.
 type QuarantineEntry struct {
 	Digest string              `json:"digest"`
 	Model  string              `json:"model"`
@@ -109,7 +110,7 @@ func (s State) clone() State {
 	return s
 }
 
-// setKey is m[key] = value, for a map that may be nil.
+// setKey sets (*m)[key], allocating the map if it is nil.
 func setKey[M ~map[K]V, K comparable, V any](m *M, key K, value V) {
 	if *m == nil {
 		*m = M{}
@@ -117,10 +118,10 @@ func setKey[M ~map[K]V, K comparable, V any](m *M, key K, value V) {
 	(*m)[key] = value
 }
 
-// Source returns where an image is to be had that was once the site's target, "" if it never was.
+// Source returns the source of a current or past target image, or "" if it is unknown.
 func (s State) Source(digest string) string { return s.findImage(digest).Source }
 
-// findImage returns the target that machines with an image of this digest run, the zero value if there was none.
+// findImage returns the current or past target image that matches digest, or the zero value.
 func (s State) findImage(digest string) Image {
 	for _, image := range []Image{s.Target.Image, s.Target.Intermediate} {
 		if image.Matches(digest) {

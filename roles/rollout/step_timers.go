@@ -2,26 +2,25 @@ package rollout
 
 import "time"
 
-// StepTimers measures for how long each machine has been in its step. It is the coordinator's own: the next one begins anew,
-// which delays the end of a patience and breaks no promise.
+// StepTimers measures how long each machine has been in its step. The timers are local to the coordinator. A new
+// coordinator restarts them, which delays timeouts but breaks no guarantee.
 type StepTimers map[string]stepTimer
 
 type stepTimer struct {
 	activity
 	elapsed time.Duration
-	// idle says that the machine asked for a turn, had it and made no use of it. It goes behind the others until it asks
-	// no more.
+	// idle means that the machine did not use a lease that it requested. It ranks last until it withdraws the request.
 	idle bool
-	// request is what the node asks for, and requestAge for how long it has.
+	// request is the node's pending request, and requestAge how long it has been pending.
 	request    Subject
 	requestAge time.Duration
 }
 
-// activity is what a machine does, as far as others have patience with it.
+// activity identifies what a timer measures. A change resets the timer.
 type activity struct {
 	step  Step
 	image string // its digest
-	fence uint64 // of the turn that it asked for
+	fence uint64 // of the requested lease
 }
 
 func (s *Input) activity(m *Machine) activity {
@@ -36,8 +35,8 @@ func (s *Input) activity(m *Machine) activity {
 	return activity{step: step, image: image.Digest}
 }
 
-// Advance notes that time has passed since the last call. No patience with a rollout ends while it pauses or has halted:
-// whoever resumes it gives everybody the whole time again.
+// Advance adds the time since the last call. While a rollout is paused or halted, its timers stay at zero, so every
+// machine gets its full timeout after a resume.
 func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 	_, paused := s.activeHold("")
 	stopped := paused || (s.State.IsHalted() && !s.State.Undo)
@@ -55,7 +54,7 @@ func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 	}
 }
 
-// requestAge returns for how long a node has made its present request.
+// requestAge returns how long a node's current request has been pending.
 func (s *Input) requestAge(m *Machine) time.Duration {
 	if seen := s.Timers[m.ID]; seen.request == m.Request.Subject {
 		return seen.requestAge
@@ -63,7 +62,7 @@ func (s *Input) requestAge(m *Machine) time.Duration {
 	return 0
 }
 
-// timeInStep returns for how long a machine has been in the step in which it is now.
+// timeInStep returns how long a machine has been in its current step.
 func (s *Input) timeInStep(m *Machine) time.Duration {
 	if seen := s.Timers[m.ID]; seen.activity == s.activity(m) {
 		return seen.elapsed

@@ -34,5 +34,5 @@ func K3sRestart() Subject { return Subject{Kind: KindK3sRestart} }
 // IsZero reports whether there is no subject.
 func (s Subject) IsZero() bool { return s.Kind == "" }
 
-// isRequested reports whether a node asked for the restart, as opposed to a rollout.
+// isRequested reports whether a node requested the restart, as opposed to a rollout.
 func (s Subject) isRequested() bool { return !s.IsZero() && s.Kind != KindUpgrade }

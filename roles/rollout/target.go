@@ -5,53 +5,52 @@ import (
 	"time"
 )
 
-// Target is the operating system that a site is to run, and how it gets there. It is one decision: nobody tells the
-// machines one by one.
+// Target is the OS image that a site should run, and the rollout strategy. It is set once for the whole site.
 type Target struct {
 	Image
-	// Intermediate is the image that comes first where machines are too old for the target (see Machine.Old).
+	// Intermediate is the image to install first on machines that are too old for the target (see
+	// Machine.NeedsIntermediate).
 	Intermediate Image `json:"intermediate,omitzero"`
 
-	// Only are the machines that follow the target. The others stay as they are.
+	// Only restricts the rollout to the selected machines.
 	Only Selector `json:"only,omitempty"`
-	// First are the machines that go before the others of their role. The canary is one of them.
+	// First selects the machines that upgrade before the others of their role, including the canary.
 	First Selector `json:"first,omitempty"`
-	// MaxUnavailable is how many workers may be away at once. Masters always restart one at a time.
+	// MaxUnavailable is how many workers may be unavailable at once. Masters always restart one at a time.
 	MaxUnavailable IntOrPercent `json:"max_unavailable"`
-	// LimitRate is how fast each machine fetches the image, in bytes a second; 0 is as fast as it comes.
+	// LimitRate limits each machine's download, in bytes per second. 0 is unlimited.
 	LimitRate int64 `json:"limit_rate,omitempty"`
-	// Soak is for how long a machine has to be well on its new image before its turn is over.
+	// Soak is how long a machine must be healthy on the new image before its lease is released.
 	Soak time.Duration `json:"soak"`
-	// DrainTimeout is for how long pods may take to leave a machine before it restarts all the same. Negative is for
-	// ever: the machine gives its turn back, and has another one later. 0 is two minutes.
+	// DrainTimeout is how long a drain may take before the machine restarts anyway. 0 means two minutes. If it is
+	// negative, the restart is never forced: the machine loses its lease and gets another one later.
 	DrainTimeout time.Duration `json:"drain_timeout"`
-	// Window is when a machine may begin. "Now" is a target without one.
+	// Window is the maintenance window. The zero value allows restarts at any time.
 	Window Window `json:"window"`
-	// UndoOnFailure takes back the machines that moved when one did not stay with the image. Otherwise
-	// the rollout just halts.
+	// UndoOnFailure rolls back all upgraded machines if one of them rolls back. Otherwise the rollout only halts.
 	UndoOnFailure bool `json:"undo_on_failure,omitempty"`
 }
 
-// NewTarget returns a target as it is where nobody says how the site is to get there.
+// NewTarget returns a target with the default strategy.
 func NewTarget(image Image) Target {
 	return Target{Image: image, MaxUnavailable: IntOrPercent{Count: 1}, Soak: time.Minute}
 }
 
 // Image is an operating system that a machine can boot.
 type Image struct {
-	// Digest is "sha256:…". That of an image for several processors names all of them, and no machine runs it.
+	// Digest is "sha256:…". For a multi-platform image it is the digest of the index, which no machine runs.
 	Digest string `json:"digest"`
-	// Platforms has what each of them ("linux/arm64") runs, by its digest. Without it the image is for every machine.
+	// Platforms maps each platform ("linux/arm64") to its digest. If it is empty, the image is for all machines.
 	Platforms map[string]string `json:"platforms,omitempty"`
-	// Version is what people call it.
+	// Version is the human-readable version.
 	Version string `json:"version"`
 	// K3sMinor is the minor version of its K3s: 34 for v1.34.2+k3s1. It is 0 where Kubernetes does not run.
 	K3sMinor int `json:"k3s_minor,omitempty"`
-	// Source is where machines get it, "" where nobody said.
+	// Source is the location that machines pull it from, or "" if unspecified.
 	Source string `json:"source,omitempty"`
 }
 
-// Matches tells whether a machine that runs an image of this digest runs this one.
+// Matches reports whether a machine that runs digest runs this image.
 func (i Image) Matches(digest string) bool {
 	if len(i.Platforms) == 0 {
 		return i.Digest == digest
@@ -64,7 +63,7 @@ func (i Image) Matches(digest string) bool {
 	return false
 }
 
-// ForPlatform returns what a platform runs of it, and whether there is anything.
+// ForPlatform resolves the image for a platform, and reports whether the platform is supported.
 func (i Image) ForPlatform(platform string) (_ Image, supported bool) {
 	if len(i.Platforms) > 0 {
 		i.Digest, supported = i.Platforms[platform]
@@ -74,10 +73,10 @@ func (i Image) ForPlatform(platform string) (_ Image, supported bool) {
 	return i, true
 }
 
-// Selector picks the machines that have all of these labels. An empty one picks every machine.
+// Selector selects the machines that have all of these labels. An empty Selector selects all machines.
 type Selector map[string]string
 
-// MatchesAny tells whether it picks one of the machines.
+// MatchesAny reports whether s selects any of the machines.
 func (s Selector) MatchesAny(machines []*Machine) bool {
 	return slices.ContainsFunc(machines, s.matches)
 }
@@ -91,8 +90,8 @@ func (s Selector) matches(m *Machine) bool {
 	return true
 }
 
-// IntOrPercent is a number of workers, or a part of all workers of the site. At least one may always be away,
-// or nothing would move, and never more than maxLeases.
+// IntOrPercent is a number or a percentage of the site's workers. It resolves to at least one, so that the rollout
+// progresses, and at most maxLeases.
 type IntOrPercent struct{ Count, Percent int }
 
 func (s IntOrPercent) resolve(workers int) int {

@@ -39,7 +39,7 @@ func (s *Input) upgradeBlocker(m *Machine, image Image) condition.List {
 	return nil
 }
 
-// leaseCheck is what a machine waits for: to restart into an image. Each of its methods is a reason why it has to wait on.
+// leaseCheck checks whether a machine may restart into an image. Each method returns a reason to wait, or nil.
 type leaseCheck struct {
 	*Input
 	m     *Machine
@@ -69,8 +69,8 @@ func (c leaseCheck) checkQuorum() condition.List {
 	return nil
 }
 
-// checkVersionSkew keeps K3s in order: a master is at most one minor version ahead of the others, and a worker never
-// ahead of any. A master that is off counts, for it comes back with what it ran.
+// checkVersionSkew enforces the skew policy: a master is at most one minor version ahead of the others, and a worker
+// never ahead of any master. Offline masters are included, because they return with their old version.
 func (c leaseCheck) checkVersionSkew() condition.List {
 	ahead := 0
 	if c.m.Master {
@@ -88,8 +88,8 @@ func (c leaseCheck) checkVersionSkew() condition.List {
 	return nil
 }
 
-// checkCanary lets one machine of the site try an image before all others, and then one of each model of hardware before
-// the others of that model. What comes back goes to an image that did well, and waits for no canary.
+// checkCanary lets one machine try an image before all others, and then one of each hardware model before the others of
+// that model. A rollback returns to a known-good image and needs no canary.
 func (c leaseCheck) checkCanary() condition.List {
 	if c.State.Undo || c.isProven(c.image.Digest, c.m.Model) {
 		return nil
@@ -106,7 +106,7 @@ func (c leaseCheck) checkCanary() condition.List {
 			tried = lease.Subject.ID
 		}
 		if o.Platform != c.m.Platform && c.isProven(tried, "") {
-			continue // the image did well on that processor
+			continue // the image is proven on that platform
 		}
 		if leased && lease.Subject.ID != c.image.Digest {
 			return condition.WaitingForEarlierUpgrade.New("node", o.ID, "image", c.image.Version).List()
@@ -116,8 +116,8 @@ func (c leaseCheck) checkCanary() condition.List {
 	return nil
 }
 
-// checkOrder lets those go first that need an image in between (history S42), and masters before workers. Only the
-// canary may be a worker.
+// checkOrder upgrades the machines that need an intermediate image first, and masters before workers. Only a canary
+// worker may precede the masters.
 func (c leaseCheck) checkOrder() condition.List {
 	intermediate := &c.State.Target.Intermediate
 	for _, o := range c.Machines {
@@ -137,7 +137,7 @@ func (c leaseCheck) checkOrder() condition.List {
 	return nil
 }
 
-// checkMaxUnavailable keeps workers to the number that the target allows.
+// checkMaxUnavailable enforces Target.MaxUnavailable for workers.
 func (c leaseCheck) checkMaxUnavailable() condition.List {
 	if c.m.Master {
 		return nil
@@ -157,8 +157,8 @@ func (c leaseCheck) checkMaxUnavailable() condition.List {
 	return condition.MaxUnavailableReached.New("unavailable", unavailable, "workers", workers).List()
 }
 
-// queue returns the machines in the order of their turns. Each processor has its canary, and canaries come first. They
-// are workers if there are any, for those vote on nothing.
+// queue returns the machines in upgrade order. Each platform has its own canary, and canaries come first. Workers are
+// preferred as canaries, because they do not affect quorum.
 func (s *Input) queue() []*Machine {
 	proven := map[string]bool{}
 	rank := func(m *Machine) (rank int) {
@@ -186,7 +186,7 @@ func (s *Input) queue() []*Machine {
 	return queue
 }
 
-// grantUpgradeLeases lets all machines begin that can be spared, in their order.
+// grantUpgradeLeases grants a lease to every machine that can be spared, in upgrade order.
 func (p *planner) grantUpgradeLeases() {
 	if _, open := p.State.Target.Window.nextOpening(p.Now); !open && !p.State.Undo {
 		return
@@ -198,7 +198,7 @@ func (p *planner) grantUpgradeLeases() {
 	}
 }
 
-// superviseUpgradeLease ends the lease of a machine whose turn is over: it has come back and stays well, or it was removed.
+// superviseUpgradeLease releases a lease once its holder has soaked or was removed, and handles rollbacks and timeouts.
 func (p *planner) superviseUpgradeLease(id string, lease Lease) {
 	m := p.machine(id)
 	_, held := p.activeHold(id)
@@ -218,7 +218,7 @@ func (p *planner) superviseUpgradeLease(id string, lease Lease) {
 	}
 }
 
-// supervisePendingLease takes a lease back whose holder has not begun, if something came up or nothing comes of it.
+// supervisePendingLease revokes an unstarted lease if its conditions no longer hold or it has timed out.
 func (p *planner) supervisePendingLease(m *Machine, lease Lease) {
 	image, _ := p.desiredImage(m)
 	switch {
