@@ -14,11 +14,10 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// readyTimeout is what a first K3s server may take on a busy machine.
+// readyTimeout bounds the start of the first K3s server on a busy host.
 const readyTimeout = 3 * time.Minute
 
-// findBinaries returns the product and the K3s to run: MUSTER_BIN and K3S_BIN, else
-// what the source says.
+// findBinaries returns the muster and K3s binaries: MUSTER_BIN and K3S_BIN if set, otherwise built from source.
 func findBinaries(t *testing.T) (muster, k3s string) {
 	t.Helper()
 	muster, k3s = os.Getenv("MUSTER_BIN"), os.Getenv("K3S_BIN")
@@ -39,7 +38,7 @@ func findBinaries(t *testing.T) (muster, k3s string) {
 	return muster, k3s
 }
 
-// status is what the test reads of `muster status -o json`.
+// status is the subset of `muster status -o json` that the tests read.
 type status struct {
 	Phase      string
 	Role       string
@@ -66,7 +65,7 @@ func (c *container) waitReady() {
 	})
 }
 
-// networkConfigs are what a drive like that of Proxmox says of a machine's addresses, in both of cloud-init's forms.
+// networkConfigs are the network configurations of a Proxmox-style config drive, in both cloud-init formats.
 var networkConfigs = []struct{ config, address string }{
 	{`version: 2
 ethernets:
@@ -95,8 +94,8 @@ config:
 `, "192.168.77.1/24"},
 }
 
-// attachConfigDrive gives the machine a drive with a cloud-config and its addresses. As at a first start, it has one by DHCP
-// already, which gives way.
+// attachConfigDrive attaches a drive with a cloud-config and a static IP. As on a first boot, the machine already has a
+// DHCP address, which must be replaced.
 func (c *container) attachConfigDrive() {
 	c.t.Helper()
 	c.run("systemctl", "start", "systemd-networkd")
@@ -119,7 +118,7 @@ func (c *container) attachConfigDrive() {
 	}
 }
 
-// install makes the container a machine with our image: programs and units. Its cloud-config comes on a medium.
+// install installs the binaries and units of the OS image. The cloud-config comes from a config drive.
 func (c *container) install(muster, k3s string) {
 	c.t.Helper()
 	copyFile(c.t, muster, filepath.Join(c.shared, "muster"))
@@ -159,8 +158,8 @@ k3s:
 	c.attachConfigDrive()
 }
 
-// The stand-in serves where no K3s can be had: what runs is its command line and
-// join protocol, with a real API server, etcd and kubelet.
+// Without a real K3s, the fake K3s is used. It has K3s's command line and join protocol, and a real API server, etcd
+// and kubelet.
 func TestAMachineUnderSystemdBecomesASite(t *testing.T) {
 	muster, k3s := findBinaries(t)
 	t.Logf("K3s is %s", k3s)
@@ -181,7 +180,7 @@ func TestAMachineUnderSystemdBecomesASite(t *testing.T) {
 	require.Equal(t, "active", c.unitProperty("k3s", "ActiveState"))
 	require.Contains(t, c.run("k3s", "kubectl", "get", "nodes", "--no-headers"), " Ready ")
 
-	// The agent is killed, and stopped: K3s is the same all the time.
+	// Killing or stopping the agent must not restart K3s.
 	pid := c.unitProperty("k3s", "MainPID")
 	c.run("systemctl", "kill", "--signal=KILL", "muster")
 	c.eventually(waitTimeout, "systemd to start the agent again", func() bool {

@@ -22,29 +22,29 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// bootTimeout and stopTimeout bound what takes a second on a quiet machine.
+// Generous timeouts: these operations take about a second on an idle host.
 const (
 	bootTimeout = time.Minute
 	stopTimeout = time.Minute
 	waitTimeout = time.Minute
 )
 
-// namePrefix, the test's PID and a number make a container's name.
+// namePrefix starts a container's name; the test's PID and a counter follow.
 const namePrefix = "muster-e2e-"
 
 // container is a machine with systemd as PID 1.
 type container struct {
 	t    *testing.T
 	name string
-	// leader is its PID 1 as seen from outside.
+	// leader is the host PID of the container's init.
 	leader int
 	nspawn *exec.Cmd
-	// shared is a directory of the host's that the container has as /shared.
+	// shared is the host directory mounted at /shared.
 	shared string
 }
 
-// enterCgroupScript puts nspawn into cgroups of its own, because it makes its payload's
-// beside those of its caller. It knows cgroup v1, v2 and both at once.
+// enterCgroupScript moves nspawn into its own cgroups, because it creates the payload's cgroups next to its caller's.
+// It supports cgroup v1, v2 and hybrid mode.
 const enterCgroupScript = `set -eu
 for top in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/*/; do
 	[ -w "$top/cgroup.procs" ] || continue
@@ -61,16 +61,16 @@ exec "$@"`
 // containerCount counts the containers of this process.
 var containerCount atomic.Int32
 
-// boot starts a machine whose disk is in memory, over the shared root file system.
+// boot starts a machine on an in-memory overlay of the shared rootfs.
 func boot(t *testing.T) *container {
 	t.Helper()
 	return bootFrom(t, rootfs(t), "--volatile=overlay")
 }
 
-// bootForContainers starts a machine that may run containers itself: Docker's, and pods. system is what `prepare` is told.
+// bootForContainers starts a machine that can run Docker containers and pods. system holds the arguments for `prepare`.
 func bootForContainers(t *testing.T, system ...string) *container {
 	t.Helper()
-	root := filepath.Join(t.TempDir(), "root") // images of containers need a disk
+	root := filepath.Join(t.TempDir(), "root") // container images need a real disk
 	out, err := exec.Command("cp", "-a", "--reflink=auto", rootfs(t, system...), root).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	t.Setenv("SYSTEMD_NSPAWN_API_VFS_WRITABLE", "yes")
@@ -91,14 +91,13 @@ func bootFrom(t *testing.T, root string, options ...string) *container {
 	c.nspawn = exec.Command("/bin/sh", append([]string{
 		"-c", enterCgroupScript, c.name, "systemd-nspawn", "--quiet", "--directory=" + root, "--boot", "--register=no",
 		"--keep-unit", "--machine=" + c.name, "--private-network", "--console=pipe", "--bind=" + c.shared + ":/shared",
-		// The mesh's interface, where the kernel has no WireGuard.
+		// For the mesh interface, if the kernel has no WireGuard.
 		"--bind=/dev/net/tun", "--capability=CAP_NET_ADMIN",
 	}, options...)...)
 	var console lockedBuffer
 	c.nspawn.Stdout, c.nspawn.Stderr = &console, &console
 	c.nspawn.WaitDelay = time.Second
-	// A test that is killed takes its machine along; what stays is empty cgroups,
-	// for the next to remove.
+	// The container dies with a killed test. The next run removes the empty cgroups.
 	c.nspawn.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	removeStaleCgroups(t)
 	require.NoError(t, c.nspawn.Start())
@@ -113,13 +112,13 @@ func bootFrom(t *testing.T, root string, options ...string) *container {
 		if c.leader == 0 {
 			return false
 		}
-		state, _ := c.try("systemctl", "is-system-running") // it answers with its exit code too
+		state, _ := c.try("systemctl", "is-system-running") // exits non-zero unless running
 		return slices.Contains([]string{"running", "degraded"}, strings.TrimSpace(state))
 	})
 	return c
 }
 
-// rootfs makes the root file system where there is none yet.
+// rootfs returns the path of the rootfs, building it if necessary.
 func rootfs(t *testing.T, system ...string) string {
 	t.Helper()
 	cmd := exec.Command("./prepare", system...)
@@ -147,7 +146,7 @@ func copyFile(t *testing.T, from, to string) {
 	require.NoError(t, errors.Join(err, out.Close()))
 }
 
-// try runs a command in the container and returns what it prints.
+// try runs a command in the container and returns its output.
 func (c *container) try(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), waitTimeout)
 	defer cancel()
@@ -181,18 +180,18 @@ func (c *container) waitState(unit, state string) {
 	c.eventually(waitTimeout, unit+" to be "+state, func() bool { return c.unitProperty(unit, "ActiveState") == state })
 }
 
-// stop ends the container and removes its cgroups. nspawn takes its mounts along.
+// stop shuts the container down and removes its cgroups. nspawn removes its own mounts.
 func (c *container) stop() {
 	if c.leader != 0 {
-		_ = syscall.Kill(c.leader, syscall.Signal(0x26)) // SIGRTMIN+4: power off; when it fails, the next does not
+		_ = syscall.Kill(c.leader, syscall.Signal(0x26)) // SIGRTMIN+4: power off; the timer below is the fallback
 	}
 	timer := time.AfterFunc(stopTimeout, func() { _ = c.nspawn.Process.Kill() })
 	defer timer.Stop()
-	_ = c.nspawn.Wait() // how it ended does not matter
+	_ = c.nspawn.Wait() // the exit status is irrelevant
 	removeCgroups(c.t, c.name)
 }
 
-// removeStaleCgroups removes those of tests that were killed.
+// removeStaleCgroups removes the cgroups of killed tests.
 func removeStaleCgroups(t *testing.T) {
 	t.Helper()
 	for _, pattern := range []string{"/sys/fs/cgroup/" + namePrefix + "*", "/sys/fs/cgroup/*/" + namePrefix + "*"} {
@@ -221,7 +220,7 @@ func removeCgroups(t *testing.T, name string) {
 			return nil
 		})
 		for _, dir := range slices.Backward(dirs) {
-			// The last process is reaped a moment after nspawn ends.
+			// The last process is reaped shortly after nspawn exits.
 			require.Eventually(t, func() bool {
 				err := os.Remove(dir)
 				return err == nil || errors.Is(err, fs.ErrNotExist)
@@ -248,7 +247,7 @@ func systemdChildPID(parent int) int {
 	return 0
 }
 
-// lockedBuffer is written by a process and read by a test.
+// lockedBuffer is a buffer that is safe for concurrent use.
 type lockedBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer

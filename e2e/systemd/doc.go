@@ -1,4 +1,3 @@
-// Package systemd shows on a real systemd what node/k3s and deploy/systemd
-// promise: a container whose PID 1 is systemd, booted from a minimal Debian,
-// with the real D-Bus. It needs root, and leaves nothing behind.
+// Package systemd tests node/k3s and deploy/systemd against real systemd and D-Bus, in a container booted from a
+// minimal Debian. It requires root and cleans up after itself.
 package systemd

@@ -21,14 +21,14 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What comes of a download; only the last is K3s's.
+// Releases whose download fails. Any other version is served intact.
 const (
 	corruptRelease   = "v1.36.1+k3s1"
 	truncatedRelease = "v1.36.2+k3s1"
 )
 
-// serveReleases is github.com, as far as K3s's releases go: each file is on another server. The certificate is of a
-// company's authority, which no system knows.
+// serveReleases fakes K3s's releases on github.com, including the redirect to a second host. Its certificate is from a
+// private CA that no system trusts.
 func serveReleases() error {
 	binary, err := os.ReadFile("/shared/k3s-real")
 	if err != nil {

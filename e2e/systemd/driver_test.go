@@ -36,7 +36,7 @@ func workerSpec() k3s.Spec {
 	}
 }
 
-// runDriver runs the driver in the container, as an agent that has just started.
+// runDriver runs the driver in the container, like a newly started agent.
 func (c *container) runDriver(verb string, spec *k3s.Spec) k3s.State {
 	c.t.Helper()
 	args := []string{"/shared/driver", verb}
@@ -59,7 +59,7 @@ func (c *container) starts() []startRecord {
 	require.NoError(c.t, err)
 	var all []startRecord
 	for _, line := range strings.SplitAfter(string(text), "\n") {
-		if strings.HasSuffix(line, "\n") { // else it is being written
+		if strings.HasSuffix(line, "\n") { // skip a partially written line
 			var s startRecord
 			require.NoError(c.t, json.Unmarshal([]byte(line), &s))
 			all = append(all, s)
@@ -81,14 +81,14 @@ func (c *container) isAlive(pid int) bool {
 
 func (c *container) kill(pid int) {
 	c.t.Helper()
-	c.run("sh", "-c", "kill -KILL "+strconv.Itoa(pid)) // the shell's own
+	c.run("sh", "-c", "kill -KILL "+strconv.Itoa(pid)) // kill is a shell builtin
 }
 
 func TestK3sUnderSystemd(t *testing.T) {
 	c := boot(t)
 	spec := founderSpec()
 
-	// Started, and not waited for until it serves.
+	// Apply starts K3s without waiting for it to be ready.
 	state := c.runDriver("apply", &spec)
 	require.True(t, state.Running)
 	require.Equal(t, "v1.36.3+k3s1", state.Version)
@@ -98,7 +98,7 @@ func TestK3sUnderSystemd(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(c.shared, "serve"), nil, 0o600))
 	c.waitState("k3s", "active")
 
-	// Every word as it was meant, and no secret where others can read it.
+	// Arguments arrive verbatim, and no secret is readable by other users.
 	require.Equal(t, []string{"server", "--disable", "traefik", "--node-label", "a=100% $HOME"}, first.Args)
 	require.Contains(t, first.Env, "ODD="+spec.Env["ODD"])
 	require.Contains(t, first.Env, "HTTP_PROXY=http://proxy:3128")
@@ -110,14 +110,13 @@ func TestK3sUnderSystemd(t *testing.T) {
 	require.Equal(t, "600",
 		strings.TrimSpace(c.run("stat", "-c", "%a", "/etc/rancher/k3s/config.yaml.d/50-muster.yaml")))
 
-	// The agent restarts: K3s does not. It sees it running before it asks for it.
+	// An agent restart does not restart K3s. The driver detects it before the first Apply.
 	require.True(t, c.runDriver("look", nil).Running)
 	c.runDriver("apply", &spec)
 	require.Equal(t, strconv.Itoa(first.PID), c.unitProperty("k3s", "MainPID"))
 	require.Len(t, c.starts(), 1)
 
-	// It restarts with another configuration: K3s does, too, once the site can do without it. The pods of the first
-	// live on.
+	// A changed configuration restarts K3s, but only once a restart is allowed. Pods keep running.
 	changed := spec
 	changed.Args = []string{"--disable servicelb"}
 	require.NotEmpty(t, c.runDriver("apply", &changed).RestartReason)
@@ -130,7 +129,7 @@ func TestK3sUnderSystemd(t *testing.T) {
 	require.Equal(t, "no", c.unitProperty("k3s", "NeedDaemonReload"))
 	require.True(t, c.isAlive(first.Shim))
 
-	// A crash: systemd starts it again, with what was asked for last.
+	// After a crash, systemd restarts K3s with the latest configuration.
 	c.kill(renewed.PID)
 	second := c.waitStarts(3)
 	require.Equal(t, []string{"server", "--disable", "servicelb"}, second.Args)
@@ -138,19 +137,19 @@ func TestK3sUnderSystemd(t *testing.T) {
 	require.Equal(t, "process", c.unitProperty("k3s", "KillMode"))
 	require.True(t, c.isAlive(first.Shim))
 
-	// Stopped: it stays away, pods live on.
+	// After Stop, K3s stays down and pods keep running.
 	require.False(t, c.runDriver("stop", nil).Running)
 	require.Equal(t, "inactive", c.unitProperty("k3s", "ActiveState"))
 	require.False(t, c.isAlive(second.PID))
 	require.True(t, c.isAlive(second.Shim))
 	require.Len(t, c.starts(), 3)
 
-	// Another role: the other unit, and never both, not even between two attempts.
+	// A role change switches units. The two never run together, even during restart backoff.
 	c.runDriver("apply", &changed)
 	c.waitStarts(4)
 	last := func() startRecord { all := c.starts(); return all[len(all)-1] }
 	c.eventually(waitTimeout, "systemd to wait between attempts", func() bool {
-		// again, if the next attempt was faster than this look
+		// Kill again, in case systemd restarted it between two polls.
 		_, _ = c.try("sh", "-c", "kill -KILL "+strconv.Itoa(last().PID))
 		return c.unitProperty("k3s", "SubState") == "auto-restart"
 	})
@@ -162,7 +161,7 @@ func TestK3sUnderSystemd(t *testing.T) {
 	require.Equal(t, "inactive", c.unitProperty("k3s", "ActiveState"))
 	c.waitState("k3s-agent", "active")
 
-	// Wiped: nothing of the cluster runs or remains.
+	// After Wipe, no process or configuration of the cluster remains.
 	c.runDriver("wipe", nil)
 	for _, s := range c.starts() {
 		require.False(t, c.isAlive(s.PID))
@@ -175,7 +174,7 @@ func TestK3sUnderSystemd(t *testing.T) {
 func TestAUnitOfTheImageGetsADropIn(t *testing.T) {
 	c := boot(t)
 	require.NoError(t, os.WriteFile(filepath.Join(c.shared, "serve"), nil, 0o600))
-	// As K3s's installer and Kairos leave it, with a token of somebody else's.
+	// The unit as K3s's installer and Kairos leave it, with another cluster's token.
 	require.NoError(t, os.WriteFile(filepath.Join(c.shared, "k3s.service"), []byte(`[Unit]
 Description=of the image
 [Service]

@@ -18,8 +18,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/release"
 )
 
-// TestMain is also what runs in the container: the driver, one process for each
-// verb, which is an agent that restarts all the time; and a K3s.
+// TestMain is also the entry point of the helpers in the container: the fake K3s, and the driver, which runs one
+// process per verb to simulate agent restarts.
 func TestMain(m *testing.M) {
 	switch filepath.Base(os.Args[0]) {
 	case "driver":
@@ -38,7 +38,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// driverMain does what a verb says and prints the state that comes of it.
+// driverMain executes a verb and prints the resulting state.
 func driverMain(args []string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -77,8 +77,8 @@ func driverMain(args []string) error {
 	}
 }
 
-// fakeK3s notes its start, leaves a shim behind, and tells systemd that it
-// serves once /shared/serve exists.
+// fakeK3s records its start, spawns a shim that outlives it, and notifies systemd of readiness once /shared/serve
+// exists.
 func fakeK3s(args []string) {
 	if args[0] == "--version" {
 		fmt.Println("k3s version v1.36.3+k3s1 (abcdef12)")
@@ -86,7 +86,7 @@ func fakeK3s(args []string) {
 	}
 	term := make(chan os.Signal, 1)
 	signal.Notify(term, syscall.SIGTERM)
-	// K3s unpacks its programs there.
+	// K3s unpacks its binaries here.
 	shim := "/var/lib/rancher/k3s/data/hash/bin/containerd-shim-runc-v2"
 	self, err := os.ReadFile("/proc/self/exe")
 	if err == nil {
@@ -129,7 +129,7 @@ func fakeK3s(args []string) {
 	}
 }
 
-// startRecord is what the fake K3s notes of each start.
+// startRecord describes one start of the fake K3s.
 type startRecord struct {
 	PID, Shim int
 	Args, Env []string

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// buildPackages makes the package of a program in two versions, as deb or rpm.
+// buildPackages builds two versions of the deb or rpm package.
 func buildPackages(t *testing.T, muster, format string) (older, newer string) {
 	t.Helper()
 	out, err := exec.Command("make", "-C", "../..", "build/tools/nfpm").CombinedOutput()
@@ -27,7 +27,7 @@ func buildPackages(t *testing.T, muster, format string) (older, newer string) {
 	return build("v1.0.0"), build("v1.0.1")
 }
 
-// connectLAN connects machines that have nothing to do with Muster yet, as somebody's shelf is.
+// connectLAN connects machines without Muster to a common LAN.
 func connectLAN(t *testing.T, machines ...*container) {
 	t.Helper()
 	ip := func(args ...string) {
@@ -56,7 +56,7 @@ func connectLAN(t *testing.T, machines ...*container) {
 	}
 }
 
-// inventory is all that a machine has and somebody could leave there, a line each.
+// inventory lists the system state that a package could leave behind, one item per line.
 func (c *container) inventory() []string {
 	c.t.Helper()
 	text := c.run("sh", "-euc", `
@@ -92,7 +92,7 @@ func (c *container) inventory() []string {
 	return slices.Compact(lines)
 }
 
-// diffInventory are the lines of two inventories that are not in both.
+// diffInventory returns the lines that appear in only one inventory.
 func diffInventory(before, after []string) []string {
 	var all []string
 	for _, line := range before {
@@ -108,9 +108,9 @@ func diffInventory(before, after []string) []string {
 	return all
 }
 
-// bootHosts starts machines that have nothing to do with Muster yet, with the system that `prepare` makes, of Debian 12 if none
-// is named. K3s brings iptables along, and its stand-in does not. /shared of each has K3s, two versions of the package and
-// a token.
+// bootHosts starts machines without Muster from the rootfs that `prepare` builds. The default is Debian 12 with
+// iptables, which K3s bundles but the fake K3s does not. Each /shared holds K3s, two versions of the package and a
+// token.
 func bootHosts(t *testing.T, count int, system ...string) (machines []*container) {
 	t.Helper()
 	if len(system) == 0 {
@@ -142,7 +142,7 @@ func bootHosts(t *testing.T, count int, system ...string) (machines []*container
 	return machines
 }
 
-// install gives the machine the package, and returns what it had before.
+// installPackage installs the package and returns the previous inventory.
 func (c *container) installPackage() (before []string) {
 	c.t.Helper()
 	before = c.inventory()
@@ -150,7 +150,7 @@ func (c *container) installPackage() (before []string) {
 	return before
 }
 
-// purge removes the package, and holds that the machine is as it was.
+// purge purges the package and asserts that the inventory is unchanged.
 func (c *container) purge(before []string) {
 	c.t.Helper()
 	c.t.Log(c.run("dpkg", "--purge", "muster"))
@@ -158,7 +158,7 @@ func (c *container) purge(before []string) {
 	require.Empty(c.t, diff, "%d lines before; these differ:\n%s", len(before), strings.Join(diff, "\n"))
 }
 
-// restoreSysctls gives the kernel its settings back, as a restart would.
+// restoreSysctls restores the sysctls, as a reboot would.
 func (c *container) restoreSysctls(before []string) {
 	c.t.Helper()
 	for _, line := range before {
@@ -168,7 +168,7 @@ func (c *container) restoreSysctls(before []string) {
 	}
 }
 
-// runPods has each machine of the cluster run a pod, and ask all of them.
+// runPods runs a pod on every node and sends requests from each pod to their Service.
 func (c *container) runPods() {
 	c.t.Helper()
 	out := ""
@@ -206,7 +206,7 @@ func TestLongAMachineIsAsItWasWithoutThePackage(t *testing.T) {
 			c.runPods()
 			require.Contains(t, c.run("sh", "-c", "HOME=/tmp PATH=/usr/local/sbin:$PATH k3s kubectl get nodes"), "Ready")
 
-			// Removed and not purged, it comes back as what it was.
+			// After remove without purge, reinstalling restores the same node.
 			id := c.run("muster", "status", "-o", "json")[:80]
 			t.Log(c.run("dpkg", "--remove", "muster"))
 			require.Equal(t, "nameserver 192.168.77.254\n", c.run("cat", "/etc/resolv.conf"))
@@ -215,7 +215,7 @@ func TestLongAMachineIsAsItWasWithoutThePackage(t *testing.T) {
 			c.runPods()
 			require.Equal(t, id, c.run("muster", "status", "-o", "json")[:80])
 
-			// After a reset it is a new node, of a new site since nobody else was in the old one.
+			// A reset creates a new node, and a new site because it was the only member.
 			t.Log(c.run("muster", "reset", "--yes"))
 			c.waitReady()
 			require.NotEqual(t, id, c.run("muster", "status", "-o", "json")[:80])
@@ -224,7 +224,8 @@ func TestLongAMachineIsAsItWasWithoutThePackage(t *testing.T) {
 	}
 }
 
-// Rpm tells scripts other words than dpkg, and has no purge. Debian's own rpm knows no package of the system.
+// rpm passes different arguments to scripts than dpkg, and has no purge. On Debian its database is empty, hence
+// --nodeps.
 func TestLongAMachineWithRPMBecomesANodeAndIsNoneAgain(t *testing.T) {
 	c := bootHosts(t, 1, "bookworm", "iptables", "rpm")[0]
 	muster, _ := findBinaries(t)
@@ -253,7 +254,7 @@ func TestLongAMachineWithRPMBecomesANodeAndIsNoneAgain(t *testing.T) {
 	require.Empty(t, diff, strings.Join(diff, "\n"))
 }
 
-// The VPN has WireGuard's usual port. Docker drops whatever is forwarded and not its own.
+// The other VPN occupies WireGuard's default port, and Docker drops all forwarded traffic but its own.
 func TestLongDockerAndAnotherVPNRunOnBesideANode(t *testing.T) {
 	machines := bootHosts(t, 2, "bookworm", "iptables", "docker.io", "wireguard-tools", "wireguard-go", "curl", "ca-certificates")
 	first, second := machines[0], machines[1]
@@ -301,7 +302,7 @@ func TestLongDockerAndAnotherVPNRunOnBesideANode(t *testing.T) {
 	requireReachable()
 }
 
-// Three machines become a site by token and by six words, take a newer agent while K3s goes on, and leave.
+// Three machines form a site by token and pairing code, upgrade the agent without restarting K3s, and leave.
 func TestLongMachinesThatRunAlreadyBecomeASiteAndLeaveIt(t *testing.T) {
 	machines := bootHosts(t, 3)
 	first, second, third := machines[0], machines[1], machines[2]
@@ -315,7 +316,7 @@ func TestLongMachinesThatRunAlreadyBecomeASiteAndLeaveIt(t *testing.T) {
 	first.waitReady()
 	second.waitReady()
 
-	// The third one shows six words.
+	// The third machine displays a pairing code.
 	joined := make(chan error, 1)
 	go func() {
 		_, err := third.try("sh", "-euc", "muster join --k3s /shared/k3s-real >/shared/screen 2>&1")
@@ -345,14 +346,14 @@ func TestLongMachinesThatRunAlreadyBecomeASiteAndLeaveIt(t *testing.T) {
 	for i, c := range machines {
 		if c.status().Role == "worker" {
 			t.Log(c.run("muster", "node", "leave", "--yes"))
-			if i == 2 { // one that has left does not go back when it fails to join another site
+			if i == 2 { // a failed join must not return the node to the site it left
 				out, err := c.try("sh", "-euc", "muster token generate | muster join - --k3s /nowhere")
 				t.Log(out)
 				require.Error(t, err)
 				_, err = c.try("systemctl", "is-enabled", "muster")
 				require.Error(t, err)
 			}
-			if !testedOwnK3s { // its owner goes back to a K3s of his own
+			if !testedOwnK3s { // the owner switches to their own K3s
 				c.run("sh", "-euc", `printf '[Service]\nExecStart=/bin/sleep 7d\n' >/etc/systemd/system/k3s.service
 					systemctl daemon-reload; systemctl start k3s`)
 				c.run("dpkg", "--remove", "muster")
@@ -360,7 +361,7 @@ func TestLongMachinesThatRunAlreadyBecomeASiteAndLeaveIt(t *testing.T) {
 				require.Empty(t, c.unitProperty("k3s", "DropInPaths"))
 				testedOwnK3s = true
 				c.run("sh", "-euc", "systemctl stop k3s; rm /etc/systemd/system/k3s.service; systemctl daemon-reload")
-				c.restoreSysctls(before[i]) // that K3s needed its settings until the machine restarts
+				c.restoreSysctls(before[i]) // kept for the owner's K3s until a reboot
 			}
 			c.purge(before[i])
 		}

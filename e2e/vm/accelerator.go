@@ -12,20 +12,20 @@ import (
 	"github.com/muster-edge/muster/deploy/smoketest"
 )
 
-// Accelerator is what runs the guest's instructions.
+// Accelerator is a QEMU accelerator.
 type Accelerator string
 
-// KVM uses the processor's virtualisation, TCG emulates.
+// KVM uses hardware virtualisation; TCG emulates the CPU.
 const (
 	KVM Accelerator = "kvm"
 	TCG Accelerator = "tcg"
 )
 
-// probeTimeout is what a guest gets to show that KVM works. It needs one second where it does. Where it does not, /dev/kvm
-// opens and the firmware runs, and then nothing more comes.
+// probeTimeout bounds the KVM probe, which takes a second if KVM works. Where it is broken, /dev/kvm opens and the
+// firmware runs, but the guest then hangs.
 const probeTimeout = 20 * time.Second
 
-// probeMarker is the last thing that a kernel without a root file system says: it went through all of its own start.
+// probeMarker is the last message of a kernel that boots fully but has no root file system.
 const probeMarker = "Kernel panic - not syncing"
 
 var probed struct {
@@ -33,8 +33,8 @@ var probed struct {
 	accelerator Accelerator
 }
 
-// Probe tells whether KVM works here, by booting the kernel with it; once in a process. MUSTER_VM_ACCEL
-// answers in its place.
+// Probe returns KVM if the kernel boots with it, and TCG otherwise. The result is cached for the process.
+// MUSTER_VM_ACCEL overrides the probe.
 func Probe(ctx context.Context, kernel string) (Accelerator, error) {
 	probed.Lock()
 	defer probed.Unlock()
@@ -51,7 +51,7 @@ func Probe(ctx context.Context, kernel string) (Accelerator, error) {
 	}
 	a := TCG
 	if f, err := os.OpenFile("/dev/kvm", os.O_RDWR, 0); err == nil {
-		_ = f.Close() // only looked at
+		_ = f.Close() // only opened to check access
 		if kernelBoots(ctx, KVM, kernel) {
 			a = KVM
 		}
@@ -63,7 +63,7 @@ func Probe(ctx context.Context, kernel string) (Accelerator, error) {
 	return a, nil
 }
 
-// kernelBoots tells whether the kernel comes to its end in time.
+// kernelBoots reports whether the kernel reaches probeMarker in time.
 func kernelBoots(ctx context.Context, a Accelerator, kernel string) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -71,6 +71,6 @@ func kernelBoots(ctx context.Context, a Accelerator, kernel string) bool {
 		"-kernel", kernel, "-append", "console=ttyS0 panic=-1")
 	cmd := exec.CommandContext(ctx, smoketest.AMD64.QEMUBinary(), args...)
 	dieWithParent(cmd)
-	out, _ := cmd.Output() // what it printed is the answer, however it ended
+	out, _ := cmd.Output() // only the output matters
 	return bytes.Contains(out, []byte(probeMarker))
 }

@@ -10,15 +10,15 @@ import (
 	"time"
 )
 
-// Console is what a machine has printed on its serial line, over all of its boots. Terminal control is taken out.
+// Console holds a machine's serial output across all boots, without terminal control sequences.
 type Console struct {
 	mu   sync.Mutex
 	log  io.Writer
 	text []byte
-	// offset is how far WaitFor has come.
+	// offset is the position in text where WaitFor resumes.
 	offset int
 	lines  []Line
-	// partial is the line that has no end yet, since its first byte.
+	// partial is the unterminated last line, which began at partialSince.
 	partial      []byte
 	partialSince time.Duration
 	powerOn      time.Time
@@ -27,7 +27,7 @@ type Console struct {
 	escape       escapeState
 }
 
-// Line is a line of the console and when it began, counted from the last power-on.
+// Line is a console line and its start time, relative to the last power-on.
 type Line struct {
 	At   time.Duration
 	Text string
@@ -45,7 +45,7 @@ func newConsole(log io.Writer) *Console {
 	return &Console{log: log, changed: make(chan struct{}), powerOn: time.Now()}
 }
 
-// markPowerOn notes a power-on: the lines' time is counted from here.
+// markPowerOn records a power-on and resets the time base of the lines.
 func (c *Console) markPowerOn(what string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -55,7 +55,7 @@ func (c *Console) markPowerOn(what string) {
 	c.appendText([]byte("--- " + what + " ---\n"))
 }
 
-// Write takes what the machine prints.
+// Write appends the machine's output.
 func (c *Console) Write(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -63,7 +63,7 @@ func (c *Console) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// appendText takes text without terminal control.
+// appendText appends text that has no control sequences.
 func (c *Console) appendText(p []byte) {
 	c.text = append(c.text, p...)
 	for len(p) > 0 {
@@ -85,13 +85,13 @@ func (c *Console) endLine() {
 	if len(bytes.TrimSpace(c.partial)) > 0 {
 		l := Line{At: c.partialSince, Text: string(c.partial)}
 		c.lines = append(c.lines, l)
-		// The log is for people; a full disk fails the test elsewhere.
+		// The log is only a debugging aid; a full disk fails the test elsewhere.
 		_, _ = fmt.Fprintf(c.log, "%7.2f %s\n", l.At.Seconds(), l.Text)
 	}
 	c.partial = c.partial[:0]
 }
 
-// stripControl takes out carriage returns and escape sequences, which may be cut anywhere.
+// stripControl removes carriage returns and escape sequences, which may be split across writes.
 func (c *Console) stripControl(p []byte) []byte {
 	out := make([]byte, 0, len(p))
 	for _, b := range p {
@@ -113,7 +113,7 @@ func (c *Console) stripControl(p []byte) []byte {
 	return out
 }
 
-// close says that no more will come.
+// close marks the end of the output.
 func (c *Console) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -125,7 +125,7 @@ func (c *Console) close() {
 	}
 }
 
-// WaitFor returns the next match of a pattern since the last one that was waited for; the text may be printed already.
+// WaitFor returns the first match of pattern after the previous match, waiting for it if necessary.
 func (c *Console) WaitFor(ctx context.Context, pattern *regexp.Regexp) (string, error) {
 	for {
 		c.mu.Lock()
@@ -148,7 +148,7 @@ func (c *Console) WaitFor(ctx context.Context, pattern *regexp.Regexp) (string, 
 	}
 }
 
-// Skip lets WaitFor see only what is printed from now on.
+// Skip makes WaitFor ignore the output so far.
 func (c *Console) Skip() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -181,7 +181,7 @@ func lastLines(text []byte, n int) []byte {
 	return text[at+1:]
 }
 
-// echoWriter sends back what a machine prints, and no more than the pipe to it holds.
+// echoWriter echoes a machine's output to its serial input, up to a limit that must fit in the pipe buffer.
 type echoWriter struct {
 	serial    io.Writer
 	remaining int
@@ -190,6 +190,6 @@ type echoWriter struct {
 func (e *echoWriter) Write(p []byte) (int, error) {
 	back := p[:min(len(p), e.remaining)]
 	e.remaining -= len(back)
-	_, _ = e.serial.Write(back) // QEMU may have ended
+	_, _ = e.serial.Write(back) // QEMU may have exited
 	return len(p), nil
 }

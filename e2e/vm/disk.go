@@ -8,8 +8,7 @@ import (
 	"path/filepath"
 )
 
-// NewOverlay makes a qcow2 file that holds what a machine writes, over a base that stays as it is: a raw
-// image or another qcow2.
+// NewOverlay creates a copy-on-write qcow2 file over base, which is a raw or qcow2 image.
 func NewOverlay(ctx context.Context, base, overlay string) error {
 	base, err := filepath.Abs(base)
 	if err != nil {
@@ -30,12 +29,12 @@ func CopyDisk(ctx context.Context, from, to string) error {
 	return nil
 }
 
-// NewDisk makes an empty disk of so many MiB.
+// NewDisk creates an empty disk of the given size in MiB.
 func NewDisk(ctx context.Context, path string, mib int) error {
 	return qemuImg(ctx, "create", "-q", "-f", diskFormat(path), path, fmt.Sprintf("%dM", mib))
 }
 
-// Flatten writes the disk as the machine sees it into one raw file, for tools that know no qcow2.
+// Flatten merges an overlay and its base into a raw file, for tools without qcow2 support.
 func Flatten(ctx context.Context, overlay, raw string) error {
 	return qemuImg(ctx, "convert", "-O", "raw", overlay, raw)
 }

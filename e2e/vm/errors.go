@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// ErrOff says that the machine is not running.
+// ErrOff indicates that the machine is not running.
 var ErrOff = errors.New("the machine is off")
 
-// ErrResetLoop says that a machine went on resetting after it was started as often as Options.MaxResets allows.
+// ErrResetLoop indicates that a machine reset more often than Options.MaxResets allows.
 var ErrResetLoop = errors.New("the machine keeps resetting")
 
-// ExitError is a command in the guest that failed.
+// ExitError reports a failed guest command.
 type ExitError struct {
 	Script string
 	Code   int

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// agentScript answers on the virtio port. It knows nothing but a shell, coreutils and sysfs, because it also runs in
-// images that are broken on purpose.
+// agentScript serves commands on the virtio port. It depends only on a shell, coreutils and sysfs, because it also runs
+// in deliberately broken images.
 //
 //go:embed agent.sh
 var agentScript string
@@ -21,23 +21,23 @@ var agentScript string
 // guest runs commands through the agent in one boot of a machine.
 type guest struct {
 	conn net.Conn
-	// sem is taken by who runs a command: the agent takes one at a time.
+	// sem serializes commands: the agent runs one at a time.
 	sem     chan struct{}
 	lastID  int
 	results chan result
-	// done is closed when QEMU has hung up.
+	// done is closed when QEMU disconnects.
 	done chan struct{}
 }
 
-// result is an answer of the agent: "ID CODE BASE64\n".
+// result is a response from the agent: ID, exit code and base64 output on one line.
 type result struct {
 	id, code int
 	output   []byte
 }
 
-// newGuest takes a connection that QEMU has just made. It ends when QEMU hangs up.
+// newGuest wraps a new connection from QEMU and reads it until QEMU disconnects.
 func newGuest(conn net.Conn) *guest {
-	// An answer that nobody waits for any more lies in the channel until the next command.
+	// An abandoned response stays in the channel until the next command.
 	g := &guest{conn: conn, sem: make(chan struct{}, 1), results: make(chan result, 1), done: make(chan struct{})}
 	go g.read()
 	return g
@@ -54,17 +54,17 @@ func (g *guest) read() {
 		}
 		r, err := parseResult(line)
 		if err != nil {
-			continue // the end of what an agent that was killed had begun
+			continue // partial output of a killed agent
 		}
 		select {
 		case g.results <- r:
-		case <-g.results: // two that nobody waited for: the newer stays
+		case <-g.results: // two abandoned responses: keep the newer
 			g.results <- r
 		}
 	}
 }
 
-// run waits for its turn, for the agent, and for the script.
+// run runs a script, after waiting for earlier commands and for the agent to start.
 func (g *guest) run(ctx context.Context, script string) (string, error) {
 	failed := func(err error) error { return fmt.Errorf("run %q in the guest: %w", script, err) }
 	select {
@@ -74,7 +74,7 @@ func (g *guest) run(ctx context.Context, script string) (string, error) {
 		return "", failed(ctx.Err())
 	}
 	g.lastID++
-	// Until the agent has opened the port QEMU keeps what is sent.
+	// QEMU buffers the request until the agent opens the port.
 	if _, err := g.conn.Write(encodeRequest(g.lastID, script)); err != nil {
 		return "", failed(fmt.Errorf("%w (%w)", ErrOff, err))
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// startFakeAgent runs the commands of a guest as the agent's script does, in a shell of this machine.
+// startFakeAgent runs the agent script's command loop in a shell on the host.
 func startFakeAgent(t *testing.T, conn net.Conn, noise string) {
 	t.Helper()
 	body := agentScript[strings.Index(agentScript, "\twhile read"):strings.Index(agentScript, "\texec 3>&-")]
@@ -27,7 +27,7 @@ func startFakeAgent(t *testing.T, conn net.Conn, noise string) {
 	require.NoError(t, file.Close())
 	require.NoError(t, conn.Close())
 	t.Cleanup(func() {
-		_ = cmd.Process.Kill() // it waits for more
+		_ = cmd.Process.Kill() // it never exits on its own
 		_ = cmd.Wait()
 	})
 }

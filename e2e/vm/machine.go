@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/deploy/smoketest"
 )
 
-// Machine is a machine: what stays when its power is cut, and the QEMU that runs it while it is on.
+// Machine is a virtual machine: the state that survives a power cut, and the QEMU process while it is on.
 type Machine struct {
 	opts        Options
 	accelerator Accelerator
@@ -28,9 +28,9 @@ type Machine struct {
 	tap         string
 
 	mu sync.Mutex
-	// qemu is the QEMU that runs now, nil when the machine is off.
+	// qemu is the current process, or nil when the machine is off.
 	qemu *qemuProcess
-	// supervised is closed when nobody starts the machine again.
+	// supervised is closed when supervise returns.
 	supervised chan struct{}
 	powerCut   bool
 	boots      int
@@ -39,10 +39,10 @@ type Machine struct {
 	changed chan struct{}
 }
 
-// qemuProcess is one QEMU: from a power-on or a reset to the next.
+// qemuProcess is one QEMU process, which lasts for one boot.
 type qemuProcess struct {
 	cmd     *exec.Cmd
-	serial  io.Writer // the serial line
+	serial  io.Writer // serial console input
 	monitor *monitor
 	guest   *guest
 }
@@ -65,10 +65,10 @@ func Start(ctx context.Context, opts Options) (*Machine, error) {
 	return m, nil
 }
 
-// prepare makes what all boots have in common.
+// prepare sets up the resources that all boots share.
 func (m *Machine) prepare(ctx context.Context) error {
 	var err error
-	// A short path: that of a socket must not be longer than 108 bytes.
+	// Keep the path short: socket paths are limited to 108 bytes.
 	if m.dir, err = os.MkdirTemp("", "vm-"); err != nil {
 		return err
 	}
@@ -130,8 +130,7 @@ func (m *Machine) prepare(ctx context.Context) error {
 	return err
 }
 
-// ProbeKernel is the kernel that Probe boots for machines that have theirs on their disk. Without
-// one they are emulated.
+// ProbeKernel is the kernel that Probe boots for machines without Options.Kernel. If it is empty, they are emulated.
 var ProbeKernel string
 
 func (m *Machine) paths() paths {
@@ -170,7 +169,7 @@ func (m *Machine) launch(ctx context.Context, reason string) (*qemuProcess, erro
 	var listeners []*net.UnixListener
 	defer func() {
 		for _, l := range listeners {
-			_ = l.Close() // nobody connects twice
+			_ = l.Close() // QEMU connects only once
 		}
 	}()
 	for _, path := range []string{p.monitor, p.agent} {
@@ -214,14 +213,14 @@ func (m *Machine) launch(ctx context.Context, reason string) (*qemuProcess, erro
 	var conns [2]net.Conn
 	for i, l := range listeners {
 		if err = l.SetDeadline(time.Now().Add(stopTimeout)); err == nil {
-			stop := context.AfterFunc(ctx, func() { _ = l.SetDeadline(time.Unix(1, 0)) }) // makes Accept return
+			stop := context.AfterFunc(ctx, func() { _ = l.SetDeadline(time.Unix(1, 0)) }) // unblocks Accept
 			conns[i], err = l.Accept()
 			stop()
 		}
 		if err != nil {
-			_ = cmd.Process.Kill() // how it ends is known
+			_ = cmd.Process.Kill() // the exit status is irrelevant
 			_ = cmd.Wait()
-			output, _ := os.ReadFile(stderr.Name()) // as much as there is
+			output, _ := os.ReadFile(stderr.Name()) // best effort
 			return nil, fmt.Errorf("QEMU did not connect: %w: %s", err, output)
 		}
 	}
@@ -231,19 +230,19 @@ func (m *Machine) launch(ctx context.Context, reason string) (*qemuProcess, erro
 		return nil, err
 	}
 	m.qemu = q
-	m.opts.Snapshot = "" // what comes next is a boot
+	m.opts.Snapshot = "" // later starts are regular boots
 	m.notify()
 	return q, nil
 }
 
-// kill kills QEMU and waits for what belongs to it.
+// kill kills QEMU and waits for the process and its readers.
 func (q *qemuProcess) kill() {
-	_ = q.cmd.Process.Kill() // it may have ended
+	_ = q.cmd.Process.Kill() // it may have exited
 	q.wait()
 }
 
 func (q *qemuProcess) wait() {
-	_ = q.cmd.Wait() // the monitor says how it ended
+	_ = q.cmd.Wait() // the monitor has the exit reason
 	<-q.monitor.done
 	<-q.guest.done
 }
@@ -260,13 +259,13 @@ func (m *Machine) supervise(q *qemuProcess, done chan struct{}) {
 			q.monitor.reason == "host-qmp-system-reset")
 		switch {
 		case !m.powerCut && q.monitor.reason == "":
-			output, _ := os.ReadFile(filepath.Join(m.dir, "stderr")) // as much as there is
+			output, _ := os.ReadFile(filepath.Join(m.dir, "stderr")) // best effort
 			m.err = fmt.Errorf("QEMU ended by itself: %s", output)
 		case restart && resets >= max(m.opts.MaxResets, 0):
 			m.err = fmt.Errorf("%w: %d times", ErrResetLoop, resets)
 		case restart:
 			resets++
-			// Its own time: nobody waits for this one in particular.
+			// There is no caller whose context could be used.
 			ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 			next, err := m.launch(ctx, "reset")
 			cancel()
@@ -283,18 +282,18 @@ func (m *Machine) supervise(q *qemuProcess, done chan struct{}) {
 	}
 }
 
-// notify wakes who waits for a change. The caller holds m.mu.
+// notify wakes all waiters. The caller holds m.mu.
 func (m *Machine) notify() {
 	close(m.changed)
 	m.changed = make(chan struct{})
 }
 
-// PowerCut ends QEMU at once. What the guest has not flushed may be lost, as with a disk that has a cache.
+// PowerCut kills QEMU. Unflushed writes may be lost, as with a real disk cache.
 func (m *Machine) PowerCut() {
 	m.mu.Lock()
 	m.powerCut = true
 	if m.qemu != nil {
-		_ = m.qemu.cmd.Process.Kill() // it may have ended
+		_ = m.qemu.cmd.Process.Kill() // it may have exited
 	}
 	done := m.supervised
 	m.mu.Unlock()
@@ -303,7 +302,7 @@ func (m *Machine) PowerCut() {
 	}
 }
 
-// SetClockOffset is Options.ClockOffset from the next start on.
+// SetClockOffset changes Options.ClockOffset for subsequent boots.
 func (m *Machine) SetClockOffset(d time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -325,14 +324,14 @@ func (m *Machine) WaitOff(ctx context.Context) error {
 	}
 }
 
-// Boots is how often the machine was started: power-ons and resets.
+// Boots returns the number of power-ons and resets.
 func (m *Machine) Boots() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.boots
 }
 
-// WaitBoots waits until the machine was started n times.
+// WaitBoots waits until the machine has begun its nth boot.
 func (m *Machine) WaitBoots(ctx context.Context, n int) error {
 	for {
 		m.mu.Lock()
@@ -352,16 +351,16 @@ func (m *Machine) WaitBoots(ctx context.Context, n int) error {
 	}
 }
 
-// Console is what the machine printed.
+// Console returns the serial console.
 func (m *Machine) Console() *Console { return m.console }
 
-// MAC is the address of the machine's network card.
+// MAC returns the address of the machine's NIC.
 func (m *Machine) MAC() string { return m.opts.MAC }
 
-// Accelerator tells what runs the guest.
+// Accelerator returns the accelerator in use.
 func (m *Machine) Accelerator() Accelerator { return m.accelerator }
 
-// WaitFor waits for a text on the console; see Console.WaitFor. A machine that is off for good ends it with ErrOff.
+// WaitFor waits for console output; see Console.WaitFor. It returns ErrOff if the machine powers off.
 func (m *Machine) WaitFor(ctx context.Context, pattern *regexp.Regexp) (string, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -398,8 +397,8 @@ func (m *Machine) Type(argv string) error {
 	return err
 }
 
-// Run runs a shell script in the guest and returns what it printed, both streams. It waits for the guest to come up,
-// over resets too; one that happens while the script runs ends it with ErrOff. A script that fails is an *ExitError.
+// Run runs a shell script in the guest and returns its combined output. It waits for the guest to boot, also across
+// resets. It returns ErrOff if the machine resets while the script runs, and an *ExitError if the script fails.
 func (m *Machine) Run(ctx context.Context, script string) (string, error) {
 	for {
 		m.mu.Lock()
@@ -420,8 +419,8 @@ func (m *Machine) Run(ctx context.Context, script string) (string, error) {
 	}
 }
 
-// Save stops the machine for a moment and keeps its state in its disk, under a name that Options.Snapshot takes. It
-// cannot be done with UEFI, whose flash is not part of a snapshot.
+// Save pauses the machine briefly and stores a snapshot in its disk, for use as Options.Snapshot. It does not work with
+// UEFI, whose flash cannot be snapshotted.
 func (m *Machine) Save(ctx context.Context, name string) error {
 	m.mu.Lock()
 	q := m.qemu
@@ -432,7 +431,7 @@ func (m *Machine) Save(ctx context.Context, name string) error {
 	return q.monitor.executeHMP(ctx, "savevm "+name)
 }
 
-// Close cuts the power and removes what the machine had outside of its disk.
+// Close cuts the power and releases all resources except the disk.
 func (m *Machine) Close() {
 	m.PowerCut()
 	m.cleanup()
@@ -443,17 +442,17 @@ func (m *Machine) cleanup() {
 		m.console.close()
 	}
 	if m.log != nil {
-		_ = m.log.Close() // for people
+		_ = m.log.Close() // only a debugging aid
 	}
 	if m.tap != "" {
 		m.opts.Network.removeTap(m.tap)
 	}
 	if m.dir != "" {
-		_ = os.RemoveAll(m.dir) // in the folder for temporary files
+		_ = os.RemoveAll(m.dir) // best effort
 	}
 }
 
-// dieWithParent ends a process with the one that starts it, however that ends.
+// dieWithParent makes the kernel kill cmd when its parent exits.
 func dieWithParent(cmd *exec.Cmd) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }

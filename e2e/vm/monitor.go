@@ -10,18 +10,18 @@ import (
 	"sync"
 )
 
-// monitor speaks QMP with one QEMU: how it ended, and snapshots.
+// monitor is a QMP client for one QEMU process. It provides the exit reason and snapshots.
 type monitor struct {
 	conn      net.Conn
 	responses chan qmpMessage
-	// done is closed when QEMU has hung up; reason is valid from then on.
+	// done is closed when QEMU disconnects; reason is valid from then on.
 	done   chan struct{}
 	reason string
-	// mu is held during a question: answers come in order.
+	// mu is held during a request, because responses are matched by order.
 	mu sync.Mutex
 }
 
-// qmpMessage is what QMP sends: a greeting, an answer, or an event.
+// qmpMessage is a QMP greeting, response or event.
 type qmpMessage struct {
 	Return json.RawMessage
 	Error  *struct{ Desc string }
@@ -29,7 +29,7 @@ type qmpMessage struct {
 	Data   struct{ Reason string }
 }
 
-// newMonitor takes a connection that QEMU has just made, and ends with it.
+// newMonitor wraps a new connection from QEMU and reads it until it closes.
 func newMonitor(conn net.Conn) *monitor {
 	m := &monitor{conn: conn, responses: make(chan qmpMessage, 1), done: make(chan struct{})}
 	go m.read()
@@ -43,7 +43,7 @@ func (m *monitor) read() {
 	for {
 		var msg qmpMessage
 		if err := decoder.Decode(&msg); err != nil {
-			return // QEMU has ended
+			return // QEMU has exited
 		}
 		switch {
 		case msg.Event == "SHUTDOWN":
@@ -51,18 +51,18 @@ func (m *monitor) read() {
 		case msg.Return != nil || msg.Error != nil:
 			select {
 			case m.responses <- msg:
-			default: // the one who asked has gone
+			default: // the caller gave up
 			}
 		}
 	}
 }
 
-// execute sends a command and returns its answer.
+// execute sends a command and returns its response.
 func (m *monitor) execute(ctx context.Context, command string, arguments map[string]any) (json.RawMessage, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	select {
-	case <-m.responses: // of one who did not wait for it
+	case <-m.responses: // discard an abandoned response
 	default:
 	}
 	req := map[string]any{"execute": command}
@@ -88,7 +88,8 @@ func (m *monitor) execute(ctx context.Context, command string, arguments map[str
 	return msg.Return, nil
 }
 
-// receive waits for an answer: also one that came before QEMU hung up, else ErrOff from then on.
+// receive waits for a response. After QEMU disconnects, it returns a buffered response if there is one, and ErrOff
+// otherwise.
 func receive[A any](ctx context.Context, responses <-chan A, done <-chan struct{}) (A, error) {
 	var none A
 	select {
@@ -106,7 +107,7 @@ func receive[A any](ctx context.Context, responses <-chan A, done <-chan struct{
 	}
 }
 
-// executeHMP runs a command of the monitor that people use. What it prints is an error.
+// executeHMP runs a human monitor command and treats any output as an error.
 func (m *monitor) executeHMP(ctx context.Context, line string) error {
 	raw, err := m.execute(ctx, "human-monitor-command", map[string]any{"command-line": line})
 	if err != nil {

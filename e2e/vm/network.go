@@ -20,8 +20,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Network is a segment in a network namespace of its own: a bridge that machines are plugged into, and DHCP. Nothing
-// leads out of it. The namespace has no name; it goes with the process that made it.
+// Network is an isolated segment with a bridge and a DHCP server. Its network namespace is anonymous, so it disappears
+// with the process.
 type Network struct {
 	ns     netns.NsHandle
 	handle *netlink.Handle
@@ -35,16 +35,16 @@ type Network struct {
 	macs int
 }
 
-// Host is the address of the harness on every segment, and DHCP's router: a registry that listens there
-// is reached by guests.
+// Host is the harness's address on every segment, and the router that DHCP advertises. Guests can reach a registry that
+// listens on it.
 var Host = netip.MustParseAddr("10.77.0.1")
 
-// hostPrefix clears the mesh's range (10.1), pods (10.42) and services (10.43).
+// hostPrefix avoids the ranges of the mesh (10.1), pods (10.42) and services (10.43).
 var hostPrefix = netip.PrefixFrom(Host, 24)
 
 const bridgeName = "br0"
 
-// NewNetwork makes a segment.
+// NewNetwork creates a segment.
 func NewNetwork(ctx context.Context) (*Network, error) {
 	n := &Network{ns: netns.None(), prefix: hostPrefix}
 	err := n.setup()
@@ -81,8 +81,8 @@ func (n *Network) setup() error {
 		return fmt.Errorf("loopback: %w", err)
 	}
 	off := false
-	// Every guest hears every multicast: mDNS must not wait for a querier. And a bridge without a MAC of its own has another
-	// one after each machine that is plugged in: for a quarter of a minute the others would not reach Host.
+	// Multicast snooping is off so that mDNS needs no querier. The MAC is fixed, because otherwise it changes whenever
+	// a port is added, and Host becomes unreachable for about 15 seconds.
 	if err := n.handle.LinkAdd(&netlink.Bridge{
 		LinkAttrs:         netlink.LinkAttrs{Name: bridgeName, HardwareAddr: net.HardwareAddr{0x52, 0x54, 0, 0x4d, 0x55, 0xfe}},
 		MulticastSnooping: &off,
@@ -103,8 +103,7 @@ func (n *Network) setup() error {
 	return nil
 }
 
-// StartDHCP serves the addresses .first to .last, which are a guest's for a time of two minutes or more. It knows of
-// no lease from before.
+// StartDHCP serves the addresses .first to .last and forgets all earlier leases. The minimum lease time is two minutes.
 func (n *Network) StartDHCP(ctx context.Context, first, last int, lease time.Duration) error {
 	n.StopDHCP()
 	var err error
@@ -112,7 +111,7 @@ func (n *Network) StartDHCP(ctx context.Context, first, last int, lease time.Dur
 		return err
 	}
 	in := func(name string) string { return filepath.Join(n.dir, name) }
-	// With another group than the test's it would forget that it dies with the test.
+	// Keep user and group: changing them would clear the parent-death signal.
 	argv := n.wrapCommand([]string{
 		"dnsmasq", "--keep-in-foreground", "--user=root", "--group=root", "--conf-file=/dev/null", "--port=0",
 		"--no-ping", "--interface=" + bridgeName, "--bind-interfaces", "--dhcp-authoritative",
@@ -128,19 +127,19 @@ func (n *Network) StartDHCP(ctx context.Context, first, last int, lease time.Dur
 	return ctx.Err()
 }
 
-// StopDHCP ends it: guests keep what they have, for as long as they do.
+// StopDHCP stops the DHCP server. Guests decide how long they keep their addresses.
 func (n *Network) StopDHCP() {
 	if n.dhcp != nil {
-		_ = n.dhcp.Process.Kill() // how it ends does not matter
+		_ = n.dhcp.Process.Kill() // the exit status is irrelevant
 		_ = n.dhcp.Wait()
 		n.dhcp = nil
 	}
 	if n.dir != "" {
-		_ = os.RemoveAll(n.dir) // in the folder for temporary files
+		_ = os.RemoveAll(n.dir) // best effort
 	}
 }
 
-// wrapCommand returns the command line that runs another in the namespace. Not `ip netns exec`, which takes /sys away.
+// wrapCommand wraps argv to run in the namespace. It avoids `ip netns exec`, which remounts /sys.
 func (n *Network) wrapCommand(argv []string) []string {
 	return append([]string{"nsenter", fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), int(n.ns)), "--"}, argv...)
 }
@@ -187,7 +186,7 @@ func (n *Network) Dial(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 	return c, nil
 }
 
-// Address returns the address that DHCP gave to a card, and whether it has given one.
+// Address returns the address leased to a MAC, and whether there is one.
 func (n *Network) Address(mac string) (netip.Addr, bool) {
 	leases, err := os.ReadFile(filepath.Join(n.dir, "leases"))
 	if err != nil {
@@ -203,7 +202,7 @@ func (n *Network) Address(mac string) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// Unplug takes the machine's cable out, or puts it in again.
+// Unplug disconnects the machine's cable if out is true, and reconnects it otherwise.
 func (n *Network) Unplug(m *Machine, out bool) error {
 	link, err := n.handle.LinkByName(m.tap)
 	if err == nil && out {
@@ -255,11 +254,11 @@ func (n *Network) addTap() (string, error) {
 
 func (n *Network) removeTap(name string) {
 	if link, err := n.handle.LinkByName(name); err == nil {
-		_ = n.handle.LinkDel(link) // it goes with the namespace at the latest
+		_ = n.handle.LinkDel(link) // otherwise removed with the namespace
 	}
 }
 
-// Close ends the segment. Its machines are closed before.
+// Close removes the segment. The caller must close its machines first.
 func (n *Network) Close() {
 	n.StopDHCP()
 	if n.handle != nil {
@@ -270,7 +269,7 @@ func (n *Network) Close() {
 	}
 }
 
-// onLockedThread runs fn on a thread that may move into another network namespace, and comes back.
+// onLockedThread runs fn on a locked OS thread, then restores the thread's network namespace.
 func onLockedThread(fn func() error) error {
 	done := make(chan error)
 	go func() {
@@ -285,8 +284,8 @@ func onLockedThread(fn func() error) error {
 		err = fn()
 		restoreErr := netns.Set(origin)
 		if restoreErr == nil {
-			// Only then: a thread that stays elsewhere ends with its goroutine. One that ends takes along the processes
-			// that it started, so fn starts none.
+			// If the restore failed, the thread stays locked and exits with the goroutine. That kills the processes it
+			// started, so fn must not start any.
 			runtime.UnlockOSThread()
 		}
 		done <- errors.Join(err, restoreErr)

@@ -12,10 +12,10 @@ import (
 	"github.com/muster-edge/muster/deploy/smoketest"
 )
 
-// Firmware is what starts the boot loader.
+// Firmware is the type of a machine's firmware.
 type Firmware string
 
-// The firmware that QEMU has: SeaBIOS on the PC of 1996, and OVMF on a Q35.
+// The supported firmware: SeaBIOS on QEMU's 1996 PC, and OVMF on Q35.
 const (
 	BIOS Firmware = "bios"
 	UEFI Firmware = "uefi"
@@ -31,46 +31,46 @@ const portName = "muster.e2e"
 
 // Options describe a machine.
 type Options struct {
-	// Name tells machines apart in logs. Default "vm".
+	// Name identifies the machine in logs. Default "vm".
 	Name string
 	// Disk is a qcow2 file that the machine writes to (NewOverlay). Not needed with Kernel.
 	Disk string
-	// SectorSize of Disk in bytes is 512 when 0. With 4096 no BIOS starts from it.
+	// SectorSize is Disk's sector size in bytes. Default 512. A BIOS cannot boot from 4096.
 	SectorSize int
-	// ExtraDisks are further disks, raw or qcow2 by their name's end.
+	// ExtraDisks are additional disks, raw or qcow2 according to their extension.
 	ExtraDisks []string
-	// CD is the image of a CD in the machine's drive. It is started where no disk starts.
+	// CD is an ISO image for the CD drive. It boots if no disk does.
 	CD string
 	// Arch is AMD64 when empty. ARM64 is emulated.
 	Arch smoketest.Arch
 	// Firmware is BIOS when empty; for ARM64 it is UEFI.
 	Firmware Firmware
-	// BootOrder is what the firmware tries, as QEMU's -boot order: "c" the disk, "n" the network. Without it no firmware
-	// tries the network. UEFI has an order of its own, the disk first.
+	// BootOrder is QEMU's -boot order: "c" for the disk, "n" for the network. Network boot is disabled without "n".
+	// UEFI uses its own order, disk first.
 	BootOrder string
 	// Kernel, Initrd and Append boot a kernel without disk and boot loader.
 	Kernel, Initrd, Append string
 	// MemoryMiB is 1024 when 0; CPUs 2.
 	MemoryMiB, CPUs int
-	// Network is the segment that the machine is on; nil means no network card.
+	// Network is the segment to attach to; nil means no NIC.
 	Network *Network
-	// MAC is the card's address; the next of its network when empty.
+	// MAC is the NIC's address. If empty, the network assigns one.
 	MAC string
-	// Script runs in the guest before its agent, as HookName says.
+	// Script runs in the guest before the agent; see HookName.
 	Script string
 	// Files are further fw_cfg files, by name, e.g. "opt/muster/token".
 	Files map[string]string
-	// MaxResets is how often a machine that resets is started again. Default 12; less than 0 means not once.
+	// MaxResets limits the restarts after a reset. Default 12; negative means none.
 	MaxResets int
-	// LogDir gets the console's log. Default: the environment's MUSTER_VM_LOGS, else a folder that Close removes.
+	// LogDir receives the console log. Default: MUSTER_VM_LOGS, else a directory that Close removes.
 	LogDir string
-	// ClockOffset is how far the machine's clock is ahead of this machine's when its power comes on.
+	// ClockOffset is how far the guest's clock is ahead of the host's at power-on.
 	ClockOffset time.Duration
-	// EchoBytes is how many of the bytes that each start prints first come back on the serial line, as from a modem.
+	// EchoBytes is how many initial output bytes of each boot are echoed to the serial input, as by a modem.
 	EchoBytes int
 	// TPM gives the machine a TPM 2.0.
 	TPM bool
-	// Snapshot is the snapshot of Disk (Machine.Save) to go on from in place of the first boot.
+	// Snapshot names a snapshot of Disk (Machine.Save) to resume from instead of the first boot.
 	Snapshot string
 }
 
@@ -113,7 +113,7 @@ func (o Options) withDefaults() (Options, error) {
 	return o, nil
 }
 
-// firmwareFiles returns the UEFI of Debian's packages: ovmf, for flash of 4 MiB, and qemu-efi-aarch64.
+// firmwareFiles returns the UEFI images from Debian's packages ovmf (4 MiB flash) and qemu-efi-aarch64.
 func (o Options) firmwareFiles() (code, vars string) {
 	if o.Arch == smoketest.ARM64 {
 		return "/usr/share/AAVMF/AAVMF_CODE.fd", "/usr/share/AAVMF/AAVMF_VARS.fd"
@@ -136,7 +136,7 @@ func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 		o.Arch.CPUArgs(a == KVM)...)
 	if o.Firmware != BIOS {
 		machineType := o.Arch.MachineType()
-		if o.Firmware == SecureUEFI { // variables that the system cannot write by itself
+		if o.Firmware == SecureUEFI { // protect the UEFI variables from the OS
 			machineType += ",smm=on"
 			args = append(args, "-global", "driver=cfi.pflash01,property=secure,value=on")
 		}
@@ -180,12 +180,12 @@ func qemuArgs(o Options, a Accelerator, p paths, tap string) []string {
 	if tap != "" {
 		nic := "virtio-net-pci,netdev=net0,"
 		if !strings.Contains(o.BootOrder, "n") {
-			nic += "romfile=," // it has what starts from the network
+			nic += "romfile=," // no network boot ROM
 		}
 		args = append(args, "-netdev", "tap,id=net0,ifname="+tap+",script=no,downscript=no", "-device", nic+"mac="+o.MAC)
 	}
 	if o.BootOrder != "" {
-		// A BIOS that finds nothing begins anew, as those of many machines do. QEMU's halts unless it is told a time, in ms.
+		// Many BIOSes reboot if nothing is bootable. QEMU's halts unless it has a timeout, in ms.
 		args = append(args, "-boot", "order="+o.BootOrder+",reboot-timeout=5000")
 	}
 	if o.Kernel != "" {
@@ -210,5 +210,5 @@ func diskFormat(path string) string {
 	return "raw"
 }
 
-// stopTimeout is what a machine gets to power itself off, and a killed QEMU to be gone.
+// stopTimeout bounds a machine's power-off and the exit of a killed QEMU.
 const stopTimeout = time.Minute

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// startTPM emulates a TPM behind a socket, with its state beside that. It ends with the QEMU that connects.
+// startTPM runs a TPM emulator on a socket, with its state in the same directory. It exits when QEMU disconnects.
 func startTPM(ctx context.Context, socket string) error {
 	dir := filepath.Dir(socket)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	_ = os.Remove(socket) // that of the start before
+	_ = os.Remove(socket) // left by the previous boot
 	cmd := exec.Command("swtpm", "socket", "--tpm2", "--tpmstate", "dir="+dir, "--ctrl", "type=unixio,path="+socket,
 		"--flags", "startup-clear", "--terminate")
 	dieWithParent(cmd)

@@ -1,7 +1,7 @@
-// Command neighbour stands for another machine of a site: one that helps a machine to open its disk, and is none itself.
+// Command neighbour simulates a peer that helps a machine unlock its disk, without being a node itself.
 //
-//	neighbour answer DIR     helps the machine whose lock is DIR/asker.json until it is killed; prints who it is
-//	neighbour need LOCK      has this machine's disk need the one on standard input
+//	neighbour answer DIR     prints its identity, then serves the machine whose lock is DIR/asker.json until killed
+//	neighbour need LOCK      makes this machine's disk depend on the peer identity on standard input
 package main
 
 import (

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// A machine with arm64 is always emulated here, and its image is built by emulated programs. So one shows all: a medium
-// installs it, it joins a site, takes an image with the other machine, goes back from a bad one, and has a recovery.
+// arm64 machines and their image build are always emulated and slow, so one test covers everything: installation from
+// an ISO, joining, a mixed-architecture rollout, rollback and recovery.
 func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
@@ -37,13 +37,13 @@ func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *test
 	require.Equal(t, "v2", master.version())
 	require.Equal(t, identity, m.identity())
 
-	// The canary of arm64 finds out, and the image for amd64, which is good, is not tried any more.
+	// The arm64 canary fails, so the healthy amd64 image is never tried.
 	boots := master.Boots()
 	bad := pushIndex(t, "both:v3-bad-kernel", armSystem.push(t, "v3-bad-kernel", "bad-kernel"), bareSystem.push(t, "v3-bad-kernel"))
 	requireRolloutHalts(t, master, []*machine{m}, bad, condition.KernelNotBootable)
 	require.Equal(t, boots, master.Boots())
 
-	// Both slots and what tells the boot loader about them are gone, and so is the medium.
+	// Destroy both slots and their boot loader metadata, and remove the ISO.
 	m.sh("dd if=/dev/zero of=/dev/vda5 bs=1M count=16 conv=fsync status=none")
 	m.PowerCut()
 	opts.CD, opts.MAC = "", m.MAC()
@@ -52,7 +52,7 @@ func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *test
 	require.Equal(t, "v1", m.version())
 }
 
-// Its firmware loads the iPXE that the image brings along, for the laptop's Debian has none for arm64.
+// The firmware loads the iPXE from the image, because the server's Debian has none for arm64.
 func TestZeroTouchAnArm64MachineInstallsItselfFromTheNetwork(t *testing.T) {
 	parallel(t)
 	server := newNetbootServer(t, armSystem, siteConfig(t, 1, false))

@@ -16,11 +16,10 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// repoRoot is the repository.
 const repoRoot = "../../.."
 
-// musterBinary is the muster that makes disks and that is in the image, with muster-init beside it: MUSTER_BIN, else
-// what the source says.
+// musterBinary returns the muster that builds disks and goes into the image: MUSTER_BIN if set, otherwise built from
+// source. muster-init is in the same directory.
 var musterBinary = sync.OnceValues(func() (string, error) {
 	if override := os.Getenv("MUSTER_BIN"); override != "" {
 		return override, nil
@@ -37,11 +36,11 @@ var musterBinary = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// system is what version v1 of an image consists of: the image as the variants change it.
+// system describes version v1 of an image and the variants applied to it.
 type system struct {
 	name     string
 	variants []string
-	kernel   string // Debian's package; that of `make os-image`, for real machines, if empty
+	kernel   string // Debian package; defaults to that of `make os-image`, for real hardware
 
 	arch smoketest.Arch // AMD64 if empty
 }
@@ -51,14 +50,14 @@ const cloudKernel = "linux-image-cloud-amd64"
 
 var (
 	fullSystem = system{"whole", []string{"test"}, cloudKernel, smoketest.AMD64}
-	// bareSystem is without K3s, which is half of all bytes, for machines that do not run it.
+	// bareSystem omits K3s, which is half of the image's size.
 	bareSystem     = system{"bare", []string{"test", "k3s-dead"}, cloudKernel, smoketest.AMD64}
 	hardwareSystem = system{"hardware", []string{"test", "k3s-dead"}, "", smoketest.AMD64}
-	// armSystem has no K3s: the stand-in is for this machine's processor.
+	// armSystem has no K3s, because the fake K3s is built for the host's architecture.
 	armSystem = system{"arm", []string{"test"}, "", smoketest.ARM64}
 )
 
-// systemFor is what a machine needs.
+// systemFor returns the system with or without K3s.
 func systemFor(k3s bool) system {
 	if k3s {
 		return fullSystem
@@ -66,10 +65,10 @@ func systemFor(k3s bool) system {
 	return bareSystem
 }
 
-// osImage is a system as it was built.
+// osImage is a built system.
 type osImage struct {
-	root   string // its tree
-	layout string // the OCI layout of it
+	root   string // rootfs
+	layout string // OCI layout
 }
 
 var builtImages = struct {
@@ -77,7 +76,7 @@ var builtImages = struct {
 	images map[string]osImage
 }{images: map[string]osImage{}}
 
-// image returns what was built, and builds it the first time.
+// image returns the system's image, building it on first use.
 func (s system) image(t testing.TB) osImage {
 	t.Helper()
 	builtImages.Lock()
@@ -101,7 +100,7 @@ func (s system) image(t testing.TB) osImage {
 	}
 	build.Stderr = os.Stderr
 	require.NoError(t, build.Run(), "build the image")
-	if vm.ProbeKernel == "" && s.arch == smoketest.AMD64 { // machines of another system may be reading it
+	if vm.ProbeKernel == "" && s.arch == smoketest.AMD64 { // set once: other systems' machines may be reading it
 		vm.ProbeKernel = filepath.Join(out, "root/boot/vmlinuz")
 	}
 	i := osImage{root: filepath.Join(out, "root"), layout: filepath.Join(out, "layout")}
@@ -109,7 +108,7 @@ func (s system) image(t testing.TB) osImage {
 	return i
 }
 
-// buildARM64Binaries returns a link to muster that has the one for arm64 where deploy/os looks for it.
+// buildARM64Binaries builds the arm64 binaries and returns a symlink to muster, placed so that deploy/os finds them.
 func buildARM64Binaries(t testing.TB, muster string) string {
 	t.Helper()
 	dir := filepath.Join(workDir, "bin-arm64")
@@ -125,7 +124,7 @@ func buildARM64Binaries(t testing.TB, muster string) string {
 	return filepath.Join(dir, "muster")
 }
 
-// newToken is a site of its own.
+// newToken generates the token of a new site.
 func newToken(t testing.TB) string {
 	t.Helper()
 	muster, err := musterBinary()
@@ -135,7 +134,7 @@ func newToken(t testing.TB) string {
 	return strings.TrimSpace(string(out))
 }
 
-// siteConfig is the cloud-config of all of a site's machines.
+// siteConfig returns the cloud-config for all machines of a new site.
 func siteConfig(t testing.TB, machines int, k3s bool) string {
 	t.Helper()
 	return fmt.Sprintf(`#cloud-config
@@ -166,7 +165,7 @@ stages:
 
 const emulatedCmdline = smoketest.EmulatedCmdline
 
-// disk makes the disk of version v1 with a configuration, as a user does.
+// disk builds a v1 disk with the given configuration, using `muster deploy disk`.
 func (s system) disk(t testing.TB, name, config string) string {
 	t.Helper()
 	muster, err := musterBinary()
@@ -181,11 +180,11 @@ func (s system) disk(t testing.TB, name, config string) string {
 	return path
 }
 
-// readySnapshot is the snapshot in the formedDisk: the machine as it ran before it was powered off.
+// readySnapshot is formedDisk's snapshot of the running machine.
 const readySnapshot = "ready"
 
-// startFormed is a bare machine that has booted, is a site of its own and proved its image good. It goes on where such a one
-// was saved, which takes seconds where a boot takes a minute.
+// startFormed returns a single-node site without K3s whose image is marked good. It resumes from a snapshot, which
+// takes seconds instead of a minute.
 func startFormed(t testing.TB, opts vm.Options) *machine {
 	t.Helper()
 	dir, err := os.MkdirTemp(workDir, "disk-")
@@ -198,14 +197,14 @@ func startFormed(t testing.TB, opts vm.Options) *machine {
 	return m
 }
 
-// The diskCache that many tests start from are made once, by the name of their system.
+// diskCache caches the results of formedDisk by system name.
 var diskCache = struct {
 	sync.Mutex
 	formed map[string]string
 }{formed: map[string]string{}}
 
-// formedDisk is that of a machine without Kubernetes that has booted once, is a site of its own, proved its image good
-// and was powered off. Its machine must have the first MAC address of its network: the identity is bound to it.
+// formedDisk returns the disk of a cleanly shut down single-node site without Kubernetes, whose image is marked good.
+// The machine must get its network's first MAC address, to which the identity is bound.
 func formedDisk(t testing.TB, s system) string {
 	t.Helper()
 	diskCache.Lock()
@@ -215,11 +214,11 @@ func formedDisk(t testing.TB, s system) string {
 	}
 	name := "formed-" + s.name
 	disk := newOverlay(t, s.disk(t, name, siteConfig(t, 1, false)))
-	runCommand(t, "qemu-img", "resize", "-q", disk, "7G") // as a disk image is written to a larger disk
+	runCommand(t, "qemu-img", "resize", "-q", disk, "7G") // as if flashed to a larger disk
 	m := startMachine(t, vm.Options{Name: name, Disk: disk, Arch: s.arch})
 	m.waitReady()
 	m.waitGood()
-	if s.arch == smoketest.AMD64 { // QEMU saves no UEFI
+	if s.arch == smoketest.AMD64 { // QEMU cannot snapshot UEFI
 		require.NoError(t, m.Save(t.Context(), readySnapshot))
 	}
 	m.powerOff()
@@ -229,7 +228,7 @@ func formedDisk(t testing.TB, s system) string {
 	return path
 }
 
-// newOverlay is a disk for one test.
+// newOverlay returns a disk that is private to the test.
 func newOverlay(t testing.TB, base string) string {
 	t.Helper()
 	dir, err := os.MkdirTemp(workDir, "disk-")

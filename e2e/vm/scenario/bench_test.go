@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// bootPhases of a boot, each from the one before to the first line that matches.
+// bootPhases each last from the end of the previous phase to the first matching console line.
 var bootPhases = []struct {
 	name    string
 	pattern *regexp.Regexp
@@ -30,14 +30,14 @@ var bootPhases = []struct {
 }
 
 const (
-	// benchBoots is how often each firmware boots.
+	// benchBoots is the number of boots per firmware.
 	benchBoots = 5
-	// benchCPUs are those of its machines, which run alone.
+	// benchCPUs is the CPU count of the benchmark's machines, which run one at a time.
 	benchCPUs = 2
 )
 
-// BenchmarkBoot splits a boot from power-on to the agent's start, for both firmwares and for arm64, and writes a section
-// when MUSTER_BENCH_OUT names the file. It runs once, whatever b.N says.
+// BenchmarkBoot times the phases from power-on to the agent's start for BIOS, UEFI and arm64. It writes a section to
+// the file MUSTER_BENCH_OUT, if set, and ignores b.N.
 func BenchmarkBoot(b *testing.B) {
 	machines := []struct {
 		name     string
@@ -68,8 +68,8 @@ func BenchmarkBoot(b *testing.B) {
 	writeSection(b, "boot", table.String()+bootTable(timings))
 }
 
-// BenchmarkEncryptedBoot does the same for two machines with a TPM, of which one has encrypted its disk. They take
-// turns.
+// BenchmarkEncryptedBoot is like BenchmarkBoot for two machines with a TPM, one with disk encryption. They boot
+// alternately.
 func BenchmarkEncryptedBoot(b *testing.B) {
 	config, _ := encryptedConfig(b, 1)
 	timings := []bootTimings{{name: "not encrypted"}, {name: "encrypted"}}
@@ -96,13 +96,13 @@ func BenchmarkEncryptedBoot(b *testing.B) {
 		benchBoots, describeHost(b, machines[0].Accelerator()), bootTable(timings)))
 }
 
-// bootTimings are those of one kind of machine.
+// bootTimings holds the timings of one kind of machine.
 type bootTimings struct {
 	name      string
-	durations [][]time.Duration // by phase, and in all
+	durations [][]time.Duration // per phase, then the total
 }
 
-// add takes the lines of one boot.
+// add records one boot from its console lines.
 func (bt *bootTimings) add(b *testing.B, lines []vm.Line) {
 	if bt.durations == nil {
 		bt.durations = make([][]time.Duration, len(bootPhases)+1)
@@ -147,8 +147,8 @@ func firstMatch(lines []vm.Line, pattern *regexp.Regexp) (time.Duration, bool) {
 	return 0, false
 }
 
-// BenchmarkUpgrade compares an upgrade from a registry on the segment with writing its slot file by dd, in the same
-// machine, and writes a section when MUSTER_BENCH_OUT names the file. It runs once, whatever b.N says.
+// BenchmarkUpgrade compares an upgrade from a local registry with writing the slot file with dd. It writes a section to
+// the file MUSTER_BENCH_OUT, if set, and ignores b.N.
 func BenchmarkUpgrade(b *testing.B) {
 	v2 := fullSystem.push(b, "v2")
 	m := startMachine(b, vm.Options{CPUs: benchCPUs, Disk: newOverlay(b, formedDisk(b, fullSystem))})
@@ -178,12 +178,12 @@ func BenchmarkUpgrade(b *testing.B) {
 	writeSection(b, "upgrade", table.String())
 }
 
-// stateDir is where a machine that runs has COS_STATE.
+// stateDir is the mount point of COS_STATE.
 const stateDir = "/run/initramfs/cos-state"
 
 func megabytes(n int64) string { return fmt.Sprintf("%.0f", float64(n)/1e6) }
 
-// layersSize is what the layers of v1 take in a registry.
+// layersSize returns the compressed size of v1's layers.
 func layersSize(b *testing.B) (sum int64) {
 	b.Helper()
 	layers, err := loadImage(b, fullSystem.image(b).layout).Layers()
@@ -196,7 +196,7 @@ func layersSize(b *testing.B) (sum int64) {
 	return sum
 }
 
-// ioCounters are the bytes that the disk has taken and that the network has brought.
+// ioCounters returns the bytes written to disk and received from the network.
 func (m *machine) ioCounters() (written, received int64) {
 	m.t.Helper()
 	fields := strings.Fields(m.sh(
@@ -211,7 +211,7 @@ func (m *machine) ioCounters() (written, received int64) {
 	return numbers[0], numbers[1]
 }
 
-// describeHost is on what the figures were measured.
+// describeHost describes the benchmark environment.
 func describeHost(b *testing.B, a vm.Accelerator) string {
 	b.Helper()
 	how := "Two virtual CPUs on KVM"

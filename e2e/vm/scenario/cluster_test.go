@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// startTwoMachines boots one disk image twice, on one segment; the MAC address is all that differs, and what the
-// clock of the second says.
+// startTwoMachines boots two machines from one disk image on one segment. They differ only in MAC address and by
+// clockOffset.
 func startTwoMachines(t *testing.T, k3s bool, clockOffset time.Duration) (master, worker *machine) {
 	t.Helper()
 	n := newNetwork(t)
@@ -27,7 +27,7 @@ func startTwoMachines(t *testing.T, k3s bool, clockOffset time.Duration) (master
 			ClockOffset: time.Duration(i) * clockOffset,
 		}
 		if k3s {
-			opts.CPUs = 2 // it starts too slowly with one
+			opts.CPUs = 2 // K3s starts too slowly with one
 		}
 		machines = append(machines, startMachine(t, opts))
 	}
@@ -48,8 +48,8 @@ func startTwoMachines(t *testing.T, k3s bool, clockOffset time.Duration) (master
 	return master, worker
 }
 
-// To form a site with Kubernetes takes emulated machines most of ten minutes, so one site shows all that needs one. No
-// other machine runs while a K3s server starts: what takes too long it gives up, and begins anew.
+// Emulated machines need almost ten minutes to form a site with Kubernetes, so all such checks share this one. No other
+// machine runs while the K3s server starts, because it times out and restarts if it is too slow.
 func TestTwoMachinesFromOneDiskImageBecomeMasterAndWorker(t *testing.T) {
 	master, worker := startTwoMachines(t, true, 0)
 	m, w := master.status(), worker.status()
@@ -63,7 +63,7 @@ func TestTwoMachinesFromOneDiskImageBecomeMasterAndWorker(t *testing.T) {
 		require.Contains(t, node, " Ready ")
 	}
 
-	// Each part goes on with what is before it.
+	// Each subtest depends on the previous ones.
 	run := func(name string, subtest func(t *testing.T, master, worker *machine)) bool {
 		return t.Run(name, func(t *testing.T) { subtest(t, master.withT(t), worker.withT(t)) })
 	}
@@ -73,15 +73,15 @@ func TestTwoMachinesFromOneDiskImageBecomeMasterAndWorker(t *testing.T) {
 		return
 	}
 	acquireCapacity(t, 2)
-	t.Parallel() // begun before the others that are, as the first test of the first file
+	t.Parallel() // resumes before the other parallel tests, since it comes first
 	run("an image whose own K3s never starts is refused by the site", func(t *testing.T, master, worker *machine) {
-		bad := bareSystem.push(t, "v3-k3s-dead") // bare's K3s ends whenever it is started
+		bad := bareSystem.push(t, "v3-k3s-dead") // this K3s exits on every start
 		requireRolloutHalts(t, master, []*machine{master, worker}, bad,
 			condition.ComponentFailed, condition.ComponentFailedOnOnlyMaster, condition.ComponentStartFailed)
 	})
 }
 
-// requireKernelDevice asks for pings also while the agent of either is away.
+// requireKernelDevice checks that pings succeed while the agents are stopped or restarting.
 func requireKernelDevice(t *testing.T, master, worker *machine) {
 	m, w := master.status(), worker.status()
 	ping := "ping -q -c 1 -W 5 " + m.Address
@@ -106,8 +106,8 @@ func requireKernelDevice(t *testing.T, master, worker *machine) {
 	require.LessOrEqual(t, sent-received, 1, "the last was on its way: %s", out)
 }
 
-// requireNoRollbackDuringOutage upgrades the worker of a site whose only master is off: the image is
-// neither good nor bad until the master is back, and the node says so.
+// requireNoRollbackDuringOutage upgrades the worker while the only master is off. The health check must stay pending
+// until the master returns, and the node must report that.
 func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
 	v2 := fullSystem.push(t, "v2")
 	master.PowerCut()
@@ -116,7 +116,7 @@ func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
 	worker.waitBooted("active", bootTimeout)
 	require.Equal(t, "v2", worker.version())
 	boots := worker.Boots()
-	// Longer than it would have if it were ill itself. In the meantime what other tests start from is made.
+	// Wait beyond the health deadline. Meanwhile, build the disk that other tests need.
 	deadline := time.Now().Add(healthDeadline + time.Minute)
 	formedDisk(t, bareSystem)
 	time.Sleep(time.Until(deadline))
@@ -137,8 +137,7 @@ func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
 	require.Equal(t, "v2", worker.version())
 }
 
-// Without Kubernetes: its certificates are dated, and nobody can help a node whose clock says that
-// they are not valid yet.
+// Runs without Kubernetes, whose certificates are not yet valid for a node whose clock is behind.
 func TestS10MachinesWhoseClocksAreAnHourApartAreOneSite(t *testing.T) {
 	parallel(t)
 	accurate, skewed := startTwoMachines(t, false, time.Hour)
@@ -161,8 +160,8 @@ func TestS10MachinesWhoseClocksAreAnHourApartAreOneSite(t *testing.T) {
 	waitPing(skewed, r)
 	waitPing(accurate, w)
 
-	// A battery that is empty: it comes up in the past, and WireGuard takes what it says for old. systemd-timesyncd
-	// would know better, from the time that it notes once a minute.
+	// With a dead RTC battery the machine boots in the past, and WireGuard rejects its handshakes as replays.
+	// systemd-timesyncd would correct the clock from the timestamp it saves every minute, so remove that.
 	skewed.sh("systemctl stop systemd-timesyncd && rm -f /var/lib/systemd/timesync/clock && sync")
 	skewed.PowerCut()
 	skewed.SetClockOffset(-time.Hour)
@@ -174,7 +173,7 @@ func TestS10MachinesWhoseClocksAreAnHourApartAreOneSite(t *testing.T) {
 	require.Equal(t, w.identity(), skewed.status().identity())
 	require.Equal(t, r.identity(), accurate.status().identity())
 
-	// A clock that is set while all runs.
+	// Step the clock of a running machine.
 	accurate.sh("date -s '+3 hours' >/dev/null")
 	waitPing(skewed, r)
 	waitPing(accurate, w)
@@ -190,7 +189,7 @@ func TestS10MachinesWhoseClocksAreAnHourApartAreOneSite(t *testing.T) {
 	})
 }
 
-// identity is what no clock may change.
+// identity returns the fields that must survive clock changes.
 func (s status) identity() [4]string { return [4]string{s.ID, s.Site, s.Role, s.Address} }
 
 // requireRejoinAfterReset resets the worker of a site whose master stays up.
@@ -201,8 +200,8 @@ func requireRejoinAfterReset(t *testing.T, master, m *machine) {
 	boots := m.Boots()
 	_, err := m.try("muster reset --yes")
 	var exit *vm.ExitError
-	require.False(t, errors.As(err, &exit), "%v", err) // what it prints may be lost in the restart
-	// Through recovery, and back by itself.
+	require.False(t, errors.As(err, &exit), "%v", err) // the reboot may cut off the output
+	// The machine boots into recovery, then back automatically.
 	m.eventually(fallbackTimeout, "the machine to be back", func() bool {
 		return m.Boots() >= boots+2 && m.bootReport().Slot == "active"
 	})
@@ -215,7 +214,7 @@ func requireRejoinAfterReset(t *testing.T, master, m *machine) {
 	require.NotEqual(t, id, m.sh("cat /etc/machine-id"))
 	require.Equal(t, "/oem/90_custom.yaml /oem/kept",
 		m.sh("ls /oem/90_custom.yaml /oem/kept /usr/local/gone 2>/dev/null | tr '\\n' ' ' | sed 's/ $//'"))
-	// It left before it was reset, so nobody waits for who it was.
+	// The node left before the reset, so the site does not wait for its old identity.
 	nodes := master.sh("muster nodes -o json")
 	require.Contains(t, nodes, after.ID)
 	require.NotContains(t, nodes, before.ID)

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// badConfigs are what people write, added to a configuration that works.
-// Each reaches one machine. reason is what that machine says of it afterwards.
+// badConfigs are typical mistakes, each added to a working configuration. Each reaches only one machine, which must
+// then report reason.
 var badConfigs = []struct{ name, stages, reason string }{
 	{"a wrong gateway", `
   initramfs.after:
@@ -52,8 +52,8 @@ var badConfigs = []struct{ name, stages, reason string }{
 `, condition.AgentUnresponsive.New().String()},
 }
 
-// A site of two machines gets one wrong configuration after another. Each time one machine restarts into it, and is back and
-// well without a person; the other one never leaves.
+// A two-node site receives a series of bad configurations. Each time, one machine reboots and rolls back automatically,
+// and the other stays up.
 func TestAConfigurationThatCutsAMachineOffGoesByItself(t *testing.T) {
 	parallel(t)
 	master, worker := startTwoMachines(t, false, 0)

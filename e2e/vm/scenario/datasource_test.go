@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// One image without a configuration does for every machine: what it is to be lies beside it, once.
+// A generic image takes its configuration from a config drive, which is needed only on the first boot.
 func TestAMachineTakesItsConfigurationFromAMediumAndKeepsIt(t *testing.T) {
 	parallel(t)
 	dir, err := os.MkdirTemp(workDir, "cidata-")

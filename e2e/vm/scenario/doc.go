@@ -1,7 +1,6 @@
-// Package scenario shows on machines that boot in QEMU what an operating system of Muster promises (docs/OS.md). The
-// image is the test variant of deploy/os, the same but for a unit that runs what QEMU hands to it; K3s is what K3S_BIN
-// says, else the stand-in.
+// Package scenario tests the guarantees of Muster's OS (docs/OS.md) on QEMU machines. The image is the test variant of
+// deploy/os, which only adds a unit that runs a script passed by QEMU. K3s is K3S_BIN if set, otherwise the fake K3s.
 //
-// It needs root, and Debian's packages as e2e/vm/prepare installs them. MUSTER_VM_LOGS=DIR keeps every console and, of
-// a test that failed, the journals.
+// The tests require root and the Debian packages that e2e/vm/prepare installs. MUSTER_VM_LOGS=DIR keeps all console
+// logs, and the journals of failed tests.
 package scenario

@@ -27,7 +27,7 @@ import (
 
 const persistentDevice = "/dev/mapper/persistent"
 
-// encryptedConfig is that of a site whose machines encrypt their disks.
+// encryptedConfig returns a site configuration with disk encryption, and the owner's key file.
 func encryptedConfig(t testing.TB, machines int) (config, owner string) {
 	t.Helper()
 	return withOwnerKey(t, withEncryption(t, siteConfig(t, machines, false)))
@@ -41,7 +41,7 @@ func withEncryption(t testing.TB, config string) string {
 	return strings.Replace(config, install, install+"  encrypted_partitions: [COS_PERSISTENT]\n", 1)
 }
 
-// withOwnerKey gives a configuration an SSH key that can decrypt, and returns the file with its private half.
+// withOwnerKey adds an SSH key that can decrypt the recovery key, and returns the private key's path.
 func withOwnerKey(t testing.TB, config string) (changed, owner string) {
 	t.Helper()
 	owner = filepath.Join(t.TempDir(), "id_ed25519")
@@ -56,7 +56,7 @@ func startEncrypted(t *testing.T) (m *machine, owner string) {
 	t.Helper()
 	config, owner := encryptedConfig(t, 1)
 	disk := newOverlay(t, bareSystem.disk(t, testName(t), config))
-	runCommand(t, "qemu-img", "resize", "-q", disk, "7G") // it grows before it is encrypted
+	runCommand(t, "qemu-img", "resize", "-q", disk, "7G") // the partition grows before it is encrypted
 	m = startMachine(t, vm.Options{Disk: disk, TPM: true})
 	m.waitReady()
 	require.Empty(t, m.bootReport().Problems)
@@ -84,7 +84,7 @@ func TestAnEncryptedDiskOpensByItselfAndForItsOwner(t *testing.T) {
 	require.NotEmpty(t, token)
 	m.powerOff()
 
-	// What a thief has who takes the disk out, and its owner on any Debian.
+	// Inspect the raw disk, as a thief could, or the owner on any Debian.
 	raw := filepath.Join(filepath.Dir(m.disk), "disk.raw")
 	require.NoError(t, vm.Flatten(t.Context(), m.disk, raw))
 	public, err := os.ReadFile(owner + ".pub")
@@ -129,7 +129,7 @@ func TestNoByteOfWhatAPodHasIsOnAnEncryptedDisk(t *testing.T) {
 	require.False(t, fileContains(t, raw, secret))
 }
 
-// podWithFile has SECRET in a volume and in its environment, and so in the datastore and in what containerd keeps, too.
+// podWithFile has SECRET in a volume and in its environment, and therefore in the datastore and containerd's state.
 const podWithFile = `apiVersion: v1
 kind: ConfigMap
 metadata: {name: shop}
@@ -162,7 +162,7 @@ func TestAnEncryptedMachineIsUpgradedAndReset(t *testing.T) {
 	requireEncrypted(t, m)
 	require.Equal(t, "mine", m.sh("cat /usr/local/mine"))
 
-	// The recovery system, chosen as in the boot menu, has the machine's configuration.
+	// The recovery system, selected as from the boot menu, has the machine's configuration.
 	m.setNextBoot(grub.SlotRecovery)
 	m.reboot()
 	m.waitBooted(grub.SlotRecovery, bootTimeout)
@@ -175,13 +175,13 @@ func TestAnEncryptedMachineIsUpgradedAndReset(t *testing.T) {
 		out, err := m.try("cryptsetup luksUUID /dev/vda6")
 		return err == nil && strings.TrimSpace(out) != before && m.bootReport().Slot == "active"
 	})
-	m.waitReady() // it joined with its token
+	m.waitReady() // the token survived the reset
 	requireEncrypted(t, m)
 	require.Empty(t, m.bootReport().Problems)
 	require.Equal(t, "gone", m.sh("[ -e /usr/local/mine ] || echo gone"))
 }
 
-// The neighbour is a program on the machine's link, which is there exactly when it is to be.
+// The neighbour is a process on the machine's link, so the test controls when it is reachable.
 func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 	parallel(t)
 	peer, dir := filepath.Join(t.TempDir(), "neighbour"), t.TempDir()
@@ -189,7 +189,7 @@ func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 	build.Env = append(os.Environ(), "CGO_ENABLED=0")
 	out, err := build.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	runCommand(t, "cp", peer, peer+".raw") // a program that QEMU may write to does not start
+	runCommand(t, "cp", peer, peer+".raw") // a binary that QEMU has open for writing cannot be executed
 
 	config, _ := encryptedConfig(t, 1)
 	m := startMachine(t, vm.Options{
@@ -197,7 +197,7 @@ func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 	})
 	m.waitReady()
 	interfaces := m.sh("ls /sys/class/net")
-	m.sh("systemctl stop muster") // the agent would choose among the members of its site
+	m.sh("systemctl stop muster") // the agent would pick peers among the site's members
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "asker.json"), []byte(m.sh("cat /oem/muster-disk/unlock.json")), 0o600))
 	startPeer := func() (peerID string, stop func()) {
 		ctx, kill := context.WithCancel(t.Context())
@@ -210,7 +210,7 @@ func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 		require.NoError(t, err)
 		return strings.TrimSpace(peerID), func() {
 			kill()
-			_ = c.Wait() // as it was told to
+			_ = c.Wait() // it was killed
 		}
 	}
 	peerID, stop := startPeer()
@@ -230,8 +230,8 @@ func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 	require.Equal(t, interfaces, m.sh("ls /sys/class/net"), "udev could give them their names")
 }
 
-// A site of five loses its power, three times. One of its machines, started alone, is what a thief of the box has. Once
-// the others start, too, they open each other.
+// A five-node site loses power three times. A machine that boots alone, like a stolen one, stays locked. Once the
+// others boot, they unlock each other.
 func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
@@ -280,7 +280,8 @@ func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 	}
 }
 
-// One of two masters is stolen. The other one still starts by itself, and the stolen one does not, even beside the witness.
+// One of two masters is stolen and revoked. The other still boots unattended; the stolen one stays locked, even with
+// the witness on its link.
 func TestOfTwoEncryptedMastersEachStartsBesideTheWitnessUntilItIsRevoked(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
@@ -332,7 +333,7 @@ func TestOfTwoEncryptedMastersEachStartsBesideTheWitnessUntilItIsRevoked(t *test
 	requireEncrypted(t, survivor)
 }
 
-// startWitness runs a witness on the link of a network, until leave is called.
+// startWitness runs a witness on the network until stop is called.
 func startWitness(t *testing.T, net *vm.Network, dir string) (witnessSpec string, stop func()) {
 	t.Helper()
 	muster, err := musterBinary()
@@ -355,15 +356,15 @@ func requireEncrypted(t *testing.T, m *machine) {
 	t.Helper()
 	require.Equal(t, persistentDevice, m.sh("findmnt -no SOURCE /usr/local"))
 	require.Regexp(t, `Encrypted: +COS_OEM, COS_PERSISTENT`, m.sh("muster state"))
-	m.sh("[ $(df --output=size -B1 /usr/local | tail -n 1) -gt $(($(blockdev --getsize64 /dev/disk/by-partlabel/persistent) / 10 * 9)) ]") // all of it
+	m.sh("[ $(df --output=size -B1 /usr/local | tail -n 1) -gt $(($(blockdev --getsize64 /dev/disk/by-partlabel/persistent) / 10 * 9)) ]") // fills the partition
 }
 
-// requireLocked starts a disk in a machine that did not encrypt it.
+// requireLocked boots a disk in a machine with a different TPM.
 func requireLocked(t *testing.T, disk, key, secret string) {
 	t.Helper()
 	other := startMachine(t, vm.Options{Name: testName(t) + "-other", Disk: disk, TPM: true})
 	other.waitConsole(bootTimeout, "LOCKED: this machine's TPM does not know the disk")
-	other.waitConsole(bootTimeout, "LOCKED") // a minute later: longer than a watchdog waits
+	other.waitConsole(bootTimeout, "LOCKED") // a minute later, beyond the watchdog timeout
 	require.Equal(t, 1, other.Boots(), "a restart would be counted against the image")
 	require.NoError(t, other.Type("ABCD"))
 	other.waitConsole(bootTimeout, "this is not the recovery key")
@@ -372,11 +373,11 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	other.waitReady()
 	require.Equal(t, secret, other.sh("head -n 1 /usr/local/secret"))
 
-	// Once more, and nobody stands at the machine.
+	// Lock the disk again, this time without console input.
 	other.sh("rm /oem/muster-disk/unlock.json")
 	other.setNextBoot(grub.SlotRecovery)
 	other.reboot()
-	other.waitBooted(grub.SlotRecovery, 2*bootTimeout) // which goes on without its configuration
+	other.waitBooted(grub.SlotRecovery, 2*bootTimeout) // it boots without its configuration
 	require.Contains(t, strings.Join(other.bootReport().Problems, "\n"), "/oem is locked")
 	other.sh("grep ssh-ed25519 ~keeper/.ssh/authorized_keys")
 	require.Equal(t, secret, other.sh("printf "+key+" | cryptsetup open --key-file - /dev/disk/by-partlabel/persistent box && "+
@@ -393,7 +394,7 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 	requireEncrypted(t, other)
 }
 
-// setNextBoot has the next boot alone start that slot, as the boot loader's menu does.
+// setNextBoot selects a slot for the next boot only, like the boot menu.
 func (m *machine) setNextBoot(slot string) {
 	m.t.Helper()
 	block, err := base64.StdEncoding.DecodeString(m.sh("base64 -w 0 /oem/grubenv"))
@@ -406,7 +407,7 @@ func (m *machine) setNextBoot(slot string) {
 	m.sh("echo " + base64.StdEncoding.EncodeToString(block) + " | base64 -d | dd of=/oem/grubenv conv=notrunc,fsync status=none")
 }
 
-// fileContains tells whether a text is anywhere in a file.
+// fileContains reports whether the file contains text.
 func fileContains(t *testing.T, path, text string) bool {
 	t.Helper()
 	f, err := os.Open(path)

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// requireFallback waits until the machine runs its old version from passive by itself, and the image that failed is
-// in quarantine after the old one has proved good.
+// requireFallback waits until the machine has rolled back to the old version in the passive slot. The failed image must
+// be quarantined once the old one passes its health check.
 func requireFallback(t *testing.T, m *machine, old string, failed pushedImage, reasons ...condition.Code) {
 	t.Helper()
 	m.waitBooted("passive", fallbackTimeout)
@@ -28,7 +28,7 @@ func requireFallback(t *testing.T, m *machine, old string, failed pushedImage, r
 func requireQuarantined(t *testing.T, m *machine, old string, failed pushedImage, reasons ...condition.Code) {
 	t.Helper()
 	require.Equal(t, old, m.version())
-	// `muster state` at each look would keep an emulated machine from what is waited for.
+	// Polling `muster state` would starve an emulated machine of CPU.
 	m.eventually(readyTimeout, "the quarantine", func() bool {
 		_, err := m.try("grep -q '" + upgrade.OutcomeFellBack + "' /oem/muster/upgrade.json")
 		return err == nil
@@ -47,8 +47,8 @@ func requireQuarantined(t *testing.T, m *machine, old string, failed pushedImage
 	require.Contains(t, exit.Output, "quarantine")
 }
 
-// startUpgraded is a machine with v1 that was given another image and is on its way into it. What upgrades it runs here: an
-// emulated machine needs minutes for it, and other tests have it do so.
+// startUpgraded boots a v1 machine that was just upgraded to p. The upgrade runs on the host, because it takes minutes
+// under emulation; other tests cover it in the guest.
 func startUpgraded(t *testing.T, p pushedImage) *machine {
 	t.Helper()
 	return startMachine(t, vm.Options{Disk: newOverlay(t, upgradedDisk(t, p))})
@@ -69,7 +69,7 @@ func TestAKernelThatRotsOnTheDiskIsPassedOver(t *testing.T) {
 	parallel(t)
 	v2 := bareSystem.push(t, "v2")
 	disk := upgradedDisk(t, v2)
-	// A byte of the kernel, in the slot and nowhere else.
+	// Corrupt the kernel in the active slot only.
 	loop, detach := attachLoop(t, disk)
 	volume, slot := t.TempDir(), t.TempDir()
 	runCommand(t, "mount", loop+"p5", volume)
@@ -88,7 +88,7 @@ func TestAKernelThatRotsOnTheDiskIsPassedOver(t *testing.T) {
 		var s state
 		return m.tryJSON("state", &s) && s.FallbackReason.Code == condition.SlotHashMismatch
 	})
-	// The disk is to blame, not the image: it can be installed again.
+	// The disk is at fault, not the image, so the image can be reinstalled.
 	require.Empty(t, m.state().Quarantined)
 	m.upgrade(v2)
 	require.Equal(t, v2.digest(), m.state().Slots["active"].Digest)
@@ -115,7 +115,7 @@ func TestEmergencyModeEndsOnTheOldSlot(t *testing.T) {
 	requireFailedAssessment(t, "emergency", "emergency.target|emergency mode")
 }
 
-// What proved good is not judged again: that it does not even start any more is for the boot loader to see.
+// An image marked good is not assessed again, so the boot loader must detect that it no longer boots.
 func TestAGoodSystemThatRotsOnTheDiskIsLeft(t *testing.T) {
 	parallel(t)
 	dir, err := os.MkdirTemp(workDir, "rotten-")
@@ -132,7 +132,7 @@ func TestAGoodSystemThatRotsOnTheDiskIsLeft(t *testing.T) {
 	runCommand(t, "mount", loop+"p3", at)
 	env, err := grub.ReadEnv(at + "/grubenv")
 	require.NoError(t, err)
-	env.Active = grub.Trial{ID: env.Good[0], Tries: grub.GoodTries - 2} // the first boots are like the last two
+	env.Active = grub.Trial{ID: env.Good[0], Tries: grub.GoodTries - 2} // skip to the last two attempts
 	require.NoError(t, env.Write(at+"/grubenv"))
 	runCommand(t, "umount", at)
 	detach()
@@ -154,7 +154,7 @@ func TestADeadAgentEndsOnTheOldSlot(t *testing.T) {
 	requireFallback(t, startUpgraded(t, bad), "v1", bad, condition.AgentUnresponsive, condition.AgentCrashLooping)
 }
 
-// requireFailedAssessment boots a variant that gets as far as that line on the console, and no agent.
+// requireFailedAssessment boots a variant that prints line on the console and never starts the agent.
 func requireFailedAssessment(t *testing.T, variant, line string) {
 	t.Helper()
 	bad := bareSystem.push(t, "v2-"+variant, variant)
@@ -169,9 +169,9 @@ func requireFailedAssessment(t *testing.T, variant, line string) {
 func TestRecoveryBootsWhenBothSlotsAreDestroyed(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{})
-	// With their file system, and what tells the boot loader about them.
+	// Destroy the slots' file system and their boot loader metadata.
 	m.sh("dd if=/dev/zero of=/dev/vda5 bs=1M count=16 conv=fsync status=none")
-	// The system that runs has lost its root, too.
+	// The running system has lost its root file system too.
 	m.PowerCut()
 	m.powerOn()
 	m.waitBooted("recovery", fallbackTimeout)
@@ -181,7 +181,7 @@ func TestRecoveryBootsWhenBothSlotsAreDestroyed(t *testing.T) {
 	require.Equal(t, "recovery", s.Booted)
 	require.NotEmpty(t, s.FallbackReason)
 
-	// And from there the machine is repaired.
+	// Repair the machine from recovery.
 	v2 := bareSystem.push(t, "v2")
 	m.upgrade(v2)
 	m.reboot()

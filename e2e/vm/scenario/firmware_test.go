@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// layout is what every boot must look like, whatever the firmware.
+// requireLayout checks the mounts and state that every boot must have, with any firmware.
 func requireLayout(t *testing.T, m *machine) {
 	t.Helper()
 	requireLayoutAndVersion(t, m, "v1")
@@ -42,7 +42,7 @@ func requireLayoutAndVersion(t *testing.T, m *machine, version string) {
 
 func TestABIOSMachineBootsReadOnlyAndKeepsWhatIsPersistent(t *testing.T) {
 	parallel(t)
-	m := startFormed(t, vm.Options{EchoBytes: 2000}) // which must not pass for somebody at the boot loader's menu
+	m := startFormed(t, vm.Options{EchoBytes: 2000}) // echoed output must not count as boot menu input
 	requireLayout(t, m)
 	require.Empty(t, m.sh("systemctl --failed --no-legend --plain | grep -v systemd-timesyncd || true"))
 	// The disk is larger than the image that was written to it.
@@ -94,7 +94,7 @@ func TestAUEFIMachineBootsWithTheKernelOfRealMachines(t *testing.T) {
 	m.waitGood()
 }
 
-// identity is what makes the machine the same one over boots and images.
+// identity returns the values that must survive reboots and upgrades.
 func (m *machine) identity() string {
 	m.t.Helper()
 	s := m.status()

@@ -15,9 +15,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// Debian with the three programs that bring its network up, and its kernel for real machines; and its files laid out as
-// Rocky and openSUSE have theirs. The first is a site of its own, the others join it, one at a time. What came of it is
-// in docs/os-image.md.
+// Covers Debian with its three network managers and its hardware kernel, and the file layouts of Rocky and openSUSE.
+// The first machine forms a site and the others join one at a time. The results are in docs/os-image.md.
 func TestLongRootFileSystemsThatWereNotMadeForMusterBecomeNodes(t *testing.T) {
 	parallel(t)
 	network, token := newNetwork(t), newToken(t)
@@ -63,13 +62,12 @@ func TestLongRootFileSystemsThatWereNotMadeForMusterBecomeNodes(t *testing.T) {
 	}
 }
 
-// foreignSystem is a root file system as e2e/vm/foreign makes it.
+// foreignSystem describes a rootfs built by e2e/vm/foreign.
 type foreignSystem struct{ release, manager, distro string }
 
 func (s foreignSystem) name() string { return s.release + "-" + s.manager + "-" + s.distro }
 
-// requireMeshSurvivesNetworkRestart reaches the first machine over the mesh, also when what manages the machine's
-// network has begun anew.
+// requireMeshSurvivesNetworkRestart pings the first machine over the mesh after restarting m's network manager.
 func requireMeshSurvivesNetworkRestart(m, first *machine, manager string) {
 	m.t.Helper()
 	site := first.status()
@@ -89,10 +87,10 @@ func requireMeshSurvivesNetworkRestart(m, first *machine, manager string) {
 	require.Contains(m.t, m.sh(managed), "unmanaged")
 }
 
-// initiatorName is what open-iscsi writes when it is installed.
+// initiatorName is the file that open-iscsi generates at installation.
 const initiatorName = "etc/iscsi/initiatorname.iscsi"
 
-// disk is that of a root file system that the user made ready as docs/os-image.md says.
+// disk builds a disk from a rootfs prepared as docs/os-image.md describes.
 func (s foreignSystem) disk(t *testing.T, config string) string {
 	t.Helper()
 	muster, err := musterBinary()
@@ -118,7 +116,7 @@ func (s foreignSystem) disk(t *testing.T, config string) string {
 	run(repoRoot+"/deploy/os/adopt", rootfs, "v1")
 	run(repoRoot+"/deploy/os/variants/test", rootfs)
 	found, cmdline := run(muster, "image", "check", "dir:"+rootfs), emulatedCmdline
-	if s.manager == "ifupdown" { // which its file has for eth0
+	if s.manager == "ifupdown" { // its configuration names eth0
 		require.Contains(t, found, "install with --cmdline net.ifnames=0")
 		cmdline += " net.ifnames=0"
 	}

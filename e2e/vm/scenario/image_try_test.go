@@ -19,7 +19,7 @@ func TestLongAnImageThatIsTriedProvesGoodOrSaysWhyNot(t *testing.T) {
 		cmd := exec.CommandContext(t.Context(), muster, "image", "try", image.refAt(registry.Listener.Addr().String()),
 			"--insecure", "--config", "-", "--timeout", "1h")
 		cmd.Stdin = strings.NewReader(siteConfig(t, 1, false))
-		out, _ := cmd.CombinedOutput() // the exit code says how it ended
+		out, _ := cmd.CombinedOutput() // the caller checks the exit code
 		t.Logf("%s", out)
 		return string(out), cmd.ProcessState.ExitCode()
 	}

@@ -34,24 +34,24 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// registryPort is where the registry of a test listens, on vm.Host.
+// registryPort is the test registry's port on vm.Host.
 const registryPort = 5000
 
-// versionLabel is what an image says its version is.
+// versionLabel holds an image's version.
 const versionLabel = "org.opencontainers.image.version"
 
-// bytesAnnotation is what a layer says its files take.
+// bytesAnnotation holds a layer's unpacked size.
 const bytesAnnotation = "io.github.muster-edge.bytes"
 
-// testRegistry is one registry for all tests: what is pushed is pushed once.
+// testRegistry is shared by all tests, so each image is pushed once.
 var testRegistry = struct {
 	sync.Mutex
 	handler   http.Handler
 	pushed    map[string]pushedImage
-	overrides sync.Map // by spoiled: func(http.ResponseWriter, []byte) that answers in place of the registry
+	overrides sync.Map // by blobKey: a func(http.ResponseWriter, []byte) that replaces the response
 }{handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))), pushed: map[string]pushedImage{}}
 
-// blobKey is a blob as the machines of one network get it.
+// blobKey identifies a blob as served to one network.
 type blobKey struct {
 	network *vm.Network
 	digest  string
@@ -60,19 +60,19 @@ type blobKey struct {
 // pushedImage is an image in the registry.
 type pushedImage struct {
 	repository string // with the tag
-	id         string // as muster names it in its own files
+	id         string // digest in hex, as in muster's own files
 }
 
-// refAt is the image as it is named when the registry listens there.
+// refAt returns the image's reference for a registry at addr.
 func (p pushedImage) refAt(addr string) string { return "oci:" + addr + "/" + p.repository }
 
-// ref is the image as a guest names it.
+// ref returns the image's reference for guests.
 func (p pushedImage) ref() string { return p.refAt(netip.AddrPortFrom(vm.Host, registryPort).String()) }
 
-// digest is what people and scripts read.
+// digest returns the digest as the CLI prints it.
 func (p pushedImage) digest() string { return "sha256:" + p.id }
 
-// serveRegistry lets the machines of a network pull.
+// serveRegistry serves the test registry on a network.
 func serveRegistry(t testing.TB, n *vm.Network) {
 	t.Helper()
 	l, err := n.Listen(t.Context(), registryPort)
@@ -95,7 +95,7 @@ func serveRegistry(t testing.TB, n *vm.Network) {
 	})
 }
 
-// push derives an image from v1: another version, and what the variants of deploy/os do to a tree, in one more layer.
+// push pushes v1 with an extra layer that sets the version and applies variants from deploy/os.
 func (s system) push(t testing.TB, version string, variants ...string) pushedImage {
 	t.Helper()
 	testRegistry.Lock()
@@ -106,13 +106,14 @@ func (s system) push(t testing.TB, version string, variants ...string) pushedIma
 	}
 	b := s.image(t)
 	img := loadImage(t, b.layout)
-	// Made once: it is read for its digest and again to be pushed, and its files have the time at which they were made.
+	// Build the layer once: it is read for the digest and again for the push, and contains file timestamps.
 	content := variantLayer(t, b.root, version, variants)
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		return io.NopCloser(bytes.NewReader(content)), nil
 	})
 	require.NoError(t, err)
-	// Announced as `muster image pack` does: a tar is larger than what is in it, and the rest is for blocks.
+	// Declare the size as `muster image pack` does. The tar is larger than its contents; the extra MiB covers block
+	// overhead.
 	size := strconv.Itoa(len(content) + 1<<20)
 	img, err = mutate.Append(img, mutate.Addendum{Layer: layer, Annotations: map[string]string{bytesAnnotation: size}})
 	require.NoError(t, err)
@@ -135,7 +136,7 @@ func (s system) push(t testing.TB, version string, variants ...string) pushedIma
 	return p
 }
 
-// pushIndex puts images for different processors under one tag. What it returns has the id of the first one.
+// pushIndex pushes a multi-architecture index. The result has the first image's id.
 func pushIndex(t testing.TB, tag string, all ...pushedImage) pushedImage {
 	t.Helper()
 	server := httptest.NewServer(testRegistry.handler)
@@ -171,7 +172,7 @@ func loadImage(t testing.TB, path string) v1.Image {
 	return img
 }
 
-// variantLayer returns what the variants change in a tree, as a layer: they run over an overlay of it.
+// variantLayer runs the variants on an overlay of root and returns the changes as a layer.
 func variantLayer(t testing.TB, root, version string, variants []string) []byte {
 	t.Helper()
 	dir, err := os.MkdirTemp(workDir, "layer-")
@@ -183,7 +184,7 @@ func variantLayer(t testing.TB, root, version string, variants []string) []byte 
 	}
 	options := fmt.Sprintf("lowerdir=%s,upperdir=%s,workdir=%s", root, pathTo("upper"), pathTo("work"))
 	require.NoError(t, unix.Mount("overlay", pathTo("root"), "overlay", 0, options))
-	defer func() { _ = unix.Unmount(pathTo("root"), unix.MNT_DETACH) }() // again, when all went well
+	defer func() { _ = unix.Unmount(pathTo("root"), unix.MNT_DETACH) }() // already unmounted on success
 	release := pathTo("root/usr/lib/os-release")
 	text, err := os.ReadFile(release)
 	require.NoError(t, err)
@@ -197,7 +198,7 @@ func variantLayer(t testing.TB, root, version string, variants []string) []byte 
 	return packLayer(t, pathTo("upper"))
 }
 
-// packLayer packs the upper folder of an overlay; its whiteouts are character devices 0:0.
+// packLayer archives an overlay's upper directory, in which whiteouts are character devices 0:0.
 func packLayer(t testing.TB, upper string) []byte {
 	t.Helper()
 	var out bytes.Buffer

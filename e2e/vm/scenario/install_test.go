@@ -12,8 +12,7 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// A machine that runs puts another image on a second disk of its own; that disk then boots by itself, with
-// both kinds of firmware.
+// A running machine installs another image on its second disk, which then boots with both BIOS and UEFI.
 func TestAnInstalledDiskBoots(t *testing.T) {
 	t.Parallel()
 	release := acquireCapacity(t, 1)
@@ -35,7 +34,7 @@ func TestAnInstalledDiskBoots(t *testing.T) {
 		require.Equal(t, code, exit.Code, exit.Output)
 		require.Regexp(t, pattern, exit.Output)
 	}
-	// The kernel names disks in the order in which they answer.
+	// Disk names depend on the kernel's probe order.
 	own, free := "/dev/"+m.sh("lsblk -no PKNAME /dev/disk/by-label/COS_STATE"), "/dev/vdb"
 	if own == free {
 		free = "/dev/vda"
@@ -63,7 +62,7 @@ func TestAnInstalledDiskBoots(t *testing.T) {
 			requireLayoutAndVersion(t, m, "v2")
 			require.NotEqual(t, installer, m.status().ID)
 			require.Equal(t, v2.digest(), m.state().Slots["active"].Digest)
-			// both boot the same bytes, and an emulated machine hashes them for most of a minute
+			// Verify only once: both boot the same bytes, and hashing takes almost a minute under emulation.
 			if firmware == vm.BIOS {
 				m.verify()
 			}

@@ -19,11 +19,11 @@ import (
 	upgradeimage "github.com/muster-edge/muster/upgrade/image"
 )
 
-// maxBootedCopies bounds how many copies of a disk in the middle of an upgrade are booted; ten at least.
+// maxBootedCopies limits the mid-upgrade disk copies that are booted. The test requires at least ten.
 const maxBootedCopies = 12
 
-// The fast loop over all steps of an upgrade (package upgrade) judges copies of small disks. Here the disk is a real
-// one: what an upgrade has written of it at some of its steps, all renames among them, boots.
+// Package upgrade checks small disk copies after every step of an upgrade. This test boots copies of a real disk, taken
+// after a subset of the steps that includes all renames.
 func TestCopiesTakenInTheMiddleOfAnUpgradeBoot(t *testing.T) {
 	t.Parallel()
 	v2 := bareSystem.push(t, "v2")
@@ -35,7 +35,7 @@ func TestCopiesTakenInTheMiddleOfAnUpgradeBoot(t *testing.T) {
 
 	var copies []diskCopy
 	upgradeDisk(t, disk, v2, func(step string, nth int) {
-		// Chunks are many and alike; after the first two steps nothing is there yet that could boot.
+		// Sample the many similar chunk writes, and skip the first two steps, which write nothing bootable.
 		early := step == "remove stale transition" || step == "allocate slot"
 		if early || strings.HasPrefix(step, "write") && nth%200 != 1 || len(copies) == maxBootedCopies {
 			return
@@ -65,8 +65,8 @@ func TestCopiesTakenInTheMiddleOfAnUpgradeBoot(t *testing.T) {
 
 type diskCopy struct{ step, disk string }
 
-// upgradeDisk upgrades the machine of a disk as if it ran, from here. At is called after every durable step with how
-// often there was one of its name.
+// upgradeDisk upgrades a disk from the host, as the running machine would. It calls afterStep after each durable step,
+// with the number of times that step has run.
 func upgradeDisk(t *testing.T, disk string, to pushedImage, afterStep func(step string, nth int)) {
 	t.Helper()
 	loop, detach := attachLoop(t, disk)
@@ -103,8 +103,8 @@ func upgradeDisk(t *testing.T, disk string, to pushedImage, afterStep func(step 
 	require.Equal(t, to.id, done.ID)
 }
 
-// intactSlots names active and passive, in that order, if a machine that is off has them with each file as its image
-// says. They are read here, from a copy: mounting writes, and an emulated machine hashes for most of a minute.
+// intactSlots returns which of active and passive, in that order, pass verification on a powered-off disk. It reads a
+// copy on the host, because mounting writes to the disk and hashing takes almost a minute under emulation.
 func intactSlots(t *testing.T, disk string) (intact []string) {
 	t.Helper()
 	raw := disk + ".raw"
@@ -125,13 +125,13 @@ func intactSlots(t *testing.T, disk string) (intact []string) {
 	return intact
 }
 
-// attachLoop gives the partitions of a raw disk the names loop + "p1" and so on, until detach.
+// attachLoop exposes a raw disk's partitions as loop + "p1" and so on, until detach is called.
 func attachLoop(t *testing.T, disk string) (loop string, detach func()) {
 	t.Helper()
 	loop = runCommand(t, "losetup", "-f", "--show", disk)
-	// a killed run leaves its partitions to the next holder of the loop device
+	// A killed run leaves stale partitions on the loop device.
 	runCommand(t, "partx", "-d", "--nr", "1:128", loop)
-	runCommand(t, "partx", "-a", loop) // the kernel of the tests' machine may not read partition tables
+	runCommand(t, "partx", "-a", loop) // the host kernel may not parse partition tables
 	return loop, func() {
 		runCommand(t, "partx", "-d", loop)
 		runCommand(t, "losetup", "-d", loop)

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The same file is a CD for the first machine and a stick for the others, which have sectors of 4096 bytes and Secure
-// Boot. The disks of all are empty. The medium stays in when they restart.
+// The same ISO is a CD for the BIOS machine and a USB drive for the others, which have 4096-byte sectors and Secure
+// Boot. All disks start empty, and the media stay attached across the reboot.
 func TestAMediumInstallsByBIOSAndByUEFI(t *testing.T) {
 	t.Parallel()
 	iso := bareSystem.installerISO(t, siteConfig(t, 1, false))
@@ -45,7 +45,7 @@ func TestAMediumInstallsByBIOSAndByUEFI(t *testing.T) {
 	}
 }
 
-// installerISO makes an installer of version v1; without a configuration when that is empty.
+// installerISO builds a v1 installer. An empty config embeds no configuration.
 func (s system) installerISO(t *testing.T, config string) string {
 	t.Helper()
 	muster, err := musterBinary()

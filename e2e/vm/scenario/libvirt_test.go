@@ -17,7 +17,7 @@ func TestLibvirtMakesASiteAndTakesItAwayAgain(t *testing.T) { requireLibvirtSite
 
 func TestLibvirtMakesASiteOfArm64Machines(t *testing.T) { requireLibvirtSite(t, armSystem) }
 
-// requireLibvirtSite runs a script that says what is promised. It has a libvirt of its own, which ends with it.
+// requireLibvirtSite runs the checks in e2e/vm/libvirt against a private libvirt, which exits with the script.
 func requireLibvirtSite(t *testing.T, s system) {
 	t.Parallel()
 	acquireCapacity(t, 2)

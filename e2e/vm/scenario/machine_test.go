@@ -22,25 +22,25 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// Deadlines, not expectations: emulated on a busy machine a boot takes a minute.
+// These are upper bounds. An emulated boot takes a minute on a busy host.
 const (
 	bootTimeout  = 5 * time.Minute
 	shellTimeout = 3 * time.Minute
-	// upgradeTimeout is for an image to be pulled and a slot to be written, or for all slots to be read; installTimeout for
-	// three to be written.
+	// upgradeTimeout covers pulling an image and writing a slot, or reading all slots. installTimeout covers writing
+	// three slots.
 	upgradeTimeout = 10 * time.Minute
 	installTimeout = 15 * time.Minute
 	readyTimeout   = 15 * time.Minute
-	// fallbackTimeout is for an image to be tried as often as it may be and for the old one to boot.
+	// fallbackTimeout covers all boot attempts of an image and the boot of the old one.
 	fallbackTimeout = 15 * time.Minute
 	// healthDeadline is in the cloud-config of all machines.
 	healthDeadline = 2 * time.Minute
 )
 
-// pollInterval is the least time between two looks at a condition.
+// pollInterval is the minimum time between polls.
 const pollInterval = time.Second
 
-// machine is a machine of a test. Its methods fail the test, so they belong on the test's own goroutine.
+// machine is a VM bound to a test. Its methods fail the test, so call them on the test's goroutine.
 type machine struct {
 	*vm.Machine
 	t    testing.TB
@@ -48,18 +48,18 @@ type machine struct {
 	net  *vm.Network
 }
 
-// capacity is for the tests that run beside each other, three as `make e2e-vm` says: one whose API server has to answer in
-// time takes that of two.
+// capacity limits parallel tests to three, like `make e2e-vm`. A test that needs a responsive API server takes two
+// units.
 var capacity = semaphore.NewWeighted(3)
 
-// parallel is t.Parallel for a test whose machines take the room of one.
+// parallel calls t.Parallel and acquires one unit of capacity.
 func parallel(t *testing.T) {
 	t.Helper()
 	t.Parallel()
 	acquireCapacity(t, 1)
 }
 
-// acquireCapacity waits for room, which is the test's until it ends or leaves.
+// acquireCapacity acquires n units until the test finishes or calls release.
 func acquireCapacity(t *testing.T, n int64) (release func()) {
 	t.Helper()
 	require.NoError(t, capacity.Acquire(t.Context(), n))
@@ -75,8 +75,8 @@ func startMachine(t testing.TB, opts vm.Options) *machine {
 		opts.Network = newNetwork(t)
 	}
 	if opts.CPUs == 0 {
-		// Quicker than two beside other machines that are emulated: one would spin on a lock while the other, which
-		// holds it, has no processor of this machine.
+		// With several emulated machines, one vCPU is faster than two: one would spin on a lock while its holder is
+		// descheduled.
 		opts.CPUs = 1
 	}
 	if opts.MemoryMiB == 0 {
@@ -100,7 +100,7 @@ func startMachine(t testing.TB, opts vm.Options) *machine {
 	return m
 }
 
-// withT is the machine for a part of its test.
+// withT returns the machine bound to a subtest.
 func (m *machine) withT(t testing.TB) *machine {
 	clone := *m
 	clone.t = t
@@ -125,7 +125,7 @@ func (m *machine) try(script string) (string, error) {
 	return m.Run(ctx, script)
 }
 
-// sh runs a script that must succeed and returns what it prints, without the last newline.
+// sh runs a script that must succeed and returns its output without the final newline.
 func (m *machine) sh(script string) string {
 	m.t.Helper()
 	out, err := m.try(script)
@@ -133,9 +133,8 @@ func (m *machine) sh(script string) string {
 	return strings.TrimSuffix(out, "\n")
 }
 
-// eventually waits for a condition over resets. A look may start muster, which costs an emulated machine seconds of its
-// processors, so it gets some time for what it is to do; not more than some, since a look at a machine that boots takes
-// as long as the boot.
+// eventually polls a condition, across resets. A poll may run muster, which costs seconds of emulated CPU time, so the
+// pause grows with the poll's duration. It is capped, because a poll during boot lasts as long as the boot.
 func (m *machine) eventually(timeout time.Duration, what string, condition func() bool) {
 	m.t.Helper()
 	deadline := time.Now().Add(timeout)
@@ -149,7 +148,7 @@ func (m *machine) eventually(timeout time.Duration, what string, condition func(
 	}
 }
 
-// status is what tests read of what `muster status -o json` shows.
+// status is the subset of `muster status -o json` that the tests read.
 type status struct {
 	ID         string
 	Hostname   string
@@ -161,7 +160,7 @@ type status struct {
 	Conditions condition.Reports `json:"conditions"`
 }
 
-// tryJSON fills answer from a command of muster's that prints JSON; false while it fails.
+// tryJSON decodes a muster command's JSON output into resp, and reports whether the command succeeded.
 func (m *machine) tryJSON(command string, resp any) bool {
 	m.t.Helper()
 	out, err := m.try("muster " + command + " -o json 2>/dev/null")
@@ -172,7 +171,7 @@ func (m *machine) tryJSON(command string, resp any) bool {
 	return true
 }
 
-// status asks the agent itself; its zero value while it does not answer.
+// status queries the agent's socket. It returns the zero value if the agent does not respond.
 func (m *machine) status() (s status) {
 	m.t.Helper()
 	out, err := m.try(
@@ -192,7 +191,7 @@ func (m *machine) status() (s status) {
 	return s
 }
 
-// slot and state are what tests read of `muster state -o json`.
+// slot and state are the subset of `muster state -o json` that the tests read.
 type slot struct {
 	Version string
 	Digest  string
@@ -214,7 +213,7 @@ func (m *machine) state() (s state) {
 	return s
 }
 
-// waitReady waits until the node is what the site made of it.
+// waitReady waits until the node is running without blocking conditions.
 func (m *machine) waitReady() {
 	m.t.Helper()
 	m.eventually(readyTimeout, "the node to be ready", func() bool {
@@ -223,13 +222,13 @@ func (m *machine) waitReady() {
 	})
 }
 
-// waitGood waits until the image that runs has proved good.
+// waitGood waits until the running image is marked good.
 func (m *machine) waitGood() {
 	m.t.Helper()
 	m.eventually(readyTimeout, "the image to be good", func() bool { return m.status().Verdict == "good" })
 }
 
-// bootReport is what muster-init reports of this boot; its zero value while the guest does not answer.
+// bootReport is muster-init's report on this boot, or the zero value if the guest does not respond.
 type bootReport struct {
 	Slot     string
 	Image    string
@@ -251,7 +250,7 @@ func (m *machine) waitBooted(slot string, timeout time.Duration) {
 	m.eventually(timeout, "slot "+slot+" to be booted", func() bool { return m.bootReport().Slot == slot })
 }
 
-// version is what the image that runs says of itself.
+// version returns the running image's version.
 func (m *machine) version() string {
 	m.t.Helper()
 	return m.sh(`. /etc/os-release; echo "$IMAGE_VERSION"`)
@@ -280,7 +279,7 @@ func (m *machine) runLong(command string) {
 
 func upgradeCommand(p pushedImage) string { return "muster upgrade --insecure --source " + p.ref() }
 
-// reboot restarts the guest without asking its site, and returns when the next boot has begun.
+// reboot reboots the guest without the reboot lock, and returns when the next boot has begun.
 func (m *machine) reboot() {
 	m.t.Helper()
 	m.rebootWith("systemctl reboot")
@@ -308,7 +307,7 @@ func (m *machine) powerOn() {
 	require.NoError(m.t, m.PowerOn(m.t.Context()))
 }
 
-// dumpDiagnostics logs what a failed test's machine says, and keeps its journal.
+// dumpDiagnostics logs the machine's state after a failure, and saves its journal.
 func (m *machine) dumpDiagnostics() {
 	lines := m.Console().Lines()
 	for _, l := range lines[max(0, len(lines)-25):] {

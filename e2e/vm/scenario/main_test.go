@@ -12,7 +12,7 @@ import (
 	"testing"
 )
 
-// workDir is where disks and images of this run are.
+// workDir holds this run's disks and images.
 var workDir string
 
 func TestMain(m *testing.M) {
@@ -27,12 +27,12 @@ func run(m *testing.M) int {
 		return 1
 	}
 	defer os.RemoveAll(workDir)
-	// Machines and networks go with the process; gigabytes of disks would not.
+	// Machines and networks die with the process, but gigabytes of disks would remain.
 	interrupted := make(chan os.Signal, 1)
 	signal.Notify(interrupted, syscall.SIGINT, syscall.SIGTERM)
 	go func() {
 		<-interrupted
-		_ = os.RemoveAll(workDir) // as much as there is time for
+		_ = os.RemoveAll(workDir) // best effort
 		os.Exit(130)
 	}()
 	return m.Run()
@@ -40,9 +40,9 @@ func run(m *testing.M) int {
 
 const workPrefix = "muster-vm-"
 
-// removeStale removes what runs have left that were killed or ran out of time.
+// removeStale removes the work directories of runs that were killed or timed out.
 func removeStale() {
-	left, _ := filepath.Glob(filepath.Join(os.TempDir(), workPrefix+"*")) // the pattern is right
+	left, _ := filepath.Glob(filepath.Join(os.TempDir(), workPrefix+"*")) // the pattern is valid
 	for _, dir := range left {
 		pid, _, _ := strings.Cut(strings.TrimPrefix(filepath.Base(dir), workPrefix), "-")
 		if _, err := os.Stat("/proc/" + pid); errors.Is(err, fs.ErrNotExist) {

@@ -15,8 +15,7 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// Nobody is there: an empty machine becomes a node from what the network offers. When it tries the network again, it is
-// offered nothing, and starts from its disk.
+// An empty machine PXE-boots and becomes a node unattended. On its next PXE boot it gets no offer and boots from disk.
 func TestAnEmptyMachineInstallsItselfFromTheNetwork(t *testing.T) {
 	parallel(t)
 	server := newNetbootServer(t, bareSystem, siteConfig(t, 1, false))
@@ -38,7 +37,7 @@ func TestAnEmptyMachineInstallsItselfFromTheNetwork(t *testing.T) {
 	require.Contains(t, server.output(), "it is installed, and starts from its disk")
 }
 
-// emptyDisk is one for an image without K3s, as nobody has touched it.
+// emptyDisk returns a blank disk, sized for an image without K3s.
 func emptyDisk(t testing.TB) string {
 	t.Helper()
 	disk := filepath.Join(t.TempDir(), "empty.qcow2")
@@ -46,7 +45,7 @@ func emptyDisk(t testing.TB) string {
 	return disk
 }
 
-// netbootServer is what `muster deploy netboot` runs on, beside the machines of a network.
+// netbootServer runs `muster deploy netboot` on the machines' network.
 type netbootServer struct {
 	t       *testing.T
 	network *vm.Network
@@ -55,7 +54,7 @@ type netbootServer struct {
 	cmd     *exec.Cmd
 }
 
-// newNetbootServer has an image and the configuration for all machines that it installs, which are emulated.
+// newNetbootServer prepares a server that installs sys with config on emulated machines.
 func newNetbootServer(t *testing.T, sys system, config string) *netbootServer {
 	t.Helper()
 	dir, err := os.MkdirTemp(workDir, "netboot-")
@@ -66,7 +65,7 @@ func newNetbootServer(t *testing.T, sys system, config string) *netbootServer {
 	return s
 }
 
-// withEmulatedCmdline is a configuration for machines that install themselves, and are emulated.
+// withEmulatedCmdline adds the kernel arguments for emulation to the installed system's configuration.
 func withEmulatedCmdline(config string) string {
 	return strings.Replace(config, "\ninstall:\n",
 		"\ninstall:\n  grub_options: {extra_cmdline: \""+emulatedCmdline+"\"}\n", 1)
@@ -74,7 +73,8 @@ func withEmulatedCmdline(config string) string {
 
 func (s *netbootServer) path(name string) string { return filepath.Join(s.dir, name) }
 
-// serve returns when so many machines can be switched on. Stop ends it as a battery does that is empty.
+// serve starts the server for the given number of machines and returns when it is ready. stop kills it, like a power
+// loss.
 func (s *netbootServer) serve(machines int) (stop func()) {
 	s.t.Helper()
 	muster, err := musterBinary()
@@ -101,14 +101,14 @@ func (s *netbootServer) serve(machines int) (stop func()) {
 	}
 }
 
-// output is what stands on the laptop's screen.
+// output returns the server's log.
 func (s *netbootServer) output() string {
 	text, err := os.ReadFile(s.path("log"))
 	require.NoError(s.t, err)
 	return string(text)
 }
 
-// wait returns when all have joined that were let in.
+// wait waits until all admitted machines have joined.
 func (s *netbootServer) wait() {
 	s.t.Helper()
 	err := s.cmd.Wait()
@@ -116,7 +116,7 @@ func (s *netbootServer) wait() {
 	require.NoError(s.t, err, "the machines have joined their site")
 }
 
-// machineOptions is one in the laptop's network. Its live system is in memory, with its file.
+// machineOptions describes a machine on the server's network, with enough memory to hold the live system.
 func (s *netbootServer) machineOptions(order, disk string) vm.Options {
 	return vm.Options{
 		Disk: disk, Network: s.network, MemoryMiB: 2048, BootOrder: order, Arch: s.system.arch,

@@ -10,8 +10,7 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// ext4 takes no write once it has met an error, and looks as before otherwise. The next start repairs it, and nobody
-// is there to begin one.
+// After an error ext4 rejects writes but otherwise appears normal. A reboot repairs it, so the node must reboot itself.
 func TestAMachineWhoseDiskHadAnErrorRestartsAndIsWell(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{})

@@ -13,18 +13,18 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// No laptop, no registry: the first machine of a site installs the second one with the image that it runs itself.
+// The first machine installs the second with its own image, without a netboot server or registry.
 func TestAMachineInstallsTheOneBesideIt(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
 	requirePeerInstall(t, 1)
 }
 
-// requirePeerInstall has a machine install so many beside it.
+// requirePeerInstall makes one machine install the given number of others.
 func requirePeerInstall(t *testing.T, others int) {
 	network := newNetwork(t)
 	first := startFormed(t, vm.Options{Name: testName(t) + "-first", Network: network})
-	// The others are emulated, too, also while they are installed.
+	// The others are emulated too, including during installation.
 	first.sh(`sed -i 's/^install:$/&\n  grub_options: {extra_cmdline: "` + emulatedCmdline + `"}/' /oem/90_custom.yaml`)
 	output := func() string { return first.sh("cat /run/open.log") }
 	first.sh(fmt.Sprintf("(muster site open --max %d --for 2h --yes; echo exit code $?) >/run/open.log 2>&1 &", others))
@@ -39,7 +39,7 @@ func requirePeerInstall(t *testing.T, others int) {
 
 	var machines []*machine
 	for i := range others {
-		// The live system is in memory, with its file.
+		// The live system needs memory for its image.
 		machines = append(machines, startMachine(t, vm.Options{
 			Name: fmt.Sprintf("%s-%d", testName(t), i+2), Disk: emptyDisk(t), Network: network, MemoryMiB: 2048,
 			BootOrder: "cn",

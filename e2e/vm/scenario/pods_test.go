@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// requirePodsReachEachOther sends 10 MB from the worker's pod to the master's, on the direct path and on
-// one through the mesh.
+// requirePodsReachEachOther sends 10 MB from the worker's pod to the master's, over both the direct and the relayed
+// path.
 func requirePodsReachEachOther(t *testing.T, master, worker *machine) {
 	manifest, err := os.ReadFile("../../scenario/pods.yaml") // as in the lab
 	require.NoError(t, err)
@@ -28,7 +28,7 @@ func requirePodsReachEachOther(t *testing.T, master, worker *machine) {
 	}
 	client, _ := pod(master)
 	_, to := pod(worker)
-	inPod := "k3s kubectl exec " + client + " -- /pod get " // the machine itself has no client
+	inPod := "k3s kubectl exec " + client + " -- /pod get " // the host has no HTTP client
 	isReachable := func() bool {
 		out, err := master.try(inPod + "'http://localhost:8080/reach?name=echo'")
 		return err == nil && len(strings.Fields(out)) == 2

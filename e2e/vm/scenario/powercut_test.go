@@ -13,15 +13,15 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The power is cut while an upgrade is written, and while the machine restarts into it. Whenever that is, the machine
-// comes up by itself from a slot whose files are what they were when the slot was made, and the upgrade can be run
-// again. MUSTER_POWERCUTS says how often, MUSTER_SEED when. Of many cuts, half are another machine's at the same time.
+// The power is cut at random points during an upgrade and the following reboot. The machine must always boot an intact
+// slot unattended, and the upgrade must be repeatable. MUSTER_POWERCUTS sets the number of cuts and MUSTER_SEED their
+// timing. Long runs are split between two machines.
 func TestWheneverThePowerIsCutAGoodSlotBoots(t *testing.T) {
 	t.Parallel()
 	cuts, seed := envInt(t, "MUSTER_POWERCUTS", 5), envInt(t, "MUSTER_SEED", 1)
 	images := [2]pushedImage{bareSystem.push(t, "v2"), bareSystem.push(t, "v3")}
 	if cuts < 20 {
-		// No subtest: a parallel one would be queued behind all other tests, and take ten minutes alone at the end.
+		// No subtest: a parallel one would queue behind all other tests and run alone for ten minutes at the end.
 		acquireCapacity(t, 1)
 		runPowerCuts(t, images, cuts, rand.New(rand.NewPCG(uint64(seed), 0)))
 		return
@@ -36,10 +36,10 @@ func TestWheneverThePowerIsCutAGoodSlotBoots(t *testing.T) {
 
 func runPowerCuts(t *testing.T, images [2]pushedImage, cuts int, random *rand.Rand) {
 	m := startFormed(t, vm.Options{MaxResets: 1000})
-	// Spread over the time of a whole upgrade: one that goes on with what a cut one has pulled is faster, and the boot
-	// is cut that follows.
+	// Spread the cuts over the duration of a full upgrade. A resumed upgrade is faster, so some cuts hit the following
+	// boot.
 	start := time.Now()
-	m.upgrade(images[0]) // and the machine stays with v1 until the first cut
+	m.upgrade(images[0]) // the machine runs v1 until the first cut
 	window := time.Since(start)
 	t.Logf("an upgrade takes %s", window.Round(time.Second))
 	images[0], images[1] = images[1], images[0]
@@ -62,7 +62,7 @@ func runPowerCuts(t *testing.T, images [2]pushedImage, cuts int, random *rand.Ra
 			images[0], images[1] = images[1], images[0]
 		}
 	}
-	// What was cut can be done.
+	// The interrupted upgrade can be completed.
 	m.upgrade(images[0])
 	m.reboot()
 	m.waitReady()

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// Three machines take one image after another by one command. The kernel of the next one panics: GRUB gives it up, and
-// the site refuses it.
+// One command upgrades three machines in sequence. The next image's kernel panics, so GRUB rolls back and the site
+// quarantines it.
 func TestRolloutOfThreeBootedMachines(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
@@ -40,21 +40,21 @@ func TestRolloutOfThreeBootedMachines(t *testing.T) {
 	requireRolloutHalts(t, master, machines, bareSystem.push(t, "v3-panic", "panic"), condition.BootAttemptsExhausted)
 }
 
-// rollOut tells the site of a master to run an image, and returns how that ended: done or halted.
+// rollOut starts a rollout on a master and returns its final state: done or halted.
 func (m *machine) rollOut(p pushedImage) (state string) {
 	m.t.Helper()
 	start := time.Now()
 	m.runLong("muster rollout start --soak 1s " + p.ref())
 	var progress struct{ State string }
-	m.eventually(2*fallbackTimeout, "an end of the rollout", func() bool { // the master restarts, too
+	m.eventually(2*fallbackTimeout, "an end of the rollout", func() bool { // the master reboots too
 		return m.tryJSON("rollout status", &progress) && (progress.State == "done" || progress.State == "halted")
 	})
 	m.t.Logf("%s after %s: %s", p.repository, time.Since(start).Round(time.Second), m.sh("muster rollout status"))
 	return progress.State
 }
 
-// requireRolloutHalts has a site try an image that is bad. One machine finds out and goes back by itself, and
-// everybody hears why.
+// requireRolloutHalts rolls out a bad image. Exactly one machine must try it and roll back, and all must report the
+// reason.
 func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad pushedImage, reasons ...condition.Code) {
 	t.Helper()
 	old, boots := master.version(), map[*machine]int{}

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The firmware has Microsoft's keys, as most PCs do. Nobody changes a setting of it. With a TPM GRUB would measure all
-// that it reads, and that machine is configured to encrypt its disk.
+// The firmware has Microsoft's keys and default settings, like most PCs. With a TPM, GRUB would measure everything it
+// reads; that machine also encrypts its disk.
 func TestWithSecureBootAMachineTakesImagesAndLoadersAndFallsBack(t *testing.T) {
 	t.Parallel()
 	for name, tpm := range map[string]bool{"with a TPM": true, "without": false} {

@@ -17,14 +17,14 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The address of the machine, which no DHCP server knows.
+// serverAddress is the machine's static IP.
 const serverAddress = "10.77.0.150"
 
-// minMemoryMiB in MiB is little more than `muster deploy takeover` wants for the image.
+// minMemoryMiB is slightly more than `muster deploy takeover` requires for the image.
 const minMemoryMiB = 576
 
-// A person has a rented server with a Debian, its address and their SSH key. They have no console, and its network has no
-// DHCP. Until the installer writes to the disk, whatever goes wrong leaves them the Debian.
+// A user has only SSH access to a rented Debian server, without console or DHCP. Any failure before the installer
+// writes to the disk must leave Debian intact.
 func TestLongADebianIsTakenOverBySSH(t *testing.T) {
 	parallel(t)
 	r := newRemoteServer(t)
@@ -47,7 +47,7 @@ func TestLongADebianIsTakenOverBySSH(t *testing.T) {
 	require.Error(t, takeover.wait())
 	require.Contains(t, takeover.output(), "its old system is back")
 
-	// Until it restarts. The folder is what a power cut leaves while the system is copied.
+	// The sysctl lasts until a reboot. The directory simulates a power cut during the copy.
 	require.NoError(t, r.ssh("root", "sysctl -w kernel.kexec_load_disabled=1; mkdir /var/tmp/muster-takeover.abcdef"))
 	refused := r.startTakeover()
 	require.Error(t, refused.wait())
@@ -60,7 +60,7 @@ func TestLongADebianIsTakenOverBySSH(t *testing.T) {
 	r.requireTakeover(debian, vm.BIOS)
 }
 
-// The other firmware, and a machine that `muster join` has made a node before.
+// Uses UEFI, and a machine that is already a node through `muster join`.
 func TestLongANodeThatIsTakenOverStaysThatNode(t *testing.T) {
 	parallel(t)
 	r := newRemoteServer(t)
@@ -72,13 +72,13 @@ func TestLongANodeThatIsTakenOverStaysThatNode(t *testing.T) {
 	muster.sh("test ! -e /usr/local/.identity.tar")
 }
 
-// node is what a machine is in its site.
+// node is a machine's identity and phase in its site.
 type node struct{ ID, Hostname, Site, Address, Phase string }
 
-// remoteServer is a server that somebody reaches by SSH alone.
+// remoteServer is a server that is reachable only by SSH.
 type remoteServer struct {
 	*sshUser
-	dir string // of what QEMU starts: the disk, and Debian's kernel
+	dir string // holds the disk and Debian's kernel
 }
 
 func newRemoteServer(t *testing.T) *remoteServer {
@@ -94,7 +94,7 @@ func newRemoteServer(t *testing.T) *remoteServer {
 	return r
 }
 
-// start returns when Debian lets somebody in. QEMU loads its kernel, so its boot loader plays no part.
+// start boots Debian and waits for SSH. QEMU loads the kernel directly, bypassing the boot loader.
 func (r *remoteServer) start(firmware vm.Firmware, memory int) *machine {
 	r.t.Helper()
 	m := startMachine(r.t, vm.Options{
@@ -111,7 +111,7 @@ func (r *remoteServer) waitDebian(m *machine) {
 	m.eventually(readyTimeout, "Debian to let somebody in", func() bool { return r.ssh("root", "test -e /etc/debian_version") == nil })
 }
 
-// requireTakeover takes a Debian over. What comes afterwards starts from the disk.
+// requireTakeover takes over a Debian machine and boots the result from its disk.
 func (r *remoteServer) requireTakeover(debian *machine, firmware vm.Firmware) *machine {
 	r.t.Helper()
 	start, takeover := time.Now(), r.startTakeover()
@@ -137,7 +137,7 @@ func (r *remoteServer) requireTakeover(debian *machine, firmware vm.Firmware) *m
 	return muster
 }
 
-// join makes the Debian a node, as the package and `muster join` do, and returns which.
+// join makes the Debian machine a node, as the package and `muster join` do.
 func (r *remoteServer) join(debian *machine) (joined node) {
 	r.t.Helper()
 	muster, err := musterBinary()
@@ -162,13 +162,13 @@ func (r *remoteServer) join(debian *machine) (joined node) {
 	return joined
 }
 
-// takeover is the command on the laptop of the person.
+// takeover is a `muster deploy takeover` process on the user's laptop.
 type takeover struct {
 	*exec.Cmd
 	t    testing.TB
-	log  string // the file with what it says
+	log  string // path of its output
 	done chan struct{}
-	err  error // once it is done
+	err  error // valid once done is closed
 }
 
 func (r *remoteServer) startTakeover() *takeover {
@@ -187,7 +187,7 @@ func (r *remoteServer) startTakeover() *takeover {
 	return c
 }
 
-// output is what stands on the person's screen.
+// output returns the command's output so far.
 func (c *takeover) output() string {
 	text, err := os.ReadFile(c.log)
 	require.NoError(c.t, err)
@@ -199,12 +199,12 @@ func (c *takeover) wait() error {
 	return c.err
 }
 
-// sshUser has an SSH key and knows the machines that they were on.
+// sshUser has an SSH key and a known_hosts file.
 type sshUser struct {
 	t         *testing.T
 	network   *vm.Network
 	dir       string
-	publicKey string // the public one
+	publicKey string
 }
 
 func newSSHUser(t *testing.T, network *vm.Network) *sshUser {
@@ -219,7 +219,7 @@ func newSSHUser(t *testing.T, network *vm.Network) *sshUser {
 	muster, err = filepath.Abs(muster)
 	require.NoError(t, err)
 	require.NoError(t, os.Symlink(muster, u.path("muster")))
-	// ssh finds its files by the person's home, which is that of who runs the test.
+	// Wrap ssh, which would otherwise use the home directory of the user running the test.
 	config := fmt.Sprintf("IdentityFile %s\nIdentitiesOnly yes\nUserKnownHostsFile %s\nStrictHostKeyChecking accept-new\n",
 		u.path("key"), u.path("known_hosts"))
 	require.NoError(t, os.WriteFile(u.path("config"), []byte(config), 0o600))

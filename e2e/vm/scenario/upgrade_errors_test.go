@@ -27,18 +27,18 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// cosignTestdata are images that cosign itself has signed, and the keys.
+// cosignTestdata holds images signed by the real cosign, and the keys.
 const cosignTestdata = repoRoot + "/upgrade/image/testdata/cosign/"
 
-// smallImage has one layer of one file and is no operating system: what is wrong with it comes out before that.
+// smallImage is an image with a single file. It is not bootable, but its defect is detected before that matters.
 type smallImage struct {
 	architecture string // amd64 if empty
 	file         string // x if empty
 	content      []byte
-	declaredSize string // how many bytes the layer says that its files take, if it does
+	declaredSize string // the layer's declared unpacked size, if any
 }
 
-// push also returns the digest of the layer.
+// push pushes the image and also returns the layer's digest.
 func (s smallImage) push(t *testing.T, tag string) (pushedImage, v1.Hash) {
 	t.Helper()
 	var content bytes.Buffer
@@ -82,7 +82,7 @@ func pushTo(t *testing.T, repository string, push func(name.Tag) error) pushedIm
 	return pushedImage{repository: repository + ":v2"}
 }
 
-// signedImage is an image with its signature.
+// signedImage pushes an image and its signature.
 func signedImage(t *testing.T) pushedImage {
 	t.Helper()
 	index, err := layout.ImageIndexFromPath(cosignTestdata + "image")
@@ -108,7 +108,7 @@ func signedImage(t *testing.T) pushedImage {
 	})
 }
 
-// randomBytes does not compress.
+// randomBytes returns incompressible data.
 func randomBytes(n int) []byte {
 	b, random := make([]byte, n), rand.New(rand.NewPCG(1, 1))
 	for i := range b {
@@ -117,8 +117,7 @@ func randomBytes(n int) []byte {
 	return b
 }
 
-// overrideBlob has the registry answer this machine's GET of a blob, from what it holds, by another
-// function until it is mended.
+// overrideBlob makes handler serve this machine's GET requests for a blob, until restore is called.
 func (m *machine) overrideBlob(blob v1.Hash, handler func(w http.ResponseWriter, content []byte)) (restore func()) {
 	key := blobKey{m.net, blob.String()}
 	testRegistry.overrides.Store(key, handler)
@@ -127,7 +126,7 @@ func (m *machine) overrideBlob(blob v1.Hash, handler func(w http.ResponseWriter,
 	return restore
 }
 
-// An upgrade that cannot be says why, by its exit code and in words, and leaves the slots as they are.
+// A failed upgrade reports the cause by exit code and message, and leaves the slots unchanged.
 func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 	parallel(t)
 	v2 := bareSystem.push(t, "v2")
@@ -167,7 +166,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 	requireRefused("no signature", upgradeCommand(escape)+" --key /run/key.pub", 4, "not signed")
 	requireRefused("another's signature", upgradeCommand(signedImage(t))+" --key /run/key.pub", 4, "no valid signature")
 
-	// Not less than a hundredth of it is noise: what grows more is a bomb.
+	// At least 1% is random, because a higher compression ratio is rejected as a bomb.
 	large, _ := smallImage{
 		content: append(randomBytes(16<<20), make([]byte, 1<<30)...), declaredSize: "1100000000",
 	}.push(t, "large")
@@ -178,7 +177,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 	requireRefused("larger than it says", upgradeCommand(understated), 1, "too large")
 
 	blobs, _ := smallImage{content: randomBytes(4 << 20)}.push(t, "blobs")
-	// All that root gets is taken; fallocate says that it could not have the file system's own reserve.
+	// Fill all space available to root. fallocate fails on the file system's own reserve, which is expected.
 	full := func(dir string) string {
 		return "d=" + dir + "; remount() { [ $d = /usr/local ] || mount -o remount,$1 $d; }; remount rw; " +
 			"fallocate -l $(($(stat -fc %f $d) * $(stat -fc %S $d))) $d/full 2>/dev/null; " + upgradeCommand(blobs) +
@@ -187,14 +186,14 @@ func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 	requireRefused("a full data partition", full("/usr/local"), 1, "no space left")
 	requireRefused("a full state partition", full("/run/initramfs/cos-state"), 1, `not enough space.*MiB are free`)
 
-	// The cable is drawn when half of the kernel's and the programs' layer is there.
+	// Unplug the cable halfway through the largest layer.
 	var once sync.Once
 	restore := m.overrideBlob(largestLayer(t), func(w http.ResponseWriter, content []byte) {
 		w.Header().Set("Content-Length", fmt.Sprint(len(content)))
 		_, _ = w.Write(content[:len(content)/2])
 		w.(http.Flusher).Flush()
 		once.Do(func() {
-			time.Sleep(time.Second) // for what is on the way
+			time.Sleep(time.Second) // let packets in flight arrive
 			if err := m.net.Unplug(m.Machine, true); err != nil {
 				t.Error(err)
 			}
@@ -207,11 +206,11 @@ func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
 
 	require.Equal(t, boots, m.Boots())
 	m.verify()
-	m.upgrade(v2) // goes on
+	m.upgrade(v2) // resumes the download
 	require.Equal(t, v2.digest(), m.state().Slots["active"].Digest)
 }
 
-// largestLayer is that of the bare v1, which all images of the test have.
+// largestLayer returns the largest layer of bareSystem's v1, which the derived images share.
 func largestLayer(t *testing.T) (blob v1.Hash) {
 	t.Helper()
 	layers, err := loadImage(t, bareSystem.image(t).layout).Layers()

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// waitConsole waits until the console has a sentence, however that is broken into lines.
+// waitConsole waits for a message on the console, ignoring line wrapping.
 func (m *machine) waitConsole(timeout time.Duration, message string) {
 	m.t.Helper()
 	ctx, cancel := context.WithTimeout(m.t.Context(), timeout)
@@ -28,7 +28,7 @@ func (m *machine) waitConsole(timeout time.Duration, message string) {
 	require.NoError(m.t, err)
 }
 
-// Nobody is there to be asked, so nothing is lost. 1.5 GiB of memory.
+// An unattended installation cannot prompt, so it must not destroy data. Needs 1.5 GiB of memory.
 func TestZeroTouchNoDiskIsWrittenThatMayMatter(t *testing.T) {
 	t.Parallel()
 	iso := bareSystem.installerISO(t, siteConfig(t, 1, false))
@@ -76,7 +76,7 @@ func TestZeroTouchNoDiskIsWrittenThatMayMatter(t *testing.T) {
 	}
 }
 
-// 1.5 GiB of memory.
+// Needs 1.5 GiB of memory.
 func TestZeroTouchAMachineWhosePowerFailsIsInstalledAllTheSame(t *testing.T) {
 	parallel(t)
 	m := startMachine(t, vm.Options{Disk: emptyDisk(t), CD: bareSystem.installerISO(t, siteConfig(t, 1, false))})
@@ -92,8 +92,8 @@ func TestZeroTouchAMachineWhosePowerFailsIsInstalledAllTheSame(t *testing.T) {
 	requireLayoutAndVersion(t, m, "v1")
 }
 
-// The cable is out when the machine looks for something to start; then the laptop's battery is empty while the live
-// system is loaded, and the cable is out once more. 2 GiB of memory.
+// The cable is unplugged at first boot. Then the server dies while the live system is loading, and the cable is
+// unplugged again. Needs 2 GiB of memory.
 func TestZeroTouchAnInstallationOutlivesItsNetwork(t *testing.T) {
 	parallel(t)
 	server := newNetbootServer(t, bareSystem, siteConfig(t, 1, false))
@@ -111,14 +111,14 @@ func TestZeroTouchAnInstallationOutlivesItsNetwork(t *testing.T) {
 	m.waitConsole(shellTimeout, "it is tried again until it works")
 	server.serve(1)
 	require.NoError(t, server.network.Unplug(m.Machine, true))
-	time.Sleep(10 * time.Second) // longer than a packet is late
+	time.Sleep(10 * time.Second) // longer than any packet delay
 	require.NoError(t, server.network.Unplug(m.Machine, false))
 	server.wait()
 	m.waitReady()
 	requireLayoutAndVersion(t, m, "v1")
 }
 
-// bootSector is a boot sector that prints a text on the serial line and halts.
+// bootSector returns a boot sector that prints text on the serial port and halts.
 func bootSector(text string) []byte {
 	return append([]byte{
 		0x31, 0xc0, 0x8e, 0xd8, 0xfc, // xor ax, ax; mov ds, ax; cld
@@ -128,8 +128,8 @@ func bootSector(text string) []byte {
 	}, text+"\r\n\x00"...)
 }
 
-// In an office every machine may try the network first. It has its own system soon, and is not asked again. 2 GiB of
-// memory.
+// In an office, any machine may try PXE first. It must soon boot its own system and get no further offer. Needs 2 GiB
+// of memory.
 func TestZeroTouchAnOrdinaryMachineStartsItsOwnSystem(t *testing.T) {
 	t.Parallel()
 	t.Run("which is not ours", func(t *testing.T) {
@@ -164,7 +164,7 @@ func TestZeroTouchAnOrdinaryMachineStartsItsOwnSystem(t *testing.T) {
 	})
 }
 
-// 3 GiB of memory.
+// Needs 3 GiB of memory.
 func TestZeroTouchOnlyTheWordsThatCountBringAConfiguration(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
@@ -204,13 +204,13 @@ func TestZeroTouchOnlyTheWordsThatCountBringAConfiguration(t *testing.T) {
 	requireRefused(first, "count no more", "typed words that count no more.")
 
 	m.Console().Skip()
-	requireRefused(wrong, "one of the words is wrong", "typed a wrong word.") // and the screen shows what counts now
+	requireRefused(wrong, "one of the words is wrong", "typed a wrong word.") // and redisplays the current code
 	out := m.Console().String()
 	second := out[strings.LastIndex(out, "muster pair ")+len("muster pair "):]
 	second, _, _ = strings.Cut(second, "\n")
 	require.NotEqual(t, first, second)
 
-	// A third machine listens meanwhile, and plays again what it heard.
+	// A third machine records the exchange and replays it.
 	at, there := network.Address(m.MAC())
 	require.True(t, there)
 	proxy := newReplayProxy(t, network, netip.AddrPortFrom(at, 4847))
@@ -224,12 +224,12 @@ func TestZeroTouchOnlyTheWordsThatCountBringAConfiguration(t *testing.T) {
 	require.Equal(t, member.status().Site, m.status().Site)
 }
 
-// replayProxy stands between somebody and a machine, and hears what is said to that.
+// replayProxy is a man in the middle that records the traffic sent to a machine.
 type replayProxy struct {
 	t         *testing.T
 	network   *vm.Network
 	target    netip.AddrPort
-	addr      string // where it listens
+	addr      string // listen address
 	recording chan []byte
 }
 
@@ -268,5 +268,5 @@ func (p *replayProxy) replay() {
 	defer conn.Close()
 	_, err = conn.Write(recording)
 	require.NoError(p.t, err)
-	_, _ = io.Copy(io.Discard, conn) // until it hangs up
+	_, _ = io.Copy(io.Discard, conn) // until the peer disconnects
 }

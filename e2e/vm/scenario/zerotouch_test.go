@@ -17,10 +17,10 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// From an image to a site, where nobody presses a key: each way, with as many machines as two processors can emulate.
-// What is refused on the way is in zerotouch_errors_test.go. Memory is that of all machines of a test together.
+// These tests cover each unattended path from image to site, with as many machines as two CPUs can emulate. Failure
+// cases are in zerotouch_errors_test.go. Memory figures are totals per test.
 
-// 10 GiB of memory.
+// Needs 10 GiB of memory.
 func TestZeroTouchFiveMachinesFromTheNetworkAreASite(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
@@ -62,7 +62,7 @@ func requireOneSite(t *testing.T, machines []*machine) (master *machine) {
 	return master
 }
 
-// installPhases are those of a machine's way from the network into its site, each with what the server says at its end.
+// installPhases are the phases from PXE boot to joining, each with the server's log message that marks its end.
 var installPhases = []struct{ name, end string }{
 	{"firmware", "loads iPXE, kernel and initrd"},
 	{"kernel", "loads its live system"},
@@ -72,7 +72,7 @@ var installPhases = []struct{ name, end string }{
 	{"site", "has joined its site"},
 }
 
-// phaseTable is a table of how long each machine took for each part, from what the server has said.
+// phaseTable formats each machine's phase durations from the server's log.
 func (s *netbootServer) phaseTable(start time.Time) string {
 	s.t.Helper()
 	text, err := os.ReadFile(s.path("result.json"))
@@ -105,10 +105,10 @@ func (s *netbootServer) phaseTable(start time.Time) string {
 	return out.String()
 }
 
-// loggedAt is when the server first said something of a machine that it knows by one of these names.
+// loggedAt returns when the server first logged a message with prefix for a machine with one of the names.
 func (s *netbootServer) loggedAt(prefix string, start time.Time, names []string) (at time.Time, found bool) {
 	for line := range strings.Lines(s.output()) {
-		fields := strings.SplitN(strings.TrimSpace(line), "  ", 3) // the time, who, what
+		fields := strings.SplitN(strings.TrimSpace(line), "  ", 3) // time, machine, message
 		if len(fields) < 3 || !strings.HasPrefix(fields[2], prefix) {
 			continue
 		}
@@ -125,7 +125,7 @@ func (s *netbootServer) loggedAt(prefix string, start time.Time, names []string)
 	return at, false
 }
 
-// 6 GiB of memory.
+// Needs 6 GiB of memory.
 func TestZeroTouchThreeMachinesFromAMediumRunKubernetes(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
@@ -156,7 +156,7 @@ func TestZeroTouchThreeMachinesFromAMediumRunKubernetes(t *testing.T) {
 	t.Log(strings.Join(append(nodes, lines("get pods -o wide")...), "\n"))
 }
 
-// 3 GiB of memory.
+// Needs 3 GiB of memory.
 func TestZeroTouchTwoMachinesFromFlashedDisksAreASite(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
@@ -174,7 +174,7 @@ func TestZeroTouchTwoMachinesFromFlashedDisksAreASite(t *testing.T) {
 		flashed := filepath.Join(dir, fmt.Sprintf("machine%d.raw", i+1))
 		runCommand(t, muster, "deploy", "flash", "--to", flashed, "--config", site, ready)
 		disk := newOverlay(t, flashed)
-		runCommand(t, "qemu-img", "resize", "-q", disk, "6G") // a real one is larger than the image, too
+		runCommand(t, "qemu-img", "resize", "-q", disk, "6G") // real disks are larger than the image
 		machines = append(machines, startMachine(t, vm.Options{
 			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: disk, Network: network,
 		}))
@@ -182,19 +182,19 @@ func TestZeroTouchTwoMachinesFromFlashedDisksAreASite(t *testing.T) {
 	requireOneSite(t, machines)
 }
 
-// 6 GiB of memory.
+// Needs 6 GiB of memory.
 func TestZeroTouchAMachineInstallsTwoBesideIt(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
 	requirePeerInstall(t, 2)
 }
 
-// A virtual CD with the configuration stays in its machine, as hypervisors have it. 2 GiB of memory.
+// The config drive stays attached, as is usual with hypervisors. Needs 2 GiB of memory.
 func TestZeroTouchAConfigurationBesideTheMediumCountsOnce(t *testing.T) {
 	parallel(t)
 	dir := t.TempDir()
 	pathTo := func(name string) string { return filepath.Join(dir, name) }
-	// Each start of the installed system appends a line for each time that the step is there.
+	// On each boot, every copy of this step appends a line.
 	config := siteConfig(t, 1, false) + "  boot: [{commands: [echo once >>/usr/local/steps]}]\n"
 	require.NoError(t, os.WriteFile(pathTo("user-data"), []byte(config), 0o600))
 	runCommand(t, "mformat", "-C", "-i", pathTo("cidata.raw"), "-f", "1440", "-v", "CIDATA", "::")
@@ -208,7 +208,7 @@ func TestZeroTouchAConfigurationBesideTheMediumCountsOnce(t *testing.T) {
 	require.Equal(t, "userdata.yaml", m.sh("ls /oem/95_userdata; ls /oem/*.yaml 2>/dev/null || true"))
 }
 
-// requireDiskUnchanged fails unless a disk holds what its base does.
+// requireDiskUnchanged fails unless disk has the same content as base.
 func requireDiskUnchanged(t *testing.T, base, disk string) {
 	t.Helper()
 	out, err := exec.Command("qemu-img", "compare", base, disk).CombinedOutput()
