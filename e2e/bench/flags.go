@@ -20,8 +20,8 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/throughput"
 )
 
-// parseFlags turns the command line into what is measured. Relative paths are relative to the repository, because `go run
-// -C` moves the working directory.
+// parseFlags parses the command line. Relative paths are resolved against the repository root, because `go run -C`
+// changes the working directory.
 func parseFlags(ctx context.Context, args []string) (suite.Config, error) {
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	only := flags.String("only", strings.Join(suite.Measurements, ","), "measure only these")
@@ -107,7 +107,7 @@ func resolvePath(root, path string) string {
 	return filepath.Join(root, path)
 }
 
-// describeCommit names what is measured; empty where git cannot tell. "+" marks a tree with changes.
+// describeCommit returns the current commit, with "+" if the tree is dirty, or "" if git fails.
 func describeCommit(ctx context.Context, root string) string {
 	out, err := exec.CommandContext(ctx, "git", "-C", root, "describe", "--always", "--exclude=*",
 		"--dirty=+").Output()
@@ -134,7 +134,7 @@ func parseNames(name, list string, known []string) ([]string, error) {
 	return chosen, nil
 }
 
-// maxNodes is how many nodes a LAN of the benchmark can hold with ease.
+// maxNodes is the largest site that comfortably fits the benchmark's LAN.
 const maxNodes = 200
 
 func parseSizes(name, list string) ([]int, error) {

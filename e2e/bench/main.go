@@ -1,6 +1,6 @@
-// Command bench measures Muster beside its peers, on this machine and in one run, and writes the tables of
-// docs/BENCHMARKS.md. `make bench` calls it, as root. Bars are reported, not asserted: the exit code is 0 if everything
-// could be measured, 1 if not, 2 for a wrong flag.
+// Command bench measures Muster and comparable tools in a single run and writes the tables of docs/BENCHMARKS.md. `make
+// bench` runs it as root. Targets are reported, not enforced: the exit code is 0 if all measurements completed, 1 if
+// not, and 2 for a usage error.
 package main
 
 import (

@@ -1,4 +1,4 @@
-// Package convergence measures how long a number of nodes, started at once, take until every one of them has its place.
+// Package convergence measures how long nodes that start simultaneously take until all have joined.
 package convergence
 
 import (
@@ -9,11 +9,11 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/peer"
 )
 
-// perNodeTimeout is how long a peer may take for each node; EdgeVPN takes about 10 s, one node after another.
+// perNodeTimeout is the time allowed per node. EdgeVPN takes about 10 s for each, sequentially.
 const perNodeTimeout = 30 * time.Second
 
-// Measure starts a peer's nodes and returns how long it took from the start of the first process until every node had
-// its place. The nodes are left running, joined or not: the caller stops the peer.
+// Measure starts a peer's nodes and returns the time from the start of the first process until all have joined. The
+// caller must stop the peer, even after an error.
 func Measure(ctx context.Context, p peer.Peer, nodes int) (time.Duration, error) {
 	if err := p.Start(ctx, nodes); err != nil {
 		return 0, err

@@ -14,11 +14,11 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/peer"
 )
 
-// sequentialPeer is a peer whose nodes get their places one after another, as EdgeVPN's do.
+// sequentialPeer is a peer whose nodes join one after another, like EdgeVPN's.
 type sequentialPeer struct {
 	every  time.Duration
 	broken error
-	lost   int // nodes that never show up
+	lost   int // nodes that never join
 
 	nodes int
 }

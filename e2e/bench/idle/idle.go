@@ -1,5 +1,5 @@
-// Package idle measures what a site costs that has nothing to do: traffic on each node's underlay, processor time,
-// memory and goroutines of each agent.
+// Package idle measures the resource usage of an idle site: each node's underlay traffic, and each agent's CPU time,
+// memory and goroutines.
 package idle
 
 import (
@@ -16,21 +16,21 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/procfs"
 )
 
-// Options say when and how long is measured.
+// Options sets the timing of the measurement.
 type Options struct {
-	Settle time.Duration // from the last address
+	Settle time.Duration // delay after the last node has joined
 	Window time.Duration
 }
 
-// Result holds one figure for each node.
+// Result holds one value per node.
 type Result struct {
-	BytesPerSecond []float64 // received and sent on the underlay together
+	BytesPerSecond []float64 // underlay traffic in both directions
 	CPU            []float64 // share of one core
-	PrivateMemory  []float64 // bytes that the machine cannot have back, at the end of the window
-	Goroutines     []float64 // nil where the agent does not tell
+	PrivateMemory  []float64 // unreclaimable bytes at the end of the window
+	Goroutines     []float64 // nil if the agent does not report them
 }
 
-// Mean returns the mean of figures, 0 for none.
+// Mean returns the mean of values, or 0 if there are none.
 func Mean(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
@@ -42,7 +42,7 @@ func Mean(values []float64) float64 {
 	return sum / float64(len(values))
 }
 
-// Max returns the highest of figures, 0 for none.
+// Max returns the largest of values, or 0 if there are none.
 func Max(values []float64) float64 {
 	if len(values) == 0 {
 		return 0
@@ -50,7 +50,7 @@ func Max(values []float64) float64 {
 	return slices.Max(values)
 }
 
-// Measure watches a peer whose nodes are all joined.
+// Measure samples a peer whose nodes have all joined.
 func Measure(ctx context.Context, p peer.Peer, nodes int, options Options) (Result, error) {
 	if err := sleep(ctx, options.Settle); err != nil {
 		return Result{}, fmt.Errorf("%s: let the site settle: %w", p.Name(), err)
@@ -92,7 +92,7 @@ func Measure(ctx context.Context, p peer.Peer, nodes int, options Options) (Resu
 	return result, nil
 }
 
-// nodePIDs returns a node's agent, first, and the processes that help it.
+// nodePIDs returns the PID of a node's agent, followed by those of its helpers.
 func nodePIDs(ctx context.Context, p peer.Peer, node int) ([]int, error) {
 	agent, err := p.Process(ctx, node)
 	if err != nil {
@@ -106,11 +106,11 @@ func nodePIDs(ctx context.Context, p peer.Peer, node int) ([]int, error) {
 	return append([]int{agent}, helpers...), err
 }
 
-// reading is what a node's counters said, and when: reading twenty nodes takes a while.
+// reading is a sample of a node's counters. Each has its own timestamp, because sampling twenty nodes takes a while.
 type reading struct {
 	at    time.Time
-	bytes uint64       // on the underlay, since the link exists
-	usage procfs.Usage // of all processes together
+	bytes uint64       // cumulative underlay traffic
+	usage procfs.Usage // sum over all processes
 }
 
 func sample(processes [][]int) ([]reading, error) {
@@ -137,8 +137,8 @@ func sample(processes [][]int) ([]reading, error) {
 	return readings, nil
 }
 
-// underlayBytes counts the bytes of every Ethernet link of the namespace that the thread is in. That is the underlay,
-// whatever it is called: loopback and the devices of a VPN have no hardware address.
+// underlayBytes sums the traffic of all Ethernet links in the thread's network namespace. That selects the underlay
+// regardless of its name, since loopback and VPN devices have no hardware address.
 func underlayBytes() (bytes uint64, err error) {
 	content, err := os.ReadFile("/proc/thread-self/net/dev")
 	if err != nil {

@@ -20,7 +20,7 @@ func TestMeanAndWorst(t *testing.T) {
 	require.Zero(t, Max(nil))
 }
 
-// idlePeer is a peer of two nodes that do nothing, on a real LAN.
+// idlePeer is a peer with two idle nodes on a real LAN.
 type idlePeer struct {
 	lan       *lan.LAN
 	processes []*lan.Process

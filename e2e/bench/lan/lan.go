@@ -1,9 +1,8 @@
-// Package lan makes the network that every peer is measured on: one bridge, and on it N machines that are network
-// namespaces with one veth each. It is the same shape as Muster's own lab (deploy/lab), so that figures of both can stand
-// in one table.
+// Package lan builds the network on which all peers are measured: one bridge and N network namespaces with one veth
+// each. The topology matches Muster's lab (deploy/lab), so that results are comparable.
 //
-// Everything is named mb-PID-LABEL-…, with the process ID of the driver, so that runs do not meet each other and
-// Sweep can tell the leftovers of a killed run from the namespaces of a live one.
+// All names have the form mb-PID-LABEL-…, with the driver's PID, so that runs do not collide and Sweep can identify the
+// leftovers of killed runs.
 package lan
 
 import (
@@ -25,14 +24,14 @@ const (
 	netnsDir = "/run/netns/"
 )
 
-// LAN is one bridge and the nodes on it. Nodes are counted from 1.
+// LAN is a bridge and its nodes. Nodes are numbered from 1.
 type LAN struct {
 	name  string
 	nodes []*Node
 }
 
-// New builds a LAN of the given number of nodes (1 to 250). The label keeps several LANs of one driver apart. On
-// error nothing is left behind.
+// New builds a LAN with 1 to 250 nodes. The label distinguishes the LANs of one driver. On error, nothing is left
+// behind.
 func New(ctx context.Context, label string, nodes int) (*LAN, error) {
 	if nodes < 1 || nodes > 250 {
 		return nil, fmt.Errorf("build LAN %q: %d nodes, want 1 to 250", label, nodes)
@@ -50,13 +49,13 @@ func New(ctx context.Context, label string, nodes int) (*LAN, error) {
 	return l, nil
 }
 
-// Node returns node i, counted from 1.
+// Node returns node i, starting at 1.
 func (l *LAN) Node(i int) *Node { return l.nodes[i-1] }
 
 // Nodes returns how many nodes the LAN has.
 func (l *LAN) Nodes() int { return len(l.nodes) }
 
-// Close ends what still runs in the LAN's namespaces and removes them. It may be called twice.
+// Close kills all processes in the LAN's namespaces and removes them. It is idempotent.
 func (l *LAN) Close() error {
 	var errs []error
 	for _, node := range l.nodes {
@@ -84,7 +83,7 @@ func (l *LAN) build(ctx context.Context) error {
 			fmt.Sprintf("-n %s link set %s master br0 up", bridge, port),
 			fmt.Sprintf("%saddr add %s/24 dev %s", in, node.address, LinkName),
 			in+"link set "+LinkName+" up",
-			// Without a default route multicast, and with it mDNS, has nowhere to go.
+			// There is no default route, so mDNS needs a multicast route.
 			in+"route add 224.0.0.0/4 dev "+LinkName,
 		)
 	}

@@ -99,7 +99,7 @@ func TestOwnerIsReadFromTheNameOnly(t *testing.T) {
 	}
 }
 
-// A thread that stays in a node's namespace would take the process with it when the node is removed.
+// If the main thread stayed in a node's namespace, removing the node would kill the process.
 func TestInsideKeepsTheProcessOutside(t *testing.T) {
 	l := build(t, "inside", 1)
 	home, err := os.Readlink("/proc/self/ns/net")

@@ -8,10 +8,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InNetNS runs fn on a thread of this process that has entered the network namespace at path (/run/netns/NAME or
-// /proc/PID/ns/net), so that what the kernel shows per namespace (/proc/thread-self/net, netlink) can be read ten
-// times a second from twenty nodes without starting a program for each look. It returns fn's error, or why the
-// namespace could not be entered.
+// InNetNS runs fn on a thread in the network namespace at path (/run/netns/NAME or /proc/PID/ns/net). This allows
+// polling per-namespace state (/proc/thread-self/net, netlink) on twenty nodes ten times a second without spawning
+// processes. It returns fn's error, or the error from entering the namespace.
 func InNetNS(path string, fn func() error) error {
 	result := make(chan error, 1)
 	go func() { result <- runOffMainThread(path, fn) }()
@@ -21,13 +20,12 @@ func InNetNS(path string, fn func() error) error {
 func runOffMainThread(path string, fn func() error) error {
 	runtime.LockOSThread()
 	if unix.Gettid() == os.Getpid() {
-		// The main thread stands for the whole process in /proc and never ends: moved into a node's namespace,
-		// it would be found there, and killed, when the node is removed. While this goroutine holds it,
-		// another one cannot get it.
+		// The main thread represents the process in /proc and never exits. If it entered a node's namespace, removing
+		// the node would kill the process. Holding it here forces the nested call onto another thread.
 		defer runtime.UnlockOSThread()
 		return InNetNS(path, fn)
 	}
-	// Never unlocked: when the goroutine ends, the runtime throws the thread away together with its namespace.
+	// Never unlocked, so that the runtime discards the thread when the goroutine exits.
 	return enterNetNS(path, fn)
 }
 

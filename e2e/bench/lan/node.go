@@ -19,8 +19,8 @@ func (n *Node) Namespace() string { return netnsDir + n.namespace }
 // Address returns the node's address on the underlay, out of 192.168.80.0/24.
 func (n *Node) Address() netip.Addr { return n.address }
 
-// Command prepares a command that runs inside the node. The process ID of the started command is that of argv itself,
-// because nsenter replaces itself by it.
+// Command returns a command that runs in the node's namespace. nsenter execs argv, so the command's PID is that of
+// argv.
 func (n *Node) Command(ctx context.Context, argv ...string) *exec.Cmd {
 	return exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + n.Namespace(), "--"}, argv...)...)
 }

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// StopTimeout is how long a process may take to end after SIGTERM before it is killed.
+// StopTimeout is the grace period between SIGTERM and SIGKILL.
 const StopTimeout = 5 * time.Second
 
-// Process is a program that runs until Stop, with its output in a file.
+// Process is a background process that logs to a file.
 type Process struct {
 	name string
 	log  string
@@ -23,8 +23,8 @@ type Process struct {
 	err  error // valid once done is closed
 }
 
-// Start starts cmd with its output in the file log. Its process group is its own, so that ctrl-C reaches the driver
-// alone and things end in the driver's order.
+// Start starts cmd with its output in the file log. It gets its own process group, so that Ctrl-C reaches only the
+// driver, which then shuts down in order.
 func Start(name string, cmd *exec.Cmd, log string) (*Process, error) {
 	file, err := os.OpenFile(log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -47,11 +47,11 @@ func Start(name string, cmd *exec.Cmd, log string) (*Process, error) {
 // PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Done is closed when the process has ended.
+// Done returns a channel that is closed when the process exits.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Exited returns whether the process has ended, and if so how: nil for exit code 0, else an error that carries the
-// last lines that it wrote.
+// Exited reports whether the process has exited. For a non-zero exit status it also returns an error with the last
+// lines of output.
 func (p *Process) Exited() (bool, error) {
 	select {
 	case <-p.done:
@@ -81,7 +81,7 @@ func Tail(output []byte) string {
 	return tail[max(0, len(tail)-size):]
 }
 
-// Stop asks the process to end, kills it after StopTimeout, and returns when it is gone.
+// Stop sends SIGTERM, then SIGKILL after StopTimeout, and waits for the process to exit.
 func (p *Process) Stop() error {
 	if exited, _ := p.Exited(); exited {
 		return nil

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// Sweep removes the namespaces, and what runs in them, of drivers that were killed before they could clean up.
-// Namespaces of drivers that live are left alone.
+// Sweep removes the namespaces and processes of drivers that were killed before cleaning up. It skips those of running
+// drivers.
 func Sweep() error {
 	entries, err := os.ReadDir(netnsDir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -32,10 +32,10 @@ func Sweep() error {
 	return errors.Join(errs...)
 }
 
-// Name returns a name for something that belongs to this driver: mb-PID-label.
+// Name returns the name of a resource owned by this driver: mb-PID-label.
 func Name(label string) string { return prefix + strconv.Itoa(os.Getpid()) + "-" + label }
 
-// Owner returns the process ID of the driver that made a thing with this name, and whether it is such a name.
+// Owner returns the driver's PID from a name made by [Name], and whether the name has that form.
 func Owner(name string) (pid int, ok bool) {
 	rest, ok := strings.CutPrefix(name, prefix)
 	if !ok {
@@ -49,14 +49,13 @@ func Owner(name string) (pid int, ok bool) {
 	return pid, err == nil && pid > 0
 }
 
-// IsAlive tells whether a process exists.
+// IsAlive reports whether a process exists.
 func IsAlive(pid int) bool {
 	err := syscall.Kill(pid, 0)
 	return err == nil || errors.Is(err, syscall.EPERM)
 }
 
-// removeTimeout bounds the whole of one removal: cleaning up must neither depend on the run's context, which is cancelled
-// by then, nor hang.
+// removeTimeout bounds one removal. Cleanup cannot use the run's context, which is already cancelled.
 const removeTimeout = 20 * time.Second
 
 func removeNamespace(namespace string) error {

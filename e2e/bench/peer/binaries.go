@@ -17,20 +17,20 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/lan"
 )
 
-// modules are the folders under peers/, each a Go module of its own that pins one peer by its tool directives: their
-// dependencies contradict each other, and none of them may come near Muster's.
+// modules are the directories under peers/. Each is a separate Go module that pins one peer with tool directives,
+// because their dependencies conflict and must stay out of Muster's.
 var modules = []string{"edgevpn", "nebula", "wireguard"}
 
 var buildFlags = []string{"-trimpath", "-ldflags", "-s -w"}
 
-// Binaries is a folder with the programs of all peers.
+// Binaries is a directory with the binaries of all peers.
 type Binaries string
 
-// Path returns the path of a program: edgevpn, nebula, nebula-cert or wireguard.
+// Path returns the path of a binary: edgevpn, nebula, nebula-cert or wireguard.
 func (b Binaries) Path(name string) string { return filepath.Join(string(b), name) }
 
-// Build builds the peers from the modules under source into a folder of cache that is named for their versions, their
-// checksums and the compiler, and returns it at once if it is there. progress is told before work that takes long.
+// Build builds the peers from the modules under source into a subdirectory of cache, keyed by their versions, checksums
+// and the compiler. It reuses an existing build, and calls progress before slow steps.
 func Build(ctx context.Context, source, cache string, progress func(format string, args ...any)) (Binaries, error) {
 	key, err := fingerprint(source)
 	if err != nil {
@@ -43,12 +43,13 @@ func Build(ctx context.Context, source, cache string, progress func(format strin
 	if err := os.MkdirAll(cache, 0o755); err != nil {
 		return "", fmt.Errorf("build peers: %w", err)
 	}
-	// Built beside and renamed, so that a folder of this name is always whole, also when two drivers build at once.
+	// Build in a temporary directory and rename it, so that the target is always complete, even with concurrent
+	// drivers.
 	tmpDir, err := os.MkdirTemp(cache, "bench-build-")
 	if err != nil {
 		return "", fmt.Errorf("build peers: %w", err)
 	}
-	defer os.RemoveAll(tmpDir) // what is left of it is of no use; nothing to do about a failure
+	defer os.RemoveAll(tmpDir) // best effort
 	for _, module := range modules {
 		progress("building %s (kept in %s)", module, target)
 		args := append([]string{"build", "-C", filepath.Join(source, module), "-o", tmpDir + "/"},

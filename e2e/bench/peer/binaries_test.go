@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// writeModules writes the modules of three peers, each a program that needs nothing, and returns their folder.
+// writeModules writes three trivial peer modules and returns their parent directory.
 func writeModules(t *testing.T) string {
 	source := t.TempDir()
 	for _, module := range modules {
@@ -66,7 +66,7 @@ func TestFailedBuildLeavesNothingInTheCache(t *testing.T) {
 	require.Empty(t, left)
 }
 
-// The tables name these versions, so they must be those of reference/measured.md until somebody means to change them.
+// The tables name these versions, so they must match reference/measured.md unless changed deliberately.
 func TestVersionsArePinned(t *testing.T) {
 	versions, err := Versions("../peers")
 	require.NoError(t, err)

@@ -12,16 +12,16 @@ import (
 // edgevpnRange is EdgeVPN's default range.
 var edgevpnRange = netip.MustParsePrefix("10.1.0.0/24")
 
-// EdgeVPN is EdgeVPN with its defaults, found by mDNS alone: the LAN of the lab leads nowhere that the DHT could go.
+// EdgeVPN runs EdgeVPN with its defaults. Discovery uses only mDNS, because the DHT is unreachable from the LAN.
 type EdgeVPN struct {
 	site
 	bin  string
 	dhcp bool
 }
 
-// NewEdgeVPN returns EdgeVPN, from its binary. With dhcp the nodes agree on addresses (--dhcp), which is what Kairos
-// uses; without, every node is given one, which saves the measurement of throughput from waiting. dir is a folder of
-// its own, removed by Stop.
+// NewEdgeVPN returns a peer that runs the EdgeVPN binary bin. With dhcp, nodes negotiate their addresses (--dhcp), as
+// in Kairos; otherwise addresses are static, which speeds up the throughput benchmark. Stop removes the working
+// directory dir.
 func NewEdgeVPN(bin, dir string, dhcp bool) *EdgeVPN {
 	return &EdgeVPN{site: site{name: "edgevpn", dir: dir}, bin: bin, dhcp: dhcp}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/lan"
 )
 
-// labUpTimeout bounds `muster lab up`. It is a limit for a site that hangs, not a bar.
+// labUpTimeout bounds `muster lab up`. It guards against hangs and is not a performance target.
 const labUpTimeout = 5 * time.Minute
 
 // Muster is a site in Muster's own lab, driven through its command line, without K3s.
@@ -30,7 +30,7 @@ type Muster struct {
 	up    *lan.Process
 }
 
-// NewMuster returns Muster, from its binary. dir is a folder of its own, removed by Stop.
+// NewMuster returns a peer that runs the muster binary bin. Stop removes the working directory dir.
 func NewMuster(bin, dir string) *Muster { return &Muster{bin: bin, dir: dir} }
 
 // Name implements Peer.
@@ -56,9 +56,8 @@ func (m *Muster) Start(ctx context.Context, nodes int) error {
 	return err
 }
 
-// Join implements Peer. The lab asks the agents itself while it waits, and writes down when the last of them had role
-// and address (its resolution is 250 ms and the time of a question, which counts against Muster). Asking a second time
-// from here would slow down what is measured.
+// Join implements Peer. It uses the lab's own record of when the last agent had a role and an address, because polling
+// again from here would slow the agents down. The resolution is 250 ms plus one query, to Muster's disadvantage.
 func (m *Muster) Join(ctx context.Context) (JoinResult, error) {
 	select {
 	case <-ctx.Done():
@@ -113,7 +112,8 @@ func (m *Muster) Process(ctx context.Context, node int) (int, error) {
 	return nodes[node-1].AgentPID, nil
 }
 
-// Helpers implements HelperLister: the process of WireGuard in user space, which is the same program in the same network.
+// Helpers implements HelperLister. It returns the userspace WireGuard process: the same binary in the same network
+// namespace.
 func (m *Muster) Helpers(ctx context.Context, node int) ([]int, error) {
 	agent, err := m.Process(ctx, node)
 	if err != nil {
@@ -132,7 +132,7 @@ func (m *Muster) Helpers(ctx context.Context, node int) ([]int, error) {
 		process := filepath.Dir(line)
 		args, err := os.ReadFile(line)
 		if err != nil || !bytes.Contains(args, []byte("\x00vpn-device\x00")) {
-			continue // it ended, or is somebody else
+			continue // exited or unrelated
 		}
 		if other, err := os.Readlink(filepath.Join(process, "ns/net")); err != nil || other != network {
 			continue
@@ -171,8 +171,7 @@ func (m *Muster) Stop() error {
 	return stopped
 }
 
-// Down takes down the lab, if there is one, that a Muster with this folder has made, and removes the folder. A lab that
-// cannot be taken down keeps its folder, which is needed to try again.
+// Down tears down the lab in dir, if any, and removes dir. If the teardown fails, dir is kept for a retry.
 func Down(bin, dir string) error {
 	if _, err := os.Stat(filepath.Join(dir, "lab")); err == nil {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -188,12 +187,12 @@ func Down(bin, dir string) error {
 
 func (m *Muster) lab() string { return filepath.Join(m.dir, "lab") }
 
-// labNode is what the benchmarks need of one entry of `muster lab status -o json`.
+// labNode is the subset of a `muster lab status -o json` entry that the benchmarks use.
 type labNode struct {
 	Number   int // 1 for n1
 	Role     string
 	Address  netip.Addr // zero: none yet
-	AgentPID int        // process ID of the agent, as the host counts; 0: it does not run
+	AgentPID int        // host PID; 0 if the agent is not running
 }
 
 func (m *Muster) status(ctx context.Context) ([]labNode, error) {
@@ -241,7 +240,7 @@ func parseLabStatus(out []byte) ([]labNode, error) {
 	return nodes, nil
 }
 
-// parseTimeline reads the lab's timeline.json: how long the slowest node took to have role and address.
+// parseTimeline returns the time until the slowest node had a role and an address, from the lab's timeline.json.
 func parseTimeline(content []byte) (time.Duration, error) {
 	var timeline struct {
 		Site struct {
@@ -257,8 +256,8 @@ func parseTimeline(content []byte) (time.Duration, error) {
 	return time.Duration(timeline.Site.Roles * float64(time.Second)), nil
 }
 
-// musterConfig is one configuration for all nodes. Three nodes and more form a site with three masters, which is the
-// harder case: three voters must agree before anybody has a role.
+// musterConfig returns the configuration for all nodes. Sites of three or more get three masters, which is the harder
+// case: three voters must agree before any role is assigned.
 func musterConfig(token string, nodes int) []byte {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, `#cloud-config

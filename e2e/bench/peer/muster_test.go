@@ -17,7 +17,7 @@ func golden(t testing.TB, name string) []byte {
 	return content
 }
 
-// fakeLab is a Muster whose binary is testdata/fake-muster, in a folder where the test can steer it.
+// fakeLab is a Muster that runs testdata/fake-muster, controlled by files in its directory.
 type fakeLab struct {
 	*Muster
 	here string
@@ -182,7 +182,7 @@ func FuzzParsers(f *testing.F) {
 		f.Add(golden(f, name))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
-		// Whatever the content, each returns a result or an error.
+		// No input may cause a panic.
 		_, _ = parseLabStatus(content)
 		_, _ = parseGauge(content, "go_goroutines")
 		if took, err := parseTimeline(content); err == nil {

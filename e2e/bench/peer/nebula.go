@@ -14,13 +14,13 @@ var nebulaRange = netip.MustParsePrefix("10.77.0.0/24")
 
 const nebulaPort = 4242
 
-// Nebula is Nebula with its default MTU of 1300 and a static map of the nodes in place of a lighthouse.
+// Nebula runs Nebula with its default MTU of 1300 and a static host map instead of a lighthouse.
 type Nebula struct {
 	site
 	bin, cert string
 }
 
-// NewNebula returns Nebula, from the binaries nebula and nebula-cert. dir is a folder of its own, removed by Stop.
+// NewNebula returns a peer that runs the binaries nebula and nebula-cert. Stop removes the working directory dir.
 func NewNebula(bin, cert, dir string) *Nebula {
 	return &Nebula{site: site{name: "nebula", dir: dir}, bin: bin, cert: cert}
 }

@@ -1,5 +1,5 @@
-// Package peer drives the networks that are measured side by side: the bare link, plain wireguard-go, Nebula, EdgeVPN,
-// and Muster. The measurements know only the Peer interface.
+// Package peer drives the networks under comparison: the bare link, wireguard-go, Nebula, EdgeVPN and Muster.
+// Measurements use only the Peer interface.
 package peer
 
 import (
@@ -11,54 +11,53 @@ import (
 	"time"
 )
 
-// Peer is one way to join machines that share a LAN. Nodes are counted from 1.
+// Peer is a network under test, connecting machines on one LAN. Nodes are numbered from 1.
 type Peer interface {
-	// Name is what the tables call it.
+	// Name returns the name used in the tables.
 	Name() string
 
-	// Start starts all nodes at once and returns when they run, which is before they are joined. After an error Stop
-	// must still be called.
+	// Start starts all nodes at once, without waiting for them to join. The caller must call Stop even after an error.
 	Start(ctx context.Context, nodes int) error
 
-	// Join waits until every node has its place on the mesh: an address, no two the same, and for Muster a role too. An
-	// error says why there is no point in waiting longer, or that ctx has ended.
+	// Join waits until every node has a unique mesh address and, for Muster, a role. It returns an error if that can no
+	// longer happen or ctx is done.
 	Join(ctx context.Context) (JoinResult, error)
 
 	// Command prepares a command that runs on a node.
 	Command(ctx context.Context, node int, argv ...string) *exec.Cmd
 
-	// Process returns the process ID, as seen from the host, of the node's agent; ErrNoProcess where there is none.
+	// Process returns the host PID of the node's agent, or ErrNoProcess if there is none.
 	Process(ctx context.Context, node int) (int, error)
 
-	// Stop ends all nodes and removes what was made for them. It does not depend on the context given to Start, and it
-	// may be called twice.
+	// Stop stops all nodes and removes their resources. It is idempotent and independent of the context passed to
+	// Start.
 	Stop() error
 }
 
-// GoroutineCounter is implemented by a Peer that can say how many goroutines a node's agent has.
+// GoroutineCounter is implemented by a Peer that reports the goroutine count of a node's agent.
 type GoroutineCounter interface {
 	Goroutines(ctx context.Context, node int) (int, error)
 }
 
-// HelperLister is implemented by a Peer whose agent leaves some of its work to other processes; what they take counts, too.
+// HelperLister is implemented by a Peer whose agent has helper processes. Their resource usage is included in the
+// agent's.
 type HelperLister interface {
 	Helpers(ctx context.Context, node int) ([]int, error)
 }
 
-// ErrNoProcess says that a peer is done by the kernel alone.
+// ErrNoProcess indicates that a node has no agent process, as with a kernel-only peer.
 var ErrNoProcess = errors.New("no process")
 
-// JoinResult is a site whose nodes all have their place.
+// JoinResult describes a site whose nodes have all joined.
 type JoinResult struct {
 	Addresses []netip.Addr  // of n1, n2, … on the mesh
 	Elapsed   time.Duration // since the first of them was started
 }
 
-// PollInterval is how often a peer is asked whether its nodes are joined: the resolution of the figures of convergence.
+// PollInterval is how often join status is polled, and thus the resolution of convergence times.
 const PollInterval = 100 * time.Millisecond
 
-// waitJoined asks every PollInterval until every node has an address and no two have the same. When ctx ends first, the error
-// names the nodes without one.
+// waitJoined polls until every node has a unique address. If ctx is done first, the error names the nodes without one.
 func waitJoined(ctx context.Context, start time.Time, list func() ([]netip.Addr, error)) (JoinResult, error) {
 	var joined JoinResult
 	err := poll(ctx, PollInterval, func() (bool, error) {
@@ -99,7 +98,7 @@ func describeMissing(addresses []netip.Addr) string {
 	return fmt.Sprintf("%d nodes known, without address: %v", len(addresses), without)
 }
 
-// poll calls done, at once and then every interval, until it says true or fails, or ctx ends.
+// poll calls done immediately and then every interval, until it returns true or an error, or ctx is done.
 func poll(ctx context.Context, interval time.Duration, done func() (bool, error)) error {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()

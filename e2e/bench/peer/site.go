@@ -14,11 +14,11 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/procfs"
 )
 
-// site is what the peers that are started here (all but Muster, which brings its own lab) have in common: a LAN, at
-// most one process per node, and a folder per node.
+// site is the common base of all peers except Muster, which has its own lab: a LAN, and a directory and at most one
+// process per node.
 type site struct {
 	name      string
-	dir       string // for keys, configuration and logs; emptied by stop
+	dir       string // for keys, configuration and logs; removed by Stop
 	lan       *lan.LAN
 	startedAt time.Time
 
@@ -41,7 +41,7 @@ func (s *site) open(ctx context.Context, nodes int) error {
 
 func (s *site) nodeDir(node int) string { return filepath.Join(s.dir, fmt.Sprintf("n%d", node)) }
 
-// run starts the node's process. Nothing of the driver's own environment reaches it but PATH.
+// run starts the node's process. It inherits only PATH from the driver's environment.
 func (s *site) run(node int, env []string, argv ...string) error {
 	cmd := s.lan.Node(node).Command(context.Background(), argv...)
 	cmd.Dir = s.nodeDir(node)
@@ -57,7 +57,7 @@ func (s *site) run(node int, env []string, argv ...string) error {
 	return nil
 }
 
-// checkAlive returns how the first process that has ended did so.
+// checkAlive returns an error if any node's process has exited.
 func (s *site) checkAlive() error {
 	for i, process := range s.processes {
 		if exited, err := process.Exited(); exited {
@@ -67,7 +67,7 @@ func (s *site) checkAlive() error {
 	return nil
 }
 
-// join waits until every node's kernel has an address out of prefix.
+// join waits until every node has an address in prefix.
 func (s *site) join(ctx context.Context, prefix netip.Prefix) (JoinResult, error) {
 	joined, err := waitJoined(ctx, s.startedAt, func() ([]netip.Addr, error) {
 		if err := s.checkAlive(); err != nil {
@@ -137,7 +137,7 @@ func nodeAddress(prefix netip.Prefix, node int) netip.Addr {
 	return netip.AddrFrom4(bytes)
 }
 
-// output runs a helper program to its end and returns what it printed.
+// output runs a command and returns its standard output.
 func output(cmd *exec.Cmd) ([]byte, error) {
 	out, err := cmd.Output()
 	if err == nil {

@@ -2,16 +2,16 @@ package peer
 
 import "context"
 
-// Veth is no VPN at all: what the bare link carries, which nothing on top can exceed.
+// Veth is the bare link without a VPN, the upper bound for all other peers.
 type Veth struct{ site }
 
-// NewVeth returns the bare link. dir is a folder of its own, removed by Stop.
+// NewVeth returns the bare link. Stop removes the working directory dir.
 func NewVeth(dir string) *Veth { return &Veth{site{name: "veth", dir: dir}} }
 
 // Start implements Peer.
 func (v *Veth) Start(ctx context.Context, nodes int) error { return v.open(ctx, nodes) }
 
-// Join implements Peer: the bare link is there as soon as it is built.
+// Join implements Peer. It returns immediately.
 func (v *Veth) Join(context.Context) (JoinResult, error) {
 	var joined JoinResult
 	for i := 1; i <= v.lan.Nodes(); i++ {

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// wireguardMTU is 1500 less what WireGuard adds over IPv6 (40 + 8 + 32), the default of wg-quick.
+// wireguardMTU is wg-quick's default: 1500 minus WireGuard's overhead over IPv6 (40 + 8 + 32).
 const wireguardMTU = "1420"
 
 const wireguardPort = "51820"
@@ -27,7 +27,7 @@ type WireGuard struct {
 	bin string
 }
 
-// NewWireGuard returns wireguard-go, from its binary. dir is a folder of its own, removed by Stop.
+// NewWireGuard returns a peer that runs the wireguard-go binary bin. Stop removes the working directory dir.
 func NewWireGuard(bin, dir string) *WireGuard {
 	return &WireGuard{site: site{name: "wireguard-go", dir: dir}, bin: bin}
 }
@@ -61,8 +61,8 @@ func (w *WireGuard) Start(ctx context.Context, nodes int) error {
 // Join implements Peer.
 func (w *WireGuard) Join(ctx context.Context) (JoinResult, error) { return w.join(ctx, wireguardRange) }
 
-// device returns the name of a node's device. It carries the driver's process ID because the control sockets in
-// /var/run/wireguard are named for the device and shared by all namespaces of the host. The kernel allows 15 bytes.
+// device returns the name of a node's device, at most 15 bytes. It includes the driver's PID, because the control
+// sockets in /var/run/wireguard are named after the device and shared by all namespaces.
 func (w *WireGuard) device(node int) string { return fmt.Sprintf("mb%dw%d", os.Getpid(), node) }
 
 func (w *WireGuard) configure(ctx context.Context, node int, keys []*ecdh.PrivateKey) error {

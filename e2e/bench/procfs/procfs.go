@@ -1,5 +1,5 @@
-// Package procfs reads the few things that the benchmarks want from /proc. The parsers take the file's content, so that
-// they are tested against files kept from real machines.
+// Package procfs reads the /proc files that the benchmarks need. The parsers take file contents, so that they can be
+// tested with samples from real machines.
 package procfs
 
 import (
@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// Traffic is what a link has carried since it exists, in bytes.
+// Traffic holds a link's cumulative byte counters.
 type Traffic struct {
 	Received, Sent uint64
 }
@@ -26,7 +26,7 @@ func ParseNetDev(content []byte) (map[string]Traffic, error) {
 	for line := range strings.Lines(string(content)) {
 		name, counters, ok := strings.Cut(line, ":")
 		if !ok {
-			continue // the two lines of headings
+			continue // header lines
 		}
 		fields := strings.Fields(counters)
 		if len(fields) != 16 {
@@ -46,8 +46,8 @@ func ParseNetDev(content []byte) (map[string]Traffic, error) {
 	return links, nil
 }
 
-// ParseLocalAddresses reads /proc/net/fib_trie: the IPv4 addresses that the namespace calls its own, without loopback,
-// in the order of the file, each once.
+// ParseLocalAddresses returns the distinct local IPv4 addresses in /proc/net/fib_trie, in file order and without
+// loopback.
 func ParseLocalAddresses(content []byte) ([]netip.Addr, error) {
 	var (
 		addresses []netip.Addr
@@ -75,15 +75,15 @@ func ParseLocalAddresses(content []byte) ([]netip.Addr, error) {
 	return addresses, nil
 }
 
-// Usage is what a process takes of the machine.
+// Usage is a process's resource usage.
 type Usage struct {
-	CPUTime time.Duration // since it exists
-	// PrivateMemory is the memory that it wrote to and that nobody shares, in bytes, in swap or not. The rest are pages of
-	// files, which the machine can drop and read again.
+	CPUTime time.Duration // cumulative
+	// PrivateMemory is the private dirty memory plus swap, in bytes. It excludes file-backed pages, which the kernel
+	// can reclaim.
 	PrivateMemory uint64
 }
 
-// ReadUsage returns what a process takes.
+// ReadUsage returns a process's resource usage.
 func ReadUsage(pid int) (usage Usage, err error) {
 	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -100,12 +100,12 @@ func ReadUsage(pid int) (usage Usage, err error) {
 	return usage, err
 }
 
-// tick is the unit of /proc/PID/stat on every architecture that Go knows (USER_HZ).
+// tick is the time unit of /proc/PID/stat (USER_HZ) on every architecture that Go supports.
 const tick = 10 * time.Millisecond
 
-// ParseCPUTime reads /proc/PID/stat: the processor time of the process, its own and the kernel's for it.
+// ParseCPUTime returns the user plus system CPU time from /proc/PID/stat.
 func ParseCPUTime(content []byte) (time.Duration, error) {
-	// The name, in brackets, may hold spaces and brackets.
+	// The parenthesised name may contain spaces and parentheses.
 	fields := strings.Fields(string(content[bytes.LastIndexByte(content, ')')+1:]))
 	const user, system = 11, 12 // utime and stime of proc_pid_stat(5)
 	if len(fields) <= system {

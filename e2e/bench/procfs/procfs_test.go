@@ -89,7 +89,7 @@ func FuzzParsers(f *testing.F) {
 		f.Add(golden(f, name))
 	}
 	f.Fuzz(func(t *testing.T, content []byte) {
-		// Whatever the content, each returns a result or an error.
+		// No input may cause a panic.
 		_, _ = ParseNetDev(content)
 		_, _ = ParseLocalAddresses(content)
 		_, _ = ParseCPUTime(content)

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Convergence is one row: how long so many nodes took.
+// Convergence is a table row: the convergence times for one site size.
 type Convergence struct {
 	Nodes           int
 	Muster, EdgeVPN Measured[time.Duration]
 }
 
-// ConvergenceTable renders the rows, and judges the one of TargetNodes.
+// ConvergenceTable renders the rows and evaluates the target for TargetNodes.
 func ConvergenceTable(rows []Convergence) (string, []Target) {
 	t := table{
 		header: []string{"nodes", "Muster: role and address", "EdgeVPN `--dhcp`: address", "EdgeVPN / Muster", "bar"},

@@ -11,8 +11,8 @@ Every table stems from one run in which the peers were measured one after anothe
 with the machine and its load; ratios hold. ` + "`make bench`" + ` writes what stands between the markers, and nothing else.
 `
 
-// Replace puts a section's body between its markers in a document, where they are, or else at the document's end. An
-// empty document is begun. A document with one marker only, or with both in the wrong order, is refused.
+// Replace replaces the text between a section's markers, or appends the section if it is absent. An empty document gets
+// the preamble. It returns an error if a marker is missing or the two are out of order.
 func Replace(document, section, body string) (string, error) {
 	begin, end := "<!-- bench:"+section+":begin -->", "<!-- bench:"+section+":end -->"
 	block := begin + "\n" + strings.Trim(body, "\n") + "\n" + end

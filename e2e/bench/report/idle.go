@@ -6,7 +6,7 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/idle"
 )
 
-// IdleTable renders what a node of an idle site costs. Only a site of TargetNodes is judged.
+// IdleTable renders the per-node usage of an idle site. Targets are evaluated only for TargetNodes.
 func IdleTable(nodes int, muster, edgevpn Measured[idle.Result]) (string, []Target) {
 	var targets []Target
 	verdict := func(name string, limit float64, metric func(idle.Result) float64) string {
@@ -54,7 +54,7 @@ func percent(ofCore float64) string { return fmt.Sprintf("%.2f %%", 100*ofCore) 
 
 func megabytes(bytes float64) string { return fmt.Sprintf("%.1f MB", bytes/1e6) }
 
-// count shows a number of things; every Go program has at least one goroutine, so that none means nobody told.
+// count formats a goroutine count. Zero means not reported, since every Go program has at least one.
 func count(n float64) string {
 	if n == 0 {
 		return "–"

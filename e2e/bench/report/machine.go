@@ -10,8 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// DescribeMachine returns, in one line, what a reader must know of the machine to judge its figures. What cannot be read is
-// left out.
+// DescribeMachine returns a one-line description of the benchmark host. It omits details that cannot be read.
 func DescribeMachine() string {
 	facts := []string{fmt.Sprintf("%d × %s",
 		runtime.NumCPU(), orDefault(readValue("/proc/cpuinfo", "model name", ":"), runtime.GOARCH))}
@@ -32,7 +31,7 @@ func DescribeMachine() string {
 	return strings.Join(facts, ", ")
 }
 
-// readValue returns the first value of a key in a file of lines of key, separator and value; empty if there is none.
+// readValue returns the first value of key in a key-value file, or "" if there is none.
 func readValue(path, key, separator string) string {
 	content, err := os.ReadFile(path)
 	if err != nil {

@@ -1,26 +1,26 @@
-// Package report turns measurements into the tables of docs/BENCHMARKS.md and judges them by the project's bars.
+// Package report renders measurements as the tables of docs/BENCHMARKS.md and evaluates the project's performance
+// targets.
 package report
 
 import "fmt"
 
-// The bars of the project, each with the measurement that it judges. They are reported, never asserted: a busy machine
-// misses some of them through nobody's fault.
+// The performance targets. They are reported but never enforced, because a busy host can miss them.
 const (
-	// TargetNodes is the size of the site that the bars of convergence and of idle cost are about.
+	// TargetNodes is the site size to which the convergence and idle targets apply.
 	TargetNodes = 10
-	// maxConvergenceRatio is the part of EdgeVPN's time that Muster may take.
+	// maxConvergenceRatio is the fraction of EdgeVPN's time that Muster may take.
 	maxConvergenceRatio = 0.1
-	// minWireGuardRatio is the part of wireguard-go's throughput that Muster has to reach.
+	// minWireGuardRatio is the fraction of wireguard-go's throughput that Muster must reach.
 	minWireGuardRatio = 0.9
 	// minEdgeVPNRatio is the multiple of EdgeVPN's throughput that Muster has to reach.
 	minEdgeVPNRatio = 60
-	// maxIdleTraffic is what a node of an idle site may send and receive, in bytes per second.
+	// maxIdleTraffic limits an idle node's traffic in both directions, in bytes per second.
 	maxIdleTraffic = 2000
-	// maxIdleMemory is what an agent and its helpers may keep from the machine, in bytes.
+	// maxIdleMemory limits the private memory of an agent and its helpers, in bytes.
 	maxIdleMemory = 40e6
 )
 
-// Verdict is how a bar was met.
+// Verdict is the result of evaluating a target.
 type Verdict string
 
 // The verdicts.
@@ -30,13 +30,13 @@ const (
 	NotMeasured Verdict = "not measured"
 )
 
-// Target is one judgement.
+// Target is an evaluated performance target.
 type Target struct {
 	Name    string
 	Verdict Verdict
 }
 
-// String returns the bar as it stands in a table.
+// String formats the target for a table.
 func (b Target) String() string { return fmt.Sprintf("%s: %s", b.Name, b.Verdict) }
 
 func evaluate(name string, measured, met bool) Target {
@@ -50,17 +50,17 @@ func evaluate(name string, measured, met bool) Target {
 	}
 }
 
-// Measured is a result, or why there is none. The zero value says that it was not asked for.
+// Measured is a result or an error. The zero value means that the measurement was not requested.
 type Measured[T any] struct {
 	Value     T
 	Err       error
 	Requested bool
 }
 
-// OK tells whether there is a result.
+// OK reports whether there is a result.
 func (m Measured[T]) OK() bool { return m.Requested && m.Err == nil }
 
-// formatMeasured formats a result, and has words for one that is missing.
+// formatMeasured formats a result, or a placeholder if it is missing.
 func formatMeasured[T any](m Measured[T], format func(T) string) string {
 	switch {
 	case m.OK():

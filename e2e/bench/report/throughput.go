@@ -8,13 +8,13 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/throughput"
 )
 
-// Throughput is one row: what one peer carries. Peer is the name of the peer as package peer has it.
+// Throughput is a table row: one peer's throughput. Peer is its name in package peer.
 type Throughput struct {
 	Peer, Version string
 	Result        Measured[throughput.Result]
 }
 
-// ThroughputTable renders the rows with their ratios to wireguard-go and to EdgeVPN, and judges Muster's.
+// ThroughputTable renders the rows with their ratios to wireguard-go and EdgeVPN, and evaluates Muster's targets.
 func ThroughputTable(rows []Throughput) (string, []Target) {
 	medians := map[string]float64{}
 	for _, row := range rows {

@@ -12,8 +12,8 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/report"
 )
 
-// section is one part of the document, under its own markers, so that a run of one measurement leaves the others as
-// they are.
+// section is a part of the document with its own markers, so that rerunning one measurement leaves the others
+// unchanged.
 type section struct {
 	name, title, description, table string
 	targets                         []report.Target
@@ -53,7 +53,7 @@ func (s *session) publish(sections []section) error {
 	return nil
 }
 
-// writeAtomic replaces a file as a whole, so that a run that is killed leaves the old one.
+// writeAtomic replaces a file atomically, so that a killed run leaves the old one.
 func writeAtomic(path, content string) error {
 	tmp := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".new")
 	if err := os.WriteFile(tmp, []byte(content), 0o644); err != nil {
@@ -62,7 +62,7 @@ func writeAtomic(path, content string) error {
 	return os.Rename(tmp, path)
 }
 
-// summary is the last line of a run: the bars that were missed.
+// summary returns the last line of a run, which lists the missed targets.
 func summary(sections []section) string {
 	byVerdict := map[report.Verdict][]string{}
 	for _, sec := range sections {

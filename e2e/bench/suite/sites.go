@@ -12,8 +12,7 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/report"
 )
 
-// measureSites measures convergence and idle cost. One site of EdgeVPN takes minutes to form, so the idle site is the one
-// whose convergence was measured.
+// measureSites measures convergence and idle usage on the same site, because an EdgeVPN site takes minutes to form.
 func (s *session) measureSites(ctx context.Context) []section {
 	elapsed := map[string]map[int]report.Measured[time.Duration]{}
 	idleResults := map[string]report.Measured[idle.Result]{}

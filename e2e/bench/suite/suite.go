@@ -1,4 +1,4 @@
-// Package suite runs the measurements of one call of the benchmark and writes what they found.
+// Package suite runs the benchmark's measurements and writes the results.
 package suite
 
 import (
@@ -19,40 +19,40 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/throughput"
 )
 
-// Config says what is measured.
+// Config configures a benchmark run.
 type Config struct {
 	Muster   string // path of the muster binary
-	PeersDir string // folder of the peers' modules
+	PeersDir string // directory of the peers' modules
 	Cache    string // where built peers are kept
 	Out      string // document that the tables are written into
 	Commit   string // of the repository, for the record; empty if unknown
 	Repeat   string // command that repeats the run, for the record
 
-	Measurements []string // out of Measurements
-	PeerNames    []string // out of PeerNames
+	Measurements []string // subset of Measurements
+	PeerNames    []string // subset of PeerNames
 	Nodes        []int    // sizes of Muster's sites, for convergence
 	EdgeVPNNodes []int    // sizes of EdgeVPN's sites, for convergence
 	IdleNodes    int      // size of the idle site
 	Idle         idle.Options
 	Throughput   throughput.Options
 
-	Output io.Writer // tables and bars
+	Output io.Writer // tables and targets
 	Log    io.Writer // progress
 }
 
-// Measurements are the names of what can be measured, in the order in which it is.
+// Measurements lists the available measurements in the order in which they run.
 var Measurements = []string{"throughput", "convergence", "idle"}
 
 // PeerNames are the names of the peers, in the order in which they are measured: Muster right after wireguard-go, so
 // that the closest race is run under the same load.
 var PeerNames = []string{"veth", "edgevpn", "nebula", "wireguard-go", "muster"}
 
-// ErrIncomplete says that something could not be measured.
+// ErrIncomplete indicates that a measurement failed.
 var ErrIncomplete = errors.New("not everything could be measured")
 
-// Run measures, writes the tables to Output and into the document, and ends with a line that names the bars that were
-// missed. It returns ErrIncomplete, after writing what there is, if something could not be measured; and ctx's error,
-// writing nothing, if it was called off.
+// Run measures and writes the tables to Output and the document, followed by a summary of missed targets. If a
+// measurement fails, it writes the rest and returns ErrIncomplete. If ctx is cancelled, it writes nothing and returns
+// the cause.
 func Run(ctx context.Context, config Config) (err error) {
 	s := &session{Config: config, machine: report.DescribeMachine()}
 	if err := s.open(ctx); err != nil {
@@ -79,7 +79,7 @@ type session struct {
 	machine  string
 	versions map[string]string
 	binaries peer.Binaries
-	workDir  string // folder of this run, named so that sweep knows whose it is
+	workDir  string // its name holds the PID, for sweep
 	failures []error
 }
 
@@ -99,7 +99,7 @@ func (s *session) open(ctx context.Context) (err error) {
 	return nil
 }
 
-// close removes the run's folder, unless a lab is left in it that could not be taken down.
+// close removes the run's directory, unless it holds a lab that could not be torn down.
 func (s *session) close() error {
 	if _, err := os.Stat(filepath.Join(s.workDir, "muster", "lab")); err == nil {
 		return fmt.Errorf("a lab is left in %s: it is taken down by the next run", s.workDir)
@@ -107,7 +107,7 @@ func (s *session) close() error {
 	return os.RemoveAll(s.workDir)
 }
 
-// sweep cleans up after drivers that were killed: their labs and folders.
+// sweep removes the labs and directories of killed drivers.
 func (s *session) sweep() error {
 	entries, err := os.ReadDir(os.TempDir())
 	if err != nil {
@@ -143,7 +143,7 @@ func (s *session) recordFailure(err error) {
 	s.failures = append(s.failures, err)
 }
 
-// newPeer returns a peer that was not started yet. dhcp is whether EdgeVPN's nodes agree on their addresses.
+// newPeer returns an unstarted peer. dhcp makes EdgeVPN's nodes negotiate their addresses.
 func (s *session) newPeer(name string, dhcp bool) peer.Peer {
 	dir := filepath.Join(s.workDir, name)
 	switch name {

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/throughput"
 )
 
-// bench returns a configuration with peers that need no building and a Muster that is not there.
+// bench returns a configuration with stub peers and a missing muster binary.
 func bench(t *testing.T) (Config, *bytes.Buffer) {
 	dir := t.TempDir()
 	t.Setenv("TMPDIR", dir)

@@ -23,7 +23,7 @@ func (s *session) measureThroughput(ctx context.Context) section {
 			Value: outcome.Result, Err: outcome.Err, Requested: true,
 		}
 		if outcome.Err != nil {
-			s.failures = append(s.failures, outcome.Err) // progress has told already
+			s.failures = append(s.failures, outcome.Err) // already logged by progress
 		}
 	}
 	var rows []report.Throughput

@@ -6,8 +6,8 @@ import (
 	"fmt"
 )
 
-// parseIperf3 reads the report of `iperf3 --client … --json` and returns what the receiver got, in bits per second: the
-// sender's figure counts what still lay in its buffers when the time was up.
+// parseIperf3 returns the receiver's rate in bits per second from the output of `iperf3 --client … --json`. The
+// sender's rate would include data still in its buffers.
 func parseIperf3(report []byte) (float64, error) {
 	var r struct {
 		Error string `json:"error"`

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Latency is the round trip that ping saw.
+// Latency is the round-trip time measured by ping.
 type Latency struct {
 	Min, Avg, Max time.Duration
 	Lost          float64 // percent

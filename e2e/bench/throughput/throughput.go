@@ -1,5 +1,4 @@
-// Package throughput measures what one TCP stream carries between two nodes of a peer, and how long a packet is under
-// way.
+// Package throughput measures single-stream TCP throughput and latency between two nodes of a peer.
 package throughput
 
 import (
@@ -19,25 +18,25 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/peer"
 )
 
-// Options say how long is measured.
+// Options sets the length of the measurement.
 type Options struct {
-	Rounds   int           // the figures are the medians of so many
+	Rounds   int           // results are medians over the rounds
 	Duration time.Duration // of one stream, in whole seconds
 	Pings    int           // in each round
-	// Settle lets what peers do on first contact (path discovery, handshakes) end before they are measured.
+	// Settle is a delay for path discovery and handshakes to finish before measuring.
 	Settle time.Duration
 }
 
-// Result is what was measured on one peer, in the order of the rounds.
+// Result holds one peer's measurements, by round.
 type Result struct {
 	Streams []float64 // bits per second
 	Pings   []Latency
 }
 
-// Speed returns the middle one of the streams, in bits per second.
+// Speed returns the median throughput in bits per second.
 func (r Result) Speed() float64 { return median(r.Streams) }
 
-// Latency returns the round of pings whose average is the middle one.
+// Latency returns the round with the median average latency.
 func (r Result) Latency() Latency {
 	if len(r.Pings) == 0 {
 		return Latency{}
@@ -46,7 +45,7 @@ func (r Result) Latency() Latency {
 	return sorted[len(sorted)/2]
 }
 
-// Outcome is a Result, or why there is none.
+// Outcome is a Result or an error.
 type Outcome struct {
 	Result Result
 	Err    error
@@ -59,9 +58,8 @@ const (
 	maxAttempts = 3
 )
 
-// Measure starts two nodes of every peer, measures between them, and stops them. It goes round by round, every peer
-// once in each, so that a machine that is busier for a while is so for all of them. A peer that fails drops out and
-// leaves the others in.
+// Measure starts two nodes of every peer, measures between them, and stops them. Each round covers all peers, so that
+// temporary host load affects them equally. A failed peer drops out without affecting the others.
 func Measure(
 	ctx context.Context, peers []peer.Peer, options Options, progress func(format string, args ...any),
 ) []Outcome {
@@ -121,7 +119,7 @@ func measureRound(
 	return nil
 }
 
-// waitReachable waits until node 1 gets an answer from node 2 over the peer, and returns node 2's address.
+// waitReachable waits until node 1 can ping node 2 over the peer, and returns node 2's address.
 func waitReachable(ctx context.Context, p peer.Peer) (netip.Addr, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
@@ -154,8 +152,8 @@ func measureStream(ctx context.Context, p peer.Peer, target netip.Addr, duration
 		return 0, fmt.Errorf("start iperf3 server: %w", err)
 	}
 	speed, err := runClient(ctx, p, target, duration, bufio.NewScanner(out))
-	cancel() // a server whose client never came would wait for ever
-	// How the server ended does not matter once the client has its figures, and is but an echo of the client's error.
+	cancel() // the server would wait forever if no client connected
+	// The server's exit status adds nothing to the client's result or error.
 	_ = server.Wait()
 	return speed, err
 }

@@ -107,7 +107,7 @@ func TestRepeatEndsWhenCalledOff(t *testing.T) {
 	require.Equal(t, 1, tries)
 }
 
-// fakePeer is a peer whose nodes are shell scripts in place of iperf3 and ping.
+// fakePeer runs shell scripts instead of iperf3 and ping.
 type fakePeer struct {
 	server, client, ping string
 	stopped              bool
