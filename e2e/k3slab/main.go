@@ -1,6 +1,5 @@
-// Command k3slab stands in for the K3s binary in end-to-end tests: K3s' command
-// line and join protocol over upstream Kubernetes, etcd and containerd.
-// README.md says what is real and what is not.
+// Command k3slab is a fake K3s for end-to-end tests. It implements K3s's command line and join protocol on upstream
+// Kubernetes, etcd and containerd. README.md lists what is real and what is not.
 package main
 
 import (
@@ -28,7 +27,7 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/shutdown"
 )
 
-// stopGrace is how long a component may take to end after SIGTERM.
+// stopGrace is how long a component may take to stop after SIGTERM.
 const stopGrace = 4 * time.Second
 
 const usage = `usage: k3s server|agent [flags]
@@ -75,8 +74,8 @@ func run(args []string) int {
 	}
 }
 
-// runComponent runs until the component ends or, after a signal, for stopGrace
-// more: parts of upstream Kubernetes never end.
+// runComponent runs until the component returns, or at most stopGrace after a signal, because parts of upstream
+// Kubernetes never return.
 func runComponent(command flags.Command, args []string, component func(context.Context, *flags.Options) error) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
@@ -118,8 +117,8 @@ func runComponent(command flags.Command, args []string, component func(context.C
 	}
 }
 
-// runEtcd is not K3s's: an etcd for tests of an external datastore, in DIR, at a
-// client URL such as http://10.0.0.1:2379.
+// runEtcd runs an etcd in DIR at a client URL such as http://10.0.0.1:2379, for tests of an external datastore. Real
+// K3s has no such command.
 func runEtcd(args []string) int {
 	if len(args) != 2 {
 		fmt.Fprintln(os.Stderr, "usage: k3s lab-etcd DIR URL")

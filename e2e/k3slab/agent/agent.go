@@ -1,6 +1,5 @@
-// Package agent runs a node: it fetches the node's certificates from a server, and
-// runs a kubelet with real pods or a hollow one, kubemark's: the kubelet's code over
-// a container runtime that pretends.
+// Package agent runs a node. It fetches the node's certificates from a server and runs either a real kubelet or
+// kubemark's hollow kubelet, which uses a fake container runtime.
 package agent
 
 import (
@@ -31,7 +30,7 @@ const (
 	balancerState = "agent/etc/k3s-agent-load-balancer.json"
 )
 
-// Run is `k3s agent`. It returns nil when ctx ends.
+// Run implements `k3s agent`. It returns nil when ctx is done.
 func Run(ctx context.Context, options *flags.Options) error {
 	self, err := host.Describe(options)
 	if err != nil {
@@ -59,8 +58,7 @@ func Run(ctx context.Context, options *flags.Options) error {
 	if _, err := waitForRegistries(ctx, options); err != nil {
 		return err
 	}
-	// K3s tells systemd as soon as it has its configuration, not when the node
-	// is Ready.
+	// K3s notifies systemd as soon as it has its configuration, not when the node is Ready.
 	if _, err := daemon.SdNotify(false, daemon.SdNotifyReady); err != nil {
 		slog.Warn("notifying systemd", "error", err)
 	}
@@ -99,8 +97,7 @@ func joinToken(options *flags.Options) (token.Token, error) {
 	return token.Parse(line, token.Node)
 }
 
-// waitForServer retries for ever, even when the token is rejected: a K3s agent
-// does not exit over it.
+// waitForServer retries forever, even if the token is rejected, as a K3s agent does.
 func waitForServer(ctx context.Context, api, join string, tok token.Token) (*supervisor.Client, error) {
 	for {
 		client, err := supervisor.Dial(ctx, api, tok)
@@ -116,9 +113,8 @@ func waitForServer(ctx context.Context, api, join string, tok token.Token) (*sup
 	}
 }
 
-// TemporaryDir empties and returns the folder that TMPDIR must name before a
-// kubelet starts: kubemark leaves hollow-kubelet.* and kubelet_remote_*.sock
-// behind at every start.
+// TemporaryDir empties and returns the directory to use as the kubelet's TMPDIR. kubemark leaks hollow-kubelet.* and
+// kubelet_remote_*.sock on every start.
 func TemporaryDir(dataDir string) (string, error) {
 	dir := filepath.Join(dataDir, "agent", "tmp")
 	if err := os.RemoveAll(dir); err != nil {

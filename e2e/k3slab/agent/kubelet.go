@@ -28,8 +28,7 @@ const (
 	maxPods        = 110
 )
 
-// startKubelet starts a hollow kubelet. Its goroutine outlives ctx, because
-// kubemark's Run ends in an empty select: it ends with the process.
+// startKubelet starts a hollow kubelet. Its goroutine outlives ctx, because kubemark's Run blocks forever.
 func (n *Node) startKubelet(ctx context.Context, config *rest.Config, client *kubernetes.Clientset) error {
 	taints, err := parseTaints(n.Options.List("node-taint"))
 	if err != nil {
@@ -38,16 +37,15 @@ func (n *Node) startKubelet(ctx context.Context, config *rest.Config, client *ku
 	flags, configuration := kubemark.GetHollowKubeletConfig(&kubemark.HollowKubeletOptions{
 		NodeName: n.Host.Name, KubeletPort: kubeletPort, MaxPods: maxPods,
 		NodeLabels: parseLabels(n.Options.List("node-label")),
-		// Without "uninitialized", which the kubelet adds by itself for an
-		// external cloud provider: a Node with it twice is refused.
+		// Omit "uninitialized": the kubelet adds it for an external cloud provider, and a duplicate taint is rejected.
 		RegisterWithTaints: taints,
 	})
 	flags.NodeIP = strings.Join(n.Host.IPs, ",")
 	flags.CloudProvider = "external"
 	configuration.ProviderID = ""
 	configuration.HealthzPort = kubeletHealthz
-	// The kubelet applies this with setrlimit, to the API server and etcd of the
-	// same process too; kubemark's 1024 would choke them.
+	// The kubelet applies this with setrlimit, which also affects the API server and etcd in this process. kubemark's
+	// 1024 is too low for them.
 	var limit syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return fmt.Errorf("read the limit of open files: %w", err)

@@ -10,8 +10,7 @@ import (
 	kubeletconfig "k8s.io/kubernetes/pkg/kubelet/apis/config"
 )
 
-// applyKubeletArgs sets the kubelet flags that mean something to a hollow
-// kubelet; the rest are accepted, since its runtime could not obey them.
+// applyKubeletArgs sets the flags that apply to a hollow kubelet, and ignores the rest.
 func applyKubeletArgs(c *kubeletconfig.KubeletConfiguration, args []string) error {
 	for _, arg := range args {
 		name, v, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")

@@ -11,11 +11,11 @@ import (
 	cadvisortest "k8s.io/kubernetes/pkg/kubelet/cadvisor/testing"
 )
 
-// machine is kubemark's fake cadvisor, which says "Debian 7 wheezy, 1 CPU", with
-// the real kernel, distribution, processors and memory.
+// machine overrides kubemark's fake cadvisor ("Debian 7 wheezy, 1 CPU") with the real kernel, distribution, CPUs and
+// memory.
 type machine struct{ cadvisortest.Fake }
 
-// VersionInfo tells the kernel and the distribution.
+// VersionInfo returns the kernel version and the distribution.
 func (m *machine) VersionInfo() (*cadvisor.VersionInfo, error) {
 	var name syscall.Utsname
 	if err := syscall.Uname(&name); err != nil {
@@ -31,7 +31,7 @@ func (m *machine) VersionInfo() (*cadvisor.VersionInfo, error) {
 	return &cadvisor.VersionInfo{KernelVersion: release.String(), ContainerOsVersion: distribution()}, nil
 }
 
-// MachineInfo tells the processors, the memory and the identities.
+// MachineInfo returns the CPU count, memory size and machine IDs.
 func (m *machine) MachineInfo() (*cadvisor.MachineInfo, error) {
 	var info syscall.Sysinfo_t
 	if err := syscall.Sysinfo(&info); err != nil {
@@ -57,8 +57,7 @@ func distribution() string {
 	return "Linux"
 }
 
-// content returns a file's trimmed content, or nothing: a container may lack any of
-// these files.
+// content returns a file's trimmed content, or "" on error: a container may lack any of these files.
 func content(path string) string {
 	b, err := os.ReadFile(path)
 	if err != nil {

@@ -27,21 +27,19 @@ import (
 
 const annotateRetry = 300 * time.Millisecond
 
-// Node is a machine's kubelet and what is needed to bring it up. Servers run one
-// too.
+// Node is a kubelet and its bootstrap. Servers run one too.
 type Node struct {
 	Host    host.Host
 	Options *flags.Options
-	// API is the URL of the Kubernetes API, Supervisor a client that may ask for
-	// certificates.
+	// API is the URL of the Kubernetes API. Supervisor is the client used to request certificates.
 	API        string
 	Supervisor *supervisor.Client
 	// EtcdName is the name of this server's etcd member, "" on an agent.
 	EtcdName string
 }
 
-// Run registers the node and keeps it until ctx ends. It waits for as long as the
-// servers refuse: a node whose name is taken must not give up.
+// Run registers the node and runs it until ctx is done. It keeps retrying while the servers reject it, for example
+// because its name is taken.
 func (n *Node) Run(ctx context.Context) error {
 	if err := pki.WriteFile(n.path("server-ca.crt"), n.Supervisor.CA(), 0o644); err != nil {
 		return err
@@ -79,7 +77,7 @@ func (n *Node) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// endOf hides an error that is nothing but the end of ctx.
+// endOf returns err, or nil if ctx is done.
 func endOf(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -89,7 +87,7 @@ func endOf(ctx context.Context, err error) error {
 
 func (n *Node) path(name string) string { return filepath.Join(n.Host.DataDir, "agent", name) }
 
-// fetchCertificates fetches those of the kinds named, each to a file of its name.
+// fetchCertificates fetches the given kinds of certificate into files named after them.
 func (n *Node) fetchCertificates(ctx context.Context, kinds ...string) error {
 	password, err := nodepassword.Ensure(nodepassword.Path)
 	if err != nil {
@@ -112,7 +110,7 @@ func (n *Node) fetchCertificates(ctx context.Context, kinds ...string) error {
 	return nil
 }
 
-// writeKubeconfig writes NAME.kubeconfig for the holder of a certificate and returns its path.
+// writeKubeconfig writes NAME.kubeconfig for a client certificate and returns its path.
 func (n *Node) writeKubeconfig(name, certificate string) (string, error) {
 	certFile, keyFile := pki.Pair(n.path(certificate))
 	path := n.path(name + ".kubeconfig")

@@ -10,10 +10,10 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/supervisor"
 )
 
-// Hollow tells whether nodes only pretend to run pods: for sites too large for real ones.
+// Hollow reports whether nodes only simulate pods, for sites too large to run real ones.
 func Hollow() bool { return os.Getenv("K3SLAB_HOLLOW") != "" }
 
-// runPods runs a real kubelet with all that its pods need until ctx ends.
+// runPods runs a real kubelet, container runtime and pod network until ctx is done.
 func (n *Node) runPods(ctx context.Context, mirrors *registries.Config) error {
 	cluster, err := n.Supervisor.Config(ctx)
 	if err != nil {

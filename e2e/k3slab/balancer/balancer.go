@@ -1,6 +1,5 @@
-// Package balancer is an agent's local TCP load balancer over the servers: the
-// kubelet talks to 127.0.0.1:6444 and survives the loss of the server through
-// which its node joined.
+// Package balancer is an agent's local TCP load balancer for the servers. The kubelet connects to 127.0.0.1:6444, and
+// so survives the loss of the server it joined through.
 package balancer
 
 import (
@@ -20,14 +19,13 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/pki"
 )
 
-// dialTimeout is how long one server may take to answer before the next is
-// tried; K3s' health checks are of the same order.
+// dialTimeout is the time allowed per server before trying the next. K3s's health checks use a similar value.
 const dialTimeout = 2 * time.Second
 
 // acceptRetry is the pause after a connection could not be accepted.
 const acceptRetry = 100 * time.Millisecond
 
-// Balancer forwards each connection to the first server that answers.
+// Balancer forwards each connection to the first reachable server.
 type Balancer struct {
 	listener net.Listener
 	state    string
@@ -39,20 +37,19 @@ type Balancer struct {
 	open    map[net.Conn]struct{} // nil once closed
 }
 
-// remembered is the state file, as K3s writes it.
+// remembered is the state file, in K3s's format.
 type remembered struct {
-	ServerURL       string // the server that the node was told of
+	ServerURL       string // the configured server
 	ServerAddresses []string
 }
 
-// Listen starts a balancer on addr. first is the server that the node was told
-// of; others are remembered in the state file from an earlier run in which it was
-// told of the same one. K3s forgets them else.
+// Listen starts a balancer on addr. first is the configured server. As in K3s, the other servers in the state file are
+// used only if it was written for the same first server.
 func Listen(addr, first, state string) (*Balancer, error) {
 	servers := []string{first}
 	before, err := load(state)
 	if err != nil {
-		// The file is a cache: a node must not stay down over it.
+		// The file is only a cache, so it must not prevent a start.
 		slog.Warn("ignoring the load balancer's state", "error", err)
 	}
 	if before.ServerURL != first {
@@ -75,7 +72,7 @@ func Listen(addr, first, state string) (*Balancer, error) {
 	return b, nil
 }
 
-// Addr is the address that it listens on.
+// Addr returns the listen address.
 func (b *Balancer) Addr() net.Addr { return b.listener.Addr() }
 
 // Servers returns the servers in the order in which they are tried.
@@ -85,10 +82,9 @@ func (b *Balancer) Servers() []string {
 	return slices.Clone(b.servers)
 }
 
-// Update replaces the servers and remembers them. The one in use stays first, or
-// last when the list lacks it: a server that was away for a moment is in no list,
-// and the others may be gone. An empty list is ignored: it would cut the node off
-// for good.
+// Update replaces and persists the server list. The current server stays first, or is appended if the list lacks it,
+// because it may have been down only briefly and the others may be gone. An empty list is ignored, because it would
+// disconnect the node permanently.
 func (b *Balancer) Update(servers []string) error {
 	if len(servers) == 0 {
 		return nil
@@ -110,7 +106,7 @@ func (b *Balancer) Update(servers []string) error {
 	return remembered{b.first, next}.save(b.state)
 }
 
-// Follow updates the servers from fetch until ctx ends.
+// Follow updates the servers from fetch until ctx is done.
 func (b *Balancer) Follow(ctx context.Context, every time.Duration, fetch func(context.Context) ([]string, error)) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()
@@ -130,7 +126,7 @@ func (b *Balancer) Follow(ctx context.Context, every time.Duration, fetch func(c
 	}
 }
 
-// Close ends every connection and waits for their goroutines.
+// Close closes all connections and waits for their goroutines.
 func (b *Balancer) Close() error {
 	err := b.listener.Close()
 	b.mu.Lock()
@@ -150,8 +146,8 @@ func (b *Balancer) accept() {
 			return
 		}
 		if err != nil {
-			// Out of file descriptors, as a rule. Without this loop connections
-			// would be taken by the kernel and never answered.
+			// Usually out of file descriptors. Keep accepting, or the kernel would queue connections that are never
+			// served.
 			slog.Warn("accepting for the load balancer", "error", err)
 			time.Sleep(acceptRetry)
 			continue
@@ -181,16 +177,15 @@ func (b *Balancer) serve(client net.Conn) {
 	}
 }
 
-// forward copies until either end is gone and then closes both, which ends the
-// copy in the other direction too.
+// forward copies until either side closes, then closes both, which stops the reverse copy too.
 func forward(to, from net.Conn) {
-	// An error is the ordinary end of a connection.
+	// Connections routinely close with an error.
 	_, _ = io.Copy(to, from)
 	to.Close()
 	from.Close()
 }
 
-// demote tries an unreachable server last from now on.
+// demote moves an unreachable first server to the end of the list.
 func (b *Balancer) demote(addr string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/balancer"
 )
 
-// server answers every connection with its name and holds it open until told.
+// server writes its name to every connection and closes it.
 func server(t *testing.T, name string) (addr string, stop func()) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -107,7 +107,7 @@ func TestADamagedStateFileIsIgnored(t *testing.T) {
 }
 
 func TestCloseEndsOpenConnections(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0") // accepts in the kernel, never answers
+	l, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, but nothing responds
 	require.NoError(t, err)
 	defer l.Close()
 	b := start(t, l.Addr().String(), filepath.Join(t.TempDir(), "servers.json"))

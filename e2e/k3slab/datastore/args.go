@@ -9,8 +9,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-// applyArgs sets the etcd flags that tests have a use for. K3s passes all of
-// etcd's on; the others are warned about here.
+// applyArgs sets the etcd flags that tests use, and warns about the others. Real K3s passes all of them on.
 func applyArgs(c *embed.Config, args []string) error {
 	for _, arg := range args {
 		name, v, _ := strings.Cut(strings.TrimLeft(arg, "-"), "=")

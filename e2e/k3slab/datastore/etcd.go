@@ -1,8 +1,7 @@
-// Package datastore runs a server's datastore: kine with SQLite, or an embedded
-// etcd that it joins to those of the other servers.
+// Package datastore runs a server's datastore: kine with SQLite, or an embedded etcd member.
 //
-// A joining member adds itself as a learner and asks the leader to promote it
-// (K3s promotes from the leader's side; what is seen from outside is the same).
+// A joining member adds itself as a learner and requests its promotion from the leader. In K3s the leader initiates the
+// promotion, with the same observable result.
 package datastore
 
 import (
@@ -29,21 +28,20 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/supervisor"
 )
 
-// Endpoint is where a server's own etcd answers its clients.
+// Endpoint is the client URL of a server's local etcd.
 const Endpoint = "https://127.0.0.1:2379"
 
-// ErrStopped means that etcd ended by itself, as it does when the member has been
-// removed from the cluster.
+// ErrStopped indicates that etcd stopped on its own, as it does when the member is removed from the cluster.
 var ErrStopped = errors.New("etcd server stopped (this member was removed from the cluster?)")
 
-// Peers tells a joining member who is in the cluster already.
+// Peers lists the existing members for a joining member.
 type Peers interface {
 	Members(ctx context.Context) ([]supervisor.Member, error)
 }
 
-// Config says how to start a member.
+// Config configures a member.
 type Config struct {
-	// Dir holds the data, TLSDir the authorities server-ca and peer-ca.
+	// Dir holds the data. TLSDir holds the CAs server-ca and peer-ca.
 	Dir    string
 	TLSDir string
 	// NodeName and NodeIP are those of the server.
@@ -51,13 +49,12 @@ type Config struct {
 	NodeIP   string
 	// Args are values of --etcd-arg.
 	Args []string
-	// Join is nil for a server that starts a cluster. A member that has data
-	// asks nobody.
+	// Join is nil for a server that bootstraps a cluster. It is not queried if the member has data.
 	Join Peers
-	// Reset makes this member the only one of its cluster, with the data of the snapshot Restore unless that is empty.
+	// Reset makes this the cluster's only member. Restore optionally names a snapshot to restore.
 	Reset   bool
 	Restore string
-	// Minor is the minor version of Kubernetes that the data has to be for.
+	// Minor is the Kubernetes minor version that the data must be compatible with.
 	Minor int
 }
 
@@ -75,9 +72,8 @@ func Exists(dir string) bool {
 	return err == nil
 }
 
-// Start brings up a member and returns once it serves. Joining waits for the
-// cluster as long as ctx lasts; the error wraps supervisor.ErrRejected when
-// waiting cannot help.
+// Start starts a member and returns once it is serving. It retries a join until ctx is done; the error wraps
+// supervisor.ErrRejected if retrying cannot help.
 func Start(ctx context.Context, config Config) (*Etcd, error) {
 	if err := issueCertificates(config); err != nil {
 		return nil, err
@@ -131,7 +127,7 @@ func Start(ctx context.Context, config Config) (*Etcd, error) {
 	return e, nil
 }
 
-// prepare has the member hold what its server had in SQLite, and be for this version.
+// prepare imports a new cluster's data from SQLite, and migrates it to this version.
 func (e *Etcd) prepare(ctx context.Context, config Config, founds bool) error {
 	if founds && config.Join == nil {
 		if err := e.migrateFromSQLite(ctx, filepath.Join(config.Dir, "..", ".."), config.Minor); err != nil {
@@ -146,11 +142,11 @@ func (e *Etcd) prepare(ctx context.Context, config Config, founds bool) error {
 	return migrate(ctx, client, len(e.embed.Server.Cluster().Members()) == 1, config.Minor)
 }
 
-// Name is the member's name: the node's, and a suffix that a wiped node draws
-// anew, so that a returning node is a new member.
+// Name returns the member's name: the node name plus a random suffix. A wiped node gets a new suffix, so it rejoins as
+// a new member.
 func (e *Etcd) Name() string { return e.name }
 
-// Wait returns when ctx ends, or with an error when etcd has ended by itself.
+// Wait returns nil when ctx is done, or an error if etcd stops first.
 func (e *Etcd) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -165,13 +161,12 @@ func (e *Etcd) Wait(ctx context.Context) error {
 	}
 }
 
-// Close hands leadership over and stops the member. Its listeners stay for the
-// process to end with: closing them gracefully would wait, for up to 15 s, for the
-// watches of the API server in the same process.
+// Close transfers leadership and stops the member. The listeners stay open until the process exits, because a graceful
+// close would wait up to 15 s for the in-process API server's watches.
 func (e *Etcd) Close() { e.embed.Server.Stop() }
 
-// becomeReady waits until this member votes and serves. One that was killed while
-// it joined may be a learner still, or have nothing of the log that says so.
+// becomeReady waits until this member is a serving voter. A member killed while joining may still be a learner, or lack
+// the log entry that added it.
 func (e *Etcd) becomeReady(ctx context.Context, joins bool) error {
 	self := e.embed.Server.Cluster().Member(e.embed.Server.MemberID())
 	if joins || self == nil || self.IsLearner {
@@ -191,9 +186,8 @@ func (e *Etcd) becomeReady(ctx context.Context, joins bool) error {
 	}
 }
 
-// tombstone, in the data of a member that was removed, makes its next start move
-// the data aside and join anew, or fail where there is no server to join, even
-// in a reset (Register in K3s's pkg/etcd/etcd.go).
+// tombstone is a file that marks a removed member. Its next start moves the data to a backup directory and rejoins, or
+// fails if there is no server to join, even during a reset (Register in K3s's pkg/etcd/etcd.go).
 const tombstone = "tombstone"
 
 func (e *Etcd) entomb() error {
@@ -201,7 +195,7 @@ func (e *Etcd) entomb() error {
 	return pki.WriteFile(filepath.Join(e.dir, tombstone), nil, 0o600)
 }
 
-// buryRemoved moves the data of a removed member aside.
+// buryRemoved moves a removed member's data to a backup directory.
 func buryRemoved(dir string, now time.Time) error {
 	_, err := os.Stat(filepath.Join(dir, tombstone))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -286,9 +280,9 @@ func newEmbedConfig(config Config, name string) (*embed.Config, error) {
 	c.ForceNewCluster = config.Reset
 	c.LogLevel = "warn"
 	c.LogOutputs = []string{"stderr"}
-	// embed.NewConfig leaves 0, which warns of every single request.
+	// embed.NewConfig leaves this at 0, which logs a warning for every request.
 	c.WarningUnaryRequestDuration = 300 * time.Millisecond
-	// K3s' timers, five times etcd's own.
+	// K3s's timers, five times etcd's defaults.
 	c.TickMs, c.ElectionMs = 500, 5000
 	return c, applyArgs(c, config.Args)
 }

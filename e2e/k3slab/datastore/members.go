@@ -23,8 +23,7 @@ import (
 const (
 	dialTimeout    = 5 * time.Second
 	requestTimeout = 10 * time.Second
-	// joinRetry is long enough for another server's learner to be promoted: etcd
-	// takes one learner at a time.
+	// joinRetry allows time for another server's learner to be promoted: etcd permits only one learner at a time.
 	joinRetry    = 2 * time.Second
 	promoteRetry = 250 * time.Millisecond
 )
@@ -49,8 +48,7 @@ func (e *Etcd) Members(ctx context.Context) ([]supervisor.Member, error) {
 	return members, nil
 }
 
-// Remove takes another member out of the cluster by its name. One that is not
-// there, and this member itself, are left alone.
+// Remove removes another member by name. It ignores unknown names and this member's own.
 func (e *Etcd) Remove(ctx context.Context, name string) error {
 	if name == e.name {
 		return nil
@@ -74,9 +72,8 @@ func (e *Etcd) Remove(ctx context.Context, name string) error {
 	return nil
 }
 
-// join adds this member as a learner and returns etcd's initial cluster. Two
-// servers that join at once are told "too many learner members" or "unhealthy
-// cluster" and try again.
+// join adds this member as a learner and returns etcd's initial cluster. Concurrent joins fail with "too many learner
+// members" or "unhealthy cluster" and are retried.
 func (e *Etcd) join(ctx context.Context, config Config) (initial string, err error) {
 	for {
 		var members []supervisor.Member
@@ -118,7 +115,7 @@ func (e *Etcd) addLearner(ctx context.Context, members []supervisor.Member, self
 	switch {
 	case err == nil:
 		all = added.Members
-	case errors.Is(err, rpctypes.ErrPeerURLExist): // an earlier attempt of ours added it
+	case errors.Is(err, rpctypes.ErrPeerURLExist): // added by an earlier attempt
 		list, err := client.MemberList(ctx)
 		if err != nil {
 			return "", fmt.Errorf("list etcd members: %w", err)
@@ -140,8 +137,7 @@ func (e *Etcd) addLearner(ctx context.Context, members []supervisor.Member, self
 	return strings.Join(entries, ","), nil
 }
 
-// promote has the leader make this learner a voter, which it refuses while the
-// learner is behind. It gives up when etcd stops.
+// promote requests promotion to voter, which the leader refuses while the learner lags. It gives up if etcd stops.
 func (e *Etcd) promote(ctx context.Context) error {
 	server := e.embed.Server
 	for logged := false; ; {
@@ -150,7 +146,7 @@ func (e *Etcd) promote(ctx context.Context) error {
 			_, err := server.PromoteMember(attempt, uint64(server.MemberID()))
 			cancel()
 			done := err == nil || errors.Is(err, membership.ErrMemberNotLearner)
-			if done && !server.IsLearner() { // it hears of its promotion later than the leader
+			if done && !server.IsLearner() { // the learner applies the promotion after the leader
 				return nil
 			}
 			if !done && !logged {
@@ -175,7 +171,7 @@ func (e *Etcd) dial(endpoints []string) (*clientv3.Client, error) {
 	}
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: endpoints, TLS: config, DialTimeout: dialTimeout,
-		// Blocking, or an endpoint that is down is only found out by a request.
+		// Block, so that an unreachable endpoint fails here and not on the first request.
 		DialOptions: []grpc.DialOption{grpc.WithBlock()}, //nolint:staticcheck // the etcd client still dials this way
 	})
 	if err != nil {

@@ -8,11 +8,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// minorKey says which minor version of Kubernetes the data is for.
+// minorKey records the Kubernetes minor version of the data.
 const minorKey = "/k3slab/minor"
 
-// migrate has the data be for this minor version from now on, and refuses data that is for a newer one. Real K3s does
-// so by and by, with some versions. Among several servers the data stays as it is: the others may be older.
+// migrate marks the data with this minor version, and rejects data from a newer one. Real K3s does this gradually, and
+// only in some versions. With several servers the mark is not changed, because the others may be older.
 func migrate(ctx context.Context, client *clientv3.Client, alone bool, minor int) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

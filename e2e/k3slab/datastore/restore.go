@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/pki"
 )
 
-// restore puts a snapshot in the place of a server's data, which it moves aside as K3s does.
+// restore replaces a server's data with a snapshot. Like K3s, it keeps the old data in a backup directory.
 func restore(config Config) error {
 	aside := fmt.Sprintf("%s-old-%d", config.Dir, time.Now().Unix())
 	if err := os.Rename(config.Dir, aside); err != nil && !os.IsNotExist(err) {

@@ -20,7 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kineProgram is the compressed program of the module ../kine. It is empty in the sources; `build` supplies it.
+// kineProgram is the compressed binary of the module ../kine. It is empty in the sources; `build` supplies it.
 //
 //go:embed kine.zst
 var kineProgram []byte
@@ -102,7 +102,7 @@ func awaitKine(cmd *exec.Cmd) error {
 	return err
 }
 
-// unpackKine returns the program as a file in memory. Kine is part of the K3s binary, so it takes no disk space and a
+// unpackKine returns the binary as an in-memory file. Kine is part of the K3s binary, so it takes no disk space and a
 // power cut cannot damage it.
 func unpackKine() (*os.File, error) {
 	if len(kineProgram) == 0 {
@@ -124,7 +124,7 @@ func unpackKine() (*os.File, error) {
 	return program, nil
 }
 
-// Wait returns nil when ctx ends, or an error if kine exits first.
+// Wait returns nil when ctx is done, or an error if kine exits first.
 func (s *SQLite) Wait(ctx context.Context) error {
 	select {
 	case <-ctx.Done():

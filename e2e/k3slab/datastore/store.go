@@ -22,8 +22,7 @@ type Store struct {
 	caFile, certFile, keyFile string
 }
 
-// ParseExternal reads an endpoint as K3s takes it for etcd: URLs separated by
-// commas. Errors show none of it.
+// ParseExternal parses K3s's etcd endpoint syntax: comma-separated URLs. Errors never include the endpoint.
 func ParseExternal(endpoint, caFile, certFile, keyFile string) (*Store, error) {
 	s := &Store{caFile: caFile, certFile: certFile, keyFile: keyFile}
 	for part := range strings.SplitSeq(endpoint, ",") {
@@ -37,14 +36,14 @@ func ParseExternal(endpoint, caFile, certFile, keyFile string) (*Store, error) {
 	return s, nil
 }
 
-// Own is a server's own etcd, which is asked like one outside; dir has its certificates.
+// Own returns the Store of a server's embedded etcd, whose certificates are in dir.
 func Own(dir string) *Store {
 	cert, key := pki.Pair(filepath.Join(dir, "client"))
 	authority, _ := pki.Pair(filepath.Join(dir, "server-ca"))
 	return &Store{endpoints: []string{Endpoint}, caFile: authority, certFile: cert, keyFile: key}
 }
 
-// APIServerArgs are kube-apiserver's flags for it.
+// APIServerArgs returns the kube-apiserver flags for the store.
 func (s *Store) APIServerArgs() []string {
 	args := []string{"--etcd-servers=" + strings.Join(s.endpoints, ",")}
 	for flag, file := range map[string]string{"cafile": s.caFile, "certfile": s.certFile, "keyfile": s.keyFile} {
@@ -74,8 +73,7 @@ func (s *Store) dial() (*clientv3.Client, error) {
 	return client, nil
 }
 
-// RunAlone runs an etcd of one member without TLS until ctx ends, for tests that
-// need a datastore outside of K3s.
+// RunAlone runs a single-member etcd without TLS until ctx is done, for tests that need an external datastore.
 func RunAlone(ctx context.Context, dir, clientURL string) error {
 	e, err := startAlone(dir, clientURL)
 	if err != nil {
@@ -95,7 +93,7 @@ const (
 	alonePeer = "http://127.0.0.1:0"
 )
 
-// startAlone starts an etcd of one member without TLS.
+// startAlone starts a single-member etcd without TLS.
 func startAlone(dir, clientURL string) (*embed.Etcd, error) {
 	client, err := url.Parse(clientURL)
 	if err != nil {

@@ -59,7 +59,7 @@ type Controller struct {
 	applied map[string]time.Time // modification times, by path
 }
 
-// Run applies the manifests until ctx ends.
+// Run applies the manifests until ctx is done.
 func (c *Controller) Run(ctx context.Context) error {
 	client, applier, err := c.connect("deploy@" + c.Node)
 	if err != nil {

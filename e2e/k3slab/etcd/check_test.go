@@ -17,8 +17,8 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 )
 
-// starts names, in the environment of this test's own program, a folder with which it starts an etcd, for a damaged one
-// ends the process.
+// starts is the environment variable that makes the test binary start etcd on a directory. It needs a subprocess,
+// because etcd exits on corrupt data.
 const starts = "ETCD_STARTS_WITH"
 
 func TestWhatIsDamagedIsWhatEtcdCannotStartWith(t *testing.T) {
@@ -54,7 +54,7 @@ func TestWhatIsDamagedIsWhatEtcdCannotStartWith(t *testing.T) {
 		cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 		cmd.Env = append(os.Environ(), starts+"="+dir)
 		out, err := cmd.CombinedOutput()
-		forgets := found != nil && strings.Contains(found.Error(), "its log ends") // and etcd may not notice
+		forgets := found != nil && strings.Contains(found.Error(), "its log ends") // etcd may not notice a truncated log
 		if errors.Is(found, ErrCorrupt) != (err != nil) && !forgets {
 			t.Errorf("round %d: %s: %v; etcd: %v: %s", round, what, found, err, out[max(0, len(out)-1500):])
 		}
@@ -62,7 +62,7 @@ func TestWhatIsDamagedIsWhatEtcdCannotStartWith(t *testing.T) {
 	}
 }
 
-// damage does to one of the files what power cuts and bad disks do.
+// damage corrupts one file, as a power cut or bad disk would.
 func damage(t *testing.T, random *rand.Rand, dir string) string {
 	files, err := filepath.Glob(dir + "/member/*/*")
 	require.NoError(t, err)
@@ -72,7 +72,7 @@ func damage(t *testing.T, random *rand.Rand, dir string) string {
 	path := files[random.Intn(len(files))]
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
-	at := random.Intn(min(len(text), 1<<18)+1) &^ 511 // of its room for more the database uses nothing yet
+	at := random.Intn(min(len(text), 1<<18)+1) &^ 511 // the rest is preallocated and unused
 	end := min(len(text), at+1<<(9+random.Intn(8)))
 	what := ""
 	switch random.Intn(5) {

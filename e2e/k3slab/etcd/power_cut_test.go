@@ -1,4 +1,4 @@
-// Package etcd tries the product's node/k3s/etcd, linked here, on a real etcd. The product's own module has none.
+// Package etcd tests node/k3s/etcd, symlinked here, against a real etcd, which the main module does not include.
 package etcd
 
 import (
@@ -16,11 +16,12 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/wal"
 )
 
-// rounds is how often the power goes right behind an acknowledged write.
+// rounds is the number of simulated power cuts, each right after an acknowledged write.
 const rounds = 100
 
 func TestNoAcknowledgedWriteIsLostWhenAFollowerGoesOnAlone(t *testing.T) {
-	// 64 MB take long to copy. All has to fit into one file, for etcd says in the next one what it has committed.
+	// The default 64 MB is slow to copy. All entries must fit in one segment, because etcd records the commit index
+	// when it starts the next.
 	wal.SegmentSizeBytes = 1 << 18
 	a, b := configure(t, "a"), configure(t, "b")
 	a.InitialCluster = fmt.Sprintf("a=%s,b=%s", &a.AdvertisePeerUrls[0], &b.AdvertisePeerUrls[0])
@@ -51,9 +52,9 @@ func TestNoAcknowledgedWriteIsLostWhenAFollowerGoesOnAlone(t *testing.T) {
 		key := fmt.Sprint("write-", round)
 		_, err := client.Put(t.Context(), key, "acknowledged")
 		require.NoError(t, err)
-		left := t.TempDir() // the follower's disk, had the power gone at this moment
+		left := t.TempDir() // the follower's disk after a power cut at this point
 		require.NoError(t, os.CopyFS(left, os.DirFS(follower)))
-		// As it was without the mend, a few times: that the write is lost each time is what makes the rest a proof.
+		// Control: without CommitAll the write must be lost, or the rest proves nothing.
 		if round < 5 {
 			without := t.TempDir()
 			require.NoError(t, os.CopyFS(without, os.DirFS(left)))
@@ -69,7 +70,7 @@ func TestNoAcknowledgedWriteIsLostWhenAFollowerGoesOnAlone(t *testing.T) {
 	}
 }
 
-// configure returns a member that tells its disk as late as it may what is committed.
+// configure returns a member configuration that persists its commit index as late as possible.
 func configure(t *testing.T, name string) *embed.Config {
 	c := embed.NewConfig()
 	c.Name, c.Dir, c.LogLevel = name, t.TempDir(), "fatal"
@@ -88,7 +89,7 @@ func loopback(t *testing.T) []url.URL {
 	return []url.URL{{Scheme: "http", Host: l.Addr().String()}}
 }
 
-// alone starts an etcd as `k3s server --cluster-reset` does, and returns what it has.
+// alone starts etcd as `k3s server --cluster-reset` does, and returns the written keys.
 func alone(t *testing.T, dir string) (keys []string) {
 	c := configure(t, "alone")
 	c.Dir, c.ForceNewCluster, c.ElectionMs = dir, true, 50

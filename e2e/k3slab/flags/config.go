@@ -19,8 +19,8 @@ const (
 	maxConfigSize = 1 << 20
 )
 
-// readConfig merges the configuration file and its drop-ins below the command
-// line. A file that was asked for by name must exist, the default one need not.
+// readConfig merges the configuration file and its drop-ins, with lower precedence than the command line. An explicitly
+// named file must exist; the default one need not.
 func (o *Options) readConfig(command Command, getenv func(string) string) error {
 	base := o.Get("config", getenv(o.known["config"].environment))
 	asked := base != ""
@@ -46,7 +46,7 @@ func (o *Options) readConfig(command Command, getenv func(string) string) error 
 	}
 	for name, v := range merged {
 		if _, ok := o.known[name]; !ok {
-			if command == Agent { // which turns the file into arguments as it is (k3s#6565)
+			if command == Agent { // the agent converts the file to arguments unfiltered (k3s#6565)
 				return undefined(name)
 			}
 			o.warn(fmt.Sprintf("Unknown flag --%s found in config.yaml, skipping", name))
@@ -57,7 +57,7 @@ func (o *Options) readConfig(command Command, getenv func(string) string) error 
 	return nil
 }
 
-// dropIns lists the YAML files of a folder in the order in which they apply.
+// dropIns lists a directory's YAML files in the order in which they apply.
 func dropIns(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -89,8 +89,7 @@ func readLimited(path string) ([]byte, error) {
 	return b, err
 }
 
-// mergeConfig lays one file over what the files before it said. A key with a
-// trailing + appends to the list so far, any other key replaces it.
+// mergeConfig merges one file over the earlier ones. A key with a trailing + appends; any other key replaces.
 func (o *Options) mergeConfig(into map[string][]string, b []byte) error {
 	var doc map[string]any
 	if err := yaml.Unmarshal(b, &doc); err != nil {

@@ -1,10 +1,8 @@
-// Package flags understands the command line of K3s: flags in all spellings,
-// the configuration file with its drop-in folder, and the environment.
+// Package flags parses K3s's options: command-line flags, the configuration file and its drop-ins, and the environment.
 //
-// The order of precedence is K3s' own: the command line, then the configuration
-// file (K3s rewrites it into arguments), then the environment. A repeatable flag
-// on the command line appends to the list of the file (pkg/configfilearg/parser.go,
-// Parse), although K3s's documentation says that it replaces it.
+// Precedence follows K3s: the command line, then the configuration file (which K3s rewrites into arguments), then the
+// environment. A repeatable flag on the command line appends to the file's list (pkg/configfilearg/parser.go, Parse),
+// although K3s documents it as replacing the list.
 package flags
 
 import (
@@ -22,16 +20,15 @@ type Options struct {
 	warn   func(string)
 }
 
-// UsageError is what K3s prints its help for.
+// UsageError is an error for which K3s prints its help.
 type UsageError string
 
 func (e UsageError) Error() string { return string(e) }
 
 func undefined(name string) error { return UsageError("flag provided but not defined: -" + name) }
 
-// Parse reads args, the configuration files that they or the environment name,
-// and the environment through getenv. warn receives one sentence for each flag
-// in a file of a server's that K3s does not know.
+// Parse reads args, the configuration files, and the environment through getenv. It calls warn for each unknown flag in
+// a server's configuration file.
 func (c Command) Parse(args []string, getenv func(string) string, warn func(string)) (*Options, error) {
 	o := &Options{known: c.flags(), values: map[string][]string{}, warn: warn}
 	if err := o.readArgs(args); err != nil || o.Is("help") {
@@ -121,7 +118,7 @@ func (o *Options) secret(name string) (string, error) {
 	return strings.TrimSpace(string(b)), nil
 }
 
-// readArgs ends at the first word that is no flag, as K3s does, which passes over the rest.
+// readArgs parses flags up to the first non-flag argument and ignores the rest, as K3s does.
 func (o *Options) readArgs(args []string) error {
 	for ; len(args) > 0 && strings.HasPrefix(args[0], "-"); args = args[1:] {
 		name, v, given := strings.Cut(strings.TrimLeft(args[0], "-"), "=")

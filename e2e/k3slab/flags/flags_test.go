@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/flags"
 )
 
-// noConfig keeps the machine's own /etc/rancher out of a test.
+// noConfig isolates a test from the host's /etc/rancher.
 func noConfig(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "config.yaml")

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// The flags of K3s v1.36, as `k3s server --help` and `k3s agent --help` print them (docs.k3s.io/cli), but for what each
-// is for. The stand-in obeys some of them and takes the others in silence.
+// The flags of K3s v1.36, as `k3s server --help` and `k3s agent --help` print them (docs.k3s.io/cli), without
+// descriptions. The fake K3s implements some and silently accepts the rest.
 const (
 	ofBoth = `
    --config FILE, -c FILE [$K3S_CONFIG_FILE]
@@ -159,7 +159,7 @@ const (
 	Agent  Command = "agent"
 )
 
-// printed are the lines of the command's flags in its help.
+// printed returns the flag lines of the command's help.
 func (c Command) printed() string {
 	if c == Agent {
 		return ofBoth + ofAgents[1:]
@@ -175,10 +175,10 @@ func (c Command) Help(w io.Writer) {
 // known is a flag of K3s.
 type known struct {
 	name, environment string
-	value             bool // it takes one
+	value             bool // whether it takes a value
 }
 
-// flags returns the command's, by each of their names.
+// flags returns the command's flags, keyed by every name and alias.
 func (c Command) flags() map[string]known {
 	all, lines := map[string]known{}, c.printed()+hiddenOfBoth
 	if c == Server {

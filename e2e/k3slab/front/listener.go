@@ -1,6 +1,5 @@
-// Package front lets two servers share one port, one after the other: a server's
-// supervisor must answer on 6443 while the API server that will own the port is
-// still being built.
+// Package front hands one port over from one server to another. The supervisor must serve on 6443 while the API server
+// that will own the port is still starting.
 package front
 
 import (
@@ -8,9 +7,8 @@ import (
 	"sync"
 )
 
-// Listener accepts on one socket and gives each connection to Early until
-// HandOver, and to whoever calls its own Accept from then on. Connections that
-// come between HandOver and the first Accept wait.
+// Listener passes connections to Early until HandOver, and to its own Accept afterwards. Connections that arrive
+// between HandOver and the first Accept wait.
 type Listener struct {
 	net.Listener
 	early *earlyListener
@@ -36,11 +34,10 @@ func New(l net.Listener) *Listener {
 	return f
 }
 
-// Early is the listener of the server that goes first. Closing it leaves the
-// socket open.
+// Early returns the first server's listener. Closing it leaves the socket open.
 func (f *Listener) Early() net.Listener { return f.early }
 
-// HandOver ends the first server's turn. It keeps the connections it has.
+// HandOver sends new connections to the second server. The first keeps its existing ones.
 func (f *Listener) HandOver() {
 	f.mu.Lock()
 	defer f.mu.Unlock()

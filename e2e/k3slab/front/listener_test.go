@@ -19,7 +19,7 @@ func listen(t *testing.T) *front.Listener {
 	return f
 }
 
-// greet accepts one connection and writes who answered.
+// greet accepts one connection and writes name to it.
 func greet(t *testing.T, l net.Listener, name string) {
 	t.Helper()
 	conn, err := l.Accept()
@@ -51,7 +51,7 @@ func TestThePortChangesHandsOnce(t *testing.T) {
 	require.Equal(t, "early", answer(t, first))
 
 	f.HandOver()
-	waiting := dial(t, f) // nobody accepts yet: the connection must wait, not fail
+	waiting := dial(t, f) // before Accept, the connection must wait, not fail
 	require.NoError(t, f.Early().Close())
 	greet(t, f, "late")
 	require.Equal(t, "late", answer(t, waiting))

@@ -1,5 +1,4 @@
-// Package host is what a server and an agent both need to know of the machine
-// that they run on: its name, addresses and folders.
+// Package host describes the machine that a server or agent runs on: its name, addresses and directories.
 package host
 
 import (
@@ -15,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/flags"
 )
 
-// Host describes the machine as the command line and the kernel tell it.
+// Host describes the machine, from the command line and the kernel.
 type Host struct {
 	Name        string
 	IPs         []string // the first is the one that datastore and API advertise
@@ -55,10 +54,10 @@ func Describe(options *flags.Options) (Host, error) {
 	return h, nil
 }
 
-// IP is the address that this node is known by.
+// IP returns the node's primary address.
 func (h Host) IP() string { return h.IPs[0] }
 
-// Pause waits for d and returns ctx's error if that ends first.
+// Pause waits for d, or returns ctx's error if ctx is done first.
 func Pause(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

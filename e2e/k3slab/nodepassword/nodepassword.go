@@ -1,10 +1,8 @@
-// Package nodepassword keeps one node from taking another's name: the first node
-// of a name leaves the hash of a password with the cluster, and whoever uses
-// that name later must know the password.
+// Package nodepassword prevents one node from taking another's name. The first node to use a name stores a password
+// hash in the cluster, and later users of the name must know the password.
 //
-// The agent keeps its password in /etc/rancher/node/password, outside its data
-// directory, as K3s does; a node that loses it stays locked out until its Node
-// object is deleted.
+// As in K3s, the agent keeps its password in /etc/rancher/node/password, outside its data directory. A node that loses
+// it is locked out until its Node object is deleted.
 package nodepassword
 
 import (
@@ -29,7 +27,7 @@ var (
 	// ErrRejected means that the name belongs to a node with another password.
 	ErrRejected = errors.New("Node password rejected, duplicate hostname or contents of '" + Path + //nolint:staticcheck // K3s' own words, capital included
 		"' may not match server node-passwd entry, try enabling a unique node name with the --with-node-id flag")
-	// ErrUnknown is what a Store returns for a node that it holds nothing of.
+	// ErrUnknown is returned by a Store that has no hash for the node.
 	ErrUnknown = errors.New("no password recorded")
 )
 
@@ -62,7 +60,7 @@ func Check(ctx context.Context, store Store, node, password string) error {
 	return nil
 }
 
-// Ensure reads a node's own password, or draws and writes one.
+// Ensure reads the node's password, or generates and writes one.
 func Ensure(path string) (string, error) {
 	b, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -1,6 +1,5 @@
-// Package pki makes the certificates of a cluster in K3s' layout: a handful of
-// self-signed authorities, shared by all servers, and leaves that each server
-// issues for itself at every start.
+// Package pki creates a cluster's certificates in K3s's layout: self-signed CAs shared by all servers, and leaf
+// certificates that each server reissues on every start.
 package pki
 
 import (
@@ -22,21 +21,18 @@ import (
 const (
 	authorityYears = 10
 	leafYears      = 1
-	// clockSkew is how far in the past a certificate begins, for peers whose
-	// clock is behind.
+	// clockSkew is how far certificates are backdated, for peers whose clock is behind.
 	clockSkew = time.Hour
 )
 
-// Authority can sign. PEM is the certificate as it lies on disk: its bytes are
-// what a join token's hash is of.
+// Authority is a CA. PEM holds the exact bytes of its certificate file, which a join token's hash covers.
 type Authority struct {
 	Certificate *x509.Certificate
 	PEM         []byte
 	key         crypto.Signer
 }
 
-// Leaf describes a certificate to issue. SANs may hold addresses and names, with
-// empty and repeated ones left out.
+// Leaf describes a certificate to issue. SANs holds addresses and names; empty and duplicate entries are ignored.
 type Leaf struct {
 	CommonName    string
 	Organizations []string
@@ -47,7 +43,7 @@ type Leaf struct {
 // Pair names the two files of a certificate: base.crt and base.key.
 func Pair(base string) (certFile, keyFile string) { return base + ".crt", base + ".key" }
 
-// CreateAuthority writes a new authority to base.crt and base.key.
+// CreateAuthority writes a new CA to base.crt and base.key.
 func CreateAuthority(base, commonName string) error {
 	key, err := NewKey()
 	if err != nil {
@@ -60,7 +56,7 @@ func CreateAuthority(base, commonName string) error {
 	now := time.Now()
 	template := &x509.Certificate{
 		SerialNumber: serial,
-		// The time makes two clusters' authorities distinguishable, as in K3s.
+		// The timestamp distinguishes the CAs of different clusters, as in K3s.
 		Subject:               pkix.Name{CommonName: fmt.Sprintf("%s@%d", commonName, now.Unix())},
 		NotBefore:             now.Add(-clockSkew),
 		NotAfter:              now.AddDate(authorityYears, 0, 0),
@@ -140,7 +136,7 @@ func (a *Authority) Sign(public any, leaf Leaf) ([]byte, error) {
 	return append(encodeCertificate(der), a.PEM...), nil
 }
 
-// Issue writes a certificate with a key of its own to base.crt and base.key.
+// Issue writes a new certificate and key to base.crt and base.key.
 func (a *Authority) Issue(base string, leaf Leaf) error {
 	key, err := NewKey()
 	if err != nil {
@@ -182,7 +178,7 @@ func writePair(base string, chain []byte, key *ecdsa.PrivateKey) error {
 	return WriteFile(certFile, chain, 0o644)
 }
 
-// NewKey draws a P-256 key.
+// NewKey generates a P-256 key.
 func NewKey() (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

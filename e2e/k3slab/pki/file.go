@@ -9,9 +9,8 @@ import (
 	"path/filepath"
 )
 
-// WriteFile writes beside and renames, so that a reader sees the old content or
-// the new and a killed process leaves no half file. It does not fsync: neither
-// does K3s, and two dozen of these stand between a start and its API.
+// WriteFile writes a temporary file and renames it, so that readers never see a partial file, even if the process is
+// killed. Like K3s it does not fsync, and two dozen such writes precede the API's start.
 func WriteFile(path string, b []byte, mode os.FileMode) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
@@ -20,7 +19,7 @@ func WriteFile(path string, b []byte, mode os.FileMode) error {
 	if err := os.WriteFile(beside, b, mode); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	// WriteFile's mode is cut by the umask and ignored for a file left over.
+	// os.WriteFile applies the umask, and keeps the mode of a leftover file.
 	if err := os.Chmod(beside, mode); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}

@@ -15,12 +15,12 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// archive is empty in the sources; `build` puts the real one in its place.
+// archive is empty in the sources; `build` supplies it.
 //
 //go:embed runtime.tar.zst
 var archive []byte
 
-// unpack writes the programs to data/HASH/bin, once, where K3s has its own, and returns that folder.
+// unpack extracts the binaries once to data/HASH/bin, as K3s does, and returns that directory.
 func (n Node) unpack() (string, error) {
 	if len(archive) == 0 {
 		return "", errors.New(

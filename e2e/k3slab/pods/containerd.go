@@ -21,12 +21,12 @@ const (
 	containerdDir    = "/run/k3s/containerd"
 	containerdSocket = containerdDir + "/containerd.sock"
 	snapshotter      = "overlayfs"
-	// startTimeout is for containerd to answer; an emulated machine needs 20 s.
+	// startTimeout bounds containerd's start, which takes 20 s under emulation.
 	startTimeout = 2 * time.Minute
 	answerPoll   = 100 * time.Millisecond
 )
 
-// containerd is the process, which ends with this one; its containers do not.
+// containerd is a child process that dies with this one. Its containers keep running.
 type containerd struct{ ended chan error }
 
 func (n Node) startContainerd(bin string) (*containerd, error) {
@@ -46,7 +46,7 @@ func (n Node) startContainerd(bin string) (*containerd, error) {
 	c := &containerd{ended: make(chan error, 1)}
 	started := make(chan error, 1)
 	go func() {
-		// The kernel takes the end of this thread for that of containerd's parent.
+		// The kernel sends Pdeathsig when the thread that started the child exits.
 		runtime.LockOSThread()
 		err := cmd.Start()
 		started <- err
@@ -70,14 +70,14 @@ func (c *containerd) wait(ctx context.Context) error {
 	}
 }
 
-// connect waits until containerd answers.
+// connect waits until containerd responds.
 func connect(ctx context.Context) (*client.Client, error) {
 	begun := time.Now()
 	c, err := client.New(containerdSocket, client.WithTimeout(startTimeout), client.WithDefaultNamespace("k8s.io"))
 	if err != nil {
 		return nil, fmt.Errorf("wait for containerd: %w", err)
 	}
-	for { // the previous process's socket may still be there, and refuse
+	for { // a stale socket may refuse connections
 		if _, err = c.Version(ctx); err == nil {
 			slog.Info("containerd is now running", "after", time.Since(begun))
 			return c, nil
@@ -127,7 +127,7 @@ disabled_plugins = [
 	return os.WriteFile(n.path("etc", "containerd", "config.toml"), []byte(text+n.Registries), 0o600)
 }
 
-// mayLowerOOMScore tells whether the process has CAP_SYS_RESOURCE, without which runc cannot give a container a lower
+// mayLowerOOMScore reports whether the process has CAP_SYS_RESOURCE, without which runc cannot give a container a lower
 // score than its own.
 func mayLowerOOMScore() bool {
 	const path = "/proc/self/oom_score_adj"

@@ -24,12 +24,12 @@ import (
 
 const (
 	flannelRetry = 500 * time.Millisecond
-	// rulesEvery is how often flannel looks whether its rules of the firewall are still there, in seconds.
+	// rulesEvery is flannel's iptables resync interval, in seconds.
 	rulesEvery = 60
 )
 
-// runNetwork joins the node's pods to those of the others with flannel, and tells containerd how to connect them once
-// the node has its subnet: only then does the kubelet report the node Ready.
+// runNetwork runs flannel, and writes the CNI configuration once the node has a subnet. Only then does the kubelet
+// report the node Ready.
 func (n Node) runNetwork(ctx context.Context) error {
 	manager, err := n.subnets(ctx)
 	if err != nil {
@@ -78,7 +78,7 @@ func (n Node) runNetwork(ctx context.Context) error {
 	return endOf(ctx, errors.New("flannel exited"))
 }
 
-// subnets returns flannel's view of who has which subnet: annotations of the Nodes.
+// subnets returns flannel's subnet manager, which uses Node annotations.
 func (n Node) subnets(ctx context.Context) (subnet.Manager, error) {
 	config := n.path("etc", "flannel", "net-conf.json")
 	if err := os.MkdirAll(filepath.Dir(config), 0o755); err != nil {
@@ -91,13 +91,13 @@ func (n Node) subnets(ctx context.Context) (subnet.Manager, error) {
 	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0); err != nil {
 		return nil, err
 	}
-	if err := os.Setenv("NODE_NAME", n.Name); err != nil { // flannel asks for it
+	if err := os.Setenv("NODE_NAME", n.Name); err != nil { // flannel requires it
 		return nil, err
 	}
 	return kube.NewSubnetManager(ctx, "", n.Controller, "flannel.alpha.coreos.com", config, false)
 }
 
-// device is the interface that pods of other nodes are reached through.
+// device returns the interface for traffic to other nodes' pods.
 func (n Node) device() (*backend.ExternalInterface, error) {
 	family, err := ipmatch.GetIPFamily(true, false)
 	if err != nil {
@@ -126,7 +126,7 @@ func joinNetwork(
 	}
 }
 
-// writeCNI says what flannel's own CNI plugin would tell the bridge plugin.
+// writeCNI writes the configuration that flannel's CNI plugin would pass to the bridge plugin.
 func (n Node) writeCNI(subnet string, mtu int) error {
 	type object = map[string]any
 	text, err := json.MarshalIndent(object{

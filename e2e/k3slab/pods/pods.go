@@ -1,5 +1,5 @@
-// Package pods runs a node's real pods: containerd and runc, the kubelet, flannel and kube-proxy, in K3s's folders and
-// with its settings. The programs that are no libraries come in an archive that `build` makes and the binary embeds.
+// Package pods runs real pods with containerd, runc, the kubelet, flannel and kube-proxy, using K3s's directories and
+// settings. Components that are not libraries come from an embedded archive made by `build`.
 package pods
 
 import (
@@ -10,33 +10,32 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// PauseImage holds every pod's namespaces. It comes in the archive, as nothing can be pulled.
+// PauseImage is the pod sandbox image. It is embedded, because nothing can be pulled.
 const PauseImage = "muster.test/pod:1"
 
-// Node is what the programs have to know of the node and its cluster.
+// Node holds the node and cluster settings that the components need.
 type Node struct {
 	Name    string
 	IPs     []string
 	DataDir string // K3s's, e.g. /var/lib/rancher/k3s
-	// Interface is --flannel-iface; "" takes that of the first of IPs.
+	// Interface is --flannel-iface; "" selects the interface of IPs[0].
 	Interface   string
 	ClusterCIDR string
 	ClusterDNS  string
 	Labels      map[string]string
 	Taints      []corev1.Taint
 
-	// ClientCA is the file with the authority of those who may speak to the kubelet, ServingCert and ServingKey what
-	// it answers with.
+	// ClientCA is the CA file for the kubelet's clients. ServingCert and ServingKey are its serving certificate.
 	ClientCA, ServingCert, ServingKey string
 	// Kubeconfigs of the kubelet, of kube-proxy, and of flannel, which writes to Nodes.
 	Kubelet, Proxy, Controller string
-	// KubeletArgs are the user's, with or without dashes, and win.
+	// KubeletArgs are the user's flags, with or without dashes. They take precedence.
 	KubeletArgs []string
 	// Registries is the registry section of containerd's config.toml.
 	Registries string
 }
 
-// Run runs pods until ctx ends or one of the programs does, which ends K3s, too. The pods themselves go on.
+// Run runs pods until ctx is done or a component exits, which stops K3s too. The pods keep running.
 func (n Node) Run(ctx context.Context) error {
 	bin, err := n.unpack()
 	if err != nil {
@@ -64,7 +63,7 @@ func (n Node) path(parts ...string) string {
 	return filepath.Join(append([]string{n.DataDir, "agent"}, parts...)...)
 }
 
-// endOf hides an error that is nothing but the end of ctx.
+// endOf returns err, or nil if ctx is done.
 func endOf(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil

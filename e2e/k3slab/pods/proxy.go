@@ -8,7 +8,7 @@ import (
 	proxy "k8s.io/kubernetes/cmd/kube-proxy/app"
 )
 
-// runProxy runs kube-proxy, with K3s's flags. It knows no end: its goroutine ends with the process.
+// runProxy runs kube-proxy with K3s's flags. It cannot be stopped, so its goroutine lasts until the process exits.
 func (n Node) runProxy(ctx context.Context) error {
 	command := proxy.NewProxyCommand()
 	command.SilenceUsage = true

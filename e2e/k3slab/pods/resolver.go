@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// resolvConf returns the file with the name servers that pods ask, as K3s picks it: the machine's own if a pod can
-// reach what it names, which it cannot on the machine's loopback; else one that names a public server.
+// resolvConf selects the pods' resolv.conf as K3s does: the host's if pods can reach its DNS servers (so not on
+// loopback), otherwise one with a public server.
 func (n Node) resolvConf() (string, error) {
 	for _, path := range []string{"/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"} {
 		text, err := os.ReadFile(path)

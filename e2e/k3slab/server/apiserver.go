@@ -25,9 +25,8 @@ func init() {
 	logsapi.ReapplyHandling = logsapi.ReapplyHandlingIgnoreUnchanged
 }
 
-// runAPIServer runs kube-apiserver on the listener, with the supervisor's paths in
-// front of its authentication. Upstream's cobra command is of no use here: it
-// installs signal handlers, and the second command to do so panics.
+// runAPIServer runs kube-apiserver on the listener, serving the supervisor's paths ahead of its authentication. It
+// avoids upstream's cobra command, which installs signal handlers: a second command doing so panics.
 func (s *server) runAPIServer(ctx context.Context, listener *front.Listener, early *earlyServer) error {
 	run := options.NewServerRunOptions()
 	if err := parseInto(run.Flags(), s.apiServerArgs(), s.options.List("kube-apiserver-arg")); err != nil {
@@ -50,9 +49,8 @@ func (s *server) runAPIServer(ctx context.Context, listener *front.Listener, ear
 	if errs := completed.Validate(); len(errs) > 0 {
 		return fmt.Errorf("kube-apiserver: %w", utilerrors.NewAggregate(errs))
 	}
-	// New connections wait from here, about two seconds. Building the server
-	// already makes loopback connections, which would fail on the certificate of
-	// the early server.
+	// From here new connections wait, for about two seconds. Building the server makes loopback connections, which
+	// would reject the early server's certificate.
 	listener.HandOver()
 	config, err := app.NewConfig(completed)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 
 const joinRetry = 2 * time.Second
 
-// loadBootstrapData returns the data that the disk is reconciled with, or nil where K3s has none or does not look. It
+// loadBootstrapData returns the data to reconcile the disk with, or nil where K3s has none or does not check. It
 // follows Bootstrap in K3s's pkg/cluster/bootstrap.go.
 func (s *server) loadBootstrapData(ctx context.Context, tok token.Token) (bootstrap.Data, error) {
 	url := s.options.Get("server", "")
@@ -40,8 +40,8 @@ func (s *server) loadBootstrapData(ctx context.Context, tok token.Token) (bootst
 	}
 }
 
-// loadAsMember asks the server at url once, then reads the member's own data: after a power cut the servers name one
-// another and none is up.
+// loadAsMember tries the server at url once, then reads the member's own data: after a power cut the servers point at
+// each other and none is up.
 func (s *server) loadAsMember(ctx context.Context, url string, tok token.Token) (bootstrap.Data, error) {
 	if url != "" {
 		data, err := s.fetchBootstrapData(ctx, url, tok)
@@ -66,7 +66,7 @@ func (s *server) fetchBootstrapData(ctx context.Context, url string, tok token.T
 	return client.Bootstrap(ctx)
 }
 
-// retry calls load until it succeeds, fails with the error final, or ctx ends.
+// retry calls load until it succeeds, fails with the error final, or ctx is done.
 func retry(ctx context.Context, message string, final error, load func() (bootstrap.Data, error)) (bootstrap.Data, error) {
 	for {
 		data, err := load()

@@ -37,8 +37,8 @@ const (
 	uninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
 )
 
-// runCloudController initializes Nodes as K3s's cloud controller manager does. Where there may be other servers it
-// needs a lease, and losing the lease ends the process.
+// runCloudController initializes Nodes as K3s's cloud controller manager does. If there can be other servers it needs a
+// lease, and the process exits if it loses the lease.
 func (s *server) runCloudController(ctx context.Context) error {
 	config, err := s.clientConfig(cloudControllerFiles)
 	if err != nil {
@@ -118,12 +118,12 @@ func initializeNodes(ctx context.Context, nodes typedcorev1.NodeInterface) {
 	}
 }
 
-// initializeNode makes addresses, labels and provider ID of what the node's agent
-// has annotated, and then lifts the taint that keeps pods away until that is done.
+// initializeNode sets addresses, labels and provider ID from the agent's annotations, then removes the uninitialized
+// taint.
 func initializeNode(ctx context.Context, nodes typedcorev1.NodeInterface, node *corev1.Node) error {
 	addresses := nodeAddresses(node)
 	if addresses == nil {
-		return nil // its agent has not spoken yet
+		return nil // not annotated yet
 	}
 	if !slices.Equal(addresses, node.Status.Addresses) {
 		if err := patchNode(
@@ -173,7 +173,7 @@ func nodeAddresses(node *corev1.Node) []corev1.NodeAddress {
 	return append(addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: node.Name})
 }
 
-// nodePatch returns nil when the node is as it should be.
+// nodePatch returns the patch that initializes the node, or nil if none is needed.
 func nodePatch(node *corev1.Node) map[string]any {
 	want := map[string]string{"node.kubernetes.io/instance-type": "k3s"}
 	if node.Annotations[etcdNameAnnotation] != "" {
@@ -192,7 +192,7 @@ func nodePatch(node *corev1.Node) map[string]any {
 	if len(missing) == 0 && !fresh {
 		return nil
 	}
-	// The version makes sure that no taint set since is lost.
+	// The resourceVersion prevents overwriting a concurrently added taint.
 	patch := map[string]any{"metadata": map[string]any{"labels": missing, "resourceVersion": node.ResourceVersion}}
 	if fresh {
 		patch["spec"] = map[string]any{"taints": taints, "providerID": "k3s://" + node.Name}

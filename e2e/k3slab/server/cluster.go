@@ -33,7 +33,7 @@ func (s *server) Members(ctx context.Context) ([]supervisor.Member, error) {
 
 // APIServers implements supervisor.Cluster.
 func (s *server) APIServers(ctx context.Context) ([]string, error) {
-	// The API server keeps this one slice of this name up to date by itself.
+	// The API server maintains this EndpointSlice itself.
 	slice, err := s.api.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, "kubernetes",
 		metav1.GetOptions{})
 	if err != nil {
@@ -55,7 +55,7 @@ func (s *server) APIServers(ctx context.Context) ([]string, error) {
 // NodePasswords implements supervisor.Cluster.
 func (s *server) NodePasswords() nodepassword.Store { return secretStore{s.api} }
 
-// secretStore keeps hashes in the secrets that K3s keeps them in.
+// secretStore keeps hashes in the same Secrets as K3s.
 type secretStore struct{ api kubernetes.Interface }
 
 const nodePasswordSuffix = ".node-password.k3s"

@@ -23,7 +23,7 @@ func (s *server) runControllerManager(ctx context.Context) error {
 		"--cluster-cidr="+s.clusterCIDR,
 		"--cluster-signing-cert-file="+tls("client-ca.crt"),
 		"--cluster-signing-key-file="+tls("client-ca.key"),
-		// Without those that need a cloud.
+		// Disable the controllers that need a cloud provider.
 		"--controllers=*,tokencleaner,-service,-route,-cloud-node-lifecycle",
 		"--root-ca-file="+tls("server-ca.crt"),
 		"--service-account-private-key-file="+tls("service.key"),
@@ -56,8 +56,8 @@ func (s *server) runScheduler(ctx context.Context) error {
 	return scheduler.Run(ctx, config, built)
 }
 
-// componentArgs has the components compete only where there may be others, as K3s
-// does: one that cannot renew its lease in time ends the process.
+// componentArgs enables leader election only if there can be other servers, as K3s does. A component that fails to
+// renew its lease exits the process.
 func (s *server) componentArgs(kubeconfig, port string) []string {
 	return []string{
 		"--kubeconfig=" + kubeconfig,

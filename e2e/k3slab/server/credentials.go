@@ -19,11 +19,11 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/token"
 )
 
-// credentials are the tokens and authorities of a cluster, below <data>/server.
+// credentials are a cluster's tokens and CAs, stored in <data>/server.
 type credentials struct {
 	dir string
-	// join speaks to the server of --server; nil without one, and for a member
-	// that came back while nobody else was there.
+	// join is the client for --server. It is nil without that flag, or if the server was unreachable when this member
+	// restarted.
 	join *supervisor.Client
 	// own is this server's full token.
 	own           token.Token
@@ -114,7 +114,7 @@ func (s *server) serverToken() (token.Token, error) {
 }
 
 // generateMissing creates the bootstrap files that do not exist, and updates cred/passwd with the configured tokens
-// (K3s's pkg/daemons/control/deps/deps.go, GenServerDeps). An empty file counts as existing.
+// (K3s's pkg/daemons/control/deps/deps.go, GenServerDeps). An empty file is not regenerated.
 func (s *server) generateMissing(password string) error {
 	c := &s.credentials
 	if !exists(c.tls("service.key")) {
@@ -161,8 +161,8 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// writeTokens leaves token, node-token and agent-token as K3s does: the latter
-// two are links unless the agents have a token of their own.
+// writeTokens writes token, node-token and agent-token as K3s does. node-token is a symlink, and so is agent-token
+// unless agents have their own token.
 func (s *server) writeTokens() error {
 	c := &s.credentials
 	agent := token.Token{CAHash: c.own.CAHash, User: token.Node, Password: c.agentPassword}

@@ -79,7 +79,7 @@ func TestARestartKeepsTheIdentity(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, drawn, read(t, dir, "server/token"))
 	}
-	// Another server that is down does not keep this one from coming back, with its data.
+	// A member with data restarts even if its --server is down.
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "server/db/etcd/member/wal"), 0o700))
 	_, err = prepare(t, dir, "--token="+drawn, "--server=https://127.0.0.1:1")
 	require.NoError(t, err)

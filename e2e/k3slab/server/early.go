@@ -14,9 +14,8 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/supervisor"
 )
 
-// earlyServer answers the supervisor's requests, and 503 to all others, until the
-// API server is there: a joining server needs this one's members before either
-// has an API.
+// earlyServer serves the supervisor's paths, and 503 for all others, until the API server is up. A joining server needs
+// the member list before either has an API.
 type earlyServer struct {
 	http *http.Server
 	done sync.WaitGroup
@@ -65,9 +64,9 @@ func (s *server) serveEarly(listener *front.Listener) (*earlyServer, error) {
 	return e, nil
 }
 
-// close ends the early server's turn for good, its open connections included.
+// close stops the early server and closes its connections.
 func (e *earlyServer) close() {
-	// The error is that of a listener that is closed elsewhere.
+	// Close fails only if the listener was closed elsewhere.
 	_ = e.http.Close()
 	e.done.Wait()
 }

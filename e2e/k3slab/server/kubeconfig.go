@@ -88,13 +88,13 @@ func (s *server) writeAdminKubeconfig() error {
 	return pki.WriteFile(s.options.Get("write-kubeconfig", "/etc/rancher/k3s/k3s.yaml"), b, fs.FileMode(mode))
 }
 
-// Places in the range of services that are always taken.
+// Reserved offsets in the service CIDR.
 const (
 	kubernetesService = 1
 	dnsService        = 10
 )
 
-// serviceIP is the nth address of the range of services.
+// serviceIP returns the nth address of the service CIDR.
 func serviceIP(cidr string, n int) (string, error) {
 	prefix, err := netip.ParsePrefix(cidr)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 
 // holdSupervisorLeases competes for the leases of K3s's own controllers: "k3s" (runControllers in pkg/server/server.go)
 // and, with embedded etcd, "k3s-etcd" (Register in pkg/etcd/etcd.go). The fake runs no controllers under them. They
-// matter because losing one ends K3s.
+// matter because K3s exits when it loses one.
 func (s *server) holdSupervisorLeases(ctx context.Context, group *errgroup.Group) {
 	if !s.elects() {
 		return
@@ -27,7 +27,7 @@ func (s *server) holdSupervisorLeases(ctx context.Context, group *errgroup.Group
 	}
 }
 
-// holdSupervisorLease follows RunOrDie in github.com/rancher/wrangler/pkg/leader. It returns nil when ctx ends.
+// holdSupervisorLease follows RunOrDie in github.com/rancher/wrangler/pkg/leader. It returns nil when ctx is done.
 func (s *server) holdSupervisorLease(ctx context.Context, name string) error {
 	hostname, err := os.Hostname()
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 
 const (
 	reconcileEvery = time.Second
-	// passwordGrace is how long a node password may stand without a Node: the
-	// password is recorded before the kubelet registers.
+	// passwordGrace is how long a node password may exist without a Node, since it is recorded before the kubelet
+	// registers.
 	passwordGrace = 30 * time.Second
 
 	etcdNameAnnotation = "etcd.k3s.cattle.io/node-name"
@@ -76,9 +76,8 @@ func (s *server) labelControlPlane(ctx context.Context) error {
 	return err
 }
 
-// forgetPasswords frees the names of deleted nodes. It looks at the level, not at
-// the deletion: that may fall between two runs of this server, and the name would
-// be taken for ever.
+// forgetPasswords frees the names of deleted nodes. It is level-triggered, because a deletion while this server is down
+// would otherwise block the name forever.
 func (s *server) forgetPasswords(ctx context.Context, present map[string]bool) error {
 	secrets := s.api.CoreV1().Secrets(metav1.NamespaceSystem)
 	list, err := secrets.List(ctx, metav1.ListOptions{ResourceVersion: "0"})

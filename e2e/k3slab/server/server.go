@@ -1,6 +1,5 @@
-// Package server is `k3s server`: supervisor, datastore, the real
-// kube-apiserver, controller-manager and scheduler in one process, the small
-// controllers that K3s has in its cloud provider, and the server's own node.
+// Package server implements `k3s server` in one process: the supervisor, the datastore, the real kube-apiserver,
+// controller-manager and scheduler, K3s's small cloud provider controllers, and the server's own node.
 package server
 
 import (
@@ -31,12 +30,12 @@ import (
 )
 
 const (
-	// readyPoll is how often the own API is asked whether it is up.
+	// readyPoll is the interval for polling the local API's readiness.
 	readyPoll = 100 * time.Millisecond
-	// minorVariable has the datastore be that of another minor version of Kubernetes.
+	// minorVariable overrides the Kubernetes minor version used for the datastore.
 	minorVariable = "K3SLAB_MINOR"
-	// stopGrace is how long the API server may finish requests before its etcd is
-	// closed. Left alone it would wait a minute for its watchers.
+	// stopGrace is how long the API server may finish requests before etcd is closed. By default it would wait a minute
+	// for watches.
 	stopGrace = time.Second
 )
 
@@ -58,7 +57,7 @@ type server struct {
 	ready       atomic.Bool
 }
 
-// Run is `k3s server`. It returns nil when ctx ends or after --cluster-reset.
+// Run implements `k3s server`. It returns nil when ctx is done or after --cluster-reset.
 func Run(ctx context.Context, options *flags.Options) error {
 	s, err := newServer(options)
 	if err != nil {
@@ -109,7 +108,7 @@ func Run(ctx context.Context, options *flags.Options) error {
 	return s.runAll(ctx, listener, early, etcd)
 }
 
-// runAll runs what needs the datastore; running is nil for an external one.
+// runAll runs the components that need the datastore. running is nil for an external datastore.
 func (s *server) runAll(ctx context.Context, listener *front.Listener, early *earlyServer, running runningDatastore) error {
 	group, ctx := errgroup.WithContext(ctx)
 	if running != nil {
@@ -120,8 +119,7 @@ func (s *server) runAll(ctx context.Context, listener *front.Listener, early *ea
 	return shutdown.Request(waitBriefly(ctx, group))
 }
 
-// waitBriefly waits for the group, but no longer than stopGrace once its context
-// has ended: what is then left over ends with the process.
+// waitBriefly waits for the group, but at most stopGrace after ctx is done. Remaining goroutines die with the process.
 func waitBriefly(ctx context.Context, group *errgroup.Group) error {
 	ended := make(chan error, 1)
 	go func() { ended <- group.Wait() }()
@@ -135,7 +133,7 @@ func waitBriefly(ctx context.Context, group *errgroup.Group) error {
 		return err
 	case <-time.After(stopGrace):
 	}
-	// The group's first error, or that of a context that somebody else ended.
+	// The group's first error, or the cause of the parent's cancellation.
 	return context.Cause(ctx)
 }
 
@@ -170,7 +168,7 @@ func (s *server) listen() (*front.Listener, error) {
 	return front.New(l), nil
 }
 
-// runAboveAPI starts what needs the API once that answers.
+// runAboveAPI waits for the API, then starts the components that need it.
 func (s *server) runAboveAPI(ctx context.Context, group *errgroup.Group) error {
 	if err := s.waitForAPI(ctx); err != nil {
 		return endOf(ctx, err)
@@ -198,9 +196,8 @@ func (s *server) runAboveAPI(ctx context.Context, group *errgroup.Group) error {
 	return nil
 }
 
-// runUpstream runs a component that ends the whole process with os.Exit when its
-// context ends, before etcd could be closed. So its context never does: these two
-// goroutines end with the process.
+// runUpstream runs a component that calls os.Exit when its context is cancelled, which would skip closing etcd. The
+// context is therefore never cancelled, and the goroutine lasts until the process exits.
 func (s *server) runUpstream(ctx context.Context, name string, group *errgroup.Group, run func(context.Context) error) {
 	err := run(context.WithoutCancel(ctx))
 	if ctx.Err() != nil {
@@ -238,7 +235,7 @@ func (s *server) runNode(ctx context.Context) error {
 	return node.Run(ctx)
 }
 
-// endOf hides an error that is nothing but the end of ctx.
+// endOf returns err, or nil if ctx is done.
 func endOf(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil

@@ -20,7 +20,7 @@ import (
 
 const requestTimeout = 20 * time.Second
 
-// Client speaks to a server's supervisor under a token.
+// Client is a token-authenticated client of a server's supervisor.
 type Client struct {
 	url   string
 	token token.Token
@@ -28,13 +28,12 @@ type Client struct {
 	http  *http.Client
 }
 
-// Dial fetches the CA bundle of the server at url and holds it against the
-// token's hash, if the token has one. The error wraps ErrRejected when the server
-// is not the one that the token is for.
+// Dial fetches the CA bundle of the server at url and verifies it against the token's hash, if any. The error wraps
+// ErrRejected if the token is for another cluster.
 func Dial(ctx context.Context, url string, t token.Token) (*Client, error) {
 	url = strings.TrimSuffix(url, "/")
-	// Not verified: the bundle is checked against the token's hash, and a bare
-	// password trusts the first answer, as K3s does.
+	// No TLS verification: the bundle is checked against the token's hash. A bare password trusts on first use, as in
+	// K3s.
 	blind := newHTTPClient(&tls.Config{InsecureSkipVerify: true}) //nolint:gosec // see above
 	ca, err := fetch(ctx, blind, http.MethodGet, url+pathCACerts, nil, nil)
 	if err != nil {
@@ -51,10 +50,10 @@ func Dial(ctx context.Context, url string, t token.Token) (*Client, error) {
 	return &Client{url: url, token: t, ca: ca, http: newHTTPClient(&tls.Config{RootCAs: roots})}, nil
 }
 
-// CA is the bundle that the server's certificate was verified with.
+// CA returns the bundle used to verify the server's certificate.
 func (c *Client) CA() []byte { return c.ca }
 
-// Config fetches the cluster's configuration, which also proves the token.
+// Config fetches the cluster's configuration, which also validates the token.
 func (c *Client) Config(ctx context.Context) (Config, error) {
 	var config Config
 	err := c.getJSON(ctx, pathConfig, &config)
@@ -83,20 +82,19 @@ func (c *Client) Bootstrap(ctx context.Context) (bootstrap.Data, error) {
 	return data, err
 }
 
-// Node is what a node proves and says of itself when it asks for certificates.
+// Node is the identity that a node presents in certificate requests.
 type Node struct {
 	Name     string
 	Password string
 	IPs      []string
 }
 
-// ClientCA fetches the authority of those who may speak to a kubelet.
+// ClientCA fetches the CA for the kubelet's clients.
 func (c *Client) ClientCA(ctx context.Context) ([]byte, error) {
 	return c.do(ctx, http.MethodGet, pathClientCA, nil, nil)
 }
 
-// Certificate asks for one of the certificates that a node has and writes it, with a new
-// key, to base.crt and base.key.
+// Certificate requests a node certificate of the given kind and writes it, with a new key, to base.crt and base.key.
 func (c *Client) Certificate(ctx context.Context, kind, base string, node Node) error {
 	key, err := pki.NewKey()
 	if err != nil {
@@ -164,8 +162,7 @@ func (e *statusError) Error() string {
 
 func newHTTPClient(config *tls.Config) *http.Client {
 	config.MinVersion = tls.VersionTLS12
-	// Connections are not kept: through an agent's balancer a kept one would
-	// stick to a server that has gone.
+	// Disable keep-alives: through an agent's balancer, a reused connection would stay pinned to a dead server.
 	return &http.Client{
 		Timeout: requestTimeout, Transport: &http.Transport{TLSClientConfig: config, DisableKeepAlives: true},
 	}

@@ -1,10 +1,8 @@
-// Package supervisor is both ends of the protocol that K3s servers and agents
-// speak beside the Kubernetes API, on the same port: fetching the cluster's CA,
-// a joining server's bootstrap data, the datastore's members, and certificates
-// for a node's kubelet.
+// Package supervisor implements both sides of the protocol that K3s serves on the Kubernetes API's port. It provides
+// the cluster's CA, bootstrap data, the datastore's members and kubelet certificates.
 //
-// Paths and messages are written from knowledge of K3s, not compared with it: no
-// test should assert on a message that only this package defines.
+// Paths and messages were not verified against K3s, so tests must not assert on a message that only this package
+// defines.
 package supervisor
 
 import (
@@ -31,8 +29,8 @@ const (
 	maxBody = 4 << 20
 )
 
-// Certificates that a node asks for: the kubelet's two, and those of kube-proxy and of flannel, which K3s runs under
-// the name of its own controller.
+// Certificates that a node requests: two for the kubelet, one for kube-proxy, and one for flannel, which K3s runs under
+// its controller's identity.
 const (
 	ClientCertificate     = "client-kubelet"
 	ServingCertificate    = "serving-kubelet"
@@ -42,7 +40,7 @@ const (
 
 func pathCertificate(kind string) string { return "/v1-k3s/" + kind + ".crt" }
 
-// Member is a member of the datastore as /db/info tells it.
+// Member is a datastore member as reported by /db/info.
 type Member struct {
 	ID         uint64   `json:"id"`
 	Name       string   `json:"name"`
@@ -61,14 +59,13 @@ type Config struct {
 }
 
 var (
-	// ErrRejected means that the other side answered and refuses: trying again
-	// with the same token or against the same server cannot help.
+	// ErrRejected means that the server refused the request. Retrying with the same token and server cannot help.
 	ErrRejected = errors.New("rejected")
 	// ErrDatastoreDisabled means that a server has no datastore to join.
 	ErrDatastoreDisabled = errors.New("etcd datastore disabled")
 )
 
-// status is the Kubernetes object in which errors travel.
+// status is a Kubernetes Status object.
 type status struct {
 	Kind       string `json:"kind"`
 	APIVersion string `json:"apiVersion"`
@@ -78,11 +75,11 @@ type status struct {
 	Code       int    `json:"code"`
 }
 
-// WriteStatus answers a request with an error, as the API server would.
+// WriteStatus writes an error response in the API server's format.
 func WriteStatus(w http.ResponseWriter, code int, message string) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	// The client has gone if this fails; there is nobody left to tell.
+	// This fails only if the client has disconnected.
 	_ = json.NewEncoder(w).Encode(status{
 		Kind: "Status", APIVersion: "v1", Status: "Failure", Message: message, Code: code,
 		Reason: strings.ReplaceAll(http.StatusText(code), " ", ""),

@@ -19,9 +19,9 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/token"
 )
 
-// Cluster is what a supervisor asks of the server that it is part of.
+// Cluster is the supervisor's interface to its server.
 type Cluster interface {
-	// Ready reports whether the API answers; until then nodes are put off.
+	// Ready reports whether the API is up. Until then, node requests get 503.
 	Ready() bool
 	// BootstrapData returns what a joining server receives.
 	BootstrapData() (bootstrap.Data, error)
@@ -29,11 +29,11 @@ type Cluster interface {
 	Members(ctx context.Context) ([]Member, error)
 	// APIServers lists the host:port of every server's API.
 	APIServers(ctx context.Context) ([]string, error)
-	// NodePasswords is where the hashes of node passwords lie.
+	// NodePasswords returns the store of node password hashes.
 	NodePasswords() nodepassword.Store
 }
 
-// Server answers other servers and agents.
+// Server serves requests from other servers and agents.
 type Server struct {
 	Cluster Cluster
 	Config  Config
@@ -41,8 +41,7 @@ type Server struct {
 	TLSDir   string
 	ServerCA *pki.Authority
 	ClientCA *pki.Authority
-	// ServerPassword opens everything; NodePassword, which may be the same,
-	// opens what an agent needs and nothing more.
+	// ServerPassword grants access to all paths. NodePassword, which may be the same, grants only what an agent needs.
 	ServerPassword string
 	NodePassword   string
 }
@@ -150,7 +149,7 @@ func (s *Server) apiServers(w http.ResponseWriter, r *http.Request) {
 	replyJSON(w, servers)
 }
 
-// certificate signs a kubelet's request once the node has proved its name.
+// certificate signs a kubelet's request after verifying the node password.
 func (s *Server) certificate(
 	sign func(node string, request *x509.CertificateRequest, r *http.Request) ([]byte, error),
 ) http.HandlerFunc {
@@ -195,7 +194,7 @@ func (s *Server) clientCertificate(node string, request *x509.CertificateRequest
 	})
 }
 
-// programCertificate signs for a program that has the same name on every node.
+// programCertificate signs for a component that has the same name on every node.
 func (s *Server) programCertificate(name string) func(string, *x509.CertificateRequest, *http.Request) ([]byte, error) {
 	return func(_ string, request *x509.CertificateRequest, _ *http.Request) ([]byte, error) {
 		return s.ClientCA.Sign(request.PublicKey,

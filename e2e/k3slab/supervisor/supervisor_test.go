@@ -59,7 +59,7 @@ func (c *cluster) Record(_ context.Context, node, hash string) error {
 	return nil
 }
 
-// start serves a supervisor whose authorities are fresh, over TLS.
+// start serves a supervisor with new CAs over TLS.
 func start(t *testing.T, c *cluster) (url, tlsDir string) {
 	t.Helper()
 	c.hashes = map[string]string{}

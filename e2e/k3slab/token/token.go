@@ -27,7 +27,7 @@ const (
 	maxSize = 4096
 )
 
-// ErrMalformed is what Parse wraps for anything that is no token.
+// ErrMalformed is wrapped by Parse for an invalid token.
 var ErrMalformed = errors.New("invalid token format")
 
 // Token is a parsed join token. CAHash is empty for a bare password.
@@ -68,7 +68,7 @@ func Parse(s, defaultUser string) (Token, error) {
 	return t, nil
 }
 
-// Encode returns the secret line.
+// Encode returns the token string, including the password.
 func (t Token) Encode() string {
 	if t.CAHash == "" {
 		return t.Password
@@ -82,8 +82,7 @@ func (t Token) String() string { return "token of " + t.User }
 // GoString hides the password from %#v.
 func (t Token) GoString() string { return t.String() }
 
-// CAHash is what a full token says of a CA bundle, in the bytes that /cacerts
-// serves.
+// CAHash returns a full token's hash of a CA bundle, exactly as /cacerts serves it.
 func CAHash(bundle []byte) string {
 	digest := sha256.Sum256(bundle)
 	return hex.EncodeToString(digest[:])

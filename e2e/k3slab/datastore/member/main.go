@@ -1,8 +1,8 @@
-// Command member is the datastore of the stand-in alone, without Kubernetes: make bench-two cuts its power.
+// Command member runs the fake K3s's datastore without Kubernetes, for the power cuts of make bench-two.
 //
-//	member FOLDER NAME IP [IP-OF-ANOTHER]
+//	member DIR NAME IP [PEER-IP]
 //
-// FOLDER has etcd's certificates where K3s has them below /, and their authorities, which the first member makes.
+// DIR is a root directory with etcd's certificates at K3s's paths. The first member creates the CAs.
 package main
 
 import (
@@ -54,7 +54,7 @@ func run(folder, name, ip string, others []string) error {
 	return etcd.Wait(ctx)
 }
 
-// another is the address of a member of the cluster to join.
+// another is the address of an existing member.
 type another string
 
 // Members implements [datastore.Peers].
