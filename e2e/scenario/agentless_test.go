@@ -11,10 +11,10 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// agentDowntime is longer than an upgrade of the agent takes, or systemd to start it again.
+// agentDowntime is longer than an agent upgrade or a restart by systemd.
 const agentDowntime = 30 * time.Second
 
-// Whoever talks on the mesh needs no agent: only the ways to peers that are not reached directly lead through one.
+// Mesh traffic does not depend on the agent. Only relayed paths pass through one.
 func TestAConnectionGoesOnWhileNoAgentRuns(t *testing.T) {
 	t.Parallel()
 	s, session := startEchoSite(t, 2, "n1", "n2")

@@ -115,7 +115,7 @@ func nextK3s(t *testing.T) map[string]string {
 }
 
 // nextFakeK3s copies the fake K3s under another version, which is much faster than linking it again, and writes that
-// version's air-gap archive beside it.
+// version's air-gap archive to the same directory.
 func nextFakeK3s(t *testing.T) (path string) {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), binaries.k3s, "--version").Output()

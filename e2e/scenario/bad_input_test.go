@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Whoever flashes a machine hears of a mistake before, and in the same words from
-// the agent: the place, at most four lines, exit code 2, nothing written.
+// Validation and the agent report a mistake identically: with its position, in at most four lines, with exit code 2 and
+// without writing anything.
 func TestWrongConfigurationIsRefusedByName(t *testing.T) {
 	t.Parallel()
 	token := newConfig(t).Token
@@ -140,8 +140,8 @@ func TestWrongUsageIsRefused(t *testing.T) {
 	}
 }
 
-// requireUsageError runs muster on the host, which must end with exit code 2, say why in
-// one to four lines, and leave dir, its working and home directory, as it was.
+// requireUsageError runs muster on the host. It must exit with code 2, print one to four lines, and leave dir, its
+// working and home directory, unchanged.
 func requireUsageError(t *testing.T, dir, stdin string, args ...string) string {
 	t.Helper()
 	before := readTree(t, dir)
@@ -166,7 +166,7 @@ func requireUsageError(t *testing.T, dir, stdin string, args ...string) string {
 	return errOut.String()
 }
 
-// readTree is every file below dir, by name.
+// readTree returns the contents of all files under dir, by path.
 func readTree(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	files := map[string]string{}
@@ -183,7 +183,7 @@ func readTree(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// withTypo is token with one character in its middle mistyped.
+// withTypo returns token with its middle character changed.
 func withTypo(token string) string {
 	i := len(token) / 2
 	other := byte('a')

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-edge/muster/e2e/section"
 )
 
-// Each benchmark below is a section of docs/BENCHMARKS.md, so that they can be measured one at a time:
-// `make bench-faults` runs them, each -benchtime runs, and writes the sections when MUSTER_BENCH_OUT names the file.
+// Each benchmark below is a separate section of docs/BENCHMARKS.md, so that it can be rerun alone. `make bench-faults`
+// runs each -benchtime times, and writes the sections to the file MUSTER_BENCH_OUT, if set.
 
 // faultRows are the rows of each benchmark's table.
 var faultRows = struct {
@@ -59,7 +59,7 @@ func reportDurations(b *testing.B, desc string, all []time.Duration, target time
 	reportFault(b, desc, len(all), section.FormatMedianP95(all), text, section.Quantile(all, 0.95) <= target)
 }
 
-// waitAllAlive waits until every node sees all others ready, through one coordinator.
+// waitAllAlive waits until every node lists all nodes as ready.
 func (s *testSite) waitAllAlive() {
 	s.t.Helper()
 	s.eventually(2*shortTimeout, "everybody sees everybody", func() error {
@@ -81,7 +81,7 @@ func (s *testSite) waitAllAlive() {
 	})
 }
 
-// deathTimes are the moments since a time at which a node's gossip called others dead.
+// deathTimes returns, by peer ID, when a node's gossip declared others dead after since.
 func (s *testSite) deathTimes(observers string, since time.Time) map[string]time.Time {
 	s.t.Helper()
 	found := map[string]time.Time{}
@@ -168,7 +168,7 @@ func BenchmarkCoordinatorLost(b *testing.B) {
 	reportDurations(b, "… until a decision that was asked for at once is made", decided, 0)
 }
 
-// BenchmarkWorkerLost cuts the power of a node that is no master.
+// BenchmarkWorkerLost cuts a worker's power.
 func BenchmarkWorkerLost(b *testing.B) {
 	s := startFiveNodeMesh(b)
 	s.waitAllAlive()
@@ -188,7 +188,7 @@ func BenchmarkWorkerLost(b *testing.B) {
 	reportDurations(b, "power of a worker is cut, until gossip on all 4 others calls it dead", detected, 10*time.Second)
 }
 
-// waitDead waits until the gossip of all these nodes calls a node dead, and returns when the last of them did.
+// waitDead waits until all observers declare a node dead, and returns when the last one did.
 func (s *testSite) waitDead(id string, observers []string, since time.Time) (last time.Time) {
 	s.t.Helper()
 	s.eventuallyFast(shortTimeout, "all call it dead", func() error {
@@ -206,7 +206,7 @@ func (s *testSite) waitDead(id string, observers []string, since time.Time) (las
 	return last
 }
 
-// eventuallyFast is eventually, looked at more often.
+// eventuallyFast is like eventually with a shorter poll interval.
 func (s *testSite) eventuallyFast(limit time.Duration, desc string, check func() error) {
 	s.t.Helper()
 	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
@@ -218,7 +218,7 @@ func (s *testSite) eventuallyFast(limit time.Duration, desc string, check func()
 	}
 }
 
-// BenchmarkDecisions makes decisions through one master, over the status API.
+// BenchmarkDecisions measures ledger commits through one master's status API.
 func BenchmarkDecisions(b *testing.B) {
 	s := startFiveNodeMesh(b)
 	s.waitAllAlive()
@@ -249,10 +249,10 @@ echo $(( $(date +%%s%%N) - begun ))`, count, w.parallelism)
 	}
 }
 
-// BenchmarkNoFalseDeath counts who is called dead and is not.
+// BenchmarkNoFalseDeath counts live nodes that gossip declares dead.
 func BenchmarkNoFalseDeath(b *testing.B) {
 	if b.N > 1 {
-		return // the call before, with b.N = 1, has measured
+		return // already measured in the call with b.N = 1
 	}
 	s := startFiveNodeMesh(b)
 	s.waitAllAlive()
@@ -287,7 +287,7 @@ func BenchmarkNoFalseDeath(b *testing.B) {
 // revocationWindow is how long after a revocation its effect is watched.
 const revocationWindow = 5 * time.Second
 
-// BenchmarkRevocation throws nodes out that ping another without a pause.
+// BenchmarkRevocation revokes nodes under a continuous ping, and measures when the replies stop.
 func BenchmarkRevocation(b *testing.B) {
 	config := newConfig(b)
 	config.MinimumNodes, config.NoK3s = 2, true
@@ -317,8 +317,8 @@ func BenchmarkRevocation(b *testing.B) {
 	reportDurations(b, "a worker of a site of 3 is revoked, until the last packet between it and another", silent, 0)
 }
 
-// BenchmarkMasterReplaced loses a master of a site with Kubernetes for good, again and again: each time the node that
-// was lost before is the worker that takes the place.
+// BenchmarkMasterReplaced repeatedly replaces a lost master of a site with Kubernetes. Each lost node returns as the
+// worker that is promoted next.
 func BenchmarkMasterReplaced(b *testing.B) {
 	const replaceAfter = 20 * time.Second
 	config := newConfig(b)
@@ -342,7 +342,7 @@ func BenchmarkMasterReplaced(b *testing.B) {
 	reportDurations(b, "power of a master is cut, until a worker serves in its place, beyond replace_after; site of 4 with Kubernetes (the stand-in)", elapsed, 0)
 }
 
-// BenchmarkIdleWithRelay watches the links of a site where two nodes reach each other through a third.
+// BenchmarkIdleWithRelay measures idle traffic in a site where two nodes are connected through a relay.
 func BenchmarkIdleWithRelay(b *testing.B) {
 	const window = time.Minute
 	config := newConfig(b)

@@ -7,13 +7,12 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A disk that is copied after its first boot, identity, decisions and cluster
-// data included, is a new node in another machine. The one copied is the master,
-// because a second one of those would hurt most.
+// A disk cloned after its first boot, including identity, ledger and cluster data, becomes a new node in another
+// machine. The test clones the master, whose duplicate would do the most damage.
 func TestClonedDiskBecomesAnotherNode(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
-	// Until it gets the clone, n3 is on the LAN and in no site.
+	// Until it gets the clone, n3 is on the LAN but in no site.
 	other := newConfig(t)
 	s := startSite(t, 3, config, withNodeConfig(t, "n3", other))
 	s.waitReady(readyTimeout, "n1", "n2")

@@ -15,9 +15,9 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// What operators and outages do to sites with Kubernetes.
+// These tests cover admin operations and outages in sites with Kubernetes.
 
-// waitEtcdMembers waits until the members of etcd are these nodes and no others.
+// waitEtcdMembers waits until etcd's members are exactly these nodes.
 func (s *testSite) waitEtcdMembers(timeout time.Duration, names ...string) {
 	s.t.Helper()
 	var want []string
@@ -31,7 +31,7 @@ func (s *testSite) waitEtcdMembers(timeout time.Duration, names ...string) {
 			return err
 		}
 		var have []string
-		for name := range members { // HOSTNAME-RANDOM; nothing while one joins
+		for name := range members { // HOSTNAME-RANDOM; empty for a joining member
 			have = append(have, name[:max(0, strings.LastIndex(name, "-"))])
 		}
 		slices.Sort(have)
@@ -42,7 +42,7 @@ func (s *testSite) waitEtcdMembers(timeout time.Duration, names ...string) {
 	})
 }
 
-// startCluster is a site whose masters have all been Ready together.
+// startCluster starts a site and waits until its control plane has formed.
 func startCluster(t *testing.T, nodes, masters int, config cloudConfig) *testSite {
 	t.Helper()
 	s := startSite(t, nodes, config)
@@ -51,19 +51,19 @@ func startCluster(t *testing.T, nodes, masters int, config cloudConfig) *testSit
 	return s
 }
 
-// configMap has kubectl create or get one, on whichever master answers.
+// configMap creates or gets a ConfigMap through any reachable master.
 func (s *testSite) configMap(verb, name string) error {
 	return s.Kubectl(s.t.Context(), lab.Command{Args: []string{verb, "configmap", name}})
 }
 
-// createConfigMap puts something into Kubernetes, and stored looks for it.
+// createConfigMap creates a ConfigMap, retrying until it exists.
 func (s *testSite) createConfigMap(name string) {
 	s.t.Helper()
 	s.eventually(readyTimeout, "Kubernetes stores "+name, func() error {
 		if s.configMap("create", name) == nil {
 			return nil
 		}
-		return s.configMap("get", name) // it may be there though its answer was lost
+		return s.configMap("get", name) // the create may have succeeded with its response lost
 	})
 }
 
@@ -72,7 +72,7 @@ func (s *testSite) waitConfigMapExists(name string) {
 	s.eventually(readyTimeout, "Kubernetes has "+name, func() error { return s.configMap("get", name) })
 }
 
-// A live master's place is given to a worker, the former master is removed, and then it turns out that it was stolen.
+// A worker replaces a live master. Then a master is removed, and later revoked as stolen.
 func TestLongAnOperatorReplacesRemovesAndRevokesNodesOfACluster(t *testing.T) {
 	t.Parallel()
 	s := startCluster(t, 4, 3, fourNodeHAConfig(t))
@@ -91,7 +91,7 @@ func TestLongAnOperatorReplacesRemovesAndRevokesNodesOfACluster(t *testing.T) {
 	s.requireOneEpoch()
 	s.waitConfigMapExists("before")
 
-	// Another live master goes, and the one that was replaced has a place again.
+	// Remove another live master. The replaced one is promoted again.
 	gone := s.others(via, worker, old)[0]
 	require.Contains(t, s.requireExit(4, via, "muster", "node", "revoke", before[gone].Hostname, "--yes"),
 		"takes it out of etcd first")
@@ -110,12 +110,12 @@ func TestLongAnOperatorReplacesRemovesAndRevokesNodesOfACluster(t *testing.T) {
 	s.waitConfigMapExists("before")
 }
 
-// A master's agent is dead for much longer than replace_after, and its etcd lives: gossip alone takes no
-// place away (history S13).
+// A master's agent is down for much longer than replace_after while its etcd runs. Gossip alone must not trigger a
+// replacement.
 func TestLongS13AMasterWhoseAgentAloneIsDeadKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	config := fastReplaceConfig(t)
-	// In the lab the agent carries the VPN: off it etcd is reached without the agent.
+	// In the lab the agent carries the VPN, so keep etcd off it.
 	config.VPN = map[string]any{"create": true, "use": false}
 	s := startCluster(t, 4, 3, config)
 	before := s.assignments()
@@ -139,8 +139,8 @@ func TestLongS13AMasterWhoseAgentAloneIsDeadKeepsItsPlace(t *testing.T) {
 	s.requireOneEpoch()
 }
 
-// Off the VPN etcd knows a master by its address of the LAN. One that gets another says so, goes on when it has the old
-// one back, and begins anew when an operator gives its place away (history S19).
+// Without the VPN, etcd identifies a master by its LAN address. A master whose address changes reports it, resumes if
+// the old address returns, and rejoins as a worker if an admin replaces it.
 func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
@@ -170,7 +170,7 @@ func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
 
 	change(lease, other)
 	s.waitCondition(shortTimeout, moved, condition.MasterAddressChanged, lease.String(), other.String(), "muster node replace "+hostname)
-	s.createConfigMap("meanwhile") // the others go on
+	s.createConfigMap("meanwhile") // the others keep quorum
 	change(other, lease)
 	s.waitReady(readyTimeout)
 	s.waitKubeReady(readyTimeout)
@@ -186,9 +186,9 @@ func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
 	s.requireOneEpoch()
 }
 
-// Five masters are cut into two and three: the larger side stores and decides, and afterwards they are one cluster
-// again. Then three are lost for good, and the site is recovered with two in reach: one goes on with what it has, the
-// other begins anew beside it.
+// Five masters are partitioned into two and three. The majority keeps Kubernetes and the ledger writable, and the
+// cluster reunites afterwards. Then three are lost and the site is recovered from the other two: one keeps its data,
+// and the other rejoins it.
 func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -234,7 +234,7 @@ func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
 	s.waitConfigMapExists("during")
 	s.requireCommitAmong(small, small[1], "after")
 
-	// They give way and wipe, and there are nodes for all five places again.
+	// The returning masters step down and wipe, then fill the five master roles again.
 	require.NoError(t, s.Start(t.Context(), large...))
 	s.waitEtcdMembers(3*replaceTimeout, s.names()...)
 	s.waitReady(replaceTimeout)
@@ -243,8 +243,8 @@ func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
 	s.waitConfigMapExists("during")
 }
 
-// A master comes back with an empty disk: it is another node, a worker, and takes the place that the master
-// which it was has left.
+// A master that returns with an empty disk is a new node. It joins as a worker and is promoted to replace its former
+// identity.
 func TestLongAMasterThatLostItsDiskIsAnotherNodeAndTakesItsOwnPlace(t *testing.T) {
 	t.Parallel()
 	config := fastReplaceConfig(t)

@@ -51,8 +51,8 @@ func (s *testSite) waitNoCondition(timeout time.Duration, name string, code cond
 	})
 }
 
-// checkNoConditions returns an error if one of these nodes has a condition. Warnings about the test's configuration do
-// not count.
+// checkNoConditions returns an error if one of these nodes has a condition. It ignores warnings about the test's
+// configuration.
 func (s *testSite) checkNoConditions(names ...string) error {
 	for _, name := range names {
 		all, err := s.conditions(name)

@@ -12,10 +12,9 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// What a person changes in the cloud-config counts from the agent's next start:
-// K3s is restarted if that changed what K3s is told, and left alone if not. A
-// change of the site's policy is drift, reported and not followed. And the API
-// server answers at the virtual address.
+// checkConfigChange checks that cloud-config edits apply at the agent's next start, restarting K3s only if its
+// configuration changed. A change to the site's policy is reported as drift and not applied. It also checks that the
+// API server is reachable at the VIP.
 func (s *testSite) checkConfigChange(config cloudConfig) {
 	t := s.t
 	kube := s.waitKubeReady(readyTimeout)
@@ -29,7 +28,7 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 	before := s.k3sPID(master)
 	config.K3s["args"] = []string{"--node-label=edge.test/color=green"}
 	config.K3s["env"] = map[string]string{"EDGE_TEST": "two"}
-	config.Masters = 2 // for the founding only
+	config.Masters = 2 // applies only at bootstrap
 	require.NoError(t, s.Configure(t.Context(), master, config.yaml(t)))
 	s.restartAgent(master)
 	s.eventually(readyTimeout, "K3s runs with the new arguments", func() error { return s.checkNodeArg(node, "green") })
@@ -40,7 +39,7 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 	require.Contains(t, s.run(master, "/bin/sh", "-c", "muster policy show 2>&1"), "ha.master_nodes is 2 instead of 0")
 	require.Equal(t, []string{master}, s.masters(), "the policy stays the site's")
 
-	// A worker that reboots, and is called something else from now on. Its site and Kubernetes stay with the name.
+	// A worker reboots with a new hostname. The site and Kubernetes keep the old one.
 	config.Masters, config.K3s, config.Hostname = 0, nil, "renamed"
 	text := string(config.yaml(t)) + "k3s-agent:\n  args: [\"--node-label=edge.test/color=red\"]\n"
 	require.NoError(t, s.Configure(t.Context(), worker, []byte(text)))
@@ -51,7 +50,7 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 	})
 	s.waitCondition(shortTimeout, worker, condition.HostnameIgnored, "renamed")
 
-	// A reserved argument is refused where it stands, before anything is started with it.
+	// Validation rejects a reserved argument before K3s could start with it.
 	refused := strings.Replace(text, "--node-label=edge.test/color=red", "--server=https://10.9.9.9:6443", 1)
 	require.NoError(t, s.Run(t.Context(), worker,
 		lab.Command{Args: []string{"/bin/sh", "-c", "cat > /tmp/refused.yaml"}, Stdin: strings.NewReader(refused)}))
@@ -59,8 +58,8 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 		"--server is reserved, leave it out: the site decides whom a node joins")
 }
 
-// Each master is configured for another number of masters. The site has the number that it was founded with,
-// whoever coordinates.
+// Each master is configured with a different number of masters. The site keeps the number it was bootstrapped with,
+// whichever master is the coordinator.
 func TestLongS11ThePolicyIsTheSitesWhoeverCoordinates(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -70,7 +69,7 @@ func TestLongS11ThePolicyIsTheSitesWhoeverCoordinates(t *testing.T) {
 	before, masters := s.assignments(), s.masters()
 	require.Len(t, masters, 3)
 	for i, name := range masters {
-		config.Masters = 2 * i // one, three and five in all
+		config.Masters = 2 * i // one, three and five in total
 		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
 		s.restartAgent(name)
 	}
@@ -78,7 +77,7 @@ func TestLongS11ThePolicyIsTheSitesWhoeverCoordinates(t *testing.T) {
 	require.Contains(t, s.run(masters[2], "/bin/sh", "-c", "muster policy show 2>&1"),
 		"ha.master_nodes is 4 instead of 2")
 
-	for i := range 3 { // the next in office is always another
+	for i := range 3 { // each iteration forces a new coordinator
 		leader := s.coordinator()
 		require.NoError(t, s.Kill(t.Context(), leader))
 		s.requireCommitAmong(s.others(leader), s.coordinator(), fmt.Sprint("office", i))
@@ -94,7 +93,7 @@ func (s *testSite) restartAgent(name string) {
 	require.NoError(s.t, s.Start(s.t.Context(), name))
 }
 
-// k3sPID is K3s's process, as the node counts.
+// k3sPID returns K3s's PID in the node's PID namespace.
 func (s *testSite) k3sPID(name string) int {
 	s.t.Helper()
 	var pid int
@@ -102,7 +101,7 @@ func (s *testSite) k3sPID(name string) int {
 	return pid
 }
 
-// checkNodeArg asks Kubernetes with which arguments a node's K3s was started.
+// checkNodeArg checks that a Node's node-args annotation contains part.
 func (s *testSite) checkNodeArg(node, part string) error {
 	args, err := s.kubectl("get", "node", node, "-o", `jsonpath={.metadata.annotations.k3s\.io/node-args}`)
 	if err == nil && !strings.Contains(args, part) {

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// applyConfig gives the site another configuration, as a person on a master does, and returns what the command said.
+// applyConfig runs `muster config apply` on a node and returns its output.
 func (s *testSite) applyConfig(node string, text []byte, flags ...string) (output string, err error) {
 	s.t.Helper()
 	var out strings.Builder
@@ -33,7 +33,7 @@ func (s *testSite) configStatus(via string) (status api.Configuration) {
 	return status
 }
 
-// configSteps are where the machines are on their way, by their nodes.
+// configSteps returns each node's step in the configuration rollout, by name.
 func (s *testSite) configSteps(via string) map[string]api.ConfigurationStep {
 	s.t.Helper()
 	all, rows := map[string]api.ConfigurationStep{}, s.rows()
@@ -47,7 +47,7 @@ func (s *testSite) configSteps(via string) map[string]api.ConfigurationStep {
 	return all
 }
 
-// configValues are what these nodes read of a key.
+// configValues returns the value of a configuration key on each node.
 func (s *testSite) configValues(key string, nodes ...string) (all []string) {
 	s.t.Helper()
 	for _, name := range nodes {
@@ -59,8 +59,7 @@ func (s *testSite) configValues(key string, nodes ...string) (all []string) {
 
 func repeat(value string, n int) []string { return slices.Repeat([]string{value}, n) }
 
-// configFactory are those of a mesh without Kubernetes, by the log level that each asks for. Where more than that is given, it
-// is a stage that fails.
+// configFactory returns a function that renders base with a log level and an optional failing stage.
 func configFactory(t *testing.T, base cloudConfig) func(level string, failingStages ...string) []byte {
 	return func(level string, failingStages ...string) []byte {
 		base.Extra = map[string]any{}
@@ -83,7 +82,7 @@ func TestABadConfigurationReachesOneMachineAndItsCorrectionAll(t *testing.T) {
 		require.Error(t, err, out)
 		require.Contains(t, out, stage)
 		require.NotContains(t, out, config.Token)
-		s.waitReady(formTimeout) // what a stage did goes back with a restart
+		s.waitReady(formTimeout) // a reboot reverts the stage's effects
 		require.Equal(t, repeat("info", 2), s.configValues("loglevel", master, worker), "one was never asked, the other one went back")
 	}
 	status := s.configStatus(master)
@@ -100,8 +99,8 @@ func TestABadConfigurationReachesOneMachineAndItsCorrectionAll(t *testing.T) {
 	require.NotContains(t, out, failedOnPeer.Message, "nobody has tried this one")
 }
 
-// What somebody writes on a machine stays there, and holds nobody up. One that is off catches up, and a newcomer with the
-// file of last year comes to the present one by itself.
+// A local override stays on its machine and does not block the rollout. An offline node catches up, and a node that
+// joins with an outdated file converges automatically.
 func TestLongEveryMachineComesToTheConfigurationOfItsSite(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -121,7 +120,7 @@ func TestLongEveryMachineComesToTheConfigurationOfItsSite(t *testing.T) {
 	require.NoError(t, err, out)
 	require.Equal(t, []string{"warn", "error"}, s.configValues("loglevel", master, overridden), out)
 	require.NoError(t, s.Start(t.Context(), offline))
-	added, err := s.Add(t.Context(), 1) // with the file that the first machines came with
+	added, err := s.Add(t.Context(), 1) // with the original configuration
 	require.NoError(t, err)
 	s.waitConfigApplied(master, offline, added[0])
 	require.Equal(t, repeat("warn", 2), s.configValues("loglevel", offline, added[0]))
@@ -132,7 +131,7 @@ func TestLongEveryMachineComesToTheConfigurationOfItsSite(t *testing.T) {
 	s.run(master, "muster", "config", "undo", "--yes")
 	require.Equal(t, repeat("debug", 4), s.configValues("loglevel", s.names()...))
 
-	// A person on a laptop gives one machine its role, and it goes on with its site.
+	// A remote admin sets one machine's role, and the machine then resumes following the site's configuration.
 	id := regexp.MustCompile(`12D3Koo\w+`).FindString(s.run(master, "muster", "login"))
 	s.runWithStdin(master, s.run(master, "muster", "operator", "add", id, "--name", "anna", "--role", "admin"),
 		"muster", "login", "-", "--name", "berlin")
@@ -170,7 +169,7 @@ func TestLongMasterSettings_ReachWorkerOnlyAfterPromotion(t *testing.T) {
 	s.waitK3sArg("green", worker)
 }
 
-// runWithStdin runs a command that reads a text.
+// runWithStdin runs a command with text as its standard input.
 func (s *testSite) runWithStdin(node, text string, command ...string) {
 	s.t.Helper()
 	var out strings.Builder
@@ -178,7 +177,7 @@ func (s *testSite) runWithStdin(node, text string, command ...string) {
 	require.NoError(s.t, err, out.String())
 }
 
-// Somebody writes to Kubernetes all the time, while its masters get arguments that look right and are not.
+// The masters get plausible but invalid K3s arguments while a client writes to Kubernetes continuously.
 func TestLongArgumentsOfK3sThatAreWrongReachOneMaster(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)

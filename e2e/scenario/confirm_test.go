@@ -62,7 +62,7 @@ func TestRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	s.run("n4", "muster", "--site", "berlin", "dns", "set", "after", "192.0.2.1")
 }
 
-// A node comes back to a site whose only master it has never seen, and whose token it does not have.
+// A node returns to a site with a master that it has never seen and a token that it does not have.
 func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -88,7 +88,7 @@ func TestLongRecovery_ReachesANodeThatMissedATokenRotation(t *testing.T) {
 	s.waitGeneration(offline, 1)
 }
 
-// recoverOn recovers the ledger on a node, as soon as that has lost quorum.
+// recoverOn recovers the ledger on a node as soon as the node has lost quorum.
 func (s *testSite) recoverOn(node string) (plan api.RecoveryPlan) {
 	s.t.Helper()
 	s.eventually(shortTimeout, node+" recovers the ledger", func() error {

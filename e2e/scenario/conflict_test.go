@@ -12,9 +12,8 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// Two sites with one token were founded while they could not see each other, and somebody has used both. When
-// they meet, both say so, neither changes, and a newcomer joins neither, until an
-// operator ends one of them.
+// Two sites formed from one token while isolated, and both have been used. When they meet, both report the split brain
+// and neither changes. A new node joins neither until an admin merges them.
 func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -44,7 +43,7 @@ func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
 	require.NoError(t, err)
 	s.waitCondition(shortTimeout, joiner[0], condition.SiteConflictBlocksJoin)
 
-	// What one decides is nothing to the other.
+	// A commit in one site does not reach the other.
 	s.run(s.masterOf(older), "muster", "dns", "set", "older", "192.0.2.1")
 	hold(t, 5*time.Second)
 	rows, err := s.ledger("n3", "dns/older")
@@ -59,7 +58,7 @@ func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
 		require.Equal(t, site, s.siteID(name))
 	}
 
-	// An operator ends the younger one: its machines join what is left, and so does the newcomer.
+	// An admin merges the younger site into the older. Its machines and the new node join the older site.
 	merging := s.masterOf(younger)
 	require.Contains(t, s.requireExit(2, merging, "muster", "site", "merge"), sites["n1"], "which there are")
 	require.Contains(t, s.run(merging, "muster", "site", "merge", "--into", sites["n1"]), "set by hand")
@@ -79,8 +78,8 @@ func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
 	})
 }
 
-// Who has a leaked token can found a second site in sight, and so keep newcomers out
-// of the first. Another token ends that for the site that takes it.
+// An attacker with a leaked token can form a second site on the LAN, which blocks new nodes from joining the first.
+// Rotating the token resolves this.
 func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -105,7 +104,7 @@ func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
 		}
 		return nil
 	})
-	joiner, err := s.Add(t.Context(), 1) // with the old token, for a moment
+	joiner, err := s.Add(t.Context(), 1) // briefly has the old token
 	require.NoError(t, err)
 	require.NoError(t, s.Wipe(t.Context(), joiner...))
 	require.NoError(t, s.Configure(t.Context(), joiner[0], config.yaml(t)))
@@ -115,15 +114,15 @@ func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
 	require.NotEqual(t, s.siteID("n1"), s.siteID(rival[0]))
 }
 
-// A founder that gave its word to masters that are gone for good can neither found
-// nor give up by itself. It says which command takes the word back; then it and
-// others found, and the lost masters, if they do come back, join what there is.
+// A founder that promised to permanently lost masters can neither finish nor abandon the bootstrap on its own. It
+// reports the command that withdraws the promise. It then forms a site with other nodes, which the lost masters join if
+// they return.
 func TestLongAFoundingWhoseMastersAreGoneIsAbandonedByAnOperator(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
 	config.NoK3s = true
 	s := startSite(t, 3, config)
-	// Slow links keep the certificate away for longer than the blow takes.
+	// Slow links delay the certificate until the masters have been killed.
 	delay := 200 * time.Millisecond
 	for _, name := range s.names() {
 		require.NoError(t, s.Link(t.Context(), name, lab.LinkChange{Delay: &delay}))

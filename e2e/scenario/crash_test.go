@@ -13,11 +13,11 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Before anybody has a role there is a coordinator for a moment only, so these
-// find their victim in what is on the nodes' disks.
+// stepsBeforeRoles select a victim from the nodes' disks and logs, because the coordinator phase before role assignment
+// is too brief to query.
 var stepsBeforeRoles = map[string]func(s *testSite, name string) bool{
 	"the coordinator": func(s *testSite, name string) bool { return s.hasLogged(name, "this node is the coordinator") },
-	// The founding master with the lowest ID is the one that would initialise, if all are members by then.
+	// The founding master with the lowest ID initialises the cluster, if all are members by then.
 	"the init master": func(s *testSite, name string) bool {
 		founded := s.founding(name).Founded
 		return founded != nil && slices.Min(founded.Genesis.Masters) == s.id(name)
@@ -40,9 +40,8 @@ func TestKilledBeforeRolesAreDecidedChangesNothing(t *testing.T) {
 	}
 }
 
-// stepsBeforeK3s are moments of the init master before anybody may join its
-// cluster: told what it is, and with a cluster that nobody knows of and whose etcd
-// has begun its log, which it cannot go on with (etcd#12578).
+// stepsBeforeK3s are states of the init master before other nodes may join its cluster: it knows its role, or it has an
+// unannounced cluster whose etcd has begun a log that it cannot resume (etcd#12578).
 var stepsBeforeK3s = []struct {
 	name string
 	step func(s *testSite, name string) bool
@@ -67,7 +66,7 @@ func TestLongKilledBetweenRolesAndK3sChangesNothing(t *testing.T) {
 	}
 }
 
-// A master that joins is a member of etcd before it has any of its log.
+// A joining master is an etcd member before it has any of the log.
 func TestLongAMasterKilledWhileItJoinsEtcdIsOneAfterwards(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
@@ -79,13 +78,13 @@ func TestLongAMasterKilledWhileItJoinsEtcdIsOneAfterwards(t *testing.T) {
 	require.Len(t, s.etcdMemberIDs(s.nodeWith(outcome.Epoch.Init)), 3)
 }
 
-// A master that was given the cluster's CA, and has yet to be let into etcd, must not
-// begin a datastore of its own when it comes back before the others serve.
+// A master that has the cluster's CA but has not joined etcd must not create its own datastore if it boots before the
+// others.
 func TestLongAMasterWithTheCAAndNoDataWaitsForTheCluster(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	init := s.waitFirst("the init master", (*testSite).isInitMaster)
-	for _, name := range s.others(init) { // until the power goes nobody reaches the etcd that is to let it in
+	for _, name := range s.others(init) { // block etcd's client port until the power cut
 		s.run(name, "ip", "rule", "add", "pref", "100", "ipproto", "tcp", "dport", "2379", "prohibit")
 	}
 	joiner := s.waitFirst("another master has the CA", func(s *testSite, name string) bool {
@@ -100,9 +99,8 @@ func TestLongAMasterWithTheCAAndNoDataWaitsForTheCluster(t *testing.T) {
 	require.Len(t, s.etcdMemberIDs(s.nodeWith(outcome.Epoch.Init)), 3)
 }
 
-// An init master that stays away for a minute before its cluster counts is
-// passed over (history S4): what it made must not become a second cluster, and
-// its place goes to the worker.
+// An init master that is offline for a minute before its cluster is committed is replaced. Its data must not become a
+// second cluster, and the worker is promoted.
 func TestLongS4AnInitMasterThatComesBackTooLateWipesAndJoins(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
@@ -162,9 +160,8 @@ func TestLongKilledOnceAllIsReadyChangesNothing(t *testing.T) {
 	})
 }
 
-// isInitMaster says whether a node has started the master role that initialises,
-// by the logs: its agent is not asked. Which founding master that is depends on who
-// was a member first.
+// isInitMaster reports whether a node has started as the init master, based on logs only. Which founding master that is
+// depends on the order in which they became members.
 func (s *testSite) isInitMaster(name string) bool {
 	if !s.hasLogged(name, "phase=installing") {
 		return false
@@ -172,22 +169,22 @@ func (s *testSite) isInitMaster(name string) bool {
 	const decided = ": epoch 1 to initialise"
 	id := s.id(name)
 	short := id[len(id)-8:]
-	return slices.ContainsFunc(s.names(), func(coordinator string) bool { // by its name, or while it has none
+	return slices.ContainsFunc(s.names(), func(coordinator string) bool { // by hostname, or by ID before it has one
 		return s.hasLogged(coordinator, "muster-"+strings.ToLower(short)+decided) ||
 			s.hasLogged(coordinator, short+")"+decided)
 	})
 }
 
-// hasClusterCA says whether K3s has made, or got, a cluster's CA on a node.
+// hasClusterCA reports whether a node's K3s has a cluster CA.
 func (s *testSite) hasClusterCA(name string) bool { return s.clusterCA(name) != "" }
 
-// hasEtcdLog says whether etcd has made its write-ahead log on a node.
+// hasEtcdLog reports whether a node's etcd has created its write-ahead log.
 func (s *testSite) hasEtcdLog(name string) bool {
 	_, err := os.Stat(filepath.Join(s.NodeDir(name), "var-lib-rancher", "k3s", "server", "db", "etcd", "member", "wal"))
 	return err == nil
 }
 
-// requireNoCA makes sure that no other living node knows of a cluster's CA.
+// requireNoCA asserts that no other node's ledger has a cluster CA hash.
 func (s *testSite) requireNoCA(dead string) {
 	s.t.Helper()
 	for _, name := range s.others(dead) {

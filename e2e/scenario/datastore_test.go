@@ -14,14 +14,13 @@ import (
 )
 
 const (
-	// datastoreAddress is on the network of every lab, and no node's.
+	// datastoreAddress is an unused address on every lab's network.
 	datastoreAddress  = "172.30.255.201"
 	datastorePassword = "correct-horse-battery-staple"
 )
 
-// Three masters and a worker on a datastore outside of the site: no etcd, no
-// cluster-init, nobody joins another, and the credentials stay where K3s needs
-// them. The site survives a power failure, and the loss of a master.
+// Three masters and a worker use an external datastore: there is no embedded etcd, no cluster-init and no server join,
+// and only K3s's configuration holds the credentials. The site survives a power failure and the loss of a master.
 func TestLongMastersShareAnExternalDatastore(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -74,7 +73,7 @@ func TestLongMastersShareAnExternalDatastore(t *testing.T) {
 	check()
 }
 
-// startDatastore runs the stand-in's etcd on the lab's switch until the test ends.
+// startDatastore runs the fake K3s's etcd on the lab's switch for the duration of the test.
 func (s *testSite) startDatastore() {
 	s.t.Helper()
 	namespace, err := s.SwitchNetNS()
@@ -97,7 +96,7 @@ func (s *testSite) startDatastore() {
 	require.NoError(s.t, c.Start())
 	s.t.Cleanup(func() {
 		cancel()
-		_ = c.Wait() // it was told to end
+		_ = c.Wait() // it was terminated
 		if s.t.Failed() {
 			text, _ := os.ReadFile(log.Name())
 			s.t.Logf("etcd:\n%s", text)

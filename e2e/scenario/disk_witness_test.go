@@ -19,7 +19,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-// The lab has no disks to encrypt. Two of its machines have the lock of one, which is all that the others see of it.
+// The lab has no disks to encrypt, so the nodes get only a disk's lock, which is all that their peers see.
 func TestTheDisksOfTwoMastersOpenBesideTheWitnessOnTheirLink(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -80,7 +80,7 @@ func TestTheDiskOfAMachineThatHasLeftItsSiteNeedsNoNeighbour(t *testing.T) {
 	}
 }
 
-// lockDisk gives a node what a machine without a TPM has beside an encrypted disk.
+// lockDisk creates the key and lock of an encrypted disk on a machine without a TPM.
 func (s *testSite) lockDisk(name string) {
 	s.t.Helper()
 	oem, key := filepath.Join(s.NodeDir(name), "oem"), unlock.NewDiskKey()
@@ -99,13 +99,13 @@ func (s *testSite) serveUnlock(name string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var done sync.WaitGroup
 	done.Go(func() {
-		// It ends with the node, or with the test.
+		// Runs until the node or the test stops.
 		_ = s.Run(ctx, name, lab.Command{Args: []string{"muster", "disk", "answer"}, Stdout: io.Discard, Stderr: io.Discard})
 	})
 	s.t.Cleanup(func() { cancel(); done.Wait() })
 }
 
-// startWitnessOnLink runs one on the switch, and returns its line.
+// startWitnessOnLink runs a witness on the switch and returns its spec.
 func (s *testSite) startWitnessOnLink(dir string) string {
 	t := s.t
 	t.Helper()

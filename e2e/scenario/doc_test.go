@@ -1,13 +1,12 @@
-// Package scenario holds the promises of a whole site as tests: real agents, each
-// on a machine of its own (package lab), with K3s or the stand-in for it.
+// Package scenario tests the guarantees of a whole site. Real agents run on separate machines (package lab), with real
+// or fake K3s.
 //
 //	make test-e2e
-//	MUSTER_BIN=… K3S_BIN=$(e2e/k3slab/build) go test -v -run 'TestLateJoin' ./e2e/scenario
+//	MUSTER_BIN=… K3S_BIN=$(e2e/k3slab/build) go test -v -run 'TestOneNodeIsASiteWhenOneIsEnough' ./e2e/scenario
 //
-// Those called TestLong… take too long for every landing: `make test-long` runs them.
-// The benchmarks are those of `make bench-faults`.
+// Tests named TestLong… are too slow for every merge; `make test-long` runs them. `make bench-faults` runs the
+// benchmarks.
 //
-// Tests wait for conditions, with deadlines for a busy machine; none asserts on
-// speed. One that fails shows the end of every agent's log and what each node
-// waits for.
+// Tests wait for conditions, with deadlines that suit a busy host, and never assert on speed. A failed test prints the
+// tail of every agent's log and each node's `muster why`.
 package scenario

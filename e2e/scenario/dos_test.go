@@ -23,20 +23,20 @@ import (
 )
 
 const (
-	// What a master may take and need while it is attacked. Memory is a promise; the times are reported.
-	maxAttackMemory = 150e6 // bytes, the most that was resident
+	// Limits for a master under attack. Memory is enforced; the times are only reported.
+	maxAttackMemory = 150e6 // peak resident bytes
 	decisionTarget  = 2 * time.Second
 	joinTarget      = 10 * time.Second
 	rejoinTarget    = 5 * time.Second
 
-	singleAttackDuration   = 45 * time.Second // one attack alone, if MUSTER_SIEGE is not less
-	combinedAttackDuration = 10 * time.Minute // all together; MUSTER_SIEGE says otherwise
-	linkOutageDuration     = 20 * time.Second // of a master's cable
+	singleAttackDuration   = 45 * time.Second // per attack; MUSTER_SIEGE can lower it
+	combinedAttackDuration = 10 * time.Minute // all attacks at once; MUSTER_SIEGE overrides it
+	linkOutageDuration     = 20 * time.Second // how long a master is unplugged
 
 	attackBinary = "/usr/local/bin/attack"
 )
 
-// A member whose agent is somebody else's attacks the masters of its site, in every way that we know of.
+// A compromised member runs every known attack against its site's masters.
 func TestLongNobodyExhaustsIt(t *testing.T) {
 	combined := combinedAttackDuration
 	if d := os.Getenv("MUSTER_SIEGE"); d != "" {
@@ -94,25 +94,25 @@ type attackedSite struct {
 	*testSite
 	token    string
 	targets  []string // the masters
-	attacker string   // the node that attacks
+	attacker string   // the attacking node
 	mesh     map[string]netip.Addr
 	results  []attackResult
 }
 
-// attackResult is what an attack came to.
+// attackResult holds the measurements during one attack.
 type attackResult struct {
 	attack                 string
-	memory                 uint64 // the most of any master, in bytes
+	memory                 uint64 // peak of any master, in bytes
 	decision, join, rejoin time.Duration
 }
 
-// measureUnderAttack has attacks go on side by side, and looks meanwhile how the site is.
+// measureUnderAttack runs attacks concurrently and measures the site meanwhile.
 func (s *attackedSite) measureUnderAttack(name string, duration time.Duration, attacks ...string) {
 	s.t.Helper()
 	row := attackResult{attack: name}
 	agents := s.agents()
 	for _, agent := range agents {
-		// The next peak is this attack's (proc(5)).
+		// Reset the peak resident size (proc(5)).
 		require.NoError(s.t, os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", agent.PID), []byte("5"), 0))
 	}
 	done := make(chan error, len(attacks))
@@ -121,7 +121,7 @@ func (s *attackedSite) measureUnderAttack(name string, duration time.Duration, a
 	}
 	deadline := time.Now().Add(duration)
 	for round := 0; round == 0 || time.Until(deadline) > singleAttackDuration; round++ {
-		hold(s.t, 3*time.Second) // it has begun
+		hold(s.t, 3*time.Second) // let the attack ramp up
 		row.decision = max(row.decision, s.measureDecision(round))
 		row.join = max(row.join, s.measureJoin())
 		row.rejoin = max(row.rejoin, s.measureRejoin(s.targets[round%len(s.targets)]))
@@ -138,7 +138,7 @@ func (s *attackedSite) measureUnderAttack(name string, duration time.Duration, a
 	s.t.Log(row)
 }
 
-// attack runs a plan in the node that attacks, and returns what it printed.
+// attack runs an attack on the attacking node and returns its output.
 func (s *attackedSite) attack(name string, duration time.Duration) (string, error) {
 	plan := attack.Plan{Attack: name, Token: s.token, StateDir: "/usr/local/.muster", Duration: duration}
 	for _, master := range s.targets {
@@ -168,7 +168,7 @@ func (s *attackedSite) attack(name string, duration time.Duration) (string, erro
 	return out.String(), err
 }
 
-// measureDecision is how long one takes, the command included.
+// measureDecision returns the time to commit a decision, including the CLI.
 func (s *attackedSite) measureDecision(n int) time.Duration {
 	s.t.Helper()
 	start := time.Now()
@@ -179,7 +179,7 @@ func (s *attackedSite) measureDecision(n int) time.Duration {
 	return time.Since(start)
 }
 
-// measureJoin is how long it takes one to be let in by all masters.
+// measureJoin returns the time until all masters admit a joining node.
 func (s *attackedSite) measureJoin() time.Duration {
 	s.t.Helper()
 	out, err := s.attack(attack.Join, shortTimeout)
@@ -189,7 +189,7 @@ func (s *attackedSite) measureJoin() time.Duration {
 	return elapsed
 }
 
-// measureRejoin is how long after its cable is in again a master is alive to the others, and they to it.
+// measureRejoin unplugs a master and returns the time from reconnecting it until all masters reach each other.
 func (s *attackedSite) measureRejoin(master string) time.Duration {
 	s.t.Helper()
 	out := true
@@ -202,7 +202,7 @@ func (s *attackedSite) measureRejoin(master string) time.Duration {
 	return time.Since(start)
 }
 
-// checkMastersConnected says whether all masters are alive to each other.
+// checkMastersConnected returns an error unless all masters reach each other.
 func (s *attackedSite) checkMastersConnected() error {
 	for _, name := range s.targets {
 		rows, err := s.ListNodes(s.t.Context(), name)
@@ -218,7 +218,7 @@ func (s *attackedSite) checkMastersConnected() error {
 	return nil
 }
 
-// agents are those of the masters.
+// agents returns the masters' agent processes.
 func (s *attackedSite) agents() (all []procfs.Proc) {
 	s.t.Helper()
 	rows := s.rows()
@@ -230,7 +230,7 @@ func (s *attackedSite) agents() (all []procfs.Proc) {
 	return all
 }
 
-// metrics are the metrics of each master's agent that have no labels.
+// metrics returns the metrics of each master's agent.
 func (s *attackedSite) metrics() map[string]map[string]float64 {
 	s.t.Helper()
 	all := map[string]map[string]float64{}
@@ -247,7 +247,7 @@ func (s *attackedSite) metrics() map[string]map[string]float64 {
 	return all
 }
 
-// report is a table, with a word where a bar was missed.
+// report formats the results as a table and marks missed targets.
 func (s *attackedSite) report() string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "| attack | memory, at most %.0f MB | a decision, %s | a newcomer, %s | a master is back, %s |\n"+

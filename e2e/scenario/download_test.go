@@ -18,8 +18,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// An image without K3s: the node says so, refuses a binary that is not the one
-// named, and runs the one that is.
+// With an image that lacks K3s, the node reports that, rejects a download with the wrong checksum, and runs the correct
+// one.
 func TestLongNodeDownloadsK3sByChecksum(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -32,7 +32,7 @@ func TestLongNodeDownloadsK3sByChecksum(t *testing.T) {
 	require.NoError(t, s.Configure(t.Context(), "n1", config.yaml(t)))
 	require.NoError(t, s.Restart(t.Context()))
 	s.waitWhy(shortTimeout, "n1", "checksum")
-	time.Sleep(5 * time.Second) // the next attempts come after 1 s and 2 s
+	time.Sleep(5 * time.Second) // retries would come after 1 s and 2 s
 	require.Equal(t, int64(1), served.Load(), "a wrong binary is not downloaded over and over")
 	require.Empty(t, s.largeFiles("n1"), "a binary with the wrong checksum leaves nothing")
 
@@ -62,15 +62,15 @@ func (s *testSite) serveK3s() (url string, served *atomic.Int64) {
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) }) // returns when the server is closed
 	s.t.Cleanup(func() {
-		// Requests of a node that lost power would hold a graceful end open.
+		// A graceful shutdown would hang on requests from a node that lost power.
 		_ = server.Close()
 		serving.Wait()
 	})
 	return fmt.Sprintf("http://%s/k3s", listener.Addr()), served
 }
 
-// largeFiles is what a node keeps that is larger than anything but a binary.
-// K3s's own is left out: programs, images, and a datastore's log that is allocated ahead.
+// largeFiles returns a node's files that are large enough to be binaries. It skips K3s's own binaries, images and
+// preallocated datastore log.
 func (s *testSite) largeFiles(name string) []string {
 	s.t.Helper()
 	const large = 8 << 20 // bytes

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/e2e/section"
 )
 
-// masterLoss is one kind of failure, and what was measured each time.
+// masterLoss is one kind of failure and its measurements.
 type masterLoss struct {
 	name   string
 	writer *writer

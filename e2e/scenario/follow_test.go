@@ -34,7 +34,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// publisher is a registry on the lab's LAN, and who signs what is in it.
+// publisher is a registry on the lab's LAN and the key that signs its images.
 type publisher struct {
 	*testSite
 	repository string
@@ -60,7 +60,7 @@ func (s *testSite) newPublisher() *publisher {
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) }) // returns when the server is closed
 	s.t.Cleanup(func() {
-		_ = server.Close() // a machine that was switched off would hold a graceful end open
+		_ = server.Close() // a graceful shutdown would hang on a powered-off node
 		serving.Wait()
 	})
 	return p
@@ -79,7 +79,7 @@ func (p *publisher) RoundTrip(r *http.Request) (*http.Response, error) {
 	return out, nil
 }
 
-// publish puts an image under the tag "stable", signs what its publisher says of it, and returns its digest.
+// publish pushes an image as the tag "stable", signs it with the annotations, and returns its digest.
 func (p *publisher) publish(ref, version string, annotations map[string]string) string {
 	p.t.Helper()
 	out := filepath.Join(p.t.TempDir(), version)
@@ -122,8 +122,8 @@ func (p *publisher) push(tag string, image v1.Image) {
 	require.NoError(p.t, remote.Write(ref, image, remote.WithTransport(p)))
 }
 
-// Nobody tells the site anything: it takes what its tag names, once the publisher has signed it, and nothing that the
-// publisher holds.
+// The site follows a tag without any command. It rolls out a signed release, but not one that the publisher has put on
+// hold.
 func TestLongRolloutOfWhatATagNames(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -168,8 +168,8 @@ func TestLongRolloutOfWhatATagNames(t *testing.T) {
 	require.Equal(t, "v2", now.Target.Version)
 }
 
-// A change of the resource Site brings the machines to its image. What a person then decides on a master stays, and so does
-// what the site runs when the cluster goes back to a snapshot in which the resource names an older image.
+// Changing the Site resource rolls out its image. A later admin command on a master overrides it. Restoring a snapshot
+// in which the resource names an older image does not downgrade the site.
 func TestLongRolloutOfWhatTheResourceSiteNames(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)

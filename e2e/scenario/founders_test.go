@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// foundingRecord is the record that founders promise themselves to.
+// foundingRecord is the genesis record that founders promise to.
 type foundingRecord struct {
 	Site     string   `json:"site"`
 	Founders []string `json:"founders"`
@@ -20,7 +20,7 @@ type foundingRecord struct {
 	Proposer string   `json:"proposer"`
 }
 
-// foundingProgress is how far a node is in founding a site, from its disk.
+// foundingProgress is a node's bootstrap state, read from its disk.
 type foundingProgress struct {
 	Attempts []struct {
 		Genesis foundingRecord  `json:"genesis"`
@@ -35,14 +35,14 @@ func (s *testSite) founding(name string) foundingProgress {
 	var p foundingProgress
 	raw, err := os.ReadFile(s.stateFile(name, "ledger", "founding.json"))
 	if err == nil {
-		// Always whole: it is written beside and renamed.
+		// The file is replaced atomically, so it is always complete.
 		require.NoError(s.t, json.Unmarshal(raw, &p))
 	}
 	return p
 }
 
-// promised returns the record that a node has promised itself to. It goes on
-// being true when there is more: a look may come late.
+// promised returns the record that a node has promised to. It still does so after the site is founded, because a poll
+// may be late.
 func (p foundingProgress) promised() (foundingRecord, bool) {
 	if p.Founded != nil {
 		return p.Founded.Genesis, true
@@ -60,7 +60,7 @@ func (s *testSite) hasLedger(name string) bool {
 	return err == nil
 }
 
-// genesisSteps are the moments of a founding, each as seen on one node's disk.
+// genesisSteps detect the steps of a bootstrap from a node's disk.
 var genesisSteps = map[string]func(s *testSite, name string) bool{
 	"a founding master that promised": func(s *testSite, name string) bool {
 		record, promised := s.founding(name).promised()
@@ -82,7 +82,7 @@ var genesisSteps = map[string]func(s *testSite, name string) bool{
 	"a founder whose ledger appeared": (*testSite).hasLedger,
 }
 
-// waitFirst returns the first node for which step holds, within a millisecond or so.
+// waitFirst returns the first node for which step is true, within about a millisecond.
 func (s *testSite) waitFirst(desc string, step func(*testSite, string) bool) string {
 	s.t.Helper()
 	names := s.names()
@@ -95,7 +95,7 @@ func (s *testSite) waitFirst(desc string, step func(*testSite, string) bool) str
 	})
 }
 
-// killFirst cuts the power of the first node for which step holds, at once.
+// killFirst immediately cuts the power of the first node for which step is true.
 func (s *testSite) killFirst(desc string, step func(*testSite, string) bool) outage {
 	s.t.Helper()
 	cut := s.cutPower(s.waitFirst(desc, step))
@@ -119,9 +119,8 @@ func TestAFounderKilledAtAnyStepOfGenesisComesBackToOneSite(t *testing.T) {
 	}
 }
 
-// A founder may die before it promised, and the attempt is aborted, or after, and
-// the site is founded without it; either way the rest goes on with the node that
-// takes its place.
+// If a founder dies before its promise, the attempt is aborted; if it dies after, the site forms without it. Either
+// way, the others continue with a replacement node.
 func TestAFounderThatNeverComesBackIsReplacedByAnother(t *testing.T) {
 	t.Parallel()
 	for name, killOne := range map[string]func(s *testSite) string{
@@ -166,8 +165,7 @@ func TestAFounderThatNeverComesBackIsReplacedByAnother(t *testing.T) {
 	}
 }
 
-// killBeforePromise cuts the power of a founder that is asked for its promise. It
-// has a few milliseconds for that.
+// killBeforePromise cuts a founder's power in the few milliseconds between the proposal and its promise.
 func (s *testSite) killBeforePromise() string {
 	s.t.Helper()
 	agents := s.agentPIDs()
@@ -184,7 +182,7 @@ func (s *testSite) killBeforePromise() string {
 	return dead
 }
 
-// agentPIDs is the PIDs of all nodes' agents, as soon as all have one.
+// agentPIDs waits until every node has an agent and returns their PIDs.
 func (s *testSite) agentPIDs() map[string]int {
 	s.t.Helper()
 	agents := map[string]int{}
@@ -199,8 +197,7 @@ func (s *testSite) agentPIDs() map[string]int {
 	return agents
 }
 
-// killImmediately cuts the power of nodes. Their agents are dead at once, the rest of
-// them within a second.
+// killImmediately cuts the power of nodes. Their agents die at once, and the other processes within a second.
 func (s *testSite) killImmediately(agents map[string]int, names ...string) {
 	s.t.Helper()
 	for _, name := range names {

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// A site began with one master and its SQLite. It comes to have two and three, and goes back to one, while somebody
-// writes to Kubernetes. Writes stop once, while K3s turns SQLite into etcd.
+// A site grows from one master on SQLite to two and three, then shrinks to one, under continuous writes. Writes pause
+// once, while K3s migrates from SQLite to etcd.
 func TestLongOneMasterBecomesTwoAndThreeAndOneAgain(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -53,7 +53,7 @@ func (s *testSite) waitMasters(via string, want int) {
 	})
 }
 
-// Muster's own decisions grow and shrink with the masters, also where there is no Kubernetes.
+// The ledger's voters follow the number of masters, even without Kubernetes.
 func TestLongOneMasterBecomesTwoAndThreeAndOneAgainWithoutKubernetes(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -76,8 +76,8 @@ func TestLongOneMasterBecomesTwoAndThreeAndOneAgainWithoutKubernetes(t *testing.
 	require.Equal(t, "third", votes[1], "two masters needed each other")
 }
 
-// The power fails while K3s turns SQLite into etcd. What etcd has by then is a part, and nobody goes on with that.
-// A power cut can also empty the CA's file, which K3s restores from SQLite, but not while it migrates to etcd.
+// The power fails while K3s migrates from SQLite to etcd. The partial etcd data must not be used. A power cut can also
+// empty the CA file, which K3s restores from SQLite, but not during the migration.
 func TestLongAPowerCutWhileSQLiteBecomesEtcd(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// haConfig asks for three masters, as Kairos counts: two beside the first.
+// haConfig configures three masters. As in Kairos, master_nodes excludes the first.
 func haConfig(t *testing.T, minimumNodes int) cloudConfig {
 	t.Helper()
 	config := newConfig(t)
@@ -30,7 +30,7 @@ func TestLongHAOfFourStartedAtOnce(t *testing.T) {
 	s.requireOneCluster()
 	s.waitPodConnectivity()
 
-	// The first master, on its next start, is a server like the others.
+	// After a restart, the first master is an ordinary server.
 	before := s.assignments()
 	first := s.byRole()["master/clusterinit"][0]
 	require.NoError(t, s.Restart(t.Context(), first))
@@ -69,8 +69,7 @@ func TestHARolesOfSixStartedAtOnce(t *testing.T) {
 	s.requireHA(6)
 }
 
-// Two machines cannot hold three masters: nobody founds, and each says what is
-// missing, until the rest is plugged in.
+// Two machines cannot provide three masters. No site forms, and each reports what is missing until a third appears.
 func TestLongHAWithTooFewNodesWaitsForTheRest(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 0)
@@ -98,8 +97,8 @@ func TestLongHAWithTooFewNodesWaitsForTheRest(t *testing.T) {
 	s.requireOneCluster()
 }
 
-// requireHA makes sure that a site of that many nodes has one first master, two
-// more, and workers, all in one site and with an address each.
+// requireHA asserts that the nodes form one site with one init master, two HA masters, workers otherwise, and unique
+// addresses.
 func (s *testSite) requireHA(nodes int) {
 	s.t.Helper()
 	roles := s.byRole()
@@ -109,9 +108,8 @@ func (s *testSite) requireHA(nodes int) {
 	s.requireOneSite(nodes)
 }
 
-// requireOneCluster makes sure that the three masters are one etcd, and that what
-// Muster wrote for K3s lets no node ever found another: rendered only, where
-// K3s is the stand-in.
+// requireOneCluster asserts that the masters form one etcd cluster, and that no node's K3s configuration could
+// bootstrap another. With the fake K3s, this verifies only the rendered configuration.
 func (s *testSite) requireOneCluster() {
 	s.t.Helper()
 	masters := s.masters()
@@ -144,8 +142,8 @@ func (s *testSite) requireOneCluster() {
 	}
 }
 
-// waitJoinServer waits until K3s on a node would join another master. While none of
-// them answers it names none.
+// waitJoinServer waits until a node's K3s configuration names another master as its server. It names none while no
+// other master is reachable.
 func (s *testSite) waitJoinServer(name string) {
 	s.t.Helper()
 	var servers []string
@@ -163,14 +161,15 @@ func (s *testSite) waitJoinServer(name string) {
 	})
 }
 
-// postEtcd posts a request to the HTTP API of a master's etcd. Newer K3s serve HTTP beside gRPC on a port of its own.
+// postEtcd posts a request to the HTTP API of a master's etcd. Newer K3s versions serve HTTP on a separate port from
+// gRPC.
 func (s *testSite) postEtcd(master, path, request string) (string, error) {
 	const ask = `cd /var/lib/rancher/k3s/server/tls/etcd && for port in 2379 2382; do
 curl -sf --cacert server-ca.crt --cert client.crt --key client.key -d "$1" "https://127.0.0.1:$port/v3/$0" && exit; done; exit 1`
 	return s.Exec(s.t.Context(), master, "/bin/sh", "-c", ask, path, request)
 }
 
-// etcdMembers asks the etcd of a master who belongs to it: member IDs by name.
+// etcdMembers returns the member IDs of a master's etcd, by name.
 func (s *testSite) etcdMembers(master string) (map[string]string, error) {
 	out, err := s.postEtcd(master, "cluster/member/list", "{}")
 	if err != nil {

@@ -28,42 +28,38 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// Deadlines, not expectations: an idle machine needs a tenth of them.
+// These are upper bounds. An idle host needs about a tenth of them.
 const (
-	// formTimeout is for a site to have roles and addresses.
+	// formTimeout bounds the assignment of roles and addresses.
 	formTimeout = 2 * time.Minute
-	// readyTimeout is for a site of a few nodes to be Ready, all started at once.
+	// readyTimeout bounds the time until a few nodes that start together are Ready.
 	readyTimeout = 6 * time.Minute
-	// shortTimeout is for anything that needs no K3s.
+	// shortTimeout bounds operations that do not involve K3s.
 	shortTimeout = 90 * time.Second
-	// natTimeout is for a site with nodes behind routers to find all its paths: routers
-	// have to be tried, and tried again.
+	// natTimeout bounds path discovery behind NAT, which takes repeated attempts.
 	natTimeout = 2 * time.Minute
-	// replaceTimeout is for a place to be given on: replace_after, a wipe, and a server
-	// that joins.
+	// replaceTimeout bounds a master replacement: replace_after, a wipe and a server join.
 	replaceTimeout = 6 * time.Minute
 )
 
-// pollInterval is between two looks at a condition. A look that starts processes
-// in the nodes slows down what is waited for, so it is followed by a rest of
-// pollBackoffFactor times as long as it took.
+// pollInterval is the minimum pause between polls. Polls that start processes slow the nodes down, so the pause is at
+// least pollBackoffFactor times the poll's duration.
 const (
 	pollInterval      = 300 * time.Millisecond
 	pollBackoffFactor = 4
 )
 
-// cloudConfig is a node's configuration; the zero value of a field leaves the key
-// out.
+// cloudConfig is a node's configuration. Zero values omit their keys.
 type cloudConfig struct {
 	Token          string
 	NetworkID      string
 	Role           string
 	MinimumNodes   int
-	Masters        int // beside the first; more than 0 means HA
+	Masters        int // in addition to the first; more than 0 means HA
 	DNS            bool
 	JoinOnly       bool
 	VPN            map[string]any
-	K3s            map[string]any // beside enabled
+	K3s            map[string]any // keys other than enabled
 	NoK3s          bool
 	Hostname       string
 	KubeVIP        map[string]any
@@ -73,10 +69,10 @@ type cloudConfig struct {
 	NoDynamicRoles bool // dynamic_roles: false
 	ExternalDB     string
 	Witness        string
-	Extra          map[string]any // blocks beside p2p and k3s
+	Extra          map[string]any // top-level blocks other than p2p and k3s
 }
 
-// newConfig is a site of its own: a fresh token, and nothing else.
+// newConfig returns a configuration with only a new token.
 func newConfig(t testing.TB) cloudConfig {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), binaries.muster, "token", "generate").Output()
@@ -117,20 +113,18 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 	return append([]byte("#cloud-config\n"), out...)
 }
 
-// testSite is a lab and the questions that tests ask it. Its methods fail the
-// test, so they belong on the test's own goroutine.
+// testSite is a lab with test helpers. Its methods fail the test, so call them on the test's goroutine.
 type testSite struct {
 	*lab.Lab
 	t testing.TB
-	// lastErr is what the newest wait found missing.
+	// lastErr is the result of the latest poll.
 	lastErr error
-	// podsDeployed is set once waitPodConnectivity has its servers in the cluster.
+	// podsDeployed is set once waitPodConnectivity has deployed its pods.
 	podsDeployed bool
 }
 
-// startSite starts nodes with the same configuration and returns at once. If the test
-// fails, its log ends with what every node waits for, where a CI that cuts logs
-// still shows it.
+// startSite starts nodes with the same configuration, without waiting for them. On failure, each node's `muster why` is
+// logged last, so that it survives log truncation in CI.
 func startSite(t testing.TB, nodes int, config cloudConfig, change ...func(*lab.Options)) *testSite {
 	t.Helper()
 	opts := lab.Options{Nodes: nodes, Config: config.yaml(t), Binary: binaries.muster, K3s: binaries.k3s}
@@ -154,8 +148,8 @@ func startSite(t testing.TB, nodes int, config cloudConfig, change ...func(*lab.
 	return s
 }
 
-// teardownOnExit takes the lab down when the run ends without clean-up, killed or over its time: what would
-// go on is a whole site.
+// teardownOnExit tears the lab down if the test is killed or times out, which would otherwise leave a whole site
+// running.
 func (s *testSite) teardownOnExit() {
 	s.t.Helper()
 	guard := exec.Command("sh", "-c", `read -r _ || exec "$0" lab down --dir "$1"`, binaries.muster, s.Dir())
@@ -169,7 +163,7 @@ func (s *testSite) teardownOnExit() {
 	})
 }
 
-// withNodeConfig gives one node a configuration of its own.
+// withNodeConfig overrides one node's configuration.
 func withNodeConfig(t testing.TB, name string, c cloudConfig) func(*lab.Options) {
 	t.Helper()
 	raw := c.yaml(t)
@@ -181,11 +175,11 @@ func withNodeConfig(t testing.TB, name string, c cloudConfig) func(*lab.Options)
 	}
 }
 
-// buildImage makes an image of that version for [withImage] and `muster upgrade --source`, and returns its reference. files
-// are added to it, path to content; usr/bin/muster and usr/bin/k3s are then those of the nodes that run it.
+// buildImage builds an image for [withImage] and `muster upgrade --source`, and returns its reference. files maps
+// additional paths to contents; usr/bin/muster and usr/bin/k3s replace the binaries of nodes that run the image.
 func buildImage(t testing.TB, version string, files map[string]string) (ref string) {
 	t.Helper()
-	// One folder for all images of a test, because nodes see what is in there later, too.
+	// All images of a test share a directory, so that nodes also see those built later.
 	all := filepath.Join(os.TempDir(), fmt.Sprintf("muster-images-%d", os.Getpid()), t.Name())
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(all)) })
 	dir := filepath.Join(all, version)
@@ -197,7 +191,8 @@ func buildImage(t testing.TB, version string, files map[string]string) (ref stri
 	return "dir:" + dir
 }
 
-// crashingAgent is an agent that starts, and ends. A byte more than the stand-in has makes it the nodes' own.
+// crashingAgent returns an agent that starts and then exits. It is the image's placeholder binary plus one byte, so
+// that nodes run it instead of the lab's.
 func crashingAgent(t testing.TB) string {
 	t.Helper()
 	binary, err := os.ReadFile(strings.TrimPrefix(buildImage(t, "ends", nil), "dir:") + "/usr/bin/muster")
@@ -205,7 +200,7 @@ func crashingAgent(t testing.TB) string {
 	return string(binary) + "\n"
 }
 
-// withImage has the nodes run from slots with that image. They can be upgraded to every other image of the test.
+// withImage boots the nodes from slots with that image. They can be upgraded to any other image of the test.
 func withImage(ref string) func(*lab.Options) {
 	all := filepath.Dir(strings.TrimPrefix(ref, "dir:"))
 	return func(o *lab.Options) {
@@ -219,7 +214,7 @@ func withImage(ref string) func(*lab.Options) {
 
 func withoutK3sBinary(o *lab.Options) { o.K3s = "" }
 
-// withHollowPods has the stand-in for K3s only pretend to run pods, which would be most of the load.
+// withHollowPods makes the fake K3s simulate pods, which would otherwise cause most of the load.
 func withHollowPods(o *lab.Options) { o.Env = append(o.Env, "K3SLAB_HOLLOW=1") }
 
 func withSequentialStart(o *lab.Options) { o.Sequential = true }
@@ -228,9 +223,9 @@ func withBridge(name string) func(*lab.Options) {
 	return func(o *lab.Options) { o.Bridge = name }
 }
 
-// collectWhy is what every node waits for.
+// collectWhy returns every node's status and `muster why` output.
 func (s *testSite) collectWhy() string {
-	// The test's own context has ended by now.
+	// The test's context is already cancelled.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	rows, err := s.Status(ctx)
@@ -246,8 +241,7 @@ func (s *testSite) collectWhy() string {
 	return all.String()
 }
 
-// eventually waits until look returns nil, and fails the test with look's last
-// answer when it has not within the deadline.
+// eventually waits until check returns nil. On timeout it fails the test with the last error.
 func eventually(t testing.TB, timeout time.Duration, desc string, check func() error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), timeout)
@@ -274,8 +268,7 @@ func (s *testSite) eventually(timeout time.Duration, desc string, check func() e
 	})
 }
 
-// run runs a command in a node, which must succeed, and returns what it wrote to
-// standard output.
+// run runs a command in a node, requires it to succeed, and returns its standard output.
 func (s *testSite) run(name string, args ...string) string {
 	s.t.Helper()
 	out, err := s.Exec(s.t.Context(), name, args...)
@@ -283,8 +276,8 @@ func (s *testSite) run(name string, args ...string) string {
 	return out
 }
 
-// waitOutput runs a command in a node until its output contains text. The command may fail before: an agent that starts
-// does not answer yet.
+// waitOutput reruns a command in a node until its output contains text. Failures are retried, because a starting agent
+// does not respond yet.
 func (s *testSite) waitOutput(timeout time.Duration, text, name string, args ...string) {
 	s.t.Helper()
 	s.eventually(timeout, fmt.Sprintf("%q in %s says %q", args, name, text), func() error {
@@ -296,8 +289,7 @@ func (s *testSite) waitOutput(timeout time.Duration, text, name string, args ...
 	})
 }
 
-// requireExit runs a command in a node, which must end with this exit code, and
-// returns what it wrote, to either stream.
+// requireExit runs a command in a node, requires this exit code, and returns its combined output.
 func (s *testSite) requireExit(code int, name string, args ...string) string {
 	s.t.Helper()
 	var out bytes.Buffer
@@ -308,7 +300,7 @@ func (s *testSite) requireExit(code int, name string, args ...string) string {
 	return out.String()
 }
 
-// status is what the agent of a node says about it.
+// status returns the status that a node's agent reports.
 func (s *testSite) status(name string) (api.Status, error) {
 	var status api.Status
 	return status, s.runJSON(name, &status, "muster", "status", "-o", "json")
@@ -321,7 +313,7 @@ type decision struct {
 	Index uint64          `json:"index"`
 }
 
-// ledger is the decisions that a node knows under a prefix.
+// ledger returns a node's ledger entries under a prefix.
 func (s *testSite) ledger(name, prefix string) ([]decision, error) {
 	var rows []decision
 	return rows, s.runJSON(name, &rows, "muster", "ledger", "get", prefix, "-o", "json")
@@ -335,7 +327,7 @@ func (s *testSite) runJSON(name string, v any, args ...string) error {
 	return json.Unmarshal([]byte(out), v)
 }
 
-// rows is what every node says about itself, by node name.
+// rows returns every node's status, by name.
 func (s *testSite) rows() map[string]lab.NodeStatus {
 	s.t.Helper()
 	list, err := s.Status(s.t.Context())
@@ -347,12 +339,12 @@ func (s *testSite) rows() map[string]lab.NodeStatus {
 	return rows
 }
 
-// assignment is what a node keeps for good.
+// assignment is a node's persistent identity, role and address.
 type assignment struct {
 	ID, Hostname, Role, Address string
 }
 
-// assignments is who every node is, as the node itself says.
+// assignments returns every node's self-reported assignment.
 func (s *testSite) assignments() map[string]assignment {
 	s.t.Helper()
 	all := map[string]assignment{}
@@ -362,7 +354,7 @@ func (s *testSite) assignments() map[string]assignment {
 	return all
 }
 
-// byRole is the nodes' names by role.
+// byRole returns the node names by role.
 func (s *testSite) byRole() map[string][]string {
 	s.t.Helper()
 	roles := map[string][]string{}
@@ -375,7 +367,7 @@ func (s *testSite) byRole() map[string][]string {
 	return roles
 }
 
-// names is every node of the lab, with power or without.
+// names returns all nodes of the lab, including powered-off ones.
 func (s *testSite) names() []string {
 	s.t.Helper()
 	names, err := s.Nodes()
@@ -383,13 +375,13 @@ func (s *testSite) names() []string {
 	return names
 }
 
-// others is every node but those named.
+// others returns all nodes except the given ones.
 func (s *testSite) others(excluded ...string) []string {
 	s.t.Helper()
 	return slices.DeleteFunc(s.names(), func(name string) bool { return slices.Contains(excluded, name) })
 }
 
-// masters is the names of all nodes in a master's role.
+// masters returns the sorted names of all masters.
 func (s *testSite) masters() []string {
 	s.t.Helper()
 	var names []string
@@ -402,8 +394,7 @@ func (s *testSite) masters() []string {
 	return names
 }
 
-// waitReady waits until the nodes named, all if none is, are ready in their own
-// verdict.
+// waitReady waits until the given nodes, or all by default, report that they are ready.
 func (s *testSite) waitReady(timeout time.Duration, names ...string) {
 	s.t.Helper()
 	s.waitRows(timeout, "ready", func(row lab.NodeStatus) bool { return row.Ready }, names...)
@@ -430,8 +421,7 @@ func (s *testSite) waitRows(timeout time.Duration, desc string, ok func(lab.Node
 	})
 }
 
-// waitWhy waits until `muster why` in a node says something that contains every
-// part, and returns it.
+// waitWhy waits until a node's `muster why` output contains every part, and returns it.
 func (s *testSite) waitWhy(timeout time.Duration, name string, parts ...string) string {
 	s.t.Helper()
 	var why string
@@ -450,7 +440,7 @@ func (s *testSite) waitWhy(timeout time.Duration, name string, parts ...string) 
 	return why
 }
 
-// kubeNode is a Node of Kubernetes, as far as these tests look.
+// kubeNode is the subset of a Kubernetes Node that the tests read.
 type kubeNode struct {
 	Name       string
 	Ready      bool
@@ -458,8 +448,7 @@ type kubeNode struct {
 	Labels     map[string]string
 }
 
-// kubectl returns what kubectl prints, as the cluster's administrator; an error has what
-// it complains about.
+// kubectl runs kubectl as cluster admin and returns its output. An error includes its standard error.
 func (s *testSite) kubectl(args ...string) (string, error) {
 	var out, errOut bytes.Buffer
 	if err := s.Kubectl(s.t.Context(), lab.Command{Args: args, Stdout: &out, Stderr: &errOut}); err != nil {
@@ -480,8 +469,7 @@ func (s *testSite) waitNodeDeleted(hostname string) {
 	})
 }
 
-// kubeNodes is Kubernetes's own list of nodes, by name, from the first ready
-// master.
+// kubeNodes returns the Kubernetes Nodes by name, from the first ready master.
 func (s *testSite) kubeNodes() (map[string]kubeNode, error) {
 	var list struct {
 		Items []struct {
@@ -551,7 +539,7 @@ func (s *testSite) waitKubeReady(timeout time.Duration) map[string]kubeNode {
 	return nodes
 }
 
-// k3sConfig is the K3s configuration that Muster wrote on a node.
+// k3sConfig returns the K3s configuration that Muster wrote on a node.
 func (s *testSite) k3sConfig(name string) map[string]any {
 	s.t.Helper()
 	raw, err := os.ReadFile(filepath.Join(s.NodeDir(name), "etc-rancher", "k3s", "config.yaml.d", "50-muster.yaml"))
@@ -561,7 +549,7 @@ func (s *testSite) k3sConfig(name string) map[string]any {
 	return config
 }
 
-// agentLog is everything that the agent of a node has written so far.
+// agentLog returns the log of a node's agent.
 func (s *testSite) agentLog(name string) string {
 	s.t.Helper()
 	var out bytes.Buffer
@@ -571,13 +559,13 @@ func (s *testSite) agentLog(name string) string {
 	return out.String()
 }
 
-// requireNoLeak makes sure that text holds no piece of a secret that would help
-// anybody. It does not use testify's Contains, which would print both.
+// requireNoLeak asserts that text contains no usable fragment of a secret. It avoids testify's NotContains, which would
+// print both.
 func requireNoLeak(t testing.TB, secrets map[string]string, where, text string) {
 	t.Helper()
 	const piece = 16 // characters
 	for name, secret := range secrets {
-		// A prefix tells the format and is the same in all.
+		// Skip the prefix, which identifies the format and is not secret.
 		for start := len(secret) / 4; start+piece <= len(secret); start += piece {
 			if strings.Contains(text, secret[start:start+piece]) {
 				require.FailNow(t, "a secret leaked", "%s holds characters %d to %d of the %s", where, start,
@@ -589,7 +577,7 @@ func requireNoLeak(t testing.TB, secrets map[string]string, where, text string) 
 
 var pingReply = regexp.MustCompile(`^\[([0-9.]+)\] [0-9]+ bytes from`)
 
-// startPing pings until it is asked when the last answer came. It returns once there was one.
+// startPing starts a ping and waits for its first reply. last stops it and returns the time of the last reply.
 func (s *testSite) startPing(from, address string, flags ...string) (last func() time.Time) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
@@ -611,7 +599,7 @@ func (s *testSite) startPing(from, address string, flags ...string) (last func()
 			if at.IsZero() {
 				close(first)
 			}
-			seconds, _ := strconv.ParseFloat(m[1], 64) // ping prints no other
+			seconds, _ := strconv.ParseFloat(m[1], 64) // ping prints valid timestamps
 			at = time.UnixMicro(int64(seconds * 1e6))
 		}
 	}()
@@ -627,8 +615,7 @@ func (s *testSite) startPing(from, address string, flags ...string) (last func()
 	}
 }
 
-// requireOneSite makes sure that all nodes are in the same site and that every
-// address and name is one node's.
+// requireOneSite asserts that all nodes are in one site, with unique addresses and hostnames.
 func (s *testSite) requireOneSite(nodes int) {
 	s.t.Helper()
 	assignments := s.assignments()
@@ -647,7 +634,7 @@ func (s *testSite) requireOneSite(nodes int) {
 	}
 }
 
-// waitFormed waits until all masters of the site were Ready together.
+// waitFormed waits until all masters have been Ready at the same time.
 func (s *testSite) waitFormed(timeout time.Duration, via string) {
 	s.t.Helper()
 	s.eventually(timeout, "the control plane has formed", func() error {
@@ -663,7 +650,7 @@ func (s *testSite) waitFormed(timeout time.Duration, via string) {
 	})
 }
 
-// paths are the paths from a node to all others, by name.
+// paths returns the paths from a node to all others, by name.
 func (s *testSite) paths(from string) map[string]string {
 	s.t.Helper()
 	byID := map[string]string{}
@@ -697,7 +684,7 @@ func (s *testSite) waitPaths(from, to, want string) {
 	s.waitPath(to, from, want)
 }
 
-// portBytes counts the bytes that have come out of a node's port of the switch, in both ways.
+// portBytes returns the traffic on a node's switch port, in both directions.
 func (s *testSite) portBytes(name string) (total int) {
 	s.t.Helper()
 	s.onPort(name, func(port netlink.Link) error {
@@ -708,7 +695,7 @@ func (s *testSite) portBytes(name string) (total int) {
 	return total
 }
 
-// onPort runs fn in the network namespace of the switch, where a node has that port.
+// onPort calls fn with a node's port, in the switch's network namespace.
 func (s *testSite) onPort(name string, fn func(port netlink.Link) error) {
 	s.t.Helper()
 	ns, err := s.SwitchNetNS()

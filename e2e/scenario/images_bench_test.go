@@ -25,15 +25,15 @@ import (
 
 const (
 	benchFileCount  = 100
-	benchFileSize   = 200 << 10 // bytes, which do not compress
+	benchFileSize   = 200 << 10 // bytes, incompressible
 	benchImageSize  = benchFileCount * benchFileSize
-	benchUplinkRate = 10_000_000 / 8 // bytes a second, of all machines together
+	benchUplinkRate = 10_000_000 / 8 // bytes per second, shared by all machines
 )
 
-// pullStats are what it took until machines had an image.
+// pullStats records the duration and uplink traffic of image pulls.
 type pullStats struct {
 	durations []time.Duration
-	images    []float64 // that came over the uplink
+	images    []float64 // uplink traffic, in multiples of the image size
 }
 
 func (p *pullStats) add(start time.Time, bytes int64) {
@@ -45,8 +45,8 @@ func (p *pullStats) median() (time.Duration, float64) {
 	return section.Quantile(p.durations, 0.5), section.Quantile(p.images, 0.5)
 }
 
-// BenchmarkImages has sites fetch an image over a thin line, of which so many percent are new: one machine alone, all of
-// them in a rollout, and all of them each by itself, which takes as long as the line needs.
+// BenchmarkImages pulls a partly changed image over a slow uplink in three ways: on one machine, on all in a rollout,
+// and on all independently, which is limited by the uplink.
 func BenchmarkImages(b *testing.B) {
 	rows := []string{
 		"| machines | changed | one machine alone | each by itself | in a rollout | processor time of each | stolen | bars |",
@@ -70,7 +70,7 @@ func BenchmarkImages(b *testing.B) {
 				version := fmt.Sprintf("v2-%d-%d-%s", round, percent, mode)
 				uplink := rate.NewLimiter(benchUplinkRate, 16<<10)
 				reg, source := s.startRegistry(buildImage(b, version, mutateTree(before, version, percent)), uplink)
-				unix.Sync() // the host would write this test's own three copies of the image in the middle of a round
+				unix.Sync() // otherwise the test's three copies of the image are flushed mid-round
 				start := time.Now()
 				do(source)
 				p.add(start, reg.sent.Load())
@@ -91,8 +91,8 @@ func BenchmarkImages(b *testing.B) {
 					s.run(master, "muster", "rollout", "stop")
 				}
 			}
-			// These come last. A machine keeps an image that was staged by hand until the site has decided on
-			// another, so in the next rollout it would not fetch beside the master.
+			// These run last. A machine keeps a manually staged image until the site selects another, so in the next
+			// rollout it would not pull concurrently with the master.
 			for round := range rounds {
 				for _, percent := range percents {
 					measure("each", round, percent, each[percent], func(source string) { s.stage(source, s.names()...) })
@@ -134,12 +134,12 @@ processors that its hypervisor gave to others during the rollout.
 
 `
 
-// cpuTimes are what the agent of each machine but one has taken so far, with all that it has started.
+// cpuTimes returns the CPU time of each agent and its children, except on the excluded node.
 func (s *testSite) cpuTimes(excluded string) map[string]time.Duration {
 	s.t.Helper()
 	times := map[string]time.Duration{}
 	for name, row := range s.rows() {
-		if name == excluded { // a person's command did its work
+		if name == excluded { // the CLI did its work
 			continue
 		}
 		agent, err := procfs.NewProc(row.AgentPID)
@@ -152,7 +152,7 @@ func (s *testSite) cpuTimes(excluded string) map[string]time.Duration {
 	return times
 }
 
-// cpuStealDuring returns the share of this host's processors that its hypervisor took while do ran.
+// cpuStealDuring returns the fraction of CPU time that the hypervisor stole while do ran.
 func cpuStealDuring(b *testing.B, do func()) float64 {
 	b.Helper()
 	proc, err := procfs.NewDefaultFS()
@@ -167,7 +167,7 @@ func cpuStealDuring(b *testing.B, do func()) float64 {
 	return (after.CPUTotal.Steal - before.CPUTotal.Steal) / elapsed.Seconds() / float64(len(after.CPU))
 }
 
-// benchTree is so many files of an image.
+// benchTree returns the given number of files for an image.
 func benchTree(files int) map[string]string {
 	tree := map[string]string{}
 	for n := range files {
@@ -176,7 +176,7 @@ func benchTree(files int) map[string]string {
 	return mutateTree(tree, "v1", 100)
 }
 
-// mutateTree returns the files of the next version, of which so many percent have another content.
+// mutateTree returns the next version's files, with the given percentage changed.
 func mutateTree(before map[string]string, version string, percent int) map[string]string {
 	after := maps.Clone(before)
 	for n, name := range slices.Sorted(maps.Keys(before)) {
@@ -201,7 +201,7 @@ func startBenchSite(b *testing.B, nodes int, files map[string]string) *testSite 
 	return s
 }
 
-// stage has machines fetch an image without knowing of each other.
+// stage makes the nodes pull an image concurrently and independently.
 func (s *testSite) stage(source string, names ...string) {
 	s.t.Helper()
 	all := make([]error, len(names))
@@ -213,14 +213,14 @@ func (s *testSite) stage(source string, names ...string) {
 	require.NoError(s.t, errors.Join(all...))
 }
 
-// stageInRollout has the site fetch an image, which nobody starts before its window opens in three days. agent is the
-// master's.
+// stageInRollout stages an image in a rollout whose maintenance window opens in three days, so no node reboots. agent
+// is the master's API client.
 func (s *testSite) stageInRollout(source, master string, agent *api.Client) {
 	s.t.Helper()
 	day := time.Now().AddDate(0, 0, 3).Format("Mon")
 	s.run(master, "muster", "rollout", "start", source, "--window", day+" 02:00-03:00")
-	// [testSite.eventually] rests for longer than an image may take. And `muster rollout status`, started ten times a
-	// second, would take a third of a processor from the machines.
+	// [testSite.eventually] may pause longer than a pull takes, and running `muster rollout status` ten times a second
+	// would use a third of a CPU.
 	ticker := time.NewTicker(100 * time.Millisecond)
 	defer ticker.Stop()
 	for start := time.Now(); time.Since(start) < readyTimeout; <-ticker.C {

@@ -25,7 +25,7 @@ import (
 	osimage "github.com/muster-edge/muster/upgrade/image"
 )
 
-// packImage makes an OCI archive of an image that [buildImage] made, in a folder that no node sees.
+// packImage packs an image from [buildImage] as an OCI archive, in a directory that no node can see.
 func packImage(t testing.TB, ref string) (dir, archive string) {
 	t.Helper()
 	dir = t.TempDir()
@@ -37,7 +37,8 @@ func packImage(t testing.TB, ref string) (dir, archive string) {
 	return dir, archive
 }
 
-// Five machines have no way out, and somebody plugs a stick into a worker. Nothing happens until an admin starts it.
+// A USB drive is plugged into a worker of an air-gapped five-node site. Nothing happens until an admin starts the
+// rollout.
 func TestLongRolloutOfAnImageOnAStick(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -67,7 +68,7 @@ func TestLongRolloutOfAnImageOnAStick(t *testing.T) {
 	}
 }
 
-// plugUSBDriveScript has a node see a stick with the file that it reads, as the kernel would tell of one.
+// plugUSBDriveScript simulates a USB drive that holds the file from standard input, including its sysfs entries.
 const plugUSBDriveScript = `
 mkdir -p /run/stick /run/block
 cat >/run/stick/box.tar
@@ -81,12 +82,12 @@ mount --bind /run/block /sys/block
 echo $device
 `
 
-// imageRegistry is one on the lab's LAN, with one image. Machines reach it by their uplink, which it stands for.
+// imageRegistry serves one image on the lab's LAN, and simulates the site's uplink.
 type imageRegistry struct {
 	dir      string // the OCI layout
 	manifest string // digest
 	sent     atomic.Int64
-	uplink   *rate.Limiter // for all machines; nil: none
+	uplink   *rate.Limiter // shared by all machines; nil means unlimited
 	offline  atomic.Bool
 }
 
@@ -104,7 +105,7 @@ func (r *imageRegistry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	case strings.Contains(req.URL.Path, "/blobs/"):
 		w = uplinkWriter{w, r, req.Context()}
 	default:
-		return // it is a registry
+		return // the registry API's version check
 	}
 	http.ServeFile(w, req, filepath.Join(r.dir, "blobs", "sha256", strings.TrimPrefix(id, "sha256:")))
 }
@@ -148,17 +149,17 @@ func (s *testSite) startRegistry(ref string, uplink *rate.Limiter) (r *imageRegi
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(listener) }) // returns when the server is closed
 	s.t.Cleanup(func() {
-		_ = server.Close() // a node without power holds a graceful end open
+		_ = server.Close() // a graceful shutdown would hang on a powered-off node
 		serving.Wait()
 	})
 	return r, fmt.Sprintf("oci:%s/os:%s", listener.Addr(), filepath.Base(ref))
 }
 
-// insecureRegistries is for registries without TLS, as this one is.
+// insecureRegistries allows registries without TLS, such as imageRegistry.
 var insecureRegistries = map[string]any{"upgrade": map[string]any{"allow-insecure-registries": true}}
 
-// One machine has fetched what is new in the image when the registry goes. All others have that from it, and the rest from
-// their own slots.
+// The registry goes offline after one machine has pulled the changed data. The others get that from their peer, and the
+// rest from their own slots.
 func TestRolloutWhoseRegistryGoesAfterTheFirstMachine(t *testing.T) {
 	t.Parallel()
 	const files = 40
@@ -184,7 +185,8 @@ func TestRolloutWhoseRegistryGoesAfterTheFirstMachine(t *testing.T) {
 	require.Equal(t, once, reg.sent.Load(), "the image came over the uplink once")
 }
 
-// The machine from which the others have the image loses power on the way. One of them asks the registry for both.
+// The machine that serves the image loses power mid-transfer. One of the other two then pulls from the registry for
+// both.
 func TestLongRolloutWhoseSourceIsSwitchedOff(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -209,8 +211,8 @@ func TestLongRolloutWhoseSourceIsSwitchedOff(t *testing.T) {
 	}
 }
 
-// The only machine that has the image gives wrong bytes, and another one has no room. The first costs time, and the
-// second says what to do.
+// The only machine with the image serves corrupt data, and another has a full disk. The first only causes a delay, and
+// the second reports how to fix it.
 func TestLongRolloutWithWrongBytesAndAFullDisk(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -236,7 +238,7 @@ func TestLongRolloutWithWrongBytesAndAFullDisk(t *testing.T) {
 	}
 }
 
-// randomData is what does not compress.
+// randomData returns incompressible data.
 func randomData(size int) string {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{1}).Read(b) // it never fails

@@ -30,7 +30,7 @@ func (s *testSite) checkJoin() {
 		})
 	}
 
-	// Thrown out again, it is nothing in Kubernetes either.
+	// Revoking the node also removes it from Kubernetes.
 	s.run(s.byRole()["master"][0], "muster", "node", "revoke", late.Hostname, "--yes")
 	s.eventually(shortTimeout, "Kubernetes has forgotten the revoked node", func() error {
 		nodes, err := s.kubeNodes()

@@ -26,7 +26,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// mastersSite is a site of masters alone, whose K3s gets other arguments.
+// mastersSite is a site of masters whose K3s arguments the test changes.
 type mastersSite struct {
 	*testSite
 	config cloudConfig
@@ -45,7 +45,7 @@ func startThreeMasters(t *testing.T) *mastersSite {
 	return s
 }
 
-// configure gives all masters these arguments from their agents' next start on.
+// configure sets the K3s arguments of all masters, effective at their agents' next start.
 func (s *mastersSite) configure(args ...string) {
 	s.t.Helper()
 	s.config.K3s = map[string]any{"args": args}
@@ -64,19 +64,19 @@ func (s *mastersSite) applyArgs(args ...string) {
 	require.NoError(s.t, s.Start(s.t.Context()))
 }
 
-// waitAllK3sArg waits until K3s on each was started with such an argument, and is Ready.
+// waitAllK3sArg waits until every node is Ready with a K3s argument that contains part.
 func (s *mastersSite) waitAllK3sArg(part string) {
 	s.t.Helper()
 	s.waitK3sArg(part, s.names()...)
 	s.waitReady(readyTimeout)
 }
 
-// waitK3sArg waits until K3s on each node named was started with such an argument.
+// waitK3sArg waits until K3s on the given nodes runs with an argument that contains part.
 func (s *testSite) waitK3sArg(part string, names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		s.eventually(readyTimeout, name+" runs K3s with "+part, func() error {
-			// Not by kubectl, which waits for long where K3s restarts.
+			// Avoid kubectl, which hangs while K3s restarts.
 			out, err := s.Exec(s.t.Context(), name, "/bin/sh", "-c",
 				`tr '\0' ' ' </proc/$(cat /run/k3s*.pid)/cmdline`)
 			if err == nil && !strings.Contains(out, part) {
@@ -87,7 +87,7 @@ func (s *testSite) waitK3sArg(part string, names ...string) {
 	}
 }
 
-// Three masters get new arguments for K3s at the same moment, and their agents restart together.
+// Three masters get new K3s arguments simultaneously, and their agents restart together.
 func TestLongNewK3sArgumentsTakeNoTwoMastersAtOnce(t *testing.T) {
 	t.Parallel()
 	s := startThreeMasters(t)
@@ -105,7 +105,7 @@ func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 	s := startThreeMasters(t)
 	watch := s.watchMasters(s.names())
 
-	// With these K3s does not start. The first master shows it, and nobody follows.
+	// These arguments prevent K3s from starting. The first master fails, and the others do not follow.
 	s.applyArgs("--node-label=edge.test/color=red", "--debug=perhaps")
 	first := ""
 	s.eventually(readyTimeout, "one master tries the new arguments", func() error {
@@ -128,7 +128,7 @@ func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 		watch.longestGap().Round(10*time.Millisecond))
 	require.Empty(t, watch.concurrentOutages)
 
-	// Now all three start with what breaks K3s, after a power cut. Nobody could give them a turn.
+	// After a power cut all three start with broken arguments, so the fix cannot wait for the restart lock.
 	s.configure("--debug=perhaps")
 	require.NoError(t, s.Restart(t.Context()))
 	for _, name := range s.names() {
@@ -138,8 +138,7 @@ func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 	s.waitAllK3sArg("blue")
 }
 
-// An agent that dies takes nothing down: not the mesh, on which etcd's members speak, nor flannel's
-// interface on it, nor K3s.
+// An agent crash affects neither K3s nor the mesh, which carries etcd's and flannel's traffic.
 func TestLongTheAPIIsWrittenWhileAgentsAreKilled(t *testing.T) {
 	t.Parallel()
 	s := startThreeMasters(t)
@@ -158,13 +157,13 @@ func TestLongTheAPIIsWrittenWhileAgentsAreKilled(t *testing.T) {
 	s.waitPodConnectivity()
 }
 
-// masterWatch is a client that writes to the API all the time, through any master, and looks on which K3s is down.
+// masterWatch writes to the API continuously through any master, and tracks on which masters K3s is down.
 type masterWatch struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
 	mu                sync.Mutex
-	lastWrite         time.Time // when the last write was done
+	lastWrite         time.Time // time of the last successful write
 	longest           time.Duration
 	down              map[string]bool
 	concurrentOutages []string // masters whose K3s was down at the same time
@@ -226,8 +225,8 @@ func (w *masterWatch) recordWrite() {
 	w.longest, w.lastWrite = max(w.longest, now.Sub(w.lastWrite)), now
 }
 
-// pollReadiness notes that K3s is down from when nobody listens until the API server is ready. One that is not ready while etcd
-// elects another leader is not down.
+// pollReadiness marks K3s as down from a refused connection until the API server is ready. An API server that is only
+// unready during an etcd election is not down.
 func (w *masterWatch) pollReadiness(ctx context.Context, name string, client *http.Client) {
 	for ; ctx.Err() == nil; _ = process.Sleep(ctx, 100*time.Millisecond) {
 		w.mu.Lock()
@@ -248,7 +247,7 @@ func (w *masterWatch) pollReadiness(ctx context.Context, name string, client *ht
 	}
 }
 
-// longestGap counts the last one too, which no write has ended.
+// longestGap returns the longest time without a write, including the current gap.
 func (w *masterWatch) longestGap() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -260,7 +259,7 @@ func (w *masterWatch) stop() {
 	w.wg.Wait()
 }
 
-// apiClient speaks to the API server of a master as the administrator, from the master itself.
+// apiClient returns an admin client that connects to a master's API server from that master.
 func (s *testSite) apiClient(name string) *http.Client {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.NodeDir(name), "etc-rancher", "k3s", "k3s.yaml"))

@@ -36,8 +36,8 @@ func newConformance(t *testing.T) *conformance {
 	return &conformance{testSite: s, root: t}
 }
 
-// check runs one statement about K3s as a subtest. source names the files of github.com/k3s-io/k3s that it was read in.
-// Checks do not depend on each other, so each can be selected with -run.
+// check verifies one statement about K3s in a subtest. source names the files of github.com/k3s-io/k3s that it comes
+// from. Checks are independent, so each can be selected with -run.
 func (c *conformance) check(name, source string, verify func(c *conformance)) {
 	c.root.Run(name, func(t *testing.T) {
 		t.Attr("source", source)
@@ -45,7 +45,7 @@ func (c *conformance) check(name, source string, verify func(c *conformance)) {
 	})
 }
 
-// errAbsent is wrapped by the probe of a known gap when it could make its observation, and the behaviour is not there.
+// errAbsent is wrapped by a known gap's probe when it conclusively finds the behaviour missing.
 var errAbsent = errors.New("absent")
 
 // knownGap checks a behaviour that the fake K3s lacks. A real K3s must pass the probe in time. The fake must fail it
@@ -187,7 +187,7 @@ func (c *conformance) waitExit(p *k3sProcess) {
 	}
 }
 
-// log returns the node's K3s log from the start of the process on.
+// log returns the node's K3s log since the process started.
 func (c *conformance) log(p *k3sProcess) string {
 	c.t.Helper()
 	return c.read(p.node, k3sLog)[p.logOffset:]

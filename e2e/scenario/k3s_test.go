@@ -288,7 +288,7 @@ func (c *conformance) checkImages(mirror *registryMirror) {
 	})
 }
 
-// checkPaths looks for the files that package upstream names. Those of etcd are checked with etcd.
+// checkPaths verifies the files that package upstream names. checkEtcd covers those of etcd.
 func (c *conformance) checkPaths() {
 	c.check("ServerFilesAreWhereMusterExpectsThem", "pkg/daemons/control/deps/deps.go", func(c *conformance) {
 		c.requirePaths(serverNode, upstream.ConfigFile, upstream.ConfigDir, upstream.AdminKubeconfig, upstream.ServerToken,

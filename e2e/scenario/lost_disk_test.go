@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Two masters decide for a site without Kubernetes. One comes back with a new disk. Then the other one decides alone, and is
-// lost with that: the site goes on with what is left, and the lost one gives way when it returns.
+// In a two-master site without Kubernetes, one master returns with a new disk. Then the other commits alone and is lost
+// with those commits. The site recovers from the survivor, and the lost master steps down when it returns.
 func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -82,8 +82,8 @@ func (s *testSite) waitFaultTolerance(name string, matches func(api.FaultToleran
 	})
 }
 
-// One of two masters was off for months, and the disk dies of the one that wrote alone. The other one goes on with what it has,
-// after it has said of when that is. The lost one wipes when it returns.
+// One of two masters was off for months when the other's disk dies. Recovery reports the age of the survivor's data
+// before continuing with it. The lost master wipes when it returns.
 func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, true, withHollowPods)
@@ -116,8 +116,8 @@ func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 	require.Equal(t, []string{"both"}, known)
 }
 
-// One of two masters comes back with a new disk, and joins as a new machine. The other one, which alone has everything, loses its
-// power in the middle of that. Nothing is written until it is back. Then the new one has everything, and either may be lost.
+// One of two masters rejoins with a new disk. The other, which has the only full copy, loses power mid-join. Writes
+// stop until it returns; then the new master catches up and either may fail.
 func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, true, withHollowPods)
@@ -159,7 +159,7 @@ func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	w.requireNoLostWrites("n1", "n2")
 }
 
-// setLastInSync changes when a master's etcd had everything, as if months had passed.
+// setLastInSync rewrites when a master's etcd was last in sync, to simulate a long absence.
 func (s *testSite) setLastInSync(name string, at time.Time) error {
 	path := s.stateFile(name, "etcd.json")
 	text, err := os.ReadFile(path)

@@ -11,11 +11,11 @@ import (
 	"github.com/muster-edge/muster/e2e/attack"
 )
 
-// binaries are what the tests drive.
+// binaries are the binaries under test.
 var binaries struct {
 	muster string
 	k3s    string
-	isFake bool // k3s is the stand-in for K3s
+	isFake bool // k3s is the fake K3s
 }
 
 func TestMain(m *testing.M) {
@@ -29,8 +29,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// findBinaries takes the binaries from MUSTER_BIN and K3S_BIN and says on
-// standard output which K3s the tests run on.
+// findBinaries reads MUSTER_BIN and K3S_BIN, and prints which K3s the tests use.
 func findBinaries() error {
 	if os.Geteuid() != 0 {
 		return fmt.Errorf("namespaces need root")

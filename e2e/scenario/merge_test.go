@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// Two sites with one token were founded while they could not see each other, and nobody has used either. The smaller
-// one ends, its machines join the other, and so does one that was off meanwhile.
+// Two unused sites formed from one token while isolated. The smaller one merges into the larger, including a machine
+// that was off at the time.
 func TestS31TwoYoungSitesBecomeOne(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -29,7 +29,7 @@ func TestS31TwoYoungSitesBecomeOne(t *testing.T) {
 	late := s.others(s.masters()...)
 	require.Len(t, late, 1)
 	require.NoError(t, s.Kill(t.Context(), small...))
-	config.MinimumNodes = 3 // all of them found theirs: of two young sites the one with more founders stands
+	config.MinimumNodes = 3 // all three are founders: the young site with more founders wins
 	require.NoError(t, os.WriteFile(filepath.Join(s.Dir(), "config.yaml"), config.yaml(t), 0o600))
 	large, err := s.Add(t.Context(), 3)
 	require.NoError(t, err)
@@ -61,7 +61,7 @@ func TestS31TwoYoungSitesBecomeOne(t *testing.T) {
 	require.NotContains(t, s.collectWhy(), "SiteConflict")
 }
 
-// checkMembership tells whether these nodes belong to that site.
+// checkMembership returns an error unless these nodes belong to the site.
 func (s *testSite) checkMembership(site string, names []string) error {
 	for _, name := range names {
 		status, err := s.status(name)
@@ -75,7 +75,7 @@ func (s *testSite) checkMembership(site string, names []string) error {
 	return nil
 }
 
-// mergeNodeCount is how many machines the two switches have together.
+// mergeNodeCount is the total number of machines on both switches.
 var mergeNodeCount = func() int {
 	if n, err := strconv.Atoi(os.Getenv("MUSTER_SWITCHED")); err == nil {
 		return n
@@ -83,12 +83,12 @@ var mergeNodeCount = func() int {
 	return 20
 }()
 
-// Two switches with machines that were switched on together are joined later. Each has a cluster by then. The pods are
-// pretended, for the machines are many.
+// Machines boot together on two switches that are connected only after each side has formed a cluster. Pods are hollow
+// because there are many machines.
 func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		used []int // which halves run a pod of somebody's
+		used []int // the halves that run a user's pod
 	}{
 		{"nobody uses either", nil},
 		{"a pod on the first", []int{0}},
@@ -104,7 +104,7 @@ func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
 			require.NoError(t, s.Kill(t.Context(), all...))
 			require.NoError(t, s.Partition(t.Context(), halves...))
 			require.NoError(t, s.Start(t.Context(), all...))
-			time.Sleep(40 * time.Second) // what people take to plug a cable in
+			time.Sleep(40 * time.Second) // the time it takes to plug in the cable
 			for _, i := range c.used {
 				s.runPod(halves[i])
 			}
@@ -138,7 +138,7 @@ func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
 	}
 }
 
-// runPod starts a pod in the cluster that these nodes have.
+// runPod starts a pod in these nodes' cluster.
 func (s *testSite) runPod(nodes []string) {
 	s.t.Helper()
 	s.eventually(readyTimeout, "a cluster that takes a pod", func() error {
@@ -156,7 +156,7 @@ func (s *testSite) runPod(nodes []string) {
 	})
 }
 
-// kubectlOn asks the API server of one master.
+// kubectlOn runs kubectl against one master's API server.
 func (s *testSite) kubectlOn(master string, args ...string) (string, error) {
 	var out bytes.Buffer
 	command := lab.Command{
@@ -169,7 +169,7 @@ func (s *testSite) kubectlOn(master string, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// masterOf is one of these nodes that is a master, or "".
+// masterOf returns a master among nodes, or "".
 func (s *testSite) masterOf(nodes []string) string {
 	s.t.Helper()
 	for _, name := range s.masters() {

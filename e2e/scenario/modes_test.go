@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A site is more than Kubernetes: roles, addresses, names and the mesh.
+// Without Kubernetes, a site still has roles, addresses, DNS and the mesh.
 func TestSiteWithoutKubernetesIsReady(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// expectedPath is what two routers allow. A symmetric one gives the other no port
-// to aim at, which only somebody who takes packets from everywhere can do without.
+// expectedPath returns the path that two NAT types allow. A symmetric NAT has no predictable port, so only a peer that
+// accepts packets from any source reaches it directly.
 func expectedPath(a, b lab.NAT) string {
 	open := func(n lab.NAT) bool { return n == lab.NATNone || n == lab.NATFull }
 	if open(a) || open(b) || a == lab.NATRestricted && b == lab.NATRestricted {
@@ -26,7 +26,7 @@ func expectedPath(a, b lab.NAT) string {
 	return "relay"
 }
 
-// startNATSite is a site whose nodes know of n1, which everybody reaches.
+// startNATSite starts a site with n1 as its publicly reachable bootstrap peer.
 func startNATSite(t *testing.T, nodes int, nat map[string]lab.NAT) *testSite {
 	t.Helper()
 	config := newConfig(t)
@@ -68,9 +68,8 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 		}
 	}
 
-	// What `muster nodes` says is one thing; WireGuard's own counters and what is on the links have the last
-	// word. Between two nodes n1 carries a packet or it does not, and who is reached directly has WireGuard's
-	// packets on its own link.
+	// Verify the reported paths against WireGuard's counters and the links. Relayed traffic passes through n1; direct
+	// traffic appears as WireGuard packets on the node's own link.
 	const packets, size = 100, 1000
 	for i, from := range names[1:] {
 		for _, to := range names[i+2:] {
@@ -94,8 +93,7 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 		}
 	}
 
-	// The largest packet that the device takes arrives whole, through the relay and directly, also from a node
-	// whose uplink takes less.
+	// A packet of the device's MTU arrives intact, relayed or direct, even from a node with a smaller uplink MTU.
 	mtu := func(name string) int {
 		n, err := strconv.Atoi(strings.TrimSpace(s.run(name, "cat", "/sys/class/net/muster0/mtu")))
 		require.NoError(t, err)
@@ -115,7 +113,7 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 		return nil
 	})
 	full("n2", "n3")
-	// n3's links are as before, and nobody tells it what gets lost behind n2's router.
+	// n3's MTU is unchanged, and it is not notified of the drops behind n2's router.
 	s.eventually(shortTimeout, "n3 finds out how large its packets to n2 may be", func() error {
 		size := strconv.Itoa(usual - 28)
 		_, err := s.Exec(s.t.Context(), "n3", "ping", "-c", "1", "-W", "1", "-s", size, assignments["n2"].Address)
@@ -123,7 +121,7 @@ func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
 	})
 }
 
-// bytesSent is how many bytes WireGuard on a node has sent to a peer.
+// bytesSent returns the bytes that a node's WireGuard has sent to a peer.
 func (s *testSite) bytesSent(from, peer string) int {
 	s.t.Helper()
 	out := s.run(from, "curl", "-sf", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
@@ -140,8 +138,8 @@ func (s *testSite) bytesSent(from, peer string) int {
 	return 0
 }
 
-// capture counts WireGuard's data packets of that many bytes or more on a node's port of the switch, in both ways,
-// until the count is asked for.
+// capture counts WireGuard data packets of at least size bytes on a node's switch port, in both directions, until count
+// is called.
 func (s *testSite) capture(name string, size int) (count func() int) {
 	s.t.Helper()
 	const all = unix.ETH_P_ALL<<8&0xff00 | unix.ETH_P_ALL>>8 // in network order
@@ -159,7 +157,7 @@ func (s *testSite) capture(name string, size int) (count func() int) {
 	go func() {
 		packets, frame := 0, make([]byte, 1<<16)
 		for {
-			flags := 0 // a while of silence only leads to the next look whether to stop
+			flags := 0 // the receive timeout lets the loop check stop
 			select {
 			case <-stop:
 				flags = unix.MSG_DONTWAIT
@@ -168,7 +166,7 @@ func (s *testSite) capture(name string, size int) (count func() int) {
 			switch n, _, err := unix.Recvfrom(socket, frame, flags); {
 			case err == nil && isWireGuardData(frame[:n], size):
 				packets++
-			case err != nil && flags != 0: // what was queued is read
+			case err != nil && flags != 0: // the queue is drained
 				_ = unix.Close(socket)
 				counted <- packets
 				return
@@ -181,7 +179,7 @@ func (s *testSite) capture(name string, size int) (count func() int) {
 	}
 }
 
-// isWireGuardData tells whether an Ethernet frame holds a WireGuard message of type 4 with that many bytes or more.
+// isWireGuardData reports whether an Ethernet frame holds a WireGuard type 4 message of at least size bytes.
 func isWireGuardData(frame []byte, size int) bool {
 	if len(frame) < 14+20 {
 		return false

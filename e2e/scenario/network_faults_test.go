@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// startFiveNodeMesh is three masters and two workers, without Kubernetes: these tests are about the mesh and the decisions.
+// startFiveNodeMesh starts three masters and two workers without Kubernetes, for tests of the mesh and the ledger.
 func startFiveNodeMesh(t testing.TB) *testSite {
 	t.Helper()
 	config := newConfig(t)
@@ -23,7 +23,7 @@ func startFiveNodeMesh(t testing.TB) *testSite {
 	return s
 }
 
-// waitSeenDead waits until a node has noticed that another is gone.
+// waitSeenDead waits until observer considers target dead.
 func (s *testSite) waitSeenDead(observer, target string) {
 	s.t.Helper()
 	s.eventually(shortTimeout, observer+" notices that "+target+" is gone", func() error {
@@ -35,7 +35,7 @@ func (s *testSite) waitSeenDead(observer, target string) {
 	})
 }
 
-// isDead says whether gossip on one node holds another dead.
+// isDead reports whether observer lists target as not ready.
 func (s *testSite) isDead(observer, target string) (bool, error) {
 	rows, err := s.ListNodes(s.t.Context(), observer)
 	if err != nil {
@@ -49,8 +49,8 @@ func (s *testSite) isDead(observer, target string) (bool, error) {
 	return false, fmt.Errorf("%s does not list %s", observer, target)
 }
 
-// A cut of 2|3: the larger side goes on deciding, the smaller one says why it does not; afterwards they are one site
-// again, with the decisions of the larger side, and everybody is who they were.
+// In a 2|3 partition the majority keeps committing and the minority reports lost quorum. After healing, all nodes have
+// the majority's commits and unchanged assignments.
 func TestACutOfTwoAndThreeAndBack(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	before := s.assignments()
@@ -90,8 +90,8 @@ func TestACutOfTwoAndThreeAndBack(t *testing.T) {
 	require.Equal(t, before, s.assignments())
 }
 
-// One direction of the links between a worker and everybody else is cut: it hears all and nobody hears it. It must not
-// make the others doubt each other, nor stop decisions, and is back when the cut ends.
+// A worker can receive but not send. It must neither cause false suspicion among the others nor block commits, and must
+// recover when the link does.
 func TestANodeThatHearsAndIsNotHeardHarmsNobody(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	muted := s.others(s.masters()...)[0]
@@ -116,8 +116,8 @@ func TestANodeThatHearsAndIsNotHeardHarmsNobody(t *testing.T) {
 	s.waitConverged(2*shortTimeout, 3, false)
 }
 
-// A node that stands still for three seconds is suspected at most, a coordinator that stands still for longer loses its
-// office, and is what it was when it goes on.
+// A three-second freeze causes at most suspicion. A coordinator frozen for longer loses its leadership, but keeps its
+// assignment.
 func TestAFrozenCoordinatorLosesItsOfficeAndNothingElse(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	before := s.assignments()
@@ -125,7 +125,7 @@ func TestAFrozenCoordinatorLosesItsOfficeAndNothingElse(t *testing.T) {
 	require.NoError(t, s.Signal(t.Context(), frozen, unix.SIGSTOP))
 	hold(t, 3*time.Second)
 	require.NoError(t, s.Signal(t.Context(), frozen, unix.SIGCONT))
-	// By then whoever suspected it and was not told better has called it dead.
+	// By now, any unrefuted suspicion would have become a death.
 	hold(t, 10*time.Second)
 	for _, node := range s.names() {
 		require.Empty(t, s.deathTimes(node, start), "%s called somebody dead when %s stood still for 3 s", node, frozen)
@@ -150,8 +150,8 @@ func TestAFrozenCoordinatorLosesItsOfficeAndNothingElse(t *testing.T) {
 	require.Equal(t, before, s.assignments())
 }
 
-// A third of all frames lost and 200 ms each way on one master, and a worker's cable that flaps: decisions are still
-// made from everywhere, and the site is whole afterwards.
+// One master has 30 % loss and 200 ms delay each way, and a worker's link flaps. Commits still succeed, and the site
+// converges afterwards.
 func TestABadLinkAndAFlappingOneDoNotStopDecisions(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	masters := s.masters()
@@ -179,12 +179,12 @@ func TestABadLinkAndAFlappingOneDoNotStopDecisions(t *testing.T) {
 	}
 }
 
-// A coordinator whose disk is full cannot carry out what it decides, while Raft, whose log has room set aside, would
-// let it lead for ever. It hands its office over, says what is wrong, and is well when there is room again.
+// A coordinator with a full disk cannot apply its decisions, yet Raft's preallocated log would let it lead forever. It
+// must transfer leadership, report the problem, and recover once there is disk space.
 func TestS9LeadershipLeavesAFullDisk(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	full := s.coordinator()
-	// The state directory moves to a small file system while the agent is away.
+	// Move the state directory to a small file system while the agent is stopped.
 	require.NoError(t, s.KillAgent(t.Context(), full, unix.SIGKILL))
 	s.run(full, "sh", "-ec", `cd /usr/local/.muster
 mkdir /tmp/kept && cp -a . /tmp/kept/
@@ -192,8 +192,7 @@ mount -t tmpfs -o size=32m tmpfs /usr/local/.muster
 cp -a /tmp/kept/. /usr/local/.muster/`)
 	require.NoError(t, s.Start(t.Context(), full))
 	s.waitConverged(2*shortTimeout, 3, false)
-	// Whoever has the office now gives it up if it is not the one with the small disk: decisions
-	// must meet the full disk.
+	// Force elections until the node with the small disk is the coordinator.
 	for other := s.coordinator(); other != full; other = s.coordinator() {
 		require.NoError(t, s.Signal(t.Context(), other, unix.SIGSTOP))
 		s.eventually(shortTimeout, "another coordinator than "+other, func() error {
@@ -209,7 +208,7 @@ cp -a /tmp/kept/. /usr/local/.muster/`)
 
 	s.run(full, "sh", "-c", "dd if=/dev/zero of=/usr/local/.muster/rubbish bs=4k 2>/dev/null; true")
 	rest := slices.DeleteFunc(s.masters(), func(name string) bool { return name == full })
-	// The last page of each file has room for some decisions yet.
+	// The last page of each file still fits a few commits.
 	decided := 0
 	s.eventually(2*shortTimeout, "decisions meet the full disk", func() error {
 		if _, err := s.Exec(t.Context(), rest[0], "muster", "dns", "set", fmt.Sprintf("full%d", decided%16),

@@ -11,8 +11,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Two networks with a router between them, and no multicast: n2 knows n1 by an address in what K3s
-// would give to services.
+// Two routed networks without multicast. n2's bootstrap address for n1 is inside K3s's default service CIDR.
 func TestField08ARoutedMachineIsFoundByItsBootstrapAddress(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -49,13 +48,13 @@ func TestLongField09MachinesWhoseLANK3sWouldTakeFoundNoSite(t *testing.T) {
 	s.waitPodConnectivity()
 }
 
-// VirtualBox gives every machine 10.0.2.15 first.
+// VirtualBox gives every machine 10.0.2.15 as its first address.
 func TestLongField11TheFirstAddressIsTheSameEverywhere(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.VPN = 3, map[string]any{"create": false}
 	s := startSite(t, 2, config, withHollowPods)
-	for _, name := range []string{"n1", "n2"} { // on one card here: what counts is the order
+	for _, name := range []string{"n1", "n2"} { // one NIC suffices: only the order matters
 		own, err := s.NodeAddr(name)
 		require.NoError(t, err)
 		lan := s.run(name, "sh", "-c", "ip -4 -o addr show eth0 | grep -o '"+own.String()+"/[0-9]*'")

@@ -21,8 +21,8 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// outageDuration is how long a node that was killed stays down: long enough to be seen
-// dead by everybody, short of what makes the planner act without it.
+// outageDuration is how long a killed node stays down: long enough for all nodes to declare it dead, but too short for
+// the planner to act.
 const outageDuration = 10 * time.Second
 
 // fourNodeHAConfig is the configuration of three masters and one worker.
@@ -33,34 +33,34 @@ func fourNodeHAConfig(t *testing.T) cloudConfig {
 	return config
 }
 
-// outage is a node without power, or only without its agent.
+// outage records when a node, or only its agent, went down.
 type outage struct {
 	node  string
 	since time.Time
 }
 
-// cutPower ends every process of a node.
+// cutPower kills all processes of a node.
 func (s *testSite) cutPower(name string) outage {
 	s.t.Helper()
 	require.NoError(s.t, s.Kill(s.t.Context(), name))
 	return outage{name, time.Now()}
 }
 
-// killAgent ends a node's agent alone, by SIGKILL.
+// killAgent kills only a node's agent, with SIGKILL.
 func (s *testSite) killAgent(name string) outage {
 	s.t.Helper()
 	require.NoError(s.t, s.KillAgent(s.t.Context(), name, unix.SIGKILL))
 	return outage{name, time.Now()}
 }
 
-// endOutage starts the node again, outageDuration after it went down and no sooner.
+// endOutage restarts the node, no sooner than outageDuration after it went down.
 func (s *testSite) endOutage(o outage) {
 	s.t.Helper()
 	hold(s.t, outageDuration-time.Since(o.since))
 	require.NoError(s.t, s.Start(s.t.Context(), o.node))
 }
 
-// hold keeps a fault up for d. It is not a wait for anything to happen.
+// hold sleeps to keep a fault in place for d. Do not use it to wait for a condition.
 func hold(t testing.TB, d time.Duration) {
 	t.Helper()
 	select {
@@ -70,8 +70,7 @@ func hold(t testing.TB, d time.Duration) {
 	}
 }
 
-// pollFast waits for something that lasts a few milliseconds at most, so it
-// looks at files only and asks nobody.
+// pollFast waits for a state that lasts only milliseconds, so check should read files and not query agents.
 func pollFast[T any](t testing.TB, timeout time.Duration, desc string, check func() (T, bool)) T {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
@@ -91,7 +90,7 @@ func pollFast[T any](t testing.TB, timeout time.Duration, desc string, check fun
 	}
 }
 
-// id is the peer ID of a node, from its disk; empty while there is none.
+// id returns a node's peer ID from its disk, or "" if it has none yet.
 func (s *testSite) id(name string) string {
 	var identity struct {
 		ID string `json:"id"`
@@ -103,7 +102,7 @@ func (s *testSite) id(name string) string {
 	return identity.ID
 }
 
-// nodeWith is the node that has a peer ID.
+// nodeWith returns the name of the node with a peer ID.
 func (s *testSite) nodeWith(id string) string {
 	s.t.Helper()
 	i := slices.IndexFunc(s.names(), func(name string) bool { return s.id(name) == id })
@@ -111,10 +110,10 @@ func (s *testSite) nodeWith(id string) string {
 	return s.names()[i]
 }
 
-// generatedName is what a node without a name of its own is called.
+// generatedName returns a node's default hostname.
 func generatedName(id string) string { return "muster-" + strings.ToLower(id[len(id)-8:]) }
 
-// stateFile is a path in a node's state directory, as the host sees it.
+// stateFile returns the host path of a file in a node's state directory.
 func (s *testSite) stateFile(name string, parts ...string) string {
 	return filepath.Join(append([]string{s.NodeDir(name), "usr-local", ".muster"}, parts...)...)
 }
@@ -123,14 +122,13 @@ func (s *testSite) logFile(name string) string {
 	return filepath.Join(s.Dir(), "log", name+".log")
 }
 
-// hasLogged says whether a node's agent has written a text to its log.
+// hasLogged reports whether a node's agent log contains text.
 func (s *testSite) hasLogged(name, text string) bool {
 	log, err := os.ReadFile(s.logFile(name))
 	return err == nil && bytes.Contains(log, []byte(text))
 }
 
-// clusterCA is the hash of the CA that the K3s server of a node has, empty when it
-// has none.
+// clusterCA returns the hash of a node's K3s server CA, or "" if it has none.
 func (s *testSite) clusterCA(name string) string {
 	ca, err := os.ReadFile(filepath.Join(s.NodeDir(name), "var-lib-rancher", "k3s", "server", "tls", "server-ca.crt"))
 	if err != nil {
@@ -149,7 +147,7 @@ func (s *testSite) waitReportedDown(dead string, except ...string) {
 	}
 }
 
-// coordinator waits for a node to be named coordinator by itself and returns it.
+// coordinator waits until a node reports itself as the coordinator, and returns it.
 func (s *testSite) coordinator() string {
 	s.t.Helper()
 	var found string
@@ -166,7 +164,7 @@ func (s *testSite) coordinator() string {
 	return found
 }
 
-// siteState is what a site came to, and what no crash may change.
+// siteState is the state of a converged site, which no crash may change.
 type siteState struct {
 	Site        string
 	Epoch       epoch
@@ -179,10 +177,9 @@ type epoch struct {
 	CAHash string `json:"ca_hash"`
 }
 
-// waitConverged waits until the site is what an undisturbed start makes of it, and
-// returns it: one site of all nodes, each Ready; one master that initialised the
-// cluster, the others of that many masters in HA, the rest workers; the first
-// addresses of the range, each once; on k3s one epoch, with one CA.
+// waitConverged waits until the site looks like the result of an undisturbed start, and returns its state. All nodes
+// are Ready in one site, with one init master, masters-1 HA masters, workers otherwise, and the first addresses of the
+// range. With k3s there is one epoch and one CA.
 func (s *testSite) waitConverged(timeout time.Duration, masters int, k3s bool) siteState {
 	s.t.Helper()
 	s.waitReady(timeout)
@@ -250,7 +247,7 @@ func (s *testSite) requireOneEpoch() epoch {
 	return first
 }
 
-// etcdMemberIDs is etcdMembers where etcd has to answer.
+// etcdMemberIDs is like etcdMembers, but retries until etcd responds.
 func (s *testSite) etcdMemberIDs(master string) map[string]string {
 	s.t.Helper()
 	var ids map[string]string
@@ -282,8 +279,8 @@ func (s *testSite) requireCommit(via, record string) {
 	})
 }
 
-// k3sProcesses is the PIDs, as the host counts, of every K3s server and agent in
-// a node. What one of them starts is called as itself until it executes its program.
+// k3sProcesses returns the host PIDs of a node's K3s servers and agents. It skips their children, which have the same
+// command line until they exec.
 func (s *testSite) k3sProcesses(node lab.NodeStatus) []int {
 	s.t.Helper()
 	namespace, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", node.PID))
@@ -296,7 +293,7 @@ func (s *testSite) k3sProcesses(node lab.NodeStatus) []int {
 		if err != nil {
 			continue
 		}
-		// A process may end between two of these lines.
+		// The process may exit at any point.
 		if ns, err := os.Readlink(filepath.Join("/proc", e.Name(), "ns", "pid")); err != nil || ns != namespace {
 			continue
 		}
@@ -319,7 +316,7 @@ func (s *testSite) k3sProcesses(node lab.NodeStatus) []int {
 	return found
 }
 
-// parentPID is 0 for a process that has ended.
+// parentPID returns a process's parent, or 0 if the process has exited.
 func parentPID(pid int) int {
 	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {

@@ -18,13 +18,13 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// inNode runs fn in a node's network: sockets that it makes stay there.
+// inNode runs fn in a node's network namespace. Sockets that it creates stay there.
 func (s *testSite) inNode(name string, fn func() error) {
 	s.t.Helper()
 	require.NoError(s.t, lab.InNetNS(s.rows()[name].NetNS, fn))
 }
 
-// echoSession is one TCP connection over the mesh on which somebody speaks all the time and is answered.
+// echoSession is a TCP connection over the mesh with continuous echo traffic.
 type echoSession struct {
 	lines atomic.Int64
 	errCh chan error
@@ -66,13 +66,13 @@ func (s *testSite) startEcho(from, to string) *echoSession {
 				return
 			}
 			c.lines.Add(1)
-			time.Sleep(20 * time.Millisecond) // the pace of somebody who types; nothing is waited for
+			time.Sleep(20 * time.Millisecond) // paces the traffic
 		}
 	}()
 	return c
 }
 
-// waitEcho waits for news on the same connection.
+// waitEcho waits for further echoes on the same connection.
 func (s *testSite) waitEcho(c *echoSession) {
 	s.t.Helper()
 	before := c.lines.Load()
@@ -89,7 +89,7 @@ func (s *testSite) waitEcho(c *echoSession) {
 	})
 }
 
-// startEchoSite is a site without Kubernetes in which two nodes talk over a direct path.
+// startEchoSite starts a site without Kubernetes, and an echo session over a direct path.
 func startEchoSite(t *testing.T, nodes int, from, to string) (*testSite, *echoSession) {
 	t.Helper()
 	config := newConfig(t)
@@ -123,7 +123,7 @@ func TestLongAConnectionOutlivesTheChangeBetweenRelayAndDirectPath(t *testing.T)
 	s.waitEcho(session)
 }
 
-// A DHCP server that gives a node another address, while its peers know the old one.
+// DHCP gives a node a new address while its peers still have the old one.
 func TestAConnectionOutlivesANewAddressOfTheNode(t *testing.T) {
 	t.Parallel()
 	s, session := startEchoSite(t, 2, "n1", "n2")
@@ -142,7 +142,7 @@ func TestAConnectionOutlivesANewAddressOfTheNode(t *testing.T) {
 	s.waitEcho(session)
 }
 
-// A second uplink, which only these two have in common, and then the loss of the first between them.
+// Two nodes get a second, private link and then lose the first.
 func TestAConnectionMovesToASecondUplink(t *testing.T) {
 	t.Parallel()
 	s, session := startEchoSite(t, 3, "n2", "n3")

@@ -12,14 +12,13 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// podsManifest has a server on every node and two Services: echo names all of them, echo-any one of them.
+// podsManifest runs a server on every node, with two Services: echo resolves to all of them, and echo-any reaches one.
 //
 //go:embed pods.yaml
 var podsManifest string
 
-// waitPodConnectivity waits until a pod on each of the nodes named, all if none is, reaches a pod on each of them by its
-// Service's name. So it asks Kubernetes for pods, DNS and the ways between machines, which a Node that is
-// Ready does not promise.
+// waitPodConnectivity waits until pods on the given nodes, or all by default, reach each other by Service name. This
+// exercises pods, DNS and the pod network, which a Ready Node does not guarantee.
 func (s *testSite) waitPodConnectivity(names ...string) {
 	s.t.Helper()
 	if len(names) == 0 {
@@ -49,7 +48,7 @@ func (s *testSite) waitPodConnectivity(names ...string) {
 	})
 }
 
-// checkPodConnectivity asks the pod with that address, from its own node, whom it reaches.
+// checkPodConnectivity queries the pod at address, from its own node, for the pods that it can reach.
 func (s *testSite) checkPodConnectivity(name, address string, all []string) error {
 	probe := func(service string) ([]string, error) {
 		url := fmt.Sprintf("http://%s:8080/reach?name=%s", address, service)
@@ -63,15 +62,14 @@ func (s *testSite) checkPodConnectivity(name, address string, all []string) erro
 	if slices.ContainsFunc(all, func(node string) bool { return !slices.Contains(reached, node) }) {
 		return fmt.Errorf("the pod on %s reaches %q, not %q", name, reached, all)
 	}
-	every := reached // there may be more than were asked for
+	every := reached // may include more nodes than all
 	if reached, err = probe("echo-any"); err == nil && (len(reached) != 1 || !slices.Contains(every, reached[0])) {
 		err = fmt.Errorf("the pod on %s reaches %q by the Service's own address", name, reached)
 	}
 	return err
 }
 
-// podAddresses deploys the servers, unless that was done, and returns the addresses of those that are Ready by
-// their nodes' hostnames.
+// podAddresses deploys the servers if necessary, and returns the Ready pods' addresses by node hostname.
 func (s *testSite) podAddresses() (map[string]string, error) {
 	if !s.podsDeployed {
 		if err := s.apply(podsManifest); err != nil {
@@ -117,7 +115,7 @@ func (s *testSite) apply(manifest string) error {
 	})
 }
 
-// Two workers whose routers let no direct path through: their pods' packets go by way of the master.
+// Two workers behind symmetric NAT have their pod traffic relayed by the master.
 func TestPodsReachEachOtherThroughARelay(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)

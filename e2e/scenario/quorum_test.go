@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// recoveryPlan is what `muster ledger recover -o json` shows.
+// recoveryPlan is the output of `muster ledger recover -o json`.
 type recoveryPlan struct {
 	Generation string   `json:"generation"`
 	Lost       []string `json:"lost_masters"`
@@ -28,9 +28,8 @@ func (s *testSite) recoverLedger(name string, args ...string) recoveryPlan {
 	return plan
 }
 
-// Three masters and a worker lose two masters: what runs goes on and nothing is
-// decided. Then the two never return, and an operator goes on from the third; then
-// one of them does return.
+// A site of three masters and a worker loses two masters. The mesh and K3s keep running, but nothing commits. An admin
+// recovers from the survivor, and later one lost master returns.
 func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
@@ -50,11 +49,11 @@ func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 		require.NoError(t, err)
 		require.False(t, status.Quorum, name)
 	}
-	s.run(worker, "ping", "-c", "1", "-w", "10", before[survivor].Address) // the mesh goes on
+	s.run(worker, "ping", "-c", "1", "-w", "10", before[survivor].Address) // the mesh still works
 	require.Equal(t, k3s, s.k3sProcesses(s.rows()[worker]), "so does K3s")
 	require.Contains(t, s.requireExit(4, worker, "muster", "ledger", "recover"), before[survivor].Hostname)
 
-	// etcd notices some time later that it has no majority either.
+	// etcd takes longer to notice that it has lost quorum.
 	s.eventually(shortTimeout, "a plan that nothing speaks against", func() error {
 		out, err := s.Exec(t.Context(), survivor, "muster", "ledger", "recover")
 		if err != nil {
@@ -80,7 +79,7 @@ func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 		return err
 	})
 
-	// One comes back: it gives way and wipes. With it there are nodes for all three places again.
+	// One returns, steps down and wipes. There are now enough nodes for three masters.
 	returning := lost[0]
 	require.NoError(t, s.Start(t.Context(), returning))
 	all := []string{survivor, worker, returning}
@@ -102,7 +101,7 @@ func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
 	s.requireCommitAmong(all, worker, "again")
 }
 
-// requireCommitAmong is decides for the nodes that have power.
+// requireCommitAmong is like requireCommit for the given nodes only.
 func (s *testSite) requireCommitAmong(names []string, via, record string) {
 	s.t.Helper()
 	s.eventually(shortTimeout, "a decision through "+via, func() error {

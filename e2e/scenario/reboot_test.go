@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A node's pods go elsewhere before it restarts in its turn, and come back to it afterwards.
+// A node is drained before a coordinated reboot and uncordoned afterwards.
 func TestLongANodeThatRestartsInItsTurnIsDrainedAndUncordoned(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 2, newConfig(t))
@@ -28,7 +28,7 @@ func TestLongANodeThatRestartsInItsTurnIsDrainedAndUncordoned(t *testing.T) {
 			return err
 		}
 	}
-	// A Node that has just become Ready keeps its taint for a moment, and all pods go elsewhere.
+	// A newly Ready Node keeps its taint briefly, which would send all pods elsewhere.
 	s.eventually(readyTimeout, "a worker that pods may go to", func() error {
 		taints, err := s.kubectl("get", "node", name, "-o", "jsonpath={.spec.taints}")
 		if err == nil && taints != "" {
@@ -45,7 +45,7 @@ func TestLongANodeThatRestartsInItsTurnIsDrainedAndUncordoned(t *testing.T) {
 	})
 	s.eventually(readyTimeout, "pods on the worker", checkPods(true))
 
-	s.stubReboot(worker) // so that one can look what runs on it then
+	s.stubReboot(worker) // so that the drained node can be inspected
 	s.run(worker, "muster", "reboot")
 	s.eventually(readyTimeout, "the machine to be told", func() error {
 		command, err := os.ReadFile(filepath.Join(s.NodeDir(worker), "usr-local", "asked"))
@@ -70,7 +70,7 @@ func TestLongANodeThatRestartsInItsTurnIsDrainedAndUncordoned(t *testing.T) {
 	})
 }
 
-// stubReboot has a node write the file usr-local/asked of its folder when it is to restart.
+// stubReboot makes a node write usr-local/asked in its directory instead of rebooting.
 func (s *testSite) stubReboot(name string) {
 	s.t.Helper()
 	s.run(name, "/bin/sh", "-c", `sed -i 's,^"reboot ".*,"reboot "*) echo reboot >/usr/local/asked ;;,' /usr/local/sbin/systemctl`)

@@ -44,7 +44,7 @@ func (s *testSite) startRelay(config cloudConfig) (id string) {
 	return ""
 }
 
-// Nobody in this site can be reached by anybody: all that they have in common is a relay without a role.
+// No node can reach another directly. They share only a dedicated relay, which has no role.
 func TestASiteFormsAndWorksThroughADedicatedRelay(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -66,7 +66,7 @@ func TestASiteFormsAndWorksThroughADedicatedRelay(t *testing.T) {
 	}
 	require.Len(t, rows, 3)
 
-	// The relay is told of no new token, and the site goes on with the one that it has.
+	// The relay never gets the new token, and the site keeps working through it.
 	master := s.byRole()["master"][0]
 	offline := s.others(master)[0]
 	s.run(master, "muster", "token", "rotate")

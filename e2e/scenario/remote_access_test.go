@@ -18,15 +18,16 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// revocationTimeout is for a site to close what is open to an operator that was taken out.
+// revocationTimeout bounds how long a removed user keeps access.
 const revocationTimeout = 10 * time.Second
 
-// A laptop behind a symmetric router asks a site what its operator may, and is out within seconds.
+// A laptop behind symmetric NAT has exactly its user's permissions, and loses access within seconds of the user's
+// removal.
 func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 3
-	laptop := newConfig(t) // of another mesh, and without an agent
+	laptop := newConfig(t) // a different token; its agent is killed below
 	laptop.NoK3s, laptop.JoinOnly = true, true
 	s := startSite(t, 4, config, withoutK3sBinary, withNodeConfig(t, "n4", laptop), func(o *lab.Options) {
 		o.NAT = map[string]lab.NAT{"n4": lab.NATSymmetric}
@@ -65,7 +66,7 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 		require.Contains(t, s.requireExit(4, "n4", at(strings.Fields(command)...)...), "anna is viewer")
 	}
 
-	// One machine itself, also where the laptop reaches it only through another.
+	// Address individual nodes, including one that is reachable only through another.
 	worker := s.byRole()["worker"][0]
 	require.NoError(t, s.Partition(t.Context(), []string{"n4"}, []string{worker}))
 	for _, name := range nodes {
@@ -85,7 +86,7 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 		return fmt.Errorf("it ends with %w", errors.Join(err, errors.New("another exit code")))
 	})
 
-	var all []string // whichever of them was asked
+	var all []string // any node may have served the request
 	for _, name := range nodes {
 		var log []api.AuditEntry
 		require.NoError(t, json.Unmarshal([]byte(s.run(name, "muster", "operator", "log", "-o", "json")), &log))
@@ -101,7 +102,7 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 	}
 }
 
-// kubectl on a laptop goes the same way, and may do what its operator may do at that moment.
+// kubectl on a laptop uses the same path, with the user's current permissions.
 func TestLongKubectlFromALaptop(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -139,10 +140,10 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 	kubectl := func(args ...string) (string, error) {
 		return s.Exec(t.Context(), "n3", as("anna", append([]string{"k3s", "kubectl", "--kubeconfig", "/tmp/anna/berlin"}, args...)...)...)
 	}
-	// answers has Kubernetes say yes or no within seconds. The certificate stays the same.
+	// waitCanI waits a few seconds at most for `kubectl auth can-i` to print want. The certificate stays the same.
 	waitCanI := func(want string, run func(...string) (string, error), args ...string) {
 		s.eventually(revocationTimeout, fmt.Sprintf("%s: %s", strings.Join(args, " "), want), func() error {
-			out, err := run(append([]string{"auth", "can-i"}, args...)...) // a no is an error, too
+			out, err := run(append([]string{"auth", "can-i"}, args...)...) // "no" exits non-zero
 			if !strings.HasPrefix(out, want) {
 				return fmt.Errorf("it says %q: %w", out, errors.Join(err, errors.New("another answer")))
 			}
@@ -175,7 +176,7 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 	waitCanI("yes", kubectl, "list", "nodes")
 	s.waitOutput(shortTimeout, "ClusterRoleBinding forever (ServiceAccount default/default)", master, "muster", "events")
 
-	// Her certificate is good for the rest of the hour, and somebody else's laptop still leads to Kubernetes.
+	// Anna's certificate stays valid for the rest of the hour, and Bert's forwarder still reaches Kubernetes.
 	grant("anna", "admin")
 	waitCanI("yes", kubectl, "*", "*")
 	var anna, bert struct {
@@ -184,7 +185,7 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 	}
 	require.NoError(t, s.runJSON("n3", &anna, "cat", "/tmp/anna/.config/muster/kubernetes/berlin.json"))
 	require.NoError(t, s.runJSON("n3", &bert, "cat", "/tmp/bert/.config/muster/kubernetes/berlin.json"))
-	// Both have the same port, being on one machine: what listens there is to be his.
+	// Both use the same port on this machine, so make sure that the listener is Bert's.
 	s.run("n3", "pkill", "-f", "kubernetes-forward")
 	s.eventually(shortTimeout, "his way is open", func() error {
 		_, err := s.Exec(t.Context(), "n3", as("bert", "k3s", "kubectl", "--kubeconfig", "/tmp/bert/berlin", "version")...)
@@ -202,7 +203,7 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 	kubectlViaBert := func(args ...string) (string, error) {
 		return s.Exec(t.Context(), "n3", slices.Concat(viaBert, args)...)
 	}
-	kubelet := func() error { // its own port, which each machine of the LAN reaches
+	kubelet := func() error { // the kubelet's port is reachable from the LAN
 		_, err := s.Exec(t.Context(), master, slices.Concat(asAnna, []string{
 			"--insecure-skip-tls-verify", "--server", "https://127.0.0.1:10250", "get", "--raw", "/pods",
 		})...)
@@ -228,7 +229,7 @@ func TestLongKubectlFromALaptop(t *testing.T) {
 		}
 		return nil
 	})
-	select { // Kubernetes judged it when it began
+	select { // Kubernetes authorizes a watch only when it starts
 	case err := <-watch:
 		t.Logf("the watch ended: %v", err)
 	case <-time.After(shortTimeout):

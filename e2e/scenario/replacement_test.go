@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// fastReplaceConfig is fourNodeHAConfig with little patience.
+// fastReplaceConfig is fourNodeHAConfig with a short replace_after.
 func fastReplaceConfig(t *testing.T) cloudConfig {
 	t.Helper()
 	config := fourNodeHAConfig(t)
@@ -43,9 +43,8 @@ func (s *testSite) waitEtcdSize(timeout time.Duration, master string, members in
 	return ids
 }
 
-// A formed site of three masters and a worker loses a master for good: the worker
-// takes its place. The lost one comes back, hears so before it starts anything,
-// wipes, and works (histories S12, S13; complaints 18, 19, 22).
+// A site of three masters and a worker loses a master, and the worker is promoted. The lost master returns, learns of
+// its demotion before starting K3s, wipes, and becomes a worker (complaints 18, 19, 22).
 func TestS12ALostMasterIsReplacedAndComesBackAsAWorker(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fastReplaceConfig(t))
@@ -92,8 +91,8 @@ func TestS12ALostMasterIsReplacedAndComesBackAsAWorker(t *testing.T) {
 	s.waitPodConnectivity()
 }
 
-// A master is lost before the control plane has formed: its place goes to another
-// node after the grace, and the site forms (complaint 24).
+// A master lost before the control plane has formed is replaced after the grace period, and the site forms (complaint
+// 24).
 func TestLongAMasterLostBeforeTheControlPlaneFormedIsReplaced(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fastReplaceConfig(t))
@@ -108,7 +107,7 @@ func TestLongAMasterLostBeforeTheControlPlaneFormedIsReplaced(t *testing.T) {
 	s.waitEtcdSize(shortTimeout, worker, 3)
 }
 
-// installK3s gives a node K3s, as an image does that is late.
+// installK3s gives a running node the K3s binary, like a delayed download.
 func (s *testSite) installK3s(name string) {
 	s.t.Helper()
 	dir := filepath.Join(s.NodeDir(name), "usr-local", "bin")
@@ -117,10 +116,9 @@ func (s *testSite) installK3s(name string) {
 	require.NoError(s.t, os.Rename(filepath.Join(dir, "k3s.part"), filepath.Join(dir, "k3s")))
 }
 
-// Etcd has two members, and the second dies before the third has joined: nothing is
-// written any more, and nobody can join. The first goes on alone, the third joins,
-// and the lost one, when it is back, begins its place anew. The first loses its
-// power in between, after which its etcd does not even say who was in it.
+// etcd has two members, and the second dies before the third joins, which blocks writes and joins. The first continues
+// alone, the third joins, and the lost one wipes and rejoins when it returns. The first also loses power in between,
+// after which its etcd cannot even list its members.
 func TestLongS16AMasterLostWhenEtcdHasTwoMembersDoesNotStopTheFormation(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 3)
@@ -171,9 +169,8 @@ func TestLongS16AMasterLostWhenEtcdHasTwoMembersDoesNotStopTheFormation(t *testi
 	require.Contains(t, s.agentLog(lost), "Kubernetes data wiped")
 }
 
-// With dynamic_roles: false a lost master is only reported; an operator replaces
-// it, and removes it when it is gone for good. What would cost the majority is
-// refused.
+// With dynamic_roles: false, a lost master is only reported until an admin replaces or removes it. Operations that
+// would lose quorum are refused.
 func TestLongWithDynamicRolesOffALostMasterIsOnlyReportedUntilAnOperatorAsks(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
@@ -223,7 +220,7 @@ func TestLongWithDynamicRolesOffALostMasterIsOnlyReportedUntilAnOperatorAsks(t *
 	s.waitCondition(shortTimeout, lost, condition.NodeRemoved)
 }
 
-// The coordinator itself leaves: it hands over first, and nothing is lost.
+// The coordinator leaves the site. It transfers leadership first, and nothing is lost.
 func TestTheCoordinatorLeavesOnRequest(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
@@ -246,14 +243,14 @@ func TestTheCoordinatorLeavesOnRequest(t *testing.T) {
 		return err
 	})
 
-	// It has left, and still knows what masters know.
+	// It has left, but still knows the masters' secrets.
 	via := s.others(leaver, worker)[0]
 	require.Contains(t, s.run(via, "muster", "node", "revoke", before[leaver].ID, "-o", "json"), "was a master")
 	require.Contains(t, s.run(via, "muster", "node", "revoke", before[leaver].ID, "--yes", "-o", "json"),
 		"was a master")
 	s.waitWhy(shortTimeout, leaver, "was revoked")
 
-	// A master of a site without etcd is revoked at once, by another one.
+	// Without etcd, another master can revoke a master immediately.
 	victim := s.others(leaver, worker, via)[0]
 	require.Contains(t, s.requireExit(4, victim, "muster", "node", "revoke", before[victim].Hostname, "--yes"),
 		"revoke it from another master")

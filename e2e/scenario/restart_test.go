@@ -12,12 +12,11 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// freezeDuration is shorter than what makes a node dead, and longer than what a
-// coordinator may be silent.
+// freezeDuration is long enough to depose a coordinator, but too short for gossip to declare it dead.
 const freezeDuration = 5 * time.Second
 
-// freezeCoordinator stops the coordinator's agent for a moment and checks that the
-// site stays what it was and decides again.
+// freezeCoordinator briefly stops the coordinator's agent, and checks that the site is unchanged and can commit
+// afterwards.
 func (s *testSite) freezeCoordinator(before siteState) {
 	s.t.Helper()
 	victim := s.coordinator()
@@ -44,8 +43,7 @@ func TestAfterAPowerCutOfTheWholeSiteItIsWhatItWas(t *testing.T) {
 	require.NoError(t, s.Start(t.Context(), worker))
 	require.NoError(t, s.Start(t.Context(), first))
 
-	// A minority knows from its own disk who and where it is, and says what
-	// decisions lack.
+	// Without quorum, a node restores its role and address from disk and reports the missing masters.
 	s.waitCondition(shortTimeout, first, condition.QuorumLost,
 		before.Assignments[init].Hostname, before.Assignments[ha[1]].Hostname)
 	s.eventually(shortTimeout, "the mesh address is back", func() error {
@@ -75,7 +73,7 @@ func TestAfterAPowerCutOfTheWholeSiteItIsWhatItWas(t *testing.T) {
 	s.waitPodConnectivity()
 }
 
-// checkAgentRestarts ends each agent, as a crash does on the one and an upgrade on the other: K3s does not notice.
+// checkAgentRestarts stops one agent as in a crash and the other as in an upgrade. K3s must be unaffected.
 func (s *testSite) checkAgentRestarts() {
 	t, before := s.t, s.assignments()
 	signals := []unix.Signal{unix.SIGKILL, unix.SIGTERM}
@@ -100,8 +98,8 @@ func (s *testSite) checkAgentRestarts() {
 	require.Equal(t, before, s.assignments())
 }
 
-// After the blackout the DHCP server has forgotten its leases, and two masters have each other's address: what every
-// node remembers of them leads to somebody else.
+// After a blackout the DHCP server has lost its leases and two masters swap addresses, so every cached address points
+// to the wrong node.
 func TestLongS19MastersThatComeBackWithEachOthersAddressesAreWhoTheyWere(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
@@ -122,7 +120,7 @@ func TestLongS19MastersThatComeBackWithEachOthersAddressesAreWhoTheyWere(t *test
 	s.waitPodConnectivity()
 }
 
-// The blackout took the router, too: nobody gives the machines an address, or a route.
+// The blackout also took out the router, so the machines get neither addresses nor routes.
 func TestLongASiteOutlivesItsRouter(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 3, func() cloudConfig {
@@ -146,7 +144,7 @@ func TestLongASiteOutlivesItsRouter(t *testing.T) {
 	require.Contains(t, s.run(one, "ip", "route", "get", "10.43.0.1"), "dev muster0",
 		"services are reached without a router")
 
-	// A new router has another address for it.
+	// A new router assigns a different address.
 	s.run(one, "ip", "address", "add", "172.30.255.77/16", "dev", "eth0", "valid_lft", "3600", "preferred_lft", "3600")
 	s.eventually(shortTimeout, "the former address goes", func() error {
 		if shown := s.run(one, "ip", "-4", "-o", "address", "show", "eth0"); strings.Contains(shown, previous.String()+"/") {

@@ -16,14 +16,14 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// snapshots returns those on a node, the newest first.
+// snapshots returns a node's snapshots, newest first.
 func (s *testSite) snapshots(name string) (all []api.Snapshot) {
 	s.t.Helper()
 	require.NoError(s.t, s.runJSON(name, &all, "muster", "cluster", "snapshot", "list", "-o", "json"))
 	return all
 }
 
-// configMaps returns which of these names the cluster knows.
+// configMaps returns which of the named ConfigMaps exist.
 func (s *testSite) configMaps(names ...string) (known []string, err error) {
 	for _, name := range names {
 		out, err := s.kubectl("get", "configmap", name, "--ignore-not-found", "-o", "name")
@@ -37,8 +37,8 @@ func (s *testSite) configMaps(names ...string) (known []string, err error) {
 	return known, nil
 }
 
-// Three masters and two workers go back to a snapshot. Who was revoked since stays out. The site also uploads
-// K3s's own snapshots to S3, which makes K3s look for a snapshot in the bucket unless it is told otherwise.
+// Three masters and two workers restore a snapshot. A node revoked since then stays revoked. The site also uploads
+// K3s's own snapshots to S3, which makes K3s search the bucket for the snapshot unless that is overridden.
 func TestLongS37TheClusterGoesBackToASnapshot(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -84,9 +84,9 @@ func TestLongS37TheClusterGoesBackToASnapshot(t *testing.T) {
 	create("again")
 }
 
-// The disk of the only master is lost. The worker keeps a copy of the datastore that it cannot read: with the key it
-// becomes the master, with all that was there when the copy was taken. The machine comes back with an empty disk,
-// and the site grows to two masters. All this happens on SQLite, under steady writes.
+// The only master's disk is lost. A worker holds an encrypted backup; given the key, it restores the backup and becomes
+// the master. The lost machine returns with an empty disk, and the site grows to two masters. The test starts on
+// SQLite, under steady writes.
 func TestLongTheOnlyMasterIsLostAndItsClusterIsNot(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -104,7 +104,7 @@ func TestLongTheOnlyMasterIsLostAndItsClusterIsNot(t *testing.T) {
 	backedUp, written := w.snapshot(), time.Now()
 	// Ten writes take two seconds or more, and a snapshot's time is rounded down to the second.
 	s.eventually(shortTimeout, "writes continue", func() error { return w.checkCountAbove(backedUp.count() + 10) })
-	s.restartAgent(master) // which copies at once, and else every few minutes
+	s.restartAgent(master) // triggers a backup, which otherwise runs every few minutes
 	backupNode, backup := "", api.Snapshot{}
 	s.eventually(readyTimeout, "a worker has a copy", func() error {
 		for _, backupNode = range workers {
@@ -121,7 +121,7 @@ func TestLongTheOnlyMasterIsLostAndItsClusterIsNot(t *testing.T) {
 	_, err = s.kubectl("create", "configmap", "after")
 	require.NoError(t, err)
 	before := s.requireOneEpoch()
-	s.requireExit(api.ExitRefused, backupNode, "muster", "cluster", "restore", backup.Name) // the master is well
+	s.requireExit(api.ExitRefused, backupNode, "muster", "cluster", "restore", backup.Name) // the master is healthy
 
 	require.NoError(t, s.Wipe(t.Context(), master))
 	restore := "muster cluster restore " + backup.Name
@@ -156,8 +156,8 @@ func TestLongTheOnlyMasterIsLostAndItsClusterIsNot(t *testing.T) {
 	w.requireNoLostWrites(s.masters()...)
 }
 
-// The only master tries an image with a newer K3s, which changes the datastore and then ends again and again. The
-// machine goes back to the image before, whose K3s does not read what is there now, and to the snapshot from before.
+// The only master boots an image with a newer K3s, which migrates the datastore and then crash-loops. The previous K3s
+// cannot read the migrated data, so the rollback also restores the earlier snapshot.
 func TestLongS25TheOnlyMasterSurvivesAK3sThatChangesItsData(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -202,8 +202,8 @@ exit 1
 	t.Log(s.run(master, "muster", "cluster", "snapshot", "list"))
 }
 
-// A power cut has damaged the datastore of a master. It joins the others anew, as what it was. Where no master has data
-// that are sound, `why` names the way back.
+// A master whose datastore was corrupted by a power cut rejoins the others and keeps its role. If all masters are
+// corrupt, `why` names the restore command.
 func TestLongADamagedDatastoreMendsItself(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t), withHollowPods)
@@ -234,7 +234,7 @@ func TestLongADamagedDatastoreMendsItself(t *testing.T) {
 	s.waitConfigMapExists("before")
 }
 
-// corruptEtcd cuts the power of masters, and puts zeros into a file of their etcd before they are powered on again.
+// corruptEtcd cuts the power of masters, zeroes part of an etcd file, and powers them on again.
 func (s *testSite) corruptEtcd(pattern string, at int64, masters ...string) {
 	s.t.Helper()
 	for _, name := range masters {
@@ -251,7 +251,7 @@ func (s *testSite) corruptEtcd(pattern string, at int64, masters ...string) {
 	}
 }
 
-// waitDatastoreMoved waits until a master has set its datastore aside.
+// waitDatastoreMoved waits until a master has moved its datastore to a backup directory.
 func (s *testSite) waitDatastoreMoved(name string) {
 	s.t.Helper()
 	s.eventually(readyTimeout, name+" sets its datastore aside", func() error {

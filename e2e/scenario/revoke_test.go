@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// A leaked token is replaced while the site runs: members stay, one that was off
-// catches up, and from then on newcomers need the new one.
+// A leaked token is rotated in a running site. Members stay, an offline member catches up, and new nodes need the new
+// token.
 func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -32,14 +32,14 @@ func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 	require.NotEqual(t, config.Token, token)
 	require.Equal(t, token, strings.TrimSpace(s.run(master, "muster", "token", "show")))
 
-	// The old token is good for a sentence and nothing else: two boxes are enough for a site, and found none.
+	// The old token only yields an explanation. Two machines would be enough for a site, but must not form one.
 	added, err := s.Add(t.Context(), 2)
 	require.NoError(t, err)
 	joiner, other := added[0], added[1]
 	for _, name := range added {
 		s.waitCondition(shortTimeout, name, condition.TokenReplaced)
 	}
-	hold(t, 10*time.Second) // both see each other, and would have founded one by now
+	hold(t, 10*time.Second) // long enough for the two to have formed a site
 	for _, name := range added {
 		status, err := s.status(name)
 		require.NoError(t, err)
@@ -79,8 +79,8 @@ func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 	}
 }
 
-// A stolen node is out everywhere in seconds, and wiping it brings it back
-// nowhere; a node that was off meanwhile comes back and does not speak to it.
+// A revoked node is cut off everywhere within seconds and cannot rejoin after a wipe. A node that was offline meanwhile
+// also rejects it.
 func TestS20ARevokedNodeStaysOut(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -110,14 +110,14 @@ func TestS20ARevokedNodeStaysOut(t *testing.T) {
 	}
 	s.waitWhy(shortTimeout, stolen, "was revoked")
 
-	// Who comes back hears of it first.
+	// A returning node learns of the revocation first.
 	require.NoError(t, s.Start(t.Context(), offline))
 	s.waitReady(shortTimeout, offline)
 	s.requireUnlisted(offline, before[stolen].ID)
 	_, err := s.Exec(t.Context(), offline, "ping", "-c", "1", "-W", "1", before[stolen].Address)
 	require.Error(t, err)
 
-	// Another key does not help: the token that it knows is closed.
+	// A new identity does not help, because the token was rotated.
 	require.NoError(t, s.Wipe(t.Context(), stolen))
 	require.NoError(t, s.Start(t.Context(), stolen))
 	s.waitCondition(shortTimeout, stolen, condition.TokenReplaced)
@@ -125,7 +125,7 @@ func TestS20ARevokedNodeStaysOut(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, members, 3)
 
-	// With the new one the machine is a new node, under a new address.
+	// With the new token, the machine joins as a new node with a new address.
 	config.Token = token
 	require.NoError(t, s.Configure(t.Context(), stolen, config.yaml(t)))
 	require.NoError(t, s.Restart(t.Context(), stolen))
@@ -135,8 +135,8 @@ func TestS20ARevokedNodeStaysOut(t *testing.T) {
 	require.Equal(t, "10.1.0.5", again.Address)
 }
 
-// K3s reads its agent token when it starts: the masters restart it one after another, and then nobody registers a node
-// by what the stolen one knows.
+// K3s reads its agent token at startup. After the masters' rolling restart, the revoked node's token can no longer
+// register a node.
 func TestLongS20TheAgentTokenOfARevokedNodeOpensNothing(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -176,14 +176,14 @@ func TestLongS20TheAgentTokenOfARevokedNodeOpensNothing(t *testing.T) {
 		require.Equal(t, 1, strings.Count(s.run(master, "muster", "events"), "K3s restarted"), master)
 		require.Len(t, s.etcdMemberIDs(master), len(masters))
 	}
-	// K3s compares what it has on disk with the datastore, which knows the first token.
+	// At startup K3s compares its files with the datastore, which still has the original token.
 	require.NoError(t, s.Restart(t.Context(), masters[0]))
 	s.waitReady(readyTimeout, masters...)
 	require.NoError(t, checkStatus(masters[0], known, "401"))
 	require.NoError(t, checkStatus(masters[0], token(masters[0], "agent-token"), "200"))
 }
 
-// requireUnlisted makes sure that a node does not count another among its site's.
+// requireUnlisted asserts that a node does not list id as a member.
 func (s *testSite) requireUnlisted(name, id string) {
 	s.t.Helper()
 	list, err := s.ListNodes(s.t.Context(), name)

@@ -25,7 +25,7 @@ import (
 	osimage "github.com/muster-edge/muster/upgrade/image"
 )
 
-// startRolloutSite is a site without Kubernetes that runs v1: three masters, and workers.
+// startRolloutSite starts three masters and workers on v1, without Kubernetes.
 func startRolloutSite(t *testing.T, nodes int) *testSite {
 	t.Helper()
 	config := newConfig(t)
@@ -35,7 +35,7 @@ func startRolloutSite(t *testing.T, nodes int) *testSite {
 	return s
 }
 
-// watchLeases looks who has a turn in a rollout. Its end fails the test if two masters ever had one.
+// watchLeases polls the rollout's reboot leases. stop fails the test if two masters ever held one at once.
 func (s *testSite) watchLeases() (stop func()) {
 	s.t.Helper()
 	ctx, cancel := context.WithCancel(s.t.Context())
@@ -49,7 +49,7 @@ func (s *testSite) watchLeases() (stop func()) {
 	watching.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
 			var state rollout.State
-			// A node may be off: the next one answers.
+			// Rotate through the nodes, since one may be off.
 			rows, err := s.ledger(names[i%len(names)], "rollout")
 			if err == nil && len(rows) == 1 && json.Unmarshal(rows[0].Value, &state) == nil {
 				maps.DeleteFunc(state.Leases, func(id string, _ rollout.Lease) bool { return !masters[id] })
@@ -70,7 +70,7 @@ func (s *testSite) watchLeases() (stop func()) {
 	}
 }
 
-// waitStep waits until a machine that ok takes is in one of the steps, and returns its node.
+// waitStep waits until a machine that matches ok is in one of the steps, and returns its name.
 func (s *testSite) waitStep(via string, ok func(api.RolloutMachine) bool, steps ...rollout.Step) (name string) {
 	s.t.Helper()
 	s.eventually(readyTimeout, fmt.Sprintf("a machine is %v", steps), func() error {
@@ -94,7 +94,7 @@ func isMaster(m api.RolloutMachine) bool { return m.Role.IsMaster() }
 func isWorker(m api.RolloutMachine) bool { return !m.Role.IsMaster() }
 func anyMachine(api.RolloutMachine) bool { return true }
 
-// waitVersion waits until all machines run an image, as one of them sees it.
+// waitVersion waits until via reports that all machines run the version.
 func (s *testSite) waitVersion(via, version string) {
 	s.t.Helper()
 	s.eventually(2*readyTimeout, "everybody runs "+version, func() error {
@@ -114,7 +114,7 @@ func (s *testSite) waitVersion(via, version string) {
 	})
 }
 
-// The power of the coordinator fails in each phase. The rollout goes on without anybody's help.
+// The coordinator loses power in each phase. The rollout continues unattended.
 func TestLongRolloutOutlivesItsCoordinators(t *testing.T) {
 	t.Parallel()
 	s := startRolloutSite(t, 5)
@@ -142,8 +142,8 @@ func TestLongRolloutOutlivesItsCoordinators(t *testing.T) {
 	}
 }
 
-// Where the image comes from is out of reach while machines fetch it. Nobody restarts before it lies everywhere, and
-// nobody has to help once it can be had again. A machine that was off all the time catches up.
+// The image source is unreachable during staging. No node reboots until all have the image, and the rollout resumes
+// automatically. A machine that was off throughout catches up.
 func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 	t.Parallel()
 	s := startRolloutSite(t, 5)
@@ -154,7 +154,7 @@ func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 	s.waitSeenDead(master, workers[1])
 	without := s.others(master, off.node)
 	for _, name := range without {
-		s.run(name, "mv", "/run/muster/images.sock", "/run/muster/away") // by which it has images from others
+		s.run(name, "mv", "/run/muster/images.sock", "/run/muster/away") // the socket for fetching images from peers
 	}
 	s.startRollout(master, next, "--soak", "1s")
 	s.waitCondition(shortTimeout, workers[0], condition.RegistryUnreachable, "v2")
@@ -185,7 +185,8 @@ func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 	stop()
 }
 
-// People change their minds in the middle. The site follows each of them, and leaves alone what somebody chose by hand.
+// An admin pauses, undoes and retargets a running rollout. The site follows each command, and leaves a manually
+// installed image alone.
 func TestLongRolloutFollowsPeople(t *testing.T) {
 	t.Parallel()
 	s := startRolloutSite(t, 5)
@@ -217,7 +218,7 @@ func TestLongRolloutFollowsPeople(t *testing.T) {
 	runRollout("resume")
 	s.waitStep(master, isMaster, rollout.Restarting, rollout.Soaking)
 
-	// Somebody installs another image on a worker by hand, and the site gets a newer target.
+	// One worker is upgraded manually, and the site gets a newer target.
 	s.run(workers[1], "muster", "upgrade", "--source", manual)
 	s.startRollout(s.masters()[1], newer, "--soak", "1s")
 	runRollout("status")
@@ -241,8 +242,8 @@ func TestLongRolloutFollowsPeople(t *testing.T) {
 	stop()
 }
 
-// Everybody's power fails in the middle of the masters. Then that of machines in their own turn, which restart at the
-// same moment. Then a worker is cut off in its turn, while the site gets a newer target.
+// First all nodes lose power while the masters are upgrading. Then single nodes lose power while they hold the reboot
+// lock. Finally a worker that holds it is partitioned while the site gets a newer target.
 func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	t.Parallel()
 	s := startRolloutSite(t, 5)
@@ -303,8 +304,8 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 	stop()
 }
 
-// A pod may never be evicted, and K3s on all masters is to restart for another setting at the same moment. Both take
-// their time, and nothing stays cordoned.
+// A pod can never be evicted, and all masters simultaneously need a K3s restart for a new setting. Both only delay the
+// rollout, and no node stays cordoned.
 func TestLongRolloutSharesItsTurnsWithKubernetes(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -363,14 +364,15 @@ func TestLongRolloutSharesItsTurnsWithKubernetes(t *testing.T) {
 	})
 }
 
-// A worker comes back with a K3s that is newer than the masters'. It takes their image without a turn, also while the
-// site pauses, and does not start its K3s before.
+// A worker returns with a newer K3s than the masters'. It switches to their image without the reboot lock, even while
+// the rollout is paused, and does not start K3s until then.
 func TestLongRolloutMendsAWorkerFromAnotherTime(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
 	ref := buildImage(t, "v1", nil)
-	// Where nodes see it. Of a tree the rollout would make another image than the one that they run.
+	// Use an OCI layout that the nodes can see. From a rootfs, the rollout would build a different image from the one
+	// they run.
 	layout := strings.TrimPrefix(ref, "dir:") + ".oci"
 	_, err := osimage.Pack(t.Context(), osimage.PackOptions{Root: strings.TrimPrefix(ref, "dir:"), Out: layout})
 	require.NoError(t, err)

@@ -16,12 +16,12 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// rollout asks a master how far the site is.
+// rollout returns the rollout status from a master.
 func (s *testSite) rollout(master string) (now api.Rollout, err error) {
 	return now, s.runJSON(master, &now, "muster", "rollout", "status", "-o", "json")
 }
 
-// waitRollout waits until the rollout is in a state, and returns what each machine runs then, by the nodes' names.
+// waitRollout waits until the rollout is in a state, and returns each node's image version by name.
 func (s *testSite) waitRollout(master string, state rollout.Phase) (now api.Rollout, versions map[string]string) {
 	s.t.Helper()
 	s.eventually(2*readyTimeout, "the rollout is "+string(state), func() (err error) {
@@ -40,7 +40,7 @@ func (s *testSite) waitRollout(master string, state rollout.Phase) (now api.Roll
 	return now, versions
 }
 
-// startRollout tells the site, once every machine is known to follow.
+// startRollout starts a rollout, retrying until the site accepts it.
 func (s *testSite) startRollout(master, image string, options ...string) {
 	s.t.Helper()
 	s.eventually(shortTimeout, "the rollout to begin", func() error {
@@ -49,7 +49,7 @@ func (s *testSite) startRollout(master, image string, options ...string) {
 	})
 }
 
-// A site is told once, and every machine brings itself to the image. Kubernetes is written to all the time.
+// One command upgrades every machine, under continuous writes to Kubernetes.
 func TestLongRolloutWhileKubernetesIsWrittenTo(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -82,8 +82,8 @@ func TestLongRolloutWhileKubernetesIsWrittenTo(t *testing.T) {
 	})
 }
 
-// No site begins with an image that does not start. One that starts and does not do is tried by one machine, which
-// goes back by itself. A mended one goes everywhere.
+// An image whose agent cannot be executed is rejected up front. One whose agent crashes is tried by one machine, which
+// rolls back automatically. A fixed image reaches all machines.
 func TestRolloutOfABadImageStopsAtTheFirstMachine(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -119,8 +119,8 @@ func TestRolloutOfABadImageStopsAtTheFirstMachine(t *testing.T) {
 	}
 }
 
-// No check of files finds these: an image that brings up no network, as one does that names the card of the machine where
-// it was built, and one that restarts whenever it starts. One machine of the site tries each, and goes back by itself.
+// Static checks cannot detect these images: one has no network, as when it names the build machine's NIC, and one
+// reboots in a loop. One machine tries each and rolls back automatically.
 func TestLongRolloutOfAnImageThatOnlyAMachineFindsBad(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -131,7 +131,7 @@ func TestLongRolloutOfAnImageThatOnlyAMachineFindsBad(t *testing.T) {
 	master := s.masters()[0]
 	for _, bad := range []struct {
 		version string
-		fault   []string // what the image does when it has started
+		fault   []string // command that simulates the defect after boot
 	}{
 		{"no-network", []string{"ip", "link", "set", "eth0", "down"}},
 		{"restarts", []string{"systemctl", "reboot"}},
@@ -147,7 +147,7 @@ func TestLongRolloutOfAnImageThatOnlyAMachineFindsBad(t *testing.T) {
 				for _, slot := range s.bootedSlots(name)[before[name]+len(tried[name]):] {
 					tried[name] = append(tried[name], slot)
 					if back = slot == "passive"; !back {
-						_, _ = s.Exec(t.Context(), name, bad.fault...) // which may end the command, too
+						_, _ = s.Exec(t.Context(), name, bad.fault...) // the fault may kill the command too
 					}
 				}
 			}
@@ -169,8 +169,8 @@ func TestLongRolloutOfAnImageThatOnlyAMachineFindsBad(t *testing.T) {
 	}
 }
 
-// A machine whose image brings a closed firewall is well by its own word. Its site finds out before anybody else takes
-// that image.
+// A machine whose image blocks all ingress considers itself healthy. The site detects it before any other node takes
+// the image.
 func TestLongRolloutOfAnImageThatLetsNobodyInStopsAtTheFirstMachine(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -201,7 +201,7 @@ func TestLongRolloutOfAnImageThatLetsNobodyInStopsAtTheFirstMachine(t *testing.T
 	}
 }
 
-// bootedSlots returns the slots that a node was started from.
+// bootedSlots returns the slot of each of a node's boots.
 func (s *testSite) bootedSlots(name string) (slots []string) {
 	for line := range strings.Lines(s.agentLog(name)) {
 		if rest, ok := strings.CutPrefix(line, "lab: the node starts from "); ok {

@@ -23,33 +23,33 @@ import (
 )
 
 const (
-	// scaleTimeout is how long a crowd is waited for.
+	// scaleTimeout bounds the wait for a group's roles.
 	scaleTimeout = 6 * time.Minute
-	// scaleTarget is what the largest crowd may take.
+	// scaleTarget is the target time for the largest group.
 	scaleTarget = 3 * time.Minute
-	// maxCostGrowth is how many times as much an idle worker of the largest crowd may take as one of the smallest.
+	// maxCostGrowth limits the ratio of an idle worker's usage in the largest group to that in the smallest.
 	maxCostGrowth = 1.5
-	// sampleWindow is how long workers are watched, and idleDelay how long after the last role that begins. At first
-	// things settle: members close the connections that only the crowd needed, and Go collects what these held within
-	// two minutes and gives it back page by page. That is shown beside the idle minute, and not judged.
+	// sampleWindow is the sampling duration. settlingDelay and idleDelay are the start times, after the last role is
+	// assigned. While settling, members close the connections needed only for joining, and Go frees their memory within
+	// two minutes and releases it gradually. That sample is reported but has no target.
 	sampleWindow             = time.Minute
 	settlingDelay, idleDelay = time.Minute, 4 * time.Minute
 )
 
-// scaleGroup is what became of some machines that were switched on at once, in all rounds.
+// scaleGroup holds the results of all rounds for one group size.
 type scaleGroup struct {
 	machines, rounds int
-	singleSiteRounds int             // rounds that ended with one
-	durations        []time.Duration // until all had a role, of the rounds in which all had
+	singleSiteRounds int             // rounds that formed exactly one site
+	durations        []time.Duration // until all had a role; successful rounds only
 	settling, idle   costSamples
 
-	site *testSite // of this round; nil when somebody got no role
+	site *testSite // this round's site; nil if a node got no role
 }
 
-// costSamples are the figures of all workers in one minute, in the order of costMetrics.
+// costSamples holds all workers' values for one minute, indexed like costMetrics.
 type costSamples [len(costMetrics)][]float64
 
-// costMetrics are what each worker is measured by, and how a figure is shown.
+// costMetrics are the per-worker metrics and their formats.
 var costMetrics = [...]struct{ what, format string }{
 	{"processor time", "%.2f %%"},
 	{"private memory", "%.1f MB"},
@@ -57,7 +57,7 @@ var costMetrics = [...]struct{ what, format string }{
 	{"connections", "%.0f"},
 }
 
-// BenchmarkCrowd switches machines on at once: `make bench-crowd`.
+// BenchmarkCrowd powers on many machines at once: `make bench-crowd`.
 func BenchmarkCrowd(b *testing.B) {
 	groups := []*scaleGroup{{machines: 10}, {machines: 30}, {machines: 60}}
 	for b.Loop() {
@@ -82,8 +82,8 @@ Median, and the 95th percentile in brackets.
 	}
 }
 
-// runScaleRound switches the crowds on, each on a LAN of its own, and then watches them side by side. The largest comes
-// last: it has the least of the machine's time, and the least time to settle.
+// runScaleRound starts each group on its own LAN, then samples them together. The largest starts last, so it has the
+// least CPU and the least time to settle.
 func runScaleRound(b *testing.B, groups []*scaleGroup) {
 	for _, g := range groups {
 		g.powerOn(b)
@@ -99,7 +99,7 @@ func runScaleRound(b *testing.B, groups []*scaleGroup) {
 	}
 }
 
-// powerOn switches the machines on. No site, or two, is a result and not an error.
+// powerOn starts the machines. Zero or two sites are a result, not an error.
 func (g *scaleGroup) powerOn(b *testing.B) {
 	config := newConfig(b)
 	config.Masters, config.MinimumNodes, config.NoK3s = 2, 5, true
@@ -131,7 +131,7 @@ func (g *scaleGroup) powerOn(b *testing.B) {
 	g.site = s
 }
 
-// timeToRoles is how long after the start of the agents the last one had its role.
+// timeToRoles returns the time from the agents' start until the last had a role.
 func (s *testSite) timeToRoles() time.Duration {
 	s.t.Helper()
 	raw, err := os.ReadFile(filepath.Join(s.Dir(), "timeline.json"))
@@ -141,7 +141,7 @@ func (s *testSite) timeToRoles() time.Duration {
 	return time.Duration(timeline.Site[lab.MilestoneRoles] * float64(time.Second))
 }
 
-// siteSizes is how many machines each site has; who is in none, or does not answer, counts nowhere.
+// siteSizes returns the size of each site. It skips nodes that have no site or do not respond.
 func (s *testSite) siteSizes() []int {
 	s.t.Helper()
 	members := map[string]int{}
@@ -158,7 +158,7 @@ func (s *testSite) siteSizes() []int {
 	return sizes
 }
 
-// usage is what a machine's processes and link have taken so far.
+// usage is a machine's cumulative resource usage.
 type usage struct {
 	at            time.Time
 	cpu           float64 // seconds
@@ -166,7 +166,7 @@ type usage struct {
 	traffic       int     // bytes
 }
 
-// sampleCosts adds what the workers of each crowd take in the same sampleWindow.
+// sampleCosts samples the workers of all groups over the same sampleWindow.
 func sampleCosts(b *testing.B, groups []*scaleGroup, label string, samples func(*scaleGroup) *costSamples) {
 	watched := slices.DeleteFunc(slices.Clone(groups), func(g *scaleGroup) bool { return g.site == nil })
 	start := time.Now()
@@ -180,7 +180,7 @@ func sampleCosts(b *testing.B, groups []*scaleGroup, label string, samples func(
 	}
 }
 
-// add takes down what each worker took between two looks.
+// add records each worker's usage between two readings.
 func (g *scaleGroup) add(b *testing.B, label string, all *costSamples, before, after map[string]usage) {
 	var sum [len(costMetrics)]float64
 	for name, prev := range before {
@@ -203,7 +203,7 @@ func (g *scaleGroup) add(b *testing.B, label string, all *costSamples, before, a
 	b.Logf("%d machines, round %d: %s, mean: %s", g.machines, g.rounds, label, strings.Join(means, ", "))
 }
 
-// readUsage looks at machines that run nothing but Muster, by name.
+// readUsage returns the usage of the named nodes, which must run only Muster.
 func (s *testSite) readUsage(names []string) map[string]usage {
 	s.t.Helper()
 	nodes := map[string]string{} // by network namespace
@@ -243,7 +243,7 @@ func (s *testSite) readUsage(names []string) map[string]usage {
 	return all
 }
 
-// peerCount is how many machines the control plane of a node is connected to.
+// peerCount returns the number of peers that a node's agent is connected to.
 func (s *testSite) peerCount(name string) float64 {
 	s.t.Helper()
 	metrics := s.run(name, "curl", "-sS", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
@@ -284,7 +284,7 @@ func (g *scaleGroup) row(minute string, all *costSamples) string {
 	return row + "\n"
 }
 
-// scaleTargets judges crowds of every size, the smallest first.
+// scaleTargets evaluates the targets. groups must be in ascending order of size.
 func scaleTargets(groups []*scaleGroup) string {
 	targets := ""
 	check := func(met bool, format string, args ...any) {

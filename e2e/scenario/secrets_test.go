@@ -9,8 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// secrets is what must not be found in this site outside the files that hold it:
-// by name, so that a failure can say which without printing it.
+// secrets returns the site's secrets by name, so that a failure can identify one without printing it.
 func (s *testSite) secrets(config cloudConfig, master string) map[string]string {
 	s.t.Helper()
 	secrets := map[string]string{"network token": config.Token}
@@ -29,8 +28,7 @@ func (s *testSite) secrets(config cloudConfig, master string) map[string]string 
 	return secrets
 }
 
-// requireNoSecrets looks for the secrets where anybody may look: in all logs, in
-// what processes show of themselves, and in what the command line prints.
+// requireNoSecrets searches all logs, process command lines and CLI output for the secrets.
 func (s *testSite) requireNoSecrets(secrets map[string]string) {
 	s.t.Helper()
 	nodes, err := s.Nodes()

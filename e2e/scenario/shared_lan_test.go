@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Two sites on one LAN have the same addresses inside and nothing in common.
+// Two sites on one LAN use the same mesh addresses but stay isolated.
 func TestTwoTokensOnOneLANAreTwoSites(t *testing.T) {
 	t.Parallel()
 	bridge := withBridge(fmt.Sprintf("shared%d", os.Getpid()))
@@ -19,7 +19,7 @@ func TestTwoTokensOnOneLANAreTwoSites(t *testing.T) {
 	a.waitReady(formTimeout)
 	b.waitReady(formTimeout)
 
-	// A newcomer that sees both finds its own.
+	// A new node that discovers both joins its own.
 	added, err := a.Add(t.Context(), 1)
 	require.NoError(t, err)
 	a.waitReady(formTimeout, added...)
@@ -33,7 +33,7 @@ func TestTwoTokensOnOneLANAreTwoSites(t *testing.T) {
 	}
 	require.NotEqual(t, a.siteID("n1"), b.siteID("n1"))
 
-	// They do share the LAN, or this would prove nothing.
+	// Control: the sites really share the LAN.
 	peerAddr, err := b.NodeAddr("n1")
 	require.NoError(t, err)
 	a.run("n1", "ping", "-c", "1", "-w", "10", peerAddr.String())

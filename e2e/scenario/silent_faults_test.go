@@ -10,10 +10,10 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// detectionTimeout is for a trial of what pods do to come, twice where it fails, and for what it finds to be said.
+// detectionTimeout covers a periodic pod network probe, its retry after a failure, and the report.
 const detectionTimeout = 4 * time.Minute
 
-// silentFault is something that keeps pods from their work while every Node is Ready, with the way out that `why` names.
+// silentFault breaks pods while every Node stays Ready. repair is the fix that `why` suggests.
 type silentFault struct {
 	name           string
 	inject, repair func(*testSite)
@@ -33,7 +33,7 @@ func kubectlStep(args ...string) func(*testSite) {
 	}
 }
 
-// unreachableWebhook is asked before anything of that kind is written, and nobody answers for it.
+// unreachableWebhook returns a step that installs an admission webhook without a backend for these resources.
 func unreachableWebhook(name, group, resources string) func(*testSite) {
 	return func(s *testSite) {
 		require.NoError(s.t, s.apply(fmt.Sprintf(`
@@ -50,7 +50,7 @@ webhooks:
 	}
 }
 
-// exhaustPodIPsScript leaves no address for another pod on a node, as pods do that ended with the power (k3s#4682).
+// exhaustPodIPsScript uses up a node's pod IPs, like the leases that a power cut leaks (k3s#4682).
 const exhaustPodIPsScript = `cd /var/lib/cni/networks/* && one=$(ls | grep -m1 ^10) &&
 	for i in $(seq 2 254); do [ -e ${one%.*}.$i ] || echo gone >${one%.*}.$i; done`
 
@@ -75,7 +75,7 @@ func TestLongWhatLooksWellAndIsNotIsSaidWithTheWayOut(t *testing.T) {
 		"--packet", "0", "-j", "DROP",
 	}
 
-	// Those of one round are there at the same time.
+	// The faults of one round are active at the same time.
 	for _, round := range [][]silentFault{{
 		{
 			"the firewall was flushed", runStep(one, "iptables", "-t", "nat", "-F"),

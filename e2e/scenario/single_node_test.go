@@ -16,7 +16,7 @@ func TestOneNodeIsASiteWhenOneIsEnough(t *testing.T) {
 	s.requireOneSite(1)
 	s.waitKubeReady(readyTimeout)
 
-	// With nobody to ask it still comes back, from its own disk.
+	// Without peers, it restarts from its own disk.
 	before := s.assignments()
 	require.NoError(t, s.Restart(t.Context()))
 	s.waitReady(readyTimeout)
@@ -24,7 +24,7 @@ func TestOneNodeIsASiteWhenOneIsEnough(t *testing.T) {
 	require.Equal(t, before, s.assignments())
 }
 
-// The default is two: one machine alone does nothing that cannot be undone.
+// minimum_nodes defaults to two, so a lone machine does nothing irreversible.
 func TestOneNodeAloneWaitsForAnother(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, newConfig(t))

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// slotState is what `muster state -o json` says of a node, as far as these tests look.
+// slotState is the subset of `muster state -o json` that the tests read.
 type slotState struct {
 	Booted string
 	Slots  map[string]struct {
@@ -24,7 +24,7 @@ type slotState struct {
 	FallbackReason condition.Condition `json:"fallback_reason"`
 }
 
-// describe returns which version a node runs, and from which slot; "on trial" until it has proved good.
+// describe returns the running version and slot, with "on trial" while the health check is pending.
 func (s slotState) describe() string {
 	booted := s.Slots[s.Booted]
 	desc := booted.Version + " from " + s.Booted
@@ -34,7 +34,7 @@ func (s slotState) describe() string {
 	return desc
 }
 
-// waitBooted waits until a node runs an image, as [slotState.describe] says it.
+// waitBooted waits until a node's [slotState.describe] equals want.
 func (s *testSite) waitBooted(name, want string) (state slotState) {
 	s.t.Helper()
 	s.eventually(shortTimeout, name+" runs "+want, func() error {
@@ -48,7 +48,7 @@ func (s *testSite) waitBooted(name, want string) (state slotState) {
 	return state
 }
 
-// A machine runs a new image once it has proved good, and goes back from one that does not.
+// A machine keeps a new image that passes the health check, and rolls back from one that fails.
 func TestLongANodeGoesBackToTheImageThatProvedGood(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -69,7 +69,7 @@ func TestLongANodeGoesBackToTheImageThatProvedGood(t *testing.T) {
 	}, state.FallbackReason.Code)
 }
 
-// writerFunc is a function that takes what is written.
+// writerFunc adapts a function to io.Writer.
 type writerFunc func(text string)
 
 func (w writerFunc) Write(text []byte) (int, error) {
@@ -77,7 +77,7 @@ func (w writerFunc) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// An upgrade over ssh is done although the line breaks, and although the agent ends that carries it out.
+// An upgrade started over SSH completes even if the connection drops and the agent is killed.
 func TestAnUpgradeOutlivesItsCommandAndTheAgent(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// Kairos's quickstart: K3s on one machine, with no token and nobody to wait for.
+// Kairos's quickstart: K3s on one machine, without a token or peers.
 func TestField15K3sWithoutATokenIsAClusterOfOneMachine(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, newConfig(t), func(o *lab.Options) { o.Config = []byte("#cloud-config\nk3s: {enabled: true}\n") })
@@ -18,7 +18,7 @@ func TestField15K3sWithoutATokenIsAClusterOfOneMachine(t *testing.T) {
 	s.requireKubernetesOnLAN()
 }
 
-// With a token the machine goes on as the first of a site, and who waits for one with that token joins it.
+// Given a token, the standalone machine becomes a site's first node, and a waiting node joins it.
 func TestLongField15AMachineThatWasAloneBecomesASite(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -40,7 +40,7 @@ func TestLongField15AMachineThatWasAloneBecomesASite(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, alone.Site, now.Site)
 
-	// Who loses the token does not take itself for alone again.
+	// A node that loses its token does not revert to standalone mode.
 	require.NoError(t, s.Configure(t.Context(), "n1", []byte("#cloud-config\nk3s: {enabled: true}\n")))
 	require.NoError(t, s.Restart(t.Context(), "n1"))
 	s.eventually(shortTimeout, "the agent says what is missing", func() error {

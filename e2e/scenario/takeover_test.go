@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 )
 
-// All masters of a site get another operating system while somebody writes to Kubernetes. What the new systems have of the
-// old ones is what `muster deploy takeover` carries along; e2e/vm/scenario has the rest of it.
+// All masters get a new OS under continuous writes to Kubernetes, keeping only the data that `muster deploy takeover`
+// preserves. e2e/vm/scenario covers the rest of a takeover.
 func TestLongMastersThatAreTakenOverInTheirTurnKeepTheirPlaces(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
@@ -52,7 +52,7 @@ func TestLongMastersThatAreTakenOverInTheirTurnKeepTheirPlaces(t *testing.T) {
 	w.requireNoLostWrites(s.names()...)
 }
 
-// simulateTakeover leaves a node what it keeps of its old system.
+// simulateTakeover deletes the K3s state that a takeover does not preserve.
 func simulateTakeover(dir string) error {
 	for subdir, prefix := range map[string]string{
 		"etc-rancher": "/etc/rancher/", "var-lib-rancher": "/var/lib/rancher/", "var-lib-kubelet": "/var/lib/kubelet/",

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Who has another token is on the same LAN and as far away as the moon.
+// A node with a different token is invisible, even on the same LAN.
 func TestNodeWithAnotherTokenIsNeverSeen(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -23,7 +23,7 @@ func TestNodeWithAnotherTokenIsNeverSeen(t *testing.T) {
 	s := startSite(t, 3, config, withNodeConfig(t, "n3", foreign))
 	s.waitReady(formTimeout, "n1", "n2")
 
-	// One more with the right token, so that there was time to be found.
+	// Add a node with the right token, to show that discovery has had enough time.
 	added, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
 	s.waitReady(formTimeout, added...)
@@ -40,7 +40,7 @@ func TestNodeWithAnotherTokenIsNeverSeen(t *testing.T) {
 	}
 }
 
-// requireSees makes sure that the agent of a node lists exactly these nodes.
+// requireSees asserts that a node's agent lists exactly these nodes.
 func (s *testSite) requireSees(name string, others ...string) {
 	s.t.Helper()
 	list, err := s.ListNodes(s.t.Context(), name)
@@ -68,7 +68,7 @@ func TestAgentRefusesATruncatedToken(t *testing.T) {
 	requireNoLeak(t, map[string]string{"network token": fullToken}, "the refusal", out)
 	require.NoDirExists(t, filepath.Join(s.NodeDir("n1"), "usr-local", ".muster"))
 
-	// The agent that the node started at boot said the same.
+	// The agent started at boot rejects it too.
 	s.eventually(shortTimeout, "the agent at boot refuses too", func() error {
 		if log := s.agentLog("n1"); log == "" {
 			return fmt.Errorf("its log is empty")
@@ -81,7 +81,7 @@ func TestAgentRefusesATruncatedToken(t *testing.T) {
 	s.requireClean(map[string]string{"network token": fullToken}, "log", s.agentLog("n1"))
 }
 
-// A cloud-config that was made for Kairos keeps its token.
+// A token from a Kairos cloud-config still works.
 func TestSiteFormsWithATokenMadeByEdgeVPN(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -97,8 +97,7 @@ func TestSiteFormsWithATokenMadeByEdgeVPN(t *testing.T) {
 	}
 }
 
-// edgeVPNToken is one as `edgevpn -g -b` prints it: base64 of YAML with keys of
-// 43 characters (base32 of random bytes there too).
+// edgeVPNToken returns a token like that of `edgevpn -g -b`: base64 YAML with random 43-character base32 keys.
 func edgeVPNToken() string {
 	key := func() string {
 		raw := make([]byte, 27)

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Somebody who buys two boxes loses one of them, and then the other. Whoever writes to Kubernetes goes on.
+// A two-master site loses first one master, then the other. Writes to Kubernetes continue.
 func TestLongTwoMastersSurviveTheLossOfEitherOne(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, true)
@@ -31,14 +31,14 @@ func TestLongTwoMastersSurviveTheLossOfEitherOne(t *testing.T) {
 	w.requireNoLostWrites("n1", "n2")
 }
 
-// cutPower takes a master away until writes have gone on, and returns for how long there were none.
+// cutPower powers off a master until writes resume, and returns the length of the pause.
 func (w *writer) cutPower(lost string) time.Duration {
 	s, ctx := w.s, w.s.t.Context()
 	return w.measurePause("writes go on without "+lost,
 		func() error { return s.Kill(ctx, lost) }, func() error { return s.Start(ctx, lost) })
 }
 
-// cutLink has the masters lose sight of one of them, while all see the witness.
+// cutLink partitions one master from the others, while all still reach the witness.
 func (w *writer) cutLink(lost string) time.Duration {
 	s, ctx := w.s, w.s.t.Context()
 	others := slices.DeleteFunc(s.names(), func(name string) bool { return name == lost })
@@ -46,10 +46,11 @@ func (w *writer) cutLink(lost string) time.Duration {
 		func() error { return s.Partition(ctx, []string{lost}, others) }, func() error { return s.Heal(ctx) })
 }
 
-// measurePause returns for how long nothing is written after a loss. It then ends the loss, and waits until all have everything.
+// measurePause injects a fault and returns how long writes paused. It then repairs the fault and waits until all
+// masters are in sync.
 func (w *writer) measurePause(desc string, inject, repair func() error) time.Duration {
 	s := w.s
-	w.takeLongestGap() // what was slow before is not the loss
+	w.takeLongestGap() // discard gaps from before the fault
 	before := w.count()
 	require.NoError(s.t, inject())
 	s.eventually(shortTimeout, desc, func() error { return w.checkCountAbove(before + 20) })
@@ -60,7 +61,7 @@ func (w *writer) measurePause(desc string, inject, repair func() error) time.Dur
 	return elapsed
 }
 
-// Two masters become three, and two again, while somebody writes.
+// A site grows from two masters to three and back, under continuous writes.
 func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, false, func(o *lab.Options) { o.Nodes = 3 })
@@ -82,8 +83,8 @@ func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
 	w.requireNoLostWrites(s.masters()...)
 }
 
-// The owner of two masters does not trust the third member of etcd. One command leaves one master, which then needs
-// neither the other machine nor the third vote.
+// An owner distrusts the third etcd member. One command shrinks the site to one master, which needs neither the other
+// machine nor the tiebreaker.
 func TestLongOneCommandTakesTheThirdMemberOut(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, true, withHollowPods)
@@ -106,7 +107,7 @@ func TestLongOneCommandTakesTheThirdMemberOut(t *testing.T) {
 	w.requireNoLostWrites(remaining)
 }
 
-// Two masters take the next image one after the other, while somebody writes.
+// Two masters upgrade one at a time, under continuous writes.
 func TestLongRolloutOfTwoMasters(t *testing.T) {
 	t.Parallel()
 	for _, hasWitness := range []bool{true, false} {
@@ -124,7 +125,7 @@ func TestLongRolloutOfTwoMasters(t *testing.T) {
 	}
 }
 
-// Two masters get new arguments for K3s at the same moment, and take them one after the other, while somebody writes.
+// Two masters get new K3s arguments simultaneously and apply them one at a time, under continuous writes.
 func TestLongNewK3sArgumentsOfTwoMasters(t *testing.T) {
 	t.Parallel()
 	for _, hasWitness := range []bool{true, false} {
@@ -147,8 +148,8 @@ func TestLongNewK3sArgumentsOfTwoMasters(t *testing.T) {
 	}
 }
 
-// Without a witness one of the two keeps the third vote. The loss of the other one is survived as before. When the keeper
-// is lost, its disk burnt, one command on the other one goes on.
+// Without a witness, one master hosts the tiebreaker, and the site survives the loss of the other. If the host is lost
+// permanently, one command on the other recovers the site.
 func TestLongTwoMastersWithoutAWitness(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, false)
@@ -175,7 +176,7 @@ func TestLongTwoMastersWithoutAWitness(t *testing.T) {
 	w.requireNoLostWrites(other)
 }
 
-// startTwoMasters starts two machines, and a witness that both reach if there is to be one.
+// startTwoMasters starts two masters and, optionally, a witness that both can reach.
 func startTwoMasters(t testing.TB, hasWitness bool, change ...func(*lab.Options)) *mastersSite {
 	t.Helper()
 	config := newConfig(t)
@@ -197,7 +198,7 @@ func startTwoMasters(t testing.TB, hasWitness bool, change ...func(*lab.Options)
 	return &mastersSite{s, config}
 }
 
-// startWitness runs one that all nodes reach, and returns its line.
+// startWitness runs a witness that all nodes can reach, and returns its spec.
 func (s *testSite) startWitness() string {
 	t := s.t
 	t.Helper()
@@ -225,16 +226,16 @@ func (s *testSite) checkTiebreakerActive() error {
 	return s.checkNoConditions("n1", "n2")
 }
 
-// writer writes ConfigMaps through one API server after another, and remembers which were acknowledged.
+// writer creates ConfigMaps through the masters' API servers and records the acknowledged writes.
 type writer struct {
 	s *testSite
 
 	mu         sync.Mutex
 	acked      []string
-	reads      int      // of what another master has acknowledged
-	staleReads []string // what they did not find
+	reads      int      // successful reads through another master
+	staleReads []string // acknowledged writes that such a read missed
 	lastWrite  time.Time
-	gap        time.Duration // the longest since it was asked last
+	gap        time.Duration // longest pause since takeLongestGap
 }
 
 func (s *testSite) startWriter(nodes ...string) *writer {
@@ -265,7 +266,7 @@ while name=write-$(date +%s%N)-$(hostname); do
   sleep 0.2
 done`
 
-// write writes through one master's API server, and reads through that of another one.
+// write writes through one master's API server and reads through another's.
 func (w *writer) write(ctx context.Context, node, other string) {
 	for ctx.Err() == nil {
 		_ = w.s.Run(ctx, node, lab.Command{Args: []string{"/bin/sh", "-c", writeLoop, other}, Stdout: w, Stderr: io.Discard})
@@ -276,7 +277,7 @@ func (w *writer) write(ctx context.Context, node, other string) {
 	}
 }
 
-// Write takes down what was acknowledged.
+// Write records the output of writeLoop.
 func (w *writer) Write(lines []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -315,7 +316,7 @@ func (w *writer) checkCountAbove(n int) error {
 	return nil
 }
 
-// takeLongestGap returns for how long nothing was acknowledged at most since it was asked last.
+// takeLongestGap returns the longest pause between acknowledged writes since the previous call.
 func (w *writer) takeLongestGap() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -324,7 +325,7 @@ func (w *writer) takeLongestGap() time.Duration {
 	return gap
 }
 
-// requireNoLostWrites looks on each node for all that was acknowledged, and returns how much that was.
+// requireNoLostWrites asserts that each node has every acknowledged write, and returns the numbers of writes and reads.
 func (w *writer) requireNoLostWrites(nodes ...string) (writes, reads int) {
 	t := w.s.t
 	t.Helper()

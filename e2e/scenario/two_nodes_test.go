@@ -10,9 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Two machines with the same file become a site, do what a site is for, and are the same again after both lost power.
-// Then the same site meets what every site meets: agents that end, another configuration, a newcomer. To form a site of
-// its own for each of them takes longer than all of them do.
+// Two machines with the same configuration form a working site and survive a power cut. The same site then covers agent
+// restarts, a configuration change and a joining node, because forming a site takes longer than all those checks.
 func TestTwoIdenticalNodesBecomeMasterAndWorker(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
@@ -58,7 +57,7 @@ func (s *testSite) checkBasics(config cloudConfig) {
 	s.waitDNSRecords(before)
 	s.run(master, "ping", "-c", "1", "-w", "10", before[worker].Address)
 	s.run(worker, "ping", "-c", "1", "-w", "10", before[master].Address)
-	// As Prometheus does in a pod.
+	// Scrape over the mesh, as a Prometheus pod would.
 	metrics := s.run(worker, "curl", "-sf", "http://"+before[master].Address+":4848/metrics")
 	require.Contains(t, metrics, "\nmuster_coordinator ")
 
@@ -68,7 +67,7 @@ func (s *testSite) checkBasics(config cloudConfig) {
 	for name := range before {
 		require.Contains(t, s.run(name, "muster", "policy", "show"), "minimum_nodes")
 		require.Equal(t, "600\n", s.run(name, "stat", "-c", "%a", "/run/muster/muster.sock"))
-		// Kubernetes is asked again and again, and may once be slow to answer.
+		// Kubernetes is probed continuously, and one probe may be slow.
 		s.eventually(shortTimeout, name+" says that all is well", func() error {
 			metrics := s.run(name, "curl", "-sf", "--unix-socket", "/run/muster/muster.sock", "http://muster/metrics")
 			if !strings.Contains(metrics, "\nmuster_ready 1\n") || !strings.Contains(
@@ -89,8 +88,7 @@ func (s *testSite) checkBasics(config cloudConfig) {
 	s.requireNoSecrets(s.secrets(config, master))
 }
 
-// waitDNSRecords waits until every node resolves, as any program on it would, the
-// record foo.bar and the names of all nodes.
+// waitDNSRecords waits until every node's system resolver resolves foo.bar and all node names.
 func (s *testSite) waitDNSRecords(nodes map[string]assignment) {
 	s.t.Helper()
 	want := map[string]string{"foo.bar": "2.2.2.2"}

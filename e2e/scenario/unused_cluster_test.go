@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/admin"
 )
 
-// An automatic site merge closes the API of the site that ends, and goes ahead only if nobody has used its cluster.
-// What K3s does by itself must neither count as use nor be refused.
+// An automatic site merge freezes the API of the dissolving site, and proceeds only if its cluster is unused. K3s's own
+// writes must be neither treated as use nor refused.
 func TestLongSiteMerge_TellsK3sFromUsers(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)

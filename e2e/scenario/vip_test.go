@@ -9,9 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The address moves from a holder that is frozen, stays where it is when that one
-// thaws, and moves from one that is cut off, before Kubernetes runs anywhere; and
-// all the time it is on one node's links or on none's.
+// Without Kubernetes, the VIP moves off a frozen holder, stays put when that holder thaws, and moves off a partitioned
+// one. It is never on two nodes at once.
 func TestS22TheVirtualAddressIsOnOneNodeWhateverBecomesOfItsHolder(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 3)
@@ -27,7 +26,7 @@ func TestS22TheVirtualAddressIsOnOneNodeWhateverBecomesOfItsHolder(t *testing.T)
 	first := watch.waitHolder(nodes...)
 	for _, name := range nodes {
 		s.run(name, "ping", "-c", "1", "-w", "10", labVIP)
-		// It is nobody's own address: no node is reached, or named, by it.
+		// The VIP is never used as a node's own address.
 		require.NotEqual(t, labVIP, s.rows()[name].Underlay)
 	}
 	require.NotContains(t, s.run(others(first)[0], "muster", "nodes", "-o", "json"), labVIP)

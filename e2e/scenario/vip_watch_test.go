@@ -18,14 +18,14 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// labVIP is on the network of every lab, and no node's.
+// labVIP is an unused address on every lab's network.
 const labVIP = "172.30.255.200"
 
 func isHeldBy(d decision, id string) bool {
 	return strings.Contains(string(d.Value), id) && strings.Contains(string(d.Value), `"held"`)
 }
 
-// addressWatch looks at the links of all nodes all the time.
+// addressWatch continuously polls which nodes have an address.
 type addressWatch struct {
 	s       *testSite
 	address netip.Addr
@@ -69,7 +69,7 @@ func (s *testSite) watchAddress(address string) *addressWatch {
 	return w
 }
 
-// add watches a node, also one that was started again.
+// add starts watching a node, including a restarted one.
 func (w *addressWatch) add(name string, pid int) {
 	w.s.t.Helper()
 	ns, err := netns.GetFromPath(fmt.Sprintf("/proc/%d/ns/net", pid))
@@ -87,7 +87,7 @@ func (w *addressWatch) poll() {
 	defer w.mu.Unlock()
 	holders := w.holders()
 	if len(holders) > 1 {
-		// Two looks are not one moment: who still has it now had it at the same time.
+		// The scan is not atomic, so confirm the overlap with a second one.
 		if again := w.holders(); len(again) > 1 {
 			w.err = errors.Join(w.err, fmt.Errorf("at %s the address %s is on %v",
 				time.Now().Format(time.TimeOnly), w.address, again))
@@ -130,7 +130,7 @@ func (w *addressWatch) waitHolder(names ...string) string {
 	return holder
 }
 
-// requireExclusive makes sure that the address was never on two nodes.
+// requireExclusive asserts that the address was never on two nodes.
 func (w *addressWatch) requireExclusive() {
 	w.s.t.Helper()
 	w.stop()
@@ -139,8 +139,7 @@ func (w *addressWatch) requireExclusive() {
 	w.s.t.Logf("%d looks", w.polls)
 }
 
-// requireAPIAtVIP makes sure that what a master prints for an administrator works
-// from another node, through the virtual address.
+// requireAPIAtVIP asserts that a master's admin kubeconfig works from another node, through the VIP.
 func (s *testSite) requireAPIAtVIP(master, from string) {
 	s.t.Helper()
 	kubeconfig := s.run(master, "muster", "kubeconfig")
