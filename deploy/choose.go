@@ -9,28 +9,29 @@ import (
 	"strings"
 )
 
-// ErrInstalled says that a disk of this machine has a whole system already. Choose returns that disk with it.
+// ErrInstalled means that a disk of this machine already holds a complete installation. Choose returns that disk along
+// with the error.
 var ErrInstalled = errors.New(
 	"has a finished Muster already: take the installer out, and start the machine from this disk")
 
-// OccupiedError says why no disk can be taken of a machine that may have another system to start: something is on one of
-// its disks, or it has none and starts from the network.
+// OccupiedError means that no disk can be used on a machine that may have another OS to boot: one of its disks holds
+// data, or it is diskless and boots from the network.
 type OccupiedError struct{ Err error }
 
 func (e OccupiedError) Error() string { return e.Err.Error() }
 
-// Unwrap returns what a machine without another system would say.
+// Unwrap returns the underlying disk selection error.
 func (e OccupiedError) Unwrap() error { return e.Err }
 
-// DiskSelector is what a configuration says of the disk to install on.
+// DiskSelector holds the configuration settings that select the installation disk.
 type DiskSelector struct {
-	Device string   // a name of it, in which * stands for any letters; empty or "auto": the only disk that is empty
-	Wipe   []string // names of disks whose data may be lost
+	Device string   // a disk name, with * as a wildcard; empty or "auto": the only empty disk
+	Wipe   []string // disks whose data may be erased
 	Sizes  Sizes
 }
 
-// Choose picks the disk of this machine that a slot file can be installed on with nobody there. The rule is in
-// docs/install.md; the error says in sentences what is wrong and what to do.
+// Choose selects the disk for an unattended installation of a slot file, by the rule in docs/install.md. The error
+// explains the problem and the fix to the user.
 func Choose(slot string, s DiskSelector) (Device, error) {
 	info, err := os.Stat(slot)
 	if err != nil {
@@ -61,9 +62,9 @@ func fixedDisks(all []disk) []disk {
 	return slices.DeleteFunc(slices.Clone(all), func(d disk) bool { return d.Removable })
 }
 
-// pick is the rule. A disk needs so many bytes at least.
+// pick applies the disk selection rule. minSize is in bytes.
 func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
-	if len(fixedDisks(found)) > 1 { // the kernel calls another one /dev/sda each time it starts
+	if len(fixedDisks(found)) > 1 { // names such as /dev/sda can change with each boot
 		s.Wipe = slices.DeleteFunc(slices.Clone(s.Wipe), func(name string) bool {
 			return !strings.HasPrefix(name, "/dev/disk/")
 		})
@@ -79,7 +80,7 @@ func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
 	var candidates []disk
 	var rejections []error
 	for _, d := range found {
-		// A machine that has a Muster is done. Another disk of it would get a second one each time the installer starts.
+		// Stop at an existing installation. Otherwise each boot of the installer would install on one more disk.
 		if d.Installed && !d.Removable {
 			return d.Device, fmt.Errorf("%s %w", d, ErrInstalled)
 		}
@@ -102,7 +103,7 @@ func (s DiskSelector) pick(found []disk, minSize int64) (Device, error) {
 	return Device{}, errors.Join(rejections...)
 }
 
-// rejectReason says why a disk cannot be taken, and what to do; empty: it can.
+// rejectReason returns why a disk cannot be used and how to fix that, or "" if it is usable.
 func (s DiskSelector) rejectReason(d disk, minSize int64) string {
 	switch {
 	case d.Removable:
@@ -118,15 +119,15 @@ func (s DiskSelector) rejectReason(d disk, minSize int64) string {
 	return ""
 }
 
-// matches tells whether one of the disk's names fits.
+// matches reports whether any of the disk's names matches pattern.
 func (d disk) matches(pattern string) bool {
 	return slices.ContainsFunc(append([]string{d.Path}, d.Aliases...), func(name string) bool {
-		matched, _ := path.Match(pattern, name) // a broken pattern fits nothing
+		matched, _ := path.Match(pattern, name) // a malformed pattern matches nothing
 		return matched || name == pattern
 	})
 }
 
-// stableName is one that the disk keeps when others are plugged in, if it has one.
+// stableName returns a name that does not change when other disks are attached, or the device path if there is none.
 func (d disk) stableName() string {
 	for _, kind := range []string{"/dev/disk/by-id/", "/dev/disk/by-path/"} {
 		for _, name := range d.Aliases {
@@ -153,7 +154,7 @@ func formatDisks(all []disk) string {
 	return strings.Join(names, ", ")
 }
 
-// summarize names the first of many things.
+// summarize returns the first item and a count of the rest.
 func summarize(all []string) string {
 	if len(all) > 1 {
 		return fmt.Sprintf("%s and %d more", all[0], len(all)-1)

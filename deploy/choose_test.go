@@ -34,7 +34,7 @@ func TestTheDiskRule(t *testing.T) {
 	for name, c := range map[string]struct {
 		disks    []disk
 		selector DiskSelector
-		want     string // a path, or what the error says
+		want     string // the chosen path, or part of the error
 	}{
 		"one empty disk":                    {disks: []disk{empty}, want: "/dev/sda"},
 		"auto is the rule":                  {disks: []disk{empty}, selector: DiskSelector{Device: "auto"}, want: "/dev/sda"},
@@ -85,7 +85,7 @@ func TestTheDiskRule(t *testing.T) {
 	require.Len(t, strings.Split(err.Error(), "\n"), 2, "a line for each disk")
 	for _, c := range []struct {
 		disks []disk
-		other bool // somebody may wait for another system
+		other bool // the machine may have another OS
 	}{
 		{[]disk{data}, true},
 		{[]disk{usb}, true},
@@ -105,7 +105,7 @@ func TestTheDiskRule(t *testing.T) {
 func TestADiskSaysWhatIsOnIt(t *testing.T) {
 	const size = 64 * mib
 	for name, c := range map[string]struct {
-		make  string // a shell command about $1
+		make  string // shell command; $1 is the disk
 		holds string
 	}{
 		"nothing":                    {"true", ""},
@@ -145,7 +145,7 @@ func TestAHostileTableIsDataAndNothingElse(t *testing.T) {
 		_, err = f.ReadAt(header, at)
 		require.NoError(t, err)
 		whole := bytes.Clone(header)
-		for _, claim := range [][2]uint32{{0, 0}, {1 << 31, 1 << 31}, {1 << 24, 128}, {4, 0}} { // entries, and their size
+		for _, claim := range [][2]uint32{{0, 0}, {1 << 31, 1 << 31}, {1 << 24, 128}, {4, 0}} { // entry count and entry size
 			binary.LittleEndian.PutUint32(header[80:], claim[0])
 			binary.LittleEndian.PutUint32(header[84:], claim[1])
 			clear(header[16:20])
@@ -169,7 +169,7 @@ func TestTheDisksOfThisMachineAreFound(t *testing.T) {
 	}
 }
 
-// A live system has the file that it runs from, and no image.
+// A live system has only the slot file that it runs from, not an image.
 func TestALiveSystemIsInstalledFromItsOwnSlot(t *testing.T) {
 	img, dir := newFakeImage(t), t.TempDir()
 	live := filepath.Join(dir, "live.img")
@@ -256,7 +256,7 @@ func TestARunningSystemGivesUpTheDiskThatItIsOn(t *testing.T) {
 		disks    []disk
 		roots    []string
 		selector DiskSelector
-		want     string // a path, or what the error says
+		want     string // the chosen path, or part of the error
 	}{
 		"the only one":         {disks: []disk{root}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
 		"beside another":       {disks: []disk{other, root}, roots: []string{"/dev/vda"}, want: "/dev/vda"},
@@ -283,7 +283,7 @@ func TestARunningSystemGivesUpTheDiskThatItIsOn(t *testing.T) {
 				return
 			}
 			require.Equal(t, c.want, d.Path)
-			// The installer sees the same disks with nobody's system on them, and has the permission for one.
+			// The installer sees the same disks, no longer in use, and may wipe only the chosen one.
 			updated := make([]disk, len(c.disks))
 			for i, l := range c.disks {
 				l.unusable = nil

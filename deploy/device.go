@@ -18,33 +18,33 @@ import (
 )
 
 var (
-	// ErrInUse says that something on the machine uses the disk; the text says what.
+	// ErrInUse means that the disk is in use. The wrapping error names what uses it.
 	ErrInUse = errors.New("disk is in use")
-	// ErrNotAFile says that a disk image would take the place of something else than a file.
+	// ErrNotAFile means that a disk image would replace something other than a regular file.
 	ErrNotAFile = errors.New("not a file")
-	// ErrNotADisk says that a path is not a whole disk that can be made bootable.
+	// ErrNotADisk means that a path is not a whole disk that can be made bootable.
 	ErrNotADisk = errors.New("not a usable disk")
 )
 
-// Device is the disk of a running machine.
+// Device is a disk of the running machine.
 type Device struct {
 	Path       string   // /dev/NAME, links resolved
 	Aliases    []string // its other names, such as /dev/disk/by-id/MODEL_SERIAL
-	Model      string   // what the disk says it is; may be empty
+	Model      string   // as reported by the disk; may be empty
 	Size       int64    // bytes
-	SectorSize int64    // bytes of a sector: 512, or 4096
-	Contents   []string // what is on it, in words; empty: nothing that is known
-	Removable  bool     // a stick, a memory card, or another disk that people plug in
-	Installed  bool     // it holds a finished Muster
+	SectorSize int64    // bytes: 512 or 4096
+	Contents   []string // human-readable; empty if no data was found
+	Removable  bool     // a USB drive, an SD card or other removable media
+	Installed  bool     // holds a complete Muster installation
 }
 
-// disk is one that the disk rule looks at.
+// disk is a candidate for installation.
 type disk struct {
 	Device
-	unusable error // why nothing can be written to it: ErrInUse or ErrNotADisk; nil: it can
+	unusable error // ErrInUse or ErrNotADisk; nil if the disk can be written
 }
 
-// listDisks returns those of this machine, in the order of their names.
+// listDisks returns the disks of this machine, sorted by name.
 func listDisks() (found []disk, err error) {
 	all, err := os.ReadDir("/sys/block")
 	if err != nil {
@@ -72,12 +72,12 @@ func isWritableDisk(name string) bool {
 	if _, err := os.Stat(filepath.Join(sys, "device")); err != nil { // RAM disks, loop and stacked devices
 		return false
 	}
-	return upgrade.SysfsAttribute(sys, "size") != "0" && // a card reader without a card
+	return upgrade.SysfsAttribute(sys, "size") != "0" && // an empty SD card reader
 		upgrade.SysfsAttribute(sys, "ro") != "1" && // the boot areas of an eMMC
 		upgrade.SysfsAttribute(sys, "hidden") != "1" // one of several paths to an NVMe disk
 }
 
-// inspect looks at a disk without changing it. ErrNotADisk and ErrInUse say why it cannot be used.
+// inspect examines a disk without modifying it. It returns ErrNotADisk or ErrInUse if the disk cannot be used.
 func inspect(path string) (Device, error) {
 	resolved, err := filepath.EvalSymlinks(path)
 	if err != nil {
@@ -96,7 +96,7 @@ func inspect(path string) (Device, error) {
 	if _, err := os.Stat(filepath.Join(sys, "partition")); err == nil {
 		return d, fmt.Errorf("%w: %s is a partition; name the whole disk", ErrNotADisk, path)
 	}
-	// A memory card has a name instead of a model.
+	// An SD card has a name instead of a model.
 	d.Model = cmp.Or(upgrade.SysfsAttribute(sys, "device/model"), upgrade.SysfsAttribute(sys, "device/name"))
 	d.Removable = upgrade.IsRemovable(sys)
 	d.Aliases = udevLinks(resolved)
@@ -104,7 +104,7 @@ func inspect(path string) (Device, error) {
 	if err != nil {
 		return d, fmt.Errorf("open disk: %w", err)
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	d.SectorSize = sectorSizeOf(f)
 	if d.Size, err = f.Seek(0, 2); err != nil {
 		return d, fmt.Errorf("ask %s for its size: %w", resolved, err)
@@ -116,7 +116,7 @@ func inspect(path string) (Device, error) {
 	return d, nil
 }
 
-// sectorSizeOf returns the size of a sector in bytes. A file has those of most disks.
+// sectorSizeOf returns the logical sector size in bytes, or the default for a regular file.
 func sectorSizeOf(f *os.File) int64 {
 	sector, err := unix.IoctlGetInt(int(f.Fd()), unix.BLKSSZGET)
 	if err != nil {
@@ -125,7 +125,7 @@ func sectorSizeOf(f *os.File) int64 {
 	return int64(sector)
 }
 
-// udevLinks returns the links that udev made for a device.
+// udevLinks returns the udev symlinks of a device.
 func udevLinks(path string) (names []string) {
 	links, _ := filepath.Glob("/dev/disk/by-*/*") // the pattern is a constant
 	for _, link := range links {
@@ -136,14 +136,14 @@ func udevLinks(path string) (names []string) {
 	return names
 }
 
-// probeContents says what is on a disk, as far as its partition table tells, and whether that is a finished Muster. A
-// disk whose installation was cut off holds nothing.
+// probeContents describes the contents of a disk from its partition table, and reports whether they are a complete
+// Muster installation. A disk with an interrupted installation is treated as empty.
 func probeContents(path string, size int64) (contents []string, installed bool) {
 	f, err := os.Open(path)
 	if err != nil {
 		return []string{"what cannot be read: " + err.Error()}, false
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	// File systems, LVM, RAID and ZFS have their signatures in the first or in the last MiB.
 	first, last := make([]byte, min(mib, size)), make([]byte, min(mib, size))
 	if _, err := f.ReadAt(first, 0); err != nil {
@@ -180,16 +180,17 @@ func isCurrentTable(disk *os.File, table *gpt.Table, first []byte) bool {
 	return !isUnfinished(first) || hasBooted(disk, table)
 }
 
-// gptEntrySize in bytes is that of every partition table that has been seen.
+// gptEntrySize is the size in bytes of a partition entry in every table seen in practice.
 const gptEntrySize = 128
 
-// readTable reads the partition table of a disk or a file of that size. Its header may claim any number of entries of any
-// size, and go-diskfs 1.9 takes memory for them all, or never ends: a stick could keep a machine from being installed.
+// readTable reads the partition table of a disk or file of the given size. It validates the header first: a header can
+// declare any number of entries of any size, which makes go-diskfs 1.9 allocate them all or hang, so a USB drive could
+// block an installation.
 func readTable(f *os.File, size int64) (*gpt.Table, error) {
 	const maxEntries = 1024
 	sector := sectorSizeOf(f)
 	header := make([]byte, sector)
-	for _, offset := range []int64{sector, size - sector} { // the second one counts where the first is damaged
+	for _, offset := range []int64{sector, size - sector} { // the backup header is used if the primary is damaged
 		if _, err := f.ReadAt(header, offset); err != nil {
 			return nil, err
 		}
@@ -202,7 +203,7 @@ func readTable(f *os.File, size int64) (*gpt.Table, error) {
 	return gpt.Read(file.New(f, true), int(sector), int(sector))
 }
 
-// isMusterLayout tells whether the partitions are those of docs/OS.md. Kairos has no "bios" beside "efi".
+// isMusterLayout reports whether the partitions match docs/OS.md. A Kairos disk does not have both "bios" and "efi".
 func isMusterLayout(t *gpt.Table) bool {
 	for i, p := range minLayout(0, Sizes{}) {
 		if i >= len(t.Partitions) || t.Partitions[i].Name != p.Name {
@@ -212,11 +213,11 @@ func isMusterLayout(t *gpt.Table) bool {
 	return true
 }
 
-// hasBooted tells whether a machine ever started from a disk of ours, its first sector or not: some firmware does
-// without. The first start mounts the last file system, or encrypts it.
+// hasBooted reports whether a Muster disk has ever been booted. Some firmware boots a disk even without a valid first
+// sector. The first boot mounts or encrypts the last file system.
 func hasBooted(disk *os.File, t *gpt.Table) bool {
 	if !isMusterLayout(t) {
-		return true // who knows
+		return true // unknown, so assume that it has
 	}
 	// s_mnt_count of the superblock: https://docs.kernel.org/filesystems/ext4/super.html
 	const mountCountOffset = 1024 + 52
@@ -225,8 +226,8 @@ func hasBooted(disk *os.File, t *gpt.Table) bool {
 	return err != nil || !isZero(superblock[mountCountOffset:]) || bytes.HasPrefix(superblock, []byte("LUKS"))
 }
 
-// withExclusiveOpen calls do with the disk, open for writing. Until do returns, nobody else can mount the disk. What
-// the kernel knows to be in use is ErrInUse.
+// withExclusiveOpen calls do with the disk open for writing. The disk cannot be mounted until do returns. It returns
+// ErrInUse if the kernel reports the disk as busy.
 func withExclusiveOpen(path string, do func(disk *os.File) error) error {
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_EXCL, 0)
 	if errors.Is(err, unix.EBUSY) {
@@ -238,7 +239,7 @@ func withExclusiveOpen(path string, do func(disk *os.File) error) error {
 	}
 	err = do(f)
 	if err == nil {
-		// Best effort: a machine starts from the disk anyhow, and some kernels know no partitions.
+		// Best effort: the disk boots regardless, and some kernels lack partition support.
 		_ = unix.IoctlSetInt(int(f.Fd()), unix.BLKRRPART, 0)
 	}
 	return errors.Join(err, f.Close())

@@ -12,28 +12,28 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// DiskOptions say which disk image Disk makes, or which medium ISO: that takes no firmware and no sizes.
+// DiskOptions configures Disk and ISO. ISO ignores the firmware and the sizes.
 type DiskOptions struct {
 	Image        string // reference (image.Parse)
 	Options      image.Options
-	Config       []byte // cloud-config, checked by the caller; becomes /oem/90_custom.yaml. Nil: none
-	Out          string // replaced when the new one is complete
+	Config       []byte // cloud-config, validated by the caller; becomes /oem/90_custom.yaml; may be nil
+	Out          string // replaced only when the new file is complete
 	Firmware     Firmware
-	Size         int64 // bytes; 0 is the smallest that holds the image
+	Size         int64 // bytes; 0 means the minimum for the image
 	Sizes        Sizes
 	ExtraCmdline string // appended to every kernel command line
 	Progress     func(image.Progress)
 }
 
-// Result is what was made.
+// Result describes the disk or ISO that was written.
 type Result struct {
 	Identity   image.Identity
 	Partitions []Partition
 	Size       int64 // bytes
 }
 
-// Disk makes a bootable raw disk image. It needs root, for loop devices and mounts. What it makes is in the folder
-// OUT.partial until it is complete; when it fails, or ctx ends, nothing of it is left and Out is what it was before.
+// Disk builds a bootable raw disk image. It requires root for loop devices and mounts. It works in the directory
+// OUT.partial. On failure or cancellation that directory is removed and Out is unchanged.
 func Disk(ctx context.Context, o DiskOptions) (Result, error) {
 	if _, err := ParseFirmware(string(o.Firmware)); err != nil {
 		return Result{}, err
@@ -43,7 +43,7 @@ func Disk(ctx context.Context, o DiskOptions) (Result, error) {
 	})
 }
 
-// withImage opens the image of a reference for do.
+// withImage opens the referenced image and passes it to do.
 func withImage(
 	ctx context.Context, reference string, o image.Options, do func(upgrade.Image) (Result, error),
 ) (Result, error) {
@@ -93,20 +93,20 @@ func makeDisk(ctx context.Context, o DiskOptions, img upgrade.Image, step func(s
 	return r, err
 }
 
-// diskOverhead in bytes is what journals and boot loaders take of the room for a disk image. Tables of inodes take less
-// than a 32nd of what the slots hold.
+// diskOverhead is the disk space in bytes that journals and boot loaders need in a disk image. Inode tables take less
+// than 1/32 of the slots' contents.
 const diskOverhead = 128 * mib
 
-// writeAtomically has do make a file in the folder OUT.partial, which is its own: the configuration is secret. Out is
-// that file once it is complete, and what it was before if it never is. Nothing else is left. When there is less room
-// than so many bytes, or it has become full, the error is ENOSPC.
+// writeAtomically calls do to create a file in the directory OUT.partial, then renames the file to out. The directory
+// is private because the configuration is secret, and it is always removed. On failure out is unchanged. The error is
+// ENOSPC if fewer than bytes are free or the file system fills up.
 func writeAtomically(out string, bytes int64, do func(file string) error) (err error) {
 	if info, err := os.Stat(out); err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("%w: it would be replaced, and is no regular file; `muster install --device` writes to a disk",
 			ErrNotAFile)
 	}
 	partial := out + ".partial"
-	if err := os.RemoveAll(partial); err != nil { // a killed run left it
+	if err := os.RemoveAll(partial); err != nil { // left over from a killed run
 		return err
 	}
 	if err := os.Mkdir(partial, 0o700); err != nil {
@@ -119,7 +119,7 @@ func writeAtomically(out string, bytes int64, do func(file string) error) (err e
 	}
 	file := filepath.Join(partial, "file")
 	if err := do(file); err != nil {
-		// A file system behind a loop device calls it an input/output error.
+		// Behind a loop device, a full file system shows up as an I/O error.
 		if full := image.CheckSpace(filepath.Dir(partial), mib, hint); full != nil {
 			err = fmt.Errorf("%w: %w", err, full)
 		}
@@ -128,7 +128,7 @@ func writeAtomically(out string, bytes int64, do func(file string) error) (err e
 	return durable.Rename(file, out)
 }
 
-// updateFile opens a disk or a file for do; what that writes is on the disk afterwards.
+// updateFile opens a disk or file, passes it to do, and syncs it.
 func updateFile(path string, do func(*os.File) error) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
@@ -140,7 +140,7 @@ func updateFile(path string, do func(*os.File) error) error {
 	return errors.Join(err, f.Close())
 }
 
-// createSparseFile makes an empty file of that size.
+// createSparseFile creates a sparse file of the given size.
 func createSparseFile(path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {

@@ -117,7 +117,7 @@ func TestAFullFolderIsSaidWithNumbersAndKeepsNothing(t *testing.T) {
 	require.ErrorContains(t, err, "name a file in another folder")
 	requireNoLeaks(t, dir)
 
-	// Somebody else may take the room meanwhile.
+	// Another process may fill the file system after the check.
 	require.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", unix.MS_REMOUNT, "size=512m"))
 	other := filepath.Join(dir, "other")
 	_, err = makeDisk(t.Context(), o, img, func(step string) {

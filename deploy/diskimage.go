@@ -19,32 +19,33 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// ErrNotADiskImage says that a file is no disk image that a configuration can be put into.
+// ErrNotADiskImage means that a file is not a disk image that can take a configuration.
 var ErrNotADiskImage = errors.New("not a disk image of Muster")
 
-// maxHeadSize bounds what is kept in memory of a disk image: all up to the end of COS_OEM, which Disk ends at 130 MiB.
+// maxHeadSize limits the part of a disk image that is held in memory: everything up to the end of COS_OEM, which Disk
+// places at 130 MiB.
 const maxHeadSize = 512 * mib
 
-// withDiskImage calls do with the bytes of a disk image: unpacked, and with the configuration and the end of the kernel's
-// command line in it, if they are given.
+// withDiskImage calls do with the decompressed disk image, after injecting the configuration and the extra kernel
+// arguments, if any.
 func withDiskImage(path string, config []byte, extraCmdline string, do func(img io.Reader, size int64) error) error {
 	compressed, err := os.Open(path)
 	if err != nil {
 		return fmt.Errorf("open disk image: %w", err)
 	}
-	defer compressed.Close() // only read
+	defer compressed.Close() // read-only
 	plain, err := image.Decompress(compressed)
 	if err != nil {
 		return fmt.Errorf("read disk image %s: %w", path, err)
 	}
-	defer plain.Close() // only read
-	// A file for go-diskfs, and one in memory: the configuration is secret.
+	defer plain.Close() // read-only
+	// go-diskfs needs a file. Keep it in memory, because the configuration is secret.
 	fd, err := unix.MemfdCreate("disk image", unix.MFD_CLOEXEC)
 	if err != nil {
 		return fmt.Errorf("take memory for a disk image: %w", err)
 	}
 	head := os.NewFile(uintptr(fd), "front of the disk image")
-	defer head.Close() // gone with it
+	defer head.Close() // closing frees the memory
 	size, err := readHead(head, plain, config, extraCmdline)
 	if err == nil {
 		_, err = head.Seek(0, io.SeekStart)
@@ -55,7 +56,7 @@ func withDiskImage(path string, config []byte, extraCmdline string, do func(img 
 	return do(io.MultiReader(head, plain), size)
 }
 
-// readHead copies the image up to the end of COS_OEM, and puts the configuration there. It returns the image's size.
+// readHead copies the image up to the end of COS_OEM and injects the configuration. It returns the size of the image.
 func readHead(head *os.File, img io.Reader, config []byte, extraCmdline string) (int64, error) {
 	if _, err := io.CopyN(head, img, mib); errors.Is(err, io.EOF) {
 		return 0, fmt.Errorf("%w: it has less than 1 MiB", ErrNotADiskImage)
@@ -69,7 +70,7 @@ func readHead(head *os.File, img io.Reader, config []byte, extraCmdline string) 
 	if err != nil {
 		return 0, fmt.Errorf("%w: it has no GUID partition table", ErrNotADiskImage)
 	}
-	// The header, in the second sector, says where its copy is: in the last one.
+	// The GPT header in the second sector points to its backup, which is in the last sector.
 	last := make([]byte, 8)
 	if _, err := head.ReadAt(last, sectorSize+32); err != nil {
 		return 0, err
@@ -97,7 +98,8 @@ func readHead(head *os.File, img io.Reader, config []byte, extraCmdline string) 
 	return int64(sectors) * sectorSize, nil
 }
 
-// rejectOtherFormats says what to do with a file that people take for a disk image: it may well hold one.
+// rejectOtherFormats recognizes formats that users mistake for a raw disk image, and may contain one. The error
+// explains what to do with the file.
 func rejectOtherFormats(f *os.File) error {
 	for _, kind := range []struct {
 		at            int64
@@ -116,10 +118,10 @@ func rejectOtherFormats(f *os.File) error {
 	return nil
 }
 
-// injectConfig writes into the ext4 at start, without mounting it.
+// injectConfig writes to the ext4 file system at offset start without mounting it.
 func injectConfig(disk *os.File, start, size int64, config []byte, extraCmdline string) (err error) {
 	defer func() {
-		// go-diskfs 1.9 panics on some damaged file systems. What it left half done is only in memory.
+		// go-diskfs 1.9 panics on some damaged file systems. Partial writes affect only the in-memory copy.
 		if r := recover(); r != nil {
 			err = fmt.Errorf("%w: its file system is damaged: %v", ErrNotADiskImage, r)
 		}
@@ -131,7 +133,7 @@ func injectConfig(disk *os.File, start, size int64, config []byte, extraCmdline 
 		return err
 	}
 	if binary.LittleEndian.Uint32(features)&needsRecovery != 0 {
-		// The journal would be replayed over what is written here.
+		// A journal replay would overwrite these changes.
 		return fmt.Errorf("%w: it was in use when it was copied; take one that no machine has started from",
 			ErrNotADiskImage)
 	}
@@ -162,7 +164,7 @@ func injectConfig(disk *os.File, start, size int64, config []byte, extraCmdline 
 	return nil
 }
 
-// overwrite makes a file that only its owner can read, or changes it.
+// overwrite creates or replaces a file with mode 0600, and verifies it.
 func overwrite(filesystem *ext4.FileSystem, name string, data []byte) error {
 	f, err := filesystem.OpenFile(name, os.O_CREATE|os.O_RDWR)
 	if err != nil {
@@ -172,7 +174,7 @@ func overwrite(filesystem *ext4.FileSystem, name string, data []byte) error {
 	if err != nil {
 		return err
 	}
-	// go-diskfs 1.9 cannot make a file shorter. Empty lines in place of the rest also leave nothing of an older token.
+	// go-diskfs 1.9 cannot truncate a file. Padding with newlines also erases any previous token.
 	if rest := info.Size() - int64(len(data)); rest > 0 {
 		data = slices.Concat(data, bytes.Repeat([]byte("\n"), int(rest)))
 	}
@@ -185,7 +187,7 @@ func overwrite(filesystem *ext4.FileSystem, name string, data []byte) error {
 	if f, err = filesystem.OpenFile(name, os.O_RDONLY); err != nil {
 		return err
 	}
-	// At once: go-diskfs 1.9 panics when a read begins where a fragment of the file ends.
+	// Use a single read: go-diskfs 1.9 panics when a read starts at the end of a fragment of the file.
 	found := make([]byte, len(data))
 	if _, err := f.Read(found); err != nil && !errors.Is(err, io.EOF) {
 		return err

@@ -1,8 +1,8 @@
-// Package deploy brings an image onto a machine: as a raw disk image (Disk), which is then written to a stick or a disk
-// (Flash), as a medium that installs by itself (ISO), or onto the disk of a machine that runs something else (Install).
-// Nothing is booted for it. The disk is that of docs/OS.md.
+// Package deploy installs an image on a machine. It can build a raw disk image (Disk) and write it to a USB drive or a
+// disk (Flash), build self-installing media (ISO), or write the disk of a machine that runs another system (Install).
+// None of these boots the image. The disk layout is described in docs/OS.md.
 //
-// A disk becomes bootable last: its file systems, then its partition tables and boot loader are complete and on the disk
-// before its first sector is written, without which none of them counts. A disk whose installation was cut boots
-// nothing, and installing again starts from the beginning.
+// A disk becomes bootable last. The file systems, then the partition tables and the boot loader are synced before the
+// first sector is written, and without that sector none of them takes effect. An interrupted installation does not
+// boot, and the next attempt starts from scratch.
 package deploy

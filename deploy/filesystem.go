@@ -14,15 +14,17 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// blockSize in bytes is mkfs's own choice for a large partition. One that is made small and grown to a large disk needs
-// it, too: with blocks of 1024 bytes growing to 200 GB takes most of a minute.
+// blockSize is the mkfs default for large partitions, in bytes. A small partition that is grown later needs it too:
+// with 1024-byte blocks, growing to 200 GB takes almost a minute.
 const blockSize = "4096"
 
-// growOptions is what mkfs chooses for a partition of some GB, for one that is small until its machine starts: else a
-// sixteenth of the disk is inodes, and the journal too small for what etcd and unpacked images write at once.
+// growOptions are the mkfs defaults for a partition of several GB, applied to one that stays small until the first
+// boot. Without them, inodes take 1/16 of the disk, and the journal is too small for write bursts from etcd and image
+// unpacking.
 var growOptions = []string{"-i", "16384", "-J", "size=64"}
 
-// makeFilesystem makes an ext4 and, when fill is not nil, fills it. All of it is on the disk when it returns.
+// makeFilesystem creates an ext4 file system and populates it with fill, if not nil. All data is synced when it
+// returns.
 func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir string) error, options ...string) error {
 	region := unix.LoopInfo64{Offset: uint64(p.Start), Sizelimit: uint64(p.Size)}
 	err := upgrade.WithLoop(disk, true, region, func(device string) error {
@@ -44,12 +46,12 @@ func makeFilesystem(ctx context.Context, disk string, p Partition, fill func(dir
 	return nil
 }
 
-// makeESP makes the FAT32 of the EFI system partition. A disk that starts by BIOS only has no files there.
+// makeESP creates the FAT32 file system of the EFI system partition. It stays empty on a BIOS-only disk.
 func makeESP(disk string, p Partition, files grub.Files) error {
-	// Not opened by go-diskfs, which would claim the disk for itself.
+	// Open the disk here, because go-diskfs would open it exclusively.
 	err := updateFile(disk, func(f *os.File) error {
-		// Less than the partition: where the clusters fill the FAT to its end, go-diskfs 1.9 forgets that its first two
-		// entries are taken, and mtools calls the file system broken.
+		// Use slightly less than the partition. When the clusters fill the FAT completely, go-diskfs 1.9 overlooks its
+		// two reserved entries, and mtools reports a corrupt file system.
 		sector := sectorSizeOf(f)
 		fs, err := fat32.Create(file.New(f, false), p.Size-8*sector, p.Start, sector, p.Label, false)
 		if err != nil {

@@ -32,7 +32,7 @@ func TestTheSlotsOfAnImageFitWhateverItsSize(t *testing.T) {
 		require.NoError(t, createSparseFile(disk, minDiskSize(upgrade.SlotSize(imageBytes), Sizes{})))
 		parts, err := planLayout(minDiskSize(upgrade.SlotSize(imageBytes), Sizes{}), upgrade.SlotSize(imageBytes), Sizes{})
 		require.NoError(t, err)
-		for part, slots := range map[int]int64{partState: 3, partRecovery: 2} { // with the one that an upgrade writes
+		for part, slots := range map[int]int64{partState: 3, partRecovery: 2} { // including the slot that an upgrade writes
 			require.NoError(t, makeFilesystem(t.Context(), disk, parts[part], func(dir string) error {
 				var fs unix.Statfs_t
 				require.NoError(t, unix.Statfs(dir, &fs))

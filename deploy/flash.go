@@ -16,26 +16,25 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// ErrReadBack says that a disk does not keep what is written to it.
+// ErrReadBack means that the data read back from a disk differs from the data written.
 var ErrReadBack = errors.New("what is read back is not what was written")
 
-// FlashOptions say which disk image Flash writes where.
+// FlashOptions configures Flash.
 type FlashOptions struct {
-	Image        string // a disk image that Disk made, raw or compressed
-	Target       string // a whole disk, or a file, which is replaced when the new one is complete
-	Config       []byte // as in DiskOptions, in place of the image's own; nil keeps that
-	ExtraCmdline string // appended to every kernel command line, in place of the image's own; empty keeps that
+	Image        string // a disk image built by Disk, raw or compressed
+	Target       string // a whole disk, or a file, which is replaced atomically
+	Config       []byte // as in DiskOptions; replaces the image's configuration unless nil
+	ExtraCmdline string // extra kernel arguments; replace those of the image unless empty
 	Progress     func(image.Progress)
-	// Confirm is shown the disk before anything on it is changed; its error ends Flash. It is not called for a file.
+	// Confirm is called before the disk is modified, and an error aborts Flash. It is not called for a file.
 	Confirm func(Device) error
-	// Step is told each step that is done and on the disk; tests cut the power there.
+	// Step is called after each step is synced to disk. Tests simulate power cuts there.
 	Step func(name string)
 }
 
-// Flash writes a disk image to a disk or into a file, puts a configuration into it on the way, and reads it back. It
-// returns the size of the image in bytes. A file needs no root. Nothing is written before disk, image and configuration
-// are known to fit. When the writing is cut off, a disk boots nothing, a file is what it was before, and Flash can be
-// called again.
+// Flash writes a disk image to a disk or a file, injects a configuration, and verifies the result. It returns the image
+// size in bytes. Writing a file does not require root. The disk, the image and the configuration are validated before
+// the first write. After an interruption a disk does not boot, a file is unchanged, and Flash can be called again.
 func Flash(ctx context.Context, o FlashOptions) (size int64, err error) {
 	write := o.flashFile
 	if !isFileTarget(o.Target) {
@@ -55,8 +54,8 @@ func Flash(ctx context.Context, o FlashOptions) (size int64, err error) {
 	return size, err
 }
 
-// isFileTarget says whether a disk image may take that name. A name in /dev that is not there is a stick that is not
-// plugged in: a file there would fill the memory.
+// isFileTarget reports whether path may be written as a regular file. A missing path in /dev is an unplugged USB drive,
+// and a file there would fill up memory.
 func isFileTarget(path string) bool {
 	info, err := os.Stat(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -89,10 +88,9 @@ func (o FlashOptions) flashFile(ctx context.Context, img io.Reader, size int64) 
 	})
 }
 
-// write writes the image to a disk or a new file that has room for so many bytes. The first and the last MiB hold the
-// partition tables and the boot sector. Both are cleared before anything else and written last: firmware that finds one
-// of the two tables restores the other from it, and would start half a system. The first sector is the very last: see
-// [writer.writeTable].
+// write writes the image to a disk or a new file of capacity bytes. The first and last MiB hold the partition tables
+// and the boot sector. They are cleared first and written last, because firmware that finds one table restores the
+// other and would boot an incomplete system. The first sector comes last of all; see [writer.writeTable].
 func (o FlashOptions) write(ctx context.Context, to *os.File, capacity int64, img io.Reader, size int64) error {
 	if err := wipeSignatures(to, capacity); err != nil {
 		return err
@@ -130,10 +128,10 @@ func (o FlashOptions) write(ctx context.Context, to *os.File, capacity int64, im
 	return writeAndVerify(to, first[:sectorSize], 0)
 }
 
-// hashSeed makes the hashes below comparable. They find broken sticks, not attackers, so a fast hash will do.
+// hashSeed makes the hashes below comparable. They detect faulty drives, not attacks, so a fast hash is enough.
 var hashSeed = maphash.MakeSeed()
 
-// writeMiddle writes what lies between the first and the last MiB, and returns its hash.
+// writeMiddle writes the data between the first and the last MiB, and returns its hash.
 func (o FlashOptions) writeMiddle(ctx context.Context, to *os.File, img io.Reader, size int64) (uint64, error) {
 	info, err := to.Stat()
 	if err != nil {
@@ -144,7 +142,7 @@ func (o FlashOptions) writeMiddle(ctx context.Context, to *os.File, img io.Reade
 	err = o.forEachChunk(ctx, "write", img, size, func(data []byte, offset int64) error {
 		_, _ = sum.Write(data) // never fails
 		if info.Mode().IsRegular() && isZero(data) {
-			return nil // a new file is empty, and what is empty in it takes no room
+			return nil // keep the new file sparse
 		}
 		return writeSync(to, data, mib+offset)
 	})
@@ -162,10 +160,10 @@ func (o FlashOptions) readMiddle(ctx context.Context, from *os.File, size int64)
 	return sum.Sum64(), err
 }
 
-// chunkSize is how much is written between two looks at progress and interrupts.
+// chunkSize is the number of bytes written between progress reports and cancellation checks.
 const chunkSize = 4 * mib
 
-// forEachChunk calls do with the next size bytes of r, one piece after the other.
+// forEachChunk passes the next size bytes of r to do, one chunk at a time.
 func (o FlashOptions) forEachChunk(
 	ctx context.Context, step string, r io.Reader, size int64, do func(data []byte, offset int64) error,
 ) error {
@@ -196,10 +194,11 @@ func (o FlashOptions) step(name string) {
 }
 
 const (
-	// unfinishedMarker begins the first sector of a disk that is not finished. The disk rule knows it, and it is a
-	// program, too: a BIOS that takes the disk for one that starts is sent on to the next device (INT 18h).
+	// unfinishedMarker starts the first sector of an incomplete disk, and disk selection recognizes it. It is also boot
+	// code that sends a BIOS on to the next boot device (INT 18h).
 	unfinishedMarker = "\xcd\x18\xeb\xfeMuster is not finished here"
-	// staleTableMarker follows while the partition tables are those of before: what they name is given up.
+	// staleTableMarker follows unfinishedMarker while the old partition tables are still present, and marks their
+	// partitions as discarded.
 	staleTableMarker = ", nor begun"
 )
 
@@ -209,14 +208,14 @@ type syncWriterAt interface {
 	Sync() error
 }
 
-// tailWipeSize is cleared at the end of a disk. There the last partition grows to when its machine first starts, and an
-// earlier one may have ended at the same place: RAID and ZFS have their marks up to 512 KiB before a partition's end,
-// and whoever finds them takes the partition for a part of what was.
+// tailWipeSize is the number of bytes cleared at the end of a disk. The last partition grows to the end on first boot,
+// where an earlier partition may also have ended. RAID and ZFS keep signatures up to 512 KiB before the end of a
+// partition, which would make it appear to belong to the old array or pool.
 const tailWipeSize = 3 * mib
 
-// wipeSignatures clears the beginning and the end of a disk of that size: nothing of what was there boots any more. The
-// first sector goes before all else: a boot loader that finds no partitions would hang, and a BIOS would not go on to
-// the installer.
+// wipeSignatures clears the start and the end of a disk so that its old contents no longer boot. The first sector is
+// overwritten first: a boot loader that finds no partitions would hang, and the BIOS would not fall through to the
+// installer.
 func wipeSignatures(disk syncWriterAt, size int64) error {
 	for _, region := range []struct {
 		text     string
@@ -236,14 +235,13 @@ func wipeSignatures(disk syncWriterAt, size int64) error {
 	return nil
 }
 
-// isUnfinished tells by the first bytes of a disk whether the writing of Muster was cut off.
+// isUnfinished reports whether the first bytes of a disk indicate an interrupted installation.
 func isUnfinished(first []byte) bool { return bytes.HasPrefix(first, []byte(unfinishedMarker)) }
 
-// isZero tells whether nothing is in the data.
 func isZero(data []byte) bool { return len(bytes.TrimLeft(data, "\x00")) == 0 }
 
-// writeSync writes and waits until all is on the disk. Else the whole image is in memory after seconds, and the
-// progress stands still for the minutes that a stick needs.
+// writeSync writes data and syncs it. Without the sync, the whole image is in the page cache within seconds, and
+// progress stalls for the minutes that a USB drive needs.
 func writeSync(to syncWriterAt, data []byte, offset int64) error {
 	if _, err := to.WriteAt(data, offset); err != nil {
 		return err
@@ -266,12 +264,12 @@ func writeAndVerify(f *os.File, data []byte, offset int64) error {
 	return nil
 }
 
-// dropCache makes the next read come from the disk: what is in memory says nothing about it.
+// dropCache makes the next read come from the disk rather than the page cache.
 func dropCache(f *os.File) {
-	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // without it the check is only weaker
+	_ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED) // a failure only weakens the verification
 }
 
-// wrapTruncated names the end of an image that comes too early.
+// wrapTruncated turns a premature EOF into image.ErrTruncated.
 func wrapTruncated(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("%w: it ends before its last partition", image.ErrTruncated)

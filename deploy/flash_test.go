@@ -31,7 +31,8 @@ var smallParts = []Partition{
 
 const smallSize = 80 * mib
 
-// smallImage makes a disk image without root: a real COS_OEM with that configuration, and noise where the slots are.
+// smallImage builds a disk image without root: a real COS_OEM with the given configuration, and random data instead of
+// slots.
 func smallImage(t *testing.T, config string) string {
 	t.Helper()
 	disk, oem := filepath.Join(t.TempDir(), "disk.raw"), t.TempDir()
@@ -54,7 +55,7 @@ func smallImage(t *testing.T, config string) string {
 	return disk
 }
 
-// requireFlashed fails unless the disk is the image, with that configuration in a sound COS_OEM.
+// requireFlashed checks that disk matches img, and has the configuration in a consistent COS_OEM.
 func requireFlashed(t *testing.T, img, disk, config string) {
 	t.Helper()
 	want, err := os.ReadFile(img)
@@ -123,7 +124,7 @@ func TestWhatDiskMadeCanBeFlashed(t *testing.T) {
 	requireWholeSlots(t, extractPartition(t, out, r.Partitions[partState]), upgrade.Active, upgrade.Passive)
 }
 
-// The last partition grows to where an earlier one ended. RAID and ZFS keep their marks before the end of a partition.
+// The last partition grows to where an earlier one ended, and RAID and ZFS keep signatures near the end of a partition.
 func TestNoMarkOfAFormerRAIDIsLeftWhereTheLastPartitionWillEnd(t *testing.T) {
 	for _, size := range []int64{smallSize, smallSize + mib/2} {
 		f, err := os.Create(filepath.Join(t.TempDir(), "disk"))
@@ -132,7 +133,7 @@ func TestNoMarkOfAFormerRAIDIsLeftWhereTheLastPartitionWillEnd(t *testing.T) {
 		_, err = f.Write(bytes.Repeat([]byte{1}, int(size)))
 		require.NoError(t, err)
 		require.NoError(t, wipeSignatures(f, size))
-		parts, err := planLayout(1<<30+size%mib, mib, Sizes{}) // as far from the end as on any disk
+		parts, err := planLayout(1<<30+size%mib, mib, Sizes{}) // the gap at the end is the same on any disk
 		require.NoError(t, err)
 		last := parts[partPersistent]
 		fromEnd := 1<<30 + size%mib - last.Start - last.Size
@@ -152,7 +153,7 @@ func TestACutFlashBootsNothingAndCanBeRepeated(t *testing.T) {
 		_, err := Flash(t.Context(), o)
 		require.NoError(t, err)
 
-		// The second one goes over the first. The file behind the loop device has what was synced.
+		// Flash over the first image. The loop device's backing file shows what has been synced.
 		var steps []string
 		o.Step = func(name string) {
 			steps = append(steps, name)
@@ -171,7 +172,7 @@ func TestACutFlashBootsNothingAndCanBeRepeated(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, []string{"forgotten", "written", "read back"}, steps)
 
-		// Interrupted in the middle, and again.
+		// Interrupt in the middle, then retry.
 		ctx, interrupt := context.WithCancel(t.Context())
 		o.Progress = func(image.Progress) { interrupt() }
 		_, err = Flash(ctx, o)
@@ -179,7 +180,7 @@ func TestACutFlashBootsNothingAndCanBeRepeated(t *testing.T) {
 		o.Progress, o.Step = nil, nil
 		_, err = Flash(t.Context(), o)
 		require.NoError(t, err)
-		if size == smallSize { // on a larger disk, the machine moves the second table to the end
+		if size == smallSize { // on a larger disk, the backup table is moved to the end only at boot
 			requireFlashed(t, img, backing, oldConfig)
 		}
 	}
@@ -203,7 +204,7 @@ func TestADiskThatLosesWhatIsWrittenIsNoticed(t *testing.T) {
 	})
 	require.ErrorIs(t, err, ErrReadBack)
 
-	// One that takes less than it says.
+	// A drive with less capacity than it reports.
 	small := t.TempDir()
 	require.NoError(t, unix.Mount("tmpfs", small, "tmpfs", 0, "size=5m"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(small, 0)) })
@@ -241,7 +242,7 @@ func TestAFlashThatFailsLeavesTheFileAsItWas(t *testing.T) {
 	require.NoError(t, err)
 	inUse := bytes.Clone(raw)
 	inUse[2*mib+1024+96] |= 4
-	// More fragments in every file and folder than an inode has room for.
+	// Give every file and directory more extents than fit in an inode.
 	oem := bytes.ReplaceAll(raw[2*mib:66*mib], []byte{0x0a, 0xf3, 1}, []byte{0x0a, 0xf3, 9})
 	damaged := slices.Concat(raw[:2*mib], oem, raw[66*mib:])
 	for _, c := range []struct {
@@ -303,7 +304,7 @@ func FuzzADamagedFileSystem(f *testing.F) {
 			img, err := os.Open(smallImage(t, oldConfig))
 			require.NoError(t, err)
 			defer img.Close()
-			sound = make([]byte, 10*mib) // all that is used of it
+			sound = make([]byte, 10*mib) // covers all used blocks
 			_, err = img.ReadAt(sound, 2*mib)
 			require.NoError(t, err)
 		}

@@ -23,19 +23,19 @@ import (
 // fakeImage is an image of a few files.
 type fakeImage struct {
 	files    map[string]string
-	unpacked func(ctx context.Context) error // called when the files are laid out; nil: nothing
-	platform string                          // that of fakeID if it is empty
+	unpacked func(ctx context.Context) error // called after unpacking; may be nil
+	platform string                          // defaults to that of fakeID
 }
 
 var fakeID = image.Identity{ID: strings.Repeat("5e", 32), Version: `v1 "$x`, Platform: "linux/amd64"}
 
-// builtFiles are the files of the fake image that take a build: its boot loaders and an initrd with muster-init.
+// builtFiles are the files of the fake image that must be built: its boot loaders and an initrd with muster-init.
 var builtFiles map[string]string
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "deploy-test-")
 	if err == nil {
-		// A place of its own, so that what is left is this process's.
+		// Use a private directory, so that any leftovers are from this process.
 		err = os.Setenv("TMPDIR", dir)
 	}
 	if err == nil {
@@ -129,10 +129,10 @@ func runTool(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// requireNoLeaks fails when loop devices or mounts of the test are left.
+// requireNoLeaks fails if the test left loop devices, mounts or partial files.
 func requireNoLeaks(t *testing.T, dir string) {
 	t.Helper()
-	// Who looks at a device, as udev does, holds it for a moment longer.
+	// udev may hold a device briefly while probing it.
 	require.Eventually(t, func() bool {
 		out, err := exec.Command("losetup", "-a").CombinedOutput()
 		return err == nil && !strings.Contains(string(out), dir)
@@ -146,7 +146,7 @@ func requireNoLeaks(t *testing.T, dir string) {
 	}))
 }
 
-// extractPartition copies a partition to a file of its own.
+// extractPartition copies a partition to a separate file.
 func extractPartition(t *testing.T, disk string, p Partition) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), p.Name+".img")

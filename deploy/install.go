@@ -12,39 +12,39 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// ErrDeclined says that nobody confirmed the plan. Nothing was changed.
+// ErrDeclined means that the plan was not confirmed. Nothing was changed.
 var ErrDeclined = errors.New("not confirmed")
 
-// Plan is what Install will do.
+// Plan describes what Install is about to do.
 type Plan struct {
 	Device     Device
 	Identity   image.Identity
 	Partitions []Partition
 }
 
-// InstallOptions say what Install puts where.
+// InstallOptions configures Install.
 type InstallOptions struct {
 	Device       string // a whole disk
 	Image        string // reference (image.Parse)
 	Options      image.Options
-	Slot         string // a slot file (upgrade.WriteSlot) in place of Image: the one that a live system runs from
-	OEM          string // the folder /oem of a live system, whose files the disk gets, too; empty: none
-	PreservedDir string // a folder that COS_PERSISTENT begins as a copy of; empty, or not there: none
+	Slot         string // the live system's slot file (upgrade.WriteSlot), used instead of Image
+	OEM          string // the live system's /oem, copied to the disk; optional
+	PreservedDir string // initial contents of COS_PERSISTENT; ignored if empty or missing
 	Config       []byte // as in DiskOptions
 	Firmware     Firmware
 	ExtraCmdline string // appended to every kernel command line
 	Sizes        Sizes
-	// OEMFiles returns more files for /oem, by path. It is asked when all that takes long is done; nil: none.
+	// OEMFiles returns additional files for /oem, keyed by path. It is called after all slow steps, and may be nil.
 	OEMFiles func() map[string][]byte
 	Progress func(image.Progress)
-	// Confirm is shown the plan before anything is changed; false ends with ErrDeclined.
+	// Confirm is called with the plan before anything is changed. If it returns false, Install returns ErrDeclined.
 	Confirm func(Plan) (bool, error)
-	// Step is told each step that is done and on the disk; tests cut the power there.
+	// Step is called after each step is synced to disk. Tests simulate power cuts there.
 	Step func(name string)
 }
 
-// Install makes the disk of a running machine bootable, over whatever was on it. A disk in use is refused (ErrInUse)
-// before anything is fetched. When it is cut off, the disk boots nothing and Install can be called again.
+// Install overwrites a disk of the running machine with a bootable system. It returns ErrInUse for a busy disk before
+// it downloads anything. After an interruption the disk does not boot, and Install can be called again.
 func Install(ctx context.Context, o InstallOptions) (r Result, err error) {
 	if _, err := ParseFirmware(string(o.Firmware)); err != nil {
 		return r, err
@@ -73,7 +73,7 @@ func install(ctx context.Context, o InstallOptions, img upgrade.Image) (Result, 
 	return o.write(ctx, sourceFromImage(img))
 }
 
-// write asks for confirmation and makes the disk.
+// write confirms the plan and writes the disk.
 func (o InstallOptions) write(ctx context.Context, s slotSource) (r Result, err error) {
 	defer func() {
 		if err != nil {
@@ -113,7 +113,7 @@ func (o InstallOptions) write(ctx context.Context, s slotSource) (r Result, err 
 	})
 }
 
-// JoinCmdline joins what several have to append to a kernel's command line. What two of them say is in it once.
+// JoinCmdline joins kernel command line fragments, and skips those that are already present.
 func JoinCmdline(parts ...string) string {
 	all := ""
 	for _, part := range parts {

@@ -16,7 +16,7 @@ import (
 
 func alwaysConfirm(Plan) (bool, error) { return true, nil }
 
-// blockDevice returns a device on a sparse file.
+// blockDevice returns a loop device backed by a sparse file.
 func blockDevice(t *testing.T, backing string, size int64) string {
 	t.Helper()
 	if size > 0 {
@@ -35,8 +35,8 @@ func TestACutInstallationBootsNothingAndCanBeRepeated(t *testing.T) {
 	_, err := install(t.Context(), o, img)
 	require.NoError(t, err)
 
-	// The second one goes over the first: nothing of the old system may start while the new one is not whole. The file
-	// behind the loop device has what was synced, not what is in the device's cache.
+	// Install over the first system, which must not boot while the new one is incomplete. The backing file shows what
+	// has been synced, excluding the device's cache.
 	size, cuts, complete := minDiskSize(upgrade.SlotSize(img.Bytes()), Sizes{})+100*mib, 0, false
 	copies := map[string]string{}
 	o.Step = func(name string) {
@@ -53,7 +53,7 @@ func TestACutInstallationBootsNothingAndCanBeRepeated(t *testing.T) {
 		require.Equal(t, complete, string(first[512:520]) == "EFI PART", name)
 		require.Equal(t, complete, string(last[:8]) == "EFI PART", name)
 		require.Equal(t, name != "boot sector", isUnfinished(first), name)
-		// Without this entry neither UEFI nor GRUB nor the kernel reads the tables.
+		// UEFI, GRUB and the kernel ignore the tables without the protective MBR entry.
 		require.Equal(t, name == "boot sector", first[446+4] == 0xee, name)
 		copies[name] = filepath.Join(dir, strings.ReplaceAll(name, " ", "-"))
 		runTool(t, "cp", "--sparse=always", backing, copies[name])
@@ -70,7 +70,7 @@ func TestACutInstallationBootsNothingAndCanBeRepeated(t *testing.T) {
 		require.Equal(t, name == "boot sector",
 			strings.Contains(runTool(t, "grub-fstest", "-r", "loop0,gpt5", path, "ls", "/"), "grub2"),
 			"the menu of a medium starts the disk or installs: %s", name)
-		if name == "table" { // some firmware starts it all the same: then it has somebody's data
+		if name == "table" { // some firmware boots it anyway, and then it holds user data
 			started := filepath.Join(dir, "started")
 			runTool(t, "cp", "--sparse=always", path, started)
 			device, at := blockDevice(t, started, 0), t.TempDir()
@@ -103,7 +103,7 @@ func TestACutInstallationBootsNothingAndCanBeRepeated(t *testing.T) {
 	}
 }
 
-// syncHookFile tells when something was written that a power cut does not take away.
+// syncHookFile calls onSync whenever writes have become durable.
 type syncHookFile struct {
 	*os.File
 	onSync func()
@@ -115,7 +115,7 @@ func (c syncHookFile) Sync() error {
 	return err
 }
 
-// The old system, a finished Muster that has run, is either whole or given up: then the installer goes on by itself.
+// A previously booted Muster installation is either intact or treated as empty, so the installer can resume unattended.
 func TestADiskThatIsBeingClearedIsGivenUpAtOnce(t *testing.T) {
 	path, size := filepath.Join(t.TempDir(), "disk"), minDiskSize(0, Sizes{})
 	require.NoError(t, createSparseFile(path, size))
@@ -126,7 +126,7 @@ func TestADiskThatIsBeingClearedIsGivenUpAtOnce(t *testing.T) {
 	require.NoError(t, err)
 	defer f.Close()
 	require.NoError(t, writeSync(f, first, 0))
-	require.NoError(t, writeSync(f, []byte{1}, w.parts[partPersistent].Start+1024+52)) // it was mounted
+	require.NoError(t, writeSync(f, []byte{1}, w.parts[partPersistent].Start+1024+52)) // set the mount count
 	_, installed := probeContents(path, size)
 	require.True(t, installed)
 
@@ -140,7 +140,7 @@ func TestADiskThatIsBeingClearedIsGivenUpAtOnce(t *testing.T) {
 	require.Equal(t, 4, cuts)
 }
 
-// requireWholeSlots reads every file of the slots of a file system.
+// requireWholeSlots verifies every file in the given slots of a file system.
 func requireWholeSlots(t *testing.T, filesystem string, slots ...string) {
 	t.Helper()
 	at := t.TempDir()
@@ -173,9 +173,9 @@ func TestADiskInUseIsRefusedAndNotTouched(t *testing.T) {
 	refused("is behind " + filepath.Base(upper))
 	runTool(t, "losetup", "-d", upper)
 
-	// What the tables of the system do not show, the kernel still knows.
+	// The kernel also detects users that /proc and /sys do not list.
 	var claim *os.File
-	require.Eventually(t, func() bool { // others may look at it still
+	require.Eventually(t, func() bool { // other processes may still be probing it
 		var err error
 		claim, err = os.OpenFile(device, os.O_RDWR|unix.O_EXCL, 0)
 		return err == nil

@@ -21,16 +21,16 @@ import (
 )
 
 var (
-	// ErrNoXorriso says that the program is missing that writes the medium.
+	// ErrNoXorriso means that xorriso, which writes the ISO, is not installed.
 	ErrNoXorriso = errors.New("xorriso is not installed")
-	// ErrNoISOLoader says that an image was built before Muster made media: it starts from disks alone.
+	// ErrNoISOLoader means that an image predates ISO support and boots only from a disk.
 	ErrNoISOLoader = errors.New("the GRUB in the image starts from no CD and no stick")
 )
 
-// ISO makes a medium to install from: the image of a CD, which also starts from a stick that it was written to, by BIOS
-// and by UEFI; for arm64 by UEFI. What runs from it is the image itself (docs/OS.md, "A system to install from"). The
-// configuration is what the machines get that are installed from it, so only Out's owner can read Out. ISO needs root and
-// xorriso; what it leaves is as with Disk.
+// ISO builds installation media: a hybrid ISO that boots from a CD or a USB drive, with BIOS or UEFI (UEFI only on
+// arm64). It runs the image itself as the live system (docs/OS.md, "A system to install from"). Out contains the
+// configuration for the installed machines, so only its owner can read it. ISO requires root and xorriso, and cleans up
+// like Disk.
 func ISO(ctx context.Context, o DiskOptions) (Result, error) {
 	if _, err := exec.LookPath("xorriso"); err != nil {
 		return Result{}, fmt.Errorf("make medium %s: %w", o.Out, ErrNoXorriso)
@@ -62,7 +62,7 @@ func makeISO(ctx context.Context, o DiskOptions, img upgrade.Image, step func(st
 	return r, err
 }
 
-// isoWriter makes a medium beside what it is made of: its files in tree, and what starts it.
+// isoWriter builds an ISO. It stages the file tree and the boot loaders next to the output file.
 type isoWriter struct{ *writer }
 
 func (w isoWriter) path(name string) string { return filepath.Join(filepath.Dir(w.disk), name) }
@@ -84,9 +84,9 @@ func (w isoWriter) write(ctx context.Context) error {
 		return err
 	}
 	w.progress(image.Progress{Step: "medium"})
-	// The recipe of grub-mkrescue. -R keeps owners and modes. A BIOS starts cd.img from a CD, and from a stick
-	// hybrid.img, which loads cd.img. UEFI starts the file system esp: as El Torito has it from a CD, and from a stick
-	// as a partition, for some firmware looks for nothing else there.
+	// This follows grub-mkrescue. -R preserves owners and modes. BIOS boots cd.img from a CD; from a USB drive it boots
+	// hybrid.img, which loads cd.img. UEFI boots the esp file system: through El Torito on a CD, and as a partition on
+	// a USB drive, where some firmware supports nothing else.
 	var usb, cd []string
 	if contract.HasBIOS(w.source.identity.Platform) {
 		usb = []string{"--grub2-mbr", w.path("hybrid.img"), "--mbr-force-bootable"}
@@ -113,7 +113,7 @@ func (w isoWriter) write(ctx context.Context) error {
 	return nil
 }
 
-// installLoaders takes GRUB out of the image and puts it, with its menu, to where the medium is started from.
+// installLoaders extracts GRUB from the image and stages it, with its menu, for the ISO.
 func (w isoWriter) installLoaders(tree string) error {
 	l, err := upgrade.ReadLoaders(tree, w.source.identity.Platform)
 	if err != nil {
@@ -125,7 +125,7 @@ func (w isoWriter) installLoaders(tree string) error {
 		return err
 	}
 	err = errors.Join(os.WriteFile(menu, grub.MediumConfig(), 0o644), makeISOESP(w.path("esp"), l.EFI))
-	if err != nil || l.Core == nil { // for machines without a BIOS
+	if err != nil || l.Core == nil { // the platform has no BIOS
 		return err
 	}
 	cd, cdErr := upgrade.ReadLoader(tree, "cdboot.img")
@@ -139,7 +139,8 @@ func (w isoWriter) installLoaders(tree string) error {
 	)
 }
 
-// isoESPSize in bytes: El Torito counts half KiB in 16 bits, so it must be less than 32 MiB, and no FAT32 is.
+// isoESPSize is in bytes. El Torito stores the size as a 16-bit count of 512-byte sectors, so it must be below 32 MiB,
+// which is too small for FAT32.
 const isoESPSize = 16 * mib
 
 func makeISOESP(path string, files grub.Files) error {

@@ -67,7 +67,7 @@ func TestAMediumThatIsNotCompleteIsNotThere(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "installer.iso")
 	require.NoError(t, os.WriteFile(out, []byte("the one before"), 0o644))
-	require.NoError(t, os.WriteFile(out+".partial", nil, 0o600)) // of a killed run
+	require.NoError(t, os.WriteFile(out+".partial", nil, 0o600)) // left over from a killed run
 	for _, at := range []string{"allocate slot", "sync slot", "medium"} {
 		ctx, interrupt := context.WithCancel(t.Context())
 		_, err := makeISO(ctx, DiskOptions{Out: out}, newFakeImage(t), func(s string) {

@@ -11,28 +11,28 @@ import (
 
 const (
 	mib = 1 << 20
-	// sectorSize in bytes is that of disk images and of most disks. Others have sectors of 4096 bytes.
+	// sectorSize is the sector size in bytes of disk images and most disks. Other disks use 4096.
 	sectorSize = 512
-	// gptReserve is what the second copy of the partition table takes at the end, in whole MiB.
+	// gptReserve is the space for the backup partition table at the end of a disk, rounded up to whole MiB.
 	gptReserve = mib
-	// minPersistentSize is what a machine needs until the file system is grown on its first boot.
+	// minPersistentSize is enough for the persistent partition until it is grown on first boot.
 	minPersistentSize = 256 * mib
 )
 
-// ErrTooSmall says that a disk does not hold what is wanted of it; the text has the numbers.
+// ErrTooSmall means that a disk is too small. The wrapping error gives the sizes.
 var ErrTooSmall = errors.New("disk is too small")
 
-// Partition is one of the disk of docs/OS.md.
+// Partition is a partition of the disk layout in docs/OS.md.
 type Partition struct {
 	Name, Label string
 	Start, Size int64 // bytes
 
 	kind gpt.Type
-	// holdsSlots: it holds a few files that fill it, and nothing is kept from them.
+	// holdsSlots marks a partition filled by a few large files, which gets no reserved blocks.
 	holdsSlots bool
 }
 
-// The partitions, by their place in a layout.
+// Partition indexes in a layout.
 const (
 	partBIOS = iota
 	partEFI
@@ -42,29 +42,30 @@ const (
 	partPersistent
 )
 
-// Sizes are how large partitions are to be at least, in bytes.
+// Sizes holds minimum partition sizes, in bytes.
 type Sizes struct {
 	OEM, Recovery, State, Persistent int64
 	efi                              int64 // see forSectors
 }
 
-// minEFISize holds the smallest FAT32 on sectors of 512 bytes: that has 65525 clusters of a sector each.
+// minEFISize fits the smallest FAT32 with 512-byte sectors, which has 65525 one-sector clusters.
 const minEFISize = 64 * mib
 
-// forSectors returns what a disk with sectors of so many bytes needs: its FAT32 has as many clusters, of larger sectors.
+// forSectors adjusts s to a sector size in bytes. FAT32 needs the same number of clusters, so larger sectors need a
+// larger partition.
 func (s Sizes) forSectors(bytes int64) Sizes {
 	s.efi = minEFISize / sectorSize * bytes
 	return s
 }
 
-// minDiskSize returns the size of the smallest disk for slot files of that size.
+// minDiskSize returns the minimum disk size for the given slot file size.
 func minDiskSize(slot int64, want Sizes) int64 {
 	parts := minLayout(slot, want)
 	last := parts[len(parts)-1]
 	return last.Start + last.Size + gptReserve
 }
 
-// planLayout returns the partitions of a disk of size bytes for slot files of that size, or ErrTooSmall.
+// planLayout returns the partitions for the given disk and slot file sizes in bytes, or ErrTooSmall.
 func planLayout(size, slot int64, want Sizes) ([]Partition, error) {
 	if minSize := minDiskSize(slot, want); size < minSize {
 		return nil, fmt.Errorf("%w: %d MiB, and three copies of this image (%d MiB each) with their partitions need %d MiB",
@@ -103,7 +104,7 @@ func minLayout(slot int64, want Sizes) []Partition {
 	return parts
 }
 
-// partitionTable returns the partition table for a disk with sectors of so many bytes.
+// partitionTable returns the partition table for the given sector size in bytes.
 func partitionTable(parts []Partition, sector int64) *gpt.Table {
 	t := &gpt.Table{LogicalSectorSize: int(sector), PhysicalSectorSize: int(sector), ProtectiveMBR: true}
 	for i, p := range parts {

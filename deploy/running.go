@@ -9,18 +9,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// RunningDisk is the disk that a running system gives up for Muster.
+// RunningDisk is the disk of a running system that Muster will overwrite.
 type RunningDisk struct {
 	Device
-	// DataLoss is what goes with the disk, in words.
+	// DataLoss describes the data that will be erased.
 	DataLoss []string
-	// Selector names the disk to an installer that starts later, perhaps with other names for it.
+	// Selector identifies the disk to the installer, which boots later and may see different device names.
 	Selector DiskSelector
 }
 
-// ChooseRunning picks the disk of this machine that a live system is to install over: the one that this system runs
-// from, or the one that the configuration names. Slot is the size of the slot file in bytes. The error says in sentences
-// what is wrong and what to do.
+// ChooseRunning selects the disk that a live system will overwrite: the one named in the configuration, or else the one
+// that this system runs from. slot is the slot file size in bytes. The error explains the problem and the fix to the
+// user.
 func ChooseRunning(slot int64, s DiskSelector) (RunningDisk, error) {
 	found, err := listDisks()
 	if err != nil {
@@ -50,7 +50,7 @@ func ChooseRunning(slot int64, s DiskSelector) (RunningDisk, error) {
 	return r, err
 }
 
-// chooseRunning is the rule. The system runs from the disks whose paths are roots.
+// chooseRunning applies the selection rule. roots are the paths of the disks that the system runs from.
 func (s DiskSelector) chooseRunning(found []disk, roots []string, minSize int64) (disk, error) {
 	if i := slices.IndexFunc(found, func(d disk) bool { return d.Installed && slices.Contains(roots, d.Path) }); i >= 0 {
 		return found[i], fmt.Errorf("%s has Muster already: `muster upgrade` gives it another image", found[i])
@@ -75,7 +75,7 @@ func (s DiskSelector) chooseRunning(found []disk, roots []string, minSize int64)
 	}
 	d := candidates[0]
 	if errors.Is(d.unusable, ErrInUse) {
-		d.unusable = nil // by the system that goes
+		d.unusable = nil // in use by the system being replaced
 	}
 	if d.unusable == nil {
 		_, d.unusable = d.bootFirmware(FirmwareBoth)
@@ -90,7 +90,8 @@ func (s DiskSelector) chooseRunning(found []disk, roots []string, minSize int64)
 	return d, nil
 }
 
-// selector has the names that stay, which differ between systems. A disk that is alone needs no choice.
+// selector returns a selector with the disk's stable names. It lists several, because they differ between systems. A
+// machine's only disk is selected automatically.
 func (d disk) selector(hasOtherDisks bool) DiskSelector {
 	s := DiskSelector{Device: "auto"}
 	if hasOtherDisks {
@@ -98,7 +99,7 @@ func (d disk) selector(hasOtherDisks bool) DiskSelector {
 	}
 	for _, name := range append([]string{d.stableName(), d.Path}, d.Aliases...) {
 		stable := strings.HasPrefix(name, "/dev/disk/by-id/") || strings.HasPrefix(name, "/dev/disk/by-path/")
-		needsQuoting := strings.ContainsAny(name, " \"$\\") // nothing for a command line
+		needsQuoting := strings.ContainsAny(name, " \"$\\") // unsuitable for a kernel command line
 		usable := (stable || name == d.Path) && !needsQuoting
 		if usable && !slices.Contains(s.Wipe, name) {
 			s.Wipe = append(s.Wipe, name)
@@ -108,10 +109,10 @@ func (d disk) selector(hasOtherDisks bool) DiskSelector {
 	return s
 }
 
-// maxWipeNames of a disk fit on a kernel's command line beside all else.
+// maxWipeNames limits the names of a disk, so that they fit on the kernel command line.
 const maxWipeNames = 5
 
-// describeUsage says how much a file system holds; nothing where that cannot be known.
+// describeUsage describes the space used in a file system, or returns "" if it is unknown.
 func describeUsage(dir string) string {
 	var fs unix.Statfs_t
 	if err := unix.Statfs(dir, &fs); err != nil {

@@ -49,7 +49,7 @@ func TestADiskWithLargeSectorsThatWouldNotStartIsLeftAlone(t *testing.T) {
 	require.ErrorIs(t, err, ErrNotADisk)
 	require.ErrorContains(t, err, "muster install --device "+device)
 
-	// An image that somebody wrote there with dd is no system of this disk.
+	// An image written with dd has the wrong sector size, and is not recognized as an installation.
 	runTool(t, "dd", "if="+smallImage(t, oldConfig), "of="+device, "bs=1M", "status=none")
 	holds, installed := probeContents(device, smallSize)
 	require.False(t, installed)

@@ -11,14 +11,14 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// slotSource is what the slots of a disk hold.
+// slotSource supplies the contents of a disk's slots.
 type slotSource struct {
 	identity image.Identity
 	size     int64                                                     // bytes of a slot file
-	write    func(ctx context.Context, w *writer, active string) error // makes the first slot file, and reads it back
+	write    func(ctx context.Context, w *writer, active string) error // writes and verifies the first slot file
 }
 
-// sourceFromImage is an image that was pulled.
+// sourceFromImage returns a source for a pulled image.
 func sourceFromImage(img upgrade.Image) slotSource {
 	write := func(ctx context.Context, w *writer, active string) error {
 		return upgrade.WriteSlot(ctx, img, active, upgrade.SlotOptions{
@@ -30,8 +30,8 @@ func sourceFromImage(img upgrade.Image) slotSource {
 	return slotSource{img.Identity(), upgrade.SlotSize(img.Bytes()), write}
 }
 
-// sourceFromSlot is a slot file that is there already. It is no source of package image: whoever reads one lets the
-// kernel mount it, and this one runs.
+// sourceFromSlot returns a source for an existing slot file. Package image has no such source, because reading a slot
+// file means letting the kernel mount it. That is safe here, since the system already runs from this one.
 func sourceFromSlot(slot string) (slotSource, error) {
 	identity, err := upgrade.ReadSlot(slot)
 	if err != nil {

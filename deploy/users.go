@@ -12,13 +12,13 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// diskUser is what keeps a disk from being written to.
+// diskUser is something that keeps a disk busy.
 type diskUser struct {
-	description string // in words
-	releaseCmd  string // the command that ends it; empty: nobody knows one
+	description string // for the user
+	releaseCmd  string // the command that releases the disk; empty if unknown
 }
 
-// checkNotInUse returns ErrInUse when something uses the disk, with what it is and the commands that free the disk.
+// checkNotInUse returns ErrInUse if the disk is busy. The error lists the users and the commands that release it.
 func checkNotInUse(name string) error {
 	users, err := usersOf(name)
 	if err != nil {
@@ -41,8 +41,8 @@ func checkNotInUse(name string) error {
 		strings.Join(commands, "; "))
 }
 
-// usersOf returns what uses a disk or a partition, and whatever is made of it: mounts, swap, device mapper, RAID, loop
-// devices. What has to end first comes first.
+// usersOf returns the users of a disk or partition and of any device stacked on it: mounts, swap, device mapper, RAID
+// and loop devices. They are in the order in which they must be released.
 func usersOf(name string) (all []diskUser, err error) {
 	dir, device := filepath.Join("/sys/class/block", name), "/dev/"+name
 	partitions, err := filepath.Glob(filepath.Join(dir, "*", "partition"))
@@ -90,7 +90,7 @@ func usersOf(name string) (all []diskUser, err error) {
 	loops, _ := filepath.Glob("/sys/block/loop*/loop/backing_file") // the pattern is constant
 	for _, loop := range loops {
 		backing, err := os.ReadFile(loop)
-		if err != nil || strings.TrimSpace(string(backing)) != device { // a device that goes away meanwhile uses nothing
+		if err != nil || strings.TrimSpace(string(backing)) != device { // the device may have been detached meanwhile
 			continue
 		}
 		loop = strings.Split(loop, "/")[3]
@@ -103,11 +103,11 @@ func usersOf(name string) (all []diskUser, err error) {
 	return all, nil
 }
 
-// holderUser says how a disk, or a partition, is taken out of the device that was made of it.
+// holderUser describes a device stacked on a disk or partition, and how to remove it.
 func holderUser(name, holder string) diskUser {
 	u := diskUser{description: name + " is part of " + holder}
 	switch mapped := upgrade.SysfsAttribute("/sys/class/block/"+holder, "dm/name"); {
-	case mapped != "": // LVM, encryption, several ways to one disk
+	case mapped != "": // LVM, encryption or multipath
 		u.description += " (" + mapped + ")"
 		u.releaseCmd = "dmsetup remove " + mapped
 	case strings.HasPrefix(holder, "md"):

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The error's commands are run as they stand.
+// The test runs the commands from the error verbatim.
 func TestAnErrorSaysHowToFreeADisk(t *testing.T) {
-	for name, use := range map[string]string{ // a shell command about $1, in the folder $2
+	for name, use := range map[string]string{ // shell command; $1 is the disk, $2 a mount point
 		"mounted":                     `mkfs.ext4 -q "$1"; mount "$1" "$2"`,
 		"swap":                        `mkswap -q "$1"; swapon "$1"`,
 		"used by what was made of it": `inner=$(losetup -f --show "$1"); mkfs.ext4 -q "$inner"; mount "$inner" "$2"`,

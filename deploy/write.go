@@ -14,20 +14,20 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Firmware is what starts the machine.
+// Firmware is a boot firmware type.
 type Firmware string
 
-// What a disk can be started by.
+// The firmware types that a disk can support.
 const (
 	FirmwareBIOS Firmware = "bios"
 	FirmwareUEFI Firmware = "uefi"
 	FirmwareBoth Firmware = "both"
 )
 
-// ErrFirmware says that there is no such firmware, or that the machines of an image have another one.
+// ErrFirmware means that a firmware type is unknown, or is not available on the image's platform.
 var ErrFirmware = errors.New("wrong firmware")
 
-// ParseFirmware reads bios, uefi or both.
+// ParseFirmware parses bios, uefi or both.
 func ParseFirmware(s string) (Firmware, error) {
 	switch f := Firmware(s); f {
 	case FirmwareBIOS, FirmwareUEFI, FirmwareBoth:
@@ -36,7 +36,7 @@ func ParseFirmware(s string) (Firmware, error) {
 	return "", fmt.Errorf("%w %q: use bios, uefi or both", ErrFirmware, s)
 }
 
-// ForPlatform returns what can start machines of an image's platform, of the firmware that is wanted.
+// ForPlatform narrows f to the firmware that exists on an image's platform.
 func (f Firmware) ForPlatform(platform string) (Firmware, error) {
 	switch {
 	case contract.HasBIOS(platform):
@@ -47,8 +47,8 @@ func (f Firmware) ForPlatform(platform string) (Firmware, error) {
 	return FirmwareUEFI, nil
 }
 
-// bootFirmware returns what can start a disk, of the firmware that is wanted. A BIOS reads no sectors of 4096 bytes,
-// and a disk that could start by both starts in the way that this machine did.
+// bootFirmware narrows want to the firmware that can boot the disk. BIOS cannot read 4096-byte sectors, so for such a
+// disk FirmwareBoth is accepted only if this machine booted with UEFI.
 func (d Device) bootFirmware(want Firmware) (Firmware, error) {
 	if d.SectorSize <= sectorSize {
 		return want, nil
@@ -61,18 +61,18 @@ func (d Device) bootFirmware(want Firmware) (Firmware, error) {
 		"(\"legacy\", \"CSM\") to UEFI in the settings of its firmware, and start this anew", ErrNotADisk, d.Path, d.SectorSize)
 }
 
-// writer makes the disk of docs/OS.md on a file or device.
+// writer writes the disk layout of docs/OS.md to a file or device.
 type writer struct {
 	disk         string
 	size         int64
 	parts        []Partition
 	source       slotSource
-	oem          string // a live system's /oem, which COS_OEM begins as a copy of; empty: none
-	preservedDir string // a folder that COS_PERSISTENT begins as a copy of; empty, or not there: none
+	oem          string // a live system's /oem, copied to COS_OEM; optional
+	preservedDir string // initial contents of COS_PERSISTENT; ignored if empty or missing
 	config       []byte
 	extraCmdline string
 	firmware     Firmware
-	oemFiles     func() map[string][]byte // more files for COS_OEM, by path; nil: none
+	oemFiles     func() map[string][]byte // additional files for COS_OEM, by path; may be nil
 	step         func(string)
 	progress     func(image.Progress)
 }
@@ -83,7 +83,8 @@ const (
 	grubEnvFile = "grubenv"
 )
 
-// write makes the disk that r describes. step is told each step that is done and on the disk; it and progress may be nil.
+// write writes the disk that r describes. step is called after each step is synced to disk. step and progress may be
+// nil.
 func (w *writer) write(ctx context.Context, r Result, step func(string), progress func(image.Progress)) error {
 	w.size, w.parts = r.Size, r.Partitions
 	w.setCallbacks(step, progress)
@@ -101,7 +102,7 @@ func (w *writer) write(ctx context.Context, r Result, step func(string), progres
 		{"slots", func() (err error) { l, err = w.writeSlots(ctx); return err }},
 		{"persistent", func() error { return makeFilesystem(ctx, w.disk, w.parts[partPersistent], nil, w.preserveOptions()...) }},
 		{"esp", func() error { return makeESP(w.disk, w.parts[partEFI], l.EFI) }},
-		// After all that takes long, for the log.
+		// After all slow steps, so that the installation log covers them.
 		{"oem", func() error { return makeFilesystem(ctx, w.disk, w.parts[partOEM], w.fillOEM) }},
 		{"table", func() error { return w.writeTable(l, first) }},
 		{"boot sector", func() error {
@@ -121,7 +122,7 @@ func (w *writer) write(ctx context.Context, r Result, step func(string), progres
 	return nil
 }
 
-// setCallbacks sets who is told of steps and progress; nil: nobody.
+// setCallbacks sets the step and progress callbacks, which may be nil.
 func (w *writer) setCallbacks(step func(string), progress func(image.Progress)) {
 	w.step = step
 	if step == nil {
@@ -133,8 +134,8 @@ func (w *writer) setCallbacks(step func(string), progress func(image.Progress)) 
 	}
 }
 
-// preserveOptions are mkfs's options for what a machine keeps. A file system that was mounted would count as somebody's
-// data.
+// preserveOptions returns the mkfs options that copy in the preserved files. Mounting the file system instead would
+// make it look like user data (see hasBooted).
 func (w *writer) preserveOptions() []string {
 	if _, err := os.Stat(w.preservedDir); err != nil {
 		return nil
@@ -166,9 +167,9 @@ func (w *writer) fillOEM(dir string) error {
 	return grub.CreateEnv(filepath.Join(dir, grubEnvFile), grub.Env{ExtraCmdline: w.extraCmdline})
 }
 
-// copyOEM copies what somebody put into /oem of a live system, each file to its own place: a medium or a stage that
-// writes a file there again replaces it, and nothing counts twice. The folder muster and the boot environment are about
-// the system that they lie in.
+// copyOEM copies the user's files from a live system's /oem. They keep their paths, so that a config drive or stage
+// that writes a file again replaces it, and nothing applies twice. The muster directory and the GRUB environment are
+// specific to the live system, and are skipped.
 func copyOEM(from, to string) error {
 	return filepath.WalkDir(from, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || path == from {
@@ -198,7 +199,7 @@ func copyOEM(from, to string) error {
 	})
 }
 
-// writeSlots makes active, and passive and recovery as copies of it.
+// writeSlots writes the active slot and copies it to passive and recovery.
 func (w *writer) writeSlots(ctx context.Context) (l upgrade.Loaders, err error) {
 	state, recovery := w.parts[partState], w.parts[partRecovery]
 	err = makeFilesystem(ctx, w.disk, state, func(dir string) error {
@@ -226,7 +227,7 @@ func (w *writer) writeSlots(ctx context.Context) (l upgrade.Loaders, err error) 
 	return l, err
 }
 
-// readLoaders reads the boot loader out of the slot, as far as the disk needs it.
+// readLoaders reads the boot loaders for the disk's firmware from the slot.
 func (w *writer) readLoaders(slot string) (l upgrade.Loaders, err error) {
 	err = upgrade.WithSlot(slot, false, func(tree string) (err error) {
 		l, err = upgrade.ReadLoaders(tree, w.source.identity.Platform)
@@ -244,9 +245,9 @@ func (w *writer) readLoaders(slot string) (l upgrade.Loaders, err error) {
 	return l, nil
 }
 
-// writeTable writes partition tables and boot loader, but for the first sector of the disk, which it returns in first.
-// A BIOS looks for a boot loader there, UEFI, GRUB and the kernel for the entry that protects the tables: without that
-// sector nothing starts from the disk, and with it all of it does. A disk writes one sector whole or not at all.
+// writeTable writes the partition tables and the boot loader, except for the disk's first sector, which it stores in
+// first. BIOS needs the boot code in that sector, and UEFI, GRUB and the kernel need its protective MBR entry. Sector
+// writes are atomic, so writing it makes the whole disk bootable at once.
 func (w *writer) writeTable(l upgrade.Loaders, first []byte) error {
 	return w.update("write the partition table", func(f *os.File) error {
 		disk := firstSectorOverlay{f, first}
@@ -278,7 +279,7 @@ func (d firstSectorOverlay) WriteAt(p []byte, at int64) (int, error) {
 	return d.File.WriteAt(p, at)
 }
 
-// update changes the disk; what is done is in the error.
+// update calls updateFile on the disk, and prefixes errors with what.
 func (w *writer) update(what string, do func(*os.File) error) error {
 	if err := updateFile(w.disk, do); err != nil {
 		return fmt.Errorf("%s: %w", what, err)

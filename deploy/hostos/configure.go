@@ -17,18 +17,18 @@ import (
 	"github.com/muster-edge/muster/node/k3s/release"
 )
 
-// agentUnit is the agent's.
+// agentUnit is the agent's systemd unit.
 const agentUnit = "muster.service"
 
-// Config is what a machine needs to be a node.
+// Config holds the settings that make a machine a node.
 type Config struct {
 	Site []byte // a cloud-config
-	// K3s is where the agent gets it, and Port is WireGuard's. The zero values leave both to Site.
+	// K3s is the source of the K3s binary, and Port is the WireGuard port. Zero values defer to Site.
 	K3s  release.Source
 	Port int
 }
 
-// machineYAML is the cloud-config of what was found out for this machine.
+// machineYAML returns a cloud-config with the settings detected for this machine.
 func (c Config) machineYAML() ([]byte, error) {
 	k3s := map[string]string{}
 	for key, value := range map[string]string{"binary": c.K3s.Path, "url": c.K3s.URL, "sha256": c.K3s.SHA256} {
@@ -44,8 +44,8 @@ func (c Config) machineYAML() ([]byte, error) {
 	return append([]byte("#cloud-config\n# Written by `muster join`; site.yaml counts before it.\n"), text...), err
 }
 
-// Configure gives this machine its configuration and has systemd start the agent, now and with each start of the
-// machine. probe asks the agent whether it lives. If it does not, or ctx ends, all is as it was before.
+// Configure writes the machine's configuration, then enables and starts the agent's unit. probe checks that the agent
+// responds. If it does not, or ctx is canceled, the changes are reverted.
 func (h Host) Configure(ctx context.Context, c Config, probe func(context.Context) error) error {
 	machineYAML, err := c.machineYAML()
 	if err != nil {
@@ -82,8 +82,8 @@ func (h Host) Configure(ctx context.Context, c Config, probe func(context.Contex
 	return errors.Join(err, h.restore(context.WithoutCancel(ctx), previous))
 }
 
-// Unconfigure takes from this machine the configuration of a site that it was made to forget, and starts no agent any
-// more. It stays a machine of ours, whose K3s goes with the package.
+// Unconfigure removes the configuration of a site that this machine has left, and disables the agent. The machine
+// remains managed by Muster, so removing the package also removes its K3s.
 func (h Host) Unconfigure(ctx context.Context) error {
 	var errs error
 	for _, path := range []string{SiteFile, localOverridesFile} {
@@ -94,7 +94,7 @@ func (h Host) Unconfigure(ctx context.Context) error {
 	return errors.Join(errs, disableAgent(ctx))
 }
 
-// restore gives the machine back the files that it had before Configure.
+// restore puts back the files as they were before Configure.
 func (h Host) restore(ctx context.Context, previous map[string][]byte) error {
 	var errs error
 	for _, path := range []string{SiteFile, machineFile} {
@@ -112,19 +112,19 @@ func (h Host) restore(ctx context.Context, previous map[string][]byte) error {
 
 func disableAgent(ctx context.Context) error {
 	err := systemctl(ctx, "disable", "--now", agentUnit)
-	_ = systemctl(ctx, "reset-failed", agentUnit) // systemd refuses where nothing failed
+	_ = systemctl(ctx, "reset-failed", agentUnit) // fails if the unit has not failed
 	return err
 }
 
-// StartAgent has systemd start the agent.
+// StartAgent starts the agent's systemd unit.
 func StartAgent(ctx context.Context) error { return systemctl(ctx, "start", agentUnit) }
 
-// agentStartTimeout is what the agent has to answer; on a slow card it reads its program for seconds.
+// agentStartTimeout is how long the agent has to respond. Loading the binary from a slow SD card takes seconds.
 const agentStartTimeout = time.Minute
 
-// waitForAgent returns when the agent answers, or with its last words when it does not.
+// waitForAgent waits until the agent responds. If it does not, the error includes its last log line.
 func waitForAgent(ctx context.Context, probe func(context.Context) error) error {
-	waitCtx, cancel := context.WithTimeout(ctx, agentStartTimeout) // one that hangs takes a question, and does not answer
+	waitCtx, cancel := context.WithTimeout(ctx, agentStartTimeout) // a hung agent accepts requests but never responds
 	defer cancel()
 	ticker := time.NewTicker(200 * time.Millisecond)
 	defer ticker.Stop()

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/release"
 )
 
-// fakeSystemd has systemctl and journalctl be scripts, and returns the file with what systemd was asked for.
+// fakeSystemd replaces systemctl and journalctl with scripts, and returns the file that logs the systemctl calls.
 func fakeSystemd(t *testing.T, failed string) (calls string) {
 	t.Helper()
 	bin := t.TempDir()
@@ -73,7 +73,7 @@ func TestAnAgentThatDoesNotStartLeavesTheMachineAsItWas(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(text), "disable --now\n")
 
-	// A node that looks for its site tries another token, and keeps the one before.
+	// A node that has not joined yet tries another token. On failure it keeps the previous one.
 	before := []byte("#cloud-config\nhostname: n1\n")
 	h.writeFile(t, SiteFile, string(before))
 	h.writeFile(t, machineFile, "#cloud-config\n")

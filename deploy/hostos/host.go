@@ -1,6 +1,6 @@
-// Package hostos is Muster on a machine that keeps its own operating system, name and users. It says what keeps such a
-// machine from being a node, and what becomes of the programs that run there already. It starts the agent, and it takes
-// a node out of the machine again: nothing stays in the kernel, and [deploy/package] removes the files.
+// Package hostos runs Muster on a machine that keeps its own operating system, hostname and users. It checks whether
+// such a machine can become a node, and how that affects software already running there. It starts the agent and tears
+// the node down again. Teardown leaves no kernel state behind, and deploy/package removes the files.
 package hostos
 
 import (
@@ -23,18 +23,18 @@ import (
 	"github.com/muster-edge/muster/upgrade/contract"
 )
 
-// Host is a machine that may become a node, or is one.
+// Host is a machine that is a node or may become one.
 type Host struct {
 	Root   string // prepended to its paths; empty outside of tests
-	Kernel string // its release, as of uname -r
-	// Listener names the program that listens on a port, "" if none does; the protocol is udp or tcp.
+	Kernel string // release, as printed by uname -r
+	// Listener returns the name of the process that listens on a port, or "". The protocol is udp or tcp.
 	Listener func(protocol string, port int) string
 }
 
-// Local is the machine that the program runs on.
+// Local returns the machine that this process runs on.
 func Local() Host {
 	var name unix.Utsname
-	_ = unix.Uname(&name) // it fails for a bad pointer alone
+	_ = unix.Uname(&name) // fails only for an invalid pointer
 	return Host{Kernel: unix.ByteSliceToString(name.Release[:]), Listener: connlimit.PortOwner}
 }
 
@@ -43,7 +43,7 @@ func (h Host) exists(path string) bool {
 	return err == nil
 }
 
-// Preflight says what keeps this machine from being a node, and what helps, in a sentence each.
+// Preflight returns one message for each problem that prevents this machine from being a node, including the fix.
 func (h Host) Preflight() []string {
 	var all []string
 	addf := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
@@ -71,7 +71,7 @@ func (h Host) Preflight() []string {
 			"or use another machine", path)
 		return all
 	}
-	if joined { // what runs is ours
+	if joined { // Muster itself holds the ports
 		return all
 	}
 	for _, required := range []struct {
@@ -86,10 +86,10 @@ func (h Host) Preflight() []string {
 	return all
 }
 
-// foreignK3s returns a file by which one sees that somebody else has installed a K3s here, "" if nobody did. On a
-// machine that was a node, that may have happened since it left its site.
+// foreignK3s returns the path of a file that indicates a K3s installation not managed by Muster, or "". On a former
+// node, K3s may have been installed after it left its site.
 func (h Host) foreignK3s(joined bool) string {
-	// K3s's installer puts its units there. Those of a node lie below /run.
+	// The K3s install script puts its units here. Muster's units are under /run.
 	markers := []string{"/etc/systemd/system/k3s.service", "/etc/systemd/system/k3s-agent.service"}
 	if !joined {
 		markers = append(markers, upstream.DatabaseDir, upstream.KubeletCertificate)
@@ -102,16 +102,15 @@ func (h Host) foreignK3s(joined bool) string {
 	return ""
 }
 
-// noexecMount returns the mount that keeps programs in a folder from being started, "" if nothing does. Hardened
-// systems have such mounts.
+// noexecMount returns the mount point that contains dir if it is mounted noexec, as on hardened systems, or "".
 func (h Host) noexecMount(dir string) string {
 	var st unix.Statfs_t
-	for unix.Statfs(h.Root+dir, &st) != nil { // the folder is still to be made
+	for unix.Statfs(h.Root+dir, &st) != nil { // the directory does not exist yet
 		if dir = filepath.Dir(dir); dir == "/" {
 			return ""
 		}
 	}
-	if st.Flags&unix.MS_NOEXEC == 0 { // which has the same value there
+	if st.Flags&unix.MS_NOEXEC == 0 { // same value as ST_NOEXEC
 		return ""
 	}
 	for dir != "/" {
@@ -124,8 +123,8 @@ func (h Host) noexecMount(dir string) string {
 	return dir
 }
 
-// isKernelTooOld tells whether the kernel is older than 5.4: Muster ends processes of pods by a pidfd, which came with
-// 5.3.
+// isKernelTooOld reports whether the kernel is older than 5.4. Muster kills pod processes through pidfds, which were
+// added in 5.3.
 func (h Host) isKernelTooOld() bool {
 	var major, minor int
 	_, err := fmt.Sscanf(h.Kernel, "%d.%d", &major, &minor)
@@ -133,7 +132,7 @@ func (h Host) isKernelTooOld() bool {
 	return err == nil && older
 }
 
-// hasMemoryCgroup tells whether control groups have the memory controller. Raspberry Pi OS switches it off.
+// hasMemoryCgroup reports whether the memory cgroup controller is enabled. Raspberry Pi OS disables it.
 func (h Host) hasMemoryCgroup() bool {
 	v2, err := os.ReadFile(h.Root + "/sys/fs/cgroup/cgroup.controllers")
 	if err == nil && strings.Contains(string(v2), "memory") {
@@ -148,14 +147,14 @@ func (h Host) hasMemoryCgroup() bool {
 	return err != nil && v1Err != nil
 }
 
-// missingModules says which modules the kernel has neither built in nor as a file.
+// missingModules returns a message if required modules are neither built in nor installed.
 func (h Host) missingModules() []string {
 	missing, err := contract.MissingModules(h.Root+"/", h.Kernel)
 	if err != nil {
 		if others, _ := filepath.Glob(h.Root + "/lib/modules/*/modules.dep"); len(others) > 0 {
 			return []string{"the kernel was replaced by an update, and the modules of the one that runs are gone: restart the machine"}
 		}
-		return nil // as in a container: nobody can say
+		return nil // unknown, as in a container
 	}
 	if missing == nil {
 		return nil
@@ -165,13 +164,13 @@ func (h Host) missingModules() []string {
 		"or another kernel", h.Kernel, strings.Join(missing, ", "))}
 }
 
-// Advisories says how Muster gets along with programs that run here already, where a person has to know.
+// Advisories returns notes for the user about how Muster interacts with software already on this machine.
 func (h Host) Advisories(port int) []string {
 	var all []string
 	if h.exists("/run/docker.sock") {
 		all = append(all, "Docker runs on. Kubernetes has containers and images of its own beside it.")
 	}
-	firewalls, _ := contract.Firewalls(h.Root + "/") // none where there is no such folder
+	firewalls, _ := contract.Firewalls(h.Root + "/") // none if the directory is missing
 	for _, f := range firewalls {
 		all = append(all, fmt.Sprintf("The firewall %s is on. Let the other machines and the pods through:\n%s",
 			f.Name, strings.ReplaceAll(f.Instructions, "PORT", strconv.Itoa(port))))
@@ -200,12 +199,12 @@ func (h Host) Advisories(port int) []string {
 	return all
 }
 
-// FreePort returns the first UDP port from this one on that no other VPN of the machine has.
+// FreePort returns the first UDP port, starting at port, that is not in use, for example by another VPN.
 func FreePort(port int) int {
 	for at := port; at < port+100; at++ {
 		socket, err := net.ListenUDP("udp", &net.UDPAddr{Port: at})
 		if err == nil {
-			_ = socket.Close() // only tried
+			_ = socket.Close() // only a probe
 		}
 		if !errors.Is(err, unix.EADDRINUSE) {
 			return at
@@ -218,16 +217,17 @@ func FreePort(port int) int {
 const ConfigDir = "/etc/muster"
 
 const (
-	// SiteFile is the cloud-config that a person gave this machine, or a member of its site.
+	// SiteFile is the cloud-config supplied by the user or by a member of the site.
 	SiteFile = ConfigDir + "/site.yaml"
-	// machineFile is what was found out for this machine alone. It is read first, so that a person's word counts.
+	// machineFile holds the settings detected for this machine. It is read first, so that the user's settings override
+	// it.
 	machineFile = ConfigDir + "/machine.yaml"
-	// localOverridesFile is what stays here of SiteFile when the site gives its machines another one, the token for
-	// example.
+	// localOverridesFile keeps the machine-specific part of SiteFile, such as the token, when the site distributes a
+	// new configuration.
 	localOverridesFile = ConfigDir + "/" + trial.MachineFile
 )
 
-// SiteFiles are those that hold what SiteFile had when this machine was made a node, as far as the site has not changed it.
+// SiteFiles returns the files that hold the original contents of SiteFile, apart from later changes by the site.
 func SiteFiles() []string {
 	if _, err := os.Stat(localOverridesFile); err != nil {
 		return []string{SiteFile}
@@ -235,7 +235,7 @@ func SiteFiles() []string {
 	return []string{localOverridesFile, SiteFile}
 }
 
-// IsJoined tells whether this machine was made a node by [Host.Configure].
+// IsJoined reports whether [Host.Configure] has made this machine a node.
 func (h Host) IsJoined() bool {
 	_, err := os.Stat(h.Root + machineFile)
 	return !errors.Is(err, fs.ErrNotExist)

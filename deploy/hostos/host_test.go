@@ -12,7 +12,7 @@ import (
 
 const requiredBuiltins = "kernel/net/bridge/br_netfilter.ko\nkernel/fs/overlayfs/overlay.ko\n"
 
-// newEligibleHost is a machine that can be a node.
+// newEligibleHost returns a host that passes the preflight checks.
 func newEligibleHost(t *testing.T) Host {
 	t.Helper()
 	h := Host{Root: t.TempDir(), Kernel: "6.1.0-13-amd64", Listener: func(string, int) string { return "" }}
@@ -79,7 +79,7 @@ func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
 	}
 }
 
-// k3s#6474, #7296, #7372: K3s's last word is "permission denied".
+// k3s#6474, #7296, #7372: K3s exits with only "permission denied".
 func TestAHardenedMountIsNamedThatKeepsK3sFromStarting(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")

@@ -14,21 +14,21 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-// Teardown ends the agent and all that a node has running on this machine: K3s, pods, the mesh and its name servers.
-// What is on the disk stays, so that an agent which starts again goes on as after a restart of the machine.
+// Teardown stops the agent and everything that the node runs: K3s, pods, the mesh and its DNS servers. Data on disk is
+// kept, so a restarted agent resumes as it would after a reboot.
 func Teardown(ctx context.Context, runDir string, log *slog.Logger) error {
 	_, err := teardown(ctx, runDir, false, log)
 	return err
 }
 
-// Reset is Teardown, and removes what this machine was in its site: its identity, its copy of the decisions, and its
-// Kubernetes. Local volumes of pods are moved aside, and backupDir is where they are now, "" if there were none. The
-// folder downloads of stateDir stays: K3s is in it, and there may be no Internet any more.
+// Reset runs Teardown and removes the node's identity, its copy of the ledger and its Kubernetes data. Local pod
+// volumes are moved to backupDir, which is "" if there were none. The downloads subdirectory of stateDir is kept,
+// because it holds K3s and the machine may now be offline.
 func Reset(ctx context.Context, runDir, stateDir, downloads string, log *slog.Logger) (backupDir string, err error) {
 	if backupDir, err = teardown(ctx, runDir, true, log); err != nil {
 		return backupDir, err
 	}
-	// In one step: an identity without its ledger would be a member that founds another site.
+	// Remove the state atomically: an identity without its ledger would bootstrap a second site.
 	trash := stateDir + ".gone"
 	if err = os.RemoveAll(trash); err == nil {
 		err = os.Rename(stateDir, trash)
@@ -55,10 +55,10 @@ func teardown(ctx context.Context, runDir string, wipe bool, log *slog.Logger) (
 	if err := systemctl(ctx, "stop", agentUnit); err != nil {
 		return "", err
 	}
-	foreign := Local().foreignK3s(true) != "" // the node's own has ended before, with its pods
+	foreign := Local().foreignK3s(true) != "" // the node's own K3s and pods have already stopped
 	distro := k3s.New(k3s.Options{RunDir: runDir, Log: log})
-	defer distro.Close() // it only looked
-	// K3s ends before the mesh that it is on. Then nothing is left that others might need the kernel's settings for.
+	defer distro.Close() // nothing to flush
+	// Stop K3s before the mesh that it runs on. After that, nothing depends on the kernel settings.
 	if !foreign {
 		if err := distro.Stop(ctx); err != nil {
 			return "", err

@@ -8,14 +8,14 @@ import (
 	"github.com/muster-edge/muster/node/k3s/release"
 )
 
-// NodeVersion is a node, and the version of K3s that it runs; "" while it runs none.
+// NodeVersion is a node and its K3s version, which is "" while K3s is not running.
 type NodeVersion struct {
 	Name, K3s string
 	Master    bool
 }
 
-// CheckK3sUpgrade says why a node must not go to another version of K3s yet, "" if it may. others are the site's other
-// masters.
+// CheckK3sUpgrade returns why the node must not switch to the given K3s version yet, or "" if it may. others are the
+// site's other masters.
 func (n NodeVersion) CheckK3sUpgrade(version string, others []NodeVersion) string {
 	maxSkew := 0
 	if n.Master {
@@ -35,7 +35,8 @@ func (n NodeVersion) CheckK3sUpgrade(version string, others []NodeVersion) strin
 	return ""
 }
 
-// MachineConfig returns what Configure was given beside the site's configuration, the zero value where it never was.
+// MachineConfig returns the settings passed to Configure, without Site. It returns the zero value if Configure has not
+// run.
 func (h Host) MachineConfig() (c Config, err error) {
 	if !h.IsJoined() {
 		return c, nil

@@ -8,7 +8,7 @@ import (
 
 func TestANodeTakesNoK3sThatItsSiteCannotHaveYet(t *testing.T) {
 	master, worker := NodeVersion{"m1", "v1.35.2+k3s1", true}, NodeVersion{"w1", "v1.35.2+k3s1", false}
-	others := []NodeVersion{{"m2", "v1.35.2+k3s1", true}, {"m3", "", true}} // m3 is off since the agent started
+	others := []NodeVersion{{"m2", "v1.35.2+k3s1", true}, {"m3", "", true}} // m3 has been offline since the agent started
 	for _, c := range []struct {
 		node          NodeVersion
 		version, want string

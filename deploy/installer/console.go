@@ -10,34 +10,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Consoles writes to every console that the kernel was given: /dev/console is only the last of them, and the screen may
-// be another.
+// Consoles writes to every kernel console. /dev/console is only the last one, which may not be the screen.
 type Consoles struct {
-	Active string // the kernel's list of them: /sys/class/tty/console/active
-	Dir    string // where the devices are: /dev
+	Active string // the kernel's console list: /sys/class/tty/console/active
+	Dir    string // the device directory: /dev
 }
 
-// Write never fails: an installation goes on where nobody can read of it.
+// Write never fails, so that an installation continues without a working console.
 func (c Consoles) Write(p []byte) (int, error) {
 	names, _ := os.ReadFile(c.Active)
 	for name := range strings.FieldsSeq(string(names)) {
-		// Opened each time, for a login prompt hangs up whoever has its terminal open. A serial port that takes nothing
-		// must not stop us.
+		// Reopen on each write, because a login prompt hangs up other users of its terminal. A stalled serial port must
+		// not block the installer.
 		tty, err := os.OpenFile(filepath.Join(c.Dir, name), os.O_WRONLY|unix.O_NOCTTY|unix.O_NONBLOCK, 0)
 		if err != nil {
 			continue
 		}
-		_ = tty.SetWriteDeadline(time.Now().Add(time.Second)) // not every device has one
+		_ = tty.SetWriteDeadline(time.Now().Add(time.Second)) // not all devices support deadlines
 		_, _ = tty.Write(p)
 		_ = tty.Close()
 	}
 	return len(p), nil
 }
 
-// maxLogSize in bytes: an installer may wait for weeks.
+// maxLogSize limits the log, in bytes, because an installer may wait for weeks.
 const maxLogSize = 256 << 10
 
-// Log keeps the newest of what was written, with the time.
+// Log keeps the most recent output, with timestamps.
 type Log struct {
 	mu   sync.Mutex
 	text []byte
@@ -54,7 +53,7 @@ func (l *Log) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Bytes returns what is kept.
+// Bytes returns a copy of the log.
 func (l *Log) Bytes() []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,9 +1,9 @@
-// Package installer puts an image on the disk of a machine as the machine's configuration says: by itself, with nobody
-// there, or as a person says who typed `muster install`. It is where a configuration meets a disk: internal/config
-// reads the one, package deploy picks and writes the other.
+// Package installer installs an image on a machine's disk according to its configuration, either unattended or through
+// `muster install`. It connects internal/config, which reads the configuration, with package deploy, which selects and
+// writes the disk.
 //
-// Nothing that goes wrong ends the installer that works by itself. It says on every console what is wrong and what to
-// do, and looks again. When the power fails, the disk boots nothing, and the next start of the installer begins anew.
+// The unattended installer does not exit on errors. It prints the problem and the fix on every console, and retries.
+// After a power cut the disk does not boot, and the installer starts over on its next boot.
 package installer
 
 import (
@@ -28,59 +28,61 @@ import (
 
 // Files of the live system.
 const (
-	// LiveSlotFile is the file that it runs from.
+	// LiveSlotFile is the slot file that the live system runs from.
 	LiveSlotFile = "/run/initramfs/cos-state/cOS/live.img"
-	// LiveModeFile is there in a live system and nowhere else; the name is Kairos's.
+	// LiveModeFile exists only in a live system. The name comes from Kairos.
 	LiveModeFile = "/run/cos/live_mode"
-	// PreservedDir is a folder with what the machine keeps of the system that it had, if anything. The installed system
-	// finds the files in its /usr/local.
+	// PreservedDir holds any files preserved from the machine's previous OS. They appear in /usr/local of the installed
+	// system.
 	PreservedDir = "/usr/local/.kept"
 )
 
 const (
-	// retryInterval is how soon a disk that is plugged in is seen.
+	// retryInterval determines how quickly a newly attached disk is detected.
 	retryInterval = 5 * time.Second
-	// maxRetryInterval is before another try to write a disk. Each one writes up to gigabytes, and nobody may be there
-	// for months: flash wears out.
+	// maxRetryInterval caps the backoff between attempts to write a disk. Each attempt can write gigabytes, and would
+	// wear out flash storage on a machine left unattended for months.
 	maxRetryInterval = time.Hour
-	// reminderInterval is how soon somebody who comes by reads what is wrong.
+	// reminderInterval is how often an unchanged error is repeated on the console.
 	reminderInterval = time.Minute
-	// diskWaitTimeout is for the disks of a machine to appear that may have another system to start.
+	// diskWaitTimeout is how long to wait for disks to appear on a machine that may have another OS.
 	diskWaitTimeout = time.Minute
-	// notifyTimeout is how long a server may be away that is told something.
+	// notifyTimeout is how long a notification to an unreachable server is retried.
 	notifyTimeout = time.Minute
 )
 
-// Source gives a configuration to this machine. Nil: there is none but what the live system has in /oem.
+// Source fetches a configuration for this machine. A nil result means that there is only the one in the live system's
+// /oem.
 type Source func(ctx context.Context) ([]byte, error)
 
-// LocalSource is the source of a machine whose medium brings a configuration, or that got one already.
+// LocalSource is the Source for a machine that already has a configuration, from its installation media or an earlier
+// fetch.
 func LocalSource(context.Context) ([]byte, error) { return nil, nil }
 
-// Installer writes a disk of this machine.
+// Installer installs Muster on a disk of this machine.
 type Installer struct {
-	OEM     string         // the live system's /oem, which the disk gets, too
-	Sources []Source       // asked in this order, until there is a configuration that makes a node
-	Config  config.Sources // how a configuration is read: the command line, what fetches, remembers and checks
+	OEM     string         // the live system's /oem, copied to the disk
+	Sources []Source       // tried in order until one yields a node configuration
+	Config  config.Sources // how to load a configuration: command line, fetching, caching, validation
 	Choose  func(slot string, w deploy.DiskSelector) (deploy.Device, error)
 	Install func(ctx context.Context, o deploy.InstallOptions) (deploy.Result, error)
-	// GrubEnvFile is the medium's (grub.Env). What it adds to the kernel's command line, it adds on the disk, too.
+	// GrubEnvFile is the grub.Env of the installation media. Its extra kernel arguments carry over to the disk.
 	GrubEnvFile string
 	Progress    func(image.Progress)
-	Restart     func(ctx context.Context, off bool) error // restarts the machine, or switches it off
-	Out         io.Writer                                 // gets sentences for people, a paragraph with each call
-	OEMFiles    func() map[string][]byte                  // more files for /oem of the installed system, by path
-	// OnWritten is told that the disk has a system and that the machine restarts, also when an earlier run has written
-	// it. Nil: the installer is gone from a machine that restarts, or its menu starts the disk.
+	Restart     func(ctx context.Context, off bool) error // reboots or powers off the machine
+	Out         io.Writer                                 // receives user messages, one paragraph per write
+	OEMFiles    func() map[string][]byte                  // additional files for the installed /oem, by path
+	// OnWritten is called before the reboot once the disk is installed, even if an earlier run installed it. It is nil
+	// if the installer does not survive a reboot, or if its boot menu boots the disk.
 	OnWritten func(ctx context.Context) error
-	// OnDeclined is told why this machine is not installed, and restarts into what it had. It is nil for a medium,
-	// which somebody has put into the machine. The network installs whoever starts from it, and people wait for their
-	// own systems.
+	// OnDeclined is called with the reason when the machine is not installed and reboots into its existing OS. It is
+	// nil for installation media, which a user inserts deliberately. PXE boot reaches any machine on the network,
+	// including those whose users are waiting for their own OS.
 	OnDeclined func(ctx context.Context, reason string) error
 }
 
-// Run returns when the machine is about to restart, or nothing is to be done by itself. Its error is the context's, or
-// that of the restart.
+// Run performs an unattended installation. It returns when the machine is about to reboot or there is nothing left to
+// do automatically. An error comes from ctx or from Restart.
 func (i Installer) Run(ctx context.Context) error {
 	i.printf("Muster installs itself on this machine.")
 	disk, settings, err := i.run(ctx)
@@ -112,8 +114,8 @@ func (i Installer) Run(ctx context.Context) error {
 	return i.Restart(ctx, settings.PowerOff)
 }
 
-// notify tells the server that the machine restarts, or says on the console that it cannot: at worst the installer
-// starts once more. The machine may have no address yet.
+// notify reports the reboot to the server, with retries because the machine may not have an address yet. A failure is
+// only printed: at worst the installer boots once more.
 func (i Installer) notify(ctx context.Context, what func(context.Context) error) {
 	if what == nil {
 		return
@@ -132,12 +134,12 @@ func (i Installer) notify(ctx context.Context, what func(context.Context) error)
 	}
 }
 
-// permanentError ends the waiting.
+// permanentError stops the retry loop.
 type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// run installs, unless the configuration says that a person does. Its error is the context's, or permanent.
+// run installs unless install.auto is false. It returns only a context error or a permanentError.
 func (i Installer) run(ctx context.Context) (disk deploy.Device, settings config.Install, err error) {
 	start := time.Now()
 	choose := func() (err error) {
@@ -145,15 +147,15 @@ func (i Installer) run(ctx context.Context) (disk deploy.Device, settings config
 		return err
 	}
 	if i.OnDeclined != nil {
-		// Before the configuration: it is secret, and its server counts whom it gives it to. The kernel's command line
-		// says which disk it wants, unless the server could not read what config_url names.
+		// Check the disks before fetching the configuration, which is secret and uses up one of the server's
+		// admissions. The kernel command line names the disk, unless the server could not read config_url.
 		if early, err := i.loadConfig(ctx, nil); err == nil && !early.Origin("install.device").IsDefault() {
 			settings = early.Install
 			err := i.retry(ctx, func() error {
 				if err := choose(); errors.As(err, new(permanentError)) || errors.As(err, new(deploy.OccupiedError)) {
 					return err
 				}
-				return nil // the rest is said below, when who installs by hand has a configuration
+				return nil // report other errors below, once a manual installation has a configuration
 			})
 			if err != nil {
 				return disk, settings, err
@@ -180,7 +182,7 @@ func (i Installer) run(ctx context.Context) (disk deploy.Device, settings config
 		_, err := i.install(ctx, deploy.InstallOptions{
 			Device: disk.Path, Slot: LiveSlotFile, OEM: i.OEM, PreservedDir: PreservedDir,
 			Firmware: deploy.FirmwareBoth, Progress: i.Progress,
-			Confirm: func(deploy.Plan) (bool, error) { return true, nil }, // the disk rule did
+			Confirm: func(deploy.Plan) (bool, error) { return true, nil }, // disk selection has already approved it
 		}, settings)
 		if err != nil {
 			return writeError{err}
@@ -198,8 +200,7 @@ func formatOutcomes(outcomes []config.SummaryLine) string {
 	return all.String()
 }
 
-// choose asks the disk rule. A machine that started from the network is not kept for long when it may have another
-// system to start.
+// choose selects the disk. It gives up quickly on a PXE-booted machine that may have another OS.
 func (i Installer) choose(settings config.Install, start time.Time) (deploy.Device, error) {
 	disk, err := i.Choose(LiveSlotFile, deploy.DiskSelector{
 		Device: settings.Device, Wipe: settings.Wipe, Sizes: PartitionSizes(settings.Partitions),
@@ -216,12 +217,13 @@ func (i Installer) choose(settings config.Install, start time.Time) (deploy.Devi
 	return disk, err
 }
 
-// writeError is an installation that failed on the way.
+// writeError is a failure while writing the disk.
 type writeError struct{ error }
 
 func (e writeError) Unwrap() error { return e.error }
 
-// retry calls do until it succeeds or ctx ends: a disk may be plugged in, or a server come back.
+// retry calls do until it succeeds, fails permanently or ctx is done. A disk may be attached or a server may come back
+// in the meantime.
 func (i Installer) retry(ctx context.Context, do func() error) error {
 	var lastMsg string
 	var at time.Time
@@ -249,12 +251,12 @@ func (i Installer) retry(ctx context.Context, do func() error) error {
 var errNoConfig = errors.New("this machine has no configuration: make the installer with one that has a " +
 	"p2p.network_token (`muster deploy iso --config site.yaml`)")
 
-// fetchConfig returns what the live system has, once that makes a node. Who installs by hand does without: then it
-// comes with an error.
+// fetchConfig tries the sources until the live system has a node configuration. An insufficient configuration is
+// returned along with the error, because a manual installation can still use it.
 func (i Installer) fetchConfig(ctx context.Context) (c *config.Config, err error) {
 	for _, source := range i.Sources {
 		file, err := source(ctx)
-		if err == nil && file != nil { // it came once, and who installs by hand needs it, too
+		if err == nil && file != nil { // save it for a manual installation, which needs it too
 			err = os.WriteFile(filepath.Join(i.OEM, "90_custom.yaml"), file, 0o600)
 		}
 		if err != nil {
@@ -267,12 +269,12 @@ func (i Installer) fetchConfig(ctx context.Context) (c *config.Config, err error
 	return c, errNoConfig
 }
 
-// isNodeConfig: one without a site may be for people alone, who may log in to the live system.
+// isNodeConfig reports whether c configures a node. Without a site, it may only define logins for the live system.
 func isNodeConfig(c *config.Config) bool {
 	return c.P2P.NetworkToken != "" || c.K3s.Enabled || !c.Origin("install.auto").IsDefault()
 }
 
-// Check says why this machine can do nothing with a configuration.
+// Check returns an error if this machine cannot use the configuration.
 func (i Installer) Check(ctx context.Context, file []byte) error {
 	c, err := i.loadConfig(ctx, file)
 	if err == nil && !isNodeConfig(c) {
@@ -281,8 +283,8 @@ func (i Installer) Check(ctx context.Context, file []byte) error {
 	return err
 }
 
-// loadConfig reads a configuration that was offered; nil: what the live system has. When a server is out of reach that
-// has more of it, it comes with an error.
+// loadConfig loads the offered configuration, or the live system's if offered is nil. If config_url is unreachable, it
+// returns the partial configuration along with an error.
 func (i Installer) loadConfig(ctx context.Context, offered []byte) (*config.Config, error) {
 	src := i.Config
 	src.Dirs, src.Files, src.Inline = nil, nil, offered
@@ -296,17 +298,16 @@ func (i Installer) loadConfig(ctx context.Context, offered []byte) (*config.Conf
 	for _, w := range warnings {
 		switch {
 		case w.Key == "config_url" && c.Incomplete():
-			err = cmp.Or(err, errors.New(w.String())) // the cause precedes a warning about http
-		case strings.HasPrefix(w.Key, "install"): // no agent says these
+			err = cmp.Or(err, errors.New(w.String())) // the cause comes before any warning about HTTP
+		case strings.HasPrefix(w.Key, "install"): // the agent never reports these
 			i.printf("%s", w)
 		}
 	}
 	return c, err
 }
 
-// InstallManually installs what a person chose on the disk that they named. All else is as the configuration says, and
-// as when nobody is there. The configuration is that of a file of theirs; nil: the live system's own, if o.Slot is its
-// file.
+// InstallManually installs the image and disk that the user chose. All other settings come from the configuration, as
+// in an unattended installation. If c is nil and o.Slot is set, it uses the live system's configuration.
 func (i Installer) InstallManually(
 	ctx context.Context, o deploy.InstallOptions, c *config.Config,
 ) (r deploy.Result, err error) {
@@ -326,12 +327,12 @@ func (i Installer) InstallManually(
 	return r, err
 }
 
-// install is the one way to a disk.
+// install writes the disk, for both manual and unattended installations.
 func (i Installer) install(
 	ctx context.Context, o deploy.InstallOptions, settings config.Install,
 ) (deploy.Result, error) {
 	medium, err := grub.ReadEnv(i.GrubEnvFile)
-	if err != nil && !errors.Is(err, os.ErrNotExist) { // from the network there is none
+	if err != nil && !errors.Is(err, os.ErrNotExist) { // absent after a PXE boot
 		i.printf("What the medium adds to the kernel's command line is lost: %v", err)
 	}
 	files := map[string][]byte{}
@@ -345,7 +346,7 @@ func (i Installer) install(
 			return deploy.Result{}, err
 		}
 		if overrides != nil {
-			files["99_cmdline.yaml"] = overrides // the last of all, as the command line itself
+			files["99_cmdline.yaml"] = overrides // sorts last, like the command line itself
 		}
 	}
 	o.Sizes = PartitionSizes(settings.Partitions)
@@ -359,7 +360,7 @@ func (i Installer) install(
 	return i.Install(ctx, o)
 }
 
-// PartitionSizes are what a configuration wants of the partitions.
+// PartitionSizes converts the configured partition sizes from MiB to bytes.
 func PartitionSizes(p config.Partitions) deploy.Sizes {
 	const mib = 1 << 20
 	return deploy.Sizes{
@@ -368,8 +369,8 @@ func PartitionSizes(p config.Partitions) deploy.Sizes {
 	}
 }
 
-// Stop ends the installer that works by itself, before somebody installs by hand: it would take another disk, and restart
-// the machine.
+// Stop stops the unattended installer before a manual installation. Otherwise it would install on another disk and
+// reboot the machine.
 func Stop(ctx context.Context) error {
 	if _, err := host.Systemctl(ctx, "stop", "muster-install.service"); err != nil {
 		return fmt.Errorf("stop the automatic installer: %w", err)
@@ -377,19 +378,19 @@ func Stop(ctx context.Context) error {
 	return nil
 }
 
-// printf writes a paragraph that a serial console shows whole and that stands out among other lines.
+// printf writes a paragraph, wrapped for a serial console and set off from other output.
 func (i Installer) printf(format string, args ...any) {
 	var out strings.Builder
 	for line := range strings.SplitSeq(fmt.Sprintf(format, args...), "\n") {
 		out.WriteString("\n" + wrap(line))
 	}
-	fmt.Fprintln(i.Out, out.String()) // a console that is gone is no reason to stop
+	fmt.Fprintln(i.Out, out.String()) // a lost console must not stop the installation
 }
 
-// consoleWidth of a serial console, less the one in which some of them wrap.
+// consoleWidth is the width of a serial console minus the last column, where some consoles wrap.
 const consoleWidth = 79
 
-// wrap breaks a text into lines.
+// wrap breaks text into lines of consoleWidth.
 func wrap(text string) string {
 	var out strings.Builder
 	at := 0

@@ -21,13 +21,13 @@ import (
 
 const siteConfig = "#cloud-config\np2p: {network_token: very-secret-token}\n"
 
-// fixture is one without devices.
+// fixture is an Installer with fake devices.
 type fixture struct {
 	Installer
 	out       bytes.Buffer
 	selector  deploy.DiskSelector
 	installed []deploy.InstallOptions
-	restarts  []bool // whether it was switched off
+	restarts  []bool // true for a poweroff
 }
 
 func newFixture(t *testing.T, file string) *fixture {
@@ -52,7 +52,7 @@ func newFixture(t *testing.T, file string) *fixture {
 	return fx
 }
 
-// installedConfig is what the disk got.
+// installedConfig returns the configuration written to the disk.
 func (fx *fixture) installedConfig(t *testing.T) string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(fx.installed[0].OEM, "90_custom.yaml"))
@@ -117,13 +117,13 @@ func TestWhatTheConfigurationWantsIsDone(t *testing.T) {
 	require.Contains(t, fx.out.String(), "muster install --device DISK")
 }
 
-// Each row is wrong at first, and is put right after ten minutes.
+// Each case fails at first, and is fixed after ten minutes.
 func TestWhatIsWrongIsSaidUntilItIsRight(t *testing.T) {
 	for name, c := range map[string]struct {
 		first string
 		spoil func(fx *fixture, fix func() bool)
 		want  string
-		times int // that it is said; 0: once a minute
+		times int // number of error reports; 0 means once a minute
 	}{
 		"no configuration":      {first: "#cloud-config\nhostname: x\n", want: "this machine has no configuration"},
 		"a wrong configuration": {first: siteConfig + "install: {device: sda}\n", want: "90_custom.yaml:3:19: install.device: must be auto"},
@@ -173,7 +173,7 @@ func TestWhatIsWrongIsSaidUntilItIsRight(t *testing.T) {
 	}
 }
 
-// Each try writes gigabytes, and nobody may come by for months.
+// Each attempt writes gigabytes, and the machine may be unattended for months.
 func TestADiskThatBreaksIsNotWornOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx, attempts := newFixture(t, siteConfig), 0
@@ -188,7 +188,8 @@ func TestADiskThatBreaksIsNotWornOut(t *testing.T) {
 	})
 }
 
-// A medium that stays in its machine says the same again at the next start, and takes the place of what it said before.
+// A config drive that stays attached supplies the same files on the next boot, and they must replace the earlier
+// copies.
 func TestTheDiskGetsEachFileOfTheLiveSystem(t *testing.T) {
 	fx := newFixture(t, "")
 	dir := filepath.Join(fx.OEM, "95_userdata")
@@ -225,7 +226,7 @@ func TestWhoInstallsByHandGetsWhatTheConfigurationWants(t *testing.T) {
 	require.Equal(t, 1, written)
 	require.Empty(t, fx.restarts, "who typed it restarts the machine")
 
-	// Another configuration, on a machine that runs something else.
+	// An explicit configuration, on a machine that runs another OS.
 	fx = newFixture(t, siteConfig)
 	c, _, err := config.Parse("c", []byte(siteConfig+wanted), nil)
 	require.NoError(t, err)
@@ -239,14 +240,14 @@ func TestWhoInstallsByHandGetsWhatTheConfigurationWants(t *testing.T) {
 	require.NoError(t, err, "a person may want a machine without a site")
 }
 
-// In an office all machines may try the network first.
+// In an office, every machine may try PXE boot first.
 func TestAMachineFromTheNetworkThatHasAnotherSystemIsNotKept(t *testing.T) {
 	data := deploy.OccupiedError{Err: errors.New("/dev/sda holds Windows")}
 	for name, c := range map[string]struct {
-		words string // of the server, on the kernel's command line
+		words string // kernel arguments from the server
 		err   error
-		want  string // the console says
-		calls int    // for the configuration
+		want  string // expected console output
+		calls int    // number of configuration fetches
 		takes time.Duration
 	}{
 		"data":                          {words: "install.device=auto", err: data, want: "NOT INSTALLED. The machine restarts", takes: time.Minute},

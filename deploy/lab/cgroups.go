@@ -21,19 +21,18 @@ import (
 
 const cgroupRoot = "/sys/fs/cgroup"
 
-// initCgroup is where PID 1 of a node lives below the node's own group: under cgroup v2 a group that shares out
-// controllers may not hold processes itself.
+// initCgroup is the child of a node's cgroup that holds its PID 1. In cgroup v2, a group that delegates controllers
+// cannot contain processes.
 const initCgroup = "init"
 
-// hierarchy is one mounted tree of control groups: a single one with cgroup v2, one for each set of
-// controllers with v1.
+// hierarchy is a mounted cgroup hierarchy. Cgroup v2 has one; v1 has one for each set of controllers.
 type hierarchy struct {
-	mountPoint string // where the host has it: /sys/fs/cgroup, or a folder of that
+	mountPoint string // on the host: /sys/fs/cgroup or a subdirectory
 	fsType     string // cgroup or cgroup2
-	options    string // by which it is mounted again
+	options    string // for mounting it again
 }
 
-// hierarchies reads what the host has mounted.
+// hierarchies returns the mounted cgroup hierarchies.
 func hierarchies() ([]hierarchy, error) {
 	mounts, err := host.Mounts()
 	if err != nil {
@@ -75,16 +74,16 @@ func hierarchyOf(m host.Mount) (h hierarchy, ok bool) {
 	return h, true
 }
 
-// cgroupName is a node's control group in every hierarchy. It tells the lab by its directory, so that [Lab.Down] finds
-// the groups of a lab whose state is lost.
+// cgroupName returns the name of a node's cgroup in every hierarchy. It is derived from the lab's directory, so that
+// [Lab.Down] can find the groups even if the state is lost.
 func cgroupName(dir, node string) string {
 	sum := sha256.Sum256([]byte(dir))
 	return fmt.Sprintf("muster-lab-%x-%s", sum[:4], node)
 }
 
-// enterCgroups moves this process, PID 1 of a node, into control groups and a cgroup namespace of the node's own, and
-// starts its program anew there in another role. Without them the kubelets of two nodes would remove each other's pods:
-// a kubelet ends every group below /kubepods that it does not know. It returns only when it failed.
+// enterCgroups moves this process, a node's PID 1, into the node's own cgroups and cgroup namespace, and re-executes it
+// in the given role. Without this isolation, kubelets would remove each other's pods, because a kubelet kills every
+// unknown group under /kubepods. It returns only on failure.
 func enterCgroups(role, dir, node string) error {
 	trees, err := hierarchies()
 	if err != nil {
@@ -100,7 +99,7 @@ func enterCgroups(role, dir, node string) error {
 			return fmt.Errorf("control groups of a node: %w (a lab writes to %s)", err, cgroupRoot)
 		}
 	}
-	// A namespace belongs to a thread; the program that it executes has no other.
+	// Namespaces are per thread, and only the calling thread survives exec.
 	runtime.LockOSThread()
 	if err := unix.Unshare(unix.CLONE_NEWCGROUP); err != nil {
 		return fmt.Errorf("control groups of a node: %w", err)
@@ -112,7 +111,7 @@ func enterCgroups(role, dir, node string) error {
 		if err := h.enter(filepath.Join(groups[i], initCgroup)); err != nil {
 			return fmt.Errorf("control groups of a node: %w", err)
 		}
-		delegateControllers(groups[i]) // only now that nobody is in it
+		delegateControllers(groups[i]) // possible only once the group is empty
 	}
 	self, err := os.Executable()
 	if err != nil {
@@ -121,12 +120,12 @@ func enterCgroups(role, dir, node string) error {
 	return syscall.Exec(self, []string{os.Args[0], InitCommand, role, dir, node}, os.Environ())
 }
 
-// enter makes the group if there is none and moves this process there.
+// enter creates the group if necessary and moves this process into it.
 func (h hierarchy) enter(group string) error {
 	if err := os.Mkdir(group, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	// A group of cpuset (v1) begins without processors and memory, and takes nobody in.
+	// A new v1 cpuset group has no CPUs or memory nodes, and rejects processes until it does.
 	for _, name := range []string{"cpuset.cpus", "cpuset.mems"} {
 		parents, err := os.ReadFile(filepath.Join(filepath.Dir(group), name))
 		if h.fsType == "cgroup2" || errors.Is(err, fs.ErrNotExist) {
@@ -142,8 +141,8 @@ func (h hierarchy) enter(group string) error {
 	return os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte("0"), 0)
 }
 
-// delegateControllers lets the groups below one limit all that it can limit itself. What the host refuses is missing in
-// its nodes, too, and a kubelet that needs it says so.
+// delegateControllers enables all of a group's controllers for its children. Errors are ignored: a controller that the
+// host refuses is missing in the nodes, and a kubelet that needs it reports that.
 func delegateControllers(group string) {
 	all, err := os.ReadFile(filepath.Join(group, "cgroup.controllers"))
 	if err != nil {
@@ -154,12 +153,12 @@ func delegateControllers(group string) {
 	}
 }
 
-// evacuateRootCgroup lets the nodes have groups where the lab runs in a container on cgroup v2. What is the root there
-// is none to the kernel: it may not hold processes and share out controllers. So its processes move into a group of
-// their own.
+// evacuateRootCgroup moves all processes from the root cgroup into a child group when the lab runs in a container on
+// cgroup v2. A container's root is an ordinary group to the kernel, so it cannot both contain processes and delegate
+// controllers.
 func evacuateRootCgroup() error {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.type")); err != nil {
-		return nil // v1, or the machine's own root
+		return nil // v1, or the real root cgroup
 	}
 	raw, err := os.ReadFile(filepath.Join(cgroupRoot, "cgroup.procs"))
 	if err != nil || len(raw) == 0 {
@@ -170,7 +169,7 @@ func evacuateRootCgroup() error {
 		return fmt.Errorf("make room for control groups: %w", err)
 	}
 	for pid := range strings.FieldsSeq(string(raw)) {
-		if pid == "0" { // of another PID namespace; to write it would move this process
+		if pid == "0" { // in another PID namespace; writing 0 would move this process
 			continue
 		}
 		if err := os.WriteFile(filepath.Join(group, "cgroup.procs"), []byte(pid), 0); err != nil &&
@@ -181,8 +180,8 @@ func evacuateRootCgroup() error {
 	return nil
 }
 
-// mountCgroups shows a node its own control groups where a machine has them. A mount begins at the root of the cgroup
-// namespace of whoever makes it.
+// mountCgroups mounts a node's own cgroups at the usual location. A cgroup mount is rooted at the caller's cgroup
+// namespace.
 func mountCgroups(root string) error {
 	trees, err := hierarchies()
 	if err != nil || len(trees) == 0 {
@@ -202,7 +201,7 @@ func mountCgroups(root string) error {
 			return err
 		}
 	}
-	// Controllers that share a hierarchy are also known by their own names: cpu -> cpu,cpuacct.
+	// Controllers that share a hierarchy also have symlinks: cpu -> cpu,cpuacct.
 	entries, err := os.ReadDir(cgroupRoot)
 	if err != nil {
 		return err
@@ -217,8 +216,8 @@ func mountCgroups(root string) error {
 	return nil
 }
 
-// removeCgroups removes the control groups of a node whose processes have ended; of all nodes of the lab
-// in dir if node is "*".
+// removeCgroups removes the cgroups of a node whose processes have exited. If node is "*", it does so for all nodes of
+// the lab in dir.
 func removeCgroups(ctx context.Context, dir, node string) error {
 	trees, err := hierarchies()
 	if err != nil {
@@ -235,8 +234,8 @@ func removeCgroups(ctx context.Context, dir, node string) error {
 	return nil
 }
 
-// removeCgroupTree removes a control group and those below it, the deepest first. The kernel empties a group a moment
-// after its last process has ended.
+// removeCgroupTree removes a cgroup and its descendants, deepest first. A group stays busy briefly after its last
+// process exits.
 func removeCgroupTree(ctx context.Context, group string) error {
 	var below []string
 	_ = filepath.WalkDir(group, func(path string, entry fs.DirEntry, err error) error { // never fails

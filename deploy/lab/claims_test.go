@@ -14,7 +14,7 @@ import (
 
 const claimsChildArg = "claims-elsewhere"
 
-// init is where a process still runs on its first thread alone.
+// This uses init, which is guaranteed to run on the main thread.
 func init() {
 	if len(os.Args) < 2 || os.Args[1] != claimsChildArg {
 		return
@@ -22,7 +22,7 @@ func init() {
 	gone, seen := make(chan struct{}), make(chan error)
 	started := make(chan struct{})
 	go func() {
-		runtime.LockOSThread() // this thread is older than the other namespace
+		runtime.LockOSThread() // this thread predates the new namespace
 		close(started)
 		<-gone
 		name := fmt.Sprintf("%s7/%d", claimPrefix, os.Getpid())
@@ -50,7 +50,7 @@ func init() {
 	os.Exit(0)
 }
 
-// A lab's thread that went into a node's namespace never comes back, and may be the process's first one.
+// A thread that enters a node's namespace never leaves it, and may be the main thread.
 func TestClaimsAreSeenWhenTheFirstThreadIsElsewhere(t *testing.T) {
 	out, err := exec.Command("/proc/self/exe", claimsChildArg).CombinedOutput()
 	require.NoError(t, err, string(out))

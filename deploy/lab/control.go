@@ -17,16 +17,17 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// controlSocket, in the node's directory, is where PID 1 takes requests: one JSON document each way per connection.
+// controlSocket is the socket in the node's directory on which PID 1 accepts requests. Each connection carries one JSON
+// request and one response.
 const controlSocket = "init.sock"
 
 type operation string
 
 const (
 	opStatus      operation = "status"
-	opStart       operation = "start"        // the agent, unless it runs
-	opSignalAgent operation = "signal-agent" // the agent alone
-	opSignalAll   operation = "signal-all"   // every process but PID 1
+	opStart       operation = "start"        // starts the agent unless it is running
+	opSignalAgent operation = "signal-agent" // signals only the agent
+	opSignalAll   operation = "signal-all"   // signals every process except PID 1
 )
 
 type request struct {
@@ -36,9 +37,9 @@ type request struct {
 
 type response struct {
 	Error      string    `json:"error,omitempty"`
-	Agent      int       `json:"agent,omitempty"` // PID in the node; 0: it does not run
+	Agent      int       `json:"agent,omitempty"` // PID in the node; 0 if not running
 	Started    time.Time `json:"started"`
-	ExitStatus string    `json:"exit_status,omitempty"` // how the last agent ended
+	ExitStatus string    `json:"exit_status,omitempty"` // of the previous agent process
 }
 
 const (
@@ -46,7 +47,7 @@ const (
 	maxControlMessage = 4096 // bytes of one document
 )
 
-// serveControl serves the control socket until it is closed, and waits for the answers under way.
+// serveControl serves the control socket until it is closed, then waits for in-flight requests.
 func (s *supervisor) serveControl(control net.Listener) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -95,11 +96,11 @@ func (l *Lab) callInit(ctx context.Context, n *node, r request) (response, error
 		return response{}, fmt.Errorf("%s: %w", n.Name, err)
 	}
 	defer dir.Close()
-	// Through the descriptor, because a socket's path may be no longer than 107 bytes.
+	// Connect through the descriptor, because a socket path is limited to 107 bytes.
 	path := filepath.Join("/proc/self/fd", fmt.Sprint(dir.Fd()), controlSocket)
 	conn, err := (&net.Dialer{}).DialContext(ctx, "unix", path)
 	for (errors.Is(err, unix.ECONNREFUSED) || errors.Is(err, unix.ENOENT)) && n.Init.isAlive() {
-		// It restarts by itself.
+		// The node is rebooting.
 		if err = process.Sleep(ctx, pollInterval/10); err == nil {
 			conn, err = (&net.Dialer{}).DialContext(ctx, "unix", path)
 		}

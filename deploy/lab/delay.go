@@ -14,19 +14,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A slow link is one whose frames a process of the lab's own carries, because sch_netem is missing from many kernels.
-// The node's port leaves the bridge; a second pair takes its place there, and the process passes every frame on, in
-// order, when it is old enough:
+// roleDelay is the process that emulates link latency, because many kernels lack sch_netem. A second veth pair replaces
+// the node's port in the bridge, and the process forwards each frame in order after the delay:
 //
 //	eth0 ── port ── process ── far ── spliced ── bridge
 
 const roleDelay = "slow"
 
-// splicedName is the end of the second pair that is in the bridge in the port's place, farName its other end.
+// splicedName returns the bridge end of the second veth pair, and farName returns its peer.
 func splicedName(subnet, number int) string { return fmt.Sprintf("q%d-n%d", subnet, number) }
 func farName(subnet, number int) string     { return fmt.Sprintf("r%d-n%d", subnet, number) }
 
-// bridgePort is the name of the bridge's port that leads to a node.
+// bridgePort returns the name of the bridge port that leads to a node.
 func (s *state) bridgePort(n *node) string {
 	if n.Delay > 0 {
 		return splicedName(s.Subnet, n.Number)
@@ -34,14 +33,14 @@ func (s *state) bridgePort(n *node) string {
 	return portName(s.Subnet, n.Number)
 }
 
-// delayTask is what the process of a slow link is told.
+// delayTask configures the delay process.
 type delayTask struct {
 	Near  string        `json:"near"`
 	Far   string        `json:"far"`
 	Delay time.Duration `json:"delay"`
 }
 
-// applyDelay gives a link its delay, or takes it away. The cable must be laid.
+// applyDelay adds or removes the delay of a link. The node must be connected.
 func (l *Lab) applyDelay(ctx context.Context, s *state, n *node) error {
 	h, err := s.netlink()
 	if err != nil {
@@ -99,7 +98,7 @@ func (l *Lab) applyDelay(ctx context.Context, s *state, n *node) error {
 	return l.saveAndStart(ctx, s, proc, n.Name, task)
 }
 
-// initDelay is the process of a slow link.
+// initDelay sets up the delay process.
 func initDelay(raw []byte) (func() error, error) {
 	var task delayTask
 	if err := json.Unmarshal(raw, &task); err != nil {
@@ -117,8 +116,7 @@ func initDelay(raw []byte) (func() error, error) {
 		signal.Ignore(syscall.SIGHUP, syscall.SIGINT)
 		end := make(chan os.Signal, 1)
 		signal.Notify(end, syscall.SIGTERM)
-		// Both ends are gone when the cable is: then the kernel says so to the readers, and the
-		// process has nothing to do.
+		// When the link is removed, reads fail and the process exits.
 		done := make(chan error, 2)
 		go func() { done <- forwardFrames(near, far, task.Delay) }()
 		go func() { done <- forwardFrames(far, near, task.Delay) }()
@@ -131,8 +129,8 @@ func initDelay(raw []byte) (func() error, error) {
 	}, nil
 }
 
-// openPacketSocket opens a device for whole frames, those that offloading left unfinished too: the header in front of
-// each frame says what is still to be done, and the kernel that takes it at the other end goes on from there.
+// openPacketSocket opens a raw socket on a device. Each frame is prefixed with a virtio-net header that describes
+// pending offload work, which the kernel completes on the receiving side.
 func openPacketSocket(name string) (int, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -142,7 +140,7 @@ func openPacketSocket(name string) (int, error) {
 	if err == nil {
 		err = errors.Join(
 			unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_VNET_HDR, 1),
-			unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1), // what we ourselves send
+			unix.SetsockoptInt(fd, unix.SOL_PACKET, unix.PACKET_IGNORE_OUTGOING, 1), // skip frames sent by this process
 			unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 16<<20),
 			unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, 16<<20),
 		)
@@ -162,7 +160,7 @@ func hton16(v uint16) uint16 { return v<<8 | v>>8 }
 const (
 	// maxFrameSize is a GSO frame of 64 KiB with its headers.
 	maxFrameSize = 10 + 1<<16 + 64
-	// delayQueueLen is how many frames are under way each way; what does not fit is lost, as in a router.
+	// delayQueueLen is the number of frames in flight in each direction. Excess frames are dropped, as in a router.
 	delayQueueLen = 8192
 )
 
@@ -171,13 +169,13 @@ type frame struct {
 	raw []byte
 }
 
-// forwardFrames passes frames on until the device is gone.
+// forwardFrames forwards frames until the device is removed.
 func forwardFrames(from, to int, delay time.Duration) error {
 	queue := make(chan frame, delayQueueLen)
 	go func() {
 		for f := range queue {
 			time.Sleep(time.Until(f.due))
-			// A device that is down, or full, loses frames; so do cables.
+			// A device that is down or full drops frames, like a real link.
 			_, _ = unix.Write(to, f.raw)
 		}
 	}()
@@ -186,7 +184,7 @@ func forwardFrames(from, to int, delay time.Duration) error {
 	for {
 		n, err := unix.Read(from, buffer)
 		switch {
-		case errors.Is(err, unix.EINTR) || errors.Is(err, unix.ENETDOWN): // the latter: the cable was pulled
+		case errors.Is(err, unix.EINTR) || errors.Is(err, unix.ENETDOWN): // ENETDOWN: the link is down
 			continue
 		case err != nil:
 			return fmt.Errorf("read frames: %w", err)

@@ -20,20 +20,20 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// diskFile is a node's disk with the slots of its operating system, in the node's directory; in the lab's, what all
-// disks begin as. A lab without an image has none.
+// diskFile is the disk with a node's A/B slots, in the node's directory. The file of that name in the lab's directory
+// is the template. A lab without an image has no disks.
 const diskFile = "disk.img"
 
-// makeDisk makes the disk that every node of this lab begins with, as it would be made for a machine.
+// makeDisk builds the template for the nodes' disks, in the same way as for a real machine.
 func (l *Lab) makeDisk(ctx context.Context, s *state) error {
-	// Room is allocated on it that only a copy does without.
+	// The disk is built with preallocated space, which only a sparse copy drops.
 	full := filepath.Join(l.dir, "nodes")
 	if err := os.MkdirAll(full, 0o755); err != nil {
 		return err
 	}
 	var result deploy.Result
-	// Its mounts are of a namespace that nobody else takes a copy of: a node that starts meanwhile would keep them from
-	// being written back.
+	// Use a private mount namespace. A node that started meanwhile would inherit the mounts and prevent them from being
+	// flushed.
 	err := onThread(func() (err error) {
 		if err := unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWNS); err != nil {
 			return fmt.Errorf("mount namespace: %w", err)
@@ -59,7 +59,7 @@ func (l *Lab) makeDisk(ctx context.Context, s *state) error {
 	return s.save(l.dir)
 }
 
-// detachStaleLoops takes away the loop devices that a command left when it was killed while it made the disk.
+// detachStaleLoops detaches loop devices left by a command that was killed while it built the disk.
 func (l *Lab) detachStaleLoops(ctx context.Context) error {
 	partial := filepath.Join(l.dir, "nodes", diskFile+".partial")
 	if !exists(filepath.Dir(partial), filepath.Base(partial)) {
@@ -72,7 +72,7 @@ func (l *Lab) detachStaleLoops(ctx context.Context) error {
 	return err
 }
 
-// provisionDisk gives a new node its disk. The image is good already, as after a machine's first minutes.
+// provisionDisk creates the disk of a new node. The image is already marked good, as if it had passed its health check.
 func (l *Lab) provisionDisk(ctx context.Context, s *state, n *node) error {
 	if s.Image == "" {
 		return nil
@@ -85,7 +85,7 @@ func (l *Lab) provisionDisk(ctx context.Context, s *state, n *node) error {
 
 const grubEnv = "grubenv" // in /oem
 
-// copyDisk copies the disk in one directory to another. It is mostly holes, and they stay holes.
+// copyDisk makes a sparse copy of the disk from one directory to another.
 func copyDisk(ctx context.Context, from, to string) error {
 	if !exists(from, diskFile) {
 		return nil
@@ -94,14 +94,14 @@ func copyDisk(ctx context.Context, from, to string) error {
 		filepath.Join(to, diskFile))
 }
 
-// bootInfo is how a node with a disk was started.
+// bootInfo describes how a node with a disk booted.
 type bootInfo struct {
-	disk  *os.File // its loop device, kept open as long as the node has power
-	image string   // id
+	disk  *os.File // the loop device, open while the node is powered on
+	image string   // image ID
 	slot  string
 }
 
-// isOnTrial tells whether the image has yet to prove good.
+// isOnTrial reports whether the image has yet to pass its health check.
 func (b *bootInfo) isOnTrial() bool {
 	if b == nil || b.slot == upgrade.Recovery {
 		return false
@@ -111,18 +111,18 @@ func (b *bootInfo) isOnTrial() bool {
 }
 
 const (
-	// stateMount is where muster-init leaves the file system that holds the slot.
+	// stateMount is where muster-init mounts the file system that holds the slot.
 	stateMount = "/run/initramfs/cos-state"
-	// slotMount is where the slot is while the node boots; a node has nothing there.
+	// slotMount is where the slot is mounted during boot. It is otherwise unused in a node.
 	slotMount = "/mnt"
 )
 
-// setUpBinaries gives the node its programs. If it has a disk, it starts from there.
+// setUpBinaries installs the node's binaries. A node with a disk boots from it first.
 func setUpBinaries(task *nodeTask, root string) (err error) {
 	if !exists(task.Dir, diskFile) {
 		return installBinaries(task, root)
 	}
-	// This process has its number in the node, by which package upgrade finds itself in /proc.
+	// Package upgrade looks this process up in /proc by its PID in the node, so it needs the node's /proc.
 	if err := bind(root+"/proc", "/proc", false); err != nil {
 		return err
 	}
@@ -134,15 +134,15 @@ func setUpBinaries(task *nodeTask, root string) (err error) {
 	if err := installBinaries(task, root); err != nil {
 		return err
 	}
-	// Mounted it would keep the slot's file in use, and an upgrade from leaving its file system read-only.
+	// The mount would keep the slot file busy, and prevent an upgrade from remounting its file system read-only.
 	return unix.Unmount(root+slotMount, unix.MNT_DETACH)
 }
 
 // diskBusyTimeout bounds the wait for a disk that is in use.
 const diskBusyTimeout = 20 * time.Second
 
-// bootDisk chooses a slot of the node's disk as the boot loader does, and tells the node of it as muster-init does. The
-// image's own programs become those of the task. Afterwards the slot is on slotMount.
+// bootDisk selects a slot as the boot loader does, and writes the boot report as muster-init does. It points the task
+// at the image's own binaries, and leaves the slot mounted on slotMount.
 func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *bootInfo, err error) {
 	disk, err := attachDisk(ctx, filepath.Join(task.Dir, diskFile))
 	if err != nil {
@@ -163,7 +163,7 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *bootInfo, er
 	}
 	envPath := filepath.Join(task.Dir, "oem", grubEnv)
 	var env *grub.Env
-	if read, err := grub.ReadEnv(envPath); err == nil { // else the boot loader does without, too
+	if read, err := grub.ReadEnv(envPath); err == nil { // the boot loader also continues without it
 		env = &read
 	}
 	chosen := grub.Choose(env, views)
@@ -206,10 +206,10 @@ func bootDisk(ctx context.Context, task *nodeTask, root string) (_ *bootInfo, er
 	return &bootInfo{disk: disk, image: chosen.ID, slot: chosen.Slot}, err
 }
 
-// attachDisk gives the disk a loop device with a device for each partition. The kernel takes them away when the node's
-// last process and mount have ended.
+// attachDisk attaches the disk to a loop device with partition scanning. The kernel detaches it when the node's last
+// process and mount are gone.
 func attachDisk(ctx context.Context, path string) (*os.File, error) {
-	// That of the node's last boot may take a moment to end. Two would not know what the other has yet to write.
+	// Wait for the previous boot's loop device to detach. Two devices would not see each other's pending writes.
 	for {
 		old, err := process.Output(ctx, "losetup", "--associated", path)
 		if err != nil {
@@ -218,8 +218,8 @@ func attachDisk(ctx context.Context, path string) (*os.File, error) {
 		if old == "" {
 			break
 		}
-		// A command that was just entering the node as it restarted holds the old mounts.
-		_ = unix.Kill(-1, unix.SIGKILL) // mostly there is nobody
+		// A command that entered the node during the reboot holds the old mounts.
+		_ = unix.Kill(-1, unix.SIGKILL) // usually there is none
 		if err := process.Sleep(ctx, pollInterval/10); err != nil {
 			return nil, fmt.Errorf("%s is still in use: %w", path, err)
 		}
@@ -228,8 +228,8 @@ func attachDisk(ctx context.Context, path string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() // the device has it
-	// Direct I/O: a real disk does not cost its machine a copy of all its bytes in memory.
+	defer f.Close() // the loop device holds its own reference
+	// Direct I/O avoids a second copy of the data in the page cache, which a real disk would not have.
 	const flags = unix.LO_FLAGS_PARTSCAN | unix.LO_FLAGS_DIRECT_IO
 	disk, err := initramfs.AttachLoop(f, os.O_RDWR, unix.LoopInfo64{Flags: flags})
 	if err != nil {
@@ -238,7 +238,7 @@ func attachDisk(ctx context.Context, path string) (*os.File, error) {
 	return disk, nil
 }
 
-// inspectSlots returns what the boot loader sees of each slot, and the partition that it is on. at is a place to mount.
+// inspectSlots returns the partition of each slot and the boot loader's view of it. at is a temporary mount point.
 func inspectSlots(partitions map[string]string, at string) (
 	devices map[string]string, views map[string]grub.SlotView, err error,
 ) {
@@ -256,7 +256,7 @@ func inspectSlots(partitions map[string]string, at string) (
 				views[slot] = grub.SlotView{ID: id.ID, Match: true} // there is no kernel to compare
 			}
 		}
-		// The kernel lets go of a slot's file a moment after its own unmount.
+		// The kernel releases a slot file only shortly after the slot is unmounted.
 		if err := unix.Unmount(at, unix.MNT_DETACH); err != nil {
 			return nil, nil, fmt.Errorf("unmount %s: %w", device, err)
 		}
@@ -264,10 +264,10 @@ func inspectSlots(partitions map[string]string, at string) (
 	return devices, views, nil
 }
 
-// exposePartitions returns the device of each partition of the disk by its name. The node finds them by their labels in
-// /dev/disk, as where udev runs.
+// exposePartitions returns the partition devices by name, and creates the /dev/disk/by-label links in the node as udev
+// would.
 func exposePartitions(ctx context.Context, disk, root string) (map[string]string, error) {
-	// Many a kernel reads no partition table.
+	// Some kernels do not parse partition tables.
 	if err := process.Run(ctx, "partx", "--update", disk); err != nil {
 		return nil, err
 	}
@@ -275,7 +275,7 @@ func exposePartitions(ctx context.Context, disk, root string) (map[string]string
 	if err != nil {
 		return nil, err
 	}
-	// The only thing that a lab leaves behind, where nothing else has made it: nodes share the host's /dev.
+	// Nodes share the host's /dev, so this directory is the only thing that a lab can leave behind.
 	labels := root + "/dev/disk"
 	if err := os.MkdirAll(labels, 0o755); err != nil {
 		return nil, err
@@ -310,11 +310,11 @@ func mountSlot(path, at string) error {
 	if err != nil {
 		return fmt.Errorf("loop %s: %w", path, err)
 	}
-	defer loop.Close() // the mount has it
+	defer loop.Close() // the mount holds its own reference
 	return mount(loop.Name(), at, "ext4", unix.MS_RDONLY, "")
 }
 
-// exposeImageIdentity shows the node what its slot says of itself, in /usr, which is the host's and cannot be written.
+// exposeImageIdentity overlays the slot's image metadata on the node's /usr, which is the host's and read-only.
 func exposeImageIdentity(root string) error {
 	const lib, shown = "/usr/lib", "/run/initramfs/lib"
 	inLib, err := filepath.Rel(lib, "/"+upgrade.ImageDir)
@@ -328,7 +328,7 @@ func exposeImageIdentity(root string) error {
 	if err := copyTree(filepath.Join(root+slotMount, upgrade.ImageDir), to); err != nil {
 		return err
 	}
-	// A path in the options may hold neither colon nor comma, and that of the lab is anybody's choice.
+	// Use relative paths: mount options cannot contain colons or commas, and the lab's path might.
 	if err := os.Chdir(root); err != nil {
 		return err
 	}

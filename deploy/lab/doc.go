@@ -1,49 +1,49 @@
-// Package lab runs a whole site of real machines on one computer: every node is a process tree in its own network,
-// mount, PID, UTS and cgroup namespaces, and a bridge joins them. A lab of twenty nodes boots in seconds; nothing in it
-// is simulated except the hardware.
+// Package lab runs a whole site on one computer. Each node is a process tree in its own network, mount, PID, UTS and
+// cgroup namespaces, and a bridge connects them. A lab of twenty nodes boots in seconds, and only the hardware is
+// simulated.
 //
-// # What a node is
+// # Nodes
 //
-// A node's PID 1 is the muster binary itself (the hidden command "muster lab-init"). It gives the node a read-only
-// /usr, an /etc that starts fresh at every boot, empty /run and /tmp, and the directories that survive a power cut:
-// /oem, /usr/local, /etc/rancher, /var/lib/rancher, /var/lib/kubelet and /var/log, kept under DIR/nodes/NAME. Then it
-// runs the agent, reaps orphans, and stays when the agent dies, as a machine does.
+// A node's PID 1 is the muster binary itself (the hidden command "muster lab-init"). It sets up a read-only /usr, a
+// fresh /etc on every boot, empty /run and /tmp, and the directories that survive a power cut: /oem, /usr/local,
+// /etc/rancher, /var/lib/rancher, /var/lib/kubelet and /var/log, stored under DIR/nodes/NAME. It then runs the agent,
+// reaps orphans, and keeps running if the agent exits.
 //
-// A node has no systemd. Its own systemctl, a script, runs K3s instead, and writes K3s's log to /var/log.
+// A node has no systemd. A systemctl script runs K3s instead, and writes its log to /var/log.
 //
 // # Slots
 //
-// With [Options.Image] a node also has a disk of its own, made as for a machine, and its operating system in slots
-// there (disk.go). At each start PID 1 does the boot loader's work and muster-init's: it chooses a slot, counts the try,
-// and tells the node. Package upgrade then works in the node as on a machine. The image's files are not the node's, but
-// for what it says of itself and the programs muster and k3s. There is no console for recovery, and no reset.
+// With [Options.Image], each node also has a disk with A/B slots, built as for a real machine (disk.go). On each boot
+// PID 1 does the work of the boot loader and muster-init: it selects a slot, records the boot attempt and writes the
+// boot report. Package upgrade then works as on a real machine. The node uses only the image's metadata and its muster
+// and k3s binaries. There is no recovery console and no reset.
 //
-// Such a node restarts by itself (restart.go). An image on trial whose agent ends is restarted after two seconds.
+// Such a node can reboot itself (restart.go). If the agent exits while the image is on trial, the node reboots after
+// two seconds.
 //
-// # Why nothing stays behind
+// # Cleanup
 //
-// No namespace, mount, link or bridge has a name outside the lab: all of them hang on processes, and the kernel removes
-// them with the last process that uses them. So taking a lab down is ending its processes and removing its directory,
-// and there is no state in which a crash leaves something that [Lab.Down] cannot find: a process starts work only after
-// it has been written to DIR/lab.json, and as a second net Down also looks for processes that carry the directory in
-// their arguments. A process is remembered with its start time, so that a recycled PID is never signalled.
+// No namespace, mount, link or bridge is named outside the lab. Processes hold them all, and the kernel removes each
+// with its last user. Taking a lab down therefore means killing its processes and removing its directory. A crash
+// cannot leave anything that [Lab.Down] would miss: a process starts work only after it is recorded in DIR/lab.json,
+// and as a fallback Down also finds processes by the directory in their arguments. Processes are recorded with their
+// start time, so a recycled PID is never signalled.
 //
-// Control groups are the exception: the kernel keeps an empty one. Each node has its own in every hierarchy, as two
-// kubelets would remove each other's pods in a common one; they are named by the lab's directory, and removed before
-// the node's next start and by Down (cgroups.go). The other one is an empty /dev/disk, where the host had none.
+// Cgroups are an exception, because the kernel keeps empty ones. Each node has its own in every hierarchy, since
+// kubelets that shared one would remove each other's pods. They are named after the lab's directory, and are removed by
+// Down and before the node's next boot (cgroups.go). The other exception is an empty /dev/disk, if the host had none.
 //
-// # The network
+// # Network
 //
-// Each lab has a switch: a network namespace with one bridge, held by a process of its own. Node i has the address
-// 172.30.x.i/16 on eth0 and the switch itself 172.30.x.254, where x belongs to the lab (claimed among all running
-// labs). The common /16 is what lets two labs that name the same bridge be two sites on one LAN. The host's own network
-// namespace is never touched. There is no way from a lab to the Internet.
+// Each lab has a switch: a network namespace with one bridge, held by a dedicated process. Node i has the address
+// 172.30.x.i/16 on eth0 and the switch has 172.30.x.254, where x is unique among running labs. The common /16 lets two
+// labs with the same bridge name act as two sites on one LAN. The host's network namespace is never modified, and a lab
+// has no Internet access.
 //
-// A node may be behind a NAT router of its own: a further namespace, which has the node's place and address on the
-// switch, and behind it 192.168.1.0/24, the same for all of them. In every node nI.lab is the address that node I,
-// or its router, has on the switch, and switch.lab the switch's own. Kinds are full cone, restricted and
-// symmetric; see [NAT].
+// A node can be behind its own NAT router. The router is another namespace that takes the node's port and address on
+// the switch, and always uses 192.168.1.0/24 on its LAN side. In every node, nI.lab resolves to the switch-side address
+// of node I or its router, and switch.lab to the switch. See [NAT] for the types: full cone, restricted and symmetric.
 //
-// Loss, one-way cuts, cut cables and partitions are nftables rules and link states in the switch. Delay would need
-// sch_netem, which many kernels lack: the frames of a slow link go through a process of the lab's own (delay.go).
+// Packet loss, one-way drops, unplugged cables and partitions are nftables rules and link states in the switch. Many
+// kernels lack sch_netem, so a userspace process adds latency (delay.go).
 package lab

@@ -5,28 +5,27 @@ import (
 	"fmt"
 )
 
-// Sentinels for what callers branch on.
+// Sentinel errors.
 var (
-	// ErrUsage marks a request that cannot be carried out as asked: an unknown node, a feature that
-	// this lab does not have.
+	// ErrUsage marks an invalid request, such as one for an unknown node or a feature that this lab lacks.
 	ErrUsage = errors.New("wrong usage")
-	// ErrTimeout says that the state waited for was not reached; the lab is left running.
+	// ErrTimeout means that the awaited state was not reached. The lab is left running.
 	ErrTimeout = errors.New("timed out")
-	// ErrNotUp says that there is no lab in the directory.
+	// ErrNotUp means that there is no lab in the directory.
 	ErrNotUp = errors.New("no lab is up")
-	// ErrNodeDown says that the node has no power.
+	// ErrNodeDown means that the node is powered off.
 	ErrNodeDown = errors.New("node is down")
 )
 
-// ExitError is the outcome of a command that ran in a node and did not end with 0.
+// ExitError reports a nonzero exit status of a command run in a node.
 type ExitError struct {
-	Code int // as a shell counts: 128 + the signal's number if a signal ended it
+	Code int // as in a shell: 128 + the signal number if killed by a signal
 }
 
 func (e *ExitError) Error() string { return fmt.Sprintf("exit status %d", e.Code) }
 
-// ExitCode returns the exit code by which a command line reports err: 0 done, 1 failed, 2 wrong usage, 3 waiting timed
-// out; for an [ExitError] the code of the command.
+// ExitCode returns the process exit code for err: 0 for success, 1 for failure, 2 for a usage error, 3 for a timeout,
+// or the command's own code for an [ExitError].
 func ExitCode(err error) int {
 	var exit *ExitError
 	switch {

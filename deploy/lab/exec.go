@@ -19,14 +19,14 @@ import (
 // Command is a command to run in a node.
 type Command struct {
 	Args   []string
-	Env    []string // added to the node's own
+	Env    []string // added to the node's environment
 	Stdin  io.Reader
 	Stdout io.Writer
 	Stderr io.Writer
 }
 
-// Exec runs a command in a node and returns what it wrote to standard output. If it ends with anything but 0, the error
-// is an [ExitError] that carries its code, wrapped in one that tells what it wrote to standard error.
+// Exec runs a command in a node and returns its standard output. On a nonzero exit status, the error wraps an
+// [ExitError] and includes the standard error output.
 func (l *Lab) Exec(ctx context.Context, name string, args ...string) (string, error) {
 	var out, errOut bytes.Buffer
 	err := l.Run(ctx, name, Command{Args: args, Stdout: &out, Stderr: &errOut})
@@ -36,8 +36,8 @@ func (l *Lab) Exec(ctx context.Context, name string, args ...string) (string, er
 	return out.String(), err
 }
 
-// Run runs a command in a node, in all its namespaces, and waits for it. Streams that are files are handed over as they
-// are, so a terminal stays a terminal. The command ends with ctx.
+// Run runs a command in a node's namespaces and waits for it. Streams that are files are inherited directly, so
+// terminals work. The command is killed when ctx is done.
 func (l *Lab) Run(ctx context.Context, name string, c Command) error {
 	s, n, err := l.findNode(name)
 	if err != nil {
@@ -75,7 +75,7 @@ func (s *state) runInNamespace(ctx context.Context, n *node, c Command) error {
 		cmd.Env = append(cmd.Env, "TERM="+term)
 	}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Stdin, c.Stdout, c.Stderr
-	// Something that the command left in the background may hold its output open.
+	// A background child of the command may hold its output open.
 	cmd.WaitDelay = 2 * time.Second
 	err = cmd.Run()
 	var exit *exec.ExitError
@@ -92,8 +92,8 @@ func (s *state) runInNamespace(ctx context.Context, n *node, c Command) error {
 	return err
 }
 
-// lookPath finds a program along the node's PATH; called on a thread that has entered the node. A shell's code for a
-// command that is not there is 127.
+// lookPath searches the node's PATH for an executable. The calling thread must have entered the node. A missing command
+// yields exit code 127, as in a shell.
 func lookPath(name string) (string, error) {
 	if strings.Contains(name, "/") {
 		return name, nil
@@ -107,8 +107,8 @@ func lookPath(name string) (string, error) {
 	return "", fmt.Errorf("not found in the node: %w", &ExitError{Code: 127})
 }
 
-// enterNode moves the calling thread, which must be one of [onThread], into the namespaces of a node. Children that it
-// starts are in the node's PID namespace too.
+// enterNode moves the calling thread, which must come from [onThread], into a node's namespaces. Its children start in
+// the node's PID namespace.
 func enterNode(init processID) error {
 	fd, err := init.open()
 	if errors.Is(err, os.ErrProcessDone) {
@@ -118,7 +118,7 @@ func enterNode(init processID) error {
 		return err
 	}
 	defer unix.Close(fd)
-	// Threads share root and working directory; a thread can change mount namespace only with its own.
+	// A thread can switch mount namespaces only if it does not share its root and working directory.
 	if err := unix.Unshare(unix.CLONE_FS); err != nil {
 		return fmt.Errorf("enter the node: unshare: %w", err)
 	}

@@ -23,9 +23,9 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// The test binary plays every part: without one of these words it is the tests, with "lab-init" it is PID 1 of a node,
-// and as /usr/local/bin/muster in a node it is the agent and its command line. The fake agent greets all others by
-// multicast and keeps a list of whom it heard, which is enough for everything that the lab asks an agent.
+// TestMain lets the test binary play every role. Without a subcommand it runs the tests, with "lab-init" it is a node's
+// PID 1, and as /usr/local/bin/muster in a node it is the agent and the CLI. The fake agent announces itself by
+// multicast and lists the peers that it has received from, which is all that the lab needs.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		if part, ok := fakeCommands[os.Args[1]]; ok {
@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 			os.Exit(0)
 		}
 	}
-	// A place of its own: other packages' tests mount things, too, while these look for what is left.
+	// Use a private directory, because tests in other packages create mounts while these check for leaks.
 	dir, err := os.MkdirTemp("", "lab-test-")
 	if err == nil {
 		err = os.Setenv("TMPDIR", dir)
@@ -72,9 +72,9 @@ const fakeStamp = "/usr/local/fake-boots" // one byte per start of the agent
 
 var fakeGroup = &net.UDPAddr{IP: net.IPv4(239, 77, 77, 77), Port: 7777}
 
-// fakeAgent has a role as soon as it hears as many nodes as FAKE_ROLES says.
+// fakeAgent gets a role once it has discovered FAKE_ROLES nodes.
 func fakeAgent([]string) error {
-	enough, _ := strconv.Atoi(os.Getenv("FAKE_ROLES")) // absent: never
+	enough, _ := strconv.Atoi(os.Getenv("FAKE_ROLES")) // never, if unset
 	self := os.Getenv("MUSTER_HARDWARE_ID")
 	stamp, err := os.OpenFile(fakeStamp, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -99,7 +99,7 @@ func fakeAgent([]string) error {
 	received := map[string]bool{self: true}
 	for buffer := make([]byte, 64); ; {
 		if _, err := sender.Write([]byte(self)); err != nil {
-			fmt.Println(err) // the cable may be out
+			fmt.Println(err) // the link may be down
 		}
 		if err := listener.SetReadDeadline(time.Now().Add(50 * time.Millisecond)); err != nil {
 			return err
@@ -124,7 +124,7 @@ func fakeAgent([]string) error {
 	}
 }
 
-// fakeAPI answers as an agent does, with the rows that it was last told.
+// fakeAPI serves the agent's node list with the most recently published rows.
 func fakeAPI() (publish func([]api.Node), err error) {
 	if err := os.MkdirAll(agentDir, 0o700); err != nil {
 		return nil, err
@@ -152,8 +152,8 @@ func fakeWhy([]string) error {
 	return nil
 }
 
-// fakeUp is `muster lab up` as a process of its own, so that it can be killed: args are DIR, the number of nodes, and
-// their image if they have one.
+// fakeUp runs `muster lab up` in a separate process, so that it can be killed. args are DIR, the number of nodes and an
+// optional image.
 func fakeUp(args []string) error {
 	count, err := strconv.Atoi(args[1])
 	if err != nil {
@@ -190,8 +190,8 @@ func fakeSend(args []string) error {
 	return nil
 }
 
-// fakeReceive prints how many datagrams arrive at args[0], from the line "ready" until its standard input has ended and
-// none came for args[1].
+// fakeReceive prints "ready", then counts the datagrams that arrive at args[0]. It prints the count once standard input
+// is closed and nothing has arrived for the duration args[1].
 func fakeReceive(args []string) error {
 	quiet, err := time.ParseDuration(args[1])
 	if err != nil {
@@ -205,7 +205,7 @@ func fakeReceive(args []string) error {
 	if err != nil {
 		return err
 	}
-	var forced error // whatever net.core.rmem_max says
+	var forced error // overrides net.core.rmem_max
 	if err := raw.Control(func(fd uintptr) {
 		forced = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 4<<20)
 	}); err != nil || forced != nil {
@@ -214,7 +214,7 @@ func fakeReceive(args []string) error {
 	fmt.Println("ready")
 	var reported atomic.Bool
 	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // its end is what counts
+		_, _ = io.Copy(io.Discard, os.Stdin) // wait for EOF
 		reported.Store(true)
 		_ = conn.SetReadDeadline(time.Now().Add(quiet))
 	}()
@@ -232,7 +232,7 @@ func fakeReceive(args []string) error {
 	}
 }
 
-// fakeEcho sends back what one TCP connection to args[0] brings.
+// fakeEcho echoes one TCP connection on args[0].
 func fakeEcho(args []string) error {
 	listener, err := net.Listen("tcp4", args[0])
 	if err != nil {
@@ -246,11 +246,12 @@ func fakeEcho(args []string) error {
 	return errors.Join(err, conn.Close())
 }
 
-// fakePing prints how long one byte takes to the echo at args[0] and back, after a megabyte came back as it was.
+// fakePing checks that the echo server at args[0] returns a megabyte intact, then prints the round-trip time of one
+// byte.
 func fakePing(args []string) error {
 	var conn net.Conn
 	var err error
-	for range 100 { // until the echo listens
+	for range 100 { // wait for the echo server
 		if conn, err = net.Dial("tcp4", args[0]); err == nil {
 			break
 		}
@@ -290,7 +291,7 @@ func fakePing(args []string) error {
 	return nil
 }
 
-// fakeOrphan leaves a process behind whose parent has ended.
+// fakeOrphan leaves an orphaned process behind.
 func fakeOrphan([]string) error {
 	_, err := syscall.ForkExec("/usr/bin/sleep", []string{"sleep", "1000"}, &syscall.ProcAttr{
 		Files: []uintptr{0}, Sys: &syscall.SysProcAttr{Setsid: true},

@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lossScale is in how many parts a frame's fate is drawn: losses are exact to a hundredth of a percent.
+// lossScale is the range of the random number drawn for each frame. It gives a loss resolution of 0.01%.
 const lossScale = 10_000
 
-// writeFilter makes the switch drop what partition and losses of s say. The table is replaced as a whole in one
-// transaction, so there is no moment with half a partition.
+// writeFilter installs the switch's rules for partitions and packet loss. It replaces the table in one transaction, so
+// a partition is never half applied.
 func (s *state) writeFilter() error {
 	ns, err := netns.GetFromPid(s.Switch.PID)
 	if err != nil {
@@ -103,21 +103,21 @@ func (s *state) addRules(conn *nftables.Conn, table *nftables.Table) error {
 	return nil
 }
 
-// dropPercent drops percent of the frames whose interface is port, each drawn on its own.
+// dropPercent returns expressions that randomly drop the given percentage of frames on port.
 func dropPercent(key expr.MetaKey, port []byte, percent float64) []expr.Any {
 	limit := uint32(math.Round(percent * lossScale / 100))
 	return []expr.Any{
 		&expr.Meta{Key: key, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: port},
 		&expr.Numgen{Register: 1, Modulus: lossScale, Type: unix.NFT_NG_RANDOM},
-		// Comparing less-than is bytewise, so the number is put into network order first.
+		// The comparison is bytewise, so convert to network byte order first.
 		&expr.Byteorder{SourceRegister: 1, DestRegister: 1, Op: expr.ByteorderHton, Len: 4, Size: 4},
 		&expr.Cmp{Op: expr.CmpOpLt, Register: 1, Data: binary.BigEndian.AppendUint32(nil, limit)},
 		&expr.Verdict{Kind: expr.VerdictDrop},
 	}
 }
 
-// ifname is an interface name as the kernel compares it: 16 bytes, filled with zeros.
+// ifname returns an interface name as the kernel compares it: zero-padded to 16 bytes.
 func ifname(name string) []byte {
 	return append([]byte(name), make([]byte, unix.IFNAMSIZ-len(name))...)
 }

@@ -13,10 +13,10 @@ import (
 	"strings"
 )
 
-// WriteImage writes the root tree of an image for nodes of a lab to dir, a few kilobytes: [Options.Image] and `muster
-// upgrade --source` take it as dir:PATH. It has a version, and stand-ins for what every machine needs (docs/OS.md) and
-// a node does without or has from the lab. files are added, path to content; those at usr/bin/muster and usr/bin/k3s
-// are the programs of the nodes that run the image.
+// WriteImage writes the rootfs of a lab image, a few kilobytes in size, to dir. [Options.Image] and `muster upgrade
+// --source` accept it as dir:PATH. It contains a version and stubs for the required files (docs/OS.md) that a lab node
+// does not use or gets from the lab. files maps additional paths to their contents. Nodes that boot the image run its
+// usr/bin/muster and usr/bin/k3s, if given.
 func WriteImage(dir, version string, files map[string]string) error {
 	all := map[string]string{
 		"etc/os-release":                  "IMAGE_ID=lab\nIMAGE_VERSION=" + version + "\n",
@@ -30,13 +30,13 @@ func WriteImage(dir, version string, files map[string]string) error {
 		"sbin/mkfs.ext4":                  stubBinary(),
 		"usr/bin/muster":                  stubBinary(),
 		"usr/lib/modules/lab/modules.dep": "",
-		// as if the kernel had all of them built in
+		// Pretend that all required modules are built in.
 		"usr/lib/modules/lab/modules.builtin": "loop.ko ext4.ko overlay.ko tun.ko br_netfilter.ko vxlan.ko veth.ko nf_tables.ko " +
 			"xt_comment.ko xt_conntrack.ko xt_mark.ko xt_multiport.ko xt_statistic.ko ip_set.ko ip_set_hash_ip.ko " +
 			"ip_set_hash_net.ko xt_set.ko xt_physdev.ko xt_addrtype.ko xt_NFLOG.ko xt_limit.ko ipt_REJECT.ko\n",
 		"usr/lib/muster/grub/boot.img": "a boot loader\n",
 		"usr/lib/muster/grub/core.img": "a boot loader\n",
-		// The beginning of a PE program for amd64.
+		// The header of an amd64 PE executable.
 		"usr/lib/muster/grub/BOOTX64.EFI": "MZ" + strings.Repeat("\x00", 0x3a) + "\x40\x00\x00\x00PE\x00\x00\x64\x86",
 	}
 	maps.Copy(all, files)
@@ -58,25 +58,26 @@ func WriteImage(dir, version string, files map[string]string) error {
 	return nil
 }
 
-// isStub tells whether a program of an image only holds the place of the lab's: no other program is as short.
+// isStub reports whether a binary in an image is a stub. No real binary is that small.
 func isStub(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Size() <= int64(len(stubBinary()))
 }
 
-// stubBinary is a program that ends at once, and well: a machine starts those of an image before it trusts the image.
+// stubBinary returns an executable that immediately exits with status 0. A node runs an image's binaries before it
+// trusts the image.
 func stubBinary() string {
 	const at, address = elfHeaderSize + 56, 0x10000
 	code := map[string]string{
 		"amd64": "\x31\xff\xb8\x3c\x00\x00\x00\x0f\x05",             // exit(0)
-		"arm64": "\x00\x00\x80\xd2\xa8\x0b\x80\xd2\x01\x00\x00\xd4", // the same
+		"arm64": "\x00\x00\x80\xd2\xa8\x0b\x80\xd2\x01\x00\x00\xd4", // exit(0)
 	}[runtime.GOARCH]
 	size := uint64(at + len(code))
 	header := elfHeader(1)
-	binary.LittleEndian.PutUint64(header[24:], address+at) // where it begins
+	binary.LittleEndian.PutUint64(header[24:], address+at) // entry point
 	var b bytes.Buffer
 	b.Write(header)
-	_ = binary.Write(&b, binary.LittleEndian, elf.Prog64{ // into memory
+	_ = binary.Write(&b, binary.LittleEndian, elf.Prog64{ // cannot fail
 		Type: uint32(elf.PT_LOAD), Flags: uint32(elf.PF_R | elf.PF_X), Vaddr: address, Paddr: address,
 		Filesz: size, Memsz: size, Align: 0x10000,
 	})
@@ -86,7 +87,7 @@ func stubBinary() string {
 
 const elfHeaderSize = 64
 
-// elfHeader is that of a program for this machine's processor, with that many segments behind it.
+// elfHeader returns an ELF header for the host architecture with the given number of segments.
 func elfHeader(segments uint16) []byte {
 	h := elf.Header64{
 		Ident: [elf.EI_NIDENT]byte{
@@ -97,11 +98,11 @@ func elfHeader(segments uint16) []byte {
 		Version: uint32(elf.EV_CURRENT), Phoff: elfHeaderSize, Ehsize: elfHeaderSize, Phentsize: 56, Phnum: segments,
 	}
 	var b bytes.Buffer
-	_ = binary.Write(&b, binary.LittleEndian, h) // into memory
+	_ = binary.Write(&b, binary.LittleEndian, h) // cannot fail
 	return b.Bytes()
 }
 
-// fakeGoBinary is all that package debug/buildinfo reads of a program: that Go built it, and from which package.
+// fakeGoBinary returns the minimum that debug/buildinfo needs to identify a Go binary built from the package path.
 func fakeGoBinary(path string) string {
 	const at, address, sentinel = 128, 0x1000, "0123456789abcdef"
 	info := []byte("\xff Go buildinf:\x00\x02")
@@ -112,7 +113,7 @@ func fakeGoBinary(path string) string {
 	size := uint64(len(info))
 	var b bytes.Buffer
 	b.Write(elfHeader(1))
-	_ = binary.Write(&b, binary.LittleEndian, elf.Prog64{ // into memory
+	_ = binary.Write(&b, binary.LittleEndian, elf.Prog64{ // cannot fail
 		Type: uint32(elf.PT_LOAD), Flags: uint32(elf.PF_R | elf.PF_W), Off: at, Vaddr: address, Paddr: address,
 		Filesz: size, Memsz: size, Align: 16,
 	})
@@ -121,7 +122,7 @@ func fakeGoBinary(path string) string {
 	return b.String()
 }
 
-// fakeInitrd is a cpio archive (newc) whose /init is the program.
+// fakeInitrd returns a cpio archive (newc) with binary as /init.
 func fakeInitrd(binary string) string {
 	var b strings.Builder
 	for _, f := range []struct{ name, body string }{{"init", binary}, {"TRAILER!!!", ""}} {

@@ -12,19 +12,19 @@ import (
 )
 
 const (
-	// k3sPath is where an image has its k3s.
+	// k3sPath is the path of the k3s binary in a node.
 	k3sPath = "/usr/local/bin/k3s"
-	// k3sImagesDir is the folder whose archives K3s imports when it starts.
+	// k3sImagesDir is the directory from which K3s imports image archives at startup.
 	k3sImagesDir = "/var/lib/rancher/k3s/agent/images/"
-	// archivePattern are those of the archives that nodes are given.
+	// archivePattern matches the image archives that nodes receive.
 	archivePattern = "k3s-airgap-images*"
 )
 
-// k3sFile is a file of the host, and its place in a node.
+// k3sFile maps a host file to its path in a node.
 type k3sFile struct{ source, target string }
 
-// k3sFiles are what nodes are given with the k3s binary at path ([Options.K3s]). The binary is the last: an agent that
-// waits for one starts it at once, and it reads its images then.
+// k3sFiles returns the files to install for the k3s binary at path ([Options.K3s]). The binary comes last, because a
+// waiting agent starts it immediately, and K3s imports the images at startup.
 func k3sFiles(path string) []k3sFile {
 	var files []k3sFile
 	archives, _ := fs.Glob(os.DirFS(filepath.Dir(path)), archivePattern) // the pattern is constant
@@ -41,15 +41,15 @@ func linkKubectl(root string) error {
 	return nil
 }
 
-// SetK3s gives every node the k3s binary at path. Nodes that run need no restart: an agent that has none looks for it
-// again at least twice a minute. A K3s that runs already goes on as it is until it is started again.
+// SetK3s installs the k3s binary at path in every node. Running nodes need no reboot, because an agent without K3s
+// checks for it at least twice a minute. A running K3s is unaffected until it restarts.
 func (l *Lab) SetK3s(ctx context.Context, path string) error {
 	path, err := resolveExecutable(path)
 	if err != nil {
 		return fmt.Errorf("k3s binary: %w", err)
 	}
 	return l.update(ctx, func(s *state) error {
-		s.K3s = path // for the next start of each node
+		s.K3s = path // for each node's next boot
 		var failed error
 		for _, n := range s.Nodes {
 			if n.Init.isAlive() {
@@ -62,7 +62,7 @@ func (l *Lab) SetK3s(ctx context.Context, path string) error {
 	})
 }
 
-// injectK3s does in a node that runs what installBinaries does while one boots.
+// injectK3s installs K3s in a running node, as installBinaries does at boot.
 func injectK3s(init processID, path string) error {
 	for _, f := range k3sFiles(path) {
 		if err := injectFile(init, f); err != nil {
@@ -77,8 +77,8 @@ func injectK3s(init processID, path string) error {
 	})
 }
 
-// injectFile binds a file into a node that runs. The node does not see the host's files, so the file is taken along as
-// a mount without a place (open_tree(2), Linux 5.2).
+// injectFile bind-mounts a file into a running node. The node cannot see host files, so the file is passed as a
+// detached mount (open_tree(2), Linux 5.2).
 func injectFile(init processID, f k3sFile) error {
 	tree, err := unix.OpenTree(unix.AT_FDCWD, f.source, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
@@ -92,7 +92,7 @@ func injectFile(init processID, f k3sFile) error {
 		if err := os.MkdirAll(filepath.Dir(f.target), 0o755); err != nil {
 			return err
 		}
-		// An agent takes what it can execute: the empty file below the mount is not.
+		// The empty mount point must not be executable, or the agent would try to run it.
 		target, err := os.OpenFile(f.target, os.O_CREATE|os.O_RDONLY, 0o644)
 		if err != nil {
 			return err

@@ -13,8 +13,8 @@ import (
 // adminKubeconfig is where K3s writes the administrator's credentials on a server.
 const adminKubeconfig = "/etc/rancher/k3s/k3s.yaml"
 
-// Kubectl runs kubectl with the administrator's kubeconfig in the first master that is ready; if none is, in the first
-// that has one, because an ill cluster is what one wants to look at.
+// Kubectl runs kubectl with the admin kubeconfig in the first ready master. If none is ready, it uses the first node
+// that has a kubeconfig, so that an unhealthy cluster can be inspected.
 func (l *Lab) Kubectl(ctx context.Context, c Command) error {
 	rows, err := l.Status(ctx)
 	if err != nil {
@@ -39,7 +39,7 @@ func (l *Lab) Kubectl(ctx context.Context, c Command) error {
 		return errors.New(
 			"kubectl: no node that is up has a kubeconfig yet: `muster lab status` shows how far they are")
 	}
-	// k3s is kubectl too, under its own name, where a node has installed k3s by itself and there is no link.
+	// A node that installed K3s itself has no kubectl symlink, so fall back to `k3s kubectl`.
 	const script = `if command -v kubectl >/dev/null; then exec kubectl "$@"; else exec k3s kubectl "$@"; fi`
 	c.Args = append([]string{"/bin/sh", "-c", script, "kubectl"}, c.Args...)
 	c.Env = append(c.Env, "KUBECONFIG="+adminKubeconfig)

@@ -19,14 +19,14 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Lab is one lab, up or not. Its state is on disk, so any number of Labs, in any number of processes, can stand for the
-// same directory. Methods are safe for concurrent use.
+// Lab is a handle to a lab, running or not. Its state is on disk, so any number of handles in any number of processes
+// can refer to the same directory. Methods are safe for concurrent use.
 type Lab struct {
 	dir  string
 	opts Options
 }
 
-// New returns a lab that [Lab.Up] will bring up. It checks the options and touches nothing.
+// New validates the options and returns a lab for [Lab.Up] to start. It has no side effects.
 func New(opts Options) (*Lab, error) {
 	if err := opts.applyDefaults(); err != nil {
 		return nil, err
@@ -34,7 +34,7 @@ func New(opts Options) (*Lab, error) {
 	return &Lab{dir: opts.Dir, opts: opts}, nil
 }
 
-// Open returns the lab that is up in dir (empty: [DefaultDir]); ErrNotUp if there is none.
+// Open returns the running lab in dir, or in [DefaultDir] if dir is empty. It returns ErrNotUp if there is none.
 func Open(dir string) (*Lab, error) {
 	l, err := At(dir)
 	if err != nil {
@@ -46,7 +46,7 @@ func Open(dir string) (*Lab, error) {
 	return l, nil
 }
 
-// At returns the lab in dir whether one is up or not; it is for [Lab.Down], which works on half a lab as well.
+// At returns the lab in dir, running or not. It is meant for [Lab.Down], which also handles a partially built lab.
 func At(dir string) (*Lab, error) {
 	dir = cmp.Or(dir, DefaultDir())
 	abs, err := filepath.Abs(dir)
@@ -56,18 +56,17 @@ func At(dir string) (*Lab, error) {
 	return &Lab{dir: abs}, nil
 }
 
-// Dir is where the lab keeps everything.
+// Dir returns the lab's state directory.
 func (l *Lab) Dir() string { return l.dir }
 
-// NodeDir is the directory of the host that holds what the node keeps: oem, usr-local, var-lib-rancher and so on.
+// NodeDir returns the host directory with the node's persistent data: oem, usr-local, var-lib-rancher and so on.
 func (l *Lab) NodeDir(name string) string { return filepath.Join(l.dir, "nodes", name) }
 
-// bootParallelism bounds how many nodes boot side by side: a boot is mostly mounting and copying, and labs
-// run on small machines.
+// bootParallelism limits concurrent node boots. A boot is mostly mounting and copying, and labs run on small machines.
 const bootParallelism = 4
 
-// Up takes down whatever lab is in the directory, starts a new one, and waits as Options.Until says. On ErrTimeout and
-// any other error what is up stays up, for a look at it; Down removes it.
+// Up replaces any lab in the directory with a new one, and waits for Options.Until. After ErrTimeout or any other
+// error, the lab is left running for inspection; Down removes it.
 func (l *Lab) Up(ctx context.Context) error {
 	unlock, err := lockDir(ctx, l.dir, true)
 	if err != nil {
@@ -115,7 +114,7 @@ func (l *Lab) build(ctx context.Context) error {
 	return l.addNodes(ctx, s, l.opts.Nodes, l.opts.NodeConfig, l.opts.Config, l.opts.Sequential)
 }
 
-// Add starts count more nodes with the configuration that the lab was brought up with and returns their names.
+// Add starts count more nodes with the lab's original configuration, and returns their names.
 func (l *Lab) Add(ctx context.Context, count int) ([]string, error) {
 	var names []string
 	err := l.update(ctx, func(s *state) error {
@@ -176,8 +175,7 @@ func (l *Lab) addNodes(
 	return nil
 }
 
-// powerOn boots the nodes that are off, and when all are up starts the agents that do not run, as close
-// together as possible.
+// powerOn boots the nodes that are off, then starts all stopped agents as close to simultaneously as possible.
 func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 	pending := map[*node]*pendingProcess{}
 	defer func() {
@@ -197,7 +195,7 @@ func (l *Lab) powerOn(ctx context.Context, s *state, nodes []*node) error {
 		if n.Init.isAlive() {
 			continue
 		}
-		// Those of its last life take nobody in any more.
+		// The cgroups of the previous boot no longer accept processes.
 		if err := removeCgroups(ctx, l.dir, n.Name); err != nil {
 			return err
 		}
@@ -255,8 +253,7 @@ func (l *Lab) task(s *state, n *node) *nodeTask {
 	}
 }
 
-// hostname is what the node boots with: the static one of its configuration, else localhost, as a
-// machine that has none.
+// hostname returns the static hostname from the node's configuration, or localhost if there is none.
 func (l *Lab) hostname(name string) string {
 	const none = "localhost"
 	raw, err := os.ReadFile(l.oemPath(name))
@@ -266,21 +263,20 @@ func (l *Lab) hostname(name string) string {
 	var config struct {
 		Hostname string `yaml:"hostname"`
 	}
-	// A configuration that does not parse is for the agent to complain about; a template too is for
-	// the agent to fill in.
+	// Leave parse errors and hostname templates to the agent.
 	if err := yaml.Unmarshal(raw, &config); err != nil || !hostnameRE.MatchString(config.Hostname) {
 		return none
 	}
 	return config.Hostname
 }
 
-// Down ends every process of the lab and removes all that it wrote. It works on a lab that is half built, whose
-// commands were killed, or that is not there at all.
+// Down kills all processes of the lab and removes its files. It also works if the lab is partially built or absent, or
+// if its commands were killed.
 func (l *Lab) Down(ctx context.Context) error {
 	if !exists(l.dir, "lab.json") && !exists(l.dir, "lock") {
-		// Not a lab's directory (any more). Processes can outlive it if somebody removed it by hand.
+		// This is not a lab directory, or it was deleted manually. Its processes may still be running.
 		err := l.killProcesses(ctx, nil)
-		_ = os.Remove(l.dir) // empty, if a command was killed as it began; else it stays
+		_ = os.Remove(l.dir) // succeeds only if empty, as after a command that was killed early
 		return err
 	}
 	unlock, err := lockDir(ctx, l.dir, true)
@@ -294,13 +290,12 @@ func (l *Lab) Down(ctx context.Context) error {
 	if err := os.Remove(filepath.Join(l.dir, "lock")); err != nil {
 		return fmt.Errorf("lab down: %w", err)
 	}
-	// Somebody else's files may lie beside ours; then the directory stays.
+	// The directory stays if it contains unrelated files.
 	_ = os.Remove(l.dir)
 	return nil
 }
 
-// checkDirOwnership keeps a lab out of a directory that somebody uses for something else, because Down
-// removes files by name.
+// checkDirOwnership rejects a directory that is used for something else, because Down removes files by name.
 func (l *Lab) checkDirOwnership() error {
 	if exists(l.dir, "lab.json") {
 		return nil
@@ -324,9 +319,9 @@ func exists(dir, name string) bool {
 	return err == nil
 }
 
-// clear removes everything of a lab but its lock.
+// clear removes the whole lab except its lock file.
 func (l *Lab) clear(ctx context.Context) error {
-	// A state that cannot be read must not keep a lab alive: its processes are found by their arguments as well.
+	// Unreadable state must not prevent cleanup. Processes are also found by their arguments.
 	s, _ := loadState(l.dir)
 	if err := l.killProcesses(ctx, s); err != nil {
 		return err
@@ -334,7 +329,7 @@ func (l *Lab) clear(ctx context.Context) error {
 	if err := l.detachStaleLoops(ctx); err != nil {
 		return err
 	}
-	// What a command left that was killed while it wrote. The state is the first that a lab writes.
+	// Include temporary files left by a killed command. The state is the first file that a lab writes.
 	hasState := exists(l.dir, "lab.json")
 	remove := []string{durable.TempPattern("lab.json")}
 	if hasState {
@@ -378,7 +373,7 @@ func (l *Lab) killProcesses(ctx context.Context, s *state) error {
 	return removeCgroups(ctx, l.dir, "*")
 }
 
-// update runs fn on the state of a lab that is up, under its lock, and writes the state back even if fn fails half way.
+// update calls fn with the state of a running lab while holding its lock. It saves the state even if fn fails.
 func (l *Lab) update(ctx context.Context, fn func(*state) error) error {
 	if _, err := loadState(l.dir); err != nil {
 		return err
@@ -411,7 +406,7 @@ func (l *Lab) updateNode(ctx context.Context, name string, fn func(*state, *node
 	return l.updateNodes(ctx, []string{name}, func(s *state, nodes []*node) error { return fn(s, nodes[0]) })
 }
 
-// Nodes returns the names of all nodes, with power or without.
+// Nodes returns the names of all nodes, including those that are powered off.
 func (l *Lab) Nodes() ([]string, error) {
 	s, err := loadState(l.dir)
 	if err != nil {
@@ -424,7 +419,7 @@ func (l *Lab) Nodes() ([]string, error) {
 	return names, nil
 }
 
-// NodeAddr returns the underlay address of a node, not the mesh's: what eth0 has, or what its router has on the switch.
+// NodeAddr returns a node's underlay address: that of eth0, or that of its router on the switch.
 func (l *Lab) NodeAddr(name string) (netip.Addr, error) {
 	s, n, err := l.findNode(name)
 	if err != nil {
@@ -451,9 +446,8 @@ func (l *Lab) SwitchNetNS() (string, error) {
 	return netNSPath(s.Switch), nil
 }
 
-// ListenSwitch listens on TCP in the switch's network namespace, so that this process can be a server that the
-// nodes reach at [Lab.SwitchAddr]. An address without a host (":8080", ":0") means SwitchAddr. The listener
-// outlives the lab unless closed.
+// ListenSwitch opens a TCP listener in the switch's network namespace, which nodes reach at [Lab.SwitchAddr]. An
+// address without a host (":8080", ":0") means SwitchAddr. The listener outlives the lab unless it is closed.
 func (l *Lab) ListenSwitch(ctx context.Context, address string) (net.Listener, error) {
 	s, err := loadState(l.dir)
 	if err != nil {
@@ -496,7 +490,7 @@ func (l *Lab) logPath(name string) string { return filepath.Join(l.dir, "log", n
 
 func netNSPath(p processID) string { return fmt.Sprintf("/proc/%d/ns/net", p.PID) }
 
-// newHardwareID returns a random UUID (RFC 9562, version 4), as a mainboard carries in its DMI table.
+// newHardwareID returns a random UUID (RFC 9562, version 4), like the one in a mainboard's DMI table.
 func newHardwareID() string {
 	var id [16]byte
 	_, _ = rand.Read(id[:]) // never fails (crypto/rand)
@@ -505,7 +499,7 @@ func newHardwareID() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", id[0:4], id[4:6], id[6:8], id[8:10], id[10:16])
 }
 
-// Configure replaces the configuration of a node; it counts from the node's next boot.
+// Configure replaces the configuration of a node. It takes effect on the node's next boot.
 func (l *Lab) Configure(ctx context.Context, name string, config []byte) error {
 	return l.updateNode(ctx, name, func(*state, *node) error {
 		if err := durable.WriteFile(l.oemPath(name), config, 0o600); err != nil {

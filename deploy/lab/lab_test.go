@@ -26,15 +26,15 @@ import (
 
 func ctxForChild() context.Context { return context.Background() }
 
-// labUp brings up a lab of fake agents and checks, after it was taken down, that nothing of it is left.
+// labUp starts a lab of fake agents, and checks for leaks after it is taken down.
 func labUp(t *testing.T, opts Options) *Lab {
 	t.Helper()
 	checkNoLeaks(t)
 	return NewForTest(t.Context(), t, withTestDefaults(opts))
 }
 
-// withTestDefaults bounds the wait of a lab in these tests: fake agents answer in a moment, or never. And it keeps the race
-// detector from sleeping for a second at the end of every command in a node.
+// withTestDefaults shortens the lab's timeout, because fake agents respond quickly or never. It also disables the race
+// detector's one-second sleep at the exit of every command in a node.
 func withTestDefaults(opts Options) Options {
 	opts.Env = append(opts.Env, "GORACE=atexit_sleep_ms=0")
 	if opts.Timeout == 0 {
@@ -43,19 +43,19 @@ func withTestDefaults(opts Options) Options {
 	return opts
 }
 
-// checkNoLeaks makes sure, when everything registered after it has been cleaned up, that no process, namespace,
-// mount or link of a lab is left. Namespaces are found by the processes in them, and labs have no other.
+// checkNoLeaks checks, after all later cleanups have run, that no lab process, namespace, mount or link is left.
+// Namespaces are found through their processes, because nothing else holds a lab's namespaces.
 func checkNoLeaks(t *testing.T) {
 	t.Helper()
 	require.Empty(t, leftovers(t))
 	t.Cleanup(func() {
-		// The kernel takes namespaces apart in the background.
+		// The kernel destroys namespaces asynchronously.
 		require.Eventually(t, func() bool { return len(leftovers(t)) == 0 }, 10*time.Second, 20*time.Millisecond)
 		require.Empty(t, leftovers(t))
 	})
 }
 
-// labLinkRE is what a lab names its links.
+// labLinkRE matches the names of a lab's links.
 var labLinkRE = regexp.MustCompile(`^(lan0|p[0-9]+-n[0-9]+)$`)
 
 func leftovers(t *testing.T) []string {
@@ -71,7 +71,7 @@ func leftovers(t *testing.T) []string {
 	disks, err := filepath.Glob("/sys/class/block/loop*/loop/backing_file")
 	require.NoError(t, err)
 	for _, disk := range disks {
-		// It may have been let go of by now.
+		// The device may have been detached by now.
 		if file, _ := os.ReadFile(disk); strings.HasPrefix(string(file), os.TempDir()+"/") {
 			left = append(left, disk+" "+string(file))
 		}
@@ -88,11 +88,10 @@ func leftovers(t *testing.T) []string {
 	processes, err := filepath.Glob("/proc/[0-9]*")
 	require.NoError(t, err)
 	for _, p := range processes {
-		// Others run labs on this machine too: ours are the processes of this very binary, under
-		// whatever path it is bound.
+		// Other labs may be running on this host. Match only processes of this binary, under any bind-mounted path.
 		exe, err := os.Stat(p + "/exe")
 		if err == nil && os.SameFile(exe, self) && p != fmt.Sprintf("/proc/%d", os.Getpid()) {
-			args, _ := os.ReadFile(p + "/cmdline") // it may have ended
+			args, _ := os.ReadFile(p + "/cmdline") // it may have exited
 			left = append(left, p+" "+string(args))
 		}
 	}
@@ -242,7 +241,7 @@ func TestNodeOutlivesItsAgent(t *testing.T) {
 	require.NoError(t, l.Signal(ctx, "n1", unix.SIGTERM))
 	require.Eventually(t, func() bool {
 		out, err := l.Exec(ctx, "n1", "sh", "-c", "ls -d /proc/[0-9]* | wc -l")
-		return err == nil && strings.TrimSpace(out) == "4" // PID 1, sh, ls, wc: orphan and agent are ended and reaped
+		return err == nil && strings.TrimSpace(out) == "4" // PID 1, sh, ls and wc; the orphan and the agent were reaped
 	}, time.Minute, 20*time.Millisecond)
 	rows, err = l.Status(ctx)
 	require.NoError(t, err)
@@ -410,7 +409,7 @@ func TestDownFindsALabWhoseStateIsLost(t *testing.T) {
 	require.NoError(t, l.Down(t.Context()))
 
 	require.NoError(t, l.Up(t.Context()))
-	// The nodes are alive and make files while theirs are taken away.
+	// Retry, because the running nodes create files during the removal.
 	require.Eventually(t, func() bool { return os.RemoveAll(dir) == nil }, 10*time.Second, 10*time.Millisecond)
 }
 
@@ -439,7 +438,7 @@ func TestTwoLabsDoNotMeetUnlessTheyShareABridge(t *testing.T) {
 	require.Equal(t, 1, countVisible(t, one))
 	require.Equal(t, 1, countVisible(t, other))
 
-	// The bridge lives as long as one of its labs, whichever made it.
+	// The bridge exists as long as any of its labs, regardless of which one created it.
 	require.NoError(t, left.Down(t.Context()))
 	later := labUp(Options{Nodes: 1, Bridge: bridge, Until: MilestoneSeen})
 	require.Eventually(t, func() bool { return countVisible(t, right) == 3 && countVisible(t, later) == 2 },

@@ -8,15 +8,15 @@ import (
 	"time"
 )
 
-// LinkChange is what to do to a node's cable; a nil field is left as it is.
+// LinkChange describes changes to a node's link. Nil fields are left unchanged.
 type LinkChange struct {
-	Down  *bool          // true pulls the cable: the node sees the loss of carrier
-	Loss  *float64       // percent of the frames that get lost, each way, each drawn on its own
-	Delay *time.Duration // of every frame, each way
-	Drop  *Direction     // everything in this direction is lost; the link stays up
+	Down  *bool          // true unplugs the cable, and the node loses carrier
+	Loss  *float64       // percentage of frames dropped at random, in each direction
+	Delay *time.Duration // added to every frame, in each direction
+	Drop  *Direction     // drops all frames in this direction; the link stays up
 }
 
-// Direction is seen from the node.
+// Direction is a traffic direction, relative to the node.
 type Direction string
 
 const (
@@ -25,7 +25,7 @@ const (
 	DropOut  Direction = "out"
 )
 
-// maxDelay bounds a link's delay: longer ones would only fill the queue.
+// maxDelay limits a link's delay. Longer delays would only fill the queue.
 const maxDelay = 10 * time.Second
 
 // Link changes the link of a node.
@@ -48,7 +48,7 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 		}
 		if change.Delay != nil && *change.Delay != n.Delay {
 			n.Delay = *change.Delay
-			if n.Init.isAlive() { // else it counts when the node boots
+			if n.Init.isAlive() { // otherwise applied at boot
 				if err := l.applyDelay(ctx, s, n); err != nil {
 					return err
 				}
@@ -62,7 +62,7 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 		}
 		n.LinkDown = *change.Down
 		if !n.Init.isAlive() {
-			return nil // counts when it boots
+			return nil // applied at boot
 		}
 		h, err := s.netlink()
 		if err != nil {
@@ -84,14 +84,14 @@ func (l *Lab) Link(ctx context.Context, name string, change LinkChange) error {
 	})
 }
 
-// Partition cuts the switch: a node reaches those of its own group, and nodes in no group reach everybody. It replaces
-// an earlier partition. Nodes that are off, or reboot, stay in their group.
+// Partition isolates the groups from each other, replacing any earlier partition. Nodes in no group can reach all
+// nodes. Group membership survives power cuts and reboots.
 func (l *Lab) Partition(ctx context.Context, groups ...[]string) error {
 	return l.partition(ctx, false, groups)
 }
 
-// PartitionOneWay cuts the switch in one direction: a group's frames do not reach the later groups, and theirs arrive.
-// It replaces an earlier partition.
+// PartitionOneWay drops frames from each group to later groups, but not in the opposite direction. It replaces any
+// earlier partition.
 func (l *Lab) PartitionOneWay(ctx context.Context, groups ...[]string) error {
 	return l.partition(ctx, true, groups)
 }
@@ -121,7 +121,7 @@ func (l *Lab) partition(ctx context.Context, oneWay bool, groups [][]string) err
 	})
 }
 
-// Heal ends the partition, every loss and every delay, and plugs in every cable.
+// Heal removes the partition and all packet loss and delays, and brings every link up.
 func (l *Lab) Heal(ctx context.Context) error {
 	return l.update(ctx, func(s *state) error {
 		s.Partition, s.OneWay = nil, false
@@ -158,7 +158,7 @@ func (l *Lab) Heal(ctx context.Context) error {
 	})
 }
 
-// ParsePartition reads the command line's form of a partition: groups separated by '|', nodes by ','.
+// ParsePartition parses a partition argument: groups separated by '|', nodes by ','.
 func ParsePartition(text string) ([][]string, error) {
 	var groups [][]string
 	for part := range strings.SplitSeq(text, "|") {

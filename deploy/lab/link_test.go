@@ -18,10 +18,10 @@ func TestAOneWayCutLosesOneDirectionOnly(t *testing.T) {
 		t.Helper()
 		require.Equal(t, want, countDelivered(t, l, from, to, sent), "%s to %s", from, to)
 	}
-	// Both know the other's link address: a cut must not be mistaken for an unanswered ARP request.
+	// Resolve both MAC addresses first, so that a failed ARP request is not mistaken for the partition.
 	delivered("n1", "n2", sent)
 	delivered("n2", "n1", sent)
-	for from, to := range map[string]string{"n1": "n2", "n2": "n1"} { // for good
+	for from, to := range map[string]string{"n1": "n2", "n2": "n1"} { // make the entries permanent
 		mac, err := l.Exec(ctx, to, "cat", "/sys/class/net/eth0/address")
 		require.NoError(t, err)
 		addr, err := l.NodeAddr(to)
@@ -55,8 +55,8 @@ func TestAOneWayCutLosesOneDirectionOnly(t *testing.T) {
 	require.Equal(t, 2, ExitCode(err))
 }
 
-// A slow link delays each frame each way and changes none, those either that the kernel left unfinished for a network
-// card; it outlasts a reboot of the node, and loss and partitions work on it.
+// A delayed link delays every frame in both directions without corrupting any, including frames with pending offloads.
+// The delay survives a reboot, and works together with packet loss and partitions.
 func TestASlowLinkDelaysAndChangesNothing(t *testing.T) {
 	l := labUp(t, Options{Nodes: 3})
 	ctx := t.Context()
@@ -86,8 +86,7 @@ func TestASlowLinkDelaysAndChangesNothing(t *testing.T) {
 	require.Equal(t, 2, ExitCode(err))
 }
 
-// roundTrip is how long a byte takes from one node to another and back over TCP, and checks that a
-// megabyte does so unchanged.
+// roundTrip returns the TCP round-trip time between two nodes, and checks that a megabyte is echoed intact.
 func roundTrip(t *testing.T, l *Lab, from, to string) time.Duration {
 	t.Helper()
 	addr, err := l.NodeAddr(to)
@@ -111,7 +110,7 @@ func TestAFrozenNodeDoesNothingUntilItThaws(t *testing.T) {
 	const check = "for p in /proc/[0-9]*; do tr '\\0' ' ' <$p/cmdline | grep -q '^muster agent' && sed -n 's/^State:.//p' $p/status; done; true"
 	agentIs := func(state string) {
 		t.Helper()
-		// A signal arrives when it arrives, and processes come and go while one looks.
+		// Poll, because signals are asynchronous and processes come and go during the scan.
 		require.EventuallyWithT(t, func(c *assert.CollectT) {
 			out, err := l.Exec(ctx, "n1", "sh", "-c", check)
 			require.NoError(c, err)

@@ -10,8 +10,8 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// Logs copies what the agent of a node has written, over all its lives, to w. With follow it goes on until ctx ends, or
-// the lab does; neither is an error.
+// Logs copies a node's agent log, across all restarts, to w. With follow, it continues until ctx is done or the lab is
+// taken down; neither is an error.
 func (l *Lab) Logs(ctx context.Context, name string, w io.Writer, follow bool) error {
 	if _, _, err := l.findNode(name); err != nil {
 		return err
@@ -29,7 +29,7 @@ func (l *Lab) Logs(ctx context.Context, name string, w io.Writer, follow bool) e
 			return nil
 		}
 		if err := process.Sleep(ctx, pollInterval); err != nil {
-			return nil // being told to stop is how following ends
+			return nil // cancellation is the normal way to stop following
 		}
 		if _, err := os.Stat(l.logPath(name)); errors.Is(err, os.ErrNotExist) {
 			return nil

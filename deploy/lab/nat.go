@@ -16,19 +16,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// NAT is what kind of router a node is behind.
+// NAT is the type of router that a node is behind.
 type NAT string
 
 const (
-	NATNone NAT = "" // on the switch itself
-	// NATFull maps a port to the same port for everybody and lets everybody in ("full cone", or a port
-	// that was forwarded).
+	NATNone NAT = "" // directly on the switch
+	// NATFull preserves ports and accepts inbound traffic from any source (full cone, or a forwarded port).
 	NATFull NAT = "full"
-	// NATRestricted maps a port to one port for everybody and lets in who was sent to, by address and port: what most
-	// homes and branches have (Linux's masquerade; RFC 4787 calls it address and port-dependent filtering).
+	// NATRestricted uses one mapping for all destinations, and accepts inbound traffic only from addresses and ports
+	// that the node has contacted. Most home and branch routers work this way (Linux masquerade; address and
+	// port-dependent filtering in RFC 4787).
 	NATRestricted NAT = "restricted"
-	// NATSymmetric maps a port to another one for each destination, and lets in that destination
-	// alone: mobile networks.
+	// NATSymmetric uses a different mapping for each destination and accepts traffic only from that destination, as
+	// mobile networks do.
 	NATSymmetric NAT = "symmetric"
 )
 
@@ -36,8 +36,7 @@ func (n NAT) isValid() bool {
 	return slices.Contains([]NAT{NATNone, NATFull, NATRestricted, NATSymmetric}, n)
 }
 
-// Every router has the same network behind it, as boxes out of one factory do: an address of it says
-// nothing about whose it is.
+// All routers use the same LAN subnet, as with factory defaults, so a LAN address does not identify a node.
 var (
 	natNodeAddr   = netip.MustParseAddr("192.168.1.2")
 	natRouterAddr = netip.MustParseAddr("192.168.1.1")
@@ -50,8 +49,7 @@ const (
 	routerLAN    = "lan0" // to the node
 )
 
-// ParseNAT reads the command line's list of nodes behind NAT: NUMBER or NUMBER:KIND each; the kind is
-// restricted if not said.
+// ParseNAT parses the values of --nat, each NUMBER or NUMBER:KIND. The default kind is restricted.
 func ParseNAT(values []string) (map[string]NAT, error) {
 	all := map[string]NAT{}
 	for _, value := range values {
@@ -75,8 +73,8 @@ func ParseNAT(values []string) (map[string]NAT, error) {
 	return all, nil
 }
 
-// initRouter is the router's process: it lets its namespace forward packets, and holds it.
-// All other setup is done from outside.
+// initRouter sets up the router process, which enables IP forwarding and holds the namespace. All other setup is done
+// from outside.
 func initRouter() (func() error, error) {
 	if err := os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0); err != nil {
 		return nil, fmt.Errorf("forward packets: %w", err)
@@ -84,8 +82,7 @@ func initRouter() (func() error, error) {
 	return waitForSIGTERM, nil
 }
 
-// startRouter starts the router of a node that is behind one, unless it runs: routers stay on when
-// their nodes are off.
+// startRouter starts a node's router if it has one that is not running. Routers stay on while their nodes are off.
 func (l *Lab) startRouter(ctx context.Context, s *state, n *node) error {
 	if n.NAT == NATNone || n.Router.isAlive() {
 		return nil
@@ -108,7 +105,7 @@ func (l *Lab) startRouter(ctx context.Context, s *state, n *node) error {
 	return nil
 }
 
-// connectRouter connects a router to the switch, in the place and with the address that its node would have.
+// connectRouter connects a router to the switch, using its node's port and address.
 func (s *state) connectRouter(n *node) error {
 	h, err := s.netlink()
 	if err != nil {
@@ -144,7 +141,7 @@ func (s *state) connectRouter(n *node) error {
 	return nil
 }
 
-// connectToRouter lays the cable from a router to its node, which was just started.
+// connectToRouter connects a newly started node to its router.
 func (s *state) connectToRouter(n *node) error {
 	h, err := handleAt(n.Router.PID)
 	if err != nil {
@@ -202,7 +199,7 @@ func handleAt(pid int) (*netlink.Handle, error) {
 	return h, nil
 }
 
-// FlushNATMappings gives a node's router a restart: what it had mapped is gone, and what comes in then is nobody's.
+// FlushNATMappings drops all mappings of a node's router, as a router reboot would.
 func (l *Lab) FlushNATMappings(ctx context.Context, name string) error {
 	return l.updateNode(ctx, name, func(_ *state, n *node) error {
 		if n.NAT == NATNone {
@@ -212,7 +209,7 @@ func (l *Lab) FlushNATMappings(ctx context.Context, name string) error {
 	})
 }
 
-// SetNAT makes a node's router one of another kind, as a change of provider does.
+// SetNAT changes the type of a node's router, as a change of ISP might.
 func (l *Lab) SetNAT(ctx context.Context, name string, kind NAT) error {
 	return l.updateNode(ctx, name, func(_ *state, n *node) error {
 		if n.NAT == NATNone || kind == NATNone || !kind.isValid() {
@@ -223,8 +220,8 @@ func (l *Lab) SetNAT(ctx context.Context, name string, kind NAT) error {
 	})
 }
 
-// labHosts names every place on the switch, nI.lab, in the form of /etc/hosts: a node behind a router hears no
-// multicast of the others, and its configuration has to say where to look before the lab has chosen its addresses.
+// labHosts returns /etc/hosts entries (nI.lab) for every address on the switch. A node behind a router receives no
+// multicast, so its configuration must name its peers before the lab has chosen its subnet.
 func labHosts(subnet int) string {
 	var b strings.Builder
 	for i := 1; i <= MaxNodes; i++ {

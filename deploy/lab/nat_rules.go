@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// writeNAT makes the namespace of pid a router of that kind, in one transaction.
+// writeNAT installs the rules for the given NAT type in the network namespace of pid, in one transaction.
 func writeNAT(pid int, kind NAT) error {
 	ns, err := netns.GetFromPid(pid)
 	if err != nil {
@@ -59,9 +59,9 @@ func addNATRules(conn *nftables.Conn, table *nftables.Table, kind NAT) {
 	}
 	drop := []expr.Any{&expr.Verdict{Kind: expr.VerdictDrop}}
 
-	// What comes unasked is dropped before the kernel has noted it. Otherwise the note would occupy the very pair
-	// of ports by which the node behind would answer, and masquerade would choose another: no two such routers
-	// could ever be passed.
+	// Drop unsolicited packets before conntrack confirms them. Otherwise the entry would occupy the port pair that the
+	// node needs for its reply, masquerade would choose another port, and hole punching between two such routers would
+	// never succeed.
 	input := chain("input", nftables.ChainTypeFilter, nftables.ChainHookInput, nftables.ChainPriorityFilter)
 	rule(input, fromWAN, unsolicited, drop)
 	if kind == NATFull {
@@ -78,7 +78,7 @@ func addNATRules(conn *nftables.Conn, table *nftables.Table, kind NAT) {
 	rule(out, toWAN, []expr.Any{&expr.Masq{Random: kind == NATSymmetric, FullyRandom: kind == NATSymmetric}})
 }
 
-// flushMappings forgets all connections that go through a router.
+// flushMappings flushes a router's conntrack table.
 func flushMappings(router processID) error {
 	return InNetNS(netNSPath(router), func() error {
 		h, err := netlink.NewHandle(unix.NETLINK_NETFILTER)

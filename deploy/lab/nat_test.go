@@ -9,7 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// observer is a server that says to everybody from where it sees them, as STUN does; and it can speak unasked.
+// observer is a STUN-like server that records the source addresses of its clients. It can also send unsolicited
+// packets.
 type observer struct {
 	conn *net.UDPConn
 	addr netip.AddrPort
@@ -37,7 +38,7 @@ func newObserver(t *testing.T, l *Lab, node string, port uint16) observer {
 	return o
 }
 
-// echo sends one datagram from conn and returns where the observer saw it come from, after the answer has arrived.
+// echo sends one datagram from conn, waits for the reply, and returns the source address that the observer saw.
 func (o observer) echo(t *testing.T, conn *net.UDPConn) netip.AddrPort {
 	t.Helper()
 	_, err := conn.WriteToUDPAddrPort([]byte("where am I?"), o.addr)
@@ -60,8 +61,8 @@ func receive(t *testing.T, conn *net.UDPConn) netip.AddrPort {
 	return from
 }
 
-// acceptedSenders tells which of the observers get through to an endpoint unasked. The last, who has been spoken to, always does:
-// it is how the test knows that nothing is on its way any more.
+// acceptedSenders returns the observers whose unsolicited packets reach an endpoint. The last observer has been
+// contacted and always gets through, which shows that no more packets are in flight.
 func acceptedSenders(t *testing.T, to netip.AddrPort, conn *net.UDPConn, from ...observer) []netip.AddrPort {
 	t.Helper()
 	for _, o := range from {
@@ -84,8 +85,8 @@ func TestEachRouterIsTheKindOfNATThatItSays(t *testing.T) {
 	first, second, otherPort := newObserver(t, l, "n1", 7001), newObserver(t, l, "n2", 7001), newObserver(t, l, "n1", 7002)
 
 	for node, want := range map[string]struct {
-		sameForAll bool // one mapping, whoever is spoken to
-		anybody    bool // let in unasked
+		sameForAll bool // one mapping for all destinations
+		anybody    bool // accepts unsolicited packets
 	}{
 		"n3": {sameForAll: true, anybody: true},
 		"n4": {sameForAll: true},
@@ -108,7 +109,7 @@ func TestEachRouterIsTheKindOfNATThatItSays(t *testing.T) {
 			require.Equal(t, want.sameForAll, one == two, "mappings %s and %s", one, two)
 			require.Equal(t, want.sameForAll, one.Port() == 5000)
 
-			// A packet that came too early must not spoil the mapping for the answer to it.
+			// An early inbound packet must not change the mapping used to reply to it.
 			if want.sameForAll && !want.anybody {
 				_, err := otherPort.conn.WriteToUDPAddrPort([]byte("early"), one)
 				require.NoError(t, err)

@@ -18,9 +18,9 @@ import (
 
 const (
 	roleNode = "node"
-	// roleCgroupNode is a node's PID 1 once it has control groups of its own.
+	// roleCgroupNode is a node's PID 1 after it has entered its own cgroups.
 	roleCgroupNode = "grouped-node"
-	// roleRestartedNode is the same PID 1 after the node has restarted by itself.
+	// roleRestartedNode is the same PID 1 after the node has rebooted itself.
 	roleRestartedNode = "restarted-node"
 	nodeLink          = "eth0"
 	// nodePath is the PATH of everything that runs in a node.
@@ -28,14 +28,14 @@ const (
 	agentPath = "/usr/local/bin/muster"
 )
 
-// nodeTask is what PID 1 of a node is told by its starter.
+// nodeTask configures a node's PID 1.
 type nodeTask struct {
-	Dir        string            `json:"dir"`  // of the node, on the host
-	Log        string            `json:"log"`  // of the agent, on the host
+	Dir        string            `json:"dir"`  // the node's directory, on the host
+	Log        string            `json:"log"`  // the agent's log, on the host
 	Addr       netip.Addr        `json:"addr"` // on the switch
 	Subnet     int               `json:"subnet"`
 	NoDHCP     bool              `json:"no_dhcp"`
-	NAT        bool              `json:"nat"` // eth0 leads to a router of the node's own
+	NAT        bool              `json:"nat"` // eth0 is connected to the node's own router
 	Hostname   string            `json:"hostname"`
 	HardwareID string            `json:"hardware_id"`
 	Binary     string            `json:"binary"`
@@ -43,11 +43,11 @@ type nodeTask struct {
 	Binds      map[string]string `json:"binds"`
 	Env        []string          `json:"env"`
 
-	restarted bool      // by itself: nobody is there to start the agent
-	boot      *bootInfo // nil: the node has no disk
+	restarted bool      // the node rebooted itself, so PID 1 must start the agent
+	boot      *bootInfo // nil if the node has no disk
 }
 
-// nodeEnviron is the environment of the agent and of commands run in the node.
+// nodeEnviron returns the environment of the agent and of commands run in the node.
 func nodeEnviron(hardwareID string, extra []string) []string {
 	return append([]string{
 		"PATH=" + nodePath, "HOME=/root", "USER=root", "LANG=C.UTF-8", "SHELL=/bin/sh",
@@ -55,27 +55,27 @@ func nodeEnviron(hardwareID string, extra []string) []string {
 	}, extra...)
 }
 
-// initNode turns the process into PID 1 of a node: name, network, file systems, control socket. The function it returns
-// serves until the power is cut.
+// initNode sets up the process as a node's PID 1: hostname, network, file systems and control socket. The returned
+// function serves until the node is powered off.
 func initNode(task *nodeTask) (func() error, error) {
 	if os.Getpid() != 1 {
 		return nil, errors.New("not PID 1 of a new PID namespace")
 	}
-	unix.CloseOnExec(mountsFD) // nobody else in the node has it
+	unix.CloseOnExec(mountsFD) // do not leak it to other processes in the node
 	if err := unix.Sethostname([]byte(task.Hostname)); err != nil {
 		return nil, fmt.Errorf("set hostname: %w", err)
 	}
 	if err := setUpLink(task); err != nil {
 		return nil, err
 	}
-	// Socket and log lie in the lab's directory, which the node no longer sees after the change of root.
+	// Open the socket and the log now, because the lab's directory is not visible after pivot_root.
 	if err := os.Chdir(task.Dir); err != nil {
 		return nil, err
 	}
 	if err := os.Remove(controlSocket); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	control, err := net.Listen("unix", controlSocket) // relative: the whole path may be longer than a socket's may be
+	control, err := net.Listen("unix", controlSocket) // the absolute path may exceed the socket path limit
 	if err != nil {
 		return nil, err
 	}
@@ -126,27 +126,27 @@ func setUpLink(task *nodeTask) error {
 	return nil
 }
 
-// supervisor is what PID 1 does all its life: start the agent when told, reap whatever ends.
+// supervisor is the main loop of PID 1. It starts the agent on request and reaps children.
 type supervisor struct {
 	task *nodeTask
 	log  *os.File
 
 	mu         sync.Mutex
-	agentPID   int // PID in the node; 0 while it does not run
+	agentPID   int // PID in the node; 0 if not running
 	started    time.Time
-	exitStatus string // how the last one ended
+	exitStatus string // of the previous agent process
 }
 
 func (s *supervisor) serve(control net.Listener) error {
 	signals := make(chan os.Signal, 16)
-	// Taken, not ignored: the agent would inherit it.
+	// Catch the signals instead of ignoring them, because the agent would inherit SIG_IGN.
 	signal.Notify(signals, syscall.SIGCHLD, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGINT, syscall.SIGPIPE, agentSignal)
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
 		s.serveControl(control)
 	}()
-	wanted, restart := s.task.restarted, false // wanted: an agent, as soon as none runs
+	wanted, restart := s.task.restarted, false // wanted: start the agent once none is running
 	s.startIfWanted(&wanted)
 	for sig := range signals {
 		if restart = sig == restartSignal; restart || sig == syscall.SIGTERM {
@@ -154,7 +154,7 @@ func (s *supervisor) serve(control net.Listener) error {
 		}
 		if sig == agentSignal {
 			wanted = true
-			_, _ = s.handle(request{Op: opSignalAgent, Signal: int(syscall.SIGTERM)}) // it may not run
+			_, _ = s.handle(request{Op: opSignalAgent, Signal: int(syscall.SIGTERM)}) // it may not be running
 		}
 		s.reap()
 		s.startIfWanted(&wanted)
@@ -167,7 +167,7 @@ func (s *supervisor) serve(control net.Listener) error {
 	return err
 }
 
-// startIfWanted starts the agent if one is wanted and none runs. Then none is wanted any more.
+// startIfWanted starts the agent if *wanted is set and none is running, and then clears *wanted.
 func (s *supervisor) startIfWanted(wanted *bool) {
 	s.mu.Lock()
 	running := s.agentPID != 0
@@ -181,7 +181,7 @@ func (s *supervisor) startIfWanted(wanted *bool) {
 	}
 }
 
-// reap collects every child that has ended: the agent, and orphans of whatever ran in the node.
+// reap collects all exited children: the agent and orphaned processes.
 func (s *supervisor) reap() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -207,8 +207,8 @@ func (s *supervisor) reap() {
 	}
 }
 
-// start starts the agent unless it runs. The lock is held from before the fork until the PID is known, so that reap
-// cannot miss an agent that ends at once.
+// start starts the agent unless it is running. The lock is held from before the fork until the PID is recorded, so that
+// reap cannot miss an agent that exits immediately.
 func (s *supervisor) start() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -234,7 +234,7 @@ func (s *supervisor) start() error {
 	return nil
 }
 
-// handle carries out one request.
+// handle executes a control request.
 func (s *supervisor) handle(r request) (response, error) {
 	switch r.Op {
 	case opStart:
@@ -246,7 +246,7 @@ func (s *supervisor) handle(r request) (response, error) {
 		agent := s.agentPID
 		var err error
 		if agent != 0 {
-			err = unix.Kill(agent, unix.Signal(r.Signal)) // still a child, zombie at worst, because reap needs the lock
+			err = unix.Kill(agent, unix.Signal(r.Signal)) // the PID cannot be reused, because reap needs the lock
 		}
 		s.mu.Unlock()
 		if agent == 0 {
@@ -256,7 +256,7 @@ func (s *supervisor) handle(r request) (response, error) {
 			return response{}, fmt.Errorf("signal the agent: %w", err)
 		}
 	case opSignalAll:
-		// From PID 1, -1 is everybody in the node except PID 1.
+		// From PID 1, -1 means every other process in the node.
 		if err := unix.Kill(-1, unix.Signal(r.Signal)); err != nil && !errors.Is(err, unix.ESRCH) {
 			return response{}, fmt.Errorf("signal the node: %w", err)
 		}
@@ -269,8 +269,8 @@ func (s *supervisor) handle(r request) (response, error) {
 	return response{Agent: s.agentPID, Started: s.started, ExitStatus: s.exitStatus}, nil
 }
 
-// persistentDirs are the directories of a node that outlive a power cut: name under the node's
-// directory, place in the node.
+// persistentDirs are the directories that survive a power cut, each with its name in the node's directory and its mount
+// point in the node.
 var persistentDirs = []struct{ name, target string }{
 	{"oem", "/oem"},
 	{"usr-local", "/usr/local"},
@@ -280,7 +280,7 @@ var persistentDirs = []struct{ name, target string }{
 	{"var-log", "/var/log"},
 }
 
-// makeNodeDir creates what a node keeps; what is there stays.
+// makeNodeDir creates a node's persistent directories, keeping any existing contents.
 func makeNodeDir(dir string) error {
 	names := []string{"root", "usr-local/bin"}
 	for _, d := range persistentDirs {

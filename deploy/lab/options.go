@@ -14,57 +14,52 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// MaxNodes is how many nodes one lab can have: its share of the underlay is a /24 whose upper addresses
-// belong to the switch.
+// MaxNodes is the maximum number of nodes in a lab. Each lab has a /24 of the underlay, whose upper addresses are
+// reserved for the switch.
 const MaxNodes = 250
 
-// Options describe a lab before it is up. The zero value of every field has a meaning, so Options{Nodes: 3,
-// Config: c} is a whole lab.
+// Options configures a lab. Every field has a useful zero value, so Options{Nodes: 3, Config: c} is enough.
 type Options struct {
 	// Dir holds all state of the lab; it is created, replaced by Up and removed by Down. Default: see [DefaultDir].
 	Dir string
 	// Nodes is how many nodes to start, n1 to nN. Default 1.
 	Nodes int
-	// Config is the cloud-config of every node, written to /oem/90_custom.yaml. None means an empty /oem.
+	// Config is the cloud-config of every node, written to /oem/90_custom.yaml. If nil, /oem is empty.
 	Config []byte
-	// NodeConfig replaces Config for the nodes named.
+	// NodeConfig overrides Config for the named nodes.
 	NodeConfig map[string][]byte
-	// NAT puts the nodes named behind a router each.
+	// NAT puts each named node behind its own router.
 	NAT map[string]NAT
-	// Bridge, if set, names the bridge; labs that are up with the same name share one, as two sites on one LAN do.
+	// Bridge, if set, names the bridge. Running labs with the same name share it, like two sites on one LAN.
 	Bridge string
 	// Binary is the muster binary, PID 1 and agent of every node. Default: the running executable.
 	Binary string
-	// K3s is the k3s binary that nodes find in /usr/local/bin, with kubectl beside it. None means
-	// that nodes have no k3s. A lab has no way to a registry, so the nodes' K3s imports the archives of images that lie
-	// beside the binary and are named as K3s names its own, k3s-airgap-images*.
+	// K3s is the k3s binary to install in the nodes' /usr/local/bin, along with kubectl. If empty, nodes have no K3s. A
+	// lab is air-gapped, so K3s imports the k3s-airgap-images* archives from the binary's directory.
 	K3s string
-	// Image is what each node begins with in its slots, as a machine does that was just installed: a reference as
-	// `muster upgrade --source` takes it. Such a node chooses a slot at each start.
-	// Of the image's files it has what the slot says of itself, and muster and k3s unless they are stand-ins
-	// ([WriteImage]). None means nodes without an operating system of their own.
+	// Image is the initial content of each node's slots, as a reference for `muster upgrade --source`. Such a node
+	// selects a slot on each boot. It uses only the image's metadata, and its muster and k3s binaries unless they are
+	// stubs ([WriteImage]). If empty, nodes have no OS image.
 	Image string
 	// Env is added to the agent's environment, as KEY=VALUE.
 	Env []string
-	// Binds shows files or directories of the host read-only in every node: path in the node to path on the host.
+	// Binds maps paths in every node to host files or directories, which are bind-mounted read-only.
 	Binds map[string]string
-	// Sequential starts the next node only when the one before it answers; otherwise all agents start
-	// at the same instant.
+	// Sequential starts each node only after the previous agent responds. Otherwise all agents start at the same time.
 	Sequential bool
-	// Until makes Up wait, for at most Timeout (default 5 minutes).
+	// Until is the milestone that Up waits for, for at most Timeout (default 5 minutes).
 	Until   Milestone
 	Timeout time.Duration
-	// Progress receives one line for each change while waiting. Default: nowhere.
+	// Progress receives one line for each change while waiting. It may be nil.
 	Progress io.Writer
 }
 
-// DefaultDir is where a lab lives if nobody says otherwise: $MUSTER_LAB_DIR, else .cache/lab under
-// the working directory.
+// DefaultDir returns the default lab directory: $MUSTER_LAB_DIR, or .cache/lab in the working directory.
 func DefaultDir() string { return cmp.Or(os.Getenv("MUSTER_LAB_DIR"), filepath.Join(".cache", "lab")) }
 
 var bridgeNameRE = regexp.MustCompile(`^[a-z][a-z0-9-]{0,14}$`)
 
-// applyDefaults fills in defaults and refuses combinations that cannot work, before anything is written.
+// applyDefaults fills in defaults and validates the options, before anything is written.
 func (o *Options) applyDefaults() error {
 	o.Dir = cmp.Or(o.Dir, DefaultDir())
 	dir, err := filepath.Abs(o.Dir)
@@ -80,7 +75,7 @@ func (o *Options) applyDefaults() error {
 		return fmt.Errorf("%w: bridge %q: want a small letter, then up to 14 letters, digits or '-'",
 			ErrUsage, o.Bridge)
 	}
-	// checkNode refuses a setting of a node that there is not.
+	// checkNode rejects a setting for a node that does not exist.
 	checkNode := func(what, name string) error {
 		if n, ok := nodeNumber(name); !ok || n > o.Nodes {
 			return fmt.Errorf("%w: %s %q: nodes are n1 to n%d", ErrUsage, what, name, o.Nodes)
@@ -133,7 +128,7 @@ func (o *Options) applyDefaults() error {
 	return nil
 }
 
-// resolveExecutable returns path absolute and without symbolic links, so that it can be bound into a node.
+// resolveExecutable returns path as an absolute path without symlinks, so that it can be bind-mounted into a node.
 func resolveExecutable(path string) (string, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
@@ -161,5 +156,5 @@ func nodeNumber(name string) (number int, ok bool) {
 	return number, err == nil && inRange && nodeName(number) == name
 }
 
-// hostnameRE is a host name as RFC 1123 has it; a template is none.
+// hostnameRE matches an RFC 1123 hostname, and therefore no template.
 var hostnameRE = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9.-]{0,61}[A-Za-z0-9])?$`)

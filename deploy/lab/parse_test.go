@@ -135,7 +135,7 @@ func TestARecycledPIDIsNeverSignalled(t *testing.T) {
 	require.NoError(t, p.kill(t.Context()))
 	require.False(t, p.isAlive())
 	require.NoError(t, p.kill(t.Context()), "a second time")
-	require.Error(t, sleeper.Wait()) // reaped already
+	require.Error(t, sleeper.Wait()) // already reaped
 }
 
 func TestCommandsOnOneLabTakeTurns(t *testing.T) {

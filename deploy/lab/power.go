@@ -14,8 +14,8 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// Kill cuts the power of the nodes named, all if none is: every process of a node ends by SIGKILL, and what it wrote to
-// its persistent directories stays. A node that is off stays off.
+// Kill cuts the power of the named nodes, or of all nodes if none are named. Every process gets SIGKILL, and the
+// persistent directories are kept. Nodes that are already off are unaffected.
 func (l *Lab) Kill(ctx context.Context, names ...string) error {
 	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error { return s.powerOff(ctx, nodes) })
 }
@@ -50,8 +50,7 @@ func (l *Lab) Signal(ctx context.Context, name string, sig unix.Signal) error {
 	return err
 }
 
-// KillAgent sends sig to a node's agent alone; everything else in the node goes on. If the signal ends the agent,
-// [Lab.Start] starts it again.
+// KillAgent sends sig to a node's agent only. If the agent exits, [Lab.Start] starts it again.
 func (l *Lab) KillAgent(ctx context.Context, name string, sig unix.Signal) error {
 	_, n, err := l.findNode(name)
 	if err != nil {
@@ -61,7 +60,7 @@ func (l *Lab) KillAgent(ctx context.Context, name string, sig unix.Signal) error
 	if err != nil || sig != unix.SIGKILL {
 		return err
 	}
-	// So that a Start that follows is not answered with the agent that is about to end.
+	// Wait for the exit, so that a subsequent Start does not mistake the dying agent for a running one.
 	for {
 		resp, err := l.callInit(ctx, n, request{Op: opStatus})
 		if err != nil || resp.Agent == 0 {
@@ -73,12 +72,12 @@ func (l *Lab) KillAgent(ctx context.Context, name string, sig unix.Signal) error
 	}
 }
 
-// Start gives the nodes named, all if none is, power if they have none, and starts their agents if they do not run.
+// Start powers on the named nodes, or all nodes if none are named, and starts any agent that is not running.
 func (l *Lab) Start(ctx context.Context, names ...string) error {
 	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error { return l.powerOn(ctx, s, nodes) })
 }
 
-// Restart cuts the power of the nodes named, all if none is, and gives it back when all are off.
+// Restart power-cycles the named nodes, or all nodes if none are named. All are off before the first one boots.
 func (l *Lab) Restart(ctx context.Context, names ...string) error {
 	return l.updateNodes(ctx, names, func(s *state, nodes []*node) error {
 		if err := s.powerOff(ctx, nodes); err != nil {
@@ -88,8 +87,8 @@ func (l *Lab) Restart(ctx context.Context, names ...string) error {
 	})
 }
 
-// SwapAddrs cuts the power of two nodes, and each starts next with the address that the other had, as from a DHCP
-// server that has forgotten its leases.
+// SwapAddrs powers off two nodes and swaps their addresses for the next boot, as a DHCP server that lost its leases
+// might.
 func (l *Lab) SwapAddrs(ctx context.Context, a, b string) error {
 	return l.updateNodes(ctx, []string{a, b}, func(s *state, nodes []*node) error {
 		if len(nodes) != 2 || nodes[0].NAT != NATNone || nodes[1].NAT != NATNone {
@@ -104,8 +103,7 @@ func (l *Lab) SwapAddrs(ctx context.Context, a, b string) error {
 	})
 }
 
-// StopDHCP ends what gives nodes their addresses, as when their router is dead: those that start from now on have none,
-// and no route. false begins it again.
+// StopDHCP simulates a DHCP outage: while stopped is true, nodes boot without an address or a default route.
 func (l *Lab) StopDHCP(ctx context.Context, stopped bool) error {
 	return l.update(ctx, func(s *state) error {
 		s.NoDHCP = stopped
@@ -113,8 +111,8 @@ func (l *Lab) StopDHCP(ctx context.Context, stopped bool) error {
 	})
 }
 
-// Wipe cuts the power of the nodes named and empties all their persistent directories but /oem, as a reset does. The
-// nodes stay off; their hardware stays the same.
+// Wipe powers off the named nodes and empties their persistent directories except /oem, as a reset does. The nodes stay
+// off and keep their hardware IDs.
 func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 	if len(names) == 0 {
 		return fmt.Errorf("%w: wipe: name at least one node", ErrUsage)
@@ -132,8 +130,8 @@ func (l *Lab) Wipe(ctx context.Context, names ...string) error {
 	})
 }
 
-// CloneState makes to's persistent directories a copy of from's, as a copied disk would be: configuration, state and
-// identity, but other hardware. The node to is off afterwards; from is copied as it stands, running or not.
+// CloneState copies the persistent directories of one node to another, like a cloned disk: same configuration, state
+// and identity, but different hardware. The target is left powered off. The source is copied as is, even while running.
 func (l *Lab) CloneState(ctx context.Context, from, to string) error {
 	return l.updateNode(ctx, from, func(s *state, source *node) error {
 		target, err := s.node(to)

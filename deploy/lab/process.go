@@ -17,10 +17,10 @@ import (
 // processID identifies a process. A PID alone can be reused; together with the start time it cannot.
 type processID struct {
 	PID   int    `json:"pid"`
-	Start uint64 `json:"start"` // clock ticks since the machine booted: field 22 of proc(5) stat
+	Start uint64 `json:"start"` // clock ticks since boot: field 22 of proc(5) stat
 }
 
-// processIDOf returns the process that has pid now.
+// processIDOf identifies the process that currently has pid.
 func processIDOf(pid int) (processID, error) {
 	start, _, err := readStat(pid)
 	if err != nil {
@@ -29,7 +29,7 @@ func processIDOf(pid int) (processID, error) {
 	return processID{PID: pid, Start: start}, nil
 }
 
-// isAlive is false for a zombie too: it holds no namespace, file or port any more.
+// isAlive reports whether p is running. A zombie is not alive, because it holds no namespaces, files or ports.
 func (p processID) isAlive() bool {
 	if p.PID == 0 {
 		return false
@@ -39,7 +39,7 @@ func (p processID) isAlive() bool {
 	return err == nil && start == p.Start && !exited
 }
 
-// open returns a pidfd of p; os.ErrProcessDone if it has ended.
+// open returns a pidfd for p, or os.ErrProcessDone if it has exited.
 func (p processID) open() (int, error) {
 	if p.PID == 0 {
 		return -1, os.ErrProcessDone
@@ -51,7 +51,7 @@ func (p processID) open() (int, error) {
 	if err != nil {
 		return -1, fmt.Errorf("process %d: pidfd_open: %w", p.PID, err)
 	}
-	// The start time is compared only now, when the descriptor pins whoever has the PID.
+	// Compare the start time only after the pidfd has pinned the process.
 	if start, _, err := readStat(p.PID); err != nil || start != p.Start {
 		_ = unix.Close(fd) // nothing was written through it
 		return -1, os.ErrProcessDone
@@ -59,8 +59,8 @@ func (p processID) open() (int, error) {
 	return fd, nil
 }
 
-// kill ends p with SIGKILL and returns when it has ended, which for the PID 1 of a node means that every process of the
-// node has. A process that had ended before is no error.
+// kill sends SIGKILL to p and waits for it to exit. For a node's PID 1, that means all processes in the node have
+// exited. It is not an error if p has already exited.
 func (p processID) kill(ctx context.Context) error {
 	fd, err := p.open()
 	if errors.Is(err, os.ErrProcessDone) {
@@ -85,7 +85,7 @@ func (p processID) kill(ctx context.Context) error {
 			return fmt.Errorf("wait for process %d to end: %w", p.PID, context.Cause(ctx))
 		}
 	}
-	// Whoever started it reaps it; for all others this is ECHILD, and its parent or the host's init will.
+	// Reap p if it is a child. Otherwise this fails with ECHILD, and its parent or the host's init reaps it.
 	_, _ = unix.Wait4(p.PID, nil, unix.WNOHANG, nil)
 	return nil
 }
@@ -111,8 +111,7 @@ func readStat(pid int) (start uint64, state byte, err error) {
 	return start, fields[stateField][0], err
 }
 
-// labProcesses finds the processes that were started for the lab in dir by their arguments: a
-// second net under lab.json.
+// labProcesses finds the processes of the lab in dir by their arguments, as a fallback for lab.json.
 func labProcesses(dir string) ([]processID, error) {
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
@@ -126,7 +125,7 @@ func labProcesses(dir string) ([]processID, error) {
 		}
 		p, err := processIDOf(pid)
 		if err != nil {
-			continue // it ended while we looked
+			continue // exited in the meantime
 		}
 		line, err := os.ReadFile(filepath.Join("/proc", entry.Name(), "cmdline"))
 		if err != nil {
@@ -140,8 +139,7 @@ func labProcesses(dir string) ([]processID, error) {
 	return found, nil
 }
 
-// hostPID translates a PID of the node whose PID 1 is init into the PID by which the host knows that
-// process; 0 if there is none.
+// hostPID translates a PID in the node whose PID 1 is init to a host PID. It returns 0 if there is no such process.
 func hostPID(init processID, inside int) int {
 	space, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/pid", init.PID))
 	if err != nil {
@@ -177,6 +175,5 @@ func hostPID(init processID, inside int) int {
 	return 0
 }
 
-// pollInterval is how often something is looked at that cannot be waited for: a lock of another
-// process, an agent's opinion.
+// pollInterval is the interval for conditions that must be polled, such as another process's lock or an agent's status.
 const pollInterval = 100 * time.Millisecond

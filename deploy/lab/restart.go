@@ -19,27 +19,27 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// A node restarts by itself, as nobody else may be there: its PID 1 ends all other processes, leaves the
-// namespaces of this boot behind, and executes its program anew. The PID stays, and by it the lab finds the node.
+// A node reboots without outside help, because no lab command may be running. Its PID 1 kills all other processes,
+// leaves the namespaces of the current boot and re-executes itself. The PID is unchanged, so the lab can still find the
+// node.
 
-// restartSignal to PID 1 restarts the node.
+// restartSignal makes PID 1 reboot the node.
 const restartSignal = syscall.SIGINT
 
-// agentSignal to PID 1 restarts the agent alone.
+// agentSignal makes PID 1 restart only the agent.
 const agentSignal = syscall.SIGUSR1
 
 const (
-	// commandGracePeriod is for the commands that run in the node to end by themselves: one may have asked for the
-	// restart.
+	// commandGracePeriod lets commands running in the node finish. One of them may have requested the reboot.
 	commandGracePeriod = 2 * time.Second
-	// terminationGracePeriod is for the node's processes to end in order before they are killed.
+	// terminationGracePeriod is the time between SIGTERM and SIGKILL.
 	terminationGracePeriod = 5 * time.Second
-	// deadAgentTimeout is how long an image on trial may be without its agent. A machine leaves it much more time.
+	// deadAgentTimeout is how long an image on trial may run without its agent. A real machine allows much longer.
 	deadAgentTimeout = 2 * time.Second
 )
 
-// armWatchdog restarts the node if its agent has ended and its image is on trial, as a machine's health timer does:
-// else nobody could tell the image from a good one. The caller has the lock.
+// armWatchdog reboots the node if the agent stays down while the image is on trial, like the health timer of a real
+// machine. Otherwise the broken image would go undetected. The caller must hold s.mu.
 func (s *supervisor) armWatchdog() {
 	if !s.task.boot.isOnTrial() {
 		return
@@ -49,12 +49,12 @@ func (s *supervisor) armWatchdog() {
 		defer s.mu.Unlock()
 		if s.agentPID == 0 {
 			fmt.Fprintln(s.log, "lab: the image is on trial and its agent does not run: the node restarts")
-			_ = unix.Kill(os.Getpid(), restartSignal) // it is this process
+			_ = unix.Kill(os.Getpid(), restartSignal) // signalling this process cannot fail
 		}
 	})
 }
 
-// restart ends this boot and begins the next one. It returns only when it failed, and the node then has no power.
+// restart reboots the node. It returns only on failure, which leaves the node powered off.
 func (s *supervisor) restart() error {
 	fmt.Fprintln(s.log, "lab: the node restarts")
 	if err := s.killAll(); err != nil {
@@ -63,7 +63,7 @@ func (s *supervisor) restart() error {
 	if err := removeChildCgroups(); err != nil {
 		return fmt.Errorf("restart: %w", err)
 	}
-	// Namespaces belong to a thread; the program that it executes has no other.
+	// Namespaces are per thread, and only the calling thread survives exec.
 	runtime.LockOSThread()
 	if err := resetNetwork(); err != nil {
 		return fmt.Errorf("restart: %w", err)
@@ -89,7 +89,7 @@ func (s *supervisor) restart() error {
 	return syscall.Exec(self, []string{os.Args[0], InitCommand, roleRestartedNode, lab, name}, os.Environ())
 }
 
-// initAfterRestart is PID 1 after a restart. What it is to do the lab's state says, as for a node that is switched on.
+// initAfterRestart runs PID 1 after a reboot. It builds its task from the lab's state, as at power-on.
 func initAfterRestart(dir, name string) error {
 	l := &Lab{dir: dir}
 	s, n, err := l.findNode(name)
@@ -105,7 +105,7 @@ func initAfterRestart(dir, name string) error {
 	return run()
 }
 
-// killAll ends every process of the node but this one.
+// killAll terminates every other process in the node.
 func (s *supervisor) killAll() error {
 	graceCtx, cancel := context.WithTimeout(context.Background(), commandGracePeriod)
 	defer cancel()
@@ -118,7 +118,7 @@ func (s *supervisor) killAll() error {
 	}{{unix.SIGTERM, terminationGracePeriod}, {unix.SIGKILL, diskBusyTimeout}} {
 		ctx, cancel := context.WithTimeout(context.Background(), phase.within)
 		defer cancel()
-		// From PID 1, -1 is everybody in the node except PID 1.
+		// From PID 1, -1 means every other process in the node.
 		for err := unix.Kill(-1, phase.signal); !errors.Is(err, unix.ESRCH); err = unix.Kill(-1, 0) {
 			s.reap()
 			if process.Sleep(ctx, pollInterval/10) != nil {
@@ -132,19 +132,19 @@ func (s *supervisor) killAll() error {
 	return errors.New("there are processes that do not end")
 }
 
-// hasExecProcess tells whether a command runs in the node that was started outside, as by [Lab.Exec]. Such a process
-// has no parent here.
+// hasExecProcess reports whether a command started from outside, as by [Lab.Exec], is running in the node. Such a
+// process has no parent in the node's PID namespace.
 func hasExecProcess() bool {
 	stats, _ := filepath.Glob("/proc/[0-9]*/stat") // the pattern is constant
 	return slices.ContainsFunc(stats, func(path string) bool {
-		raw, _ := os.ReadFile(path) // it may have ended
+		raw, _ := os.ReadFile(path) // it may have exited
 		_, after, _ := strings.Cut(string(raw), ") ")
 		f := strings.Fields(after)
 		return len(f) > 1 && f[1] == "0" && path != "/proc/1/stat"
 	})
 }
 
-// removeChildCgroups removes the control groups that the node has made below its own.
+// removeChildCgroups removes the cgroups that the node created under its own.
 func removeChildCgroups() error {
 	ctx, cancel := context.WithTimeout(context.Background(), terminationGracePeriod)
 	defer cancel()
@@ -169,8 +169,8 @@ func removeChildCgroups() error {
 	return nil
 }
 
-// resetNetwork moves this thread and the node's cable to a new network namespace. With the old one go interfaces,
-// addresses, routes and firewall rules.
+// resetNetwork moves this thread and the node's link to a new network namespace. That discards all other interfaces,
+// and all addresses, routes and firewall rules.
 func resetNetwork() error {
 	old, err := netns.Get()
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-// readBootInfo is how a node was started, as its programs read it.
+// readBootInfo returns a node's boot report, as processes in the node see it.
 func readBootInfo(t *testing.T, l *Lab, name string) (b upgrade.Boot) {
 	t.Helper()
 	out, err := l.Exec(t.Context(), name, "cat", "/run/muster/boot.json")
@@ -25,7 +25,7 @@ func readBootInfo(t *testing.T, l *Lab, name string) (b upgrade.Boot) {
 	return b
 }
 
-// waitForAgentStarts waits until a node has started its agent so many times.
+// waitForAgentStarts waits until a node has started its agent the given number of times.
 func waitForAgentStarts(t *testing.T, l *Lab, name string, times int) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -64,7 +64,7 @@ func TestANodeRestartsByItselfIntoTheSlotThatTheBootLoaderChooses(t *testing.T) 
 	first := readBootInfo(t, l, "n1")
 	require.Equal(t, upgrade.Active, first.Slot)
 
-	// What a boot leaves in the kernel: a mount, an interface, a process that ignores its end.
+	// Create kernel state that a reboot must clear: a mount, an interface and a process that ignores SIGTERM.
 	_, err := l.Exec(ctx, "n1", "sh", "-c",
 		"touch /run/x /x; mount -t tmpfs tmpfs /srv; ip link add muster0 type dummy; ip addr add 10.9.9.9/32 dev eth0;"+
 			"setsid sh -c 'trap \"\" TERM; while :; do sleep 1; done' >/dev/null 2>&1 &")

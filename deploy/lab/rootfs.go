@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// imageDirs are the parts of the host that play the read-only image. On a merged-/usr system most are symbolic links.
+// imageDirs are the host directories that serve as the read-only image. On a merged-/usr system most are symlinks.
 var imageDirs = []string{"usr", "bin", "sbin", "lib", "lib32", "lib64", "libx32", "opt"}
 
 // emptyDirs exist in every node and start empty at every boot.
@@ -24,11 +24,11 @@ var emptyDirs = []string{
 	"var/cache", "var/lib/rancher", "var/lib/kubelet", "var/log", "var/spool",
 }
 
-// buildRoot gives the node a file system of its own and leaves the host's behind. The root is a tmpfs, so whatever is
-// not on one of the persistent directories is gone with the power, as on an image that is read-only.
+// buildRoot builds the node's root file system and pivots into it. The root is a tmpfs, so anything outside the
+// persistent directories is lost at power-off, as with a read-only image.
 func buildRoot(task *nodeTask) error {
 	root := filepath.Join(task.Dir, "root")
-	// Nothing that happens from here on may reach the host's mounts.
+	// Keep the following mounts from propagating to the host.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("make mounts private: %w", err)
 	}
@@ -81,7 +81,7 @@ func buildRoot(task *nodeTask) error {
 	return pivotRoot(root)
 }
 
-// bindImageDir makes /name of the host visible, read-only.
+// bindImageDir bind-mounts the host's /name read-only under root.
 func bindImageDir(name, root string) error {
 	source, target := "/"+name, filepath.Join(root, name)
 	info, err := os.Lstat(source)
@@ -104,18 +104,18 @@ func bindImageDir(name, root string) error {
 	return bind(source, target, true)
 }
 
-// writeIdentityFiles makes the files by which a freshly booted image differs from the host.
+// writeIdentityFiles replaces the host-specific files in /etc.
 func writeIdentityFiles(task *nodeTask, etc string) error {
 	files := map[string]string{
 		"hostname": task.Hostname + "\n",
 		"hosts":    "127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n" + labHosts(task.Subnet),
-		// No resolver: a lab has no way to the Internet, and a query must fail at once.
+		// No resolver: a lab has no Internet access, and queries must fail immediately.
 		"resolv.conf": "",
 		"machine-id":  strings.ReplaceAll(task.HardwareID, "-", "") + "\n",
 	}
 	for name, content := range files {
 		path := filepath.Join(etc, name)
-		// The host's may be a symbolic link to somewhere that does not exist here.
+		// The host's file may be a symlink that dangles in the node.
 		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -152,27 +152,27 @@ func mountKernelFiles(root string) error {
 	return os.Mkdir(root+"/run/lock", 0o755)
 }
 
-// systemctl stands in for systemd, which a node does not have.
+// systemctl is a script that replaces systemd in a node.
 //
 //go:embed systemctl
 var systemctl string
 
-// systemdRun only runs the command: a node of a lab has no sessions whose end would end it.
+// systemdRun just runs the command, because a lab node has no login sessions that could kill it on exit.
 const systemdRun = `#!/bin/sh
 while [ "${1#--}" != "$1" ]; do shift; done
 exec "$@"
 `
 
-// journalctl knows K3s's log.
+// journalctl is a wrapper that serves the K3s log.
 const journalctl = `#!/bin/sh
 case "$*" in *--unit=k3s*) exec tail -n 2000 /var/log/k3s.log ;; esac
 exec /usr/bin/journalctl "$@"
 `
 
-// installBinaries puts muster and, if the lab has one, k3s where an image would. They are bound, not copied: nodes
-// share the page cache, and cannot change them.
+// installBinaries installs muster and, if the lab has it, k3s. They are bind-mounted rather than copied, so nodes share
+// the page cache and cannot modify them.
 func installBinaries(task *nodeTask, root string) error {
-	sbin := filepath.Join(root, "usr/local/sbin") // in front of the host's
+	sbin := filepath.Join(root, "usr/local/sbin") // ahead of the host's binaries in PATH
 	if err := os.MkdirAll(sbin, 0o755); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func installBinaries(task *nodeTask, root string) error {
 			return err
 		}
 	}
-	// What a boot with other programs left: an empty file that a program or an archive was bound over.
+	// Remove the empty mount points that an earlier boot left for binaries and archives.
 	targets, err := filepath.Glob(root + k3sImagesDir + archivePattern)
 	if err != nil {
 		return err // the pattern is constant
@@ -207,7 +207,7 @@ func installBinaries(task *nodeTask, root string) error {
 	return linkKubectl(root)
 }
 
-// bindNew binds source read-only over target, which is made if it does not exist.
+// bindNew bind-mounts source read-only on target, creating target if necessary.
 func bindNew(source, target string) error {
 	info, err := os.Stat(source)
 	if err != nil {
@@ -247,8 +247,8 @@ func mount(source, target, kind string, flags uintptr, data string) error {
 	return nil
 }
 
-// pivotRoot makes root the root and drops the old one, so that the node keeps nothing of the host busy. Both are
-// stacked on the same place, which needs no directory for the old one (pivot_root(2), NOTES).
+// pivotRoot switches to root and detaches the old root, so that the node keeps no host mount busy. Stacking both on the
+// same path avoids a directory for the old root (pivot_root(2), NOTES).
 func pivotRoot(root string) error {
 	if err := os.Chdir(root); err != nil {
 		return err
@@ -259,15 +259,15 @@ func pivotRoot(root string) error {
 	if err := unix.Unmount(".", unix.MNT_DETACH); err != nil {
 		return fmt.Errorf("leave the old root: %w", err)
 	}
-	// As systemd leaves a machine's: volumes of pods may ask for mounts that spread. They stay within the node.
+	// Make mounts shared, as systemd does, because pod volumes may use mount propagation. It stays within the node.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SHARED, ""); err != nil {
 		return fmt.Errorf("make the node's mounts shared: %w", err)
 	}
 	return os.Chdir("/")
 }
 
-// copyTree copies directories, regular files and symbolic links with their modes and owners; other kinds of files, and
-// the top-level names in without, are left out.
+// copyTree copies directories, regular files and symlinks, preserving modes and owners. It skips other file types and
+// the top-level names in without.
 func copyTree(from, to string, without ...string) error {
 	return filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
 		if errors.Is(err, os.ErrNotExist) {

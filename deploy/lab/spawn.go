@@ -14,26 +14,26 @@ import (
 	"time"
 )
 
-// InitCommand is the hidden command by which the muster binary becomes PID 1 of a node or the holder of a switch. A
-// binary that is given as Options.Binary hands everything after that word to [Init].
+// InitCommand is the hidden command that runs the muster binary as a node's PID 1 or as the holder of a switch. The
+// binary in Options.Binary must pass the arguments that follow it to [Init].
 const InitCommand = "lab-init"
 
 // File descriptors of a process started by spawn.
 const (
-	specFD  = 3 // it reads its task from here, as JSON; end of file without one means that its starter died
-	replyFD = 4 // it writes replyOK here once it is up, or what went wrong
-	claimFD = 5 // switch only: the bound socket that claims its part of the underlay
-	// mountsFD is a node's only: the mount namespace of its starter, in which the node restarts (restart.go).
+	specFD  = 3 // carries the task as JSON; EOF without a task means that the parent died
+	replyFD = 4 // carries replyOK once the process is up, or an error message
+	claimFD = 5 // switch only: the bound socket that claims the lab's subnet
+	// mountsFD is for nodes only. It is the parent's mount namespace, to which the node returns on reboot (restart.go).
 	mountsFD = 5
 )
 
 const replyOK = "ok"
 
-// replyCgroupsReady is the first byte of a node's PID 1, see [pendingProcess.waitForCgroups].
+// replyCgroupsReady is the first byte that a node's PID 1 sends; see [pendingProcess.waitForCgroups].
 const replyCgroupsReady = '.'
 
-// pendingProcess is a process that was started and does nothing yet: its starter first writes it down, then lets it
-// grow. So there is no moment in which a crash leaves a process that nobody knows.
+// pendingProcess is a process that has started and is waiting for its task. The parent records it before sending the
+// task, so a crash never leaves an untracked process.
 type pendingProcess struct {
 	process processID
 	log     string
@@ -41,8 +41,8 @@ type pendingProcess struct {
 	reply   *os.File
 }
 
-// spawn starts "BINARY lab-init ROLE DIR NAME" in new namespaces, detached from terminal and session.
-// It has extra, if there is one, as a further file.
+// spawn starts "BINARY lab-init ROLE DIR NAME" in new namespaces and a new session. The process inherits extra, if not
+// nil, as an additional file descriptor.
 func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (_ *pendingProcess, err error) {
 	logPath := filepath.Join(dir, "log", name+".init.log")
 	if err := os.MkdirAll(filepath.Dir(logPath), 0o700); err != nil {
@@ -86,14 +86,14 @@ func spawn(binary, role, dir, name string, namespaces uintptr, extra *os.File) (
 	if err != nil {
 		return nil, fmt.Errorf("start %s: %w", name, err)
 	}
-	// From here on the process is known by pidfd and start time; [processID.kill] reaps it.
+	// From here on the process is tracked by pidfd and start time, and [processID.kill] reaps it.
 	_ = cmd.Process.Release()
 	return p, nil
 }
 
-// waitForCgroups returns when the PID 1 of a node has its control groups, for which it executes its program a second
-// time. During that, nobody finds its namespaces in /proc: the thread that executes takes the place of another
-// that has already ended.
+// waitForCgroups waits until a node's PID 1 has entered its cgroups and re-executed itself. During the exec its
+// namespaces are missing from /proc, because the executing thread replaces a thread group leader that has already
+// exited.
 func (p *pendingProcess) waitForCgroups(ctx context.Context, name string) error {
 	ctx, stop := p.withDeadline(ctx)
 	defer stop()
@@ -108,12 +108,12 @@ func (p *pendingProcess) waitForCgroups(ctx context.Context, name string) error 
 	return nil
 }
 
-// withDeadline ends what is read from and written to the process with ctx, or after a minute: nobody needs longer to
-// mount and listen, and a process that hangs must not hang the command.
+// withDeadline interrupts I/O with the process when ctx is done or after one minute. That is ample for mounting and
+// listening, and a hung process must not hang the command.
 func (p *pendingProcess) withDeadline(ctx context.Context) (limited context.Context, stop func()) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	unwatch := context.AfterFunc(ctx, func() {
-		_ = p.spec.SetDeadline(time.Unix(1, 0)) // wakes whoever waits; it reports
+		_ = p.spec.SetDeadline(time.Unix(1, 0)) // unblocks pending I/O, which reports the error
 		_ = p.reply.SetDeadline(time.Unix(1, 0))
 	})
 	return ctx, func() {
@@ -122,7 +122,7 @@ func (p *pendingProcess) withDeadline(ctx context.Context) (limited context.Cont
 	}
 }
 
-// start hands the process its task and returns when it reports that it is up.
+// start sends the process its task and waits until it reports that it is up.
 func (p *pendingProcess) start(ctx context.Context, name string, task any) error {
 	defer p.closePipes()
 	raw, err := json.Marshal(task)
@@ -158,7 +158,7 @@ func (l *Lab) saveAndStart(ctx context.Context, s *state, p *pendingProcess, nam
 	return p.start(ctx, name, task)
 }
 
-// closePipes closes the pipes; a process that has not been given its task then ends by itself.
+// closePipes closes the pipes. A process that has not received its task then exits.
 func (p *pendingProcess) closePipes() {
 	_ = p.spec.Close() // closing twice is harmless, and nothing is buffered
 	_ = p.reply.Close()
@@ -173,8 +173,8 @@ func (p *pendingProcess) logTail() string {
 	return ": " + strings.Join(lines[max(0, len(lines)-3):], "; ")
 }
 
-// Init is the body of the hidden command: args are ROLE, DIR and NAME. It returns only when it could not
-// start or was told to end.
+// Init implements the hidden command; args are ROLE, DIR and NAME. It returns only if startup fails or the process is
+// terminated.
 func Init(args []string) error {
 	if len(args) != 3 {
 		return fmt.Errorf("%w: %s is started by `muster lab`, not by hand", ErrUsage, InitCommand)

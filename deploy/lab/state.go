@@ -19,10 +19,10 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// state is what DIR/lab.json remembers between two commands.
+// state is the content of DIR/lab.json, which persists between commands.
 type state struct {
 	Version   int               `json:"version"`
-	BootID    string            `json:"boot_id"` // of the host: after its reboot no process recorded here exists
+	BootID    string            `json:"boot_id"` // of the host; a host reboot invalidates all recorded processes
 	Bridge    string            `json:"bridge"`
 	Shared    bool              `json:"shared"`
 	Subnet    int               `json:"subnet"` // the x of 172.30.x.0/24
@@ -30,32 +30,32 @@ type state struct {
 	K3s       string            `json:"k3s,omitempty"`
 	Env       []string          `json:"env,omitempty"`
 	Binds     map[string]string `json:"binds,omitempty"`
-	Image     string            `json:"image,omitempty"` // id of what nodes begin with
+	Image     string            `json:"image,omitempty"` // ID of the nodes' initial image
 	Switch    processID         `json:"switch"`
 	Nodes     []*node           `json:"nodes"`
 	Partition [][]string        `json:"partition,omitempty"`
-	OneWay    bool              `json:"one_way,omitempty"` // the partition: later groups reach earlier ones
-	NoDHCP    bool              `json:"no_dhcp,omitempty"` // nodes that start are given no address
+	OneWay    bool              `json:"one_way,omitempty"` // later groups of the partition can reach earlier ones
+	NoDHCP    bool              `json:"no_dhcp,omitempty"` // nodes boot without an address
 }
 
 // node is one machine of the lab.
 type node struct {
 	Name         string        `json:"name"`
 	Number       int           `json:"number"`
-	HardwareID   string        `json:"hardware_id"` // stands for the DMI UUID: survives wipes and reboots
+	HardwareID   string        `json:"hardware_id"` // emulates the DMI UUID; survives wipes and reboots
 	Init         processID     `json:"init"`        // its PID 1; zero when the power is off
 	NAT          NAT           `json:"nat,omitempty"`
 	Router       processID     `json:"router,omitzero"` // stays on when the node is off
 	LinkDown     bool          `json:"link_down,omitempty"`
 	Loss         float64       `json:"loss,omitempty"`         // percent, each way
-	Drop         Direction     `json:"drop,omitempty"`         // the direction in which everything is lost
+	Drop         Direction     `json:"drop,omitempty"`         // the direction in which all frames are dropped
 	Delay        time.Duration `json:"delay,omitempty"`        // each way
-	DelayProcess processID     `json:"delay_process,omitzero"` // carries the frames of a link with a delay
-	Lease        int           `json:"lease,omitempty"`        // the host part of its address, if it is not its number
+	DelayProcess processID     `json:"delay_process,omitzero"` // forwards the frames of a delayed link
+	Lease        int           `json:"lease,omitempty"`        // host part of the address, if different from Number
 	AgentStarted time.Time     `json:"agent_started"`
 }
 
-// addr is the node's on the switch.
+// addr returns the node's address on the switch.
 func (n *node) addr(subnet int) netip.Addr { return subnetAddr(subnet, cmp.Or(n.Lease, n.Number)) }
 
 const stateVersion = 1
@@ -69,7 +69,7 @@ func (s *state) node(name string) (*node, error) {
 	return nil, fmt.Errorf("%w: no node %q: this lab has n1 to %s", ErrUsage, name, nodeName(len(s.Nodes)))
 }
 
-// selectNodes returns the nodes named, all of them if none is.
+// selectNodes returns the named nodes, or all nodes if names is empty.
 func (s *state) selectNodes(names []string) ([]*node, error) {
 	if len(names) == 0 {
 		return slices.Clone(s.Nodes), nil
@@ -87,7 +87,7 @@ func (s *state) selectNodes(names []string) ([]*node, error) {
 	return picked, nil
 }
 
-// loadState reads DIR/lab.json; ErrNotUp if there is none.
+// loadState reads DIR/lab.json. It returns ErrNotUp if the file does not exist.
 func loadState(dir string) (*state, error) {
 	raw, err := os.ReadFile(filepath.Join(dir, "lab.json"))
 	if errors.Is(err, os.ErrNotExist) {
@@ -129,13 +129,13 @@ func (s *state) save(dir string) error {
 func bootID() string {
 	raw, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	if err != nil {
-		return "" // a kernel without it: PIDs are then told apart by start time alone
+		return "" // without a boot ID, only start times distinguish processes
 	}
 	return strings.TrimSpace(string(raw))
 }
 
-// lockDir waits for the lock of dir until ctx ends. The directory is created if create is set. Every
-// command that changes a lab holds the lock.
+// lockDir acquires the lock of dir, waiting until ctx is done. It creates the directory if create is set. Every command
+// that changes a lab holds the lock.
 func lockDir(ctx context.Context, dir string, create bool) (unlock func(), err error) {
 	if create {
 		if err := os.MkdirAll(dir, 0o700); err != nil {

@@ -12,28 +12,28 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// Phases that the lab itself writes, for a node whose agent cannot be asked.
+// Phases that the lab reports for a node whose agent cannot be queried.
 const (
-	PhaseDown     api.Phase = "down"            // no power, or no agent
-	PhaseStarting           = api.PhaseStarting // the agent runs and does not answer yet
+	PhaseDown     api.Phase = "down"            // powered off, or no agent
+	PhaseStarting           = api.PhaseStarting // the agent is running but not responding yet
 )
 
-// NodeStatus is what a node's own agent says about it, and what the lab knows.
+// NodeStatus combines an agent's own status with the lab's information about the node.
 type NodeStatus struct {
-	// Name is the lab's: n1, n2 …
+	// Name is the node's name in the lab: n1, n2 and so on.
 	Name string `json:"node"`
 	api.Node
-	PID      int    `json:"pid"`       // of the node's PID 1, as the host counts; 0 when it is off
-	AgentPID int    `json:"agent_pid"` // of the agent, as the host counts; 0 when it does not run
+	PID      int    `json:"pid"`       // host PID of the node's PID 1; 0 when it is off
+	AgentPID int    `json:"agent_pid"` // host PID of the agent; 0 when it is not running
 	NetNS    string `json:"netns"`     // path of the node's network namespace; empty when it is off
 	Underlay string `json:"underlay"`  // address on eth0
 }
 
-// agentTimeout bounds how long one agent may take for an answer.
+// agentTimeout limits each request to an agent.
 const agentTimeout = 10 * time.Second
 
-// Status asks every node's own agent and returns one row per node, in the order of their numbers. A node that cannot
-// answer has a row too, with the phase down or starting and the reason.
+// Status queries every agent and returns one row per node, in numerical order. A node that does not respond has the
+// phase down or starting, and a reason.
 func (l *Lab) Status(ctx context.Context) ([]NodeStatus, error) {
 	s, err := loadState(l.dir)
 	if err != nil {
@@ -79,7 +79,7 @@ func (l *Lab) status(ctx context.Context, s *state, n *node) NodeStatus {
 	return row
 }
 
-// ListNodes returns what the agent of one node lists: what `muster nodes -o json` prints there.
+// ListNodes returns the node list of one agent, as `muster nodes -o json` prints it there.
 func (l *Lab) ListNodes(ctx context.Context, name string) ([]api.Node, error) {
 	_, n, err := l.findNode(name)
 	if err != nil {
@@ -88,11 +88,11 @@ func (l *Lab) ListNodes(ctx context.Context, name string) ([]api.Node, error) {
 	return listNodes(ctx, n)
 }
 
-// agentDir is where an agent answers in its own node. It is asked there and not by `muster nodes`: the start of a
-// process per node and question was most of what a machine did while it waited for a site.
+// agentDir holds the agent's socket in a node. The lab queries it directly: starting `muster nodes` for every node and
+// poll accounted for most of the host's load while waiting for a site.
 const agentDir = "/run/muster"
 
-// listNodes returns what the agent of a node lists.
+// listNodes returns the node list of n's agent.
 func listNodes(ctx context.Context, n *node) ([]api.Node, error) {
 	if !n.Init.isAlive() {
 		return nil, fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
@@ -112,11 +112,11 @@ func agentClient(n *node) *api.Client {
 	return api.NewClient(fmt.Sprintf("/proc/%d/root%s", n.Init.PID, agentDir))
 }
 
-// probeTimeout is how long an agent may take to say who it is. One that is frozen never does.
+// probeTimeout is how long an agent has to identify itself. A frozen agent never responds.
 const probeTimeout = time.Second
 
-// Client returns how the agent of a node is asked, by the node's ID; "" is the first one that answers. The caller
-// closes it.
+// Client returns an API client for the agent with the given node ID, or for the first responding agent if id is "". The
+// caller must close it.
 func (l *Lab) Client(ctx context.Context, id string) (*api.Client, error) {
 	s, err := loadState(l.dir)
 	if err != nil {

@@ -24,13 +24,13 @@ import (
 const (
 	roleSwitch    = "switch"
 	defaultBridge = "lan0"
-	// claimPrefix begins the names of the abstract sockets by which running labs know of each other:
-	// PREFIX/SUBNET/BRIDGE. They need no file, and the kernel drops them with the process.
+	// claimPrefix starts the names of the abstract sockets through which running labs discover each other:
+	// PREFIX/SUBNET/BRIDGE. They need no file, and the kernel removes them when the process exits.
 	claimPrefix = "@muster-lab/net/"
 	claimLock   = "@muster-lab/lock"
 )
 
-// subnetPrefixLen is /16 for everybody, so that labs on one bridge reach each other without a router.
+// subnetPrefixLen is the same for all labs, so that labs on one bridge reach each other without a router.
 const subnetPrefixLen = 16
 
 func subnetAddr(subnet, host int) netip.Addr {
@@ -39,22 +39,21 @@ func subnetAddr(subnet, host int) netip.Addr {
 
 const switchHost = 254
 
-// portName is the switch's end of a node's cable.
+// portName returns the name of the switch end of a node's veth pair.
 func portName(subnet, number int) string { return fmt.Sprintf("p%d-n%d", subnet, number) }
 
 func nodeMAC(subnet, number int) net.HardwareAddr {
 	return net.HardwareAddr{0x02, 'm', 'u', 's', byte(subnet), byte(number)} // 02: locally administered
 }
 
-// claim is one running lab as others see it.
+// claim identifies a running lab to other labs.
 type claim struct {
 	subnet int
 	bridge string // empty for a bridge that is not shared
 	socket string
 }
 
-// startSwitch starts the process that holds the lab's network namespace, and makes the bridge in it. On an
-// error nothing is left.
+// startSwitch starts the process that holds the lab's network namespace, and creates the bridge in it.
 func (l *Lab) startSwitch(ctx context.Context, s *state) (err error) {
 	unlock, err := lockClaims(ctx)
 	if err != nil {
@@ -103,16 +102,16 @@ func (l *Lab) startSwitch(ctx context.Context, s *state) (err error) {
 	return s.setUpBridge()
 }
 
-// initSwitch is the switch's process: it holds the network namespace and the claim, and does nothing else.
+// initSwitch sets up the switch process, which only holds the network namespace and the claim.
 func initSwitch() (func() error, error) {
-	// Listening is what makes this process the one that SO_PEERCRED names.
+	// SO_PEERCRED identifies the process that called listen.
 	if err := unix.Listen(claimFD, 1); err != nil {
 		return nil, fmt.Errorf("listen on the claim: %w", err)
 	}
 	return waitForSIGTERM, nil
 }
 
-// waitForSIGTERM keeps a process that only holds a namespace: it ends by SIGTERM, not with the terminal.
+// waitForSIGTERM blocks until SIGTERM and ignores terminal signals. It keeps a namespace holder alive.
 func waitForSIGTERM() error {
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT)
 	end := make(chan os.Signal, 1)
@@ -130,8 +129,8 @@ func (s *state) setUpBridge() error {
 	if err := linkUp(h, "lo"); err != nil {
 		return err
 	}
-	off := false // snooping would drop groups that nobody queries for: there is no multicast router here
-	// Without a hardware address of its own it would have another one after each node that is plugged in.
+	off := false // without a multicast querier, snooping would drop group traffic
+	// Without a fixed MAC address, the bridge's address would change as nodes are connected.
 	address := net.HardwareAddr{0x02, 0x4d, 0x55, 0x53, 0x54, 0xfe}
 	bridge := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: s.Bridge, HardwareAddr: address}, MulticastSnooping: &off}
 	if err := h.LinkAdd(bridge); err != nil && !(s.Shared && errors.Is(err, os.ErrExist)) {
@@ -147,7 +146,7 @@ func (s *state) setUpBridge() error {
 	return linkUp(h, s.Bridge)
 }
 
-// leaveBridge takes the lab's part out of a switch that others go on using.
+// leaveBridge removes this lab's ports, address and rules from a switch that other labs still use.
 func (s *state) leaveBridge() error {
 	h, err := s.netlink()
 	if err != nil {
@@ -171,8 +170,8 @@ func (s *state) leaveBridge() error {
 	return errors.Join(append(errs, s.writeFilter())...)
 }
 
-// connect lays a cable from the switch into the network namespace of a node that was just started. Whatever is left of
-// the cable of its earlier life is removed first: the kernel removes it too, but not at once.
+// connect links a newly started node to the switch or its router. It first removes the link of the previous boot,
+// because the kernel does so only asynchronously.
 func (s *state) connect(n *node) error {
 	if n.NAT != NATNone {
 		return s.connectToRouter(n)
@@ -185,7 +184,7 @@ func (s *state) connect(n *node) error {
 	return s.addVeth(h, n, n.Init.PID, nodeLink)
 }
 
-// addVeth connects the node's port of the switch to the network namespace of pid, where the other end is called name.
+// addVeth connects the node's switch port to an interface with the given name in the network namespace of pid.
 func (s *state) addVeth(h *netlink.Handle, n *node, pid int, name string) error {
 	port := portName(s.Subnet, n.Number)
 	if err := removeLink(h, port); err != nil {
@@ -215,7 +214,7 @@ func (s *state) addVeth(h *netlink.Handle, n *node, pid int, name string) error 
 	return linkUp(h, port)
 }
 
-// disconnect removes the node's cable.
+// disconnect removes the node's veth pair.
 func (s *state) disconnect(n *node) error {
 	if n.NAT != NATNone {
 		return s.disconnectFromRouter(n)
@@ -233,7 +232,7 @@ func (s *state) netlink() (*netlink.Handle, error) {
 	ns, err := netns.GetFromPid(s.Switch.PID)
 	if err != nil || !s.Switch.isAlive() {
 		if err == nil {
-			_ = ns.Close() // only looked at
+			_ = ns.Close() // read-only
 		}
 		return nil, errors.New("the lab's switch has ended: `muster lab up` starts anew")
 	}
@@ -264,7 +263,7 @@ func removeLink(h *netlink.Handle, name string) error {
 	if err == nil {
 		err = h.LinkDel(link)
 	}
-	// The kernel may have removed it in between.
+	// The kernel may have removed it in the meantime.
 	if err != nil && !errors.Is(err, unix.ENODEV) && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("remove link %s: %w", name, err)
 	}
@@ -282,7 +281,7 @@ func netlinkAddr(addr netip.Addr, prefixLen int) *netlink.Addr {
 	return &netlink.Addr{IPNet: &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(prefixLen, 32)}}
 }
 
-// lockClaims keeps two labs from claiming at once.
+// lockClaims serializes subnet claims across labs.
 func lockClaims(ctx context.Context) (unlock func(), err error) {
 	for {
 		socket, err := bindClaim(claimLock)
@@ -311,8 +310,8 @@ func bindClaim(name string) (*os.File, error) {
 }
 
 func readClaims() ([]claim, error) {
-	// Not /proc/net, which is that of the process's first thread: that one may have gone into a node's namespace for
-	// good (see onThread), and shows no other lab then.
+	// Avoid /proc/net, which shows the main thread's namespace. That thread may have permanently entered a node's
+	// namespace (see onThread), where no other lab is visible.
 	table, err := os.ReadFile("/proc/thread-self/net/unix")
 	if err != nil {
 		return nil, fmt.Errorf("list running labs: %w", err)
@@ -361,7 +360,7 @@ func (c claim) holder() (processID, error) {
 	return processIDOf(int(peer.Pid))
 }
 
-// freeSubnet starts from a hash of dir, so that a lab usually keeps its addresses, and takes the next that nobody runs.
+// freeSubnet returns the first unclaimed subnet, starting from a hash of dir so that a lab usually keeps its addresses.
 func freeSubnet(dir string, claims []claim) (int, error) {
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(dir)) // never fails

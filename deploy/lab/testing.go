@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// TB is the part of testing.TB that [NewForTest] uses; this package is linked into muster, which must not
-// carry package testing.
+// TB is the subset of testing.TB that [NewForTest] uses. This package is linked into muster, which must not import
+// package testing.
 type TB interface {
 	Helper()
 	Cleanup(func())
@@ -19,8 +19,8 @@ type TB interface {
 	TempDir() string
 }
 
-// NewForTest brings up a lab that is taken down when the test ends. Without Options.Dir it lives in the test's
-// temporary directory. If the test failed, the end of every agent's log goes to the test's.
+// NewForTest starts a lab that is taken down when the test finishes. Options.Dir defaults to the test's temporary
+// directory. If the test fails, the tail of every log is written to the test log.
 func NewForTest(ctx context.Context, t TB, opts Options) *Lab {
 	t.Helper()
 	if opts.Dir == "" {
@@ -34,7 +34,7 @@ func NewForTest(ctx context.Context, t TB, opts Options) *Lab {
 		if t.Failed() {
 			l.logTails(t)
 		}
-		// The test's own context has ended by now.
+		// The test's context is already canceled.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), downTimeout)
 		defer cancel()
 		if err := l.Down(ctx); err != nil {
@@ -47,14 +47,14 @@ func NewForTest(ctx context.Context, t TB, opts Options) *Lab {
 	return l
 }
 
-// downTimeout is how long taking a test's lab down may need.
+// downTimeout limits the teardown of a test's lab.
 const downTimeout = time.Minute
 
-// tailLines is how much of each log a failed test shows.
+// tailLines is the number of lines of each log that a failed test prints.
 const tailLines = 40
 
 func (l *Lab) logTails(t TB) {
-	// The patterns are constant: they have no error.
+	// The patterns are constant, so Glob cannot fail.
 	logs, _ := filepath.Glob(filepath.Join(l.dir, "log", "*.log"))
 	k3s, _ := filepath.Glob(filepath.Join(l.dir, "nodes", "*", "var-log", "k3s.log"))
 	for _, path := range append(k3s, logs...) {

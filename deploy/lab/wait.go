@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// Milestone names a step that a site takes on its way.
+// Milestone is a stage in the formation of a site.
 type Milestone string
 
 const (
@@ -26,12 +26,12 @@ const (
 	MilestoneReady Milestone = "ready" // every node is ready in its role
 )
 
-// milestones are all of them, in the order in which a site takes them.
+// milestones lists all milestones in the order in which a site reaches them.
 var milestones = []Milestone{MilestoneSeen, MilestoneRoles, MilestoneReady}
 
 func (u Milestone) isValid() bool { return slices.Contains(milestones, u) }
 
-// reachedMilestones returns the steps that a node has taken by what its own agent lists, in a lab with that many live
+// reachedMilestones returns the milestones that a node has reached, given its agent's node list and the number of live
 // nodes.
 func reachedMilestones(rows []api.Node, nodes int) []Milestone {
 	self := selfRow(rows)
@@ -61,11 +61,11 @@ func countReachable(rows []api.Node) int {
 	return count
 }
 
-// Timeline is DIR/timeline.json: how long each step took, in seconds since the agents were started.
+// Timeline is the content of DIR/timeline.json: when each milestone was reached, in seconds since the agents started.
 type Timeline struct {
 	Started time.Time                `json:"started"` // when the first agent was started
 	Nodes   map[string]*NodeTimeline `json:"nodes"`
-	Site    map[Milestone]float64    `json:"site"` // when the last node got there
+	Site    map[Milestone]float64    `json:"site"` // when the last node reached each milestone
 }
 
 // NodeTimeline is a node's part of the timeline.
@@ -74,12 +74,11 @@ type NodeTimeline struct {
 	Reached      map[Milestone]float64 `json:"reached"`
 }
 
-// waitInterval is how long to leave agents alone between two questions.
+// waitInterval is the interval between polls of the agents.
 const waitInterval = 250 * time.Millisecond
 
-// WaitUntil waits until every node that has power and an agent has got as far as goal, and writes
-// DIR/timeline.json. Each change goes to progress as a line. After timeout it writes there what each node waits
-// for, and returns ErrTimeout.
+// WaitUntil waits until every powered-on node has reached goal, and writes DIR/timeline.json. It prints each change to
+// progress. On timeout it prints what each node is waiting for, and returns ErrTimeout.
 func (l *Lab) WaitUntil(ctx context.Context, goal Milestone, timeout time.Duration, progress io.Writer) error {
 	if !goal.isValid() {
 		return fmt.Errorf("%w: until %q: want %s, %s or %s", ErrUsage, goal, MilestoneSeen, MilestoneRoles, MilestoneReady)
@@ -102,7 +101,7 @@ func (l *Lab) WaitUntil(ctx context.Context, goal Milestone, timeout time.Durati
 	return err
 }
 
-// waiter follows a site on its way to a goal.
+// waiter tracks a site's progress toward a milestone.
 type waiter struct {
 	lab      *Lab
 	goal     Milestone
@@ -111,7 +110,7 @@ type waiter struct {
 
 	mu       sync.Mutex
 	lastLine map[string]string // last line about each node
-	pending  []*node           // nodes that are not there yet
+	pending  []*node           // nodes that have not reached the goal
 }
 
 func newTimeline(s *state) *Timeline {
@@ -128,7 +127,7 @@ func newTimeline(s *state) *Timeline {
 	return t
 }
 
-// run asks only nodes that are not there yet, until none is left.
+// run polls the pending nodes until none is left.
 func (w *waiter) run(ctx context.Context) error {
 	for {
 		s, err := loadState(w.lab.dir)
@@ -146,7 +145,7 @@ func (w *waiter) run(ctx context.Context) error {
 		}
 		var wg sync.WaitGroup
 		for _, n := range w.pending {
-			wg.Go(func() { w.poll(ctx, n, len(live)) }) // a node that does not answer stays pending
+			wg.Go(func() { w.poll(ctx, n, len(live)) }) // an unresponsive node stays pending
 		}
 		wg.Wait()
 		if err := process.Sleep(ctx, waitInterval); err != nil {
@@ -246,7 +245,7 @@ func (l *Lab) printWhy(ctx context.Context, nodes []*node, progress io.Writer) {
 	}
 }
 
-// waitForAgent returns when the agent of n answers.
+// waitForAgent waits until the agent of n responds.
 func (l *Lab) waitForAgent(ctx context.Context, n *node) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, l.opts.Timeout, ErrTimeout)
 	defer cancel()

@@ -1,7 +1,7 @@
-// Package libvirt makes a site of virtual machines on the machine you sit at, and takes it away again, through virsh.
-// Every machine has a disk of its own over one that they share. All that is made is named muster or muster-….
+// Package libvirt creates and removes a site of virtual machines on the local host, using virsh. Each machine has its
+// own overlay on a shared base disk. All resources are named muster or muster-….
 //
-// A run begins with what is there, so that it continues one that was cut off.
+// Each run starts from the existing resources, so it resumes an interrupted run.
 package libvirt
 
 import (
@@ -16,37 +16,37 @@ import (
 	"strconv"
 )
 
-// NetworkName is the name of the network that the machines are on.
+// NetworkName is the name of the machines' libvirt network.
 const NetworkName = "muster"
 
 const (
-	// pool is the storage pool that virt-manager and the packages of most distributions make.
+	// pool is the storage pool that virt-manager and most distributions create.
 	pool = "default"
-	// diskSize has room for the images of some pods. A disk takes only what is written to it.
+	// diskSize leaves space for some container images. Disks are thin-provisioned.
 	diskSize = "20G"
 )
 
-// ErrSiteMismatch says that the machines that are there have another image or configuration.
+// ErrSiteMismatch means that the existing machines have a different image or configuration.
 var ErrSiteMismatch = errors.New("there are machines of another image or configuration")
 
 // Site is a site of virtual machines.
 type Site struct {
-	// Content names all that the shared disk is made of. Another content is another site.
+	// Content identifies all inputs of the base disk. Different content means a different site.
 	Content []string
-	// Platform is the image's, such as linux/arm64, and so the machines'. Down does without.
+	// Platform is the platform of the image and the machines, such as linux/arm64. Down does not need it.
 	Platform string
-	// Disk makes the shared disk, a raw file.
+	// Disk builds the base disk as a raw file.
 	Disk func(ctx context.Context, path string) error
 
-	Virsh Virsh             // nil: the system's
-	Step  func(name string) // is told what begins; may be nil
+	Virsh Virsh             // nil means the system's virsh
+	Step  func(name string) // called at the start of each step; may be nil
 }
 
-// MachineName is the name of a machine, from 1 on.
+// MachineName returns the name of a machine. Numbering starts at 1.
 func MachineName(machine int) string { return "muster-n" + strconv.Itoa(machine) }
 
-// Up makes and starts what is missing of so many machines. Those beyond stay as they are. It reports whether the
-// machines are emulated: there is no KVM for them here.
+// Up creates and starts the given number of machines, skipping work that is already done. Additional machines are left
+// alone. It reports whether the machines are emulated because KVM is unavailable.
 func (s Site) Up(ctx context.Context, nodes int) (emulated bool, err error) {
 	v := s.virsh()
 	inv, err := v.inventory(ctx)
@@ -81,7 +81,7 @@ func (s Site) Up(ctx context.Context, nodes int) (emulated bool, err error) {
 	return emulated, nil
 }
 
-// ensureMachine makes and starts one machine, as far as that is not done.
+// ensureMachine creates and starts a machine if necessary.
 func (s Site) ensureMachine(ctx context.Context, inv inventory, d domain, base string) (err error) {
 	v, disk := s.virsh(), d.Name+".qcow2"
 	s.step("start " + d.Name)
@@ -92,7 +92,7 @@ func (s Site) ensureMachine(ctx context.Context, inv inventory, d domain, base s
 		}
 	}
 	if !slices.Contains(inv.machines, d.Name) {
-		// By its path: where a definition names pool and volume, AppArmor keeps the machine from its disk.
+		// Refer to the disk by path. With a pool and volume reference, AppArmor denies access to it.
 		if d.Disk, err = v.run(ctx, "", "vol-path", "--pool", pool, disk); err != nil {
 			return err
 		}
@@ -107,8 +107,8 @@ func (s Site) ensureMachine(ctx context.Context, inv inventory, d domain, base s
 	return err
 }
 
-// ensureBaseVolume returns the volume that holds the shared disk. It makes it anew unless a machine has a disk over it:
-// an earlier run may have been cut off while it was copied.
+// ensureBaseVolume returns the name of the base volume. It recreates the volume unless an overlay uses it, because an
+// earlier upload may have been interrupted.
 func (s Site) ensureBaseVolume(ctx context.Context, inv inventory) (string, error) {
 	sum := sha256.New()
 	for _, part := range s.Content {
@@ -125,7 +125,7 @@ func (s Site) ensureBaseVolume(ctx context.Context, inv inventory) (string, erro
 	if err != nil {
 		return "", fmt.Errorf("make a place for the disk: %w", err)
 	}
-	defer os.RemoveAll(dir) // what is left of it is in the system's folder for that
+	defer os.RemoveAll(dir) // best effort: it is in the temporary directory
 	file := filepath.Join(dir, "disk.raw")
 	if err := s.Disk(ctx, file); err != nil {
 		return "", err
@@ -142,7 +142,7 @@ func (s Site) ensureBaseVolume(ctx context.Context, inv inventory) (string, erro
 	return name, s.virsh().runAll(ctx, commands)
 }
 
-// Down takes away what Up made, with all that the machines have on their disks, and nothing else.
+// Down removes the resources that Up created, including all data on the machines' disks, and nothing else.
 func (s Site) Down(ctx context.Context) error {
 	inv, err := s.virsh().inventory(ctx)
 	if err != nil {

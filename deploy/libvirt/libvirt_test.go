@@ -16,16 +16,16 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeHypervisor is as much of libvirt as a site asks for. Like libvirt it refuses to do a thing twice.
+// fakeHypervisor implements the parts of libvirt that Site uses. Like libvirt, it rejects repeated operations.
 type fakeHypervisor struct {
 	objects map[string]string // by kind and name: "volume x", "machine x", "running x", "network x", "active x"
 	noKVM   bool
 	calls   int
-	fails   int  // the call that fails, from 1 on; 0: none
-	late    bool // it fails after it was carried out
+	fails   int  // the 1-based number of the call that fails; 0 for none
+	late    bool // the call fails after taking effect
 }
 
-// newFakeHypervisor has things of somebody else, with names that are near to ours.
+// newFakeHypervisor returns a hypervisor with unrelated resources whose names resemble Muster's.
 func newFakeHypervisor() *fakeHypervisor {
 	return &fakeHypervisor{objects: map[string]string{
 		"volume debian.qcow2": "", "volume muster-old.qcow2": "", "machine muster-old": "", "running muster-old": "",
@@ -36,7 +36,7 @@ func newFakeHypervisor() *fakeHypervisor {
 var errInterrupted = errors.New("cut off")
 
 func (h *fakeHypervisor) virsh(_ context.Context, stdin string, args ...string) (string, error) {
-	if args[0] == "domcapabilities" { // whose failure is an answer
+	if args[0] == "domcapabilities" { // its failure is a valid result, so do not inject one
 		return h.do(stdin, args)
 	}
 	h.calls++
@@ -123,7 +123,7 @@ func (h *fakeHypervisor) remove(object string) error {
 	return nil
 }
 
-// site is one on that hypervisor, whose shared disk holds its content.
+// site returns a Site on h whose base disk contains content.
 func (h *fakeHypervisor) site(content string) Site {
 	return Site{
 		Content: []string{content}, Virsh: h.virsh,
@@ -148,7 +148,7 @@ func TestASiteComesUpAndGoesWithoutATrace(t *testing.T) {
 	require.ErrorIs(t, err, ErrSiteMismatch)
 	require.Equal(t, up, h.objects)
 
-	require.NoError(t, h.remove("running muster-n2")) // somebody switched it off
+	require.NoError(t, h.remove("running muster-n2")) // the user powered it off
 	_, err = h.site("v1").Up(t.Context(), 3)
 	require.NoError(t, err)
 	require.Contains(t, h.objects, "running muster-n2")
@@ -211,7 +211,7 @@ func TestWhatLibvirtLacksIsSaidWithWhatToDo(t *testing.T) {
 	require.ErrorContains(t, Site{}.Down(t.Context()), "apt-get install libvirt-daemon-system")
 }
 
-// The page shows what libvirt is given, for readers who make a lab of their own.
+// The documentation shows the libvirt definitions, for readers who build their own lab.
 func TestTheDocumentHasTheDefinitions(t *testing.T) {
 	page, err := os.ReadFile("../../docs/libvirt.md")
 	require.NoError(t, err)
@@ -224,7 +224,7 @@ func TestTheDocumentHasTheDefinitions(t *testing.T) {
 	require.Contains(t, domain{"kvm", "x86_64", "n", "/a&b"}.xml(), "/a&amp;b")
 }
 
-// requireValid fails if libvirt's own schema does not allow a definition. It needs libvirt's tools.
+// requireValid checks a definition against libvirt's schema, if libvirt's tools are installed.
 func requireValid(t *testing.T, schema, text string) {
 	t.Helper()
 	_, err := exec.LookPath("virt-xml-validate")

@@ -12,15 +12,15 @@ import (
 	"strings"
 )
 
-// Virsh runs virsh with these arguments and returns what it printed. The error holds what virsh complained of.
+// Virsh runs virsh with the given arguments and returns its output. The error includes virsh's error message.
 type Virsh func(ctx context.Context, stdin string, args ...string) (string, error)
 
-// systemVirsh is the system's virsh. It speaks to the libvirt of the whole machine also where a user has one of their
-// own, which can make no network.
+// systemVirsh runs the installed virsh. It defaults to the system libvirt instance, because a user session cannot
+// create networks.
 func systemVirsh(ctx context.Context, stdin string, args ...string) (string, error) {
 	address := cmp.Or(os.Getenv("LIBVIRT_DEFAULT_URI"), "qemu:///system")
 	cmd := exec.CommandContext(ctx, "virsh", append([]string{"--quiet", "--connect", address}, args...)...)
-	cmd.Env = append(os.Environ(), "LC_ALL=C") // hints knows the English complaints
+	cmd.Env = append(os.Environ(), "LC_ALL=C") // hints matches English messages
 	var out, stderr bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &stderr
 	err := cmd.Run()
@@ -33,7 +33,7 @@ func systemVirsh(ctx context.Context, stdin string, args ...string) (string, err
 	return out.String(), err
 }
 
-// hints is what to do about what virsh complains of.
+// hints maps virsh error messages to fixes.
 var hints = []struct{ match, text string }{
 	{"executable file not found", "install libvirt: `apt-get install libvirt-daemon-system libvirt-clients " +
 		"qemu-system-x86` on Debian and Ubuntu"},
@@ -49,7 +49,7 @@ var hints = []struct{ match, text string }{
 	{"Network is already in use", "something else here has 192.168.177.0/24: take that away first"},
 }
 
-// run is the command, with what to do when it fails.
+// run runs a command and adds a hint to known errors.
 func (v Virsh) run(ctx context.Context, stdin string, args ...string) (string, error) {
 	out, err := v(ctx, stdin, args...)
 	if err == nil {
@@ -79,10 +79,10 @@ func (v Virsh) define(ctx context.Context, command, xml string) error {
 	return err
 }
 
-// inventory is what there is of ours, by names.
+// inventory lists the names of Muster's existing libvirt resources.
 type inventory struct {
 	machines, running []string
-	disks, bases      []string // volumes: a machine's own, and those that machines share
+	disks, bases      []string // volumes: per-machine overlays and shared base disks
 	networks, active  []string
 }
 
@@ -110,7 +110,7 @@ func (v Virsh) inventory(ctx context.Context) (inv inventory, err error) {
 		if err != nil {
 			return inv, err
 		}
-		for line := range strings.Lines(out) { // of a volume the path follows
+		for line := range strings.Lines(out) { // vol-list prints the path after the name
 			if fields := strings.Fields(line); len(fields) > 0 && kind.name.MatchString(fields[0]) {
 				*kind.names = append(*kind.names, fields[0])
 			}

@@ -15,20 +15,20 @@ var (
 	domainTemplate = template.Must(template.New("domain").Parse(domainText))
 )
 
-// domain is a machine. Type is kvm or qemu, Arch libvirt's name for the processor, Disk a path.
+// domain is a virtual machine. Type is kvm or qemu, Arch is libvirt's architecture name, and Disk is a path.
 type domain struct{ Type, Arch, Name, Disk string }
 
-// xml defines the machine. One with arm64 starts by UEFI alone, and its boot loader is not signed. An emulated one has a
-// processor that does not sign pointers, which makes the kernel's start four times as long.
+// xml returns the domain definition. An arm64 machine boots only with UEFI, and its boot loader is unsigned. An
+// emulated one gets a CPU without pointer authentication, which would make the kernel boot four times slower.
 func (d domain) xml() string {
 	var text strings.Builder
 	if err := domainTemplate.Execute(&text, d); err != nil {
-		panic(err) // a field that is not there
+		panic(err) // the template refers to a missing field
 	}
 	return text.String()
 }
 
-// archOf returns libvirt's name for the processor of an image's platform.
+// archOf returns libvirt's architecture name for an image platform.
 func archOf(platform string) string {
 	if strings.HasPrefix(platform, "linux/arm64") { // and its variants
 		return "aarch64"

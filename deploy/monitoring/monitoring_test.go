@@ -1,5 +1,5 @@
-// Package monitoring is what Prometheus and Grafana need to know of Muster (docs/monitoring.md). Its test looks for
-// everything that they ask in what the agent serves.
+// Package monitoring holds the Prometheus and Grafana configuration for Muster (docs/monitoring.md). Its tests check
+// that the agent serves every metric that they query.
 package monitoring
 
 import (
@@ -36,7 +36,7 @@ func readFile(t *testing.T, path string) string {
 	return string(text)
 }
 
-// servedMetrics are the names of all metrics of an agent that has something to say of each.
+// servedMetrics returns the metric names of an agent that has a value for every metric.
 func servedMetrics(t *testing.T) []string {
 	t.Helper()
 	sample := metrics.Sample{
@@ -50,7 +50,7 @@ func servedMetrics(t *testing.T) []string {
 	return findAll(`(?m)^# TYPE (\S+)`, resp.Body.String())
 }
 
-// findAll returns what the pattern's one group matches.
+// findAll returns all matches of the pattern's only group.
 func findAll(pattern, text string) (all []string) {
 	for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
 		all = append(all, match[1])
@@ -111,7 +111,7 @@ func TestEveryAlertSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// headings returns the anchors that GitHub makes of a document's headings.
+// headings returns the GitHub anchors of a document's headings.
 func headings(text string) (anchors []string) {
 	dropped := regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 	for _, title := range findAll(`(?m)^#+ (.+)$`, text) {
@@ -121,7 +121,7 @@ func headings(text string) (anchors []string) {
 }
 
 func TestPrometheusUnderstandsTheRulesAndTheyFireWhenTheyShould(t *testing.T) {
-	// Debian's Prometheus is built without Kubernetes: it cannot read how the machines are found.
+	// Debian's Prometheus is built without Kubernetes support, and cannot parse the service discovery section.
 	config := strings.Replace(readFile(t, "prometheus.yaml"), "kubernetes_sd_configs:\n      - role: node\n", "static_configs: []\n", 1)
 	file := filepath.Join(t.TempDir(), "prometheus.yaml")
 	require.NoError(t, os.WriteFile(file, []byte(strings.Replace(config, "rule_files: [rules.yaml]\n", "", 1)), 0o644))
@@ -131,7 +131,7 @@ func TestPrometheusUnderstandsTheRulesAndTheyFireWhenTheyShould(t *testing.T) {
 	}
 }
 
-// kubernetes.yaml begins with how Prometheus finds the machines; the rest are the files beside it.
+// kubernetes.yaml starts with the scrape configuration. The rest is generated from the other files in this directory.
 func TestTheOperatorAndGrafanaGetTheSame(t *testing.T) {
 	text := readFile(t, "kubernetes.yaml")
 	scrape, _, _ := strings.Cut(text, "---\n")

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// broadcastConn are what machines without an address ask a DHCP server on one card. They are read beside UDP port 67,
-// as tcpdump does: a DHCP server on this machine (dnsmasq, libvirt, NetworkManager) may keep the port to itself, and
-// without that server the machines would get no address.
+// broadcastConn receives DHCP broadcasts on one interface. Like tcpdump, it uses a packet socket instead of binding UDP
+// port 67. A local DHCP server (dnsmasq, libvirt, NetworkManager) may hold that port exclusively, and the machines need
+// it for their addresses.
 type broadcastConn struct {
-	net.PacketConn                // reads what comes to the port
-	sender         net.PacketConn // the same socket: sends from the server's address
+	net.PacketConn                // receives packets for the port
+	sender         net.PacketConn // the same socket, sending from the server's address
 }
 
 func listenBroadcasts(iface Interface) (broadcastConn, error) {
@@ -24,7 +24,7 @@ func listenBroadcasts(iface Interface) (broadcastConn, error) {
 	if err != nil {
 		return broadcastConn{}, err
 	}
-	// Without a filter each packet of the card would come here, those of the images that it serves, too.
+	// Without a filter, the socket would receive every packet on the interface, including image downloads.
 	filter, err := bpf.Assemble(broadcastFilter(dhcpPort))
 	if err != nil {
 		return broadcastConn{}, err
@@ -39,7 +39,7 @@ func listenBroadcasts(iface Interface) (broadcastConn, error) {
 	}, nil
 }
 
-// ReadFrom returns [net.ErrClosed] as every other connection does: this kind of socket says EBADF.
+// ReadFrom translates the packet socket's EBADF to [net.ErrClosed], which other connections return.
 func (b broadcastConn) ReadFrom(data []byte) (int, net.Addr, error) {
 	n, from, err := b.PacketConn.ReadFrom(data)
 	if errors.Is(err, unix.EBADF) {
@@ -48,20 +48,20 @@ func (b broadcastConn) ReadFrom(data []byte) (int, net.Addr, error) {
 	return n, from, err
 }
 
-// WriteTo sends to everybody on the card, for who asked has no address.
+// WriteTo sends a link-layer broadcast, because the client has no address yet.
 func (b broadcastConn) WriteTo(data []byte, to net.Addr) (int, error) {
 	return b.sender.WriteTo(data, to)
 }
 
-// broadcastFilter is a program that takes UDP packets to a port and the address 255.255.255.255. Offsets are those of
-// RFC 791 and RFC 768.
+// broadcastFilter returns a BPF program that accepts UDP packets to 255.255.255.255 on port. Offsets are from RFC 791
+// and RFC 768.
 func broadcastFilter(port uint32) []bpf.Instruction {
 	return []bpf.Instruction{
 		bpf.LoadAbsolute{Off: 9, Size: 1},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: unix.IPPROTO_UDP, SkipTrue: 6},
 		bpf.LoadAbsolute{Off: 16, Size: 4},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: 0xffffffff, SkipTrue: 4},
-		bpf.LoadMemShift{Off: 0}, // the header's length
+		bpf.LoadMemShift{Off: 0}, // IP header length
 		bpf.LoadIndirect{Off: 2, Size: 2},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: port, SkipTrue: 1},
 		bpf.RetConstant{Val: 1 << 16},

@@ -21,17 +21,18 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// ErrRefused says that the server will not change its mind by itself. The text is the server's, and says what to do.
+// ErrRefused means that the server rejected the request and a retry will not help. The error includes the server's
+// explanation.
 var ErrRefused = errors.New("refused")
 
 const (
-	maxConfigSize  = 2 << 20 // as internal/config takes
+	maxConfigSize  = 2 << 20 // matches the limit in internal/config
 	requestTimeout = 30 * time.Second
 )
 
-// FetchConfig returns the cloud-config that the server (muster.netboot=URL of the kernel command line) has for this
-// machine. It comes encrypted to a key that is made here and forgotten. Errors are for the console of the machine; the
-// caller asks again for as long as it likes.
+// FetchConfig fetches this machine's cloud-config from the server (muster.netboot=URL on the kernel command line). The
+// response is encrypted to an ephemeral key. Errors are meant for the machine's console, and retries are up to the
+// caller.
 func FetchConfig(ctx context.Context, server string, m Machine) ([]byte, error) {
 	key, err := age.GenerateX25519Identity()
 	if err != nil {
@@ -52,13 +53,15 @@ func FetchConfig(ctx context.Context, server string, m Machine) ([]byte, error) 
 	return sealed, nil
 }
 
-// ReportWritten tells the server that this machine's disk is written and that it restarts now. Firmware that tries the
-// network first gets no answer then, and goes on to the disk. Also an installer says so that finds the disk finished.
+// ReportWritten notifies the server that the disk is written and the machine is rebooting. The server then ignores its
+// PXE requests, so firmware that tries the network first falls through to the disk. An installer that finds a complete
+// installation also calls it.
 func ReportWritten(ctx context.Context, server string, m Machine) error {
 	return reportRestart(ctx, server, m, "")
 }
 
-// ReportDeclined tells the server why this machine is not installed. It restarts now, and is offered nothing any more.
+// ReportDeclined sends the server the reason why this machine was not installed. The machine then reboots and gets no
+// further boot offers.
 func ReportDeclined(ctx context.Context, server string, m Machine, reason string) error {
 	return reportRestart(ctx, server, m, fmt.Sprintf("%.*s", maxReasonLen, reason))
 }
@@ -70,10 +73,10 @@ func reportRestart(ctx context.Context, server string, m Machine, reason string)
 	return nil
 }
 
-// State is what an installed system says of itself.
+// State is the status that an installed system reports.
 type State struct {
 	Hostname string `json:"hostname"`
-	Joined   bool   `json:"joined"` // it is a node, healthy in its role
+	Joined   bool   `json:"joined"` // the machine is a node and healthy in its role
 	// Conditions are the agent's errors and pending conditions. They are rendered, because the server may be of
 	// another version and does not know the hostnames.
 	Conditions condition.Reports `json:"conditions"`
@@ -81,13 +84,13 @@ type State struct {
 
 const (
 	reportInterval = 10 * time.Second
-	// reportTimeout is how long the server may be away: a laptop that was carried to the next site does not come back.
+	// reportTimeout is how long to keep reporting. The server may be a laptop that has moved on to the next site.
 	reportTimeout = 6 * time.Hour
 )
 
-// Report tells the server that installed this machine that its system has started, and what it waits for, until it has
-// joined. Then the note at path is removed, and so it is when the server refuses or was away for hours. Without a note
-// there is nothing to do.
+// Report sends the machine's status to the server that installed it, until the machine has joined. It then removes the
+// receipt at path, as it also does if the server refuses the report or reportTimeout expires. Without a receipt it does
+// nothing.
 func Report(ctx context.Context, path string, getState func(context.Context) State) error {
 	return report(ctx, path, getState, func(ctx context.Context, url string, status statusReport) error {
 		_, err := post(ctx, url, status)
@@ -127,7 +130,7 @@ func report(
 		}
 		select {
 		case <-ctx.Done():
-			return nil // the next start goes on
+			return nil // resumes on the next start
 		case <-deadline.C:
 			return os.Remove(path)
 		case <-tick.C:
@@ -135,7 +138,7 @@ func report(
 	}
 }
 
-// directClient asks a server of the same network, to which no proxy leads.
+// directClient bypasses proxies, because the server is on the local network.
 var directClient = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: requestTimeout}
 
 func post(ctx context.Context, url string, payload any) ([]byte, error) {
@@ -152,7 +155,7 @@ func post(ctx context.Context, url string, payload any) ([]byte, error) {
 		return nil, err
 	}
 	defer response.Body.Close()
-	// Encryption adds some hundred bytes.
+	// Encryption adds a few hundred bytes.
 	resp, err := io.ReadAll(io.LimitReader(response.Body, maxConfigSize+maxMessageSize+1))
 	switch {
 	case err != nil:

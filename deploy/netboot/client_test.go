@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// runReport runs a report in virtual time, and returns what the server heard and how long it took.
+// runReport runs report in virtual time, and returns the reports that the server received and the elapsed time.
 func runReport(t *testing.T, getState func(at time.Duration) State, resp func(at time.Duration) error) (
 	received []statusReport, took time.Duration,
 ) {
@@ -75,7 +75,7 @@ func TestWithoutANoteThereIsNothingToReport(t *testing.T) {
 func TestThisMachineHasCardsAndASecretOfItsOwn(t *testing.T) {
 	a, err := LocalMachine()
 	if err != nil {
-		require.ErrorContains(t, err, "no network card") // a container without one
+		require.ErrorContains(t, err, "no network card") // a container without a NIC
 		return
 	}
 	b, err := LocalMachine()

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/contract"
 )
 
-// clientKind is what asks on behalf of a machine.
+// clientKind is the type of software that sends a boot request.
 type clientKind string
 
 const (
@@ -21,29 +21,29 @@ const (
 	clientIPXE     clientKind = "iPXE"
 )
 
-// firmware is what starts a machine.
+// firmware describes a machine's boot firmware.
 type firmware struct {
 	kind  clientKind
-	arm64 bool // else x86-64
+	arm64 bool // x86-64 if false
 }
 
-// firmwares are those that can start an image, by option 93. Mainboards use 7 and 9 for the same thing (errata of RFC
-// 4578).
+// firmwares maps DHCP option 93 to the supported firmware types. Mainboards use 7 and 9 interchangeably (RFC 4578
+// errata).
 var firmwares = map[iana.Arch]firmware{
 	iana.INTEL_X86PC: {clientBIOS, false}, iana.EFI_X86_64: {clientUEFI, false}, iana.EFI_BC: {clientUEFI, false},
 	iana.EFI_X86_64_HTTP: {clientUEFIHTTP, false}, iana.EFI_ARM64: {clientUEFI, true},
 	iana.EFI_ARM64_HTTP: {clientUEFIHTTP, true},
 }
 
-// bootClient is who wants something to start.
+// bootClient is a machine that sent a boot request.
 type bootClient struct {
-	mac string // its MAC address
+	mac string // MAC address
 	firmware
-	unsupported string // why the image cannot start there; empty: it can
+	unsupported string // why it cannot boot the image; empty if it can
 }
 
-// parseBootClient says who asks for an image of a platform. It is false for a request of a system that runs already,
-// which is none of our business.
+// parseBootClient identifies the sender of a boot request and checks it against the image's platform. ok is false for
+// other DHCP requests, such as those of a running OS.
 func parseBootClient(request *dhcpv4.DHCPv4, platform string) (c bootClient, ok bool) {
 	kinds := request.ClientArch()
 	if request.OpCode != dhcpv4.OpcodeBootRequest || len(request.ClientHWAddr) != 6 || len(kinds) == 0 {
@@ -60,7 +60,7 @@ func parseBootClient(request *dhcpv4.DHCPv4, platform string) (c bootClient, ok 
 		c.unsupported = fmt.Sprintf("its firmware is %s (type %d), and the image is for %s", kinds[0], kinds[0], platform)
 		return c, true
 	}
-	// iPXE also has the type of its firmware.
+	// iPXE reports the type of the underlying firmware, so detect it separately.
 	if bytes.Contains(request.Options.Get(dhcpv4.OptionUserClassInformation), []byte("iPXE")) ||
 		request.Options.Has(dhcpv4.OptionEtherboot) {
 		c.kind = clientIPXE
@@ -70,19 +70,19 @@ func parseBootClient(request *dhcpv4.DHCPv4, platform string) (c bootClient, ok 
 
 const (
 	dhcpPort = 67
-	// bootPort is where UEFI asks a second time (PXE 2.1, "boot server").
+	// bootPort receives the second request from UEFI (PXE 2.1, "boot server").
 	bootPort = 4011
 )
 
-// The programs of iPXE. They can use the driver of the firmware that loaded them, so they know every card that could load
-// them.
+// The iPXE binaries. They can use the firmware's network driver, so they support every NIC that can load them.
 const (
 	biosLoader  = "undionly.kpxe"
 	uefiLoader  = "snponly.efi"
 	arm64Loader = "ipxe-arm64.efi"
 )
 
-// loadersFor are those that start machines of a platform. The first one is for a DHCP server that names one for all.
+// loadersFor returns the iPXE binaries for a platform. The first is for DHCP servers that give all machines the same
+// boot file.
 func loadersFor(platform string) []string {
 	if isARM64(platform) {
 		return []string{arm64Loader}
@@ -102,18 +102,18 @@ func (f firmware) loader() string {
 	return uefiLoader
 }
 
-// skipBootMenu is option 43 for a BIOS: load the file that is named, show no menu (PXE 2.1, PXE_DISCOVERY_CONTROL bit
-// 3). UEFI gets none, and then asks at bootPort. Neither does iPXE: it would take it for a menu, and load itself for
-// ever (ipxe#913).
+// skipBootMenu is option 43 for BIOS clients: load the named file without a menu (PXE 2.1, PXE_DISCOVERY_CONTROL bit
+// 3). UEFI clients do not get it, and send a second request to bootPort. Nor does iPXE, which would treat it as a menu
+// and reload itself forever (ipxe#913).
 var skipBootMenu = []byte{6, 1, 8, 255}
 
-// responder is where machines find what they start.
+// responder builds ProxyDHCP replies that point to the boot files.
 type responder struct {
 	server netip.Addr
 	url    func(mac, file string) string
 }
 
-// reply is what the machine is told that asks at a port of ours; nil if it did not ask what to start.
+// reply returns the reply to a request received on port, or nil if it is not a boot request.
 func (r responder) reply(request *dhcpv4.DHCPv4, c bootClient, port int) *dhcpv4.DHCPv4 {
 	kind := dhcpv4.MessageTypeOffer
 	switch msgType := request.MessageType(); {
@@ -139,12 +139,12 @@ func (r responder) reply(request *dhcpv4.DHCPv4, c bootClient, port int) *dhcpv4
 		dhcpv4.WithOption(dhcpv4.OptServerIdentifier(server)),
 		dhcpv4.WithOption(dhcpv4.OptClassIdentifier(class)),
 		dhcpv4.WithOptionCopied(request, dhcpv4.OptionClientMachineIdentifier),
-		// Some firmware reads the options, some the fields of the header.
+		// Some firmware reads the options, and some reads the header fields.
 		dhcpv4.WithOption(dhcpv4.OptTFTPServerName(r.server.String())),
 		dhcpv4.WithOption(dhcpv4.OptBootFileName(file)),
 	)
 	if err != nil {
-		return nil // no random number for an ID that is replaced anyway: the machine asks again
+		return nil // only the random transaction ID can fail; the client retries
 	}
 	reply.ServerHostName, reply.BootFileName = r.server.String(), file
 	if c.kind == clientBIOS {

@@ -13,7 +13,7 @@ import (
 
 var machineUUID = append([]byte{0}, "0123456789abcdef"...) // option 97: type 0, and the UUID
 
-// newRequest is what firmware sends: the options that PXE 2.1 demands of it, with those of the case.
+// newRequest returns a firmware request with the options that PXE 2.1 requires, plus more.
 func newRequest(
 	t testing.TB, kind dhcpv4.MessageType, class string, arch iana.Arch, more ...dhcpv4.Option,
 ) *dhcpv4.DHCPv4 {
@@ -40,14 +40,14 @@ var testResponder = responder{netip.MustParseAddr("10.77.0.1"), func(mac, file s
 func TestEachFirmwareIsToldWhatItCanStart(t *testing.T) {
 	const script = "http://10.77.0.1:4011/5e5e/52:54:00:4d:55:01/boot.ipxe"
 	userClass := dhcpv4.OptUserClass("iPXE")
-	// As iPXE of 2019 sends it: encapsulated options, one for each feature.
+	// As sent by a 2019 iPXE: encapsulated options, one for each feature.
 	features := dhcpv4.OptGeneric(dhcpv4.OptionEtherboot,
 		[]byte{0xb1, 5, 1, 0x1a, 0xf4, 0x10, 0, 0x13, 1, 1, 0x18, 1, 1})
 	discover, request, inform := dhcpv4.MessageTypeDiscover, dhcpv4.MessageTypeRequest, dhcpv4.MessageTypeInform
 	for name, c := range map[string]struct {
 		request     *dhcpv4.DHCPv4
 		port        int
-		kind        dhcpv4.MessageType // None: it gets no answer
+		kind        dhcpv4.MessageType // None means no reply
 		class, file string
 		menu        []byte
 	}{
@@ -116,7 +116,7 @@ func TestEachFirmwareIsToldWhatItCanStart(t *testing.T) {
 				require.Nil(t, resp)
 				return
 			}
-			// As it comes out of the wire.
+			// Round-trip through the wire format.
 			resp, err := dhcpv4.FromBytes(resp.ToBytes())
 			require.NoError(t, err)
 			require.Equal(t, c.kind, resp.MessageType())

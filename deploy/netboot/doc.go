@@ -1,14 +1,14 @@
-// Package netboot installs machines that start from the network, from a laptop, a server or a member of the site, beside
-// the DHCP server that is there. Nothing has to be set on that one: ours gives no addresses, it only says what to start
-// (ProxyDHCP).
+// Package netboot installs machines by PXE boot, served from a laptop, a server or a member of the site. It works
+// alongside the existing DHCP server, which needs no changes: netboot assigns no addresses and supplies only boot
+// information (ProxyDHCP).
 //
 //	firmware ── DHCP ──► loads iPXE (TFTP) ── DHCP ──► boot.ipxe, kernel, initrd, live.img (HTTP)
-//	live system ── POST /configuration ──► installs ── POST /written ──► restarts from its disk
-//	installed system ── POST /installed ──► it is done, and is offered nothing any more
+//	live system ── POST /configuration ──► installs ── POST /written ──► reboots from its disk
+//	installed system ── POST /installed ──► done; gets no further boot offers
 //
-// The image is public: whoever asks gets it. The configuration holds the site's secrets. A machine gets it encrypted
-// to a key that it made for this one purpose, and only as long as the [Window] is open: for so many machines, until
-// some hour. What this does not prevent is in docs/THREATMODEL.md.
+// The image is public and served to any client. The configuration holds the site's secrets. It is encrypted to a
+// single-use key that the machine generates, and is served only while the [Window] is open, which limits both the
+// number of machines and the time. See docs/THREATMODEL.md for the remaining risks.
 //
-// [Serve] is the server. [FetchConfig], [ReportWritten] and [Report] are what a machine asks it and tells it.
+// [Serve] runs the server. [FetchConfig], [ReportWritten] and [Report] are the client side.
 package netboot

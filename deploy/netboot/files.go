@@ -19,35 +19,35 @@ import (
 	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
-// The files that machines load.
+// The boot files that machines download.
 const (
 	KernelFile  = "vmlinuz"
 	InitrdFile  = "initrd"
 	modulesFile = "modules"
-	// LiveFile is the live system: a slot file, as a disk has three of them.
+	// LiveFile is the live system. It is a slot file, like the three on a disk.
 	LiveFile = "live.img"
 )
 
-// maxBootFileSize bounds kernel and initrd, which are in memory for a moment.
+// maxBootFileSize limits the kernel and the initrd, which are briefly held in memory.
 const maxBootFileSize = 512 << 20
 
-// Files are an image as machines load it, in a folder of its own.
+// Files is a directory with the boot files of an image.
 type Files struct {
 	Identity   image.Identity
 	Dir        string
-	HasModules bool // there is an initrd with the drivers of network cards
+	HasModules bool // there is an additional initrd with NIC drivers
 }
 
-// FilesOptions say how Files are made.
+// FilesOptions configures MakeFiles.
 type FilesOptions struct {
-	// Modules writes the initramfs with the drivers of network cards that the image's own, which is for disks, does not
-	// have. It gets the image's tree. Nil: there is none.
+	// Modules writes an initramfs with NIC drivers from the image's rootfs, because the image's own initramfs supports
+	// only disks. It may be nil.
 	Modules  func(w io.Writer, tree string) error
 	Progress func(image.Progress)
 }
 
-// MakeFiles makes the files of an image below dir, unless they are there from an earlier run. Those of other images are
-// removed. It needs root, as a disk image does. When it is cut off, nothing of it counts as made.
+// MakeFiles creates the boot files of an image under dir, unless an earlier run did, and removes those of other images.
+// Like building a disk image, it requires root. The output of an interrupted run is never reused.
 func MakeFiles(ctx context.Context, img upgrade.Image, dir string, o FilesOptions) (Files, error) {
 	f := Files{Identity: img.Identity(), Dir: filepath.Join(dir, img.Identity().ID), HasModules: o.Modules != nil}
 	last := LiveFile
@@ -63,11 +63,11 @@ func MakeFiles(ctx context.Context, img upgrade.Image, dir string, o FilesOption
 	return f, nil
 }
 
-// imageDirRE is named by the id of an image.
+// imageDirRE matches directories that are named after an image ID.
 var imageDirRE = regexp.MustCompile(`^[0-9a-f]{64}(\.partial)?$`)
 
 func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesOptions) error {
-	if err := upgrade.CheckMountSupport(ctx); err != nil { // before the images that are there make room
+	if err := upgrade.CheckMountSupport(ctx); err != nil { // before deleting the existing images
 		return err
 	}
 	earlier, err := os.ReadDir(dir)
@@ -76,7 +76,7 @@ func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesO
 	}
 	for _, entry := range earlier {
 		if !imageDirRE.MatchString(entry.Name()) {
-			continue // somebody else's
+			continue // not created by MakeFiles
 		}
 		if err := os.RemoveAll(filepath.Join(dir, entry.Name())); err != nil {
 			return err
@@ -88,13 +88,13 @@ func (f Files) make(ctx context.Context, img upgrade.Image, dir string, o FilesO
 	}
 	var copyErr error
 	err = img.Pull(ctx)
-	if err == nil { // what is copied out of the slot is small beside it
+	if err == nil { // the files extracted from the slot are small in comparison
 		err = image.CheckSpace(dir, upgrade.SlotSize(img.Bytes()), "name another folder with --state")
 	}
 	if err == nil {
 		err = upgrade.WriteSlot(ctx, img, filepath.Join(partial, LiveFile), upgrade.SlotOptions{
 			Progress: o.Progress,
-			// The tree is there while it is checked.
+			// The rootfs is available only during the check.
 			Check: func(tree, platform string) []contract.Violation {
 				missing := contract.Check(tree, platform)
 				if len(missing) == 0 {
@@ -149,8 +149,8 @@ func copyLoaders(tree, to, platform string) error {
 	return nil
 }
 
-// decompressKernel returns the kernel as it starts. That of arm64 does not unpack itself: GRUB does it, and kexec does
-// not.
+// decompressKernel returns the kernel in bootable form. An arm64 kernel does not decompress itself; GRUB decompresses
+// it, but kexec does not.
 func decompressKernel(kernel []byte) ([]byte, error) {
 	plain, err := image.Decompress(bytes.NewReader(kernel))
 	if err != nil {
@@ -160,18 +160,18 @@ func decompressKernel(kernel []byte) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(plain, maxBootFileSize))
 }
 
-// LinkFiles are those of the system that runs on this machine: its slot file, which has to stay open, and its tree.
-// Nothing is copied, for iPXE unpacks arm64's kernel by itself. Dir gets links, and the drivers of network cards.
+// LinkFiles returns the boot files of the running system, given its rootfs and its slot file, which must stay open. It
+// fills dir with symlinks and the NIC drivers. Nothing is copied, because iPXE decompresses an arm64 kernel itself.
 func LinkFiles(
 	id image.Identity, slot *os.File, tree, dir string, modules func(w io.Writer, tree string) error,
 ) (Files, error) {
-	err := os.RemoveAll(dir) // of a server that was killed
+	err := os.RemoveAll(dir) // left over from a killed server
 	if err == nil {
 		err = os.MkdirAll(dir, 0o700)
 	}
 	for name, path := range map[string]string{
 		KernelFile: filepath.Join(tree, "boot/vmlinuz"), InitrdFile: filepath.Join(tree, "boot/initrd"),
-		LiveFile: fmt.Sprintf("/proc/self/fd/%d", slot.Fd()), // an upgrade gives its name to another image
+		LiveFile: fmt.Sprintf("/proc/self/fd/%d", slot.Fd()), // an upgrade reuses the slot's path for another image
 	} {
 		if err == nil {
 			err = os.Symlink(path, filepath.Join(dir, name))

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// treeImage is an image that is a tree on disk.
+// treeImage is an image backed by a directory.
 type treeImage struct {
 	tree, id string
 	unpacked int
@@ -36,7 +36,7 @@ func (i *treeImage) Unpack(ctx context.Context, dir string, _ func(image.Progres
 	return exec.CommandContext(ctx, "cp", "-a", i.tree+"/.", dir).Run()
 }
 
-// newTree makes as much as an image must have.
+// newTree creates a minimal valid rootfs.
 func newTree(t *testing.T) string {
 	t.Helper()
 	tree := t.TempDir()

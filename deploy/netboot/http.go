@@ -20,13 +20,14 @@ import (
 )
 
 const (
-	// webPort is the number of bootPort for TCP: one number for a firewall. It never changes, because machines come
-	// back to it after the server was away.
+	// webPort is the TCP port with the same number as bootPort, to simplify firewall rules. It is fixed, because
+	// machines return to it after a server restart.
 	webPort = bootPort
-	// maxMessageSize is what a machine says at once at most, in bytes. The door hears twice as much.
+	// maxMessageSize limits a message from a machine, in bytes. The connlimit HTTP server accepts twice as much.
 	maxMessageSize = 16 << 10
 	scriptFile     = "boot.ipxe"
-	// anyImage stands for the image's id where a machine asks for the script anew: the server may have another one by now.
+	// anyImage replaces the image ID when a machine requests the script again, because the server's image may have
+	// changed.
 	anyImage = "now"
 )
 
@@ -39,15 +40,15 @@ func (s *server) httpServer() *http.Server {
 	return connlimit.NewHTTPServer(mux, nil)
 }
 
-// fileURL is where a machine finds a file. The image is in it, so that a machine that goes on with a file never gets
-// the rest of another one.
+// fileURL returns the URL of a boot file. It includes the image ID, so that a resumed download never mixes two images.
 func (s *server) fileURL(mac, file string) string { return s.urlOf(s.Files.Identity.ID, mac, file) }
 
 func (s *server) urlOf(image, mac, file string) string {
 	return fmt.Sprintf("%s/%.12s/%s/%s", s.baseURL(), image, strings.ReplaceAll(mac, ":", "-"), file)
 }
 
-// serveFile serves the image, which is public. The names are a list: nothing that is asked for becomes a path.
+// serveFile serves the boot files, which are public. Names are checked against an allowlist before they are used as
+// paths.
 func (s *server) serveFile(w http.ResponseWriter, r *http.Request) {
 	mac, err := net.ParseMAC(r.PathValue("card"))
 	image, name := r.PathValue("image"), r.PathValue("file")
@@ -79,21 +80,21 @@ func (s *server) serveFile(w http.ResponseWriter, r *http.Request) {
 		http.NotFound(w, r)
 		return
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	info, err := f.Stat()
 	if err != nil {
 		http.NotFound(w, r)
 		return
 	}
-	http.ServeContent(w, r, name, info.ModTime(), f) // also a part of it
+	http.ServeContent(w, r, name, info.ModTime(), f) // supports range requests
 }
 
-// maxBootAttempts is how often iPXE tries before it looks for another system, 10 s and more each time.
+// maxBootAttempts is the number of iPXE attempts, at least 10 s apart, before it tries to boot another OS.
 const maxBootAttempts = 20
 
-// script is what iPXE does. It does not give up: a machine that falls through to an empty disk waits for a person. But
-// the machine may be somebody's who waits for their own system, after this server has ended: then it starts that, if
-// there is one. A command that fails would end the script, but for what follows it.
+// script returns the iPXE script. It retries forever, because a machine that falls through to an empty disk needs
+// manual intervention. But a user may be waiting for the machine's own OS after this server has exited, so the script
+// eventually tries that as well. The "||" after a command keeps a failure from aborting the script.
 func (s *server) script(mac string) string {
 	line := []string{
 		"root=" + s.fileURL(mac, LiveFile), "muster.slot=live", "muster.image=" + s.Files.Identity.ID,
@@ -112,7 +113,7 @@ func (s *server) script(mac string) string {
 	}
 	var load strings.Builder
 	for _, name := range initrds {
-		line = append(line, "initrd="+name) // by which the kernel finds it under UEFI
+		line = append(line, "initrd="+name) // the kernel needs this to find it under UEFI
 		fmt.Fprintf(&load, "initrd %s || goto again\n", s.fileURL(mac, name))
 	}
 	return fmt.Sprintf(`#!ipxe
@@ -133,13 +134,13 @@ sanboot --no-describe --drive 0x80 || goto again
 		maxBootAttempts, s.urlOf(anyImage, mac, scriptFile))
 }
 
-// jsonHandler decodes what a machine says. What do returns as an error is for people at the machine's console.
+// jsonHandler decodes and validates a request, and passes it to do. Errors from do are shown on the machine's console.
 func jsonHandler[T any, P interface {
 	*T
 	validate() error
 }](do func(P) ([]byte, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		// Somebody in the network may look at a page whose author is anywhere, and wants the configuration.
+		// Reject browsers: a malicious web page opened on this LAN could otherwise request the configuration.
 		if r.Header.Get("Origin") != "" {
 			http.Error(w, "machines have no browser", http.StatusForbidden)
 			return
@@ -147,7 +148,7 @@ func jsonHandler[T any, P interface {
 		var req T
 		text, err := io.ReadAll(r.Body)
 		if err == nil {
-			err = json.Unmarshal(sanitize.JSON(text, sanitize.Line), &req) // it goes to consoles
+			err = json.Unmarshal(sanitize.JSON(text, sanitize.Line), &req) // the strings are printed to consoles
 		}
 		if err == nil {
 			err = P(&req).validate()
@@ -163,12 +164,12 @@ func jsonHandler[T any, P interface {
 		case err != nil:
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 		default:
-			_, _ = w.Write(resp) // a machine that does not get it asks again
+			_, _ = w.Write(resp) // the machine retries if the response is lost
 		}
 	}
 }
 
-// configRequest is what a machine says that wants its configuration.
+// configRequest is a machine's request for its configuration.
 type configRequest struct {
 	Machine
 	Recipient string `json:"recipient"` // age recipient (X25519), whose key only the machine has
@@ -194,14 +195,14 @@ func (s *server) handleConfig(req *configRequest) ([]byte, error) {
 	return sealed.Bytes(), err
 }
 
-// restartReport is what an installer says before it restarts the machine.
+// restartReport is sent by an installer before it reboots the machine.
 type restartReport struct {
 	Machine
-	// Declined is why the machine is not installed; empty: its disk is written.
+	// Declined is why the machine was not installed. It is empty if the disk was written.
 	Declined string `json:"declined,omitempty"`
 }
 
-// maxReasonLen in letters: all that a machine says must fit into maxMessageSize.
+// maxReasonLen is in characters, and keeps a report within maxMessageSize.
 const maxReasonLen = 1000
 
 func (s *server) handleWritten(req *restartReport) ([]byte, error) {
@@ -212,7 +213,7 @@ func (s *server) handleWritten(req *restartReport) ([]byte, error) {
 	return nil, s.Window.recordWritten(req.Machine)
 }
 
-// statusReport is what an installed system says.
+// statusReport is sent by an installed system.
 type statusReport struct {
 	Machine
 	Secret []byte `json:"secret"`

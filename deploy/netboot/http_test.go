@@ -22,7 +22,7 @@ var testID = strings.Repeat("5e", 32)
 
 const testConfig = "#cloud-config\np2p: {network_token: muster1-secret}\n"
 
-// testServer is one without ports.
+// testServer returns a server that does not listen on any port.
 func testServer(t testing.TB, machines int) *server {
 	t.Helper()
 	d := newFixture(t)
@@ -72,7 +72,7 @@ func TestTheConfigurationIsForTheMachineAlone(t *testing.T) {
 	var wire bytes.Buffer
 	inner := s.httpServer().Handler
 	h := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body) // the handler complains
+		body, _ := io.ReadAll(r.Body) // the handler reports a bad body
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		resp := httptest.NewRecorder()
 		inner.ServeHTTP(resp, r)
@@ -178,7 +178,7 @@ func TestAPageInABrowserGetsNothing(t *testing.T) {
 	s := testServer(t, 1)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, startHTTP(t, s)+"/configuration", strings.NewReader("{}"))
 	require.NoError(t, err)
-	r.Header.Set("Origin", "http://elsewhere.example:4011") // whose name leads here by now
+	r.Header.Set("Origin", "http://elsewhere.example:4011") // DNS rebinding
 	resp, err := http.DefaultClient.Do(r)
 	require.NoError(t, err)
 	require.NoError(t, resp.Body.Close())

@@ -10,18 +10,18 @@ import (
 	"strings"
 )
 
-// Interface is where machines are served: a network interface, and this machine's address there.
+// Interface is a network interface to serve on, with this machine's address on it.
 type Interface struct {
 	Name    string
 	Address netip.Prefix
-	// Physical: a cable or a radio, no bridge of containers.
+	// Physical is true for wired and wireless NICs, and false for virtual interfaces such as container bridges.
 	Physical bool
 }
 
-// ErrChooseInterface says that a person has to choose the card; the text has the names.
+// ErrChooseInterface means that the user must choose an interface. The wrapping error lists the candidates.
 var ErrChooseInterface = errors.New("on which network card?")
 
-// Interfaces are the interfaces of this machine that machines can be served on.
+// Interfaces returns the local interfaces that can serve PXE boot.
 func Interfaces() ([]Interface, error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {
@@ -46,8 +46,8 @@ func Interfaces() ([]Interface, error) {
 	return ifaces, nil
 }
 
-// ChooseInterface returns the card of that name. Without a name it is the only one with a cable or a radio, else the
-// only one.
+// ChooseInterface returns the named interface. Without a name, it returns the only physical interface, or else the only
+// interface.
 func ChooseInterface(ifaces []Interface, name string) (Interface, error) {
 	candidates := slices.Clone(ifaces)
 	if name != "" {

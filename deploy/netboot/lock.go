@@ -9,14 +9,13 @@ import (
 	"github.com/gofrs/flock"
 )
 
-// WindowFile is the window's file in the server's folder.
+// WindowFile is the name of the window's state file in the server's directory.
 const WindowFile = "window.json"
 
-// ErrDirLocked says that another server works in the folder.
+// ErrDirLocked means that another server is using the directory.
 var ErrDirLocked = errors.New("another `muster deploy netboot` works there")
 
-// LockDir makes the folder in which a server keeps its window and its files, and keeps others out until it is
-// unlocked or the process ends.
+// LockDir creates the server's state directory and locks it until unlock is called or the process exits.
 func LockDir(path string) (unlock func(), err error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err

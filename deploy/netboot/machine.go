@@ -13,18 +13,18 @@ import (
 	"time"
 )
 
-// Machine is how a machine is told from others: by its network cards. Its UUID is for people, because whole batches of
-// mainboards have the same.
+// Machine identifies a machine by its MAC addresses. The UUID is informational only, because whole batches of
+// mainboards share one.
 type Machine struct {
 	UUID string   `json:"uuid,omitempty"`
 	MACs []string `json:"macs"`
-	// secret is what the installed system will show. The server knows its hash from the installer, so that nobody else
-	// can call the machine installed, which would keep it from being installed.
+	// secret authenticates the installed system. The installer sends its hash to the server, so that no other client
+	// can block an installation by reporting the machine as installed.
 	secret []byte
 }
 
-// LocalMachine is the machine that this runs on, with a new secret. One installation has one Machine: it asks for the
-// [FetchConfig] and leaves the [Machine.Receipt].
+// LocalMachine returns the local machine with a new secret. An installation must use the same Machine for [FetchConfig]
+// and [Machine.Receipt].
 func LocalMachine() (Machine, error) {
 	nics, err := net.Interfaces()
 	if err != nil {
@@ -40,8 +40,9 @@ func LocalMachine() (Machine, error) {
 			continue
 		}
 		mac := iface.HardwareAddr.String()
-		// Cards on USB move, and those of many servers' management controllers all have one address.
-		at, _ := filepath.EvalSymlinks(filepath.Join("/sys/class/net", iface.Name)) // empty: it is gone already
+		// Skip USB NICs other than the boot interface: they move between machines, and those of many BMCs share one
+		// address.
+		at, _ := filepath.EvalSymlinks(filepath.Join("/sys/class/net", iface.Name)) // empty if the interface has disappeared
 		if strings.EqualFold(bootIf, "01-"+strings.ReplaceAll(mac, ":", "-")) || !strings.Contains(at, "/usb") {
 			m.MACs = append(m.MACs, mac)
 		}
@@ -57,10 +58,10 @@ func LocalMachine() (Machine, error) {
 	return m, nil
 }
 
-// ServerURL returns the URL of the server that this machine started from; empty if it started from a medium.
+// ServerURL returns the URL of the server that this machine booted from, or "" if it booted from installation media.
 func ServerURL() (string, error) { return kernelParam("muster.netboot") }
 
-// kernelParam returns the last value that the kernel's command line has for a name; empty: none.
+// kernelParam returns the last value of a kernel command line parameter, or "".
 func kernelParam(name string) (value string, err error) {
 	line, err := os.ReadFile("/proc/cmdline")
 	if err != nil {
@@ -79,7 +80,7 @@ const (
 	maxUUID = 64
 )
 
-// validate makes the MAC addresses alike, or says what is wrong.
+// validate checks m and normalizes its MAC addresses.
 func (m *Machine) validate() error {
 	if len(m.MACs) == 0 || len(m.MACs) > maxMACs || len(m.UUID) > maxUUID {
 		return errors.New("this is no machine")
@@ -98,37 +99,37 @@ func (m *Machine) hasAnyMAC(macs []string) bool {
 	return slices.ContainsFunc(macs, func(mac string) bool { return slices.Contains(m.MACs, mac) })
 }
 
-// Step is how far a machine is on its way to a node.
+// Step is a stage in the installation of a machine.
 type Step string
 
-// The steps. A machine that loses power begins anew.
+// The installation steps. A machine that loses power starts over.
 const (
-	StepRequesting Step = "requesting" // its firmware asks what to start
+	StepRequesting Step = "requesting" // the firmware has sent a boot request
 	StepLoading    Step = "loading"    // iPXE, then kernel and initrd
-	StepBooting    Step = "booting"    // it loads the live system
-	StepInstalling Step = "installing" // it has the configuration
-	StepRestarting Step = "restarting" // its disk is written
-	StepInstalled  Step = "installed"  // it has started from its disk
-	StepJoined     Step = "joined"     // it is a node, healthy in its role
-	// StepSkipped is a machine that cannot be installed and may have another system, which it starts.
+	StepBooting    Step = "booting"    // downloading the live system
+	StepInstalling Step = "installing" // has received the configuration
+	StepRestarting Step = "restarting" // the disk is written
+	StepInstalled  Step = "installed"  // has booted from its disk
+	StepJoined     Step = "joined"     // is a node and healthy in its role
+	// StepSkipped means that the machine cannot be installed, and boots any OS that it already has.
 	StepSkipped Step = "skipped"
 )
 
-// Installation is how far a machine is.
+// Installation is the progress of one machine.
 type Installation struct {
 	Machine
-	Hostname string    `json:"hostname"` // once the installed system says so
+	Hostname string    `json:"hostname"` // set once the installed system reports it
 	Step     Step      `json:"step"`
 	Since    time.Time `json:"since"`
-	// ConfigFetches is how often the configuration was given away in the machine's name.
+	// ConfigFetches is the number of times that the configuration was served to a client claiming to be this machine.
 	ConfigFetches int      `json:"config_fetches"`
 	WaitingFor    []string `json:"waiting_for"`
 }
 
-// IsDone says whether the machine starts from its disk from now on.
+// IsDone reports whether the machine now boots from its disk.
 func (i Installation) IsDone() bool { return i.Step == StepInstalled || i.Step == StepJoined }
 
-// Name is how people find the machine.
+// Name returns the machine's hostname, or its first MAC address.
 func (i Installation) Name() string {
 	if i.Hostname != "" {
 		return i.Hostname
@@ -136,21 +137,21 @@ func (i Installation) Name() string {
 	return i.MACs[0]
 }
 
-// ReceiptFile is where the installer leaves the [Machine.Receipt] in /oem/muster of the installed system.
+// ReceiptFile is the file in /oem/muster of the installed system that holds the [Machine.Receipt].
 const ReceiptFile = "netboot.json"
 
-// receipt is what the installed system needs to say that it is there.
+// receipt holds the data that the installed system needs to report to the server.
 type receipt struct {
 	Server string `json:"server"`
 	Machine
 	Secret []byte `json:"secret"`
 }
 
-// Receipt is what the installed system needs for its [Report] to the server. Only root may read it.
+// Receipt returns the data that the installed system needs for [Report]. It must be readable only by root.
 func (m Machine) Receipt(server string) []byte {
 	text, err := json.Marshal(receipt{server, m, m.secret})
 	if err != nil {
-		panic(err) // strings and bytes
+		panic(err) // strings and bytes always marshal
 	}
 	return text
 }

@@ -22,13 +22,13 @@ import (
 	"github.com/muster-edge/muster/internal/connlimit"
 )
 
-// LoaderDir is where Debian's package ipxe has iPXE, on this machine and in an image.
+// LoaderDir is where Debian's ipxe package installs iPXE, both on this machine and in an image.
 const LoaderDir = "/usr/lib/ipxe"
 
-// Loaders are iPXE for each kind of firmware, by the name of the file.
+// Loaders holds the iPXE binary for each firmware type, keyed by file name.
 type Loaders map[string][]byte
 
-// ReadLoaders reads iPXE for an image's platform from the first of the folders that has it.
+// ReadLoaders reads the iPXE binaries for a platform from the first directory that has them all.
 func ReadLoaders(platform string, dirs ...string) (found Loaders, err error) {
 	for _, dir := range dirs {
 		found = Loaders{}
@@ -44,7 +44,7 @@ func ReadLoaders(platform string, dirs ...string) (found Loaders, err error) {
 	return nil, fmt.Errorf("iPXE for %s is missing, which machines load first: %w", platform, err)
 }
 
-// Options say what [Serve] serves, and where.
+// Options configures [Serve].
 type Options struct {
 	Interface Interface
 	Loaders   Loaders
@@ -52,15 +52,15 @@ type Options struct {
 	Config    []byte // the machines' cloud-config
 	Cmdline   string // appended to the live system's kernel command line
 	Window    *Window
-	Ready     func() // machines may be switched on
+	Ready     func() // called when machines can be powered on
 }
 
-// ErrWindowExpired says that fewer machines are installed than may be.
+// ErrWindowExpired means that the window expired before the maximum number of machines was installed.
 var ErrWindowExpired = errors.New("the time is over")
 
-// Serve installs machines until as many have joined their site as the window lets in. When its time is over before, or
-// ctx ends, it returns nil if that many are installed at least, else ErrWindowExpired or ctx's error. It needs root,
-// for its ports.
+// Serve installs machines until the window's maximum number have joined their site. If the window expires or ctx is
+// done first, it returns nil if that many are at least installed, and otherwise ErrWindowExpired or the context's
+// error. It requires root to bind its ports.
 func Serve(ctx context.Context, o Options) error {
 	s := newServer(o)
 	defer s.wg.Wait()
@@ -77,7 +77,7 @@ func Serve(ctx context.Context, o Options) error {
 	return reason
 }
 
-// watch returns why there is nothing more to do.
+// watch waits until all machines have joined, the window expires or ctx is done.
 func (s *server) watch(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -103,21 +103,22 @@ type server struct {
 	wg      sync.WaitGroup
 	closers []func()
 
-	// lanLimiter lets in who is in the card's network. Linux takes connections to an address from all cards, and the
-	// configuration is secret. tftpLimiter is for who loads by TFTP: anybody can send a packet in the name of others,
-	// and they must not take the places of those who are known to be there.
+	// lanLimiter admits only clients in the interface's subnet. Linux accepts connections to an address on any
+	// interface, and the configuration is secret. TFTP has its own tftpLimiter, so that packets with spoofed sources
+	// cannot use up the slots of real clients.
 	lanLimiter, tftpLimiter *connlimit.Limiter
 
 	mu sync.Mutex
-	// leases are who took which address of the site's DHCP server, because TFTP says no more than an address.
+	// leases maps addresses from the site's DHCP server to clients, because TFTP identifies a client only by its
+	// address.
 	leases map[netip.Addr]bootClient
 }
 
 const (
 	tftpPort = 69
-	// maxConns is for connections. A machine has two or three at a time.
+	// maxConns limits connections. A machine uses two or three at a time.
 	maxConns = 256
-	// maxTransfers bounds transfers by TFTP. Each is tried for 10 s, for a packet that may name anybody as its sender.
+	// maxTransfers limits TFTP transfers. A single packet with a spoofed source starts one that is retried for 10 s.
 	maxTransfers = 256
 )
 
@@ -131,15 +132,15 @@ func newServer(o Options) *server {
 	return s
 }
 
-// hint is for networks that keep our offers from the machines: the site's own DHCP server can say the same. One file
-// does for all machines, since serveTFTP looks who asks.
+// hint returns advice for networks that block ProxyDHCP offers: set the same options on the site's DHCP server. One
+// boot file name works for all machines, because serveTFTP chooses the content by client.
 func (s *server) hint() string {
 	return fmt.Sprintf("does not take what this server offers: its firmware or a switch (DHCP snooping) ignores it. "+
 		"Set in the site's DHCP server: option 66 (TFTP server, next-server) %s, option 67 (boot file) %s",
 		s.responder.server, loadersFor(s.Files.Identity.Platform)[0])
 }
 
-// listen opens all ports, and serves them.
+// listen opens all ports and starts serving.
 func (s *server) listen(ctx context.Context) error {
 	dhcpConn, err := listenBroadcasts(s.Interface)
 	if err != nil {
@@ -154,25 +155,26 @@ func (s *server) listen(ctx context.Context) error {
 	}
 	s.serve(func() { s.serveDHCP(bootConn, bootPort) }, func() { _ = bootConn.Close() })
 
-	// Not behind the door: the library learns from the kernel by which card a packet came. See serveTFTP.
+	// This socket bypasses lanLimiter, because the library needs the kernel to report each packet's interface. See
+	// serveTFTP.
 	tftpConn, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, tftpPort)))
 	if err != nil {
 		return wrapAddrInUse(err, "udp", tftpPort)
 	}
 	files := tftp.NewServer(s.serveTFTP, nil)
 	files.SetTimeout(2 * time.Second)
-	s.serve(func() { _ = files.Serve(tftpConn) }, files.Shutdown) // it ends when it is shut down
+	s.serve(func() { _ = files.Serve(tftpConn) }, files.Shutdown) // returns on shutdown
 
 	web, err := s.lanLimiter.Listen(ctx, "tcp4", netip.AddrPortFrom(addr, webPort).String())
 	if err != nil {
 		return wrapAddrInUse(err, "tcp", webPort)
 	}
 	h := s.httpServer()
-	s.serve(func() { _ = h.Serve(web) }, func() { _ = h.Close() }) // the same
+	s.serve(func() { _ = h.Serve(web) }, func() { _ = h.Close() }) // returns on close
 	return nil
 }
 
-// wrapAddrInUse names who has a port that machines ask at, and there is no other port for that.
+// wrapAddrInUse adds the name of the process that holds the port. The ports are fixed, so there is no alternative.
 func wrapAddrInUse(err error, protocol string, port int) error {
 	if !errors.Is(err, syscall.EADDRINUSE) {
 		return err
@@ -196,7 +198,7 @@ func (s *server) close() {
 	}
 }
 
-// serveDHCP answers what comes to one of the DHCP ports, until it is closed.
+// serveDHCP serves one of the DHCP ports until it is closed.
 func (s *server) serveDHCP(port net.PacketConn, number int) {
 	packet := make([]byte, 2048)
 	for {
@@ -208,14 +210,14 @@ func (s *server) serveDHCP(port net.PacketConn, number int) {
 		if err != nil || reply == nil {
 			continue
 		}
-		if number == dhcpPort { // who asks there has no address yet
+		if number == dhcpPort { // the client has no address yet
 			from = &net.UDPAddr{IP: net.IPv4bcast, Port: dhcpv4.ClientPort}
 		}
-		_, _ = port.WriteTo(reply, from) // a machine that gets nothing asks again
+		_, _ = port.WriteTo(reply, from) // the client retries if the reply is lost
 	}
 }
 
-// reply returns what a packet is answered with; nil for most.
+// reply returns the reply to a packet, or nil to ignore it.
 func (s *server) reply(packet []byte, port int) []byte {
 	request, err := dhcpv4.FromBytes(packet)
 	if err != nil {
@@ -240,17 +242,17 @@ func (s *server) recordLease(address netip.Addr, c bootClient) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.leases) >= maxEntries {
-		clear(s.leases) // a machine that loads now is known by the name that it asks for
+		clear(s.leases) // transfers in progress fall back to the requested file name
 	}
 	s.leases[address] = c
 }
 
-// serveTFTP serves iPXE by TFTP, and nothing else.
+// serveTFTP serves iPXE and its script over TFTP.
 //
-// A DHCP server with options 66 and 67 gives everybody the same name. The firmware has to get iPXE for it, and iPXE its
-// script, or it would load itself for ever.
+// A DHCP server with options 66 and 67 gives every client the same file name. The firmware must receive iPXE under that
+// name, and iPXE must receive its script, or it would reload itself forever.
 func (s *server) serveTFTP(name string, to io.ReaderFrom) error {
-	// Old firmware takes the end of the option, 255, for a part of the name; it reads as U+FFFD.
+	// Old firmware includes the end option, 255, in the file name, where it reads as U+FFFD.
 	name = strings.Trim(name, "/\x00\uFFFD")
 	data, ok := s.Loaders[name]
 	if !ok {
@@ -275,13 +277,13 @@ func (s *server) serveTFTP(name string, to io.ReaderFrom) error {
 			data = []byte(s.script(c.mac))
 		}
 	}
-	_, err := to.ReadFrom(bytes.NewReader(data)) // not a copy for each
+	_, err := to.ReadFrom(bytes.NewReader(data)) // transfers share the data
 	return err
 }
 
 const loadingMessage = "loads iPXE, kernel and initrd"
 
-// baseURL is the server's address for machines.
+// baseURL returns the URL at which machines reach the server.
 func (s *server) baseURL() string {
 	return "http://" + netip.AddrPortFrom(s.Interface.Address.Addr(), webPort).String()
 }

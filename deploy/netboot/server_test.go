@@ -22,7 +22,8 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// inNamespace runs the rest of the test in a process of its own, in a network of its own with the card lan0.
+// inNamespace reruns the test in a child process, in a new network namespace with the interface lan0. It returns true
+// in the child.
 func inNamespace(t *testing.T) (inside bool) {
 	t.Helper()
 	const mark = "MUSTER_NETBOOT_NAMESPACE"
@@ -45,11 +46,11 @@ func inNamespace(t *testing.T) (inside bool) {
 	return false
 }
 
-// attachClient returns what a machine at the other end of the card's cable asks with. That end is in a network of its own: the
-// kernel gives a packet from this one's own address to no program.
+// attachClient returns a client socket on the other end of lan0. That end is in a separate namespace, because the
+// kernel drops incoming packets that have a local source address.
 func attachClient(t *testing.T) *net.UDPConn {
 	t.Helper()
-	runtime.LockOSThread() // it has the network that is set
+	runtime.LockOSThread() // network namespaces are per thread
 	defer runtime.UnlockOSThread()
 	here, err := netns.Get()
 	require.NoError(t, err)
@@ -73,14 +74,14 @@ func attachClient(t *testing.T) *net.UDPConn {
 	return firmware
 }
 
-// exchange sends a request and returns the answers that come within a moment, by the server's address.
+// exchange sends a request until the wanted number of replies arrives, and returns them.
 func exchange(t *testing.T, from *net.UDPConn, to *net.UDPAddr, request *dhcpv4.DHCPv4, replies int) []*dhcpv4.DHCPv4 {
 	t.Helper()
 	var all []*dhcpv4.DHCPv4
 	packet := make([]byte, 2048)
 	for start := time.Now(); len(all) < replies; {
 		require.Less(t, time.Since(start), time.Minute, "%v", all)
-		_, err := from.WriteToUDP(request.ToBytes(), to) // again and again: the servers may just be starting
+		_, err := from.WriteToUDP(request.ToBytes(), to) // retry: the servers may still be starting
 		require.NoError(t, err)
 		require.NoError(t, from.SetReadDeadline(time.Now().Add(time.Second)))
 		all = nil
@@ -98,7 +99,7 @@ func exchange(t *testing.T, from *net.UDPConn, to *net.UDPAddr, request *dhcpv4.
 	return all
 }
 
-// The site's DHCP server runs on the same machine and keeps the port to itself, as dnsmasq does unless it is told otherwise.
+// The site's DHCP server runs on the same machine and binds the port exclusively, as dnsmasq does by default.
 func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	if !inNamespace(t) {
 		return
@@ -108,16 +109,16 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 		"--dhcp-authoritative", "--dhcp-range=10.77.0.50,10.77.0.99,1h", "--pid-file=", "--log-facility=-",
 		"--dhcp-leasefile="+t.TempDir()+"/leases")
 	require.NoError(t, dhcp.Start())
-	defer func() { _ = dhcp.Wait() }() // the test's context ends it
+	defer func() { _ = dhcp.Wait() }() // killed below or by the test's context
 	defer func() { _ = dhcp.Process.Kill() }()
 
 	s := testServer(t, 1)
-	s.Window.now = time.Now // Serve looks at the clock
+	s.Window.now = time.Now // Serve needs the real clock
 	s.Window.state.Deadline = time.Now().Add(time.Hour)
 	ctx, stop := context.WithCancel(t.Context())
 	served := make(chan error)
 	ready := make(chan struct{})
-	s.Ready = func() { close(ready) } // a second time it panics
+	s.Ready = func() { close(ready) } // panics if called twice
 	go func() { served <- Serve(ctx, s.Options) }()
 	<-ready
 
@@ -152,9 +153,9 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	}
 	require.Equal(t, "iPXE for a BIOS", load("/"+biosLoader+"\xff"))
 
-	// A DHCP server with options 66 and 67 names the BIOS's file to everybody. Who asks is known by its lease.
+	// A DHCP server with options 66 and 67 gives every client the BIOS file name. The lease identifies the client.
 	loadsAs := func(want string, machine ...dhcpv4.Option) {
-		here := dhcpv4.OptRequestedIPAddress(net.IPv4(10, 77, 0, 1)) // from where this test loads
+		here := dhcpv4.OptRequestedIPAddress(net.IPv4(10, 77, 0, 1)) // this test's TFTP source address
 		lease := newRequest(t, dhcpv4.MessageTypeRequest, "PXEClient", 7, append(machine, here)...)
 		_, err := firmware.WriteToUDP(lease.ToBytes(), broadcast)
 		require.NoError(t, err)
@@ -174,7 +175,7 @@ func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
 	require.ErrorIs(t, <-served, context.Canceled)
 }
 
-// stalledTransfer asked for a program and takes nothing of it, as whoever was named as the sender of somebody else's packet.
+// stalledTransfer is a TFTP transfer that never reads, like the victim of a spoofed request.
 type stalledTransfer struct {
 	tftp.OutgoingTransfer
 	at       byte
@@ -190,7 +191,7 @@ func (m stalledTransfer) ReadFrom(r io.Reader) (int64, error) {
 	return 0, errors.New("nobody answers")
 }
 
-// A copy of iPXE for each packet of 30 bytes would be 300 MB a second, at 30 kB/s.
+// Copying iPXE for each 30-byte request would allocate 300 MB/s for 30 kB/s of traffic.
 func TestAFloodOfRequestsForIPXECostsLittleAndKeepsNobodyElseFromIt(t *testing.T) {
 	s := testServer(t, 1)
 	s.Loaders[uefiLoader] = make([]byte, 1<<20)

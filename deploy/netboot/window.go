@@ -15,11 +15,11 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Window is who may come in without a person: so many machines, until some hour. Machines are counted, not their
-// requests. One that lost power while it was installed comes back with a new key and takes no second place.
+// Window is an enrolment period: it admits a limited number of machines without approval, until a deadline. The limit
+// applies to machines, not requests, so one that loses power and returns with a new key does not use a second slot.
 //
-// The window is on disk before a machine gets anything, so that a restart of the server neither lets in more than were
-// allowed nor installs a machine twice.
+// The window is persisted before a machine receives the configuration, so that a restarted server neither exceeds the
+// limit nor installs a machine twice.
 type Window struct {
 	max    int
 	path   string
@@ -30,45 +30,45 @@ type Window struct {
 	state windowState
 }
 
-// windowState is the file.
+// windowState is the persisted form of a Window.
 type windowState struct {
 	Opened   time.Time `json:"opened"`
-	Deadline time.Time `json:"deadline"` // zero: it is closed
+	Deadline time.Time `json:"deadline"` // zero if the window is closed
 	Machines []*entry  `json:"machines"`
 }
 
-// entry is a machine that asked for something.
+// entry tracks a machine that has sent a request.
 type entry struct {
 	Installation
-	// Counted: it takes one of the places. Machines that earlier windows let in do not.
+	// Counted is true if the machine uses one of this window's slots. Machines admitted by earlier windows do not.
 	Counted bool `json:"counted"`
-	// Proofs are hashes of the machine's secrets, the newest last; none while it has no configuration. An installer that
-	// was started once more has a new secret, and the system that is on the disk may have an earlier one.
+	// Proofs holds the hashes of the machine's secrets, newest last. It is empty until the machine receives the
+	// configuration. A restarted installer has a new secret, while the system on disk may have an earlier one.
 	Proofs [][]byte `json:"proofs"`
 
 	offered, hinted bool
-	written         bool   // its disk is written, and it has not got the configuration since
-	declined        bool   // it was started by this server, and has another system
-	lastMessage     string // of it, last
+	written         bool   // the disk was written after the last configuration fetch
+	declined        bool   // it booted from this server but has another OS
+	lastMessage     string // the last notification about this machine
 }
 
 const (
-	// maxEntries bounds what strangers can make the server remember.
+	// maxEntries limits the state that unauthenticated clients can create.
 	maxEntries   = 1024
 	maxStateSize = 16 << 20 // bytes on disk
 	maxProofs    = 8
-	// offerTimeout is how long a machine gets to take up an offer. The slowest firmware waits 15 s for more offers.
+	// offerTimeout is how long a machine has to act on an offer. The slowest firmware waits 15 s for more offers.
 	offerTimeout = 30 * time.Second
-	// restartGracePeriod is for a machine to start from the disk that it has written. Firmware that tries the network
-	// first asks in that time, and must be left alone. One that asks later has a disk that does not start.
+	// restartGracePeriod is how long a machine has to boot from its newly written disk. Firmware that tries the network
+	// first sends requests during that time, which must be ignored. A later request means that the disk does not boot.
 	restartGracePeriod = 5 * time.Minute
 )
 
-// OpenWindow lets in machines up to a number, for some time. A window that was interrupted goes on: its time began when
-// it was opened, and who was let in is counted. Its file is made if it is not there. notify gets what happens to a
-// machine, in words, one call at a time.
+// OpenWindow opens a window for the given number of machines and duration, creating the file at path if necessary. An
+// interrupted window resumes with its original start time and admitted machines. notify receives progress messages, and
+// is never called concurrently.
 func OpenWindow(path string, machines int, duration time.Duration, notify func(machine, msg string)) (*Window, error) {
-	// By the wall clock, which also goes on while a laptop sleeps.
+	// Use the wall clock, which keeps running while a laptop is suspended.
 	return openWindow(path, machines, duration, notify, func() time.Time { return time.Now().Round(0) })
 }
 
@@ -85,7 +85,7 @@ func openWindow(
 			path)
 	}
 	start := now()
-	if start.Before(w.state.Deadline) && !start.Before(w.state.Opened) { // it may last longer than was said first
+	if start.Before(w.state.Deadline) && !start.Before(w.state.Opened) { // resume, possibly with a later deadline
 		if deadline := w.state.Opened.Add(duration); deadline.After(w.state.Deadline) {
 			w.state.Deadline = deadline
 		}
@@ -98,14 +98,14 @@ func openWindow(
 	return w, w.save()
 }
 
-// Deadline is when the time is over.
+// Deadline returns the time at which the window expires.
 func (w *Window) Deadline() time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.state.Deadline
 }
 
-// Installations are the machines of this window, and those that asked and were not let in.
+// Installations returns the machines of this window, and those that sent requests but were not admitted.
 func (w *Window) Installations() []Installation {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -113,14 +113,14 @@ func (w *Window) Installations() []Installation {
 	for _, e := range w.state.Machines {
 		if e.Counted || (e.Proofs == nil && e.Step != "") {
 			i := e.Installation
-			i.WaitingFor = append([]string{}, i.WaitingFor...) // for JSON
+			i.WaitingFor = append([]string{}, i.WaitingFor...) // encode as [] rather than null
 			all = append(all, i)
 		}
 	}
 	return all
 }
 
-// count is how many machines of this window are what is asked.
+// count returns the number of this window's machines that match.
 func (w *Window) count(match func(*entry) bool) (n int) {
 	for _, e := range w.state.Machines {
 		if e.Counted && match(e) {
@@ -132,7 +132,7 @@ func (w *Window) count(match func(*entry) bool) (n int) {
 
 func (w *Window) admitted() int { return w.count(func(*entry) bool { return true }) }
 
-// poll says which machines ignore this server, and whether as many have joined as may.
+// poll sends hint for machines that ignore the server's offers, and reports whether the maximum number has joined.
 func (w *Window) poll(hint string) (joined bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -146,8 +146,8 @@ func (w *Window) poll(hint string) (joined bool) {
 	return w.count(func(e *entry) bool { return e.Step == StepJoined }) >= w.max
 }
 
-// close ends a window whose places are all taken by machines that are installed, so that the next one counts anew. It
-// returns false if there are others, for which the window stays open.
+// close closes the window if all its slots hold installed machines, so that the next window starts from zero. Otherwise
+// it returns false and the window stays open.
 func (w *Window) close() (bool, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -158,7 +158,7 @@ func (w *Window) close() (bool, error) {
 	return true, w.save()
 }
 
-// offer notes that a machine wants something to start, and says whether it gets it.
+// offer records a boot request and reports whether to reply to it.
 func (w *Window) offer(c bootClient) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -172,13 +172,13 @@ func (w *Window) offer(c bootClient) bool {
 		if e.Step == "" {
 			e.Step, e.WaitingFor = StepRequesting, []string{refusal}
 		}
-	} else if c.kind != clientIPXE || e.Step == "" { // iPXE asks on the way
+	} else if c.kind != clientIPXE || e.Step == "" { // iPXE repeats the request mid-boot
 		w.advance(e, StepRequesting, fmt.Sprintf("asks what to start (%s)", c.kind))
 	}
 	return e.offered
 }
 
-// bootRefusal is why a machine gets nothing to start; empty: it gets it.
+// bootRefusal returns why a machine gets no boot offer, or "" if it gets one.
 func (w *Window) bootRefusal(e *entry) string {
 	switch {
 	case e.IsDone():
@@ -191,7 +191,7 @@ func (w *Window) bootRefusal(e *entry) string {
 	return w.configRefusal(e)
 }
 
-// configRefusal is why a machine gets no configuration; empty: there is a place for it.
+// configRefusal returns why a machine gets no configuration, or "" if it can be admitted.
 func (w *Window) configRefusal(e *entry) string {
 	switch {
 	case !w.now().Before(w.state.Deadline):
@@ -202,12 +202,12 @@ func (w *Window) configRefusal(e *entry) string {
 	return ""
 }
 
-// refusedError is for a machine that will get the same answer when it asks again.
+// refusedError is a rejection that a retry will not change.
 type refusedError string
 
 func (r refusedError) Error() string { return string(r) }
 
-// recordStep notes what a machine fetches.
+// recordStep records a machine's download progress.
 func (w *Window) recordStep(mac string, step Step, msg string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -216,14 +216,14 @@ func (w *Window) recordStep(mac string, step Step, msg string) {
 	}
 }
 
-// isRefused says whether a machine gets nothing to start, whatever the site's DHCP server told it.
+// isRefused reports whether a machine is denied boot files, even if the site's DHCP server sent it here.
 func (w *Window) isRefused(c bootClient) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return c.unsupported != "" || w.bootRefusal(w.entryFor([]string{c.mac})) != ""
 }
 
-// admit gives a machine one of the places, or an error for its console. It is on disk before the machine gets anything.
+// admit assigns a slot to a machine and persists that before it returns. The error is meant for the machine's console.
 func (w *Window) admit(m Machine, proof []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -241,7 +241,7 @@ func (w *Window) admit(m Machine, proof []byte) error {
 	e.UUID, e.Counted, e.ConfigFetches = m.UUID, true, e.ConfigFetches+1
 	e.Proofs = append(slices.Clone(e.Proofs[max(0, len(e.Proofs)+1-maxProofs):]), proof)
 	w.mergeEntries(e, m.MACs)
-	e.declined, e.written = false, false // somebody installs it by hand
+	e.declined, e.written = false, false // it may be a manual installation
 	e.setStep(StepInstalling, w.now())
 	if err := w.save(); err != nil {
 		*e = before
@@ -252,14 +252,14 @@ func (w *Window) admit(m Machine, proof []byte) error {
 	if e.ConfigFetches > 1 {
 		msg += fmt.Sprintf(", this one got it %d times: it was restarted, or somebody poses as it", e.ConfigFetches)
 	}
-	// A thief in the machine's name is seen by this line alone. So it never goes through notifyOnce, which leaves lines
-	// out.
+	// This message is the only sign that an attacker is impersonating the machine, so it bypasses the deduplication in
+	// notifyOnce.
 	w.notify(e.Name(), msg)
 	e.lastMessage = msg
 	return nil
 }
 
-// recordWritten notes that a machine restarts from its disk.
+// recordWritten records that a machine is rebooting from its disk.
 func (w *Window) recordWritten(m Machine) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -267,16 +267,17 @@ func (w *Window) recordWritten(m Machine) error {
 	if !e.IsDone() {
 		w.advance(e, StepRestarting, "has a system on its disk, and restarts from it")
 	}
-	// An earlier server has installed it, or this one did, and it came back before it tried its disk: some take minutes.
+	// Stop offering if an earlier server installed the machine, or if it PXE-booted again before trying its disk. Some
+	// machines take minutes to reboot.
 	e.declined, e.written = e.Proofs == nil || e.written, true
 	if e.Proofs == nil {
-		return nil // nothing of it is kept, and a stranger must not keep this disk busy
+		return nil // nothing to persist, and unauthenticated clients must not cause disk writes
 	}
 	return w.save()
 }
 
-// recordDeclined notes that a machine starts what it has. It counts until this server ends: then somebody may have
-// corrected what was wrong.
+// recordDeclined records that a machine boots its existing OS. This lasts only until the server exits, because the user
+// may have fixed the problem by the next run.
 func (w *Window) recordDeclined(m Machine, reason string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -287,7 +288,7 @@ func (w *Window) recordDeclined(m Machine, reason string) {
 	}
 }
 
-// recordInstalled notes what an installed system says of itself.
+// recordInstalled records the status reported by an installed system.
 func (w *Window) recordInstalled(m Machine, secret []byte, s State) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -296,7 +297,7 @@ func (w *Window) recordInstalled(m Machine, secret []byte, s State) error {
 		return refusedError("this server did not install this machine")
 	}
 	e.Hostname = s.Hostname
-	e.Counted = e.Counted || (!e.IsDone() && w.admitted() < w.max) // this window is to finish what an earlier one began
+	e.Counted = e.Counted || (!e.IsDone() && w.admitted() < w.max) // adopt an installation that an earlier window began
 	if s.Joined {
 		w.advance(e, StepJoined, "has joined its site")
 	} else {
@@ -310,7 +311,8 @@ func (w *Window) recordInstalled(m Machine, secret []byte, s State) error {
 	return w.save()
 }
 
-// entryFor is what is known of a machine with one of these cards. Its configuration counts more than what it asked for.
+// entryFor returns the entry with any of the MAC addresses, creating one if necessary. It prefers entries that have
+// received the configuration.
 func (w *Window) entryFor(macs []string) *entry {
 	for _, admitted := range []bool{true, false} {
 		for _, e := range w.state.Machines {
@@ -319,7 +321,7 @@ func (w *Window) entryFor(macs []string) *entry {
 			}
 		}
 	}
-	if len(w.state.Machines) >= maxEntries { // the first that got nothing makes room
+	if len(w.state.Machines) >= maxEntries { // evict the oldest entry that was not admitted
 		if i := slices.IndexFunc(w.state.Machines, func(e *entry) bool { return e.Proofs == nil }); i >= 0 {
 			w.state.Machines = slices.Delete(w.state.Machines, i, i+1)
 		}
@@ -329,19 +331,19 @@ func (w *Window) entryFor(macs []string) *entry {
 	return e
 }
 
-// mergeEntries makes one machine of the cards that asked one by one, once it says that it has them all.
+// mergeEntries merges the entries of individual NICs once a machine reports all its MAC addresses.
 func (w *Window) mergeEntries(e *entry, macs []string) {
 	w.state.Machines = slices.DeleteFunc(w.state.Machines, func(other *entry) bool {
 		return other != e && other.Proofs == nil && other.hasAnyMAC(macs)
 	})
-	for _, mac := range macs { // behind the first, by which people know it
+	for _, mac := range macs { // append, because the first MAC address is the display name
 		if !slices.Contains(e.MACs, mac) && len(e.MACs) < maxMACs {
 			e.MACs = append(e.MACs, mac)
 		}
 	}
 }
 
-// advance notes the step and tells it, when it is news.
+// advance records the step, and sends msg if the step has changed.
 func (w *Window) advance(e *entry, step Step, msg string) {
 	if e.Step != step {
 		e.setStep(step, w.now())
@@ -349,8 +351,8 @@ func (w *Window) advance(e *entry, step Step, msg string) {
 	}
 }
 
-// notifyOnce tells what happens to a machine, and not the same again and again: a machine that is refused asks every
-// few seconds. It is not for what a machine is given.
+// notifyOnce sends msg unless it repeats the previous message, because a refused machine retries every few seconds. Do
+// not use it to report that the configuration was served.
 func (w *Window) notifyOnce(e *entry, msg string) {
 	if e.lastMessage != msg {
 		e.lastMessage = msg
@@ -362,7 +364,7 @@ func (e *entry) setStep(step Step, now time.Time) {
 	e.Step, e.Since, e.WaitingFor, e.hinted = step, now, nil, false
 }
 
-// save writes what must not be forgotten: who has the configuration.
+// save persists the window and the machines that have received the configuration.
 func (w *Window) save() error {
 	persisted := w.state
 	persisted.Machines = slices.DeleteFunc(slices.Clone(w.state.Machines), func(e *entry) bool { return e.Proofs == nil })

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// fixture is the laptop on which the server runs: what stays when that is started again.
+// fixture holds the state that survives a server restart.
 type fixture struct {
 	t        testing.TB
 	path     string
@@ -28,7 +28,7 @@ func newFixture(t testing.TB) *fixture {
 	}
 }
 
-// open starts the server, for the first time or again.
+// open starts or restarts the server.
 func (fx *fixture) open(machines int) *Window {
 	fx.t.Helper()
 	w, err := openWindow(fx.path, machines, 2*time.Hour,
@@ -37,7 +37,7 @@ func (fx *fixture) open(machines int) *Window {
 	return w
 }
 
-// takeMessages is what was said since the last look.
+// takeMessages returns the notifications since the last call.
 func (fx *fixture) takeMessages() string {
 	messages := strings.Join(fx.messages, "\n")
 	fx.messages = nil
@@ -46,7 +46,7 @@ func (fx *fixture) takeMessages() string {
 
 func testMAC(n int) string { return fmt.Sprintf("52:54:00:4d:55:%02x", n) }
 
-// testMachine is one with two cards.
+// testMachine returns a machine with two NICs.
 func testMachine(n int) Machine {
 	return Machine{UUID: "same-for-all", MACs: []string{testMAC(n), testMAC(n + 100)}, secret: []byte{byte(n)}}
 }
@@ -75,7 +75,7 @@ func TestMachinesAreCountedAndNotTheirRequests(t *testing.T) {
 	}
 	require.Len(t, fx.messages, 1, "an installer asks every few seconds")
 
-	w = fx.open(2) // the laptop starts again
+	w = fx.open(2) // restart the server
 	require.False(t, w.offer(biosClient(2)))
 	require.True(t, w.offer(biosClient(101)), "a machine that was let in may begin anew, with any of its cards")
 	require.ErrorContains(t, admit(w, testMachine(2)), "2 of 2")
@@ -88,9 +88,9 @@ func TestTheConfigurationIsNeverGivenAwaySilently(t *testing.T) {
 	w := fx.open(2)
 	require.NoError(t, admit(w, testMachine(0)))
 	require.Equal(t, testMAC(0)+" installs; 1 of 2 machines have the configuration", fx.takeMessages())
-	for n := 2; n < 20; n++ { // the machine lost power once, and then a thief asks in its name
+	for n := 2; n < 20; n++ { // one power cut, then an attacker impersonates the machine
 		if n%5 == 0 {
-			w = fx.open(2) // the laptop starts again
+			w = fx.open(2) // restart the server
 		}
 		require.NoError(t, admit(w, testMachine(0)))
 		require.Equal(t, fmt.Sprintf("%s installs; 1 of 2 machines have the configuration, this one got it %d times: "+
@@ -166,7 +166,7 @@ func TestAMachineThatIsInstalledStartsFromItsDisk(t *testing.T) {
 	}))
 	require.Equal(t, "n1 is installed, and has started from its disk\nn1 waits: 2 more machines", fx.takeMessages())
 	require.False(t, w.poll(""), "it goes on until the machines have joined")
-	for range 3 { // each time the laptop starts; the last two are new windows
+	for range 3 { // across server restarts; the last two open new windows
 		require.False(t, w.offer(biosClient(0)))
 		require.ErrorContains(t, admit(w, m), "is installed")
 		w = fx.open(1)

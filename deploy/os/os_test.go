@@ -1,4 +1,4 @@
-// Package osimage_test checks what deploy/os is made of without building an image: e2e/vm boots one.
+// Package osimage_test checks the files in deploy/os without building an image. e2e/vm boots one.
 package osimage_test
 
 import (
@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newTree is as much of an image as the variants touch.
+// newTree creates the parts of a rootfs that the variants modify.
 func newTree(t *testing.T) string {
 	t.Helper()
 	root := t.TempDir()
@@ -147,7 +147,7 @@ func TestListsNameNothingTwice(t *testing.T) {
 
 func TestAHostKeyIsMadeOnceAndMadeAgainWhenItIsHalf(t *testing.T) {
 	bin := t.TempDir()
-	// Stands for ssh-keygen, which a machine that tests need not have.
+	// Fake ssh-keygen, which the test host may not have.
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "ssh-keygen"), []byte(`#!/bin/sh
 for last; do :; done
 if [ "$1" = -y ]; then grep -q '^whole' "$last"; exit; fi
@@ -170,7 +170,7 @@ echo "whole $$" > "$last"; echo public > "$last.pub"
 	require.Contains(t, run(), "whole")
 }
 
-// The tree is made anew from the packages each time: what one build leaves does not make the next alike.
+// Each build recreates the rootfs from the packages, so that leftovers from one build cannot make the next one match.
 func TestLongTheSamePackagesGiveTheSameImage(t *testing.T) {
 	out, err := exec.Command("./base").Output() // packages to build from
 	require.NoError(t, err)
@@ -195,7 +195,7 @@ func TestLongTheSamePackagesGiveTheSameImage(t *testing.T) {
 	require.Equal(t, first, build())
 }
 
-// buildTree runs the script up to the tree. A few files stand for Debian's packages, and nothing is adopted.
+// buildTree runs the build script as far as the rootfs. A few files replace Debian's packages, and adopt is a stub.
 func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 	t.Helper()
 	base, here := newTree(t), t.TempDir()
@@ -222,7 +222,7 @@ func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 	return here + "/out/root", string(out), err
 }
 
-// elfHeader is the head of one for a processor.
+// elfHeader returns the start of an ELF file for an architecture.
 func elfHeader(arch elf.Machine) string {
 	return "\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 11) + string([]byte{byte(arch), 0})
 }
@@ -257,7 +257,7 @@ func TestTheImagesOfK3sTravelInsideTheSystemsImage(t *testing.T) {
 	require.Contains(t, output, "own.zip is no .tar, ")
 }
 
-// runAdopt runs the script with a muster that makes no initrd but says what it was asked for.
+// runAdopt runs the adopt script with a fake muster that prints its arguments instead of building an initrd.
 func runAdopt(t *testing.T, root string) (string, error) {
 	t.Helper()
 	bin := t.TempDir()
@@ -311,7 +311,7 @@ func TestATreeForArm64GetsItsOwnMuster(t *testing.T) {
 	run := func() string {
 		cmd := exec.Command("./adopt", root, "1.0")
 		cmd.Env = append(os.Environ(), "MUSTER_BIN="+bin+"/muster")
-		out, _ := cmd.CombinedOutput() // what it says is enough
+		out, _ := cmd.CombinedOutput() // only the output matters
 		return string(out)
 	}
 	require.Contains(t, run(), "no "+bin+"/arm64/muster: run `make build` first, for another processor with OS_ARCH=arm64")

@@ -6,16 +6,16 @@ import (
 	"strings"
 )
 
-// Arch is one that a virtual machine can have, by Go's name; amd64 if it is empty.
+// Arch is a virtual machine's architecture, as a GOARCH value. Empty means amd64.
 type Arch string
 
-// AMD64 and ARM64 are those that images are for.
+// The supported architectures.
 const (
 	AMD64 Arch = "amd64"
 	ARM64 Arch = "arm64"
 )
 
-// archOf returns that of an image's platform, such as linux/arm64.
+// archOf returns the architecture of an image platform such as linux/arm64.
 func archOf(platform string) Arch {
 	if parts := strings.Split(platform, "/"); len(parts) > 1 {
 		return Arch(parts[1])
@@ -23,10 +23,10 @@ func archOf(platform string) Arch {
 	return AMD64
 }
 
-// QEMUBinary returns QEMU for the processor.
+// QEMUBinary returns the name of the QEMU executable for the architecture.
 func (a Arch) QEMUBinary() string { return "qemu-system-" + a.target() }
 
-// target is QEMU's name for the processor.
+// target returns QEMU's name for the architecture.
 func (a Arch) target() string {
 	if a == ARM64 {
 		return "aarch64"
@@ -34,7 +34,7 @@ func (a Arch) target() string {
 	return "x86_64"
 }
 
-// MachineType returns what QEMU calls the machine that starts by UEFI.
+// MachineType returns the QEMU machine type that supports UEFI boot.
 func (a Arch) MachineType() string {
 	if a == ARM64 {
 		return "virt"
@@ -42,29 +42,28 @@ func (a Arch) MachineType() string {
 	return "q35"
 }
 
-// isNative tells whether this machine has such a processor, which KVM needs.
+// isNative reports whether a is the host architecture, which KVM requires.
 func (a Arch) isNative() bool { return cmp.Or(a, AMD64) == Arch(runtime.GOARCH) }
 
-// CPUArgs returns what QEMU is told of the processor: this machine's own, or one that is emulated.
+// CPUArgs returns QEMU's accelerator and CPU arguments, for KVM or for emulation.
 func (a Arch) CPUArgs(kvm bool) []string {
 	if kvm {
 		return []string{"-accel", "kvm", "-cpu", "host"}
 	}
 	cpu := "max"
 	if a == ARM64 {
-		cpu = "cortex-a72" // max signs pointers, and the kernel takes four times as long to start
+		cpu = "cortex-a72" // max has pointer authentication, which makes the kernel boot four times slower
 	}
-	// An emulated processor spends most of its time on translation: a start of K3s alone fills QEMU's usual gigabyte with
-	// it, and then all of it is done again.
+	// Emulation spends most of its time translating code. Starting K3s alone fills QEMU's default 1 GB translation
+	// cache, after which everything is translated again.
 	return []string{"-accel", "tcg,thread=multi,tb-size=2047", "-cpu", cpu}
 }
 
-// HugePagesEnv is for QEMU's environment: the C library asks for them wherever it allocates. A third of an emulated
-// processor's time goes into finding translated code in one large table, nearly all of that into the host's page
-// tables.
+// HugePagesEnv makes glibc use huge pages for QEMU's allocations. A third of emulation time goes into looking up
+// translated code in one large table, nearly all of it in host page table walks.
 const HugePagesEnv = "GLIBC_TUNABLES=glibc.malloc.hugetlb=1"
 
-// EmulatedCmdline spares an emulated machine half of its time, by a profile of its processor: without tsc=reliable each
-// look at the clock is an exit to a device, and with timers of high resolution each short sleep of a Go program sets
-// the APIC's, which is one, too. A processor that waited 20 s for a busy host is not hung.
+// EmulatedCmdline holds kernel arguments that halve an emulated machine's CPU time, according to a profile. Without
+// tsc=reliable, every clock read exits to a device. With high-resolution timers, every short sleep in a Go program sets
+// the APIC timer, which also exits. A CPU that waited 20 s for a busy host must not cause a soft lockup panic.
 const EmulatedCmdline = "tsc=reliable mitigations=off highres=off nohz=off psi=0 softlockup_panic=0"

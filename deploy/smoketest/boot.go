@@ -20,17 +20,17 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// failureGracePeriod is how long a machine that has failed may go on: what it says next often says why.
+// failureGracePeriod is how long a failed machine keeps running, because the next lines of output often give the cause.
 const failureGracePeriod = 3 * time.Second
 
-// errKVM says that KVM made a machine, and does not run it.
+// errKVM means that KVM created a machine but cannot run it.
 var errKVM = errors.New("KVM does not run the machine")
 
-// spaceCheckInterval is between two looks whether there is still room for what the machine writes.
+// spaceCheckInterval is the interval between checks of free disk space.
 const spaceCheckInterval = 2 * time.Second
 
-// waitForDiskFull returns why the machine stands still once the file system of its disk is full: QEMU stops it then,
-// and says nothing. It returns nil when ctx ends.
+// waitForDiskFull returns an error once the file system that holds disk is full, because QEMU then pauses the machine
+// silently. It returns nil when ctx is done.
 func waitForDiskFull(ctx context.Context, disk *os.File) error {
 	for process.Sleep(ctx, spaceCheckInterval) == nil {
 		var st unix.Statfs_t
@@ -42,10 +42,10 @@ func waitForDiskFull(ctx context.Context, disk *os.File) error {
 	return nil
 }
 
-// kvmErrorRE is what QEMU says when KVM cannot go on. It then lets the machine stand still.
+// kvmErrorRE matches QEMU's messages for fatal KVM errors, after which it pauses the machine.
 var kvmErrorRE = regexp.MustCompile(`(?m)^(KVM: |KVM internal error|error: kvm run failed).*`)
 
-// stderrWatcher are what QEMU says of itself.
+// stderrWatcher collects QEMU's standard error and detects KVM errors.
 type stderrWatcher struct {
 	text       bytes.Buffer
 	onKVMError func(reason string)
@@ -59,9 +59,9 @@ func (c *stderrWatcher) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// boot switches the machine on and reads its console, until it is good, has failed or had its time.
+// boot starts the machine and reads its console until it passes, fails or times out.
 func (m machine) boot(ctx context.Context, disk *os.File, o Options) (Report, time.Duration, error) {
-	// Linux ends QEMU with the thread that started it.
+	// Pdeathsig kills QEMU when the thread that started it exits.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
@@ -74,7 +74,7 @@ func (m machine) boot(ctx context.Context, disk *os.File, o Options) (Report, ti
 	cmd.ExtraFiles = []*os.File{disk}
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Pdeathsig: syscall.SIGKILL,
-		Setpgid:   true, // ctrl-C is for this process, which then ends QEMU
+		Setpgid:   true, // Ctrl-C reaches only this process, which then kills QEMU
 	}
 	failKVM := func(reason string) { stop(fmt.Errorf("%w: %s", errKVM, reason)) }
 	stderr := stderrWatcher{onKVMError: failKVM}
@@ -106,9 +106,9 @@ func (m machine) boot(ctx context.Context, disk *os.File, o Options) (Report, ti
 	defer silence.Stop()
 	text, stage := bufio.NewReader(line), stageFirmware
 	for {
-		line, _, err := text.ReadLine() // what is longer than the buffer comes in pieces
+		line, _, err := text.ReadLine() // overlong lines arrive in pieces
 		if err != nil {
-			break // QEMU has ended, and says below how
+			break // QEMU has exited; its status is handled below
 		}
 		wasDone := c.isDone()
 		c.read(string(line))
@@ -139,7 +139,7 @@ func (m machine) boot(ctx context.Context, disk *os.File, o Options) (Report, ti
 		return c.Report, elapsed, cause
 	case errors.Is(cause, ErrTimeout):
 		return c.Report, elapsed, fmt.Errorf("%w: after %s %s", cause, elapsed.Round(time.Second), c.describeProgress())
-	case waitErr != nil: // a machine that restarts ends it without an error
+	case waitErr != nil: // a guest reboot makes QEMU exit successfully
 		return c.Report, elapsed, fmt.Errorf("QEMU: %w: %s", waitErr, sanitize.Line(stderr.text.String()))
 	}
 	return c.Report, elapsed, &FailedError{"the machine restarted or went off by itself; " + c.describeProgress(), elapsed}

@@ -17,8 +17,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 )
 
-// fakeQEMU puts a program in the place of QEMU: it writes its number to the file that it returns, and does what script
-// says.
+// fakeQEMU replaces QEMU with a script, and returns the file to which the script writes its PID.
 func fakeQEMU(t *testing.T, script string) (pid string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -29,7 +28,7 @@ func fakeQEMU(t *testing.T, script string) (pid string) {
 	return pid
 }
 
-// transcript has the fake print what a machine said, and go on running as the machine did.
+// transcript returns a script that prints recorded console output and keeps running.
 func transcript(t *testing.T, name string) string {
 	t.Helper()
 	path, err := filepath.Abs(filepath.Join("testdata", name+".txt"))
@@ -56,12 +55,12 @@ func requireGone(t *testing.T, pidFile string) {
 	t.Helper()
 	text, err := os.ReadFile(pidFile)
 	if errors.Is(err, os.ErrNotExist) {
-		return // it was ended before it did anything, as on a busy machine
+		return // killed before it wrote its PID, as on a busy host
 	}
 	require.NoError(t, err)
 	require.Eventually(t, func() bool {
 		stat, err := os.ReadFile("/proc/" + strings.TrimSpace(string(text)) + "/stat")
-		return err != nil || strings.Contains(string(stat), ") Z ") // whoever inherits it may not ask how it ended
+		return err != nil || strings.Contains(string(stat), ") Z ") // its new parent may never reap it
 	}, time.Minute, 10*time.Millisecond)
 }
 
@@ -106,7 +105,7 @@ func TestAMachineThatHangsHasItsTime(t *testing.T) {
 	requireGone(t, pid)
 }
 
-// QEMU stops a machine whose disk cannot grow, and says nothing (tmt#3480 met it before the machine ran).
+// QEMU silently pauses a machine whose disk cannot grow (tmt#3480 hit this before the machine started).
 func TestAMachineWhoseDiskCannotGrowEndsWithTheReason(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount("muster-test", dir, "tmpfs", 0, "size=2m"))
@@ -141,7 +140,7 @@ func TestAMachineThatKVMDoesNotRunIsNotedAndOneThatSpeaksHasItsTime(t *testing.T
 	_, err = bootFake(t.Context(), t, machine{kvm: true, kernelTimeout: 10 * time.Second}, Options{Timeout: time.Second})
 	require.ErrorIs(t, err, ErrTimeout)
 
-	// QEMU goes on running, and the machine does not.
+	// QEMU keeps running, but the machine is paused.
 	fakeQEMU(t, "echo '[    0.000000] Linux version 6.1.0'; echo 'KVM: entry failed, hardware error 0xffffffff' >&2; exec sleep 1000")
 	_, err = bootFake(t.Context(), t, machine{kvm: true, kernelTimeout: time.Hour}, Options{})
 	require.ErrorIs(t, err, errKVM)
@@ -169,7 +168,7 @@ func TestAKilledTrialTakesItsMachineAlong(t *testing.T) {
 	}
 	pid := fakeQEMU(t, transcript(t, "initramfs"))
 	again := exec.Command(os.Args[0], "-test.run", "^"+t.Name()+"$")
-	again.Env = append(os.Environ(), killedChildEnv+"=1", "TMPDIR="+t.TempDir()) // nobody else removes what it leaves
+	again.Env = append(os.Environ(), killedChildEnv+"=1", "TMPDIR="+t.TempDir()) // the killed child cannot clean up its files
 	require.ErrorContains(t, again.Run(), "killed")
 	requireGone(t, pid)
 }

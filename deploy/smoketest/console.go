@@ -13,15 +13,15 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// Report is what a machine said on its console.
+// Report summarizes a machine's console output.
 type Report struct {
-	GoodReason  string    // why the image is good, in the agent's words; empty: it did not say so
-	Phase       api.Phase // the agent's last one
-	FailedUnits []string  // services and devices that systemd went without, in its words
-	Tail        []string  // lines of the console
+	GoodReason  string    // the agent's reason for marking the image good; empty if it has not
+	Phase       api.Phase // the agent's last phase
+	FailedUnits []string  // systemd's messages about failed services and devices
+	Tail        []string  // the last console lines
 }
 
-// How far a machine is, in words for people. Once the agent speaks it is in the agent's.
+// Human-readable boot stages. Once the agent logs, its messages are used instead.
 const (
 	stageFirmware  = "the firmware starts"
 	stageLoader    = "the boot loader starts the kernel"
@@ -35,35 +35,36 @@ var stageHealthy = condition.NodeHealthy.New().String()
 const (
 	maxTailLines   = 40
 	maxFailedUnits = 5
-	// maxAgentRestarts is how often the agent may end. The machine's own judge takes as many for a dead one.
+	// maxAgentRestarts is the number of restarts after which the agent is considered dead. The node's own health check
+	// uses the same limit.
 	maxAgentRestarts = 10
 )
 
-// console reads what a machine prints, a line at a time.
+// console parses a machine's console output line by line.
 type console struct {
 	Report
-	standalone    bool              // it has to be healthy in its role, too
+	standalone    bool              // the node must also be healthy in its role
 	onLine        func(line string) // may be nil
-	stage         string            // how far the machine is
-	kernelStarted bool              // the kernel has spoken
-	failure       string            // why the image will not be good; empty: it may be
-	lastError     string            // what the agent could not do last
-	agentOutput   string            // what the agent, or another command of muster's, said last beside its log
-	loaderError   string            // what GRUB complained of last
-	// initramfsError is why the kernel unpacked only a part of it. Linux goes on, and panics for want of what is
-	// missing.
+	stage         string            // current boot stage
+	kernelStarted bool              // the kernel has produced output
+	failure       string            // why the image failed; empty if it can still pass
+	lastError     string            // the agent's last error
+	agentOutput   string            // the last non-log output of the agent or another muster command
+	loaderError   string            // GRUB's last error
+	// initramfsError is why the kernel unpacked only part of the initramfs. Linux continues, and later panics because
+	// files are missing.
 	initramfsError string
 }
 
-// isGood tells whether all was proved.
+// isGood reports whether all checks have passed.
 func (c *console) isGood() bool {
 	return c.GoodReason != "" && (!c.standalone || c.Phase == api.PhaseRunning)
 }
 
-// isDone tells whether there is nothing more to wait for.
+// isDone reports whether the image has passed or failed.
 func (c *console) isDone() bool { return c.failure != "" || c.isGood() }
 
-// describeProgress is how far the machine is, and what it went without on the way.
+// describeProgress describes the current stage and any errors so far.
 func (c *console) describeProgress() string {
 	text := "it was here: " + strings.TrimSuffix(c.stage, ".")
 	for _, more := range append([]string{c.lastError}, c.FailedUnits...) {
@@ -74,11 +75,11 @@ func (c *console) describeProgress() string {
 	return text
 }
 
-// ansiEscapeRE are sequences that move the cursor or change colours.
+// ansiEscapeRE matches ANSI escape sequences.
 var ansiEscapeRE = regexp.MustCompile("\x1b(\\[[0-?]*[ -/]*[@-~]|[^\\[])")
 
-// matchers say what comes of a line; the first that fits counts. Kernel, GRUB and systemd have had these words for more
-// than ten years.
+// matchers interpret console lines, and the first match wins. The kernel, GRUB and systemd messages have been stable
+// for more than ten years.
 var matchers = []struct {
 	pattern *regexp.Regexp
 	apply   func(c *console, match []string)
@@ -106,7 +107,7 @@ var matchers = []struct {
 		c.failure = "muster-init: " + match[1]
 	}},
 	{regexp.MustCompile(`\[muster-init `), func(c *console, _ []string) { c.stage = stageInitramfs }},
-	// A shell for the person at the console, which other initramfs have, too.
+	// An emergency shell, including those of other initramfs implementations.
 	{
 		regexp.MustCompile(`(You are in|Entering) emergency mode|Reached target emergency|Dropping to a shell`),
 		func(c *console, _ []string) { c.failure = "it waits in an emergency shell; " + c.describeProgress() },
@@ -119,16 +120,16 @@ var (
 	unitFailedRE = regexp.MustCompile(
 		`^(Failed to start|Failed to mount|Dependency failed for|Timed out waiting for device) .+`)
 	unitStartedRE = regexp.MustCompile(`^(Started|Finished|Mounted|Found device) (.+)`)
-	// Exit code 2 is a configuration that is wrong: systemd does not start the agent again.
+	// Exit code 2 means an invalid configuration, after which systemd does not restart the agent.
 	agentExitedRE = regexp.MustCompile(`^muster\.service: (?:Scheduled restart job, restart counter is at (\d+)|` +
 		`Main process exited, code=exited, status=2/|Start request repeated too quickly)`)
 	logLineRE = regexp.MustCompile(`^time=\S+ level=\S+ msg=` + logValuePattern)
 )
 
-// logValuePattern is a value in the text of log/slog.
+// logValuePattern matches a value in log/slog's text format.
 const logValuePattern = `("(?:[^"\\]|\\.)*"|\S*)`
 
-// read takes the next line.
+// read processes one console line.
 func (c *console) read(line string) {
 	line = strings.TrimSpace(sanitize.Line(ansiEscapeRE.ReplaceAllString(line, "")))
 	if line == "" {
@@ -158,7 +159,7 @@ func (c *console) readSystemd(msg string) {
 	if unitFailedRE.MatchString(msg) && len(c.FailedUnits) < maxFailedUnits && !slices.Contains(c.FailedUnits, msg) {
 		c.FailedUnits = append(c.FailedUnits, msg)
 	}
-	if match := unitStartedRE.FindStringSubmatch(msg); match != nil { // it was tried again
+	if match := unitStartedRE.FindStringSubmatch(msg); match != nil { // a retry succeeded
 		c.FailedUnits = slices.DeleteFunc(c.FailedUnits, func(broken string) bool { return strings.HasSuffix(broken, " "+match[2]) })
 	}
 	if strings.HasPrefix(msg, "Freezing execution") {
@@ -171,7 +172,7 @@ func (c *console) readSystemd(msg string) {
 	}
 }
 
-// readMuster takes a line of the agent's log, or what a command of muster's complained.
+// readMuster processes a line of the agent's log, or an error from a muster command.
 func (c *console) readMuster(msg string) {
 	code, reason := condition.Code(logValue(msg, "code")), logValue(msg, "reason")
 	match := logLineRE.FindStringSubmatch(msg)
@@ -207,12 +208,12 @@ func (c *console) readMuster(msg string) {
 			c.stage = stageHealthy
 		}
 	}
-	if c.isGood() && c.Phase == api.PhaseRunning { // more than the agent says before its site gave it a role
+	if c.isGood() && c.Phase == api.PhaseRunning { // more informative than the reason logged before the node had a role
 		c.GoodReason = stageHealthy
 	}
 }
 
-// logValue returns what a line of log/slog has under a key; empty: nothing.
+// logValue returns the value of key in a log/slog line, or "".
 func logValue(line, key string) string {
 	match := regexp.MustCompile(` ` + key + `=` + logValuePattern).FindStringSubmatch(line)
 	if match == nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// parseConsole is what is known after these lines.
+// parseConsole returns the console state after the given lines.
 func parseConsole(text string) *console { return parseConsoleFor(text, false) }
 
 func parseConsoleFor(text string, standalone bool) *console {
@@ -97,7 +97,7 @@ func TestWhatGoesOnIsNotOver(t *testing.T) {
 	require.Equal(t, "it was here: Kubernetes is starting; no k3s binary: looked at /usr/bin/k3s", c.describeProgress())
 }
 
-// On a slow machine the agent runs for long enough before its site is founded.
+// On a slow machine, the image can pass its health check before the site is bootstrapped.
 func TestASiteOfOneIsGoodOnceItIsHealthyInItsRole(t *testing.T) {
 	const (
 		good    = "[ 1] muster[4]: time=2026 level=INFO msg=\"boot assessment\" code=ImagePassed image=1e reason=\"the agent runs\"\n"

@@ -18,42 +18,42 @@ import (
 )
 
 var (
-	// ErrNoQEMU says that there is no emulator of such machines here.
+	// ErrNoQEMU means that QEMU is not installed for the architecture.
 	ErrNoQEMU = errors.New("QEMU is missing")
-	// ErrNoUEFI says that there is no UEFI for virtual machines here.
+	// ErrNoUEFI means that no suitable UEFI firmware for QEMU is installed.
 	ErrNoUEFI = errors.New("there is no UEFI firmware for such virtual machines in " + firmwareDescriptorDir)
 )
 
-// firmwareDescriptorDir is where distributions say which firmware they have for QEMU, each in a file of its own.
+// firmwareDescriptorDir holds the distribution's QEMU firmware descriptors, one per file.
 const firmwareDescriptorDir = "/usr/share/qemu/firmware"
 
-// What K3s needs to start; `muster deploy libvirt` gives its machines as much.
+// The resources that K3s needs to start. `muster deploy libvirt` uses the same values.
 const (
 	memoryMiB = 2048
 	cpus      = 2
 )
 
-// verboseCmdline has the kernel print all that is in systemd's journal, for the serial line. The kernel prints whole
-// lines, while journald's own way to the console lets others write into them. What systemd shows beside it would be
-// there twice.
+// verboseCmdline forwards the systemd journal to the serial console through the kernel log. The kernel prints whole
+// lines, whereas journald's own console output can interleave with other writers. systemd's status output is disabled,
+// because it would be a duplicate.
 const verboseCmdline = "ignore_loglevel printk.devkmsg=on systemd.show_status=no systemd.journald.forward_to_kmsg=1 " +
 	"systemd.journald.max_level_kmsg=info"
 
-// kernelTimeout is what a machine with KVM gets until its kernel speaks. It needs some seconds. Inside of some virtual
-// machines KVM runs the firmware, and then nothing more comes.
+// kernelTimeout is how long to wait for kernel output under KVM, which normally takes seconds. With some nested
+// virtualization, KVM runs the firmware and then hangs.
 const kernelTimeout = 30 * time.Second
 
-// machine is what an image is tried on.
+// machine is the virtual machine that boots the image.
 type machine struct {
 	arch          Arch
 	kvm           bool
-	kvmErr        error         // why not
-	kernelTimeout time.Duration // for KVM to show that it works
-	uefi          *flash        // nil: started by the BIOS that QEMU has
+	kvmErr        error         // why KVM is unavailable
+	kernelTimeout time.Duration // time for KVM to produce kernel output
+	uefi          *flash        // nil means QEMU's built-in BIOS
 }
 
-// newMachine returns the fastest machine that there is here. For a disk that starts both ways it is one with UEFI, if
-// that is installed.
+// newMachine returns the fastest machine available on this host. For a disk that supports both firmware types, it
+// prefers UEFI if installed.
 func newMachine(arch Arch, wanted deploy.Firmware) (m machine, err error) {
 	if _, err := exec.LookPath(arch.QEMUBinary()); err != nil {
 		return m, fmt.Errorf("%w: there is no %s", ErrNoQEMU, arch.QEMUBinary())
@@ -73,7 +73,7 @@ func newMachine(arch Arch, wanted deploy.Firmware) (m machine, err error) {
 	return m, nil
 }
 
-// probeKVM has KVM make a machine without memory and processors. Its device can be there and make none.
+// probeKVM creates an empty VM, because the KVM device can exist without being usable.
 func probeKVM(device string) error {
 	f, err := os.OpenFile(device, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -101,7 +101,7 @@ func (m machine) firmware() deploy.Firmware {
 	return deploy.FirmwareBIOS
 }
 
-// cmdline is what the machine's kernel is told beside what the user says.
+// cmdline returns the kernel arguments to add to the user's.
 func (m machine) cmdline() string {
 	if m.kvm {
 		return verboseCmdline
@@ -109,16 +109,16 @@ func (m machine) cmdline() string {
 	return verboseCmdline + " " + EmulatedCmdline
 }
 
-// args returns QEMU's command line for a disk that it has open as its file 3.
+// args returns QEMU's arguments. The disk is passed as file descriptor 3.
 func (m machine) args() []string {
 	args := append(m.arch.CPUArgs(m.kvm),
 		"-nodefaults", "-no-user-config", "-display", "none", "-machine", m.arch.MachineType(),
 		"-m", strconv.Itoa(memoryMiB), "-smp", strconv.Itoa(cpus),
 		"-serial", "stdio",
-		"-no-reboot", // a machine that restarts has failed
+		"-no-reboot", // a reboot is a failure
 		"-drive", "if=virtio,format=raw,cache=unsafe,file=/proc/self/fd/3",
-		"-nic", "user,model=virtio-net-pci,restrict=on", // an address by DHCP, and nobody to talk to
-		"-global", "virtio-net-pci.romfile=", // it has what starts from the network, for PCs
+		"-nic", "user,model=virtio-net-pci,restrict=on", // DHCP, but no connectivity
+		"-global", "virtio-net-pci.romfile=", // no PXE option ROM, which is for PCs
 		"-device", "virtio-rng-pci",
 	)
 	if m.uefi != nil {
@@ -128,7 +128,7 @@ func (m machine) args() []string {
 	return args
 }
 
-// flash is a UEFI in two parts: its code, and what its variables begin as.
+// flash is UEFI firmware in two parts: the code and the initial variables.
 type flash struct {
 	Device     string
 	Executable flashFile
@@ -139,11 +139,11 @@ type flashFile struct{ Filename, Format string }
 
 func (f flashFile) drive() string { return "format=" + f.Format + ",file=" + f.Filename }
 
-// findUEFI returns the first firmware that starts every boot loader, signed or not. The files are as QEMU's
-// docs/interop/firmware.json says, and the first by name is the one that the distribution prefers. Debian 12 describes
-// one for arm64 that it does not have.
+// findUEFI returns the first firmware that also boots unsigned boot loaders. The descriptors follow QEMU's
+// docs/interop/firmware.json, and sort by name in the distribution's order of preference. Debian 12 has an arm64
+// descriptor whose firmware is missing.
 func findUEFI(dir string, arch Arch) (*flash, error) {
-	files, _ := filepath.Glob(filepath.Join(dir, "*.json")) // the pattern is right
+	files, _ := filepath.Glob(filepath.Join(dir, "*.json")) // the pattern is constant
 	for _, name := range files {
 		text, err := os.ReadFile(name)
 		if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/deploy"
 )
 
-// writeDescriptor is a description of firmware as distributions install it.
+// writeDescriptor writes a firmware descriptor like those that distributions install.
 func writeDescriptor(t *testing.T, dir, name, architecture, code, template, features string) {
 	t.Helper()
 	text := `{"description": "UEFI firmware", "interface-types": ["uefi"], "mapping": {"device": "flash",

@@ -1,12 +1,11 @@
-// Package smoketest boots an image in a virtual machine, until the agent on it says that the image is good or it is
-// clear that it will not. It is what somebody who builds images tries before he pushes one.
+// Package smoketest boots an image in a virtual machine until the agent marks it good or it has clearly failed. Image
+// builders use it before they push an image.
 //
-// The machine has what a real one has: the disk that package deploy makes, the boot loader, muster-init, the agent.
-// All that is known of it is what it prints on its serial line, where systemd's journal is shown, too. It has a network
-// card and reaches nobody: neither a site whose token its configuration may hold, nor anybody whom a stranger's image would
-// like to talk to.
+// The machine boots like a real one: a disk built by package deploy, the boot loader, muster-init and the agent. It is
+// observed only through its serial console, which also shows the systemd journal. It has a NIC but no connectivity, so
+// it cannot join a site whose token is in its configuration, and an untrusted image cannot reach the network.
 //
-// Nothing is left when Run returns. A process that is killed takes QEMU, mounts and loop devices with it.
+// Run leaves nothing behind. If the process is killed, QEMU, the mounts and the loop devices go away with it.
 package smoketest
 
 import (
@@ -23,32 +22,33 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Options say what is tried.
+// Options configures Run.
 type Options struct {
-	// DiskOptions say which image, with which configuration. Out and Size are chosen here.
+	// DiskOptions selects the image and its configuration. Run chooses Out and Size.
 	deploy.DiskOptions
-	// Standalone: the configuration makes the machine a site by itself. Then it also has to be healthy in its role.
+	// Standalone means that the configuration forms a single-node site. The node must then also become healthy in its
+	// role.
 	Standalone bool
 	// Timeout is how long the machine may run.
 	Timeout time.Duration
-	// Warn is told what makes the trial slower than it could be, and OnStage how far the machine is.
+	// Warn receives warnings about conditions that slow the test down, and OnStage receives each boot stage.
 	Warn, OnStage func(string)
-	// OnConsoleLine is told each line that the machine prints. Nil: nobody is.
+	// OnConsoleLine receives each console line. It may be nil.
 	OnConsoleLine func(string)
 }
 
-// Result is what was proved.
+// Result is the outcome of a smoke test.
 type Result struct {
 	Identity image.Identity
 	Firmware deploy.Firmware // BIOS or UEFI
-	Elapsed  time.Duration   // since the machine was switched on
+	Elapsed  time.Duration   // since power-on
 	Report
 }
 
-// ErrTimeout says that the machine had its time, and that neither good nor bad came of it.
+// ErrTimeout means that the image neither passed nor failed within the timeout.
 var ErrTimeout = errors.New("not good in time")
 
-// FailedError is an image that does not get good.
+// FailedError means that the image failed the smoke test.
 type FailedError struct {
 	Reason  string
 	Elapsed time.Duration
@@ -60,11 +60,11 @@ func (e *FailedError) Error() string {
 
 const emulationWarning = "the machine is emulated, which takes minutes, and may be too slow for K3s"
 
-// minPersistentSize has room for the images of K3s's own pods. The file takes only what is written to it.
+// minPersistentSize leaves space for the images of K3s's own pods. The file is sparse.
 const minPersistentSize = 6 << 30
 
-// Run makes a disk of the image in the folder for temporary files, and boots it. The report is as far as it got, also
-// beside an error: FailedError, ErrTimeout, ErrNoQEMU or ErrNoUEFI, or one of package deploy.
+// Run builds a disk from the image in the temporary directory and boots it. On error, the report covers the progress so
+// far. The error is a FailedError, ErrTimeout, ErrNoQEMU, ErrNoUEFI or an error from package deploy.
 func Run(ctx context.Context, o Options) (r Result, err error) {
 	if o.Firmware, err = o.Firmware.ForPlatform(o.Options.Platform); err != nil {
 		return r, err
@@ -92,8 +92,8 @@ func Run(ctx context.Context, o Options) (r Result, err error) {
 	if err != nil {
 		return r, err
 	}
-	defer disk.Close() // nobody reads it again
-	// From here on the disk has no name: it is gone with this process and QEMU, however they end.
+	defer disk.Close() // the contents are discarded
+	// Unlink the disk now, so that it is freed however this process and QEMU exit.
 	if err := os.RemoveAll(dir); err != nil {
 		return r, err
 	}

@@ -1,19 +1,19 @@
-// Package takeover brings a machine that runs another Linux to an image of ours, over SSH and with nobody there. The
-// image starts from memory (kexec) as the live system that other installers start from a medium or the network, and
-// installs itself over the disk that the machine ran from.
+// Package takeover replaces another Linux system with a Muster image, over SSH and without physical access. The image
+// boots from memory (kexec) as the same live system that otherwise boots from installation media or the network, and
+// installs itself over the machine's system disk.
 //
-//	this machine                                   the machine that is taken over
-//	ssh ── the image's own muster, its kernel ──►  looks, changes nothing: [Response]
-//	a person sees what will be lost, and agrees
-//	    ── the system, for its memory ──────────►  adds its addresses, SSH host keys and permission, and starts it
+//	local machine                                  target machine
+//	ssh ── the image's muster binary and kernel ─► read-only preflight checks: [Response]
+//	the user reviews the data loss and confirms
+//	    ── the live system ──────────────────────► adds addresses, SSH host keys and install consent; boots it
 //
-// Until the installer writes to the disk, nothing has changed there: whatever is cut off, a restart brings the old
-// system back. What goes over the connection is one [Request], then what it announces, each once the other side has
-// answered.
+// The target is unchanged until the installer writes to the disk, so after any earlier interruption a reboot restores
+// the old system. The connection carries one [Request] and then the files that it announces, each after the target has
+// responded.
 //
-// A machine that is a node leaves its system in its turn. What came waits there until the machine restarts for its site.
-// What the node is ([NodeIdentity]) is added then, when nothing of it runs any more.
+// A target that is already a node waits for its site's reboot lock, and keeps the files until it reboots. Its
+// [NodeIdentity] is added then, after the node has stopped.
 //
-// [Session] is this side, [Host.Serve] the other. The image's muster runs there, so that it speaks for the live system
-// which it starts, and for the processor that it was built for.
+// [Session] is the local side and [Host.Serve] the remote side. The target runs the image's own muster binary, which
+// matches both the live system and its architecture.
 package takeover

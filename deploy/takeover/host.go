@@ -20,46 +20,47 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// Host is the machine that is taken over, seen from itself.
+// Host is the remote side of a takeover, which runs on the target machine.
 type Host struct {
-	root     string        // prepended to what is read of it; empty outside of tests
-	dir      string        // has room for what comes, and goes before the machine leaves its system
-	home     string        // of the person who came
-	sshAddr  netip.Addr    // by which they came; invalid: nobody knows
-	identity *NodeIdentity // in a site; nil: it is no node
+	root     string        // prepended to host paths; empty outside of tests
+	dir      string        // holds the received files; removed before kexec
+	home     string        // home directory of the SSH user
+	sshAddr  netip.Addr    // the local address of the SSH connection; invalid if unknown
+	identity *NodeIdentity // nil if the machine is not a node
 
 	collect    func(home string) (preserved, error)
 	chooseDisk func(slot int64, w deploy.DiskSelector) (deploy.RunningDisk, error)
 	kernel     kexecer
-	// scheduleReboot has [Host.Finish] called when this machine restarts and its site can spare it. It returns
-	// what it waits for.
+	// scheduleReboot arranges for [Host.Finish] to run during the next coordinated reboot. It returns what that reboot
+	// is waiting for.
 	scheduleReboot func(ctx context.Context, dir string, identity *NodeIdentity) (reason string, err error)
 }
 
-// kexecer is the one that runs, and that is to start another.
+// kexecer boots another kernel from the running one.
 type kexecer interface {
-	// Probe tells whether it would, and changes nothing.
+	// Probe checks that the kernel can be loaded, without lasting effects.
 	Probe(kernel string) error
 	Load(kernel, initrd, cmdline string) error
 	Unload() error
-	// Start leaves this system for what was loaded. It returns only when that failed.
+	// Start boots the loaded kernel. It returns only on failure.
 	Start(ctx context.Context) error
 }
 
-// NewHost is the machine that the program runs on. Connection is SSH_CONNECTION of the person who came. identity is nil
-// where the machine is no node.
+// NewHost returns the local machine as a takeover target. connection is the value of SSH_CONNECTION. identity is nil if
+// the machine is not a node.
 func NewHost(dir, home, connection string, identity *NodeIdentity) Host {
 	h := Host{
 		dir: dir, home: home, identity: identity,
 		collect: collectPreserved, chooseDisk: deploy.ChooseRunning, kernel: hostKernel{}, scheduleReboot: scheduleReboot,
 	}
-	if f := strings.Fields(connection); len(f) == 4 { // from address and port, to address and port
+	if f := strings.Fields(connection); len(f) == 4 { // client address and port, server address and port
 		h.sshAddr, _ = netip.ParseAddr(f[2])
 	}
 	return h
 }
 
-// Serve answers one session. When it returns nothing was changed on the machine, which has left its system else.
+// Serve handles one session. It returns only if the machine keeps running its current system: the takeover failed, was
+// declined or was deferred.
 func (h Host) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	var r Request
 	if err := receive(in, &r); err != nil {
@@ -81,19 +82,19 @@ func (h Host) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	if err := receiveFile(in, initrd, r.InitrdSize); errors.Is(err, io.EOF) {
-		return nil // the person did not agree
+		return nil // the user declined
 	} else if err != nil {
 		return err
 	}
 	if err := addConfig(initrd, r.Config, p); err != nil {
 		return send(out, result{Error: err.Error()})
 	}
-	running, _ := os.ReadFile(h.root + "/proc/cmdline") // for its consoles
+	running, _ := os.ReadFile(h.root + "/proc/cmdline") // for its console= parameters
 	line := liveCmdline(r, resp.Disk.Selector, string(running))
 	if err := h.kernel.Load(kernel, initrd, line); err != nil {
 		return send(out, result{Error: describeKexecError(err)})
 	}
-	// Both sides know that it starts, or it does not.
+	// Handshake, so that the new system boots only if both sides know it.
 	if err = send(out, result{}); err == nil {
 		err = receive(in, &struct{}{})
 	}
@@ -103,10 +104,10 @@ func (h Host) Serve(ctx context.Context, in io.Reader, out io.Writer) error {
 	return h.start(ctx, err)
 }
 
-// start leaves this system for the one that is loaded, unless there is an error.
+// start boots the loaded kernel, or unloads it if err is not nil.
 func (h Host) start(ctx context.Context, err error) error {
 	if err == nil {
-		err = os.RemoveAll(h.dir) // a restart finds nothing of this
+		err = os.RemoveAll(h.dir) // leave no files for the old system to find after a reboot
 	}
 	if err != nil {
 		return errors.Join(err, h.kernel.Unload())
@@ -114,7 +115,7 @@ func (h Host) start(ctx context.Context, err error) error {
 	return h.kernel.Start(ctx)
 }
 
-// preflight looks at everything, and says all reasons at once.
+// preflight runs all checks and reports every blocker at once.
 func (h Host) preflight(r Request, p preserved, kernel string) Response {
 	resp := Response{
 		Name: describeHost(h.root), Preserved: p.describe(), CanLogIn: len(p.authorizedKeys) > 0,
@@ -126,7 +127,7 @@ func (h Host) preflight(r Request, p preserved, kernel string) Response {
 		if err != nil {
 			resp.Blockers = append(resp.Blockers, err.Error())
 		}
-		r.MemorySize += 3 * size // packed, as it came and as a file
+		r.MemorySize += 3 * size // three copies: the archive, the initramfs and the unpacked file
 		resp.Preserved = append(resp.Preserved, fmt.Sprintf("its place in the site, as %s", h.identity.Name))
 	}
 	resp.Blockers = append(append(resp.Blockers, state.blockers(r)...), checkReachability(p, h.sshAddr)...)
@@ -146,7 +147,7 @@ func (h Host) preflight(r Request, p preserved, kernel string) Response {
 	return resp
 }
 
-// receiveFile keeps what comes in a file. io.EOF says that nothing came.
+// receiveFile writes the next size bytes of in to path. It returns io.EOF if nothing was received.
 func receiveFile(in io.Reader, path string, size int64) error {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -159,7 +160,7 @@ func receiveFile(in io.Reader, path string, size int64) error {
 	return err
 }
 
-// addConfig appends what the live system finds in /oem and /usr/local.
+// addConfig appends the live system's /oem and /usr/local files to the initrd.
 func addConfig(initrd string, site []byte, p preserved) error {
 	preservedConfig, err := p.config()
 	if err != nil {
@@ -182,8 +183,8 @@ func addFiles(initrd string, files map[string][]byte) error {
 	return errors.Join(boot.WriteLiveFiles(f, files), f.Close())
 }
 
-// liveCmdline is the live system's. The permission to install over a disk stands there and not in a file, which the
-// installed system would have, too.
+// liveCmdline returns the live system's kernel command line. The permission to overwrite the disk goes there, because a
+// file would be copied to the installed system.
 func liveCmdline(r Request, selector deploy.DiskSelector, running string) string {
 	disk := config.Config{Install: config.Install{Device: selector.Device, Wipe: selector.Wipe}}
 	line := []string{
@@ -201,7 +202,7 @@ func liveCmdline(r Request, selector deploy.DiskSelector, running string) string
 	return strings.TrimSpace(strings.Join(line, " ") + " " + r.Cmdline)
 }
 
-// checkReachability says why nobody would reach the machine afterwards.
+// checkReachability returns the reasons why the machine would be unreachable after the takeover.
 func checkReachability(p preserved, sshAddr netip.Addr) []string {
 	switch {
 	case len(p.nics) == 0:
@@ -214,19 +215,19 @@ func checkReachability(p preserved, sshAddr netip.Addr) []string {
 	return nil
 }
 
-// hostState is what decides whether a machine can start a live system from memory.
+// hostState holds the facts that determine whether a machine can boot a live system from memory.
 type hostState struct {
-	container     string // its kind; empty: this is a machine
+	container     string // container type; empty if not in a container
 	secureBoot    bool
-	kexecDisabled bool  // kexec was switched off for good
-	memory        int64 // bytes, in all
-	available     int64 // bytes that programs can have now
+	kexecDisabled bool  // kexec is disabled until the next boot
+	memory        int64 // total, in bytes
+	available     int64 // currently available, in bytes
 }
 
 // readHostState reads the state of the machine below root.
 func readHostState(root string) (s hostState) {
 	read := func(path string) string {
-		text, _ := os.ReadFile(root + path) // absent: it is not so
+		text, _ := os.ReadFile(root + path) // a missing file means false
 		return strings.TrimSpace(string(text))
 	}
 	s.container = read("/run/systemd/container")
@@ -243,15 +244,16 @@ func readHostState(root string) (s hostState) {
 }
 
 const (
-	// spaceReserve in bytes is for the configuration, and what the running system writes meanwhile.
+	// spaceReserve is the bytes reserved for the configuration and for concurrent writes by the running system.
 	spaceReserve = 64 << 20
-	// unpackOverhead in bytes is what a kernel needs beside a packed system and the same unpacked.
+	// unpackOverhead is the memory in bytes that the kernel needs in addition to the packed and unpacked system.
 	unpackOverhead = 160 << 20
-	// runtimeOverhead in bytes is what the live system needs beside the slot file, to run and to install.
+	// runtimeOverhead is the memory in bytes that the live system needs to run and install, in addition to the slot
+	// file.
 	runtimeOverhead = 256 << 20
 )
 
-// blockers says what keeps the machine from being taken over, and what to do.
+// blockers returns the problems that prevent a takeover, each with its fix.
 func (s hostState) blockers(r Request) (all []string) {
 	addf := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
 	if s.container != "" {
@@ -279,9 +281,9 @@ func (s hostState) blockers(r Request) (all []string) {
 	return all
 }
 
-// describeHost names the machine below root.
+// describeHost returns the hostname, OS and architecture of the machine.
 func describeHost(root string) string {
-	name, _ := os.Hostname() // for people
+	name, _ := os.Hostname() // for display only
 	release, _ := os.ReadFile(root + "/etc/os-release")
 	for line := range strings.Lines(string(release)) {
 		if value, ok := strings.CutPrefix(strings.TrimSpace(line), "PRETTY_NAME="); ok {

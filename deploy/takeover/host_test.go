@@ -19,11 +19,11 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// fakeKernel remembers what was done to it.
+// fakeKernel records kexec operations.
 type fakeKernel struct {
 	probeErr error
-	loaded   string // the command line of the kernel that a restart would start
-	started  string // that of the system that the machine has left its own for
+	loaded   string // command line of the loaded kernel
+	started  string // command line of the booted kernel
 	dir      string
 	t        *testing.T
 }
@@ -70,7 +70,7 @@ func newRentedHost(t *testing.T) (Host, *fakeKernel) {
 	}, fake
 }
 
-// sessionInput is all that a laptop sends until the machine starts the system.
+// sessionInput returns everything that the client sends in a complete session.
 func sessionInput(t *testing.T) []byte {
 	t.Helper()
 	var all bytes.Buffer
@@ -149,7 +149,7 @@ func TestWhatKeepsAMachineFromBeingTakenOverIsSaidWithTheWayOut(t *testing.T) {
 	r := Request{InitrdSize: 200 * mib, MemorySize: 500 * mib}
 	for name, c := range map[string]struct {
 		files map[string]string
-		want  []string // what the obstacles say, in their order
+		want  []string // parts of the expected blockers, in order
 	}{
 		"fit": {},
 		"little memory": {

@@ -18,26 +18,26 @@ import (
 	"github.com/muster-edge/muster/internal/host"
 )
 
-// NodeIdentity is what makes a machine the node that it is in its site. A machine that is a node by the package stays
-// that node.
+// NodeIdentity lists the data that identifies a node in its site. It lets a package-installed node remain the same node
+// after a takeover.
 type NodeIdentity struct {
-	Name string // what the machine is called
-	// Paths are the files and folders, absolute. What is not there is left out.
+	Name string // hostname
+	// Paths are absolute file and directory paths. Missing ones are skipped.
 	Paths []string
-	// Exclude are paths below those that stay behind.
+	// Exclude lists paths under Paths that are not preserved.
 	Exclude []string
 }
 
 const (
 	identityArchive = ".identity.tar"
-	// identityArchivePath is where the installed system has it.
+	// identityArchivePath is the archive's path in the installed system.
 	identityArchivePath = "/usr/local/" + identityArchive
-	// restoreIdentityCmd runs with the first start of that system, before its agent does. After a power cut it runs
-	// again. Once the agent has written more, the old files must not come back.
+	// restoreIdentityCmd runs on the installed system's first boot, before the agent, and again after a power cut. It
+	// deletes the archive so that old files never overwrite the agent's newer state.
 	restoreIdentityCmd = "tar -xpf " + identityArchivePath + " -C / && sync && rm " + identityArchivePath + " && sync"
 )
 
-// walk calls fn with all that is to be packed.
+// walk calls fn for every file to archive.
 func (id NodeIdentity) walk(root string, fn func(path string, info fs.FileInfo) error) error {
 	for _, top := range id.Paths {
 		err := filepath.WalkDir(root+top, func(path string, e fs.DirEntry, err error) error {
@@ -63,7 +63,7 @@ func (id NodeIdentity) walk(root string, fn func(path string, info fs.FileInfo) 
 	return nil
 }
 
-// size in bytes is what the files take.
+// size returns the total size of the files in bytes.
 func (id NodeIdentity) size(root string) (all int64, err error) {
 	err = id.walk(root, func(_ string, info fs.FileInfo) error {
 		if info.Mode().IsRegular() {
@@ -74,7 +74,7 @@ func (id NodeIdentity) size(root string) (all int64, err error) {
 	return all, err
 }
 
-// pack makes a tar of the files. Nothing may write to them meanwhile.
+// pack returns a tar archive of the files, which must not be modified meanwhile.
 func (id NodeIdentity) pack(root string) ([]byte, error) {
 	var packed bytes.Buffer
 	w := tar.NewWriter(&packed)
@@ -91,7 +91,7 @@ func (id NodeIdentity) pack(root string) ([]byte, error) {
 			return err
 		}
 		header.Name = strings.TrimPrefix(path, root+"/")
-		header.Uname, header.Gname = "", "" // the next system may have other numbers for them
+		header.Uname, header.Gname = "", "" // the new system may map these names to other IDs
 		if err := w.WriteHeader(header); err != nil || !info.Mode().IsRegular() {
 			return err
 		}
@@ -99,23 +99,23 @@ func (id NodeIdentity) pack(root string) ([]byte, error) {
 		if err != nil {
 			return err
 		}
-		defer file.Close() // only read
+		defer file.Close() // read-only
 		_, err = io.Copy(w, file)
 		return err
 	})
-	err = errors.Join(err, w.Close()) // which writes the end
+	err = errors.Join(err, w.Close()) // writes the trailer
 	return packed.Bytes(), err
 }
 
-// cmdlineFile has the command line for a system that waits.
+// cmdlineFile stores the kernel command line of a deferred takeover.
 const cmdlineFile = "cmdline"
 
-// deferUntilReboot keeps what came for the turn of this node.
+// deferUntilReboot keeps the received files until the node's coordinated reboot.
 func (h Host) deferUntilReboot(ctx context.Context, line string, out io.Writer) error {
-	// Where no script of a session removes it.
+	// Move the files to where the session script does not clean them up.
 	pendingDir := filepath.Join(filepath.Dir(h.dir), "muster-waits-"+filepath.Ext(h.dir)[1:])
 	err := os.WriteFile(filepath.Join(h.dir, cmdlineFile), []byte(line), 0o600)
-	err = errors.Join(err, h.kernel.Unload()) // what this node is changes until then
+	err = errors.Join(err, h.kernel.Unload()) // the node's data keeps changing until the reboot
 	if err == nil {
 		err = os.Rename(h.dir, pendingDir)
 	}
@@ -131,8 +131,8 @@ func (h Host) deferUntilReboot(ctx context.Context, line string, out io.Writer) 
 	return send(out, r)
 }
 
-// Finish is called while this node restarts, and nothing of its site runs any more. It returns when the old system is
-// to start again.
+// Finish completes a deferred takeover. It runs during a reboot, after all site services have stopped. If it returns,
+// the old system boots again.
 func (h Host) Finish(ctx context.Context) error {
 	var err error
 	if h.identity != nil && isRebooting(ctx) {
@@ -157,12 +157,12 @@ func (h Host) finish(ctx context.Context) error {
 	return h.start(ctx, err)
 }
 
-// takeoverUnit waits for the restart of a node. It ends after everything but the basic system: Kubernetes and the agent
-// write nothing any more.
+// takeoverUnit waits for the node to reboot. It stops after everything except the basic system, so Kubernetes and the
+// agent are no longer writing.
 const takeoverUnit = "muster-takeover.service"
 
-// scheduleReboot has the machine leave its system when its site can spare it: when it restarts for `muster reboot`.
-// Until then the node works on, and a power cut takes all of this back.
+// scheduleReboot installs takeoverUnit and queues a coordinated reboot with `muster reboot`. The node keeps working
+// until then, and a power cut cancels the takeover.
 func scheduleReboot(ctx context.Context, dir string, identity *NodeIdentity) (reason string, err error) {
 	muster := filepath.Join(dir, "muster")
 	unit := fmt.Sprintf(`[Unit]
@@ -181,8 +181,8 @@ TimeoutStopSec=15min
 StandardOutput=journal+console
 StandardError=journal+console
 `, dir, muster, strings.Join(identity.Paths, " "))
-	// One that waits already ends before systemd knows of this one: else its end would remove what has just come.
-	_, _ = host.Systemctl(ctx, "stop", takeoverUnit) // mostly there is none
+	// Stop any earlier unit before systemd loads this one. Otherwise stopping it would remove the new files.
+	_, _ = host.Systemctl(ctx, "stop", takeoverUnit) // usually there is none
 	if err := os.WriteFile("/run/systemd/system/"+takeoverUnit, []byte(unit), 0o644); err != nil {
 		return "", err
 	}
@@ -199,7 +199,7 @@ StandardError=journal+console
 	return reason, nil
 }
 
-// isRebooting tells whether this machine is restarting: it may also be switched off, or somebody stops the unit.
+// isRebooting reports whether the machine is rebooting. The unit also stops on poweroff, or on request.
 func isRebooting(ctx context.Context) bool {
 	jobs, err := host.Systemctl(ctx, "list-jobs", "--plain", "--no-legend")
 	return err == nil && strings.Contains(jobs, " reboot.target ")

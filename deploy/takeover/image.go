@@ -14,21 +14,21 @@ import (
 	"github.com/muster-edge/muster/upgrade/rootfs"
 )
 
-// Image is one that is ready to start from memory.
+// Image is an image prepared for booting from memory.
 type Image struct {
 	Identity image.Identity
 
 	binary, kernel []byte
-	initrdPath     string // the file with the initramfs: muster-init, and the slot file
-	initrdSize     int64  // of that, in bytes
-	slotSize       int64  // of the slot file
-	memorySize     int64  // what the slot file takes there
+	initrdPath     string // the initramfs with muster-init and the slot file
+	initrdSize     int64  // bytes
+	slotSize       int64  // size of the slot file
+	memorySize     int64  // memory that the slot file occupies
 }
 
-// maxBinarySize bounds muster and the kernel, which are in memory here.
+// maxBinarySize limits the muster binary and the kernel, which are held in memory.
 const maxBinarySize = 512 << 20
 
-// Prepare makes the files of an image in a folder. Needs root, as a disk image does.
+// Prepare creates the boot files of an image in dir. Like building a disk image, it requires root.
 func Prepare(ctx context.Context, img upgrade.Image, dir string, progress func(image.Progress)) (i Image, err error) {
 	files, err := netboot.MakeFiles(ctx, img, dir, netboot.FilesOptions{Progress: progress})
 	if err != nil {
@@ -53,7 +53,7 @@ func Prepare(ctx context.Context, img upgrade.Image, dir string, progress func(i
 	return i, nil
 }
 
-// pack puts one initramfs behind the other, as Linux unpacks them.
+// pack concatenates the initrd and an archive with the slot file. Linux unpacks them in order.
 func (i *Image) pack(initrd, slot string) error {
 	own, err := os.ReadFile(initrd)
 	if err != nil {
@@ -63,7 +63,7 @@ func (i *Image) pack(initrd, slot string) error {
 	if err != nil {
 		return err
 	}
-	defer from.Close() // only read
+	defer from.Close() // read-only
 	info, err := from.Stat()
 	if err != nil {
 		return err

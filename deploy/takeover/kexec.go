@@ -16,16 +16,17 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// hostKernel is the kernel of this machine.
+// hostKernel implements kexecer for the running kernel.
 type hostKernel struct{}
 
-// Probe has it take another one, and forget it again: whether it may depends on locks, signatures and how it was built.
+// Probe loads the kernel and unloads it again. Whether that is allowed depends on lockdown, signatures and the build
+// options of the running kernel.
 func (r hostKernel) Probe(kernel string) error {
 	f, err := os.Open(kernel)
 	if err != nil {
 		return err
 	}
-	defer f.Close() // only read
+	defer f.Close() // read-only
 	if err := unix.KexecFileLoad(int(f.Fd()), -1, "", unix.KEXEC_FILE_NO_INITRAMFS); err != nil {
 		return err
 	}
@@ -37,19 +38,19 @@ func (hostKernel) Load(kernel, initrd, cmdline string) error {
 	if err != nil {
 		return err
 	}
-	defer k.Close() // only read
+	defer k.Close() // read-only
 	i, err := os.Open(initrd)
 	if err != nil {
 		return err
 	}
-	defer i.Close() // only read
+	defer i.Close() // read-only
 	return unix.KexecFileLoad(int(k.Fd()), int(i.Fd()), cmdline, 0)
 }
 
-// Unload matters: `systemctl reboot` starts a kernel that is loaded.
+// Unload discards the loaded kernel, which `systemctl reboot` would otherwise boot.
 func (hostKernel) Unload() error { return unix.KexecFileLoad(-1, -1, "", unix.KEXEC_FILE_UNLOAD) }
 
-// describeKexecError says in words why the kernel refuses.
+// describeKexecError explains a kexec error to the user.
 func describeKexecError(err error) string {
 	switch {
 	case errors.Is(err, unix.EPERM):
@@ -70,25 +71,25 @@ func describeKexecError(err error) string {
 		"(`muster deploy iso`)", err)
 }
 
-// remountTimeout is how long file systems get to be written out.
+// remountTimeout is how long file systems have to flush and become read-only.
 const remountTimeout = 15 * time.Second
 
-// Start makes the file systems whole and read-only before, so that the old system starts as ever if the machine loses its
-// power. When it fails the machine restarts.
+// Start syncs the file systems and remounts them read-only before the kexec, so that the old system still boots after a
+// power cut. If the kexec fails, it reboots the machine.
 func (hostKernel) Start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, remountTimeout)
 	defer cancel()
 	unix.Sync()
-	// Everything read-only, at once and whoever writes. No service is asked to end: one that hangs would hold this up.
+	// SysRq-u remounts everything read-only, even with open writers. Services are not stopped, because one could hang.
 	if err := os.WriteFile("/proc/sysrq-trigger", []byte("u"), 0); err == nil {
 		for hasWritableMount() && ctx.Err() == nil {
 			_ = process.Sleep(ctx, time.Second/10)
 		}
 	}
-	// A card that goes on receiving writes into the memory of the next system.
-	links, _ := netlink.LinkList() // as many as there are
+	// A NIC that keeps receiving would write into the new kernel's memory.
+	links, _ := netlink.LinkList() // best effort
 	for _, link := range links {
-		_ = netlink.LinkSetDown(link) // its driver is told once more
+		_ = netlink.LinkSetDown(link) // kexec also shuts down the driver
 	}
 	err := unix.Reboot(unix.LINUX_REBOOT_CMD_KEXEC)
 	return errors.Join(err, unix.Reboot(unix.LINUX_REBOOT_CMD_RESTART))

@@ -17,26 +17,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nic is a network card as the running system has it, whatever has set it up.
+// nic is the current configuration of a network interface, whichever tool set it up.
 type nic struct {
 	name, mac string
 	mtu       int
-	static    []netip.Prefix // that do not end
-	leased    []netip.Prefix // that DHCP or a router gave, and give again
-	routes    []route        // beside those that follow from an address, and those that DHCP or a router gave
-	acceptRA  bool           // a router announces itself (IPv6)
-	clientID  []byte         // by what networkd's DHCP client calls itself; nil: by the card's MAC address
+	static    []netip.Prefix // permanent addresses
+	leased    []netip.Prefix // addresses from DHCP or router advertisements
+	routes    []route        // static routes only: not from addresses, DHCP or router advertisements
+	acceptRA  bool           // an IPv6 router sends advertisements
+	clientID  []byte         // networkd's DHCP client identifier; nil means the MAC address
 }
 
 type route struct {
-	dst     netip.Prefix // 0.0.0.0/0 and ::/0: everything
-	gateway netip.Addr   // invalid: straight on the link
+	dst     netip.Prefix // 0.0.0.0/0 or ::/0 for a default route
+	gateway netip.Addr   // invalid for an on-link route
 	source  netip.Addr
 	metric  int
 }
 
-// listNICs returns those of this machine that have addresses. Those of a bridge go to the card below it, if it is one
-// alone.
+// listNICs returns the NICs that have addresses. The addresses of a bridge are attributed to its physical port, if it
+// has exactly one.
 func listNICs() ([]nic, error) {
 	links, err := netlink.LinkList()
 	if err != nil {
@@ -59,7 +59,7 @@ func listNICs() ([]nic, error) {
 	return all, nil
 }
 
-// physicalLinks returns the network cards that a link is, or that are plugged into the bridge that it is.
+// physicalLinks returns link if it is a physical NIC, or its physical ports if it is a bridge.
 func physicalLinks(links []netlink.Link, link netlink.Link) (found []netlink.Link) {
 	isNIC := func(l netlink.Link) bool {
 		_, err := os.Stat(filepath.Join("/sys/class/net", l.Attrs().Name, "device"))
@@ -102,13 +102,13 @@ func (n *nic) read(link netlink.Link) error {
 		n.addRoute(r)
 	}
 	lease, err := os.ReadFile(fmt.Sprintf("/run/systemd/netif/leases/%d", link.Attrs().Index))
-	if err == nil { // another client has no such file
+	if err == nil { // other DHCP clients do not write this file
 		n.clientID = parseClientID(lease)
 	}
 	return nil
 }
 
-// addRoute takes a route that the next system would not have by itself.
+// addRoute records a route unless the new system would get it automatically.
 func (n *nic) addRoute(r netlink.Route) {
 	automatic := r.Protocol == unix.RTPROT_KERNEL || r.Protocol == unix.RTPROT_DHCP || r.Protocol == unix.RTPROT_RA
 	to, ok := prefixOf(r.Dst)
@@ -119,14 +119,14 @@ func (n *nic) addRoute(r netlink.Route) {
 		}
 	}
 	n.acceptRA = n.acceptRA || r.Protocol == unix.RTPROT_RA
-	// dhclient and NetworkManager set the routes of a lease like those that a person sets.
+	// dhclient and NetworkManager install the routes of a lease like static routes.
 	isLeased := func(p netip.Prefix) bool { return p.Addr().Is4() == to.Addr().Is4() }
 	routable := r.Type == unix.RTN_UNICAST && !to.Addr().IsMulticast() && !to.Addr().IsLinkLocalUnicast()
 	if automatic || !routable || slices.ContainsFunc(n.leased, isLeased) {
 		return
 	}
 	via, _ := netip.AddrFromSlice(r.Gw)
-	if v6, ok := r.Via.(*netlink.Via); ok { // IPv4 by way of an IPv6 router
+	if v6, ok := r.Via.(*netlink.Via); ok { // IPv4 route with an IPv6 next hop
 		via, _ = netip.AddrFromSlice(v6.Addr)
 	}
 	source, _ := netip.AddrFromSlice(r.Src)
@@ -142,8 +142,8 @@ func prefixOf(n *net.IPNet) (netip.Prefix, bool) {
 	return netip.PrefixFrom(address.Unmap(), length), ok
 }
 
-// parseClientID returns the client identifier of a lease that systemd-networkd keeps: some DHCP servers give another
-// address to who calls itself differently.
+// parseClientID returns the client identifier from a systemd-networkd lease. Some DHCP servers assign a different
+// address if it changes.
 func parseClientID(lease []byte) []byte {
 	for line := range bytes.Lines(lease) {
 		if text, ok := bytes.CutPrefix(line, []byte("CLIENTID=")); ok {
@@ -156,7 +156,7 @@ func parseClientID(lease []byte) []byte {
 	return nil
 }
 
-// networkUnit is the card's file for systemd-networkd.
+// networkUnit returns the NIC's systemd-networkd configuration.
 func (n nic) networkUnit(servers []netip.Addr, domains []string) string {
 	var text strings.Builder
 	writef := func(format string, args ...any) { fmt.Fprintf(&text, format+"\n", args...) }
@@ -167,7 +167,7 @@ func (n nic) networkUnit(servers []netip.Addr, domains []string) string {
 	writef("[Network]")
 	v4 := slices.ContainsFunc(n.leased, func(p netip.Prefix) bool { return p.Addr().Is4() })
 	v6 := slices.ContainsFunc(n.leased, func(p netip.Prefix) bool { return p.Addr().Is6() })
-	if v4 { // the address stays while nobody answers, as the image has it
+	if v4 { // keep the address during a DHCP outage, as the image does
 		writef("DHCP=yes\nKeepConfiguration=dhcp")
 	}
 	writef("LinkLocalAddressing=ipv6\nIPv6AcceptRA=%t", v6 || n.acceptRA)
@@ -184,7 +184,7 @@ func (n nic) networkUnit(servers []netip.Addr, domains []string) string {
 	}
 	for _, r := range n.routes {
 		writef("[Route]\nDestination=%s", r.dst)
-		if r.gateway.IsValid() { // the routers of many rented servers are in no network of theirs
+		if r.gateway.IsValid() { // many hosting providers use a gateway outside the subnet
 			writef("Gateway=%s\nGatewayOnLink=yes", r.gateway)
 		} else {
 			writef("Scope=link")
@@ -208,11 +208,11 @@ func (n nic) networkUnit(servers []netip.Addr, domains []string) string {
 
 func colonHex(data []byte) string { return strings.ReplaceAll(fmt.Sprintf("% x", data), " ", ":") }
 
-// readResolvConf reads the name servers that this machine asks: its own resolver may stand before them.
+// readResolvConf returns the upstream DNS servers and the search domains, bypassing any local stub resolver.
 func readResolvConf(root string) (servers []netip.Addr, domains []string) {
 	text, err := os.ReadFile(root + "/run/systemd/resolve/resolv.conf")
 	if err != nil {
-		text, _ = os.ReadFile(root + "/etc/resolv.conf") // empty: it asks nobody
+		text, _ = os.ReadFile(root + "/etc/resolv.conf") // empty means no DNS servers
 	}
 	for line := range strings.Lines(string(text)) {
 		fields := strings.Fields(line)
@@ -220,7 +220,7 @@ func readResolvConf(root string) (servers []netip.Addr, domains []string) {
 		case len(fields) < 2:
 		case fields[0] == "nameserver":
 			s, err := netip.ParseAddr(fields[1])
-			local := s.IsLoopback() || s.IsLinkLocalUnicast() // a router announces a link-local server again
+			local := s.IsLoopback() || s.IsLinkLocalUnicast() // a router advertises a link-local server again
 			if err == nil && !local && !slices.Contains(servers, s) {
 				servers = append(servers, s)
 			}
@@ -231,7 +231,7 @@ func readResolvConf(root string) (servers []netip.Addr, domains []string) {
 	return servers, domains
 }
 
-// describe says what the card keeps.
+// describe lists the NIC's preserved addresses.
 func (n nic) describe() string {
 	var all []string
 	for _, a := range n.static {

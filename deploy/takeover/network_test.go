@@ -22,7 +22,7 @@ func mustCIDR(text string) *net.IPNet {
 	return n
 }
 
-// As rented servers have it: the router is in none of the machine's networks.
+// As at many hosting providers, the gateway is outside all of the machine's subnets.
 func TestARentedServerKeepsItsAddresses(t *testing.T) {
 	c := nic{
 		name: "eth0", mac: "52:54:00:00:00:01", mtu: 1450,
@@ -65,7 +65,7 @@ Metric=1024
 	require.Equal(t, "203.0.113.7/32, 2001:db8::7/64 on eth0", c.describe())
 }
 
-// A DHCP server may give another address to a client that calls itself differently.
+// A DHCP server may assign a different address if the client identifier changes.
 func TestAnAddressOfDHCPIsAskedForAsBefore(t *testing.T) {
 	c := nic{name: "ens3", mac: "52:54:00:00:00:02", mtu: 1500, leased: []netip.Prefix{netip.MustParsePrefix("10.0.0.9/24")}}
 	c.addRoute(netlink.Route{Gw: net.ParseIP("10.0.0.1"), Protocol: unix.RTPROT_BOOT, Type: unix.RTN_UNICAST, Family: netlink.FAMILY_V4})

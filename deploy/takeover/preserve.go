@@ -16,26 +16,25 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// PreservedFile is the cloud-config in /oem with what a machine keeps of the system that it had. Like all of /oem it
-// outlives upgrades; it comes before the site's own files, which win.
+// PreservedFile is the cloud-config in /oem with the settings preserved from the previous OS. Like all of /oem, it
+// survives upgrades. It sorts before the site's files, which override it.
 const PreservedFile = "10_kept.yaml"
 
-// loginFile is the live system's alone, in its /usr/local.
+// loginFile is in the live system's /usr/local, and is not installed.
 const loginFile = "cloud-config/login.yaml"
 
-// preserved is what a machine keeps.
+// preserved holds the settings that survive a takeover.
 type preserved struct {
 	nics          []nic
 	dnsServers    []netip.Addr
 	searchDomains []string
 	hostKeys      map[string]string // SSH host keys, by path
-	// authorizedKeys are the SSH keys that let people in as root until the machine is installed. Afterwards its
-	// configuration says who may log in.
+	// authorizedKeys grant root access to the installer. After the installation, the configuration controls logins.
 	authorizedKeys []string
-	nodeName       string // the name of the machine if it stays the node that it is
+	nodeName       string // the hostname, if the machine remains the same node
 }
 
-// collectPreserved reads what this machine has. Home is that of the person who came.
+// collectPreserved reads this machine's settings. home is the SSH user's home directory.
 func collectPreserved(home string) (p preserved, err error) {
 	if p.nics, err = listNICs(); err != nil {
 		return p, err
@@ -43,7 +42,7 @@ func collectPreserved(home string) (p preserved, err error) {
 	return p, p.read("", home)
 }
 
-// read reads files of the machine below root.
+// read reads the settings that are stored in files under root.
 func (p *preserved) read(root, home string) error {
 	p.dnsServers, p.searchDomains = readResolvConf(root)
 	p.hostKeys = map[string]string{}
@@ -56,7 +55,7 @@ func (p *preserved) read(root, home string) error {
 		p.hostKeys[strings.TrimPrefix(path, root)] = string(text)
 	}
 	for _, name := range []string{".ssh/authorized_keys", ".ssh/authorized_keys2"} {
-		text, _ := os.ReadFile(filepath.Join(root+home, name)) // who has none came by a password
+		text, _ := os.ReadFile(filepath.Join(root+home, name)) // missing if the user logged in with a password
 		for line := range strings.Lines(string(text)) {
 			if key, ok := installerKey(line); ok {
 				p.authorizedKeys = append(p.authorizedKeys, key)
@@ -91,7 +90,7 @@ func installerKey(line string) (string, bool) {
 	return strings.TrimSpace(strings.Join(options, ",") + " " + encoded + " " + comment), true
 }
 
-// config is what the machine keeps, as a cloud-config.
+// config returns the preserved settings as a cloud-config.
 func (p preserved) config() ([]byte, error) {
 	type file struct {
 		Path, Content string
@@ -99,7 +98,7 @@ func (p preserved) config() ([]byte, error) {
 	}
 	var files []file
 	for i, n := range p.nics {
-		// Before the image's own, which asks for addresses by DHCP, and after what the site's configuration may say.
+		// Sort before the image's DHCP default, and after any files from the site's configuration.
 		path := fmt.Sprintf("/etc/systemd/network/70-kept-%d.network", i+1)
 		files = append(files, file{path, n.networkUnit(p.dnsServers, p.searchDomains), 0o644})
 	}
@@ -119,21 +118,21 @@ func (p preserved) config() ([]byte, error) {
 	})...)
 }
 
-// loginConfig is the cloud-config that lets people in to the installer.
+// loginConfig returns the cloud-config that allows SSH logins to the installer.
 func (p preserved) loginConfig() ([]byte, error) {
 	return cloudConfig(map[string]any{}, map[string]any{
 		"name": "who may log in to the installer", "authorized_keys": map[string]any{"root": p.authorizedKeys},
 	})
 }
 
-// cloudConfig adds steps to a file, which run with each start.
+// cloudConfig marshals file with the given steps, which run on every boot.
 func cloudConfig(file map[string]any, steps ...any) ([]byte, error) {
 	file["stages"] = map[string]any{"initramfs": steps}
 	text, err := yaml.Marshal(file)
 	return append([]byte(config.Headers[0]+"\n"), text...), err
 }
 
-// describe says what stays.
+// describe lists the preserved settings for the user.
 func (p preserved) describe() (all []string) {
 	for _, n := range p.nics {
 		all = append(all, n.describe())
@@ -144,7 +143,7 @@ func (p preserved) describe() (all []string) {
 	return all
 }
 
-// hasAddress tells whether an address stays.
+// hasAddress reports whether an address is preserved.
 func (p preserved) hasAddress(address netip.Addr) bool {
 	return slices.ContainsFunc(p.nics, func(n nic) bool {
 		return slices.ContainsFunc(slices.Concat(n.static, n.leased), func(p netip.Prefix) bool { return p.Addr() == address })

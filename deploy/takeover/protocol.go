@@ -9,41 +9,41 @@ import (
 	"github.com/muster-edge/muster/deploy"
 )
 
-// Request is what a machine is asked before anything is done to it. The kernel follows, then, once a person has agreed,
-// the system.
+// Request is the first message to the target, sent before any change. The kernel follows it, and the live system
+// follows once the user has confirmed.
 type Request struct {
-	Image  string              // its id
-	Disk   deploy.DiskSelector // what the configuration says of the disk
-	Config []byte              // the cloud-config that the machine gets
+	Image  string              // image ID
+	Disk   deploy.DiskSelector // from the configuration
+	Config []byte              // the machine's cloud-config
 	// Cmdline is appended to the live system's kernel command line.
 	Cmdline    string
-	KernelSize int64 // bytes of what follows
-	InitrdSize int64 // bytes of the initramfs that follows then
+	KernelSize int64 // bytes of the kernel that follows
+	InitrdSize int64 // bytes of the initramfs that follows later
 	SlotSize   int64 // bytes of the slot file
-	MemorySize int64 // bytes of it that are not empty, which are in memory while it installs
+	MemorySize int64 // non-empty bytes of the slot file, held in memory during installation
 }
 
-// Response is what the machine says.
+// Response is the result of the target's preflight checks.
 type Response struct {
-	Name string // its host name, and its system
+	Name string // hostname and OS
 	Disk deploy.RunningDisk
-	// Preserved are the addresses and keys that stay, in words.
+	// Preserved describes the addresses and keys that are kept.
 	Preserved []string
-	// Blockers are all the reasons why it cannot be taken over, with what to do. Nothing was changed.
+	// Blockers lists every problem that prevents the takeover, with its fix. Nothing was changed.
 	Blockers []string
-	// CanLogIn tells whether the person who came can log in to the live system, too.
+	// CanLogIn is true if the SSH user can also log in to the live system.
 	CanLogIn bool
-	// Deferred says that the machine is a node, and leaves its system when its site can spare it.
+	// Deferred is true if the machine is a node, and the takeover waits for a coordinated reboot.
 	Deferred bool
 }
 
-// result is what becomes of the system that was sent. The machine starts it once the connection's other side is closed.
+// result reports whether the received system was loaded. The machine boots it once the client has acknowledged.
 type result struct {
-	Error      string // why it does not start; nothing was changed
-	WaitingFor string // what a node waits for before it restarts
+	Error      string // why it cannot boot; nothing was changed
+	WaitingFor string // what a node's reboot is waiting for
 }
 
-// maxMessageSize bounds what another machine says.
+// maxMessageSize limits a message from the peer, in bytes.
 const maxMessageSize = 1 << 20
 
 func send(w io.Writer, message any) error {
@@ -54,7 +54,7 @@ func send(w io.Writer, message any) error {
 	return err
 }
 
-// receive reads one line and nothing of what follows it.
+// receive decodes one line, without reading beyond it.
 func receive(r io.Reader, message any) error {
 	var line []byte
 	for one := make([]byte, 1); ; {

@@ -19,22 +19,21 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// ErrSSH says that no session came to be; ssh has said why.
+// ErrSSH means that no SSH session was established. ssh has already printed the reason.
 var ErrSSH = errors.New("ssh gave no connection to a shell")
 
-// ErrDisconnected says that the connection ended. Nothing was changed on the machine.
+// ErrDisconnected means that the connection was lost. Nothing was changed on the machine.
 var ErrDisconnected = errors.New("the connection ended before the machine left its system; nothing was changed there")
 
 //go:embed session.sh
 var script string
 
-// bannerPrefix begins the first line of the script: shells may say something before.
+// bannerPrefix marks the script's first line of output, which may follow output from the login shell.
 const bannerPrefix = "muster-takeover "
 
-// Session is a connection to a machine that may be taken over. Closing it before [Session.Start] has returned leaves the
-// machine as it is.
+// Session is a connection to a takeover target. Closing it before [Session.Start] returns leaves the machine unchanged.
 type Session struct {
-	// Platform of the machine, as images have it: linux/amd64.
+	// Platform is the machine's image platform, such as linux/amd64.
 	Platform string
 
 	ssh    *exec.Cmd
@@ -42,9 +41,9 @@ type Session struct {
 	stdout *bufio.Reader
 }
 
-// Connect logs in to a machine, in the way that somebody's ssh does: s names the machine.
+// Connect logs in to the machine that s names, using the user's ssh client.
 func Connect(ctx context.Context, s SSH) (*Session, error) {
-	// The login shell may be any; sudo is for who cannot come as root.
+	// The login shell can be any shell. Users other than root go through sudo.
 	const asRoot = `as=; [ "$(id -u)" = 0 ] || as="sudo -n"; exec $as sh -c "$1" sh "$HOME" "${SSH_CONNECTION:-}"`
 	cmd := s.command(ctx, "", "exec sh -c "+shellQuote(asRoot)+" sh "+shellQuote(script))
 	to, err := cmd.StdinPipe()
@@ -55,7 +54,7 @@ func Connect(ctx context.Context, s SSH) (*Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd.Stderr = sanitize.Writer(os.Stderr) // a question for a password comes by the terminal, anything else here
+	cmd.Stderr = sanitize.Writer(os.Stderr) // password prompts use the terminal directly
 	cmd.WaitDelay = time.Second             // a ControlPersist master may keep the pipe open
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSSH, err)
@@ -69,7 +68,7 @@ func Connect(ctx context.Context, s SSH) (*Session, error) {
 		if machine, ok := strings.CutPrefix(line, bannerPrefix); ok {
 			c.Platform, err = parsePlatform(machine)
 			if err != nil {
-				_ = c.Close() // nothing runs there
+				_ = c.Close() // nothing is running on the target
 				return nil, err
 			}
 			return c, nil
@@ -77,7 +76,7 @@ func Connect(ctx context.Context, s SSH) (*Session, error) {
 	}
 }
 
-// parsePlatform reads `uname -sm`.
+// parsePlatform parses the output of `uname -sm`.
 func parsePlatform(machine string) (string, error) {
 	switch machine = sanitize.Line(strings.TrimSpace(machine)); machine {
 	case "Linux x86_64":
@@ -88,10 +87,11 @@ func parsePlatform(machine string) (string, error) {
 	return "", fmt.Errorf("the machine says %q: a takeover begins from a Linux on amd64 or arm64", machine)
 }
 
-// Preflight sends the image's muster and its kernel, and returns what the machine answers. Nothing is changed there.
+// Preflight sends the image's muster binary and kernel, and returns the machine's response. It changes nothing on the
+// machine.
 func (c *Session) Preflight(r Request, i Image, progress func(image.Progress)) (resp Response, err error) {
 	var binary bytes.Buffer
-	packed, _ := gzip.NewWriterLevel(&binary, gzip.BestSpeed) // the level is right
+	packed, _ := gzip.NewWriterLevel(&binary, gzip.BestSpeed) // the level is valid
 	if _, err := packed.Write(i.binary); err != nil {
 		return resp, err
 	}
@@ -119,14 +119,14 @@ func (c *Session) Preflight(r Request, i Image, progress func(image.Progress)) (
 	return resp, nil
 }
 
-// Start sends the system and has the machine leave its own for it. A node does so in its turn, and waitingFor says what
-// for.
+// Start sends the live system and makes the machine boot it. A node waits for its reboot lock first, and waitingFor
+// describes the wait.
 func (c *Session) Start(i Image, deferred bool, progress func(image.Progress)) (waitingFor string, err error) {
 	system, err := os.Open(i.initrdPath)
 	if err != nil {
 		return "", err
 	}
-	defer system.Close() // only read
+	defer system.Close() // read-only
 	if _, err := io.Copy(&progressWriter{c.stdin, "copy the system", 0, i.initrdSize, progress}, system); err != nil {
 		return "", fmt.Errorf("%w (%w)", ErrDisconnected, err)
 	}
@@ -138,7 +138,7 @@ func (c *Session) Start(i Image, deferred bool, progress func(image.Progress)) (
 		return "", err
 	}
 	if waitingFor, err = c.readResult(); errors.Is(err, io.EOF) {
-		return "", nil // its turn came at once
+		return "", nil // the node rebooted immediately
 	}
 	return waitingFor, err
 }
@@ -154,7 +154,7 @@ func (c *Session) readResult() (waitingFor string, err error) {
 	return r.WaitingFor, nil
 }
 
-// receive reads what the machine says.
+// receive decodes the machine's next message.
 func (c *Session) receive(message any) error {
 	line, err := c.stdout.ReadBytes('\n')
 	if err != nil {
@@ -163,18 +163,18 @@ func (c *Session) receive(message any) error {
 	return json.Unmarshal(sanitize.JSON(line, sanitize.Text), message)
 }
 
-// closeTimeout is how long a machine may take to close a connection.
+// closeTimeout is how long the machine has to close the connection.
 const closeTimeout = 20 * time.Second
 
-// Close ends the session.
+// Close closes the session and waits for ssh to exit.
 func (c *Session) Close() error {
-	_ = c.stdin.Close() // it may be gone
+	_ = c.stdin.Close() // it may already be closed
 	stop := time.AfterFunc(closeTimeout, func() { _ = c.ssh.Process.Kill() })
 	defer stop.Stop()
 	return c.ssh.Wait()
 }
 
-// progressWriter tells how much was written.
+// progressWriter reports the number of bytes written.
 type progressWriter struct {
 	w           io.Writer
 	step        string
@@ -189,5 +189,5 @@ func (c *progressWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// shellQuote makes one word of a text for a shell.
+// shellQuote quotes text as a single shell word.
 func shellQuote(text string) string { return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'" }

@@ -19,20 +19,19 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// SSH is how this machine's ssh reaches another one: with the configuration, the keys and the known hosts of whoever
-// types the command.
+// SSH reaches a machine through the local ssh client, with the invoking user's configuration, keys and known hosts.
 type SSH struct {
-	Target string // as ssh takes it
+	Target string // an ssh destination
 }
 
-// command runs ssh. login is another user than the target's; empty: that one.
+// command returns an ssh command. login, if not empty, overrides the user in Target.
 func (s SSH) command(ctx context.Context, login, remote string) *exec.Cmd {
 	args := []string{"-T", "-o", "ServerAliveInterval=5", "-o", "ServerAliveCountMax=6"}
-	if login != "" { // who is there to answer a question has gone on with other work
+	if login != "" { // the user may have walked away, so never prompt
 		args = append(args, "-l", login, "-o", "BatchMode=yes", "-o", "ConnectTimeout=10")
 	}
 	cmd := exec.CommandContext(ctx, "ssh", append(args, "--", s.Target, remote)...)
-	// Making an image ready takes root, and root has another ssh than the person who typed sudo.
+	// Preparing an image requires root, but ssh must use the configuration of the user who ran sudo.
 	uid, err := strconv.ParseUint(os.Getenv("SUDO_UID"), 10, 32)
 	if err != nil || os.Geteuid() != 0 {
 		return cmd
@@ -41,32 +40,32 @@ func (s SSH) command(ctx context.Context, login, remote string) *exec.Cmd {
 	if err != nil {
 		return cmd
 	}
-	gid, _ := strconv.ParseUint(sudoUser.Gid, 10, 32) // a number on Linux
+	gid, _ := strconv.ParseUint(sudoUser.Gid, 10, 32) // always numeric on Linux
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
 	cmd.Env = append(os.Environ(), "HOME="+sudoUser.HomeDir) // for a ProxyCommand
 	return cmd
 }
 
-// ErrUnreachable says that a machine does not answer any more.
+// ErrUnreachable means that the machine has stopped responding.
 var ErrUnreachable = errors.New("the machine does not answer")
 
-// ErrOldSystem says that a machine runs what it ran before. Nothing was written to its disk.
+// ErrOldSystem means that the machine booted its previous OS again. Nothing was written to its disk.
 var ErrOldSystem = errors.New("its old system is back")
 
 const (
-	// unreachableTimeout is how long a machine may be silent: it starts, or writes its disk under load.
+	// unreachableTimeout is how long a machine may be unresponsive while it boots or writes its disk under load.
 	unreachableTimeout = 15 * time.Minute
-	// pollInterval is the pause between two looks whether it has.
+	// pollInterval is the interval between probes.
 	pollInterval = 3 * time.Second
 )
 
-// Follow writes what the installer on the machine says until the machine has started from its disk.
+// Follow copies the installer's output to w until the machine has booted from its disk.
 func (s SSH) Follow(ctx context.Context, w io.Writer) error {
 	if err := s.waitFor(ctx, stateLive); err != nil {
 		return err
 	}
 	for {
-		// It ends when the machine restarts, or the network is cut.
+		// This exits when the machine reboots or the connection is lost.
 		show := s.command(ctx, "root", "journalctl -q -b -o cat -n all -f -u muster-install.service")
 		show.Stdout = sanitize.Writer(w)
 		_ = show.Run()
@@ -77,10 +76,10 @@ func (s SSH) Follow(ctx context.Context, w io.Writer) error {
 	}
 }
 
-// bootState is what runs on a machine, as far as ssh can tell.
+// bootState is the system that a machine runs, as observed over SSH.
 type bootState int
 
-// The others are exit codes that a shell has no use for.
+// All states except stateUnreachable are exit codes that shells do not use.
 const (
 	stateUnreachable bootState = iota
 	stateOld         bootState = 100 + iota
@@ -88,12 +87,12 @@ const (
 	stateInstalled
 )
 
-// errStillLive says that the connection was cut, and the installer is not done.
+// errStillLive means that the connection was lost while the installer is still running.
 var errStillLive = errors.New("the installer still runs")
 
-// waitFor returns once the machine answers as it should.
+// waitFor waits until the machine is in the wanted state.
 func (s SSH) waitFor(ctx context.Context, wanted bootState) error {
-	oldSystemGone := wanted != stateLive // the old system answers for some seconds more, and that of a node until its turn comes
+	oldSystemGone := wanted != stateLive // the old system responds for a few more seconds, or until a node's reboot
 	for lastSeen := time.Now(); ; {
 		state, err := s.probe(ctx)
 		if state != stateUnreachable {
@@ -116,8 +115,8 @@ func (s SSH) waitFor(ctx context.Context, wanted bootState) error {
 	}
 }
 
-// probe asks the machine what runs there. The installer lets in who could log in before; the installed system asks its
-// configuration, and may refuse them.
+// probe determines which system the machine runs. The installer accepts the previous SSH keys, while the installed
+// system follows its configuration and may reject them.
 func (s SSH) probe(ctx context.Context) (bootState, error) {
 	cmd := s.command(ctx, "root", fmt.Sprintf("test ! -e %s || exit %d; test ! -e /run/muster/boot.json || exit %d; exit %d",
 		installer.LiveModeFile, stateLive, stateInstalled, stateOld))
@@ -136,5 +135,5 @@ func (s SSH) probe(ctx context.Context) (bootState, error) {
 	if state := bootState(exit.ExitCode()); state >= stateOld && state <= stateInstalled {
 		return state, nil
 	}
-	return stateUnreachable, nil // ssh says 255
+	return stateUnreachable, nil // ssh exits with 255
 }
