@@ -125,7 +125,7 @@ master's datastore. That worker becomes the master. It reads the copies' key
 				"`muster cluster snapshot list` shows those of this machine; --cancel takes none"))
 		}
 		req.Snapshot = optionalArg(args)
-		if strings.Contains(req.Snapshot, "/") { // the agent works in another folder
+		if strings.Contains(req.Snapshot, "/") { // the agent has a different working directory
 			path, err := filepath.Abs(req.Snapshot)
 			if err != nil {
 				return err

@@ -26,7 +26,7 @@ func TestReferencesDisksAndChoicesAreCompleted(t *testing.T) {
 		complete := func(text string) []string {
 			lines := strings.Split(clitest.Run(t, "", append(append([]string{"__complete"}, flags...), text)...).Stdout,
 				"\n")
-			return lines[:len(lines)-2] // the last says how to go on
+			return lines[:len(lines)-2] // the last line is the completion directive
 		}
 		require.Equal(t, cmdutil.Schemes, complete(""), flags)
 		require.Equal(t, cmdutil.Schemes[:2], complete("oc"), flags)

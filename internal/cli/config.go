@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// localConfig is what a machine does with cloud-configs by itself. Its functions are nil where no node can run.
+// localConfig holds the configuration operations that run locally. They are nil on platforms that cannot run a node.
 var localConfig struct {
 	show  func(c *cobra.Command, files []string) error
 	check func(name string, text []byte) error
@@ -171,7 +171,7 @@ goes on. 4: it was refused, or not confirmed.`,
 	return c
 }
 
-// readSiteConfig reads what is to be the configuration of a site, and checks it where it can be checked: the site does, too.
+// readSiteConfig reads a site configuration, and validates it if this platform can. The site validates it too.
 func readSiteConfig(c *cobra.Command, name string) (string, error) {
 	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
 	if name == "-" {
@@ -208,7 +208,7 @@ func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
 	return string(bytes.TrimSpace(text)), nil
 }
 
-// configChangeCommand makes a command that changes a configuration: it shows what would come of it, asks, does it and
+// configChangeCommand makes c change a configuration: it shows the plan, asks for confirmation, applies the change and
 // waits.
 func configChangeCommand(
 	c *cobra.Command, buildRequest func(*cobra.Command, []string) (api.ConfigurationRequest, error),
@@ -262,8 +262,8 @@ func configChangeCommand(
 	return c
 }
 
-// reportUnchanged ends a command that has nothing to change. A site that is still on its way there is waited for, so
-// that a pipeline that runs again ends as the first run would have.
+// reportUnchanged finishes a command that has nothing to change. It waits for a rollout that is still in progress, so
+// that a rerun of a pipeline has the same outcome as the first run.
 func reportUnchanged(c *cobra.Command, current api.Configuration, local, asJSON bool) error {
 	switch {
 	case current.State == api.ConfigurationProgressing && !local:
@@ -274,8 +274,8 @@ func reportUnchanged(c *cobra.Command, current api.Configuration, local, asJSON 
 	return cmdutil.Println(c, "nothing changes: that is the configuration already")
 }
 
-// watchConfig shows how a site takes a revision, until all machines have it or say why not; or how one machine takes the text
-// that it was given alone.
+// watchConfig shows the rollout of a revision until every machine has applied it or reported why not. With local, it
+// watches only the target machine.
 func watchConfig(c *cobra.Command, id string, local, asJSON bool) error {
 	w := watcher[api.Configuration]{
 		subject: "the site", hint: "and `muster config status` shows how", endpoint: api.GetConfig, print: printConfigProgress,
@@ -291,7 +291,7 @@ func watchConfig(c *cobra.Command, id string, local, asJSON bool) error {
 		return watchMachine(c, w, status.ID, id, asJSON)
 	}
 	current, err := w.watch(c)
-	if err == nil && (asJSON || current.State != api.ConfigurationHalted) { // else the error says it all
+	if err == nil && (asJSON || current.State != api.ConfigurationHalted) { // otherwise the error has all the details
 		err = cmdutil.Print(c, asJSON, current, api.WriteConfiguration)
 	}
 	switch {
@@ -305,20 +305,21 @@ func watchConfig(c *cobra.Command, id string, local, asJSON bool) error {
 	return nil
 }
 
-// isSuperseded tells whether a site has a later revision. Who answers may also not have heard of this one yet.
+// isSuperseded reports whether the site has a later revision than id. A different ID is not enough, because the
+// responding node may lag behind.
 func isSuperseded(current api.Configuration, id string) bool {
 	before, _, _ := strings.Cut(id, "-")
 	number, err := strconv.ParseUint(before, 10, 64)
 	return err == nil && current.Revision != nil && current.Revision.Number > number
 }
 
-// watchMachine is watchConfig for one machine alone.
+// watchMachine is watchConfig for a single machine.
 func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id string, asJSON bool) error {
 	machineStatus := func(current api.Configuration) (m api.ConfigurationMachine) {
 		if i := slices.IndexFunc(current.Machines, func(m api.ConfigurationMachine) bool { return m.ID == machine }); i >= 0 {
 			m = current.Machines[i]
 		}
-		if m.Step != api.ConfigurationTesting && m.Current != id && m.Rejected != id { // what it says is about the text before
+		if m.Step != api.ConfigurationTesting && m.Current != id && m.Rejected != id { // the status still refers to the previous configuration
 			m.Step, m.Conditions = api.ConfigurationWaiting, nil
 		}
 		return m

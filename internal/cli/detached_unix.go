@@ -4,5 +4,5 @@ package cli
 
 import "syscall"
 
-// detached is for a process that outlives the terminal from which it was started.
+// detached returns the attributes of a process that outlives its terminal.
 func detached() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setsid: true} }

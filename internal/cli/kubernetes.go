@@ -63,14 +63,14 @@ func kubeconfig(c *cobra.Command) (string, error) {
 	return clientConfig.Kubeconfig(c.Context(), site, executable, "--site", site, credentialCommand)
 }
 
-// What kubectl starts by itself.
+// Hidden commands that kubectl starts, directly or indirectly.
 const (
 	credentialCommand = "kubernetes-credential"
 	forwardCommand    = "kubernetes-forward"
 )
 
-// newCredentialCommand is what kubectl asks who it is. It sees to it that kubectl's connections are carried, for kubectl
-// makes them afterwards.
+// newCredentialCommand returns kubectl's exec credential plugin. It also starts the port forwarder, which kubectl
+// connects to afterwards.
 func newCredentialCommand() *cobra.Command {
 	return cmdutil.AllowRemote(&cobra.Command{
 		Use: credentialCommand, Args: cobra.NoArgs, Hidden: true, Short: "Print what kubectl proves itself by",
@@ -85,13 +85,13 @@ func newCredentialCommand() *cobra.Command {
 				return err
 			}
 			if conn, err := net.Dial("tcp", credential.Address()); err == nil {
-				_ = conn.Close() // it is there
+				_ = conn.Close() // the forwarder is running
 			} else if err := startForward(c.Context(), site); err != nil {
 				conn, dialErr := net.Dial("tcp", credential.Address())
 				if dialErr != nil {
 					return err
 				}
-				_ = conn.Close() // another kubectl was faster
+				_ = conn.Close() // another kubectl started it first
 			}
 			return api.WriteJSON(c.OutOrStdout(), map[string]any{
 				"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
@@ -104,7 +104,7 @@ func newCredentialCommand() *cobra.Command {
 	})
 }
 
-// startForward starts this program once more. It stays after kubectl has ended, for the next one.
+// startForward starts the forwarder as a detached process, which outlives kubectl and serves later calls.
 func startForward(ctx context.Context, site string) error {
 	executable, err := os.Executable()
 	if err != nil {
@@ -120,7 +120,7 @@ func startForward(ctx context.Context, site string) error {
 		return err
 	}
 	defer context.AfterFunc(ctx, func() { _ = forward.Process.Kill() })()
-	problem, err := io.ReadAll(stdout) // it closes its output once it listens
+	problem, err := io.ReadAll(stdout) // the forwarder closes stdout once it is listening
 	if len(problem) > 0 {
 		err = errors.New(string(problem))
 	}
@@ -137,7 +137,7 @@ func newForwardCommand() *cobra.Command {
 				return err
 			}
 			if err = clientConfig.Forward(c.Context(), site, func() { _ = os.Stdout.Close() }); err != nil {
-				fmt.Fprint(os.Stdout, err) // for startForward, which reads until then
+				fmt.Fprint(os.Stdout, err) // read by startForward
 			}
 			return err
 		},

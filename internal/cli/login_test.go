@@ -35,7 +35,7 @@ func TestALaptopSaysWhatToTypeOnAMaster(t *testing.T) {
 	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "login", "nowhere.json").Code)
 }
 
-// What works on a machine must never be done here in place of there.
+// A local command must reject --site rather than act on this machine.
 func TestWhatIsDoneOnAMachineTakesNoSite(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for _, args := range [][]string{

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// newNodeCommand holds what an operator does to a node of the site.
+// newNodeCommand returns `muster node`, which manages the site's nodes.
 func newNodeCommand() *cobra.Command {
 	parent := &cobra.Command{Use: "node", Short: "Take nodes out of the site, replace a master, or open a node's locked disk"}
 	parent.AddCommand(
@@ -47,7 +47,7 @@ or when no live worker may take the place.`,
 	return parent
 }
 
-// changeCommand says what will happen, and with --yes asks for it and waits.
+// changeCommand makes c print the plan for a membership change or, with --yes, request it and wait.
 func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	asJSON := cmdutil.AddOutputFlag(c)
 	yes := c.Flags().Bool("yes", false, "do it; without, only say what would happen")
@@ -57,7 +57,7 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	c.RunE = func(c *cobra.Command, args []string) error {
 		req := api.ChangeRequest{Action: do, Node: optionalArg(args), Confirm: *yes || *cancel, Cancel: *cancel}
 		done, err := cmdutil.RunChange(c, req, *timeout)
-		if *asJSON && (err == nil || done.ID != "") { // how far it has come when the time is over
+		if *asJSON && (err == nil || done.ID != "") { // print the progress even after a timeout
 			return errors.Join(err, api.WriteJSON(c.OutOrStdout(), done))
 		}
 		if err != nil {
@@ -74,10 +74,10 @@ func changeCommand(c *cobra.Command, do roles.Request) *cobra.Command {
 	return c
 }
 
-// completionTimeout is how long a person waits for a shell to complete a word.
+// completionTimeout limits how long shell completion waits for the agent.
 const completionTimeout = 2 * time.Second
 
-// completeOne offers what the agent knows for a command's only argument.
+// completeOne completes a command's only argument from an agent endpoint.
 func completeOne[T any](known api.Endpoint[api.Empty, []T], name func(T) string) cobra.CompletionFunc {
 	return func(c *cobra.Command, args []string, _ string) (names []string, _ cobra.ShellCompDirective) {
 		if len(args) > 0 {

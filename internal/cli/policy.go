@@ -23,7 +23,7 @@ site was founded with, and from then on changed here and nowhere else.`,
 	}
 	showPolicy := queryCommand(&cobra.Command{Use: "show", Args: cobra.NoArgs, Short: "Show the site's policy"},
 		queryEndpoint(api.GetPolicy), api.WritePolicy)
-	// Beside the policy, which scripts read, and not within.
+	// Report drift on standard error, because scripts parse the policy.
 	showPolicy.PostRunE = func(c *cobra.Command, _ []string) error {
 		status, err := cmdutil.Call(c, api.GetStatus, nil)
 		for _, report := range status.Conditions {
@@ -53,7 +53,7 @@ master_nodes counts the masters beside the first.`,
 	return parent
 }
 
-// policyFields reads KEY=VALUE; a value that is no JSON (30m) is text.
+// policyFields parses KEY=VALUE arguments. A value that is not JSON, such as 30m, is a string.
 func policyFields(args []string) (map[string]any, error) {
 	fields := map[string]any{}
 	for _, a := range args {

@@ -10,8 +10,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// queryCommand makes a command that asks the agent and prints the answer as text or
-// JSON.
+// queryCommand makes c query the agent and print the response as text or JSON.
 func queryCommand[T any](
 	c *cobra.Command, query func(context.Context, *api.Client, []string) (T, error), text func(io.Writer, T) error,
 ) *cobra.Command {
@@ -26,7 +25,7 @@ func queryCommand[T any](
 	return c
 }
 
-// queryEndpoint is for queryCommand, where a command has no arguments.
+// queryEndpoint adapts an endpoint without arguments for queryCommand.
 func queryEndpoint[T any](e api.Endpoint[api.Empty, T]) func(context.Context, *api.Client, []string) (T, error) {
 	return func(ctx context.Context, c *api.Client, _ []string) (T, error) { return api.Call(ctx, c, e, nil) }
 }
@@ -39,7 +38,7 @@ func optionalArg(args []string) string {
 	return args[0]
 }
 
-// removeCommand makes the command that removes what has a name.
+// removeCommand returns an rm command that removes an object by name.
 func removeCommand(e api.Endpoint[string, api.Empty], short string, names cobra.CompletionFunc) *cobra.Command {
 	return cmdutil.AllowRemote(&cobra.Command{
 		Use: "rm NAME", Aliases: []string{"remove"}, Args: cobra.ExactArgs(1), Short: short, ValidArgsFunction: names,
@@ -52,7 +51,7 @@ func removeCommand(e api.Endpoint[string, api.Empty], short string, names cobra.
 	})
 }
 
-// newQueryCommands only ask, and print what they hear.
+// newQueryCommands returns the top-level read-only commands.
 func newQueryCommands() []*cobra.Command {
 	return []*cobra.Command{
 		queryCommand(&cobra.Command{

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// rebootLocal restarts this machine at once. It is nil where no node can run.
+// rebootLocal reboots this machine immediately. It is nil on platforms that cannot run a node.
 var rebootLocal func(context.Context) error
 
 func newRebootCommand() *cobra.Command {

@@ -51,7 +51,7 @@ with the image goes back to the one before by itself, and the others stay as the
 	return parent
 }
 
-// rolloutChangeCommand makes a command that asks for a change, and prints what comes of it.
+// rolloutChangeCommand makes c request a rollout action and print the resulting status.
 func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
 	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
 		return api.Call(ctx, c, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args)})
@@ -111,7 +111,7 @@ example because this machine restarted in its turn; the rollout goes on.`,
 	return c
 }
 
-// watchRollout shows a rollout until it is done.
+// watchRollout shows a rollout's progress until it finishes.
 func watchRollout(c *cobra.Command, asJSON bool) error {
 	current, err := watcher[api.Rollout]{
 		subject: "the rollout", hint: "also when this machine restarts for it: `muster rollout watch` shows it on any machine",

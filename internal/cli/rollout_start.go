@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// localStageFlags adds to a command what opening an image may need. It is nil where no node can run.
+// localStageFlags adds the image source flags to a command. It is nil on platforms that cannot run a node.
 var localStageFlags func(*cobra.Command) cmdutil.StageFunc
 
 func newRolloutStartCommand() *cobra.Command {
@@ -72,7 +72,7 @@ out a minor version of K3s.`,
 			target.DrainTimeout = -1
 		}
 		cmdutil.RequireMaster(c)
-		// Whether this machine may is asked before it fetches anything.
+		// Check that this machine may start a rollout before fetching anything.
 		_, err := cmdutil.Call(c, api.ChangeRollout, api.RolloutRequest{Action: api.RolloutStart})
 		if err != nil {
 			return err
@@ -100,7 +100,7 @@ out a minor version of K3s.`,
 	return c
 }
 
-// remoteImage leaves the image to the master that is asked.
+// remoteImage returns an unresolved image, which the remote master fetches and verifies.
 func remoteImage(c *cobra.Command, ref string) (rollout.Image, error) {
 	for _, flag := range []string{"insecure", "mirror", "key", "cache", "limit-rate"} {
 		if c.Flags().Changed(flag) {

@@ -60,7 +60,7 @@ out, 4 refused by policy.`,
 	)
 	root.AddCommand(newQueryCommands()...)
 	addLinuxCommands(root)
-	root.InitDefaultHelpCmd() // cobra does so by itself, too late to be wrapped
+	root.InitDefaultHelpCmd() // cobra would add it too late for WrapArgs
 	cmdutil.WrapArgs(root)
 	return root
 }

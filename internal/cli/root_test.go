@@ -72,12 +72,12 @@ func TestWithoutAnAgentEveryQuestionFailsWithOne(t *testing.T) {
 	}
 }
 
-// A machine that is reset, or whose package goes, may be one whose agent hangs.
+// The agent may be hung when a machine is reset or the package is removed.
 func TestNobodyWaitsForEverForAnAgentThatHangs(t *testing.T) {
 	dir := t.TempDir()
 	l, err := net.Listen("unix", filepath.Join(dir, api.SocketName))
 	require.NoError(t, err)
-	defer l.Close() // the kernel takes the question, and nobody reads it
+	defer l.Close() // the kernel accepts connections, but nothing reads them
 	r := clitest.Run(t, "", "node", "leave", "--yes", "--timeout", "10ms", "--run-dir", dir)
 	require.Equal(t, api.ExitFailed, r.Code)
 	require.Contains(t, r.Stderr, "deadline exceeded")

@@ -55,7 +55,7 @@ It has names, addresses and IDs of your machines: look at it before you make it 
 	return cmdutil.AllowRemote(c)
 }
 
-// writeSupport asks these machines and writes the bundle, if any of them answers.
+// writeSupport collects a support bundle from the machines, and writes it if any of them responds.
 func writeSupport(c *cobra.Command, out string, machines []support.Machine) error {
 	var bundle bytes.Buffer
 	failed, err := support.Write(c.Context(), &bundle, machines)

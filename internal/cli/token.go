@@ -36,7 +36,7 @@ it into the cloud-config as p2p.network_token. Whoever has it can enrol a machin
 	check := &cobra.Command{
 		Use: "check",
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 { // not repeated: it is a secret
+			if len(args) > 0 { // do not echo it: it is a secret
 				return errors.New(
 					"the token is read from standard input; an argument can be read by everybody on this machine")
 			}

@@ -13,23 +13,23 @@ import (
 )
 
 const (
-	// watchInterval is between two looks at what a site does.
+	// watchInterval is the interval between status polls.
 	watchInterval = 2 * time.Second
-	// unreachableTimeout is for how long a machine that answered before may say nothing, or that it does not know who
-	// asks: it restarts in its turn, and reads its decisions last.
+	// unreachableTimeout is how long to tolerate errors from a machine that responded before. It may be rebooting for
+	// the rollout, and it does not recognize the user until it has loaded its ledger.
 	unreachableTimeout = 10 * time.Minute
 )
 
-// watcher is what a site does by itself, while a command only looks on.
+// watcher follows an operation that the site runs autonomously.
 type watcher[T any] struct {
 	subject  string // "the rollout"
-	hint     string // what shows it, for somebody who stopped watching
+	hint     string // tells the user how to resume watching
 	endpoint api.Endpoint[api.Empty, T]
 	print    func(w io.Writer, current T, printed map[string]string) error
 	isDone   func(current T) bool
 }
 
-// watch prints what changes, a line each, until it is over. Who is asked may be away for a while.
+// watch prints one line for each change until the operation is done. It tolerates temporary outages of the agent.
 func (s watcher[T]) watch(c *cobra.Command) (current T, err error) {
 	printed := map[string]string{}
 	var lastResponse time.Time
@@ -60,7 +60,7 @@ func (s watcher[T]) watch(c *cobra.Command) (current T, err error) {
 	}
 }
 
-// printChange prints what is new about somebody, "" for the site.
+// printChange prints msg if it differs from the last one for key, which is a machine ID or "" for the site.
 func printChange(w io.Writer, printed map[string]string, key, msg string) error {
 	if printed[key] == msg {
 		return nil

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// diskHelper lets the witness help the machines on its link to open their disks. It needs Linux.
+// diskHelper lets the witness help machines on its link to unlock their disks. It requires Linux.
 var diskHelper func(dir string) (witness.DiskUnlocker, error)
 
 func newWitnessCommand() *cobra.Command {
@@ -67,10 +67,10 @@ copy of it, nor a snapshot of the virtual machine.`,
 	return c
 }
 
-// witnessOutput is what the command prints with -o json.
+// witnessOutput is the command's JSON output.
 type witnessOutput struct {
-	Witness string   `json:"witness"`          // the line for p2p.witness
-	Others  []string `json:"others,omitempty"` // addresses that may stand behind its @ as well
+	Witness string   `json:"witness"`          // the value for p2p.witness
+	Others  []string `json:"others,omitempty"` // alternative addresses for the part after the @
 }
 
 func printWitness(w io.Writer, out witnessOutput) error {

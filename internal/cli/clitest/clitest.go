@@ -35,7 +35,7 @@ func Run(t *testing.T, stdin string, args ...string) Result {
 	return Result{code, stdout.String(), stderr.String()}
 }
 
-// RunWithStreams is muster until ctx ends, on these streams.
+// RunWithStreams runs the command line with the given context and streams, and returns its exit code.
 func RunWithStreams(ctx context.Context, stdin io.Reader, stdout, stderr io.Writer, args ...string) int {
 	oldArgs := os.Args
 	os.Args = append([]string{"muster"}, args...)
@@ -63,7 +63,7 @@ func WriteConfig(t *testing.T, text string) string {
 	return path
 }
 
-// FakeTerminal makes the commands believe that somebody is there to answer.
+// FakeTerminal makes commands behave as if they ran on a terminal.
 func FakeTerminal(t *testing.T) {
 	old := cmdutil.IsTerminal
 	cmdutil.IsTerminal = func(any) bool { return true }

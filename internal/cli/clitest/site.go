@@ -17,20 +17,20 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// FakeSite is a site that takes every configuration, one machine after another.
+// FakeSite is a fake site that accepts every configuration and rolls it out one machine at a time.
 type FakeSite struct {
 	mu        sync.Mutex
 	current   api.Configuration
 	Text      string
-	Confirmed string                  // the text that all machines stay with
-	Steps     []api.ConfigurationStep // that kiosk-1 goes through, one with each look after somebody asked
+	Confirmed string                  // the configuration that passed on all machines
+	Steps     []api.ConfigurationStep // kiosk-1 advances by one with each poll after a request
 	Requests  []api.ConfigurationRequest
 }
 
-// ServeFakeSite has a machine of such a site answer, and returns the flags that lead to it.
+// ServeFakeSite serves the agent API for s, and returns the flags that connect to it.
 func ServeFakeSite(t *testing.T, s *FakeSite) []string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "muster") // the path of a socket has to be short
+	dir, err := os.MkdirTemp("", "muster") // socket paths must be short
 	require.NoError(t, err)
 	server, err := api.Serve(dir, api.SocketName, api.NewMux([]api.Handler{
 		api.Handle(api.GetStatus, func(context.Context, api.Empty) (api.Status, error) {

@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// WrapArgs gives complaints about arguments the exit code for wrong usage, on
-// every command, and says in place of cobra's how the command is called. What was
-// typed is not repeated: it may be a token. A shell offers files only where a command says so.
+// WrapArgs makes argument errors of c and its subcommands exit with the usage code, and replaces cobra's message with
+// the usage line. The arguments are not echoed, because one may be a token. File completion is disabled unless a
+// command enables it.
 func WrapArgs(c *cobra.Command) {
 	if c.ValidArgsFunction == nil && len(c.ValidArgs) == 0 {
 		c.ValidArgsFunction = cobra.NoFileCompletions
@@ -18,7 +18,7 @@ func WrapArgs(c *cobra.Command) {
 		c.Args = func(c *cobra.Command, args []string) error {
 			err := check(c, args)
 			if err == nil {
-				if err = c.ValidateFlagGroups(); err != nil { // cobra does it later, with another exit code
+				if err = c.ValidateFlagGroups(); err != nil { // cobra checks this later, with another exit code
 					return UsageError(err)
 				}
 				return nil
@@ -40,7 +40,7 @@ func WrapArgs(c *cobra.Command) {
 		}
 	}
 	if c.HasSubCommands() && c.Run == nil && c.RunE == nil {
-		AllowRemote(c) // it complains about what was typed, and asks nobody
+		AllowRemote(c) // it only prints help or an error, and contacts no agent
 		c.Args = cobra.ArbitraryArgs
 		c.RunE = func(c *cobra.Command, args []string) error {
 			if len(args) > 0 {
@@ -55,10 +55,10 @@ func WrapArgs(c *cobra.Command) {
 }
 
 func unknownCommand(c *cobra.Command, name string) error {
-	if name == "" || len(name) > 32 { // a token that was put in the wrong place
+	if name == "" || len(name) > 32 { // may be a misplaced token
 		return fmt.Errorf("that is no command; see `%s --help`", c.CommandPath())
 	}
-	// Letters that may be wrong: among short words everything is alike.
+	// Scale the edit distance, because all short words are similar.
 	c.SuggestionsMinimumDistance = min(2, len(name)/3)
 	if suggestions := c.SuggestionsFor(name); len(suggestions) > 0 {
 		return fmt.Errorf("unknown command %q; did you mean `%s %s`?",

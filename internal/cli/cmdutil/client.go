@@ -15,15 +15,14 @@ import (
 	"github.com/muster-edge/muster/internal/client/remote"
 )
 
-// SiteEnv names the site that is asked where no --site is given.
+// SiteEnv is the environment variable that supplies the default for --site.
 const SiteEnv = "MUSTER_SITE"
 
-// remoteAnnotation marks the commands that ask a site on the mesh as they ask the agent of the machine that they are
-// typed on.
+// remoteAnnotation marks commands that can target a remote site as well as the local agent.
 const remoteAnnotation = "remote"
 
-// AllowRemote marks a command so. What is done on a machine must not be marked: it would be done here in place of
-// there.
+// AllowRemote marks c as supporting --site. Do not use it for commands that act on the local machine: they would act
+// here instead of on the remote node.
 func AllowRemote(c *cobra.Command) *cobra.Command {
 	if c.Annotations == nil {
 		c.Annotations = map[string]string{}
@@ -32,7 +31,7 @@ func AllowRemote(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// AddSiteFlags adds --site and --node to all commands, and refuses them where they mean nothing.
+// AddSiteFlags adds --site and --node to all commands, and rejects them where they do not apply.
 func AddSiteFlags(root *cobra.Command) {
 	f := root.PersistentFlags()
 	f.String("site", "", "ask the site of this `NAME`, as muster login knows it, and not this machine (or set "+SiteEnv+")")
@@ -65,7 +64,7 @@ func Target(c *cobra.Command) (site, node string) {
 	return cmp.Or(f.Lookup("site").Value.String(), os.Getenv(SiteEnv)), f.Lookup("node").Value.String()
 }
 
-// Client returns the client of this machine's agent; of the site that is meant, where the command asks one.
+// Client returns a client for the selected site if the command supports one, and otherwise for the local agent.
 func Client(c *cobra.Command) *api.Client {
 	site, node := Target(c)
 	if _, allowsRemote := c.Annotations[remoteAnnotation]; !allowsRemote || site == "" {
@@ -74,12 +73,12 @@ func Client(c *cobra.Command) *api.Client {
 	return SiteClient(c, site, node)
 }
 
-// Call asks the agent that a command is meant for.
+// Call calls an endpoint on the command's target agent.
 func Call[Request, Response any](c *cobra.Command, e api.Endpoint[Request, Response], req Request) (Response, error) {
 	return api.Call(c.Context(), Client(c), e, req)
 }
 
-// sitePool are the ways to the site that a command asks. It asks more than once, and connects once.
+// sitePool holds a command's connections to a site, so that several requests share one connection.
 type sitePool struct {
 	pool        *remote.ClientPool
 	mastersOnly bool // see RequireMaster

@@ -21,7 +21,7 @@ func CheckToken(line string) error {
 	return err
 }
 
-// ConfigSources are where this machine's configuration comes from.
+// ConfigSources returns this machine's configuration sources, or only files if any are given.
 func ConfigSources(files []string) config.Sources {
 	s := config.Sources{
 		Dirs: config.DefaultDirs, Cmdline: config.CmdlineFile,
@@ -34,8 +34,7 @@ func ConfigSources(files []string) config.Sources {
 	return s
 }
 
-// WrapInvalid gives mistakes in a configuration, and a file that is not there, the
-// exit code for them.
+// WrapInvalid gives the usage exit code to errors about an invalid or missing configuration.
 func WrapInvalid(err error) error {
 	if IsInvalid(err) {
 		return UsageError(err)
@@ -43,13 +42,13 @@ func WrapInvalid(err error) error {
 	return err
 }
 
-// IsInvalid reports whether err is a mistake in a configuration, or a missing file.
+// IsInvalid reports whether err is about an invalid configuration or a missing file.
 func IsInvalid(err error) bool {
 	return errors.As(err, new(*config.InvalidError)) || errors.Is(err, staging.ErrInvalid) || errors.Is(err, os.ErrNotExist)
 }
 
-// ReadConfig reads a cloud-config, "-" for standard input, and returns how to call it. What is too long for one is cut
-// behind where validation refuses it.
+// ReadConfig reads a cloud-config from a file, or from standard input for "-", and returns its display name and
+// content. Oversized input is truncated just past the limit, so that validation rejects it.
 func ReadConfig(c *cobra.Command, name string) (string, []byte, error) {
 	data, err := ReadInput(c, name, config.MaxSize)
 	if name == "-" {
@@ -61,7 +60,7 @@ func ReadConfig(c *cobra.Command, name string) (string, []byte, error) {
 	return name, data, nil
 }
 
-// PreviewConfig is ParseConfig for a command that gives the configuration to a machine. It says first what comes of it.
+// PreviewConfig is ParseConfig for commands that install the configuration on a machine. It also prints a summary.
 func PreviewConfig(c *cobra.Command, name string, data []byte) (*config.Config, error) {
 	cfg, err := ParseConfig(c, name, data)
 	if err != nil {
@@ -70,7 +69,7 @@ func PreviewConfig(c *cobra.Command, name string, data []byte) (*config.Config, 
 	return cfg, PrintOutcomes(c.ErrOrStderr(), name, cfg)
 }
 
-// PrintOutcomes says what machine comes of a configuration.
+// PrintOutcomes prints a summary of the machine that a configuration produces.
 func PrintOutcomes(w io.Writer, title string, cfg *config.Config) error {
 	fmt.Fprintln(w, title)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -86,7 +85,7 @@ func ParseConfig(c *cobra.Command, name string, data []byte) (*config.Config, er
 	if err != nil {
 		return nil, WrapInvalid(err)
 	}
-	if _, err := staging.PolicyFromConfig(cfg, false); err != nil { // a machine could take no image with it
+	if _, err := staging.PolicyFromConfig(cfg, false); err != nil { // with an invalid policy, no image could be installed
 		return nil, WrapInvalid(err)
 	}
 	for _, w := range warnings {

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// usageErrors, refusalErrors and hints are what errors about images and disks mean for whoever typed the command.
+// usageErrors and refusalErrors select the exit code for image and disk errors, and hints supplies the next step.
 var (
 	usageErrors = []error{
 		image.ErrReference, image.ErrAmbiguous, deploy.ErrFirmware, deploy.ErrNotADisk, deploy.ErrNotAFile,
@@ -49,7 +49,7 @@ var (
 		{image.ErrUnsigned, "sign it (`cosign sign --key`), or take the key out of the command or the configuration"},
 		{image.ErrSignature, "the image was signed by somebody else, or is not the one that was signed"},
 		{image.ErrPlatform, "the image must be built for this processor; where the command has --platform, that can name another"},
-		// Before the next: a mirror that refuses is the reason, where home is out of reach.
+		// These precede ErrUnreachable: if the upstream registry is unreachable, a mirror's refusal is the real cause.
 		{image.ErrNoTLS, "--insecure, or an endpoint http://… in " + image.RegistriesFile + ", allows it"},
 		{image.ErrUnknownAuthority, "put the certificate of your company's authority into ca_certs.trusted of the " +
 			"configuration, or name its file as ca_file in " + image.RegistriesFile},
@@ -81,7 +81,7 @@ var (
 	}
 )
 
-// OSError gives an error about images, slots or disks its exit code, and says what can be done about it.
+// OSError adds an exit code and a hint to an error about images, slots or disks.
 func OSError(err error) error {
 	if err == nil || errors.As(err, new(*api.ExitError)) {
 		return err
@@ -98,7 +98,7 @@ func OSError(err error) error {
 		code = api.ExitRefused
 	}
 	switch {
-	case errors.As(err, new(*image.NoSpaceError)): // it says what to do
+	case errors.As(err, new(*image.NoSpaceError)): // already includes a hint
 	case fetch.DescribeClockSkew(err) != "":
 		err = fmt.Errorf("%w; %s", err, fetch.DescribeClockSkew(err))
 	case errors.Is(err, unix.ENOSPC):

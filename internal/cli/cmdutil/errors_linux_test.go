@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// k3s#5502: in a network without the Internet nobody was told that the mirror's certificate was the reason.
+// k3s#5502: in an air-gapped network, the error did not show that the mirror's certificate was the cause.
 func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
 	home := fmt.Errorf("registry.example: %w", image.ErrUnreachable)
 	for hint, mirror := range map[string]error{

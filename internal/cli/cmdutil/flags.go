@@ -2,14 +2,14 @@ package cmdutil
 
 import "github.com/spf13/cobra"
 
-// Complete says how a flag is completed.
+// Complete registers the completion function of a flag.
 func Complete(c *cobra.Command, flag string, fn cobra.CompletionFunc) {
 	if err := c.RegisterFlagCompletionFunc(flag, fn); err != nil {
 		panic(err) // there is no such flag
 	}
 }
 
-// CompleteChoices says which words a flag takes.
+// CompleteChoices completes a flag from a fixed list.
 func CompleteChoices(c *cobra.Command, flag string, words ...string) {
 	Complete(c, flag, cobra.FixedCompletions(words, cobra.ShellCompDirectiveNoFileComp))
 }
@@ -18,12 +18,12 @@ func CompleteChoices(c *cobra.Command, flag string, words ...string) {
 func RunDir(c *cobra.Command) string {
 	dir, err := c.Flags().GetString("run-dir")
 	if err != nil {
-		panic(err) // a flag of the root command
+		panic(err) // the root command always defines it
 	}
 	return dir
 }
 
-// CompleteCloudConfigs has a shell offer files that may be cloud-configs.
+// CompleteCloudConfigs completes the names of YAML files.
 func CompleteCloudConfigs(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 	return []string{"yaml", "yml"}, cobra.ShellCompDirectiveFilterFileExt
 }

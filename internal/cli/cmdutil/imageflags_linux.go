@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// AddSourceFlags adds what opening an image may need and returns how to read it.
+// AddSourceFlags adds the flags for opening an image, and returns a function that reads them.
 func AddSourceFlags(c *cobra.Command) func() (image.Options, error) {
 	o := image.Options{Registries: image.RegistriesFile}
 	var key string
@@ -27,7 +27,7 @@ func AddSourceFlags(c *cobra.Command) func() (image.Options, error) {
 		if platform := f.Lookup("platform"); platform != nil {
 			o.Platform = platform.Value.String()
 		}
-		if !f.Changed("key") { // an empty one is a variable that nobody set, and switches no check off
+		if !f.Changed("key") { // an empty value, as from an unset variable, must not disable verification
 			return o, nil
 		}
 		var err error
@@ -38,7 +38,7 @@ func AddSourceFlags(c *cobra.Command) func() (image.Options, error) {
 	}
 }
 
-// AddPlatformFlag adds --platform, for commands that work on images of other machines.
+// AddPlatformFlag adds --platform, for commands that handle images for other machines.
 func AddPlatformFlag(c *cobra.Command) {
 	c.Flags().String("platform", image.DefaultPlatform(), "platform that the image is for")
 	CompleteChoices(c, "platform", "linux/amd64", "linux/arm64")
@@ -50,7 +50,7 @@ var Schemes = []string{
 	"file:\ta tar of a root tree",
 }
 
-// CompleteReference completes REF: the form first, then the path.
+// CompleteReference completes an image reference: first the scheme, then the path.
 func CompleteReference(_ *cobra.Command, args []string, text string) ([]string, cobra.ShellCompDirective) {
 	directive := cobra.ShellCompDirectiveNoSpace | cobra.ShellCompDirectiveNoFileComp
 	scheme, path, ok := strings.Cut(text, ":")

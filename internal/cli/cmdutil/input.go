@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// interruptible reads until ctx ends. A read that waits by then ends with the program: from a terminal
-// nothing else ends one.
+// interruptible is a reader that fails once ctx is done. A pending read is abandoned until the process exits, because a
+// terminal read cannot be canceled.
 type interruptible struct {
 	ctx context.Context
 	r   io.Reader
@@ -36,7 +36,8 @@ func (r interruptible) Read(b []byte) (int, error) {
 	}
 }
 
-// ReadInput returns what a file has, "-" for standard input, and one byte more than limit of what is longer.
+// ReadInput reads a file, or standard input for "-". It returns at most limit+1 bytes, so that callers can detect
+// oversized input.
 func ReadInput(c *cobra.Command, name string, limit int64) ([]byte, error) {
 	var in io.Reader = interruptible{c.Context(), c.InOrStdin()}
 	if name != "-" {

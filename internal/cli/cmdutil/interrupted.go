@@ -8,8 +8,8 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// WrapInterrupted says in a person's words what ctrl-C left behind; an error that tells more than the interrupt is
-// kept.
+// WrapInterrupted replaces a cancellation error with a message that describes the state left by Ctrl-C. Errors with any
+// other cause are returned unchanged.
 func WrapInterrupted(err error, state string) error {
 	if !errors.Is(err, context.Canceled) || hasOtherCause(err) {
 		return err

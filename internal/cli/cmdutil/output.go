@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// AddOutputFlag adds -o, and returns whether JSON is asked for.
+// AddOutputFlag adds -o. The result is set to true if JSON is requested.
 func AddOutputFlag(c *cobra.Command) *bool {
 	var asJSON jsonOutput
 	c.Flags().VarP(&asJSON, "output", "o", "text or json")
@@ -18,7 +18,7 @@ func AddOutputFlag(c *cobra.Command) *bool {
 	return (*bool)(&asJSON)
 }
 
-// jsonOutput is the flag -o.
+// jsonOutput is the value of -o.
 type jsonOutput bool
 
 func (j *jsonOutput) Set(format string) error {
@@ -38,7 +38,7 @@ func (j *jsonOutput) String() string {
 
 func (*jsonOutput) Type() string { return "format" }
 
-// Print prints what was asked for, as JSON where that is asked for.
+// Print writes v to the command's standard output, as JSON or using text.
 func Print[T any](c *cobra.Command, asJSON bool, v T, text func(io.Writer, T) error) error {
 	if asJSON {
 		return api.WriteJSON(c.OutOrStdout(), v)

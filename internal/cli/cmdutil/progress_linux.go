@@ -17,26 +17,27 @@ import (
 )
 
 const (
-	// A person watches a terminal; a log keeps every line.
+	// RedrawInterval applies to terminals. Logs keep every line, so logInterval is longer.
 	RedrawInterval = 200 * time.Millisecond
 	logInterval    = 5 * time.Second
-	// forwardInterval is for whom another process shows.
+	// forwardInterval applies when another process displays the progress.
 	forwardInterval = time.Second
 )
 
-// Meter shows how far long work is: one line that is rewritten on a terminal, else a line when a step begins and every
-// few seconds. It moves while nothing is reported, too, so that slow and dead can be told apart.
+// Meter displays the progress of a long operation. On a terminal it redraws one line. Otherwise it prints a line at the
+// start of each step and every few seconds. It also updates without new reports, so that a slow command does not look
+// hung.
 type Meter struct {
 	w     io.Writer
-	width func() int // columns of the terminal; 0: it is none
+	width func() int // terminal columns; 0 if not a terminal
 	now   func() time.Time
 
 	mu       sync.Mutex
-	Started  time.Time // elapsed time counts from here
+	Started  time.Time // the origin of the elapsed time
 	step     progress.Step
 	lastDraw time.Time
-	drawn    int64 // done, when it was last shown
-	onScreen bool  // a line without its end
+	drawn    int64 // bytes done at the last draw
+	onScreen bool  // the current line has no newline yet
 
 	closeOnce sync.Once
 	stop      chan struct{}
@@ -48,8 +49,8 @@ type ProgressForwarder interface {
 	ForwardProgress(image.Progress)
 }
 
-// StartMeter shows progress on w until close. When ctx ends it says that what was begun is taken back. Whoever reads
-// that may be gone by then: from here on it ends no program.
+// StartMeter displays progress on w until Close. When ctx is done, it announces the cleanup. The reader may be gone by
+// then, so SIGPIPE no longer terminates the process.
 func StartMeter(ctx context.Context, w io.Writer) *Meter {
 	signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE)
 	m := NewMeter(w, func() int { return TerminalWidth(w) }, time.Now)
@@ -83,14 +84,14 @@ func (m *Meter) run(ctx context.Context) {
 	}
 }
 
-// deploySteps are the steps of package deploy for people.
+// deploySteps maps the step names of package deploy to display text.
 var deploySteps = map[string]string{
 	"oem": "make COS_OEM", "slots": "make COS_STATE", "active": "copy the system", "passive": "copy active to passive",
 	"recovery": "copy active to recovery", "persistent": "make COS_PERSISTENT", "esp": "make COS_GRUB",
 	"medium": "write the medium", "table": "write the partition table", "boot sector": "write the boot sector",
 }
 
-// ShowProgress takes the progress of packages image, upgrade and deploy.
+// ShowProgress is a progress callback for packages image, upgrade and deploy.
 func (m *Meter) ShowProgress(p image.Progress) {
 	m.Report(cmp.Or(deploySteps[p.Step], p.Step), p.Done, p.Total)
 }
@@ -122,13 +123,13 @@ func (m *Meter) interval() time.Duration {
 	return logInterval
 }
 
-// Tick shows that time goes by.
+// Tick refreshes the elapsed time.
 func (m *Meter) Tick() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	now := m.now()
 	interval := logInterval
-	if m.step.Done <= 0 { // ever more seldom, for a log: there is nothing new but the time
+	if m.step.Done <= 0 { // back off in logs when only the time changes
 		interval = max(interval, m.lastDraw.Sub(m.step.Started))
 	}
 	if m.step.Name != "" && (m.width() > 0 || now.Sub(m.lastDraw) >= interval) {
@@ -136,14 +137,14 @@ func (m *Meter) Tick() {
 	}
 }
 
-// currentStep is the step that goes on; empty: none.
+// currentStep returns the name of the running step, or "".
 func (m *Meter) currentStep() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.step.Name
 }
 
-// Println prints a line of its own.
+// Println prints text on a separate line.
 func (m *Meter) Println(text string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,7 +155,7 @@ func (m *Meter) Println(text string) {
 // Warn prints a warning on a line of its own.
 func (m *Meter) Warn(text string) { m.Println("warning: " + text) }
 
-// Pause leaves the screen to others until the next report.
+// Pause releases the screen for other output until the next report.
 func (m *Meter) Pause() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -162,7 +163,7 @@ func (m *Meter) Pause() {
 	m.step, m.drawn = progress.Step{}, 0
 }
 
-// Close leaves the last step on the screen as it ended. Closing twice does nothing.
+// Close stops the meter and leaves the final state of the last step on the screen. It is idempotent.
 func (m *Meter) Close() {
 	m.closeOnce.Do(func() {
 		if m.stop != nil {
@@ -173,7 +174,7 @@ func (m *Meter) Close() {
 	m.Pause()
 }
 
-// finishLine shows how the step ended.
+// finishLine draws the step's final state and terminates the line.
 func (m *Meter) finishLine() {
 	if m.onScreen || m.step.Done > m.drawn {
 		m.draw(m.now())
@@ -196,7 +197,7 @@ func (m *Meter) draw(now time.Time) {
 		fmt.Fprintln(m.w, text)
 		return
 	}
-	// A line that wraps cannot be rewritten.
+	// A wrapped line cannot be redrawn.
 	if cut := []rune(text); len(cut) >= width {
 		text = string(cut[:width-1])
 	}
@@ -204,7 +205,7 @@ func (m *Meter) draw(now time.Time) {
 	m.onScreen = true
 }
 
-// TerminalWidth is how wide the terminal behind w is; 0: there is none.
+// TerminalWidth returns the width of the terminal behind w, or 0 if w is not a terminal.
 func TerminalWidth(w any) int {
 	f, ok := w.(*os.File)
 	if !ok {
@@ -214,7 +215,7 @@ func TerminalWidth(w any) int {
 	switch {
 	case err != nil:
 		return 0
-	case size.Col == 0: // a serial console does not know
+	case size.Col == 0: // serial consoles report no size
 		return 80
 	}
 	return int(size.Col)

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/internal/progress"
 )
 
-// newTestMeter is a meter whose clock the test moves.
+// newTestMeter returns a meter with a fake clock.
 func newTestMeter(width int) (*Meter, *bytes.Buffer, func(time.Duration)) {
 	var out bytes.Buffer
 	now := time.Unix(1000, 0)
@@ -33,7 +33,7 @@ func TestInAPipeProgressIsALineAStepAndEveryFewSeconds(t *testing.T) {
 	}
 	m.Report("read back", 0, 12<<20)
 	pass(6 * time.Second)
-	m.Tick() // nothing was reported, and it is alive
+	m.Tick() // updates even without a new report
 	m.Close()
 	require.Equal(t, `    0s  look at dir:x
     1s  pull
@@ -49,7 +49,7 @@ func TestOnATerminalAStepIsOneLineThatIsRewritten(t *testing.T) {
 	m, out, pass := newTestMeter(50)
 	m.Report("unpack", 0, 4<<30)
 	pass(10 * time.Millisecond)
-	m.Report("unpack", 1<<20, 4<<30) // too soon to be seen
+	m.Report("unpack", 1<<20, 4<<30) // too soon for a redraw
 	pass(2 * time.Second)
 	m.Report("unpack", 1<<30, 4<<30)
 	m.Report("check", 0, 0)

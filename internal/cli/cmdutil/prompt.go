@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// IsTerminal says whether somebody is there to answer. What a service or a job of cron reads is none.
+// IsTerminal reports whether in is interactive. /dev/null, which services and cron jobs read, is not.
 var IsTerminal = func(in any) bool {
 	f, ok := in.(*os.File)
 	if !ok {
@@ -29,7 +29,8 @@ var IsTerminal = func(in any) bool {
 // ErrDeclined is returned when the user does not confirm.
 var ErrDeclined = RefusedError(errors.New("not confirmed; nothing was changed"))
 
-// Confirm asks for a word on a terminal. Elsewhere nobody is asked: what loses data (required) needs --yes there.
+// Confirm prompts the user to type word. Without a terminal it does not prompt, and fails if required is set:
+// destructive operations then need --yes.
 func Confirm(c *cobra.Command, question, word string, required bool) error {
 	if !IsTerminal(c.InOrStdin()) {
 		if required {
@@ -47,7 +48,7 @@ func Confirm(c *cobra.Command, question, word string, required bool) error {
 	return WrapInterrupted(err, "nothing was changed")
 }
 
-// PromptWord asks for a word.
+// PromptWord prompts the user to type word, and reports whether they did.
 func PromptWord(ctx context.Context, in io.Reader, out io.Writer, word string) (bool, error) {
 	fmt.Fprintf(out, "Type %s to go on: ", word)
 	line, err := bufio.NewReader(interruptible{ctx, in}).ReadString('\n')

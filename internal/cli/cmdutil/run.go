@@ -20,13 +20,14 @@ import (
 // Run runs the command of root that args name and returns its exit code. SIGINT, SIGTERM and SIGHUP cancel the command.
 func Run(root *cobra.Command, args []string) int {
 	signals := []os.Signal{os.Interrupt, syscall.SIGTERM}
-	if !signal.Ignored(syscall.SIGHUP) { // as nohup does
+	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
 		signals = append(signals, syscall.SIGHUP)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), signals...)
 	context.AfterFunc(ctx, func() {
-		// The second one ends what does not listen. A terminal that goes away hangs up twice.
-		if hangups := signals[2:]; len(hangups) > 0 { // none would be all signals
+		// A second signal kills a command that ignores the first. SIGHUP is exempt, because a closing terminal sends it
+		// twice.
+		if hangups := signals[2:]; len(hangups) > 0 { // an empty list would mean all signals
 			signal.Notify(make(chan os.Signal, 1), hangups...)
 		}
 		stop()
@@ -35,7 +36,7 @@ func Run(root *cobra.Command, args []string) int {
 	return HandleError(Execute(ctx, root), os.Stderr)
 }
 
-// Execute runs a command, and ends what it has opened.
+// Execute runs a command and then closes its site connections.
 func Execute(ctx context.Context, root *cobra.Command) error {
 	var w sitePool
 	root.InitDefaultCompletionCmd()
@@ -51,7 +52,7 @@ func Execute(ctx context.Context, root *cobra.Command) error {
 	return err
 }
 
-// HandleError says what went wrong and returns the exit code for it.
+// HandleError prints err and returns its exit code.
 func HandleError(err error, w io.Writer) int {
 	if err == nil {
 		return api.ExitOK
@@ -60,18 +61,18 @@ func HandleError(err error, w io.Writer) int {
 	if exit, ok := errors.AsType[*api.ExitError](err); ok {
 		code = exit.Code
 	}
-	// It may quote the name of a file in an image, or what a disk says of itself.
+	// The error may quote untrusted text, such as a file name in an image or a disk's model.
 	if text := sanitize.Text(err.Error()); text != "" {
 		fmt.Fprintln(w, "muster:", text)
 	}
 	return code
 }
 
-// UsageError makes err end with the exit code for wrong usage.
+// UsageError gives err the exit code for incorrect usage.
 func UsageError(err error) error { return &api.ExitError{Code: api.ExitUsage, Err: err} }
 
-// RefusedError makes err end with the exit code for a refusal.
+// RefusedError gives err the exit code for a refusal.
 func RefusedError(err error) error { return &api.ExitError{Code: api.ExitRefused, Err: err} }
 
-// TimeoutError makes err end with the exit code for a wait that timed out.
+// TimeoutError gives err the exit code for a timeout.
 func TimeoutError(err error) error { return &api.ExitError{Code: api.ExitTimeout, Err: err} }

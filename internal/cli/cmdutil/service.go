@@ -9,7 +9,7 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 )
 
-// NotifySystemd does nothing where systemd did not start this process.
+// NotifySystemd sends a state to systemd. It does nothing if systemd did not start this process.
 func NotifySystemd(log *slog.Logger, state string) {
 	if _, err := daemon.SdNotify(false, state); err != nil {
 		log.Debug("systemd was not told", "error", err)

@@ -26,7 +26,7 @@ import (
 // AddCommands adds this package's commands to root.
 func AddCommands(root *cobra.Command) { root.AddCommand(newLabCommand(), newLabInitCommand()) }
 
-// newLabCommand is `muster lab`: a whole site in namespaces of this machine.
+// newLabCommand returns `muster lab`, which runs a whole site in local namespaces.
 func newLabCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "lab",
@@ -83,7 +83,7 @@ func newLabCommand() *cobra.Command {
 	return root
 }
 
-// newLabInitCommand is the hidden command by which muster becomes PID 1 of a node.
+// newLabInitCommand returns the hidden command that runs as a node's PID 1.
 func newLabInitCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: lab.InitCommand, Hidden: true, DisableFlagParsing: true,
@@ -93,7 +93,7 @@ func newLabInitCommand() *cobra.Command {
 
 type labOpener func() (*lab.Lab, error)
 
-// withLab has a verb work on the lab that is up.
+// withLab returns a RunE function that passes the running lab to do.
 func withLab(
 	open labOpener, do func(*cobra.Command, *lab.Lab, []string) error,
 ) func(*cobra.Command, []string) error {
@@ -106,7 +106,7 @@ func withLab(
 	}
 }
 
-// withNodes is withLab for a verb whose arguments are nodes.
+// withNodes is withLab for a command whose arguments are nodes.
 func withNodes(open labOpener, do func(*lab.Lab, context.Context, ...string) error) func(*cobra.Command, []string) error {
 	return withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error { return do(l, cmd.Context(), args...) })
 }
@@ -115,7 +115,7 @@ func completeLabNodes(open labOpener) cobra.CompletionFunc {
 	return func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 		l, err := open()
 		if err != nil {
-			return nil, cobra.ShellCompDirectiveNoFileComp // there is none
+			return nil, cobra.ShellCompDirectiveNoFileComp // no lab is running
 		}
 		names, _ := l.Nodes()
 		return names, cobra.ShellCompDirectiveNoFileComp
@@ -135,7 +135,7 @@ func newUpCommand(dir *string) *cobra.Command {
 			if opts.NAT, err = lab.ParseNAT(nat); err != nil {
 				return err
 			}
-			if opts.Nodes < 1 { // where 0 would be the default
+			if opts.Nodes < 1 { // lab.Options would treat 0 as the default
 				return fmt.Errorf("%w: --nodes %d: a lab has 1 to %d", lab.ErrUsage, opts.Nodes, lab.MaxNodes)
 			}
 			opts.Dir, opts.Until, opts.Progress = *dir, lab.Milestone(until), cmd.ErrOrStderr()
@@ -164,7 +164,7 @@ func newUpCommand(dir *string) *cobra.Command {
 	return cmd
 }
 
-// addWaitFlags are those of a verb that can wait for the site.
+// addWaitFlags adds --until and --timeout.
 func addWaitFlags(cmd *cobra.Command, until *string, timeout *time.Duration) {
 	cmd.Flags().StringVar(until, "until", "", "wait until all nodes are seen, have roles, or are ready")
 	cmdutil.CompleteChoices(cmd, "until", "seen", "roles", "ready")
@@ -235,7 +235,7 @@ func newExecCommand(open labOpener) *cobra.Command {
 		DisableFlagsInUseLine: true,
 		RunE: withLab(open, func(cmd *cobra.Command, l *lab.Lab, args []string) error {
 			command := args[1:]
-			if command[0] == "--" { // stays when flags may not follow NODE
+			if command[0] == "--" { // kept, because flag parsing stops at NODE
 				command = command[1:]
 			}
 			return runInLab(cmd, command, func(ctx context.Context, c lab.Command) error {
@@ -251,7 +251,7 @@ func newKubectlCommand(dir *string) *cobra.Command {
 	return &cobra.Command{
 		Use:                "kubectl [ARG…]",
 		Short:              "Run kubectl as the cluster's administrator, in a master that is ready",
-		DisableFlagParsing: true, // all flags are kubectl's, but for a --dir in front
+		DisableFlagParsing: true, // all flags go to kubectl, except a leading --dir
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 && args[0] == "--dir" {
 				*dir, args = args[1], args[2:]
@@ -270,8 +270,8 @@ func newKubectlCommand(dir *string) *cobra.Command {
 	}
 }
 
-// runInLab hands the terminal to a command in a node. The terminal sends ^C to that command itself, so this process
-// only has to outlive it; being told to end, it ends the command too.
+// runInLab runs a command in a node on this terminal. The terminal delivers Ctrl-C to that command directly, so this
+// process ignores it. SIGTERM and SIGHUP kill the command.
 func runInLab(cmd *cobra.Command, args []string, run func(context.Context, lab.Command) error) error {
 	ctx, stop := signal.NotifyContext(context.WithoutCancel(cmd.Context()), syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
@@ -453,13 +453,13 @@ give them others, replace DIR/usr/bin/muster, or put a program at DIR/usr/bin/k3
 	}
 }
 
-// labError gives err the exit code that the lab promises, or that of the command that ran in a node.
+// labError gives err the lab's exit code, or that of the command that ran in a node.
 func labError(err error) error {
 	if err == nil || errors.As(err, new(*api.ExitError)) {
 		return err
 	}
 	if exit, ok := errors.AsType[*lab.ExitError](err); ok && exit.Code != exitNotFound {
-		return &api.ExitError{Code: exit.Code, Err: errors.New("")} // the command has said itself why it failed
+		return &api.ExitError{Code: exit.Code, Err: errors.New("")} // the command has printed its own error
 	}
 	return &api.ExitError{Code: lab.ExitCode(err), Err: err}
 }

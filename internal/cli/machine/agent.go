@@ -40,7 +40,7 @@ Kubernetes running.`,
 			store := newConfigStore(c)
 			start := store.RecordStart(trial.StartedByAgent)
 			cfg, warnings, log, err := flags.load(c.Context())
-			if err != nil && store.OnTrial() { // an older image may not know a key
+			if err != nil && store.OnTrial() { // an older image may not support a key
 				reason := condition.ConfigNotLoadable.New("error", sanitize.Line(err.Error()))
 				if _, err := store.Rollback(reason); err != nil {
 					return err
@@ -51,7 +51,7 @@ Kubernetes running.`,
 				log.Error("the way back from a configuration may be lost", "error", start)
 			}
 			if err == nil && cfg.Incomplete() {
-				if err := node.RestoreHostResolver(); err != nil { // else it may lead to an agent that was killed
+				if err := node.RestoreHostResolver(); err != nil { // it may still point to an agent that was killed
 					log.Warn("names may not resolve", "error", err)
 				}
 				timeout := remoteConfigTimeout
@@ -78,7 +78,8 @@ Kubernetes running.`,
 					"`muster config show` prints what was read"))
 			}
 			if isDataMissing(cmdutil.RunDir(c)) {
-				// The disk is to blame, and the image has started; one on trial may be what cannot mount it.
+				// The fault is in the disk, so record a successful boot. The exception is an image on trial, which may
+				// be the reason for the failed mount.
 				onTrial, err := opts.Slots.IsOnTrial()
 				if err == nil && !onTrial {
 					err = opts.Slots.MarkBooted(0)
@@ -118,7 +119,7 @@ Kubernetes running.`,
 	return c
 }
 
-// newVPNDeviceCommand is the hidden command by which muster becomes the process of a VPN device in user space.
+// newVPNDeviceCommand returns the hidden command that runs a userspace VPN device.
 func newVPNDeviceCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: node.VPNDeviceCommand + " INTERFACE", Hidden: true, Args: cobra.ExactArgs(1),
@@ -126,8 +127,7 @@ func newVPNDeviceCommand() *cobra.Command {
 	}
 }
 
-// newTiebreakerCommand is the hidden command by which muster becomes the process that speaks for the third member of
-// etcd.
+// newTiebreakerCommand returns the hidden command that runs the proxy for etcd's third member.
 func newTiebreakerCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: node.TiebreakerProxyCommand + " FILE", Hidden: true, Args: cobra.ExactArgs(1),
@@ -135,7 +135,7 @@ func newTiebreakerCommand() *cobra.Command {
 	}
 }
 
-// serviceFlags is what the commands have in common that run until they are told to end.
+// serviceFlags holds the flags shared by long-running commands.
 type serviceFlags struct {
 	files     []string
 	logFormat string
@@ -147,7 +147,7 @@ func (s *serviceFlags) add(c *cobra.Command, stateDir *string, dir, purpose stri
 	c.Flags().StringVar(&s.logFormat, "log-format", "text", "text or json")
 }
 
-// loadWithRetry loads again and again until nothing is missing.
+// loadWithRetry reloads the configuration until it is complete or timeout expires.
 func (s *serviceFlags) loadWithRetry(
 	ctx context.Context, log *slog.Logger, timeout time.Duration,
 ) (*config.Config, []string, *slog.Logger, error) {
@@ -166,22 +166,22 @@ func (s *serviceFlags) loadWithRetry(
 }
 
 const (
-	// remoteConfigTimeout is for a machine without a site to reach the server of its configuration: its network comes
-	// up later than the agent, and a site that is founded without that may have another policy for good.
+	// remoteConfigTimeout is how long a machine without a site waits for its config_url server. The network comes up
+	// after the agent, and a site bootstrapped without that configuration may keep the wrong policy permanently.
 	remoteConfigTimeout = 5 * time.Minute
-	// memberConfigTimeout is for a member whose config_url is another since its last start: its site does
-	// without it meanwhile.
+	// memberConfigTimeout applies to a member whose config_url has changed since its last start. It is shorter, because
+	// the site is missing a node meanwhile.
 	memberConfigTimeout       = time.Minute
 	remoteConfigRetryInterval = 5 * time.Second
 )
 
-// load reads the configuration and starts the log, with the configuration's warnings.
+// load loads the configuration, creates the logger and logs the configuration's warnings.
 func (s *serviceFlags) load(ctx context.Context) (*config.Config, []string, *slog.Logger, error) {
 	src := cmdutil.ConfigSources(s.files)
 	src.Trust = config.InstallCACerts
 	cfg, found, err := config.Load(ctx, src)
 	if invalid, ok := errors.AsType[*config.InvalidError](err); ok && invalid.Remote {
-		return nil, nil, nil, err // no wrong usage: the next start may find another one
+		return nil, nil, nil, err // not a usage error: the next start may fetch a valid one
 	}
 	if err != nil {
 		return nil, nil, nil, cmdutil.WrapInvalid(err)
@@ -198,13 +198,13 @@ func (s *serviceFlags) load(ctx context.Context) (*config.Config, []string, *slo
 	return cfg, warnings, log, nil
 }
 
-// isDataMissing says whether muster-init put memory in the place of this machine's data.
+// isDataMissing reports whether muster-init replaced the persistent partition with in-memory storage.
 func isDataMissing(runDir string) bool {
 	_, err := os.Stat(filepath.Join(runDir, "no-persistent"))
 	return err == nil
 }
 
-// newSupervisor is systemd, when it started this process; elsewhere nobody is told.
+// newSupervisor returns a Supervisor that notifies systemd, if systemd started this process.
 func newSupervisor(log *slog.Logger) (node.Supervisor, error) {
 	interval, err := daemon.SdWatchdogEnabled(false)
 	if err != nil {

@@ -21,41 +21,41 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// backgroundTask is work that goes on when the session ends in which somebody typed the command. A process of its own
-// does it, one of each name at a time. It writes what it says into a file, where the same command reads it again.
+// backgroundTask is an operation that survives the user's session. It runs in a separate process, at most one per name.
+// That process writes its output to a file, so that the same command can reattach.
 type backgroundTask struct {
 	*cobra.Command
-	name       string // of the work, and of its files in the run directory
-	killedHint string // what is left, and what to do, when somebody kills the process
+	name       string // names the task and its files in the run directory
+	killedHint string // the resulting state and next step if the process is killed
 	args       []string
 
 	start      time.Time
 	interrupts chan os.Signal
 	progress   *cmdutil.Meter
-	clock      time.Time // of what is shown: some of it was said before this command came
+	clock      time.Time // time of the displayed message, which may predate this command
 	pid        int
-	done       <-chan struct{} // this command, once it is known whose work it shows
+	done       <-chan struct{} // this command's context, set once it has attached to the task
 }
 
-// jobMessage is a line of that file, in JSON.
+// jobMessage is one JSON line in a task's output file.
 type jobMessage struct {
 	At time.Time `json:"at"`
-	// PID and Args are in the first one.
+	// PID and Args are set in the first message.
 	PID      int             `json:"pid,omitempty"`
 	Args     []string        `json:"args,omitempty"`
 	Progress *image.Progress `json:"progress,omitempty"`
 	Out      string          `json:"out,omitempty"` // for standard output
 	Err      string          `json:"err,omitempty"` // for standard error
-	// Exit is in the last one.
+	// Exit is set in the last message.
 	Exit *int `json:"exit,omitempty"`
 }
 
-// runInBackground has commands work in the background. Most tests want them in their own process.
+// runInBackground enables background tasks. Most tests disable it to run commands in-process.
 var runInBackground = true
 
 const backgroundCommand = "background"
 
-// newBackgroundCommand is what the process runs: the command that was typed, with --here.
+// newBackgroundCommand returns the hidden command of the background process. It runs the user's command with --here.
 func newBackgroundCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: backgroundCommand, Hidden: true, DisableFlagParsing: true,
@@ -75,15 +75,15 @@ func newBackgroundCommand() *cobra.Command {
 	}
 }
 
-// jobWriter makes words of what a command writes.
+// jobWriter encodes a command's output as jobMessages.
 type jobWriter struct {
 	w        io.Writer
-	isStdout bool // what it writes is for standard output
+	isStdout bool // the output is for standard output
 }
 
 func (r jobWriter) send(w jobMessage) {
 	w.At = time.Now()
-	_ = json.NewEncoder(r.w).Encode(w) // the work goes on, whether it is heard or not
+	_ = json.NewEncoder(r.w).Encode(w) // the task continues even if its output is lost
 }
 
 // ForwardProgress implements [cmdutil.ProgressForwarder].
@@ -98,8 +98,8 @@ func (r jobWriter) Write(text []byte) (int, error) {
 	return len(text), nil
 }
 
-// run does the work with what is given on standard input, or shows the same work that is under way. It returns as that
-// ends. handled is false where the work cannot be done in the background: the caller does it in this process.
+// run starts the task with the given standard input, or attaches to the same task if it is already running, and returns
+// its result. handled is false if the task cannot run in the background; the caller must then run it in-process.
 func (t *backgroundTask) run(stdin []byte) (handled bool, err error) {
 	if !runInBackground || slices.ContainsFunc(t.args, isProcessLocalPath) {
 		return false, nil
@@ -117,8 +117,8 @@ func (t *backgroundTask) run(stdin []byte) (handled bool, err error) {
 	return false, nil
 }
 
-// isProcessLocalPath tells whether an argument names a file that only this process has open, as `--key <(…)` does in a
-// shell.
+// isProcessLocalPath reports whether an argument names a file that only this process has open, as with `--key <(…)` in
+// a shell.
 func isProcessLocalPath(arg string) bool {
 	return slices.ContainsFunc([]string{"/dev/fd/", "/dev/stdin", "/proc/self/"}, func(path string) bool {
 		return strings.Contains(arg, path)
@@ -129,7 +129,7 @@ func (t *backgroundTask) job() process.Job {
 	return process.Job{Dir: cmdutil.RunDir(t.Command), Name: t.name}
 }
 
-// follow shows what the process says, and returns as that ends.
+// follow displays the background process's output until it exits, and returns its result.
 func (t *backgroundTask) follow() error {
 	msg, err := t.job().Follow(t.wait)
 	if err != nil {
@@ -142,11 +142,11 @@ func (t *backgroundTask) follow() error {
 	defer t.progress.Close()
 	lines := bufio.NewScanner(msg)
 	var result error
-	exited := false // all is read nevertheless: then the lock is free for the next command
+	exited := false // keep reading to EOF, so that the lock is free for the next command
 	for lines.Scan() {
 		var msg jobMessage
 		if json.Unmarshal(lines.Bytes(), &msg) != nil {
-			t.progress.Println(lines.Text()) // a program that crashes has words of its own
+			t.progress.Println(lines.Text()) // raw output, such as a crash trace
 			continue
 		}
 		err := t.display(msg)
@@ -188,18 +188,18 @@ func (t *backgroundTask) display(msg jobMessage) error {
 	case msg.Err != "":
 		t.progress.Println(strings.TrimSuffix(msg.Err, "\n"))
 	case msg.Exit != nil && *msg.Exit != api.ExitOK:
-		return &api.ExitError{Code: *msg.Exit, Err: errors.New("")} // it has said why
+		return &api.ExitError{Code: *msg.Exit, Err: errors.New("")} // the task has printed its own error
 	}
 	return nil
 }
 
-// wait is called while nothing new is said. A person who interrupts this command means the work; whatever else ends the
-// command does not.
+// wait is called while there is no new output. Ctrl-C stops the task; any other termination of this command leaves it
+// running.
 func (t *backgroundTask) wait() error {
 	select {
 	case <-t.done:
 		t.done = nil
-		signal.Stop(t.interrupts) // if there was an interrupt, the channel has it now
+		signal.Stop(t.interrupts) // any interrupt is now in the channel
 		if len(t.interrupts) == 0 {
 			return cmdutil.TimeoutError(fmt.Errorf("this command ends, and the %s goes on: the same command shows it", t.name))
 		}

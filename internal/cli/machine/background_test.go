@@ -23,7 +23,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
 
-// fixtureEnv tells the process of an upgrade which box it works on.
+// fixtureEnv passes the test machine to the background upgrade process.
 const fixtureEnv = "MUSTER_TEST_BOX"
 
 func TestMain(m *testing.M) {
@@ -50,19 +50,19 @@ func TestMain(m *testing.M) {
 	os.Exit(cmdutil.Run(root, os.Args[1:]))
 }
 
-// enableBackground has commands work in the background, as on a machine, and returns their run directory.
+// enableBackground enables background tasks, as on a real machine, and returns their run directory.
 func enableBackground(t *testing.T) (dir string) {
 	runInBackground = true
 	t.Cleanup(func() { runInBackground = false })
 	dir = t.TempDir()
-	// Where these tests run under systemd, they may run without root.
+	// Fake systemd-run, because under systemd these tests may run without root.
 	scope := "#!/bin/sh\nwhile [ \"${1#--}\" != \"$1\" ]; do shift; done\nexec \"$@\"\n"
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "systemd-run"), []byte(scope), 0o700))
 	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
 	return dir
 }
 
-// enableBackground has the upgrades of a box go on without their command.
+// enableBackground makes the fixture's upgrades run in the background.
 func (fx *fixture) enableBackground(t *testing.T) (dir string) {
 	t.Helper()
 	text, err := json.Marshal(fx.Machine)
@@ -71,7 +71,7 @@ func (fx *fixture) enableBackground(t *testing.T) (dir string) {
 	return enableBackground(t)
 }
 
-// triggerWriter does something once a text was written to it.
+// triggerWriter calls do once text has been written to it.
 type triggerWriter struct {
 	bytes.Buffer
 	text string
@@ -87,7 +87,7 @@ func (l *triggerWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// blockingImage is in a registry that calls asked when the image is pulled, and gives it when release is called.
+// blockingImage pushes an image to a registry that calls onPull on the first pull, and blocks until release is called.
 func blockingImage(t *testing.T, onPull func()) (source string, release func()) {
 	t.Helper()
 	l, _ := imagetest.Packed(t, "v2")

@@ -61,15 +61,15 @@ func PrintMergedConfig(c *cobra.Command, files []string) error {
 	return err
 }
 
-// CheckSiteConfig finds mistakes in what all machines of a site are to get. The site looks for them, too, and does not
-// know what the file is called.
+// CheckSiteConfig validates a site-wide configuration. The site validates it too, but does not know the file name for
+// its messages.
 func CheckSiteConfig(name string, text []byte) error {
 	if _, err := config.CheckNode(name, text); err != nil {
 		return cmdutil.WrapInvalid(err)
 	}
 	cfg, _, err := config.Parse(name, text, nil)
 	if err == nil {
-		_, err = staging.PolicyFromConfig(cfg, false) // a machine could take no image with it
+		_, err = staging.PolicyFromConfig(cfg, false) // with an invalid policy, no image could be installed
 	}
 	return cmdutil.WrapInvalid(err)
 }
@@ -86,7 +86,7 @@ func validateFile(c *cobra.Command, name string) error {
 	for _, warning := range cfg.PasswordWarnings() {
 		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
 	}
-	if here, err := cmdutil.Call(c, api.GetStatus, nil); err == nil && here.Site != "" { // else this machine is in no site
+	if here, err := cmdutil.Call(c, api.GetStatus, nil); err == nil && here.Site != "" { // otherwise this machine is not in a site
 		if warning := node.RenameWarning(cfg.Hostname, here.ID, here.Hostname); !warning.IsZero() {
 			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine:", warning)
 		}

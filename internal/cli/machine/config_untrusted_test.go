@@ -23,7 +23,7 @@ func installK3s(t *testing.T, script string) string {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}
-	runtime.LockOSThread() // never unlocked: the thread ends with the test
+	runtime.LockOSThread() // never unlocked, so the thread exits with the test
 	require.NoError(t, unix.Unshare(unix.CLONE_NEWNS))
 	require.NoError(t, unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""))
 	require.NoError(t, unix.Mount("tmpfs", "/usr/local/bin", "tmpfs", 0, ""))

@@ -43,7 +43,8 @@ A machine does this at every start until it belongs to a site.`,
 	}
 }
 
-// importDatasource keeps what a medium says in a folder of src, and runs the steps that the stages of this boot lacked.
+// importDatasource saves a NoCloud config drive to dir, which must be a directory of src, and runs the steps that this
+// boot's stages missed.
 func importDatasource(ctx context.Context, out io.Writer, device, dir string, src config.Sources) error {
 	data, err := datasource.Read(device)
 	if err != nil {
@@ -68,13 +69,13 @@ func importDatasource(ctx context.Context, out io.Writer, device, dir string, sr
 	for _, stage := range []string{"initramfs", "fs"} {
 		err = errors.Join(err, steps.Runner{Completed: before}.RunStage(ctx, stage, *after))
 	}
-	if len(data.Network) > 0 { // networkd may have begun with the image's files
+	if len(data.Network) > 0 { // networkd may already have loaded the image's files
 		if data, e := exec.CommandContext(ctx, "networkctl", "reload").CombinedOutput(); e != nil {
 			fmt.Fprintf(out, "its network-config has no effect where systemd-networkd does not run: networkctl reload: %s\n",
 				cmp.Or(sanitize.Line(string(data)), e.Error()))
 		}
 	}
-	// The agent would say this where nobody looks; here it stands on the console.
+	// Print problems here, on the console, because the agent would only log them.
 	cfg, warnings, invalid := config.Load(ctx, src)
 	if invalid != nil {
 		return errors.Join(err, cmdutil.WrapInvalid(invalid))

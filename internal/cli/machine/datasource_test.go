@@ -25,7 +25,7 @@ func TestAMachineThatNobodyToldWhatToBeTakesTheConfigurationOfAMedium(t *testing
 	var resp bytes.Buffer
 	take := func() error { return importDatasource(t.Context(), &resp, medium, dataDir, src) }
 	lines := func(name string) int {
-		text, _ := os.ReadFile(filepath.Join(dir, name)) // one that is not there has none
+		text, _ := os.ReadFile(filepath.Join(dir, name)) // a missing file has no lines
 		return bytes.Count(text, []byte("\n"))
 	}
 

@@ -18,7 +18,7 @@ import (
 
 const oemDir = "/oem"
 
-// newDiskCommand is for muster-init, and for the day on which a machine does not open its disk any more.
+// newDiskCommand returns the commands that unlock an encrypted disk, for muster-init and for recovery.
 func newDiskCommand() *cobra.Command {
 	parent := &cobra.Command{Use: "disk", Hidden: true, Short: "Open the encrypted disk of this machine"}
 	var encrypt bool
@@ -39,7 +39,7 @@ With --encrypt, a partition that was never used is encrypted first.`,
 				owners, err = stages.SSHKeys()
 			}
 			if err != nil {
-				fmt.Fprintln(c.ErrOrStderr(), "muster:", err) // whom the recovery key is for is then not known
+				fmt.Fprintln(c.ErrOrStderr(), "muster:", err) // the recipients of the recovery key are then unknown
 			}
 			err = p.Open(c.Context(), encrypt, owners)
 			if errors.Is(err, diskcrypt.ErrNotEncrypted) {
@@ -128,7 +128,7 @@ machine supplies: it could be any file that is encrypted to your SSH key.`,
 	return parent
 }
 
-// loginOnlyConfig is the configuration of a recovery system that cannot read this machine's own.
+// loginOnlyConfig returns the configuration for a recovery system that cannot decrypt this machine's own.
 func loginOnlyConfig() ([]byte, error) {
 	stages, err := config.LoadStages(stageSources(nil))
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-edge/muster/node"
 )
 
-// newFeaturesCommand is what an image's build asks.
+// newFeaturesCommand returns the hidden command that an image build uses to record the feature level.
 func newFeaturesCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "features", Args: cobra.NoArgs, Hidden: true,

@@ -27,14 +27,14 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// fixture is a machine with slots on files: what `muster upgrade` and its kin work on in these tests. v1 runs from active
-// and is good, v0 is in passive.
+// fixture is a machine with file-backed slots, for testing `muster upgrade` and related commands. v1 runs from active
+// and is marked good; v0 is in passive.
 type fixture struct {
 	*upgrade.Machine
 	restarts int
 }
 
-// fakeImage is an image that only has to be in a slot.
+// fakeImage is a minimal image for populating slots.
 type fakeImage struct{ version string }
 
 func idOf(version string) string {
@@ -62,7 +62,7 @@ func (s fakeImage) Unpack(_ context.Context, dir string, _ func(image.Progress))
 	return nil
 }
 
-// newFixture makes the machine and lets the commands of this test work on it. COS_STATE has room (MiB) for a new slot.
+// newFixture creates the machine and points this test's commands at it. COS_STATE has freeMiB of space for a new slot.
 func newFixture(t *testing.T, freeMiB int) *fixture {
 	t.Helper()
 	if testing.Short() {
@@ -108,13 +108,13 @@ func (fx *fixture) makeDisk(t *testing.T, file string, size int, versions ...str
 	return device
 }
 
-// unmount waits for the kernel, which lets go of a loop device's file a moment after its own unmount.
+// unmount retries, because the kernel releases a loop device's file only shortly after the device is unmounted.
 func unmount(t *testing.T, at string) {
 	t.Helper()
 	require.Eventually(t, func() bool { return unix.Unmount(at, 0) == nil }, 10*time.Second, 10*time.Millisecond)
 }
 
-// bootSlot is a start of the machine from a slot.
+// bootSlot simulates a boot from a slot.
 func (fx *fixture) bootSlot(t *testing.T, slot, version string) {
 	t.Helper()
 	fx.bootImage(t, slot, idOf(version))
@@ -129,7 +129,7 @@ func (fx *fixture) bootImage(t *testing.T, slot, id string) {
 		fmt.Appendf(nil, `{"slot":%q,"image":%q}`, slot, id), 0o644))
 }
 
-// slotVersions is what the slots hold, every file of them read.
+// slotVersions verifies the slots and returns their versions.
 func (fx *fixture) slotVersions(t *testing.T) map[string]string {
 	t.Helper()
 	s, err := fx.State(context.WithoutCancel(t.Context()), true)
@@ -151,7 +151,7 @@ func runTool(t testing.TB, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// newRegistry serves what is pushed into it; wrap may break it.
+// newRegistry starts a fake registry. wrap, if not nil, can inject faults.
 func newRegistry(t *testing.T, wrap func(http.Handler) http.Handler) string {
 	t.Helper()
 	h := fake.New(fake.Logger(log.New(io.Discard, "", 0)))
@@ -196,7 +196,7 @@ func push(t *testing.T, layout, host string) string {
 	return "oci:" + host + "/os:v"
 }
 
-// largestLayer is the file of the largest blob of a layout: its layer.
+// largestLayer returns the largest blob of a layout, which is its layer.
 func largestLayer(t *testing.T, layout string) (file string, size int64) {
 	t.Helper()
 	blobs, err := filepath.Glob(filepath.Join(layout, "blobs/sha256/*"))
@@ -211,7 +211,7 @@ func largestLayer(t *testing.T, layout string) (file string, size int64) {
 	return file, size
 }
 
-// pathTraversalTar is a tar whose entry reaches out of the tree.
+// pathTraversalTar creates a tar with an entry that escapes the root.
 func pathTraversalTar(t *testing.T) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "root.tar")

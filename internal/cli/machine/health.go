@@ -13,11 +13,11 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// defaultDeadline is that of upgrade.health_deadline, for a configuration that
-// cannot be read: that may be what the image on trial is bad at.
+// defaultDeadline replaces upgrade.health_deadline if the configuration cannot be loaded, which may be the very fault
+// of the image on trial.
 const defaultDeadline = 10 * time.Minute
 
-// newHealthCommand is what muster-health.timer starts.
+// newHealthCommand returns the command that muster-health.timer runs.
 func newHealthCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "health", Args: cobra.NoArgs, Hidden: true,
@@ -36,7 +36,7 @@ whose machine says nothing for longer than a start takes goes back to the one be
 				return err
 			}
 			if assessment.IsUnitActivating(c.Context(), assessment.BootStageUnit) {
-				return nil // the agent waits for that, however long it takes
+				return nil // the agent waits for the boot stage without a time limit
 			}
 			image := assessment.ImageTrial{Slots: upgrade.Local(), Deadline: defaultDeadline}
 			src := stageSources(nil)

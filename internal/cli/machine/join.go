@@ -61,7 +61,7 @@ and removing the package take the node away again.`,
 	return c
 }
 
-// siteConfigFromArgs returns the cloud-config of the site that somebody named, nil if nobody did.
+// siteConfigFromArgs returns the cloud-config given by a token or --config, or nil if there is neither.
 func siteConfigFromArgs(c *cobra.Command, args []string, configName string) ([]byte, error) {
 	switch {
 	case len(args) > 0 && configName != "":
@@ -88,10 +88,10 @@ func siteConfigFromArgs(c *cobra.Command, args []string, configName string) ([]b
 	return []byte("#cloud-config\np2p:\n  network_token: " + token + "\n"), nil
 }
 
-// originalArgs are those of this process's command line, where the kernel looks for them.
+// originalArgs points to the process's original argument memory, which the kernel exposes in /proc.
 var originalArgs = slices.Clone(os.Args)
 
-// redactArg takes a word out of the list of processes, which everybody on this machine can read.
+// redactArg erases an argument from the process list, which every local user can read.
 func redactArg(secret string) {
 	for _, arg := range originalArgs {
 		if len(secret) > 0 && unsafe.StringData(arg) == unsafe.StringData(secret) {
@@ -101,7 +101,7 @@ func redactArg(secret string) {
 }
 
 func join(c *cobra.Command, given []byte, k3s string) (err error) {
-	var cfg *config.Config // nil: somebody sends it
+	var cfg *config.Config // nil until pairing delivers it
 	if given != nil {
 		if cfg, err = parseSiteConfig(c, given); err != nil {
 			return err
@@ -146,7 +146,7 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 	if free := hostos.FreePort(port); free != port && cfg.Origin("p2p.vpn.port").IsDefault() {
 		hostCfg.Port, port = free, free
 	}
-	stopPairing() // the agent listens where the machine waited for words
+	stopPairing() // the agent needs the port that pairing listens on
 	if err := configureHost(c, host, hostCfg); err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func configureHost(c *cobra.Command, host hostos.Host, hostCfg hostos.Config) er
 	}), "this machine is as it was before")
 }
 
-// upgradeK3s gives a node another K3s. Its agent has K3s restart with it, masters one after another.
+// upgradeK3s switches a node to another K3s binary. The agent then restarts K3s, one master at a time.
 func upgradeK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 	site, err := os.ReadFile(hostos.SiteFile)
 	if err != nil {
@@ -205,7 +205,7 @@ func upgradeK3s(c *cobra.Command, host hostos.Host, wanted string) error {
 	return cmdutil.Printf(c, "K3s restarts with %s, on a master in its turn; `muster nodes` shows it\n", version)
 }
 
-// parseSiteConfig reads a cloud-config that is to make this machine a node.
+// parseSiteConfig parses a cloud-config and checks that it configures a node.
 func parseSiteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
 	cfg, err := cmdutil.ParseConfig(c, "configuration", text)
 	if err == nil && cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
@@ -216,18 +216,18 @@ func parseSiteConfig(c *cobra.Command, text []byte) (*config.Config, error) {
 
 func refusedError(reason string) error { return cmdutil.RefusedError(errors.New(reason)) }
 
-// checkAlreadyJoined says that there is nothing to do, on a machine that is a member of that site already. It refuses a
-// member of another one. Where a machine has left its site, it removes what was left of that.
+// checkAlreadyJoined reports done if the machine is already a member of the wanted site, and returns an error if it
+// belongs to another. If the machine has left its site, it removes the leftover state.
 func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Config) (done bool, err error) {
 	if _, err := os.Stat(filepath.Join(node.DefaultStateDir, "ledger", "ledger.json")); !host.IsJoined() || err != nil {
-		return false, nil // a newcomer may try another token
+		return false, nil // a node that has not joined yet may try another token
 	}
 	if hasLeft(c) {
 		fmt.Fprintln(c.ErrOrStderr(), "this machine has left its site, and begins anew")
 		if err := resetSiteState(c); err != nil {
 			return false, err
 		}
-		return false, host.Unconfigure(c.Context()) // whatever comes of the new site, it does not go back to that one
+		return false, host.Unconfigure(c.Context()) // never return to the old site, even if this join fails
 	}
 	same := wanted == nil
 	if !same {
@@ -236,7 +236,7 @@ func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Confi
 			return false, cmdutil.WrapInvalid(err)
 		}
 		before := hostCfg.P2P.NetworkToken.Reveal()
-		// The site may have replaced it. What cannot be read is not that token, either.
+		// The site may have rotated the token. If the current one is unreadable, it does not match.
 		present, _ := node.CurrentToken(node.Options{StateDir: node.DefaultStateDir}, before)
 		same = slices.Contains([]string{before, present}, wanted.P2P.NetworkToken.Reveal())
 	}
@@ -249,14 +249,14 @@ func checkAlreadyJoined(c *cobra.Command, host hostos.Host, wanted *config.Confi
 	return true, err
 }
 
-// hasLeft tells whether this machine was a member of a site, and has left it. While no agent answers nobody knows.
+// hasLeft reports whether this machine has left its site. It returns false if the agent does not respond.
 func hasLeft(c *cobra.Command) bool {
 	change, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave}, planTimeout)
 	return err == nil && change.State == api.ChangeDone
 }
 
-// findK3s returns where the agent finds K3s, unless the configuration says so, and its version. What is not on this
-// machine is downloaded now, while somebody watches.
+// findK3s returns the K3s version, and the source for the agent unless the configuration has one. It downloads a
+// missing binary now, while the user can see the progress.
 func findK3s(
 	c *cobra.Command, host hostos.Host, cfg *config.Config, wanted string,
 ) (hostCfg release.Source, version string, err error) {
@@ -278,7 +278,7 @@ func findK3s(
 	switch {
 	case err != nil:
 		return hostCfg, "", err
-	case !given && before.K3s != hostCfg: // which needs no Internet a second time
+	case !given && before.K3s != hostCfg: // reuse the earlier source, which avoids another download
 		hostCfg = before.K3s
 	case strings.ContainsRune(wanted, '/'):
 		hostCfg.Path, err = filepath.Abs(wanted)
@@ -301,9 +301,9 @@ func findK3s(
 	return hostCfg, version, err
 }
 
-// probeK3s has K3s say its version: one for another processor does not start.
+// probeK3s runs K3s to get its version, which also detects a binary for the wrong architecture.
 func probeK3s(c *cobra.Command, client *http.Client, source release.Source) (path, version string, err error) {
-	if source.URL != "" { // the folder of a download is not for everybody
+	if source.URL != "" { // the download directory must not be world-readable
 		if err := os.MkdirAll(node.DefaultStateDir, 0o700); err != nil {
 			return "", "", err
 		}
@@ -315,14 +315,14 @@ func probeK3s(c *cobra.Command, client *http.Client, source release.Source) (pat
 	if path, err = finder.Find(c.Context()); err == nil {
 		version, err = finder.Version(c.Context(), path)
 	}
-	if err != nil { // folders that are still empty
+	if err != nil { // remove the directories if they are empty
 		_ = os.Remove(node.K3sDir(node.DefaultStateDir))
 		_ = os.Remove(node.DefaultStateDir)
 	}
 	return path, version, err
 }
 
-// printJoined says what comes of the machine, and once what Muster does not do there.
+// printJoined prints a summary of the new node, and what Muster does not manage on it.
 func printJoined(c *cobra.Command, cfg *config.Config, host hostos.Host, port int) error {
 	out := c.OutOrStdout()
 	fmt.Fprintln(out, "This machine is a node now.")
@@ -342,7 +342,7 @@ func printJoined(c *cobra.Command, cfg *config.Config, host hostos.Host, port in
 	return err
 }
 
-// resetSiteState makes this machine one that was never a node, but for its configuration.
+// resetSiteState removes all node state except the configuration.
 func resetSiteState(c *cobra.Command) error {
 	log, err := cmdutil.NewLogger("text", "warn")
 	if err != nil {
@@ -356,17 +356,17 @@ func resetSiteState(c *cobra.Command) error {
 	return err
 }
 
-// newWithdrawCommand is for the package that is being removed.
+// newWithdrawCommand returns the hidden command that runs when the package is removed.
 func newWithdrawCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "withdraw", Hidden: true, Args: cobra.NoArgs,
 		Short: "End all that a node has running on this machine, and keep its files",
 		RunE: func(c *cobra.Command, _ []string) error {
 			log, err := cmdutil.NewLogger("text", "warn")
-			if err != nil || !hostos.Local().IsJoined() { // a K3s here is somebody else's
+			if err != nil || !hostos.Local().IsJoined() { // any K3s here is not managed by Muster
 				return err
 			}
-			ctx, cancel := context.WithTimeout(c.Context(), planTimeout) // an agent that hangs is removed, too
+			ctx, cancel := context.WithTimeout(c.Context(), planTimeout) // a hung agent must not block the removal
 			defer cancel()
 			if s, err := api.Call(ctx, cmdutil.Client(c), api.GetStatus, nil); err == nil && s.Members > 1 && !hasLeft(c) {
 				fmt.Fprintln(c.ErrOrStderr(),

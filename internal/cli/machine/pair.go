@@ -64,18 +64,18 @@ that, a stranger has read them: switch the machine off, and start it again.`,
 	return c
 }
 
-// addJoinerFlags are what says which configuration another machine gets.
+// addJoinerFlags adds the flags that select the configuration for a joining machine.
 func addJoinerFlags(c *cobra.Command, configName *string, yes *bool) {
 	c.Flags().StringVar(configName, "config", "",
 		"cloud-config that the machine gets (\"-\" is standard input); default: this member's, as far as the site shares it")
 	c.Flags().BoolVar(yes, "yes", false, "do not ask")
 }
 
-// joinerConfig returns what another machine gets: the file of that name, else what this member's own has for it.
+// joinerConfig returns the configuration for a joining machine: the named file, or one derived from this member's.
 func joinerConfig(c *cobra.Command, name string, yes bool) ([]byte, error) {
 	if name == "" {
 		local := config.Sources{Dirs: []string{"/oem"}}
-		if hostos.Local().IsJoined() { // what else it has is for this machine alone
+		if hostos.Local().IsJoined() { // its other files are machine-specific
 			local = config.Sources{Files: hostos.SiteFiles()}
 		}
 		var err error
@@ -91,22 +91,22 @@ func joinerConfig(c *cobra.Command, name string, yes bool) ([]byte, error) {
 	return text, err
 }
 
-// confirmedConfig returns the configuration that has proved good on the machines of this site in the place of what this
-// one has: that may be on trial, or changed by hand. It is empty where nobody has given the site one.
+// confirmedConfig returns an overlay with the site's last good configuration, because the local one may be on trial or
+// edited manually. It is empty if no site configuration has been applied.
 func confirmedConfig(c *cobra.Command, store *trial.Store) (map[string][]byte, error) {
 	resp, err := cmdutil.Call(c, api.GetConfigText, nil)
 	if err != nil || resp.LastGood == "" {
 		return nil, nil //nolint:nilerr // without an agent or a site the file of this machine counts
 	}
 	state, err := store.Read()
-	if err != nil || state.File == "" { // it has not taken any yet, and a newcomer takes it from the site by itself
+	if err != nil || state.File == "" { // none applied here yet; the joining node gets it from the site
 		return nil, err
 	}
 	overrides, _, err := trial.Overlay(state.File, []byte(resp.LastGood), false)
 	return overrides, err
 }
 
-// deriveJoinerConfig is what another machine of this member's site needs, once a person has seen it.
+// deriveJoinerConfig derives a joining machine's configuration from this member's, and asks the user to confirm it.
 func deriveJoinerConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte, error) {
 	from.CheckToken = cmdutil.CheckToken
 	local, _, err := config.Load(c.Context(), from)
@@ -137,7 +137,7 @@ func deriveJoinerConfig(c *cobra.Command, from config.Sources, yes bool) ([]byte
 		"yes", true)
 }
 
-// pairingError says what can be done about it, with the exit code for it.
+// pairingError adds a hint and an exit code to a pairing error.
 func pairingError(err error) error {
 	switch {
 	case errors.Is(err, context.Canceled):

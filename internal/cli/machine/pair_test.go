@@ -94,7 +94,7 @@ func TestANewcomersConfigurationIsShownWithoutSecretsAndConfirmed(t *testing.T) 
 	require.NotContains(t, string(made), "first")
 }
 
-// A member may try another configuration, or have one of its own, when somebody lets a new machine in.
+// When a member pairs a new machine, its own configuration may be on trial or machine-specific.
 func TestANewcomerGetsWhatHasProvedGoodOnTheOthers(t *testing.T) {
 	oem, secret := t.TempDir(), clitest.NewToken(t)
 	file := filepath.Join(oem, "90_custom.yaml")

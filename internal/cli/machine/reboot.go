@@ -12,11 +12,11 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-// rebootRequestTimeout is for the agent to take down what it is asked for.
+// rebootRequestTimeout is how long the agent has to record a reboot request.
 const rebootRequestTimeout = 10 * time.Second
 
-// requestReboot is for what ends with a restart. It goes on without the site where no agent runs: that may be
-// what is being repaired.
+// requestReboot requests a coordinated reboot at the end of a command. If no agent is running, it reboots without
+// coordination, because the command may be repairing the agent.
 func requestReboot(c *cobra.Command, force bool) error {
 	ctx, cancel := context.WithTimeout(c.Context(), rebootRequestTimeout)
 	defer cancel()

@@ -15,10 +15,10 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// leaveTimeout is for a site to let a node go that is reset.
+// leaveTimeout is how long the site has to release a node that is being reset.
 const leaveTimeout = 2 * time.Minute
 
-// planTimeout is for the agent to say what that would mean.
+// planTimeout is how long the agent has to plan a membership change.
 const planTimeout = 5 * time.Second
 
 func newResetCommand() *cobra.Command {
@@ -96,7 +96,7 @@ reset, the same command does the work.`,
 	return c
 }
 
-// resetHostOS is a reset of a machine that `muster join` made a node. It needs no restart.
+// resetHostOS resets a node that was set up by `muster join`. It needs no reboot.
 func resetHostOS(c *cobra.Command, yes bool) error {
 	if !yes {
 		lost := "What this machine has of its site and of Kubernetes will be lost, but for local volumes." + leaveWarning(c)
@@ -106,7 +106,7 @@ func resetHostOS(c *cobra.Command, yes bool) error {
 	}
 	leaveSite(c)
 	err := cmdutil.WrapInterrupted(resetSiteState(c), "`muster reset` goes on")
-	// Also after an error: without its agent the machine would be lost until its next restart.
+	// Start the agent even after an error, or the machine would be offline until its next reboot.
 	return errors.Join(err, hostos.StartAgent(context.WithoutCancel(c.Context())))
 }
 
@@ -115,7 +115,7 @@ func isRefused(err error) bool {
 	return ok && exit.Code == api.ExitRefused
 }
 
-// leaveWarning says what the site would lose with this node, if that is more than a node.
+// leaveWarning returns a warning if the site would refuse to let this node leave.
 func leaveWarning(c *cobra.Command) string {
 	_, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave}, planTimeout)
 	if !isRefused(err) {
@@ -124,7 +124,7 @@ func leaveWarning(c *cobra.Command) string {
 	return "\nIts site will not let it go before: " + err.Error()
 }
 
-// leaveSite asks the site to let this node go. A machine is reset also when nobody answers.
+// leaveSite asks the site to remove this node. The reset proceeds even if the site does not respond.
 func leaveSite(c *cobra.Command) {
 	req := api.ChangeRequest{Action: roles.RequestLeave, Confirm: true}
 	if _, err := cmdutil.RunChange(c, req, leaveTimeout); err != nil {
@@ -132,11 +132,11 @@ func leaveSite(c *cobra.Command) {
 	}
 }
 
-// cancelLeave takes back what leaveSite asked for.
+// cancelLeave cancels the request made by leaveSite.
 func cancelLeave(c *cobra.Command) error {
 	_, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave, Confirm: true, Cancel: true}, planTimeout)
 	if isRefused(err) {
 		return fmt.Errorf("%w: the site lets this node go; `muster reset` makes it a new one", err)
 	}
-	return nil // there is no site to ask
+	return nil // there is no site to notify
 }

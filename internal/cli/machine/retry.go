@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-// newRetryCommand is what muster-recovery.timer starts.
+// newRetryCommand returns the command that muster-recovery.timer runs.
 func newRetryCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "retry", Args: cobra.NoArgs, Hidden: true,
@@ -47,7 +47,7 @@ a reset is at work.`,
 				return cmdutil.OSError(err)
 			}
 			if err != nil {
-				fmt.Fprintln(c.ErrOrStderr(), err) // the slots may start all the same
+				fmt.Fprintln(c.ErrOrStderr(), err) // the slots may still boot
 			}
 			fmt.Fprintln(c.OutOrStdout(),
 				"recovery was started because no slot could be; the slots are tried again now")
@@ -56,11 +56,11 @@ a reset is at work.`,
 	}
 }
 
-// dataRetryInterval is between two starts of a machine whose data cannot be mounted.
+// dataRetryInterval is the interval between reboots of a machine whose data cannot be mounted.
 const dataRetryInterval = time.Hour
 
-// loggedInUser returns the name of someone who is logged in, from logind's files (systemd, man:sd-login); "" when
-// nobody is, or there is no logind.
+// loggedInUser returns the name of a logged-in user from logind's session files (systemd, man:sd-login). It returns ""
+// if there is none or logind is not running.
 func loggedInUser(dir string) string {
 	sessions, _ := filepath.Glob(filepath.Join(dir, "*")) // the pattern is a constant
 	for _, session := range sessions {

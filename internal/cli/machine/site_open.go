@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// syslogTag marks in the journal what happens to machines.
+// syslogTag is the journal tag for installation events.
 const syslogTag = "muster-open"
 
 func newSiteOpenCommand() *cobra.Command {
@@ -55,11 +55,11 @@ Exit code 0: --max machines are installed. Exit code 3: the site was closed befo
 		if window.IsEmpty() {
 			return cmdutil.UsageError(errors.New("for how many machines? --max N; see `muster site open --help`"))
 		}
-		sys, err := openRunningSystem(window.Interface) // what is wrong with it is said before a person is asked
+		sys, err := openRunningSystem(window.Interface) // report problems before prompting the user
 		if err != nil {
 			return err
 		}
-		defer sys.slot.Close() // only read
+		defer sys.slot.Close() // read-only
 		if here {
 			_, configData, err := cmdutil.ReadConfig(c, "-")
 			if err != nil {
@@ -72,7 +72,7 @@ Exit code 0: --max machines are installed. Exit code 3: the site was closed befo
 			return err
 		}
 		task := windowTask(c, window.Args()...)
-		if _, err := task.job().Stop(c.Context()); err != nil { // its window goes on
+		if _, err := task.job().Stop(c.Context()); err != nil { // the new task resumes its window
 			return err
 		}
 		if handled, err := task.run(configData); handled {
@@ -83,13 +83,13 @@ Exit code 0: --max machines are installed. Exit code 3: the site was closed befo
 	return c
 }
 
-// runningSystem is the image that this machine runs, for others.
+// runningSystem is this machine's running image, as served to other machines.
 type runningSystem struct {
 	netboot.Options
 	slot *os.File
 }
 
-// openRunningSystem returns what others can start from behind a network card. The caller closes the slot.
+// openRunningSystem opens the running image for PXE boot on an interface. The caller must close the slot.
 func openRunningSystem(iface string) (s runningSystem, err error) {
 	if s.slot, s.Files.Identity, err = localMachine().OpenRunning(); err != nil {
 		return s, cmdutil.OSError(err)
@@ -103,7 +103,7 @@ func openRunningSystem(iface string) (s runningSystem, err error) {
 			"or use `muster deploy netboot` on a laptop")
 	}
 	if err != nil {
-		_ = s.slot.Close() // only read
+		_ = s.slot.Close() // read-only
 	}
 	return s, err
 }
@@ -115,11 +115,11 @@ func (s runningSystem) serve(c *cobra.Command, window *provision.WindowFlags, co
 	if err != nil {
 		return cmdutil.WrapInvalid(err)
 	}
-	// What the hardware needs once installed, it needs before.
+	// The installer needs the same hardware-specific kernel arguments as the installed system.
 	s.Cmdline = deploy.JoinCmdline(cfg.Install.ExtraCmdline, provision.DiskCmdline(c, cfg, s.Config))
 	machine := localMachine()
 	dir := filepath.Join(machine.Run, "open")
-	defer os.RemoveAll(dir) // it is in memory
+	defer os.RemoveAll(dir) // it is on a tmpfs
 	s.Files, err = netboot.LinkFiles(s.Files.Identity, s.slot, machine.Root, dir, boot.WriteNetworkInitrd)
 	if err != nil {
 		return cmdutil.OSError(err)
@@ -130,7 +130,7 @@ func (s runningSystem) serve(c *cobra.Command, window *provision.WindowFlags, co
 	return err
 }
 
-// newNotifier says what happens to machines to whoever opened the site, on the consoles, and in the journal.
+// newNotifier returns a function that writes installation events to the user's session, the consoles and the journal.
 func newNotifier(session io.Writer) func(machine, msg string) {
 	all := []io.Writer{session, provision.Consoles}
 	if journal, err := syslog.New(syslog.LOG_NOTICE, syslogTag); err == nil {
@@ -143,7 +143,7 @@ func newNotifier(session io.Writer) func(machine, msg string) {
 	}
 }
 
-// windowTask is the window of this machine, which the session of whoever opens it may not outlive.
+// windowTask returns the background task that serves this machine's window, which outlives the user's session.
 func windowTask(c *cobra.Command, args ...string) *backgroundTask {
 	return &backgroundTask{Command: c, name: "window", args: args, killedHint: "the same command opens it again"}
 }

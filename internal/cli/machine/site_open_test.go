@@ -29,7 +29,7 @@ func TestOnlyAnImageThatProvedGoodIsHandedOn(t *testing.T) {
 	require.Contains(t, r.Stderr, "the image that runs is on trial")
 }
 
-// newOpenForTest stands in for `muster site open --here`. It says what it was given, and goes on until somebody stops it.
+// newOpenForTest returns a fake `muster site open --here`, which prints its input and runs until it is stopped.
 func newOpenForTest() *cobra.Command {
 	return &cobra.Command{Use: "open", DisableFlagParsing: true, RunE: func(c *cobra.Command, args []string) error {
 		given, err := io.ReadAll(c.InOrStdin())

@@ -18,8 +18,7 @@ var (
 	restartMachine = restart.RebootMachine
 )
 
-// bootedMachine returns this machine and how it was started. Commands that change slots ask for it before
-// anything that takes long.
+// bootedMachine returns this machine and its boot report. Commands that change slots call it before any slow work.
 func bootedMachine() (*upgrade.Machine, upgrade.Boot, error) {
 	m := localMachine()
 	boot, err := m.Booted()

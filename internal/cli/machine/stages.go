@@ -25,7 +25,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/restart"
 )
 
-// imageConfigDir holds the stages that an image brings itself. They are the weakest.
+// imageConfigDir holds the image's own stages, which have the lowest precedence.
 const imageConfigDir = "/system/oem"
 
 func newStagesCommand() *cobra.Command {
@@ -53,7 +53,7 @@ use "muster stages list --config FILE" or "muster config validate FILE".`,
 			name := args[0]
 			src := stageSources(files)
 			if slices.Contains(steps.PreNetworkStages, name) {
-				src.Fetcher = nil // what config_url names is then what was fetched last
+				src.Fetcher = nil // use the cached copy of config_url
 			}
 			if len(files) == 0 {
 				m := bootstage.Machine{Sources: src, Store: newConfigStore(c), RunDir: node.DefaultRunDir}
@@ -118,16 +118,16 @@ func runStage(ctx context.Context, m bootstage.Machine, name string) error {
 	return err
 }
 
-// newConfigStore keeps the configuration of this machine.
+// newConfigStore returns the store for this machine's configuration.
 func newConfigStore(c *cobra.Command) *trial.Store {
 	dir := trial.Dir
-	if hostos.Local().IsJoined() { // it has no /oem, and all that is ours goes with the package
+	if hostos.Local().IsJoined() { // it has no /oem, and removing the package must remove all state
 		dir = filepath.Join(node.DefaultStateDir, "configuration")
 	}
 	return trial.New(dir, cmdutil.RunDir(c), host.Uptime)
 }
 
-// stageSources are the machine's, and those of its image.
+// stageSources returns the machine's configuration sources plus those of its image.
 func stageSources(files []string) config.Sources {
 	s := cmdutil.ConfigSources(files)
 	if len(files) > 0 {

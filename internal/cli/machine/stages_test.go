@@ -38,7 +38,8 @@ stages:
 	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "stages", "run", "rootfs", "--config", file), "nobody wrote it")
 }
 
-// Validation has a list of its own, for it runs where package upgrade/boot does not build.
+// Validation has its own list of writable paths, because it runs on platforms where package upgrade/boot does not
+// build.
 func TestAConfigurationMayWriteWhereAMachineCan(t *testing.T) {
 	layout := boot.NewLayout(nil)
 	writable := slices.Concat(layout.Ephemeral, layout.Persistent)

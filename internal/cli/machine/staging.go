@@ -24,7 +24,7 @@ func AddStageFlags(c *cobra.Command) cmdutil.StageFunc {
 	}
 }
 
-// newStagingWorkerCommand is the hidden command by which muster becomes the agent's staging worker.
+// newStagingWorkerCommand returns the hidden command that runs the agent's staging worker.
 func newStagingWorkerCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: staging.WorkerCommand, Hidden: true, Args: cobra.NoArgs,

@@ -61,7 +61,7 @@ no boot tries it before it is armed.`,
 
 var slotNames = []string{upgrade.Active, upgrade.Passive, upgrade.Staged, upgrade.Recovery}
 
-// repairHint says how a slot is made whole.
+// repairHint explains how to repair a damaged slot.
 func repairHint(slot string, boot upgrade.Boot) string {
 	switch {
 	case slot == upgrade.Recovery:
@@ -90,7 +90,7 @@ func writeState(w io.Writer, boot upgrade.Boot, s upgrade.State) error {
 		case slot.Good:
 			good = "yes"
 		case name == upgrade.Recovery || name == upgrade.Staged || slot.Digest == "":
-			good = "-" // nobody judges it
+			good = "-" // these have no health check
 		}
 		version, digest := cmp.Or(slot.Version, "-"), fmt.Sprintf("%.19s", slot.Digest)
 		if slot.Digest == "" {
@@ -99,9 +99,9 @@ func writeState(w io.Writer, boot upgrade.Boot, s upgrade.State) error {
 		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%d\t%s\n", name, version, digest, good, slot.Tries,
 			strings.Join(slotNotes(name, boot, s), "; "))
 	}
-	_ = t.Flush() // into memory
+	_ = t.Flush() // writes to memory and cannot fail
 	writeHistory(&b, s)
-	// Padding behind the last column is nothing to look at.
+	// Trim the padding after the last column.
 	lines := strings.Split(b.String(), "\n")
 	for i := range lines {
 		lines[i] = strings.TrimRight(lines[i], " ")
@@ -110,7 +110,7 @@ func writeState(w io.Writer, boot upgrade.Boot, s upgrade.State) error {
 	return err
 }
 
-// describeRunning says what runs, and from where.
+// describeRunning describes the running image and its slot.
 func describeRunning(boot upgrade.Boot, s upgrade.State) string {
 	var version string
 	slot := runningSlot(boot, s)
@@ -133,7 +133,7 @@ func describeRunning(boot upgrade.Boot, s upgrade.State) string {
 	return text + "; it proved good."
 }
 
-// runningSlot is the slot that holds the image that runs: an upgrade moves it.
+// runningSlot returns the slot that now holds the running image, which an upgrade may have moved.
 func runningSlot(boot upgrade.Boot, s upgrade.State) string {
 	for _, name := range []string{boot.Slot, upgrade.Passive} {
 		if strings.TrimPrefix(s.Slots[name].Digest, "sha256:") == boot.Image {
@@ -173,7 +173,7 @@ func slotNotes(name string, boot upgrade.Boot, s upgrade.State) (notes []string)
 	return notes
 }
 
-// writeHistory is what happened last, and why.
+// writeHistory writes the last upgrade, rollback, quarantined images and problems.
 func writeHistory(w io.Writer, s upgrade.State) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t)
@@ -199,7 +199,7 @@ func writeHistory(w io.Writer, s upgrade.State) {
 	for _, p := range s.Problems {
 		fmt.Fprintf(t, "Problem:\t%s\n", p)
 	}
-	_ = t.Flush() // the caller's is memory
+	_ = t.Flush() // the caller passes an in-memory writer
 }
 
 func describeOutcome(u upgrade.LastUpgrade) string {
@@ -211,9 +211,9 @@ func describeOutcome(u upgrade.LastUpgrade) string {
 		upgrade.OutcomeRolledBack:  "rolled back by hand",
 	}[u.Outcome]
 	if u.Slot == upgrade.Recovery {
-		return "written" // nobody judges recovery
+		return "written" // recovery has no health check
 	}
-	text = cmp.Or(text, u.Outcome) // of a newer version
+	text = cmp.Or(text, u.Outcome) // an outcome from a newer version
 	if !u.Reason.IsZero() {
 		text += ". " + u.Reason.String()
 	}

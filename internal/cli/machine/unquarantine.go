@@ -26,7 +26,7 @@ reason is kept with the decision in /oem/muster/upgrade.json.`,
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			ids, _ := quarantinedIDs(c.Context(), localMachine()) // nothing to offer
+			ids, _ := quarantinedIDs(c.Context(), localMachine()) // on error, offer no completions
 			return ids, cobra.ShellCompDirectiveNoFileComp
 		},
 		RunE: func(c *cobra.Command, args []string) error {
@@ -52,7 +52,7 @@ reason is kept with the decision in /oem/muster/upgrade.json.`,
 	return c
 }
 
-// quarantinedIDs lists the ids of what is quarantined on this machine's hardware.
+// quarantinedIDs returns the IDs of the images quarantined for this hardware model.
 func quarantinedIDs(ctx context.Context, m *upgrade.Machine) (ids []string, err error) {
 	s, err := m.State(ctx, false)
 	for _, q := range s.Quarantined {
@@ -63,7 +63,7 @@ func quarantinedIDs(ctx context.Context, m *upgrade.Machine) (ids []string, err 
 	return ids, err
 }
 
-// resolveQuarantined finds the one that begins like this.
+// resolveQuarantined expands a prefix to the ID of a quarantined image.
 func resolveQuarantined(ctx context.Context, m *upgrade.Machine, prefix string) (string, error) {
 	ids, err := quarantinedIDs(ctx, m)
 	if err != nil {
@@ -75,7 +75,7 @@ func resolveQuarantined(ctx context.Context, m *upgrade.Machine, prefix string) 
 	case 1:
 		return found[0], nil
 	case 0:
-		return prefix, nil // package upgrade says that it is not
+		return prefix, nil // package upgrade reports that it is not quarantined
 	}
 	return "", cmdutil.UsageError(fmt.Errorf("%d quarantined images begin with %q; give more of the digest", len(found), prefix))
 }

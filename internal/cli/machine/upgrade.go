@@ -135,7 +135,8 @@ at work.`,
 	return c
 }
 
-// writeUpgrade says what was done; pending: another image runs than the slot holds.
+// writeUpgrade prints the result of an upgrade. pending is true if the slot holds a different image from the running
+// one.
 func writeUpgrade(w io.Writer, r upgrade.Result, pending, reboot bool) error {
 	next := "the next boot tries it (`muster state`, after it `muster why`)"
 	switch {

@@ -26,7 +26,7 @@ import (
 
 const cosignTestdata = "../../../upgrade/image/testdata/cosign/"
 
-// ampleSpace is room for a slot of the images here; the second is not.
+// Free space in MiB. ampleSpace fits a slot of the test images, and scarceSpace does not.
 const (
 	ampleSpace  = 90
 	scarceSpace = 8
@@ -43,7 +43,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 	for name, c := range map[string]struct {
 		args func(t *testing.T) []string
 		code int
-		want []string // in what is said
+		want []string // expected in the output
 	}{
 		"the disk is full while pulling": {
 			func(t *testing.T) []string {
@@ -242,7 +242,7 @@ func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
 	})
 }
 
-// requireRefused runs an upgrade that cannot be.
+// requireRefused runs an upgrade that must fail without changing the slots.
 func (fx *fixture) requireRefused(t *testing.T, args []string, code int, wants ...string) {
 	t.Helper()
 	r := clitest.Run(t, "", append([]string{"upgrade"}, args...)...)
@@ -277,10 +277,11 @@ func (fx *fixture) quarantine(t *testing.T, ids ...string) {
 	require.NoError(t, os.WriteFile(filepath.Join(fx.OEM, "muster/upgrade.json"), data, 0o600))
 }
 
-// flakyLink is a registry's: once it is to be pulled, the bytes stop in the middle of a blob, and nothing follows.
+// flakyLink simulates a registry outage. Once pull is set, it aborts in the middle of a blob and fails all later
+// requests.
 type flakyLink struct {
 	pull, out atomic.Bool
-	ranged    atomic.Bool // somebody asked for the rest of something
+	ranged    atomic.Bool // a range request was received
 }
 
 func (k *flakyLink) wrap(h http.Handler) http.Handler {
@@ -308,7 +309,7 @@ func (c *truncatingWriter) Write(p []byte) (int, error) {
 	if c.remaining -= len(p); c.remaining >= 0 {
 		return c.ResponseWriter.Write(p)
 	}
-	_, _ = c.ResponseWriter.Write(p[:len(p)+c.remaining]) // nobody is told any more
+	_, _ = c.ResponseWriter.Write(p[:len(p)+c.remaining]) // the connection is aborted anyway
 	_ = http.NewResponseController(c.ResponseWriter).Flush()
 	c.link.out.Store(true)
 	panic(http.ErrAbortHandler)
@@ -481,7 +482,7 @@ func TestAMachineWithoutSlotsSaysSoFirst(t *testing.T) {
 		r := clitest.Run(t, "", args...)
 		require.Equal(t, api.ExitFailed, r.Code, args)
 		require.Contains(t, r.Stderr, "does not run from a slot", args)
-		if args[0] != "reset" { // which can do without them
+		if args[0] != "reset" { // reset has its own hint
 			require.Contains(t, r.Stderr, "muster install --help", args)
 		}
 		require.Empty(t, r.Stdout)

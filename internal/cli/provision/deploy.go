@@ -32,7 +32,7 @@ To put an image on the disk of the machine you sit at, see ` + "`muster install`
 	return parent
 }
 
-// deployFlags are what says which image, with which configuration, for which firmware.
+// deployFlags selects an image, a configuration and a firmware type.
 type deployFlags struct {
 	config, firmware, cmdline string
 	options                   func() (image.Options, error)
@@ -53,8 +53,8 @@ func (f *deployFlags) addWithoutFirmware(c *cobra.Command) {
 	c.Flags().StringVar(&f.cmdline, "cmdline", "", "appended to every kernel command line")
 }
 
-// read returns what the flags name, with a reference unless there is an image already, and what the configuration says
-// of disks. Every mistake is found before anything is fetched or written.
+// read converts the flags and the configuration to disk options. reference is empty if the image is already present.
+// All input is validated before anything is fetched or written.
 func (f *deployFlags) read(
 	c *cobra.Command, reference string,
 ) (o deploy.DiskOptions, cfg *config.Config, err error) {
@@ -156,14 +156,14 @@ REF is one of
 	return c
 }
 
-// addFileFlags are those of makeFile.
+// addFileFlags adds the flags that makeFile reads.
 func addFileFlags(c *cobra.Command) {
 	c.Flags().String("image", "", "the image (REF)")
 	cmdutil.Complete(c, "image", cmdutil.CompleteReference)
 	c.Flags().String("out", "", "file to make; replaced when the new one is complete")
 }
 
-// makeFile has something made of an image, shows how far it is, and says what became of it.
+// makeFile calls do to build a file from an image, shows its progress and prints the result.
 func (f *deployFlags) makeFile(c *cobra.Command, do func(deploy.DiskOptions) (deploy.Result, error)) error {
 	reference, out := c.Flag("image").Value.String(), c.Flag("out").Value.String()
 	if reference == "" || out == "" {
@@ -192,7 +192,7 @@ func startImageMeter(c *cobra.Command, reference string, o *image.Options) *cmdu
 	return meter
 }
 
-// parseSize reads 8G, 6000M or bytes; empty is 0.
+// parseSize parses a size such as 8G, 6000M or a byte count. An empty string is 0.
 func parseSize(s string) (int64, error) {
 	if s == "" {
 		return 0, nil

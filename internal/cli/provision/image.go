@@ -83,14 +83,14 @@ temporary folder (TMPDIR), which takes root.`,
 			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was written"))
 		}
 		img.progress.Close()
-		// Both name a program for another processor.
+		// Both checks report binaries for the wrong architecture.
 		broken = slices.DeleteFunc(broken, func(m contract.Violation) bool { return slices.Contains(missing, m) })
 		return reportCheck(c, img, append(missing, broken...), append(notes, more...))
 	})
 	return c
 }
 
-// openedImage is the image that a command is about.
+// openedImage is the image that a command operates on.
 type openedImage struct {
 	*image.Image
 	ref      string
@@ -99,7 +99,7 @@ type openedImage struct {
 	asJSON   bool
 }
 
-// withImage makes c a command about the image that its argument names.
+// withImage makes c open the image named by its argument and pass it to do.
 func withImage(c *cobra.Command, do func(openedImage) error) {
 	asJSON := cmdutil.AddOutputFlag(c)
 	options := cmdutil.AddSourceFlags(c)
@@ -126,14 +126,14 @@ func withImage(c *cobra.Command, do func(openedImage) error) {
 	}
 }
 
-// finding is what image check prints as JSON.
+// finding is an entry in the JSON output of `muster image check`.
 type finding struct {
 	contract.Violation
-	Note     bool `json:"note,omitempty"`     // it keeps nobody from booting the image
-	Untested bool `json:"untested,omitempty"` // or so it is hoped
+	Note     bool `json:"note,omitempty"`     // does not prevent the image from booting
+	Untested bool `json:"untested,omitempty"` // the check was skipped
 }
 
-// reportCheck prints what is missing and what is to be noted; that something is missing makes the exit code 1.
+// reportCheck prints the violations and notes. Any violation results in exit code 1.
 func reportCheck(c *cobra.Command, img openedImage, missing []contract.Violation, notes []contract.Note) error {
 	if img.asJSON {
 		all := []finding{}

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-// newInitrdCommand is `muster image initrd`.
+// newInitrdCommand returns `muster image initrd`.
 func newInitrdCommand() *cobra.Command {
 	var o boot.InitrdOptions
 	var out string

@@ -58,8 +58,8 @@ signature is refused (exit code 4).`,
 	return c
 }
 
-// standaloneConfig makes a machine a site by itself. Whether the image has K3s is seen there: what lies in /etc/muster
-// counts more than this.
+// standaloneConfig configures a single-node site. A boot stage enables K3s if the image has it, by writing to
+// /etc/muster, which overrides this file.
 const standaloneConfig = `#cloud-config
 p2p:
   network_token: %s
@@ -95,7 +95,7 @@ func (f *deployFlags) runSmokeTest(c *cobra.Command, reference string, timeout t
 		if err != nil {
 			return err
 		}
-		// A slow machine is no bad image: who gives it more time gives its judge more, too.
+		// A slow machine does not mean a bad image, so scale the health deadline with the timeout.
 		disk.Config = fmt.Appendf(nil, standaloneConfig, t.Encode(), (timeout * 2 / 3).Round(time.Second))
 		fmt.Fprintln(c.ErrOrStderr(), "no --config: the machine is a site by itself, with Kubernetes if the image has K3s")
 	} else if cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
@@ -130,7 +130,7 @@ func (f *deployFlags) runSmokeTest(c *cobra.Command, reference string, timeout t
 	return printSmokeTestResult(c, result)
 }
 
-// isStandalone tells whether a configuration makes a site of one machine.
+// isStandalone reports whether a configuration forms a single-node site.
 func isStandalone(cfg *config.Config) bool {
 	foundsAlone := cfg.P2P.MinimumNodes == 1 && cfg.P2P.Masters() == 1 && !cfg.P2P.JoinOnly
 	return cfg.IsStandalone() || foundsAlone

@@ -60,7 +60,7 @@ boots nothing, and the same command starts again from the beginning.`,
 				return err
 			}
 			if !dryRun && !yes && !cmdutil.IsTerminal(c.InOrStdin()) {
-				return cmdutil.Confirm(c, "", "", true) // before anything is fetched
+				return cmdutil.Confirm(c, "", "", true) // fail before fetching anything
 			}
 			if live && !dryRun {
 				if err := installer.Stop(c.Context()); err != nil {
@@ -126,17 +126,17 @@ boots nothing, and the same command starts again from the beginning.`,
 	return c
 }
 
-// isLive tells whether this machine runs from an installer.
+// isLive reports whether this machine is running an installer's live system.
 func isLive() bool {
 	_, err := os.Stat(installer.LiveModeFile)
 	return err == nil
 }
 
-// Consoles are those of this machine.
+// Consoles writes to all consoles of this machine.
 var Consoles io.Writer = installer.Consoles{Active: "/sys/class/tty/console/active", Dir: "/dev"}
 
-// newLocalInstaller writes the disks of this machine. In a live system that came from the network, netbootSource gives
-// it the configuration of the server. Log is left on the disk.
+// newLocalInstaller returns an installer for this machine's disks. In a PXE-booted live system, netbootSource fetches
+// the configuration from the server. log is saved on the installed disk.
 func newLocalInstaller(
 	progress *cmdutil.Meter, out io.Writer, log *installer.Log,
 ) (i installer.Installer, netbootSource installer.Source, err error) {
@@ -160,7 +160,7 @@ func newLocalInstaller(
 	receipt := "muster/" + netboot.ReceiptFile
 	i.OEMFiles = func() map[string][]byte {
 		files := map[string][]byte{"muster/install.log": log.Bytes()}
-		if text, err := os.ReadFile(filepath.Join(i.OEM, receipt)); err == nil { // from the network alone
+		if text, err := os.ReadFile(filepath.Join(i.OEM, receipt)); err == nil { // exists only after a PXE boot
 			files[receipt] = text
 		}
 		return files
@@ -178,7 +178,7 @@ func newLocalInstaller(
 		if err == nil {
 			err = os.MkdirAll(filepath.Join(i.OEM, "muster"), 0o700)
 		}
-		if err == nil { // who installs by hand leaves it, too
+		if err == nil { // a manual installation needs the receipt too
 			err = os.WriteFile(filepath.Join(i.OEM, receipt), self.Receipt(server), 0o600)
 		}
 		return file, err
@@ -188,7 +188,7 @@ func newLocalInstaller(
 	return i, netbootSource, nil
 }
 
-// autoInstall installs with nobody there.
+// autoInstall runs the unattended installer.
 func autoInstall(c *cobra.Command) error {
 	var log installer.Log
 	screen := c.OutOrStdout()
@@ -203,16 +203,16 @@ func autoInstall(c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if i.Sources = []installer.Source{netbootSource}; netbootSource == nil { // the server counts whom it installs
+	if i.Sources = []installer.Source{netbootSource}; netbootSource == nil { // a PXE boot uses only the server, which counts its installations
 		i.Sources = []installer.Source{installer.LocalSource, PairingSource(screen, i.Check)}
 	}
 	if err := i.Run(c.Context()); c.Context().Err() == nil {
 		return err
 	}
-	return nil // somebody stopped it, to install by hand
+	return nil // stopped for a manual installation
 }
 
-// PairingSource shows six words and waits until somebody has typed them.
+// PairingSource returns a source that displays a pairing code and waits for a configuration.
 func PairingSource(screen io.Writer, check func(context.Context, []byte) error) installer.Source {
 	return func(ctx context.Context) ([]byte, error) {
 		return pairing.Wait(ctx, pairing.Options{
@@ -247,9 +247,9 @@ func printDevice(w io.Writer, d deploy.Device) {
 	}
 }
 
-// completeDisk offers the whole disks of this machine.
+// completeDisk completes the names of this machine's whole disks.
 func completeDisk(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
-	found, _ := os.ReadDir("/sys/block") // nothing to offer
+	found, _ := os.ReadDir("/sys/block") // on error, offer no completions
 	var disks []string
 	for _, d := range found {
 		_, err := os.Stat(filepath.Join("/sys/block", d.Name(), "device"))

@@ -15,7 +15,7 @@ import (
 )
 
 func newDeployLibvirtCommand() *cobra.Command {
-	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // the machines' follows from the image
+	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // upLibvirt derives it from the image
 	var reference string
 	var nodes int
 	var down bool
@@ -77,7 +77,7 @@ REF is one of
 	return c
 }
 
-// maxMachines is far more than a machine has memory for.
+// maxMachines is far more than any host has memory for.
 const maxMachines = 100
 
 func (f *deployFlags) upLibvirt(c *cobra.Command, reference string, nodes int) (emulated bool, err error) {
@@ -96,7 +96,7 @@ func (f *deployFlags) upLibvirt(c *cobra.Command, reference string, nodes int) (
 	if err := img.Close(); err != nil {
 		return false, err
 	}
-	if contract.HasBIOS(id.Platform) { // which starts sooner
+	if contract.HasBIOS(id.Platform) { // BIOS boots faster
 		o.Firmware = deploy.FirmwareBIOS
 	}
 	return libvirt.Site{

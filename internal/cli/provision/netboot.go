@@ -24,7 +24,7 @@ import (
 )
 
 func newDeployNetbootCommand() *cobra.Command {
-	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // the machines' is found out
+	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // detected for each machine
 	var reference, dir string
 	var window WindowFlags
 	c := &cobra.Command{
@@ -90,7 +90,8 @@ command was interrupted.`,
 	return c
 }
 
-// DiskCmdline tell installers which disk the configuration wants, also where a server has that which config_url names.
+// DiskCmdline returns the kernel arguments that pass the configured disk selection to installers. It resolves
+// config_url, which may contain that selection.
 func DiskCmdline(c *cobra.Command, cfg *config.Config, text []byte) string {
 	if cfg.ConfigURL != "" {
 		if whole, err := config.Resolve(c.Context(), text, config.HTTPFetcher{}, cmdutil.CheckToken); err == nil {
@@ -105,7 +106,7 @@ func DiskCmdline(c *cobra.Command, cfg *config.Config, text []byte) string {
 	return params
 }
 
-// WindowFlags are who may come in without a person, and where.
+// WindowFlags configures an enrolment window: the number of machines, the duration and the interface.
 type WindowFlags struct {
 	Machines  int
 	Duration  time.Duration
@@ -125,7 +126,8 @@ func (w *WindowFlags) AddTo(c *cobra.Command, duration time.Duration) {
 // IsEmpty reports whether the window admits no machine.
 func (w *WindowFlags) IsEmpty() bool { return w.Machines <= 0 || w.Duration <= 0 }
 
-// Serve installs machines until the window, which is kept at path, is closed. notify gets what happens to each.
+// Serve installs machines until the window closes. The window is persisted at path, and notify receives each machine's
+// events.
 func (w *WindowFlags) Serve(
 	c *cobra.Command, opts netboot.Options, path string, notify func(machine, msg string),
 ) (err error) {
@@ -161,7 +163,7 @@ func ChooseInterface(name string) (netboot.Interface, error) {
 	return iface, nil
 }
 
-// netbootFiles makes what the machines load, the first time.
+// netbootFiles returns the image's boot files, creating them on first use.
 func netbootFiles(
 	c *cobra.Command, reference string, options image.Options, dir string,
 ) (files netboot.Files, err error) {
@@ -178,12 +180,12 @@ func netbootFiles(
 	})
 }
 
-// PrintEvent prints what happens to a machine.
+// PrintEvent prints a timestamped event about a machine.
 func PrintEvent(w io.Writer, machine, msg string) {
 	fmt.Fprintf(w, "%s  %s  %s\n", time.Now().Format(time.TimeOnly), machine, msg)
 }
 
-// printNetbootSummary prints how far all machines are. cause is nil when as many are installed as may be.
+// printNetbootSummary prints the progress of all machines. cause is nil if the maximum number was installed.
 func printNetbootSummary(w io.Writer, all []netboot.Installation, machines int, cause error, asJSON bool) error {
 	if asJSON {
 		if err := api.WriteJSON(w, all); err != nil {
@@ -218,14 +220,14 @@ func printNetbootSummary(w io.Writer, all []netboot.Installation, machines int, 
 	return cmdutil.TimeoutError(errors.New(next))
 }
 
-// newNetbootReportCommand is what muster-netboot.service runs on a machine that was installed.
+// newNetbootReportCommand returns the command that muster-netboot.service runs on an installed machine.
 func newNetbootReportCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "report", Args: cobra.NoArgs, Hidden: true,
 		Short: "Tell the server that installed this machine that it has started from its disk, and has joined its site",
 		RunE: func(c *cobra.Command, _ []string) error {
 			getState := func(ctx context.Context) (s netboot.State) {
-				// The agent names a machine that has no name of its own.
+				// Without a configured hostname, wait for the one that the agent assigns.
 				if name, _ := os.Hostname(); name != "localhost" {
 					s.Hostname = name
 				}
@@ -240,7 +242,7 @@ func newNetbootReportCommand() *cobra.Command {
 	}
 }
 
-// Args are those of the same command, for the process that lets machines in.
+// Args returns the equivalent `muster site open` arguments for the background process.
 func (w *WindowFlags) Args() []string {
 	args := []string{
 		"site", "open", "--max=" + strconv.Itoa(w.Machines), "--for=" + w.Duration.String(), "--interface=" + w.Interface,

@@ -20,7 +20,7 @@ import (
 )
 
 func newDeployTakeoverCommand() *cobra.Command {
-	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // the installer knows it
+	flags := deployFlags{firmware: string(deploy.FirmwareBoth)} // detected by the installer
 	var reference string
 	var yes bool
 	c := &cobra.Command{
@@ -67,7 +67,7 @@ signature is refused (exit code 4).`,
 				"or k3s.enabled for one machine alone"))
 		}
 		if !yes && !cmdutil.IsTerminal(c.InOrStdin()) {
-			return cmdutil.Confirm(c, "", "", true) // before anything is fetched
+			return cmdutil.Confirm(c, "", "", true) // fail before fetching anything
 		}
 		ssh := takeover.SSH{Target: args[0]}
 		follow, err := takeOver(c, ssh, reference, o, deploy.DiskSelector{Device: cfg.Install.Device, Sizes: o.Sizes}, yes)
@@ -79,7 +79,8 @@ signature is refused (exit code 4).`,
 	return c
 }
 
-// takeOver has a machine leave its system for the image. Follow says whether its installer can be watched.
+// takeOver boots a remote machine into the image's installer. follow is true if the installer's output can be followed
+// over SSH.
 func takeOver(
 	c *cobra.Command, ssh takeover.SSH, reference string, o deploy.DiskOptions, selector deploy.DiskSelector, yes bool,
 ) (follow bool, err error) {
@@ -91,7 +92,7 @@ func takeOver(
 	if err != nil {
 		return false, err
 	}
-	defer session.Close() // its errors are told by what failed
+	defer session.Close() // the failing call reports any error
 	dir, err := os.MkdirTemp("", "muster-takeover-")
 	if err != nil {
 		return false, err
@@ -103,7 +104,7 @@ func takeOver(
 	if err != nil {
 		return false, err
 	}
-	defer opened.Close() // only read
+	defer opened.Close() // read-only
 	image, err := takeover.Prepare(c.Context(), opened, dir, progress.ShowProgress)
 	if err != nil {
 		return false, err
@@ -133,7 +134,7 @@ func takeOver(
 	if resp.Deferred {
 		msg = ssh.Target + " is a node, and leaves its system when its site can spare it. To take that back, type there:\n" +
 			"  systemctl stop muster-takeover; muster reboot --cancel"
-		if waitingFor != "" { // else its turn came at once
+		if waitingFor != "" { // otherwise it rebooted immediately
 			msg += "\nIt says: " + waitingFor
 		}
 	}
@@ -154,7 +155,7 @@ func printPreflight(w io.Writer, a takeover.Response, image string) {
 	}
 }
 
-// followInstaller shows what the installer says on the machine.
+// followInstaller prints the output of the remote installer.
 func followInstaller(c *cobra.Command, ssh takeover.SSH) error {
 	out := c.OutOrStdout()
 	fmt.Fprintln(out, "What follows is what the installer says; you may interrupt this.")
@@ -175,7 +176,8 @@ func followInstaller(c *cobra.Command, ssh takeover.SSH) error {
 	return err
 }
 
-// newTakeoverHostCommand is what a takeover runs on the machine, from the image that the machine gets.
+// newTakeoverHostCommand returns the hidden command that a takeover runs on the target, using the image's muster
+// binary.
 func newTakeoverHostCommand() *cobra.Command {
 	var home, connection string
 	var leave bool
@@ -184,7 +186,7 @@ func newTakeoverHostCommand() *cobra.Command {
 		Short: "Answer `muster deploy takeover` on the machine that is taken over",
 		RunE: func(c *cobra.Command, args []string) error {
 			host := takeover.NewHost(args[0], home, connection, localIdentity())
-			ctx := context.WithoutCancel(c.Context()) // who came may hang up once the machine starts the installer
+			ctx := context.WithoutCancel(c.Context()) // the client may disconnect once the installer starts to boot
 			if leave {
 				return host.Finish(ctx)
 			}
@@ -197,12 +199,12 @@ func newTakeoverHostCommand() *cobra.Command {
 	return c
 }
 
-// localIdentity is what this machine is in its site; nil where it is no node.
+// localIdentity returns this machine's node identity, or nil if it is not a node.
 func localIdentity() *takeover.NodeIdentity {
 	if !hostos.Local().IsJoined() {
 		return nil
 	}
-	name, _ := os.Hostname() // for people
+	name, _ := os.Hostname() // best effort
 	return &takeover.NodeIdentity{
 		Name: name, Paths: append(k3s.ClusterData(), node.DefaultStateDir), Exclude: []string{node.K3sDir(node.DefaultStateDir)},
 	}
