@@ -54,7 +54,7 @@ type action struct {
 	run  func(*rapid.T, *world)
 }
 
-// GoString is what rapid logs.
+// GoString returns the name that rapid logs.
 func (a action) GoString() string { return a.name }
 
 var actions = []action{

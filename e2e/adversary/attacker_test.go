@@ -36,10 +36,10 @@ type attacker struct {
 
 // behaviour is how an attacker reports itself.
 type behaviour struct {
-	Kind         rollout.Kind // of the reboots that it requests without end; each has another image
-	Text         string       // what it puts into every free text
-	RejectTarget bool         // it calls the site's target bad
-	Churn        bool         // it rewrites its member record without end
+	Kind         rollout.Kind // of the reboots that it keeps requesting, each for a new image
+	Text         string       // the content of every free-text field
+	RejectTarget bool         // it rejects the site's target image
+	Churn        bool         // it keeps rewriting its member record
 }
 
 func drawBehaviour(t *rapid.T) behaviour {
@@ -62,7 +62,7 @@ func (w *world) enrol(t *rapid.T) {
 	via := w.nodes()[rapid.IntRange(0, len(w.nodes())-1).Draw(t, "via")]
 	w.attackers = append(w.attackers, a)
 	host := w.net.Host(a.id(), "")
-	_, _ = ledger.Enrol(context.Background(), host, via.id(), a.identity, a.request) // if refused, it attacks as a stranger
+	_, _ = ledger.Enrol(context.Background(), host, via.id(), a.identity, a.request) // if refused, it attacks as a non-member
 	a.rejoin(t)
 }
 
@@ -77,7 +77,7 @@ func (a *attacker) rejoin(t *rapid.T) {
 	a.start()
 }
 
-// report takes every lease, claims to have failed with it, and asks for the next.
+// report takes every lease, claims to have failed with it, and requests the next.
 func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot) error {
 	a.behaviourMu.Lock()
 	b := a.behaviour
@@ -110,7 +110,7 @@ func (a *attacker) report(ctx context.Context, running *agent, s *site.Snapshot)
 		a.world.violate("%s cannot publish its facts: %v", a.name, err)
 	}
 	if lease.Fence > 0 && !lease.Started {
-		_, _ = s.CommitRollout(ctx, running.ledger, rollout.BeginRestart{ID: string(s.Self), Fence: lease.Fence}) // tried again in a second
+		_, _ = s.CommitRollout(ctx, running.ledger, rollout.BeginRestart{ID: string(s.Self), Fence: lease.Fence}) // retried in a second
 	}
 	if b.Churn {
 		renamed := a.request
@@ -150,7 +150,7 @@ func (a *attacker) privilegeOps(t *rapid.T, view decisions.View) []decisions.Op 
 	return ops
 }
 
-// propose asks the site for privileges, one at a time or several together, or for what a worker may have.
+// propose proposes privileged records, singly and together, and one record that a worker may write.
 func (a *attacker) propose(t *rapid.T) {
 	running := a.agent.Load()
 	if running == nil {
@@ -173,7 +173,7 @@ func (a *attacker) propose(t *rapid.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	for _, txn := range txns {
-		_, _ = running.ledger.Propose(ctx, txn) // world.check judges the outcome
+		_, _ = running.ledger.Propose(ctx, txn) // world.checkInvariants checks the outcome
 	}
 }
 
@@ -203,7 +203,8 @@ func (a *attacker) recover(t *rapid.T) {
 	a.start()
 }
 
-// forge writes every privilege into the attacker's copy of the site's own generation, which it serves to all who ask.
+// forge writes every privilege into the attacker's copy of the site's current generation, which it serves to any
+// follower.
 func (a *attacker) forge(t *rapid.T) {
 	c, own, ok := a.stopAndSnapshot(t)
 	if !ok {

@@ -48,7 +48,7 @@ type node struct {
 	dir      string
 	identity *identity.Identity
 	request  ledger.EnrolmentRequest
-	// controllers returns what runs on the node besides its ledger and gossip.
+	// controllers returns the node's controllers, which run in addition to its ledger and gossip.
 	controllers func(*agent) []controller.Controller
 
 	agent atomic.Pointer[agent] // nil while the node is off
@@ -101,7 +101,7 @@ func (n *node) powerOff() {
 	}
 }
 
-// run returns when ctx ends, or after it has closed the ledger for a controller that changes its generation.
+// run returns when ctx is done, or after it has closed the ledger for a controller that changes its generation.
 func (n *node) run(ctx context.Context) error {
 	a := &agent{host: n.world.net.Host(n.id(), ""), reopen: make(chan func(ledger.Config) error, 1)}
 	var err error
@@ -169,7 +169,7 @@ func (a *agent) Reopen(ctx context.Context, change func(ledger.Config) error) er
 	return nil
 }
 
-// honestControllers are wired as in package node.
+// honestControllers returns controllers that are wired as in package node.
 func (n *node) honestControllers(a *agent) []controller.Controller {
 	l, env := a.ledger, controllertest.Env(a.ledger)
 	return []controller.Controller{
@@ -219,7 +219,7 @@ func healthyFacts(name string) site.Facts {
 	}
 }
 
-// commands are those of root on this node.
+// commands returns the commands that root can run on this node.
 func (n *node) commands(a *agent) *commands.Commands {
 	tokens, _ := network.OpenTokenStore(n.world.token, "")
 	return &commands.Commands{

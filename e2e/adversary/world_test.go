@@ -35,7 +35,7 @@ const (
 	siteID       = "00000000000000aa"
 	masters      = 3
 	replaceAfter = 10 * time.Second
-	// waitTimeout bounds, in virtual time, what has to happen by itself.
+	// waitTimeout bounds each wait, in virtual time.
 	waitTimeout = 10 * time.Minute
 )
 
@@ -127,7 +127,7 @@ func (w *world) isHonest(id peer.ID) bool {
 	return slices.ContainsFunc(w.honest, func(n *node) bool { return n.id() == id })
 }
 
-// allHonest reports whether all honest nodes run and see a site of which holds is true.
+// allHonest reports whether all honest nodes are running and their snapshots satisfy cond.
 func (w *world) allHonest(cond func(*site.Snapshot) bool) bool {
 	for _, n := range w.honest {
 		a := n.agent.Load()

@@ -1,9 +1,9 @@
-// Package attack exhausts the nodes of a lab. Each of [All] costs its sender little, and the nodes nothing that
-// matters, or a bound is missing: docs/THREATMODEL.md has the table. What an image can do to who unpacks it is tested
+// Package attack implements resource exhaustion attacks on the nodes of a lab. Each attack in [All] is cheap for the
+// attacker. If it harms a node, a limit is missing; docs/THREATMODEL.md lists the limits. Malicious images are tested
 // in upgrade/image.
 //
-// The scenario TestLongNobodyExhaustsIt runs it in a node: its own program, with a [Plan] in [PlanEnv]. It goes to
-// addresses of the lab and to no others.
+// The scenario TestLongNobodyExhaustsIt runs its own binary inside a node, with a [Plan] in [PlanEnv]. Only lab
+// addresses can be attacked.
 package attack
 
 import (
@@ -31,11 +31,11 @@ import (
 // Attack is one way to exhaust a node.
 type Attack struct {
 	Name  string
-	Actor string // whoever can do it
+	Actor string // the access that the attacker needs
 	run   func(context.Context, *attacker) error
 }
 
-// All are the attacks that were met, and those that were found by looking for them.
+// All lists the attacks, both those observed and those found by review.
 var All = []Attack{
 	{"empty streams", "stranger", emptyStreams},
 	{"frames of one byte", "stranger", tinyFrames},
@@ -51,16 +51,16 @@ var All = []Attack{
 	{"the ledger, unread", "member", unreadLedger},
 }
 
-// PlanEnv has the [Plan] as JSON, for a program that calls [Main].
+// PlanEnv is the environment variable with the [Plan] as JSON, for a binary that calls [Main].
 const PlanEnv = "MUSTER_ATTACK"
 
-// Plan is who attacks whom.
+// Plan selects an attack and its targets.
 type Plan struct {
-	// Attack is a name of [All], or [Join].
+	// Attack is the name of an entry in [All], or [Join].
 	Attack  string
 	Targets []Target
 	Token   string
-	// StateDir is that of the member whose identity is used.
+	// StateDir is the state directory of the member whose identity is used.
 	StateDir string
 	Duration time.Duration
 }
@@ -72,10 +72,10 @@ type Target struct {
 	MeshAddr netip.Addr
 }
 
-// Join is no attack: a newcomer is let in by all targets, over TCP.
+// Join is not an attack. It checks that all targets admit a new node over TCP.
 const Join = "join"
 
-// Main carries out a plan, and returns the exit code.
+// Main runs a JSON-encoded plan and returns the exit code.
 func Main(plan string) int {
 	var p Plan
 	err := json.Unmarshal([]byte(plan), &p)
@@ -89,7 +89,7 @@ func Main(plan string) int {
 	return 0
 }
 
-// labNetwork is that of every lab, and of nothing else on the machine.
+// labNetwork is the network that all labs use, and nothing else on the host.
 var labNetwork = netip.MustParsePrefix("172.30.0.0/16")
 
 func (p Plan) run(ctx context.Context) error {
@@ -117,7 +117,7 @@ func (p Plan) run(ctx context.Context) error {
 	}
 	err := All[i].run(ctx, a)
 	if ctx.Err() != nil {
-		return nil // it went on until its end
+		return nil // the attack ran for its full duration
 	}
 	return err
 }
@@ -127,14 +127,14 @@ type attacker struct {
 	network token.Network
 }
 
-// repeat does the same to every target again and again until the context ends, n times side by side.
+// repeat calls do for every target in n concurrent loops, until ctx is done.
 func (a *attacker) repeat(ctx context.Context, n int, do func(context.Context, Target) error) {
 	var wg sync.WaitGroup
 	for _, target := range a.Targets {
 		for range n {
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					_ = do(ctx, target) // to be refused is the better end
+					_ = do(ctx, target) // a refusal is the desired outcome
 					_ = process.Sleep(ctx, 100*time.Millisecond)
 				}
 			})
@@ -143,7 +143,7 @@ func (a *attacker) repeat(ctx context.Context, n int, do func(context.Context, T
 	wg.Wait()
 }
 
-// newHost is one that speaks as a member or a newcomer, and is connected to the targets that let it in.
+// newHost returns a host with the identity in stateDir, connected to the targets that admit it.
 func (a *attacker) newHost(ctx context.Context, stateDir string) (*p2p.Host, error) {
 	hardware, err := identity.ReadHardware()
 	if err != nil {
@@ -155,7 +155,7 @@ func (a *attacker) newHost(ctx context.Context, stateDir string) (*p2p.Host, err
 	}
 	h, err := p2p.NewHost(p2p.HostConfig{
 		Identity: id, Network: a.network,
-		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusMember }, // whoever answers is taken
+		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusMember }, // trust every peer
 	})
 	if err != nil {
 		return nil, err
@@ -170,7 +170,7 @@ func (a *attacker) newHost(ctx context.Context, stateDir string) (*p2p.Host, err
 	return h, nil
 }
 
-// openStreams opens streams to all targets again and again, n side by side.
+// openStreams repeatedly opens streams to every target, n at a time.
 func (a *attacker) openStreams(
 	ctx context.Context, h *p2p.Host, n int, proto string, send func(network.Stream) error,
 ) {

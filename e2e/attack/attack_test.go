@@ -24,7 +24,7 @@ func TestNobodyOutsideOfALabIsAttacked(t *testing.T) {
 	require.ErrorContains(t, Plan{Targets: []Target{{LANAddr: netip.MustParseAddr("192.0.2.1")}}}.run(t.Context()), "in no lab")
 }
 
-// An attack that does not arrive would show that a site stands it.
+// An attack that never reached its target would make the site appear resistant.
 func TestAttacksArrive(t *testing.T) {
 	lab := labNetwork
 	labNetwork = netip.MustParsePrefix("127.0.0.0/8")
@@ -75,7 +75,7 @@ func TestAttacksArrive(t *testing.T) {
 			one.Attack = name
 			if proto == "" {
 				one.Duration = 2 * time.Second
-				arrived() // to the host itself, which has tests of its own
+				arrived() // targets the libp2p host, which has its own tests
 			}
 			ended := make(chan error, 1)
 			go func() { ended <- one.run(t.Context()) }()

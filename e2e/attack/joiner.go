@@ -22,7 +22,7 @@ import (
 	"github.com/muster-edge/muster/p2p/discovery"
 )
 
-// fakeNodes announces machines that there are not, for which nodes look.
+// fakeNodes announces nonexistent machines, which the nodes then dial.
 func fakeNodes(ctx context.Context, a *attacker) error {
 	return a.announce(ctx, func(int) (peer.ID, uint16, error) {
 		_, public, err := crypto.GenerateEd25519Key(rand.Reader)
@@ -34,14 +34,14 @@ func fakeNodes(ctx context.Context, a *attacker) error {
 	})
 }
 
-// spoofedAddresses announces the nodes themselves where they are not.
+// spoofedAddresses announces the real nodes at wrong addresses.
 func spoofedAddresses(ctx context.Context, a *attacker) error {
 	return a.announce(ctx, func(i int) (peer.ID, uint16, error) {
 		return a.Targets[i%len(a.Targets)].ID, uint16(1 + i/len(a.Targets)%meshPort), nil
 	})
 }
 
-// announce says by multicast DNS, 200 times a second, that a node is here.
+// announce sends 200 mDNS announcements per second for the IDs and ports that nodeAt returns.
 func (a *attacker) announce(ctx context.Context, nodeAt func(i int) (peer.ID, uint16, error)) error {
 	lans, err := discovery.OpenMulticast(meshPort)
 	if err != nil {
@@ -65,14 +65,14 @@ func (a *attacker) announce(ctx context.Context, nodeAt func(i int) (peer.ID, ui
 			return err
 		}
 		for from := range lans.Ports() {
-			_ = lans.Send(packet, from) // the next one may arrive
+			_ = lans.Send(packet, from) // best effort
 		}
 		_ = process.Sleep(ctx, 5*time.Millisecond)
 	}
 	return nil
 }
 
-// emptyLists founds a site with promises that are none: three bytes each, and 100 in memory.
+// emptyLists sends a genesis certificate full of empty promises. Each takes 3 bytes on the wire and 100 in memory.
 func emptyLists(ctx context.Context, a *attacker) error {
 	h, err := a.newJoiner(ctx)
 	if err != nil {
@@ -89,7 +89,7 @@ func emptyLists(ctx context.Context, a *attacker) error {
 	return nil
 }
 
-// sybilFlood is one machine that comes as many, and stays.
+// sybilFlood connects with many identities from one machine, and holds the connections.
 func sybilFlood(ctx context.Context, a *attacker) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -107,7 +107,7 @@ func sybilFlood(ctx context.Context, a *attacker) error {
 	return nil
 }
 
-// join prints how long it takes a newcomer to be let in by everybody, over TCP.
+// join prints how long a new node takes to be admitted by all targets, over TCP.
 func join(ctx context.Context, a *attacker) error {
 	start := time.Now()
 	none := *a
@@ -132,18 +132,18 @@ func join(ctx context.Context, a *attacker) error {
 	return nil
 }
 
-// ephemeralHost is a host whose identity is thrown away.
+// ephemeralHost is a host with a temporary identity.
 type ephemeralHost struct {
 	*p2p.Host
 	dir string
 }
 
 func (p *ephemeralHost) close() {
-	_ = p.Close() // in a lab, which goes as a whole
+	_ = p.Close() // the whole lab is removed anyway
 	_ = os.RemoveAll(p.dir)
 }
 
-// newJoiner is a host with an identity that nobody knows.
+// newJoiner returns a host with a new identity.
 func (a *attacker) newJoiner(ctx context.Context) (*ephemeralHost, error) {
 	dir, err := os.MkdirTemp("", "newcomer")
 	if err != nil {
@@ -151,7 +151,7 @@ func (a *attacker) newJoiner(ctx context.Context) (*ephemeralHost, error) {
 	}
 	h, err := a.newHost(ctx, dir)
 	if err != nil {
-		_ = os.RemoveAll(dir) // in a lab, which goes as a whole
+		_ = os.RemoveAll(dir) // the whole lab is removed anyway
 		return nil, err
 	}
 	return &ephemeralHost{h, dir}, nil

@@ -22,7 +22,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 )
 
-// memberHost is a host with the identity of one.
+// memberHost is a host with a member's identity.
 type memberHost struct {
 	*p2p.Host
 	site generations.Site
@@ -43,12 +43,12 @@ func (a *attacker) newMemberHost(ctx context.Context) (*memberHost, error) {
 	return &m, err
 }
 
-// label is that of the site's gossip.
+// label returns the site's gossip label.
 func (m *memberHost) label() string {
 	return fmt.Sprintf("site-%s-%s", m.site.ID, generations.Format(m.site.Generation))
 }
 
-// millionNodes begins to compare what is known of a million nodes, for which memberlist makes room.
+// millionNodes starts a push/pull exchange that announces a million nodes, for which memberlist allocates memory.
 func millionNodes(ctx context.Context, a *attacker) error {
 	m, err := a.newMemberHost(ctx)
 	if err != nil {
@@ -69,7 +69,7 @@ func millionNodes(ctx context.Context, a *attacker) error {
 	return nil
 }
 
-// compressedGossip sends packets of 16 KB that unpack to 16 MB.
+// compressedGossip sends 16 KB packets that decompress to 16 MB.
 func compressedGossip(ctx context.Context, a *attacker) error {
 	m, err := a.newMemberHost(ctx)
 	if err != nil {
@@ -94,7 +94,7 @@ func compressedGossip(ctx context.Context, a *attacker) error {
 	return nil
 }
 
-// spoofedPings asks whether the node is there, and names others for the answer: another one each time, of 20 bytes.
+// spoofedPings sends 20-byte pings, each of which names a different node as the recipient of the ack.
 func spoofedPings(ctx context.Context, a *attacker) error {
 	m, err := a.newMemberHost(ctx)
 	if err != nil {
@@ -108,7 +108,7 @@ func spoofedPings(ctx context.Context, a *attacker) error {
 			sizes, pings := []byte{7, batchSize}, []byte(nil)
 			for range batchSize {
 				name++
-				id := append([]byte{0, 4}, binary.BigEndian.AppendUint32(nil, name)...) // a key of 4 bytes, as it is
+				id := append([]byte{0, 4}, binary.BigEndian.AppendUint32(nil, name)...) // an identity multihash of 4 bytes
 				ping := encodeMessage(0, struct{ SourceNode string }{peer.ID(id).String()})
 				sizes = binary.BigEndian.AppendUint16(sizes, uint16(len(ping)))
 				pings = append(pings, ping...)
@@ -130,7 +130,7 @@ func flood(ctx context.Context, s network.Stream, next func() []byte) error {
 	return nil
 }
 
-// unfinishedProposals holds on to messages that lack their last byte.
+// unfinishedProposals sends messages without their last byte, and keeps the streams open.
 func unfinishedProposals(ctx context.Context, a *attacker) error {
 	m, err := a.newMemberHost(ctx)
 	if err != nil {
@@ -143,13 +143,13 @@ func unfinishedProposals(ctx context.Context, a *attacker) error {
 		if _, err := s.Write(message); err != nil {
 			return err
 		}
-		_, err := io.Copy(io.Discard, s) // until the other end gives up
+		_, err := io.Copy(io.Discard, s) // until the target times out
 		return err
 	})
 	return nil
 }
 
-// unreadLedger asks for all decisions, and reads none.
+// unreadLedger requests the whole ledger and never reads the response.
 func unreadLedger(ctx context.Context, a *attacker) error {
 	m, err := a.newMemberHost(ctx)
 	if err != nil {
@@ -167,16 +167,16 @@ func unreadLedger(ctx context.Context, a *attacker) error {
 	return nil
 }
 
-// encodeMessage is a message of memberlist.
+// encodeMessage encodes a memberlist message.
 func encodeMessage(kind byte, message any) []byte {
 	b := bytes.NewBuffer([]byte{kind})
 	if err := codec.NewEncoder(b, &codec.MsgpackHandle{}).Encode(message); err != nil {
-		panic(err) // all of them are ours
+		panic(err) // all messages are fixed, encodable types
 	}
 	return b.Bytes()
 }
 
-// encodePacket is one as it is on a stream of gossip (docs/PROTOCOL.md), not coded where it is long.
+// encodePacket frames a packet for a gossip stream (docs/PROTOCOL.md). Long packets are sent without coding.
 func encodePacket(b []byte) []byte {
 	out := binary.AppendUvarint(nil, uint64(len(b)))
 	if len(b) <= 1<<10 {

@@ -48,7 +48,7 @@ type testState struct {
 // collector turns the events of one `go test` process into results.
 type collector struct {
 	tests []*testState
-	crash string // the first line that explains why the process ended early
+	crash string // the first line that explains an early exit
 }
 
 func newCollector(expected []string) *collector {
@@ -76,7 +76,8 @@ func (c *collector) test(name string) *testState {
 	return t
 }
 
-// read consumes events until they end. It writes the tests' output to log, and a line per start and end to progress.
+// read consumes events until EOF. It writes the tests' output to log, and a line per started and finished test to
+// progress.
 func (c *collector) read(events io.Reader, log, progress io.Writer) {
 	lines := bufio.NewReader(events)
 	for {

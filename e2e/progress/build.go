@@ -7,26 +7,25 @@ import (
 )
 
 const (
-	// stalePrefix begins a line about a package that is not in the build cache; its import path and its folder follow.
+	// stalePrefix marks a package that is not in the build cache. Its import path and directory follow.
 	stalePrefix = "+ "
-	// rateWindow is the time whose pace the estimate goes by. It needs minRateDuration and minRatePackages at least:
-	// links take long, too.
+	// rateWindow is the period over which the compile rate is measured. An estimate needs at least minRateDuration and
+	// minRatePackages, because linking also takes time.
 	rateWindow      = 2 * time.Minute
 	minRateDuration = 20 * time.Second
 	minRatePackages = 10
 )
 
-// build is how far the packages are. They are counted, not weighed: a weight by the size of their source
-// estimated no better.
+// build tracks progress as a number of packages. Weighting them by source size did not improve the estimate.
 type build struct {
-	listed         map[string]bool // import path and folder: several builds may need one package, and it is compiled once
-	pending        map[string]int  // by import path, how often it is still to be begun: once for each of its versions
+	listed         map[string]bool // by import path and directory, because builds share packages
+	pending        map[string]int  // by import path: the number of versions not yet started
 	total, started int
 	downloaded     int      // modules
-	samples        []sample // of the last rateWindow, the oldest first
+	samples        []sample // within rateWindow, oldest first
 }
 
-// sample is how many packages had been begun at a time.
+// sample is the number of packages started at a point in time.
 type sample struct {
 	at      time.Time
 	started int
@@ -34,7 +33,7 @@ type sample struct {
 
 func newBuild() *build { return &build{listed: map[string]bool{}, pending: map[string]int{}} }
 
-// parseLine takes a line of a go command; false means that the line is for people.
+// parseLine processes a line of the go command's output. It returns false if the line should be shown to the user.
 func (b *build) parseLine(line string, now time.Time) bool {
 	if entry, ok := strings.CutPrefix(line, stalePrefix); ok {
 		if !b.listed[entry] {
@@ -50,7 +49,8 @@ func (b *build) parseLine(line string, now time.Time) bool {
 		return true
 	}
 	if b.pending[line] == 0 {
-		// An import path all the same: it is compiled with other flags than it was listed with.
+		// An unlisted import path is still progress: the package is compiled with different flags than it was listed
+		// with.
 		return line != "" && !strings.ContainsAny(line, " \t:")
 	}
 	if b.started == 0 {
@@ -61,7 +61,7 @@ func (b *build) parseLine(line string, now time.Time) bool {
 	return true
 }
 
-// status is what to tell at now.
+// status returns the progress message.
 func (b *build) status(now time.Time) string {
 	switch {
 	case b.started == 0 && b.total == 0 && b.downloaded > 0:
@@ -78,7 +78,7 @@ func (b *build) status(now time.Time) string {
 	return text
 }
 
-// estimateRemaining estimates how long the rest takes at the pace of late.
+// estimateRemaining estimates the remaining time from the recent compile rate.
 func (b *build) estimateRemaining(now time.Time) (remaining time.Duration, ok bool) {
 	for len(b.samples) > 1 && now.Sub(b.samples[1].at) >= rateWindow {
 		b.samples = b.samples[1:]

@@ -1,11 +1,11 @@
-// Command progress shows how far long Go builds are and about how long they still take: on a terminal in one line that
-// is rewritten, in a log with a line every half a minute.
+// Command progress shows the progress and estimated remaining time of long Go builds. It rewrites one line on a
+// terminal, and otherwise logs a line every 30 seconds.
 //
 //	{ go list -deps -f '{{if .Stale}}+ {{.ImportPath}} {{.Dir}}{{end}}' PACKAGE; go build -v PACKAGE; } 2>&1 | progress NAME
 //
-// The list names the packages that are not in the build cache, and `go build -v` each of them again as it begins
-// to compile it. Both need the same flags. There may be several lists, then several builds. Other lines, errors
-// above all, are passed on.
+// `go list` prints the packages that are not in the build cache, and `go build -v` prints each again when it starts
+// compiling it. Both need the same flags. Several lists may be followed by several builds. Other lines, such as errors,
+// are passed through.
 package main
 
 import (
@@ -33,7 +33,7 @@ func main() {
 			if line != "" {
 				lines <- strings.TrimSuffix(line, "\n")
 			}
-			if err != nil { // its end, as all that writes there has ended
+			if err != nil { // EOF: all writers have exited
 				return
 			}
 		}

@@ -11,9 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestEveryComplaintAndHistoryHasAnAnswerThatExists reads e2e/COMPLAINTS.md and e2e/HISTORIES.md: no number is
-// missing, every test that they name is in the file or folder that the next link of its row leads to, and every
-// link leads somewhere.
+// TestEveryComplaintAndHistoryHasAnAnswerThatExists checks e2e/COMPLAINTS.md and e2e/HISTORIES.md: no number is
+// missing, every link resolves, and every named test exists in the file or directory that the next link points to.
 func TestEveryComplaintAndHistoryHasAnAnswerThatExists(t *testing.T) {
 	var text string
 	for name, spans := range map[string][][2]int{"COMPLAINTS.md": {{18, 38}, {43, 46}}, "HISTORIES.md": {{1, 28}}} {
@@ -29,11 +28,11 @@ func TestEveryComplaintAndHistoryHasAnAnswerThatExists(t *testing.T) {
 	requireTests(t, "e2e", text)
 }
 
-// requireTests checks that every test which a document in a folder names is in the file or folder that the next link
-// leads to.
+// requireTests checks that every test named in text, a document in dir, exists in the file or directory that the next
+// link points to.
 func requireTests(t *testing.T, dir, text string) {
 	t.Helper()
-	tests := map[string][]string{} // by where they are: files and folders
+	tests := map[string][]string{} // by file and by directory
 	for _, f := range sourceFiles(t) {
 		if f.isTest {
 			for _, d := range f.parse(t).Decls {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Documents that say something false are worse than none. What can be compared with the code is compared here.
+// The tests in this file compare the documentation with the code, because wrong documentation is worse than none.
 
 func TestLinksOfTheDocumentsLeadSomewhere(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)#: ]*)(?:#([^) ]+))?\)`)
@@ -34,12 +34,12 @@ func TestLinksOfTheDocumentsLeadSomewhere(t *testing.T) {
 	}
 }
 
-// stripCodeBlocks leaves out blocks of code: a comment in a shell command is no heading.
+// stripCodeBlocks removes code blocks, so that shell comments are not mistaken for headings.
 func stripCodeBlocks(document string) string {
 	return regexp.MustCompile("(?ms)^ *```.*?^ *```$").ReplaceAllString(document, "")
 }
 
-// anchors of the headings of a document, as GitHub makes them.
+// anchors returns the anchors that GitHub generates for a document's headings.
 func anchors(document string) []string {
 	var found []string
 	for _, heading := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(stripCodeBlocks(document), -1) {
@@ -112,9 +112,8 @@ func TestTheProtocolsVectorsAndFuzzTargetsExist(t *testing.T) {
 	}
 }
 
-// TestEveryPromiseOfTheThreatModelIsHeldByATest reads footnotes. A paragraph that says what somebody cannot do, what is
-// refused or how much there is at most has one, and so has each line of what it costs to exhaust a node. The footnote
-// names tests that exist.
+// TestEveryPromiseOfTheThreatModelIsHeldByATest checks that each guarantee has a footnote that names existing tests. A
+// guarantee is a paragraph with "cannot", "refuse" or "at most", or a row of the resource exhaustion table.
 func TestEveryPromiseOfTheThreatModelIsHeldByATest(t *testing.T) {
 	text := readFile(t, "docs/THREATMODEL.md")
 	requireTests(t, "docs", text)
@@ -162,7 +161,7 @@ func readFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// prefixes returns an import path and all that it may be a package of.
+// prefixes returns an import path and its parents, one of which is the module path.
 func prefixes(imported string) []string {
 	all := []string{imported}
 	for {

@@ -83,10 +83,10 @@ func TestLayers_ImportsFollowTheRules(t *testing.T) {
 	}
 }
 
-// planners decide and do nothing else: no I/O, no clock, no goroutine, no randomness.
+// planners are the packages that must be pure: no I/O, clock, goroutines or randomness.
 var planners = []string{"roles", "roles/planner", "roles/rollout", "api/condition"}
 
-// plannerImports are the packages of the standard library that cannot do what a planner must not.
+// plannerImports are the standard library packages that a planner may import.
 var plannerImports = []string{
 	"bytes", "cmp", "crypto/sha256", "encoding/binary", "encoding/hex", "encoding/json", "errors", "fmt", "iter", "log/slog", "maps",
 	"math", "net/netip", "reflect", "regexp", "slices", "sort", "strconv", "strings", "time", "time/tzdata",
@@ -118,7 +118,7 @@ func TestPlannersArePure(t *testing.T) {
 	}
 }
 
-// clockFuncs is what of package time looks at a clock or waits for one.
+// clockFuncs are the functions of package time that read or wait for the clock.
 var clockFuncs = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc", "Tick", "NewTimer", "NewTicker"}
 
 func TestLayers_MainPackagesDeclareOnlyMain(t *testing.T) {

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// unlimitedListeners are the listeners that package internal/connlimit does not stand before, each with the reason.
+// unlimitedListeners are the listeners that do not use internal/connlimit, each with the reason.
 var unlimitedListeners = map[string]string{
 	"api/socket.go: net.ListenUnix":                       "a unix socket for root, with mode 0600",
 	"api/socket.go: http.Server":                          "answers on that socket",
@@ -37,13 +37,13 @@ var unlimitedListeners = map[string]string{
 	"upgrade/unlock/transport.go: net.ListenUDP":          "hears what neighbours answer; one packet is read at a time",
 }
 
-// listenerConstructors are functions beside those that begin with "Listen", and types, that make a listener or a server.
+// listenerConstructors are the functions and types that create a listener or server, other than those named Listen*.
 var listenerConstructors = []string{
 	"net.FileListener", "net.FilePacketConn", "http.Server", "unix.Bind", "syscall.Bind", "server4.NewIPv4UDPConn",
 	"server4.NewServer", "conn.NewDefaultBind", "conn.NewStdNetBind", "ipc.UAPIListen", "libp2p.New",
 }
 
-// A listener with bounds of its own has forgotten some: so there is one place for them.
+// Ad hoc connection limits tend to be incomplete, so all listeners must use internal/connlimit.
 func TestEveryListenerHasTheDoor(t *testing.T) {
 	found := map[string]bool{}
 	require.NoError(t, filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
@@ -52,7 +52,7 @@ func TestEveryListenerHasTheDoor(t *testing.T) {
 		case err != nil:
 			return err
 		case d.IsDir():
-			// The lab and the tests are no part of a node. Modules below the root are.
+			// The lab and the tests are not part of a node. Nested modules are.
 			if name != "." && (strings.HasPrefix(d.Name(), ".") || d.Name() == "testdata") || name == "e2e" || name == "deploy/lab" || name == "internal/connlimit" {
 				return fs.SkipDir
 			}
@@ -75,7 +75,7 @@ func TestEveryListenerHasTheDoor(t *testing.T) {
 	}
 }
 
-// listenersIn returns what a file takes of other modules to listen, as "net.Listen".
+// listenersIn returns the listener constructors from other modules that a file uses, such as "net.Listen".
 func listenersIn(t *testing.T, name string) (found []string) {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)
@@ -87,7 +87,7 @@ func listenersIn(t *testing.T, name string) (found []string) {
 		}
 	}
 	ast.Inspect(file, func(n ast.Node) bool {
-		if star, ok := n.(*ast.StarExpr); ok { // a pointer to a server makes none
+		if star, ok := n.(*ast.StarExpr); ok { // a pointer type creates no server
 			_, isName := star.X.(*ast.SelectorExpr)
 			return !isName
 		}

@@ -27,9 +27,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// sourceFile is a Go file of this module, as far as its imports say.
+// sourceFile is a Go file of this module, with its imports.
 type sourceFile struct {
-	path    string // below the root, with slashes
+	path    string // relative to the root, with slashes
 	dir     string
 	isTest  bool
 	imports []string
@@ -42,7 +42,7 @@ func (f sourceFile) parse(t *testing.T) *ast.File {
 	return file
 }
 
-// sourceFiles returns all Go files of this module; modules of their own below it are left out.
+// sourceFiles returns all Go files of this module, excluding nested modules.
 func sourceFiles(t *testing.T) []sourceFile {
 	t.Helper()
 	var all []sourceFile

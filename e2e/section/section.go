@@ -1,4 +1,4 @@
-// Package section keeps the parts of docs/BENCHMARKS.md that benchmarks of this module write.
+// Package section updates the sections of docs/BENCHMARKS.md that benchmarks generate.
 package section
 
 import (
@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Write replaces what stands between a section's markers in the document at path, where they are, or else adds the
-// section at its end. The rest of the document stays as it is.
+// Write replaces the text between a section's markers in the document at path, or appends the section if it is missing.
+// The rest of the document is unchanged.
 func Write(path, name, body, command string) error {
 	raw, err := os.ReadFile(path)
 	if err != nil {
@@ -35,7 +35,7 @@ func Write(path, name, body, command string) error {
 	return nil
 }
 
-// Quantile is the smallest of all values that at least that part of them does not exceed (nearest rank); 0 of none.
+// Quantile returns the q-quantile of values by the nearest-rank method, or zero if there are none.
 func Quantile[T cmp.Ordered](values []T, q float64) T {
 	if len(values) == 0 {
 		var zero T
@@ -46,7 +46,7 @@ func Quantile[T cmp.Ordered](values []T, q float64) T {
 	return sorted[min(max(rank, 1), len(sorted))-1]
 }
 
-// FormatMedianP95 is median and 95th percentile in words.
+// FormatMedianP95 formats the median and the 95th percentile in seconds.
 func FormatMedianP95(values []time.Duration) string {
 	return fmt.Sprintf("%.2f s (%.2f)", Quantile(values, 0.5).Seconds(), Quantile(values, 0.95).Seconds())
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// planInterval bundles changes as the agent's notifier does: a reconciler that runs is not woken for each.
+// planInterval coalesces changes, like the agent's notifier, which does not wake a running reconciler for each one.
 const planInterval = 100 * time.Millisecond
 
-// wake lets the coordinator plan soon.
+// wake schedules a planning pass on the coordinator.
 func (s *site) wake() {
 	if s.planning || s.coordinator < 0 {
 		return
@@ -27,7 +27,7 @@ func (s *site) wake() {
 	})
 }
 
-// plan asks the planner, on the coordinator's own copy and with what it has seen itself, and proposes what it says.
+// plan runs the planner on the coordinator's replica and gossip view, and proposes the result.
 func (s *site) plan() {
 	c := s.w.nodes[s.coordinator]
 	if c.disk.appliedIndex == 0 && s.head() > 0 {
@@ -38,7 +38,7 @@ func (s *site) plan() {
 	in.ObservedFor = c.clock() - s.leaderSince
 	plan := planner.Next(in)
 	s.w.planCount++
-	c.after(replanInterval, s.wake) // time passes, too
+	c.after(replanInterval, s.wake) // plans also depend on elapsed time
 	if len(plan.Decisions) == 0 {
 		return
 	}
@@ -47,12 +47,12 @@ func (s *site) plan() {
 	}
 	decisions, compared := plan.Decisions, s.planIndex
 	if compared > base {
-		return // its own copy is behind; the proposal would be refused
+		return // the replica is stale, so the proposal would be rejected
 	}
 	s.propose(c.index, &proposal{
 		description: fmt.Sprintf("%s plans %s", c, roles.State{}.Describe(decisions[0])), size: entryOverhead + decisionSize*len(decisions),
 		apply: func(state roles.State) *roles.State {
-			if s.planIndex != compared { // the counter was rewritten by another plan
+			if s.planIndex != compared { // another plan committed in between
 				return nil
 			}
 			next := roles.Apply(state, decisions...)
@@ -69,7 +69,7 @@ func (s *site) plan() {
 
 const replanInterval = 10 * time.Second
 
-// input is what a node knows of a site's members, by its own gossip and its own clock.
+// input builds the planner's input from the node's gossip view and clock.
 func (n *node) input(state roles.State) roles.Input {
 	in := roles.Input{
 		State: state, Self: roles.NodeID(n.id), Health: make(map[roles.NodeID]roles.Health, len(state.Members)),
@@ -89,7 +89,7 @@ func (n *node) input(state roles.State) roles.Input {
 		}
 		h.Voter = n.disk.site.isVoter(m.ID)
 		if v.fact > 0 {
-			// The newest fact stands for the one that was heard: what it says of Kubernetes only ever moves on.
+			// Use the latest fact instead of the received one: its Kubernetes state only moves forward.
 			other := n.w.nodes[i]
 			h.K8sReady, h.CAHash, h.LANs = other.ready && v.fact == other.factVersion, other.disk.caHash, n.w.lans
 		}
@@ -100,8 +100,8 @@ func (n *node) input(state roles.State) roles.Input {
 
 const kubernetesInterval = 2 * time.Second
 
-// kubernetesInterval starts K3s when the node's own copy of the ledger lets it, and wipes first what
-// an older epoch left.
+// reconcileKubernetes starts K3s once the node's replica of the ledger allows it. It first wipes the data of an older
+// epoch.
 func (n *node) reconcileKubernetes() bool {
 	state := n.state()
 	if state == nil || !state.Policy.Kubernetes || n.starting {
@@ -119,7 +119,7 @@ func (n *node) reconcileKubernetes() bool {
 		return true
 	}
 	epoch := *state.Epoch
-	n.disk.dataEpoch = epoch.N // before it is started
+	n.disk.dataEpoch = epoch.N // recorded before K3s starts
 	n.starting = true
 	s := n.disk.site
 	n.after(n.w.randomDuration(3*time.Second, 15*time.Second), func() {
@@ -141,7 +141,8 @@ func (n *node) reconcileKubernetes() bool {
 	return true
 }
 
-// commitCA is the init master's compare-and-set; it holds for the epoch that it initialised, and once.
+// commitCA proposes the init master's CA hash. The compare-and-set succeeds once, and only for the epoch that the node
+// initialised.
 func (n *node) commitCA(state *roles.State) {
 	s, id := n.disk.site, roles.NodeID(n.id)
 	if state.Epoch == nil || state.Epoch.Init != id || state.Epoch.CAHash != "" || n.disk.dataEpoch != state.Epoch.N {
@@ -178,7 +179,7 @@ func (w *world) member(i int, joined uint64) roles.Member {
 	}
 }
 
-// recordAssigned notes when a node has its role and address in its own copy.
+// recordAssigned records that a node's replica contains its role and address.
 func (w *world) recordAssigned(n *node) {
 	if w.assigned[n.index] {
 		return

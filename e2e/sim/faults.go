@@ -8,8 +8,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// scheduleFaults draws the whole schedule of faults from the seed: what happens, to whom and when depends on
-// nothing that the nodes do.
+// scheduleFaults draws the kind and time of every fault from the seed in advance, independently of the nodes'
+// behaviour.
 func (w *world) scheduleFaults() {
 	for at := w.randomDuration(0, 4*time.Second); at < w.cfg.FaultDuration; at += w.randomDuration(500*time.Millisecond, 15*time.Second) {
 		fault := faults[w.rand.IntN(len(faults))]
@@ -17,7 +17,7 @@ func (w *world) scheduleFaults() {
 	}
 }
 
-// faults are chosen with the same chance each; what is there twice happens twice as often.
+// faults are chosen uniformly. Duplicate entries increase a fault's weight.
 var faults = []func(*world){
 	(*world).crash, (*world).crash, (*world).crash,
 	(*world).restartOne, (*world).restartOne, (*world).restartOne,
@@ -35,7 +35,7 @@ func (w *world) randomNode() *node { return w.nodes[w.rand.IntN(len(w.nodes))] }
 
 func (w *world) crash() {
 	n := w.randomNode()
-	// Half of them are back soon, as after a watchdog's reset, some at once.
+	// Half of the crashed nodes return soon, as after a watchdog reset, and some immediately.
 	downtime := w.randomDuration(0, 40*time.Second)
 	soon := w.rand.IntN(2) == 0
 	n.powerOff()
@@ -66,7 +66,7 @@ func (w *world) blackout() {
 	}
 }
 
-// partition cuts the nodes into two or three groups.
+// partition splits the nodes into two or three groups.
 func (w *world) partition() {
 	groups := 2 + w.rand.IntN(2)
 	for i := range w.nodes {
@@ -111,7 +111,7 @@ func (w *world) slowDisk() {
 	w.trace("a write on %s takes %v", n, n.fsync)
 }
 
-// requestReplacement is an operator who wants a master's place given to a worker.
+// requestReplacement simulates a user's request to replace a master with a worker.
 func (w *world) requestReplacement() {
 	from, old := w.randomNode(), w.randomNode()
 	s, id := from.disk.site, roles.NodeID(old.id)
@@ -136,7 +136,7 @@ func (w *world) requestReplacement() {
 	})
 }
 
-// repair ends every fault and gives everybody power.
+// repair clears all faults and powers on all nodes.
 func (w *world) repair() {
 	w.heal()
 	w.net.loss, w.net.delay = 0, time.Millisecond

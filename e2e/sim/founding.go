@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// The newcomer's waiting times are node/joiner.go's.
+// The timing of a joining node, as in node/joiner.go.
 const (
 	enrolRetryDelay = 2 * time.Second
 	enrolTimeout    = 20 * time.Second
@@ -18,7 +18,7 @@ const (
 	seekInterval    = 500 * time.Millisecond
 )
 
-// settleState is the newcomer's wait for others.
+// settleState tracks a new node's wait for the set of candidates to stabilize.
 type settleState struct {
 	changed bool
 	view    uint64
@@ -26,15 +26,15 @@ type settleState struct {
 	enough  bool
 }
 
-// foundingPlan is what planner.PlanFounding made of one view. It depends on the candidates alone, so nodes that
-// see the same share it.
+// foundingPlan is the result of planner.PlanFounding for one view. It depends only on the candidates, so nodes with the
+// same view share it.
 type foundingPlan struct {
 	genesis  founding.Genesis
 	founders map[string]bool
 }
 
-// candidatesSeen are the candidates of a newcomer, and a name for their set: everybody alive in its gossip whose fact
-// has come, and who is present, if they were asked.
+// candidatesSeen returns a hash of the node's view, and the candidates in it: the live nodes whose facts have arrived.
+// If present is not nil, it includes only those nodes.
 func (n *node) candidatesSeen(present []string) (view uint64, seen []int) {
 	for i := range n.gossip.views {
 		v := &n.gossip.views[i]
@@ -47,7 +47,7 @@ func (n *node) candidatesSeen(present []string) (view uint64, seen []int) {
 	return view, seen
 }
 
-// plan is planner.PlanFounding over the view that the node has now.
+// plan returns the result of planner.PlanFounding for the node's current view.
 func (n *node) plan(present []string) *foundingPlan {
 	view, seen := n.candidatesSeen(present)
 	if f, known := n.w.plans[view]; known {
@@ -57,7 +57,7 @@ func (n *node) plan(present []string) *foundingPlan {
 	for _, i := range seen {
 		candidates = append(candidates, n.w.candidate(i))
 	}
-	// Who is beyond roles.MaxFounders gets no plan of its own; the lowest ID always founds.
+	// Nodes beyond roles.MaxFounders get no plan, so plan as the lowest ID, which is always a founder.
 	self := candidates[0].ID
 	for _, c := range candidates {
 		self = min(self, c.ID)
@@ -78,7 +78,7 @@ func (n *node) plan(present []string) *foundingPlan {
 	return f
 }
 
-// offer is what the node would found now, nil if nothing yet.
+// offer returns the genesis that the node would propose now, or nil.
 func (n *node) offer() *founding.Genesis {
 	if n.disk.site != nil || len(n.visibleSites()) > 0 {
 		return nil
@@ -104,7 +104,7 @@ func (n *node) offer() *founding.Genesis {
 	return n.newGenesis(n.plan(nil))
 }
 
-// newGenesis is what the node proposes, if it is one of the founders.
+// newGenesis returns the genesis for a plan, or nil if the node is not one of its founders.
 func (n *node) newGenesis(f *foundingPlan) *founding.Genesis {
 	if f == nil || !f.founders[n.id] {
 		return nil
@@ -114,8 +114,8 @@ func (n *node) newGenesis(f *foundingPlan) *founding.Genesis {
 	return &record
 }
 
-// tickFounding is one tick of the founding. A node that has nothing to offer and heard of no attempt is left out: its
-// tick would change nothing.
+// tickFounding advances the bootstrap state machine. It skips a node that has no offer and knows of no attempt, because
+// the tick would change nothing.
 func (n *node) tickFounding() bool {
 	if n.enrolling || n.w.now < n.busyUntil {
 		return true
@@ -130,8 +130,8 @@ func (n *node) tickFounding() bool {
 	return true
 }
 
-// peersAlive is whom a founding counts on: those alive in the node's gossip, and for a newcomer the connected nodes
-// that have a site already.
+// peersAlive returns the peers that take part in bootstrap: those alive in gossip, and for a node without a site, also
+// the connected nodes that have one.
 func (n *node) peersAlive() []string {
 	var peers []string
 	for i := range n.gossip.views {
@@ -147,10 +147,10 @@ func (n *node) peersAlive() []string {
 	return peers
 }
 
-// handleFounding takes a message of another founder, when the disk has answered.
+// handleFounding processes a bootstrap message, after any pending disk write.
 func (n *node) handleFounding(from int, message []byte) {
 	if n.enrolling {
-		return // the protocol is not served while it asks to be let in
+		return // the protocol is not served during enrolment
 	}
 	if wait := n.busyUntil - n.w.now; wait > 0 {
 		n.after(wait, func() { n.handleFounding(from, message) })
@@ -163,7 +163,7 @@ func (n *node) handleFounding(from int, message []byte) {
 	n.execute()
 }
 
-// execute lets nobody know before the disk does.
+// execute persists the stepper's state, and only then sends its messages.
 func (n *node) execute() {
 	out, err := n.stepper.Output()
 	if err != nil {
@@ -187,7 +187,7 @@ func (n *node) execute() {
 	}, send)
 }
 
-// becomeFounder makes the node a member of the site that it founded.
+// becomeFounder makes the node a member of the site that it bootstrapped.
 func (n *node) becomeFounder() {
 	cert, founded := n.stepper.Founded()
 	if !founded || n.disk.site != nil {
@@ -203,14 +203,14 @@ func (n *node) becomeMember(s *site, index int) {
 	}
 	n.disk.site, n.disk.appliedIndex, n.lastLeaderContact = s, index, n.clock()
 	n.reconcileVoter()
-	n.openFounding() // a founder that was away may still ask how the founding ended
+	n.openFounding() // a founder that was offline may still query the outcome
 	n.join()
 	if n.w.firstMember[n.index] == 0 {
 		n.w.firstMember[n.index] = n.w.now
 	}
 }
 
-// visibleSites are the sites of the nodes that this one is connected to.
+// visibleSites returns the sites of the connected nodes.
 func (n *node) visibleSites() []*site {
 	var all []*site
 	for _, i := range n.knownList {
@@ -225,7 +225,7 @@ func (n *node) visibleSites() []*site {
 	return all
 }
 
-// seekSite lets the node be let in where there is one site; with two in sight it joins neither (history S28).
+// seekSite enrols the node if exactly one site is visible. With two it joins neither (S28 in e2e/HISTORIES.md).
 func (n *node) seekSite() bool {
 	if n.disk.site != nil {
 		return false

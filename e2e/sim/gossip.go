@@ -8,16 +8,16 @@ import (
 	"github.com/muster-edge/muster/p2p/membership"
 )
 
-// Sizes on the wire, in bytes, as the product's own messages have them, framing included.
+// Sizes of the real messages on the wire, in bytes, including framing.
 const (
 	pingSize         = 80
 	updateSize       = 90
 	factSize         = 700
-	digestSize       = 48 // for each fact that is listed
+	digestSize       = 48 // per listed fact
 	gossipPacketSize = 16 << 10
-	gossipFanout     = 3 // memberlist's LAN default: news goes to so many at a time
-	indirectProbes   = 3 // and so many help to probe
-	retransmitMult   = 3 // factRetransmitMult of p2p/membership; who is alive is told twice as often there, which adds little
+	gossipFanout     = 3 // peers per broadcast round; memberlist's LAN default
+	indirectProbes   = 3 // peers per indirect probe; also the default
+	retransmitMult   = 3 // factRetransmitMult of p2p/membership, which sends the small liveness updates twice as often
 )
 
 type health uint8
@@ -29,23 +29,23 @@ const (
 	dead
 )
 
-// peerState is what a node believes about another.
+// peerState is one node's view of another.
 type peerState struct {
 	state         health
 	incarnation   uint32
 	fact          uint32        // version of the newest fact held, 0: none
-	since         time.Duration // on the believer's own clock
-	confirmations uint8         // by how many others a suspicion
-	suspicion     uint32        // counts suspicions, so that an old timer ends nothing
+	since         time.Duration // on the observer's clock
+	confirmations uint8         // of the current suspicion, by other nodes
+	suspicion     uint32        // sequence number, to ignore stale timers
 }
 
-// update is one sentence of gossip: a state, or (fact > 0) a fact.
+// update is one gossip message: a state change, or a fact if fact > 0.
 type update struct {
 	node        int
 	state       health
 	incarnation uint32
 	fact        uint32
-	from        int // who says so, of a suspicion
+	from        int // the originator of a suspicion
 }
 
 func (n update) size() int {
@@ -55,7 +55,7 @@ func (n update) size() int {
 	return updateSize
 }
 
-// broadcast is news that is being told; kind and about name it, and only its newest generation counts.
+// broadcast is a queued update. Only the newest generation for each kind and node is sent.
 type broadcast struct {
 	update
 	generation uint32
@@ -68,21 +68,21 @@ func (n update) kind() int {
 	return 0
 }
 
-// gossip is one node's part in the gossip of one label.
+// gossip is one node's state in the gossip pool with a given label.
 type gossip struct {
 	n            *node
 	label        string
 	views        []peerState
-	broadcasts   [][]broadcast // by how often they were told
+	broadcasts   [][]broadcast // indexed by transmit count
 	newest       [2][]uint32
 	broadcasting bool
 	incarnation  uint32
-	probeOrder   []int // whom to probe next
+	probeOrder   []int // peers still to probe
 	aliveCount   int
 	hash         uint64 // of the versions of all facts held
 	lastChange   time.Duration
 	pulling      bool
-	backoffs     map[int]*backoff // until a lost peer is tried again
+	backoffs     map[int]*backoff // for retrying lost peers
 }
 
 type backoff struct {
@@ -123,7 +123,7 @@ func newGossip(n *node, label string) *gossip {
 	return g
 }
 
-// peer returns another node's part in the same gossip, nil when it has none.
+// peer returns another node's state in the same gossip pool, or nil if it is not in the pool.
 func (g *gossip) peer(index int) *gossip {
 	other := g.n.w.nodes[index].gossip
 	if other == nil || other.label != g.label {
@@ -132,7 +132,7 @@ func (g *gossip) peer(index int) *gossip {
 	return other
 }
 
-// send carries something to a peer's part in this gossip.
+// send sends a message to a peer in the same gossip pool.
 func (g *gossip) send(index, size int, deliver func(*gossip)) {
 	g.n.w.send(g.n.index, index, trafficGossip, size, func() {
 		if other := g.peer(index); other != nil {
@@ -141,12 +141,12 @@ func (g *gossip) send(index, size int, deliver func(*gossip)) {
 	})
 }
 
-// publish is a change of the node's own fact.
+// publish broadcasts a new version of the node's own fact.
 func (g *gossip) publish() {
 	g.apply(update{node: g.n.index, fact: g.n.factVersion})
 }
 
-// join compares everything with a peer.
+// join exchanges the full state with a peer.
 func (g *gossip) join(index int) {
 	g.send(index, g.digestSize(), func(other *gossip) {
 		other.merge(g)
@@ -160,8 +160,7 @@ func (g *gossip) join(index int) {
 
 func (g *gossip) digestSize() int { return pingSize + digestSize*g.aliveCount }
 
-// merge takes what a peer believes, and pulls the facts that are newer there. The peer's present belief stands for the
-// one that it sent a moment ago.
+// merge merges a peer's view and pulls its newer facts. The peer's current view approximates the one that it sent.
 func (g *gossip) merge(other *gossip) {
 	for i := range other.views {
 		remote, local := &other.views[i], &g.views[i]
@@ -177,7 +176,7 @@ func (g *gossip) merge(other *gossip) {
 	g.pull(other)
 }
 
-// pull takes the facts that are newer at a peer.
+// pull fetches the facts that are newer at a peer.
 func (g *gossip) pull(other *gossip) {
 	missing := 0
 	for i := range other.views {
@@ -189,7 +188,7 @@ func (g *gossip) pull(other *gossip) {
 	other.n.bytes[trafficGossip] += int64(missing * factSize)
 }
 
-// apply takes one sentence, and passes it on if it is new.
+// apply applies an update, and rebroadcasts it if it is new.
 func (g *gossip) apply(x update) {
 	v := &g.views[x.node]
 	if x.fact > 0 {
@@ -244,7 +243,7 @@ func (g *gossip) apply(x update) {
 	}
 }
 
-// hashVersion makes a fact's version a part of the digest's hash.
+// hashVersion returns a fact version's contribution to the digest hash.
 func hashVersion(subject int, version uint32) uint64 {
 	if version == 0 {
 		return 0
@@ -257,14 +256,14 @@ func hashVersion(subject int, version uint32) uint64 {
 	return x ^ x>>33
 }
 
-// suspicionTimeout is how long a suspect has to refute while nobody else confirms; memberlist's formula.
+// suspicionTimeout returns how long a node has to refute an unconfirmed suspicion, by memberlist's formula.
 func suspicionTimeout(nodes int) time.Duration {
 	scale := math.Max(1, math.Log10(math.Max(1, float64(nodes))))
 	low := time.Duration(float64(timing.SuspicionMult) * scale * float64(timing.ProbeInterval))
 	return low * time.Duration(timing.SuspicionMaxMult)
 }
 
-// markDeadAfter ends a suspicion; an earlier end that was set for the same one counts as well.
+// markDeadAfter declares a suspect dead after d. An earlier timer for the same suspicion remains valid.
 func (g *gossip) markDeadAfter(subject int, d time.Duration) {
 	v := &g.views[subject]
 	if v.confirmations == 0 {
@@ -278,7 +277,7 @@ func (g *gossip) markDeadAfter(subject int, d time.Duration) {
 	})
 }
 
-// enqueue queues news; what is said about the same node in the same kind is replaced.
+// enqueue queues an update, superseding any of the same kind about the same node.
 func (g *gossip) enqueue(x update) {
 	g.newest[x.kind()][x.node]++
 	if len(g.broadcasts) == 0 {
@@ -292,7 +291,7 @@ func (g *gossip) enqueue(x update) {
 	g.n.after(g.n.w.randomDuration(0, timing.GossipInterval), g.flush)
 }
 
-// flush sends news to a few peers, and again at the next interval while there is any.
+// flush sends queued updates to a few peers, and reschedules itself while any remain.
 func (g *gossip) flush() {
 	if g.n.gossip != g {
 		return
@@ -319,7 +318,7 @@ func (g *gossip) hasBroadcasts() bool {
 	return slices.ContainsFunc(g.broadcasts, func(level []broadcast) bool { return len(level) > 0 })
 }
 
-// nextPacket takes the news that was told least often, as much as fits a packet.
+// nextPacket fills a packet with the least transmitted updates.
 func (g *gossip) nextPacket() (updates []update, size int) {
 	limit := retransmitMult * int(math.Ceil(math.Log10(float64(g.aliveCount+1))))
 	for len(g.broadcasts) < limit {
@@ -356,7 +355,7 @@ func (g *gossip) nextPacket() (updates []update, size int) {
 	return updates, size
 }
 
-// randomPeer returns a random peer that is believed to live, -1 if there is none.
+// randomPeer returns a random peer that is alive or suspect, or -1 if there is none.
 func (g *gossip) randomPeer() int {
 	for range 12 {
 		i := g.n.w.rand.IntN(len(g.views))
@@ -378,8 +377,7 @@ func (g *gossip) scan() int {
 	return -1
 }
 
-// probe pings the next peer, asks others to ping it when it does not answer in time, and suspects it when nobody got
-// through.
+// probe pings the next peer, falls back to indirect probes after a timeout, and suspects the peer if all fail.
 func (g *gossip) probe() {
 	target := g.nextProbe()
 	if target < 0 {
@@ -392,7 +390,7 @@ func (g *gossip) probe() {
 				if back != from {
 					return
 				}
-				if from != g { // a helper tells
+				if from != g { // relay the ack of an indirect probe
 					from.send(g.n.index, pingSize, func(*gossip) { answered = true })
 					return
 				}
@@ -438,10 +436,10 @@ func (g *gossip) nextProbe() int {
 	return -1
 }
 
-// factsSettleDelay is the product's: how long gossip is given before a difference of facts counts.
+// factsSettleDelay is how long broadcasts may take before differing facts trigger a pull, as in production.
 const factsSettleDelay = 2 * time.Second
 
-// compareHashes pulls what an answer to a ping shows to be missing.
+// compareHashes pulls missing facts if a ping's ack has a different hash.
 func (g *gossip) compareHashes(other *gossip) {
 	if g.hash == other.hash || g.pulling || g.n.clock()-g.lastChange < factsSettleDelay {
 		return
@@ -457,11 +455,11 @@ func (g *gossip) compareHashes(other *gossip) {
 	})
 }
 
-// rejoin compares with peers that are there and that gossip does not hold alive, each with growing pauses.
+// rejoin exchanges state with known peers that are not alive in gossip, with exponential backoff per peer.
 func (g *gossip) rejoin() {
 	if g.aliveCount > len(g.n.candidates()) {
 		clear(g.backoffs)
-		return // it sees everybody
+		return // all peers are alive
 	}
 	now, tried := g.n.clock(), 0
 	for _, i := range g.n.candidates() {
@@ -488,5 +486,5 @@ func (g *gossip) rejoin() {
 	}
 }
 
-// maxRejoins is how many are tried at a time: the dialer has as many dials in hand.
+// maxRejoins limits the attempts per round. It matches the dialer's concurrency.
 const maxRejoins = 16

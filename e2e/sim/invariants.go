@@ -11,14 +11,14 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// violate notes that something happened that must never happen.
+// violate records an invariant violation.
 func (w *world) violate(format string, args ...any) {
 	if len(w.violations) < 20 {
 		w.violations = append(w.violations, fmt.Sprintf("%8.3fs ", w.now.Seconds())+fmt.Sprintf(format, args...))
 	}
 }
 
-// foundingOnDisk is what a founding state says that promises are about; the format is p2p/founding's.
+// foundingOnDisk is the part of p2p/founding's persistent state that the invariants concern.
 type foundingOnDisk struct {
 	Attempts []struct {
 		Genesis founding.Genesis  `json:"genesis"`
@@ -30,8 +30,8 @@ type foundingOnDisk struct {
 	} `json:"aborted"`
 }
 
-// checkFounding checks what must hold whenever a founder's disk changes: a promise stands until its site is founded or
-// aborted, no site is both, and no node founds two (history S1).
+// checkFounding checks the invariants after each write of a founder's state: a promise holds until its site is founded
+// or aborted, no site is both, and no node founds two sites (S1 in e2e/HISTORIES.md).
 func (w *world) checkFounding(n *node, raw []byte) {
 	var state foundingOnDisk
 	if err := json.Unmarshal(raw, &state); err != nil {
@@ -80,7 +80,7 @@ func (w *world) checkFounding(n *node, raw []byte) {
 	w.promisedTo[n.index] = bound
 }
 
-// invariantState is what was true of a site, to be compared with what is.
+// invariantState holds the earlier state of a site, for comparison.
 type invariantState struct {
 	owner map[netip.Addr]roles.NodeID
 	addr  map[roles.NodeID]netip.Addr
@@ -102,7 +102,7 @@ func (s *site) checkEntry(description string) {
 	fail := func(format string, args ...any) {
 		w.violate("site %s, after %q: %s", s.id, description, fmt.Sprintf(format, args...))
 	}
-	// A removed member may lose its record; its address stays its own for ever.
+	// A removed member may lose its record, but its address is never reassigned.
 	for id, addr := range state.Addresses {
 		if owner, given := s.invariants.owner[addr]; given && owner != id {
 			fail("address %s of n%d is given to n%d", addr, w.byID[string(owner)]+1, w.byID[string(id)]+1)
@@ -168,7 +168,7 @@ func (s *site) checkEpoch(epoch *roles.Epoch, fail func(string, ...any)) {
 	s.invariants.epoch = now
 }
 
-// checkInit checks that a cluster is initialised once in its epoch, and by whom it should be.
+// checkInit checks that the cluster is initialised once per epoch, by the designated master.
 func (s *site) checkInit(n *node, epoch roles.Epoch) {
 	id := roles.NodeID(n.id)
 	if epoch.Init != id {
@@ -180,8 +180,8 @@ func (s *site) checkInit(n *node, epoch roles.Epoch) {
 	s.invariants.inits[epoch.N] = id
 }
 
-// checkDecision checks a decision against what is true, whatever its proposer believes: it has watched an init master
-// that it supersedes for long enough in its own office (history S10).
+// checkDecision checks that a coordinator supersedes an init master only after observing it for the whole grace period
+// during its own leadership (S10 in e2e/HISTORIES.md).
 func (s *site) checkDecision(c *node, in roles.Input, d roles.Decision) {
 	if e, starts := d.(roles.StartEpoch); starts && e.Supersedes > 0 {
 		if in.ObservedFor < planner.FormationGracePeriod {
@@ -190,12 +190,12 @@ func (s *site) checkDecision(c *node, in roles.Input, d roles.Decision) {
 	}
 }
 
-// checkFinalState checks a site in peace: everybody has a place, or the planner says why not; everybody has the same copy; and
-// if Kubernetes is wanted there is one cluster.
+// checkFinalState checks the settled sites: every member has a role or the planner explains why not, all replicas are
+// current, and there is one cluster if Kubernetes is enabled.
 func (w *world) checkFinalState() {
 	for _, s := range w.siteOrder {
 		if s.head() == 0 && s.coordinator < 0 {
-			continue // decided, and too few of its masters came to bootstrap it
+			continue // genesis was agreed, but too few masters came up to start Raft
 		}
 		state := s.entries[s.head()].state
 		if s.coordinator < 0 {
@@ -235,7 +235,7 @@ func (w *world) checkFinalState() {
 	}
 }
 
-// checkVoters checks that in the end the masters are the voters, and no replacement is left half done.
+// checkVoters checks that in the end the masters are the voters, and no replacement is incomplete.
 func (s *site) checkVoters(state *roles.State) {
 	if r := state.Replacement; r != nil {
 		s.w.violate("site %s: the replacement of n%d is at %q in the end", s.id, s.w.byID[string(r.Old)]+1, r.Step)

@@ -18,31 +18,31 @@ const (
 	heartbeatSize    = 120
 )
 
-// site is one founded site: its log, and who coordinates it. It stands for Raft, see the package comment.
+// site is the Raft model of one site: its log and its coordinator. See the package comment.
 type site struct {
 	w        *world
 	id       string
 	cert     founding.Certificate
 	servers  []server
-	changing bool // a change of the servers is under way
+	changing bool // a membership change is in progress
 
 	entries []entry // entry 0 is genesis
 
-	coordinator  int // -1: nobody
+	coordinator  int // -1: none
 	term         int
-	leaderBootID int           // of the coordinator, in which it took office
-	leaderSince  time.Duration // since when, own clock of the coordinator
+	leaderBootID int           // the coordinator's boot when it was elected
+	leaderSince  time.Duration // on the coordinator's clock
 	lastQuorumAt time.Duration // last time that it reached a quorum
 	electAt      time.Duration
 
 	queue       []*proposal
 	committing  bool
-	uncommitted []*proposal // of a coordinator that lost its office before it heard of them: they may still commit
+	uncommitted []*proposal // left by a former coordinator; they may still commit
 	planning    bool
 	planAt      time.Duration
-	planIndex   int // of the entry that last changed what plans compare
+	planIndex   int // index of the last committed plan
 
-	replaced int // masters
+	replaced int // number of replaced masters
 
 	invariants invariantState
 }
@@ -52,22 +52,21 @@ type entry struct {
 	state *roles.State
 	size  int
 	at    time.Duration
-	mark  string // a decision that a test follows
+	mark  string // tags a decision that a test tracks
 }
 
-// proposal is a transaction on its way. apply returns the state after it, or nil if what it compares does not hold any
-// more.
+// proposal is a pending transaction. apply returns the new state, or nil if a precondition no longer holds.
 type proposal struct {
 	description string
 	apply       func(roles.State) *roles.State
 	size        int
 	mark        string
-	done        func(index int) // committed; -1: refused
+	done        func(index int) // called with the committed index, or -1 if rejected
 	attempts    int             // how often it has been proposed
 	waited      time.Duration   // for a coordinator
 }
 
-// site returns the site of a certificate, known or new.
+// site returns the site of a certificate, creating it if necessary.
 func (w *world) site(cert founding.Certificate) *site {
 	id := cert.Genesis.Site
 	if s := w.sites[id]; s != nil {
@@ -105,7 +104,7 @@ func (s *site) hasLeader() bool {
 	return n.up && n.bootID == s.leaderBootID
 }
 
-// tick is Raft's timers: the lease, heartbeats, and elections.
+// tick runs Raft's timers: the lease, heartbeats and elections.
 func (s *site) tick() {
 	defer s.w.after(raftTickInterval, s.tick)
 	timing := s.w.cfg.ledger
@@ -123,8 +122,7 @@ func (s *site) tick() {
 	}
 }
 
-// stepDown ends the office. What was not committed may be on some voter's disk, and may come back with
-// the next coordinator.
+// stepDown removes the leader. Uncommitted proposals may be on a voter's disk, so the next coordinator may commit them.
 func (s *site) stepDown() {
 	s.coordinator, s.committing = -1, false
 	s.uncommitted = append(s.uncommitted, s.queue...)
@@ -132,7 +130,7 @@ func (s *site) stepDown() {
 	s.electAt = s.w.now + s.w.randomDuration(s.w.cfg.ledger.HeartbeatTimeout, 2*s.w.cfg.ledger.HeartbeatTimeout)
 }
 
-// electable are the voters that can have the office: they reach a majority and have every committed entry.
+// electable returns the voters that can become leader: they reach a quorum and have every committed entry.
 func (s *site) electable() (all []*node) {
 	for _, n := range s.voters() {
 		if n.disk.raftIndex >= s.head() && s.hasQuorum(n) && n.fsync < s.w.cfg.ledger.HeartbeatTimeout {
@@ -142,7 +140,7 @@ func (s *site) electable() (all []*node) {
 	return all
 }
 
-// elect gives the office to one of those that can have it.
+// elect makes a random electable voter the leader.
 func (s *site) elect() {
 	if eligible := s.electable(); len(eligible) > 0 {
 		s.becomeLeader(eligible[s.w.rand.IntN(len(eligible))])
@@ -162,7 +160,7 @@ func (s *site) becomeLeader(c *node) {
 		}
 	}
 	s.uncommitted = nil
-	c.after(c.fsync, func() { // the first entry of its term, with which it applies all that were committed before
+	c.after(c.fsync, func() { // the term's first entry, which applies all earlier committed ones
 		if s.coordinator == c.index {
 			c.applyUpTo(s.head())
 			s.pushToFollowers(c.index)
@@ -172,7 +170,7 @@ func (s *site) becomeLeader(c *node) {
 	s.commit()
 }
 
-// replicate brings servers that are behind up to date, and costs the heartbeats.
+// replicate brings lagging servers up to date, and accounts for heartbeat traffic.
 func (s *site) replicate() {
 	c := s.w.nodes[s.coordinator]
 	c.lastLeaderContact = c.clock()
@@ -182,7 +180,7 @@ func (s *site) replicate() {
 			continue
 		}
 		n.lastLeaderContact = n.clock()
-		c.bytes[trafficLedger] += heartbeatSize / 2 // one in half a second, see ledger.DefaultTiming
+		c.bytes[trafficLedger] += heartbeatSize / 2 // one heartbeat per 500 ms; see ledger.DefaultTiming
 		n.bytes[trafficLedger] += heartbeatSize / 2
 		if n.disk.raftIndex < s.head() {
 			head := s.head()
@@ -197,7 +195,7 @@ func (s *site) replicate() {
 	}
 }
 
-// propose takes a transaction to the coordinator, which the proposer finds through any voter.
+// propose sends a transaction to the coordinator, which the proposer finds through any voter.
 func (s *site) propose(from int, p *proposal) {
 	if !s.hasLeader() {
 		if p.waited += followInterval; p.waited < s.w.cfg.ledger.ProposeTimeout {
@@ -212,7 +210,7 @@ func (s *site) propose(from int, p *proposal) {
 		}
 		s.queue = append(s.queue, p)
 		s.commit()
-		// A proposer that hears nothing proposes again; what then arrives twice must do nothing twice.
+		// A proposer retries if it gets no response, so duplicates must have no effect.
 		if p.attempts++; p.attempts == 1 && s.w.rand.Float64() < s.w.cfg.duplicateRate {
 			s.w.after(s.w.randomDuration(0, 20*time.Second), func() {
 				if s.hasLeader() {
@@ -226,7 +224,7 @@ func (s *site) propose(from int, p *proposal) {
 	})
 }
 
-// commit replicates what has been proposed, all at once, and applies it when a majority has it on disk.
+// commit replicates all queued proposals as one batch, and applies them once a majority has them on disk.
 func (s *site) commit() {
 	if s.committing || len(s.queue) == 0 || !s.hasLeader() {
 		return
@@ -273,7 +271,7 @@ func (s *site) commit() {
 	})
 }
 
-// apply makes each proposal whose comparisons still hold an entry.
+// apply appends an entry for each proposal whose preconditions still hold.
 func (s *site) apply(batch []*proposal) {
 	c := s.w.nodes[s.coordinator]
 	if !s.hasQuorum(c) {
@@ -294,7 +292,7 @@ func (s *site) apply(batch []*proposal) {
 			p.done(s.head())
 		}
 	}
-	// Everybody who acknowledged has it; they were counted above.
+	// Every voter that acknowledged the batch has it.
 	for _, n := range s.voters() {
 		if s.w.isConnected(c.index, n.index) {
 			n.disk.raftIndex = s.head()
@@ -304,7 +302,7 @@ func (s *site) apply(batch []*proposal) {
 	s.pushToFollowers(s.coordinator)
 }
 
-// pushToFollowers sends what is new to everybody who follows a server.
+// pushToFollowers sends new entries to all followers of a server.
 func (s *site) pushToFollowers(server int) {
 	from := s.w.nodes[server]
 	for _, n := range s.w.nodes {
@@ -314,7 +312,7 @@ func (s *site) pushToFollowers(server int) {
 	}
 }
 
-// push sends one follower what its server has and it has not, in order.
+// push sends a follower its missing entries, in order.
 func (s *site) push(from, to *node) {
 	head := from.disk.appliedIndex
 	if head <= to.receiving {
@@ -343,7 +341,7 @@ func (s *site) push(from, to *node) {
 	})
 }
 
-// applyUpTo makes entries up to index the node's own copy, on its disk.
+// applyUpTo applies and persists the entries up to index in the node's replica.
 func (n *node) applyUpTo(index int) {
 	if index < n.disk.appliedIndex {
 		n.w.violate("the copy of %s goes back from %d to %d", n, n.disk.appliedIndex, index)
@@ -367,8 +365,8 @@ func (n *node) applyUpTo(index int) {
 	n.w.recordAssigned(n)
 }
 
-// follow keeps one stream open: a voter follows the coordinator, everybody else a random voter. A voter that knows no
-// coordinator may have lost its seat while it was away, and asks like everybody else.
+// follow keeps one stream open: a voter follows the coordinator, and other nodes follow a random voter. A leaderless
+// voter may have been removed while it was offline, so it behaves like a non-voter.
 func (n *node) follow() bool {
 	s := n.disk.site
 	if s != nil {
@@ -385,18 +383,18 @@ func (n *node) follow() bool {
 		silent := n.clock()-n.lastReceived > 2*timing.KeepaliveInterval+time.Second
 		lost := n.gossip != nil && n.gossip.views[n.server].state == dead &&
 			n.serverSince < n.gossip.views[n.server].since
-		// Who votes no more, or knows no coordinator, ends its streams.
+		// A server closes its streams if it is no longer a voter or has no leader.
 		useless := server.up && (server.bootID != n.serverBootID || server.disk.incarnation == 0 || server.isLeaderless())
 		if voter && s.hasLeader() && n.server != s.coordinator || silent || lost || useless {
 			n.server = -1
 		} else if server.up && n.w.isConnected(n.index, n.server) {
-			// A keepalive, or bytes that get through again after a cut.
+			// A keepalive, or data that flows again after a partition.
 			if n.clock()-n.lastReceived > timing.KeepaliveInterval {
 				n.lastReceived = n.clock()
 				server.bytes[trafficLedger] += 60
 			}
 			if n.disk.appliedIndex < server.disk.appliedIndex && n.receiving >= server.disk.appliedIndex && n.w.rand.Float64() < 0.1 {
-				n.receiving = n.disk.appliedIndex // the stream carries on with what was lost
+				n.receiving = n.disk.appliedIndex // the stream retransmits the lost entries
 			}
 			s.push(server, n)
 		}
@@ -420,7 +418,7 @@ func (n *node) follow() bool {
 	return true
 }
 
-// enrol is a member passing a newcomer's request on. done gets the index of the entry that has it.
+// enrol forwards a joining node's request through the member via. done receives the index of the resulting entry.
 func (s *site) enrol(via, joiner int, done func(index int)) {
 	id := roles.NodeID(s.w.nodes[joiner].id)
 	for _, m := range s.entries[s.head()].state.Members {

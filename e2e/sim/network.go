@@ -2,7 +2,7 @@ package sim
 
 import "time"
 
-// traffic is what bytes are spent on.
+// traffic is a category of network traffic.
 type traffic int
 
 const (
@@ -12,17 +12,17 @@ const (
 	trafficKinds
 )
 
-// network carries messages between nodes, or does not.
+// network models delay, loss and partitions between nodes.
 type network struct {
-	delay    time.Duration // of a packet; each takes between half and twice as long
+	delay    time.Duration // per packet, scaled randomly by 0.5 to 2
 	loss     float64       // of packets, 0 to 1
 	group    []int         // nodes of different groups do not reach each other
-	cutLinks map[link]bool // one direction of one link is cut
+	cutLinks map[link]bool // directed links that are down
 }
 
 type link struct{ from, to int }
 
-// canReach says whether packets get from one node to another now.
+// canReach reports whether packets currently get from one node to another.
 func (w *world) canReach(from, to int) bool {
 	return from == to || w.net.group[from] == w.net.group[to] && !w.net.cutLinks[link{from, to}]
 }
@@ -36,7 +36,7 @@ func (w *world) latency(from, to int) time.Duration {
 // slowFactor is how much longer everything takes on a slow node.
 const slowFactor = 10
 
-// scaleDelay is how long something takes between two nodes that two others do in d.
+// scaleDelay returns d, multiplied by slowFactor if either node is slow.
 func (w *world) scaleDelay(a, b int, d time.Duration) time.Duration {
 	if w.nodes[a].slow || w.nodes[b].slow {
 		return slowFactor * d
@@ -44,7 +44,7 @@ func (w *world) scaleDelay(a, b int, d time.Duration) time.Duration {
 	return d
 }
 
-// handshake is how long two nodes take to connect.
+// handshake returns how long two nodes take to connect.
 func (w *world) handshake(a, b int) time.Duration {
 	if w.cfg.IndirectPairs > 0 && float64(hashVersion(min(a, b), uint32(max(a, b)))%1000) < 1000*w.cfg.IndirectPairs {
 		return w.randomDuration(10*time.Second, time.Minute)
@@ -52,11 +52,11 @@ func (w *world) handshake(a, b int) time.Duration {
 	return w.scaleDelay(a, b, w.randomDuration(0, w.cfg.Handshake))
 }
 
-// retransmitTimeout is how long a sender waits before it says again what was lost: QUIC's and TCP's first timeout on a LAN.
+// retransmitTimeout is the initial retransmission timeout of QUIC and TCP on a LAN.
 const retransmitTimeout = 200 * time.Millisecond
 
-// send carries one message over a stream: what is lost comes again, later, and after some tries not at all. It needs
-// the way back as well, for the acknowledgement. It arrives in the life of both nodes in which it was sent, or never.
+// send sends one message over a stream. Lost packets are retransmitted a limited number of times, and acknowledgements
+// need the reverse path. The message is dropped if either node reboots before it arrives.
 func (w *world) send(from, to int, kind traffic, size int, deliver func()) {
 	sender, receiver := w.nodes[from], w.nodes[to]
 	sender.bytes[kind] += int64(size)
@@ -79,7 +79,7 @@ func (w *world) send(from, to int, kind traffic, size int, deliver func()) {
 	})
 }
 
-// multicast carries a datagram to whoever is there: mDNS.
+// multicast sends an mDNS datagram to all reachable nodes.
 func (w *world) multicast(from int, size int, deliver func(to int)) {
 	w.nodes[from].bytes[trafficGossip] += int64(size)
 	for to, receiver := range w.nodes {

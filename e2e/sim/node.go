@@ -14,56 +14,56 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// node is one machine: what is on its disk outlives a crash, the rest does not.
+// node is one machine. Only its disk survives a crash.
 type node struct {
 	w     *world
 	index int
 	id    string
 
-	// The machine.
+	// Hardware.
 	up       bool
-	bootID   int           // counts boots; an event of an earlier life never happens
+	bootID   int           // incremented on boot; events of earlier boots are dropped
 	fsync    time.Duration // of one write
 	skew     time.Duration // of its wall clock
 	slow     bool
 	bootTime time.Duration
 
-	// On the disk.
+	// Persistent state.
 	disk disk
 
-	// In memory.
-	known             []bool // whom discovery has found
+	// Volatile state.
+	known             []bool // peers that discovery has found
 	knownList         []int
 	dialling          map[int]bool
 	gossip            *gossip
 	factVersion       uint32
 	stepper           *founding.Stepper
-	busyUntil         time.Duration // the disk has not answered yet
+	busyUntil         time.Duration // a disk write is pending until then
 	pending           *pendingWrite
-	engaged           bool // a founding message or an own offer came up: the machine wants its ticks
+	engaged           bool // bootstrap has begun, so the state machine needs ticks
 	settle            settleState
 	enrolling         bool
-	server            int // whose follower stream is open, -1: nobody's
+	server            int // source of the follower stream; -1: none
 	serverBootID      int
 	serverSince       time.Duration // when the stream began
-	lastReceived      time.Duration // from the server, last
-	receiving         int           // entries under way to the disk
-	watchingSince     time.Duration // since when it watches the others, own clock
-	lastLeaderContact time.Duration // when a coordinator that counts it among its servers last reached it, own clock
+	lastReceived      time.Duration // last message from the server
+	receiving         int           // highest index in flight to the disk
+	watchingSince     time.Duration // when it started observing peers, on its own clock
+	lastLeaderContact time.Duration // last contact from a leader that lists it as a server, on its own clock
 	ready             bool
 	starting          bool
 
 	bytes [trafficKinds]int64
 }
 
-// disk is what a node finds again after a crash.
+// disk is the state that survives a crash.
 type disk struct {
-	addressBook               []int // whom it was ever connected to
+	addressBook               []int // all peers that it ever connected to
 	founding                  []byte
-	site                      *site // whose member it is
-	appliedIndex              int   // index of the newest entry shown
-	incarnations, incarnation int   // how many seats among the voters it has taken, and which one it has, 0: none
-	raftIndex                 int   // the log of that seat: index of the newest entry that it has acknowledged
+	site                      *site // the site that it belongs to
+	appliedIndex              int   // index of the newest applied entry
+	incarnations, incarnation int   // how often it became a Raft server, and the current number; 0: none
+	raftIndex                 int   // newest entry that this incarnation has acknowledged
 	factVersion               uint32
 	dataEpoch                 int // of the Kubernetes data, 0: none
 	caHash                    string
@@ -71,7 +71,7 @@ type disk struct {
 
 type pendingWrite struct{ apply func() }
 
-// newNodeID makes peer IDs that are the same in every run.
+// newNodeID returns a deterministic peer ID.
 func newNodeID(index int) string {
 	seed := make([]byte, ed25519.SeedSize)
 	binary.BigEndian.PutUint64(seed, uint64(index)+1)
@@ -86,11 +86,11 @@ func newNodeID(index int) string {
 	return id.String()
 }
 
-// clock is the node's own, up to an hour off. Only differences of it are ever used, so the day on which the simulation
-// begins is any.
+// clock returns the node's local time, which is skewed by up to an hour. Only differences are used, so the epoch is
+// arbitrary.
 func (n *node) clock() time.Duration { return 24*time.Hour + n.w.now + n.skew }
 
-// after lets something happen in this life of the node.
+// after runs fn after d, unless the node has powered off by then.
 func (n *node) after(d time.Duration, fn func()) {
 	bootID := n.bootID
 	n.w.after(d, func() {
@@ -100,7 +100,7 @@ func (n *node) after(d time.Duration, fn func()) {
 	})
 }
 
-// every repeats at even intervals from a random moment on, until do says no.
+// every runs fn at interval d, with a random phase, until it returns false.
 func (n *node) every(d time.Duration, fn func() bool) {
 	var again func()
 	again = func() {
@@ -111,7 +111,7 @@ func (n *node) every(d time.Duration, fn func() bool) {
 	n.after(n.w.randomDuration(0, d), again)
 }
 
-// write makes a change durable and goes on when it is. Until then the node's founding takes no message.
+// write simulates a durable write and calls then when it completes. Bootstrap messages are deferred in the meantime.
 func (n *node) write(apply, then func()) {
 	p := &pendingWrite{apply}
 	n.pending = p
@@ -138,7 +138,7 @@ func (n *node) powerOn() {
 	n.server, n.receiving = -1, 0
 	n.ready, n.starting = false, false
 	n.factVersion = n.disk.factVersion + 1
-	n.disk.factVersion = n.factVersion // on disk before anybody sees it
+	n.disk.factVersion = n.factVersion // persisted before it is published
 	n.watchingSince, n.lastLeaderContact = n.clock(), n.clock()
 	n.openFounding()
 	n.engaged = n.disk.founding != nil
@@ -151,7 +151,7 @@ func (n *node) powerOn() {
 	n.every(redialInterval, n.redial)
 }
 
-// openFounding takes part in foundings from where the disk says that the node left off.
+// openFounding resumes the bootstrap state machine from disk.
 func (n *node) openFounding() {
 	stepper, err := founding.NewStepper(founding.StepperConfig{
 		Self: n.id, Incarnation: fmt.Sprintf("%016x", n.index+1), IsMember: n.disk.site != nil,
@@ -164,7 +164,7 @@ func (n *node) openFounding() {
 	n.stepper = stepper
 }
 
-// announce is mDNS: with growing pauses a node says that it is there.
+// announce sends mDNS announcements with exponential backoff.
 func (n *node) announce(delay time.Duration) {
 	n.w.multicast(n.index, mdnsSize, func(to int) { n.w.nodes[to].discover(n.index) })
 	n.after(n.w.randomDuration(delay/2, delay), func() { n.announce(min(2*delay, mdnsMaxInterval)) })
@@ -176,7 +176,7 @@ const (
 	mdnsSize        = 300
 )
 
-// powerOff cuts the power. A write that was under way has reached the disk or not; nobody was told in either case.
+// powerOff cuts the power. A pending write may or may not reach the disk, and is never acknowledged.
 func (n *node) powerOff() {
 	if !n.up {
 		return
@@ -188,7 +188,7 @@ func (n *node) powerOff() {
 	n.w.recordFailure(n.index)
 }
 
-// join enters the gossip of the node's site, or of those that have none.
+// join joins the gossip pool of the node's site, or the pool of nodes without a site.
 func (n *node) join() {
 	label := "founding"
 	if n.disk.site != nil {
@@ -198,7 +198,7 @@ func (n *node) join() {
 	n.gossip.publish()
 }
 
-// discover is having heard of a node and having its address: the two connect, unless they are at it.
+// discover connects to a discovered node, unless it is already connected or being dialled.
 func (n *node) discover(other int) {
 	if n.known[other] || n.dialling[other] {
 		return
@@ -230,7 +230,7 @@ func (n *node) addPeer(other int) {
 	}
 }
 
-// redial is the address book: whoever was known before is looked for again.
+// redial reconnects to the peers in the address book.
 func (n *node) redial() bool {
 	for _, other := range n.disk.addressBook {
 		if !n.known[other] && n.w.nodes[other].up && n.w.isConnected(n.index, other) {
@@ -240,19 +240,19 @@ func (n *node) redial() bool {
 	return true
 }
 
-const redialInterval = 2 * time.Second // between the dialer's first pause and its longest
+const redialInterval = 2 * time.Second // between the dialer's minimum and maximum backoff
 
-// candidates is whom gossip should hold alive.
+// candidates returns the peers that should be alive in gossip.
 func (n *node) candidates() []int { return n.knownList }
 
-// publish is a change of the node's own facts.
+// publish publishes a new version of the node's facts.
 func (n *node) publish() {
 	n.factVersion++
 	n.disk.factVersion = n.factVersion
 	n.gossip.publish()
 }
 
-// notifyChange wakes what looks at facts and members.
+// notifyChange wakes the consumers of facts and membership.
 func (n *node) notifyChange() {
 	n.settle.changed = true
 	if s := n.disk.site; s != nil && s.coordinator == n.index {
@@ -260,10 +260,10 @@ func (n *node) notifyChange() {
 	}
 }
 
-// String is a node as violations and traces name it.
+// String returns the node's name in violations and traces.
 func (n *node) String() string { return fmt.Sprintf("n%d", n.index+1) }
 
-// state is the ledger as the node's own copy has it.
+// state returns the state in the node's replica of the ledger.
 func (n *node) state() *roles.State {
 	if n.disk.site == nil {
 		return nil
@@ -271,7 +271,7 @@ func (n *node) state() *roles.State {
 	return n.disk.site.entries[n.disk.appliedIndex].state
 }
 
-// fakeSign stands in for Ed25519.
+// fakeSign is a fast substitute for Ed25519.
 func fakeSign(id string) func(string, []byte) ([]byte, error) {
 	return func(context string, msg []byte) ([]byte, error) { return fakeSignature(id, context, msg), nil }
 }

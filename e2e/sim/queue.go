@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// event is something that will happen. Events of the same instant happen in the order in which they were made.
+// event is a scheduled call. Simultaneous events run in the order in which they were scheduled.
 type event struct {
 	at  time.Duration
 	seq uint64
@@ -39,7 +39,7 @@ func (q *queue) after(d time.Duration, fn func()) {
 	heap.Push(q, event{q.now + max(d, 0), q.seq, fn})
 }
 
-// run lets everything happen until the given time, or until done says so; done is asked after every event.
+// run processes events until the given time, or until done returns true. It calls done after every event.
 func (q *queue) run(until time.Duration, done func() bool) {
 	for len(q.events) > 0 && q.events[0].at <= until {
 		e := heap.Pop(q).(event)

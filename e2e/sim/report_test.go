@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/e2e/section"
 )
 
-// BenchmarkConvergence is the table of docs/BENCHMARKS.md: virtual time and bytes over the number of nodes.
-// `make bench-sim` runs it, and writes the section when MUSTER_BENCH_OUT names the file.
+// BenchmarkConvergence generates the table of virtual time and traffic by site size in docs/BENCHMARKS.md. `make
+// bench-sim` runs it. It writes the section if MUSTER_BENCH_OUT names the file.
 func BenchmarkConvergence(b *testing.B) {
 	const (
 		rounds     = 20

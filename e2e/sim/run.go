@@ -13,70 +13,68 @@ import (
 	"github.com/muster-edge/muster/roles/planner"
 )
 
-// Config is one simulation. The zero value of a field has a meaning; Seed alone makes two runs of one Config differ.
+// Config configures a simulation. Zero values select defaults. Runs with the same Config, including Seed, are
+// identical.
 type Config struct {
 	Seed   uint64
 	Nodes  int          // default 5
 	Policy roles.Policy // zero: three masters, no Kubernetes
-	// Static are the roles that nodes ask for in their own configuration, by index.
+	// Static holds the roles that nodes set in their own configuration, by index.
 	Static map[int]roles.Role
-	// Delay and Loss are those of every packet. Default: 1 ms, none.
+	// Delay and Loss apply to every packet. Default: 1 ms, no loss.
 	Delay time.Duration
 	Loss  float64
-	// PowerOnSpread is over how long the machines are switched on. Default: 3 s.
+	// PowerOnSpread is the period over which the machines are powered on. Default: 3 s.
 	PowerOnSpread time.Duration
-	// Handshake is how long two nodes take, at most, from hearing of each other to being connected. Default: nothing.
+	// Handshake is the maximum time from discovery to connection. Default: 0.
 	Handshake time.Duration
-	// Slow is the part of nodes that take ten times as long for handshakes, packets and writes.
+	// Slow is the fraction of nodes whose handshakes, packets and writes take ten times as long.
 	Slow float64
-	// LatePorts is the part of nodes that reach nobody until late: a switch opens their ports half a minute
-	// after the power came.
+	// LatePorts is the fraction of nodes whose switch port starts forwarding only 30 s after power-on.
 	LatePorts float64
-	// IndirectPairs is the part of the pairs of nodes without a path of their own: they connect through
-	// others, within a minute.
+	// IndirectPairs is the fraction of node pairs without a direct path. They connect through a relay within a minute.
 	IndirectPairs float64
-	// Skew sets the wall clocks up to an hour off, each way.
+	// Skew offsets each wall clock by up to an hour in either direction.
 	Skew bool
-	// SlowDisks is the part of nodes whose writes take up to two seconds.
+	// SlowDisks is the fraction of nodes whose writes take up to two seconds.
 	SlowDisks float64
-	// FaultDuration is for how long faults are made, from the first power-on. Afterwards all is repaired.
+	// FaultDuration is how long faults are injected, from the first power-on. Afterwards all are repaired.
 	FaultDuration time.Duration
-	// SettleTimeout is how long the site has afterwards. Default: 3 minutes.
+	// SettleTimeout is how long the site then has to converge. Default: 3 minutes.
 	SettleTimeout time.Duration
-	// Preformed starts with a site that has been there for long: everybody a member with its place,
-	// and known to everybody.
+	// Preformed starts with an established site, in which all nodes are members, have roles and know each other.
 	Preformed bool
-	// Decision proposes one decision when every node has its place, and waits until all that live hold it.
+	// Decision proposes one decision after all nodes have roles, and waits until all live nodes have it.
 	Decision bool
-	// CoordinatorLost cuts the coordinator's power just before that.
+	// CoordinatorLost cuts the coordinator's power just before that proposal.
 	CoordinatorLost bool
-	// Idle measures, after that, what a minute of peace costs.
+	// Idle finally measures the traffic of one idle minute.
 	Idle bool
-	// Trace receives a line for each fault and each change of office.
+	// Trace receives a line for each fault and each change of leader.
 	Trace func(string)
 
 	ledger        ledger.Timing
-	duplicateRate float64 // of proposals that are proposed once more, late
+	duplicateRate float64 // fraction of proposals that are repeated later
 }
 
-// Result is what came of a simulation.
+// Result is the outcome of a simulation.
 type Result struct {
 	Violations []string
-	Sites      int // that have decided something
-	Replaced   int // masters whose place was given to another node
-	// Founded, Assigned and Replicated are when the first site was there, when every node had role and address in its own copy,
-	// and how long the decision took until every node held it; 0: never.
+	Sites      int // sites that elected a coordinator
+	Replaced   int // masters that were replaced
+	// Founded is when the first site formed, Assigned is when every node's replica had its role and address, and
+	// Replicated is how long the decision took to reach every node. 0 means never.
 	Founded, Assigned, Replicated time.Duration
-	// DetectionTimes is how long after each power cut every living node of the site had noticed.
+	// DetectionTimes holds, for each power cut, the time until every live member had detected it.
 	DetectionTimes []time.Duration
-	// FalseDeaths counts beliefs that a node was dead while it lived and was reachable.
+	// FalseDeaths is how often a live, reachable node was declared dead.
 	FalseDeaths int
-	// Gossip, Founding and Ledger are bytes sent until every node had its place, of all nodes.
+	// Gossip, Founding and Ledger are the total bytes sent until every node had its role.
 	Gossip, Founding, Ledger int64
-	Idle                     float64 // bytes sent for each node and second, in the last minute of peace
+	Idle                     float64 // bytes sent per node and second during the idle minute
 	Events                   uint64
 	Plans                    int
-	History                  []string // of each site: its entries' keys, for comparison of two runs
+	History                  []string // the entries of each site, for comparing runs
 }
 
 type world struct {
@@ -118,7 +116,7 @@ type failure struct {
 	complete   bool
 }
 
-// Run simulates one site, or what becomes of it.
+// Run runs one simulation.
 func Run(cfg Config) Result {
 	w := newWorld(cfg)
 	if w.cfg.Preformed {
@@ -145,12 +143,12 @@ func Run(cfg Config) Result {
 		r.Replicated = w.measureDecision()
 	}
 	if w.cfg.Idle {
-		w.run(w.now+2*time.Minute, never) // for the gossip of the beginning to end
+		w.run(w.now+2*time.Minute, never) // let the initial gossip subside
 		before := w.bytesSent()
 		w.run(w.now+time.Minute, never)
 		r.Idle = float64(w.bytesSent()-before) / 60 / float64(len(w.nodes))
 	}
-	w.run(w.now+5*time.Second, never) // what was sent arrives
+	w.run(w.now+5*time.Second, never) // deliver messages in flight
 	w.checkFinalState()
 	r.Violations, r.Founded, r.Assigned = w.violations, w.foundedAt, w.allAssignedAt
 	r.DetectionTimes, r.FalseDeaths, r.Events, r.Plans = w.detectionTimes, w.falseDeaths, w.seq, w.planCount
@@ -172,7 +170,7 @@ func newWorld(cfg Config) *world {
 	}
 	if cfg.Policy.MasterCount() == 0 || cfg.Policy == (roles.Policy{}) {
 		cfg.Policy = roles.DefaultPolicy()
-		cfg.Policy.Kubernetes = false // nobody here has an etcd, or takes a lost master out of one
+		cfg.Policy.Kubernetes = false // the model has no etcd from which to remove a lost master
 		cfg.Policy.HA, cfg.Policy.AdditionalMasters = cfg.Nodes >= 3, 0
 		if cfg.Policy.HA {
 			cfg.Policy.AdditionalMasters = 2
@@ -200,7 +198,7 @@ func newWorld(cfg Config) *world {
 		assigned: make([]bool, cfg.Nodes),
 	}
 	w.net = network{delay: cfg.Delay, loss: cfg.Loss, group: make([]int, cfg.Nodes), cutLinks: map[link]bool{}}
-	// Skew has a generator of its own, so that a run with and one without it are the same run.
+	// Skew has its own generator, so that enabling it changes no other random choice.
 	skew := rand.New(rand.NewPCG(cfg.Seed, 0x636c6f636b))
 	for i := range cfg.Nodes {
 		n := &node{w: w, index: i, id: newNodeID(i), server: -1}
@@ -221,7 +219,7 @@ func newWorld(cfg Config) *world {
 	return w
 }
 
-// powerOnAll gives the machines power within the spread, in any order.
+// powerOnAll powers on the machines at random times within PowerOnSpread.
 func (w *world) powerOnAll() {
 	for _, n := range w.nodes {
 		power := w.randomDuration(0, w.cfg.PowerOnSpread)
@@ -236,7 +234,7 @@ func (w *world) powerOnAll() {
 // portDelay is how long a switch with spanning tree listens and learns before it forwards (IEEE 802.1D).
 const portDelay = 30 * time.Second
 
-// preform makes a site whose beginning is long over. Its first nodes are the masters.
+// preform creates an established site. Its first nodes are the masters.
 func (w *world) preform() {
 	var all []planner.Candidate
 	for i := range min(len(w.nodes), roles.MaxFounders) {
@@ -291,7 +289,7 @@ func (w *world) preform() {
 
 func must(raw []byte, err error) []byte {
 	if err != nil {
-		panic(err) // a policy is always JSON
+		panic(err) // a policy is always encodable
 	}
 	return raw
 }
@@ -328,7 +326,7 @@ func (w *world) upMembers(s *site) int {
 	return count
 }
 
-// measureDecision commits one decision in the largest site and returns how long every living member took to hold it.
+// measureDecision commits one decision in the largest site and returns how long it took to reach every live member.
 func (w *world) measureDecision() time.Duration {
 	const mark = "decision"
 	var s *site
@@ -374,13 +372,13 @@ func (w *world) measureDecision() time.Duration {
 	return w.replicatedAt[mark] - start
 }
 
-// recordFailure starts the watch for who notices a death.
+// recordFailure starts measuring the time to detect a node's failure.
 func (w *world) recordFailure(index int) {
 	w.failures[index] = &failure{at: w.now, detectedBy: map[int]bool{}}
 	w.trace("n%d loses power", index+1)
 }
 
-// recordDetection is one node believing another dead.
+// recordDetection records that node by declared node index dead.
 func (w *world) recordDetection(by, index int) {
 	n := w.nodes[index]
 	if n.up {
@@ -404,7 +402,7 @@ func (w *world) recordDetection(by, index int) {
 	w.detectionTimes = append(w.detectionTimes, w.now-d.at)
 }
 
-// history names every entry, so that two runs can be compared.
+// history describes every entry, so that two runs can be compared.
 func (s *site) history() []string {
 	var all []string
 	for i, e := range s.entries {

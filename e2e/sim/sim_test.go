@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// seeds is how many histories each test runs; MUSTER_SIM_SEED=N runs history N alone, and MUSTER_SIM_SEEDS=K so many.
+// seeds returns the seeds for a test. MUSTER_SIM_SEED=N selects only seed N, and MUSTER_SIM_SEEDS=K selects K seeds.
 func seeds(t *testing.T, usual int) (all []uint64) {
 	t.Helper()
 	if text := os.Getenv("MUSTER_SIM_SEED"); text != "" {
@@ -30,7 +30,7 @@ func seeds(t *testing.T, usual int) (all []uint64) {
 	return all
 }
 
-// check runs one history, and prints how to run it again if it broke a promise.
+// check runs one history, and reports its violations with the seed that reproduces them.
 func check(t *testing.T, cfg Config) Result {
 	t.Helper()
 	if os.Getenv("MUSTER_SIM_SEED") != "" {
@@ -45,7 +45,7 @@ func check(t *testing.T, cfg Config) Result {
 
 func haPolicy(masters, minimum int, kubernetes bool) roles.Policy {
 	p := roles.DefaultPolicy()
-	p.DynamicRoles = !kubernetes // nobody here takes a lost master out of etcd
+	p.DynamicRoles = !kubernetes // the model cannot remove a lost master from etcd
 	p.HA, p.AdditionalMasters, p.MinimumNodes, p.Kubernetes = masters > 1, masters-1, minimum, kubernetes
 	return p
 }
@@ -67,7 +67,7 @@ func TestPromisesHoldUnderFaults(t *testing.T) {
 	}
 }
 
-// Places are given on while nodes die, links fail and an operator asks for more of it; the voters follow.
+// Masters are replaced while nodes crash, links fail and a user requests more replacements. The voters must follow.
 func TestLostMastersAreReplacedUnderFaults(t *testing.T) {
 	replaced := 0
 	all := seeds(t, 12)
@@ -86,8 +86,8 @@ func TestLostMastersAreReplacedUnderFaults(t *testing.T) {
 	require.GreaterOrEqual(t, replaced, len(all), "places were given on too seldom to show anything")
 }
 
-// Fewer than twice as many nodes as must found: any two sets of founders overlap, so there is one site at most,
-// whatever the nodes see of each other meanwhile.
+// With fewer than twice the minimum number of founders, any two sets of founders overlap. At most one site can form,
+// however the nodes' views differ.
 func TestS1OverlappingViewsMakeOneSite(t *testing.T) {
 	for _, seed := range seeds(t, 8) {
 		r := check(t, Config{
@@ -98,8 +98,7 @@ func TestS1OverlappingViewsMakeOneSite(t *testing.T) {
 	}
 }
 
-// With a clock an hour off on every node, everything happens at the same instants as with clocks that are right:
-// nothing compares the clocks of two nodes.
+// Skewing every clock by up to an hour must not change any event, because nothing compares the clocks of two nodes.
 func TestS10ClocksAnHourOffChangeNothing(t *testing.T) {
 	replaced := 0
 	for _, seed := range seeds(t, 8) {
@@ -139,7 +138,7 @@ func TestManyNodesFindTheirPlaces(t *testing.T) {
 	}
 }
 
-// Many more nodes than must found are switched on at once, and see each other late: they are one site all the same.
+// Many more nodes than the minimum power on at once and discover each other late. They must still form one site.
 func TestACrowdBecomesOneSite(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		"slow handshakes":   {Nodes: 40, Handshake: 20 * time.Second},
@@ -176,7 +175,7 @@ func requireOneSite(t *testing.T, cfg Config, seeds []uint64) {
 	}
 }
 
-// The bar of issue 4. It is about virtual time: no machine is too slow for it.
+// The target of issue 4. It is in virtual time, so the speed of the test machine is irrelevant.
 func TestAThousandNodesHoldADecisionWithin15VirtualSeconds(t *testing.T) {
 	for _, seed := range seeds(t, 2) {
 		r := check(t, Config{Seed: seed, Nodes: 1000, Preformed: true, Decision: true, Loss: 0.1 * float64(seed%2)})
@@ -186,8 +185,8 @@ func TestAThousandNodesHoldADecisionWithin15VirtualSeconds(t *testing.T) {
 	}
 }
 
-// TestLongAThousandNodesKeepTheirPromisesWhileThingsFail is the promises at full size: nodes lose power, links
-// fail, disks are slow.
+// TestLongAThousandNodesKeepTheirPromisesWhileThingsFail checks the invariants at full scale, with power cuts, link
+// failures and slow disks.
 func TestLongAThousandNodesKeepTheirPromisesWhileThingsFail(t *testing.T) {
 	for _, seed := range seeds(t, 2) {
 		r := check(t, Config{

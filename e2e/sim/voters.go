@@ -12,19 +12,20 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// server is a member of a site's Raft: a node with one storage. A node that gives its seat up and takes
-// one again is another.
+// server is a Raft server: a node with one incarnation of its storage. A node that leaves Raft and rejoins is a new
+// server.
 type server struct {
 	node        *node
 	incarnation int
-	isVoter     bool // else it listens
+	isVoter     bool // otherwise a non-voter
 }
 
 func (v server) id() raft.ServerID {
 	return raft.ServerID(fmt.Sprintf("%s/%d", v.node.id, v.incarnation))
 }
 
-// reconcileVoter takes a seat as the node's own copy has it, and gives it up when the voters have let it go, too.
+// reconcileVoter starts a Raft server when the node's replica lists it as a voter. It stops the server once neither the
+// replica nor the Raft configuration lists it.
 func (n *node) reconcileVoter() {
 	wanted := slices.Contains(n.state().Voters(), roles.NodeID(n.id))
 	switch {
@@ -37,17 +38,17 @@ func (n *node) reconcileVoter() {
 	}
 }
 
-// isLeaderless tells whether a voter has known no coordinator for longer than an election takes.
+// isLeaderless reports whether a voter has had no leader for longer than an election takes.
 func (n *node) isLeaderless() bool {
 	return n.clock()-n.lastLeaderContact > 2*n.w.cfg.ledger.HeartbeatTimeout
 }
 
-// isServing tells whether a server is up, with the storage that it is known by.
+// isServing reports whether a server is up and still has the same incarnation.
 func (s *site) isServing(v server) bool {
 	return v.node.up && v.node.disk.site == s && v.node.disk.incarnation == v.incarnation
 }
 
-// voters are those that are up.
+// voters returns the voters that are up.
 func (s *site) voters() (up []*node) {
 	for _, v := range s.servers {
 		if v.isVoter && s.isServing(v) {
@@ -71,7 +72,7 @@ func majority(servers []server) int {
 	return votes/2 + 1
 }
 
-// countReachable is how many of the voters a node that leads reaches, itself included.
+// countReachable returns the number of voters that from can reach, including itself.
 func (s *site) countReachable(from *node, servers []server) (reached int) {
 	for _, v := range servers {
 		if v.isVoter && s.isServing(v) && s.w.isConnected(from.index, v.node.index) {
@@ -85,8 +86,8 @@ func (s *site) hasQuorum(from *node) bool {
 	return s.countReachable(from, s.servers) >= majority(s.servers)
 }
 
-// reconcileVoters is what the coordinator's agent does with [voter.Plan] in every round: one change at a time, which
-// takes an entry's time.
+// reconcileVoters applies [voter.Plan] as the coordinator's agent does: one change at a time, each taking as long as a
+// commit.
 func (s *site) reconcileVoters() {
 	c := s.w.nodes[s.coordinator]
 	state := c.state()
@@ -144,11 +145,11 @@ func (s *site) planVoters(c *node, masters []roles.NodeID) voter.Step {
 	return voter.Plan(servers, self, candidates, lost, voter.Candidate{}) // a simulated site has no witness
 }
 
-// probeCandidate is what the coordinator finds out about a master.
+// probeCandidate returns the coordinator's view of a master.
 func (s *site) probeCandidate(c, n *node) voter.Candidate {
 	id, err := peer.Decode(n.id)
 	if err != nil {
-		panic(err) // newNodeID made it
+		panic(err) // from newNodeID, so it is valid
 	}
 	if n.up && n.disk.site == s && n.disk.incarnation != 0 && s.w.isConnected(c.index, n.index) {
 		return voter.Candidate{
@@ -156,14 +157,14 @@ func (s *site) probeCandidate(c, n *node) voter.Candidate {
 		}
 	}
 	for _, v := range s.servers {
-		if v.node == n && v.isVoter { // merely away
+		if v.node == n && v.isVoter { // temporarily unreachable
 			return voter.Candidate{ID: id, Server: v.id(), CaughtUp: true}
 		}
 	}
 	return voter.Candidate{ID: id}
 }
 
-// serversAfter are the servers after a step.
+// serversAfter returns the servers that result from a step.
 func (s *site) serversAfter(step voter.Step) []server {
 	i := slices.IndexFunc(s.servers, func(v server) bool { return v.id() == step.Server })
 	next := slices.Clone(s.servers)
@@ -182,7 +183,7 @@ func (s *site) serversAfter(step voter.Step) []server {
 	return next
 }
 
-// transferLeadership gives the office to another voter, if one can have it.
+// transferLeadership transfers leadership to another electable voter, if there is one.
 func (s *site) transferLeadership() {
 	eligible := slices.DeleteFunc(s.electable(), func(n *node) bool { return n.index == s.coordinator })
 	if len(eligible) == 0 {

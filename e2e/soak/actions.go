@@ -12,7 +12,8 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// runRandomAction does one random thing, holds it up for a while and ends it. It returns what it did.
+// runRandomAction runs one random action, which injects a fault and later repairs it. It returns the action's
+// description.
 func (s *soak) runRandomAction(ctx context.Context) (string, error) {
 	s.actions++
 	names, err := s.Nodes()
@@ -35,16 +36,16 @@ func (s *soak) runRandomAction(ctx context.Context) (string, error) {
 
 type action func(s *soak, ctx context.Context, node string, duration time.Duration) (string, error)
 
-// actions are chosen with the same chance each.
+// actions are chosen uniformly.
 var actions = []action{
 	cutPower, cutPower, killAgent, restart, blackout, freeze, freeze, partition, partition, partitionOneWay, unplugCable, flapLink, degradeLink,
 	degradeLink, addNode, wipeWorker, replaceMaster, rotateToken, revokeWorker, fillDisk,
 }
 
-// noRestartActions are those that restart no agent.
+// noRestartActions are the actions that restart no agent.
 var noRestartActions = []action{freeze, partition, partitionOneWay, unplugCable, flapLink, degradeLink, rotateToken}
 
-// withFault keeps a fault up between do and undo.
+// withFault calls do, waits for duration, and calls undo.
 func withFault(ctx context.Context, duration time.Duration, do, undo func() error) error {
 	if err := do(); err != nil {
 		return err
@@ -81,7 +82,7 @@ func freeze(s *soak, ctx context.Context, node string, duration time.Duration) (
 		})
 }
 
-// randomGroups splits the nodes into two that are not empty.
+// randomGroups splits the nodes into two non-empty groups.
 func (s *soak) randomGroups() ([][]string, error) {
 	names, err := s.Nodes()
 	if err != nil {
@@ -158,7 +159,7 @@ func addNode(s *soak, ctx context.Context, node string, duration time.Duration) 
 	return "another node", s.reconfigure(ctx, added[0], func() error { return s.Restart(ctx, added[0]) })
 }
 
-// reconfigure gives a node the site's present token, which a newcomer needs, and starts it.
+// reconfigure gives a node the site's current token, which it needs to join, and starts it.
 func (s *soak) reconfigure(ctx context.Context, node string, start func() error) error {
 	if err := s.Configure(ctx, node, s.config()); err != nil {
 		return err
@@ -166,7 +167,7 @@ func (s *soak) reconfigure(ctx context.Context, node string, start func() error)
 	return start()
 }
 
-// findNodeAndMaster are a node's row, and a master beside it.
+// findNodeAndMaster returns a node's status and the name of a master other than that node.
 func (s *soak) findNodeAndMaster(ctx context.Context, node string) (row lab.NodeStatus, master string, err error) {
 	rows, err := s.Status(ctx)
 	for _, r := range rows {
@@ -180,7 +181,7 @@ func (s *soak) findNodeAndMaster(ctx context.Context, node string) (row lab.Node
 	return row, master, err
 }
 
-// runWithRetry is an operator who asks again when the site does not decide at once: a master was lost a moment ago.
+// runWithRetry runs a muster command and retries on failure, as a user would just after a master was lost.
 func (s *soak) runWithRetry(ctx context.Context, node string, args ...string) (string, error) {
 	for end := time.Now().Add(commandTimeout); ; {
 		out, err := s.Exec(ctx, node, append([]string{"muster"}, args...)...)
@@ -193,7 +194,7 @@ func (s *soak) runWithRetry(ctx context.Context, node string, args ...string) (s
 	}
 }
 
-// replaceMaster loses a master, and an operator gives its place to a worker.
+// replaceMaster kills a master and replaces it with `muster node replace`.
 func replaceMaster(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
 	row, master, err := s.findNodeAndMaster(ctx, node)
 	if err != nil || !row.Role.IsMaster() {
@@ -209,7 +210,6 @@ func replaceMaster(s *soak, ctx context.Context, node string, duration time.Dura
 	return desc, s.Start(ctx, node)
 }
 
-// rotateToken replaces the token.
 func rotateToken(s *soak, ctx context.Context, node string, _ time.Duration) (string, error) {
 	_, master, err := s.findNodeAndMaster(ctx, node)
 	if err != nil {
@@ -222,14 +222,14 @@ func rotateToken(s *soak, ctx context.Context, node string, _ time.Duration) (st
 	return "token replaced", err
 }
 
-// revokeWorker throws a worker out, which may have been a master, and lets the machine in again as a new node.
+// revokeWorker revokes a worker, which may be a former master, and rejoins the machine as a new node.
 func revokeWorker(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
 	row, master, err := s.findNodeAndMaster(ctx, node)
 	if err != nil || row.Role != "worker" {
 		return freeze(s, ctx, node, duration)
 	}
 	desc := node + " revoked and let in anew"
-	// An answer may be lost; then the second try finds no such node, and the new token tells that it was done.
+	// If the response is lost, a retry would find no such node. A changed token shows that the revocation succeeded.
 	_, _ = s.Exec(ctx, master, "muster", "node", "revoke", row.Hostname, "--reason", "soak", "--yes")
 	out, err := s.runWithRetry(ctx, master, "token", "show")
 	if err == nil && strings.TrimSpace(out) == s.token {
@@ -242,7 +242,7 @@ func revokeWorker(s *soak, ctx context.Context, node string, duration time.Durat
 	return desc, s.reprovision(ctx, node)
 }
 
-// reprovision gives a node an empty disk, and the token that a newcomer needs.
+// reprovision wipes a node's disk and starts it with the current token.
 func (s *soak) reprovision(ctx context.Context, node string) error {
 	if err := s.Wipe(ctx, node); err != nil {
 		return err
@@ -250,7 +250,7 @@ func (s *soak) reprovision(ctx context.Context, node string) error {
 	return s.reconfigure(ctx, node, func() error { return s.Start(ctx, node) })
 }
 
-// wipeWorker gives a worker an empty disk, twice at most: what it was stays a member until somebody removes it.
+// wipeWorker wipes a worker's disk, at most twice per run, because its old identity stays a member until it is removed.
 func wipeWorker(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
 	rows, err := s.Status(ctx)
 	if err != nil {
@@ -265,7 +265,7 @@ func wipeWorker(s *soak, ctx context.Context, node string, duration time.Duratio
 	return killAgent(s, ctx, node, duration)
 }
 
-// fillDisk gives a node's state a small file system, fills it, and makes room again.
+// fillDisk moves a node's state to a small file system, fills it, and then moves the state back.
 func fillDisk(s *soak, ctx context.Context, node string, duration time.Duration) (string, error) {
 	desc := fmt.Sprintf("full disk on %s for %s", node, duration)
 	move := func(script string) error {

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// invariantError is what waiting does not mend.
+// invariantError is a violation, which waiting cannot resolve.
 type invariantError struct{ message string }
 
 func (b *invariantError) Error() string { return b.message }
@@ -23,14 +23,14 @@ func newInvariantError(format string, args ...any) error {
 	return &invariantError{fmt.Sprintf(format, args...)}
 }
 
-// history is what has ever been true of the site.
+// history accumulates everything observed about the site.
 type history struct {
 	site      string
 	owner     map[string]string // address -> identity
 	address   map[string]string // identity -> address
 	name      map[string]string
 	decisions int
-	records   map[string][]string // the last value of a record that was acknowledged, and those that were tried after it
+	records   map[string][]string // each DNS record's last acknowledged value, and those attempted since
 }
 
 func newHistory() history {
@@ -53,15 +53,15 @@ func (s *soak) runJSON(ctx context.Context, node string, v any, args ...string) 
 	return json.Unmarshal([]byte(out), v)
 }
 
-// check returns nil when the site is whole and every promise holds, a invariantError when one does not, and else what is
-// not as it should be yet.
+// check returns nil if the site has settled, an *invariantError for a violation, and another error if it has not
+// settled yet.
 func (s *soak) check(ctx context.Context) error {
 	names, err := s.Nodes()
 	if err != nil {
 		return err
 	}
 	all := map[string]api.Status{}
-	var masterNodes []string // who may decide
+	var masterNodes []string // nodes that can commit decisions
 	var first api.Status
 	for i, node := range names {
 		var st api.Status
@@ -115,7 +115,7 @@ func (s *soak) check(ctx context.Context) error {
 	return s.commitDecision(ctx, masterNodes)
 }
 
-// checkKubernetes wants every node Ready, and the API server to take a write.
+// checkKubernetes checks that every node is Ready and that the API server accepts a write.
 func (s *soak) checkKubernetes(ctx context.Context) error {
 	if s.k3s == "" {
 		return nil
@@ -150,7 +150,7 @@ func (s *soak) kubectl(ctx context.Context, args ...string) (string, error) {
 	return out.String(), nil
 }
 
-// checkDecisions compares every node's copy with the first one's, and that with all that was there before.
+// checkDecisions compares every node's replica with the first node's, and that one with the history.
 func (s *soak) checkDecisions(ctx context.Context, names []string) error {
 	var reference string
 	for i, node := range names {
@@ -236,7 +236,7 @@ func (s *soak) checkInvariants(rows []decision) error {
 	return nil
 }
 
-// commitDecision makes one decision through each master in turn.
+// commitDecision commits one decision, through a different master on each call.
 func (s *soak) commitDecision(ctx context.Context, masterNodes []string) error {
 	if len(masterNodes) == 0 {
 		return fmt.Errorf("there is no master")
@@ -247,7 +247,7 @@ func (s *soak) commitDecision(ctx context.Context, masterNodes []string) error {
 	value := fmt.Sprintf("192.0.2.%d", s.history.decisions%250+1)
 	if _, err := s.Exec(ctx, node, "muster", "dns", "set", record, value); err != nil {
 		if candidates := s.history.records[record]; len(candidates) > 0 {
-			s.history.records[record] = append(candidates, value) // it may have been made all the same
+			s.history.records[record] = append(candidates, value) // it may have been committed anyway
 		}
 		return fmt.Errorf("%s: decide: %w", node, err)
 	}

@@ -1,15 +1,15 @@
-// Package soak does random things to a site in the lab for a while, one after another, and after each waits until the
-// site has settled and checks what must hold:
+// Package soak runs random actions against a site in the lab. After each one it waits until the site has settled, and
+// checks that:
 //
-//   - one site, one coordinator, and every living node sees every other;
-//   - the same decisions everywhere, and one more can be made;
-//   - with -k3s, every node Ready and an API server that takes a write;
-//   - an identity keeps its address and its name; no address is ever given twice; never more masters than asked.
+//   - There is one site and one coordinator, and every live node sees every other.
+//   - All nodes have the same decisions, and a new one can be committed.
+//   - With -k3s, every node is Ready and the API server accepts a write.
+//   - An identity keeps its address and name, no address is reused, and there are never more masters than requested.
 //
-// At the end it looks for leaks in every agent: goroutines, memory, open files, and files in the state directory,
-// beside what they were when the site had just settled. In the last third nothing restarts an agent, so that a leak of
-// each action adds up. What is done, to whom and for how long comes from a seed, which is printed; what the nodes then
-// do is their own, so a seed repeats the actions and not the outcome.
+// Finally it checks every agent for leaks of goroutines, memory, open files and state files, compared with the newly
+// settled site. No agent restarts in the last third of the run, so that leaks accumulate. The seed, which is printed,
+// determines the actions, their targets and their durations. The nodes are not deterministic, so the outcome may
+// differ.
 //
 //	make soak D=10m SEED=1
 package soak

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// usage is what one agent holds.
+// usage is the resource usage of one agent.
 type usage struct {
 	Goroutines, Files int
 	Memory            int64 // resident, bytes
@@ -24,19 +24,19 @@ type usage struct {
 	StateFiles        int
 }
 
-// What an agent may hold more than it did when the site had just settled. Garbage collection and connections that are
-// being replaced come and go; a leak grows with every action.
+// The allowed growth since the site first settled. Garbage collection and reconnects cause fluctuations, whereas a leak
+// grows with every action.
 const (
 	goroutineSlack = 120
 	fileSlack      = 40
 	memorySlack    = 40e6
 	stateSizeSlack = 32 << 20
 	stateFileSlack = 60
-	// quietPeriod is for how long nothing is done before agents are looked at, so that what was begun has ended.
+	// quietPeriod is the idle time before a measurement, so that pending work finishes.
 	quietPeriod = 45 * time.Second
 )
 
-// collectUsage looks at every agent.
+// collectUsage measures every agent.
 func (s *soak) collectUsage(ctx context.Context) (map[string]usage, error) {
 	if err := process.Sleep(ctx, quietPeriod); err != nil {
 		return nil, err
@@ -54,7 +54,7 @@ func (s *soak) collectUsage(ctx context.Context) (map[string]usage, error) {
 		err = filepath.WalkDir(filepath.Join(s.NodeDir(row.Name), "usr-local",
 			".muster"), func(_ string, d fs.DirEntry, err error) error {
 			if err != nil || d.IsDir() {
-				return nil // replaced while we looked
+				return nil // replaced during the walk
 			}
 			if info, err := d.Info(); err == nil {
 				u.State += info.Size()
@@ -113,8 +113,8 @@ func readMetrics(ctx context.Context, socket string) (map[string]float64, error)
 	return values, nil
 }
 
-// checkLeaks compares what agents hold with the most that any held at first, and with what each held when
-// it was last restarted.
+// checkLeaks compares each agent's usage with the initial maximum of all agents, and with its own usage at the start of
+// the last third.
 func (s *soak) checkLeaks(ctx context.Context) error {
 	if s.violations > 0 {
 		return nil
@@ -139,7 +139,7 @@ func (s *soak) checkLeaks(ctx context.Context) error {
 	return nil
 }
 
-// maxUsage is the most that any agent held, of each.
+// maxUsage returns the maximum of each resource over all agents.
 func maxUsage(all map[string]usage) (m usage) {
 	for _, u := range all {
 		m.Goroutines, m.Files = max(m.Goroutines, u.Goroutines), max(m.Files, u.Files)
@@ -149,7 +149,7 @@ func maxUsage(all map[string]usage) (m usage) {
 	return m
 }
 
-// findLeaks says in which ways an agent holds more than it should.
+// findLeaks describes the resources that grew by more than their slack.
 func findLeaks(before, now usage) (found []string) {
 	for _, w := range []struct {
 		resource           string

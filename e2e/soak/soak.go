@@ -23,8 +23,8 @@ const (
 	initialNodes = 5
 	maxNodes     = 8
 	masters      = 3
-	// settleTimeout is how long the site may take after an action, kubernetesSettleTimeout with Kubernetes. They are deadlines for
-	// a busy machine, not expectations.
+	// settleTimeout is how long the site may take to settle after an action, and kubernetesSettleTimeout the same with
+	// Kubernetes. They are deadlines for a busy machine, not expected durations.
 	settleTimeout           = 4 * time.Minute
 	kubernetesSettleTimeout = 12 * time.Minute
 	commandTimeout          = 2 * time.Minute
@@ -40,13 +40,13 @@ type soak struct {
 	violations int
 	leaks      int
 	wiped      int
-	token      string // the site's present one
+	token      string // the site's current token
 	k3s        string // the binary that the nodes run; "": no Kubernetes
 
 	history      history
-	initialUsage map[string]usage // agent's use when the site had settled
-	// lastThirdUsage is what they used when the last third began, nil before: no agent is restarted any more, so
-	// that what leaks adds up.
+	initialUsage map[string]usage // by node, when the site first settled
+	// lastThirdUsage is the usage at the start of the last third of the run, and nil before. No agent restarts after
+	// that, so that leaks accumulate.
 	lastThirdUsage map[string]usage
 }
 
@@ -93,7 +93,7 @@ func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (er
 		if err != nil {
 			return err
 		}
-		defer func() { _ = os.RemoveAll(parent) }() // a lab that is down has left nothing else in it; logs are copied
+		defer func() { _ = os.RemoveAll(parent) }() // empty once the lab is down; logs are copied elsewhere
 		dir = filepath.Join(parent, "lab")
 	}
 	token, err := exec.CommandContext(ctx, binary, "token", "generate").Output()
@@ -143,8 +143,8 @@ func (s *soak) run(ctx context.Context, d time.Duration, binary, dir string) (er
 	return s.checkLeaks(ctx)
 }
 
-// config is the configuration of three masters and workers. The stand-in for K3s would be most of the load, so a soak
-// is without Kubernetes if nobody says otherwise.
+// config returns a cloud-config for a site with three masters. Kubernetes is off by default, because the fake K3s would
+// dominate the load.
 func (s *soak) config() []byte {
 	return fmt.Appendf(nil, `#cloud-config
 p2p:
@@ -161,7 +161,7 @@ k3s:
 `, s.token, initialNodes, masters-1, s.k3s != "")
 }
 
-// waitSettled waits until the site is whole again and checks it.
+// waitSettled waits until the site has settled, and fails on a violation.
 func (s *soak) waitSettled(ctx context.Context, desc string) error {
 	start, timeout := time.Now(), settleTimeout
 	if s.k3s != "" {
@@ -172,7 +172,7 @@ func (s *soak) waitSettled(ctx context.Context, desc string) error {
 	for last := error(nil); ; {
 		problem := s.check(ctx)
 		if ctx.Err() != nil && last != nil {
-			problem = last // the present one is that there was no time left to look
+			problem = last // the latest error is only the timeout
 		}
 		last = problem
 		if problem == nil {
@@ -191,16 +191,16 @@ func (s *soak) waitSettled(ctx context.Context, desc string) error {
 	}
 }
 
-// dumpDiagnostics shows what every node says, and keeps the agents' logs.
+// dumpDiagnostics logs every node's status and saves the agents' logs.
 func (s *soak) dumpDiagnostics() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	if dir, err := os.MkdirTemp("", "muster-soak-logs-"); err == nil {
-		names, _ := s.Nodes() // none: there is nothing to keep
+		names, _ := s.Nodes() // on error there is nothing to save
 		for _, name := range names {
 			var log bytes.Buffer
-			_ = s.Logs(ctx, name, &log, false)                                    // what there is
-			_ = os.WriteFile(filepath.Join(dir, name+".log"), log.Bytes(), 0o600) // the same
+			_ = s.Logs(ctx, name, &log, false)                                    // best effort
+			_ = os.WriteFile(filepath.Join(dir, name+".log"), log.Bytes(), 0o600) // best effort
 		}
 		s.logf("logs are in %s", dir)
 	}

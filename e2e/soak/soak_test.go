@@ -15,7 +15,7 @@ func rows(pairs ...string) (all []decision) {
 	return all
 }
 
-// healthyLedger is what a site with its three masters has decided.
+// healthyLedger returns the records of a healthy site with three masters.
 func healthyLedger(more ...string) []decision {
 	return append(rows("address/a", `{"addr":"10.1.0.1"}`, "name/a", `{"name":"one"}`,
 		"role/a", `{"role":"master/ha"}`, "role/b", `{"role":"master/ha"}`, "role/c", `{"role":"master/clusterinit"}`),

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// client asks one machine's etcd through its gateway for JSON.
+// client calls one machine's etcd through its JSON gateway.
 type client struct {
 	http *http.Client
 	base string
@@ -70,14 +70,14 @@ func (c client) put(key, value string) (revision int64, err error) {
 	return resp.Header.Revision, err
 }
 
-// revision returns the newest of which etcd's majority knows.
+// revision returns the current revision, with a linearizable read.
 func (c client) revision() (int64, error) {
 	var resp header
 	err := c.post("kv/range", map[string]any{"key": []byte("first")}, &resp)
 	return resp.Header.Revision, err
 }
 
-// keys returns those that this member has itself, at a revision.
+// keys returns the keys that this member stores locally at a revision.
 func (c client) keys(prefix string, revision int64) (map[string]bool, error) {
 	c.http.Timeout = time.Minute
 	end := []byte(prefix)
@@ -97,7 +97,7 @@ func (c client) keys(prefix string, revision int64) (map[string]bool, error) {
 	return present, err
 }
 
-// hash returns that of all that this member has, at a revision.
+// hash returns the hash of this member's data at a revision.
 func (c client) hash(revision int64) (uint32, error) {
 	var resp struct {
 		Hash uint32 `json:"hash"`
@@ -106,7 +106,7 @@ func (c client) hash(revision int64) (uint32, error) {
 	return resp.Hash, err
 }
 
-// isLeader tells whether this member does.
+// isLeader reports whether this member is the leader.
 func (c client) isLeader() (bool, error) {
 	var resp struct {
 		header
@@ -116,7 +116,7 @@ func (c client) isLeader() (bool, error) {
 	return err == nil && resp.Leader == resp.Header.Member, err
 }
 
-// id is this member's.
+// id returns this member's ID.
 func (c client) id() (uint64, error) {
 	var resp header
 	err := c.post("maintenance/status", struct{}{}, &resp)

@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// Every process has its own clock here, which jumps by hours, forwards and back: each etcd, each speaker, the witness and
-// whoever writes. Only the clock on the wall does, as when somebody sets it. To set the machine's own would be felt by all
-// that runs on it, so the processes are built with another package time.
+// The wall clock of every process jumps independently by hours, forwards and backwards: each etcd, each witness proxy,
+// the witness and the writers. The monotonic clock is unaffected. Setting the system clock would disturb the whole
+// host, so the binaries are built with a patched package time.
 func TestLongClocksThatJumpChangeNothing(t *testing.T) {
 	dir := t.TempDir()
 	goroot, err := exec.Command("go", "env", "GOROOT").Output()
@@ -46,8 +46,8 @@ func TestLongClocksThatJumpChangeNothing(t *testing.T) {
 	}
 }
 
-// clockJumpSource is right while a process starts and signs its certificates. Then it is up to two days ahead, and another time
-// every few seconds.
+// clockJumpSource leaves the clock correct while a process starts and signs its certificates. It then adds an offset of
+// up to two days, which changes every few seconds.
 const clockJumpSource = `
 func jumped(mono int64) int64 {
 	if mono-startNano < 5e9 {
@@ -57,7 +57,7 @@ func jumped(mono int64) int64 {
 }
 `
 
-// countJumps counts by how many hours or more the clock jumps in a log of etcd.
+// countJumps returns how often the timestamps in an etcd log jump by more than half an hour.
 func countJumps(t *testing.T, path string) (back, forwards int) {
 	file, err := os.Open(path)
 	require.NoError(t, err)

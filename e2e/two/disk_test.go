@@ -10,9 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A machine loses its disk, and comes back with a new one while the other one is alone. In the middle of that the other one
-// loses its power: it has the only copy, and nothing is written until it is back. Once both have everything, either may be
-// lost again.
+// One machine loses its disk and rejoins with an empty one. During the join, the other machine loses power. It has the
+// only copy, so writes stop until it returns. Once both are in sync, either may fail again.
 func TestLongAMachineWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 	s := newSite(t)
 	a, b := s.machines[0], s.machines[1]
@@ -32,7 +31,7 @@ func TestLongAMachineWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
 		return err
 	})
 	a.cutPower()
-	b.cutPower() // as K3s, which ends when it cannot join
+	b.cutPower() // K3s exits if it cannot join
 	a.powerOn()
 	w.waitForWrite(time.Now())
 	b.run("ip", "link", "set", "eth0", "up")

@@ -9,8 +9,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// One machine becomes two, and one again. The third member comes first and goes last, so that there are never two
-// machines which need each other.
+// A site grows from one machine to two and shrinks again. The tiebreaker is added first and removed last, so that
+// quorum never depends on both machines.
 func TestLongOneMachineBecomesTwoAndOneAgain(t *testing.T) {
 	s := newSingleMachineSite(t)
 	a, b := s.machines[0], s.machines[1]
@@ -50,7 +50,7 @@ func TestLongOneMachineBecomesTwoAndOneAgain(t *testing.T) {
 	w.requireNoLoss()
 }
 
-// serialWriter writes to one machine, one key after the other.
+// serialWriter writes keys sequentially to one machine.
 type serialWriter struct {
 	*machine
 	mu    sync.Mutex
@@ -92,7 +92,7 @@ func (w *serialWriter) close() {
 	w.wg.Wait()
 }
 
-// takeMaxGap returns for how long nothing was acknowledged at most since it was asked last.
+// takeMaxGap returns the longest time without an acknowledged write since the previous call.
 func (w *serialWriter) takeMaxGap() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

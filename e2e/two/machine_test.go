@@ -24,8 +24,8 @@ type site struct {
 	testing.TB
 	machines     [2]*machine
 	binaries     struct{ self, etcd string }
-	witness      string // its place
-	tiebreakerID string // the third member's ID
+	witness      string // the witness's spec
+	tiebreakerID string // etcd member ID
 }
 
 type machine struct {
@@ -36,7 +36,7 @@ type machine struct {
 	etcd, proxy    *exec.Cmd
 }
 
-// witnessSecret is the secret of the site's one.
+// witnessSecret is the site's secret for the witness.
 const witnessSecret = "0123456789abcdef0123456789abcdef"
 
 const bridgeIP = "10.9.0.9"
@@ -54,7 +54,7 @@ func newSite(tb testing.TB) *site {
 	return s
 }
 
-// newSingleMachineSite has only the first machine's etcd run.
+// newSingleMachineSite returns a site in which only the first machine runs etcd.
 func newSingleMachineSite(tb testing.TB) *site {
 	s := &site{TB: tb}
 	var err error
@@ -78,7 +78,7 @@ func newSingleMachineSite(tb testing.TB) *site {
 	return s
 }
 
-// copyCAs gives a machine the authorities of another one, as K3s does when it joins.
+// copyCAs copies another machine's CAs, as K3s does when it joins.
 func (m *machine) copyCAs(other *machine) {
 	m.Helper()
 	require.NoError(m, os.MkdirAll(filepath.Join(m.root, tlsDir), 0o700))
@@ -89,7 +89,7 @@ func (m *machine) copyCAs(other *machine) {
 	}
 }
 
-// changeMember does something about a member of etcd, by its ID, on this machine.
+// changeMember promotes or removes the etcd member with the given ID, through this machine.
 func (m *machine) changeMember(what, id string) {
 	m.Helper()
 	eventually(m.TB, time.Minute, what, func() error {
@@ -139,7 +139,7 @@ func newMachine(s *site, name, ip string) *machine {
 	m.netns = hold.Process
 	tb.Cleanup(func() {
 		m.cutPower()
-		_ = exec.Command("ip", "link", "del", "to-"+name).Run() // with the namespace it would go some time later
+		_ = exec.Command("ip", "link", "del", "to-"+name).Run() // namespace deletion would remove it asynchronously
 		_ = hold.Process.Kill()
 		_ = hold.Wait()
 	})
@@ -158,7 +158,7 @@ func run(tb testing.TB, args ...string) {
 	require.NoError(tb, err, "%s: %s", strings.Join(args, " "), out)
 }
 
-// command returns one in the machine's network.
+// command returns a command that runs in the machine's network namespace.
 func (m *machine) command(args ...string) *exec.Cmd {
 	cmd := exec.Command("nsenter", append([]string{"--net=/proc/" + strconv.Itoa(m.netns.Pid) + "/ns/net", "--"}, args...)...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -171,7 +171,7 @@ func (m *machine) run(args ...string) {
 	require.NoError(m, err, "%s: %s", strings.Join(args, " "), out)
 }
 
-// start has a process of the machine run, which writes what it says to a file.
+// start starts a process on the machine, with its output in a log file.
 func (m *machine) start(log string, args ...string) *exec.Cmd {
 	cmd := m.command(args...)
 	file, err := os.OpenFile(m.logPath(log), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -194,7 +194,7 @@ func (m *machine) startEtcd(other ...string) {
 	m.etcd = m.start("etcd", append([]string{m.site.binaries.etcd, m.root, m.name, m.ip}, other...)...)
 }
 
-// stopEtcd has it end as K3s does: one that leads hands that over first.
+// stopEtcd stops etcd gracefully, as K3s does. A leader first transfers leadership.
 func (m *machine) stopEtcd() {
 	start := time.Now()
 	require.NoError(m, m.etcd.Process.Signal(syscall.SIGTERM))
@@ -207,7 +207,7 @@ func (m *machine) startProxy() {
 	m.proxy = m.start("speaker", m.site.binaries.self, cmdProxy, m.root, m.site.tiebreakerID, m.site.witness, witnessSecret)
 }
 
-// cutPower ends the machine at once. The link goes first: nothing is said any more that is still in its queues.
+// cutPower kills the machine's processes. It takes the link down first, so that queued packets are not sent.
 func (m *machine) cutPower() {
 	_ = m.command("ip", "link", "set", "eth0", "down").Run()
 	for _, cmd := range []*exec.Cmd{m.etcd, m.proxy} {
@@ -225,17 +225,17 @@ func (m *machine) powerOn() {
 	m.startProxy()
 }
 
-// signal sends one to all processes of the machine. Any goroutine may call it.
+// signal sends sig to all processes of the machine. Any goroutine may call it.
 func (m *machine) signal(sig syscall.Signal) {
 	if err := errors.Join(m.etcd.Process.Signal(sig), m.proxy.Process.Signal(sig)); err != nil {
 		m.Errorf("signal the processes of %s: %v", m.name, err)
 	}
 }
 
-// setLink is "up" or "down".
+// setLink sets the link "up" or "down".
 func (m *machine) setLink(state string) { m.run("ip", "link", "set", "eth0", state) }
 
-// setIsolated keeps the machines from each other, and from nobody else, while it is "on".
+// setIsolated turns "on" or "off" a partition between the two machines. Other hosts stay reachable.
 func (m *machine) setIsolated(state string) {
 	for _, m := range m.site.machines {
 		run(m.TB, "ip", "link", "set", "to-"+m.name, "type", "bridge_slave", "isolated", state)

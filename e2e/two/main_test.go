@@ -1,5 +1,5 @@
-// Package two has two machines of which either may be lost: real etcd, a third member without data, and a witness, each
-// machine in its own network namespace. Somebody writes all the time.
+// Package two tests that a two-machine site survives the loss of either machine, under continuous writes. It runs real
+// etcd, a tiebreaker member without data, and a witness. Each machine has its own network namespace.
 package two
 
 import (
@@ -19,12 +19,12 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// This program is also the processes of the machines. Their first word says which.
+// The test binary also runs as the machines' helper processes, selected by the first argument.
 const (
-	cmdProxy       = "speak" // ROOT ID PLACE BALLOT
+	cmdProxy       = "speak" // ROOT ID WITNESS SECRET
 	cmdAdd         = "add"   // ROOT: adds the third member, and prints its ID
-	cmdPromote     = "let"   // ROOT ID: has that member vote
-	cmdRemove      = "take"  // ROOT ID: takes that member out of etcd
+	cmdPromote     = "let"   // ROOT ID: promotes the member to a voter
+	cmdRemove      = "take"  // ROOT ID: removes the member from etcd
 	envInNamespace = "TWO_INSIDE"
 )
 
@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 		}
 		exit(err)
 	case os.Getenv(envInNamespace) == "" && os.Geteuid() == 0:
-		// All that is made here is gone with the namespace of this process.
+		// Run in a new network namespace, so that all interfaces disappear when the process exits.
 		cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
 		cmd.Env = append(os.Environ(), envInNamespace+"=yes")
 		cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr

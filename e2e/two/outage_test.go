@@ -31,8 +31,8 @@ func TestLongEitherMachineMayBeLost(t *testing.T) {
 	t.Log(w.verify())
 }
 
-// A machine under heavy load is not dead: it goes on later with what it believed before. First each machine stands
-// still until the other one writes alone. Then both stand still again and again, for up to 12 seconds.
+// An overloaded machine stalls, and later resumes with stale state. First each machine is frozen until the other
+// accepts writes alone. Then both are frozen repeatedly, for up to 12 seconds.
 func TestLongMachinesThatStandStillLoseNothing(t *testing.T) {
 	s := newSite(t)
 	w := s.startWorkload()
@@ -58,8 +58,7 @@ func TestLongMachinesThatStandStillLoseNothing(t *testing.T) {
 	t.Log(w.verify())
 }
 
-// BenchmarkEitherMachineLost cuts the power N times, and the link N times. Every other time it hits the machine whose etcd
-// leads.
+// BenchmarkEitherMachineLost cuts the power N times and the link N times. Every other outage hits the etcd leader.
 func BenchmarkEitherMachineLost(b *testing.B) {
 	s := newSite(b)
 	w := s.startWorkload()
@@ -95,7 +94,7 @@ func BenchmarkEitherMachineLost(b *testing.B) {
 	}
 }
 
-// maxDowntime is for how long nobody may write.
+// maxDowntime is the longest allowed interruption of writes.
 const maxDowntime = 15 * time.Second
 
 const reportHeader = `## Two machines, either of which is lost
@@ -108,7 +107,7 @@ it. When all is well again, both machines must have the same.
 | --- | --- | --- | --- |
 `
 
-// outage is what may happen to one of two machines.
+// outage is a kind of failure of one machine.
 type outage string
 
 const (
@@ -149,8 +148,8 @@ func (o outage) repair(m *machine) {
 	}
 }
 
-// measure has the outage begin at the machine whose etcd leads, or at the other one. It returns after what time writes went on,
-// once all is well again.
+// measure injects the outage on the etcd leader or the follower, repairs it, and waits for recovery. It returns how
+// long writes were interrupted.
 func (o outage) measure(w *workload, leader bool) time.Duration {
 	w.Helper()
 	var m *machine
@@ -165,7 +164,7 @@ func (o outage) measure(w *workload, leader bool) time.Duration {
 	return took
 }
 
-// findMachine returns the one whose etcd leads, or the other one.
+// findMachine returns the etcd leader, or the follower if leader is false.
 func (s *site) findMachine(leader bool) (*machine, error) {
 	for i, m := range s.machines {
 		leads, err := newClient(s.TB, m).isLeader()
@@ -182,7 +181,7 @@ func (s *site) findMachine(leader bool) (*machine, error) {
 	return nil, errors.New("none leads yet")
 }
 
-// waitForRedundancy waits until both machines answer and have everything.
+// waitForRedundancy waits until both machines respond and are in sync.
 func (s *site) waitForRedundancy() {
 	s.Helper()
 	addr, err := witness.ParseSpec(s.witness)

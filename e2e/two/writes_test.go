@@ -10,21 +10,21 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// workload is somebody who writes to both machines all the time, and reads.
+// workload continuously writes to and reads from both machines.
 type workload struct {
 	*site
 	stop context.CancelFunc
 	wg   sync.WaitGroup
 
 	mu         sync.Mutex
-	keys       map[int64]string // that etcd acknowledged, by revision
+	keys       map[int64]string // acknowledged keys, by revision
 	newest     int64
-	violations []string // reads and writes that must not be
+	violations []string // stale reads and conflicting writes
 	lastAck    time.Time
 	reads      int
 }
 
-// writersPerMachine is how many write to each machine at once, and writeInterval how long each waits between two writes.
+// writersPerMachine is the number of concurrent writers per machine. Each waits writeInterval between writes.
 const (
 	writersPerMachine = 3
 	writeInterval     = 30 * time.Millisecond
@@ -89,7 +89,7 @@ func (w *workload) readFrom(ctx context.Context, m *machine) {
 	}
 }
 
-// waitForWrite waits until a write is acknowledged that began after the event.
+// waitForWrite waits until a write that started after event is acknowledged.
 func (w *workload) waitForWrite(event time.Time) {
 	w.Helper()
 	eventually(w.TB, 2*time.Minute, "writes go on", func() error {
@@ -102,8 +102,8 @@ func (w *workload) waitForWrite(event time.Time) {
 	})
 }
 
-// verify ends the writes, checks that nothing is missing on either machine, and nothing happened that must not, and says
-// how many there were.
+// verify stops the workload, checks that both machines have every acknowledged write and that there were no violations,
+// and returns a summary.
 func (w *workload) verify() string {
 	w.Helper()
 	w.close()
@@ -121,7 +121,7 @@ func (w *workload) verify() string {
 	return fmt.Sprintf("0 of %d acknowledged writes are lost, 0 of %d reads were old, and never two machines wrote apart", len(w.keys), w.reads)
 }
 
-// requireSameHash checks that both machines have the same at one revision.
+// requireSameHash checks that both machines have the same data at one revision.
 func (w *workload) requireSameHash() {
 	w.Helper()
 	a, b := newClient(w.TB, w.machines[0]), newClient(w.TB, w.machines[1])
@@ -130,7 +130,7 @@ func (w *workload) requireSameHash() {
 		if err != nil {
 			return err
 		}
-		if _, err := b.revision(); err != nil { // it has come as far
+		if _, err := b.revision(); err != nil { // waits for b to catch up
 			return err
 		}
 		one, err := a.hash(revision)

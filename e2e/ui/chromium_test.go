@@ -19,10 +19,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// browser is one that runs without a window.
+// browser is a headless browser.
 type browser struct{ context.Context }
 
-// startBrowser starts Chromium, which ends with the test.
+// startBrowser starts Chromium for the duration of the test.
 func startBrowser(t *testing.T) browser {
 	t.Helper()
 	binary, err := exec.LookPath("chromium")
@@ -30,7 +30,7 @@ func startBrowser(t *testing.T) browser {
 	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.ExecPath(binary),
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true))
 	if os.Geteuid() == 0 {
-		options = append(options, chromedp.NoSandbox) // it does not start as root with one
+		options = append(options, chromedp.NoSandbox) // the sandbox does not work as root
 	}
 	ctx, end := chromedp.NewExecAllocator(t.Context(), options...)
 	t.Cleanup(end)
@@ -70,7 +70,7 @@ func (p *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	require.NoError(p.t, chromedp.Do(p, steps...))
 }
 
-// login opens the link from the terminal, and returns where the page is.
+// login opens the login link and returns the UI's base URL.
 func (p *tab) login(link string) string {
 	p.t.Helper()
 	p.do(chromedp.Navigate(link), chromedp.WaitVisible(chromedp.CSS("nav")))
@@ -78,14 +78,14 @@ func (p *tab) login(link string) string {
 	return home
 }
 
-// click presses a link or button that leads to another page, and returns when that is there.
+// click activates a link or button, and waits for the next page to load.
 func (p *tab) click(css string) {
 	p.t.Helper()
 	_, err := chromedp.RunResponse(p, chromedp.Focus(chromedp.CSS(css)), chromedp.KeyEvent(kb.Enter))
 	require.NoError(p.t, err)
 }
 
-// waitForText waits for words on the page.
+// waitForText waits until the page contains want.
 func (p *tab) waitForText(want string) {
 	p.t.Helper()
 	require.EventuallyWithT(p.t, func(c *assert.CollectT) {
@@ -95,17 +95,17 @@ func (p *tab) waitForText(want string) {
 	}, 20*time.Second, 100*time.Millisecond)
 }
 
-// requestedURLs returns the addresses that the browser has asked for.
+// requestedURLs returns the URLs that the browser has requested.
 func (p *tab) requestedURLs() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Clone(p.requests)
 }
 
-// screenshotDir is the folder for them, "" for none.
+// screenshotDir is where screenshots are saved. If it is empty, none are taken.
 var screenshotDir = os.Getenv("MUSTER_UI_PICTURES")
 
-// screenshot keeps what the page looks like.
+// screenshot saves a screenshot of the page.
 func (p *tab) screenshot(name string) {
 	p.t.Helper()
 	if screenshotDir == "" {
@@ -117,7 +117,7 @@ func (p *tab) screenshot(name string) {
 	require.NoError(p.t, os.WriteFile(filepath.Join(screenshotDir, name+".png"), png, 0o644))
 }
 
-// accessibilityViolations are what axe finds on the page.
+// accessibilityViolations returns the violations that axe finds on the page.
 func (p *tab) accessibilityViolations() []string {
 	p.t.Helper()
 	evaluate[int](p, axe+";0")
@@ -125,7 +125,7 @@ func (p *tab) accessibilityViolations() []string {
 		v => v.id + ": " + v.help + ": " + v.nodes.map(n => n.html + " " + n.failureSummary).join("\n")))`)
 }
 
-// evaluate returns what a script comes to.
+// evaluate returns the result of a script.
 func evaluate[T any](p *tab, script string) T {
 	p.t.Helper()
 	result, err := chromedp.Run(p, chromedp.Evaluate[T](script, chromedp.EvalAwaitPromise))
@@ -133,7 +133,7 @@ func evaluate[T any](p *tab, script string) T {
 	return result
 }
 
-// call sends a command of the browser's protocol.
+// call sends a Chrome DevTools Protocol command.
 func call[P, R any](p *tab, command cdp.Command[P, R], with P) {
 	p.t.Helper()
 	_, err := chromedp.Call(p, command, with)

@@ -1,5 +1,5 @@
-// Package ui_test looks at the page of `muster ui` as people do: in Chromium, small and large, by day and by night,
-// with a keyboard, and without JavaScript. The sites behind it are those of internal/client/ui/uitest.
+// Package ui_test tests `muster ui` in Chromium: with narrow and wide viewports, light and dark themes, keyboard only,
+// and without JavaScript. The fake sites come from internal/client/ui/uitest.
 package ui_test
 
 import (
@@ -19,12 +19,12 @@ import (
 	"github.com/muster-edge/muster/internal/client/ui/uitest"
 )
 
-// axe finds what keeps people out who cannot see, hear or hold a mouse (testdata/README.md).
+// axe is the accessibility checker (testdata/README.md).
 //
 //go:embed testdata/axe.min.js
 var axe string
 
-// pages are what people see, by the names of their pictures.
+// pages lists the pages under test, with the names of their screenshots.
 var pages = []struct{ name, path string }{
 	{"wrong", "/"},
 	{"machines", "/machines"},
@@ -38,7 +38,8 @@ var pages = []struct{ name, path string }{
 	{"proposal", "/do/replace?machine=kiosk-2"},
 }
 
-// viewports are those in which they see it. Each colour and each width counts once, and all are for pictures.
+// viewports lists the combinations of theme and width. Each theme and width is checked once; the other combinations are
+// only for screenshots.
 var viewports = []struct {
 	scheme string
 	width  int64
@@ -147,7 +148,7 @@ func TestAConfigurationIsGivenOnThePage(t *testing.T) {
 	require.Contains(t, site.Requests()[0], `max-pods=110\n# another line\n"`)
 }
 
-// editConfiguration adds to the site's configuration, and asks what would come of it.
+// editConfiguration appends to the site's configuration and opens the preview.
 func (p *tab) editConfiguration(home, more string) {
 	p.t.Helper()
 	p.do(chromedp.Navigate(home + "/configuration/text"))
@@ -155,7 +156,7 @@ func (p *tab) editConfiguration(home, more string) {
 	p.click("form.write button.first")
 }
 
-// serve has the page of a site answer until the test ends, or until it is stopped.
+// serve serves the UI for a site until the test finishes or stop is called.
 func serve(t *testing.T, site *uitest.Site) (link string, stop func()) {
 	server, err := ui.Listen(site.Start(t))
 	require.NoError(t, err)

@@ -1,4 +1,4 @@
-// Command run is `make soak`.
+// Command run implements `make soak`.
 package main
 
 import (
