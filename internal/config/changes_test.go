@@ -8,7 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// changes of a file, a line each: "key: text [need]", with ! in the place of the need where it is refused.
+// changes returns the result of Diff as lines of the form "key: text [restart]". A rejected change has "! reason"
+// instead of the restart.
 func changes(t *testing.T, before, after string, master, keepsSystem bool) []string {
 	t.Helper()
 	parsed := func(text string) *Config {
@@ -112,7 +113,7 @@ func TestASiteThatExistsKeepsWhatItIsBuiltOn(t *testing.T) {
 		{"", "k3s.enabled: false", "`muster node leave`"},
 		{"", "config_url: http://example.org", "nobody would try"},
 		{"", "k3s.args: [--cluster-cidr=10.44.0.0/16]", "--cluster-cidr is what the cluster was initialised with"},
-		{"", "k3s.args: [--flannel-backend=host-gw]", ""}, // one master has nobody to agree with
+		{"", "k3s.args: [--flannel-backend=host-gw]", ""}, // allowed with a single master
 		{threeMasters, threeMasters + "k3s.args: ['--disable=servicelb']", "--disable=servicelb"},
 		{
 			threeMasters + "k3s.args: [--secrets-encryption]",
@@ -136,7 +137,7 @@ func TestASiteThatExistsKeepsWhatItIsBuiltOn(t *testing.T) {
 	}
 }
 
-// Whoever adds a key says who reads it, and when.
+// Every new key must declare its changeImpact.
 func TestEachKeySaysWhoReadsIt(t *testing.T) {
 	for _, f := range musterFields {
 		follows := []string{"p2p.auto.ha.enable", "p2p.dht_enabled", "p2p.vpn.env", "kubevip.enable"}

@@ -21,9 +21,9 @@ import (
 	"github.com/muster-edge/muster/internal/config/template"
 )
 
-// Configurations that people wrote for Kairos and brought along. The number is that of the collection of cases.
+// These tests cover configurations that users wrote for Kairos (field case 15).
 
-// trickyTexts are what a file may hold and YAML can lose.
+// trickyTexts are file contents that a YAML round trip can corrupt.
 var trickyTexts = map[string]string{
 	"nothing":                       "",
 	"a line break":                  "\n",
@@ -70,7 +70,7 @@ func TestField15AnyTextArrivesByteForByte(t *testing.T) {
 	})
 }
 
-// escape writes a text so that YAML can say nothing about it.
+// escape returns a YAML string in which every character is escaped.
 func escape(text string) string {
 	var out strings.Builder
 	for _, r := range text {
@@ -79,7 +79,7 @@ func escape(text string) string {
 	return `"` + out.String() + `"`
 }
 
-// requireWritten runs stage boot of a configuration that writes a text by both ways there are.
+// requireWritten checks that the boot stage writes text unchanged: with write_files, with a step, and from base64.
 func requireWritten(t *testing.T, text string) {
 	t.Helper()
 	if testing.Short() {
@@ -98,7 +98,7 @@ stages: {boot: [{files: [{path: %[1]s/step, permissions: 0644, content: %[2]s}, 
 	}
 }
 
-// mustLoad is a configuration of one file, as a machine reads it.
+// mustLoad loads a single-file configuration as a machine would.
 func mustLoad(t *testing.T, text string) *Config {
 	t.Helper()
 	c, _ := load(t, Sources{
@@ -108,7 +108,7 @@ func mustLoad(t *testing.T, text string) *Config {
 	return c
 }
 
-// The file of the field: its text begins with spaces, and another file of the same machine says who may log in.
+// A case from the field: one file's content starts with spaces, and must not break the steps of another file.
 func TestField15ATextThatBeginsWithSpacesKeepsNobodyOut(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stages give files to their owners, which needs root")
@@ -197,7 +197,7 @@ func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
 		"{{ .Random }}":                     "a4dd4f5530f81d12361dd53d368782f1",
 		"{{ if false }}a{{ end }}":          "",
 		"{{ .ProtectedID }}":                "(refused)",
-		"box-{{ .Values.product.uuid }}":    "(refused)", // config_url may ask for that
+		"box-{{ .Values.product.uuid }}":    "(refused)", // available only in config_url
 		"box-{{ trunc 4 .MachineId }}":      "(refused)",
 		"box-{{ trunc 4 .MachineID }":       "(refused)",
 	} {
@@ -228,7 +228,8 @@ func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
 		require.Equal(t, "found", c.Hostname, text)
 	}
 
-	// A machine that cannot tell goes on without, says why, and waits as for a server that does not answer.
+	// If the machine lacks a value, it warns and treats the configuration as incomplete, as if the server were
+	// unreachable.
 	file := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: https://h/{{ .Values.board.serial }}\n"}) +
 		"/c.yaml"
 	c, warnings := load(t,
@@ -268,8 +269,8 @@ type nopShell struct{}
 
 func (nopShell) Run(context.Context, string) (string, error) { return "", nil }
 
-// applyUsers runs the stages in which users are made on a system whose /etc is new, as with each start, and returns
-// /etc/passwd. yip writes entities to the path as it is, whatever the file system.
+// applyUsers resets /etc as a reboot does, runs the stages that create users, and returns /etc/passwd. yip writes
+// entities to the literal path, bypassing the virtual file system.
 func applyUsers(t *testing.T, root string, c *Config) string {
 	t.Helper()
 	if testing.Short() {
@@ -291,7 +292,7 @@ func applyUsers(t *testing.T, root string, c *Config) string {
 	return string(passwd)
 }
 
-// kairos#1919: there are several ways to say who a machine's people are, and nobody can tell which of them lasts.
+// kairos#1919: there are several ways to define users, and it is unclear which of them survive a reboot.
 func TestField15PeopleAreMadeWithEachStartHoweverTheyAreWritten(t *testing.T) {
 	root := t.TempDir()
 	c := mustLoad(t, `#cloud-config
@@ -311,7 +312,7 @@ stages:
 	require.NotContains(t, without, "muster-map", "who is taken out of the configuration is gone after a restart")
 }
 
-// kairos#2949: /etc forgets who has left, and the disk does not.
+// kairos#2949: a removed user disappears from /etc, but the home directory persists.
 func TestWhoComesAfterAColleagueGetsNumbersOfHisOwn(t *testing.T) {
 	root := t.TempDir()
 	applyUsers(t, root, mustLoad(t, "#cloud-config\nusers: [{name: muster-old, passwd: a}]\n"))
@@ -322,7 +323,7 @@ func TestWhoComesAfterAColleagueGetsNumbersOfHisOwn(t *testing.T) {
 	require.Contains(t, applyUsers(t, root, back), "\nmuster-old:x:1000:1000:")
 }
 
-// coreos/bugs#2307: what a user wants done once is done with each start.
+// coreos/bugs#2307: a command that is meant to run once runs on every boot.
 func TestField15ACommandCanBeForTheFirstStartAlone(t *testing.T) {
 	dir := t.TempDir()
 	c := mustLoad(t, `#cloud-config

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// columns is where lines of the documents end.
+// columns is the maximum line length of the generated documents.
 const columns = 120
 
 var preamble = withBackticks(`<!-- Written by internal/config from its table of fields; do not edit. Renew: make docs -->
@@ -63,7 +63,7 @@ Maps merge deeply, lists of maps are joined, and other lists take in what they l
 *secret* key; of a secret list or map it leaves the secrets out.
 `)
 
-// withBackticks has ~ where Markdown has a backtick, which a raw text of Go cannot hold.
+// withBackticks replaces ~ with backticks, which a Go raw string cannot contain.
 func withBackticks(text string) string { return strings.ReplaceAll(text, "~", "`") }
 
 // Document writes docs/CONFIG.md.
@@ -92,7 +92,7 @@ func Document(w io.Writer) error {
 	return err
 }
 
-// inBlock tells whether the key is written in that block.
+// inBlock reports whether the key belongs to block b.
 func (f Field) inBlock(b Block) bool {
 	block, _, nested := strings.Cut(f.Key, ".")
 	return nested && block == b.Name || !nested && b.Name == ""
@@ -129,7 +129,7 @@ func writeKey(out *strings.Builder, f Field) {
 	}
 }
 
-// writeRest names the keys that decode beside those with a part of their own.
+// writeRest lists the accepted keys of a block that have no section of their own.
 func writeRest(out *strings.Builder, block string) {
 	switch block {
 	case "kubevip":
@@ -144,7 +144,7 @@ func writeRest(out *strings.Builder, block string) {
 	}
 }
 
-// reserved lists names with why they are refused.
+// reserved lists reserved names, grouped by reason.
 func reserved(reason map[string]string, show func(name string) string) items {
 	var all items
 	for _, name := range sortedKeys(reason) {
@@ -153,7 +153,7 @@ func reserved(reason map[string]string, show func(name string) string) items {
 	return all
 }
 
-// items are those of a list: names, and what they do here.
+// items is a Markdown list of names and their descriptions.
 type items []item
 
 type item struct {
@@ -161,7 +161,7 @@ type item struct {
 	names []string
 }
 
-// add puts names that do the same into one item, at the place of the first.
+// add adds names to the item with the same description, or appends a new item.
 func (list *items) add(here string, names ...string) {
 	i := slices.IndexFunc(*list, func(x item) bool { return x.here == here })
 	if i < 0 {
@@ -171,7 +171,7 @@ func (list *items) add(here string, names ...string) {
 	(*list)[i].names = append((*list)[i].names, names...)
 }
 
-// write writes the list under a title, if there is anything in it; the introduction may be empty.
+// write writes the list under a title, unless it is empty. The introduction is optional.
 func (list items) write(out *strings.Builder, title, introduction string) {
 	if len(list) == 0 {
 		return
@@ -186,11 +186,11 @@ func (list items) write(out *strings.Builder, title, introduction string) {
 	}
 }
 
-// code lists names as Markdown's code.
+// code formats names as Markdown code spans.
 func code(names []string) string { return "`" + strings.Join(names, "`, `") + "`" }
 
-// writeText writes a paragraph, or with the bullet "- " an item of a list, in lines that end at [columns]. Code stays
-// in one line, so that a search finds it.
+// writeText writes a paragraph, or a list item if bullet is "- ", wrapped at [columns]. Code spans are never wrapped,
+// so that they stay searchable.
 func writeText(out *strings.Builder, bullet, text string) {
 	out.WriteString(bullet)
 	at := len(bullet)
@@ -211,7 +211,7 @@ func writeText(out *strings.Builder, bullet, text string) {
 	out.WriteString("\n")
 }
 
-// words splits a text at its spaces, but not within code.
+// words splits text at spaces outside code spans.
 func words(text string) []string {
 	var all []string
 	for word := range strings.FieldsSeq(text) {

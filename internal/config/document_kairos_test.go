@@ -95,7 +95,7 @@ stages:
 ~~~
 `)
 
-// DocumentKairos writes docs/kairos.md: every key and stage of KairosNote 4, and what it does here.
+// DocumentKairos writes docs/kairos.md, which lists every key and stage of Kairos 4 and its effect in Muster.
 func DocumentKairos(w io.Writer) error {
 	var out strings.Builder
 	out.WriteString(kairosIntro)
@@ -118,7 +118,7 @@ func DocumentKairos(w io.Writer) error {
 	}
 	for _, block := range foreignBlocks {
 		if keyTree.children[block] != nil {
-			continue // above
+			continue // already written above
 		}
 		var all items
 		all.addForeignKeys(kairosKeys, block)
@@ -146,7 +146,7 @@ func DocumentKairos(w io.Writer) error {
 	return err
 }
 
-// kairosComparison says how a key of ours compares with KairosNote's.
+// kairosComparison describes how a key differs from Kairos's.
 func (f Field) kairosComparison() string {
 	if f.IgnoredReason != "" {
 		return "no effect: " + f.IgnoredReason

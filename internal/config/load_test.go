@@ -23,7 +23,7 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// write makes files below a new directory and returns it.
+// write creates files in a new directory and returns its path.
 func write(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -56,7 +56,6 @@ func TestNothingAtAllIsTheDefaults(t *testing.T) {
 	require.False(t, c.K3s.Enabled || c.KubeVIP.Enable || c.P2P.Auto.HA.Enable)
 }
 
-// What the documentation calls the default is what Load applies.
 func TestDocumentedDefaultsAreTheRealOnes(t *testing.T) {
 	c, _ := load(t, Sources{})
 	for _, f := range musterFields {
@@ -315,7 +314,7 @@ func TestAFileThatIsThereTwiceGivesK3sItsArgumentsOnce(t *testing.T) {
 		strings.Join(c.K3s.Args, " "))
 }
 
-// A later map of scalars wins key by key, whatever the files.
+// For scalar values, the last file that sets a key wins.
 func TestMergeIsTheLastWriteOfEachKey(t *testing.T) {
 	keys := []string{
 		"p2p.dns", "p2p.disable_dht", "p2p.vpn.create", "k3s.embedded_registry", "upgrade.reboot", "foreign.a.b",
@@ -354,7 +353,7 @@ func TestMergeIsTheLastWriteOfEachKey(t *testing.T) {
 	})
 }
 
-// fakeFetcher is a Fetcher of a map.
+// fakeFetcher is a Fetcher that serves a map of URLs.
 type fakeFetcher map[string]string
 
 func (r fakeFetcher) Fetch(_ context.Context, url string) ([]byte, error) {
@@ -460,7 +459,7 @@ func TestAChainOfRemoteConfigurationsEnds(t *testing.T) {
 	require.Empty(t, warnings)
 }
 
-// handlerTransport answers requests in memory, so that time in the test is virtual.
+// handlerTransport serves requests in memory, so that tests can use virtual time.
 type handlerTransport struct {
 	handler  http.Handler
 	requests int

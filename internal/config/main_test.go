@@ -12,7 +12,7 @@ import (
 
 var update = flag.Bool("update", false, "write golden files, docs/CONFIG.md and docs/kairos.md anew")
 
-// golden compares with a file, or writes it under -update.
+// golden compares got with a file, or rewrites the file if -update is set.
 func golden(t *testing.T, path, got string) {
 	t.Helper()
 	if *update {
@@ -23,7 +23,8 @@ func golden(t *testing.T, path, got string) {
 	require.Equal(t, string(want), got, "renew with -update")
 }
 
-// checkTestToken refuses anything that does not start as a Kairos token does, and leaks it the first way one might.
+// checkTestToken accepts only tokens with Kairos's prefix. For tokens that start with "leak", its error contains the
+// token.
 func checkTestToken(token string) error {
 	switch {
 	case strings.HasPrefix(token, "b3Rw"):

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The files of testdata/mistakes are what people wrote who lost a machine. The table says what becomes of each where it is
-// applied to a site: what can be known from the text is said before any machine tries it.
+// testdata/mistakes holds real configurations that made users lose a machine. The golden file shows what happens when
+// each is applied to a site: problems that the text reveals are reported before any machine tries it.
 func TestMistakesThatTookMachinesAway(t *testing.T) {
 	good, err := os.ReadFile("testdata/mistakes/00-none.yaml")
 	require.NoError(t, err)

@@ -59,7 +59,7 @@ func TestTheSchemaRefusesMistakesOfOneKey(t *testing.T) {
 	}
 }
 
-// conforms is the part of JSON schema that Schema uses. It returns the first violation.
+// conforms implements the subset of JSON schema that Schema uses. It returns the first violation.
 func conforms(schema map[string]any, value any) string {
 	if types, ok := schema["type"]; ok && !hasType(types, value) {
 		return ": type"

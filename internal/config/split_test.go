@@ -118,7 +118,7 @@ func TestOneMachineMayBeGivenItsNameAndRole(t *testing.T) {
 	require.Equal(t, "#cloud-config\nhostname: till\np2p:\n  network_token: x\n  role: master\n", string(both))
 }
 
-// testBlocks are parts of a configuration, in the styles that people write.
+// testBlocks are configuration fragments in various YAML styles.
 var testBlocks = []string{
 	"hostname: box # its name\n", "hostname: \"box-{{ trunc 4 .MachineID }}\"\n", "? hostname\n: box\n",
 	"p2p:\n  network_token: abc\n  # more\n  lan: [eth1]\n", "p2p: {network_token: abc, network_id: shop, dns: true}\n",
@@ -176,7 +176,7 @@ func TestWhatIsSplitIsTheSameTogether(t *testing.T) {
 	})
 }
 
-// effective is what a machine does with a configuration, without where it was written.
+// effective returns the values of a configuration, without their origins.
 func effective(t require.TestingT, c *Config) any {
 	steps, err := c.Stages().Steps()
 	require.NoError(t, err)
@@ -196,7 +196,7 @@ func TestATextCountsInThePlaceOfAFile(t *testing.T) {
 		"10_a.yaml": "#cloud-config\nhostname: a\n", "b/x.yaml": "#cloud-config\nhostname: b\n",
 	})
 	for _, c := range []struct {
-		instead map[string]string // empty: nil
+		instead map[string]string // an empty value becomes nil
 		want    string
 	}{
 		{nil, "b"},
@@ -204,7 +204,7 @@ func TestATextCountsInThePlaceOfAFile(t *testing.T) {
 		{map[string]string{"b/x.yaml": "hostname: c"}, "c"},
 		{map[string]string{"b/y.yaml": "hostname: c"}, "c"},
 		{map[string]string{"b/a.yaml": "hostname: c"}, "b"},
-		{map[string]string{"b-c.yaml": "hostname: c"}, "c"}, // folder b comes before it, though - comes before /
+		{map[string]string{"b-c.yaml": "hostname: c"}, "c"}, // directory b sorts first, although - precedes /
 		{map[string]string{"../z.yaml": "hostname: c"}, "b"},
 	} {
 		src := Sources{Dirs: []string{dir}, Overlay: map[string][]byte{}}

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// newPrivateCAServer is a server with a certificate of its own authority, and that in PEM.
+// newPrivateCAServer returns a TLS server and its private CA's certificate in PEM.
 func newPrivateCAServer(t *testing.T) (*httptest.Server, string) {
 	t.Helper()
 	s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -71,7 +71,7 @@ func TestTheFileOfTrustedAuthoritiesIsWhatTheConfigurationSays(t *testing.T) {
 	}
 	expect("", false)
 	expect("one\ntwo\n", false, "one\n", "two")
-	expect("one\ntwo\n", true) // a server that is away named them
+	expect("one\ntwo\n", true) // they came from a server that is now unreachable
 	expect("one\ntwo\nthree\n", true, "three")
 	expect("two\n", false, "two")
 	expect("", false)

@@ -16,7 +16,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// The transcripts hold every refusal and warning: input between === and ---, what Validate says after it.
+// The transcripts cover every error and warning. Each has the input between === and ---, followed by the messages of
+// Parse.
 func TestEveryMistakeIsNamedWithItsPlace(t *testing.T) { checkTranscript(t, "testdata/validate.txt") }
 
 func TestAMistakeInWhatPeopleBringFromKairosIsNamed(t *testing.T) {
@@ -171,7 +172,7 @@ func TestAtMostFourLinesAreSaid(t *testing.T) {
 	}
 }
 
-// Wherever a secret stands by mistake or on purpose, no message holds it.
+// No message may contain a secret, even a misplaced one.
 func TestNoMessageHoldsASecret(t *testing.T) {
 	shapes := []string{
 		"p2p:\n  network_token: %s\n",

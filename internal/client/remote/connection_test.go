@@ -18,12 +18,12 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// startNode is one of a site that answers every question of an operator with a list of the site's machines.
+// startNode starts a node that responds to every request with site.
 func startNode(t *testing.T, site api.Site) api.SiteMember {
 	return serve(t, func(*http.Request) any { return site })
 }
 
-// serve starts a node that answers an operator's requests with what answer returns.
+// serve starts a node that responds to a user's requests with the result of answer.
 func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	secret, err := token.Generate(token.Options{})
 	require.NoError(t, err)
@@ -52,7 +52,7 @@ func serve(t *testing.T, answer func(*http.Request) any) api.SiteMember {
 	return api.SiteMember{ID: host.ID().String(), Hostname: "kiosk-9", Addresses: []string{"127.0.0.1:" + port}}
 }
 
-// configWithOneNode returns a laptop whose site file lists one running node.
+// configWithOneNode returns a Config whose site file lists one running node.
 func configWithOneNode(t *testing.T, master bool) Config {
 	t.Helper()
 	member := startNode(t, testSite())
@@ -64,7 +64,7 @@ func configWithOneNode(t *testing.T, master bool) Config {
 	return cfg
 }
 
-// A worker in wrong hands would else lead the laptop away for good.
+// Otherwise a compromised worker could redirect the laptop permanently.
 func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
 	for name, master := range map[string]bool{"a worker": false, "a master": true} {
 		t.Run(name, func(t *testing.T) {
@@ -80,7 +80,7 @@ func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
 	}
 }
 
-// A worker answers for the site while no master does.
+// The connection falls back to a worker while no master responds.
 func TestWays_NeverSendsSiteConfigurationToWorker(t *testing.T) {
 	for name, master := range map[string]bool{"worker": false, "master": true} {
 		t.Run(name, func(t *testing.T) {

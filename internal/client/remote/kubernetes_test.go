@@ -16,7 +16,7 @@ import (
 func TestACredentialIsForOneSiteWhateverItIsCalled(t *testing.T) {
 	cfg, site := Config{t.TempDir()}, testSite()
 	for i := range site.Members {
-		site.Members[i].Addresses = nil // so nobody is dialled
+		site.Members[i].Addresses = nil // so that nothing is dialled
 	}
 	kept := Credential{
 		Certificate: api.Certificate{CA: "old", Expires: time.Now().Add(time.Hour)}, Site: site.ID, Port: 20123,
@@ -47,7 +47,7 @@ func TestEachSiteHasAPortOfItsOwn(t *testing.T) {
 	require.Equal(t, first, again)
 
 	require.NoError(t, durable.WriteJSON(cfg.credentialPath("berlin"), Credential{Port: first}))
-	second, err := cfg.freePort("berlin") // as if the other site's ID led to the same place
+	second, err := cfg.freePort("berlin") // as if another site's ID hashed to the same port
 	require.NoError(t, err)
 	require.NotEqual(t, first, second)
 

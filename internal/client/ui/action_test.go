@@ -17,7 +17,7 @@ import (
 
 func TestWhatIsAskedForReachesWhoDecides(t *testing.T) {
 	site := uitest.MidRollout()
-	site.Update(func(s *uitest.Site) { // a worker answers for the site
+	site.Update(func(s *uitest.Site) { // the queried node is a worker
 		s.Status.Role = roles.Worker
 		s.Status.Coordinator, s.Status.CoordinatorHostname = s.Nodes[2].ID, "kiosk-3"
 	})
@@ -148,7 +148,7 @@ func TestNothingIsOfferedThatTheSiteWouldRefuse(t *testing.T) {
 	require.Contains(t, anna.get("access").texts("table")[1], "GET /v1/token refused", "an admin sees who asked for what")
 }
 
-// The page may be older than the site, and another machine may have the name by then.
+// By the time a stale page is used, another machine may have the same name.
 func TestAButtonIsAboutAMachineAndNotAboutAName(t *testing.T) {
 	site := uitest.MidRollout()
 	b, req := open(t, site.Start(t)), 0

@@ -93,7 +93,7 @@ func TestThePageIsThereWhileTheCommandRuns(t *testing.T) {
 	require.Error(t, err)
 }
 
-// terminal is where a command prints.
+// terminal captures a command's output.
 type terminal chan string
 
 func (t terminal) Write(text []byte) (int, error) { t <- string(text); return len(text), nil }

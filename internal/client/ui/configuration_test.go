@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/internal/client/ui/uitest"
 )
 
-// submitEditor sends the form of the editor, and returns the page that it leads to.
+// submitEditor submits the editor's form and returns the path that it redirects to.
 func (b *browser) submitEditor(fields map[string]string, file string) string {
 	b.t.Helper()
 	var body bytes.Buffer
@@ -26,7 +26,7 @@ func (b *browser) submitEditor(fields map[string]string, file string) string {
 	if file != "" {
 		name = "site.yaml"
 	}
-	part, err := form.CreateFormFile("file", name) // a browser sends it also where nobody chose one
+	part, err := form.CreateFormFile("file", name) // browsers send this part even if no file is selected
 	require.NoError(b.t, err)
 	_, err = io.WriteString(part, file)
 	require.NoError(b.t, err)

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// browser has the page open.
+// browser is a logged-in client of the UI.
 type browser struct {
 	t       *testing.T
 	server  *Server
@@ -22,7 +22,7 @@ type browser struct {
 	cookie  *http.Cookie
 }
 
-// open opens the page with the code from the terminal.
+// open creates a UI server and logs in with its code.
 func open(t *testing.T, machine func(context.Context, string) (*api.Client, error)) *browser {
 	t.Helper()
 	server, err := Listen(machine)
@@ -41,7 +41,7 @@ func open(t *testing.T, machine func(context.Context, string) (*api.Client, erro
 	return b
 }
 
-// request sends a request as the page itself does, but for what the caller changes. The path is below the root.
+// request sends an authenticated same-origin request, modified by change. path is relative to the root.
 func (b *browser) request(method, path string, change ...func(*http.Request)) *http.Response {
 	b.t.Helper()
 	r := httptest.NewRequestWithContext(b.t.Context(), method, b.server.auth.root+path, nil)
@@ -58,7 +58,7 @@ func (b *browser) request(method, path string, change ...func(*http.Request)) *h
 	return w.Result()
 }
 
-// get returns a page.
+// get fetches and parses a page.
 func (b *browser) get(path string) page {
 	b.t.Helper()
 	response := b.request(http.MethodGet, path)
@@ -68,10 +68,10 @@ func (b *browser) get(path string) page {
 	return page{root}
 }
 
-// page is one that was read.
+// page is a parsed HTML page.
 type page struct{ root *html.Node }
 
-// texts returns what all elements of a kind say.
+// texts returns the text of each element with the given tag.
 func (p page) texts(kind string) (all []string) {
 	for n := range p.root.Descendants() {
 		if n.Type == html.ElementNode && n.Data == kind {
@@ -81,7 +81,7 @@ func (p page) texts(kind string) (all []string) {
 	return all
 }
 
-// raw returns the text of the first element of a kind, with its lines.
+// raw returns the text of the first element with the given tag, preserving white space.
 func (p page) raw(kind string) string {
 	for n := range p.root.Descendants() {
 		if n.Type == html.ElementNode && n.Data == kind && n.FirstChild != nil {
@@ -91,7 +91,7 @@ func (p page) raw(kind string) string {
 	return ""
 }
 
-// input returns the value of the field of that name.
+// input returns the value of the named form field.
 func (p page) input(name string) (value string) {
 	for n := range p.root.Descendants() {
 		of := map[string]string{}
@@ -105,7 +105,7 @@ func (p page) input(name string) (value string) {
 	return value
 }
 
-// text is all that the page says.
+// text returns all text of the page.
 func (p page) text() string { return textOf(p.root) }
 
 func textOf(n *html.Node) string {
@@ -118,7 +118,7 @@ func textOf(n *html.Node) string {
 	return strings.Join(strings.Fields(strings.Join(words, "")), " ")
 }
 
-// attributes returns those of a name, of all elements.
+// attributes returns the values of the named attribute in all elements.
 func (p page) attributes(name string) (all []string) {
 	for n := range p.root.Descendants() {
 		for _, a := range n.Attr {

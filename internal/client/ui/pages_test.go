@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// pagePaths are all pages that only show something.
+// pagePaths lists the pages that are not actions.
 var pagePaths = []string{
 	"", "machines", "machines/kiosk-1", "machines/kiosk-2", "image", "configuration", "access", "configuration/text", "token",
 }

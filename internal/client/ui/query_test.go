@@ -36,7 +36,7 @@ func TestNobodyWaitsForAMachineThatDoesNotAnswer(t *testing.T) {
 		require.Equal(t, 1, first.Value)
 		require.NoError(t, first.Err)
 
-		delay.Store(int64(time.Hour)) // it died
+		delay.Store(int64(time.Hour)) // the machine goes down
 		require.NoError(t, put().Err, "a moment ago it was so")
 		time.Sleep(staleAfter)
 		for range 2 {
@@ -50,7 +50,7 @@ func TestNobodyWaitsForAMachineThatDoesNotAnswer(t *testing.T) {
 		synctest.Wait()
 		require.ErrorContains(t, put().Err, "no answer within 10s")
 
-		delay.Store(int64(3 * time.Second)) // it is back, and far away
+		delay.Store(int64(3 * time.Second)) // it is back, with high latency
 		time.Sleep(requestTimeout)
 		put()
 		time.Sleep(3 * time.Second)

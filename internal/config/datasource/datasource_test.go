@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// imageBuilders make a medium as the tools do that people use. The kernel that runs the tests need not know their file systems.
+// imageBuilders create volumes in the formats of common tools. The host kernel need not support their file systems.
 var imageBuilders = map[string]func(t *testing.T, files map[string]string) string{
 	"FAT12": func(t *testing.T, files map[string]string) string { return buildFAT(t, files, "1440") },
 	"FAT16": func(t *testing.T, files map[string]string) string { return buildFAT(t, files, "32768") },
@@ -69,7 +69,7 @@ func buildISO(t *testing.T, files map[string]string, options iso9660.FinalizeOpt
 const userData = "#cloud-config\np2p: {minimum_nodes: 4}\n"
 
 func TestAMediumIsReadWhateverItsFileSystem(t *testing.T) {
-	long := userData + strings.Repeat("# a comment\n", 20000) // over many clusters
+	long := userData + strings.Repeat("# a comment\n", 20000) // spans many clusters
 	for name, volume := range imageBuilders {
 		t.Run(name, func(t *testing.T) {
 			parsed, err := Read(volume(t, map[string]string{
@@ -160,7 +160,7 @@ func TestWhatAMediumSaysIsTheMachinesConfiguration(t *testing.T) {
 	require.Equal(t, "all", load(Data{UserData: []byte(userData)}).Hostname)
 }
 
-// A disk may have a configuration already, and wait for the name of its machine.
+// An already configured disk may still need its host name from the volume.
 func TestAStickThatAppearsLateIsFound(t *testing.T) {
 	before := labelLinks
 	t.Cleanup(func() { labelLinks = before })

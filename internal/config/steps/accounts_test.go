@@ -12,7 +12,7 @@ import (
 	"github.com/twpayne/go-vfs/v5"
 )
 
-// readOnlyFS is a file system whose homes can only be read.
+// readOnlyFS is a file system with read-only home directories.
 type readOnlyFS struct{ *scratchFS }
 
 func (d readOnlyFS) Chown(name string, uid, gid int) error {
@@ -68,7 +68,7 @@ func TestAPasswordIsOneFieldOfItsLine(t *testing.T) {
 	}
 }
 
-// A user without any rights makes the link, and the next start would give the user what it leads to.
+// An unprivileged user creates the symlink, and the next boot would make that user the owner of its target.
 func TestNobodyGetsAFolderOfTheSystemsByALink(t *testing.T) {
 	if testing.Short() {
 		t.Skip("homes belong to their users, which needs root")

@@ -16,7 +16,7 @@ import (
 
 const testKey = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJdD7y3aLq454yWBdwLWbieU1ebz9/cu7/QEXn9OIeZJ x"
 
-// dryRunTests are stages, and what a person is told of them: who can log in, and what fails.
+// dryRunTests pairs stages with the expected users, network files and failures.
 var dryRunTests = map[string]struct {
 	stages   string
 	people   []User
@@ -85,7 +85,7 @@ var dryRunTests = map[string]struct {
 	},
 	"a file first, and then its owner": {
 		stages: `{boot: [{files: [{path: /home/a/.profile, permissions: 0600}], users: {a: {passwd: x}}}]}`,
-		people: []User{{Name: "a", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}}, // and not root
+		people: []User{{Name: "a", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}}, // must not become root
 	},
 	"keys by a file that its user may not read": {
 		stages: `{initramfs: [{users: {a: {}}}], boot: [{files: [{path: /home/a/.ssh/authorized_keys, permissions: 0600, content: "` +
@@ -114,7 +114,7 @@ var dryRunTests = map[string]struct {
 		stages: `{boot: [{files: [{path: /etc/passwd, content: "a:x:0\n\n:"}, {path: /etc/group, content: "admin:x:1"}], users: {a: {passwd: x, groups: [admin]}}}]}`,
 		people: []User{{Name: "a", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}},
 	},
-	// systemd#13516, netplan#614: netplan wants its files like this, and the card has an address by DHCP then.
+	// systemd#13516, netplan#614: users copy the mode that netplan requires, and the NIC falls back to DHCP.
 	"a fixed address that systemd-networkd may not read": {
 		stages: `{initramfs: [{files: [{path: /etc/systemd/network/10-lan.network, permissions: 0600},
 			{path: /etc/systemd/network/20-lan.network, permissions: 0640, ownerstring: "root:systemd-network"},
@@ -147,7 +147,7 @@ func TestATrialSaysWhoCanLogInAndWhatFails(t *testing.T) {
 	require.Empty(t, left)
 }
 
-// A trial writes owners and modes down. Here a machine's file system has them.
+// A dry run only simulates owners and modes. This test compares them with a real file system.
 func TestATrialComesToTheFilesOfAMachine(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stages give files to their owners, which needs root")
@@ -181,7 +181,7 @@ func TestATrialComesToTheFilesOfAMachine(t *testing.T) {
 			}
 			stages := parseStages(t, "  "+strings.ReplaceAll(c.stages, "github:c", testKey))
 			for _, stage := range []string{"initramfs", "boot"} {
-				_ = Runner{FS: machine, Shell: &recordingShell{}}.RunStage(t.Context(), stage, stages) // some are to fail
+				_ = Runner{FS: machine, Shell: &recordingShell{}}.RunStage(t.Context(), stage, stages) // some cases are expected to fail
 				_ = Runner{FS: scratch, Shell: &recordingShell{}, dryRun: &DryRunResult{}}.RunStage(t.Context(), stage, stages)
 			}
 			require.Equal(t, list(machine, root), list(scratch, scratch.root.Name()))
@@ -189,7 +189,7 @@ func TestATrialComesToTheFilesOfAMachine(t *testing.T) {
 	}
 }
 
-// The configuration may be a stranger's, and the system somebody's laptop.
+// The configuration may be untrusted, and the dry run may happen on a user's laptop.
 func TestATrialReachesNothingOutsideOfItsFolder(t *testing.T) {
 	requests := 0
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests++ }))
@@ -255,7 +255,7 @@ func TestATrialHasAnEnd(t *testing.T) {
 	require.ErrorIs(t, err, errTooLarge)
 }
 
-// What a file holds may be a template, which can ask the network and read the environment.
+// File content may be a template, which could access the network and the environment.
 func TestATrialFillsNoTemplateOfAnyEncoding(t *testing.T) {
 	t.Setenv("MUSTER_TEST", "secret")
 	for _, encoding := range []string{"", "b64", "gzipped", "gz", "64bit", "plain"} {

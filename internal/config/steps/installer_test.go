@@ -55,7 +55,7 @@ func TestField15APasswordIsEnoughToLogInBySSH(t *testing.T) {
 	}
 }
 
-// A row for each field that yip has, and none that it does not have.
+// FieldDocs must list exactly the fields that yip has.
 func TestField15EveryFieldOfAStepIsDocumented(t *testing.T) {
 	documented := FieldNames()
 	slices.Sort(documented)

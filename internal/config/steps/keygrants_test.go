@@ -60,7 +60,7 @@ func TestKeysAreFetchedOnceThereIsANetwork(t *testing.T) {
   initramfs: [{users: {ann: {ssh_authorized_keys: ["URL/ann"]}, bob: {}}}]
   boot.after: [{authorized_keys: {bob: ["URL/bob"]}}]
 `, "URL", server.URL))
-	c.Incomplete = true // nobody had keys before
+	c.Incomplete = true // there are no earlier keys to revoke
 	for _, stage := range []string{"initramfs", "boot", "network"} {
 		online = stage == "network"
 		require.NoError(t, Runner{FS: machine, Shell: &recordingShell{}, HTTP: server.Client()}.RunStage(t.Context(), stage, c))

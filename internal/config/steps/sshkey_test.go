@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// People met each of these: the configuration was valid, and nobody could log in.
+// Users have hit each of these cases: the configuration was valid, but the key did not work.
 func TestAKeyThatSSHDWouldPassOverIsNamed(t *testing.T) {
 	const body = "AAAAC3NzaC1lZDI1NTE5AAAAIJdD7y3aLq454yWBdwLWbieU1ebz9/cu7/QEXn9OIeZJ"
 	const key = "ssh-ed25519 " + body

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-// recordingShell is a Shell that writes down what it is asked to run; lines that hold "fail" do.
+// recordingShell is a Shell that records commands. Those that contain "fail" return an error.
 type recordingShell struct {
 	mu    sync.Mutex
 	lines []string
@@ -33,7 +33,7 @@ func (r *recordingShell) Run(_ context.Context, line string) (string, error) {
 	return "", nil
 }
 
-// parseStages is a configuration with nothing but these stages.
+// parseStages returns a configuration with only these stages.
 func parseStages(t *testing.T, stages string) Stages {
 	t.Helper()
 	var r tree.Report

@@ -79,7 +79,7 @@ func TestTemplate_IsBounded(t *testing.T) {
 				require.ErrorIs(t, err, c.want)
 				_, err = Machine{ID: "fedc"}.RenderURL(c.text)
 				require.ErrorIs(t, err, c.want)
-				_ = CheckText(c.text) // it only has to end
+				_ = CheckText(c.text) // it only has to terminate
 			})
 			require.Less(t, bytes, uint64(64<<20))
 		})

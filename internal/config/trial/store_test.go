@@ -15,14 +15,14 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// fixture is a machine that starts, is judged, and loses its power between any two steps.
+// fixture simulates a machine that can lose power between any two durable steps.
 type fixture struct {
 	t     rapid.TB
 	dir   string
 	store *Store
-	steps int // until the power fails; negative: it does not
+	steps int // until the power fails; negative: never
 	up    time.Duration
-	// reconciles says that the configurations have another stage reconcile.
+	// reconciles is true if new configurations change the reconcile stage.
 	reconciles bool
 }
 
@@ -47,12 +47,12 @@ func (f *fixture) text() string {
 	return string(text)
 }
 
-// edit writes a configuration with an editor.
+// edit simulates a manual edit of the configuration.
 func (f *fixture) edit(text string) {
 	require.NoError(f.t, os.WriteFile(f.file(), []byte(text), 0o600))
 }
 
-// persist is what a stage of the configuration does to a folder that persists.
+// persist simulates a stage that writes to a persistent directory.
 func (f *fixture) persist(text string) {
 	require.NoError(f.t, os.WriteFile(filepath.Join(f.dir, "etc", "network"), []byte(text), 0o644))
 }
@@ -63,7 +63,7 @@ func (f *fixture) network() string {
 	return string(text)
 }
 
-// powerOn begins a boot: what is in the run directory is gone.
+// powerOn starts a boot with an empty run directory.
 func (f *fixture) powerOn() {
 	run := filepath.Join(f.dir, "run")
 	require.NoError(f.t, os.RemoveAll(run))
@@ -77,7 +77,7 @@ func (f *fixture) powerOn() {
 	}
 }
 
-// interrupted does something, and tells whether the power has failed meanwhile.
+// interrupted calls do and reports whether the power failed during the call.
 func (f *fixture) interrupted(do func() error) (interrupted bool) {
 	defer func() {
 		switch r := recover(); r.(type) {
@@ -92,7 +92,7 @@ func (f *fixture) interrupted(do func() error) (interrupted bool) {
 	return false
 }
 
-// boot starts the machine: its stages, and then its agent.
+// boot simulates the boot stages and then the agent's start.
 func (f *fixture) boot() (interrupted bool) {
 	f.powerOn()
 	return f.interrupted(func() error {
@@ -243,9 +243,9 @@ func TestWhatAPersonWroteIsTheMachinesAloneUntilItFollows(t *testing.T) {
 	require.Empty(t, f.state().Current().Revision)
 }
 
-// Whatever happens between a configuration and its verdict, the machine comes to one that did well, or that a person wrote.
+// After any sequence of events, the machine settles on a configuration that was committed or edited by hand.
 func TestNoHistoryLeavesAMachineWithAConfigurationThatWasNeverGood(t *testing.T) {
-	root, err := os.MkdirTemp("/dev/shm", "muster-trial-") // a disk takes a second for each history
+	root, err := os.MkdirTemp("/dev/shm", "muster-trial-") // on a disk, each history takes a second
 	require.NoError(t, err)
 	defer os.RemoveAll(root)
 	n := 0
@@ -315,8 +315,8 @@ func TestHowLongAStartTakesLeavesOutForWhatNobodyWaits(t *testing.T) {
 	for _, c := range []struct{ began, ready, took time.Duration }{
 		{20 * time.Second, time.Minute, time.Minute},
 		{5 * time.Minute, 9 * time.Minute, 9 * time.Minute},
-		{20 * time.Second, 3 * time.Hour, maxStartDuration},         // it waited for others to found the site
-		{700 * time.Hour, 700*time.Hour + time.Minute, time.Minute}, // a package made a node of it
+		{20 * time.Second, 3 * time.Hour, maxStartDuration},         // it waited for the site to bootstrap
+		{700 * time.Hour, 700*time.Hour + time.Minute, time.Minute}, // a package installation made it a node
 	} {
 		up := c.began
 		st := New(t.TempDir(), t.TempDir(), func() (time.Duration, error) { return up, nil })
