@@ -24,7 +24,7 @@ func TestARightIsThatOfTheRouteWhichTheAgentTakes(t *testing.T) {
 		"GET /v1/token":                     roles.LevelAdmin,
 		"PUT /v1/dns/www.example":           roles.LevelOperator,
 		"DELETE /v1/snapshots/x":            roles.LevelAdmin,
-		"DELETE /v1/snapshots/..%2Fdns%2Fx": roles.LevelAdmin, // one name, and not the way to a lesser right
+		"DELETE /v1/snapshots/..%2Fdns%2Fx": roles.LevelAdmin, // one path element, not a traversal to a less privileged route
 		"DELETE /v1/dns/..%2Fsnapshots%2Fx": roles.LevelOperator,
 		"POST /v1/site/abandon":             "",
 		"POST /v1/ledger/recover":           "",
@@ -128,7 +128,7 @@ func FuzzParseSite(f *testing.F) {
 		}
 		var again strings.Builder
 		require.NoError(t, WriteJSON(&again, s))
-		if again.Len() > MaxSiteFileSize { // indented
+		if again.Len() > MaxSiteFileSize { // indentation made it too large
 			return
 		}
 		same, err := ParseSite([]byte(again.String()))

@@ -33,7 +33,7 @@ func TestWithoutAnAgentTheClientSaysWhatToDo(t *testing.T) {
 	require.ErrorContains(t, NewClient(dir).wrapTransportError(context.Canceled), "ask the agent")
 }
 
-// fakeServer is a server that is not an agent, or one of another version.
+// fakeServer returns a client of a server with a fixed response, such as an agent of another version.
 func fakeServer(t *testing.T, status int, body string) *Client {
 	dir := shortDir(t)
 	listener, err := net.Listen("unix", filepath.Join(dir, SocketName))

@@ -22,7 +22,7 @@ func golden(t *testing.T, name, got string) {
 	require.Equal(t, string(want), got, "renew with -update")
 }
 
-// shortDir is for sockets, whose paths have a limit.
+// shortDir returns a temporary directory that is short enough for a socket path.
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "muster")

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// at is a moment in every golden file.
+// at is the fixed time in all golden files.
 var at = time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 
 var testNodes = []Node{
@@ -65,9 +65,8 @@ var testConfiguration = Configuration{
 	},
 }
 
-func init() { time.Local = time.UTC } // golden files have times as people see them
+func init() { time.Local = time.UTC } // golden files contain local times
 
-// TestTablesForPeople shows every table as a person sees it.
 func TestTablesForPeople(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	policy.Range = netip.MustParsePrefix("10.1.0.0/16")
@@ -137,8 +136,7 @@ func TestTablesForPeople(t *testing.T) {
 	}
 }
 
-// TestJSONForScripts is the contract with scripts and dashboards, which parse these. A change goes
-// into docs/CHANGELOG.md.
+// Scripts and dashboards parse this JSON. Record any change in docs/CHANGELOG.md.
 func TestJSONForScripts(t *testing.T) {
 	for name, value := range map[string]any{
 		"nodes.json":  testNodes[:1],

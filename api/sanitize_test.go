@@ -14,8 +14,8 @@ import (
 
 const hostileText = "\x1b[2J\u009b2J\u202e\u2066all is well\u200f"
 
-// fill puts evil into every text that v can hold, and one of everything into its lists. Types that read their own text
-// refuse one that is none of theirs.
+// fill sets every string in v to hostileText and adds one element to each slice and map. It skips types with their own
+// unmarshaler, which would reject the text.
 func fill(v reflect.Value) {
 	switch v.Addr().Interface().(type) {
 	case json.Unmarshaler, encoding.TextUnmarshaler:
@@ -47,8 +47,7 @@ func fill(v reflect.Value) {
 	}
 }
 
-// TestNothingThatAMachineAnswersHarmsWhoAsks has a worker in wrong hands answer. [Call] reads every answer, whatever its
-// type.
+// A compromised worker sends hostile responses. [Call] must sanitize every response type.
 func TestNothingThatAMachineAnswersHarmsWhoAsks(t *testing.T) {
 	requireSanitized(t, GetStatus)
 	requireSanitized(t, GetNodes)
@@ -65,7 +64,7 @@ func requireSanitized[Req, Resp any](t *testing.T, e Endpoint[Req, Resp]) {
 	fill(reflect.ValueOf(&lie).Elem())
 	text, err := json.Marshal(lie)
 	require.NoError(t, err)
-	if metrics, ok := any(lie).(Metrics); ok { // which are no JSON
+	if metrics, ok := any(lie).(Metrics); ok { // not JSON
 		text = []byte(metrics)
 	}
 	for status, data := range map[int]string{

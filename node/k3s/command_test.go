@@ -31,7 +31,7 @@ func TestAK3sOutsideOfThePathIsFoundByItsName(t *testing.T) {
 	require.NoError(t, err)
 	require.NoFileExists(t, m.path(commandPath))
 
-	// Somebody's own stays.
+	// A user's own file is kept.
 	m.write(commandPath, "mine")
 	require.NoError(t, d.linkCommand(options.Source.Path))
 	require.NoError(t, d.unlinkCommand())

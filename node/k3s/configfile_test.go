@@ -21,7 +21,7 @@ const (
 
 var testCA = strings.Repeat("ab", 32)
 
-// initMaster is the first server of a site with several masters.
+// initMaster returns the spec of the first server of a site with several masters.
 func initMaster() Spec {
 	return Spec{
 		Role: Server, ClusterInit: true, ServerToken: testServerToken, AgentToken: testAgentToken,

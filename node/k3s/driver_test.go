@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// syncBuffer is a log that tests read while it is written.
+// syncBuffer is a log buffer that is safe for concurrent use.
 type syncBuffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -53,7 +53,7 @@ func TestApplyingTheSameAgainTouchesNothing(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// files returns inode and modification time of everything on the machine.
+// files returns the modification time of every file on the machine.
 func (m *machine) files() map[string]time.Time {
 	all := map[string]time.Time{}
 	require.NoError(m.t, filepath.WalkDir(m.root, func(path string, e fs.DirEntry, err error) error {
@@ -78,7 +78,7 @@ func TestChangedConfigurationWaitsForTheNextStart(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, string(founding), "cluster-init: true")
 
-	// The CA is committed: cluster-init leaves the file, K3s runs on.
+	// The CA is committed: cluster-init is removed from the file, and K3s keeps running.
 	m.write(upstream.ServerCA, "ca")
 	m.write(upstream.EtcdWAL+"/0.wal", "log")
 	sum := sha256.Sum256([]byte("ca"))
@@ -111,7 +111,7 @@ func TestAServerDoesNotFoundAClusterBesideTheOneThatThereIs(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// lastServer is a server that holds the cluster and has nobody to join.
+// lastServer writes the cluster's data and returns the spec of a server with no server to join.
 func (m *machine) lastServer() Spec {
 	m.write(upstream.ServerCA, "ca")
 	m.write(upstream.EtcdWAL+"/0.wal", "log")
@@ -128,7 +128,7 @@ func TestAMemberThatEtcdRemovedDoesNotStartAlone(t *testing.T) {
 	require.Empty(t, m.starts())
 }
 
-// K3s stays up when its member is removed, and joins nobody before it starts again.
+// K3s keeps running when its member is removed, and rejoins only after a restart.
 func TestAServerWhoseEtcdMemberWasRemovedJoinsAnew(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
@@ -149,7 +149,7 @@ func TestAServerWhoseEtcdMemberWasRemovedJoinsAnew(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// K3s ends a reset with 0 also when it failed.
+// K3s exits with 0 even after a failed reset.
 func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
@@ -169,7 +169,7 @@ func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
 	expectMessage("level=info msg=\"Managed etcd cluster membership has been reset, restart without --cluster-reset flag now.\"")
 	require.NoError(t, d.ResetCluster(t.Context(), alone))
 
-	// Else etcd drops what it does not know to be acknowledged.
+	// Otherwise etcd would drop entries that are not marked as committed.
 	committed, err := os.ReadFile("etcd/testdata/committed.wal")
 	require.NoError(t, err)
 	requireFile(t, filepath.Join(log, name), string(committed))
@@ -182,7 +182,7 @@ func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
 	}
 }
 
-// K3s ended for a reason that has passed, and nobody can tell whether the datastore is sound.
+// K3s crashed for a transient reason, and the datastore check is inconclusive.
 func TestAServerWhoseDatastoreCannotBeJudgedIsStoppedOnce(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
@@ -275,7 +275,7 @@ func TestApplyStopAndStateMayMeet(t *testing.T) {
 					spec = joiningServer()
 				}
 				if i == 3 {
-					_ = d.Stop(t.Context()) // it may meet an Apply of another role
+					_ = d.Stop(t.Context()) // may race with an Apply for another role
 					continue
 				}
 				_ = d.Apply(t.Context(), spec)
@@ -293,7 +293,7 @@ func TestApplyStopAndStateMayMeet(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// A state of the old cluster after a wipe would have the site commit the old CA.
+// Stale state after a wipe would make the site commit the old CA.
 func TestNothingIsKnownOfTheOldClusterAfterAStop(t *testing.T) {
 	m := newMachine(t)
 	api := newFakeAPI(t)
@@ -325,7 +325,7 @@ func TestAK3sThatFollowsANodeWhichHasLeftStartsWithoutItsSettings(t *testing.T) 
 	require.NoFileExists(t, dropIn, "K3s's own installer makes a unit of that name")
 }
 
-// Each case is the disk as a crash of Apply may leave it.
+// Each case is a disk state that a crash during Apply can leave.
 func TestApplyGoesOnAfterACrashAtEveryStep(t *testing.T) {
 	for name, crash := range map[string]func(m *machine){
 		"before anything":     func(*machine) {},
@@ -372,7 +372,7 @@ func TestDriver_ReportsAndKeepsADamagedDatastore(t *testing.T) {
 
 	log[len(log)/2] ^= 1
 	m.write(upstream.EtcdWAL+file, string(log))
-	d.datastoreChecked = false // as after a restart of the machine
+	d.datastoreChecked = false // as after a reboot
 	m.eventually(func() bool { return d.State().CrashLooping }, "K3s to fail")
 	require.ErrorIs(t, d.Apply(t.Context(), joiningServer()), ErrCorrupt)
 	require.Error(t, d.State().Datastore.Corruption)

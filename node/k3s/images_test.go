@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// links returns where each link in K3s's folder of images leads, "" for a file.
+// links returns the target of each entry in K3s's image directory, or "" for a regular file.
 func (m *machine) links() map[string]string {
 	m.t.Helper()
 	entries, err := os.ReadDir(m.path(upstream.ImagesDir))
@@ -41,12 +41,12 @@ func TestK3sIsGivenTheImagesOfTheSystemThatRuns(t *testing.T) {
 	for name, target := range own {
 		want[name] = target
 	}
-	for range 2 { // twice is fine
+	for range 2 { // idempotent
 		require.NoError(t, linkImages(m.root))
 		require.Equal(t, want, m.links())
 	}
 
-	// An upgrade of the system.
+	// An OS upgrade.
 	require.NoError(t, os.Remove(m.path(imageArchiveDir+"shop.tar")))
 	delete(want, "muster-shop.tar")
 	require.NoError(t, linkImages(m.root))
@@ -65,7 +65,7 @@ func TestTheImagesAreThereBeforeK3sStarts(t *testing.T) {
 	require.Equal(t, map[string]string{"muster-a.tar": imageArchiveDir + "a.tar"}, m.links())
 	require.NoError(t, d.Stop(t.Context()))
 
-	// What cannot be linked keeps no node from running, and is said.
+	// A failure to link is reported, but K3s still starts.
 	require.NoError(t, os.RemoveAll(m.path(upstream.ImagesDir)))
 	m.write(filepath.Clean(upstream.ImagesDir), "a file")
 	require.NoError(t, os.Remove(m.path("/usr/bin/die")))

@@ -33,7 +33,7 @@ func TestAK3sThatIsStuckAtADeadServerIsStartedWithAnother(t *testing.T) {
 	require.Len(t, m.starts(), 2, "it may be about to join")
 	late()
 	require.NoError(t, d.Apply(t.Context(), second))
-	m.waitStarts(3) // whichever of the two it has read
+	m.waitStarts(3) // it may have read either server
 
 	require.NoError(t, d.Apply(t.Context(), first))
 	late()
@@ -43,7 +43,7 @@ func TestAK3sThatIsStuckAtADeadServerIsStartedWithAnother(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// What it learnt of the others is gone with the change of the server that it is told.
+// A K3s agent forgets the other servers when its configured server changes.
 func TestAnAgentThatJoinedOnceIsStartedWithAnotherServerWhenNoneAnswers(t *testing.T) {
 	m := newMachine(t)
 	api := newFakeAPI(t)
@@ -82,7 +82,7 @@ func TestAnAgentThatJoinedOnceIsStartedWithAnotherServerWhenNoneAnswers(t *testi
 	require.NoError(t, d.Apply(t.Context(), second))
 	require.Len(t, m.starts(), 2, "there is no other server")
 
-	// The next agent does not know which server K3s was told.
+	// A restarted agent does not know which server K3s was started with.
 	require.NoError(t, d.Close())
 	next := m.driver()
 	require.NoError(t, next.Apply(t.Context(), second))
@@ -95,7 +95,7 @@ func TestAnAgentThatJoinedOnceIsStartedWithAnotherServerWhenNoneAnswers(t *testi
 	require.NoError(t, next.Stop(t.Context()))
 }
 
-// Whoever runs `kubectl delete node` means no harm.
+// A node must recover from `kubectl delete node`.
 func TestANodeThatTheClusterHasLostRegistersAgain(t *testing.T) {
 	m := newMachine(t)
 	api := newFakeAPI(t)
@@ -127,7 +127,7 @@ func TestK3sHasItsPatienceAnewAfterATimeWithoutServers(t *testing.T) {
 		j = j.withTarget("two", at(s))
 		require.Equal(t, s == 60, j.timedOut(at(s)))
 	}
-	j = j.withTarget("two", at(300)) // all masters were gone, and one is back
+	j = j.withTarget("two", at(300)) // all masters were down, and one is back
 	require.False(t, j.timedOut(at(300)))
 	require.False(t, j.withResponse(at(330)).timedOut(at(380)), "K3s has found it")
 	for s := 310; s <= 360; s += 10 {

@@ -24,8 +24,8 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// delayedExit gives what tests closed last time to end: goleak waits for half a second, which a busy
-// machine may not have.
+// delayedExit lets goroutines finish before the leak check. goleak waits only half a second, which is too short on a
+// busy machine.
 type delayedExit struct{ *testing.M }
 
 func (m delayedExit) Run() int {
@@ -34,8 +34,7 @@ func (m delayedExit) Run() int {
 	return code
 }
 
-// TestMain is also the K3s, and the containerd shim, that the tests start: the
-// test binary under another name.
+// TestMain also acts as the fake K3s and the fake containerd shim, when the test binary runs under their names.
 func TestMain(m *testing.M) {
 	switch filepath.Base(os.Args[0]) {
 	case "k3s":
@@ -43,7 +42,7 @@ func TestMain(m *testing.M) {
 	case "containerd-shim-runc-v2":
 		fakeShim(os.Args[1:])
 	default:
-		// The race detector has every process sleep for a second when it ends.
+		// The race detector makes every process sleep for a second at exit.
 		if err := os.Setenv("GORACE", "atexit_sleep_ms=0"); err != nil {
 			panic(err)
 		}
@@ -51,14 +50,14 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// fakeStart is what a fake K3s notes of each start.
+// fakeStart is the fake K3s's record of one start.
 type fakeStart struct {
 	PID  int
 	Args []string
 	Env  []string
 }
 
-// fakeK3s lives until SIGTERM. The file "die" in its directory makes it end at once.
+// fakeK3s runs until SIGTERM. It exits immediately if its directory contains a file named "die".
 func fakeK3s(dir string, args []string) {
 	if args[0] == "--version" {
 		appendLine(filepath.Join(dir, "asked"), "version")
@@ -92,7 +91,7 @@ func fakeK3s(dir string, args []string) {
 	<-term
 }
 
-// fakeShim is a shim with a container below it.
+// fakeShim is a shim with one child process as its container.
 func fakeShim(args []string) {
 	if len(args) == 0 {
 		child := exec.Command(os.Args[0], "container")
@@ -101,7 +100,7 @@ func fakeShim(args []string) {
 		}
 		fmt.Println(child.Process.Pid)
 	}
-	<-time.After(time.Minute) // were the test to die
+	<-time.After(time.Minute) // in case the test crashes
 }
 
 func appendLine(path, line string) {
@@ -112,10 +111,10 @@ func appendLine(path, line string) {
 	if err != nil {
 		panic(err)
 	}
-	_ = f.Close() // what matters is written
+	_ = f.Close() // the line is already written
 }
 
-// installFake puts the test binary where path says.
+// installFake links or copies the test binary to path.
 func installFake(t *testing.T, path string) {
 	t.Helper()
 	self, err := os.Executable()
@@ -156,7 +155,7 @@ func (m *machine) options() Options {
 	return Options{Root: m.root, DownloadDir: m.path("/download"), RunDir: m.path("/run/muster")}
 }
 
-// systemctl is the lab's, which runs K3s by the unit as systemd does.
+// systemctl runs the lab's fake systemctl, which starts K3s from the unit file as systemd would.
 func (m *machine) systemctl(ctx context.Context, args ...string) (string, error) {
 	return process.Output(ctx, "env", append([]string{"LAB_ROOT=" + m.root, "../../deploy/lab/systemctl"}, args...)...)
 }
@@ -191,7 +190,7 @@ func (m *machine) starts() []fakeStart {
 	var all []fakeStart
 	for _, line := range strings.SplitAfter(string(text), "\n") {
 		var s fakeStart
-		if strings.HasSuffix(line, "\n") { // else it is being written
+		if strings.HasSuffix(line, "\n") { // otherwise the line is incomplete
 			require.NoError(m.t, json.Unmarshal([]byte(line), &s))
 			all = append(all, s)
 		}
@@ -243,7 +242,7 @@ func serve(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) }
 }
 
-// smallDisk mounts 64 KiB of memory on dir.
+// smallDisk mounts a 64 KiB tmpfs on dir.
 func smallDisk(t *testing.T, dir string) {
 	t.Helper()
 	if testing.Short() {

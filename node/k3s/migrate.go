@@ -140,7 +140,7 @@ func (d *Driver) beginMigration(ctx context.Context, spec Spec) (bool, error) {
 		taken, err := d.rollback.takeSnapshot(snapshot.Snapshot{K3s: meta.K3s, Reason: "before SQLite became etcd"})
 		if err != nil {
 			d.opts.Log.Warn("K3s keeps its data in SQLite, for no snapshot could be taken", "error", err)
-			return false, nil //nolint:nilerr // needsMigration tells people
+			return false, nil //nolint:nilerr // needsMigration reports the cause
 		}
 		d.opts.Log.Info("took a snapshot of the datastore", "reason", taken.Reason)
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// sqliteServer is a server that has its data in SQLite.
+// sqliteServer writes an SQLite datastore and returns the spec of its server.
 func (m *machine) sqliteServer() Spec {
 	m.writeClusterKeys()
 	m.write(upstream.SQLite, "SQLite format 3\x00 and all pods")
@@ -34,7 +34,7 @@ func (m *machine) hasClusterInit() bool {
 	return strings.Contains(string(text), "cluster-init: true")
 }
 
-// crash ends K3s as a power cut does.
+// crash kills K3s, as a power cut would.
 func (m *machine) crash(d *Driver, start fakeStart) {
 	require.NoError(m.t, syscall.Kill(start.PID, syscall.SIGKILL))
 	m.eventually(func() bool { on, err := d.units.isRunning(m.t.Context(), Server); return err == nil && !on }, "K3s is gone")

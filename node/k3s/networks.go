@@ -33,7 +33,7 @@ func networks(root string, args []string) (pods, services netip.Prefix) {
 // that sets it. It returns "" if the flag is not set.
 func userSetting(root string, args []string, flag string) string {
 	var value string
-	dropIns, _ := filepath.Glob(root + upstream.ConfigDir + "/*.y*ml") // the pattern is well formed
+	dropIns, _ := filepath.Glob(root + upstream.ConfigDir + "/*.y*ml") // fails only for a malformed pattern
 	for _, path := range append([]string{root + upstream.ConfigFile}, dropIns...) {
 		if file, err := readConfig(path); err == nil {
 			value = cmp.Or(joinValues(file, flag), value)

@@ -19,11 +19,11 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// fakeAPI is an API server over TLS that knows one node.
+// fakeAPI is a TLS API server with one node.
 type fakeAPI struct {
 	t      *testing.T
 	server *httptest.Server
-	// readyz, node, changes and lease answer the questions.
+	// readyz, node, changes and lease are the replaceable handlers.
 	readyz, node, changes, lease atomic.Pointer[http.HandlerFunc]
 }
 
@@ -128,7 +128,7 @@ func TestWhatIsSeenOfANode(t *testing.T) {
 				api.setResponses(&api.readyz, c.readyz)
 			}
 			api.setResponses(&api.node, c.node)
-			api.setResponses(&api.lease, c.node) // the last answer tells the time
+			api.setResponses(&api.lease, c.node) // the last response provides the server's time
 			o := &observer{root: m.root, timeout: observeTimeout}
 			defer o.close()
 			require.Equal(t, c.want, o.observe(t.Context(), c.role, "muster-2"))

@@ -23,7 +23,7 @@ import (
 
 const podConf = "search default.svc.site.lan svc.site.lan site.lan\nnameserver 10.43.0.10\noptions ndots:5\n"
 
-// resolvConfPath is where a pod of that name has its resolv.conf.
+// resolvConfPath returns the path of a pod's resolv.conf.
 func resolvConfPath(name string) string {
 	return strings.Replace(upstream.PodResolvConfs, "*", name, 1)
 }
@@ -41,7 +41,7 @@ func TestPodsNameServerIsTakenFromAPodThatHasTheClusters(t *testing.T) {
 	require.Equal(t, "site.lan", domain)
 }
 
-// startDNSServer sends the first bytes of every question back, until the test ends. All of them are an answer.
+// startDNSServer echoes the first bytes of each query until the test ends. A complete echo is a valid response.
 func startDNSServer(t *testing.T, bytes int) netip.AddrPort {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -75,7 +75,7 @@ func TestWhatIsBetweenPodsAndTheirNameServerIsNamed(t *testing.T) {
 	require.NoError(t, err)
 	refuses := netip.MustParseAddrPort(closed.LocalAddr().String())
 	require.NoError(t, closed.Close())
-	server := netip.MustParseAddr("127.0.0.77") // nobody's
+	server := netip.MustParseAddr("127.0.0.77") // unused address
 	local := strings.Replace(slice(silent, true), "kiosk-2", "kiosk-1", 1)
 	for name, c := range map[string]struct {
 		service, slices string
@@ -152,7 +152,7 @@ func TestLimitsOfTheKernelAreNamed(t *testing.T) {
 		checkKernelLimits(m.root, Agent))
 }
 
-// The test runs itself as the root of users of its own, who may watch nothing.
+// The test reruns itself as root in a user namespace with an inotify limit of zero.
 func TestAMachineOnWhichNobodyCanWatchFilesSaysSo(t *testing.T) {
 	const inside = "MUSTER_TEST_LIMIT"
 	if limit := os.Getenv(inside); limit != "" {

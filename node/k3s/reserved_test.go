@@ -52,7 +52,7 @@ func TestOtherArgumentsAreSplitAsKairosDoes(t *testing.T) {
 	require.Equal(t, []string{
 		"--disable=traefik", "--disable", "servicelb", "--node-label", "a=b c", "--node-label", "token=x",
 		"--kubelet-arg=v=2", "--etcd-expose-metrics=true", "--debug=false", "--selinux",
-		"--kubelet-arg=" + authzCacheTTLArg, // the user's would take it out
+		"--kubelet-arg=" + authzCacheTTLArg, // repeated, because the user's flag could replace it
 	}, args)
 }
 

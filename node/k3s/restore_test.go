@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// setVersion has the machine's K3s be of another version.
+// setVersion replaces the machine's K3s with one of this version.
 func (m *machine) setVersion(version string) {
 	m.t.Helper()
 	script := "#!/bin/sh\nif [ \"$1\" = --version ]; then echo 'k3s version " + version + " (abc)'; exit; fi\n" +
@@ -51,7 +51,7 @@ func TestS25TheDatastoreIsCopiedBeforeANewerK3sStarts(t *testing.T) {
 	boot("v1.36.3+k3s1")
 	require.Len(t, m.snapshots(), 1)
 
-	for range 2 { // the second try of the same image finds changed data
+	for range 2 { // the second boot of the image must not snapshot migrated data
 		state := boot("v1.37.0+k3s1")
 		require.Equal(t, []string{"before K3s v1.36.3+k3s1", "v1.36.3+k3s1 before K3s v1.37.0+k3s1"}, m.snapshots())
 		require.NotEmpty(t, state.Datastore.RollbackSnapshot)
@@ -65,7 +65,7 @@ func TestS25TheDatastoreIsCopiedBeforeANewerK3sStarts(t *testing.T) {
 	require.Equal(t, "v1.36.3+k3s1", snap.K3s)
 
 	d := m.driver()
-	for range 2 { // as after a power cut: what was there is kept once
+	for range 2 { // repeated, as after a power cut
 		require.NoError(t, d.rollback.writeMeta(datastoreMeta{K3s: "v1.37.0+k3s1", RollbackSnapshot: snap.Name, Restoring: "another"}))
 		require.NoError(t, d.Restore(t.Context(), alone, snap.Name))
 	}

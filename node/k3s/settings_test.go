@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// restartedDriver is the next agent on the same machine.
+// restartedDriver simulates a restart of the agent.
 func (m *machine) restartedDriver(d *Driver) *Driver {
 	m.t.Helper()
 	require.NoError(m.t, d.Close())
@@ -33,7 +33,7 @@ func TestChangedArgumentsRestartK3sAtTheAgentsNextStartOnly(t *testing.T) {
 	require.Len(t, m.starts(), 1, "nothing has changed")
 	require.True(t, alive(first.PID))
 
-	// What the site decides anew is no reason either.
+	// A new server to join does not cause a restart either.
 	moved := with(plain, func(s *Spec) { s.ServerURL = "https://10.1.0.9:6443" })
 	d = m.restartedDriver(d)
 	require.NoError(t, d.Apply(t.Context(), moved))
@@ -64,7 +64,7 @@ func TestAnotherProgramTakesThePlaceOfTheOneThatRuns(t *testing.T) {
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 	first := m.waitStarts(1)
-	for _, other := range []string{"v1.35.1+k3s1", "v1.37.1+k3s1"} { // which may not read its data, or leaves one out
+	for _, other := range []string{"v1.35.1+k3s1", "v1.37.1+k3s1"} { // a downgrade, and a skipped minor version
 		version(other)
 		require.NoError(t, d.Apply(t.Context(), joiningServer()))
 		require.Empty(t, d.State().RestartReason, other)
@@ -105,7 +105,7 @@ func TestAServerThatServesIsRestartedWhenItIsItsTurn(t *testing.T) {
 	fresh := with(old, func(s *Spec) { s.AgentToken, s.TokenEpoch, s.AgentTokenReplaced = "another", 2, true })
 	require.NoError(t, d.Apply(t.Context(), old))
 	first := m.waitStarts(1)
-	d = m.restartedDriver(d) // which does not know yet whether it serves
+	d = m.restartedDriver(d) // it does not know yet whether K3s serves
 	require.NoError(t, d.Apply(t.Context(), old))
 	require.Empty(t, d.State().RestartReason)
 	m.write(upstream.Passwd, "from before")
@@ -148,7 +148,7 @@ func TestAServerWaitsForItsTurnToHaveOtherSettings(t *testing.T) {
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 	m.waitStarts(1)
 	changed := with(joiningServer(), func(s *Spec) { s.Args = append(s.Args, "--node-label=a=b") })
-	for range 2 { // an agent that is killed while it waits changes nothing
+	for range 2 { // restarting the agent while it waits changes nothing
 		d = m.restartedDriver(d)
 		require.NoError(t, d.Apply(t.Context(), changed))
 		require.Equal(t, condition.K3sConfigChanged.New(), d.State().RestartReason)
@@ -166,7 +166,7 @@ func TestAServerWaitsForItsTurnToHaveOtherSettings(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// Off the mesh a node has the address that its router gives it.
+// Without the mesh, a node uses the address that its router assigns.
 func TestANodeThatGetsAnotherAddressRestartsK3s(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
@@ -185,7 +185,7 @@ func TestANodeThatGetsAnotherAddressRestartsK3s(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// Masters with a wrong setting have no quorum that could give anybody a turn.
+// Misconfigured masters have no quorum to grant a restart lease.
 func TestAServerThatServesNobodyWaitsForNoTurn(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
@@ -203,7 +203,7 @@ func TestAServerThatServesNobodyWaitsForNoTurn(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-// On all masters at once the first Apply may wait for a download, or for a person to correct a file.
+// The first Apply can be delayed on all masters at once, by a download or by a file that the user must correct.
 func TestAServerThatWasNotAskedYetWaitsForItsTurn(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()

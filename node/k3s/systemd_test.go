@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// fakeSystemd has one unit; e2e/systemd shows the same on a real one.
+// fakeSystemd has one unit. e2e/systemd tests the same against a real systemd.
 type fakeSystemd struct {
 	root  string
 	unit  map[string]string
@@ -69,7 +69,7 @@ func TestSystemdUnitIsWrittenAndStarted(t *testing.T) {
 	for _, name := range []string{"k3s.service", "k3s.service.d/50-muster.conf", "k3s.service.d/50-muster.env"} {
 		text, err := os.ReadFile(f.path(name))
 		require.NoError(t, err)
-		// The directory of the test is another each time.
+		// The test's directory differs in each run.
 		golden(t, "systemd-"+filepath.Base(name),
 			[]byte(strings.ReplaceAll(string(text), f.root, "")))
 	}
@@ -100,7 +100,7 @@ func TestSystemdIsReloadedWhenAnEarlierAgentDidNotGetToIt(t *testing.T) {
 		require.NoError(t, s.start(t.Context(), specWithSpecialChars()))
 		require.Equal(t, []string{"daemon-reload", "start --no-block k3s.service"}, f.calls, name)
 	}
-	// Changed while it runs: for the next start.
+	// A change while K3s runs applies at the next start.
 	f.calls = nil
 	p := specWithSpecialChars()
 	p.env = nil
@@ -123,7 +123,7 @@ func TestSystemdStopsWhatRuns(t *testing.T) {
 	require.False(t, running)
 }
 
-// What K3s finds out while it runs counts when it is started again, which nobody asks the driver for.
+// A tombstone written while K3s runs must also block systemd's restarts, which bypass the driver.
 func TestK3sIsNotStartedAgainWithItsMemberRemoved(t *testing.T) {
 	m := newMachine(t)
 	s := systemd{m.root, m.systemctl, m.journal}

@@ -24,7 +24,7 @@ func TestWhatWasSeenOfTheK3sBeforeCountsNoMore(t *testing.T) {
 	require.True(t, lost)
 	<-w.wake
 	generation := w.generation
-	w.setApplied(spec, true, joinState{}, State{}) // K3s starts anew
+	w.setApplied(spec, true, joinState{}, State{}) // K3s restarts
 	require.NotEmpty(t, w.wake, "it is looked at soon")
 	_, lost, _ = w.progress(spec.joinTarget(), now.Add(nodeMissingTimeout))
 	require.False(t, lost)

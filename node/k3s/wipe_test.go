@@ -22,7 +22,7 @@ var wipeTime = time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
 
 const preservedStorageDir = "/storage-20261120T120000.000Z"
 
-// populateClusterData fills the machine with what K3s leaves on it.
+// populateClusterData writes the files that K3s leaves on a machine.
 func populateClusterData(m *machine) {
 	for _, path := range []string{
 		configFile, upstream.ConfigFile, upstream.AdminKubeconfig, "/etc/rancher/k3s/registries.yaml", "/etc/rancher/node/password",
@@ -74,7 +74,7 @@ func TestS17AWipeRemovesWhatTiesToAClusterAndKeepsTheRest(t *testing.T) {
 	require.ElementsMatch(t, rest, m.tree())
 }
 
-// The cluster's volumes are bound to this node by its name, and to the path.
+// The cluster's volumes are bound to this node's name and to their path.
 func TestVolumesStayForANodeThatReturnsToItsCluster(t *testing.T) {
 	m := newMachine(t)
 	populateClusterData(m)
@@ -144,8 +144,8 @@ func TestADatastoreOnADiskOfItsOwnIsEmptied(t *testing.T) {
 	requireEmpty(t, m.path(upstream.DataDir+"/server/db"))
 }
 
-// K3s leaves containers running when it stops. A volume that one of them has
-// mounted is the user's, whatever path it is mounted on.
+// K3s leaves containers running when it stops. A volume that one of them has mounted is user data, wherever it is
+// mounted.
 func TestAWipeEndsPodsAndDoesNotReachThroughTheirMounts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
@@ -167,11 +167,11 @@ func TestAWipeEndsPodsAndDoesNotReachThroughTheirMounts(t *testing.T) {
 	pod := "/var/lib/kubelet/pods/a b/volumes/local/pvc-1"
 	require.NoError(t, os.MkdirAll(m.path(pod), 0o755))
 	require.NoError(t, unix.Mount(m.path(upstream.StorageDir+"/pvc-1"), m.path(pod), "", unix.MS_BIND, ""))
-	t.Cleanup(func() { _ = unix.Unmount(m.path(pod), unix.MNT_DETACH) }) // gone when the test succeeded
+	t.Cleanup(func() { _ = unix.Unmount(m.path(pod), unix.MNT_DETACH) }) // already unmounted if the test passed
 
 	kept, err := m.driver().Wipe(t.Context(), false)
 	require.NoError(t, err)
-	_ = shim.Wait() // says that it was killed
+	_ = shim.Wait() // reports that it was killed
 	require.False(t, alive(shim.Process.Pid))
 	require.False(t, alive(container))
 	requireFile(t, m.path(kept+"/pvc-1/data"), "x")

@@ -60,7 +60,7 @@ func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
 	require.False(t, full())
 }
 
-// Off the mesh a node says itself where it is (and an address may have been another's before).
+// Without the mesh, a node reports its own address, and an address may have been reused.
 func TestNobodyIsAnEtcdMemberThatIsCalledAfterAnother(t *testing.T) {
 	names := EtcdOwners{byName: map[string]roles.NodeID{"kiosk-1": "a", "kiosk-2": "b", "thief": "w"}}
 	at := netip.MustParseAddr("192.0.2.1")
@@ -108,7 +108,7 @@ func TestS16WhatEtcdSaidLastCountsOnlyWhileItSaysNothing(t *testing.T) {
 	require.Equal(t, "c2", all["c"].EtcdMember)
 }
 
-// While a second master joins with a new disk, the first one has the only copy. It may be lost, too.
+// While a second master joins with a new disk, the first has the only copy, and may fail too.
 func TestTheDatastoreIsCopiedUntilAnotherMasterHasIt(t *testing.T) {
 	p := roles.DefaultPolicy()
 	p.HA, p.AdditionalMasters = true, 1

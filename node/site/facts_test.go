@@ -37,7 +37,7 @@ func TestFactsOfAnyNodeFitIntoGossip(t *testing.T) {
 	require.Equal(t, strings.Repeat("\u00fc", maxReasonLength/2), read.Condition.Args["error"])
 }
 
-// A master in a failed rollout has long errors, which grow in JSON, and many networks.
+// A master in a failed rollout has many networks, and long errors that grow further when escaped as JSON.
 func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 	own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:box"})
 	require.NoError(t, err)
@@ -156,7 +156,7 @@ func TestReadFacts_DropsARebootRequestOfAnUnknownKind(t *testing.T) {
 	}
 }
 
-// A field that is added to the facts or to plan.Machine without a limit fails here.
+// This fails if a field without a size limit is added to the facts or to rollout.Machine.
 func TestSnapshot_GivesTheRolloutPlannerOnlyBoundedStrings(t *testing.T) {
 	var fill func(v reflect.Value)
 	fill = func(v reflect.Value) {

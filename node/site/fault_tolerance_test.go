@@ -15,10 +15,10 @@ func TestPeopleAreToldWhatMayFail(t *testing.T) {
 	witnessed := &roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
 	for name, c := range map[string]struct {
 		masters int
-		serve   int // the first so many
+		serve   int // how many masters serve, from the first
 		third   *roles.Tiebreaker
 		want    api.FaultTolerance
-		but     func(b *nodeState) // what is different about the second one
+		but     func(b *nodeState) // modifies the second master
 	}{
 		"one master": {1, 1, nil, api.FaultTolerance{Masters: 1, Online: 1}, nil},
 		"two masters and a witness": {
@@ -76,7 +76,7 @@ func TestPeopleAreToldWhatMayFail(t *testing.T) {
 	}
 }
 
-// A site decides before its new vote counts in Raft, and whoever believed more would lose the majority.
+// A new voter is in the ledger before it votes in Raft. Relying on it earlier would lose quorum.
 func TestNobodyMayFailBeforeAllVotesCount(t *testing.T) {
 	voters := []peer.ID{"a", "b"}
 	s := &Snapshot{nodes: map[roles.NodeID]*nodeState{}, State: roles.State{

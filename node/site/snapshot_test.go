@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// fakeLedger is a ledger that a test writes by hand.
+// fakeLedger is a ledger whose state the test sets directly.
 type fakeLedger struct {
 	view   decisions.View
 	voters []peer.ID
@@ -31,7 +31,7 @@ func (d *fakeLedger) View() decisions.View { return d.view }
 func (d *fakeLedger) Voters() []peer.ID    { return d.voters }
 func (d *fakeLedger) IsCoordinator() bool  { return d.leader }
 
-// testNode is a node that says something of itself.
+// testNode is a node that publishes facts.
 type testNode struct {
 	id    *identity.Identity
 	facts *facts.Store
@@ -46,7 +46,7 @@ func newTestNode(t testing.TB, name string) testNode {
 	return testNode{id, store}
 }
 
-// signFacts returns the signed record of what an author says.
+// signFacts publishes f and returns the signed record.
 func (a testNode) signFacts(t testing.TB, f Facts) facts.Fact {
 	t.Helper()
 	body, err := json.Marshal(f)
@@ -111,7 +111,7 @@ func TestWhatLastsGoesOnWithoutAnotherSnapshot(t *testing.T) {
 	})
 }
 
-// siteOf is a site of workers, but for the first, with Kubernetes.
+// siteOf returns a Kubernetes site whose first member is the master and whose others are workers.
 func siteOf(t testing.TB, index uint64, members ...peer.ID) decisions.View {
 	policy, err := json.Marshal(roles.DefaultPolicy())
 	require.NoError(t, err)
@@ -139,8 +139,8 @@ func siteOf(t testing.TB, index uint64, members ...peer.ID) decisions.View {
 	return decisions.NewView(index, all...)
 }
 
-// BenchmarkNow is what a change of one member's facts costs before anybody works: the snapshot, and the members'
-// health for a planner.
+// BenchmarkNow measures the cost of one member's facts changing, before any controller runs: building the snapshot and
+// the members' health.
 func BenchmarkNow(b *testing.B) {
 	for _, members := range []int{10, 250, 1000} {
 		b.Run(fmt.Sprint(members), func(b *testing.B) {

@@ -22,8 +22,8 @@ func TestTheKeyOfTheCloudConfigCountsAsKairosSays(t *testing.T) {
 	inline := "cosign-key: |\n  " + strings.ReplaceAll(strings.TrimSpace(string(pem)), "\n", "\n  ") + "\n"
 	for name, c := range map[string]struct {
 		text   string
-		signed bool   // a signature is demanded
-		want   string // or what is wrong
+		signed bool   // a signature is required
+		want   string // the expected error, if any
 	}{
 		"nothing":              {"", false, ""},
 		"a file":               {"cosign: true\ncosign-key: " + file + "\n", true, ""},

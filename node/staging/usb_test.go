@@ -50,7 +50,7 @@ func TestTheNewestImageOfAStickIsOffered(t *testing.T) {
 	_, err = importNewest(t.Context(), dir, "", o)
 	require.ErrorIs(t, err, image.ErrUnsigned)
 
-	// What is newer hides nothing, and is not even unpacked.
+	// Newer unusable archives do not hide the image, and are not unpacked.
 	o.Key = nil
 	put("other.tar", time.Second, func(path string) {
 		_, err := image.Pack(t.Context(), image.PackOptions{Root: imagetest.Tree(t, "v9"), Out: t.TempDir(), Tar: path, Platform: "linux/s390x"})

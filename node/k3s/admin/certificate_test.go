@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// writeCA makes an authority as K3s keeps its own.
+// writeCA writes a CA in K3s's file layout.
 func writeCA(t *testing.T, path string) *x509.Certificate {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -63,7 +63,7 @@ func TestACertificateSaysWhoSomebodyIsForAnHourAndNothingElse(t *testing.T) {
 	pool.AddCert(authority)
 	_, err = leaf.Verify(x509.VerifyOptions{Roots: pool, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
 	require.NoError(t, err)
-	// Kubernetes takes each organisation for a group, and a group's rights would outlive the role.
+	// Kubernetes treats each organisation as a group, whose permissions would outlive the role.
 	require.Equal(t, "CN=muster:12D3KooWanna", leaf.Subject.String())
 	require.False(t, leaf.IsCA)
 }

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 )
 
-// fakeObjects is an API server that holds objects: UIDs by path.
+// fakeObjects is an API server that stores UIDs by path.
 type fakeObjects struct {
 	mu      sync.Mutex
 	objects map[string]string
@@ -65,8 +65,7 @@ func TestForgettingANodeTakesItsPasswordAndMindsNotWhatIsGone(t *testing.T) {
 		"forget Node kiosk-7: GET /api/v1/nodes/kiosk-7: 403")
 }
 
-// Who looked and was frozen does not delete the Node of a node that came back under
-// the name.
+// A caller that was paused after its read must not delete the new Node of a machine that rejoined with the same name.
 func TestS14ALateExecutorForgetsNobodyElse(t *testing.T) {
 	const node = "/api/v1/nodes/kiosk-7"
 	held := &fakeObjects{objects: map[string]string{node: "old"}}

@@ -12,14 +12,13 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 )
 
-// fakeNode is an API server with one Node and its pods: the kind of their owners by
-// name.
+// fakeNode is an API server with one Node. pods maps each pod's name to its owner's kind.
 type fakeNode struct {
 	t             *testing.T
 	unschedulable bool
 	mark          any
 	pods          map[string]string
-	disrupted     string // a pod that a PodDisruptionBudget keeps
+	disrupted     string // a pod that a PodDisruptionBudget protects
 	evicted       []string
 }
 

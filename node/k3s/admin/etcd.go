@@ -285,7 +285,7 @@ func (c *etcdClient) inSync(ctx context.Context) (bool, error) {
 		others = true
 		other, err := c.memberStatus(ctx, m)
 		if err != nil || other.Leader != local.Leader || other.RaftIndex+maxRaftLag < local.RaftIndex {
-			return false, nil //nolint:nilerr // one that does not answer is not in step
+			return false, nil //nolint:nilerr // an unreachable member is not in sync
 		}
 	}
 	return others, nil

@@ -206,7 +206,7 @@ func TestEtcdMembersAreListedAndAsked(t *testing.T) {
 }
 
 func TestAFullMemberTakesWritesAgainOnceItHasMadeRoom(t *testing.T) {
-	const id = 0x8e9e05c52164694d // more than an int64
+	const id = 0x8e9e05c52164694d // overflows an int64
 	fake, client := newFakeEtcd(t, EtcdMember{ID: id}, EtcdMember{ID: 2})
 	fake.full = []uint64{2, id}
 	own := EtcdMember{ID: id, clientURLs: []string{fake.url}}
@@ -230,7 +230,7 @@ func TestS14AMemberIsRemovedByItsIDAndNobodyElse(t *testing.T) {
 		EtcdMember{ID: 2, Name: "n2-b", Host: "10.1.0.2"})
 	require.NoError(t, client.remove(t.Context(), 2))
 	require.NoError(t, client.remove(t.Context(), 2), "one that is gone is no error")
-	// The node comes back under its name and address, as another member.
+	// The node rejoins with the same name and address, as a new member.
 	fake.mu.Lock()
 	fake.members = append(fake.members, EtcdMember{ID: 3, Name: "n2-c", Host: "10.1.0.2"})
 	fake.mu.Unlock()

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
 )
 
-// delayedExit gives what tests closed last time to end: goleak waits for half a second, which a busy
-// machine may not have.
+// delayedExit lets goroutines finish before the leak check. goleak waits only half a second, which is too short on a
+// busy machine.
 type delayedExit struct{ *testing.M }
 
 func (m delayedExit) Run() int {
@@ -27,7 +27,7 @@ func (m delayedExit) Run() int {
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(delayedExit{m}) }
 
-// newTestCluster is the cluster of a machine whose K3s runs in the role, with api as its API server.
+// newTestCluster returns a Cluster for a node in this role, with api as its API server.
 func newTestCluster(t *testing.T, role k3s.Role, api http.Handler) *Cluster {
 	t.Helper()
 	server := httptest.NewTLSServer(api)

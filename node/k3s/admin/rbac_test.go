@@ -43,7 +43,7 @@ func TestOnlyAnAdminStartsPods(t *testing.T) {
 	}
 }
 
-// Somebody who foresees the end of a role can write anything into these bindings, and keep them from being deleted.
+// An admin who expects to lose the role can edit these bindings and block their deletion.
 func TestABindingThatSomebodyElseMadeIsMusters(t *testing.T) {
 	anna := User{ID: "12D3anna", Name: "anna"}
 	for name, text := range map[string]string{
@@ -124,7 +124,7 @@ func TestWhoMayEverythingBesideTheSitesAdminsIsNamed(t *testing.T) {
 		"rolebindings/kube-system/inner":               binding("cluster-admin", "User", "", "muster:12D3bert"),
 		"clusterroles/copy":                            everything,
 		"clusterrolebindings/by-another-name":          binding("copy", "Group", "", "system:authenticated"),
-		"clusterroles/view":                            everything, // by a label on another one
+		"clusterroles/view":                            everything, // through aggregation
 	} {
 		objects.Put(t, key, text)
 	}

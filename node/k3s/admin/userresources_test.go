@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// fakeResourceAPI is an API server with objects by path of their list, each written by somebody.
+// fakeResourceAPI is an API server that stores objects, each with a field manager, by list path.
 type fakeResourceAPI struct {
 	t       *testing.T
 	objects map[string][]map[string]any

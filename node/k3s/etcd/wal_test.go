@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// follower is the log of a real etcd 3.6.8, one of two members. The last write was acknowledged, and the log does not
-// say that it counts. In committed, etcd's own package has said so behind it.
+// follower is the WAL of a real etcd 3.6.8, one of two members. Its last write was acknowledged but is not marked as
+// committed. committed is the same WAL after etcd's own package appended the commit.
 var follower, committed = filepath.Join("testdata", "follower.wal"), filepath.Join("testdata", "committed.wal")
 
 const first = "member/wal/0000000000000000-0000000000000000.wal"
@@ -26,7 +26,7 @@ func read(t *testing.T, path string) []byte {
 	return text
 }
 
-// writeWAL returns the folder of an etcd with these files.
+// writeWAL returns an etcd data directory with these files.
 func writeWAL(t *testing.T, files map[string][]byte) string {
 	dir := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "member/wal"), 0o700))
@@ -135,7 +135,7 @@ func FuzzLog(f *testing.F) {
 	})
 }
 
-// A log that ends before its database has forgotten what it promised to the others, and etcd may not notice.
+// A WAL that is behind its database has lost acknowledged entries, and etcd may not notice.
 func TestALogThatEndsBeforeItsDatabaseIsDamaged(t *testing.T) {
 	dir := writeWAL(t, map[string][]byte{first: read(t, committed)})
 	require.NoError(t, Check(dir))

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// The stand-in is a module of its own, and ends where it meets a flag that K3s does not have.
+// The fake K3s is a separate module, and exits on a flag that K3s does not have.
 func TestTheStandInHasTheSameFlags(t *testing.T) {
 	source, err := os.ReadFile("../../../e2e/k3slab/flags/known.go")
 	require.NoError(t, err)

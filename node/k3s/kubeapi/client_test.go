@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/kubeapi/kubeapitest"
 )
 
-// open returns a client of a server that answers so, and its kubeconfig.
+// open returns a client of a server with this handler, and the path of its kubeconfig.
 func open(t *testing.T, resp http.HandlerFunc) (*kubeapi.Client, string) {
 	t.Helper()
 	server := httptest.NewTLSServer(resp)

@@ -15,7 +15,7 @@ func TestThePodsControlGroupsAreRemovedAndNobodyElses(t *testing.T) {
 	} {
 		require.NoError(t, os.MkdirAll(root+cgroupRoot+group, 0o755))
 	}
-	for range 2 { // twice is fine
+	for range 2 { // idempotent
 		require.NoError(t, removeCgroups(t.Context(), root))
 	}
 	require.NoDirExists(t, root+cgroupRoot+"/kubepods")

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// rulesBeforeCleanup are what K3s's parts make, among those of a person and of Docker.
+// rulesBeforeCleanup are the rules of K3s's components, mixed with a user's and Docker's.
 const rulesBeforeCleanup = `*nat
 :KUBE-SERVICES - [0:0]
 :KUBE-POSTROUTING - [0:0]
@@ -46,7 +46,7 @@ COMMIT
 COMMIT
 `
 
-// rulesAfterCleanup are what has to be left of it.
+// rulesAfterCleanup are the rules that must remain.
 const rulesAfterCleanup = `
 :DOCKER - [0:0]
 -A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER
@@ -58,7 +58,7 @@ const rulesAfterCleanup = `
 -A MINE -m comment --comment "for KUBE- and flannel" -j ACCEPT
 `
 
-// listRules returns the rules and chains that somebody made.
+// listRules returns all rules and the user-defined chains.
 func listRules(saved string) []string {
 	var rules []string
 	for line := range strings.SplitSeq(saved, "\n") {
@@ -90,7 +90,7 @@ func TestOnlyTheClustersFirewallRulesAreRemoved(t *testing.T) {
 					if _, err := process.Pipe(t.Context(), before, path, family+"-restore"); err != nil {
 						return fmt.Errorf("restore: %w", err)
 					}
-					for range 2 { // twice is fine
+					for range 2 { // idempotent
 						if err := (Machine{}).removeRules(t.Context()); err != nil {
 							return err
 						}
@@ -129,7 +129,7 @@ COMMIT
 `, changes)
 }
 
-// K3s brings both programs for machines without iptables.
+// K3s bundles both binaries for machines without iptables.
 func TestTheProgramsThatK3sBringsAreUsedWhereThereAreNoOthers(t *testing.T) {
 	m := Machine{Root: t.TempDir(), BinariesDir: "/data"}
 	t.Setenv("PATH", "")

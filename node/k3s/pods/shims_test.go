@@ -9,7 +9,7 @@ import (
 )
 
 func TestShimsThatWereKilledLeaveNothingAndDockersStay(t *testing.T) {
-	root, err := os.MkdirTemp("", "") // a socket's path has 108 bytes at most
+	root, err := os.MkdirTemp("", "") // a socket path is limited to 108 bytes
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(root)) })
 	write(t, root+shimStateDir+"/1234/state.json", "")

@@ -55,7 +55,7 @@ func TestPacketsAreForwardedForAsLongAsOthersNeedIt(t *testing.T) {
 			text, err := os.ReadFile(forward)
 			require.NoError(t, err)
 			require.Equal(t, want, string(text))
-			_ = netlink.LinkDel(docker) // gone the second time
+			_ = netlink.LinkDel(docker) // fails in the second iteration
 		}
 		return nil
 	})

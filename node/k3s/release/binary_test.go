@@ -24,7 +24,7 @@ func sha(text string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// newTestFinder looks on a machine that has nothing, with the answers of handler.
+// newTestFinder returns a Finder for a machine without K3s that downloads from handler.
 func newTestFinder(t *testing.T, handler http.HandlerFunc, sum string) *Finder {
 	t.Helper()
 	server := httptest.NewServer(handler)
@@ -52,7 +52,7 @@ func TestTheImagesBinaryComesFirstThenTheConfiguredThenTheDownload(t *testing.T)
 		return path
 	}
 	require.Equal(t, filepath.Join(b.dir, "k3s-"+sha(fakeBinary)[:16]), found())
-	b.download.client = nil // it is asked no more
+	b.download.client = nil // no further download
 	require.Equal(t, filepath.Join(b.dir, "k3s-"+sha(fakeBinary)[:16]), found())
 	b.source.Path = put(filepath.Join(t.TempDir(), "mine"))
 	require.Equal(t, b.source.Path, found())
@@ -177,7 +177,7 @@ func TestTheVersionIsAskedOncePerFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "k3s")
 	install := func(text string) {
-		// As an upgrade does it, and a program that runs is not written.
+		// Rename, as an upgrade does. A running binary cannot be overwritten.
 		require.NoError(t, os.WriteFile(path+".new", []byte(text), 0o755))
 		require.NoError(t, os.Rename(path+".new", path))
 	}
@@ -205,7 +205,7 @@ func TestTheVersionIsAskedOncePerFile(t *testing.T) {
 	require.ErrorContains(t, err, "exit status 7")
 }
 
-// smallDisk mounts 64 KiB of memory on dir.
+// smallDisk mounts a 64 KiB tmpfs on dir.
 func smallDisk(t *testing.T, dir string) {
 	t.Helper()
 	if testing.Short() {

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// serveReleases serves files as K3s's releases are laid out, and counts the requests.
+// serveReleases serves files in the layout of K3s's releases, and counts the requests.
 func serveReleases(t *testing.T, files map[string]string) (url string, requests *int) {
 	t.Helper()
 	requests = new(int)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeEtcdSnapshot writes what an etcd with that page writes.
+// fakeEtcdSnapshot returns a function that writes an etcd snapshot of one page with this text.
 func fakeEtcdSnapshot(text string) func(io.Writer) error {
 	return func(w io.Writer) error {
 		sum := sha256.Sum256([]byte(etcdPage(text)))
@@ -60,7 +60,7 @@ func TestASealedSnapshotTakesItsKeyAndAnotherMachineMayKeepIt(t *testing.T) {
 	_, err = worker.Unseal(kept.Name, "secret")
 	require.ErrorContains(t, err, "no key")
 	require.NotContains(t, err.Error(), "secret")
-	for range 2 { // a power cut has it done again
+	for range 2 { // repeated, as after a power cut
 		opened, err := worker.Unseal(kept.Name, key)
 		require.NoError(t, err)
 		require.Equal(t, "c0ffee", opened.Cluster, "what was sealed counts, and not what the keeper was told")

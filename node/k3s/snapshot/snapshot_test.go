@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// newTestStore is a store on a machine with these files of K3s's datastore.
+// newTestStore returns a store on a machine with these datastore files.
 func newTestStore(t *testing.T, files map[string]string) Store {
 	s := Store{Root: t.TempDir()}
 	for name, text := range files {
@@ -25,7 +25,7 @@ func newTestStore(t *testing.T, files map[string]string) Store {
 	return s
 }
 
-// etcdPage is a database of etcd's, as far as its size is looked at.
+// etcdPage pads text to a valid size for an etcd database.
 func etcdPage(text string) string { return text + string(make([]byte, 4096-len(text))) }
 
 func TestACopyOfEtcdIsTheFileThatK3sRestores(t *testing.T) {
@@ -54,7 +54,7 @@ func TestSQLiteIsPutBackAsItWas(t *testing.T) {
 	for name, text := range map[string]string{"state.db": "new", "state.db-wal": "newer"} {
 		require.NoError(t, os.WriteFile(filepath.Join(s.Root+upstream.DatabaseDir, name), []byte(text), 0o600))
 	}
-	for range 2 { // a power cut has it done again
+	for range 2 { // repeated, as after a power cut
 		require.NoError(t, s.RestoreSQLite(snap))
 		left, err := os.ReadDir(s.Root + upstream.DatabaseDir)
 		require.NoError(t, err)

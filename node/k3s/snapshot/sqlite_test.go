@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// runSQLite runs SQLite's own program on a database, and returns what it answers.
+// runSQLite runs the sqlite3 CLI on a database and returns its output.
 func runSQLite(t *testing.T, database, commands string) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), "sqlite3", database, commands).CombinedOutput()
@@ -23,8 +23,8 @@ func runSQLite(t *testing.T, database, commands string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// K3s goes on writing while its database is copied, and SQLite would begin its log again with each write. The copy is
-// what was there when it began, whole, and no write waits for it.
+// K3s keeps writing during the copy, and SQLite would restart its WAL after each write. The copy must be a consistent
+// view from its start, and must not block writes.
 func TestADatabaseIsCopiedWhileItIsWrittenTo(t *testing.T) {
 	s := newTestStore(t, map[string]string{"state.db": ""})
 	dir := s.Root + upstream.DatabaseDir
@@ -73,7 +73,7 @@ func TestADatabaseIsCopiedWhileItIsWrittenTo(t *testing.T) {
 	require.NoError(t, in.Close())
 	require.NoError(t, writer.Wait())
 
-	// The last one that had it open has deleted the log.
+	// The last connection deleted the WAL when it closed.
 	_, err = s.Save(t.Context(), Snapshot{}, nil)
 	require.ErrorIs(t, err, errNotOpen)
 	_, err = s.SaveOffline(Snapshot{})

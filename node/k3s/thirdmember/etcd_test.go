@@ -21,7 +21,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-// fakeEtcd is the one of this machine, as far as the third member hears it.
+// fakeEtcd serves the local etcd's message stream to the third member.
 type fakeEtcd struct {
 	*httptest.Server
 	outgoing chan raftpb.Message
@@ -56,7 +56,7 @@ func listen(t *testing.T) net.Listener {
 	return listener
 }
 
-// writeCertificates makes an authority and a member's certificate, as K3s does.
+// writeCertificates writes a peer CA and certificate in K3s's layout.
 func writeCertificates(t *testing.T, root string) {
 	dir := root + upstream.EtcdTLS
 	require.NoError(t, os.MkdirAll(dir, 0o700))

@@ -25,7 +25,7 @@ const (
 	peerID          = 2
 )
 
-// fakeWitness is a witness without a disk, a network and leases.
+// fakeWitness is an in-memory witness without leases.
 type fakeWitness struct {
 	mu           sync.Mutex
 	state        witness.VoteState
@@ -50,7 +50,7 @@ type fakePeer struct{ caughtUp bool }
 
 func (a *fakePeer) MembersInSync(context.Context) (bool, error) { return a.caughtUp, nil }
 
-// newTestMember has a member that etcd has dialed, without a network.
+// newTestMember returns a member with an open session and no network.
 func newTestMember(t *testing.T, b *fakeWitness, o *fakePeer) (*Member, *session) {
 	m := &Member{ID: tiebreakerID, Witness: b, Etcd: o, Log: slog.New(slog.DiscardHandler), ctx: t.Context()}
 	s, _, err := m.openSession(newStreamRequest(t, "", tiebreakerHexID))
@@ -58,7 +58,7 @@ func newTestMember(t *testing.T, b *fakeWitness, o *fakePeer) (*Member, *session
 	return m, s
 }
 
-// newStreamRequest is how etcd asks to hear a member.
+// newStreamRequest returns the request with which etcd opens a member's message stream.
 func newStreamRequest(t *testing.T, at, member string) *http.Request {
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, at+"/raft/stream/message/1", nil)
 	require.NoError(t, err)
@@ -68,7 +68,7 @@ func newStreamRequest(t *testing.T, at, member string) *http.Request {
 	return r
 }
 
-// drainSent returns what the third member has said.
+// drainSent returns the messages that the third member has sent.
 func (s *session) drainSent(t *testing.T) (all []raftpb.Message) {
 	for {
 		select {
@@ -115,7 +115,7 @@ func TestAMachineGoesOnAloneAndTakesTheOtherBack(t *testing.T) {
 		require.False(t, soloSince(m).IsZero())
 
 		o.caughtUp = true
-		for i := uint64(12); b.state.SoloVoter != 0; i++ { // the other one has it a moment later
+		for i := uint64(12); b.state.SoloVoter != 0; i++ { // the other master commits each entry slightly later
 			lead(i, i-1)
 			time.Sleep(10 * time.Millisecond)
 			lead(i, i)
@@ -126,7 +126,7 @@ func TestAMachineGoesOnAloneAndTakesTheOtherBack(t *testing.T) {
 	})
 }
 
-// soloSince is when this machine began to write alone.
+// soloSince returns when this master began to write alone.
 func soloSince(m *Member) time.Time {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -135,7 +135,7 @@ func soloSince(m *Member) time.Time {
 
 func TestACandidateHearsOfANewerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		// The other machine got the vote of term 9, and was lost before it could say so.
+		// The other master won the vote for term 9, and failed before it could announce that.
 		b := &fakeWitness{state: witness.VoteState{Term: 9, Vote: peerID}}
 		m, s := newTestMember(t, b, &fakePeer{})
 		m.step(raftpb.Message{Type: raftpb.MsgPreVote, From: localID, To: tiebreakerID, Term: 6})
@@ -202,7 +202,7 @@ func TestEtcdIsHeardAgainAfterARestartWithOtherCertificates(t *testing.T) {
 			t.Cleanup(func() { response.Body.Close() })
 			return response
 		}
-		// 403 and 410 would have etcd end for good.
+		// 403 and 410 would make etcd shut down permanently.
 		require.Equal(t, http.StatusNotFound, roundTrip(newStreamRequest(t, at, "bad")).StatusCode)
 
 		stream := roundTrip(newStreamRequest(t, at, tiebreakerHexID))

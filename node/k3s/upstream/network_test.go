@@ -9,7 +9,7 @@ import (
 )
 
 func TestDial_FallsBackToTheOtherLoopbackAddress(t *testing.T) {
-	const fallback = "127.0.0.2" // in place of ::1, which not every test machine has
+	const fallback = "127.0.0.2" // instead of ::1, which not every test machine has
 	listener, err := net.Listen("tcp", fallback+":0")
 	require.NoError(t, err)
 	_, port, err := net.SplitHostPort(listener.Addr().String())

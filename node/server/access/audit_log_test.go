@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-// lines are what the log has, without their times.
+// lines returns the log's entries without their times.
 func (l *AuditLog) lines(t *testing.T) (all []string) {
 	entries, err := l.Entries()
 	require.NoError(t, err)
@@ -70,7 +70,7 @@ func TestRootIsSeenWhenItChangesSomething(t *testing.T) {
 	require.Equal(t, []string{"root admin POST /v1/revoke kiosk-7 refused"}, l.lines(t))
 }
 
-// TestNoLookKeepsADeedOutOfTheLog has a thief fill the room for looks with every route, and then do all that there is.
+// An attacker exhausts the budget for reads, and then calls every audited route.
 func TestNoLookKeepsADeedOutOfTheLog(t *testing.T) {
 	a := newAuthorizer(t)
 	for i := range maxReadBytes / 100 {
@@ -103,7 +103,7 @@ func TestNoLookKeepsADeedOutOfTheLog(t *testing.T) {
 	require.Equal(t, changes, logged)
 }
 
-// TestAThiefCannotPushADeedOutOfWhatIsShown has one key write all that it can for as long as lines are kept.
+// An attacker with one key writes as much as possible on every retained day.
 func TestAThiefCannotPushADeedOutOfWhatIsShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthorizer(t)
@@ -123,7 +123,7 @@ func TestAThiefCannotPushADeedOutOfWhatIsShown(t *testing.T) {
 func TestTheLogIsBoundedAndKeepsChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewAuditLog(t.TempDir(), slog.New(slog.DiscardHandler))
-		for i := range 3000 { // somebody who may nothing tries to fill it
+		for i := range 3000 { // a user without permissions tries to fill the log
 			require.NoError(t, l.write(api.AuditEntry{User: "viola", Target: fmt.Sprint(i), Outcome: outcomeRefused}, true))
 		}
 		require.NoError(t, l.write(api.AuditEntry{User: "anna", Outcome: outcomeDone}, false))
@@ -136,7 +136,7 @@ func TestTheLogIsBoundedAndKeepsChanges(t *testing.T) {
 		require.NoError(t, err)
 		require.LessOrEqual(t, info.Size(), int64(maxReadBytes+maxLineLength))
 
-		// A day later, after a start, and after a power cut that tore the last line.
+		// A day later, after a restart, and after a power cut that truncated the last line.
 		require.NoError(t, os.WriteFile(files[0], []byte(`{"user":"anna","outcome":"done"}`+"\n"+`{"user":"an`), 0o600))
 		l = NewAuditLog(l.dir, l.log)
 		for range 40 {
@@ -158,7 +158,7 @@ func TestNobodyHidesAChangeBehindOthers(t *testing.T) {
 		require.Less(t, count, 10_000)
 	}
 	require.Greater(t, count, 1000, "a script may set the names of a thousand machines")
-	a.Log = NewAuditLog(a.Log.dir, a.Log.log) // the agent starts again
+	a.Log = NewAuditLog(a.Log.dir, a.Log.log) // the agent restarts
 	w := a.request("olaf", http.MethodPost, "/v1/reboot")
 	require.Equal(t, http.StatusForbidden, w.Code)
 	require.Contains(t, w.Body.String(), "ask another machine, or root on this one")

@@ -23,15 +23,15 @@ func (u fakeUsers) LookupUser(id roles.NodeID) (roles.User, bool) {
 	return user, known
 }
 
-// testUsers have a right each; their IDs are their names.
+// testUsers has one user for each access level. Their IDs are their names.
 var testUsers = fakeUsers{
 	"viola": {Name: "viola", Level: roles.LevelViewer},
 	"olaf":  {Name: "olaf", Level: roles.LevelOperator},
 	"anna":  {Name: "anna", Level: roles.LevelAdmin},
-	"odd":   {Name: "odd", Level: "root"}, // of a newer version
+	"odd":   {Name: "odd", Level: "root"}, // a level of a newer version
 }
 
-// newAuthorizer answers 200 to whoever gets through, with who asked.
+// newAuthorizer returns an Authorizer whose routes respond with 200 and the caller.
 func newAuthorizer(t *testing.T) *Authorizer {
 	return &Authorizer{
 		Users: testUsers,
@@ -50,8 +50,7 @@ func (a *Authorizer) request(caller, method, path string) *httptest.ResponseReco
 	return w
 }
 
-// TestWhatEachRightIsAnswered has every route of the agent once more, under the least right that is answered: a line
-// that moves was moved on purpose.
+// The table repeats every route under its minimum access level, so that a change of level must be deliberate.
 func TestWhatEachRightIsAnswered(t *testing.T) {
 	least := map[string]string{
 		"viola": `GET /v1/me, GET /v1/site, GET /v1/status, GET /v1/nodes, GET /v1/events, GET /v1/ledger, GET /v1/ledger/recovery, GET /v1/policy,
@@ -104,6 +103,6 @@ func TestWhatIsNoRouteIsNobodys(t *testing.T) {
 	for _, path := range []string{"/", "/v2/status", "/debug/pprof/", "/v1/dns/a/b"} {
 		require.Equal(t, http.StatusBadRequest, a.request("anna", http.MethodGet, path).Code, path)
 	}
-	// One name, and not the way from what takes admin to what takes operator.
+	// One path element, not a traversal from an admin route to an operator route.
 	require.Equal(t, http.StatusForbidden, a.request("olaf", http.MethodDelete, "/v1/snapshots/..%2Fdns%2Fx").Code)
 }

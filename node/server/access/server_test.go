@@ -60,7 +60,7 @@ func TestAnOperatorAsksOverTheMesh(t *testing.T) {
 	_, err = api.Call(t.Context(), client, api.GetToken, nil)
 	require.EqualError(t, err, "refused: GET /v1/token takes the role admin, and viola is viewer")
 
-	// Who takes all places keeps the node from nothing.
+	// Exceeding the request limit must not leak slots or block shutdown.
 	var group sync.WaitGroup
 	for range 2 * maxRequestsPerPeer {
 		group.Go(func() { _, _ = api.Call(t.Context(), client, api.GetStatus, nil) })

@@ -25,7 +25,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	server, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer server.Close()
-	go func() { // says back what it hears, once it has heard all
+	go func() { // echoes the input after EOF
 		for {
 			conn, err := server.Accept()
 			if err != nil {
@@ -68,7 +68,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	require.NoError(t, conn.Close())
 	carries(0)
 
-	// One that is open when somebody may less ends, too: it may be a shell that Kubernetes judged before.
+	// An open connection is reset when a user's role is reduced: it may be a shell that Kubernetes authorized earlier.
 	conn = open()
 	_, err = conn.Write([]byte("exec"))
 	require.NoError(t, err)
@@ -78,7 +78,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	require.Error(t, err)
 	carries(0)
 
-	// One that is open when the node ends ends with it.
+	// An open connection is reset at shutdown.
 	conn = open()
 	_, err = conn.Write([]byte("logs --follow"))
 	require.NoError(t, err)
@@ -87,7 +87,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	_, err = io.ReadAll(conn)
 	require.Error(t, err)
 
-	// Without an API server there is nothing to reach.
+	// Without an API server, the connection fails.
 	require.NoError(t, server.Close())
 	tun = newTunnel(server.Addr().String(), slog.New(slog.DiscardHandler))
 	node.Handle(api.KubernetesProtocol, p2p.AccessUser, tun.handleStream)
@@ -102,7 +102,7 @@ func TestWhoNeverHangsUpKeepsNoNodeFromEnding(t *testing.T) {
 	server, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer server.Close()
-	go func() { // hangs up as soon as it has heard something
+	go func() { // disconnects after the first byte
 		if conn, err := server.Accept(); err == nil {
 			_, _ = conn.Read(make([]byte, 1))
 			_ = conn.Close()
@@ -130,7 +130,7 @@ func TestWhatIsOpenToKubernetesEndsAfterSomebodyMayLess(t *testing.T) {
 		broken := 0
 		tun.conns[nil] = func() { broken++ }
 		s := &Server{tunnel: tun}
-		// say has the ledger name anna's role, and looks some seconds later once more.
+		// setLevel sets anna's role in the ledger and reconciles for longer than interruptDelay.
 		setLevel := func(anna roles.AccessLevel) {
 			view := decisions.NewView(1, sitetest.Record(t, roles.UserKey("anna"), 1, roles.User{Level: anna}))
 			if anna == "" {

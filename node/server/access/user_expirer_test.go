@@ -34,7 +34,7 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 		leader := func() *UserExpirer {
 			return &UserExpirer{Env: agent.Env(l)}
 		}
-		// lead is that many minutes of one coordinator's office.
+		// lead runs one coordinator for this many minutes.
 		lead := func(o *UserExpirer, leaderSince time.Time, minutes int) {
 			for range minutes {
 				time.Sleep(time.Minute)
@@ -44,7 +44,7 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 		}
 
 		first, leaderSince := leader(), time.Now()
-		lead(first, leaderSince, 90) // nobody is charged for the time before
+		lead(first, leaderSince, 90) // earlier time is not deducted from later users
 		let("day", 24*time.Hour)
 		let("hour", time.Hour)
 		lead(first, leaderSince, 60)
@@ -56,7 +56,7 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 		require.Len(t, agent.Events(), 1)
 		require.Equal(t, "hour is an operator no more", agent.Events()[0].Message)
 
-		// A follower counts nothing, and the next coordinator continues the count.
+		// A follower deducts nothing, and the next coordinator continues the countdown.
 		require.Equal(t, controller.Coordinator, first.Info().Scope)
 		time.Sleep(10 * time.Hour)
 		second, leaderSince := leader(), time.Now()
@@ -65,7 +65,7 @@ func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
 		lead(second, leaderSince, 60)
 		require.Empty(t, names())
 
-		// What could not be decided is counted as soon as it can.
+		// Time without quorum is deducted once quorum returns.
 		let("late", 2*time.Hour)
 		l.NoQuorum = true
 		time.Sleep(3 * time.Hour)

@@ -114,7 +114,7 @@ func (s *configSite) apply(on *configNode, text string) api.ConfigurationPlan {
 	return plan
 }
 
-// complete has each node take the target for its role, and records that all have it.
+// complete makes each node apply the target for its role, and records it as the last good one.
 func (s *configSite) complete(nodes ...*configNode) {
 	s.t.Helper()
 	record := s.snapshot(s.master).Configuration
@@ -153,7 +153,7 @@ func (s *configSite) displayedText(n *configNode) api.ConfigurationText {
 	return resp
 }
 
-// serverConfig is what a node would start a K3s server with, or why it waits.
+// serverConfig returns the configuration with which a node would start a K3s server, or why it waits.
 func (s *configSite) serverConfig(n *configNode) (*config.Config, condition.Condition) {
 	s.t.Helper()
 	settings := member.MasterSettings{Secrets: n.Secrets, Loader: n.ConfigReader}
@@ -162,7 +162,7 @@ func (s *configSite) serverConfig(n *configNode) (*config.Config, condition.Cond
 	return c, wait
 }
 
-// readable is all that a node's key gets out of the ledger, except the times of revisions.
+// readable returns everything that a node's key can read from the ledger, except the times of revisions.
 func (s *configSite) readable(n *configNode) string {
 	s.t.Helper()
 	var all strings.Builder

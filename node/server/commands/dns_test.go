@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// fakeLedger is a ledger that makes decisions, and nothing else.
+// fakeLedger implements only Propose and View.
 type fakeLedger struct {
 	Ledger
 	proposed *sitetest.Ledger
@@ -33,7 +33,7 @@ type siteFunc func() (*site.Snapshot, error)
 
 func (f siteFunc) Snapshot() (*site.Snapshot, error) { return f() }
 
-// newDNSCommands are the commands of a master whose site has these decisions.
+// newDNSCommands returns the commands of a master whose ledger has these entries.
 func newDNSCommands(t *testing.T, entries ...roles.Entry) *Commands {
 	view := decisions.NewView(9, entries...)
 	self, err := site.PeerOf(sitetest.A)

@@ -69,8 +69,8 @@ func TestARevocationThatWouldEndTheSiteIsRefused(t *testing.T) {
 	}
 }
 
-// A name that stayed with a revoked node would be free to the planner and taken to the ledger: no plan could be decided
-// any more in which another machine of that hostname gets it.
+// If a revoked node kept its name, the planner would consider it free and the ledger taken. Every plan that assigns it
+// to another machine with that hostname would then fail.
 func TestARevocationLeavesNothingThatANodeWasGivenMeanwhile(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)

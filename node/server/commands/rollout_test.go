@@ -65,7 +65,7 @@ func TestAnImageIsFetchedForWhoMayChooseIt(t *testing.T) {
 	require.EqualError(t, err, "oci:box:v8: the registry does not answer")
 	require.Len(t, fetched, 1)
 
-	// An admin who is taken out while the image comes, and whose connection nobody has seen end.
+	// An admin is removed during the fetch, while the connection stays open.
 	const laptop roles.NodeID = "laptop"
 	without := view
 	view = decisions.NewView(9, append(view.List(""), sitetest.Record(t, roles.UserKey(laptop), 9,
@@ -80,7 +80,7 @@ func TestAnImageIsFetchedForWhoMayChooseIt(t *testing.T) {
 	require.ErrorContains(t, err, "anna is no operator any more")
 }
 
-// contendedLedger has the coordinator write the rollout's record just before each of so many proposals.
+// contendedLedger simulates a write of the rollout record by the coordinator just before each of the first proposals.
 type contendedLedger struct {
 	Ledger
 	proposed  *sitetest.Ledger

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// fakeDistro is a K3s of some version.
+// fakeDistro is a serving K3s with a fixed version.
 type fakeDistro struct{ k3s.Distro }
 
 func (fakeDistro) State() k3s.State { return k3s.State{Version: "v1.36.3+k3s1", Serving: true} }

@@ -46,7 +46,7 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 	run()
 	require.Nil(t, s.server, "before the mesh has an address nobody listens")
 
-	mesh.address = netip.MustParseAddr("127.48.0.1") // nobody else's on this machine
+	mesh.address = netip.MustParseAddr("127.48.0.1") // not used by other tests
 	run()
 	code, text := request(http.MethodGet, "/metrics")
 	require.Equal(t, http.StatusOK, code)
@@ -63,7 +63,7 @@ func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
 	_, err = untrusted.Get("http://" + netip.AddrPortFrom(mesh.address, Port).String() + "/metrics")
 	require.Error(t, err)
 
-	// A recovery may have cost this node its address.
+	// A recovery can change the node's address.
 	before := mesh.address
 	mesh.address = netip.MustParseAddr("127.48.0.3")
 	run()

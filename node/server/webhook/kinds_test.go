@@ -15,7 +15,8 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-// A kind that nobody could ask for would never be told, and one that nobody notes would be a wish that is not granted.
+// A kind that cannot be configured would never be sent, and a configurable kind that no code records would never
+// arrive.
 func TestEveryKindOfEventCanBeAskedFor(t *testing.T) {
 	eventPattern := regexp.MustCompile(`(?:[eE]vent|events\.add)\("([a-z -]+)"|\btell\([^\n]*Event, "([a-z]+)"`)
 	found := map[string]bool{}

@@ -33,7 +33,7 @@ const (
 	secretKey = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 )
 
-// receiver is a web server on a network in memory, so that time can be a test's own.
+// receiver is an HTTP server on an in-memory network, so that tests can use synctest's clock.
 type receiver struct {
 	conns  chan net.Conn
 	server *http.Server
@@ -41,10 +41,10 @@ type receiver struct {
 
 	mu   sync.Mutex
 	down bool
-	code int // 0: it hangs
+	code int // 0 makes it hang
 	got  []*http.Request
 	body []string
-	// before is called before it answers.
+	// before is called before each response.
 	before func()
 }
 
@@ -96,7 +96,7 @@ func (r *receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	w.WriteHeader(code)
 }
 
-// update changes how it answers from now on.
+// update changes the receiver's behaviour under its lock.
 func (r *receiver) update(change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -146,7 +146,7 @@ func (item *fixture) enqueue(what string) {
 }
 
 func TestANoticeIsAStandardWebhook(t *testing.T) {
-	// The vector of the standard's own libraries.
+	// The test vector of the Standard Webhooks libraries.
 	key := config.Notify{Secret: secretKey}.SigningKey()
 	require.Equal(t, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=",
 		sign(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", 1614265330, []byte(`{"test": 2432232314}`)))
@@ -207,7 +207,7 @@ func TestWhatIsNotTakenIsSentAgainWithGrowingPauses(t *testing.T) {
 				require.NotContains(t, item.Failure().String()+item.log.String(), "hooks.example")
 
 				item.update(func() { item.down, item.code = false, http.StatusOK })
-				time.Sleep(maxBackoff + requestTimeout) // it may hang just now
+				time.Sleep(maxBackoff + requestTimeout) // a request may be hanging
 				synctest.Wait()
 				_, body := item.takeRequests()
 				require.Len(t, body, 2)
@@ -225,7 +225,7 @@ func TestNoticesSurviveARestart(t *testing.T) {
 		stop := item.started()
 		item.update(func() { item.code = 0 })
 		item.enqueue("one")
-		item.enqueue("two") // while the first is on its way
+		item.enqueue("two") // while the first is in flight
 		stop()
 		item.takeRequests()
 		item.update(func() { item.code = http.StatusOK })
@@ -236,7 +236,7 @@ func TestNoticesSurviveARestart(t *testing.T) {
 	})
 }
 
-// The power is cut when the receiver has the notice and this node has not noted that.
+// The power fails after the receiver got the notification and before this node recorded that.
 func TestAReceiverCanTellThatItSeesANoticeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		item := newFixture(t)
@@ -312,7 +312,7 @@ func TestTheHeartbeatEndsWithTheOfficeAndWithTheInternet(t *testing.T) {
 			return len(got)
 		}
 		require.Equal(t, 12, during(time.Hour-time.Second))
-		item.leader.Store(false) // another node has the office, or nobody
+		item.leader.Store(false) // another node is the coordinator, or none is
 		during(heartbeatInterval)
 		require.Zero(t, during(time.Hour))
 		item.leader.Store(true)
@@ -355,7 +355,7 @@ func TestAClockThatKeepsNoticesFromGoingOutIsNamed(t *testing.T) {
 func TestNobodyIsToldWithoutAURL(t *testing.T) {
 	n := New(Config{Path: filepath.Join(t.TempDir(), "notifications.json")})
 	n.Enqueue(api.Event{Kind: "site"})
-	n.Run(t.Context()) // and no goroutine is left
+	n.Run(t.Context()) // returns without leaving a goroutine
 	require.NoFileExists(t, n.Path)
 }
 
