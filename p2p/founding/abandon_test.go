@@ -11,8 +11,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// newSoleMasterSim is a site of A, B and C that A alone would vote for, and A gone with
-// B's and C's promises in its hands.
+// newSoleMasterSim returns a stalled attempt of A, B and C: A is the only master, and crashed after B and C promised.
 func newSoleMasterSim(t *testing.T) (*sim, BlockedAttempt) {
 	s := newSim(t, "ABC")
 	s.masters = 1
@@ -42,7 +41,7 @@ func TestS2AFoundingWhoseOnlyMasterIsGoneIsAbandonedAndSearchedAnew(t *testing.T
 	s, b := newSoleMasterSim(t)
 	s.abandon(t, "B", b.Site)
 	require.Nil(t, s.nodes["B"].attempts.promised())
-	s.kill("B") // and a power cut does not bring the promise back
+	s.kill("B") // the promise must stay withdrawn after a power cut
 	s.start("B")
 	require.True(t, s.nodes["B"].state.isAbandoned(b.Site))
 	s.abandon(t, "C", b.Site)
@@ -99,7 +98,7 @@ func TestAbandoningIsRefusedWhereTheFoundingEndsByItself(t *testing.T) {
 	require.NotEmpty(t, b.Site)
 }
 
-// Whoever has the token can name masters that there never were, and be gone.
+// A token holder can name masters that do not exist, and then disappear.
 func TestInventedFoundingsAreAbandoned(t *testing.T) {
 	s := newSim(t, "BC")
 	g := *s.offer("B")

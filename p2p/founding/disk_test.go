@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// What a disk gives back need not be what was written; what makes sense all the same must not end the agent later.
+// A corrupt state file that still parses must not crash the agent later.
 func FuzzState(f *testing.F) {
 	founded := testCertificate()
 	state, err := json.Marshal(diskState{

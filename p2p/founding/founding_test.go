@@ -27,8 +27,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// pipeNet connects hosts in one process by pipes: a stream is as good as the
-// writer and the reader, no kernel in between, so it runs in virtual time.
+// pipeNet connects in-process hosts with net.Pipe. It bypasses the kernel, so it works in virtual time.
 type pipeNet struct {
 	mu       sync.Mutex
 	handlers map[peer.ID]func(network.Stream)
@@ -84,7 +83,7 @@ func (h pipeHost) Open(_ context.Context, to peer.ID, _ protocol.ID) (network.St
 		return nil, errors.New("not reachable")
 	}
 	near, far := net.Pipe()
-	go fn(foundingStream{pipeStream{Conn: far, remote: h.self}}) // ends with the stream
+	go fn(foundingStream{pipeStream{Conn: far, remote: h.self}}) // exits when the stream closes
 	return foundingStream{pipeStream{Conn: near, remote: to}}, nil
 }
 
@@ -163,7 +162,7 @@ func (fx *fixture) close() {
 	synctest.Wait()
 }
 
-// requireOneSite waits until all have the same certificate, on disk.
+// requireOneSite waits until all nodes have persisted the same certificate.
 func (fx *fixture) requireOneSite(within time.Duration) Certificate {
 	fx.t.Helper()
 	ctx, cancel := context.WithTimeout(fx.t.Context(), within)
@@ -219,8 +218,7 @@ func TestFoundingWaitsForWhatProposeSays(t *testing.T) {
 	})
 }
 
-// A founder loses power at its n-th disk write, before it or right after it,
-// for a moment or for long enough that the others give up on it.
+// A founder loses power just before or after its nth disk write, either briefly or long enough for the others to abort.
 func TestFounderKilledAtEachStepComesBackToTheSameSite(t *testing.T) {
 	for node := range 4 {
 		for step := 1; step <= 3; step++ {
@@ -240,7 +238,7 @@ func TestFounderKilledAtEachStepComesBackToTheSameSite(t *testing.T) {
 							}
 							ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 							defer cancel()
-							_, _ = fx.nodes[node].Run(ctx) // until the power fails, or past that step
+							_, _ = fx.nodes[node].Run(ctx) // returns at the power cut, or once founded
 							fx.stop(node)
 							time.Sleep(unreachable) // virtual
 							fx.start(node, nil)

@@ -52,8 +52,7 @@ func TestGenesis_RejectsAFounderWithAnInvalidKey(t *testing.T) {
 	require.ErrorIs(t, g.validate(), errBadGenesis)
 }
 
-// The digest is signed and compared by every founder, so it may never change
-// for the same record.
+// Every founder signs and compares the digest, so it must never change for a given record.
 func TestGenesisDigestVector(t *testing.T) {
 	raw, err := os.ReadFile("testdata/genesis.json")
 	require.NoError(t, err)

@@ -17,8 +17,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// Each transcript is what goes over the wire in one history. With UPDATE=1 they
-// are written anew; read the difference.
+// Each golden transcript holds the messages of one scenario. Regenerate them with UPDATE=1 and review the diff.
 func TestFoundingTranscripts(t *testing.T) {
 	for name, run := range map[string]func(t *testing.T, s *sim){
 		"three founders": func(t *testing.T, s *sim) {
@@ -37,8 +36,8 @@ func TestFoundingTranscripts(t *testing.T) {
 		},
 		"S2 proposer dies before it tells": func(t *testing.T, s *sim) {
 			s.propose("A")
-			s.deliver(0, false, -1) // ask B
-			s.deliver(0, false, -1) // ask C
+			s.deliver(0, false, -1) // request to B
+			s.deliver(0, false, -1) // request to C
 			s.kill("A")
 			s.runRounds(2)
 			s.start("A")
@@ -56,7 +55,7 @@ func TestFoundingTranscripts(t *testing.T) {
 		},
 		"S2 proposer and its disk are gone": func(t *testing.T, s *sim) {
 			s.propose("A")
-			s.deliver(0, false, -1) // ask B; C is never asked
+			s.deliver(0, false, -1) // request to B; the one to C is lost
 			s.inFlight = nil
 			s.kill("A")
 			s.runRounds(simTicks.Abort + 2)
@@ -68,7 +67,7 @@ func TestFoundingTranscripts(t *testing.T) {
 			for len(s.inFlight) > 0 && !strings.Contains(string(s.inFlight[0].raw), `"accept"`) {
 				s.deliver(0, false, -1)
 			}
-			kept := s.inFlight // A's disk says commit; nobody heard
+			kept := s.inFlight // A has persisted a commit vote, but not delivered it
 			s.inFlight = nil
 			s.kill("A")
 			s.kill("B") // one master left, which must not decide alone
@@ -87,20 +86,20 @@ func TestFoundingTranscripts(t *testing.T) {
 			for _, n := range "ABCD" {
 				s.views[string(n)] = []string{"A", "B", "C", "D"}
 			}
-			s.cut = func(from, to string) bool { return from == "D" && to != "A" } // A alone hears D promise
+			s.cut = func(from, to string) bool { return from == "D" && to != "A" } // only A receives D's promise
 			s.propose("A")
 			for s.nodes["A"].attempts.promised().proposal == nil {
 				s.deliver(0, false, -1)
 			}
 			s.cut = func(_, to string) bool { return to == "C" }
-			for len(s.founded) == 0 { // A and B have voted, and A alone knows
+			for len(s.founded) == 0 { // A and B have voted, and only A knows
 				s.deliver(0, false, -1)
 			}
 			s.inFlight = nil
 			s.kill("A")
 			s.kill("D")
 			s.cut = func(string, string) bool { return false }
-			s.runRounds(2 * simTicks.Abort) // B and C have not heard D's promise, and must not abort
+			s.runRounds(2 * simTicks.Abort) // B and C lack D's promise, but must not abort
 			s.start("A")
 			s.start("D")
 			s.runRounds(2)
@@ -111,7 +110,7 @@ func TestFoundingTranscripts(t *testing.T) {
 			for _, n := range "ABCD" {
 				s.views[string(n)] = []string{"A", "B", "C", "D"}
 			}
-			s.cut = func(from, to string) bool { return from == "D" && to != "A" } // A alone hears D promise
+			s.cut = func(from, to string) bool { return from == "D" && to != "A" } // only A receives D's promise
 			s.propose("A")
 			for s.nodes["A"].attempts.promised().proposal == nil {
 				s.deliver(0, false, -1)
@@ -157,9 +156,8 @@ func golden(t *testing.T, path string, got []byte) {
 	require.Equal(t, string(want), string(got))
 }
 
-// Any history of loss, duplication, delay, cuts, power failures between any two
-// steps, and proposers with views of their own: sim.judge holds at every disk
-// write, and once everybody is back and connected, everybody is in a site.
+// Under random message loss, duplication, delay, partitions, power cuts and diverging views, sim.checkInvariants holds
+// at every disk write. Once all nodes are up and connected, a site is founded and no node is stuck.
 func TestFoundingIsSafeAlwaysAndLiveWhenAllAreBack(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		names := "ABCDE"[:rapid.IntRange(2, 5).Draw(t, "nodes")]
@@ -238,7 +236,7 @@ func chaos(t *rapid.T, s *sim, node *rapid.Generator[string], steps int) {
 				isolated = ""
 			}
 			s.cut = func(a, b string) bool { return (a == isolated) != (b == isolated) }
-		case "flow": // the network is quick for a moment
+		case "flow": // deliver several messages in order
 			for range rapid.IntRange(1, 20).Draw(t, "letters") {
 				if len(s.inFlight) > 0 {
 					s.deliver(0, false, -1)
@@ -253,8 +251,8 @@ func chaos(t *rapid.T, s *sim, node *rapid.Generator[string], steps int) {
 	}
 }
 
-// A node that is no master has no vote in which its ballots would be on disk;
-// on a ballot used twice, both values could win.
+// A founder that is not a master has no acceptor state that records its ballots. If it reused one, both values could be
+// chosen.
 func TestABallotIsUsedOnceEvenOverACrash(t *testing.T) {
 	s := newSim(t, "ABCD")
 	s.propose("A")
@@ -307,7 +305,7 @@ func TestMemberNeverPromises(t *testing.T) {
 func TestWitnessHelpsToAbortAndNeverPromises(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.propose("A")
-	s.nodes["C"].node.IsMember = true // let into another site since it was called
+	s.nodes["C"].node.IsMember = true // joined another site since the roll call
 	delete(s.views, "C")
 	s.runRounds(3)
 	require.Len(t, s.aborted, 1)
@@ -318,7 +316,7 @@ func TestWitnessHelpsToAbortAndNeverPromises(t *testing.T) {
 func TestOutcomeWithoutItsProofCanBeProvedAgain(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.propose("A")
-	s.deliver(0, false, -1) // B promises, and nobody hears it
+	s.deliver(0, false, -1) // B promises, but the message is lost
 	s.inFlight = nil
 	s.kill("B")
 	s.runRounds(simTicks.Abort + 4)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// A quarter of a megabyte would become 11 MB, and 55 MB on the way.
+// Without a limit, 256 KiB would decode to 11 MB and allocate 55 MB.
 func TestListsOfNothingAreNotDecoded(t *testing.T) {
 	for name, head := range map[string]string{
 		"promises": `{"kind":"founded","site":"0011223344556677","certificate":{"promises":[`,
@@ -31,7 +31,7 @@ func TestListsOfNothingAreNotDecoded(t *testing.T) {
 	}
 }
 
-// What the largest founding says has to be read.
+// The limits must admit the largest valid certificate.
 func TestTheLargestCertificateIsRead(t *testing.T) {
 	c := testCertificate()
 	c.Promises, c.Votes = slices.Repeat(c.Promises[:1], maxFounders), slices.Repeat(c.Votes[:1], maxFounders)

@@ -15,7 +15,7 @@ func TestS43WhoIsBoundToAFoundingThatNeverEndsIsLeftOut(t *testing.T) {
 	for s.nodes["B"].attempts.promised() == nil {
 		s.deliver(0, false, -1)
 	}
-	s.kill("A") // with its disk
+	s.kill("A") // permanently
 	s.minFounders = 3
 	s.runRounds(simTicks.Hold)
 	require.Empty(t, s.founded, "the others wait for B at first")
@@ -27,7 +27,7 @@ func TestS43WhoIsBoundToAFoundingThatNeverEndsIsLeftOut(t *testing.T) {
 func TestS43WhoIsSilentIsLeftOut(t *testing.T) {
 	s := newSim(t, "ABCD")
 	s.minFounders = 3
-	s.cut = func(from, _ string) bool { return from == "D" } // it is seen, and nobody hears it
+	s.cut = func(from, _ string) bool { return from == "D" } // D is alive, but its messages are lost
 	s.runRounds(simTicks.Reply - 1)
 	require.Empty(t, s.founded)
 	s.runRounds(4)
@@ -45,7 +45,7 @@ func TestS44OfTwoWhoCallTheRollTheLowerIDGoesOn(t *testing.T) {
 	require.Empty(t, s.aborted, "nobody had promised anything yet")
 }
 
-// Two groups see a node between them, and not each other.
+// Two groups both see C, but not each other.
 func TestGroupsThatSeeThroughOneAnotherFoundOneSite(t *testing.T) {
 	s := newSim(t, "ABCDE")
 	s.minFounders = 3

@@ -19,7 +19,7 @@ import (
 
 var simTicks = tickTimeouts{Retry: 2, Reply: 4, Hold: 10, Propose: 4, Stagger: 6, Abort: 12, Stall: 30}
 
-// simIDs are peer IDs that are the same in every run, sorted.
+// simIDs are deterministic, sorted peer IDs.
 var simIDs = func() []string {
 	var ids []string
 	for n := byte(1); n <= 6; n++ {
@@ -42,7 +42,7 @@ func simName(id string) string { return string(rune('A' + slices.Index(simIDs, i
 
 func simID(name string) string { return simIDs[name[0]-'A'] }
 
-// simSign stands in for Ed25519: thousands of sites are founded here.
+// simSign is a fast fake for Ed25519, because the tests found thousands of sites.
 func simSign(id string) func(string, []byte) ([]byte, error) {
 	return func(context string, msg []byte) ([]byte, error) {
 		return fmt.Appendf(nil, "%s|%s|%x", id, context, msg), nil
@@ -56,21 +56,20 @@ func simVerify(id peer.ID, context string, msg, sig []byte) error {
 	return nil
 }
 
-// sim is a LAN of nodes that found a site. A node's disk is the JSON that its
-// machine asked to persist.
+// sim simulates nodes that found a site on a LAN. A node's disk is the JSON of its last persisted state.
 type sim struct {
 	t           require.TestingT
 	nodes       map[string]*machine // the running ones
 	disks       map[string][]byte
 	views       map[string][]string // node -> founders that it would propose
 	masters     int
-	minFounders int // founders; 0: all that it would propose
+	minFounders int // 0 requires a node's whole view
 	inFlight    []simEnvelope
 	cut         func(from, to string) bool
 	attempts    int
 	log         io.Writer
 
-	// What ever became true, to be checked against what must stay true.
+	// History for checkInvariants.
 	founded    map[string]Certificate // site -> certificate
 	aborted    map[string]bool
 	promisedTo map[string]string // founder -> record that it is bound to
@@ -145,7 +144,7 @@ func (s *sim) tick(name string) {
 	}
 }
 
-// propose takes a node to its own promise: whoever it called has answered.
+// propose runs a node's roll call until it has promised to its own offer.
 func (s *sim) propose(name string) {
 	s.tick(name)
 	for s.nodes[name].attempts.promised() == nil {
@@ -153,8 +152,8 @@ func (s *sim) propose(name string) {
 	}
 }
 
-// execute persists and sends; a node that loses power after n of its messages
-// (0: after the disk write) is gone.
+// execute persists a node's output and sends its messages. If crashAfter is not negative, the node loses power after
+// that many messages.
 func (s *sim) execute(name string, crashAfter int) {
 	m := s.nodes[name]
 	out := m.Output()
@@ -180,7 +179,7 @@ func (s *sim) execute(name string, crashAfter int) {
 	}
 }
 
-// deliver hands over the i-th letter; keep leaves a copy in flight.
+// deliver delivers the ith message in flight. keep leaves a duplicate in flight.
 func (s *sim) deliver(i int, keep bool, crashAfter int) {
 	env := s.inFlight[i]
 	if !keep {
@@ -197,7 +196,7 @@ func (s *sim) deliver(i int, keep bool, crashAfter int) {
 	s.execute(env.to, crashAfter)
 }
 
-// runRounds runs until nothing changes any more, with all links as they are.
+// runRounds ticks all nodes and delivers all messages, the given number of times.
 func (s *sim) runRounds(rounds int) {
 	for range rounds {
 		for _, name := range slices.Sorted(maps.Keys(s.nodes)) {
@@ -209,7 +208,7 @@ func (s *sim) runRounds(rounds int) {
 	}
 }
 
-// checkInvariants checks what must hold in every history, whenever a disk changes.
+// checkInvariants checks the safety properties after every disk write.
 func (s *sim) checkInvariants(name string, state diskState) {
 	id := simID(name)
 	for _, a := range state.Proofs {

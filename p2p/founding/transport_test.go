@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// Each of these messages lacks its last byte, which never comes.
+// The attacker withholds the last byte of each message.
 func TestFewUnfinishedMessagesAreHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t, 3)
