@@ -129,7 +129,7 @@ func TestSuccessors_RecoveryByAWorkerIsValidWithATrustedKey(t *testing.T) {
 		signature, err := c.statement.Sign(c.key)
 		require.NoError(t, err)
 		require.Equal(t, c.valid, successor.Confirm(testContext(t), signature) == nil, name)
-		// The new master can store what it likes, and call the stranger an admin. Other nodes verify for themselves.
+		// The new master can store anything, and make the outsider an admin. Other nodes must verify for themselves.
 		_, err = successor.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
 			recordOp(t, confirmationKey(recovery.Generation), roles.Confirmation{Signatures: [][]byte{signature}}),
 			recordOp(t, roles.UserKey(nodeID(outsider.ID())),
@@ -161,7 +161,7 @@ func TestSuccessors_DemotedMasterCannotRecover(t *testing.T) {
 	survivor.recover(survivor.mustSnapshot(), Recovery{}, workerOp(t, lost[0]), workerOp(t, lost[1]))
 	follower.adopt(survivor)
 	demoted := lost[0]
-	demoted.restart() // in its own copy it is still a master
+	demoted.restart() // in its own replica it is still a master
 	demoted.recover(demoted.mustSnapshot(), Recovery{})
 	demoted.recover(demoted.mustSnapshot(), Recovery{})
 	for _, n := range []*testNode{survivor, follower} {
@@ -170,7 +170,7 @@ func TestSuccessors_DemotedMasterCannotRecover(t *testing.T) {
 	require.Equal(t, survivor.Site(), s.nodes[3].Site())
 }
 
-// A worker can serve the real recovery record with any other content, and can claim a higher generation beside it.
+// A worker can serve the real recovery record with forged content, and can also claim a newer generation.
 func TestSuccessors_WorkerNeitherSuppliesNorHidesAValidGeneration(t *testing.T) {
 	_, survivor, attacker, lost := newSiteWithoutQuorum(t)
 	next := survivor.recover(survivor.mustSnapshot(), Recovery{}, workerOp(t, lost[0]), workerOp(t, lost[1]))
@@ -244,7 +244,7 @@ func TestYield_StopsVotingForGood(t *testing.T) {
 	n.adopt(survivor)
 }
 
-// replaceMaster gives the only master's place to another node, and stops the old one.
+// replaceMaster replaces the only master with next, and stops the old one.
 func (s *testSite) replaceMaster(t *testing.T, old, next *testNode) {
 	t.Helper()
 	waitForVoters := func(on *testNode, voters ...peer.ID) {
@@ -317,7 +317,7 @@ func TestFollow_NodeWithADamagedCopyStillKnowsItsMasters(t *testing.T) {
 	n.stop()
 	require.NoError(t, os.WriteFile(filepath.Join(n.dir, "replica.snapshot"), []byte("damaged"), 0o600))
 	s.net.Cut(s.nodes[0].id(), n.id())
-	for range 2 { // the second time nothing tells that the copy was damaged
+	for range 2 { // on the second start, no trace of the corruption is left
 		n.stop()
 		n.restart()
 		require.Error(t, n.authorize(testContext(t), s.nodes[1].id()))
@@ -340,7 +340,7 @@ func TestEnrol_ApprovesOnlyFoundersAndNodesOfTheFirstHour(t *testing.T) {
 	require.NoError(t, err)
 	require.True(t, approved(early))
 
-	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...) // using the site ends its first hour
+	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...) // a user's change closes the approval period
 	late, err := enrol("late")
 	require.NoError(t, err)
 	require.False(t, approved(late))
@@ -383,7 +383,7 @@ func TestJudge_NodesCannotFillTheLedger(t *testing.T) {
 	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...)
 }
 
-// Without a master's signature or a trusted key, no chain makes anybody a master.
+// Without a master's signature or a trusted key, no chain can prove a new master.
 func FuzzChain(f *testing.F) {
 	own := anchor{Site: Site{ID: "site"}, Index: 1, Masters: peerIDs(testGenesis().Masters)}
 	by := own.Masters[0].String()

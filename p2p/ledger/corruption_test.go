@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// Whatever is damaged in a voter's folder, opening it is an error or works; it never ends the process.
+// With any corruption in a voter's directory, Open either succeeds or returns an error. It never crashes.
 func TestAVotersDamagedFolderEndsNobody(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	n := s.coordinator()
@@ -63,13 +63,13 @@ func TestAVotersDamagedFolderEndsNobody(t *testing.T) {
 			refused++
 			continue
 		}
-		time.Sleep(20 * time.Millisecond) // it reads its log
+		time.Sleep(20 * time.Millisecond) // let Raft read its log
 		require.NoError(t, l.Close())
 	}
 	require.Positive(t, refused)
 }
 
-// What a disk gives back need not be what was written; what makes sense all the same must not end the agent later.
+// A corrupt ledger.json that still parses must not crash the agent later.
 func FuzzMeta(f *testing.F) {
 	genesis := testGenesis()
 	description, err := json.Marshal(meta{

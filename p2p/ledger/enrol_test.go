@@ -61,15 +61,14 @@ func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 
 func TestAnEnrolmentDoesNotWaitForACoordinatorThatWasLost(t *testing.T) {
 	s := newSite(t, 4, 3)
-	s.timing = DefaultTiming() // a stall of the machine gives nobody the office back
+	s.timing = DefaultTiming() // long timeouts, so that a CPU stall cannot move leadership back
 	s.found()
 	end := make(chan struct{})
 	defer close(end)
-	for _, name := range []string{"a", "b", "c"} { // who has the office may have lost it when it is asked
+	for _, name := range []string{"a", "b", "c"} { // retry if leadership moves before the request arrives
 		lost := s.coordinator()
 		s.waitForIndex(lost.Index())
-		// It takes the request and never answers, as a machine without power does
-		// until its connections time out.
+		// Accept the request and never respond, like a machine that lost power before its connections time out.
 		requests := make(chan struct{}, 16)
 		lost.host.Handle(protocolEnrol, p2p.AccessAdmitted, func(network.Stream) {
 			requests <- struct{}{}
@@ -114,7 +113,7 @@ func TestNewcomerHearsWhyItIsNotLetIn(t *testing.T) {
 	_, err = Enrol(testContext(t), n.host, c.id(), n.identity, wants)
 	require.ErrorIs(t, err, ErrRefused)
 
-	// For somebody else, or forged, is refused; what is too long is cut off.
+	// Requests for another node, forged requests and oversized requests are all rejected.
 	other := s.addNode("other")
 	signed, err := signEnrolment(n.identity, joinerRequest)
 	require.NoError(t, err)
@@ -135,7 +134,7 @@ func TestNewcomerHearsWhyItIsNotLetIn(t *testing.T) {
 func TestWhoComesTogetherIsLetInTogether(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	c := s.coordinator()
-	c.batcher.running = true // another is being let in
+	c.batcher.running = true // as if a batch were in flight
 	errs := make(map[string]chan error)
 	for _, name := range []string{"a", "b", "c", "changed meanwhile"} {
 		old := uint64(0)
@@ -182,7 +181,7 @@ func TestAHundredMachinesThatComeTogetherCostAFewDecisions(t *testing.T) {
 		a := &enrolBatcher{
 			tasks: newTaskGroup(slog.Default()), isCoordinator: func() bool { return true },
 			propose: func(context.Context, decisions.Txn) (uint64, error) {
-				time.Sleep(time.Second) // others come meanwhile
+				time.Sleep(time.Second) // more requests arrive meanwhile
 				decided++
 				return uint64(decided), nil
 			},
@@ -235,7 +234,7 @@ func FuzzEnrolMessage(f *testing.F) {
 			_, _, err := m.Signed.verify()
 			require.Error(t, err)
 		}
-		// A stranger signs what it likes.
+		// An attacker can sign anything with its own key.
 		signature, err := identity.Sign(enrolContext, b)
 		require.NoError(t, err)
 		signer, _, err := signedRequest{Request: b, Signature: signature}.verify()
@@ -243,7 +242,7 @@ func FuzzEnrolMessage(f *testing.F) {
 	})
 }
 
-// Whom the newcomer asked may not have heard of the rotation, and let it in.
+// The contacted member may not have seen the token rotation, and may accept the joining node.
 func TestS20ATokenThatWasReplacedEnrolsNobodyThroughAMemberThatIsBehind(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
@@ -292,7 +291,7 @@ func TestASiteThatIsFullSaysSo(t *testing.T) {
 	require.Empty(t, enrolLimitReason(decisions.NewView(1, entries...), 0), "who was removed takes no place")
 }
 
-// Else nobody hears what a founder waits for that has yet to enrol itself.
+// Without this error, a founder that has yet to enrol could not report what it waits for.
 func TestAMemberThatEnrolsSaysThatNobodyDecides(t *testing.T) {
 	s := newSite(t, 2, 1)
 	s.timing.ProposeTimeout = time.Second

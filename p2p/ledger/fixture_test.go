@@ -25,7 +25,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// testSite is a site in one process: real files, real Raft, a network in memory.
+// testSite is an in-process site with real files, real Raft and an in-memory network.
 type testSite struct {
 	t      testing.TB
 	net    *memnet.Network
@@ -51,15 +51,14 @@ func newIdentity(t testing.TB, name string) (*identity.Identity, string) {
 	return id, filepath.Join(dir, "ledger")
 }
 
-// newSite makes founders, the first masters of them masters, with a
-// certificate; nothing runs yet.
+// newSite creates founders and their certificate, without starting them. The first nodes are the masters.
 func newSite(t testing.TB, founders, masters int) *testSite {
 	t.Helper()
 	ignore := goleak.IgnoreCurrent()
 	t.Cleanup(func() {
 		err := goleak.Find(ignore)
 		for end := time.Now().Add(20 * time.Second); err != nil &&
-			time.Now().Before(end); { // it waits for half a second itself
+			time.Now().Before(end); { // goleak.Find itself waits half a second
 			err = goleak.Find(ignore)
 		}
 		require.NoError(t, err)
@@ -93,7 +92,7 @@ func (s *testSite) addNode(name string) *testNode {
 	return n
 }
 
-// certify has the nodes found a site, without a network and at once; the first of them are its masters.
+// certify bootstraps a site synchronously, without a network. The first nodes are the masters.
 func certify(t testing.TB, nodes []*testNode, masters int) founding.Certificate {
 	t.Helper()
 	var founders []foundingtest.Founder
@@ -105,7 +104,7 @@ func certify(t testing.TB, nodes []*testNode, masters int) founding.Certificate 
 	return foundingtest.Certify(t, site, founders, masters)
 }
 
-// testGenesis is the record of a site with one node, which does not exist.
+// testGenesis returns the genesis record of a site with one fictitious node.
 func testGenesis() founding.Genesis {
 	id := "12D3KooWHFd1gyNYFqxt7ke9FY2VoVVWY2XSPhvL9vg2pB6wQGfa"
 	return founding.Genesis{
@@ -156,7 +155,7 @@ func (n *testNode) join(site Site) {
 	n.Ledger = l
 }
 
-// stop takes the node off the net and closes its ledger.
+// stop disconnects the node and closes its ledger.
 func (n *testNode) stop() {
 	n.site.t.Helper()
 	if n.Ledger == nil {
@@ -182,14 +181,13 @@ func testContext(t testing.TB) context.Context {
 	return ctx
 }
 
-// eventually waits for what must come true, woken by the clock only: a test that
-// fails shows it after a generous while.
+// eventually polls cond with a generous timeout.
 func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	require.Eventually(t, cond, 30*time.Second, 5*time.Millisecond, what)
 }
 
-// coordinator waits until one running node decides.
+// coordinator waits until a running node is the coordinator, and returns it.
 func (s *testSite) coordinator() *testNode {
 	s.t.Helper()
 	var c *testNode
@@ -205,7 +203,7 @@ func (s *testSite) coordinator() *testNode {
 	return c
 }
 
-// waitForIndex waits until every running node holds the same index.
+// waitForIndex waits until every running node has reached index.
 func (s *testSite) waitForIndex(index uint64) {
 	s.t.Helper()
 	eventually(s.t, fmt.Sprintf("index %d everywhere", index), func() bool {
@@ -218,7 +216,7 @@ func (s *testSite) waitForIndex(index uint64) {
 	})
 }
 
-// dnsTxn is a transaction that any master may propose.
+// dnsTxn returns a transaction that any master may propose.
 func dnsTxn(name, addr string, index uint64) decisions.Txn {
 	v, err := roles.EncodeRecord(roles.DNS{A: []string{addr}})
 	if err != nil {
@@ -227,8 +225,7 @@ func dnsTxn(name, addr string, index uint64) decisions.Txn {
 	return decisions.Txn{}.If(roles.DNSKey(name), index).Set(roles.DNSKey(name), v)
 }
 
-// fastTiming suits many nodes in one process or on one machine that should move
-// fast and may be starved of CPU for a moment.
+// fastTiming returns short timeouts that still tolerate brief CPU starvation.
 func fastTiming() Timing {
 	t := DefaultTiming()
 	t.HeartbeatTimeout = 500 * time.Millisecond

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// A compromised worker offers a forged decision to every node that is cut off from the masters. A master that took it
-// would let the worker speak Raft. A worker that took it would run the attacker's configuration.
+// A compromised worker offers a forged decision to nodes that are partitioned from the masters. A master that accepted
+// it would admit the worker to Raft. A worker that accepted it would run the attacker's configuration.
 func TestFollow_AcceptsDecisionsOnlyFromMasters(t *testing.T) {
 	t.Run("master", func(t *testing.T) { testForgedDecision(t, 0) })
 	t.Run("worker", func(t *testing.T) { testForgedDecision(t, 4) })
@@ -51,7 +51,7 @@ func testForgedDecision(t *testing.T, node int) {
 			return
 		}
 		requests.Add(1)
-		// it may have hung up
+		// The client may already have closed the stream.
 		_ = wire.WriteBlock(stream, encodeCommands([]replica.Command{{Prev: index, Index: index + 1, Data: forged}}))
 		time.Sleep(10 * time.Millisecond)
 	})

@@ -12,8 +12,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// The same ledger over real hosts on loopback: three masters, a follower, and a
-// newcomer that knows only the token.
+// This test uses real libp2p hosts on loopback: three masters, a follower, and a joining node that has only the token.
 func TestLedgerOverRealHosts(t *testing.T) {
 	s := newSite(t, 4, 3)
 	shared, err := token.Generate(token.Options{})

@@ -58,7 +58,7 @@ func TestAnyNodeProposesAndReadsItsOwnWrite(t *testing.T) {
 	s.coordinator()
 	for i, n := range s.nodes {
 		if i == 3 {
-			break // no master
+			break // not a master
 		}
 		index, err := n.Propose(testContext(t), dnsTxn("a", "10.0.0.1", n.View().IndexOf(roles.DNSKey("a"))))
 		require.NoError(t, err)
@@ -92,9 +92,8 @@ func TestAnotherMasterDecidesWhenTheCoordinatorIsGone(t *testing.T) {
 	s.waitForIndex(third)
 }
 
-// A voter that stood in vain, as it does when several start at once, and is cut off
-// soon after must notice that it has no coordinator: one that it wrongly knows it
-// also holds against all others that stand.
+// Several voters that start together cause failed campaigns. A voter that is partitioned soon afterwards must still
+// notice that it has no leader, or it would reject all other candidates.
 func TestAVoterThatStoodInVainNoticesThatItIsCutOff(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
@@ -119,8 +118,8 @@ func TestAVoterThatStoodInVainNoticesThatItIsCutOff(t *testing.T) {
 	}
 }
 
-// transferLeadership makes a coordinator another node than n. Raft gives a transfer the time of one election, which a slow
-// disk may need alone.
+// transferLeadership moves leadership away from n. It retries, because Raft allows a transfer one election timeout,
+// which a slow disk can exceed.
 func transferLeadership(t *testing.T, n *testNode) {
 	t.Helper()
 	eventually(t, "it hands over", func() bool {
@@ -278,15 +277,14 @@ func TestWithoutMajorityNothingIsDecidedAndEverythingIsReadable(t *testing.T) {
 	eventually(t, "it waits for nothing", func() bool { return !c.Status().isBlocked() })
 }
 
-// isBlocked tells whether something keeps a node from deciding or following.
+// isBlocked reports whether something keeps a node from committing or replicating.
 func (s Status) isBlocked() bool {
 	return s.Superseded > 0 || s.WriteErr != nil || !s.HasQuorum || s.UnverifiedIndex > 0 ||
 		!s.Voter && s.Upstream == "" || s.Lag > 0
 }
 
-// Increments through compare-and-set by every node, while links are cut at
-// random: the end value is what was acknowledged, plus at most what nobody could
-// say anything about.
+// The masters increment a counter with compare-and-set during random partitions. The final value must be the number of
+// acknowledged increments, plus at most those with an unknown outcome.
 func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
 	s := newSite(t, 5, 3)
 	s.timing.ProposeTimeout = 3 * time.Second
@@ -384,7 +382,7 @@ func TestS5AVoterThatLostItsVotesRefusesToVoteAgain(t *testing.T) {
 	require.ErrorAs(t, err, &corrupt)
 	require.Contains(t, corrupt.File, voter.Dir)
 
-	// Wiped as a whole it has another incarnation, and no vote.
+	// After a full wipe it has a new incarnation, and no vote.
 	require.NoError(t, os.RemoveAll(n.dir))
 	_, err = Open(n.config())
 	require.ErrorIs(t, err, ErrNoLedger)
@@ -422,7 +420,7 @@ func TestNewcomerWithEmptyCopyFollowsWhoeverIsThere(t *testing.T) {
 	n := s.addNode("late")
 	for _, o := range s.nodes[:2] {
 		if o != c {
-			s.net.Cut(c.id(), n.id()) // only another follower can be reached
+			s.net.Cut(c.id(), n.id()) // only another follower is reachable
 		}
 	}
 	n.join(c.Site())
@@ -439,7 +437,7 @@ func TestNewcomerWithEmptyCopyFollowsWhoeverIsThere(t *testing.T) {
 
 func TestAFollowerLeavesAServerThatGossipLost(t *testing.T) {
 	s := newSite(t, 4, 3)
-	s.timing.KeepaliveInterval = time.Hour // nothing is found out by silence
+	s.timing.KeepaliveInterval = time.Hour // rule out the keepalive timeout
 	s.found()
 	s.waitForIndex(s.coordinator().Index())
 	follower := s.nodes[3]
@@ -464,7 +462,7 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 	for i := range 5 {
 		index, err := c.Propose(testContext(t), dnsTxn(fmt.Sprint("d", i), "192.0.2.1", 0))
 		require.NoError(t, err)
-		s.waitForIndex(index) // a block of its own: damage in the last one would be a write that was cut off
+		s.waitForIndex(index) // separate frames: a corrupt last one would pass as a torn write
 	}
 	rand := rand.New(rand.NewPCG(1, 1))
 	for _, n := range s.nodes {
@@ -490,7 +488,7 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 		require.Equal(t, c.List(""), n.List(""))
 	}
 
-	// The master that decides alone has all of it in Raft's log.
+	// A sole master rebuilds its replica from the Raft log.
 	before := c.List("")
 	c.stop()
 	require.NoError(t, os.WriteFile(filepath.Join(c.dir, "replica.snapshot"), []byte("rubbish"), 0o600))
@@ -518,8 +516,7 @@ func TestAStrangerThatNamesTheSiteDecidesNothingForAFollower(t *testing.T) {
 	follower := s.nodes[1]
 	before := follower.List("")
 
-	// The stranger has a ledger of the same site ID that is further, and says so
-	// to everybody. The master is gone.
+	// The outsider advertises a ledger with the same site ID and a higher index, while the master is down.
 	outsider := s.addNode("stranger")
 	outsider.join(c.Site())
 	s.waitForIndex(c.Index())
@@ -540,7 +537,7 @@ func TestAStrangerThatNamesTheSiteDecidesNothingForAFollower(t *testing.T) {
 	require.NotContains(t, Masters(follower.View()), outsider.id())
 }
 
-// forgedPromotion is a decision that nobody made: the node is a master.
+// forgedPromotion returns a forged command that makes n a master.
 func forgedPromotion(t *testing.T, n *testNode) []byte {
 	t.Helper()
 	v, err := roles.EncodeRecord(roles.RoleRecord{Role: roles.Master})

@@ -17,8 +17,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// Each of two sites may have old news of the other. Whoever gives way has compared what it is itself now with what the
-// other was at some time; a site that gives way changes no more.
+// Each site may have a stale claim of the other. A site yields by comparing its current claim with an earlier one of
+// the other site, and its own claim does not change afterwards.
 func TestS31TwoSitesNeverBothGiveWay(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		claim := func(id string) (before, now Claim) {
@@ -44,8 +44,8 @@ func signMerge(t testing.TB, id *identity.Identity, e roles.Merge) []byte {
 	return signature
 }
 
-// Two sites with one token meet. The smaller one ends, its masters sign that, a machine that was off hears of it from
-// the other site, and all are members there.
+// Two sites with one token discover each other. The smaller one is dissolved with its masters' signatures, and a
+// machine that was offline learns of that from the surviving site.
 func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
 	small, large := newSite(t, 4, 3), newSite(t, 5, 3)
 	small.timing, large.timing = DefaultTiming(), DefaultTiming() // one coordinator throughout
@@ -53,7 +53,7 @@ func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
 	for _, n := range large.nodes {
 		n.host = small.net.Host(n.id(), large.cert.Genesis.Site)
 	}
-	t.Cleanup(func() { // before the other site looks for what is left running
+	t.Cleanup(func() { // before the other site's goroutine leak check
 		for _, n := range small.nodes {
 			n.stop()
 		}
@@ -89,7 +89,7 @@ func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
 	require.ErrorContains(t, err, "told that this one stays")
 	for _, n := range small.nodes {
 		if n != late {
-			small.waitForIndex(s.Index()) // each master signs what the others have signed
+			small.waitForIndex(s.Index()) // each master adds to the earlier signatures
 			require.NoError(t, n.SignMerge(testContext(t)))
 		}
 	}
@@ -100,7 +100,7 @@ func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, l.Site(), site)
 
-	for _, n := range small.nodes { // they are in the other site now, and tell nobody here
+	for _, n := range small.nodes { // they have moved to the other site
 		n.stop()
 	}
 	late.host = small.net.Host(late.id(), small.cert.Genesis.Site)
@@ -117,7 +117,7 @@ func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
 	require.False(t, late.VerifyMerge(forged))
 }
 
-// The power fails after each step of the move: the node is in the one site or in the other.
+// After a power cut at any step of Move, the node is in exactly one site.
 func TestS33ANodeIsNeverBetweenTwoSites(t *testing.T) {
 	s := newSite(t, 1, 1)
 	n := s.nodes[0]
@@ -153,7 +153,7 @@ func TestS33ANodeIsNeverBetweenTwoSites(t *testing.T) {
 	require.Equal(t, "how it was founded", string(founding))
 }
 
-// fakeMerge returns the end of a site that never existed, signed by its inventor.
+// fakeMerge returns a merge record for a fictitious site, signed by by.
 func fakeMerge(t *testing.T, by *testNode, n int) roles.Merge {
 	merge := roles.Merge{Site: fmt.Sprintf("%016x", n), Into: by.site.cert.Genesis.Site}
 	merge.Signatures = map[roles.NodeID][]byte{nodeID(by.id()): signMerge(t, by.identity, merge)}

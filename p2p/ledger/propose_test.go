@@ -14,7 +14,7 @@ import (
 
 func TestAMemberThatFloodsKeepsNobodyElseFromDeciding(t *testing.T) {
 	s := newSite(t, 3, 3)
-	s.timing.ProposeAttemptTimeout = 20 * time.Second // nobody gives up meanwhile
+	s.timing.ProposeAttemptTimeout = 20 * time.Second // no request times out during the test
 	s.found()
 	c := s.coordinator()
 	s.waitForIndex(c.Index())
@@ -26,7 +26,7 @@ func TestAMemberThatFloodsKeepsNobodyElseFromDeciding(t *testing.T) {
 	}
 	flooding, other := others[0], others[1]
 	inFlight := func(n *testNode) int { return c.tasks.inFlight.InUse(n.id()) }
-	release, ok := c.currentVoter().LockProposals(t.Context()) // proposals wait for theirs
+	release, ok := c.currentVoter().LockProposals(t.Context()) // block all proposals
 	require.True(t, ok)
 	txn := dnsTxn("flood", "192.0.2.1", 0)
 	txn.ID = decisions.NewTxnID()
@@ -61,10 +61,10 @@ func TestAMemberThatFloodsKeepsNobodyElseFromDeciding(t *testing.T) {
 	}
 }
 
-// Each of these messages lacks its last byte, which never comes.
+// The attacker withholds the last byte of each message.
 func TestFewUnfinishedProposalsAreHeld(t *testing.T) {
 	s := newSite(t, 3, 3)
-	s.timing.ProposeAttemptTimeout = 20 * time.Second // nobody gives up meanwhile
+	s.timing.ProposeAttemptTimeout = 20 * time.Second // no request times out during the test
 	s.found()
 	c := s.coordinator()
 	s.waitForIndex(c.Index())
@@ -77,14 +77,14 @@ func TestFewUnfinishedProposalsAreHeld(t *testing.T) {
 	for range unfinished {
 		stream, err := attacker.host.Open(testContext(t), c.id(), protocolPropose)
 		require.NoError(t, err)
-		// It may be refused by then.
+		// The stream may already be reset.
 		_, _ = stream.Write(append(binary.AppendUvarint(nil, size), make([]byte, size-1)...))
 		go func() {
 			_, err := stream.Read(make([]byte, 1))
 			refused <- err
 		}()
 	}
-	const held = 2 // of one member, see p2p.MessageLimiter
+	const held = 2 // per member, see p2p.MessageLimiter
 	for range unfinished - held {
 		require.ErrorIs(t, <-refused, network.ErrReset)
 	}

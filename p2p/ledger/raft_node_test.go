@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// setMasters decides who is master, by the coordinator.
+// setMasters commits the given roles through the coordinator.
 func (s *testSite) setMasters(wanted map[*testNode]roles.Role) {
 	s.t.Helper()
 	c := s.coordinator()
@@ -26,7 +26,7 @@ func (s *testSite) setMasters(wanted map[*testNode]roles.Role) {
 	require.NoError(s.t, err)
 }
 
-// waitForVoters runs what the coordinator's agent does until the voters are those.
+// waitForVoters reconciles the voters, as the coordinator's agent does, until they match want.
 func (s *testSite) waitForVoters(want ...*testNode) {
 	s.t.Helper()
 	var ids []peer.ID
@@ -92,14 +92,14 @@ func TestS9VotersFollowTheMasters(t *testing.T) {
 	}
 	s.waitForVoters(masters...)
 
-	// The new voter decides with the others, also after a restart.
+	// The new voter takes part in commits, even after a restart.
 	worker.stop()
 	worker.restart()
 	_, err := worker.Ledger.Propose(testContext(t), dnsTxn("a.example", "192.0.2.1", 0))
 	require.NoError(t, err)
 	eventually(t, "it sees itself among the voters", func() bool { return len(worker.Ledger.Status().Voters) == 3 })
 
-	// The one that was replaced comes back as a voter, hears so, and follows.
+	// The replaced master returns as a voter, learns of its removal and becomes a follower.
 	dead.restart()
 	eventually(t, "it learns what was decided without it", func() bool {
 		_, known := dead.Ledger.View().Get(roles.DNSKey("a.example"))
@@ -115,7 +115,7 @@ func TestS9VotersFollowTheMasters(t *testing.T) {
 	dead.restart()
 	require.False(t, dead.Ledger.Status().Voter)
 
-	// And may be made one again, as a new server.
+	// It can be promoted again, as a new Raft server.
 	s.setMasters(map[*testNode]roles.Role{dead: roles.MasterHA, worker: roles.Worker})
 	require.NoError(t, dead.Ledger.SetVoter(true))
 	masters = masters[:0]
@@ -132,7 +132,7 @@ func TestS9VotersFollowTheMasters(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// isInSync is what an agent takes for word from the site.
+// isInSync is the agent's criterion for an up-to-date replica.
 func isInSync(s Status) bool { return s.HasQuorum && s.Lag == 0 && s.Upstream != "" }
 
 func TestS5AVoterThatLostItsSeatsStorageDoesNotVoteAgain(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// recover takes the node's ledger through a recovery of c.
+// recover recovers the node's ledger from snapshot c.
 func (n *testNode) recover(c Snapshot, r Recovery, changes ...decisions.Op) Site {
 	n.site.t.Helper()
 	n.stop()
@@ -64,7 +64,7 @@ func (n *testNode) adoptSnapshot(c Snapshot) {
 	n.restart()
 }
 
-// workerOp is a change that takes a node's master role.
+// workerOp returns a change that demotes n to a worker.
 func workerOp(t *testing.T, n *testNode) decisions.Op {
 	t.Helper()
 	v, err := roles.EncodeRecord(roles.RoleRecord{Role: roles.Worker, Reason: "lost"})
@@ -72,8 +72,8 @@ func workerOp(t *testing.T, n *testNode) decisions.Op {
 	return decisions.Op{Key: roles.RoleKey(nodeID(n.id())), Value: v}
 }
 
-// newSiteWithoutQuorum is a site of three masters and a worker with a decision, of which
-// two masters lose power for good. The survivor is the first, the worker last.
+// newSiteWithoutQuorum returns a site of three masters and a worker with one committed decision, after two masters have
+// lost power.
 func newSiteWithoutQuorum(t *testing.T) (s *testSite, survivor, worker *testNode, lost []*testNode) {
 	s = newSite(t, 4, 3).found()
 	index, err := s.coordinator().Propose(testContext(t), dnsTxn("before", "10.0.0.1", 0))
@@ -94,7 +94,7 @@ func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
 	}, changes...)
 	require.Equal(t, uint64(1), generations.Number(next.Generation))
 
-	// It decides at once, alone, with all that was decided before.
+	// The survivor commits alone immediately, and has all earlier entries.
 	require.Equal(t, survivor, s.coordinator())
 	index, err := survivor.Propose(testContext(t), dnsTxn("after", "10.0.0.2", 0))
 	require.NoError(t, err)
@@ -107,8 +107,7 @@ func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
 	}
 	require.Equal(t, []string{survivor.id().String()}, Recoveries(survivor.View())[0].Kept)
 
-	// The lost masters come back together: a quorum of the old generation, until
-	// they meet the new one.
+	// The lost masters return together. They are a quorum of the old generation until they discover the new one.
 	for _, n := range lost {
 		n.restart()
 	}
@@ -120,7 +119,7 @@ func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
 	s.waitForIndex(index)
 	for _, n := range append(lost, follower) {
 		require.Equal(t, survivor.List(""), n.List(""))
-		// What it voted with is set aside and not deleted.
+		// The old Raft state is kept on disk.
 		if n != follower {
 			require.DirExists(t, filepath.Join(n.dir, voter.Dir))
 		}
@@ -129,12 +128,12 @@ func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
 	}
 }
 
-func TestRecoveryWorksFromAFollowersCopy(t *testing.T) { // S3
+func TestRecoveryWorksFromAFollowersCopy(t *testing.T) {
 	s := newSite(t, 3, 1).found()
 	index, err := s.coordinator().Propose(testContext(t), dnsTxn("before", "10.0.0.1", 0))
 	require.NoError(t, err)
 	s.waitForIndex(index)
-	s.nodes[0].stop() // the sole voter, for good
+	s.nodes[0].stop() // the sole voter is lost permanently
 	successor, other := s.nodes[1], s.nodes[2]
 
 	seen := successor.Survey(testContext(t))
@@ -239,7 +238,7 @@ func TestTwoRecoveriesOfOneGenerationKeepApart(t *testing.T) {
 	require.Empty(t, survivor.successors(other))
 	require.Zero(t, survivor.Status().Superseded)
 
-	// An operator ends it: one more recovery, above both.
+	// A user resolves the conflict with another recovery, which supersedes both.
 	eventually(t, "each decides for itself", func() bool { return survivor.IsCoordinator() && other.IsCoordinator() })
 	survivor.recover(survivor.mustSnapshot(), Recovery{})
 	other.adopt(survivor)

@@ -28,16 +28,15 @@ func TestAfterSyncTheCopyHoldsWhatWasDecidedBefore(t *testing.T) {
 	}
 }
 
-// A coordinator that is cut off does not know yet that it was deposed, and says
-// nothing about what is decided.
+// A partitioned coordinator does not know yet that it was deposed, so it must not confirm a read.
 func TestSyncNeedsAMajorityOfTheMasters(t *testing.T) {
 	s := newSite(t, 4, 3)
 	s.timing.ProposeAttemptTimeout = time.Second
 	s.found()
 	c := s.coordinator()
 	s.net.Isolate(c.id())
-	// An answer that is on its way when the cable is cut counts still. Whoever gave it votes for nobody else within a
-	// heartbeat timeout.
+	// A response that was in flight at the partition is still valid, because its sender votes for no other node within
+	// a heartbeat timeout.
 	eventually(t, "it notices", func() bool { return errors.Is(c.Sync(testContext(t)), ErrNoQuorum) })
 	for _, n := range s.nodes {
 		if n != c {

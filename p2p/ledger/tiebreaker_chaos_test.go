@@ -19,8 +19,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// chaosRun has two masters decide all the time while machines, links and the witness fail. It runs in a bubble of its own
-// time, so minutes of a site take seconds.
+// chaosRun makes two masters commit continuously while machines, links and the witness fail. It runs in a synctest
+// bubble, so minutes take seconds.
 type chaosRun struct {
 	*twoMasterSite
 	*rand.Rand
@@ -28,9 +28,9 @@ type chaosRun struct {
 	wg      sync.WaitGroup
 
 	mu         sync.Mutex
-	acked      map[uint64]string // what was answered as decided, by its index
+	acked      map[uint64]string // acknowledged writes by index
 	newest     uint64
-	lastAck    time.Time // of the last answer
+	lastAck    time.Time // time of the last acknowledgement
 	violations []string
 	downtimes  map[string][]time.Duration
 }
@@ -55,7 +55,7 @@ func newChaosRun(t testing.TB, seed uint64) *chaosRun {
 	return s
 }
 
-// every does something on a machine as long as it has power.
+// every calls do periodically while machine i has power.
 func (s *chaosRun) every(ctx context.Context, i int, interval time.Duration, do func(context.Context, *Ledger)) {
 	for ctx.Err() == nil {
 		if l := s.running[i].Load(); l != nil {
@@ -69,7 +69,7 @@ func (s *chaosRun) every(ctx context.Context, i int, interval time.Duration, do 
 }
 
 func reconcileVoters(ctx context.Context, l *Ledger) {
-	_, _ = l.ReconcileVoters(ctx, Masters(l.View())) // again in a while
+	_, _ = l.ReconcileVoters(ctx, Masters(l.View())) // retried on the next interval
 }
 
 func (s *chaosRun) isOff(l *Ledger) bool { return s.running[0].Load() != l && s.running[1].Load() != l }
@@ -99,7 +99,7 @@ func (s *chaosRun) read(ctx context.Context, l *Ledger) {
 	}
 }
 
-// waitForCommit waits until something was decided after now, and notes how long that took.
+// waitForCommit waits for the next acknowledged write, and records the downtime for event.
 func (s *chaosRun) waitForCommit(event string) {
 	s.t.Helper()
 	start := time.Now()
@@ -115,10 +115,10 @@ func (s *chaosRun) waitForCommit(event string) {
 	s.downtimes[event] = append(s.downtimes[event], last().Sub(start))
 }
 
-// cutPower ends a machine at once. What its disk had at that moment is what it finds later.
+// cutPower stops a machine abruptly, and preserves its disk as it was at that moment.
 func (s *chaosRun) cutPower(i int) {
 	s.t.Helper()
-	synctest.Wait() // nobody is in the middle of a write
+	synctest.Wait() // no write is in progress
 	n := s.nodes[i]
 	disk := s.t.TempDir()
 	require.NoError(s.t, os.CopyFS(disk, os.DirFS(n.dir)))
@@ -147,7 +147,7 @@ func (s *chaosRun) leader() int {
 	return slices.IndexFunc(s.nodes, func(n *testNode) bool { return n.Ledger != nil && n.IsCoordinator() })
 }
 
-// chaosEvents are what may happen to a site of two machines and a witness.
+// chaosEvents are the failures of a site with two masters and a witness.
 var chaosEvents = []struct {
 	name string
 	do   func(s *chaosRun, name string)
@@ -182,7 +182,7 @@ var chaosEvents = []struct {
 		s.sleepUpTo(5 * time.Second)
 		s.cutPower(1 - i)
 		s.powerOn(i)
-		s.sleepUpTo(20 * time.Second) // it may lack what the other one decided alone
+		s.sleepUpTo(20 * time.Second) // it may lack the other master's solo commits
 		s.powerOn(1 - i)
 		s.waitForCommit(name)
 	}},
@@ -213,7 +213,7 @@ func (s *chaosRun) powerCycle(i int, event string) {
 	s.powerOn(i)
 }
 
-// check ends the decisions, and looks for each on both machines.
+// check verifies that both machines have every acknowledged write.
 func (s *chaosRun) check() {
 	s.t.Helper()
 	s.waitForRedundancy()
@@ -259,14 +259,14 @@ func runChaos(t *testing.T, seed uint64, rounds int) {
 
 func TestWhatTwoMastersDecidedIsThereWhateverFails(t *testing.T) { runChaos(t, 1, len(chaosEvents)) }
 
-// Eight events cut seven times.
+// Each pass over the eight events has seven power cuts.
 func TestLongTwoMastersLoseNothingInEightyPowerCuts(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(2+seed), func(t *testing.T) { runChaos(t, 2+seed, 3*len(chaosEvents)) })
 	}
 }
 
-// forEachMaster runs a history twice: about the coordinator, and about the other master.
+// forEachMaster runs a scenario twice: for the coordinator, and for the other master.
 func forEachMaster(t *testing.T, scenario func(t *testing.T, s *chaosRun, i int)) {
 	for other, name := range []string{"the coordinator", "the other master"} {
 		t.Run(name, func(t *testing.T) {
@@ -280,7 +280,7 @@ func forEachMaster(t *testing.T, scenario func(t *testing.T, s *chaosRun, i int)
 	}
 }
 
-// requireNoCommit has a master try for a minute to decide something.
+// requireNoCommit requires that master i fails to commit for a minute.
 func (s *chaosRun) requireNoCommit(i int) {
 	s.t.Helper()
 	for start := time.Now(); time.Since(start) < time.Minute; time.Sleep(time.Second) {

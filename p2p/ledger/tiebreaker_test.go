@@ -19,11 +19,11 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// testWitness is a witness that two masters reach or not.
+// testWitness is a witness with a simulated network.
 type testWitness struct {
 	store    *witness.VoteStore
 	offline  atomic.Bool
-	lossy    atomic.Bool // questions and answers take a while, and some are lost
+	lossy    atomic.Bool // delay requests and responses, and drop some
 	requests atomic.Int64
 }
 
@@ -34,7 +34,7 @@ func newTestWitness(t testing.TB) *testWitness {
 	return &testWitness{store: k}
 }
 
-// client returns how to ask a ballot, which is opened.
+// client creates the vote state for a tiebreaker and returns a function to query it.
 func (w *testWitness) client(t testing.TB, number int) func(context.Context, witness.Request) (witness.Response, error) {
 	t.Helper()
 	name := fmt.Sprint("ballot", number)
@@ -49,7 +49,7 @@ func (w *testWitness) client(t testing.TB, number int) func(context.Context, wit
 	}
 }
 
-// simulateNetwork is the way of a question or an answer.
+// simulateNetwork simulates the transit of one request or response.
 func (w *testWitness) simulateNetwork(ctx context.Context) error {
 	if w.lossy.Load() {
 		if process.Sleep(ctx, rand.N(300*time.Millisecond)) != nil {
@@ -66,7 +66,7 @@ func (w *testWitness) simulateNetwork(ctx context.Context) error {
 	return nil
 }
 
-// twoMasterSite is a site of two masters with a third vote.
+// twoMasterSite is a site with two masters and a tiebreaker.
 type twoMasterSite struct {
 	*testSite
 	*testWitness
@@ -74,7 +74,7 @@ type twoMasterSite struct {
 	query  func(context.Context, witness.Request) (witness.Response, error)
 }
 
-// newTwoMasterSite has the first two of some machines become masters, after one was it alone.
+// newTwoMasterSite founds a site with one master and scales it to two.
 func newTwoMasterSite(t testing.TB, machines int) *twoMasterSite {
 	t.Helper()
 	p := &twoMasterSite{testSite: newSite(t, machines, 1), testWitness: newTestWitness(t), number: 1}
@@ -88,7 +88,8 @@ func newTwoMasterSite(t testing.TB, machines int) *twoMasterSite {
 	return p
 }
 
-// scaleMasters has the first machines be the masters, and waits until they vote, and that third with them; "" for none.
+// scaleMasters makes the first machines the masters, and waits until they and the tiebreaker vote. tiebreaker is "" for
+// none.
 func (p *twoMasterSite) scaleMasters(masters int, tiebreaker string) {
 	p.t.Helper()
 	roleOf := map[*testNode]roles.Role{}
@@ -110,7 +111,7 @@ func (p *twoMasterSite) scaleMasters(masters int, tiebreaker string) {
 	}
 }
 
-// waitForRedundancy waits until either master may be lost.
+// waitForRedundancy waits until the site tolerates the loss of either master.
 func (p *twoMasterSite) waitForRedundancy() {
 	p.t.Helper()
 	for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
@@ -124,7 +125,8 @@ func (p *twoMasterSite) waitForRedundancy() {
 
 func tiebreakerID(number int) string { return fmt.Sprint("third/", number) }
 
-// waitForTiebreaker does what the coordinator's agent does until so many masters vote, and that third; "" for none.
+// waitForTiebreaker reconciles the voters, as the coordinator's agent does, until the given number of masters and the
+// tiebreaker vote. tiebreaker is "" for none.
 func (p *twoMasterSite) waitForTiebreaker(masters int, tiebreaker string) {
 	p.t.Helper()
 	eventually(p.t, fmt.Sprintf("%d masters and the third %q vote", masters, tiebreaker), func() bool {
@@ -192,7 +194,7 @@ func TestAnIdleCoordinatorStaysWhenTheOtherMasterIsLost(t *testing.T) {
 	})
 }
 
-// Raft offers the third a snapshot when the log begins after what it acknowledged last.
+// Raft sends the tiebreaker a snapshot if the log starts after its last acknowledged entry.
 func TestTheThirdNeedsNoSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoMasterSite(t, 2)
@@ -206,7 +208,7 @@ func TestTheThirdNeedsNoSnapshot(t *testing.T) {
 		}
 		c := p.coordinator()
 		p.waitForRedundancy()
-		big := make([]byte, 20<<10) // some files of the log, and more entries than Raft keeps in memory
+		big := make([]byte, 20<<10) // spans several segments, and overflows Raft's log cache
 		for range 200 {
 			_, err := c.currentVoter().Apply(big, time.Second)
 			require.NoError(t, err)
@@ -223,7 +225,7 @@ func TestTheThirdNeedsNoSnapshot(t *testing.T) {
 	})
 }
 
-// The third answers heartbeats on the machine that sends them.
+// The tiebreaker answers heartbeats locally, on the leader.
 func TestTheThirdVoteCostsAQuestionAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoMasterSite(t, 2)

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// What records ask of keys and signatures; the rest is tested in package roles.
+// This covers the checks that need keys and signatures. Package roles tests the rest.
 func TestWhatIsSignedOrSealedIsChecked(t *testing.T) {
 	master, _ := newIdentity(t, "master")
 	other, _ := newIdentity(t, "other")

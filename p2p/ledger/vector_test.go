@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-// checkVector fixes one encoding for ever. The file is what other implementations,
-// and later versions of this one, are checked against. With UPDATE=1 it is written anew.
+// checkVector compares a frozen encoding with its golden file, which later versions and other implementations must
+// match. UPDATE=1 rewrites the file.
 func checkVector(t *testing.T, name string, got any) {
 	t.Helper()
 	b, err := json.MarshalIndent(got, "", "  ")

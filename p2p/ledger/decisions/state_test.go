@@ -19,8 +19,8 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// checkVector fixes one encoding for ever. The file is what other implementations,
-// and later versions of this one, are checked against. With UPDATE=1 it is written anew.
+// checkVector compares a frozen encoding with its golden file, which later versions and other implementations must
+// match. UPDATE=1 rewrites the file.
 func checkVector(t *testing.T, name string, got any) {
 	t.Helper()
 	b, err := json.MarshalIndent(got, "", "  ")
@@ -124,8 +124,7 @@ func TestStateDoesNotOutgrowItsLimitAndCanAlwaysShrink(t *testing.T) {
 	require.Equal(t, Committed, r.Outcome)
 }
 
-// model is the machine as one would explain it: every transaction ever, in a
-// list, and a map that is copied on each change.
+// model is a naive reference implementation. It keeps every transaction, and copies its map on each change.
 type model struct {
 	entries map[string]roles.Entry
 	history []dedupKey
@@ -202,7 +201,7 @@ func TestStateMachineDoesWhatItsModelDoes(t *testing.T) {
 			if rapid.IntRange(0, 9).Draw(t, "restore") == 0 {
 				restored, err := Decode(other.Encode())
 				require.NoError(t, err)
-				other = restored // a follower that took a snapshot here
+				other = restored // a follower that installed a snapshot here
 			}
 			v := s.View()
 			views = append(views, v)

@@ -20,7 +20,7 @@ import (
 
 var errDisk = errors.New("no space left on device")
 
-// brokenDisk fails while full; Append leaves half of what it was given.
+// brokenDisk fails while full is set. A failing Append writes half of its data.
 type brokenDisk struct{ full bool }
 
 func (d *brokenDisk) Append(f *os.File, b []byte) error {
@@ -66,8 +66,7 @@ func testCommand(t require.TestingT, prev, index uint64) Command {
 	}
 }
 
-// Whatever the disk does and whenever the power fails, what was shown of a
-// stream is there again, and a reopened copy is a state that there was.
+// Under random disk errors and power cuts, a reopened replica has exactly the state that was last visible.
 func TestFollowersCopyNeverGoesBack(t *testing.T) {
 	base := t.TempDir()
 	run := 0
@@ -161,7 +160,7 @@ func TestGapInTheStreamIsNoticed(t *testing.T) {
 	require.NoError(t, r.Close())
 }
 
-// With a copy for each, ten members that ask and do not read hold the ledger a hundred times.
+// With one snapshot per stream, ten members that never read would pin a hundred copies of the ledger in memory.
 func TestAllWhoLagAreSentTheSameState(t *testing.T) {
 	r := mustOpen(t, t.TempDir(), OSDisk{})
 	index := uint64(0)
@@ -262,7 +261,7 @@ func FuzzTakeFrame(f *testing.F) {
 
 func TestACopyOnAWornOutDiskIsDamaged(t *testing.T) {
 	dir := t.TempDir()
-	// to read it is an error, as of a bad sector
+	// Reading a directory fails, like reading a bad sector.
 	require.NoError(t, os.Mkdir(filepath.Join(dir, snapshotFile), 0o700))
 	_, err := Open(dir, generations.Site{ID: "s"}, OSDisk{}, &notify.Notifier{})
 	var damage *durable.CorruptError

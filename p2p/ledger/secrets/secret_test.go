@@ -34,7 +34,7 @@ func (f *fixture) apply(txn decisions.Txn, err error) decisions.Outcome {
 	return f.state.Apply(f.index, cmd).Outcome
 }
 
-// extendToAll seals the secret to all, and returns in how many decisions.
+// extendToAll seals the secret to all nodes, and returns the number of transactions needed.
 func (f *fixture) extendToAll(secret string, to []peer.ID) (parts int) {
 	f.t.Helper()
 	for ; len(f.read().Missing(to)) > 0; parts++ {
@@ -69,7 +69,7 @@ func TestASecretOfALargeSiteIsSealedInParts(t *testing.T) {
 		require.Equal(t, "old", string(secret))
 	}
 
-	// Whoever is in no part that is written is in none that is left.
+	// A node that is omitted from the new parts must not remain in an old one.
 	gone := identities[nodes-1]
 	rest := all[:nodes-1]
 	require.Equal(t, decisions.Committed, f.apply(f.read().Replace(decisions.Txn{}, []byte("new"), rest)))
@@ -84,7 +84,7 @@ func TestASecretOfALargeSiteIsSealedInParts(t *testing.T) {
 	_, err = f.read().Open(gone)
 	require.ErrorIs(t, err, errNotRecipient)
 
-	// Those that left make room, and a part is never one of another secret.
+	// Departed recipients free up space, and a stale Extend cannot add a part with the old value.
 	require.Len(t, f.read().parts, 3)
 	joiner := newIdentity(t)
 	require.Equal(t, 1, f.extendToAll("new", append(all[3:nodes-1:nodes-1], joiner.ID())))
@@ -93,7 +93,7 @@ func TestASecretOfALargeSiteIsSealedInParts(t *testing.T) {
 	require.Equal(t, decisions.Committed, f.apply(f.read().Replace(decisions.Txn{}, []byte("newest"), rest)))
 	require.Equal(t, decisions.Conflict, f.apply(before.Extend([]byte("new"), append(rest, gone.ID()))))
 
-	// Nor does one that is written at the same moment outlive a change.
+	// A concurrently added part does not survive a Replace either.
 	before = f.read()
 	require.Equal(t, decisions.Committed, f.apply(before.Extend([]byte("newest"), rest)))
 	require.Equal(t, decisions.Conflict, f.apply(before.Replace(decisions.Txn{}, []byte("last"), rest)))

@@ -15,10 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A voter takes back entries that were never committed when a new coordinator
-// tells it so. What is left must be readable after a restart: Raft reads the log
-// at once and ends the process if it cannot. (raft-wal v0.4.0 lost it, its issue
-// 31.)
+// A voter truncates uncommitted entries when a new leader overwrites them. The rest must be readable after a restart,
+// because Raft reads the log at startup and panics on an error. raft-wal v0.4.0 lost it (raft-wal issue 31).
 func TestALogWhoseEndWasTakenBackSurvivesARestart(t *testing.T) {
 	dir := t.TempDir()
 	open := func() *Log {
@@ -55,7 +53,7 @@ func TestALogWhoseEndWasTakenBackSurvivesARestart(t *testing.T) {
 		require.NoError(t, l.Close())
 	}
 
-	// Taken back once more, with nothing written after it.
+	// Truncate again, with no later write.
 	l = open()
 	store(l, 10, 10, 3)
 	require.NoError(t, l.DeleteRange(10, 10))
@@ -68,7 +66,7 @@ func TestALogWhoseEndWasTakenBackSurvivesARestart(t *testing.T) {
 	require.NoError(t, l.Close())
 }
 
-// raft-wal needs room for another segment when one is full, and does not ask for it again.
+// raft-wal needs disk space for a new segment when one is full, and does not retry.
 func TestALogThatWasFullWithItsDiskTakesEntriesWhenThereIsRoom(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")

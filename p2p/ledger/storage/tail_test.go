@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// failingMeta notes no segment any more once the power is cut.
+// failingMeta simulates a power cut by failing all metadata commits while fail is set.
 type failingMeta struct {
 	metadb.BoltMetaDB
 	fail bool
@@ -31,7 +31,7 @@ func (m *failingMeta) CommitState(s types.PersistentState) error {
 func TestAPowerCutWhenASegmentIsFullCostsNothing(t *testing.T) {
 	for name, test := range map[string]struct {
 		missing int64  // bytes at the end of the segment
-		lost    uint64 // entries that nobody was told are stored
+		lost    uint64 // unacknowledged entries
 	}{
 		"before it is noted as full": {},
 		"in the middle of its index": {missing: 40, lost: 1},
@@ -61,7 +61,7 @@ func TestAPowerCutWhenASegmentIsFullCostsNothing(t *testing.T) {
 			require.NoError(t, os.Truncate(segments[0], info.Size()-test.missing))
 			last -= test.lost
 
-			// The power is cut again, when the copy is written and not named yet.
+			// The power fails again after the copy is written, but before the metadata references it.
 			meta = &failingMeta{fail: true}
 			require.ErrorContains(t, unsealTail(dir, meta), "the power is cut")
 			require.NoError(t, meta.Close())

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// brokenStore writes nothing until it is mended.
+// brokenStore fails all writes until repairedAt.
 type brokenStore struct {
 	raft.StableStore
 	repairedAt time.Time

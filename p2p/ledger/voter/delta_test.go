@@ -11,7 +11,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// Voters of two versions speak to each other, so this never changes (docs/PROTOCOL.md).
+// Voters of different versions must interoperate, so the encoding is frozen (docs/PROTOCOL.md).
 func TestADeltaStreamIsAsDocumented(t *testing.T) {
 	var wire bytes.Buffer
 	w := &deltaWriter{w: &wire}

@@ -20,6 +20,6 @@ func TestTheVoterWithTheLongestLogStandsAtOnceIfAMajorityIsUp(t *testing.T) {
 		"the smaller ID stands":        {[]hello{{Server: "a", LastIndex: 7}, away}, false},
 		"there is a coordinator":       {[]hello{{Server: "c", LastIndex: 7, Leader: "d"}, away}, false},
 	} {
-		require.Equal(t, c.want, isBestCandidate(local, append(c.others, away)), name) // its own place is empty
+		require.Equal(t, c.want, isBestCandidate(local, append(c.others, away)), name) // its own entry is empty
 	}
 }

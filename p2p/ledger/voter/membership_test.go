@@ -30,7 +30,7 @@ func TestOnlyMastersThatDoNotVoteOrAreMissedAreAsked(t *testing.T) {
 	ask := func(_ context.Context, id peer.ID) (hello, error) {
 		require.NotEqual(t, votes, id)
 		switch id {
-		case renewed: // it lost its disk, and is another server
+		case renewed: // it lost its disk, and is a new server
 			return hello{Server: string(ServerID(id, "2")), LastIndex: last}, nil
 		case behind:
 			return hello{Server: string(ServerID(id, "1")), LastIndex: last - MaxLag - 1}, nil

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// maxMastersWithTiebreaker is the most masters that may vote alongside a tiebreaker. With four, two masters and the
+// maxMastersWithTiebreaker limits the masters that may vote alongside a tiebreaker. With four, two masters and the
 // tiebreaker could commit an entry, and the other two and the tiebreaker could then elect a leader that lacks it.
 const maxMastersWithTiebreaker = 3
 

@@ -14,11 +14,11 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
-// Masters are letters here, and thirds are numbers: "AB1" are two masters and the first third.
+// Masters are letters and tiebreakers are digits: "AB1" is two masters and the first tiebreaker.
 const masterNames = "ABCDE"
 
-// runPlan changes the voters as planned until nothing is left to do, and returns who voted in between. Lower letters are
-// masters that do not answer.
+// runPlan applies planned steps until none is left, and returns each intermediate set of voters. Lower-case letters are
+// unreachable masters.
 func runPlan(t *testing.T, from, masters string, tb Candidate) string {
 	t.Helper()
 	server := map[string]raft.Server{}

@@ -25,10 +25,10 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/replica"
 )
 
-// testTimeout is for what takes milliseconds on an idle machine.
+// testTimeout is a generous limit for operations that normally take milliseconds.
 const testTimeout = 30 * time.Second
 
-// isolatedHost is a host that meets nobody.
+// isolatedHost is a host without peers.
 type isolatedHost peer.ID
 
 func (h isolatedHost) ID() peer.ID { return peer.ID(h) }
@@ -40,7 +40,7 @@ func (isolatedHost) Open(context.Context, peer.ID, protocol.ID) (network.Stream,
 	return nil, errors.New("nobody is there")
 }
 
-// openVoter starts the only voter of a site, on what is in dir.
+// openVoter starts a site's only voter from the state in dir.
 func openVoter(t *testing.T, dir string, fresh bool, disk replica.Disk) (*Voter, error) {
 	t.Helper()
 	var changed notify.Notifier
@@ -84,7 +84,7 @@ func TestS5AVoterWithoutItsVotesRefusesEvenIfItHasItsSnapshots(t *testing.T) {
 	require.Contains(t, corrupt.File, Dir)
 }
 
-// slowDisk writes no decision while it is busy.
+// slowDisk blocks appends while busy is locked.
 type slowDisk struct {
 	replica.OSDisk
 	busy sync.Mutex
@@ -96,7 +96,7 @@ func (d *slowDisk) Append(f *os.File, b []byte) error {
 	return d.OSDisk.Append(f, b)
 }
 
-// Raft answers nobody for what it has committed and not applied when it shuts down, so nobody may be waiting then.
+// At shutdown Raft never completes the futures of committed but unapplied entries, so Close must wait for them first.
 func TestClosingWaitsForWhatRaftHasInHand(t *testing.T) {
 	disk := &slowDisk{}
 	v, err := openVoter(t, t.TempDir(), true, disk)
@@ -104,7 +104,7 @@ func TestClosingWaitsForWhatRaftHasInHand(t *testing.T) {
 	waitForLeadership(t, v)
 	const waiting = 16
 	results := make(chan error, waiting)
-	disk.busy.Lock() // the state machine stands still
+	disk.busy.Lock() // stall the state machine
 	for range waiting {
 		before := v.raft.CommitIndex()
 		go func() {
