@@ -84,7 +84,7 @@ func TestApplyLeavesItsArgumentAlone(t *testing.T) {
 	require.Equal(t, want, before)
 }
 
-// Else the two masters would be all of etcd until somebody notices that the third member is gone.
+// Otherwise the two masters would be etcd's only voters until the missing tiebreaker member is noticed.
 func TestTheThirdVoteBeginsAnewWithTheEtcdOfASnapshot(t *testing.T) {
 	s := testState()
 	s.Epoch.CAHash = "c0ffee"
@@ -102,7 +102,7 @@ func TestTheThirdVoteBeginsAnewWithTheEtcdOfASnapshot(t *testing.T) {
 	require.True(t, next.IsWaitingForTiebreaker("b"))
 }
 
-// The ledger takes no request for a node that is no member, and with it refuses the whole plan.
+// The ledger refuses a request for a non-member, which would fail the whole plan.
 func TestWhatWasAskedForANodeThatWasRevokedSinceIsNotAskedAgain(t *testing.T) {
 	for _, member := range []bool{true, false} {
 		s := State{Replacement: &Replacement{Old: "w", Step: StepRemove, Request: RequestRemove}}

@@ -14,11 +14,10 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Whatever text somebody proposes: what the judge read in it is what everybody reads, now and after any number of later
-// writes by nodes that change nothing.
+// For any proposed text, every reader sees exactly what was validated, even after later no-op writes by other nodes.
 func TestWhatIsJudgedIsWhatIsKept(t *testing.T) {
 	c := newFixture(t)
-	whole := map[string]string{ // kinds of which few random texts can be read
+	whole := map[string]string{ // kinds for which random texts rarely decode
 		KeyPolicy: string(c.json(DefaultPolicy())),
 		KeyRollout: string(c.json(rollout.State{
 			Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7"}), Staged: true, Fence: 1,
@@ -47,7 +46,7 @@ func TestWhatIsJudgedIsWhatIsKept(t *testing.T) {
 		if err != nil {
 			return
 		}
-		// readings are texts without what this version does not know.
+		// normalized and reading omit unknown fields.
 		normalized, err := k.normalize(text, nil)
 		require.NoError(t, err)
 		requireUniqueKeys(t, parseJSON(kept))
@@ -65,7 +64,7 @@ func TestWhatIsJudgedIsWhatIsKept(t *testing.T) {
 	})
 }
 
-// requireUniqueKeys fails for an object that has a field twice, as a decoder that ignores case sees it.
+// requireUniqueKeys fails if an object has two fields that differ only in case.
 func requireUniqueKeys(t *rapid.T, value any) {
 	switch value := value.(type) {
 	case map[string]any:
@@ -92,7 +91,7 @@ func typeOf(k recordKind) reflect.Type {
 	return record.Type
 }
 
-// withExtraFields puts more fields into the objects of a text: some are there already, some in another spelling.
+// withExtraFields adds fields to the objects in text, including duplicates and case variants.
 func withExtraFields(text string) *rapid.Generator[string] {
 	return rapid.Custom(func(r *rapid.T) string {
 		names := regexp.MustCompile(`"(\w+)":`).FindAllString(text+`"newer":`, -1)
@@ -118,7 +117,7 @@ var leaves = rapid.SampledFrom([]string{
 	`[{"digest":"evil","source":"evil"}]`, `{"node-m":{"fence":1}}`,
 })
 
-// jsonGenerator makes JSON that is like a value of a type: some fields are spelled otherwise, twice there, or nobody's.
+// jsonGenerator generates JSON that resembles type t, with case variants, duplicates and unknown fields.
 func jsonGenerator(t reflect.Type) *rapid.Generator[string] {
 	return rapid.Custom(func(r *rapid.T) string { return drawJSON(r, t, 4) })
 }
@@ -169,8 +168,8 @@ func drawJSON(r *rapid.T, t reflect.Type, depth int) string {
 	return leaves.Draw(r, "leaf")
 }
 
-// A worker may write the rollout's record to hold its own turn. It once hid a lease for a master under "Leases", and a
-// source for its image under "pa\u017ft": both came out when somebody else wrote the record.
+// A worker may write the rollout record to update its own lease. It could once hide a lease for a master under
+// "Leases", and an image source under "pa\u017ft". Both took effect when another node rewrote the record.
 func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
 	c := newFixture(t)
 	v7 := rollout.Image{Digest: "sha256:7", Version: "v7", Source: "oci:r/box:v7"}
@@ -209,7 +208,7 @@ func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
 	}
 	require.Equal(t, 2, strings.Count(kept, `"platform":"arm64"`), "in the target, and in the list of the past ones")
 
-	// An older version changes another field: it carries them along, and cannot drop them if it is a worker.
+	// An older version that changes another field preserves the unknown ones. A worker cannot drop them.
 	r, _, err := Read[rollout.State](c, KeyRollout)
 	require.NoError(t, err)
 	r.Value = rollout.Apply(r.Value, rollout.Hold{ID: string(c.w2), HoldInfo: rollout.HoldInfo{Reason: condition.PausedByUser.New("reason", "by hand").List()}})

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// fakeView is a ledger without anything around it.
+// fakeView is an in-memory View.
 type fakeView map[string]Entry
 
 func (b fakeView) Get(key string) (Entry, bool) {
@@ -34,7 +34,7 @@ func (b fakeView) Genesis() (Genesis, bool) {
 	return r.Value, exists && err == nil
 }
 
-// with returns the book after a transaction.
+// with returns the view after a transaction.
 func (b fakeView) with(changes ...Mutation) fakeView {
 	next := maps.Clone(b)
 	index := uint64(1)
@@ -50,7 +50,7 @@ func (b fakeView) with(changes ...Mutation) fakeView {
 	return next
 }
 
-// fixture is a site of a coordinator, another master, and two workers, judged without a network and without keys.
+// fixture validates proposals for a site with a coordinator, another master and two workers, without a network or keys.
 type fixture struct {
 	t                                      *testing.T
 	coordinator, master, w1, w2, nonMember NodeID
@@ -98,7 +98,7 @@ func (f *fixture) propose(author NodeID, changes txn) error {
 	return err
 }
 
-// validate returns the records as they would be kept.
+// validate returns the records as they would be stored.
 func (f *fixture) validate(author NodeID, changes txn) ([]Mutation, error) {
 	p := Proposal{Author: author, Coordinator: f.coordinator, Before: f.fakeView, Verifier: fakeVerifier{}}
 	return p.Validate(changes, func(kept []Mutation) View { return f.with(kept...) })
@@ -114,7 +114,8 @@ func (f *fixture) requireRefused(reason string, author NodeID, key string, v any
 	require.ErrorContains(f.t, f.propose(author, txn{}.Set(key, f.json(v))), reason)
 }
 
-// fakeVerifier are proofs for who believes everything: a request is what is asked for, a signature the name of who signed.
+// fakeVerifier is a Verifier without cryptography. A request is a plain member record, and a signature is plain text
+// with the signer's name.
 type fakeVerifier struct{}
 
 func (fakeVerifier) IsNodeID(id NodeID) bool { return strings.HasPrefix(string(id), "node-") }

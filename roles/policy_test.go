@@ -30,7 +30,7 @@ func TestImpossiblePoliciesAreRefusedInASentence(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		change func(*Policy)
-		says   string // "" for a policy that is possible
+		says   string // "" for a valid policy
 	}{
 		"one master in HA":          {masters(0), ""},
 		"three masters":             {masters(2), ""},

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// proposeReplacement is the coordinator's proposal of a replacement's record.
+// proposeReplacement proposes r as the coordinator.
 func (f *fixture) proposeReplacement(r Replacement) error {
 	return f.propose(f.coordinator, txn{}.Set(KeyReplacement, f.json(r)))
 }

@@ -36,14 +36,14 @@ func TestWhoMaySayWhoIsAnOperator(t *testing.T) {
 	f.requireRefused("not a master", f.w1, key, anna)
 	f.requireRefused("names the master", f.master, key, with(func(o *User) { o.AddedBy = f.coordinator }))
 	f.requireRefused("an operator's name", f.master, key, with(func(o *User) { o.Name = "Anna S." }))
-	f.requireRefused("an operator's name", f.master, key, with(func(o *User) { o.Name = "root" })) // who is somebody else
+	f.requireRefused("an operator's name", f.master, key, with(func(o *User) { o.Name = "root" })) // a reserved name
 	f.requireRefused("not what an operator may be", f.master, key, with(func(o *User) { o.Level = "root" }))
 	f.requireRefused("at most", f.master, key, with(func(o *User) { o.TTLSteps = 0 }))
 	f.requireRefused("at most", f.master, key, with(func(o *User) { o.TTLSteps = UserTTLSteps(MaxUserTTL) + 1 }))
 	f.requireRefused("`muster login`", f.master, UserKey("anna"), anna)
 	f.requireRefused("is a node", f.master, UserKey(f.w1), anna)
 
-	// Only the coordinator counts down, and changes nothing else; a master lets in anew, or takes out.
+	// The coordinator may only count down. A master may add a user again, or remove one.
 	f.put(key, anna)
 	less := with(func(o *User) { o.TTLSteps-- })
 	f.requireAllowed(f.coordinator, key, less)
@@ -66,7 +66,7 @@ func TestWhoMaySayWhoIsAnOperator(t *testing.T) {
 	f.requireRefused("64 operators", f.master, UserKey("node-one-more"), anna)
 }
 
-// The only master may be lost, and a worker that keeps copies of its datastore must not read them.
+// The only master may be lost, and a worker that stores its datastore backups must not be able to read them.
 func TestAdminsCanReadTheKeyOfSnapshotsAndWorkersCannot(t *testing.T) {
 	f := newFixture(t)
 	f.put(UserKey("node-anna"), User{Name: "anna", Level: LevelAdmin, TTLSteps: 48, AddedBy: f.master})

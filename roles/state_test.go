@@ -83,7 +83,7 @@ func TestAFounderRemovedBeforeItEnteredItselfDoesNotVote(t *testing.T) {
 	}
 }
 
-// unknownRecord is a kind of record that there is not.
+// unknownRecord is a record kind that exists only in this test.
 type unknownRecord struct {
 	Text string `json:"text"`
 }

@@ -51,7 +51,7 @@ func TestField08TheMeshIsClearOfWhatIsConfiguredAndNamed(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	policy.Pods = netip.MustParsePrefix("10.1.0.0/16")
 	named := founderAt("b", policy, "192.168.1.2/24")
-	named.Addresses = append(named.Addresses, netip.MustParseAddr("10.101.7.10")) // by p2p.bootstrap
+	named.Addresses = append(named.Addresses, netip.MustParseAddr("10.101.7.10")) // from p2p.bootstrap
 	founded, reasons := PlanFounding("a", []Candidate{founderAt("a", policy, "192.168.1.1/24"), named})
 	require.Empty(t, reasons)
 	require.Equal(t, "10.201.0.0/16", founded.Range.String())

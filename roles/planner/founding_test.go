@@ -29,8 +29,8 @@ func randomCandidates(t *rapid.T, policy roles.Policy) []Candidate {
 	return candidates
 }
 
-// TestNodesThatSeeEachOtherFoundTheSame: one view gives one record, whoever proposes and in whatever order it saw them,
-// and what it founds is what the policy asks for.
+// One set of candidates yields one record, regardless of the proposer and their order, and the record satisfies the
+// policy.
 func TestNodesThatSeeEachOtherFoundTheSame(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		policy := randomPolicy().Draw(t, "policy")
@@ -192,10 +192,10 @@ func TestAFoundingHasNoCredentialsOfADatastore(t *testing.T) {
 	require.NotContains(t, fmt.Sprint(mismatches[0].Args), "s3cr3t")
 }
 
-// The planner of a site whose policy is impossible decides nothing, and only a master can change the policy.
+// With an invalid policy the planner would decide nothing, and only a master can change the policy.
 func TestAMeshRangeLeavesTheVirtualAddressAlone(t *testing.T) {
 	policy := roles.DefaultPolicy()
-	policy.VIP = netip.MustParseAddr("10.1.0.100") // its network is behind a card that is not up yet
+	policy.VIP = netip.MustParseAddr("10.1.0.100") // its network is on a NIC that is not up yet
 	founding, reasons := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: policy}})
 	require.Empty(t, reasons)
 	require.NoError(t, founding.Policy.Validate())

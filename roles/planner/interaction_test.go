@@ -23,8 +23,8 @@ import (
 
 var update = flag.Bool("update", false, "write the transcripts in testdata anew")
 
-// TestInteraction replays the transcripts in testdata/*.txt. Each is a site from power-on: commands, and after "----"
-// what came of them. They are meant to be read; testdata/README.md lists the commands. After a change on purpose:
+// TestInteraction replays the golden transcripts in testdata/*.txt. Each follows a site from power-on, as commands with
+// their output after "----". They double as documentation; testdata/README.md lists the commands. To regenerate them:
 //
 //	go test ./roles/planner -run TestInteraction -update
 func TestInteraction(t *testing.T) {
@@ -45,8 +45,8 @@ func TestInteraction(t *testing.T) {
 	}
 }
 
-// replay runs the commands of a transcript and returns it with their present output. Recorded output is everything from
-// a line "----" to the next empty line.
+// replay runs the commands of a transcript and returns it with their current output. Recorded output extends from a
+// "----" line to the next empty line.
 func replay(t *testing.T, transcript string) string {
 	var out strings.Builder
 	script := &script{simulation: newSimulation(), t: t, policy: roles.DefaultPolicy()}
@@ -77,7 +77,7 @@ func replay(t *testing.T, transcript string) string {
 type script struct {
 	*simulation
 	t      require.TestingT
-	policy roles.Policy // of the machines powered on from now
+	policy roles.Policy // for machines that are powered on later
 }
 
 func (s *script) run(w *bytes.Buffer, words []string) error {
@@ -165,7 +165,7 @@ func (s *script) run(w *bytes.Buffer, words []string) error {
 		s.state.Restore = &roles.Restore{
 			N: n, Node: names[0], Snapshot: "20261220-030000", Reason: "asked", Step: roles.RestoreStep(options["step"]),
 		}
-		if s.state.Restore.Step == roles.RestoreServing { // its etcd knows nobody else
+		if s.state.Restore.Step == roles.RestoreServing { // the restored etcd has no other members
 			maps.DeleteFunc(s.etcd, func(_ string, owner roles.NodeID) bool { return owner != names[0] })
 			s.listEtcd()
 		}

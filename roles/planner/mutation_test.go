@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// requireMutationsMatchApply holds that a plan builds on what is read from the ledger once it is committed.
+// requireMutationsMatchApply requires that the state read back after a commit equals the result of roles.Apply.
 func requireMutationsMatchApply(t *rapid.T, s roles.State, decisions []roles.Decision) {
 	ledger := viewOf(t, s)
 	before, err := roles.ReadState(ledger)
@@ -22,18 +22,18 @@ func requireMutationsMatchApply(t *rapid.T, s roles.State, decisions []roles.Dec
 	after, err := roles.ReadState(ledger.with(changes))
 	require.NoError(t, err)
 	want := roles.Apply(before, decisions...)
-	want.NextAddress = max(want.NextAddress, 1) // which is as good as 0
+	want.NextAddress = max(want.NextAddress, 1) // 0 and 1 are equivalent
 	require.Equal(t, want, after)
 }
 
-// requireAllowed holds that the coordinator's rules allow what its planner decides. A plan that is refused is made again
-// and again, and nothing else is decided.
+// requireAllowed requires that the planner's decisions pass validation. A refused plan would be retried forever and
+// block all other decisions.
 func requireAllowed(t require.TestingT, s roles.State, coordinator roles.NodeID, decisions []roles.Decision) {
-	for len(decisions) > 0 && s.IsMember(coordinator) { // else another one plans
+	for len(decisions) > 0 && s.IsMember(coordinator) { // otherwise another node would be planning
 		part := Plan{Decisions: decisions}.FirstBatch(s)
 		ledger := viewOf(t, s)
 		for _, m := range s.Members {
-			if m.Removed { // with its name and its role
+			if m.Removed { // removal deletes the name and role
 				delete(ledger, roles.NameKey(m.ID))
 				delete(ledger, roles.RoleKey(m.ID))
 			}
@@ -48,7 +48,7 @@ func requireAllowed(t require.TestingT, s roles.State, coordinator roles.NodeID,
 	}
 }
 
-// permissiveVerifier are proofs for nodes without keys.
+// permissiveVerifier is a Verifier for nodes without keys.
 type permissiveVerifier struct{}
 
 func (permissiveVerifier) IsNodeID(id roles.NodeID) bool { return id != "" }
@@ -59,7 +59,7 @@ func (permissiveVerifier) Recipients([]byte) ([]roles.NodeID, error)     { retur
 func (permissiveVerifier) HoldsLock(roles.NodeID, roles.Disk) bool       { return false }
 func (permissiveVerifier) HasSignedMerge(roles.Merge, roles.NodeID) bool { return false }
 
-// fakeView are a ledger without anything around it.
+// fakeView is an in-memory roles.View.
 type fakeView map[string]roles.Entry
 
 func (r fakeView) Get(key string) (roles.Entry, bool) {
@@ -98,7 +98,7 @@ func (r fakeView) with(changes []roles.Mutation) fakeView {
 	return next
 }
 
-// viewOf is a ledger that says what a state is.
+// viewOf returns a ledger whose records represent s.
 func viewOf(t require.TestingT, s roles.State) fakeView {
 	b := fakeView{}
 	put := func(key string, index uint64, v any) {

@@ -179,8 +179,7 @@ func TestNobodyInitialisesWhileEveryMasterIsInConflict(t *testing.T) {
 	require.Equal(t, condition.InitMasterUnavailable.New("masters", "a, b, c").List(), plan.waitingOf(""))
 }
 
-// TestACounterThatFellBehindGivesNoAddressTwice: a ledger recovered from an old copy may know of addresses that its
-// counter has not reached.
+// A ledger that was recovered from an old replica may hold addresses that its counter has not reached.
 func TestACounterThatFellBehindGivesNoAddressTwice(t *testing.T) {
 	s := smallSite()
 	s.NextAddress = 2
@@ -268,7 +267,7 @@ func TestOnlyDataOfASupersededEpochIsWiped(t *testing.T) {
 	require.False(t, must)
 }
 
-// K3s ends with "critical configuration value mismatch" on a server whose settings differ, for ever.
+// A K3s server whose settings differ always exits with "critical configuration value mismatch".
 func TestAWorkerThatWouldNotFitTakesNoMastersPlace(t *testing.T) {
 	in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w"), Self: "a", ObservedFor: time.Hour}
 	in.State.Epoch.CAHash = "c0ffee"

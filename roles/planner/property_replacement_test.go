@@ -11,13 +11,13 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// toggleLease lets a machine restart, or takes the permission back.
+// toggleLease grants or releases a machine's restart lease.
 func (h *stateMachine) toggleLease(t *rapid.T) {
 	m := h.nodes[h.pick(t, func(roles.NodeID, *simNode) bool { return true })]
 	m.lease = !m.lease
 }
 
-// loseMaster takes a master away for longer than any patience, under the eyes of one coordinator.
+// loseMaster makes a master unreachable for longer than any timeout, without a change of coordinator.
 func (h *stateMachine) loseMaster(t *rapid.T) {
 	id := h.pick(t, func(id roles.NodeID, _ *simNode) bool {
 		return h.state.Roles[id].IsMaster() && id != h.coordinator
@@ -26,11 +26,11 @@ func (h *stateMachine) loseMaster(t *rapid.T) {
 	h.now += 3 * time.Minute
 }
 
-// corruptMaster is a power cut after which one master of three or more cannot read its data.
+// corruptMaster corrupts one master's datastore, if etcd keeps its quorum without it.
 func (h *stateMachine) corruptMaster(t *rapid.T) {
 	sound := h.tiebreakerVotes()
 	for _, owner := range h.etcd {
-		if h.state.IsMember(owner) { // else it was thrown out, and does not run any more
+		if h.state.IsMember(owner) { // otherwise it was removed and no longer runs
 			sound++
 		}
 	}
@@ -40,14 +40,14 @@ func (h *stateMachine) corruptMaster(t *rapid.T) {
 	h.corrupt(h.pick(t, func(id roles.NodeID, m *simNode) bool { return m.up && h.memberOf(id) != "" }))
 }
 
-// lacksData tells whether a member of etcd has none any more. Without another one there may be no majority ever again.
+// lacksData reports whether an etcd member has lost its data. Losing another could then cost the quorum permanently.
 func (h *stateMachine) lacksData() bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(h.etcd)), func(id roles.NodeID) bool {
 		return h.nodes[id].corrupt || h.nodes[id].data.Epoch == 0
 	})
 }
 
-// strandSurvivor leaves etcd with two members of which one is lost, before anybody else has joined (history S16).
+// strandSurvivor loses one of etcd's two members before a third has joined.
 func (h *stateMachine) strandSurvivor(t *rapid.T) {
 	if !h.state.HasEtcd() || h.state.IsFormed() {
 		t.Skip("no control plane forms")
@@ -65,7 +65,7 @@ func (h *stateMachine) strandSurvivor(t *rapid.T) {
 	h.now += FormationGracePeriod
 }
 
-// recoverLedger loses the majority for good, and goes on with one that has the cluster's data.
+// recoverLedger loses the quorum permanently, and recovers on a master that has the cluster's data.
 func (h *stateMachine) recoverLedger(t *rapid.T) {
 	if !h.state.HasEtcd() || rapid.IntRange(0, 3).Draw(t, "rarely") > 0 {
 		t.Skip("not this time")
@@ -82,7 +82,7 @@ func (h *stateMachine) recoverLedger(t *rapid.T) {
 		}
 	}
 	h.recover(survivor)
-	h.deferredPlans, h.deferredExecutions, h.epoch.Formed = nil, nil, false // what others were about to do was for another generation
+	h.deferredPlans, h.deferredExecutions, h.epoch.Formed = nil, nil, false // deferred work belongs to the old generation
 }
 
 func (h *stateMachine) requestChange(t *rapid.T) {
@@ -106,7 +106,7 @@ func (h *stateMachine) executeNow(t *rapid.T) {
 	require.True(t, !before || h.isEtcdServing() || len(h.etcd) == 0, "a removal cost etcd its majority")
 }
 
-// doExecute checks that etcd is only ever cut down to one of two.
+// doExecute executes a replacement, and checks that etcd is forced to one member only if it had two.
 func (h *stateMachine) doExecute(t *rapid.T, r roles.Replacement) bool {
 	survivor := h.state.HasEtcd() && len(h.etcd) > 0 && !h.isEtcdServing()
 	owners := slices.Sorted(maps.Values(h.etcd))
@@ -117,7 +117,7 @@ func (h *stateMachine) doExecute(t *rapid.T, r roles.Replacement) bool {
 	return done
 }
 
-// deferExecution is an executor that freezes between its look and its deed (history S14).
+// deferExecution simulates an executor that stalls between reading a replacement and acting on it.
 func (h *stateMachine) deferExecution(t *rapid.T) {
 	if h.state.Replacement == nil {
 		t.Skip("nobody is replaced")
@@ -141,12 +141,12 @@ func (h *stateMachine) executeDeferred(t *rapid.T) {
 	}
 }
 
-// checkCancellation is that only a removal that has not begun is called off, and that somebody is better off.
+// checkCancellation checks that a removal is cancelled only before it has started, and only if that helps.
 func (h *stateMachine) checkCancellation(t *rapid.T, state roles.State) {
 	r := state.Replacement
 	require.NotNil(t, r)
 	require.True(t, r.Step == roles.StepRemove && !r.Started && r.Survivor == "", "called off when it cannot be undone")
-	// Without an API server a worker that is gone cannot leave, and masters may wait for the end of that.
+	// Without an API server even an offline worker cannot be removed, and masters may be waiting for that.
 	stuck := state.CountsAsWorker(r.Old) && !h.isEtcdServing()
 	require.True(t, h.inService(r.Old) || stuck, "called off for a dead node")
 	if state.Roles[r.Old].IsMaster() {
@@ -154,7 +154,7 @@ func (h *stateMachine) checkCancellation(t *rapid.T, state roles.State) {
 	}
 }
 
-// checkReplacement is the rule of replacement seen from outside.
+// checkReplacement checks the replacement rules against the simulation's ground truth.
 func (h *stateMachine) checkReplacement(t *rapid.T, state roles.State, r roles.Replacement) {
 	open := state.Replacement
 	require.True(t, open == nil || open.Step == roles.StepJoin, "two replacements at a time")

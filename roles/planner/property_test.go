@@ -15,9 +15,9 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// TestPromisesHoldOverRandomHistories drives a site through crashes, cuts, late joins, returns, removals and changes of
-// coordinator, with plans committed whole, in part, late and twice. After every step it checks what may never happen,
-// and at the end that the site, once left in peace, becomes what it was asked to be.
+// This test drives a site through crashes, partitions, late joins, returns, removals and coordinator changes, with
+// plans committed fully, partly, late and twice. It checks the safety invariants after every step, and finally that the
+// undisturbed site converges on its policy.
 func TestPromisesHoldOverRandomHistories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := foundRandomSite(t, randomPolicy().Draw(t, "policy"))
@@ -26,8 +26,7 @@ func TestPromisesHoldOverRandomHistories(t *testing.T) {
 	})
 }
 
-// TestPromisesHoldWhileTheControlPlaneForms begins where a cluster was just initialised, which few
-// random histories reach.
+// This test starts just after the cluster is initialised, which few random histories reach.
 func TestPromisesHoldWhileTheControlPlaneForms(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		policy := randomPolicy().Draw(t, "policy")
@@ -80,22 +79,22 @@ func (h *stateMachine) actions() map[string]func(*rapid.T) {
 	}
 }
 
-// stateMachine is a simulated site, and what was true of it before.
+// stateMachine is a simulated site with the history needed to check its invariants.
 type stateMachine struct {
 	*simulation
 	serial             int
 	deferredPlans      []roles.Decision
-	deferredExecutions []roles.Replacement // what executors saw, and may do at any time later
+	deferredExecutions []roles.Replacement // read by executors that may act at any later time
 
 	generation map[roles.NodeID]int
-	maxMasters int // masters that were ever asked for
+	maxMasters int // the highest master count ever configured
 
 	owner map[netip.Addr]roles.NodeID
 	addr  map[roles.NodeID]netip.Addr
 	name  map[roles.NodeID]string
 	role  map[roles.NodeID]roles.Role
 	epoch roles.Epoch
-	inits map[int]roles.NodeID // who initialised a cluster for an epoch
+	inits map[int]roles.NodeID // init master by epoch
 }
 
 func foundRandomSite(t *rapid.T, policy roles.Policy) *stateMachine {
@@ -138,7 +137,7 @@ func randomPolicy() *rapid.Generator[roles.Policy] {
 	})
 }
 
-// newID makes IDs whose order has nothing to do with the order of joining.
+// newID returns an ID whose order is independent of the join order.
 func (h *stateMachine) newID(t *rapid.T) roles.NodeID {
 	h.serial++
 	return roles.NodeID(fmt.Sprintf("12D3KooW%02d%04d", rapid.IntRange(0, 99).Draw(t, "id"), h.serial))
@@ -168,7 +167,7 @@ func (h *stateMachine) kill(t *rapid.T) {
 	h.setUp(h.pick(t, func(_ roles.NodeID, m *simNode) bool { return m.up }), false)
 }
 
-// lose takes a machine away, in one way or another.
+// lose kills or partitions a machine.
 func (h *stateMachine) lose(t *rapid.T, id roles.NodeID) {
 	if rapid.Bool().Draw(t, "killed") {
 		h.setUp(id, false)
@@ -177,7 +176,7 @@ func (h *stateMachine) lose(t *rapid.T, id roles.NodeID) {
 	}
 }
 
-// loseInit takes the init master away for longer than the grace, under the eyes of another coordinator.
+// loseInit makes the init master unreachable for the grace period, as observed by another coordinator.
 func (h *stateMachine) loseInit(t *rapid.T) {
 	if h.state.Epoch == nil {
 		t.Skip("nobody initialises")
@@ -213,7 +212,7 @@ func (h *stateMachine) newCoordinator(t *rapid.T) {
 	}))
 }
 
-// next is a plan by the coordinator, with what holds for any plan.
+// next returns the coordinator's plan, after checking the properties of every plan.
 func (h *stateMachine) next(t *rapid.T) []roles.Decision {
 	if !h.inService(h.coordinator) {
 		t.Skip("there is no coordinator")
@@ -258,7 +257,8 @@ func (h *stateMachine) next(t *rapid.T) []roles.Decision {
 	return plan.Decisions
 }
 
-// checkGone is the rule of supersession seen from outside: the coordinator in office has itself seen the node dead.
+// checkGone checks that an epoch is superseded only after the current coordinator has itself seen the init master
+// unreachable for long enough.
 func (h *stateMachine) checkGone(t *rapid.T, state roles.State) {
 	id := state.Epoch.Init
 	if m, known := state.Member(id); !known || m.Removed || state.Roles[id] == roles.Worker {
@@ -281,11 +281,11 @@ func (h *stateMachine) commitPartialPlan(t *rapid.T) {
 	decisions := h.next(t)
 	for _, d := range decisions[:rapid.IntRange(0, len(decisions)).Draw(t, "committed")] {
 		h.apply(d)
-		h.check(t) // every prefix is a state that may last
+		h.check(t) // any prefix of a plan can be the final state
 	}
 }
 
-// deferPlan keeps a plan that may commit at any time later, and again: its proposer lost the leadership.
+// deferPlan saves a plan that may commit at any later time, even twice, as if its proposer had lost leadership.
 func (h *stateMachine) deferPlan(t *rapid.T) {
 	h.deferredPlans = append(h.deferredPlans, h.next(t)...)
 }
@@ -326,7 +326,7 @@ func (h *stateMachine) removeOne(t *rapid.T) {
 	h.remove(h.pick(t, func(id roles.NodeID, _ *simNode) bool { return id != h.coordinator }))
 }
 
-// revokeOne throws a machine out that is none of etcd's: `muster node revoke` refuses the others.
+// revokeOne revokes a machine that is not an etcd member; `muster node revoke` refuses the others.
 func (h *stateMachine) revokeOne(t *rapid.T) {
 	if rapid.IntRange(0, 3).Draw(t, "rarely") > 0 {
 		t.Skip("not this time")
@@ -337,7 +337,7 @@ func (h *stateMachine) revokeOne(t *rapid.T) {
 	}))
 }
 
-// changeMasters is an operator who wants more masters, or fewer. A site that began with one may have more from then on.
+// changeMasters changes the configured number of masters. It also enables HA on a single-master site.
 func (h *stateMachine) changeMasters(t *rapid.T) {
 	if rapid.IntRange(0, 3).Draw(t, "rarely") > 0 {
 		t.Skip("not this time")
@@ -349,7 +349,7 @@ func (h *stateMachine) changeMasters(t *rapid.T) {
 	h.maxMasters = max(h.maxMasters, next.Policy.MasterCount())
 }
 
-// start is a node that starts Kubernetes, if its own copy of the ledger lets it, and wipes first if it must.
+// start makes a node start Kubernetes if its own replica allows it, wiping its data first if required.
 func (h *stateMachine) start(t *rapid.T) {
 	h.startKubernetes(t, h.pick(t, func(_ roles.NodeID, m *simNode) bool { return m.up }))
 }
@@ -400,7 +400,7 @@ func (h *stateMachine) commit(*rapid.T) {
 	}
 }
 
-// commitOwn may be refused: then the node wipes when it starts the next time.
+// commitOwn commits an init master's CA hash. If that is refused, the node wipes its data at its next start.
 func (h *stateMachine) commitOwn(id roles.NodeID) {
 	if m := h.nodes[id]; h.inits[m.data.Epoch] == id {
 		if h.commitCA(id, m.data.Epoch, m.caHash) == nil {
@@ -409,7 +409,7 @@ func (h *stateMachine) commitOwn(id roles.NodeID) {
 	}
 }
 
-// check is what holds in every state, however it came about.
+// check verifies the invariants of every state.
 func (h *stateMachine) check(t *rapid.T) {
 	s := h.state
 	for id, addr := range s.Addresses {
@@ -470,8 +470,8 @@ func (h *stateMachine) checkEpoch(t *rapid.T) {
 	h.epoch = now
 }
 
-// settle leaves the site in peace: everybody is back and heard, nobody shares a key. Then everything gets decided, or
-// the plan says why not.
+// settle clears all failures and identity conflicts, and then requires that everything is decided or the plan explains
+// why not.
 func (h *stateMachine) settle(t *rapid.T) {
 	for _, id := range h.ids() {
 		h.rejoin(id)
@@ -479,7 +479,7 @@ func (h *stateMachine) settle(t *rapid.T) {
 		h.observed[id], h.nodes[id].Conflict, h.nodes[id].lease = true, false, false
 	}
 	h.becomeLeader(h.coordinator)
-	// One replacement takes up to five rounds, and they come one after another.
+	// A replacement takes up to five rounds, and replacements run sequentially.
 	for range 12 + 5*len(h.ids()) {
 		h.clear()
 		if h.state.Replacement != nil {
@@ -512,9 +512,9 @@ func (h *stateMachine) checkRoleOrReason(t *rapid.T, plan Plan) {
 	}
 }
 
-// etcdWasRemoved tells whether so many of etcd's members were thrown out of the site, one by one or while another left
-// its place or lost its data, that nothing but `muster ledger recover` can bring it back. So it is where one lost its data
-// while the removal of another had begun, which does not start again.
+// etcdWasRemoved reports whether etcd has lost so many members that only `muster ledger recover` can restore it. That
+// happens when members are removed from the site, possibly while another is leaving or corrupt. It also happens when a
+// member loses its data after another's removal has begun, because that one does not restart.
 func (h *stateMachine) etcdWasRemoved() bool {
 	removed, leaving, corrupt, begun := 0, 0, 0, 0
 	for _, owner := range h.etcd {

@@ -12,20 +12,20 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// simNode is one node of a simulated site: what is true about it, whoever knows.
+// simNode is the ground truth about one simulated node.
 type simNode struct {
 	Candidate
 	up          bool
-	partitioned bool         // up, but the others do not hear it
-	ledgerCopy  *roles.State // of the ledger, as old as the cut; nil: up to date
+	partitioned bool         // up, but unreachable
+	ledgerCopy  *roles.State // stale replica since the partition; nil if current
 	ready       bool
 	caHash      string
-	data        roles.DataVersion // of Kubernetes, Epoch 0: none
+	data        roles.DataVersion // Epoch is 0 without Kubernetes data
 	lease       bool
 	volumes     bool // pods keep data on its disk
-	corrupt     bool // are its data of Kubernetes
+	corrupt     bool // its Kubernetes data is corrupt
 	voter       bool
-	listed      []string // members of etcd, when its own last answered
+	listed      []string // etcd members, as its own etcd last listed them
 }
 
 // simulation is a site in virtual time: machines, the ledger's state, and one coordinator with its own observations.
@@ -35,13 +35,13 @@ type simulation struct {
 	nodes       map[roles.NodeID]*simNode
 	state       *roles.State // nil: not founded
 	coordinator roles.NodeID
-	leaderSince time.Duration                  // when the coordinator took office
-	observed    map[roles.NodeID]bool          // of whom the coordinator has facts
+	leaderSince time.Duration                  // when the coordinator became leader
+	observed    map[roles.NodeID]bool          // nodes whose facts the coordinator has
 	lastSeen    map[roles.NodeID]time.Duration // when the coordinator saw the machine change
 	joined      uint64
 	etcd        map[string]roles.NodeID        // members by ID
-	members     int                            // of etcd that there ever were
-	silent      map[roles.NodeID]time.Duration // when the coordinator saw all others' etcd fall silent
+	members     int                            // total number of etcd members ever added
+	silent      map[roles.NodeID]time.Duration // since when etcd is down on all other masters
 }
 
 func newSimulation() *simulation {
@@ -68,7 +68,7 @@ func (s *simulation) setUp(id roles.NodeID, up bool) {
 	}
 }
 
-// networkConflictReason takes a machine from the network; its copy of the ledger stays as it is.
+// isolate partitions a machine and freezes its replica.
 func (s *simulation) isolate(id roles.NodeID) {
 	m := s.nodes[id]
 	if !m.partitioned {
@@ -86,7 +86,7 @@ func (s *simulation) rejoin(id roles.NodeID) {
 	}
 }
 
-// seenBy returns the ledger as a machine knows it.
+// seenBy returns the state in a machine's replica.
 func (s *simulation) seenBy(id roles.NodeID) roles.State {
 	if copied := s.nodes[id].ledgerCopy; copied != nil {
 		return *copied
@@ -94,7 +94,7 @@ func (s *simulation) seenBy(id roles.NodeID) roles.State {
 	return *s.state
 }
 
-// observe is the coordinator noticing a change of a machine.
+// observe records that the coordinator has noticed a change of a machine.
 func (s *simulation) observe(id roles.NodeID) {
 	s.lastSeen[id] = s.now
 	if m := s.nodes[id]; m.up && !m.partitioned {
@@ -102,7 +102,7 @@ func (s *simulation) observe(id roles.NodeID) {
 	}
 }
 
-// becomeLeader makes another node the coordinator. Observations do not travel: it counts everybody from now.
+// becomeLeader makes a node the coordinator. Observations are not inherited, so all timers restart.
 func (s *simulation) becomeLeader(id roles.NodeID) {
 	s.coordinator, s.leaderSince = id, s.now
 	for _, other := range s.ids() {
@@ -124,7 +124,7 @@ func (s *simulation) visible() []Candidate {
 	return candidates
 }
 
-// found makes the record of a founding the first entry of the ledger.
+// found commits a genesis record and enrols its founders.
 func (s *simulation) found(f Founding) {
 	s.joined++
 	s.state = &roles.State{Policy: f.Policy, FoundingMasters: f.Masters}
@@ -140,7 +140,7 @@ func (s *simulation) enrol(id roles.NodeID) {
 		roles.Member{ID: id, Hostname: c.Hostname, StaticRole: c.StaticRole, JoinIndex: s.joined, Approved: true})
 }
 
-// input is what the coordinator knows now.
+// input returns the coordinator's current view.
 func (s *simulation) input() roles.Input {
 	in := roles.Input{
 		State: s.state.Clone(), Health: map[roles.NodeID]roles.Health{}, ObservedFor: s.now - s.leaderSince, Self: s.coordinator,
@@ -177,12 +177,12 @@ func (s *simulation) input() roles.Input {
 	return in
 }
 
-// corrupt takes the data of a master's Kubernetes, which never starts with them again.
+// corrupt corrupts a master's datastore, so that K3s cannot start with it again.
 func (s *simulation) corrupt(id roles.NodeID) {
 	s.nodes[id].corrupt, s.nodes[id].ready = true, false
 }
 
-// wipe has a node wipe if it must, and says why.
+// wipe wipes a node's data if required, and returns the reason.
 func (s *simulation) wipe(id roles.NodeID, state roles.State) (bool, condition.Condition) {
 	m := s.nodes[id]
 	must, reason := roles.MustWipe(state, id, m.data)
@@ -192,7 +192,7 @@ func (s *simulation) wipe(id roles.NodeID, state roles.State) (bool, condition.C
 	return must, reason
 }
 
-// etcdPeersDownFor is for how long the coordinator has seen no other etcd than a machine's answer.
+// etcdPeersDownFor returns how long the coordinator has seen no etcd respond other than that of id.
 func (s *simulation) etcdPeersDownFor(id roles.NodeID) time.Duration {
 	for _, owner := range s.etcd {
 		if owner != id && s.isEtcdServing() && s.isServing(owner) {
@@ -219,10 +219,10 @@ func (s *simulation) memberOf(id roles.NodeID) string {
 	return ""
 }
 
-// isServing tells whether a machine's etcd answers: it has one only while its Kubernetes runs.
+// isServing reports whether a machine's etcd responds, which requires that K3s runs.
 func (s *simulation) isServing(id roles.NodeID) bool { return s.inService(id) && s.nodes[id].ready }
 
-// isEtcdServing tells whether a majority of etcd's members is there.
+// isEtcdServing reports whether etcd has quorum.
 func (s *simulation) isEtcdServing() bool {
 	serving := 0
 	for _, owner := range s.etcd {
@@ -230,7 +230,7 @@ func (s *simulation) isEtcdServing() bool {
 			serving++
 		}
 	}
-	if serving > 0 && s.tiebreakerVotes() == 1 { // it goes with a machine that serves, if who keeps it is there
+	if serving > 0 && s.tiebreakerVotes() == 1 { // it runs on a serving master, and needs its vote store
 		if storeNode := s.state.Tiebreaker.StoreNode; storeNode == "" || s.inService(storeNode) {
 			serving++
 		}
@@ -238,7 +238,7 @@ func (s *simulation) isEtcdServing() bool {
 	return serving > (len(s.etcd)+s.tiebreakerVotes())/2
 }
 
-// tiebreakerVotes is 1 where etcd has a third member without data.
+// tiebreakerVotes returns 1 if etcd has a tiebreaker member, and otherwise 0.
 func (s *simulation) tiebreakerVotes() int {
 	if s.state.Tiebreaker != nil && s.state.Tiebreaker.EtcdMember != "" {
 		return 1
@@ -246,14 +246,14 @@ func (s *simulation) tiebreakerVotes() int {
 	return 0
 }
 
-// allServing tells whether the etcd of all these masters answers.
+// allServing reports whether etcd responds on all of these masters.
 func (s *simulation) allServing(masters []roles.NodeID) bool {
 	return s.isEtcdServing() && !slices.ContainsFunc(masters, func(id roles.NodeID) bool {
 		return !s.isServing(id) || s.memberOf(id) == ""
 	})
 }
 
-// syncTiebreaker is the coordinator that gives two masters their third vote.
+// syncTiebreaker simulates the coordinator's setup and removal of the tiebreaker.
 func (s *simulation) syncTiebreaker() {
 	if s.state.Tiebreaker == nil {
 		return
@@ -273,7 +273,7 @@ func (s *simulation) syncTiebreaker() {
 	s.state = &next
 }
 
-// joinEtcd is a master that starts with its data or without.
+// joinEtcd simulates a master's etcd starting, with or without existing data.
 func (s *simulation) joinEtcd(id roles.NodeID) {
 	migrating := s.state.IsMigratingToEtcd() && s.state.CAHash() != ""
 	if (s.state.HasEtcd() || migrating) && s.memberOf(id) == "" && (len(s.etcd) == 0 || s.isEtcdServing()) {
@@ -284,7 +284,7 @@ func (s *simulation) joinEtcd(id roles.NodeID) {
 	s.listEtcd()
 }
 
-// listEtcd is every server that looks who is in its etcd.
+// listEtcd refreshes the etcd member list on every serving master.
 func (s *simulation) listEtcd() {
 	if !s.isEtcdServing() {
 		return
@@ -296,15 +296,14 @@ func (s *simulation) listEtcd() {
 	}
 }
 
-// anyLists tells whether a live server had a member in its etcd when that last answered.
+// anyLists reports whether a live master's last etcd member list includes member.
 func (s *simulation) anyLists(member string) bool {
 	return slices.ContainsFunc(s.ids(), func(id roles.NodeID) bool {
 		return s.inService(id) && s.memberOf(id) != "" && slices.Contains(s.nodes[id].listed, member)
 	})
 }
 
-// execute is a master that does what the replacement says, as it was when the master looked. It
-// reports whether it could.
+// execute simulates a master that acts on a possibly stale replacement. It reports whether the removal completed.
 func (s *simulation) execute(r roles.Replacement) bool {
 	if m := s.nodes[r.Old]; r.Step != roles.StepRemove || s.inService(r.Old) && m.ready {
 		return false
@@ -326,7 +325,8 @@ func (s *simulation) execute(r roles.Replacement) bool {
 	return true
 }
 
-// forceNewCluster is the survivor of two that makes etcd its own, if its own list says that they were two.
+// forceNewCluster reports whether the survivor may continue as a single-member etcd. Its own member list must show
+// exactly two members.
 func (s *simulation) forceNewCluster(r roles.Replacement) bool {
 	if r.Survivor == "" || !s.isServing(r.Survivor) || s.memberOf(r.Survivor) == "" {
 		return false
@@ -335,7 +335,7 @@ func (s *simulation) forceNewCluster(r roles.Replacement) bool {
 	return len(listed) == 2 && s.tiebreakerVotes() == 0 && slices.Contains(listed, r.EtcdMember)
 }
 
-// clear is a master that forgets what the nodes were that have wiped.
+// clear simulates a master that deletes the old cluster state of nodes that have wiped their data.
 func (s *simulation) clear() {
 	s.syncTiebreaker()
 	for id, m := range s.nodes {
@@ -361,8 +361,8 @@ func (s *simulation) clear() {
 	}
 }
 
-// recover is an operator's way out of a lost majority: the decisions and etcd go on with one master. Those that are
-// lost are workers, and the others begin anew beside it.
+// recover simulates a disaster recovery: the ledger and etcd continue with one master. Lost masters become workers, and
+// the others rejoin.
 func (s *simulation) recover(id roles.NodeID) {
 	next := s.state.Clone()
 	next.Replacement = nil
@@ -375,7 +375,7 @@ func (s *simulation) recover(id roles.NodeID) {
 			next.Roles[m.ID] = roles.Worker
 		}
 		generation := next.RoleGenerations[m.ID]
-		generation.N++ // a recovery has the cluster forget nobody before it has a CA
+		generation.N++ // before there is a CA, nothing needs clearing
 		if next.CAHash() == "" {
 			generation.Cleared = generation.N
 		}
@@ -388,7 +388,7 @@ func (s *simulation) recover(id roles.NodeID) {
 	s.becomeLeader(id)
 }
 
-// request leaves a request in the ledger.
+// request stores a request in the ledger.
 func (s *simulation) request(id roles.NodeID, request roles.Request) {
 	next := s.state.Clone()
 	next.Requests[id] = request
@@ -402,7 +402,7 @@ func (s *simulation) apply(decisions ...roles.Decision) {
 	}
 }
 
-// commitCA is the init master's compare-and-set: it holds for the epoch that it initialised, and once.
+// commitCA simulates the init master's compare-and-set, which succeeds once and only for its own epoch.
 func (s *simulation) commitCA(id roles.NodeID, epoch int, hash string) error {
 	switch current := s.state.Epoch; {
 	case current == nil || current.N != epoch || current.Init != id:
@@ -429,7 +429,7 @@ func (s *simulation) remove(id roles.NodeID) {
 	s.state = &next
 }
 
-// revoke is the one transaction that throws a node out: what it was goes with it, but for its address.
+// revoke simulates the revocation transaction, which deletes a node's records except for its address.
 func (s *simulation) revoke(id roles.NodeID) {
 	next := s.state.Clone()
 	next.Members = slices.DeleteFunc(next.Members, func(m roles.Member) bool { return m.ID == id })

@@ -55,7 +55,7 @@ func FuzzWindow(f *testing.F) {
 		}
 		require.NoError(t, again.UnmarshalText([]byte(w.String())))
 		require.Equal(t, w.String(), again.String())
-		w.nextOpening(time.Date(2026, 3, 29, 2, 30, 0, 0, time.UTC)) // returns
+		w.nextOpening(time.Date(2026, 3, 29, 2, 30, 0, 0, time.UTC)) // must terminate
 	})
 }
 

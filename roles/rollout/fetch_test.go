@@ -30,7 +30,7 @@ func TestWhoHasItsTurnFirstFetchesForAll(t *testing.T) {
 	require.Empty(t, PendingDigests(s.Input))
 }
 
-// The other image may be the cure.
+// The new image may fix the outage.
 func TestAllMachinesFetchAnImageWhileKubernetesIsDown(t *testing.T) {
 	s := newSimulation(3, 2, Image{Digest: "v1", Version: "v1"})
 	for _, m := range s.Machines {

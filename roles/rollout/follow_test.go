@@ -14,7 +14,7 @@ import (
 
 const stable = "oci:registry.example/box:stable"
 
-// signed is what a publisher says of an image on its stable channel.
+// signed returns an image that is published on the stable channel with the given annotations.
 func signed(digest, version string, annotations ...string) PublishedTag {
 	claim := map[string]string{"channel": "stable", "seq": "1"}
 	for i := 0; i < len(annotations); i += 2 {
@@ -35,13 +35,13 @@ func TestASiteTakesWhatItsTagNamesInItsTurn(t *testing.T) {
 	s.Now = startAt
 	require.True(t, s.IsTagDue())
 
-	// The last target says how the site moves, but not who was left out.
+	// The new target inherits the previous strategy, but not its Only selector.
 	s.State.Target = Target{Image: Image{Digest: "sha256:7"}, Soak: time.Hour, Only: Selector{"name": "m1"}}
 	s.commit(s.State.StartFromOrigin(stable, v8.Image, s.Now))
 	require.Equal(t, Target{Image: v8.Image, Soak: time.Hour}, s.State.Target)
 	require.False(t, s.IsTagDue())
 
-	// What somebody has ended since does not come back (history S41).
+	// A rollout that a user cancelled does not restart.
 	s.commit(Start{Origin: "command line", Revision: "1"})
 	require.Empty(t, s.State.Target.Digest)
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
@@ -92,7 +92,7 @@ func TestTheNewestPolicyCounts(t *testing.T) {
 	require.True(t, s.IsTagDue())
 }
 
-// Who signs in a hurry mistypes.
+// A publisher who signs a hold in a hurry may mistype it.
 func TestAHoldThatCannotBeReadHolds(t *testing.T) {
 	for _, typo := range []map[string]string{
 		{"channel": "stable", "seq": "2", "hold": "bad", "hours": "48"}, {"channel": "stable", "seq": "two", "hold": "bad"},
@@ -122,7 +122,7 @@ func TestAHoldReachesASiteThatWaitsForItsWindow(t *testing.T) {
 	require.Equal(t, "v7", s.node("w1").Running.Version)
 	require.Equal(t, condition.ReleaseHeld.New("reason", "it is bad").List(), MachineProgress(s.Input, "w1").Conditions)
 
-	// The mended image is for later, and whoever serves the tag may show what was there before.
+	// The fixed image starts later, and the registry may serve an older tag.
 	later := s.Now.Add(1000 * time.Hour).Format(time.RFC3339)
 	for _, shown := range []PublishedTag{
 		signed("sha256:9", "v9", "seq", "3", "start", later), signed("sha256:9", "v9", "channel", "test"), v8,
@@ -153,7 +153,7 @@ func TestWhatAPersonDecidesCountsUntilTheTagNamesAnotherImage(t *testing.T) {
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:9", "v9", "seq", "2"))})
 	require.True(t, s.IsTagDue())
 
-	// One that comes before the tag's, as its publisher asks, does not replace it.
+	// A manual intermediate upgrade that the publisher requires does not override the tag.
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, signed("sha256:11", "v11", "seq", "3", "from", "v8"))})
 	s.commit(Start{Target: Target{Image: v8.Image}, Origin: "command line", Revision: "2"})
 	for _, b := range s.nodes {
@@ -180,8 +180,8 @@ func TestVersionsAreComparedAsPeopleReadThem(t *testing.T) {
 	})
 }
 
-// A thousand sites of ten machines follow one tag. The image is bad on one of ten models of hardware, which the
-// publisher hears from the first site that halts. Two hours later somebody holds it.
+// A thousand sites of ten machines follow one tag. The image is faulty on one of ten hardware models. The publisher
+// learns of that from the first site that halts, and holds the image two hours later.
 func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 	const sites, hours, noticed = 1000, 48, 2 * time.Hour
 	begin := newSimulation(1, 0, Image{}).Now
@@ -225,7 +225,7 @@ func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
 	begun := 0
 	for _, i := range order {
 		if !starts[i].Before(held) {
-			break // it looks at the tag in its turn, and sees that the image is held
+			break // the site checks the tag at its start time, and sees the hold
 		}
 		begun++
 		o, halted := run(i)

@@ -20,8 +20,8 @@ import (
 
 var update = flag.Bool("update", false, "write the transcripts in testdata anew")
 
-// TestInteraction replays the transcripts in testdata/*.txt. Each is the story of one site: commands, and after "----"
-// what came of them. They are meant to be read; testdata/README.md lists the commands. After a change on purpose:
+// TestInteraction replays the golden transcripts in testdata/*.txt. Each follows one site, as commands with their
+// output after "----". They double as documentation; testdata/README.md lists the commands. To regenerate them:
 //
 //	go test ./roles/rollout -run TestInteraction -update
 func TestInteraction(t *testing.T) {
@@ -42,8 +42,8 @@ func TestInteraction(t *testing.T) {
 	}
 }
 
-// replay runs the commands of a transcript and returns it with their present output. Recorded output is everything from
-// a line "----" to the next empty line.
+// replay runs the commands of a transcript and returns it with their current output. Recorded output extends from a
+// "----" line to the next empty line.
 func replay(t *testing.T, transcript string) string {
 	var out strings.Builder
 	s := &script{images: map[string]Image{}}
@@ -70,7 +70,7 @@ func replay(t *testing.T, transcript string) string {
 	return out.String()
 }
 
-// script is a simulation with a person in front of it.
+// script drives a simulation with user commands.
 type script struct {
 	*simulation
 	images map[string]Image
@@ -153,7 +153,7 @@ func (s *script) run(words []string) error {
 		s.remove(one)
 	case "coordinator":
 		s.Coordinator, s.Timers = one, StepTimers{}
-	case "rollback": // by hand, at the machine
+	case "rollback": // manual, on the machine
 		node := s.node(one)
 		s.commit(Hold{one, HoldInfo{Reason: condition.ImageRolledBackManually.New("image", node.Running.Version).List()}})
 		node.Running, node.Previous = node.Previous, Image{}
@@ -206,7 +206,7 @@ func (s *script) start(image Image, options map[string]string) error {
 	return nil
 }
 
-// log prints a line with the time since the power came on.
+// log prints a line with the elapsed simulation time.
 func (s *script) log(line string) {
 	fmt.Fprintf(&s.out, "%02d:%02d  %s\n", int(s.lapsed.Hours()), int(s.lapsed.Minutes())%60, line)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// TestHoursOf250Machines compares the pace of one machine after another with that of a tenth of the workers at once.
+// This test compares upgrading one machine at a time with upgrading 10% of the workers at once.
 func TestHoursOf250Machines(t *testing.T) {
 	hours := func(pace IntOrPercent) float64 {
 		s := newSimulation(3, 247, Image{Digest: "v1", Version: "v1", K3sMinor: 33})
@@ -70,7 +70,7 @@ func TestAShareIsAtLeastOne(t *testing.T) {
 	require.Equal(t, 3, IntOrPercent{Count: 3}.resolve(250))
 }
 
-// It fetches the image again, and nobody waits for that.
+// The machine fetches the image again without blocking the others.
 func TestWhoLostTheImageGivesItsTurnBack(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Input
@@ -101,7 +101,7 @@ func TestATurnLastsForAsLongAsPodsMayTake(t *testing.T) {
 	require.False(t, hasLease(), "another one has it")
 }
 
-// A master whose API server is slow fetches the image all the same: nobody has to mend anything for the site to go on.
+// A master with a slow API server still fetches the image, so the rollout needs no manual repair.
 func TestAMasterThatIsIllFetchesTheImageAllTheSame(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"})
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
@@ -129,7 +129,7 @@ func TestProgress_ReportsWhetherANodeIsHeld(t *testing.T) {
 	require.False(t, MachineProgress(s.Input, "w1").Held)
 }
 
-// The ledger refuses a record of more than 64 KiB (decisions.MaxValueSize), and with it every decision about restarts.
+// The ledger refuses a record over 64 KiB (decisions.MaxValueSize), which would block every restart decision.
 func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
 	digest := func(n int) string { return fmt.Sprintf("sha256:%064d", n) }
 	s := newSimulation(1, 600, Image{Digest: digest(1), Version: "v1.2.3", K3sMinor: 33})

@@ -9,18 +9,18 @@ import (
 	"pgregory.net/rapid"
 )
 
-// stateMachine is a simulation to which anything may happen at any time.
+// stateMachine applies random events to a simulation.
 type stateMachine struct {
 	*simulation
 	images  []Image
 	commits int
 	max     IntOrPercent
-	// aside are those whom a person has told the site not to wait for.
+	// aside holds the machines that the site no longer waits for.
 	aside map[string]bool
-	// tries are those who took the site's present configuration.
+	// tries holds the machines that tried the current configuration.
 	tries map[string]bool
 
-	stalePlan  []Decision // by a coordinator that froze before it proposed them (history S14)
+	stalePlan  []Decision // from a coordinator that froze before proposing it
 	staleIndex int
 	thawing    bool // the stale plan is being committed, and its facts are out of date
 }
@@ -46,10 +46,10 @@ func newStateMachine(t *rapid.T) *stateMachine {
 	return h
 }
 
-// platforms are those of the site's machines. Some images are for the first one alone.
+// platforms are the architectures of the site's machines. Some images support only the first.
 var platforms = []string{"amd64", "arm64"}
 
-// withPlatforms is an image with one of its own for each processor, or for every machine where none is named.
+// withPlatforms returns i with a separate digest for each platform. Without platforms, it is for all machines.
 func (i Image) withPlatforms(platforms []string) Image {
 	for _, platform := range platforms {
 		setKey(&i.Platforms, platform, i.Digest+"-"+platform)
@@ -57,7 +57,7 @@ func (i Image) withPlatforms(platforms []string) Image {
 	return i
 }
 
-// check holds every decision against what is true.
+// check verifies each decision against the simulation's ground truth.
 func (h *stateMachine) check(t *rapid.T, d Decision) {
 	h.commits++
 	switch d := d.(type) {
@@ -70,7 +70,7 @@ func (h *stateMachine) check(t *rapid.T, d Decision) {
 		require.True(t, spared && h.timeInStep(node.Machine) >= requestedRestartTimeout,
 			"%s is not well since it restarted, and its lease ends", d.ID)
 		h.aside[d.ID] = true
-		node.gone = node.tried == lease.Fence // else it was cut off, and finds no turn when it is back
+		node.gone = node.tried == lease.Fence // otherwise it was partitioned, and has no lease on its return
 	case GrantLease:
 		h.checkConfigurationOrder(t, h.node(d.ID), d.Subject)
 	case Hold:
@@ -126,7 +126,7 @@ func (h *stateMachine) checkBegin(t *rapid.T, node *simNode, lease Lease) {
 	}
 }
 
-// advance is some time, with what must hold at each of its minutes.
+// advance runs the simulation and checks the invariants every minute.
 func (h *stateMachine) advance(t *rapid.T, minutes int) {
 	for range minutes {
 		h.tick()
@@ -148,7 +148,7 @@ func (h *stateMachine) again() []Decision {
 	return Next(h.Input)
 }
 
-// checkVersions is Kubernetes' version skew policy, of all whose K3s serves.
+// checkVersions checks the Kubernetes version skew policy for all healthy nodes.
 func (h *stateMachine) checkVersions(t *rapid.T) {
 	for _, a := range h.nodes {
 		for _, node := range h.nodes {
@@ -179,7 +179,7 @@ func (h *stateMachine) pick(t *rapid.T, fit func(*simNode) bool) *simNode {
 	return h.node(rapid.SampledFrom(fitting).Draw(t, "who"))
 }
 
-// start is an operator. Of two at once the ledger refuses the later one, who looks again: so it is one after the other.
+// start sets a random target. The ledger serializes concurrent users, so sequential calls cover that case.
 func (h *stateMachine) start(t *rapid.T) {
 	h.commit(Start{Target: Target{
 		Image: rapid.SampledFrom(h.images).Draw(t, "image"), MaxUnavailable: h.max,
@@ -209,13 +209,13 @@ func (h *stateMachine) losePower(t *rapid.T) {
 	node.off, node.Alive, node.HealthyFor, node.boots, node.Request = true, false, 0, bootMinutes, RestartRequest{}
 }
 
-// requestReboot is a person at a machine.
+// requestReboot simulates a user's reboot request.
 func (h *stateMachine) requestReboot(t *rapid.T) {
 	node := h.pick(t, func(node *simNode) bool { return !node.off && node.boots == 0 && node.Request.Kind != KindK3sRestart })
 	node.Request = RestartRequest{Subject: Reboot("")}
 }
 
-// requestK3sRestart is a person, a new token or the calendar: K3s of a master, or of all, has something old.
+// requestK3sRestart makes one or all masters request a K3s restart, as new settings, tokens or certificates do.
 func (h *stateMachine) requestK3sRestart(t *rapid.T) {
 	supported := func(node *simNode) bool { return node.Master && node.HealthyFor > 0 }
 	one, all := h.pick(t, supported), rapid.Bool().Draw(t, "all masters")
@@ -226,7 +226,7 @@ func (h *stateMachine) requestK3sRestart(t *rapid.T) {
 	}
 }
 
-// configure is an admin who gives the site another configuration, good or bad.
+// configure gives the site a new configuration, which may be faulty.
 func (h *stateMachine) configure(t *rapid.T) {
 	h.Configuration = fmt.Sprint("configuration ", h.commits)
 	h.badConfigs[h.Configuration] = rapid.Bool().Draw(t, "bad")
@@ -266,7 +266,7 @@ func (h *stateMachine) becomeUnhealthy(t *rapid.T) {
 
 func (h *stateMachine) destroy(t *rapid.T) {
 	gone := h.pick(t, func(node *simNode) bool { return node.off && !node.Master }).ID
-	delete(h.tries, gone) // nobody can tell any more what it was lost by
+	delete(h.tries, gone) // the cause of its loss is no longer known
 	h.remove(gone)
 }
 
@@ -281,7 +281,7 @@ func (h *stateMachine) resume(t *rapid.T) {
 	}
 }
 
-// TestNobodyIsAwayThatTheSiteCannotSpare is a rollout under everything that may happen between two of its steps.
+// This test runs rollouts with random events between any two steps.
 func TestNobodyIsAwayThatTheSiteCannotSpare(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newStateMachine(t)
@@ -300,7 +300,7 @@ func TestNobodyIsAwayThatTheSiteCannotSpare(t *testing.T) {
 	})
 }
 
-// settle mends everything and starts a good image. Every machine that lives ends on it.
+// settle clears all failures and rolls out a good image, which every machine must reach.
 func (h *stateMachine) settle(t *rapid.T) {
 	for _, node := range h.nodes {
 		node.partitioned, node.unhealthy = false, false
@@ -310,7 +310,7 @@ func (h *stateMachine) settle(t *rapid.T) {
 	}
 	clear(h.bad)
 	h.Configuration, h.tries = "the last", map[string]bool{}
-	h.advance(t, 60) // whoever is away comes back
+	h.advance(t, 60) // let all machines return
 	newest := 0
 	for _, node := range h.nodes {
 		newest = max(newest, node.Running.K3sMinor)

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// testSite is a site of three masters, m1 the coordinator, and two workers, all well.
+// testSite returns a healthy site with three masters and two workers. m1 is the coordinator.
 func testSite(change ...func(*Input)) Input {
 	s := Input{Coordinator: "m1", Timers: StepTimers{}}
 	for _, id := range []string{"m1", "m2", "m3", "w1", "w2"} {
@@ -36,7 +36,7 @@ func withMachine(id string, changes ...func(*Machine)) func(*Input) {
 	}
 }
 
-// inStepFor has the coordinator watch a machine do what it does for so long.
+// inStepFor sets how long a machine has been in its current step.
 func inStepFor(id string, lasts time.Duration) func(*Input) {
 	return func(s *Input) { s.Timers[id] = stepTimer{activity: s.activity(s.machine(id)), elapsed: lasts} }
 }
@@ -61,7 +61,7 @@ var (
 
 func waitingFor(code condition.Code, node string) condition.Condition { return code.New("node", node) }
 
-// describeNext is what Next decides, in sentences.
+// describeNext returns the descriptions of Next's decisions.
 func describeNext(s Input) string {
 	var all []string
 	for _, d := range Next(s) {

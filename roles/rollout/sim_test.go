@@ -8,44 +8,43 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-// simulation is a site in virtual time, one minute after another. The planner is the real one; the ledger, gossip
-// and the machines are models. A machine takes 5 minutes to fetch an image, and 4 to let its pods leave, to restart
-// and to be well again.
+// simulation runs a site in virtual time, in steps of one minute. It uses the real planner, and models the ledger,
+// gossip and the machines. A machine takes 5 minutes to fetch an image, and 4 to drain, reboot and become healthy.
 type simulation struct {
 	Input
 	nodes  []*simNode
 	lapsed time.Duration
-	// registry says that images can be fetched.
+	// registry is set while the registry is reachable.
 	registry bool
-	// bad are images and the models that do not do with them.
+	// bad maps images to the models on which they fail.
 	bad map[string][]string
-	// incompatible are images that machines of these models refuse before their turn.
+	// incompatible maps images to the models that reject them during staging.
 	incompatible map[string][]string
-	// With the configurations in spoilt no machine gets well.
+	// badConfigs holds the configurations with which no machine becomes healthy.
 	badConfigs map[string]bool
 	// onCommit is called with every decision, before it is applied.
 	onCommit func(Decision)
 }
 
-// simNode is a machine, with what others do not know of it.
+// simNode is a Machine with its private state.
 type simNode struct {
 	*Machine
 	off, partitioned bool
 	boots            int // minutes until it is up
-	heals            int // minutes until it is well, or gives up its image
+	heals            int // minutes until it is healthy, or rolls back
 	works            int // minutes that it has spent on its step
 	step             Step
-	// tried is the fence of the lease under which it restarted. It is gone from when it commits to
-	// until it is well again.
+	// tried is the fence of the lease under which it restarted. gone is set from BeginRestart until it is healthy
+	// again.
 	tried uint64
 	gone  bool
-	// trial says that its image has not been good yet.
+	// trial means that its image has not passed the health check yet.
 	trial bool
-	// kept is the configuration that it goes back to.
+	// kept is the configuration to roll back to.
 	kept string
 	// appliesLive means that it needs no restart for the site's configuration. silent means that it ignores it.
 	appliesLive, silent bool
-	// unhealthy says that it alone is not Ready on its next image, stuck that its pods do not leave.
+	// unhealthy means that this node alone is not Ready on its next image. stuck means that its drain fails.
 	unhealthy, stuck bool
 }
 
@@ -95,7 +94,7 @@ func (s *simulation) remove(name string) {
 	s.Machines = slices.DeleteFunc(s.Machines, func(m *Machine) bool { return m.Name == name })
 }
 
-// commit is the ledger.
+// commit applies decisions, as the ledger would.
 func (s *simulation) commit(decisions ...Decision) {
 	for _, d := range decisions {
 		s.onCommit(d)
@@ -103,7 +102,7 @@ func (s *simulation) commit(decisions ...Decision) {
 	}
 }
 
-// hasQuorum tells whether anything can be decided.
+// hasQuorum reports whether a majority of the masters is online.
 func (s *simulation) hasQuorum() bool {
 	masters, online := 0, 0
 	for _, node := range s.nodes {
@@ -117,7 +116,7 @@ func (s *simulation) hasQuorum() bool {
 	return online > masters/2
 }
 
-// tick passes.
+// tick advances the simulation by one minute.
 func (s *simulation) tick() {
 	s.Now, s.lapsed = s.Now.Add(time.Minute), s.lapsed+time.Minute
 	for _, node := range s.nodes {
@@ -143,7 +142,7 @@ func (s *simulation) coordinate(elapsed time.Duration) {
 	s.commit(Next(s.Input)...)
 }
 
-// tickNode is a minute of a machine.
+// tickNode advances one machine by one minute.
 func (s *simulation) tickNode(node *simNode) {
 	if node.off {
 		return
@@ -155,7 +154,7 @@ func (s *simulation) tickNode(node *simNode) {
 	}
 	s.heal(node)
 	if node.partitioned || !s.hasQuorum() {
-		return // it follows no decisions
+		return // it receives no decisions
 	}
 	if free := node.Request.Kind == "" || node.Request.Kind == KindConfiguration; free {
 		s.followConfiguration(node)
@@ -201,7 +200,7 @@ func (s *simulation) followConfiguration(node *simNode) {
 	}
 }
 
-// tickRequestedLease is a minute of a machine that has its turn because it asked for it.
+// tickRequestedLease advances a machine that holds a requested lease by one minute.
 func (s *simulation) tickRequestedLease(node *simNode, lease Lease) {
 	switch {
 	case !lease.Started && node.Request.Subject == lease.Subject && !node.stuck:
@@ -235,7 +234,7 @@ func (node *simNode) boot() {
 	node.HealthyFor, node.Alive, node.boots, node.heals = 0, false, bootMinutes, healMinutes
 }
 
-// heal brings a machine that is up to its verdict about the image.
+// heal advances the health check of a running machine.
 func (s *simulation) heal(node *simNode) {
 	bad := node.trial && slices.Contains(s.bad[node.Running.Digest], node.Model)
 	switch {
@@ -261,7 +260,7 @@ func (s *simulation) heal(node *simNode) {
 			node.HealthyFor, node.trial, node.Configuration.OnTrial = time.Minute, false, ""
 			if lease, has := s.State.Leases[node.ID]; lease.Started && lease.Fence == node.tried {
 				node.CompletedFence, node.gone = lease.Fence, false
-			} else if !has { // the others went on without it
+			} else if !has { // the lease was abandoned
 				node.gone = false
 			}
 		}
