@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// testClient comes, says nothing, and leaves when he is told to.
+// testClient is an idle client that releases its slot when it is evicted.
 type testClient struct {
 	Slot
 	admitted, lost bool
@@ -88,7 +88,7 @@ func TestWhoCannotBeEndedKeepsHisPlaceAndWhoDoesNotEndCounts(t *testing.T) {
 	d = New(4, nil)
 	entered := 0
 	for range 100 {
-		if d.Acquire(&Slot{Source: from, OnEvict: func() {}}) { // and he stays
+		if d.Acquire(&Slot{Source: from, OnEvict: func() {}}) { // never released
 			entered++
 		}
 	}

@@ -23,7 +23,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pipeListener is a listener whose callers are in the test's own bubble.
+// pipeListener is an in-memory listener that works inside a synctest bubble.
 type pipeListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
@@ -40,7 +40,7 @@ func (p pipeListener) Accept() (net.Conn, error) {
 func (p pipeListener) Close() error   { close(p.closed); return nil }
 func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-// addrConn is the server's end of a connection with that address.
+// addrConn is the server's end of a connection, with a fake remote address.
 type addrConn struct {
 	net.Conn
 	address string
@@ -56,7 +56,7 @@ func (p pipeListener) dial(address string) net.Conn {
 	return near
 }
 
-// serve answers "served" behind a door with that many places, in a bubble.
+// serve runs test in a synctest bubble against a server that has limit slots and responds with "served".
 func serve(t *testing.T, limit int, test func(*testing.T, pipeListener, *Limiter)) {
 	synctest.Test(t, func(t *testing.T) {
 		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(limit, nil)
@@ -149,7 +149,7 @@ func TestAnAnswerThatNobodyReadsEndsAndOneThatIsReadSlowlyDoesNot(t *testing.T) 
 	})
 }
 
-// Somebody reads a log page by page.
+// The client pauses, as when a user reads a log in a pager.
 func TestAConnectionThatIsCarriedOnWaitsForItsReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(8, nil)
@@ -230,7 +230,7 @@ func TestTheBoundsHoldBelowTLS(t *testing.T) {
 	})
 }
 
-// The kernel sends a file in pieces, a part of it, too.
+// Files are sent with sendfile in chunks, including for range requests.
 func TestAFileArrivesWhole(t *testing.T) {
 	text := strings.Repeat("0123456789", sendfileChunkSize/4)
 	name := filepath.Join(t.TempDir(), "file")
@@ -272,7 +272,7 @@ func TestPacketsOfThoseWhoMayNotComeAreGone(t *testing.T) {
 	require.Equal(t, byte(3), b[0])
 }
 
-// BenchmarkCaller says what one place costs that nobody wants, whatever its caller does there.
+// BenchmarkCaller measures the memory that one misbehaving client's slot costs.
 func BenchmarkCaller(b *testing.B) {
 	const slots = 128
 	for name, data := range map[string]string{
@@ -302,7 +302,7 @@ func BenchmarkCaller(b *testing.B) {
 					_, err = io.WriteString(c, data)
 					require.NoError(b, err)
 				}
-				time.Sleep(time.Second) // for what is on its way
+				time.Sleep(time.Second) // let data in flight arrive
 				require.Equal(b, slots, d.InUse())
 				b.ReportMetric(float64(heapInUse()-before)/slots/1024, "KB/caller")
 				require.NoError(b, server.Close())
@@ -314,7 +314,7 @@ func BenchmarkCaller(b *testing.B) {
 
 func heapInUse() int64 {
 	runtime.GC()
-	runtime.GC() // what was in pools
+	runtime.GC() // empties sync.Pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc + m.StackInuse)

@@ -18,7 +18,7 @@ func PortOwner(protocol string, port int) string {
 	if len(sockets) == 0 {
 		return ""
 	}
-	files, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is well formed
+	files, _ := filepath.Glob("/proc/[0-9]*/fd/*") // the pattern is valid
 	for _, file := range files {
 		if to, err := os.Readlink(file); err != nil || !sockets[to] {
 			continue // not our socket, or the process has exited

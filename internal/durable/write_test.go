@@ -83,7 +83,7 @@ func requireFile(t *testing.T, path, text string, perm os.FileMode) {
 	require.Equal(t, perm, info.Mode().Perm())
 }
 
-// requireOnlyFile says that nothing else is left in the folder.
+// requireOnlyFile requires that path is the only entry in its directory.
 func requireOnlyFile(t *testing.T, path string) {
 	t.Helper()
 	entries, err := os.ReadDir(filepath.Dir(path))

@@ -26,7 +26,8 @@ func TestWhatAPersonReadsStaysAndTheRestGoes(t *testing.T) {
 	require.Equal(t, "not Ready  and a  second line", Line("not Ready\r\nand a\t second line"))
 }
 
-// value is what JSON can hold, with strings of all kinds. Objects have one key: two may be one when they are clean.
+// value generates JSON values with awkward strings. Objects have at most one key, because two could collide once
+// sanitized.
 func value(depth int) *rapid.Generator[any] {
 	odd := rapid.StringOf(rapid.SampledFrom([]rune("a\"\\ \n\t\x1b\u009b\u202e\u2067\u00a0é日\u2028\U0001f600")))
 	leaf := []*rapid.Generator[any]{odd.AsAny(), rapid.Bool().AsAny(), rapid.Float64().AsAny()}
@@ -36,7 +37,7 @@ func value(depth int) *rapid.Generator[any] {
 	return rapid.OneOf(leaf...)
 }
 
-// cleaned is what JSON promises, on what was decoded.
+// cleaned is the reference implementation of JSON, on decoded values.
 func cleaned(v any, clean func(string) string) any {
 	switch v := v.(type) {
 	case string:
