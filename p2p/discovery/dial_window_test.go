@@ -12,7 +12,7 @@ func TestSlowDialsBecomeFewerAndQuickOnesMore(t *testing.T) {
 	now := time.Now()
 	require.Equal(t, maxDials, p.limit())
 
-	// All that went on together were slow together: that is one reason, not eight.
+	// Concurrent slow dials halve the limit once, not eight times.
 	for range 8 {
 		p.observe(2*slowDialThreshold, now)
 	}

@@ -38,7 +38,7 @@ func (h *testHost) discover(t testing.TB, cfg Config) *Discovery {
 	return d
 }
 
-// hostPort is the host's port in the form that an operator writes.
+// hostPort returns the host's address as HOST:PORT.
 func (h *testHost) hostPort(t testing.TB) string {
 	port, err := h.infoFor("tcp").Addrs[0].ValueForProtocol(multiaddr.P_TCP)
 	require.NoError(t, err)
@@ -76,7 +76,7 @@ func TestBootstrapAddressOfEveryFormFindsANode(t *testing.T) {
 }
 
 func TestBootstrapAddressesOfTheTokenAreUsed(t *testing.T) {
-	// The token comes first here: a chance address that nobody else has, of the 16 million of loopback.
+	// The token needs the address before the host exists, so pick a random one of the 16 million loopback addresses.
 	addr := netip.AddrFrom4([4]byte{127, byte(rand.N(256)), byte(rand.N(256)), byte(2 + rand.N(250))})
 	token, err := token.Generate(token.Options{Bootstrap: []string{netip.AddrPortFrom(addr, 4847).String()}})
 	require.NoError(t, err)
@@ -159,17 +159,17 @@ func TestBadBootstrapAddressIsNamed(t *testing.T) {
 	}
 }
 
-// fakeDialHost connects to whoever is up, in virtual time.
+// fakeDialHost is a dialHost that connects to the peers that are up, in virtual time.
 type fakeDialHost struct {
 	changed notify.Notifier
-	tcpOpen atomic.Bool // to a knock
+	tcpOpen atomic.Bool // result of ProbeTCP
 	mu      sync.Mutex
 	up      map[peer.ID]bool
 	conns   map[peer.ID]bool
 	dials   map[peer.ID][]time.Time
 	at      map[peer.ID][]multiaddr.Multiaddr // of the last dial
 
-	blackholed map[peer.ID]bool // nobody answers there, not even with a refusal
+	blackholed map[peer.ID]bool // dials time out instead of being refused
 
 	topology atomic.Pointer[p2p.Topology]
 }
@@ -232,7 +232,7 @@ func runDialer(t *testing.T, wanted []peer.AddrInfo, test func(f *fakeDialHost, 
 	runDialerConnectedTo(t, nil, wanted, test)
 }
 
-// runDialerConnectedTo starts with peers that are there before the dialer looks.
+// runDialerConnectedTo is like runDialer, but starts with some peers already connected.
 func runDialerConnectedTo(
 	t *testing.T, connected []peer.ID, wanted []peer.AddrInfo, test func(f *fakeDialHost, d *dialer),
 ) {
@@ -324,7 +324,7 @@ func TestLostPeerIsDialledAtOnceAndThenWithPatience(t *testing.T) {
 	})
 }
 
-// Whoever has the token can announce any number of nodes, at an address that answers nothing.
+// An attacker with the token can announce any number of nodes at an unresponsive address.
 func TestMembersAreDialledWhateverIsAnnounced(t *testing.T) {
 	members := []peer.AddrInfo{{ID: "a", Addrs: testAddrs}, {ID: "z", Addrs: testAddrs}}
 	runDialerConnectedTo(t, []peer.ID{"a", "z"}, members, func(f *fakeDialHost, d *dialer) {
@@ -342,7 +342,7 @@ func TestMembersAreDialledWhateverIsAnnounced(t *testing.T) {
 			synctest.Wait()
 		}
 		announce(0, 20*maxDials)
-		f.set("a", false, false) // its cable is out
+		f.set("a", false, false) // cable unplugged
 		f.set("z", false, false)
 		time.Sleep(time.Minute)
 		f.mu.Lock()
@@ -366,7 +366,7 @@ func TestMembersAreDialledWhateverIsAnnounced(t *testing.T) {
 	})
 }
 
-// Whoever has the token can announce a member itself, at ports that answer nothing.
+// An attacker with the token can announce a member's ID at unresponsive ports.
 func TestAMemberIsDialledWhereItWasWhateverIsAnnounced(t *testing.T) {
 	runDialerConnectedTo(t, []peer.ID{"a"}, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}},
 		func(f *fakeDialHost, d *dialer) {
@@ -387,7 +387,7 @@ func TestAMemberIsDialledWhereItWasWhateverIsAnnounced(t *testing.T) {
 func TestOnlyWhatADialSaysIsDialled(t *testing.T) {
 	h := newTestHost(t, testToken(t).Network("a"))
 	w, away := hostAdapter{h.Host, h.Paths()}, identitytest.PeerID(t, 1)
-	for port := range 20 { // nobody listens there
+	for port := range 20 { // closed ports
 		require.Error(t, w.Connect(t.Context(), peer.AddrInfo{
 			ID: away, Addrs: []multiaddr.Multiaddr{address.Transports(netip.MustParseAddr("127.0.0.1"), 1+port)[1]},
 		}))
@@ -395,7 +395,7 @@ func TestOnlyWhatADialSaysIsDialled(t *testing.T) {
 	require.Len(t, h.Paths().AddrsOf(away), 1)
 }
 
-// Each newcomer that the site lets in is a member, though it may never have been a machine.
+// Every enrolled node is a member, even one that an attacker invented.
 func TestMastersAreDialledHoweverManyMembersThereAre(t *testing.T) {
 	masters, members := []peer.ID{"a", "m"}, []peer.ID{"a", "m"}
 	wanted := []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}
@@ -411,7 +411,7 @@ func TestMastersAreDialledHoweverManyMembersThereAre(t *testing.T) {
 		}
 		f.mu.Unlock()
 		f.topology.Store(p2p.NewTopology("m", members, masters))
-		f.set("a", false, false) // its cable is out
+		f.set("a", false, false) // cable unplugged
 		time.Sleep(time.Minute)
 		f.mu.Lock()
 		f.up["a"] = true
@@ -530,8 +530,8 @@ func TestField08ANamedAddressIsDialledWhateverHidesIt(t *testing.T) {
 	b.eventually(t, "a", func() bool { return b.hasPeer(a.ID()) })
 }
 
-// Two branches that reach headquarters and not each other, by routes or a firewall: each sees
-// its own address there, so nothing tells that it cannot be reached.
+// Two branch offices can reach headquarters but not each other, because of routing or a firewall. Neither is behind
+// NAT, so neither can detect that it is unreachable.
 func TestNodesWithoutARouteToEachOtherMeetThroughWhomBothReach(t *testing.T) {
 	n := testToken(t).Network("a")
 	hub := newTestHost(t, n)

@@ -14,9 +14,9 @@ import (
 	"github.com/muster-edge/muster/p2p"
 )
 
-// sparseTopology are the neighbours of self in a site with that hub, where one other is far.
+// sparseTopology returns a topology for self with the given hub, in which far is an indirect peer.
 func sparseTopology(self, far, hub peer.ID) *p2p.Topology {
-	members := []peer.ID{self, self + "1", self + "2", far, far + "1", far + "2"} // a circle
+	members := []peer.ID{self, self + "1", self + "2", far, far + "1", far + "2"} // the ring
 	masters := []peer.ID{hub, "absent 1", "absent 2"}
 	return p2p.NewTopology(self, append(members, masters...), masters)
 }
@@ -47,14 +47,13 @@ func TestOnlyAConnectionThatNobodyUsesIsClosed(t *testing.T) {
 	}
 	open(p2p.GossipProtocolPrefix + "s")
 
-	// later is what is found unused for long enough, each time anew.
+	// later returns the peers that would be idle after idleTimeout, starting from a fresh state.
 	later := func() []peer.ID {
 		since, now := map[peer.ID]time.Time{}, time.Now()
 		require.Empty(t, d.idlePeers(since, now), "not at the first look")
 		return d.idlePeers(since, now.Add(idleTimeout))
 	}
-	// Greetings, questions for other peers and what libp2p itself asks have streams of their own. They begin and end at
-	// any moment, and that is no event of the host.
+	// Peer info, peer exchange and libp2p's own protocols open streams at any time, without a host event, so poll.
 	requireUnused := func(what string) {
 		require.Eventually(t, func() bool { return slices.Equal(later(), []peer.ID{far.ID()}) },
 			testTimeout, time.Millisecond, what)

@@ -21,8 +21,8 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// lanNodeEnv makes the test binary a node that mDNS alone leads to its peers. It
-// holds a token and a network_id; the node prints whom it sees, a line each time.
+// lanNodeEnv makes the test binary run as a node that uses only mDNS. Its value is a token and a network_id. The node
+// prints a line with its peers on every change.
 const lanNodeEnv = "MUSTER_TEST_LAN_NODE"
 
 type lanNodeView struct {
@@ -52,7 +52,7 @@ func runLANNode() {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, syscall.SIGTERM)
 	go func() {
-		_, _ = io.Copy(io.Discard, os.Stdin) // ends with the test, however that ends
+		_, _ = io.Copy(io.Discard, os.Stdin) // stdin closes when the test process exits
 		stop <- syscall.SIGTERM
 	}()
 	for {
@@ -72,8 +72,7 @@ func runLANNode() {
 	}
 }
 
-// testLAN is a bridge in a network namespace of its own, and one namespace per
-// node on it.
+// testLAN is a bridge in its own network namespace, with one attached namespace per node.
 type testLAN struct {
 	t      *testing.T
 	prefix string
@@ -101,7 +100,7 @@ func (l *testLAN) namespace(name string) {
 	l.t.Cleanup(func() { l.ip("netns", "del", l.prefix+name) })
 }
 
-// addHost makes a namespace on the LAN, with that address.
+// addHost creates a namespace on the LAN with the given address.
 func (l *testLAN) addHost(address string) (namespace string) {
 	l.count++
 	ns, sw := fmt.Sprintf("%sn%d", l.prefix, l.count), l.prefix+"sw"

@@ -26,7 +26,7 @@ type fakeLAN struct {
 	nodes    []*fakeMulticast
 	bytes    int
 	last     time.Time // of any packet
-	dropping bool      // forwards nothing
+	dropping bool      // drops all packets
 }
 
 type fakeMulticast struct {
@@ -81,11 +81,11 @@ func (n *fakeMulticast) Receive(packet []byte) (int, netip.Addr, error) {
 	}
 }
 
-// mdnsNode is one node's view of a wire.
+// mdnsNode records what one node discovers on a fakeLAN.
 type mdnsNode struct {
 	id   peer.ID
 	mu   sync.Mutex
-	seen map[peer.ID]time.Duration // since the start of the test, first time
+	seen map[peer.ID]time.Duration // first discovery, relative to the start of the test
 
 	conflicts int
 }
@@ -145,7 +145,7 @@ func TestLANThatForwardsLateIsNoticedSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, n, start := &fakeLAN{dropping: true}, testToken(t).Network("a"), time.Now()
 		a, b := startMDNS(t, w, n, 1, start), startMDNS(t, w, n, 2, start)
-		time.Sleep(5 * time.Second) // spanning tree, say
+		time.Sleep(5 * time.Second) // such as spanning tree convergence
 		w.mu.Lock()
 		w.dropping = false
 		w.mu.Unlock()
@@ -163,7 +163,7 @@ func TestIdleLANCarriesTensOfBytesASecond(t *testing.T) {
 				for i := range count {
 					startMDNS(t, w, n, i+1, start)
 				}
-				time.Sleep(20 * time.Minute) // the rush of the start is over
+				time.Sleep(20 * time.Minute) // reach the steady state
 				before, _ := w.traffic()
 				time.Sleep(time.Hour)
 				after, _ := w.traffic()
@@ -180,7 +180,7 @@ func TestQuestionIsAnsweredSoonAndNotTooOften(t *testing.T) {
 		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		startMDNS(t, w, n, 1, start)
 		time.Sleep(time.Hour)
-		// Ten seconds after an announcement of its own, and long before the next.
+		// Query ten seconds after an announcement, long before the next one.
 		_, last := w.traffic()
 		for announced := last; last.Equal(announced); _, last = w.traffic() {
 			time.Sleep(time.Second)
@@ -268,7 +268,7 @@ func TestOneAddressAnnouncesFewNodes(t *testing.T) {
 func TestMDNSMessageOfAStrangerIsNobodys(t *testing.T) {
 	token := testToken(t)
 	ours, others := newMDNSCodec(token.Network("a")), newMDNSCodec(token.Network("b"))
-	others.name = ours.name // a stranger has heard the name
+	others.name = ours.name // an attacker has observed the name
 	forged, err := others.encode(announcement{identitytest.PeerID(t, 1), 7946})
 	require.NoError(t, err)
 	_, _, err = ours.decode(forged)
@@ -286,7 +286,7 @@ func TestMDNSMessageOfAStrangerIsNobodys(t *testing.T) {
 	require.True(t, isQuery)
 }
 
-// A stranger's packet of 1.5 KB takes a millisecond and 190 KB to read, once for each token that the site has had.
+// Parsing a crafted 1.5 KB packet would take a millisecond and 190 KB, once for each of the site's tokens.
 func TestPacketsOfManyRecordsAreNotRead(t *testing.T) {
 	codec := newMDNSCodec(testToken(t).Network("a"))
 	m := dns.Msg{MsgHdr: dns.MsgHdr{Response: true}, Compress: true}
@@ -320,7 +320,7 @@ func FuzzMDNSRead(f *testing.F) {
 	})
 }
 
-// A member that was off during a rotation asks by the name that it knows.
+// A member that missed a rotation queries the old name.
 func TestNodeWithAReplacedTokenIsAnsweredOnTheLAN(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, current := testToken(t).Network("a"), testToken(t).Network("a")

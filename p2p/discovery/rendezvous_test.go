@@ -23,7 +23,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// dhtServers are a whole DHT on loopback.
+// dhtServers starts a DHT on loopback.
 func dhtServers(t *testing.T, count int) (hosts []libp2phost.Host, addrs []string) {
 	t.Helper()
 	for range count {
@@ -43,7 +43,7 @@ func dhtServers(t *testing.T, count int) (hosts []libp2phost.Host, addrs []strin
 	return hosts, addrs
 }
 
-// testDHT is a node's way into a DHT on loopback, in a hurry.
+// testDHT returns a configuration for a DHT on loopback, with a short start delay.
 func testDHT(servers []string) *DHTConfig {
 	return &DHTConfig{
 		Bootstrap: servers, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, startDelay: 100 * time.Millisecond,
@@ -61,7 +61,7 @@ func TestTheDHTAloneFindsANode(t *testing.T) {
 	require.Eventually(t, func() bool { return a.IsConnected(b.ID()) }, 3*testTimeout, 20*time.Millisecond)
 	require.Empty(t, nonMember.Peers())
 
-	// The DHT has met throw-away hosts only.
+	// The DHT has seen only the ephemeral hosts.
 	for _, s := range servers {
 		for _, h := range []*testHost{a, b} {
 			require.Empty(t, s.Peerstore().Addrs(h.ID()))
@@ -71,7 +71,7 @@ func TestTheDHTAloneFindsANode(t *testing.T) {
 	}
 }
 
-// The host that the DHT leads to takes anybody.
+// The ephemeral host accepts connections from any peer.
 func TestStrangersTakeLittleOfAThrowawayHost(t *testing.T) {
 	r := &rendezvous{
 		config: *testDHT(nil), host: newTestHost(t, testToken(t).Network("a")).Host, log: slog.New(slog.DiscardHandler),
@@ -87,9 +87,9 @@ func TestStrangersTakeLittleOfAThrowawayHost(t *testing.T) {
 	for range 10 * maxInboundStreams {
 		s, err := conn.NewStream(t.Context())
 		if err != nil {
-			break // the other end has had enough
+			break // the limit was reached
 		}
-		_, _ = s.Write([]byte{19}) // of a message of 19 bytes, for which the other end waits
+		_, _ = s.Write([]byte{19}) // a length prefix, so the host waits for 19 bytes
 		require.NoError(t, r.dhtHost.Network().ResourceManager().ViewSystem(func(s network.ResourceScope) error {
 			most = max(most, s.Stat().NumStreamsInbound)
 			return nil
@@ -106,7 +106,7 @@ func TestADHTThatIsAwayIsTriedAgain(t *testing.T) {
 	require.NoError(t, err)
 	id, err := peer.IDFromPrivateKey(key)
 	require.NoError(t, err)
-	l, err := net.Listen("tcp", "127.0.0.1:0") // holds the port for the server
+	l, err := net.Listen("tcp", "127.0.0.1:0") // reserves the port for the server
 	require.NoError(t, err)
 	addr := fmt.Sprintf("/ip4/127.0.0.1/tcp/%d", l.Addr().(*net.TCPAddr).Port)
 	a.discover(t, Config{DHT: testDHT([]string{addr + "/p2p/" + id.String()})})
@@ -124,8 +124,7 @@ func TestADHTThatIsAwayIsTriedAgain(t *testing.T) {
 	require.Eventually(t, func() bool { return a.IsConnected(b.ID()) }, 3*testTimeout, 20*time.Millisecond)
 }
 
-// Hosts that take a question and never answer it hide nobody: asked one after another they would
-// last longer than a look.
+// Queried one at a time, these unresponsive providers would outlast lookupTimeout.
 func TestHostsInTheDHTThatDoNotAnswerHideNobody(t *testing.T) {
 	servers, addrs := dhtServers(t, 1)
 	n := testToken(t).Network("a")
@@ -149,7 +148,7 @@ func TestHostsInTheDHTThatDoNotAnswerHideNobody(t *testing.T) {
 	require.Eventually(t, func() bool { return a.IsConnected(b.ID()) }, 3*testTimeout, 20*time.Millisecond)
 }
 
-// A member that was off while the token was replaced is found under its old name by those that have the new one.
+// Nodes with the new token find a member that missed the rotation under its old name.
 func TestAMemberWithAReplacedTokenIsFoundInTheDHT(t *testing.T) {
 	_, addrs := dhtServers(t, 1)
 	old, current := testToken(t).Network("a"), testToken(t).Network("a")
