@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// nodesWithFact are the nodes that have a fact now.
+// nodesWithFact returns the nodes that currently hold the given fact.
 func (tc *testCluster) nodesWithFact(of int, body string) (all []int) {
 	synctest.Wait()
 	for at, store := range tc.facts {

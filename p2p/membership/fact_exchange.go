@@ -27,7 +27,7 @@ import (
 )
 
 const (
-	// Each node retransmits a new fact factRetransmitMult times ceil(log10(N+1)) times. memberlist's default is 4; the
+	// Each node retransmits a new fact factRetransmitMult * ceil(log10(N+1)) times. memberlist's default is 4; the
 	// digest comparison at each join catches the rare miss.
 	factRetransmitMult = 3
 

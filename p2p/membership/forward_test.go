@@ -15,8 +15,8 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
-// useSparseTopology has members connected to their neighbours alone, the first few being the masters. Whoever asks for another
-// connection has it after a moment.
+// useSparseTopology connects members only to their neighbours. The first nodes are the masters. A requested connection
+// is established after a short delay.
 func (tc *testCluster) useSparseTopology(masters int) {
 	var all []peer.ID
 	for _, id := range tc.ids {
@@ -34,7 +34,7 @@ func (tc *testCluster) useSparseTopology(masters int) {
 	tc.topologies = func(self peer.ID) *p2p.Topology { return near[self] }
 }
 
-// connect is a dial that takes a moment.
+// connect simulates a dial with a short delay.
 func (l *memoryLAN) connect(a, b peer.ID) {
 	time.AfterFunc(10*time.Millisecond, func() {
 		l.mu.Lock()
@@ -49,7 +49,7 @@ func (l *memoryLAN) connect(a, b peer.ID) {
 	})
 }
 
-// blackhole is a power cut that no connection tells of.
+// blackhole simulates a power cut that leaves connections apparently open.
 func (tc *testCluster) blackhole(nodes ...int) {
 	tc.lan.mu.Lock()
 	defer tc.lan.mu.Unlock()
@@ -58,7 +58,7 @@ func (tc *testCluster) blackhole(nodes ...int) {
 	}
 }
 
-// requireDead waits until all others hold these nodes dead, and none ever held another one dead.
+// requireDead waits until all other nodes consider these nodes dead. It fails if a live node is ever considered dead.
 func (tc *testCluster) requireDead(within time.Duration, dead ...int) time.Duration {
 	tc.t.Helper()
 	return tc.await(within, "dead everywhere", func() bool {
@@ -68,7 +68,8 @@ func (tc *testCluster) requireDead(within time.Duration, dead ...int) time.Durat
 	})
 }
 
-// checkVerdicts returns {who, of whom} does not know yet that a node is dead, and who takes a living one for dead.
+// checkVerdicts returns the {observer, subject} pairs in which a dead node is considered alive, and those in which a
+// live node is considered dead.
 func (tc *testCluster) checkVerdicts(dead []int) (missed, falselyDead [][2]int) {
 	for at := range tc.nodes {
 		for of := range tc.nodes {
@@ -109,8 +110,8 @@ func TestWorkersFindEachOtherWhenAllHubsDieAtOnce(t *testing.T) {
 		tc.useSparseTopology(3)
 		tc.startAll()
 		tc.blackhole(0, 1, 2)
-		// A worker may hold another one dead for a moment, whom it knew through the hubs alone. Nobody decides anything by
-		// that: the masters are hubs. The two meet when lost peers are dialled again.
+		// A worker may briefly declare an indirect peer dead. That is harmless, because only masters decide and they
+		// are hubs. The two reconnect when lost peers are redialled.
 		took := tc.await(time.Minute, "the hubs dead everywhere, and nobody else", func() bool {
 			missed, falselyDead := tc.checkVerdicts([]int{0, 1, 2})
 			return len(missed)+len(falselyDead) == 0
@@ -121,7 +122,7 @@ func TestWorkersFindEachOtherWhenAllHubsDieAtOnce(t *testing.T) {
 	})
 }
 
-// Handshakes with everybody would keep a busy site busy.
+// Handshakes with every member would keep a busy site busy.
 func TestSlowHubsAreNoReasonToConnectToEverybody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 40)

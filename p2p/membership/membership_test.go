@@ -35,15 +35,14 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// memoryLAN connects hosts in one process by pipes, so that minutes of gossip
-// take no time. Links can be cut, and bytes are counted.
+// memoryLAN connects hosts by pipes, so that gossip runs in virtual time. It can simulate partitions, and counts bytes.
 type memoryLAN struct {
 	mu           sync.Mutex
 	hosts        map[peer.ID]*memoryHost
 	cut          func(a, b peer.ID) bool
-	disconnected map[[2]peer.ID]bool // pairs without a connection, both ways around
-	blackholed   map[peer.ID]bool    // lost power, which nobody has noticed yet
-	slow         map[peer.ID]bool    // busy hubs: that a packet is passed on is said too late
+	disconnected map[[2]peer.ID]bool // pairs without a connection, in both orders
+	blackholed   map[peer.ID]bool    // powered off, with connections apparently open
+	slow         map[peer.ID]bool    // busy hubs whose acks arrive too late
 	dials        atomic.Int64        // connections made after the start
 	bytes        atomic.Int64
 }
@@ -52,7 +51,7 @@ type memoryHost struct {
 	lan      *memoryLAN
 	self     peer.ID
 	changed  notify.Notifier
-	handlers map[protocol.ID]func(network.Stream) // under lan.mu
+	handlers map[protocol.ID]func(network.Stream) // guarded by lan.mu
 }
 
 type memoryStream struct {
@@ -86,7 +85,7 @@ func (s *memoryStream) Write(p []byte) (int, error) {
 		time.Sleep(hubAckTimeout + 100*time.Millisecond)
 	}
 	if cut {
-		return len(p), nil // lost on the way
+		return len(p), nil // dropped
 	}
 	s.host.lan.bytes.Add(int64(len(p)))
 	return s.pipe.Write(p)
@@ -185,7 +184,7 @@ func (h *memoryHost) Open(ctx context.Context, to peer.ID, proto protocol.ID) (n
 		return nil, errors.New("protocol not supported")
 	}
 	a, b := net.Pipe()
-	go fn(&memoryStream{pipe: b, host: far, to: h.self}) // ends with the stream
+	go fn(&memoryStream{pipe: b, host: far, to: h.self}) // returns when the stream closes
 	return &memoryStream{pipe: a, host: h, to: to}, nil
 }
 
@@ -197,7 +196,7 @@ type testCluster struct {
 	dirs       []string
 	facts      []*facts.Store
 	nodes      []*Membership
-	topologies func(self peer.ID) *p2p.Topology // nil: everybody is connected to everybody
+	topologies func(self peer.ID) *p2p.Topology // nil means a full mesh
 }
 
 func newTestCluster(t *testing.T, n int) *testCluster {
@@ -215,7 +214,7 @@ func openStore(t testing.TB, dir string, id *identity.Identity) *facts.Store {
 	return f
 }
 
-// factOf is what a node says of which nobody has heard yet.
+// factOf returns a signed fact that no node has received yet.
 func factOf(t testing.TB, id *identity.Identity, body string) facts.Fact {
 	store := openStore(t, t.TempDir(), id)
 	require.NoError(t, store.Publish([]byte(body)))
@@ -252,7 +251,7 @@ func (tc *testCluster) startAll() {
 	tc.requireSeen(10*time.Second, len(tc.nodes))
 }
 
-// kill is a power cut.
+// kill simulates a power cut.
 func (tc *testCluster) kill(i int) {
 	tc.lan.detach(tc.ids[i].ID())
 	require.NoError(tc.t, tc.nodes[i].Close())
@@ -265,7 +264,7 @@ func (tc *testCluster) close() {
 			tc.kill(i)
 		}
 	}
-	time.Sleep(time.Minute) // virtual: what memberlist has in hand runs out
+	time.Sleep(time.Minute) // virtual time; lets memberlist's pending timers expire
 }
 
 // await polls in virtual time and returns how long it took.
@@ -344,12 +343,11 @@ func TestDeadNodeOfFiveIsNoticedInTime(t *testing.T) {
 			}))
 			tc.start(victim, "site")
 			tc.requireSeen(10*time.Second, 5)
-			time.Sleep(10 * time.Second) // virtual: suspicions of each other settle
+			time.Sleep(10 * time.Second) // virtual time; lets suspicions settle
 		}
 		slices.Sort(took)
 		t.Logf("noticed by all, sorted: %v", took)
-		// The bar is 10 s at the 95th percentile; with 20 samples that would
-		// flake, so the test asserts what is never missed.
+		// The target is 10 s at the 95th percentile. That would flake with 20 samples, so assert looser bounds.
 		require.Less(t, took[10], 10*time.Second, "median of %v", took)
 		require.Less(t, took[19], 16*time.Second, "worst of %v", took)
 	})
@@ -410,7 +408,7 @@ func TestLostPeersAreTriedForEverEvenWhenNoConnectionTells(t *testing.T) {
 	})
 }
 
-// peerlessHost never says who is connected.
+// peerlessHost never reports connected peers.
 type peerlessHost struct{ *memoryHost }
 
 func (peerlessHost) Peers() []p2p.Peer        { return nil }
@@ -455,14 +453,14 @@ func TestFactsMissedWhileAwayArePulledOnReturn(t *testing.T) {
 		tc.requireSeen(15*time.Second, 2)
 		require.NoError(t, tc.facts[0].Publish([]byte(`"news"`)))
 		tc.requireFact(1, 0, `"news"`)
-		tc.kill(0) // only node 1 can tell
+		tc.kill(0) // only node 1 has the fact now
 		time.Sleep(time.Minute)
 		tc.start(2, "site")
 		tc.requireFact(2, 0, `"news"`)
 	})
 }
 
-// A thousand pulls may wait, for as long as peers do not answer.
+// Up to a thousand pulls stay queued while peers are unresponsive, so each must be small.
 func TestWhoeverLacksManyFactsAsksForAll(t *testing.T) {
 	attacker, self := identitytest.FromSeed(t, 98).ID(), identitytest.FromSeed(t, 99)
 	x := &factExchange{
@@ -520,8 +518,7 @@ func TestGoodbyeIsNotADeath(t *testing.T) {
 	})
 }
 
-// deadMessage is memberlist's message that a node is dead, as a liar would write it:
-// message type 5 and a msgpack map.
+// deadMessage forges memberlist's message that a node is dead: message type 5 and a msgpack map.
 func deadMessage(of, from peer.ID, incarnation uint32) []byte {
 	text := func(out []byte, s string) []byte {
 		return append(binary.BigEndian.AppendUint16(append(out, 0xda), uint16(len(s))), s...)
@@ -532,9 +529,8 @@ func deadMessage(of, from peer.ID, incarnation uint32) []byte {
 	return text(text(out, "From"), from.String())
 }
 
-// A member spreads that another is dead, under the highest number there is, which
-// the other cannot outdo. Who asks the other itself knows better, and sees it die
-// when it does.
+// A malicious member declares another dead at the maximum incarnation, which the victim cannot refute. Nodes that
+// contact the victim directly keep it alive, and still detect its real death.
 func TestNobodyDiesOfAnObituary(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 4)
@@ -606,7 +602,7 @@ func TestClosedMembershipNotesNoMore(t *testing.T) {
 	}
 }
 
-// gossipNode is a node as memberlist announces it.
+// gossipNode returns a node as memberlist announces it.
 func gossipNode(id peer.ID) *memberlist.Node {
 	return &memberlist.Node{
 		Name: id.String(), Addr: gossipIP(id), Port: gossipPort, PMin: 1, PMax: 5, PCur: gossipVersion,
@@ -716,7 +712,7 @@ func TestMembershipConfigIsChecked(t *testing.T) {
 	}
 }
 
-// testTimeout is for what comes soon, on a busy machine.
+// testTimeout bounds quick operations on a busy machine.
 const testTimeout = 20 * time.Second
 
 func TestMembershipOverRealHosts(t *testing.T) {
@@ -778,8 +774,7 @@ func TestMembershipOverRealHosts(t *testing.T) {
 	})
 }
 
-// awaitProbes waits for probes that memberlist had in hand when it was closed:
-// they wait for their answer whatever happens.
+// awaitProbes waits for memberlist's pending probes, which outlive its shutdown.
 func awaitProbes(t *testing.T) {
 	buf := make([]byte, 1<<20)
 	require.Eventually(t, func() bool {

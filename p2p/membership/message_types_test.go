@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
-// compressed is memberlist's compressMsg.
+// compressed returns message as a memberlist compressMsg.
 func compressed(t testing.TB, message []byte) []byte {
 	var packed bytes.Buffer
 	w := lzw.NewWriter(&packed, lzw.LSB, 8)
@@ -69,7 +69,8 @@ func TestOnlyWhatMusterSendsIsTakenForGossip(t *testing.T) {
 	}
 }
 
-// Memberlist alone allocates 67 MB for each of these, works on it for half a second, and answers no ping meanwhile.
+// Unprotected, memberlist allocates 67 MB for each of these packets and spends half a second on it, without responding
+// to pings.
 func TestGossipIsNotUnpacked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 1)
@@ -92,7 +93,7 @@ func TestGossipIsNotUnpacked(t *testing.T) {
 	})
 }
 
-// Each of these names another node that the answer is for. With a queue for each, a thousand pings take 8 MB for 20 s.
+// Each ping names a different node to reply to. With a queue for each, a thousand pings would take 8 MB for 20 s.
 func TestAnswersToNobodyAreNotKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 1)

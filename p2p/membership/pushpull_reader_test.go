@@ -17,26 +17,26 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
-// pushPullHeader is memberlist's.
+// pushPullHeader mirrors memberlist's type.
 type pushPullHeader struct {
 	Nodes, UserStateLen int
 	Join                bool
 }
 
-// memberlistMessage is a message as memberlist encodes it.
+// memberlistMessage encodes a message as memberlist does.
 func memberlistMessage(t testing.TB, kind byte, v any) []byte {
 	b := bytes.NewBuffer([]byte{kind})
 	require.NoError(t, codec.NewEncoder(b, &codec.MsgpackHandle{}).Encode(v))
 	return b.Bytes()
 }
 
-// pushPullMessage begins a comparison that never goes on.
+// pushPullMessage returns a push/pull that is truncated after its header.
 func pushPullMessage(t testing.TB, nodes, state int) []byte {
 	return append(memberlistMessage(t, typePushPull, pushPullHeader{nodes, state, true}),
 		make([]byte, pushPullHeadSize)...)[:pushPullHeadSize]
 }
 
-// allocated returns what tells how many bytes were allocated since.
+// allocated returns a function that reports the bytes allocated since this call.
 func allocated() func() int {
 	var before, now runtime.MemStats
 	runtime.ReadMemStats(&before)
@@ -46,7 +46,7 @@ func allocated() func() int {
 	}
 }
 
-// Memberlist alone allocates 117 MB for each of these, before it notices that nothing follows.
+// Unprotected, memberlist allocates 117 MB for each of these before it notices the truncation.
 func TestNobodyMakesRoomForAMillionNodes(t *testing.T) {
 	const comparisons = 12
 	million := pushPullMessage(t, 1<<20, 20<<20)
@@ -76,14 +76,14 @@ func TestNobodyMakesRoomForAMillionNodes(t *testing.T) {
 			var reachable atomic.Int64
 			attacker := tc.lan.attach(identitytest.FromSeed(t, 99).ID())
 			attacker.Handle("/muster/gossip-compare/1/site", p2p.AccessMember, func(s network.Stream) {
-				_, _ = s.Read(make([]byte, 64<<10)) // what the node says of itself is one write
+				_, _ = s.Read(make([]byte, 64<<10)) // the node sends its state in one write
 				_, _ = s.Write(million)
 				_ = s.Close()
 				reachable.Add(1)
 			})
 			since := allocated()
 			tc.start(0, "site")
-			time.Sleep(time.Minute) // it goes on trying
+			time.Sleep(time.Minute) // the node keeps retrying
 			synctest.Wait()
 			t.Logf("%d answers cost %d bytes", reachable.Load(), since())
 			require.NotZero(t, reachable.Load())
