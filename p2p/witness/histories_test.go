@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// These histories of the model are written down, not drawn: e2e/HISTORIES.md lists them.
+// These simulation histories are scripted rather than random. e2e/HISTORIES.md lists them.
 
 func TestAMachineLostWhileTheWitnessIsAwayStopsWritesUntilEitherIsBack(t *testing.T) {
 	forEachMachine(t, func(t *testing.T, w *simulation, lost *machine) {
@@ -36,7 +36,7 @@ func TestOfTwoMachinesThatAreApartTheOneThatSeesTheWitnessWrites(t *testing.T) {
 	})
 }
 
-// forEachMachine runs a history twice: about the machine that leads, and about the other one.
+// forEachMachine runs a history twice: once for the leader and once for the follower.
 func forEachMachine(t *testing.T, history func(*testing.T, *simulation, *machine)) {
 	for name, isLeader := range map[string]bool{"the leader": true, "the follower": false} {
 		t.Run(name, func(t *testing.T) {
@@ -56,7 +56,7 @@ func forEachMachine(t *testing.T, history func(*testing.T, *simulation, *machine
 	}
 }
 
-// canCommit lets two minutes pass in which nothing breaks, and tells whether the second one has commits.
+// canCommit simulates two minutes without new faults, and reports whether the second had commits.
 func (w *simulation) canCommit(t *testing.T) bool {
 	t.Helper()
 	const minute = steps / 8

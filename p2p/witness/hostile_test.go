@@ -20,10 +20,10 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// hostileServer is a witness that has the right key, and does with each connection what it likes.
+// hostileServer is a malicious witness that has the right key.
 type hostileServer struct {
 	Spec
-	held atomic.Int32 // connections that it has now
+	held atomic.Int32 // open connections
 }
 
 func newHostileServer(t *testing.T, resp func(net.Conn, *tls.Config)) *hostileServer {
@@ -50,7 +50,7 @@ func newHostileServer(t *testing.T, resp func(net.Conn, *tls.Config)) *hostileSe
 				defer h.held.Add(-1)
 				defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 				resp(c, &tls.Config{Certificates: []tls.Certificate{certificate}})
-				_ = c.Close() // the master may have closed it
+				_ = c.Close() // the client may have closed it
 			})
 		}
 	})
@@ -58,7 +58,7 @@ func newHostileServer(t *testing.T, resp func(net.Conn, *tls.Config)) *hostileSe
 	return h
 }
 
-// respondWith has a witness answer each question with a text.
+// respondWith returns a handler that responds to every request with text.
 func respondWith(text string) func(net.Conn, *tls.Config) {
 	return func(plain net.Conn, config *tls.Config) {
 		c := tls.Server(plain, config)
@@ -105,7 +105,7 @@ func TestAHostileWitnessIsAsGoodAsNone(t *testing.T) {
 		"the last term, after which nobody can be elected": {respondWith(withBody("200 OK", fmt.Sprintf(`{"term":%d}`, uint64(math.MaxUint64)))), "names term"},
 		"one byte a second": {func(plain net.Conn, config *tls.Config) {
 			c := tls.Server(plain, config)
-			if _, err := http.ReadRequest(bufio.NewReader(c)); err != nil { // before that, an answer ends the connection
+			if _, err := http.ReadRequest(bufio.NewReader(c)); err != nil { // an unsolicited response would close the connection
 				return
 			}
 			for _, b := range []byte(withBody("200 OK", `{"granted":true}`)) {

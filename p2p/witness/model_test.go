@@ -16,19 +16,19 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-// The model has two real Raft nodes of etcd, a speaker beside each, and one ballot. Messages are lost, late, doubled and
-// out of order; machines, speakers and the ballot's keeper restart; links are cut.
+// The simulation has two real etcd Raft nodes, each with a proxy, and one vote state. Messages are lost, delayed,
+// duplicated and reordered. Machines, proxies and the vote store restart, and links are partitioned.
 
 // tiebreakerID is the voter without a log.
 const tiebreakerID = 3
 
-// tick is the step of the model's clocks. An election takes ten, as in etcd.
+// tick is the simulated clocks' step. The election timeout is ten ticks, as in etcd.
 const tick = 100 * time.Millisecond
 
-// steps are some 8 minutes.
+// steps is about 8 minutes of simulated time.
 const steps = 20_000
 
-// rule is one that protects writes or reads. A test takes each out once, and the model must notice.
+// rule is a safety rule for writes or reads. A test disables each in turn, and the simulation must find a violation.
 type rule string
 
 const (
@@ -60,7 +60,7 @@ func histories(t *testing.T, first int64, count int) {
 }
 
 func TestEachRuleThatProtectsWritesIsNeeded(t *testing.T) {
-	// The histories begin with one that is known to go wrong. If it no longer does, others are tried.
+	// Start with a seed that is known to fail. If it no longer does, try others.
 	for broken, first := range map[rule]int64{
 		ruleAckReplicatedOnly: 0, ruleProofBeforeRejoin: 0, ruleSoloPersists: 10, ruleVoteForSoloOnly: 1, ruleRejectStale: 135, ruleLeaseForReads: 1,
 	} {
@@ -76,15 +76,15 @@ func TestEachRuleThatProtectsWritesIsNeeded(t *testing.T) {
 	}
 }
 
-// A hostile witness answers what it likes. While both machines run and see each other, it can neither depose the one that
-// leads, nor have anybody lose a write.
+// A malicious witness sends arbitrary responses. While both machines are up and connected, it can neither depose the
+// leader nor cause a lost write.
 func TestAHostileWitnessLosesNoWriteWhileTheMachinesSeeEachOther(t *testing.T) {
 	responses := func(calm int) (commits int, err error) {
 		for seed := int64(0); seed < 20 && err == nil; seed++ {
 			var w *simulation
 			w, err = seeded(seed, ruleNone, func(w *simulation) error {
 				w.pace, w.calm = 8, calm
-				if err := w.runSteps(0, steps/10); err != nil { // until one of them leads
+				if err := w.runSteps(0, steps/10); err != nil { // until a leader is elected
 					return err
 				}
 				w.hostile = true
@@ -105,7 +105,7 @@ func TestAHostileWitnessLosesNoWriteWhileTheMachinesSeeEachOther(t *testing.T) {
 type simulation struct {
 	*rand.Rand
 	broken  rule
-	hostile bool // the witness
+	hostile bool // the witness is malicious
 
 	now         int
 	voteState   witness.VoteState
@@ -113,16 +113,16 @@ type simulation struct {
 	leaseExpiry int
 	machines    map[uint64]*machine
 	net         []func()
-	delayed     map[int][]func() // what arrives when everybody has given it up, by its time
-	cut         bool             // between the machines
-	blind       map[uint64]bool  // machines that do not reach the keeper
-	calm        int              // steps in which nothing else breaks, and nothing is mended
-	pace        int              // messages that arrive in a step
-	lag         int              // one of so many messages to the keeper is late
+	delayed     map[int][]func() // messages that arrive after their timeout, by arrival time
+	cut         bool             // the machines are partitioned
+	blind       map[uint64]bool  // machines that cannot reach the witness
+	calm        int              // steps left without new faults or repairs
+	pace        int              // messages delivered per step
+	lag         int              // one in lag messages to or from the witness is delayed
 
 	committed []raftpb.Entry    // by index
-	reads     map[string]uint64 // what was committed when a read was asked for
-	changed   bool              // since holds looked
+	reads     map[string]uint64 // the commit index when each read was requested
+	changed   bool              // since the last checkInvariants
 
 	commits, alone, together int
 }
@@ -133,18 +133,18 @@ type machine struct {
 	node      *raft.RawNode
 	up        bool
 	proxy     *witness.Proxy
-	startedAt int // its clock has nothing in common with the others
+	startedAt int // offset of its clock, which is unrelated to the others
 	applied   uint64
 }
 
-// history is the same for the same seed.
+// history runs a simulation, which is deterministic for a seed.
 func history(seed int64, broken rule) (*simulation, error) {
 	return seeded(seed, broken, (*simulation).run)
 }
 
 func seeded(seed int64, broken rule, run func(*simulation) error) (*simulation, error) {
 	rng, reader := rand.New(rand.NewSource(seed)), cryptorand.Reader
-	cryptorand.Reader = rng // Raft takes the times of its elections from there
+	cryptorand.Reader = rng // Raft draws its election timeouts from it
 	defer func() { cryptorand.Reader = reader }()
 	w := newSimulation(rng, broken)
 	return w, run(w)
@@ -160,7 +160,7 @@ func newSimulation(rng *rand.Rand, broken rule) *simulation {
 		m := &machine{id: id, disk: raft.NewMemoryStorage(), applied: 1}
 		_ = m.disk.ApplySnapshot(raftpb.Snapshot{Metadata: raftpb.SnapshotMetadata{
 			Index: 1, Term: 1, ConfState: raftpb.ConfState{Voters: []uint64{1, 2, tiebreakerID}},
-		}}) // memory does not fail
+		}}) // in-memory storage does not fail
 		_ = m.disk.SetHardState(raftpb.HardState{Term: 1, Commit: 1})
 		w.machines[id] = m
 		w.start(m)
@@ -170,10 +170,10 @@ func newSimulation(rng *rand.Rand, broken rule) *simulation {
 
 func (w *simulation) run() error { return w.runSteps(0, steps) }
 
-// checkRecovery tells whether both machines have everything again once all is well for some minutes.
+// checkRecovery heals all faults, and checks that both machines catch up within a few minutes.
 func (w *simulation) checkRecovery() error {
 	w.heal(steps / 4)
-	w.pace = 8 // else there are worlds in which messages arrive more slowly than they are sent
+	w.pace = 8 // otherwise some runs send messages faster than they deliver them
 	before := w.commits
 	if err := w.runSteps(steps, steps+steps/4); err != nil {
 		return err
@@ -213,7 +213,7 @@ func (w *simulation) step(i int) {
 		w.tick()
 	case r < 340:
 		if m.up {
-			_ = m.node.Propose(fmt.Append(nil, i)) // refused by who does not lead
+			_ = m.node.Propose(fmt.Append(nil, i)) // may be dropped if m is not the leader
 		}
 	case r < 360:
 		if m.up {
@@ -228,24 +228,24 @@ func (w *simulation) step(i int) {
 		w.cut = !w.cut
 	case r < 980:
 		w.blind[m.id] = !w.blind[m.id]
-	case r < 984: // somebody pulls its cable
+	case r < 984: // the machine's cable is unplugged
 		w.cut, w.blind[m.id] = true, true
 	case r < 988:
 		if m.up = !m.up; m.up {
 			w.start(m)
 		}
-	case r < 990: // the speaker's process restarts
+	case r < 990: // the proxy restarts
 		if m.up {
 			w.pollProxy(m)
 		}
-	case r < 992: // the keeper restarts, and gives nobody the vote for a whole lease
+	case r < 992: // the vote store restarts, and withholds the vote for a whole lease
 		w.leaseHolder, w.leaseExpiry = 99, w.now+int(witness.LeaseDuration/tick)
 	default:
 		w.heal(w.Intn(1000))
 	}
 }
 
-// heal makes all well for some steps.
+// heal removes all faults for calm steps.
 func (w *simulation) heal(calm int) {
 	w.cut, w.blind, w.calm = false, map[uint64]bool{}, calm
 	for id := uint64(1); id <= 2; id++ {
@@ -272,7 +272,7 @@ func (w *simulation) tick() {
 	delete(w.delayed, w.now)
 }
 
-// later has a message arrive at some time, twice, or never.
+// later queues a message, which may be dropped or duplicated.
 func (w *simulation) later(f func()) {
 	switch w.Intn(30) {
 	case 0:
@@ -283,7 +283,7 @@ func (w *simulation) later(f func()) {
 	w.net = append(w.net, f)
 }
 
-// muchLater has one arrive when everybody has given it up, now and then.
+// muchLater is like later, but sometimes delays a message beyond its timeout.
 func (w *simulation) muchLater(f func()) {
 	if w.Intn(w.lag) > 0 {
 		w.later(f)
@@ -293,7 +293,7 @@ func (w *simulation) muchLater(f func()) {
 	w.delayed[at] = append(w.delayed[at], f)
 }
 
-// deliver has one message arrive, mostly the oldest.
+// deliver delivers one message, usually the oldest.
 func (w *simulation) deliver() {
 	if len(w.net) == 0 {
 		return
@@ -332,13 +332,13 @@ func (w *simulation) pollProxy(m *machine) {
 	})
 }
 
-// sendAsTiebreaker brings a message of the third voter to the one on the same machine.
+// sendAsTiebreaker sends a message from the third voter to the local voter.
 func (w *simulation) sendAsTiebreaker(m *machine, r raftpb.Message) {
 	node := m.node
 	r.From, r.To = tiebreakerID, m.id
 	w.net = append(w.net, func() {
 		if m.up && m.node == node {
-			_ = node.Step(r) // what it does not want, it drops
+			_ = node.Step(r) // Raft drops messages that it rejects
 		}
 	})
 }
@@ -354,7 +354,7 @@ func (w *simulation) acknowledge(m *machine) {
 	w.sendAsTiebreaker(m, raftpb.Message{Type: raftpb.MsgAppResp, Term: m.proxy.Term(), Index: index})
 }
 
-// receiveAsTiebreaker is what a message to the third voter does.
+// receiveAsTiebreaker handles a message to the third voter.
 func (w *simulation) receiveAsTiebreaker(m *machine, msg raftpb.Message) {
 	switch msg.Type {
 	case raftpb.MsgPreVote, raftpb.MsgVote:
@@ -371,7 +371,7 @@ func (w *simulation) receiveAsTiebreaker(m *machine, msg raftpb.Message) {
 		committed = last
 	}
 	switch {
-	case !m.proxy.ObserveLeader(now, msg.Term, committed): // it leads no more soon
+	case !m.proxy.ObserveLeader(now, msg.Term, committed): // the leader soon steps down
 	case msg.Type != raftpb.MsgHeartbeat:
 		m.proxy.ObserveEntries(now, last)
 		w.acknowledge(m)
@@ -380,7 +380,7 @@ func (w *simulation) receiveAsTiebreaker(m *machine, msg raftpb.Message) {
 	}
 }
 
-// sendRequest brings a question to the keeper, and its answer back.
+// sendRequest sends a request to the vote store, and delivers its response.
 func (w *simulation) sendRequest(m *machine, req witness.PendingRequest) {
 	proxy := m.proxy
 	if w.blind[m.id] {
@@ -450,7 +450,7 @@ func (w *simulation) handleRequest(req witness.Request) witness.Response {
 	return witness.Response{Granted: granted, VoteState: next}
 }
 
-// ready does what a Raft node wants done, and checks what it says.
+// ready processes a Raft node's Ready, and checks its reads and commits.
 func (w *simulation) ready(m *machine) error {
 	for m.up && m.node.HasReady() {
 		rd := m.node.Ready()
@@ -485,10 +485,10 @@ func (w *simulation) ready(m *machine) error {
 	return nil
 }
 
-// last returns the newest entry that counts.
+// last returns the index of the last committed entry.
 func (w *simulation) last() uint64 { return uint64(len(w.committed) - 1) }
 
-// checkInvariants tells whether every machine that may have the third vote has all that counts.
+// checkInvariants checks that every machine that is eligible for the third vote has all committed entries.
 func (w *simulation) checkInvariants() error {
 	if !w.changed || w.hostile {
 		return nil
@@ -498,7 +498,7 @@ func (w *simulation) checkInvariants() error {
 		if w.voteState.SoloVoter != 0 && w.voteState.SoloVoter != id {
 			continue
 		}
-		// Two logs that agree in an entry agree in all before it.
+		// Two logs that agree on an entry agree on all earlier ones.
 		if term, err := w.machines[id].disk.Term(w.last()); w.last() > 1 && (err != nil || term != w.committed[w.last()].Term) {
 			return fmt.Errorf("machine %d may have the third vote, and lacks entry %d", id, w.last())
 		}

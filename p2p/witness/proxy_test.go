@@ -7,13 +7,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// leader is a machine that leads in term 5 and writes an entry with each step, and the ballot that its speaker asks.
+// leader simulates a machine that leads in term 5 and writes one entry per step, along with its proxy and vote state.
 type leader struct {
 	*Proxy
 	now       time.Time
 	last      uint64
 	other     bool // whether the other machine acknowledges
-	caughtUp  bool // whether it seems to have nearly everything
+	caughtUp  bool // whether the other machine appears to have caught up
 	state     VoteState
 	reachable bool
 	requests  []Op
@@ -30,7 +30,7 @@ func newLeader() *leader {
 
 func (l *leader) restart() { l.Proxy = NewProxy(1, func() bool { return l.caughtUp }) }
 
-// advance has the leader write for some time, and returns for how long at a stretch nothing counted.
+// advance writes for d, and returns the longest period without a commit.
 func (l *leader) advance(t *testing.T, d time.Duration) (stuck time.Duration) {
 	t.Helper()
 	still := time.Duration(0)
@@ -100,10 +100,10 @@ func TestASpeakerThatBeginsWhileItsMachineIsAloneVoidsWhatTheOneBeforeAsked(t *t
 	require.False(t, granted)
 }
 
-// Each time that a machine is taken back which is too slow, writes wait for it.
+// Writes pause each time that a machine that is too slow rejoins.
 func TestAMachineThatIsTooSlowHoldsWritesUpLessAndLess(t *testing.T) {
 	l := newLeader()
-	l.other = false // near, and acknowledges nothing in time
+	l.other = false // appears caught up, but never acknowledges in time
 	l.advance(t, 5*time.Minute)
 	alone := 0
 	for _, query := range l.requests {

@@ -23,7 +23,7 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// serve runs a witness on loopback until the test ends, or until stop.
+// serve runs a witness on loopback until stop is called or the test ends.
 func serve(t *testing.T, dir, listen string) (at Spec, stop func()) {
 	t.Helper()
 	return serveWith(t, Options{Dir: dir, Listen: listen})
@@ -127,7 +127,7 @@ func TestAStrangerGetsNothingOfAWitness(t *testing.T) {
 	require.Error(t, err, "it is not read, and not answered")
 }
 
-// fakeUnlocker helps whoever is no stranger to it.
+// fakeUnlocker registers every machine except one with a reserved name.
 type fakeUnlocker struct {
 	mu       sync.Mutex
 	enrolled map[string]string
@@ -222,7 +222,7 @@ func TestAWitnessNamesTheAddressesThatMastersReach(t *testing.T) {
 		require.Len(t, specs, 1)
 		require.Equal(t, test.want, specs[0].Address)
 	}
-	if specs, err := s.specs("", netip.MustParseAddrPort("[::]:4849")); err == nil { // a machine in a test may have none
+	if specs, err := s.specs("", netip.MustParseAddrPort("[::]:4849")); err == nil { // the test machine may have no address
 		for _, p := range specs {
 			require.NotContains(t, p.Address, "127.0.0.1")
 		}

@@ -15,14 +15,14 @@ import (
 
 const site = "1234"
 
-// clock is one that a test moves.
+// clock is a fake clock.
 type clock struct{ time.Time }
 
 func (c *clock) now() time.Time { return c.Time }
 
 func (c *clock) advance(d time.Duration) { c.Time = c.Add(d) }
 
-// openStore returns a keeper that has been at work for longer than a lease.
+// openStore returns a store that has been open for LeaseDuration.
 func openStore(t *testing.T, dir string, c *clock) *VoteStore {
 	t.Helper()
 	k, err := OpenVoteStore(dir, c.now)
@@ -57,7 +57,7 @@ func TestAPromiseOutlivesTheKeeper(t *testing.T) {
 
 	k, err = OpenVoteStore(dir, c.now)
 	require.NoError(t, err)
-	requireResponse(t, k, Request{OpPreVote, 1, 2, 0}, false) // somebody may have a lease of before
+	requireResponse(t, k, Request{OpPreVote, 1, 2, 0}, false) // an earlier lease may still be valid
 	c.advance(LeaseDuration)
 	requireResponse(t, k, Request{OpPreVote, 1, 2, 0}, true)
 	require.Equal(t, want, requireResponse(t, k, Request{OpVote, 2, 2, 0}, false))
@@ -107,7 +107,7 @@ func TestABallotThatForgotItsPromisesGrantsNothing(t *testing.T) {
 			drop(t, k.path(site), old)
 			k = openStore(t, dir, c)
 			a, err := k.Apply(site, Request{OpLead, 1, 1, seen.Revision})
-			if err == nil { // else it cannot write there
+			if err == nil { // otherwise the file is not writable
 				require.True(t, a.Invalid)
 				require.False(t, a.Granted)
 				requireResponse(t, k, Request{OpVote, 2, 2, 0}, false)
@@ -172,7 +172,7 @@ func TestAKeeperTakesSoManyBallots(t *testing.T) {
 	k := openStore(t, t.TempDir(), &clock{time.Unix(1e9, 0)})
 	require.NoError(t, k.Create(site))
 	for i := range MaxEntries - 1 {
-		k.entries[string(rune(0x4000+i))] = &storeEntry{} // as if they had been opened
+		k.entries[string(rune(0x4000+i))] = &storeEntry{} // as if created
 	}
 	require.ErrorIs(t, k.Create("another"), ErrFull)
 	require.NoError(t, k.Create(site))
