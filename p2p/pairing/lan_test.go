@@ -14,8 +14,8 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// lanRoleEnv makes the test binary one of two machines on a LAN: "wait" is the one that waits and prints its words and
-// the configuration, anything else are the words to type.
+// lanRoleEnv makes the test binary run as one of two machines on a LAN. With "wait", it waits and prints its code and
+// the configuration. Any other value is the code to send with.
 const lanRoleEnv = "MUSTER_TEST_PAIRING"
 
 func runOnLAN(role string) int {

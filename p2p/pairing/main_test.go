@@ -28,13 +28,13 @@ func TestMain(m *testing.M) {
 	}
 	argonMemory = testArgonMemory
 	goleak.VerifyTestMain(m,
-		// Global ones of libraries, started once and for the life of the process.
+		// Library goroutines that run for the life of the process.
 		goleak.IgnoreTopFunction("github.com/ipfs/go-log/v2/writer.(*MirrorWriter).logRoutine"),
 		goleak.IgnoreAnyFunction("github.com/libp2p/go-flow-metrics.(*sweeper).run"),
 	)
 }
 
-// fakeLAN is a LAN in memory on which everybody is at 127.0.0.1.
+// fakeLAN is an in-memory LAN on which every host is 127.0.0.1.
 type fakeLAN struct {
 	mu      sync.Mutex
 	sockets []*fakeMulticast
@@ -84,18 +84,18 @@ func (e *fakeMulticast) Receive(packet []byte) (int, netip.Addr, error) {
 	}
 }
 
-// testMachine is one that waits, with its console.
+// testMachine is a waiting machine with its console.
 type testMachine struct {
 	t    *testing.T
 	addr string
-	code Code // that it showed first
+	code Code // the first code that it displayed
 	got  chan string
 
 	mu      sync.Mutex
 	screens []Screen
 }
 
-// start has a machine wait on loopback until the test ends.
+// start runs a waiting machine on loopback until the test ends.
 func (w *fakeLAN) start(t *testing.T, check func([]byte) error) *testMachine {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -135,7 +135,7 @@ func (m *testMachine) notices() []string {
 	return all
 }
 
-// waitForNotice waits for a notice on the console, and returns the screen with the last such.
+// waitForNotice waits for a notice on the console, and returns the last screen that has it.
 func (m *testMachine) waitForNotice(notice string) (found Screen) {
 	require.Eventually(m.t, func() bool {
 		m.mu.Lock()
@@ -150,18 +150,18 @@ func (m *testMachine) waitForNotice(notice string) (found Screen) {
 	return found
 }
 
-// pair sends the configuration by these words over a LAN.
+// pair searches the LAN and delivers the test configuration with the given code.
 func (w *fakeLAN) pair(t *testing.T, words Code) (string, error) {
 	return Delivery{Code: words, Config: []byte(testConfig)}.search(t.Context(), w.attach(1))
 }
 
-// pair sends the configuration by these words to that machine.
+// pair delivers the test configuration directly to m with the given code.
 func (m *testMachine) pair(words Code) error {
 	_, err := Deliver(m.t.Context(), Delivery{Code: words, Config: []byte(testConfig), Address: m.addr})
 	return err
 }
 
-// withWrongWord returns the words with another one in that place.
+// withWrongWord returns a copy of the code with the word at index changed.
 func (w Code) withWrongWord(index int) Code {
 	changed := append(Code{}, w...)
 	changed[index] = wordList[0]

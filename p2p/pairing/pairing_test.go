@@ -37,8 +37,8 @@ func TestWhatIsRefusedIsSaidOnBothConsoles(t *testing.T) {
 		pair    func(m *testMachine) Code
 		refusal Refusal
 		here    string // on the machine's console
-		there   string // where the words were typed
-		goesOn  bool   // the machine's words still count
+		there   string // on the sender's console
+		goesOn  bool   // the machine still displays a valid code
 	}{
 		"a wrong word": {
 			pair:    func(m *testMachine) Code { return m.code.withWrongWord(5) },
@@ -95,9 +95,9 @@ func TestWhatIsRefusedIsSaidOnBothConsoles(t *testing.T) {
 
 func TestNobodyTypesTheWarningOffTheConsole(t *testing.T) {
 	m := (&fakeLAN{}).start(t, nil)
-	require.NoError(t, m.pair(m.code)) // a thief, who has read the words
+	require.NoError(t, m.pair(m.code)) // an attacker who has read the code
 	require.Equal(t, testConfig, <-m.got)
-	require.ErrorIs(t, m.pair(m.code), UsedCode) // who was to type them
+	require.ErrorIs(t, m.pair(m.code), UsedCode) // the legitimate user
 	require.ErrorIs(t, m.pair(m.code.withWrongWord(3)), WrongCode)
 	notice := m.waitForNotice("typed wrong words").Notice
 	require.Contains(t, notice, "127.0.0.1 has sent this machine its configuration.\n")
@@ -128,7 +128,7 @@ func TestWordsCountForAnHour(t *testing.T) {
 	})
 }
 
-// A third machine passes on what the two say, each over a connection of its own.
+// A man in the middle relays the messages over two TLS connections.
 func TestSomebodyInBetweenIsRefused(t *testing.T) {
 	m := (&fakeLAN{}).start(t, nil)
 	between := listenTLS(t, func(victim *tls.Conn) {
@@ -196,7 +196,7 @@ func TestARecordingThatIsPlayedAgainIsRefused(t *testing.T) {
 	defer again.Close()
 	_, err = again.Write(recording.Bytes())
 	require.NoError(t, err)
-	_, _ = io.Copy(io.Discard, again) // until it hangs up
+	_, _ = io.Copy(io.Discard, again) // until the machine disconnects
 	m.waitForNotice("127.0.0.1 sent something else than words, or a recording of them")
 	require.Empty(t, m.got)
 }
@@ -234,7 +234,7 @@ func TestAFalseMachineGetsNothingAndDoesNotHideTheRealOne(t *testing.T) {
 	number, err := net.LookupPort("tcp", port)
 	require.NoError(t, err)
 	impostor := lan.attach(number)
-	require.NoError(t, broadcast(impostor, announcement)) // before anybody asks; the search hears it when it begins
+	require.NoError(t, broadcast(impostor, announcement)) // unsolicited, in addition to the responses below
 	go func() {
 		packet := make([]byte, maxPacket)
 		for {
@@ -272,7 +272,7 @@ func TestAConfigurationThatIsTooLongIsNotSent(t *testing.T) {
 	require.ErrorContains(t, err, "at most 2097152 are allowed")
 }
 
-// listenTLS serves one connection after another, as whoever has no words can.
+// listenTLS serves TLS connections one at a time, as an attacker without the code could.
 func listenTLS(t *testing.T, serve func(*tls.Conn)) (addr string) {
 	certificate, err := newCertificate()
 	require.NoError(t, err)
@@ -294,7 +294,7 @@ func listenTLS(t *testing.T, serve func(*tls.Conn)) (addr string) {
 	return listener.Addr().String()
 }
 
-// pipeListener is a listener without a network, for virtual time.
+// pipeListener is an in-memory listener, for virtual time.
 type pipeListener struct {
 	in   chan net.Conn
 	done chan struct{}

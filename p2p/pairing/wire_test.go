@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// TestPairingVectors holds the code to docs/PROTOCOL.md; UPDATE_GOLDEN=1 writes them anew.
+// TestPairingVectors pins the wire format of docs/PROTOCOL.md. UPDATE_GOLDEN=1 regenerates the vectors.
 func TestPairingVectors(t *testing.T) {
 	type vector struct {
 		Comment                                                           string
