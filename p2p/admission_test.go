@@ -28,7 +28,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// newHandshakePair are two handshakes that admit each other: newcomers of one network.
+// newHandshakePair returns the handshakes of two joining nodes with the same token.
 func newHandshakePair(t testing.TB) (dialer, listener handshake) {
 	key := testToken(t).Network("a").EnrolmentKey()
 	a, b := identitytest.PeerID(t, 1), identitytest.PeerID(t, 2)
@@ -44,7 +44,7 @@ func newHandshakePair(t testing.TB) (dialer, listener handshake) {
 	return dialer, listener
 }
 
-// runHandshake runs both ends over a pipe; an end that fails hangs up.
+// runHandshake runs both ends over a pipe. An end that fails closes it.
 func runHandshake(dialer, listener handshake) (dialled, listened error) {
 	a, b := net.Pipe()
 	done := make(chan error, 1)
@@ -116,7 +116,7 @@ func TestAdmissionAsksMembersForNothingAndNewcomersForTheToken(t *testing.T) {
 			d, l := newHandshakePair(t)
 			c.change(&d, &l)
 			if name == "two dialers" {
-				// Both would write first: give each a stream that holds a hello.
+				// Both would write first, so use a stream that already holds a hello.
 				hello := new(bytes.Buffer)
 				require.NoError(t, writeFrame(hello, newHello(roleDialer, 0).encode()))
 				_, err := d.run(readWriter{hello, io.Discard})
@@ -180,7 +180,7 @@ func TestRecordedProofIsWorthNothingAgain(t *testing.T) {
 	_, err := d.run(recorder)
 	require.NoError(t, err)
 	require.NoError(t, <-done)
-	require.Len(t, recorder.frames, 3) // hello, proof, greeting
+	require.Len(t, recorder.frames, 3) // hello, proof, info
 
 	a, b = net.Pipe()
 	go func() { _, err := l.run(b); _ = b.Close(); done <- err }()
@@ -193,8 +193,7 @@ func TestRecordedProofIsWorthNothingAgain(t *testing.T) {
 }
 
 func TestMirroredProofIsWorthNothing(t *testing.T) {
-	// The mirror knows no key. It sends the listener's own words back to it, in
-	// the best role that it can choose, and the dialer's to the dialer.
+	// The attacker has no key. It reflects the dialer's messages, with the role in the hello changed to listener.
 	d, _ := newHandshakePair(t)
 	a, b := net.Pipe()
 	done := make(chan error, 1)
@@ -234,7 +233,7 @@ func TestStrangerIsToldNoGreeting(t *testing.T) {
 		dialled, listened := &frameRecorder{ReadWriter: a}, &frameRecorder{ReadWriter: b}
 		dd, ll := d, l
 		if unknownPeer == roleDialer {
-			dd.keys.current, dd.remoteStatus = &other, identity.StatusMember // would accept anybody
+			dd.keys.current, dd.remoteStatus = &other, identity.StatusMember // accepts any peer
 		} else {
 			ll.keys.current, ll.remoteStatus = &other, identity.StatusMember
 		}
@@ -290,7 +289,7 @@ func TestHelloOfALaterVersionIsUnderstood(t *testing.T) {
 	require.NoError(t, <-done)
 }
 
-// plainHost is libp2p as it comes, with identify and everything.
+// plainHost returns a stock libp2p host, with identify enabled.
 func plainHost(t *testing.T) host.Host {
 	h, err := libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/udp/0/quic-v1", "/ip4/127.0.0.1/tcp/0"),
 		libp2p.DisableMetrics())
@@ -308,7 +307,7 @@ func TestPlainLibp2pHostLearnsNothing(t *testing.T) {
 			})
 			require.NoError(t, err)
 			defer sub.Close()
-			// Without admission it believes that it is connected, and asks.
+			// The stock host may consider itself connected, and start identify.
 			_ = unknownPeer.Connect(testContext(t), ours.infoFor(transport))
 			require.Eventually(t, func() bool { return len(unknownPeer.Network().Conns()) == 0 },
 				testTimeout, 10*time.Millisecond)
@@ -326,7 +325,7 @@ func TestPlainLibp2pHostLearnsNothing(t *testing.T) {
 			ours, unknownPeer := newTestHost(t, testToken(t).Network("a"), func(c *HostConfig) {
 				c.Info = PeerInfo{Site: "berlin"}
 			}), plainHost(t)
-			// It answers in a protocol of its own or resets the stream.
+			// The stock host responds with another protocol or resets the stream.
 			require.Error(t, ours.Connect(testContext(t),
 				(&testHost{Host: &Host{inner: unknownPeer, self: unknownPeer.ID()}}).infoFor(transport)))
 			require.Empty(t, ours.Peers())
@@ -386,7 +385,7 @@ func TestProofIsBoundToTheTLSSessionOnBothTransports(t *testing.T) {
 	}
 }
 
-// TestSilentStrangersAreClosedAndKeepNobodyOut is the slow loris, over QUIC.
+// This is a slowloris attack over QUIC.
 func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
 	n := testToken(t).Network("a")
 	ours, member, joiner := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
@@ -394,7 +393,7 @@ func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
 	limiter := ours.gate.limiter
 	limiter.SetLimit(8, time.Hour)
 	var silent []*quic.Conn
-	for range 4 { // all that one address may have
+	for range 4 { // the limit for one address
 		c, err := dialSilently(t, ours, testIdentity(t))
 		require.NoError(t, err)
 		silent = append(silent, c)
@@ -406,7 +405,7 @@ func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
 
 	limiter.SetLimit(8, 0)
 	require.NoError(t, joiner.Connect(testContext(t), ours.infoFor("quic-v1")))
-	for _, c := range silent { // the first for the newcomer, the others at their deadline
+	for _, c := range silent { // the first is evicted for the joining node; the others time out
 		select {
 		case <-c.Context().Done():
 		case <-time.After(testTimeout):
@@ -417,7 +416,7 @@ func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
 	require.Equal(t, uint64(len(silent)-1), ours.Refusals().Counts()["deadline"])
 }
 
-// dialSilently ends TLS, opens a stream, and says the half of a hello.
+// dialSilently completes TLS, opens a stream and sends an incomplete hello.
 func dialSilently(t *testing.T, to *testHost, as *identity.Identity) (*quic.Conn, error) {
 	_, hostPort, err := manet.DialArgs(to.infoFor("quic-v1").Addrs[0])
 	if err != nil {
@@ -434,7 +433,7 @@ func dialSilently(t *testing.T, to *testHost, as *identity.Identity) (*quic.Conn
 	}
 	t.Cleanup(func() { _ = conn.CloseWithError(0, "") })
 	if s, err := conn.OpenStreamSync(testContext(t)); err == nil {
-		_, _ = s.Write([]byte{0}) // unless it is closed already
+		_, _ = s.Write([]byte{0}) // may already be closed
 	}
 	return conn, nil
 }
@@ -453,8 +452,8 @@ func TestRefusalsAreLoggedSparingly(t *testing.T) {
 	require.Contains(t, log.String(), other.ID().String())
 }
 
-// TestAdmissionVectors pins the wire for other implementations and for versions
-// of Muster that run side by side.
+// TestAdmissionVectors pins the wire format for other implementations, and for versions of Muster that run side by
+// side.
 func TestAdmissionVectors(t *testing.T) {
 	type vector struct {
 		Comment, Key, Dialer, Listener, DialerHello, ListenerHello, Binding, DialerProof, ListenerProof, Greeting string
@@ -505,7 +504,7 @@ func FuzzAdmission(f *testing.F) {
 		if listens {
 			h.role = roleListener
 		}
-		// Without the key, and with nonces that it cannot foresee, nobody gets in.
+		// No input is admitted without the key, because the nonces are unpredictable.
 		var msg bytes.Buffer
 		_, err := h.run(readWriter{bytes.NewReader(script), &msg})
 		require.Error(t, err)

@@ -25,7 +25,7 @@ func TestNewcomerWithAReplacedTokenHearsThatItWas(t *testing.T) {
 			require.Eventually(t, func() bool { return ours.Refusals().Counts()["token_replaced"] > 0 },
 				testTimeout, 10*time.Millisecond)
 
-			// With the present token it is let in.
+			// With the current token, the node is admitted.
 			require.NoError(t, joiner.SetNetworks(token.Networks{Current: current}))
 			require.Empty(t, joiner.Refusals().ByPeers())
 			require.NoError(t, joiner.Connect(testContext(t), ours.infoFor(transport)))
@@ -51,13 +51,13 @@ func TestRotationKeepsMembersAndShowsNewcomersTheDoor(t *testing.T) {
 	require.True(t, a.hasPeer(member.ID()))
 	require.NotEmpty(t, member.inner.Network().ConnsToPeer(a.ID()))
 
-	// The member has not heard of the rotation, and needs no token.
+	// The member is unaware of the rotation, and needs no token.
 	member.Disconnect(a.ID())
 	a.eventually(t, "that the member hung up", func() bool { return !a.hasPeer(member.ID()) })
 	require.NoError(t, member.Connect(testContext(t), a.info()))
 }
 
-// A relay has the token that it was started with.
+// A relay keeps the token that it was started with.
 func TestARotationKeepsTheRelayThatThisNodeWasConfiguredWith(t *testing.T) {
 	first, second, third := testToken(t).Network("a"), testToken(t).Network("a"), testToken(t).Network("a")
 	node, relay, unknownPeer := newTestHost(t, first), newTestHost(t, first), newTestHost(t, first)
@@ -89,7 +89,7 @@ func TestARotationKeepsTheRelayThatThisNodeWasConfiguredWith(t *testing.T) {
 		Epoch: 2, Current: third, Previous: []token.Network{second, first},
 	}))
 	again(first)
-	require.NoError(t, relay.SetNetworks(token.Networks{Current: third})) // it was told
+	require.NoError(t, relay.SetNetworks(token.Networks{Current: third})) // the relay is reconfigured
 	again(third)
 	require.ErrorIs(t, node.Connect(testContext(t), unknownPeer.info()), ErrClosedByPeer,
 		"nobody else is asked with an old token")
@@ -119,8 +119,8 @@ func TestRefusalsAreOneByteAndUnknownOnesRefuse(t *testing.T) {
 	require.Error(t, err, "to an older node it is no greeting")
 }
 
-// An epoch counts in one site. Machines that were reset bring that of the site before, and the first rotation
-// reaches the same number.
+// Epochs are per site. A machine that was reset keeps its previous site's epoch, so the first rotation reaches the same
+// number.
 func TestRotationShowsNewcomersTheDoorWhateverTheEpochSays(t *testing.T) {
 	old, current := testToken(t).Network("a"), testToken(t).Network("a")
 	a, unknownPeer := newTestHost(t, old), newTestHost(t, old)
@@ -131,14 +131,14 @@ func TestRotationShowsNewcomersTheDoorWhateverTheEpochSays(t *testing.T) {
 	a.eventually(t, "that the stranger is gone", func() bool { return !a.hasPeer(unknownPeer.ID()) })
 }
 
-// A stranger may hold a handshake open over a rotation, and is let in by the keys with which it began.
+// An attacker may hold a handshake open across a rotation, and complete it with the old keys.
 func TestAHandshakeFromBeforeARotationLetsNobodyIn(t *testing.T) {
 	old := testToken(t).Network("a")
 	a, unknownPeer := newTestHost(t, old), newTestHost(t, old)
 	require.NoError(t, unknownPeer.Connect(testContext(t), a.info()))
 	a.eventually(t, "the stranger", func() bool { return a.hasPeer(unknownPeer.ID()) })
 	a.credentials.mu.Lock()
-	a.credentials.networks.Epoch++ // it came a moment after everybody else was shown the door
+	a.credentials.networks.Epoch++ // the handshake completed just after the others were disconnected
 	a.credentials.mu.Unlock()
 	a.peers.refresh(unknownPeer.ID())
 	a.eventually(t, "that the stranger is gone", func() bool { return !a.hasPeer(unknownPeer.ID()) })

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// Which family leads there is the network's to say.
+// Either address family may be unreachable.
 func TestANameIsTriedAtAddressesOfBothFamilies(t *testing.T) {
 	var all []netip.Addr
 	for _, ip := range []string{"192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4", "2001:db8::1"} {
@@ -19,8 +19,7 @@ func TestANameIsTriedAtAddressesOfBothFamilies(t *testing.T) {
 	require.Equal(t, all[4:], interleaveFamilies(all[4:], 4))
 }
 
-// The same list of bootstrap addresses for every node holds each one's own, as it is
-// or as its router shows it.
+// All nodes share one list of bootstrap addresses, so it includes each node's own address or its NAT mapping.
 func TestS6ANodeThatAsksItselfIsNoConflict(t *testing.T) {
 	n := testToken(t).Network("a")
 	ours := newTestHost(t, n)

@@ -24,7 +24,7 @@ import (
 
 const testTimeout = 20 * time.Second
 
-// fakeLedger is a ledger for tests.
+// fakeLedger holds membership statuses.
 type fakeLedger struct {
 	mu       sync.Mutex
 	statuses map[peer.ID]identity.MembershipStatus
@@ -88,7 +88,7 @@ func (l testLog) Write(b []byte) (int, error) {
 
 func (h *testHost) info() peer.AddrInfo { return peer.AddrInfo{ID: h.ID(), Addrs: h.Addrs()} }
 
-// infoFor keeps the addresses of one transport.
+// infoFor returns the host's addresses for one transport.
 func (h *testHost) infoFor(transport string) peer.AddrInfo {
 	info := peer.AddrInfo{ID: h.ID()}
 	for _, addr := range h.Addrs() {
@@ -105,7 +105,7 @@ func testContext(t testing.TB) context.Context {
 	return ctx
 }
 
-// eventually waits on the host's own events, so that a lost one fails a test.
+// eventually rechecks ok only when the host signals a change, so that a missing notification fails the test.
 func (h *testHost) eventually(t testing.TB, what string, ok func() bool) {
 	deadline := time.After(testTimeout)
 	for {
@@ -135,8 +135,8 @@ func (h *testHost) hasPeer(p peer.ID) bool {
 	return ok
 }
 
-// drainingMain gives what tests closed last time to end: goleak waits for half a second, which a busy
-// machine may not have.
+// drainingMain gives the last tests' goroutines time to exit. goleak waits only half a second, which is too short on a
+// busy machine.
 type drainingMain struct{ *testing.M }
 
 func (m drainingMain) Run() int {
@@ -147,7 +147,7 @@ func (m drainingMain) Run() int {
 
 func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(drainingMain{m},
-		// Global ones of libraries, started once and for the life of the process.
+		// Library goroutines that run for the life of the process.
 		goleak.IgnoreTopFunction("github.com/ipfs/go-log/v2/writer.(*MirrorWriter).logRoutine"),
 		goleak.IgnoreAnyFunction("github.com/libp2p/go-flow-metrics.(*sweeper).run"),
 	)

@@ -15,7 +15,7 @@ func TestAPeerHasFewStreamsOfOneProtocol(t *testing.T) {
 	node.Handle("/test/1", AccessAdmitted, func(s network.Stream) {
 		defer func() { _ = s.Reset() }()
 		if _, err := s.Write([]byte{1}); err == nil {
-			_, _ = s.Read(make([]byte, 2)) // what never ends
+			_, _ = s.Read(make([]byte, 2)) // a message that is never completed
 			_, _ = s.Read(make([]byte, 2))
 		}
 	})

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-// tcpProxy carries QUIC to a host until it is cut, of which neither end is told.
+// tcpProxy forwards QUIC packets to a host. Once cut is set, it drops them silently.
 type tcpProxy struct {
 	to  peer.AddrInfo
 	cut atomic.Bool
@@ -70,7 +70,7 @@ func TestWhoeverConnectsAgainIsReachedByTheNewConnection(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
 	if a.ID() > b.ID() {
-		a, b = b, a // a merges, and would keep the old one for its streams
+		a, b = b, a // a is the side that merges, and would keep the old connection for its streams
 	}
 	b.Handle("/test/hold", AccessAdmitted, func(s network.Stream) {
 		_, _ = io.Copy(io.Discard, s)
@@ -80,10 +80,10 @@ func TestWhoeverConnectsAgainIsReachedByTheNewConnection(t *testing.T) {
 	require.NoError(t, a.Connect(testContext(t), link.to))
 	_, err := a.Open(testContext(t), b.ID(), "/test/hold")
 	require.NoError(t, err)
-	time.Sleep(mergeDelay) // else the dials count as crossed
+	time.Sleep(mergeDelay) // otherwise the dials look simultaneous
 
 	link.cut.Store(true)
-	b.Disconnect(a.ID()) // which a does not hear
+	b.Disconnect(a.ID()) // a does not notice
 	require.NoError(t, b.Connect(testContext(t), a.info()))
 	require.Eventually(t, func() bool {
 		conns := a.inner.Network().ConnsToPeer(b.ID())

@@ -81,7 +81,7 @@ func TestAThousandStrangersKeepNobodyOut(t *testing.T) {
 	ours, joiner, member := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
 	ours.gate.limiter.SetLimit(maxPreAuthConns, time.Hour)
 	for i := range 1000 {
-		_, _ = dialPreAuth(t, ours, byte(8+i%100)) // who is refused may hear so at once
+		_, _ = dialPreAuth(t, ours, byte(8+i%100)) // may be refused immediately
 	}
 	require.Error(t, member.Connect(testContext(t), ours.infoFor("tcp")))
 	ours.ledger.set(member.ID(), identity.StatusMember)
@@ -97,7 +97,7 @@ func TestAStrangerWhoSendsMuchOverQUICHasToGo(t *testing.T) {
 	ours := newTestHost(t, testToken(t).Network("a"), func(c *HostConfig) { c.admissionTimeout = time.Hour })
 	conn, err := dialSilently(t, ours, testIdentity(t))
 	require.NoError(t, err)
-	s, err := conn.OpenStream() // which nobody reads
+	s, err := conn.OpenStream() // never read
 	require.NoError(t, err)
 	_, _ = s.Write(make([]byte, 2*maxPreAuthQUICBytes))
 	select {
@@ -107,7 +107,7 @@ func TestAStrangerWhoSendsMuchOverQUICHasToGo(t *testing.T) {
 	}
 }
 
-// dialPreAuth connects by TCP from an address of loopback, and says nothing.
+// dialPreAuth opens an idle TCP connection from 127.0.0.from.
 func dialPreAuth(t testing.TB, to *testHost, from byte) (net.Conn, error) {
 	_, at, err := manet.DialArgs(to.infoFor("tcp").Addrs[0])
 	require.NoError(t, err)
@@ -125,7 +125,7 @@ func holdPreAuthSlot(t testing.TB, to *testHost) net.Conn {
 	return conn
 }
 
-// handshakeTLS goes as far as somebody without the token can.
+// handshakeTLS completes TLS, which is as far as a peer without the token gets.
 func handshakeTLS(t testing.TB, conn net.Conn) *tls.Conn {
 	_, err := multistream.SelectOneOf([]protocol.ID{tlsProtocol}, io.ReadWriteCloser(conn))
 	require.NoError(t, err)
@@ -138,7 +138,7 @@ func handshakeTLS(t testing.TB, conn net.Conn) *tls.Conn {
 	return secured
 }
 
-// BenchmarkStranger says what one at the door costs, whatever he does there.
+// BenchmarkStranger measures the memory that one unauthenticated connection costs.
 func BenchmarkStranger(b *testing.B) {
 	unauthenticated := map[string]func(*testing.B, *testHost){
 		"silent": func(b *testing.B, to *testHost) { holdPreAuthSlot(b, to) },
@@ -153,11 +153,11 @@ func BenchmarkStranger(b *testing.B) {
 			for b.Loop() {
 				ours := newTestHost(b, testToken(b).Network("a"), func(c *HostConfig) { c.admissionTimeout = time.Minute })
 				before := heapInUse()
-				ours.gate.limiter.SetLimit(2*maxPreAuthConns, preAuthGracePeriod) // all come from one address
+				ours.gate.limiter.SetLimit(2*maxPreAuthConns, preAuthGracePeriod) // all connections share one address
 				for range maxPreAuthConns {
 					connect(b, ours)
 				}
-				time.Sleep(time.Second) // for what is on its way
+				time.Sleep(time.Second) // let data in flight arrive
 				require.Equal(b, maxPreAuthConns, ours.gate.limiter.InUse())
 				b.ReportMetric(float64(heapInUse()-before)/maxPreAuthConns/1024, "KB/stranger")
 			}
@@ -167,13 +167,14 @@ func BenchmarkStranger(b *testing.B) {
 
 func heapInUse() int64 {
 	runtime.GC()
-	runtime.GC() // what was in pools
+	runtime.GC() // empties sync.Pools
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return int64(m.HeapAlloc + m.StackInuse)
 }
 
-// dialUnauthenticatedQUIC sends as much as he may byte by byte, on all streams by turns, and is gone without a word.
+// dialUnauthenticatedQUIC sends as much as is allowed, one byte at a time across all streams, and then disappears
+// without closing.
 func dialUnauthenticatedQUIC(b *testing.B, to *testHost) {
 	_, hostPort, err := manet.DialArgs(to.infoFor("quic-v1").Addrs[0])
 	require.NoError(b, err)
@@ -195,12 +196,12 @@ func dialUnauthenticatedQUIC(b *testing.B, to *testHost) {
 		}
 		streams = append(streams, s)
 	}
-	for range maxPreAuthQUICBytes / 16 / len(streams) { // each takes seven bytes with its header; the handshake counts, too
+	for range maxPreAuthQUICBytes / 16 / len(streams) { // seven bytes each with the header; the handshake also uses the budget
 		for _, s := range streams[1:] {
 			_, err := s.Write([]byte{1})
 			require.NoError(b, err)
 		}
-		time.Sleep(5 * time.Millisecond) // or they would go in one frame
+		time.Sleep(5 * time.Millisecond) // otherwise the bytes would be coalesced into one frame
 	}
 	_ = socket.Close()
 	_ = from.Close()

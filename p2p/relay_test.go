@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
-// relayTrio are a relay and two nodes that know of it alone; b has a place there.
+// relayTrio returns a relay and two nodes that are connected only to it. b has a reservation.
 func relayTrio(t *testing.T) (a, r, b *testHost) {
 	t.Helper()
 	n := testToken(t).Network("a")
@@ -41,7 +41,7 @@ func TestNodesThatCannotReachEachOtherMeetThroughAThird(t *testing.T) {
 	require.False(t, a.Paths().IsRelayed(r.ID()))
 	require.Eventually(t, func() bool { return b.Paths().IsRelayed(a.ID()) }, testTimeout, 5*time.Millisecond)
 
-	// More than libp2p lets strangers send.
+	// More than libp2p's default relay limit.
 	const size = 4 << 20
 	got := make(chan int64, 1)
 	b.Handle("/test/sink", AccessAdmitted, func(s network.Stream) {
@@ -65,7 +65,7 @@ func TestARelayedConnectionPassesTheGateLikeAnyOther(t *testing.T) {
 	_, err := client.Reserve(t.Context(), b.inner, peer.AddrInfo{ID: r.ID()})
 	require.NoError(t, err)
 
-	// Admitted by the relay, and revoked where it wants to go.
+	// Admitted by the relay, but revoked at the destination.
 	a := newTestHost(t, n)
 	b.ledger.set(a.ID(), identity.StatusRevoked)
 	require.NoError(t, a.Connect(t.Context(), peer.AddrInfo{ID: r.ID(), Addrs: r.Addrs()}))
@@ -73,7 +73,7 @@ func TestARelayedConnectionPassesTheGateLikeAnyOther(t *testing.T) {
 	require.Empty(t, b.inner.Network().ConnsToPeer(a.ID()))
 	require.Eventually(t, func() bool { return b.Refusals().Counts()["revoked"] == 1 }, testTimeout, 5*time.Millisecond)
 
-	// Somebody without the token gets nothing of the relay itself.
+	// A peer without the token cannot use the relay.
 	unknownPeer := plainHost(t)
 	require.Error(t, unknownPeer.Connect(t.Context(),
 		peer.AddrInfo{ID: b.ID(), Addrs: []multiaddr.Multiaddr{r.Addrs()[0].Encapsulate(address.CircuitVia(r.ID()))}}))

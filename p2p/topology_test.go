@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// drawMembers are in no order, as the ledger gives them.
+// drawMembers generates members in random order, as the ledger returns them.
 func drawMembers(t *rapid.T) []peer.ID {
 	var members []peer.ID
 	for _, n := range rapid.SliceOfNDistinct(rapid.Uint32(), 1, 70, rapid.ID[uint32]).Draw(t, "members") {

@@ -22,7 +22,7 @@ import (
 
 const testAPI protocol.ID = "/test/api"
 
-// newUserHost is the host of an operator that these nodes know.
+// newUserHost returns the host of a user that the given nodes know.
 func newUserHost(t *testing.T, nodes ...*testHost) *testHost {
 	o := newTestHost(t, token.Network{})
 	for _, n := range nodes {
@@ -38,7 +38,7 @@ func echo(s network.Stream) {
 	_ = s.Close()
 }
 
-// canEcho tells whether a protocol of the other end sends back what it gets.
+// canEcho reports whether a peer echoes data on a protocol.
 func (h *testHost) canEcho(t *testing.T, p peer.ID, proto protocol.ID) bool {
 	s, err := h.Open(testContext(t), p, proto)
 	if err != nil {
@@ -70,7 +70,7 @@ func TestAnOperatorOpensItsOwnProtocolAndNoOther(t *testing.T) {
 			require.True(t, o.canEcho(t, m.ID(), testAPI))
 
 			for _, proto := range m.inner.Mux().Protocols() {
-				// Libp2p's own come with each connection: what a node speaks, and the way through it (relayACL).
+				// libp2p's identify and relay protocols are open on every connection; relayACL guards the latter.
 				libp2p := strings.HasPrefix(string(proto), "/ipfs/id/") || strings.HasPrefix(string(proto), "/libp2p/circuit/")
 				if proto != testAPI && !libp2p {
 					require.False(t, o.canEcho(t, m.ID(), proto), proto)
@@ -113,7 +113,7 @@ func TestATokenThatIsReplacedLeavesOperatorsAlone(t *testing.T) {
 	o := newUserHost(t, m)
 	require.NoError(t, o.Connect(testContext(t), m.info()))
 	require.NoError(t, m.SetNetworks(token.Networks{Epoch: 1, Current: testToken(t).Network("a")}))
-	m.SetInfo(PeerInfo{Site: "berlin"}) // which an operator is not told
+	m.SetInfo(PeerInfo{Site: "berlin"}) // not pushed to users
 	require.True(t, o.canEcho(t, m.ID(), testAPI))
 	seen, _ := o.peer(m.ID())
 	require.Empty(t, seen.Info.Site)
@@ -152,7 +152,7 @@ func TestAnOperatorIsNoRelay(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { _ = s.Reset() }()
 	require.NoError(t, s.SetDeadline(time.Now().Add(testTimeout)))
-	_ = util.NewDelimitedWriter(s).WriteMsg(&pb.StopMessage{ // which may fail already
+	_ = util.NewDelimitedWriter(s).WriteMsg(&pb.StopMessage{ // may already fail
 		Type: pb.StopMessage_CONNECT.Enum(), Peer: util.PeerInfoToPeerV2(peer.AddrInfo{ID: testIdentity(t).ID()}),
 	})
 	var msg pb.StopMessage

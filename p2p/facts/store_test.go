@@ -306,7 +306,7 @@ func TestFactsConvergeInWhateverOrderTheyArrive(t *testing.T) {
 			case "send":
 				flight = append(flight, nodes[i].All()...)
 			case "deliver":
-				if len(flight) > 0 { // not removed: the network may say it twice
+				if len(flight) > 0 { // not removed, because the network may duplicate it
 					_, err := nodes[i].Merge(rapid.SampledFrom(flight).Draw(t, "fact"))
 					require.NoError(t, err)
 				}
@@ -341,8 +341,7 @@ type factVector struct {
 	Wire    string `json:"wire"`
 }
 
-// The vectors are the wire format: a release that cannot read them cannot talk
-// to the one before.
+// The vectors pin the wire format. A release that cannot read them is incompatible with the previous one.
 func TestFactVectors(t *testing.T) {
 	const path = "testdata/facts.json"
 	var vectors []factVector

@@ -49,7 +49,7 @@ func TestTokenErrorNamesThePartAndNeverTheToken(t *testing.T) {
 	raw, err := tokenEncoding.DecodeString(strings.TrimPrefix(line, tokenPrefix))
 	require.NoError(t, err)
 
-	// forge seals a changed body again, as a token made by another program would be.
+	// forge modifies the body and recomputes the checksum, as another implementation might.
 	forge := func(change func(body []byte) []byte) string {
 		body := change(append([]byte(nil), raw[:len(raw)-checksumSize]...))
 		return tokenPrefix + tokenEncoding.EncodeToString(append(body, tokenChecksum(body)...))
@@ -115,7 +115,7 @@ func flip(c byte) string {
 	return "b"
 }
 
-// edgeVPNSample is the example of EdgeVPN's documentation.
+// edgeVPNSample is the example from EdgeVPN's documentation.
 const edgeVPNSample = `otp:
   dht:
     interval: 9000
