@@ -20,10 +20,10 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 )
 
-// agentCommand makes this program an agent that keeps one device, to be killed.
+// agentCommand makes the test binary run as a minimal agent with one device, for tests to kill.
 const agentCommand = "agent"
 
-// TestMain makes this program a device's process where [VPN] starts it as one.
+// TestMain lets the test binary act as a device process or as an agent.
 func TestMain(m *testing.M) {
 	var err error
 	switch {
@@ -40,7 +40,8 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// runAgent reads its configuration from standard input, says when it has applied it, and lives until that is closed.
+// runAgent reads a configuration from standard input, prints a line once it is applied, and runs until the input
+// closes.
 func runAgent(name string) error {
 	input := json.NewDecoder(os.Stdin)
 	var config Config
@@ -62,7 +63,7 @@ func runAgent(name string) error {
 	return err
 }
 
-// startAgent returns how to kill it.
+// startAgent starts an agent and returns a function that kills it.
 func startAgent(t *testing.T, n namespace, name string, config Config) (kill func()) {
 	t.Helper()
 	raw, err := json.Marshal(config)
@@ -75,7 +76,7 @@ func startAgent(t *testing.T, n namespace, name string, config Config) (kill fun
 	require.NoError(t, err)
 	n.do(t, cmd.Start)
 	kill = func() {
-		_ = cmd.Process.Kill() // twice in a test that fails
+		_ = cmd.Process.Kill() // may be called twice
 		_ = cmd.Wait()
 	}
 	t.Cleanup(kill)
@@ -109,7 +110,7 @@ func TestNoPacketIsLostWhileAgentsAreKilledAndComeBack(t *testing.T) {
 	}
 	talk := s.startTraffic(t)
 	talk.requireProgress()
-	before := handshakeAt() // two handshakes may have crossed
+	before := handshakeAt() // read only now, because two handshakes may have crossed
 
 	kill()
 	talk.requireProgress()
@@ -120,14 +121,14 @@ func TestNoPacketIsLostWhileAgentsAreKilledAndComeBack(t *testing.T) {
 	require.Equal(t, before, handshakeAt(), "it is the same session")
 }
 
-// trafficCheck are datagrams from A to B, one after another, each of which has to be answered.
+// trafficCheck sends datagrams from A to B one at a time, and requires a reply to each.
 type trafficCheck struct {
 	t        *testing.T
 	answered atomic.Int64
 	lost     chan error
 }
 
-// startTraffic asks until the test ends.
+// startTraffic sends datagrams until the test ends.
 func (s site) startTraffic(t *testing.T) *trafficCheck {
 	t.Helper()
 	var server net.PacketConn
@@ -173,7 +174,7 @@ func (s site) startTraffic(t *testing.T) *trafficCheck {
 	return q
 }
 
-// requireProgress waits for news.
+// requireProgress waits for 50 more replies, and fails if a datagram is lost.
 func (q *trafficCheck) requireProgress() {
 	q.t.Helper()
 	before := q.answered.Load()
@@ -205,7 +206,7 @@ func TestADeviceThatDiedOrHangsIsReplacedUnderTheSameInterface(t *testing.T) {
 			prev, err := devicePID(deviceA)
 			require.NoError(t, err)
 			require.NoError(t, unix.Kill(prev, signal))
-			// A signal takes a moment, in which the process may still answer.
+			// Signal delivery is asynchronous, so the process may still respond.
 			require.Eventually(t, func() bool {
 				stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", prev))
 				pid, herr := devicePID(deviceA)

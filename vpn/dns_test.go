@@ -20,7 +20,7 @@ func serve(t *testing.T) *DNS {
 	t.Helper()
 	var d *DNS
 	var err error
-	for range 16 { // the number that is free for UDP may be taken for TCP
+	for range 16 { // a port that is free for UDP may be taken for TCP
 		if d, err = ServeDNS(
 			[]netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0")}, nil,
 		); !errors.Is(err, syscall.EADDRINUSE) {
@@ -65,7 +65,7 @@ func TestNodesResolveByTheirNames(t *testing.T) {
 	}
 }
 
-// clientFrom returns a client that asks from an address of loopback.
+// clientFrom returns a client whose source address is 127.0.0.last.
 func clientFrom(last byte, transport string) *dns.Client {
 	c := &dns.Client{Net: transport, Dialer: &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, last)}}}
 	if transport == "udp" {
@@ -74,7 +74,7 @@ func clientFrom(last byte, transport string) *dns.Client {
 	return c
 }
 
-// One machine connects without a word, and asks for names of which no server knows, as often as it can.
+// One machine floods the server with idle connections and with queries that the upstream never answers.
 func TestWhoeverFloodsTheDNSKeepsNobodyFromHisAnswer(t *testing.T) {
 	silent, err := net.ListenPacket("udp", "127.0.0.1:0") // an upstream server that answers one name
 	require.NoError(t, err)
@@ -115,7 +115,7 @@ func TestWhoeverFloodsTheDNSKeepsNobodyFromHisAnswer(t *testing.T) {
 		require.NoError(t, flood.WriteMsg(new(dns.Msg).SetQuestion("nobody.example.", dns.TypeA)))
 	}
 	for _, question := range [][2]string{{"box.", "tcp"}, {"box.", "udp"}, {"example.org.", "udp"}} {
-		require.Eventually(t, func() bool { // as resolvers do: the kernel drops packets that come too fast
+		require.Eventually(t, func() bool { // retry like a resolver, because the kernel drops packets in a flood
 			r, _, err := clientFrom(2, question[1]).Exchange(new(dns.Msg).SetQuestion(question[0], dns.TypeA), at)
 			return err == nil && r.Rcode == dns.RcodeSuccess
 		}, time.Minute, time.Millisecond, question)
@@ -189,7 +189,7 @@ func TestTheResolverIsOursUntilItIsGivenBack(t *testing.T) {
 	require.NoError(t, os.WriteFile(conf, []byte(before), 0o644))
 
 	server := netip.MustParseAddr("10.1.0.1")
-	for range 2 { // an agent that restarts finds its own file in place
+	for range 2 { // a restarted agent finds its own file
 		upstreams, err := r.Use(context.Background(), server, "kairos.muster")
 		require.NoError(t, err)
 		require.Equal(t, endpoints("192.0.2.53:53", "[2001:db8::53]:53"), upstreams)
@@ -205,7 +205,7 @@ func TestTheResolverIsOursUntilItIsGivenBack(t *testing.T) {
 	}
 }
 
-// /run is empty after a reboot, and /etc may not be.
+// A reboot empties /run, but may preserve /etc.
 func TestTheServersFromBeforeOutliveAReboot(t *testing.T) {
 	before := []byte("nameserver 192.0.2.53")
 	ours := renderConf(netip.MustParseAddr("10.1.0.1"), "kairos.muster", before)

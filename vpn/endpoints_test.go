@@ -63,7 +63,7 @@ func TestOnlyWhatARouterShowsOfThisNodeCounts(t *testing.T) {
 	require.True(t, s.setLocal(nil))
 }
 
-// Where the pod's address is nobody's, an answer goes to the LAN's router: that asked in the name of a pod.
+// Replies to an unassigned pod address go to the LAN's router, which could therefore spoof it.
 func TestWhoIsOnTheSiteIsSaidByTheLinkThatLeadsThere(t *testing.T) {
 	n := newNamespace(t)
 	n.do(t, func() error {

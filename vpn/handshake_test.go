@@ -19,11 +19,11 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 )
 
-// fakeRelay is a mesh of one link: what one end opens, the other serves once it is there.
+// fakeRelay connects two PathManagers. The other end serves each stream once up is closed.
 type fakeRelay struct {
 	up    chan struct{}
 	other **PathManager
-	id    string // this end, as the other knows it
+	id    string // this end's ID
 }
 
 func (m fakeRelay) IsConnected(string) bool { return true }
@@ -34,13 +34,12 @@ func (m fakeRelay) Open(context.Context, string) (io.WriteCloser, error) {
 	r, w := io.Pipe()
 	go func() {
 		<-m.up
-		_ = (*m.other).Serve(m.id, r) // ends when w is closed
+		_ = (*m.other).Serve(m.id, r) // returns when w is closed
 	}()
 	return w, nil
 }
 
-// A machine without a battery behind its clock comes up in the past, and WireGuard takes its
-// handshakes for repeated ones.
+// A machine without an RTC battery boots with its clock in the past, and WireGuard rejects its handshakes as replays.
 func TestAPeerWhoseClockWentBackIsHeardAgain(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
@@ -50,20 +49,20 @@ func TestAPeerWhoseClockWentBackIsHeardAgain(t *testing.T) {
 	gone := s.configA()
 	gone.Port, gone.Peers = DefaultPort+1, nil
 	s.a.do(t, func() error { return s.va.Apply(gone) })
-	// What B saw of A last is from an hour ahead.
+	// Make B's latest timestamp from A one hour in the future.
 	var socket *net.UDPConn
 	s.a.do(t, func() (err error) {
 		socket, err = net.DialUDP("udp4", net.UDPAddrFromAddrPort(endpointA), net.UDPAddrFromAddrPort(endpointB))
 		return err
 	})
 	answer := make([]byte, 1500)
-	// Again and again: WireGuard takes no two handshakes of a peer within 20 ms.
+	// Retry, because WireGuard accepts no second handshake from a peer within 20 ms.
 	require.Eventually(t, func() bool {
 		ahead := time.Now().Add(time.Hour)
 		_, err := socket.Write(handshakeInitiation(t, s.keyA, s.keyB.PublicKey(), ahead))
 		require.NoError(t, err)
 		require.NoError(t, socket.SetReadDeadline(time.Now().Add(time.Second)))
-		for err == nil && answer[0] != 2 { // that B takes it for A's; it may still send packets of the connection before
+		for err == nil && answer[0] != 2 { // wait for B's handshake response, skipping packets of the old session
 			_, err = socket.Read(answer)
 		}
 		return answer[0] == 2
@@ -97,7 +96,7 @@ func TestAPeerWhoseClockWentBackIsHeardAgain(t *testing.T) {
 		}
 		return n
 	}
-	require.NotNil(t, pa.proxyFor("b")) // there is one already if A had to ask B through the mesh
+	require.NotNil(t, pa.proxyFor("b")) // already exists if A sent its reset request through the mesh
 	require.Positive(t, proxies())
 	require.Eventually(t, func() bool {
 		s.a.do(t, func() error { pa.tick(t.Context(), time.Now().Add(2*relayIdleTimeout)); return nil })
@@ -106,7 +105,7 @@ func TestAPeerWhoseClockWentBackIsHeardAgain(t *testing.T) {
 	s.echo(t)
 }
 
-// handshakeInitiation is WireGuard's first message (whitepaper §5.4.2), with a timestamp of one's choice.
+// handshakeInitiation returns WireGuard's first message (whitepaper §5.4.2) with the given timestamp.
 func handshakeInitiation(t *testing.T, from, to wgtypes.Key, at time.Time) []byte {
 	t.Helper()
 	sum := func(parts ...[]byte) []byte {

@@ -11,24 +11,24 @@ import (
 	"pgregory.net/rapid"
 )
 
-// mtuFixture is a way that carries packets up to a size, in virtual time.
+// mtuFixture simulates a path with a limited MTU, in virtual time.
 type mtuFixture struct {
 	mtuProber
 	now     time.Time
 	device  peerStats
 	pathMTU int
 	pinged  int           // bytes
-	loses   int           // as many of the next pings, whatever their size
-	each    int           // the way loses one large ping of so many; 0: none
-	large   int           // pings so far
-	every   time.Duration // between two ticks
+	loses   int           // number of upcoming pings to drop, of any size
+	each    int           // drop every nth large ping; 0 drops none
+	large   int           // large pings so far
+	every   time.Duration // tick interval
 }
 
 func newMTUFixture(carries int) *mtuFixture {
 	return &mtuFixture{now: time.Unix(1e9, 0), device: peerStats{mtu: 1420}, pathMTU: carries, every: activeTickInterval}
 }
 
-// advance lets time go by, a tick at a time, while the device sends as many bytes in each second.
+// advance simulates d, one tick at a time, while the device sends sent bytes per second.
 func (r *mtuFixture) advance(d time.Duration, sent int64) {
 	for end := r.now.Add(d); r.now.Before(end); r.now = r.now.Add(r.every) {
 		r.device.sent += sent * int64(r.every/time.Second)
@@ -86,7 +86,7 @@ func TestAWayIsTriedOnlyForPacketsThatCouldBeLost(t *testing.T) {
 	r.pinged = 0
 	r.advance(time.Hour, 1e6)
 	require.LessOrEqual(t, r.pinged, 720*1420)
-	r.pinged, r.every = 0, idleTickInterval // nothing that is sent stays without an answer
+	r.pinged, r.every = 0, idleTickInterval // all traffic gets replies
 	r.advance(time.Hour, 1420+messageOverhead)
 	require.LessOrEqual(t, r.pinged, 60*1420)
 }
@@ -98,7 +98,7 @@ func TestAWayThatChangedIsTriedAtOnce(t *testing.T) {
 		r.reset,
 		func() { r.device.mtu = 1400 },
 		func() { r.endpoint = lanEndpoint },
-		func() { r.device.sent = 0 }, // a device that was made anew has no counters of before
+		func() { r.device.sent = 0 }, // a recreated device resets its counters
 	} {
 		r.pinged = 0
 		change()
@@ -133,7 +133,7 @@ func TestPacketsThatAreLostByChanceBoundNothing(t *testing.T) {
 	r.advance(probeDuration, 1420)
 	require.Zero(t, r.limit)
 
-	r.loses = 1000 // the way is cut
+	r.loses = 1000 // the path is down
 	r.advance(mtuProbeInterval+probeDuration, 1420)
 	require.Zero(t, r.limit)
 }
@@ -161,7 +161,7 @@ func TestAWayThatLosesEachTenthLargePacketIsNamed(t *testing.T) {
 	r.advance(24*time.Hour, 1420)
 	require.Less(t, r.pinged, 12_000_000, "nobody comes, and somebody pays for the bytes")
 
-	r.each = 0 // somebody changed the switch
+	r.each = 0 // the switch was replaced
 	r.advance(maxLossRecheckInterval+time.Minute, 1420)
 	require.False(t, r.loss.lossy)
 	r.pinged = 0

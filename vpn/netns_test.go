@@ -13,17 +13,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// namespace is a network namespace of this test's own. A thread that was in it
-// is thrown away: locked and never unlocked, so that no other test runs there.
+// namespace is a test's own network namespace. A thread that enters it stays locked and is discarded, so that no other
+// test runs there.
 type namespace struct{ handle netns.NsHandle }
 
-// do runs fn in the namespace and waits for it. Sockets and devices that fn
-// makes stay in the namespace, goroutines that it starts do not.
+// do runs fn in the namespace and waits for it. Sockets and devices that fn creates stay in the namespace; goroutines
+// that it starts do not.
 func (n namespace) do(t *testing.T, fn func() error) {
 	t.Helper()
 	done := make(chan error, 1)
 	go func() {
-		defer close(done) // also when require ends this goroutine
+		defer close(done) // also if require exits this goroutine
 		runtime.LockOSThread()
 		if err := netns.Set(n.handle); err != nil {
 			done <- err
@@ -72,7 +72,7 @@ func newNamespace(t *testing.T) namespace {
 	panic("unreachable")
 }
 
-// connectVeth joins two namespaces by a cable: a is 192.0.2.1, b is 192.0.2.2.
+// connectVeth connects two namespaces with a veth pair: a is 192.0.2.1 and b is 192.0.2.2.
 func connectVeth(t *testing.T, a, b namespace) {
 	t.Helper()
 	a.do(t, func() error {

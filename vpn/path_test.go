@@ -15,7 +15,7 @@ var (
 	proxyPort   = netip.MustParseAddrPort("127.0.0.1:40000")
 )
 
-// pathFixture is one peer's path in virtual time, with a device that does as it is told.
+// pathFixture simulates one peer's path and the device, in virtual time.
 type pathFixture struct {
 	*pathState
 	now               time.Time
@@ -24,7 +24,7 @@ type pathFixture struct {
 	pings             []netip.AddrPort
 	paths             []Path
 	roundsAnnounced   int
-	resetRequests     int // to be made anew
+	resetRequests     int
 	handshakeTriggers int
 }
 
@@ -57,7 +57,7 @@ func (r *pathFixture) apply(s pathActions) {
 	}
 }
 
-// advance lets time go by, a second at a time, and answers pings of the endpoints that work.
+// advance simulates d, one second at a time. The endpoints in works respond to pings.
 func (r *pathFixture) advance(d time.Duration, works ...netip.AddrPort) {
 	for end := r.now.Add(d); r.now.Before(end); r.now = r.now.Add(time.Second) {
 		r.pings = nil
@@ -88,7 +88,7 @@ func TestAPeerThatDoesNotAnswerIsReachedThroughTheMeshAfterAMoment(t *testing.T)
 	require.Equal(t, proxyPort, r.device.endpoint)
 	require.Positive(t, r.roundsAnnounced, "the peer pings at the same time")
 
-	// Later the routers let packets through.
+	// Later, the NATs let packets through.
 	r.advance(10 * time.Minute)
 	require.Equal(t, PathRelay, r.path)
 	r.advance(maxRoundInterval+time.Second, lanEndpoint)
@@ -111,7 +111,7 @@ func TestWithoutARelayThereIsNoPath(t *testing.T) {
 func TestADirectPathThatFallsSilentIsReplacedInSeconds(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.advance(time.Second, wanEndpoint)
-	r.advance(time.Hour) // idle, and nobody asks
+	r.advance(time.Hour) // idle, so no pings are sent
 	require.Equal(t, PathDirect, r.path)
 	lost := r.now
 	for r.path == PathDirect && r.now.Sub(lost) < time.Minute {
@@ -139,13 +139,13 @@ func TestTrafficThatIsAnsweredIsNotDoubted(t *testing.T) {
 func TestAPeerThatSendsThroughTheMeshIsToldThatTheDirectPathWorks(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.advance(time.Second, wanEndpoint)
-	r.device.endpoint = proxyPort // WireGuard answers the way it was asked
+	r.device.endpoint = proxyPort // WireGuard roams to the source of the last packet
 	r.advance(3*time.Second, wanEndpoint)
 	require.Equal(t, wanEndpoint, r.device.endpoint)
 	require.Equal(t, []Path{PathDirect}, r.paths, "no change to report")
 
 	r.device.endpoint = proxyPort
-	r.advance(10 * time.Second) // and now it does not
+	r.advance(10 * time.Second) // now the direct path is down
 	require.Equal(t, PathRelay, r.path)
 }
 
@@ -214,8 +214,7 @@ func TestWireGuardIsWokenUntilItHasShakenHands(t *testing.T) {
 	require.Zero(t, r.handshakeTriggers, "a mesh that is whole stays silent")
 }
 
-// Only a pong says how a router in between shows this node; without it no third node
-// learns where to find this one.
+// Only a pong reveals this node's NAT mapping, which other nodes need in order to reach it.
 func TestAPathThatWireGuardFoundIsAskedForAPong(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.device.endpoint, r.device.handshake = wanEndpoint, r.now
@@ -235,8 +234,8 @@ func TestAPathThatWireGuardFoundIsAskedForAPong(t *testing.T) {
 	require.Empty(t, r.pings)
 }
 
-// Whatever happens, no packet goes to an endpoint that was not proved, and pings stay few. Without a session there are
-// no packets but handshakes.
+// In any sequence of events, no data goes to an unverified endpoint and the number of pings is bounded. Without a
+// session, only handshakes are sent.
 func TestOnlyProvedEndpointsAreUsed(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := newPathFixture(rapid.Bool().Draw(t, "relay"), lanEndpoint, wanEndpoint)
@@ -277,19 +276,19 @@ func TestAPeerThatTakesNoHandshakeIsAskedToForgetNowAndThen(t *testing.T) {
 	for name, works := range map[string][]netip.AddrPort{"direct": {lanEndpoint}, "relay": nil} {
 		t.Run(name, func(t *testing.T) {
 			r := newPathFixture(true, lanEndpoint)
-			for range 40 { // every attempt of WireGuard's to shake hands counts
+			for range 40 { // each handshake initiation increases the sent counter
 				r.device.sent += 148
 				r.advance(5*time.Second, works...)
 			}
 			require.InDelta(t, 20, r.resetRequests, 2)
 			r.resetRequests = 0
 			r.device.handshake = r.now
-			for range 30 { // silence after a handshake is not a matter of handshakes
+			for range 30 { // with a valid session, silence causes no reset
 				r.device.sent++
 				r.advance(5*time.Second, works...)
 			}
 			require.Zero(t, r.resetRequests)
-			for range 30 { // the session is over
+			for range 30 { // the session has expired
 				r.device.sent += 148
 				r.advance(5*time.Second, works...)
 			}
@@ -302,7 +301,7 @@ func TestNobodyIsAskedToForgetWhoIsSilentOrIsNotSpokenTo(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint)
 	r.advance(time.Hour, lanEndpoint)
 	require.Zero(t, r.resetRequests)
-	r.onNetworkChange(r.now) // the network changed, and nothing was said for an hour
+	r.onNetworkChange(r.now) // after an idle hour
 	r.advance(time.Minute, lanEndpoint)
 	require.Equal(t, PathDirect, r.path)
 	require.Zero(t, r.resetRequests)
@@ -315,25 +314,25 @@ func TestNobodyIsAskedToForgetWhoIsSilentOrIsNotSpokenTo(t *testing.T) {
 	require.Zero(t, r.resetRequests, "the mesh does not reach it")
 }
 
-// A handshake from before the loss is no way: a peer that was switched off would be found and lost for ever.
+// A handshake from before the loss does not prove a path. Otherwise a powered-off peer would flap forever.
 func TestAPeerThatIsSwitchedOffIsLostOnce(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.device.endpoint, r.device.handshake = wanEndpoint, r.now
 	r.advance(time.Second, wanEndpoint)
-	r.relay = false // its connection to the mesh ended
+	r.relay = false // its mesh connection closed
 	for range 600 {
 		r.device.sent++
 		r.advance(time.Second)
 	}
 	require.Equal(t, []Path{PathDirect, PathNone}, r.paths)
-	r.device.handshake = r.now // it is back, and WireGuard finds it
+	r.device.handshake = r.now // the peer is back, and WireGuard reaches it
 	r.advance(2 * time.Second)
 	require.Equal(t, PathDirect, r.path)
 }
 
 func TestAPeerThatWasCarriedBeforeIsCarriedAtOnce(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint)
-	r.device.endpoint = netip.MustParseAddrPort("127.0.0.1:39999") // of an agent before this one
+	r.device.endpoint = netip.MustParseAddrPort("127.0.0.1:39999") // an earlier agent's proxy
 	r.advance(time.Second)
 	require.Equal(t, []Path{PathRelay}, r.paths)
 	require.Equal(t, proxyPort, r.device.endpoint)

@@ -74,7 +74,7 @@ func FuzzDecodeProbe(f *testing.F) {
 	})
 }
 
-// Two sockets of one machine, with WireGuard's port taken by somebody else, as it is by the kernel's device.
+// The raw sockets exchange probes without binding WireGuard's port, which the kernel device owns.
 func TestProbesPassBesideThePortsHolder(t *testing.T) {
 	n := newNamespace(t)
 	type onProbe struct {
@@ -101,7 +101,7 @@ func TestProbesPassBesideThePortsHolder(t *testing.T) {
 			to := netip.AddrPortFrom(netip.MustParseAddr(host), 5001)
 			raw := a.encode(probe{kind: ping, tx: 42})
 			n.do(t, func() error {
-				other.send(netip.AddrPortFrom(to.Addr(), 5003), raw) // not ours
+				other.send(netip.AddrPortFrom(to.Addr(), 5003), raw) // another port
 				other.send(to, []byte("something else of this size or another"))
 				other.send(to, raw)
 				return nil
@@ -121,7 +121,7 @@ func TestProbesPassBesideThePortsHolder(t *testing.T) {
 				if err := netlink.LinkSetMTU(lo, 1420); err != nil {
 					return err
 				}
-				other.send(to, padProbe(raw, 1392)) // nobody cuts it: it is lost
+				other.send(to, padProbe(raw, 1392)) // too large, and dropped rather than fragmented
 				other.send(to, padProbe(raw, 1328))
 				return nil
 			})

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// pipeRelay is a mesh of one stream, which the test reads.
+// pipeRelay is a Relay whose streams the test reads.
 type pipeRelay struct {
 	mu    sync.Mutex
 	err   error
@@ -44,7 +44,7 @@ func testProxy(t *testing.T, c *pipeRelay) (*proxy, *net.UDPConn) {
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		_ = wireguard.Close()
-		_ = p.close() // twice in one test
+		_ = p.close() // one test has already closed it
 	})
 	return p, wireguard
 }

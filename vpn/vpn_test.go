@@ -26,8 +26,7 @@ func newKey(t *testing.T) wgtypes.Key {
 	return key
 }
 
-// openIn opens a user-space device in a namespace. Names differ because the
-// control sockets of both lie in one folder.
+// openIn opens a user-space device in a namespace. Names must differ, because all control sockets share one directory.
 func openIn(t *testing.T, n namespace, name string) *VPN {
 	t.Helper()
 	var v *VPN
@@ -39,8 +38,7 @@ func openIn(t *testing.T, n namespace, name string) *VPN {
 	return v
 }
 
-// The control sockets of devices have no namespace: tests that run at the same time
-// on one machine keep apart by their names.
+// Control sockets are not namespaced, so concurrent test runs on one machine need different device names.
 var (
 	deviceA = fmt.Sprintf("mta%d", os.Getpid())
 	deviceB = fmt.Sprintf("mtb%d", os.Getpid())
@@ -51,8 +49,7 @@ var (
 	endpointB = netip.MustParseAddrPort("192.0.2.2:51820")
 )
 
-// site is two nodes, each with its device in a namespace of its own, and a cable
-// between them.
+// site is two nodes, each with a device in its own namespace, connected by a veth pair.
 type site struct {
 	a, b       namespace
 	va, vb     *VPN
@@ -81,7 +78,7 @@ func (s site) configB() Config {
 	}}
 }
 
-// connect has A send to B directly, as after a pong, until both have shaken hands.
+// connect points A directly at B, as after a pong, and waits for the handshake.
 func (s site) connect(t *testing.T) {
 	t.Helper()
 	_, err := s.va.setEndpoint(t.Context(), s.configA().Peers[0], endpointB)
@@ -89,7 +86,7 @@ func (s site) connect(t *testing.T) {
 	s.waitHandshake(t)
 }
 
-// waitHandshake waits for a handshake. What wakes WireGuard has to come from its namespace.
+// waitHandshake triggers a handshake from inside A's namespace, and waits for it.
 func (s site) waitHandshake(t *testing.T) {
 	t.Helper()
 	require.Eventually(t, func() bool {
@@ -196,8 +193,8 @@ func TestAPeerCannotSpeakForAnother(t *testing.T) {
 		}
 	}()
 	s.b.do(t, func() error {
-		// The peer's own address is put on the device a moment later: the one
-		// datagram that then comes proves that the lies before it were dropped.
+		// The peer gets its real address afterwards. If the first datagram to arrive comes from that, the spoofed ones
+		// were dropped.
 		for range 5 {
 			c, err := net.Dial("udp", "10.1.0.1:7778")
 			if err != nil {
@@ -265,7 +262,7 @@ func TestFalseCandidatesCostNobodyTheMesh(t *testing.T) {
 		netip.MustParseAddrPort("0.0.0.0:51820"),
 		netip.MustParseAddrPort("192.0.2.1:0"),
 		netip.MustParseAddrPort("224.0.0.1:51820"),
-		// A zone is free text; this one tries to take another node's address.
+		// A zone is free text; this one tries to inject another node's address.
 		netip.AddrPortFrom(netip.MustParseAddr("fe80::1%x\nallowed_ip=10.1.0.3/32\n"), 51820),
 	}
 	s.a.do(t, func() error { return s.va.Apply(s.configA(lies...)) })
@@ -311,7 +308,7 @@ func TestBadConfigurationIsRefusedAndChangesNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bad := good
 			c.change(&bad)
-			v := &VPN{} // nothing to change: a bad configuration is refused before
+			v := &VPN{} // no device is needed, because validation comes first
 			require.ErrorContains(t, v.Apply(bad), c.want)
 		})
 	}
@@ -342,12 +339,12 @@ func TestMTULeavesRoomForTheTunnel(t *testing.T) {
 	require.Equal(t, 1280, MTUFor(1300))
 }
 
-// Both ends find the path at the same moment; two handshakes would cross.
+// Both ends find the path at the same moment, so their handshakes would cross.
 func TestOneEndLeadsTheHandshake(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
-	atA, atB := s.configB().Peers[0], s.configA(endpointB).Peers[0] // each, as the other has it
+	atA, atB := s.configB().Peers[0], s.configA(endpointB).Peers[0] // each node as its peer sees it
 	grace := map[bool]time.Duration{}
 	s.a.do(t, func() error {
 		d, err := s.va.setEndpoint(context.Background(), atB, endpointB)
@@ -356,7 +353,7 @@ func TestOneEndLeadsTheHandshake(t *testing.T) {
 	})
 	s.b.do(t, func() error {
 		d, err := s.vb.setEndpoint(context.Background(), atA, endpointA)
-		if d != 0 { // the leader's handshake may be through
+		if d != 0 { // the initiator's handshake may have completed
 			grace[s.vb.isInitiator(atA.PublicKey)] = d
 		}
 		return err

@@ -18,8 +18,8 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// Two machines on one cable: one has the real EdgeVPN, as Kairos runs it, and the other one a mesh of the same range
-// and muster-edgevpn, as an ordinary user. Nothing else is in reach.
+// Two machines on an isolated link. One runs the real EdgeVPN, as Kairos does. The other has a mesh with the same
+// range, and runs muster-edgevpn as an unprivileged user.
 const (
 	kairos = "muster-edgevpn-kairos"
 	muster = "muster-edgevpn-muster"
@@ -35,15 +35,15 @@ func TestServicesOfBothNetworksReachEachOtherAfterRestartsToo(t *testing.T) {
 	servePage(t, muster, "10.1.0.3:8080", "new "+page)
 
 	binDir, keys := t.TempDir(), t.TempDir()
-	require.NoError(t, os.Chmod(filepath.Dir(binDir), 0o755)) // for the ordinary user
-	// The real one is what e2e/bench measures, with its own dependencies.
+	require.NoError(t, os.Chmod(filepath.Dir(binDir), 0o755)) // for the unprivileged user
+	// Use the EdgeVPN that e2e/bench measures, which has its own dependencies.
 	build(t, "../../e2e/bench/peers/edgevpn", binDir, "tool")
 	build(t, ".", binDir, "./cmd/muster-edgevpn")
 	token, err := exec.Command(filepath.Join(binDir, "edgevpn"), "-g", "-b").Output()
 	require.NoError(t, err)
 	environment := []string{
 		"EDGEVPNTOKEN=" + strings.TrimSpace(string(token)), "EDGEVPNDHT=false", "EDGEVPNNATMAP=false",
-		// Without a key that it keeps, EdgeVPN has its address back only after minutes.
+		// Without a cached key, EdgeVPN takes minutes to regain its address.
 		"EDGEVPNPRIVKEYCACHE=true", "EDGEVPNPRIVKEYCACHEDIR=" + filepath.Join(keys, "kairos"),
 		"ADDRESS=10.1.0.2/24", "EDGEVPNLOGLEVEL=error",
 	}
@@ -74,12 +74,12 @@ func TestServicesOfBothNetworksReachEachOtherAfterRestartsToo(t *testing.T) {
 	require.NoError(t, newMachine.Wait(), "ended by a signal")
 }
 
-// cable makes the two machines.
+// setUpNamespaces creates the two machines.
 func setUpNamespaces(t *testing.T) {
 	t.Helper()
 	remove := func() {
 		for _, machine := range []string{kairos, muster} {
-			exec.Command("ip", "netns", "del", machine).Run() // of a run before, if there was one
+			exec.Command("ip", "netns", "del", machine).Run() // left over from an earlier run, if any
 		}
 	}
 	remove()
@@ -109,13 +109,13 @@ func ip(t *testing.T, command string) {
 	require.NoError(t, err, "ip %s: %s", command, out)
 }
 
-// answer serves a page on a machine.
+// servePage serves a page on a machine.
 func servePage(t *testing.T, machine, address, page string) {
 	t.Helper()
 	opened := make(chan error)
 	var listener net.Listener
 	go func() {
-		runtime.LockOSThread() // for good: the thread ends with this goroutine, the socket stays in its namespace
+		runtime.LockOSThread() // never unlocked, so the thread exits; the socket stays in its namespace
 		namespace, err := netns.GetFromName(machine)
 		if err == nil {
 			err = netns.Set(namespace)
@@ -139,7 +139,7 @@ func build(t *testing.T, module, dir, what string) {
 	require.NoError(t, err, "%s", out)
 }
 
-// start runs a program on a machine, until the test is over at the latest.
+// start runs a process on a machine, and kills it when the test ends.
 func start(t *testing.T, machine string, environment []string, argv ...string) *exec.Cmd {
 	t.Helper()
 	var out bytes.Buffer
@@ -155,9 +155,9 @@ func start(t *testing.T, machine string, environment []string, argv ...string) *
 }
 
 func kill(command *exec.Cmd) {
-	if command.ProcessState == nil { // it runs
+	if command.ProcessState == nil { // still running
 		command.Process.Kill()
-		command.Wait() // says that it was killed
+		command.Wait() // returns an error, since it was killed
 	}
 }
 

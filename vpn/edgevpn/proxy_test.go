@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// here is the bridge's address in the EdgeVPN network of these tests, there a machine's.
+// The EdgeVPN addresses of the bridge and of a peer.
 var (
 	bridgeAddr = netip.MustParseAddr("10.1.0.50")
 	peerAddr   = netip.MustParseAddr("10.1.0.2")
@@ -53,8 +53,8 @@ func TestAServiceOfTheEdgeVPNNetworkAnswersInTheMesh(t *testing.T) {
 	requireEcho(t, connection.(*net.TCPConn))
 }
 
-// twoMachines returns a machine of an EdgeVPN network, and a bridge that serves in it and shows port 30432 of that
-// machine. What EdgeVPN does between them, a loop does here.
+// newBridgeFixture returns an EdgeVPN peer, and a bridge that exposes its port 30432. A loop that copies packets
+// replaces EdgeVPN.
 func newBridgeFixture(t *testing.T) (machine *device, b *Bridge, out *syncBuffer) {
 	t.Helper()
 	out = new(syncBuffer)
@@ -78,7 +78,7 @@ func newBridgeFixture(t *testing.T) (machine *device, b *Bridge, out *syncBuffer
 		serve(t, func(ctx context.Context) {
 			packet := make([]byte, 1420)
 			for ctx.Err() == nil {
-				n, _ := from.Read(packet) // neither of the two ever fails
+				n, _ := from.Read(packet) // neither Read nor Write fails
 				to.Write(packet[:n])
 			}
 		})
@@ -91,14 +91,14 @@ func newBridgeFixture(t *testing.T) (machine *device, b *Bridge, out *syncBuffer
 	return devices[0], b, out
 }
 
-// serve runs do until the test is over, and waits for its end.
+// serve runs do until the test ends, and waits for it.
 func serve(t *testing.T, do func(context.Context)) {
 	var done sync.WaitGroup
 	done.Go(func() { do(t.Context()) })
 	t.Cleanup(done.Wait)
 }
 
-// echo returns the address of a service that says back what it was told, once it has heard all.
+// echo returns the address of a service that reads until EOF and echoes the data.
 func echo(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -112,7 +112,7 @@ func echo(t *testing.T) string {
 			}
 			go func() {
 				defer connection.Close()
-				out, _ := io.ReadAll(connection) // the test sees what came back
+				out, _ := io.ReadAll(connection) // the test checks the echo
 				connection.Write(out)
 			}()
 		}
