@@ -24,10 +24,10 @@ func TestNewcomersGetTheTokenThatReplacedTheConfiguredOne(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, first.Encode(), present)
 
-	storeNode, _ := network.OpenTokenStore(first, "", tokenFiles(opts)...)
-	next, err := storeNode.Tokens().Next()
+	store, _ := network.OpenTokenStore(first, "", tokenFiles(opts)...)
+	next, err := store.Tokens().Next()
 	require.NoError(t, err)
-	require.NoError(t, storeNode.Save(next))
+	require.NoError(t, store.Save(next))
 	present, err = CurrentToken(opts, first.Encode())
 	require.NoError(t, err)
 	require.Equal(t, next.Current, present)

@@ -44,7 +44,7 @@ func requireTests(t *testing.T, dir, text string) {
 			}
 		}
 	}
-	mention := regexp.MustCompile("`((?:Test|Benchmark|Fuzz)[A-Za-z0-9]+)`|\\]\\(([^)#]+)\\)")
+	mention := regexp.MustCompile("`((?:Test|Benchmark|Fuzz)\\w+)`|\\]\\(([^)#]+)\\)")
 	var names []string
 	for _, found := range mention.FindAllStringSubmatch(text, -1) {
 		if found[1] != "" {

@@ -312,7 +312,7 @@ func nodesOf(site api.Site) (all []node) {
 		}
 		return 2
 	}
-	slices.SortStableFunc(all, func(res, b node) int { return rank(res) - rank(b) })
+	slices.SortStableFunc(all, func(a, b node) int { return rank(a) - rank(b) })
 	return all
 }
 

@@ -266,7 +266,7 @@ func (p *Proxy) rankSeeders(s Swarm, includeRemote bool) []Seeder {
 		behind := slices.Index(p.lagging, h.ID)
 		return []int{p.badBlobs[h.ID], boolToInt(p.slow[h.ID]), boolToInt(!h.Local), boolToInt(h.Partial), behind, int(own.Sum32() >> 1)}
 	}
-	slices.SortFunc(all, func(resp, b Seeder) int { return slices.Compare(rank(resp), rank(b)) })
+	slices.SortFunc(all, func(a, b Seeder) int { return slices.Compare(rank(a), rank(b)) })
 	return all
 }
 

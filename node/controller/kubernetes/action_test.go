@@ -24,7 +24,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the golden files")
 
 // TestFates records the actions for each scenario, until K3s starts or waits, and compares them with
-// testdata/fates.txt. After an intended change, run:
+// testdata/actions.txt. After an intended change, run:
 //
 //	go test ./node/controller/kubernetes -run TestFates -update
 func TestFates(t *testing.T) {
@@ -118,7 +118,7 @@ func TestFates(t *testing.T) {
 		}
 		fmt.Fprintf(&out, "%s\n----\n%s\n", tc.name, c.transcript(t))
 	}
-	const file = "testdata/fates.txt"
+	const file = "testdata/actions.txt"
 	if *update {
 		require.NoError(t, os.WriteFile(file, []byte(out.String()), 0o644))
 		return

@@ -21,12 +21,12 @@ import (
 
 func TestS16ANodeGoesOnAloneOnlyWithoutALeaderAndAsOneOfTwo(t *testing.T) {
 	a, b := site.EtcdFacts{ID: "a1", Host: "10.1.0.1"}, site.EtcdFacts{ID: "b1", Host: "10.1.0.2"}
-	learner, tiebreaker := site.EtcdFacts{ID: "c1", Host: "10.1.0.3", Learner: true},
+	learner, third := site.EtcdFacts{ID: "c1", Host: "10.1.0.3", Learner: true},
 		site.EtcdFacts{ID: "c1", Host: "10.1.0.3"}
 	require.True(t, IsSoleSurvivor([]site.EtcdFacts{a, b}, "b1"))
 	require.True(t, IsSoleSurvivor([]site.EtcdFacts{a, b, learner}, "b1"))
-	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a, b, tiebreaker}, "b1"))
-	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a, tiebreaker}, "b1"))
+	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a, b, third}, "b1"))
+	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a, third}, "b1"))
 	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a}, "b1"))
 	require.False(t, IsSoleSurvivor(nil, "b1"))
 	a.Reachable = true

@@ -26,13 +26,13 @@ func TestSecretsAreSealedToWhoeverMayCoordinate(t *testing.T) {
 		require.NoError(t, err)
 		ids = append(ids, id)
 	}
-	first, second, tiebreaker, worker, revoked := ids[0], ids[1], ids[2], ids[3], ids[4]
-	voters := []peer.ID{first, second, tiebreaker, revoked}
+	first, second, third, worker, revoked := ids[0], ids[1], ids[2], ids[3], ids[4]
+	voters := []peer.ID{first, second, third, revoked}
 	member := func(id peer.ID) roles.Member { return roles.Member{ID: site.NodeID(id)} }
 
 	state := roles.State{
 		Members: []roles.Member{member(first), member(worker)}, Roles: map[roles.NodeID]roles.Role{},
-		FoundingMasters: []roles.NodeID{site.NodeID(first), site.NodeID(second), site.NodeID(tiebreaker)},
+		FoundingMasters: []roles.NodeID{site.NodeID(first), site.NodeID(second), site.NodeID(third)},
 	}
 	masters, allNodes, err := recipients(state, voters)
 	require.NoError(t, err)
