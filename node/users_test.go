@@ -28,6 +28,9 @@ func TestAnOperatorIsLetInAsksAndIsTakenOut(t *testing.T) {
 		})
 	}
 	let(roles.LevelViewer)
+	overflowing := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer, Hours: 1<<51 + 24}
+	_, err = api.Call(ctx, root, api.AddUser, overflowing) // as a time.Duration, this wraps around to 24 hours
+	requireExit(t, api.ExitUsage, err)
 	all, err := api.Call(ctx, root, api.GetUsers, nil)
 	require.NoError(t, err)
 	require.Len(t, all, 1)

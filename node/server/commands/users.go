@@ -38,7 +38,7 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, 
 		return api.User{}, err
 	}
 	id, ttl := roles.NodeID(req.ID), time.Duration(req.Hours)*time.Hour
-	if req.Hours < 1 || ttl > roles.MaxUserTTL {
+	if req.Hours < 1 || req.Hours > int(roles.MaxUserTTL/time.Hour) {
 		return api.User{}, api.UsageError(fmt.Errorf("an operator stays for an hour at least, and for %d days at most",
 			roles.MaxUserTTL/(24*time.Hour)))
 	}
