@@ -127,7 +127,7 @@ test-e2e: build ## the scenarios in the lab, on K3S_BIN or the stand-in, an upgr
 	@# The machines of e2e/systemd mostly wait, and leave the processor to the scenarios.
 	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -parallel 3 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
 	e2e/vm/prepare
-	$(VMTEST) -timeout 60m -parallel 2 -run '^Test(AnUpgradeFromARegistry|AnEmptyMachine)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 60m -parallel 2 -run '^Test(Upgrade_ChangesVersion|Netboot_InstallsEmptyMachine)' ./e2e/vm/scenario
 
 .PHONY: test-long
 test-long: test test-long-e2e ## what takes too long for every landing
@@ -135,13 +135,13 @@ test-long: test test-long-e2e ## what takes too long for every landing
 	CGO_ENABLED=1 $(GO) test -race $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$($(GO) list ./... | grep -E '$(SEQUENTIAL)')
 	$(MAKE) test-edgevpn
 	@# The race detector saw one round of power cuts; these are the thousand.
-	$(GO) test $(TESTFLAGS) -vet=off -run '^TestAPowerCutAtAnyStep' ./upgrade
-	$(GO) test $(TESTFLAGS) -timeout 30m -run PromisesHold ./roles/planner -rapid.checks=20000
-	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'Faults|S1|S10|Replays' ./e2e/sim
-	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestACrowd' ./e2e/sim
+	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
+	$(GO) test $(TESTFLAGS) -timeout 30m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
+	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' ./e2e/sim
+	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	e2e/vm/prepare
 	$(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$($(GO) list ./... | grep -vE '/e2e/(scenario|systemd|vm/scenario)$$')
-	$(VMTEST) -timeout 30m -run '^(TestS10|TestABIOSMachineBoots)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 30m -run '^Test(ClockSkew_|BIOS_Boots)' ./e2e/vm/scenario
 
 .PHONY: test-long-e2e
 test-long-e2e: build ## the long scenarios alone
@@ -165,9 +165,9 @@ test-edgevpn: ## muster-edgevpn beside the real EdgeVPN, as root; it builds both
 .PHONY: e2e-rollout
 e2e-rollout: build ## the scenarios in which a site brings itself to another image, or its cluster back to a snapshot; in the lab, then on booted machines
 	e2e/prepare
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 90m -parallel 2 -run '^Test(Long)?(Rollout|S25|S37)' ./e2e/scenario
+	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 90m -parallel 2 -run '^Test(Long)?(Rollout|Restore_(Reverts|RollbackReverts))' ./e2e/scenario
 	e2e/vm/prepare
-	$(VMTEST) -timeout 60m -run '^Test(Rollout|TwoMachinesFromOneDiskImage)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 60m -run '^Test(Rollout|DiskImage_TwoMachines)' ./e2e/vm/scenario
 
 .PHONY: e2e-ui
 e2e-ui: ## the page of `muster ui` in a real browser; pictures of all screens are in build/ui (MUSTER_UI_PICTURES)
@@ -190,12 +190,12 @@ e2e-vm: build ## every scenario on booted machines (QEMU), five power cuts inclu
 .PHONY: e2e-libvirt
 e2e-libvirt: build ## machines that nobody types at: from the network, a medium, a site through libvirt
 	e2e/vm/prepare libvirt
-	$(VMTEST) -timeout 240m -parallel 3 -run '^Test(ZeroTouch|Libvirt|AMachineTakesItsConfiguration|AMachineInstalls|AMedium|AnEmptyMachine)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 240m -parallel 3 -run '^Test(ZeroTouch|Libvirt|ConfigDrive_|PeerInstall_|ISO_|Netboot_)' ./e2e/vm/scenario
 
 .PHONY: e2e-powercut
 e2e-powercut: build ## N power cuts (50) at random moments (SEED) of upgrades
 	e2e/vm/prepare
-	MUSTER_POWERCUTS=$(or $(N),50) MUSTER_SEED=$(SEED) $(VMTEST) -timeout 0 -run WheneverThePowerIsCut ./e2e/vm/scenario
+	MUSTER_POWERCUTS=$(or $(N),50) MUSTER_SEED=$(SEED) $(VMTEST) -timeout 0 -run '^TestPowerCut_IntactSlot' ./e2e/vm/scenario
 
 .PHONY: bench-vm
 bench-vm: build ## split a boot by phase; an upgrade against dd; into docs/BENCHMARKS.md

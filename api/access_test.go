@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestARightIsThatOfTheRouteWhichTheAgentTakes(t *testing.T) {
+func TestRequiredLevel_MatchesTheAgentsRoute(t *testing.T) {
 	for path, want := range map[string]roles.AccessLevel{
 		"GET /v1/status":                    roles.LevelViewer,
 		"GET /v1/token":                     roles.LevelAdmin,
@@ -43,7 +43,7 @@ func TestARightIsThatOfTheRouteWhichTheAgentTakes(t *testing.T) {
 	}
 }
 
-func TestTheAuditLogHearsWhatARequestIsAbout(t *testing.T) {
+func TestHandle_RecordsAuditTarget(t *testing.T) {
 	target, err := json.Marshal(rollout.Target{Image: rollout.Image{Digest: "sha256:1"}})
 	require.NoError(t, err)
 	for body, c := range map[string]struct {
@@ -74,7 +74,7 @@ func decodeRequest[T any](t *testing.T, c *Caller, body string) {
 	require.Equal(t, "{}\n", w.Body.String())
 }
 
-func TestWhoeverIsAskedElsewhereIsNamed(t *testing.T) {
+func TestRemoteClient_NamesSiteInErrors(t *testing.T) {
 	gone := &ExitError{Code: ExitRefused, Err: errors.New("it does not know this key")}
 	c := NewRemoteClient(func(context.Context) (net.Conn, error) { return nil, gone }, "site berlin")
 	_, err := Call(t.Context(), c, GetStatus, nil)
@@ -88,7 +88,7 @@ var testSite = Site{
 	},
 }
 
-func TestASiteFileIsReadAsItWasWritten(t *testing.T) {
+func TestParseSite_RoundTripsAndRejectsInvalidFiles(t *testing.T) {
 	var text strings.Builder
 	require.NoError(t, WriteJSON(&text, testSite))
 	golden(t, "site.json", text.String())

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWithoutAnAgentTheClientSaysWhatToDo(t *testing.T) {
+func TestClient_SuggestsRemedyWithoutAgent(t *testing.T) {
 	dir := shortDir(t)
 	_, err := Call(t.Context(), NewClient(dir), GetStatus, nil)
 	require.ErrorContains(t, err, "`systemctl status muster` says why")
@@ -50,7 +50,7 @@ func fakeServer(t *testing.T, status int, body string) *Client {
 	return c
 }
 
-func TestAnswersThatAreNone(t *testing.T) {
+func TestCall_HandlesUnexpectedResponses(t *testing.T) {
 	_, err := Call(t.Context(), fakeServer(t, http.StatusOK, "<html>"), GetStatus, nil)
 	require.ErrorContains(t, err, "read the agent's answer")
 	_, err = Call(t.Context(), fakeServer(t, http.StatusTeapot, "short and stout"), GetStatus, nil)
@@ -62,13 +62,13 @@ func TestAnswersThatAreNone(t *testing.T) {
 	require.Equal(t, "n1", status.Hostname)
 }
 
-func TestErrorsBecomeExitCodes(t *testing.T) {
+func TestExitError_WrapsItsCause(t *testing.T) {
 	e := &ExitError{Code: ExitUsage, Err: errors.New("x")}
 	require.Equal(t, "x", e.Error())
 	require.ErrorIs(t, e, e.Err)
 }
 
-func TestAnEndlessAnswerIsNotRead(t *testing.T) {
+func TestCall_RejectsOversizedResponse(t *testing.T) {
 	endless := fakeServer(t, http.StatusOK, `{"hostname":"`+strings.Repeat("x", 2000)+`"}`)
 	_, err := Call(t.Context(), endless, GetStatus, nil)
 	require.NoError(t, err)

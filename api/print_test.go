@@ -67,7 +67,7 @@ var testConfiguration = Configuration{
 
 func init() { time.Local = time.UTC } // golden files contain local times
 
-func TestTablesForPeople(t *testing.T) {
+func TestTextOutput_MatchesGoldenFiles(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	policy.Range = netip.MustParsePrefix("10.1.0.0/16")
 	policy.ExternalDB = "postgres://user:secret@db/k3s"
@@ -137,7 +137,7 @@ func TestTablesForPeople(t *testing.T) {
 }
 
 // Scripts and dashboards parse this JSON. Record any change in docs/CHANGELOG.md.
-func TestJSONForScripts(t *testing.T) {
+func TestJSONOutput_MatchesGoldenFiles(t *testing.T) {
 	for name, value := range map[string]any{
 		"nodes.json":  testNodes[:1],
 		"status.json": testStatus,
@@ -156,7 +156,7 @@ func TestJSONForScripts(t *testing.T) {
 	}
 }
 
-func TestFieldsThatScriptsReadAreAlwaysThere(t *testing.T) {
+func TestJSONOutput_AlwaysIncludesScriptFields(t *testing.T) {
 	for name, c := range map[string]struct {
 		value any
 		want  []string

@@ -48,7 +48,7 @@ func fill(v reflect.Value) {
 }
 
 // A compromised worker sends hostile responses. [Call] must sanitize every response type.
-func TestNothingThatAMachineAnswersHarmsWhoAsks(t *testing.T) {
+func TestCall_SanitizesEveryResponse(t *testing.T) {
 	requireSanitized(t, GetStatus)
 	requireSanitized(t, GetNodes)
 	requireSanitized(t, GetLedger) // values of any kind

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-func TestTheDiskRule(t *testing.T) {
+func TestChoose_AppliesDiskSelectionRule(t *testing.T) {
 	const gb = 1 << 30
 	empty := disk{Device: Device{
 		Path: "/dev/sda", Size: 20 * gb, Model: "ACME", Aliases: []string{"/dev/disk/by-id/ata-ACME_1", "/dev/disk/by-path/pci-1"},
@@ -102,7 +102,7 @@ func TestTheDiskRule(t *testing.T) {
 	}
 }
 
-func TestADiskSaysWhatIsOnIt(t *testing.T) {
+func TestProbeContents_DescribesDiskContents(t *testing.T) {
 	const size = 64 * mib
 	for name, c := range map[string]struct {
 		make  string // shell command; $1 is the disk
@@ -133,7 +133,7 @@ func TestADiskSaysWhatIsOnIt(t *testing.T) {
 	}
 }
 
-func TestAHostileTableIsDataAndNothingElse(t *testing.T) {
+func TestProbeContents_TreatsMaliciousTableAsData(t *testing.T) {
 	path, size := filepath.Join(t.TempDir(), "disk"), int64(smallSize)
 	require.NoError(t, createSparseFile(path, size))
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
@@ -159,7 +159,7 @@ func TestAHostileTableIsDataAndNothingElse(t *testing.T) {
 	}
 }
 
-func TestTheDisksOfThisMachineAreFound(t *testing.T) {
+func TestListDisks_FindsLocalDisks(t *testing.T) {
 	found, err := listDisks()
 	require.NoError(t, err)
 	for _, d := range found {
@@ -170,7 +170,7 @@ func TestTheDisksOfThisMachineAreFound(t *testing.T) {
 }
 
 // A live system has only the slot file that it runs from, not an image.
-func TestALiveSystemIsInstalledFromItsOwnSlot(t *testing.T) {
+func TestInstall_CopiesLiveSystemSlot(t *testing.T) {
 	img, dir := newFakeImage(t), t.TempDir()
 	live := filepath.Join(dir, "live.img")
 	require.NoError(t, upgrade.WriteSlot(t.Context(), img, live, upgrade.SlotOptions{}))
@@ -241,7 +241,7 @@ func TestALiveSystemIsInstalledFromItsOwnSlot(t *testing.T) {
 	require.ErrorIs(t, err, upgrade.ErrDamaged, "a stick that lost some of it")
 }
 
-func TestARunningSystemGivesUpTheDiskThatItIsOn(t *testing.T) {
+func TestChooseRunning_SelectsSystemDisk(t *testing.T) {
 	const gb = 1 << 30
 	used := fmt.Errorf("%w: this system runs from it", ErrInUse)
 	root := disk{unusable: used, Device: Device{

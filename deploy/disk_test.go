@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-func TestADiskHoldsWhatTheContractSays(t *testing.T) {
+func TestDisk_MatchesDocumentedLayout(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "disk.raw")
 	var steps []string
@@ -82,7 +82,7 @@ func TestADiskHoldsWhatTheContractSays(t *testing.T) {
 	require.Equal(t, "FAT32   ", string(label))
 }
 
-func TestAnInterruptLeavesNothing(t *testing.T) {
+func TestDisk_CleansUpAfterInterrupt(t *testing.T) {
 	for _, at := range []string{"forgotten", "oem", "unpack", "slots", "esp", "table"} {
 		dir := t.TempDir()
 		out := filepath.Join(dir, "disk.raw")
@@ -105,7 +105,7 @@ func TestAnInterruptLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestAFullFolderIsSaidWithNumbersAndKeepsNothing(t *testing.T) {
+func TestDisk_ReportsFullFilesystemAndCleansUp(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount("tmpfs", dir, "tmpfs", 0, "size=12m"))
 	defer func() { require.NoError(t, unix.Unmount(dir, 0)) }()
@@ -132,7 +132,7 @@ func TestAFullFolderIsSaidWithNumbersAndKeepsNothing(t *testing.T) {
 	require.Len(t, entries, 1)
 }
 
-func TestWhatCannotBeMadeIsRefusedWithNumbers(t *testing.T) {
+func TestDisk_RejectsInvalidInput(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "disk.raw")
 	img := newFakeImage(t)
@@ -162,7 +162,7 @@ func TestWhatCannotBeMadeIsRefusedWithNumbers(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestPartitionsFollowEachOtherAndEndOnTheDisk(t *testing.T) {
+func TestPlanLayout_PartitionsAreContiguousAndFit(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		bytes := rapid.Int64Range(1, 20<<30).Draw(t, "image")
 		size := minDiskSize(bytes, Sizes{}) + rapid.Int64Range(0, 1<<40).Draw(t, "more")

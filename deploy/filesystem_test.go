@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-func TestAFailureDetachesTheDevice(t *testing.T) {
+func TestMakeFilesystem_DetachesLoopDeviceOnFailure(t *testing.T) {
 	dir := t.TempDir()
 	disk := filepath.Join(dir, "disk")
 	require.NoError(t, createSparseFile(disk, 64*mib))
@@ -26,7 +26,7 @@ func TestAFailureDetachesTheDevice(t *testing.T) {
 	requireNoLeaks(t, dir)
 }
 
-func TestTheSlotsOfAnImageFitWhateverItsSize(t *testing.T) {
+func TestPlanLayout_FitsSlotsOfAnyImageSize(t *testing.T) {
 	for _, imageBytes := range []int64{100 * mib, 1 << 30, 4 << 30} {
 		disk := filepath.Join(t.TempDir(), "disk")
 		require.NoError(t, createSparseFile(disk, minDiskSize(upgrade.SlotSize(imageBytes), Sizes{})))

@@ -76,7 +76,7 @@ func requireConfig(t *testing.T, oem, config string) {
 	require.Len(t, runTool(t, "grub-fstest", oem, "cat", "/grubenv"), 1024)
 }
 
-func TestAFileGetsTheImageWithItsConfiguration(t *testing.T) {
+func TestFlash_WritesFileWithConfiguration(t *testing.T) {
 	long := "#cloud-config\n" + strings.Repeat("# a long one\n", 80_000)
 	for name, c := range map[string]struct{ old, config, pack, extra string }{
 		"shorter": {old: long, config: "#cloud-config\nhostname: n1\n"},
@@ -107,7 +107,7 @@ func TestAFileGetsTheImageWithItsConfiguration(t *testing.T) {
 	}
 }
 
-func TestWhatDiskMadeCanBeFlashed(t *testing.T) {
+func TestFlash_AcceptsImageBuiltByDisk(t *testing.T) {
 	dir := t.TempDir()
 	img, out := filepath.Join(dir, "disk.raw"), filepath.Join(dir, "copy.raw")
 	r, err := makeDisk(t.Context(), DiskOptions{Out: img, Firmware: FirmwareBoth}, newFakeImage(t), nil)
@@ -125,7 +125,7 @@ func TestWhatDiskMadeCanBeFlashed(t *testing.T) {
 }
 
 // The last partition grows to where an earlier one ended, and RAID and ZFS keep signatures near the end of a partition.
-func TestNoMarkOfAFormerRAIDIsLeftWhereTheLastPartitionWillEnd(t *testing.T) {
+func TestWipeSignatures_ClearsOldRAIDMetadata(t *testing.T) {
 	for _, size := range []int64{smallSize, smallSize + mib/2} {
 		f, err := os.Create(filepath.Join(t.TempDir(), "disk"))
 		require.NoError(t, err)
@@ -144,7 +144,7 @@ func TestNoMarkOfAFormerRAIDIsLeftWhereTheLastPartitionWillEnd(t *testing.T) {
 	}
 }
 
-func TestACutFlashBootsNothingAndCanBeRepeated(t *testing.T) {
+func TestFlash_InterruptedDiskIsUnbootableAndRetryable(t *testing.T) {
 	img, dir := smallImage(t, oldConfig), t.TempDir()
 	for _, size := range []int64{smallSize, smallSize + 5*mib} {
 		backing := filepath.Join(dir, strconv.FormatInt(size, 10))
@@ -186,7 +186,7 @@ func TestACutFlashBootsNothingAndCanBeRepeated(t *testing.T) {
 	}
 }
 
-func TestADiskThatLosesWhatIsWrittenIsNoticed(t *testing.T) {
+func TestFlash_DetectsDataLoss(t *testing.T) {
 	img, dir := smallImage(t, oldConfig), t.TempDir()
 	backing := filepath.Join(dir, "disk")
 	device := blockDevice(t, backing, smallSize)
@@ -214,7 +214,7 @@ func TestADiskThatLosesWhatIsWrittenIsNoticed(t *testing.T) {
 	require.Contains(t, runTool(t, "sgdisk", "-p", device), "Creating new GPT entries", "it boots nothing")
 }
 
-func TestWhatHoldsADiskImageIsNamedWithWhatGetsItOut(t *testing.T) {
+func TestFlash_ExplainsOtherImageFormats(t *testing.T) {
 	img := filepath.Join(t.TempDir(), "img")
 	for start, want := range map[string]string{
 		strings.Repeat("\x00", 0x8001) + "CD001": "image of a CD; `dd ", "QFI\xfb": "qcow2; `qemu-img ", "KDMV": "VMDK; `qemu-img ",
@@ -227,7 +227,7 @@ func TestWhatHoldsADiskImageIsNamedWithWhatGetsItOut(t *testing.T) {
 	}
 }
 
-func TestAFlashThatFailsLeavesTheFileAsItWas(t *testing.T) {
+func TestFlash_LeavesFileUnchangedOnFailure(t *testing.T) {
 	dir, img := t.TempDir(), smallImage(t, oldConfig)
 	raw, err := os.ReadFile(img)
 	require.NoError(t, err)
@@ -267,7 +267,7 @@ func TestAFlashThatFailsLeavesTheFileAsItWas(t *testing.T) {
 	}
 }
 
-func TestAFlashOfWhatIsNoFreeDiskChangesNothing(t *testing.T) {
+func TestFlash_LeavesUnusableTargetUnchanged(t *testing.T) {
 	img, dir := smallImage(t, oldConfig), t.TempDir()
 	o := FlashOptions{Image: img, Confirm: func(Device) error { t.Error("asked"); return nil }}
 	for _, path := range []string{"/dev/null", dir, "/dev/a-stick-that-is-not-there"} {

@@ -27,7 +27,7 @@ func blockDevice(t *testing.T, backing string, size int64) string {
 	return device
 }
 
-func TestACutInstallationBootsNothingAndCanBeRepeated(t *testing.T) {
+func TestInstall_InterruptedDiskIsUnbootableAndRetryable(t *testing.T) {
 	img, dir := newFakeImage(t), t.TempDir()
 	backing := filepath.Join(dir, "disk")
 	device := blockDevice(t, backing, minDiskSize(upgrade.SlotSize(img.Bytes()), Sizes{})+100*mib)
@@ -116,7 +116,7 @@ func (c syncHookFile) Sync() error {
 }
 
 // A previously booted Muster installation is either intact or treated as empty, so the installer can resume unattended.
-func TestADiskThatIsBeingClearedIsGivenUpAtOnce(t *testing.T) {
+func TestWipeSignatures_MarksDiskEmptyWithFirstWrite(t *testing.T) {
 	path, size := filepath.Join(t.TempDir(), "disk"), minDiskSize(0, Sizes{})
 	require.NoError(t, createSparseFile(path, size))
 	w := writer{disk: path, size: size, parts: minLayout(0, Sizes{})}
@@ -151,7 +151,7 @@ func requireWholeSlots(t *testing.T, filesystem string, slots ...string) {
 	}
 }
 
-func TestADiskInUseIsRefusedAndNotTouched(t *testing.T) {
+func TestInstall_RejectsDiskInUse(t *testing.T) {
 	img, dir := newFakeImage(t), t.TempDir()
 	backing := filepath.Join(dir, "disk")
 	device := blockDevice(t, backing, minDiskSize(upgrade.SlotSize(img.Bytes()), Sizes{}))
@@ -184,7 +184,7 @@ func TestADiskInUseIsRefusedAndNotTouched(t *testing.T) {
 	require.NoError(t, claim.Close())
 }
 
-func TestWhatIsNoDiskOrNotConfirmedIsNotTouched(t *testing.T) {
+func TestInstall_LeavesInvalidOrUnconfirmedDiskUnchanged(t *testing.T) {
 	img, dir := newFakeImage(t), t.TempDir()
 	regular := filepath.Join(dir, "file")
 	require.NoError(t, os.WriteFile(regular, []byte("mine"), 0o644))

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-func TestAMediumStartsEveryMachineAndHoldsWhatItGets(t *testing.T) {
+func TestISO_BootsWithBIOSAndUEFIAndHoldsConfig(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "installer.iso")
 	require.NoError(t, os.WriteFile(out, []byte("the one before"), 0o644))
@@ -63,7 +63,7 @@ func TestAMediumStartsEveryMachineAndHoldsWhatItGets(t *testing.T) {
 	require.Equal(t, string(grub.MediumConfig()), runTool(t, "mtype", "-i", at, "::/grub2/grub.cfg"))
 }
 
-func TestAMediumThatIsNotCompleteIsNotThere(t *testing.T) {
+func TestISO_LeavesNoIncompleteOutput(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "installer.iso")
 	require.NoError(t, os.WriteFile(out, []byte("the one before"), 0o644))

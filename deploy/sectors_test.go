@@ -20,7 +20,7 @@ func newLargeSectorDisk(t *testing.T, size int64) string {
 	return device
 }
 
-func TestADiskWithLargeSectorsIsInstalledForUEFI(t *testing.T) {
+func TestInstall_Supports4KSectorsWithUEFI(t *testing.T) {
 	img := newFakeImage(t)
 	sizes := Sizes{}.forSectors(4096)
 	size := minDiskSize(upgrade.SlotSize(img.Bytes()), sizes)
@@ -39,7 +39,7 @@ func TestADiskWithLargeSectorsIsInstalledForUEFI(t *testing.T) {
 	}
 }
 
-func TestADiskWithLargeSectorsThatWouldNotStartIsLeftAlone(t *testing.T) {
+func TestInstall_RejectsUnbootable4KSectorDisk(t *testing.T) {
 	device := newLargeSectorDisk(t, smallSize)
 	_, err := Install(t.Context(), InstallOptions{Image: "dir:/nowhere", Device: device, Firmware: FirmwareBIOS})
 	require.ErrorIs(t, err, ErrNotADisk)

@@ -10,7 +10,7 @@ import (
 )
 
 // The test runs the commands from the error verbatim.
-func TestAnErrorSaysHowToFreeADisk(t *testing.T) {
+func TestInspect_ListsCommandsThatReleaseDisk(t *testing.T) {
 	for name, use := range map[string]string{ // shell command; $1 is the disk, $2 a mount point
 		"mounted":                     `mkfs.ext4 -q "$1"; mount "$1" "$2"`,
 		"swap":                        `mkswap -q "$1"; swapon "$1"`,

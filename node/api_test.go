@@ -56,7 +56,7 @@ func requireExit(t *testing.T, code int, err error) {
 	require.Equal(t, code, exit.Code, err)
 }
 
-func TestTheAgentAnswersWhatIsDeclared(t *testing.T) {
+func TestAgentAPI_HandlesAllDeclaredRoutes(t *testing.T) {
 	var answered, declared []string
 	for _, h := range (&Agent{metrics: &metrics.MeshServer{}}).apiHandlers() {
 		answered = append(answered, h.Route)
@@ -67,7 +67,7 @@ func TestTheAgentAnswersWhatIsDeclared(t *testing.T) {
 	require.ElementsMatch(t, declared, answered)
 }
 
-func TestWhatAnOperatorMayDo(t *testing.T) {
+func TestAgentAPI_ServesLocalRequests(t *testing.T) {
 	a := startSingleNode(t)
 	c, ctx := a.client(), t.Context()
 
@@ -204,7 +204,7 @@ func TestWhatAnOperatorMayDo(t *testing.T) {
 	})
 }
 
-func TestANodeWithoutASiteSaysSo(t *testing.T) {
+func TestAgentAPI_ReportsMissingSite(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 2))
 	a.start()
 	a.waitUntil("searching", func() bool { return a.phase().Phase == api.PhaseSearching })
@@ -229,7 +229,7 @@ func textError(err error) error {
 	return err
 }
 
-func TestTheSupervisorHearsWhatHappens(t *testing.T) {
+func TestSupervisor_ReceivesStatusAndWatchdogNotifications(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	var mu sync.Mutex
 	var received []string

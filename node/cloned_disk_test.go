@@ -13,7 +13,7 @@ import (
 )
 
 // A machine's hardware ID also changes when it is restored from a backup or gets a new mainboard.
-func TestAK3sThatMusterNeverStartedSurvivesAChangeOfMachines(t *testing.T) {
+func TestClonedDisk_KeepsK3sThatMusterNeverStarted(t *testing.T) {
 	dir := t.TempDir()
 	on := func(machine string) (*identity.Identity, identity.Outcome) {
 		id, outcome, err := identity.Open(dir, identity.Hardware{ID: "dmi:" + machine})

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestWhyNamesWhatASiteLacks(t *testing.T) {
+func TestSiteConditions_DescribeSiteProblems(t *testing.T) {
 	var voters []peer.ID
 	state := roles.State{Roles: map[roles.NodeID]roles.Role{}}
 	for range 3 {
@@ -155,7 +155,7 @@ func TestWhyNamesWhatASiteLacks(t *testing.T) {
 	}
 }
 
-func TestWhoLostTheOnlyMasterIsSentToTheCopyOfItsData(t *testing.T) {
+func TestSiteConditions_ReportDatastoreOfLostOnlyMaster(t *testing.T) {
 	master, worker := test.RandPeerIDFatal(t), test.RandPeerIDFatal(t)
 	lost := site.NodeID(master)
 	view := siteView{
@@ -173,7 +173,7 @@ func TestWhoLostTheOnlyMasterIsSentToTheCopyOfItsData(t *testing.T) {
 	require.Equal(t, []condition.Code{condition.QuorumLost, condition.NodeUnreachable}, view.conditions().Codes(), "there was no data")
 }
 
-func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
+func TestSiteConditions_ReportFounderLostBeforeEnrolment(t *testing.T) {
 	self, lost, online := site.NodeID(test.RandPeerIDFatal(t)), site.NodeID(test.RandPeerIDFatal(t)),
 		site.NodeID(test.RandPeerIDFatal(t))
 	state := roles.State{FoundingMasters: []roles.NodeID{self, lost, online}, Members: []roles.Member{{ID: self}}}
@@ -189,7 +189,7 @@ func TestWhyNamesAFoundingMasterThatWasLostBeforeItEnrolled(t *testing.T) {
 	require.Empty(t, view.conditions())
 }
 
-func TestEveryPhaseButRunningSaysSomething(t *testing.T) {
+func TestPhase_HasBlockingConditionUnlessRunning(t *testing.T) {
 	for phase := range phaseTransitions {
 		if phase != api.PhaseRunning {
 			require.NotEmpty(t, phase.Condition().List().RootCauses(nil).Blocking(), phase)
@@ -197,7 +197,7 @@ func TestEveryPhaseButRunningSaysSomething(t *testing.T) {
 	}
 }
 
-func TestTheUnhappyAreNeverWithoutASentence(t *testing.T) {
+func TestAgentConditions_ExplainWhyNodeIsNotRunning(t *testing.T) {
 	a := newTestAgent(t, "lonely", loopbackConfig(testToken(t), "", 2))
 	agent, err := New(a.opts)
 	require.NoError(t, err)
@@ -214,7 +214,7 @@ func TestTheUnhappyAreNeverWithoutASentence(t *testing.T) {
 	require.Equal(t, "kairos", reports[1].Args["network_id"])
 }
 
-func TestPeerIDsAreWrittenAsHostnames(t *testing.T) {
+func TestAgentConditions_ShowHostnamesForPeerIDs(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.start()
 	a.waitUntil("running", func() bool { return a.phase().Phase == api.PhaseRunning })
@@ -227,7 +227,7 @@ func TestPeerIDsAreWrittenAsHostnames(t *testing.T) {
 	require.Equal(t, condition.IdentityConflict.New().Report(nil), own, "a node does not name itself")
 }
 
-func TestDriftIsAWarningForEachDifference(t *testing.T) {
+func TestPolicyDrift_ReportsEachDifference(t *testing.T) {
 	own, site := roles.DefaultPolicy(), roles.DefaultPolicy()
 	require.Empty(t, policyDrift(own, site))
 	own.Kubernetes, own.MinimumNodes = false, 5
@@ -238,7 +238,7 @@ func TestDriftIsAWarningForEachDifference(t *testing.T) {
 	}, warnings)
 }
 
-func TestWhatNobodyHasWrittenIsNoDrift(t *testing.T) {
+func TestPolicyDrift_IgnoresDefaultSettings(t *testing.T) {
 	for text, want := range map[string]int{
 		"": 0, "minimum_nodes: 5": 0, "replace_after: 15m": 1, "replace_after: 30m": 0, "dynamic_roles: true": 1,
 		"auto: {ha: {master_nodes: 1}}": 0, "auto: {ha: {master_nodes: 2}}": 1,

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-func TestADamagedFileIsNamedByAnAgentThatStaysUp(t *testing.T) {
+func TestAgent_ReportsCorruptFileAndKeepsRunning(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.start()
 	running := func() bool { return a.phase().Phase == api.PhaseRunning && len(a.waitingFor()) == 0 }

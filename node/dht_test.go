@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-func TestNodesThatOnlyADHTLeadsTogetherFoundASite(t *testing.T) {
+func TestAgent_FoundsSiteThroughDHTDiscovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for half a minute")
 	}

@@ -32,7 +32,7 @@ func mountSmallDisk(t *testing.T, dir string, options string) (fill func()) {
 	}
 }
 
-func TestANodeComesUpOnAFullDiskAndSaysSo(t *testing.T) {
+func TestAgent_StartsOnFullDiskAndReportsIt(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}

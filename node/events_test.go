@@ -18,7 +18,7 @@ func openTestEvents(t *testing.T, path string) *eventLog {
 	return l
 }
 
-func TestEventsSurviveARestart(t *testing.T) {
+func TestEventLog_SurvivesRestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "events.jsonl")
 	l := openTestEvents(t, path)
 	l.add("phase", "searching", "")
@@ -28,7 +28,7 @@ func TestEventsSurviveARestart(t *testing.T) {
 	require.Equal(t, want, openTestEvents(t, path).list())
 }
 
-func TestTheNewestEventsAreKeptAndTheFileStaysSmall(t *testing.T) {
+func TestEventLog_KeepsNewestEventsInBoundedFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "events.jsonl")
 	l := openTestEvents(t, path)
 	for i := range 5*maxEvents + 7 {
@@ -45,7 +45,7 @@ func TestTheNewestEventsAreKeptAndTheFileStaysSmall(t *testing.T) {
 	require.Equal(t, fmt.Sprint(4*maxEvents+7), stored[0].Message)
 }
 
-func TestNoFloodOfEventsHidesWhoWasLetIn(t *testing.T) {
+func TestEventLog_FloodDoesNotEvictOtherKinds(t *testing.T) {
 	l := openTestEvents(t, filepath.Join(t.TempDir(), "events.jsonl"))
 	l.add("user", "thief is let in as admin", "")
 	for i := range 5 * maxEvents {
@@ -54,7 +54,7 @@ func TestNoFloodOfEventsHidesWhoWasLetIn(t *testing.T) {
 	require.Equal(t, "thief is let in as admin", l.list()[0].Message)
 }
 
-func TestATornEventIsLeftOutAndTheNextIsWhole(t *testing.T) {
+func TestEventLog_DropsTruncatedEvent(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "events.jsonl")
 	l := openTestEvents(t, path)
 	l.add("phase", "searching", "")
@@ -73,7 +73,7 @@ func TestATornEventIsLeftOutAndTheNextIsWhole(t *testing.T) {
 	require.Equal(t, "founding", events[1].Message)
 }
 
-func TestEventsThatCannotBeWrittenAreBoundedInMemory(t *testing.T) {
+func TestEventLog_BoundsMemoryWhenWritesFail(t *testing.T) {
 	l := openTestEvents(t, filepath.Join(t.TempDir(), "events.jsonl"))
 	require.NoError(t, l.file.Close()) // every write fails from now on
 	for i := range 10 * maxEvents {

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity"
 )
 
-func TestAMachineIsLetInWhateverItIsCalled(t *testing.T) {
+func TestSanitizeHostname_ReturnsValidLabel(t *testing.T) {
 	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:n1"})
 	require.NoError(t, err)
 	unnamed := identity.DefaultHostname(id.ID())
@@ -28,7 +28,7 @@ func TestAMachineIsLetInWhateverItIsCalled(t *testing.T) {
 	}
 }
 
-func TestAMachineThatIsCalledSomethingElseSaysThatItsSiteStaysWithItsName(t *testing.T) {
+func TestRenameWarning_ReportsIgnoredHostname(t *testing.T) {
 	id, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:n1"})
 	require.NoError(t, err)
 	self := id.ID().String()

@@ -22,7 +22,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestOnlyMembersGetImageData(t *testing.T) {
+func TestImageProtocol_ServesOnlyMembers(t *testing.T) {
 	shared := testToken(t)
 	seeder := newTestAgent(t, "giver", loopbackConfig(shared, "", 1))
 	seeder.start()

@@ -73,8 +73,8 @@ var knownLogFields = map[string]string{
 	"warning":        "what is wrong with the configuration, with its place",
 }
 
-// TestEveryLogFieldIsInTheDictionary parses the log calls of every package.
-func TestEveryLogFieldIsInTheDictionary(t *testing.T) {
+// TestLogFields_MatchDictionary parses the log calls of every package.
+func TestLogFields_MatchDictionary(t *testing.T) {
 	used := map[string]string{}
 	for _, root := range []string{"p2p", "roles", "vpn", "node", "upgrade", "deploy", "internal", "api"} {
 		err := filepath.WalkDir(filepath.Join("..", root), func(path string, _ fs.DirEntry, err error) error {

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/upgrade"
 )
 
-func TestAMemberShowsWhatItRunsFromAndWhyItIsOnTrial(t *testing.T) {
+func TestAgentStatus_ShowsSlotAndImageOnTrial(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.opts.Slots = trialSlots{}
 	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
@@ -36,7 +36,7 @@ func TestAMemberShowsWhatItRunsFromAndWhyItIsOnTrial(t *testing.T) {
 	require.Contains(t, msg.String(), "v2 in active, undecided")
 }
 
-func TestAnImageIsNotJudgedBeforeTheNodeHasReadItsState(t *testing.T) {
+func TestObservation_IsInconclusiveUntilStateIsLoaded(t *testing.T) {
 	a := siteState{corruption: &corruptionReporter{}}
 	how := func() assessment.Health {
 		c, _ := a.observation(t.Context()).Health()

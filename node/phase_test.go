@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-func TestAnUndisturbedStartGoesThroughThePhasesInOrder(t *testing.T) {
+func TestPhaseTracker_AcceptsNormalSequences(t *testing.T) {
 	for name, path := range map[string][]api.Phase{
 		"founder": {
 			api.PhaseSearching, api.PhaseFounding, api.PhaseJoining, api.PhaseConnecting, api.PhaseInstalling,
@@ -40,7 +40,7 @@ func TestAnUndisturbedStartGoesThroughThePhasesInOrder(t *testing.T) {
 	}
 }
 
-func TestAMemberNeverTurnsBackIntoANewcomer(t *testing.T) {
+func TestPhaseTracker_RejectsReturnToUnjoinedPhases(t *testing.T) {
 	joining := []api.Phase{api.PhaseSearching, api.PhaseFounding, api.PhaseEnrolling}
 	for _, member := range []api.Phase{
 		api.PhaseJoining, api.PhaseConnecting, api.PhaseInstalling, api.PhaseUnready, api.PhaseRunning,
@@ -57,7 +57,7 @@ func TestAMemberNeverTurnsBackIntoANewcomer(t *testing.T) {
 	}
 }
 
-func TestAPhaseKeepsItsTimeAndRenewsItsReason(t *testing.T) {
+func TestPhaseTracker_KeepsStartTimeWhenReasonChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, _, err := openPhaseTracker(filepath.Join(t.TempDir(), "phase.json"))
 		require.NoError(t, err)
@@ -82,7 +82,7 @@ func TestAPhaseKeepsItsTimeAndRenewsItsReason(t *testing.T) {
 	})
 }
 
-func TestARestartRemembersWhereTheNodeWas(t *testing.T) {
+func TestPhaseTracker_ReturnsPreviousPhaseAfterRestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "phase.json")
 	p, before, err := openPhaseTracker(path)
 	require.NoError(t, err)
@@ -97,7 +97,7 @@ func TestARestartRemembersWhereTheNodeWas(t *testing.T) {
 	require.Equal(t, api.PhaseStarting, p.get().Phase)
 }
 
-func TestADamagedPhaseFileCostsOnlyTheMemory(t *testing.T) {
+func TestPhaseTracker_IgnoresCorruptFile(t *testing.T) {
 	for name, text := range map[string]string{
 		"torn": `{"phase":"run`, "empty": "", "other": `[1]`, "zeroes": "\x00\x00\x00",
 	} {
@@ -112,7 +112,7 @@ func TestADamagedPhaseFileCostsOnlyTheMemory(t *testing.T) {
 	}
 }
 
-func TestADiskThatTakesNothingDoesNotHoldAPhaseBack(t *testing.T) {
+func TestPhaseTracker_ChangesPhaseWhenWriteFails(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	require.NoError(t, os.Mkdir(dir, 0o700))
 	p, _, err := openPhaseTracker(filepath.Join(dir, "phase.json"))
@@ -124,7 +124,7 @@ func TestADiskThatTakesNothingDoesNotHoldAPhaseBack(t *testing.T) {
 	require.Equal(t, api.PhaseSearching, p.get().Phase)
 }
 
-func TestEveryPhaseCanBeLeftAndReached(t *testing.T) {
+func TestPhaseTransitions_ConnectEveryPhase(t *testing.T) {
 	reached := map[api.Phase]bool{api.PhaseStarting: true, api.PhaseBlocked: true}
 	for phase, next := range phaseTransitions {
 		require.NotEmpty(t, next, phase)
@@ -136,8 +136,8 @@ func TestEveryPhaseCanBeLeftAndReached(t *testing.T) {
 	require.Len(t, reached, len(phaseTransitions))
 }
 
-// TestPhasesAreOnDiskBeforeTheyAreActedOn performs random transitions, and checks that the file and memory agree.
-func TestPhasesAreOnDiskBeforeTheyAreActedOn(t *testing.T) {
+// TestPhaseTracker_KeepsFileAndMemoryConsistent performs random transitions, and checks that the file and memory agree.
+func TestPhaseTracker_KeepsFileAndMemoryConsistent(t *testing.T) {
 	var all []api.Phase
 	for p := range phaseTransitions {
 		all = append(all, p)

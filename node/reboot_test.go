@@ -17,9 +17,9 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// TestS15WhoRestartsInItsTurnKeepsItsPlace requests a reboot on three masters and a worker at once. A rebooting master
+// TestReboot_UnderLeaseKeepsMasterRole requests a reboot on three masters and a worker at once. A rebooting master
 // must keep its role even if it is offline for longer than replace_after.
-func TestS15WhoRestartsInItsTurnKeepsItsPlace(t *testing.T) {
+func TestReboot_UnderLeaseKeepsMasterRole(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for half a minute")
 	}
@@ -96,7 +96,7 @@ func slowReboot(t *testing.T, a *testAgent, all []*testAgent) {
 	}
 }
 
-func TestAMachineWithoutASiteAsksNobody(t *testing.T) {
+func TestReboot_NeedsNoLeaseWithoutSite(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 2))
 	a.start()
 	a.waitUntil("it looks for others", func() bool { return a.phase().Phase == api.PhaseSearching })
@@ -106,7 +106,7 @@ func TestAMachineWithoutASiteAsksNobody(t *testing.T) {
 	require.NoFileExists(t, filepath.Join(a.opts.RunDir, restart.StateFile))
 }
 
-func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
+func TestReboot_CannotBeCancelledOnceStarted(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	rebooted := make(chan struct{}, 1)
 	a.opts.Reboot = func(context.Context) error { rebooted <- struct{}{}; return nil }
@@ -124,7 +124,7 @@ func TestARestartIsTakenBackUntilItHasBegun(t *testing.T) {
 }
 
 // A node that is unhealthy after a reboot is already treated as unavailable, and must not wait for its own lease.
-func TestANodeThatIsBackAndNotWellRestartsWithoutATurn(t *testing.T) {
+func TestReboot_NeedsNoNewLeaseWhileNodeIsRecovering(t *testing.T) {
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1))
 	a.opts.Slots = trialSlots{} // stays on trial throughout this test
 	rebooted := make(chan struct{}, 1)

@@ -125,7 +125,7 @@ func requireReachableMastersRejoin(t *testing.T, a *testAgent) {
 	require.Contains(t, in.Plan().Kubernetes, "EMPTY")
 }
 
-func TestS7ASiteThatLostItsQuorumSaysSoAndIsRecoveredFromTheSurvivor(t *testing.T) {
+func TestRecovery_RestoresQuorumFromSurvivingMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for half a minute")
 	}
@@ -205,7 +205,7 @@ func containsAny(msgs []string, part string) bool {
 	return false
 }
 
-func TestS3ASiteWhoseOnlyMasterIsLostIsRecoveredFromAWorker(t *testing.T) {
+func TestRecovery_PromotesWorkerAfterLossOfOnlyMaster(t *testing.T) {
 	all := startLoopbackSite(t, 3, loopbackConfig)
 	masters, workers := splitByRole(all)
 	require.Len(t, masters, 1)

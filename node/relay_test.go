@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-func TestARelayNeedsATokenAndADirectoryOfItsOwn(t *testing.T) {
+func TestRelay_RequiresTokenAndExclusiveDirectory(t *testing.T) {
 	cfg := &config.Config{P2P: config.P2P{DisableDHT: true}}
 	require.ErrorContains(t, RunRelay(t.Context(), RelayOptions{Config: cfg, StateDir: t.TempDir()}),
 		"p2p.network_token")

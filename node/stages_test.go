@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestStagesRunOncePerBootAndTheirFailuresAreSaid(t *testing.T) {
+func TestStageRunner_RunsOncePerBootAndReportsFailures(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "ran")
 	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 1)+`

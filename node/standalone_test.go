@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/network"
 )
 
-func TestField15AMachineMakesItsOwnTokenOnce(t *testing.T) {
+func TestStandaloneToken_IsGeneratedOnce(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	first, err := loadOrCreateStandaloneToken(dir)
 	require.NoError(t, err)
@@ -27,7 +27,7 @@ func TestField15AMachineMakesItsOwnTokenOnce(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestField15AMemberThatLostItsTokenIsNoClusterByItself(t *testing.T) {
+func TestStandaloneToken_IsRefusedForSiteMember(t *testing.T) {
 	dir := t.TempDir()
 	_, err := loadOrCreateStandaloneToken(dir)
 	require.NoError(t, err)

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-func TestPathTo(t *testing.T) {
+func TestPathTo_ReflectsHandshakeAndConnection(t *testing.T) {
 	for _, c := range []struct {
 		alive, connected, reached, mesh bool
 		want                            api.Path

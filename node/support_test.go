@@ -37,7 +37,7 @@ stages:
       commands: ["echo S3cret; exit 3"]
 `
 
-func TestASupportBundleHoldsWhatIsAllowedAndNoSecret(t *testing.T) {
+func TestSupportBundle_ContainsExpectedFilesAndNoSecrets(t *testing.T) {
 	dir, shared := t.TempDir(), testToken(t)
 	journal := filepath.Join(dir, "journal")
 	log, err := os.Create(journal)

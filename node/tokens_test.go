@@ -9,14 +9,14 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-func TestAnAgentWithoutOEMPartitionKeepsNoTokenInItsWorkingDirectory(t *testing.T) {
+func TestTokenFiles_OmitOEMPathWithoutPartition(t *testing.T) {
 	opts := Options{StateDir: "/state"}
 	require.Equal(t, []string{"/state/token.json"}, tokenFiles(opts))
 	opts.OEMDir = "/oem"
 	require.Equal(t, []string{"/state/token.json", "/oem/muster/token.json"}, tokenFiles(opts))
 }
 
-func TestNewcomersGetTheTokenThatReplacedTheConfiguredOne(t *testing.T) {
+func TestCurrentToken_ReturnsRotatedToken(t *testing.T) {
 	opts := Options{StateDir: t.TempDir()}
 	first, err := token.Generate(token.Options{})
 	require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestAnOpenPageSaysThatItsOperatorIsOut(t *testing.T) {
+func TestWebUI_ReportsRemovalOfItsUser(t *testing.T) {
 	a := startSingleNode(t)
 	root := a.client()
 	defer root.Close()

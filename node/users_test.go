@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestAnOperatorIsLetInAsksAndIsTakenOut(t *testing.T) {
+func TestRemoteUser_IsAddedAuthorizedAndRemoved(t *testing.T) {
 	a := startSingleNode(t)
 	root, ctx := a.client(), t.Context()
 	defer root.Close()

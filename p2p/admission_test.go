@@ -58,7 +58,7 @@ func runHandshake(dialer, listener handshake) (dialled, listened error) {
 	return dialled, <-done
 }
 
-func TestAdmissionAsksMembersForNothingAndNewcomersForTheToken(t *testing.T) {
+func TestAdmission_RequiresTokenOfNonMembersOnly(t *testing.T) {
 	other := testToken(t).Network("a").EnrolmentKey()
 	for name, c := range map[string]struct {
 		change            func(d, l *handshake)
@@ -171,7 +171,7 @@ func (t *frameRecorder) Write(b []byte) (int, error) {
 	return t.ReadWriter.Write(b)
 }
 
-func TestRecordedProofIsWorthNothingAgain(t *testing.T) {
+func TestAdmission_RejectsReplayedProof(t *testing.T) {
 	d, l := newHandshakePair(t)
 	a, b := net.Pipe()
 	recorder := &frameRecorder{ReadWriter: a}
@@ -192,7 +192,7 @@ func TestRecordedProofIsWorthNothingAgain(t *testing.T) {
 	require.ErrorIs(t, <-done, ErrAuthFailed)
 }
 
-func TestMirroredProofIsWorthNothing(t *testing.T) {
+func TestAdmission_RejectsReflectedProof(t *testing.T) {
 	// The attacker has no key. It reflects the dialer's messages, with the role in the hello changed to listener.
 	d, _ := newHandshakePair(t)
 	a, b := net.Pipe()
@@ -209,7 +209,7 @@ func TestMirroredProofIsWorthNothing(t *testing.T) {
 	require.ErrorIs(t, <-done, ErrAuthFailed)
 }
 
-func TestProofOfOneRoleIsNoneOfTheOther(t *testing.T) {
+func TestAdmission_BindsProofToRole(t *testing.T) {
 	d, _ := newHandshakePair(t)
 	tr := transcript{
 		Dialer: d.local, Listener: d.remote, DialerHello: []byte("d"), ListenerHello: []byte("l"), Binding: d.binding,
@@ -225,7 +225,7 @@ func TestProofOfOneRoleIsNoneOfTheOther(t *testing.T) {
 	}
 }
 
-func TestStrangerIsToldNoGreeting(t *testing.T) {
+func TestAdmission_HidesInfoFromUnauthenticatedPeer(t *testing.T) {
 	d, l := newHandshakePair(t)
 	other := testToken(t).Network("a").EnrolmentKey()
 	for _, unknownPeer := range []admissionRole{roleDialer, roleListener} {
@@ -253,7 +253,7 @@ func TestStrangerIsToldNoGreeting(t *testing.T) {
 	}
 }
 
-func TestOversizedAndForeignHellosAreRefusedUnread(t *testing.T) {
+func TestAdmission_RejectsInvalidHelloSilently(t *testing.T) {
 	_, l := newHandshakePair(t)
 	for name, bytes := range map[string][]byte{
 		"oversized":         {0xff, 0xff},
@@ -277,7 +277,7 @@ func TestOversizedAndForeignHellosAreRefusedUnread(t *testing.T) {
 	}
 }
 
-func TestHelloOfALaterVersionIsUnderstood(t *testing.T) {
+func TestAdmission_AcceptsHelloOfLaterVersion(t *testing.T) {
 	d, l := newHandshakePair(t)
 	a, b := net.Pipe()
 	done := make(chan error, 1)
@@ -298,7 +298,7 @@ func plainHost(t *testing.T) host.Host {
 	return h
 }
 
-func TestPlainLibp2pHostLearnsNothing(t *testing.T) {
+func TestAdmission_RevealsNothingToStockLibp2p(t *testing.T) {
 	for _, transport := range []string{"quic-v1", "tcp"} {
 		t.Run("dials over "+transport, func(t *testing.T) {
 			ours, unknownPeer := newTestHost(t, testToken(t).Network("a")), plainHost(t)
@@ -344,7 +344,7 @@ func requireNothingLearned(t *testing.T, unknownPeer host.Host, of peer.ID) {
 	}
 }
 
-func TestOtherTokenAndOtherNetworkIDAreStrangers(t *testing.T) {
+func TestAdmission_RejectsOtherTokenOrNetworkID(t *testing.T) {
 	shared := testToken(t)
 	ours := newTestHost(t, shared.Network("a"))
 	for name, n := range map[string]token.Network{"token": testToken(t).Network("a"), "network_id": shared.Network("b")} {
@@ -361,7 +361,7 @@ func TestOtherTokenAndOtherNetworkIDAreStrangers(t *testing.T) {
 	require.Eventually(t, func() bool { return ours.Refusals().Counts()["auth_failed"] == 4 }, testTimeout, time.Millisecond)
 }
 
-func TestProofIsBoundToTheTLSSessionOnBothTransports(t *testing.T) {
+func TestAdmission_BindsToTLSSessionOnBothTransports(t *testing.T) {
 	n := testToken(t).Network("a")
 	for _, transport := range []string{"quic-v1", "tcp"} {
 		a, b := newTestHost(t, n), newTestHost(t, n)
@@ -386,7 +386,7 @@ func TestProofIsBoundToTheTLSSessionOnBothTransports(t *testing.T) {
 }
 
 // This is a slowloris attack over QUIC.
-func TestSilentStrangersAreClosedAndKeepNobodyOut(t *testing.T) {
+func TestAdmission_EvictsAndTimesOutIdleQUICPeers(t *testing.T) {
 	n := testToken(t).Network("a")
 	ours, member, joiner := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
 	ours.ledger.set(member.ID(), identity.StatusMember)
@@ -438,7 +438,7 @@ func dialSilently(t *testing.T, to *testHost, as *identity.Identity) (*quic.Conn
 	return conn, nil
 }
 
-func TestRefusalsAreLoggedSparingly(t *testing.T) {
+func TestRefusals_RateLimitsLogging(t *testing.T) {
 	var log bytes.Buffer
 	n := testToken(t)
 	ours := newTestHost(t, n.Network("a"), func(c *HostConfig) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) })
@@ -452,9 +452,9 @@ func TestRefusalsAreLoggedSparingly(t *testing.T) {
 	require.Contains(t, log.String(), other.ID().String())
 }
 
-// TestAdmissionVectors pins the wire format for other implementations, and for versions of Muster that run side by
+// TestAdmission_MatchesVectors pins the wire format for other implementations, and for versions of Muster that run side by
 // side.
-func TestAdmissionVectors(t *testing.T) {
+func TestAdmission_MatchesVectors(t *testing.T) {
 	type vector struct {
 		Comment, Key, Dialer, Listener, DialerHello, ListenerHello, Binding, DialerProof, ListenerProof, Greeting string
 	}

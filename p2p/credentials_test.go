@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-func TestNewcomerWithAReplacedTokenHearsThatItWas(t *testing.T) {
+func TestTokenRotation_IsReportedToJoiningNode(t *testing.T) {
 	old, current := testToken(t).Network("a"), testToken(t).Network("a")
 	for _, transport := range []string{"quic-v1", "tcp"} {
 		t.Run(transport, func(t *testing.T) {
@@ -37,7 +37,7 @@ func TestNewcomerWithAReplacedTokenHearsThatItWas(t *testing.T) {
 	}
 }
 
-func TestRotationKeepsMembersAndShowsNewcomersTheDoor(t *testing.T) {
+func TestTokenRotation_DisconnectsOnlyNonMembers(t *testing.T) {
 	old, current := testToken(t).Network("a"), testToken(t).Network("a")
 	a, member, joiner := newTestHost(t, old), newTestHost(t, old), newTestHost(t, old)
 	a.ledger.set(member.ID(), identity.StatusMember)
@@ -58,7 +58,7 @@ func TestRotationKeepsMembersAndShowsNewcomersTheDoor(t *testing.T) {
 }
 
 // A relay keeps the token that it was started with.
-func TestARotationKeepsTheRelayThatThisNodeWasConfiguredWith(t *testing.T) {
+func TestTokenRotation_KeepsBootstrapRelay(t *testing.T) {
 	first, second, third := testToken(t).Network("a"), testToken(t).Network("a"), testToken(t).Network("a")
 	node, relay, unknownPeer := newTestHost(t, first), newTestHost(t, first), newTestHost(t, first)
 	node.Paths().AddBootstrapPeer(relay.ID())
@@ -95,7 +95,7 @@ func TestARotationKeepsTheRelayThatThisNodeWasConfiguredWith(t *testing.T) {
 		"nobody else is asked with an old token")
 }
 
-func TestRevokedNodeHearsItFromAMemberAndBelievesNobodyElse(t *testing.T) {
+func TestRefusals_TrustsRevocationOnlyFromMember(t *testing.T) {
 	n := testToken(t).Network("a")
 	member, revoked := newTestHost(t, n), newTestHost(t, n)
 	member.ledger.set(revoked.ID(), identity.StatusRevoked)
@@ -110,7 +110,7 @@ func TestRevokedNodeHearsItFromAMemberAndBelievesNobodyElse(t *testing.T) {
 	require.Empty(t, member.Peers())
 }
 
-func TestRefusalsAreOneByteAndUnknownOnesRefuse(t *testing.T) {
+func TestDecodeRefusal_HandlesKnownAndUnknownCodes(t *testing.T) {
 	require.NoError(t, decodeRefusal(infoMessage{PeerInfo: PeerInfo{Site: "x"}}.encode()))
 	require.ErrorIs(t, decodeRefusal(encodeRefusal(refusedToken)), ErrTokenReplaced)
 	require.ErrorIs(t, decodeRefusal(encodeRefusal(refusedIdentity)), ErrRevokedByPeer)
@@ -121,7 +121,7 @@ func TestRefusalsAreOneByteAndUnknownOnesRefuse(t *testing.T) {
 
 // Epochs are per site. A machine that was reset keeps its previous site's epoch, so the first rotation reaches the same
 // number.
-func TestRotationShowsNewcomersTheDoorWhateverTheEpochSays(t *testing.T) {
+func TestTokenRotation_DisconnectsNonMembersAtSameEpoch(t *testing.T) {
 	old, current := testToken(t).Network("a"), testToken(t).Network("a")
 	a, unknownPeer := newTestHost(t, old), newTestHost(t, old)
 	require.NoError(t, a.SetNetworks(token.Networks{Epoch: 1, Current: old}))
@@ -132,7 +132,7 @@ func TestRotationShowsNewcomersTheDoorWhateverTheEpochSays(t *testing.T) {
 }
 
 // An attacker may hold a handshake open across a rotation, and complete it with the old keys.
-func TestAHandshakeFromBeforeARotationLetsNobodyIn(t *testing.T) {
+func TestTokenRotation_RejectsHandshakeStartedEarlier(t *testing.T) {
 	old := testToken(t).Network("a")
 	a, unknownPeer := newTestHost(t, old), newTestHost(t, old)
 	require.NoError(t, unknownPeer.Connect(testContext(t), a.info()))
@@ -144,7 +144,7 @@ func TestAHandshakeFromBeforeARotationLetsNobodyIn(t *testing.T) {
 	a.eventually(t, "that the stranger is gone", func() bool { return !a.hasPeer(unknownPeer.ID()) })
 }
 
-func TestWhoWasMetIsAskedWithTheFormerTokensByTurns(t *testing.T) {
+func TestCredentials_CyclesTokensForBootstrapPeers(t *testing.T) {
 	first, second, third := testToken(t).Network("a"), testToken(t).Network("a"), testToken(t).Network("a")
 	c := newCredentials(token.Networks{Epoch: 2, Current: second, Previous: []token.Network{first}})
 	c.addBootstrapPeer("relay")

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTCPWaitsOnlyWhereThereIsQUIC(t *testing.T) {
+func TestDialRanker_DelaysTCPOnlyIfQUICIsAvailable(t *testing.T) {
 	quic := multiaddr.StringCast("/ip4/192.168.1.2/udp/4847/quic-v1")
 	tcp := multiaddr.StringCast("/ip4/192.168.1.2/tcp/4847")
 
@@ -27,7 +27,7 @@ func TestTCPWaitsOnlyWhereThereIsQUIC(t *testing.T) {
 	require.Zero(t, alone[0].Delay)
 }
 
-func TestOnABusyMachineQUICGetsMoreTime(t *testing.T) {
+func TestDialRanker_AdaptsDelayToHandshakeTime(t *testing.T) {
 	var q dialRanker
 	require.Equal(t, minTCPDelay, q.tcpDelay())
 	for range 10 {

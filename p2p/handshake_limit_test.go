@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
-func TestFewHandshakesOverQUICAreHeld(t *testing.T) {
+func TestResourceManager_LimitsQUICHandshakes(t *testing.T) {
 	r, err := newResourceManager()
 	require.NoError(t, err)
 	defer r.Close()

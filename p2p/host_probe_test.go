@@ -10,7 +10,7 @@ import (
 )
 
 // Either address family may be unreachable.
-func TestANameIsTriedAtAddressesOfBothFamilies(t *testing.T) {
+func TestInterleaveFamilies_KeepsIPv4AndIPv6(t *testing.T) {
 	var all []netip.Addr
 	for _, ip := range []string{"192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4", "2001:db8::1"} {
 		all = append(all, netip.MustParseAddr(ip))
@@ -20,7 +20,7 @@ func TestANameIsTriedAtAddressesOfBothFamilies(t *testing.T) {
 }
 
 // All nodes share one list of bootstrap addresses, so it includes each node's own address or its NAT mapping.
-func TestS6ANodeThatAsksItselfIsNoConflict(t *testing.T) {
+func TestProbe_OwnAddressIsNotAConflict(t *testing.T) {
 	n := testToken(t).Network("a")
 	ours := newTestHost(t, n)
 	for _, transport := range []string{"quic-v1", "tcp"} {
@@ -32,7 +32,7 @@ func TestS6ANodeThatAsksItselfIsNoConflict(t *testing.T) {
 	require.Empty(t, ours.paths.probeKeys)
 }
 
-func TestS6ABootstrapNodeWithOurKeyIsAConflict(t *testing.T) {
+func TestProbe_DetectsDuplicateIdentity(t *testing.T) {
 	n, id := testToken(t).Network("a"), testIdentity(t)
 	same := func(c *HostConfig) { c.Identity = id }
 	ours, duplicate := newTestHost(t, n, same), newTestHost(t, n, same)

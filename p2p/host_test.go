@@ -153,7 +153,7 @@ func TestMain(m *testing.M) {
 	)
 }
 
-func TestTwoNodesOfOneNetworkMeetAndGreet(t *testing.T) {
+func TestHost_ConnectsAndExchangesInfo(t *testing.T) {
 	for _, transport := range []string{"quic-v1", "tcp"} {
 		t.Run(transport, func(t *testing.T) {
 			n := testToken(t).Network("a")
@@ -181,7 +181,7 @@ func TestTwoNodesOfOneNetworkMeetAndGreet(t *testing.T) {
 	}
 }
 
-func TestNewcomerBecomesMemberWithoutReconnecting(t *testing.T) {
+func TestHost_ChecksAccessForEachStream(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
 	echo := func(s network.Stream) {
@@ -222,7 +222,7 @@ func TestNewcomerBecomesMemberWithoutReconnecting(t *testing.T) {
 	require.ErrorIs(t, a.Connect(testContext(t), b.info()), identity.ErrRevoked)
 }
 
-func TestBothTransportsShareOnePort(t *testing.T) {
+func TestHost_UsesOnePortForBothTransports(t *testing.T) {
 	h := newTestHost(t, testToken(t).Network("a"))
 	ports := map[string]bool{}
 	for _, addr := range h.Addrs() {
@@ -236,7 +236,7 @@ func TestBothTransportsShareOnePort(t *testing.T) {
 	require.Len(t, ports, 1)
 }
 
-func TestAPortThatSomebodyHasIsNamedThoughOtherAddressesAreFree(t *testing.T) {
+func TestHost_FailsIfPortIsInUseOnAnyAddress(t *testing.T) {
 	taken, err := net.ListenPacket("udp4", "0.0.0.0:0")
 	require.NoError(t, err)
 	defer taken.Close()
@@ -247,7 +247,7 @@ func TestAPortThatSomebodyHasIsNamedThoughOtherAddressesAreFree(t *testing.T) {
 	require.ErrorIs(t, err, syscall.EADDRINUSE)
 }
 
-func TestHiddenAddressesAreNeitherAnnouncedNorDialled(t *testing.T) {
+func TestHost_NeitherAnnouncesNorDialsHiddenAddresses(t *testing.T) {
 	n := testToken(t).Network("a")
 	hide := func(c *HostConfig) {
 		c.IsHidden = func(a netip.Addr, _ bool) bool { return a == netip.MustParseAddr("127.0.0.1") }
@@ -257,7 +257,7 @@ func TestHiddenAddressesAreNeitherAnnouncedNorDialled(t *testing.T) {
 	require.Error(t, b.Connect(testContext(t), a.info()))
 }
 
-func TestNodesThatDialEachOtherAtOnceKeepOneConnection(t *testing.T) {
+func TestHost_MergesSimultaneousConnections(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
 	var wg sync.WaitGroup
@@ -273,7 +273,7 @@ func TestNodesThatDialEachOtherAtOnceKeepOneConnection(t *testing.T) {
 	require.True(t, b.hasPeer(a.ID()))
 }
 
-func TestS6ConnectionFromTheHolderOfOurKeyIsAConflict(t *testing.T) {
+func TestHost_DetectsConnectionWithOwnIdentity(t *testing.T) {
 	n, id := testToken(t).Network("a"), testIdentity(t)
 	ours := newTestHost(t, n, func(c *HostConfig) { c.Identity = id })
 	require.NoError(t, ours.Refusals().IdentityConflict())

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAPeerHasFewStreamsOfOneProtocol(t *testing.T) {
+func TestHost_LimitsStreamsPerPeerAndProtocol(t *testing.T) {
 	n := testToken(t).Network("a")
 	node, flooding, other := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
 	node.Handle("/test/1", AccessAdmitted, func(s network.Stream) {
@@ -48,7 +48,7 @@ func TestAPeerHasFewStreamsOfOneProtocol(t *testing.T) {
 	}
 }
 
-func TestSmallMessagesAreReadWhoeverLeavesLargeOnesUnfinished(t *testing.T) {
+func TestMessageLimiter_LimitsOnlyLargeMessages(t *testing.T) {
 	l := NewMessageLimiter()
 	var end func()
 	for i := range maxLargeMessages {

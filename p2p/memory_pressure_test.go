@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAHostSaysThatItIsCrowded(t *testing.T) {
+func TestHost_ReportsMemoryPressure(t *testing.T) {
 	h := newTestHost(t, testToken(t).Network("a"))
 	require.False(t, h.HasMemoryPressure())
 	require.NoError(t, h.inner.Network().ResourceManager().ViewSystem(func(s network.ResourceScope) error {

@@ -66,7 +66,7 @@ func newTCPProxy(t *testing.T, to *testHost) *tcpProxy {
 	return l
 }
 
-func TestWhoeverConnectsAgainIsReachedByTheNewConnection(t *testing.T) {
+func TestHost_ClosesStaleConnectionOnReconnect(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
 	if a.ID() > b.ID() {
@@ -91,7 +91,7 @@ func TestWhoeverConnectsAgainIsReachedByTheNewConnection(t *testing.T) {
 	}, mergeTimeout/2, 5*time.Millisecond)
 }
 
-func TestAMachineThatMovedLosesOnlyWhatIsDead(t *testing.T) {
+func TestHost_NetworkChangeClosesOnlyDeadConnections(t *testing.T) {
 	a, r, relayed := relayTrio(t)
 	n := r.Networks().Current
 	overTCP, onRelease := newTestHost(t, n), newTestHost(t, n)

@@ -26,7 +26,7 @@ type pipe struct {
 	network.ConnMultiaddrs
 }
 
-func TestNobodyIsReadBeyondWhatAdmissionNeedsUntilLetGo(t *testing.T) {
+func TestPreAuthConn_LimitsReadsUntilReleased(t *testing.T) {
 	for name, end := range map[string]func(*preAuthConn){
 		"admitted": func(c *preAuthConn) { c.release() },
 		"closed":   func(c *preAuthConn) { _ = c.Close() },
@@ -68,7 +68,7 @@ func TestNobodyIsReadBeyondWhatAdmissionNeedsUntilLetGo(t *testing.T) {
 	}
 }
 
-func TestARelayedConnectionIsAdmittedBehindTLS(t *testing.T) {
+func TestRelay_RunsAdmissionAfterTLS(t *testing.T) {
 	a, r, b := relayTrio(t)
 	require.NoError(t, a.connectThrough(t.Context(), r, b))
 	var behind *tlsConn
@@ -76,7 +76,7 @@ func TestARelayedConnectionIsAdmittedBehindTLS(t *testing.T) {
 	require.NotZero(t, behind.admission)
 }
 
-func TestAThousandStrangersKeepNobodyOut(t *testing.T) {
+func TestPreAuth_AdmitsPeersDuringConnectionFlood(t *testing.T) {
 	n := testToken(t).Network("a")
 	ours, joiner, member := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
 	ours.gate.limiter.SetLimit(maxPreAuthConns, time.Hour)
@@ -93,7 +93,7 @@ func TestAThousandStrangersKeepNobodyOut(t *testing.T) {
 	require.NoError(t, joiner.Connect(testContext(t), ours.infoFor("tcp")))
 }
 
-func TestAStrangerWhoSendsMuchOverQUICHasToGo(t *testing.T) {
+func TestPreAuth_ClosesQUICPeerThatSendsTooMuch(t *testing.T) {
 	ours := newTestHost(t, testToken(t).Network("a"), func(c *HostConfig) { c.admissionTimeout = time.Hour })
 	conn, err := dialSilently(t, ours, testIdentity(t))
 	require.NoError(t, err)

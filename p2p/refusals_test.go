@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhatOthersSaidOfThisNodeIsForgottenButForAReplacedToken(t *testing.T) {
+func TestRefusals_ExpireExceptForTokenRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		connected, updates := map[peer.ID]bool{}, 0
 		r := &Refusals{

@@ -34,7 +34,7 @@ func (h *testHost) connectThrough(ctx context.Context, r, to *testHost) error {
 	return h.Connect(ctx, peer.AddrInfo{ID: to.ID(), Addrs: []multiaddr.Multiaddr{address.CircuitVia(r.ID())}})
 }
 
-func TestNodesThatCannotReachEachOtherMeetThroughAThird(t *testing.T) {
+func TestRelay_ConnectsPeersWithoutDataLimit(t *testing.T) {
 	a, r, b := relayTrio(t)
 	require.NoError(t, a.connectThrough(t.Context(), r, b))
 	require.True(t, a.Paths().IsRelayed(b.ID()))
@@ -58,7 +58,7 @@ func TestNodesThatCannotReachEachOtherMeetThroughAThird(t *testing.T) {
 	require.EqualValues(t, size, <-got)
 }
 
-func TestARelayedConnectionPassesTheGateLikeAnyOther(t *testing.T) {
+func TestRelay_DoesNotBypassAdmission(t *testing.T) {
 	n := testToken(t).Network("a")
 	r, b := newTestHost(t, n), newTestHost(t, n)
 	require.NoError(t, b.Connect(t.Context(), peer.AddrInfo{ID: r.ID(), Addrs: r.Addrs()}))
@@ -80,7 +80,7 @@ func TestARelayedConnectionPassesTheGateLikeAnyOther(t *testing.T) {
 	require.Empty(t, r.inner.Network().ConnsToPeer(unknownPeer.ID()))
 }
 
-func TestARelayServesItsOwnSite(t *testing.T) {
+func TestRelayACL_ServesOnlyOwnSite(t *testing.T) {
 	a, r, b := relayTrio(t)
 	acl := relayACL{r.Host}
 	allowed := func() bool { return acl.AllowConnect(a.ID(), nil, b.ID()) }
@@ -99,7 +99,7 @@ func TestARelayServesItsOwnSite(t *testing.T) {
 	require.False(t, acl.AllowReserve(b.ID(), nil))
 }
 
-func TestADirectConnectionTakesThePlaceOfARelayedOne(t *testing.T) {
+func TestRelay_IsReplacedByDirectConnection(t *testing.T) {
 	a, r, b := relayTrio(t)
 	require.NoError(t, a.connectThrough(t.Context(), r, b))
 	direct := network.WithForceDirectDial(t.Context(), "no relay")
@@ -115,7 +115,7 @@ func TestADirectConnectionTakesThePlaceOfARelayedOne(t *testing.T) {
 	}
 }
 
-func TestRelaysComeLast(t *testing.T) {
+func TestDialRanker_RanksRelaysLast(t *testing.T) {
 	quic := multiaddr.StringCast("/ip4/192.0.2.1/udp/1/quic-v1")
 	tcp := multiaddr.StringCast("/ip4/192.0.2.1/tcp/1")
 	id := identitytest.PeerID(t, 1)

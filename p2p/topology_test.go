@@ -19,7 +19,7 @@ func drawMembers(t *rapid.T) []peer.ID {
 	return members
 }
 
-func TestBothEndsAgreeWhoStaysConnected(t *testing.T) {
+func TestTopology_IsSymmetric(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		members := drawMembers(t)
 		masters := members[:rapid.IntRange(0, min(5, len(members))).Draw(t, "masters")]
@@ -41,7 +41,7 @@ func TestBothEndsAgreeWhoStaysConnected(t *testing.T) {
 	})
 }
 
-func TestAWorkerHasAsManyNeighboursInAnyCompany(t *testing.T) {
+func TestTopology_KeepsWorkerNeighbourCountConstant(t *testing.T) {
 	for _, size := range []int{10, 60, 1000} {
 		var members []peer.ID
 		for n := range size {
@@ -54,7 +54,7 @@ func TestAWorkerHasAsManyNeighboursInAnyCompany(t *testing.T) {
 	}
 }
 
-func TestNobodyIsFarInASmallSiteOrBeforeThereIsOne(t *testing.T) {
+func TestTopology_IsFullMeshForSmallSiteOrNonMember(t *testing.T) {
 	members := []peer.ID{"a", "b", "c", "d", "e", "f", "g", "h"}
 	require.False(t, NewTopology("a", members, nil).IsIndirect("e"))
 	members = append(members, "i", "j", "k", "l")

@@ -54,7 +54,7 @@ func (h *testHost) canEcho(t *testing.T, p peer.ID, proto protocol.ID) bool {
 	return err == nil
 }
 
-func TestAnOperatorOpensItsOwnProtocolAndNoOther(t *testing.T) {
+func TestUserHost_OpensOnlyUserProtocols(t *testing.T) {
 	for _, transport := range []string{"quic-v1", "tcp"} {
 		t.Run(transport, func(t *testing.T) {
 			n := testToken(t).Network("a")
@@ -90,7 +90,7 @@ func TestAnOperatorOpensItsOwnProtocolAndNoOther(t *testing.T) {
 	}
 }
 
-func TestAnOperatorThatWasRemovedIsNoNewcomer(t *testing.T) {
+func TestUserHost_LosesAllAccessWhenRemoved(t *testing.T) {
 	m := newTestHost(t, testToken(t).Network("a"))
 	m.Handle("/test/admitted", AccessAdmitted, echo)
 	o := newUserHost(t, m)
@@ -108,7 +108,7 @@ func TestAnOperatorThatWasRemovedIsNoNewcomer(t *testing.T) {
 	require.Empty(t, m.RevokedUsers())
 }
 
-func TestATokenThatIsReplacedLeavesOperatorsAlone(t *testing.T) {
+func TestUserHost_SurvivesTokenRotation(t *testing.T) {
 	m := newTestHost(t, testToken(t).Network("a"))
 	o := newUserHost(t, m)
 	require.NoError(t, o.Connect(testContext(t), m.info()))
@@ -119,7 +119,7 @@ func TestATokenThatIsReplacedLeavesOperatorsAlone(t *testing.T) {
 	require.Empty(t, seen.Info.Site)
 }
 
-func TestAnOperatorReachesAMemberThroughAnother(t *testing.T) {
+func TestUserHost_ReachesMemberThroughRelay(t *testing.T) {
 	n := testToken(t).Network("a")
 	r, b, joiner := newTestHost(t, n), newTestHost(t, n), newTestHost(t, n)
 	r.ledger.set(b.ID(), identity.StatusMember)
@@ -144,7 +144,7 @@ func TestAnOperatorReachesAMemberThroughAnother(t *testing.T) {
 	require.False(t, relayACL{r.Host}.AllowConnect(b.ID(), nil, o.ID()), "nobody reaches an operator")
 }
 
-func TestAnOperatorIsNoRelay(t *testing.T) {
+func TestUserHost_CannotActAsRelay(t *testing.T) {
 	m := newTestHost(t, testToken(t).Network("a"))
 	o := newUserHost(t, m)
 	require.NoError(t, o.Connect(testContext(t), m.info()))

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestAddressesAreNumberedFromOne(t *testing.T) {
+func TestAddressAt_CountsFromOne(t *testing.T) {
 	for _, test := range []struct {
 		prefix string
 		n      uint64
@@ -28,7 +28,7 @@ func TestAddressesAreNumberedFromOne(t *testing.T) {
 	}
 }
 
-func TestExhaustedRangeIsAReason(t *testing.T) {
+func TestAddressAt_RejectsExhaustedOrInvalidRange(t *testing.T) {
 	for prefix, n := range map[string]uint64{
 		"10.1.0.0/16": 65535, "10.9.0.8/29": 7, "10.9.0.0/31": 1, "10.9.0.0/32": 1,
 	} {
@@ -43,7 +43,7 @@ func TestExhaustedRangeIsAReason(t *testing.T) {
 	require.ErrorContains(t, err, "not IPv4")
 }
 
-func TestEveryAddressOfARangeIsGivenOnce(t *testing.T) {
+func TestAddressAt_YieldsEachAddressOnce(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		base := netip.AddrFrom4([4]byte{
 			10, rapid.Byte().Draw(t, "b"), rapid.Byte().Draw(t, "c"), rapid.Byte().Draw(t, "d"),

@@ -25,7 +25,7 @@ func testState() State {
 	return s
 }
 
-func TestADecisionWhoseRequirementFailsChangesNothing(t *testing.T) {
+func TestApply_IgnoresDecisionWithFailedPrecondition(t *testing.T) {
 	withCA := func(s *State) { s.Epoch.CAHash = "c0ffee" }
 	addJoiner := func(s *State) { s.Members = append(s.Members, Member{ID: "n", JoinIndex: 2}) }
 	for name, test := range map[string]struct {
@@ -72,7 +72,7 @@ func TestADecisionWhoseRequirementFailsChangesNothing(t *testing.T) {
 	}
 }
 
-func TestApplyLeavesItsArgumentAlone(t *testing.T) {
+func TestApply_DoesNotModifyInputState(t *testing.T) {
 	before := testState()
 	before.Epoch.CAHash = "c0ffee"
 	before.Members = append(before.Members, Member{ID: "n", JoinIndex: 2})
@@ -85,7 +85,7 @@ func TestApplyLeavesItsArgumentAlone(t *testing.T) {
 }
 
 // Otherwise the two masters would be etcd's only voters until the missing tiebreaker member is noticed.
-func TestTheThirdVoteBeginsAnewWithTheEtcdOfASnapshot(t *testing.T) {
+func TestFinishRestore_ReassignsTiebreaker(t *testing.T) {
 	s := testState()
 	s.Epoch.CAHash = "c0ffee"
 	s.Roles["c"] = Worker
@@ -103,7 +103,7 @@ func TestTheThirdVoteBeginsAnewWithTheEtcdOfASnapshot(t *testing.T) {
 }
 
 // The ledger refuses a request for a non-member, which would fail the whole plan.
-func TestWhatWasAskedForANodeThatWasRevokedSinceIsNotAskedAgain(t *testing.T) {
+func TestCancelReplacement_DropsRequestForRevokedNode(t *testing.T) {
 	for _, member := range []bool{true, false} {
 		s := State{Replacement: &Replacement{Old: "w", Step: StepRemove, Request: RequestRemove}}
 		if member {

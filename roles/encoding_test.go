@@ -15,7 +15,7 @@ import (
 )
 
 // For any proposed text, every reader sees exactly what was validated, even after later no-op writes by other nodes.
-func TestWhatIsJudgedIsWhatIsKept(t *testing.T) {
+func TestNormalize_StoresExactlyWhatWasValidated(t *testing.T) {
 	c := newFixture(t)
 	whole := map[string]string{ // kinds for which random texts rarely decode
 		KeyPolicy: string(c.json(DefaultPolicy())),
@@ -170,7 +170,7 @@ func drawJSON(r *rapid.T, t reflect.Type, depth int) string {
 
 // A worker may write the rollout record to update its own lease. It could once hide a lease for a master under
 // "Leases", and an image source under "pa\u017ft". Both took effect when another node rewrote the record.
-func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
+func TestNormalize_DropsFieldsSmuggledByWorker(t *testing.T) {
 	c := newFixture(t)
 	v7 := rollout.Image{Digest: "sha256:7", Version: "v7", Source: "oci:r/box:v7"}
 	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(v7), Revision: "1"}, rollout.MarkStaged{})
@@ -189,7 +189,7 @@ func TestAWorkerHidesNothingInWhatTheSiteRuns(t *testing.T) {
 	require.Equal(t, string(expected), string(kept[0].Value))
 }
 
-func TestFieldsOfANewerVersionStayWhereOneWroteThemWhoMay(t *testing.T) {
+func TestNormalize_KeepsUnknownFieldsOfAuthorizedWriter(t *testing.T) {
 	c := newFixture(t)
 	now := rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:7", Version: "v7"})},
 		rollout.Hold{ID: string(c.w1), HoldInfo: rollout.HoldInfo{Reason: condition.PausedByUser.New("reason", "a").List()}})

@@ -20,7 +20,7 @@ func policyWith(change func(*Policy)) Policy {
 	return p
 }
 
-func TestImpossiblePoliciesAreRefusedInASentence(t *testing.T) {
+func TestPolicy_RejectsInvalidSettings(t *testing.T) {
 	require.NoError(t, DefaultPolicy().Validate())
 	masters := func(additional int) func(*Policy) {
 		return func(p *Policy) { p.HA, p.AdditionalMasters = true, additional }
@@ -69,7 +69,7 @@ func TestImpossiblePoliciesAreRefusedInASentence(t *testing.T) {
 	}
 }
 
-func TestFoundingSizeIsNeverBelowTheMasters(t *testing.T) {
+func TestPolicy_FoundingSizeCoversAllMasters(t *testing.T) {
 	for _, test := range []struct{ minimum, additional, masters, size int }{
 		{1, 0, 1, 1}, {2, 0, 1, 2}, {2, 2, 3, 3}, {6, 2, 3, 6}, {2, 4, 5, 5},
 	} {
@@ -83,7 +83,7 @@ func TestFoundingSizeIsNeverBelowTheMasters(t *testing.T) {
 	require.Equal(t, 1, withoutHA.MasterCount())
 }
 
-func TestPolicyRecordKeepsEveryField(t *testing.T) {
+func TestPolicy_JSONRoundTrips(t *testing.T) {
 	full := Policy{
 		HA: true, AdditionalMasters: 2, MinimumNodes: 4, DynamicRoles: true, ReplaceAfter: 20 * time.Minute,
 		ExternalDB: "mysql://tcp(db:3306)/k3s", Range: netip.MustParsePrefix("10.9.0.0/16"),
@@ -102,13 +102,13 @@ func TestPolicyRecordKeepsEveryField(t *testing.T) {
 		"external_db":"mysql://tcp(db:3306)/k3s","range":"10.9.0.0/16","kubernetes":false}`, string(record))
 }
 
-func TestPolicyRecordOfAnotherVersionIsRead(t *testing.T) {
+func TestParsePolicy_IgnoresUnknownFields(t *testing.T) {
 	parsed, err := ParsePolicy([]byte(`{"minimum_nodes":3,"added_in_version_9":{"x":1}}`))
 	require.NoError(t, err)
 	require.Equal(t, policyWith(func(p *Policy) { p.MinimumNodes = 3 }), parsed)
 }
 
-func TestMalformedPolicyRecordsAreRefused(t *testing.T) {
+func TestParsePolicy_RejectsMalformedRecords(t *testing.T) {
 	for record, want := range map[string]string{
 		``:                              "not a JSON object",
 		`null`:                          "not a JSON object",
@@ -148,7 +148,7 @@ func FuzzParsePolicy(f *testing.F) {
 	})
 }
 
-func TestDatastoreCredentialsNeverLeaveAPolicy(t *testing.T) {
+func TestPolicy_RedactsDatastoreCredentials(t *testing.T) {
 	const secret = "s3cr3t"
 	for _, endpoint := range []string{
 		"mysql://root:s3cr3t@tcp(db:3306)/k3s",
@@ -175,7 +175,7 @@ func TestDatastoreCredentialsNeverLeaveAPolicy(t *testing.T) {
 	}
 }
 
-func TestDriftNamesTheKeys(t *testing.T) {
+func TestPolicy_DriftNamesDifferingKeys(t *testing.T) {
 	site := Policy{
 		HA: true, AdditionalMasters: 2, MinimumNodes: 3, ReplaceAfter: time.Hour, ExternalDB: "db",
 		Range: netip.MustParsePrefix("10.1.0.0/16"),
@@ -196,7 +196,7 @@ func TestDriftNamesTheKeys(t *testing.T) {
 	require.Empty(t, DefaultPolicy().Drift(other), "a range left open is no drift")
 }
 
-func TestWhatASiteIsBuiltOnCannotChange(t *testing.T) {
+func TestPolicy_RejectsChangesToImmutableSettings(t *testing.T) {
 	site := policyWith(func(p *Policy) {
 		p.HA, p.AdditionalMasters, p.Range = true, 2, netip.MustParsePrefix("10.1.0.0/16")
 	})
@@ -229,7 +229,7 @@ func TestWhatASiteIsBuiltOnCannotChange(t *testing.T) {
 	require.ErrorContains(t, one.CheckChange(two), "ha.enable cannot change in a running site: K3s turns SQLite alone into")
 }
 
-func TestAChangedPolicyKeepsWhatThisVersionDoesNotKnow(t *testing.T) {
+func TestChangePolicy_PreservesUnknownFields(t *testing.T) {
 	record := []byte(`{"minimum_nodes":3,"range":"10.1.0.0/16","added_in_version_9":{"x":1}}`)
 	changed, err := ChangePolicy(record, []byte(`{"replace_after":"20m"}`))
 	require.NoError(t, err)
@@ -263,7 +263,7 @@ func TestAChangedPolicyKeepsWhatThisVersionDoesNotKnow(t *testing.T) {
 	require.ErrorIs(t, err, ErrInvalidPolicy)
 }
 
-func TestPolicyReadsAsOneLine(t *testing.T) {
+func TestPolicy_StringIsOneLine(t *testing.T) {
 	p := policyWith(func(p *Policy) {
 		p.HA, p.AdditionalMasters, p.Auto, p.DynamicRoles, p.Kubernetes = true, 2, false, true, false
 		p.ExternalDB, p.Range = "db", netip.MustParsePrefix("10.9.0.0/16")

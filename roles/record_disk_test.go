@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestANodeKeepsItsOwnRecoveryKeyAmongTheDecisionsAndNobodyFillsThem(t *testing.T) {
+func TestDisk_RestrictsWriterAndSize(t *testing.T) {
 	f := newFixture(t)
 	const text = "-----BEGIN AGE ENCRYPTED FILE-----\nYWdl+/8=\n-----END AGE ENCRYPTED FILE-----\n"
 	for _, id := range []NodeID{f.w1, f.master, f.coordinator} {

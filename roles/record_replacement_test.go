@@ -11,7 +11,7 @@ func (f *fixture) proposeReplacement(r Replacement) error {
 	return f.propose(f.coordinator, txn{}.Set(KeyReplacement, f.json(r)))
 }
 
-func TestAReplacementTakesItsStepsInOrder(t *testing.T) {
+func TestReplacement_AllowsOnlyValidTransitions(t *testing.T) {
 	f := newFixture(t)
 	old, successor, other := f.master, f.w1, f.w2
 	r := Replacement{
@@ -69,7 +69,7 @@ func TestAReplacementTakesItsStepsInOrder(t *testing.T) {
 	require.NoError(t, f.propose(f.coordinator, txn{}.Del(KeyReplacement)))
 }
 
-func TestS16OnlyAMasterThatSharesEtcdWithTheLostOneGoesOnAlone(t *testing.T) {
+func TestReplacement_RequiresValidSurvivor(t *testing.T) {
 	f := newFixture(t)
 	old, worker := f.master, f.w1
 	r := Replacement{Old: old, EtcdMember: "8e", Survivor: f.coordinator, Step: StepRemove, Reason: "dead for 1m0s"}
@@ -90,7 +90,7 @@ func TestS16OnlyAMasterThatSharesEtcdWithTheLostOneGoesOnAlone(t *testing.T) {
 	require.ErrorContains(t, f.proposeReplacement(r), "does not follow")
 }
 
-func TestWhoMayAskForANodesRemoval(t *testing.T) {
+func TestRequest_AuthorizesOnlyMastersAndTheNodeItself(t *testing.T) {
 	f := newFixture(t)
 	of := func(do Request) []byte { return f.json(RequestRecord{Action: do}) }
 	w1, w2 := RequestKey(f.w1), RequestKey(f.w2)
@@ -105,7 +105,7 @@ func TestWhoMayAskForANodesRemoval(t *testing.T) {
 	require.ErrorContains(t, f.propose(f.nonMember, txn{}.Set(RequestKey(f.nonMember), of(RequestLeave))), "not a member")
 }
 
-func TestS18ARemovedNodeIsNoMemberNoMasterAndMayNotProposeOrEnrol(t *testing.T) {
+func TestRemoved_RevokesMembershipAndPermissions(t *testing.T) {
 	f := newFixture(t)
 	gone := txn{}.Set(RemovedKey(f.master), f.json(Removed{Reason: "asked to remove"}))
 	require.ErrorContains(t, f.propose(f.w1, gone), "only the coordinator")

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestARightIncludesTheLesserOnes(t *testing.T) {
+func TestAccessLevel_IncludesLowerLevels(t *testing.T) {
 	for i, have := range AccessLevels {
 		for j, need := range AccessLevels {
 			require.Equal(t, i >= j, have.Includes(need), "%s, where it takes %s", have, need)
@@ -20,13 +20,13 @@ func TestARightIncludesTheLesserOnes(t *testing.T) {
 	}
 }
 
-func TestAnOperatorStaysAtLeastAsLongAsAskedFor(t *testing.T) {
+func TestUserTTLSteps_CoversRequestedLifetime(t *testing.T) {
 	for ttl, want := range map[time.Duration]int{time.Minute: 2, time.Hour: 2, time.Hour + 1: 3, 24 * time.Hour: 25} {
 		require.Equal(t, want, UserTTLSteps(ttl), ttl)
 	}
 }
 
-func TestWhoMaySayWhoIsAnOperator(t *testing.T) {
+func TestUser_IsManagedOnlyByMasters(t *testing.T) {
 	f := newFixture(t)
 	key := UserKey("node-laptop")
 	anna := User{Name: "anna", Level: LevelViewer, TTLSteps: 48, AddedBy: f.master}
@@ -67,7 +67,7 @@ func TestWhoMaySayWhoIsAnOperator(t *testing.T) {
 }
 
 // The only master may be lost, and a worker that stores its datastore backups must not be able to read them.
-func TestAdminsCanReadTheKeyOfSnapshotsAndWorkersCannot(t *testing.T) {
+func TestSnapshotKey_IsReadableByAdminsButNotWorkers(t *testing.T) {
 	f := newFixture(t)
 	f.put(UserKey("node-anna"), User{Name: "anna", Level: LevelAdmin, TTLSteps: 48, AddedBy: f.master})
 	f.put(UserKey("node-olaf"), User{Name: "olaf", Level: LevelOperator, TTLSteps: 48, AddedBy: f.master})

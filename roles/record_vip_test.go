@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestTheVirtualAddressIsGrantedTakenAwayAndPutDownByThoseWhoMay(t *testing.T) {
+func TestVIP_AllowsOnlyAuthorizedTransitions(t *testing.T) {
 	f := newFixture(t)
 	vip := func(holder NodeID, fence uint64, status VIPStatus) VIP {
 		return VIP{Holder: holder, Fence: fence, Status: status}

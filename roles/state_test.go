@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAStateIsWhatTheRecordsSay(t *testing.T) {
+func TestReadState_LoadsAllRecordKinds(t *testing.T) {
 	c := newFixture(t)
 	c.fakeView = fakeView{KeyGenesis: c.fakeView[KeyGenesis]}
 	a, b := c.coordinator, c.w1
@@ -40,7 +40,7 @@ func TestAStateIsWhatTheRecordsSay(t *testing.T) {
 	}, s)
 }
 
-func TestAnOperatorsPolicyStandsInForThatOfGenesis(t *testing.T) {
+func TestReadState_PolicyRecordOverridesGenesis(t *testing.T) {
 	c := newFixture(t)
 	c.put(KeyPolicy, `{"dynamic_roles":false,"range":"10.9.0.0/16"}`)
 	s, err := ReadState(c.fakeView)
@@ -49,14 +49,14 @@ func TestAnOperatorsPolicyStandsInForThatOfGenesis(t *testing.T) {
 	require.Equal(t, netip.MustParsePrefix("10.1.0.0/16"), s.Policy.Range)
 }
 
-func TestBeforeGenesisThereIsNothingToPlanWith(t *testing.T) {
+func TestReadState_IsEmptyBeforeGenesis(t *testing.T) {
 	s, err := ReadState(fakeView{})
 	require.NoError(t, err)
 	require.Empty(t, s.Members)
 	require.NotNil(t, s.Roles)
 }
 
-func TestADamagedRecordIsNamedAndTheRestIsThere(t *testing.T) {
+func TestReadState_ReturnsPartialStateOnCorruptRecord(t *testing.T) {
 	for key, value := range map[string]string{
 		KeyCounter: `[]`, KeyEpoch: `"x"`, KeyPolicy: `{"minimum_nodes":"many"}`,
 		AddressKey("node-w1"): `{"addr":"ten"}`,
@@ -69,7 +69,7 @@ func TestADamagedRecordIsNamedAndTheRestIsThere(t *testing.T) {
 	}
 }
 
-func TestAFounderRemovedBeforeItEnteredItselfDoesNotVote(t *testing.T) {
+func TestReadState_DropsRemovedFoundingMaster(t *testing.T) {
 	c := newFixture(t)
 	for _, key := range []string{RemovedKey(c.coordinator), RevokedKey(c.master)} {
 		s, err := ReadState(c.fakeView)
@@ -88,7 +88,7 @@ type unknownRecord struct {
 	Text string `json:"text"`
 }
 
-func TestANewKindOfRecordIsALineOfTheTable(t *testing.T) {
+func TestRecordKinds_NewKindNeedsOnlyOneRow(t *testing.T) {
 	known := recordKinds
 	defer func() { recordKinds = known }()
 	recordKinds = append(known[:len(known):len(known)], recordKind{"notice/", byMaster, deletable, handler[unknownRecord]{
@@ -105,7 +105,7 @@ func TestANewKindOfRecordIsALineOfTheTable(t *testing.T) {
 	require.Equal(t, "hello", s.Names[c.w1])
 }
 
-func TestWhatANewerVersionWroteOfOneNodeIsNobodyElsesLoss(t *testing.T) {
+func TestReadState_ToleratesUnreadableNodeRecords(t *testing.T) {
 	c := newFixture(t)
 	for _, key := range []string{MemberKey("x"), NameKey("x"), RoleKey("x"), RequestKey("x")} {
 		c.put(key, `{"id":7,"name":7,"role":7,"action":7}`)

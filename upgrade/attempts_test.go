@@ -18,7 +18,7 @@ func bootedFrom(t *testing.T, slot, id string) *Machine {
 	return m
 }
 
-func TestTheTriesOfAnImageAreSetAndNothingElseChanges(t *testing.T) {
+func TestMarkBooted_SetsOnlyMaxTries(t *testing.T) {
 	m := bootedFrom(t, Active, imageID("a"))
 	require.NoError(t, m.MarkBooted(4), "there is no environment to set them in")
 	before := grub.Env{MaxTries: 2, ExtraCmdline: "quiet", Active: grub.Trial{ID: imageID("a"), Tries: 2}}
@@ -38,7 +38,7 @@ func TestTheTriesOfAnImageAreSetAndNothingElseChanges(t *testing.T) {
 	require.Equal(t, info.ModTime(), again.ModTime(), "nothing is written that is there")
 }
 
-func TestMoreTriesAreNotForAnImageThatWasPassedOver(t *testing.T) {
+func TestMarkBooted_DoesNotReviveSkippedImage(t *testing.T) {
 	m := bootedFrom(t, Passive, imageID("a"))
 	for tries, kept := range map[int]int{1: 1, 2: 4} {
 		env := grub.Env{MaxTries: 2, Good: []string{imageID("a")}, Active: grub.Trial{ID: imageID("b"), Tries: tries}}
@@ -51,7 +51,7 @@ func TestMoreTriesAreNotForAnImageThatWasPassedOver(t *testing.T) {
 	}
 }
 
-func TestTheStartsOfAGoodImageAreCountedAnewOnceItCameUp(t *testing.T) {
+func TestMarkBooted_ResetsCounterOfGoodImage(t *testing.T) {
 	for _, slot := range []string{Active, Passive} {
 		m := bootedFrom(t, slot, imageID("a"))
 		full := grub.Trial{ID: imageID("a"), Tries: 5}
@@ -71,7 +71,7 @@ func TestTheStartsOfAGoodImageAreCountedAnewOnceItCameUp(t *testing.T) {
 	}
 }
 
-func TestAnImageThatDoesNotSayWhatItKnowsIsOfNoFeatureLevel(t *testing.T) {
+func TestFeatureLevel_IsZeroIfMissingOrInvalid(t *testing.T) {
 	for text, want := range map[string]int{"3\n": 3, "1": 1, "": 0, "-1": 0, "all of them": 0} {
 		tree := t.TempDir()
 		require.NoError(t, os.MkdirAll(filepath.Join(tree, "usr/lib/muster"), 0o755))

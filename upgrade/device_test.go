@@ -9,7 +9,7 @@ import (
 )
 
 // Another disk's data must not be wiped, nor its slots overwritten.
-func TestThePartitionsAreThoseOfTheDiskThatTheMachineWasStartedFrom(t *testing.T) {
+func TestDeviceFinder_UsesBootDisk(t *testing.T) {
 	dir := t.TempDir()
 	f := deviceFinder{sysfs: filepath.Join(dir, "class"), linkDir: filepath.Join(dir, "disk"), bootDevice: "/dev/sdb5"}
 	put := func(path, text string) {

@@ -24,7 +24,7 @@ func (l *escapingImage) Unpack(ctx context.Context, dir string, progress func(im
 	return os.Symlink(l.to, filepath.Join(dir, "usr/lib/muster"))
 }
 
-func TestALinkInAnImageLeadsNoWriteOutOfIt(t *testing.T) {
+func TestWriteSlot_LinkCannotEscapeImage(t *testing.T) {
 	outside := t.TempDir()
 	slot := filepath.Join(tempDir(t), "slot.img")
 	err := WriteSlot(t.Context(), &escapingImage{fakeImage{version: "v1"}, outside}, slot,
@@ -47,7 +47,7 @@ func (c *copiedImage) Unpack(ctx context.Context, dir string, progress func(imag
 		[]byte("UUID=ABCD-1234 /boot/efi vfat umask=0077 0 1\n"), 0o644)
 }
 
-func TestField04ASlotHasNoMountsOfAnotherMachine(t *testing.T) {
+func TestWriteSlot_RemovesMountsOfOtherMachine(t *testing.T) {
 	slot := filepath.Join(tempDir(t), "slot.img")
 	var output []string
 	o := SlotOptions{Size: testSlotSize, Progress: func(p image.Progress) { output = append(output, p.Step) }}

@@ -12,7 +12,7 @@ import (
 )
 
 // Slot files are preallocated: GRUB must not trip over blocks that were never written.
-func TestGRUBItselfReadsKernelAndIdentityAfterAnUpgrade(t *testing.T) {
+func TestGRUB_ReadsSlotAfterUpgrade(t *testing.T) {
 	d, m := bootFresh(t, bootedActive)
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
 	require.NoError(t, err)
@@ -27,7 +27,7 @@ func TestGRUBItselfReadsKernelAndIdentityAfterAnUpgrade(t *testing.T) {
 	require.Contains(t, string(read(slot, "/"+ImageDir+"/"+fileGRUB)), "set image_id="+imageID("v2"))
 }
 
-func TestGRUBReadsACopiedSlotOnADiskThatHeldOtherData(t *testing.T) {
+func TestGRUB_ReadsSparseCopyOnUsedDisk(t *testing.T) {
 	dir := tempDir(t)
 	disk, slot := filepath.Join(dir, "disk"), make([]byte, 256<<10)
 	copy(slot, "superblock")

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-func TestTheBootLoaderIsRenewedWithTheImage(t *testing.T) {
+func TestUpgrade_UpdatesBootLoader(t *testing.T) {
 	const size = 4 * mib
 	esp := filepath.Join(t.TempDir(), "esp")
 	require.NoError(t, os.WriteFile(esp, make([]byte, size), 0o600))

@@ -9,7 +9,7 @@ import (
 )
 
 // As in most containers, the process is root without CAP_SYS_ADMIN.
-func TestWhoMayNotMountIsToldSo(t *testing.T) {
+func TestCheckMountSupport_FailsWithoutCapability(t *testing.T) {
 	const mark = "MUSTER_MAY_NOT_MOUNT"
 	if os.Getenv(mark) != "" {
 		require.ErrorIs(t, CheckMountSupport(t.Context()), ErrNoMounts)

@@ -19,7 +19,7 @@ func fallbackState(cause string) bootState {
 	}
 }
 
-func TestAnImageIsQuarantinedOnlyForItsOwnFault(t *testing.T) {
+func TestRecordOutcome_QuarantinesOnlyImageFaults(t *testing.T) {
 	now := time.Now()
 	for name, c := range map[string]struct {
 		why         string
@@ -60,7 +60,7 @@ func TestAnImageIsQuarantinedOnlyForItsOwnFault(t *testing.T) {
 	}
 }
 
-func TestAPolicyThatRefusesAnUpgradeSaysWhatToDo(t *testing.T) {
+func TestCheckUpgrade_ExplainsRefusal(t *testing.T) {
 	good := bootState{boot: Boot{Slot: Active, Image: "v1"}, env: grub.Env{Good: []string{"v1"}}, model: "box"}
 	onTrial, rolledBack, quarantined, recovery := good, good, good, good
 	onTrial.env.Good = []string{"v0"}
@@ -97,7 +97,7 @@ func TestAPolicyThatRefusesAnUpgradeSaysWhatToDo(t *testing.T) {
 	}
 }
 
-func TestAnAnnouncedImageBeginsAnewAndNothingIsHeldAgainstIt(t *testing.T) {
+func TestBeginUpgrade_ClearsEarlierRecords(t *testing.T) {
 	e := fallbackState(grub.ReasonTries)
 	e.env.Good, e.env.NextEntry = []string{"v3", "v2", "v0"}, grub.EntryStateReset
 	e.history = history{RolledBack: "v1", Inconclusive: "v1", Bad: &verdict{ID: "v1"}, FallbackReason: condition.AgentUnresponsive.New()}

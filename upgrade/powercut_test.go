@@ -169,7 +169,7 @@ func cutRounds() int {
 	return 8
 }
 
-func TestAPowerCutAtAnyStepLeavesAGoodImageThatStarts(t *testing.T) {
+func TestSlots_StayBootableAfterPowerCutAtAnyStep(t *testing.T) {
 	var total, checked atomic.Int64
 	var writtenBack atomic.Int64
 	t.Cleanup(func() { // runs after the parallel subtests

@@ -28,7 +28,7 @@ func corruptSuperblock(t *testing.T, file string) {
 	require.NoError(t, f.Close())
 }
 
-func TestRecoveryRepairsTheVolumeOfTheSlots(t *testing.T) {
+func TestRetrySlots_RepairsStateFileSystem(t *testing.T) {
 	d := newDisk(t, "v1", "v0")
 	corruptSuperblock(t, d.file("state"))
 	require.Equal(t, Recovery, d.simulateGRUB(t).Slot)
@@ -42,7 +42,7 @@ func TestRecoveryRepairsTheVolumeOfTheSlots(t *testing.T) {
 	require.Equal(t, Active, d.simulateGRUB(t).Slot)
 }
 
-func TestWithoutASlotTheMachineGoesOnWithWhatRecoveryIs(t *testing.T) {
+func TestRetrySlots_CopiesRecoveryIfNoSlotIsIntact(t *testing.T) {
 	d := newDisk(t, "v1", "v0")
 	m := d.start(t, bootedRecovery)
 	require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
@@ -56,7 +56,7 @@ func TestWithoutASlotTheMachineGoesOnWithWhatRecoveryIs(t *testing.T) {
 	require.Equal(t, Active, d.simulateGRUB(t).Slot)
 }
 
-func TestAnUpgradeInRecoveryMakesTheVolumeOfTheSlotsAnew(t *testing.T) {
+func TestUpgrade_RecreatesStateFileSystemInRecovery(t *testing.T) {
 	d := newDisk(t, "v1", "v0")
 	require.NoError(t, os.Truncate(d.file("state"), 0))
 	require.NoError(t, os.Truncate(d.file("state"), 6*mib))
@@ -74,7 +74,7 @@ func TestAnUpgradeInRecoveryMakesTheVolumeOfTheSlotsAnew(t *testing.T) {
 	})
 }
 
-func TestAGoodImageThatDidNotComeUpIsNotToBlame(t *testing.T) {
+func TestMarkGood_DoesNotQuarantinePreviouslyGoodImage(t *testing.T) {
 	d, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	m.updateEnv(t, func(e *grub.Env) {
 		e.FellBack, e.Active = "active:tries", grub.Trial{ID: imageID("v1"), Tries: grub.GoodTries}

@@ -21,7 +21,7 @@ import (
 var bootedRecovery = Boot{Slot: Recovery, Image: imageID("recovery")}
 
 // A few power failures during a machine's first boots must not require a site visit.
-func TestRecoveryThatNobodyAskedForHasTheSlotsTriedAgain(t *testing.T) {
+func TestRetrySlots_ResetsBootCounters(t *testing.T) {
 	d := newDisk(t, "v1", "v1")
 	m := d.start(t, Boot{Slot: Active, Image: imageID("v1")})
 	m.updateEnv(t, func(e *grub.Env) { *e = grub.Env{MaxTries: 2} }) // as on a new disk
@@ -39,12 +39,12 @@ func TestRecoveryThatNobodyAskedForHasTheSlotsTriedAgain(t *testing.T) {
 	require.Equal(t, Active, d.simulateGRUB(t).Slot)
 }
 
-func TestOnlyRecoveryHasTheSlotsTriedAgain(t *testing.T) {
+func TestRetrySlots_RequiresRecovery(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	require.ErrorIs(t, m.RetrySlots(t.Context(), Options{}), ErrRefused)
 }
 
-func TestRecoveryMakesALostEnvironmentAnew(t *testing.T) {
+func TestRecovery_RecreatesLostEnvironment(t *testing.T) {
 	for name, fn := range map[string]func(bootedMachine) error{
 		"try again": func(m bootedMachine) error { return m.RetrySlots(t.Context(), Options{}) },
 		"upgrade": func(m bootedMachine) error {
@@ -62,7 +62,7 @@ func TestRecoveryMakesALostEnvironmentAnew(t *testing.T) {
 	}
 }
 
-func TestAFullOEMDoesNotKeepAGoodImageFromBeingGood(t *testing.T) {
+func TestMarkGood_TakesEffectWithFullOEM(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	m.updateEnv(t, func(e *grub.Env) {
 		e.Good, e.FellBack, e.Active = nil, "active:tries", grub.Trial{ID: imageID("v1"), Tries: 3}
@@ -81,7 +81,7 @@ func TestAFullOEMDoesNotKeepAGoodImageFromBeingGood(t *testing.T) {
 }
 
 // Only three IDs are kept. The previous image must remain among them after the new one is added.
-func TestTheImageThatRanStaysGoodHoweverOldItIs(t *testing.T) {
+func TestUpgrade_KeepsRunningImageGood(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v4"), imageID("v3"), imageID("v1")} })
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v5"}, Options{})
@@ -90,7 +90,7 @@ func TestTheImageThatRanStaysGoodHoweverOldItIs(t *testing.T) {
 		markGood(m.env(t), Boot{Slot: Active, Image: imageID("v5")}).Good)
 }
 
-func TestAnUpgradeInRecoveryKeepsTheOnlyGoodImage(t *testing.T) {
+func TestUpgrade_InRecoveryKeepsOnlyGoodImage(t *testing.T) {
 	_, m := bootFresh(t, bootedRecovery)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v1")} }) // v0 in passive was never marked good
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{})
@@ -129,7 +129,7 @@ func crashWhileWritingSlot(device string) error {
 	})
 }
 
-func TestAnUpgradeThatWasKilledLeavesNothingInTheWay(t *testing.T) {
+func TestUpgrade_SucceedsAfterKilledUpgrade(t *testing.T) {
 	d := newDisk(t, "v1", "v0")
 	m := d.start(t, bootedActive)
 	killed := exec.Command(os.Args[0])

@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestALoaderIsSignedByWhomTheFirmwareKnows(t *testing.T) {
+func TestIsSignedBy_MatchesFirmwareCertificates(t *testing.T) {
 	certificate := func(name string) *x509.Certificate {
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		require.NoError(t, err)

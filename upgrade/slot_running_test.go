@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/grub"
 )
 
-func TestTheImageThatRunsIsHandedOnOnceItIsGood(t *testing.T) {
+func TestOpenRunning_ServesOnlyGoodImage(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	slot, id, err := m.OpenRunning()
 	require.NoError(t, err)

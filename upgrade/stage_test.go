@@ -63,7 +63,7 @@ func TestWithImage_ReadsAStagedOrArmedImage(t *testing.T) {
 	require.NoError(t, m.WithImage(imageID("v2"), identity))
 }
 
-func TestAStagedImageWaitsThroughRestartsUntilItIsArmed(t *testing.T) {
+func TestStagedImage_SurvivesRebootsUntilArmed(t *testing.T) {
 	gone := &fakeImage{version: "v2", chunk: func() error { return image.ErrUnreachable }}
 	for name, arm := range map[string]func(bootedMachine) (Result, error){
 		"by its id":           func(m bootedMachine) (Result, error) { return m.Arm(t.Context(), imageID("v2"), Options{}) },
@@ -89,7 +89,7 @@ func TestAStagedImageWaitsThroughRestartsUntilItIsArmed(t *testing.T) {
 	}
 }
 
-func TestAStagedImageThatRottedIsNotArmed(t *testing.T) {
+func TestStagedImage_IsNotArmedIfCorrupt(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	rot := func() {
 		require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
@@ -125,7 +125,7 @@ type unreachableImage struct{ fakeImage }
 
 func (*unreachableImage) Pull(context.Context) error { return image.ErrUnreachable }
 
-func TestANewerImageTakesTheRoomOfTheStagedOneOnceItIsAtHand(t *testing.T) {
+func TestStagedImage_IsReplacedOnlyAfterPull(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.slotSize = 2 * mib // only one fits
 	m.stage(t, "v2")
@@ -139,7 +139,7 @@ func TestANewerImageTakesTheRoomOfTheStagedOneOnceItIsAtHand(t *testing.T) {
 	require.Equal(t, slotsWithStaged("v3"), m.versions(t))
 }
 
-func TestAStagedImageStaysWhereItIsNotInTheWay(t *testing.T) {
+func TestStagedImage_SurvivesOtherOperations(t *testing.T) {
 	for name, c := range map[string]struct {
 		boot Boot
 		do   func(m bootedMachine) error
@@ -167,7 +167,7 @@ func TestAStagedImageStaysWhereItIsNotInTheWay(t *testing.T) {
 	}
 }
 
-func TestAfterAFallbackTheStagedImageReplacesTheOneThatFailed(t *testing.T) {
+func TestStagedImage_ReplacesFailedImageAfterFallback(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	m.stage(t, "v2")
 	m.updateEnv(t, func(e *grub.Env) {
@@ -183,7 +183,7 @@ func TestAfterAFallbackTheStagedImageReplacesTheOneThatFailed(t *testing.T) {
 }
 
 // If a site rolls back and then retries the same version, its machines already hold the image.
-func TestWhatWasRolledBackIsStagedAndTriedAgain(t *testing.T) {
+func TestStagedImage_RetriesRolledBackImage(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	require.NoError(t, m.Rollback(Options{}))
 	m.stage(t, "v1")
@@ -197,7 +197,7 @@ func TestWhatWasRolledBackIsStagedAndTriedAgain(t *testing.T) {
 
 // An image whose attempts were exhausted by power failures is still in the active slot. Staging it must not make it
 // boot.
-func TestStagingWhatIsInActiveArmsNothing(t *testing.T) {
+func TestStagedImage_AlreadyActiveArmsNothing(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	m.updateEnv(t, func(e *grub.Env) { e.Active = grub.Trial{ID: imageID("v1"), Tries: grub.GoodTries} })
 	before := m.env(t)

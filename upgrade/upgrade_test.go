@@ -68,7 +68,7 @@ func (m bootedMachine) versions(t testing.TB) map[string]string {
 
 var initialVersions = map[string]string{Active: "v1", Passive: "v0", Recovery: "recovery"}
 
-func TestS26AnUpgradeIsRefusedOnTrial(t *testing.T) {
+func TestUpgrade_IsRefusedOnTrial(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v0")} })
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{Force: true})
@@ -76,7 +76,7 @@ func TestS26AnUpgradeIsRefusedOnTrial(t *testing.T) {
 	require.Equal(t, initialVersions, m.versions(t))
 }
 
-func TestAnImageThatIsInstalledIsNotInstalledAgain(t *testing.T) {
+func TestUpgrade_SkipsInstalledImage(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	r, err := m.Upgrade(t.Context(),
 		&fakeImage{version: "v1", chunk: func() error { return errors.New("unpacked") }}, Options{})
@@ -84,7 +84,7 @@ func TestAnImageThatIsInstalledIsNotInstalledAgain(t *testing.T) {
 	require.True(t, r.Unchanged)
 }
 
-func TestAnUpgradeShowsTheNewTreeOnceItIsComplete(t *testing.T) {
+func TestUpgrade_CallsInspectWithCompleteTree(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	var seen []string
 	inspect := func(root string) {
@@ -98,7 +98,7 @@ func TestAnUpgradeShowsTheNewTreeOnceItIsComplete(t *testing.T) {
 	require.Len(t, seen, 1)
 }
 
-func TestAnUpgradeMayTakeFilesFromTheSlots(t *testing.T) {
+func TestUpgrade_ReusesFilesFromSlots(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	img := &fakeImage{version: "v2"}
 	_, err := m.Upgrade(t.Context(), img, Options{})
@@ -106,7 +106,7 @@ func TestAnUpgradeMayTakeFilesFromTheSlots(t *testing.T) {
 	require.Equal(t, []string{"v1", "v0"}, img.trees)
 }
 
-func TestASecondUpgradeBeforeTheRestartKeepsTheImageThatRuns(t *testing.T) {
+func TestUpgrade_RepeatedBeforeRebootKeepsRunningImage(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	for _, version := range []string{"v2", "v3"} {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: version}, Options{})
@@ -115,7 +115,7 @@ func TestASecondUpgradeBeforeTheRestartKeepsTheImageThatRuns(t *testing.T) {
 	require.Equal(t, map[string]string{Active: "v3", Passive: "v1", Recovery: "recovery"}, m.versions(t))
 }
 
-func TestAnUpgradeThatFailsLeavesTheMachineAsItWas(t *testing.T) {
+func TestUpgrade_FailureLeavesMachineUnchanged(t *testing.T) {
 	interrupted, cancel := context.WithCancel(t.Context())
 	calls := 0
 	for name, c := range map[string]struct {
@@ -150,7 +150,7 @@ func TestAnUpgradeThatFailsLeavesTheMachineAsItWas(t *testing.T) {
 	}
 }
 
-func TestAFullOEMStopsTheUpgradeBeforeTheSwap(t *testing.T) {
+func TestUpgrade_StopsBeforeSwapIfOEMIsFull(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	f, err := os.Create(filepath.Join(m.OEM, "full"))
 	require.NoError(t, err)
@@ -168,7 +168,7 @@ func TestAFullOEMStopsTheUpgradeBeforeTheSwap(t *testing.T) {
 	require.Equal(t, slotsWithStaged("v2"), m.versions(t), "once there is space, it need not be written again")
 }
 
-func TestOneUpgradeAtATime(t *testing.T) {
+func TestUpgrade_ExcludesOtherOperations(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2", chunk: func() error {
 		require.ErrorIs(t, m.Rollback(Options{}), ErrBusy)
@@ -179,7 +179,7 @@ func TestOneUpgradeAtATime(t *testing.T) {
 }
 
 // The agent marks the image good shortly after each boot, even if it already is.
-func TestAnUpgradeDoesNotFailBecauseTheAgentMakesANote(t *testing.T) {
+func TestUpgrade_WaitsForBriefLock(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	ctx, stop := context.WithCancel(t.Context())
 	var agent sync.WaitGroup
@@ -196,7 +196,7 @@ func TestAnUpgradeDoesNotFailBecauseTheAgentMakesANote(t *testing.T) {
 	}
 }
 
-func TestWhatFellBackIsQuarantinedOnceTheOtherImageProvedGood(t *testing.T) {
+func TestQuarantine_FollowsHealthyFallback(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	m.updateEnv(t, func(e *grub.Env) {
 		e.Good, e.FellBack, e.Active = []string{imageID("v0")}, "active:tries", grub.Trial{ID: imageID("v1"), Tries: 3}
@@ -227,7 +227,7 @@ func TestWhatFellBackIsQuarantinedOnceTheOtherImageProvedGood(t *testing.T) {
 	require.Empty(t, m.env(t).Active, "it is tried from the beginning")
 }
 
-func TestAnImageThatWasRestartedWhileItsSiteWasDownMayBeInstalledAgain(t *testing.T) {
+func TestQuarantine_SkipsInconclusiveImage(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v0")} })
 	require.NoError(t, m.MarkInconclusive(Options{}))
@@ -248,7 +248,7 @@ func TestAnImageThatWasRestartedWhileItsSiteWasDownMayBeInstalledAgain(t *testin
 	require.Empty(t, rec.Inconclusive)
 }
 
-func TestS27WhatFellBackOnOneModelOfHardwareMayBeTriedOnAnother(t *testing.T) {
+func TestQuarantine_IsPerHardwareModel(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	require.NoError(t, metadataStore{m.OEM, func(string) {}}.writeHistory(
 		history{Quarantined: []QuarantineEntry{{imageID("v2"), "an older box", condition.AgentUnresponsive.New(), time.Now()}}}))
@@ -263,7 +263,7 @@ func TestS27WhatFellBackOnOneModelOfHardwareMayBeTriedOnAnother(t *testing.T) {
 	require.NoError(t, upgrade())
 }
 
-func TestWhatWasExcusedOnceAndIsBadNowIsQuarantined(t *testing.T) {
+func TestQuarantine_BadVerdictOverridesInconclusive(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v0")} })
 	require.NoError(t, m.MarkInconclusive(Options{}))
@@ -278,7 +278,7 @@ func TestWhatWasExcusedOnceAndIsBadNowIsQuarantined(t *testing.T) {
 	require.Equal(t, condition.AgentUnresponsive, s.FallbackReason.Code)
 }
 
-func TestARollbackIsNotTheImagesFault(t *testing.T) {
+func TestRollback_DoesNotQuarantine(t *testing.T) {
 	d, m := bootFresh(t, bootedActive)
 	require.NoError(t, m.Rollback(Options{}))
 	require.NoError(t, syncFS(m.OEM))
@@ -294,7 +294,7 @@ func TestARollbackIsNotTheImagesFault(t *testing.T) {
 	require.Empty(t, s.Quarantined)
 }
 
-func TestWhatWasRolledBackDoesNotProveGoodUntilTheRestart(t *testing.T) {
+func TestRollback_PreventsMarkGoodUntilReboot(t *testing.T) {
 	for name, good := range map[string][]string{"on trial": {imageID("v0")}, "good before": {imageID("v1"), imageID("v0")}} {
 		t.Run(name, func(t *testing.T) {
 			d, m := bootFresh(t, bootedActive)
@@ -313,7 +313,7 @@ func TestWhatWasRolledBackDoesNotProveGoodUntilTheRestart(t *testing.T) {
 	}
 }
 
-func TestARollbackThatFailsIsNone(t *testing.T) {
+func TestRollback_FailureLeavesNoMarker(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	obstacle := filepath.Dir(historyPath(m.OEM)) // a dangling link: reads find nothing, and writes fail
 	require.NoError(t, os.RemoveAll(obstacle))
@@ -324,7 +324,7 @@ func TestARollbackThatFailsIsNone(t *testing.T) {
 	require.NoError(t, err, "nothing waits for a restart")
 }
 
-func TestAnImageThatWasRolledBackOnceIsJudgedWhenItIsInstalledAgain(t *testing.T) {
+func TestRollback_ReinstalledImageIsAssessedAgain(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	require.NoError(t, m.Rollback(Options{}))
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v1"}, Options{Force: true})
@@ -338,7 +338,7 @@ func TestAnImageThatWasRolledBackOnceIsJudgedWhenItIsInstalledAgain(t *testing.T
 	require.Len(t, s.Quarantined, 1)
 }
 
-func TestAnUpgradeWaitsUntilWhatFellBackIsQuarantined(t *testing.T) {
+func TestUpgrade_WaitsForPendingQuarantine(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Passive, Image: imageID("v0")})
 	m.updateEnv(t, func(e *grub.Env) {
 		e.Good, e.FellBack, e.Active = []string{imageID("v0")}, "active:tries", grub.Trial{ID: imageID("v1"), Tries: 2}
@@ -356,7 +356,7 @@ func TestAnUpgradeWaitsUntilWhatFellBackIsQuarantined(t *testing.T) {
 	require.Len(t, s.Quarantined, 1)
 }
 
-func TestAnUpgradeThatACutKeptOutOfItsSlotIsToldAsInterrupted(t *testing.T) {
+func TestMachineState_ReportsInterruptedUpgrade(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	rec, err := metadataStore{oem: m.OEM}.readHistory()
 	require.NoError(t, err)
@@ -367,7 +367,7 @@ func TestAnUpgradeThatACutKeptOutOfItsSlotIsToldAsInterrupted(t *testing.T) {
 	require.Equal(t, OutcomeInterrupted, s.LastUpgrade.Outcome)
 }
 
-func TestAResetWipesAlsoWhenActiveCannotBeWritten(t *testing.T) {
+func TestReset_WipesEvenIfActiveCannotBeRestored(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true})
 	m.updateEnv(t, func(e *grub.Env) { e.Good, e.Active = nil, grub.Trial{ID: imageID("v1"), Tries: 2} })
 	require.NoError(t, withVolume(m.RecoveryDevice, func(v volume) error {
@@ -382,14 +382,14 @@ func TestAResetWipesAlsoWhenActiveCannotBeWritten(t *testing.T) {
 	require.Empty(t, m.env(t).NextEntry)
 }
 
-func TestARollbackToAnImageThatNeverProvedGoodNeedsForce(t *testing.T) {
+func TestRollback_ToUnprovenImageNeedsForce(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = []string{imageID("v1")} })
 	require.ErrorIs(t, m.Rollback(Options{}), ErrRefused)
 	require.NoError(t, m.Rollback(Options{Force: true}))
 }
 
-func TestAnImageWithTheKernelOfAnotherIsNotMarkedGood(t *testing.T) {
+func TestMarkGood_RejectsKernelOfOtherImage(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	m.updateEnv(t, func(e *grub.Env) { e.Good = nil })
 	require.NoError(t, os.WriteFile(filepath.Join(m.Root, ImageDir, fileImage), []byte(`{"id":"other"}`), 0o600))
@@ -397,21 +397,21 @@ func TestAnImageWithTheKernelOfAnotherIsNotMarkedGood(t *testing.T) {
 	require.Empty(t, m.env(t).Good)
 }
 
-func TestAGoodImageMakesALostEnvironmentAnew(t *testing.T) {
+func TestMarkGood_RecreatesLostEnvironment(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	require.NoError(t, os.Remove(envPath(m.OEM)))
 	require.NoError(t, m.MarkGood(Options{}))
 	require.Equal(t, []string{imageID("v1")}, m.env(t).Good)
 }
 
-func TestAResetOnlyRunsInRecovery(t *testing.T) {
+func TestReset_RequiresRecovery(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	require.ErrorIs(t, m.Reset(t.Context(), Options{}), ErrRefused)
 	require.NoError(t, m.RequestReset(Options{}))
 	require.Equal(t, grub.EntryStateReset, m.env(t).NextEntry)
 }
 
-func TestDriftNamesWhatTheImageDoesNotExplain(t *testing.T) {
+func TestDrift_ListsUnexpectedFiles(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	etc := filepath.Join(m.Root, "etc")
 	require.NoError(t, os.Mkdir(etc, 0o755))
@@ -433,7 +433,7 @@ func TestDriftNamesWhatTheImageDoesNotExplain(t *testing.T) {
 	}, found)
 }
 
-func TestWhatANewerVersionWroteIntoTheStoryStays(t *testing.T) {
+func TestHistory_PreservesUnknownFields(t *testing.T) {
 	r, err := decodeHistory([]byte(`{"future":{"a":1},"rolled_back":"x"}`))
 	require.NoError(t, err)
 	r.RolledBack = "y"
@@ -457,7 +457,7 @@ func FuzzDecodeRecord(f *testing.F) {
 	})
 }
 
-func TestAnOrderlyShutdownDuringAResetDoesNotEndIt(t *testing.T) {
+func TestReset_ResumesAfterShutdown(t *testing.T) {
 	_, m := bootFresh(t, Boot{Slot: Recovery, Image: imageID("recovery"), Reset: true})
 	m.updateEnv(t, func(e *grub.Env) { e.Active = grub.Trial{ID: imageID("v1"), Tries: grub.GoodTries} })
 	ctx, cancel := context.WithCancel(t.Context())
@@ -472,7 +472,7 @@ func TestAnOrderlyShutdownDuringAResetDoesNotEndIt(t *testing.T) {
 	require.Empty(t, m.env(t).NextEntry)
 }
 
-func TestWhatWasRolledBackIsJudgedAgainWhenItIsStartedAgain(t *testing.T) {
+func TestRollback_RebootedImageIsAssessedAgain(t *testing.T) {
 	d, m := bootFresh(t, bootedActive)
 	require.NoError(t, m.Rollback(Options{}))
 	require.NoError(t, syncFS(m.OEM))
@@ -489,7 +489,7 @@ func TestWhatWasRolledBackIsJudgedAgainWhenItIsStartedAgain(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestWhoChangesHisMindBeforeTheRestartTakesNoRunningSlotAway(t *testing.T) {
+func TestUpgrade_NeverUnlinksRunningSlot(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	require.NoError(t, withVolume(m.StateDevice, func(v volume) error {
 		return WithSlot(v.path(Active), false, func(root string) error {
@@ -507,7 +507,7 @@ func TestWhoChangesHisMindBeforeTheRestartTakesNoRunningSlotAway(t *testing.T) {
 	}))
 }
 
-func TestAnOddFeatureLevelIsNone(t *testing.T) {
+func TestFeatureLevel_IgnoresSpecialFiles(t *testing.T) {
 	tree := t.TempDir()
 	path := filepath.Join(tree, fileFeatures)
 	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
@@ -537,7 +537,7 @@ func FuzzReadIdentity(f *testing.F) {
 
 // A rollout retries until every machine has staged the image. An unbootable one must be unpacked only once, and cost no
 // reboot.
-func TestAnImageThatDoesNotStartIsNeitherStagedNorWrittenAgain(t *testing.T) {
+func TestUpgrade_QuarantinesUnbootableImageWhenStaging(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
 	starts := 0
 	m.start = func(_ context.Context, tree sandbox.Tree, platform string) ([]contract.Violation, []contract.Note, error) {
@@ -580,7 +580,7 @@ func (m misreadImage) Unpack(ctx context.Context, dir string, progress func(imag
 	return errors.Join(os.WriteFile(kernel, make([]byte, before.Size()), 0), os.Chtimes(kernel, time.Time{}, before.ModTime()))
 }
 
-func TestAFileThatTheDiskHasChangedBeforeTheSlotIsCompleteIsFound(t *testing.T) {
+func TestUpgrade_DetectsCorruptionDuringWrite(t *testing.T) {
 	tree := t.TempDir()
 	require.NoError(t, (&fakeImage{version: "v2"}).Unpack(t.Context(), tree, func(image.Progress) {}))
 	source, err := image.Parse("dir:" + tree)

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestSticksAreWhatPeoplePlugIn(t *testing.T) {
+func TestListUSBDrives_FindsRemovableMedia(t *testing.T) {
 	dir := t.TempDir()
 	for name, text := range map[string]string{
 		"block/sda/removable": "0", "block/sda/size": "1000", "block/sda/sda1/partition": "1",
@@ -32,7 +32,7 @@ func TestSticksAreWhatPeoplePlugIn(t *testing.T) {
 }
 
 // Kernels that tests run on often have no FAT.
-func TestASticksFilesAreReadAndNeverWritten(t *testing.T) {
+func TestUSBDrive_MountsReadOnlyAndNoexec(t *testing.T) {
 	for name, format := range map[string]string{
 		"ext4": "mkfs.ext4 -q -d content stick 8m", "none": "truncate -s 8m stick",
 	} {

@@ -87,7 +87,7 @@ func startAgent(t *testing.T, n namespace, name string, config Config) (kill fun
 	return kill
 }
 
-func TestNoPacketIsLostWhileAgentsAreKilledAndComeBack(t *testing.T) {
+func TestUserDevice_LosesNoPacketsAcrossAgentRestarts(t *testing.T) {
 	s := site{a: newNamespace(t), b: newNamespace(t), keyA: newKey(t), keyB: newKey(t)}
 	connectVeth(t, s.a, s.b)
 	t.Cleanup(func() {
@@ -187,7 +187,7 @@ func (q *trafficCheck) requireProgress() {
 	}
 }
 
-func TestADeviceThatDiedOrHangsIsReplacedUnderTheSameInterface(t *testing.T) {
+func TestUserDevice_IsReplacedWhenDeadOrHung(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
@@ -225,7 +225,7 @@ func TestADeviceThatDiedOrHangsIsReplacedUnderTheSameInterface(t *testing.T) {
 	}
 }
 
-func TestADeviceEndsWithItsInterface(t *testing.T) {
+func TestUserDevice_ExitsWhenInterfaceIsRemoved(t *testing.T) {
 	n := newNamespace(t)
 	openIn(t, n, deviceA)
 	process, err := devicePID(deviceA)
@@ -255,7 +255,7 @@ func TestADeviceEndsWithItsInterface(t *testing.T) {
 	})
 }
 
-func TestTwoAgentsShareOneDevice(t *testing.T) {
+func TestUserDevice_IsAdoptedBySecondAgent(t *testing.T) {
 	n := newNamespace(t)
 	openIn(t, n, deviceA)
 	first, err := devicePID(deviceA)

@@ -53,7 +53,7 @@ func addressesIn(r *dns.Msg) []string {
 	return all
 }
 
-func TestNodesResolveByTheirNames(t *testing.T) {
+func TestDNS_ResolvesNodeNames(t *testing.T) {
 	d := serve(t)
 	zone := Zone{}
 	zone.Set("Kairos", "Box-1", netip.MustParseAddr("10.1.0.1"))
@@ -75,7 +75,7 @@ func clientFrom(last byte, transport string) *dns.Client {
 }
 
 // One machine floods the server with idle connections and with queries that the upstream never answers.
-func TestWhoeverFloodsTheDNSKeepsNobodyFromHisAnswer(t *testing.T) {
+func TestDNS_ServesOtherClientsDuringFlood(t *testing.T) {
 	silent, err := net.ListenPacket("udp", "127.0.0.1:0") // an upstream server that answers one name
 	require.NoError(t, err)
 	answered := make(chan struct{})
@@ -123,7 +123,7 @@ func TestWhoeverFloodsTheDNSKeepsNobodyFromHisAnswer(t *testing.T) {
 	require.LessOrEqual(t, d.limiter.InUse(), maxDNSClients)
 }
 
-func TestANameOfTheMeshNeverLeavesIt(t *testing.T) {
+func TestDNS_NeverForwardsMeshNames(t *testing.T) {
 	leaked := serve(t)
 	leaked.SetZone(Zone{
 		"box.kairos.muster": {netip.MustParseAddr("192.0.2.1")}, "example.org": {netip.MustParseAddr("192.0.2.2")},
@@ -140,18 +140,18 @@ func TestANameOfTheMeshNeverLeavesIt(t *testing.T) {
 		"the rest is forwarded")
 }
 
-func TestAWildcardCoversOneLabel(t *testing.T) {
+func TestDNS_WildcardMatchesOneLabel(t *testing.T) {
 	d := serve(t)
 	d.SetZone(Zone{"*.apps.example": {netip.MustParseAddr("10.1.0.7")}})
 	require.Equal(t, []string{"10.1.0.7"}, addressesIn(query(t, d, "udp", "shop.apps.example", dns.TypeA)))
 	require.Empty(t, addressesIn(query(t, d, "udp", "a.b.apps.example", dns.TypeA)))
 }
 
-func TestWithoutUpstreamsOtherNamesAreRefused(t *testing.T) {
+func TestDNS_RefusesOtherNamesWithoutUpstreams(t *testing.T) {
 	require.Equal(t, dns.RcodeRefused, query(t, serve(t), "udp", "example.org", dns.TypeA).Rcode)
 }
 
-func TestADeadUpstreamIsPassedOver(t *testing.T) {
+func TestDNS_SkipsDeadUpstream(t *testing.T) {
 	alive := serve(t)
 	alive.SetZone(Zone{"example.org": {netip.MustParseAddr("192.0.2.2")}})
 	d := serve(t)
@@ -179,7 +179,7 @@ func FuzzDNSAnswer(f *testing.F) {
 	})
 }
 
-func TestTheResolverIsOursUntilItIsGivenBack(t *testing.T) {
+func TestResolver_ReplacesAndRestoresResolvConf(t *testing.T) {
 	root := t.TempDir()
 	r := Resolver{Root: root}
 	conf := filepath.Join(root, "etc", "resolv.conf")
@@ -206,7 +206,7 @@ func TestTheResolverIsOursUntilItIsGivenBack(t *testing.T) {
 }
 
 // A reboot empties /run, but may preserve /etc.
-func TestTheServersFromBeforeOutliveAReboot(t *testing.T) {
+func TestResolver_EmbedsOriginalResolvConf(t *testing.T) {
 	before := []byte("nameserver 192.0.2.53")
 	ours := renderConf(netip.MustParseAddr("10.1.0.1"), "kairos.muster", before)
 	got, is := originalConf(ours)
@@ -217,14 +217,14 @@ func TestTheServersFromBeforeOutliveAReboot(t *testing.T) {
 	require.False(t, is)
 }
 
-func TestTheCompanysDomainsAreStillSearched(t *testing.T) {
+func TestResolver_KeepsSearchDomainsAndOptions(t *testing.T) {
 	before := "domain old.example\nsearch corp.example lab.example\noptions ndots:2 timeout:1\nnameserver 192.0.2.53\n"
 	ours := string(renderConf(netip.MustParseAddr("10.1.0.1"), "kairos.muster", []byte(before)))
 	require.True(t, strings.HasSuffix(ours,
 		"\nnameserver 10.1.0.1\nsearch kairos.muster corp.example lab.example\noptions ndots:2 timeout:1\n"), ours)
 }
 
-func TestAReloadThatFailedIsTriedAgain(t *testing.T) {
+func TestResolver_RetriesFailedReload(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(root, resolvedRun), 0o755))
 	failure := errors.New("D-Bus is busy")
@@ -239,7 +239,7 @@ func TestAReloadThatFailedIsTriedAgain(t *testing.T) {
 	require.NoError(t, use())
 }
 
-func TestSystemdResolvedIsToldByADropIn(t *testing.T) {
+func TestResolver_UsesDropInForSystemdResolved(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(root, resolvedRun), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(root, resolvedUpstreamConf), []byte("nameserver 192.0.2.53\n"), 0o644))

@@ -20,7 +20,7 @@ func endpoints(texts ...string) []netip.AddrPort {
 	return all
 }
 
-func TestCandidatesOnASharedNetworkComeFirst(t *testing.T) {
+func TestOrderCandidates_PutsOnLinkFirst(t *testing.T) {
 	local := []netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}
 	require.Equal(t,
 		endpoints("192.168.1.9:1", "172.16.0.9:1", "[2001:db8::9]:1"),
@@ -28,7 +28,7 @@ func TestCandidatesOnASharedNetworkComeFirst(t *testing.T) {
 	require.Empty(t, OrderCandidates(nil, local))
 }
 
-func TestWhatMostPeersSeeOfTheRouterCounts(t *testing.T) {
+func TestObservedEndpoints_UsesMajority(t *testing.T) {
 	agreed := func(all ...string) []netip.AddrPort {
 		s := observedEndpoints{byPeer: map[wgtypes.Key]observation{}}
 		for i, at := range endpoints(all...) {
@@ -42,7 +42,7 @@ func TestWhatMostPeersSeeOfTheRouterCounts(t *testing.T) {
 	require.Empty(t, agreed("198.51.100.1:7", "198.51.100.1:8"), "a router that maps differently for everybody")
 }
 
-func TestWhatIsBetweenIsKeptAwakeBeyondTheOwnNetworks(t *testing.T) {
+func TestObservedEndpoints_NeedsKeepaliveOffLinkOrBehindNAT(t *testing.T) {
 	s := observedEndpoints{local: []netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}}
 	peer := Peer{LocalEndpoints: endpoints("192.168.1.9:1", "172.16.0.9:1")}
 	for at, want := range map[string]bool{"192.168.1.9:1": false, "172.16.0.9:1": true, "192.168.1.1:4000": true} {
@@ -51,7 +51,7 @@ func TestWhatIsBetweenIsKeptAwakeBeyondTheOwnNetworks(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatARouterShowsOfThisNodeCounts(t *testing.T) {
+func TestObservedEndpoints_RecordsOnlyNATMappings(t *testing.T) {
 	s, now := observedEndpoints{byPeer: map[wgtypes.Key]observation{}}, time.Now()
 	peer, mapped := wgtypes.Key{1}, netip.MustParseAddrPort("198.51.100.1:7")
 	require.False(t, s.setLocal([]netip.Prefix{netip.MustParsePrefix("192.168.1.7/24")}), "it was looked at first")
@@ -64,7 +64,7 @@ func TestOnlyWhatARouterShowsOfThisNodeCounts(t *testing.T) {
 }
 
 // Replies to an unassigned pod address go to the LAN's router, which could therefore spoof it.
-func TestWhoIsOnTheSiteIsSaidByTheLinkThatLeadsThere(t *testing.T) {
+func TestIsSiteAddr_FollowsRoute(t *testing.T) {
 	n := newNamespace(t)
 	n.do(t, func() error {
 		for name, address := range map[string]string{"muster0": "10.1.0.1/16", "cni0": "10.42.0.1/24", "eth0": "192.0.2.1/24"} {

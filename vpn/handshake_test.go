@@ -40,7 +40,7 @@ func (m fakeRelay) Open(context.Context, string) (io.WriteCloser, error) {
 }
 
 // A machine without an RTC battery boots with its clock in the past, and WireGuard rejects its handshakes as replays.
-func TestAPeerWhoseClockWentBackIsHeardAgain(t *testing.T) {
+func TestPathManager_RecoversPeerAfterClockRollback(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })

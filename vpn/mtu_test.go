@@ -51,7 +51,7 @@ func (r *mtuFixture) advance(d time.Duration, sent int64) {
 
 const probeDuration = (maxMTUProbeRounds + 1) * time.Second
 
-func TestPacketsFitAWayThatCarriesLessThanItsLinksSay(t *testing.T) {
+func TestMTUProber_FindsPathMTU(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := newMTUFixture(1420)
 		r.device.mtu = rapid.IntRange(minMTU, 1420).Draw(t, "device")
@@ -70,7 +70,7 @@ func TestPacketsFitAWayThatCarriesLessThanItsLinksSay(t *testing.T) {
 	})
 }
 
-func TestAWayIsTriedOnlyForPacketsThatCouldBeLost(t *testing.T) {
+func TestMTUProber_ProbesOnlyAfterLargeTraffic(t *testing.T) {
 	r := newMTUFixture(1420)
 	r.advance(24*time.Hour, 0)
 	require.Zero(t, r.pinged)
@@ -91,7 +91,7 @@ func TestAWayIsTriedOnlyForPacketsThatCouldBeLost(t *testing.T) {
 	require.LessOrEqual(t, r.pinged, 60*1420)
 }
 
-func TestAWayThatChangedIsTriedAtOnce(t *testing.T) {
+func TestMTUProber_ReprobesChangedPathImmediately(t *testing.T) {
 	r := newMTUFixture(1420)
 	r.advance(probeDuration, 1420)
 	for _, change := range []func(){
@@ -108,7 +108,7 @@ func TestAWayThatChangedIsTriedAtOnce(t *testing.T) {
 	}
 }
 
-func TestATransferThatHangsIsNoticedInSeconds(t *testing.T) {
+func TestMTUProber_DetectsStalledTransferInSeconds(t *testing.T) {
 	r := newMTUFixture(1420)
 	r.advance(mtuProbeBurstDelay, 1420)
 	r.pathMTU = 1400
@@ -127,7 +127,7 @@ func TestATransferThatHangsIsNoticedInSeconds(t *testing.T) {
 	require.Equal(t, 1392, r.limit)
 }
 
-func TestPacketsThatAreLostByChanceBoundNothing(t *testing.T) {
+func TestMTUProber_IgnoresRandomLoss(t *testing.T) {
 	r := newMTUFixture(1420)
 	r.loses = maxMTUProbeRounds - 1
 	r.advance(probeDuration, 1420)
@@ -138,7 +138,7 @@ func TestPacketsThatAreLostByChanceBoundNothing(t *testing.T) {
 	require.Zero(t, r.limit)
 }
 
-func TestADirectWayThatCarriesTooLittleIsNamed(t *testing.T) {
+func TestPathState_ReportsLowMTU(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint)
 	r.advance(time.Second, lanEndpoint)
 	for limit, problem := range map[int]PathProblem{0: ProblemNone, minMTU: ProblemNone, 1152: ProblemLowMTU} {
@@ -150,7 +150,7 @@ func TestADirectWayThatCarriesTooLittleIsNamed(t *testing.T) {
 	require.Equal(t, ProblemNone, r.problem(), "the mesh carries any size")
 }
 
-func TestAWayThatLosesEachTenthLargePacketIsNamed(t *testing.T) {
+func TestMTUProber_ReportsLossOfLargePackets(t *testing.T) {
 	r := newMTUFixture(1420)
 	r.each = 10
 	r.advance(20*time.Minute, 1420)
@@ -175,7 +175,7 @@ func TestAWayThatLosesEachTenthLargePacketIsNamed(t *testing.T) {
 	require.False(t, r.loss.lossy)
 }
 
-func TestOnePacketThatIsLostIsNoFlaw(t *testing.T) {
+func TestMTUProber_DoesNotReportSingleLoss(t *testing.T) {
 	r := newMTUFixture(1420)
 	r.loses = 1
 	r.advance(lossCheckInterval, 1420)
@@ -183,7 +183,7 @@ func TestOnePacketThatIsLostIsNoFlaw(t *testing.T) {
 	require.Less(t, r.pinged, (lossRounds*lossPings+20)*1420)
 }
 
-func TestOnlyPacketsToThatPeerAreBound(t *testing.T) {
+func TestSetPeerMTU_AffectsOnlyThatPeer(t *testing.T) {
 	n := newNamespace(t)
 	v := openIn(t, n, deviceA)
 	b := Peer{ID: "b", PublicKey: newKey(t).PublicKey(), Address: netip.MustParseAddr("10.1.0.2")}

@@ -72,14 +72,14 @@ func (r *pathFixture) advance(d time.Duration, works ...netip.AddrPort) {
 	}
 }
 
-func TestAPeerThatAnswersIsReachedDirectlyAtOnce(t *testing.T) {
+func TestPathState_GoesDirectOnPong(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint, wanEndpoint)
 	r.advance(time.Second, wanEndpoint)
 	require.Equal(t, []Path{PathDirect}, r.paths)
 	require.Equal(t, wanEndpoint, r.device.endpoint)
 }
 
-func TestAPeerThatDoesNotAnswerIsReachedThroughTheMeshAfterAMoment(t *testing.T) {
+func TestPathState_FallsBackToRelay(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint)
 	r.advance(directTimeout)
 	require.Equal(t, PathNone, r.path)
@@ -96,7 +96,7 @@ func TestAPeerThatDoesNotAnswerIsReachedThroughTheMeshAfterAMoment(t *testing.T)
 	require.Equal(t, lanEndpoint, r.device.endpoint)
 }
 
-func TestWithoutARelayThereIsNoPath(t *testing.T) {
+func TestPathState_HasNoPathWithoutRelay(t *testing.T) {
 	r := newPathFixture(false, lanEndpoint)
 	r.advance(time.Hour)
 	require.Empty(t, r.paths)
@@ -108,7 +108,7 @@ func TestWithoutARelayThereIsNoPath(t *testing.T) {
 	require.Equal(t, PathNone, r.path)
 }
 
-func TestADirectPathThatFallsSilentIsReplacedInSeconds(t *testing.T) {
+func TestPathState_FailsOverFromDeadDirectPath(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.advance(time.Second, wanEndpoint)
 	r.advance(time.Hour) // idle, so no pings are sent
@@ -124,7 +124,7 @@ func TestADirectPathThatFallsSilentIsReplacedInSeconds(t *testing.T) {
 	require.Equal(t, proxyPort, r.device.endpoint)
 }
 
-func TestTrafficThatIsAnsweredIsNotDoubted(t *testing.T) {
+func TestPathState_SendsNoPingsOnHealthyPath(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.advance(time.Second, wanEndpoint)
 	for range 600 {
@@ -136,7 +136,7 @@ func TestTrafficThatIsAnsweredIsNotDoubted(t *testing.T) {
 	require.Equal(t, []Path{PathDirect}, r.paths)
 }
 
-func TestAPeerThatSendsThroughTheMeshIsToldThatTheDirectPathWorks(t *testing.T) {
+func TestPathState_RestoresDirectEndpointAfterRelayedPacket(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.advance(time.Second, wanEndpoint)
 	r.device.endpoint = proxyPort // WireGuard roams to the source of the last packet
@@ -149,7 +149,7 @@ func TestAPeerThatSendsThroughTheMeshIsToldThatTheDirectPathWorks(t *testing.T) 
 	require.Equal(t, PathRelay, r.path)
 }
 
-func TestAPeerThatMovedIsFollowedAsWireGuardDoes(t *testing.T) {
+func TestPathState_FollowsRoamingPeer(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.advance(time.Second, wanEndpoint)
 	r.device.endpoint = lanEndpoint
@@ -158,7 +158,7 @@ func TestAPeerThatMovedIsFollowedAsWireGuardDoes(t *testing.T) {
 	require.Equal(t, PathDirect, r.path)
 }
 
-func TestAChangeOfNetworkMakesThePeerLearnWhereWeAre(t *testing.T) {
+func TestPathState_ReappliesEndpointAfterNetworkChange(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.advance(time.Second, wanEndpoint)
 	r.onNetworkChange(r.now)
@@ -169,7 +169,7 @@ func TestAChangeOfNetworkMakesThePeerLearnWhereWeAre(t *testing.T) {
 	require.Equal(t, wanEndpoint, actions.endpoint, "set again, which sends a packet")
 }
 
-func TestALANThatComesBackIsPreferredAgain(t *testing.T) {
+func TestPathState_UpgradesToLANAfterNetworkChange(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint, wanEndpoint)
 	r.advance(time.Minute, wanEndpoint)
 	require.Equal(t, wanEndpoint, r.endpoint)
@@ -184,7 +184,7 @@ func TestALANThatComesBackIsPreferredAgain(t *testing.T) {
 	require.Equal(t, lanEndpoint, r.endpoint, "and stays")
 }
 
-func TestWhereAPingCameFromIsAskedBackAndNotBelieved(t *testing.T) {
+func TestPathState_VerifiesPingSource(t *testing.T) {
 	r := newPathFixture(true)
 	actions := r.onPing(wanEndpoint, r.now)
 	require.Equal(t, []netip.AddrPort{wanEndpoint}, actions.ping)
@@ -196,7 +196,7 @@ func TestWhereAPingCameFromIsAskedBackAndNotBelieved(t *testing.T) {
 	require.Len(t, r.learned, maxLearned)
 }
 
-func TestAPathThatAnAgentBeforeFoundIsTakenOver(t *testing.T) {
+func TestPathState_AdoptsExistingDirectPath(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint)
 	r.device = peerStats{endpoint: lanEndpoint, handshake: r.now}
 	r.advance(time.Second)
@@ -205,7 +205,7 @@ func TestAPathThatAnAgentBeforeFoundIsTakenOver(t *testing.T) {
 	require.Equal(t, []Path{PathDirect}, r.paths)
 }
 
-func TestWireGuardIsWokenUntilItHasShakenHands(t *testing.T) {
+func TestPathState_TriggersHandshakeUntilItCompletes(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint)
 	r.advance(time.Hour, lanEndpoint)
 	require.InDelta(t, 60, r.handshakeTriggers, 1)
@@ -215,7 +215,7 @@ func TestWireGuardIsWokenUntilItHasShakenHands(t *testing.T) {
 }
 
 // Only a pong reveals this node's NAT mapping, which other nodes need in order to reach it.
-func TestAPathThatWireGuardFoundIsAskedForAPong(t *testing.T) {
+func TestPathState_PingsAdoptedPath(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.device.endpoint, r.device.handshake = wanEndpoint, r.now
 	r.advance(10 * time.Second)
@@ -236,7 +236,7 @@ func TestAPathThatWireGuardFoundIsAskedForAPong(t *testing.T) {
 
 // In any sequence of events, no data goes to an unverified endpoint and the number of pings is bounded. Without a
 // session, only handshakes are sent.
-func TestOnlyProvedEndpointsAreUsed(t *testing.T) {
+func TestPathState_UsesOnlyVerifiedEndpoints(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := newPathFixture(rapid.Bool().Draw(t, "relay"), lanEndpoint, wanEndpoint)
 		proved := map[netip.AddrPort]bool{proxyPort: true}
@@ -272,7 +272,7 @@ func TestOnlyProvedEndpointsAreUsed(t *testing.T) {
 	})
 }
 
-func TestAPeerThatTakesNoHandshakeIsAskedToForgetNowAndThen(t *testing.T) {
+func TestPathState_RequestsResetWhenHandshakeStalls(t *testing.T) {
 	for name, works := range map[string][]netip.AddrPort{"direct": {lanEndpoint}, "relay": nil} {
 		t.Run(name, func(t *testing.T) {
 			r := newPathFixture(true, lanEndpoint)
@@ -297,7 +297,7 @@ func TestAPeerThatTakesNoHandshakeIsAskedToForgetNowAndThen(t *testing.T) {
 	}
 }
 
-func TestNobodyIsAskedToForgetWhoIsSilentOrIsNotSpokenTo(t *testing.T) {
+func TestPathState_RequestsNoResetWhenIdleOrUnreachable(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint)
 	r.advance(time.Hour, lanEndpoint)
 	require.Zero(t, r.resetRequests)
@@ -315,7 +315,7 @@ func TestNobodyIsAskedToForgetWhoIsSilentOrIsNotSpokenTo(t *testing.T) {
 }
 
 // A handshake from before the loss does not prove a path. Otherwise a powered-off peer would flap forever.
-func TestAPeerThatIsSwitchedOffIsLostOnce(t *testing.T) {
+func TestPathState_DoesNotFlapForOfflinePeer(t *testing.T) {
 	r := newPathFixture(true, wanEndpoint)
 	r.device.endpoint, r.device.handshake = wanEndpoint, r.now
 	r.advance(time.Second, wanEndpoint)
@@ -330,7 +330,7 @@ func TestAPeerThatIsSwitchedOffIsLostOnce(t *testing.T) {
 	require.Equal(t, PathDirect, r.path)
 }
 
-func TestAPeerThatWasCarriedBeforeIsCarriedAtOnce(t *testing.T) {
+func TestPathState_ResumesRelayImmediately(t *testing.T) {
 	r := newPathFixture(true, lanEndpoint)
 	r.device.endpoint = netip.MustParseAddrPort("127.0.0.1:39999") // an earlier agent's proxy
 	r.advance(time.Second)
@@ -338,7 +338,7 @@ func TestAPeerThatWasCarriedBeforeIsCarriedAtOnce(t *testing.T) {
 	require.Equal(t, proxyPort, r.device.endpoint)
 }
 
-func TestTheMeshIsNeededOnlyWithoutADirectPath(t *testing.T) {
+func TestPathState_NeedsMeshOnlyWithoutDirectPath(t *testing.T) {
 	start := time.Now()
 	s := newPathState(start)
 	needs := func(now time.Time, neighbour bool) bool {

@@ -23,7 +23,7 @@ func probePair(t testing.TB) (a, b probeKeys) {
 	return a, b
 }
 
-func TestOnlyTheOtherEndOfAPairCanMakeAProbe(t *testing.T) {
+func TestProbeKeys_VerifyOnlyThePeersProbes(t *testing.T) {
 	a, b := probePair(t)
 	c, _ := probePair(t)
 	for _, p := range []probe{
@@ -51,7 +51,7 @@ func TestOnlyTheOtherEndOfAPairCanMakeAProbe(t *testing.T) {
 	require.NotEqual(t, a.localID, a.remoteID)
 }
 
-func TestAProbeIsNoMessageOfWireGuards(t *testing.T) {
+func TestPathProbe_IsNotAWireGuardMessage(t *testing.T) {
 	a, _ := probePair(t)
 	raw := a.encode(probe{kind: ping})
 	require.Greater(t, raw[0], byte(4))
@@ -75,7 +75,7 @@ func FuzzDecodeProbe(f *testing.F) {
 }
 
 // The raw sockets exchange probes without binding WireGuard's port, which the kernel device owns.
-func TestProbesPassBesideThePortsHolder(t *testing.T) {
+func TestProbeSocket_SendsAndFiltersProbes(t *testing.T) {
 	n := newNamespace(t)
 	type onProbe struct {
 		from netip.AddrPort

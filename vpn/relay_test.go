@@ -49,7 +49,7 @@ func testProxy(t *testing.T, c *pipeRelay) (*proxy, *net.UDPConn) {
 	return p, wireguard
 }
 
-func TestPacketsGoThroughTheMeshAsTheyAre(t *testing.T) {
+func TestRelayProxy_ForwardsPacketsUnchanged(t *testing.T) {
 	c := &pipeRelay{reads: make(chan *io.PipeReader, 1)}
 	p, wireguard := testProxy(t, c)
 	small, large := []byte("packet"), bytes.Repeat([]byte{7}, 9000)
@@ -77,7 +77,7 @@ func TestPacketsGoThroughTheMeshAsTheyAre(t *testing.T) {
 	require.ErrorIs(t, <-done, io.EOF)
 }
 
-func TestAFullQueueLosesTheOldest(t *testing.T) {
+func TestRelayProxy_DropsOldestWhenQueueIsFull(t *testing.T) {
 	p := &proxy{queue: make(chan []byte, relayQueueSize)}
 	for i := range 3 * relayQueueSize {
 		p.enqueue([]byte{byte(i), byte(i >> 8)})
@@ -87,7 +87,7 @@ func TestAFullQueueLosesTheOldest(t *testing.T) {
 	require.Equal(t, 2*relayQueueSize, int(first[0])+int(first[1])<<8)
 }
 
-func TestAMeshThatRefusesIsKnownNotToWork(t *testing.T) {
+func TestRelayProxy_IsUnhealthyAfterOpenFails(t *testing.T) {
 	c := &pipeRelay{err: errors.New("refused"), reads: make(chan *io.PipeReader, 1)}
 	p, wireguard := testProxy(t, c)
 	require.True(t, p.isHealthy(time.Now()))

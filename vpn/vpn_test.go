@@ -130,7 +130,7 @@ func (s site) echo(t *testing.T) {
 	})
 }
 
-func TestPacketsReachAPeerWhereItAnswered(t *testing.T) {
+func TestVPN_CarriesTrafficToPeer(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })
@@ -144,7 +144,7 @@ func TestPacketsReachAPeerWhereItAnswered(t *testing.T) {
 	require.False(t, peers[0].LastHandshake.IsZero())
 }
 
-func TestApplyingTheSameAgainChangesNothing(t *testing.T) {
+func TestVPN_ApplyIsIdempotent(t *testing.T) {
 	s := newSite(t)
 	apply := func() {
 		s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
@@ -161,7 +161,7 @@ func TestApplyingTheSameAgainChangesNothing(t *testing.T) {
 	require.Equal(t, before[0].Endpoint, after[0].Endpoint)
 }
 
-func TestAPeerThatLeavesIsRemovedAndAnotherAdded(t *testing.T) {
+func TestVPN_ApplyAddsAndRemovesPeers(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	next := s.configA()
@@ -173,7 +173,7 @@ func TestAPeerThatLeavesIsRemovedAndAnotherAdded(t *testing.T) {
 	require.Equal(t, "10.1.0.3/32", device.Peers[0].AllowedIPs[0].String())
 }
 
-func TestAPeerCannotSpeakForAnother(t *testing.T) {
+func TestVPN_DropsSpoofedSourceAddress(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	attacker := s.configB()
@@ -226,7 +226,7 @@ func TestAPeerCannotSpeakForAnother(t *testing.T) {
 	require.Contains(t, <-onProbe, "10.1.0.2:")
 }
 
-func TestServicesAreReachedWithoutARouter(t *testing.T) {
+func TestVPN_AddsFallbackDefaultRoute(t *testing.T) {
 	s := newSite(t)
 	service := net.IPv4(10, 43, 0, 1)
 	s.a.do(t, func() error {
@@ -255,7 +255,7 @@ func TestServicesAreReachedWithoutARouter(t *testing.T) {
 	})
 }
 
-func TestFalseCandidatesCostNobodyTheMesh(t *testing.T) {
+func TestVPN_IgnoresInvalidCandidates(t *testing.T) {
 	s := newSite(t)
 	lies := []netip.AddrPort{
 		{},
@@ -279,7 +279,7 @@ func TestFalseCandidatesCostNobodyTheMesh(t *testing.T) {
 	s.echo(t)
 }
 
-func TestBadConfigurationIsRefusedAndChangesNothing(t *testing.T) {
+func TestVPN_RejectsInvalidConfig(t *testing.T) {
 	good := Config{PrivateKey: newKey(t), Address: netip.MustParsePrefix("10.1.0.1/16")}
 	peer := Peer{ID: "b", PublicKey: newKey(t).PublicKey(), Address: netip.MustParseAddr("10.1.0.2")}
 	for name, c := range map[string]struct {
@@ -314,7 +314,7 @@ func TestBadConfigurationIsRefusedAndChangesNothing(t *testing.T) {
 	}
 }
 
-func TestTheKeySurvivesARestartAndADamagedOneIsReplaced(t *testing.T) {
+func TestLoadKey_PersistsKeyAndReplacesCorruptOne(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state", "wireguard.key")
 	load := func() wgtypes.Key {
 		key, err := LoadKey(path, slog.New(slog.DiscardHandler))
@@ -333,14 +333,14 @@ func TestTheKeySurvivesARestartAndADamagedOneIsReplaced(t *testing.T) {
 	require.Equal(t, second, load())
 }
 
-func TestMTULeavesRoomForTheTunnel(t *testing.T) {
+func TestMTUFor_SubtractsOverhead(t *testing.T) {
 	require.Equal(t, 1420, MTUFor(1500))
 	require.Equal(t, 8920, MTUFor(9000))
 	require.Equal(t, 1280, MTUFor(1300))
 }
 
 // Both ends find the path at the same moment, so their handshakes would cross.
-func TestOneEndLeadsTheHandshake(t *testing.T) {
+func TestVPN_OnlyOneEndInitiatesHandshake(t *testing.T) {
 	s := newSite(t)
 	s.a.do(t, func() error { return s.va.Apply(s.configA(endpointB)) })
 	s.b.do(t, func() error { return s.vb.Apply(s.configB()) })

@@ -30,7 +30,7 @@ func fakeSystemd(t *testing.T, failed string) (calls string) {
 
 func probeOK(context.Context) error { return nil }
 
-func TestTheAgentReadsWhatAMachineWasGiven(t *testing.T) {
+func TestConfigure_WritesConfigThatAgentLoads(t *testing.T) {
 	h, calls := newEligibleHost(t), fakeSystemd(t, "1")
 	site := []byte("#cloud-config\np2p: {network_token: secret}\n")
 	k3s := release.Source{URL: "https://k3s.example/k3s", SHA256: "ab12ab12ab12ab12ab12ab12ab12ab12ab12ab12ab12ab12ab12ab12ab12ab12"}
@@ -61,7 +61,7 @@ func TestTheAgentReadsWhatAMachineWasGiven(t *testing.T) {
 	require.True(t, h.IsJoined(), "its K3s goes with the package")
 }
 
-func TestAnAgentThatDoesNotStartLeavesTheMachineAsItWas(t *testing.T) {
+func TestConfigure_RevertsWhenAgentFailsToStart(t *testing.T) {
 	h := newEligibleHost(t)
 	calls := fakeSystemd(t, "0")
 	err := h.Configure(t.Context(), Config{Site: []byte("#cloud-config\n")},

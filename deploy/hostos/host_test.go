@@ -33,7 +33,7 @@ func (h Host) writeFile(t *testing.T, path, text string) {
 	require.NoError(t, os.WriteFile(h.Root+path, []byte(text), 0o600))
 }
 
-func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
+func TestPreflight_ReportsBlockersWithFixes(t *testing.T) {
 	require.Empty(t, newEligibleHost(t).Preflight())
 	for name, c := range map[string]struct {
 		change func(h *Host)
@@ -80,7 +80,7 @@ func TestWhatKeepsAMachineFromBeingANodeIsSaidWithTheWayOut(t *testing.T) {
 }
 
 // k3s#6474, #7296, #7372: K3s exits with only "permission denied".
-func TestAHardenedMountIsNamedThatKeepsK3sFromStarting(t *testing.T) {
+func TestPreflight_ReportsNoexecMount(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}
@@ -97,20 +97,20 @@ func TestAHardenedMountIsNamedThatKeepsK3sFromStarting(t *testing.T) {
 	require.Empty(t, h.Preflight())
 }
 
-func TestAContainerWithoutAListOfModulesIsNotRefused(t *testing.T) {
+func TestPreflight_AcceptsContainerWithoutModuleList(t *testing.T) {
 	h := newEligibleHost(t)
 	require.NoError(t, os.RemoveAll(h.Root+"/lib/modules"))
 	require.Empty(t, h.Preflight())
 }
 
-func TestANodesOwnK3sIsNoObstacle(t *testing.T) {
+func TestPreflight_AcceptsNodesOwnK3s(t *testing.T) {
 	h := newEligibleHost(t)
 	h.writeFile(t, machineFile, "")
 	h.writeFile(t, "/var/lib/rancher/k3s/server/db/x", "")
 	require.Empty(t, h.Preflight())
 }
 
-func TestAWebServerIsNamedThatKubernetesWouldCutOff(t *testing.T) {
+func TestAdvisories_WarnOfWebServerPortConflict(t *testing.T) {
 	h := newEligibleHost(t)
 	h.Listener = func(protocol string, port int) string {
 		if protocol == "tcp" && port == 443 {
@@ -124,7 +124,7 @@ func TestAWebServerIsNamedThatKubernetesWouldCutOff(t *testing.T) {
 	require.Contains(t, output[0], "--disable=traefik")
 }
 
-func TestSELinuxIsNamedWhereItHasNoRulesForK3s(t *testing.T) {
+func TestAdvisories_WarnOfSELinuxWithoutK3sPolicy(t *testing.T) {
 	h := newEligibleHost(t)
 	h.writeFile(t, "/sys/fs/selinux/enforce", "0")
 	require.Empty(t, h.Advisories(51820))
@@ -134,7 +134,7 @@ func TestSELinuxIsNamedWhereItHasNoRulesForK3s(t *testing.T) {
 	require.Empty(t, h.Advisories(51820))
 }
 
-func TestAFirewallIsNamedWithTheCommandsThatOpenIt(t *testing.T) {
+func TestAdvisories_ListFirewallCommands(t *testing.T) {
 	h := newEligibleHost(t)
 	for _, unit := range []string{"sysinit.target.wants/nftables", "multi-user.target.wants/ufw", "multi-user.target.wants/firewalld"} {
 		h.writeFile(t, "/etc/systemd/system/"+unit+".service", "[Service]\n")

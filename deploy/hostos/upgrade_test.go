@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestANodeTakesNoK3sThatItsSiteCannotHaveYet(t *testing.T) {
+func TestCheckK3sUpgrade_EnforcesVersionSkew(t *testing.T) {
 	master, worker := NodeVersion{"m1", "v1.35.2+k3s1", true}, NodeVersion{"w1", "v1.35.2+k3s1", false}
 	others := []NodeVersion{{"m2", "v1.35.2+k3s1", true}, {"m3", "", true}} // m3 has been offline since the agent started
 	for _, c := range []struct {

@@ -60,7 +60,7 @@ func (fx *fixture) installedConfig(t *testing.T) string {
 	return string(text)
 }
 
-func TestAMachineInstallsItselfAndRestarts(t *testing.T) {
+func TestInstaller_InstallsAndReboots(t *testing.T) {
 	fx := newFixture(t, siteConfig)
 	require.NoError(t, fx.Run(t.Context()))
 	require.Len(t, fx.installed, 1)
@@ -89,7 +89,7 @@ Muster is installed on /dev/sda. The machine restarts.
 `, fx.out.String())
 }
 
-func TestWhatTheConfigurationWantsIsDone(t *testing.T) {
+func TestInstaller_HonorsInstallSettings(t *testing.T) {
 	fx := newFixture(t, siteConfig+`install:
   device: /dev/disk/by-id/nvme-ACME_*
   wipe: /dev/sda
@@ -118,7 +118,7 @@ func TestWhatTheConfigurationWantsIsDone(t *testing.T) {
 }
 
 // Each case fails at first, and is fixed after ten minutes.
-func TestWhatIsWrongIsSaidUntilItIsRight(t *testing.T) {
+func TestInstaller_ReportsErrorsUntilFixed(t *testing.T) {
 	for name, c := range map[string]struct {
 		first string
 		spoil func(fx *fixture, fix func() bool)
@@ -174,7 +174,7 @@ func TestWhatIsWrongIsSaidUntilItIsRight(t *testing.T) {
 }
 
 // Each attempt writes gigabytes, and the machine may be unattended for months.
-func TestADiskThatBreaksIsNotWornOut(t *testing.T) {
+func TestInstaller_BacksOffOnWriteErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx, attempts := newFixture(t, siteConfig), 0
 		fx.Install = func(context.Context, deploy.InstallOptions) (deploy.Result, error) {
@@ -190,7 +190,7 @@ func TestADiskThatBreaksIsNotWornOut(t *testing.T) {
 
 // A config drive that stays attached supplies the same files on the next boot, and they must replace the earlier
 // copies.
-func TestTheDiskGetsEachFileOfTheLiveSystem(t *testing.T) {
+func TestInstaller_CopiesLiveSystemOEMFiles(t *testing.T) {
 	fx := newFixture(t, "")
 	dir := filepath.Join(fx.OEM, "95_userdata")
 	require.NoError(t, os.Mkdir(dir, 0o700))
@@ -209,7 +209,7 @@ func TestTheDiskGetsEachFileOfTheLiveSystem(t *testing.T) {
 	require.Empty(t, fx.restarts)
 }
 
-func TestWhoInstallsByHandGetsWhatTheConfigurationWants(t *testing.T) {
+func TestInstallManually_HonorsConfiguration(t *testing.T) {
 	const wanted = "install: {device: /dev/sda, reboot: true, partitions: {state: {size: 4000}}, grub_options: {extra_cmdline: quiet}}\n"
 	fx := newFixture(t, siteConfig+wanted)
 	fx.OEMFiles = func() map[string][]byte { return map[string][]byte{"muster/note": nil} }
@@ -241,7 +241,7 @@ func TestWhoInstallsByHandGetsWhatTheConfigurationWants(t *testing.T) {
 }
 
 // In an office, every machine may try PXE boot first.
-func TestAMachineFromTheNetworkThatHasAnotherSystemIsNotKept(t *testing.T) {
+func TestInstaller_DeclinesPXEMachineWithAnotherOS(t *testing.T) {
 	data := deploy.OccupiedError{Err: errors.New("/dev/sda holds Windows")}
 	for name, c := range map[string]struct {
 		words string // kernel arguments from the server
@@ -292,7 +292,7 @@ func TestAMachineFromTheNetworkThatHasAnotherSystemIsNotKept(t *testing.T) {
 	}
 }
 
-func TestAnInterruptEndsTheWaiting(t *testing.T) {
+func TestInstaller_StopsWaitingWhenCanceled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t, "#cloud-config\nhostname: x\n")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
@@ -301,7 +301,7 @@ func TestAnInterruptEndsTheWaiting(t *testing.T) {
 	})
 }
 
-func TestWhatConfigURLSaysOfTheDiskCounts(t *testing.T) {
+func TestInstaller_HonorsDiskSettingsFromConfigURL(t *testing.T) {
 	file := "#cloud-config\nconfig_url: http://h/x\n"
 	fx := newFixture(t, file)
 	fx.Config = config.Sources{Fetcher: fakeFetcher(siteConfig + "install: {wipe: /dev/sdb}\n")}
@@ -314,7 +314,7 @@ type fakeFetcher string
 
 func (f fakeFetcher) Fetch(context.Context, string) ([]byte, error) { return []byte(f), nil }
 
-func TestEveryConsoleShowsIt(t *testing.T) {
+func TestConsoles_WritesToEveryConsole(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"tty1", "ttyS0", "ttyS1"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
@@ -330,7 +330,7 @@ func TestEveryConsoleShowsIt(t *testing.T) {
 	}
 }
 
-func TestTheLogKeepsTheNewest(t *testing.T) {
+func TestInstallerLog_KeepsNewestOutput(t *testing.T) {
 	var log Log
 	for i := range 20_000 {
 		fmt.Fprintf(&log, "\nline %d\n", i)
@@ -340,7 +340,7 @@ func TestTheLogKeepsTheNewest(t *testing.T) {
 	require.Regexp(t, `\d\d:\d\d line 19999\n$`, saved)
 }
 
-func TestLinesFitASerialConsole(t *testing.T) {
+func TestWrap_FitsSerialConsole(t *testing.T) {
 	for line := range strings.SplitSeq(wrap(strings.Repeat("some words ", 40)), "\n") {
 		require.LessOrEqual(t, len(line), consoleWidth)
 	}

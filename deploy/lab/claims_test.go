@@ -51,7 +51,7 @@ func init() {
 }
 
 // A thread that enters a node's namespace never leaves it, and may be the main thread.
-func TestClaimsAreSeenWhenTheFirstThreadIsElsewhere(t *testing.T) {
+func TestReadClaims_WorksWithMainThreadInOtherNamespace(t *testing.T) {
 	out, err := exec.Command("/proc/self/exe", claimsChildArg).CombinedOutput()
 	require.NoError(t, err, string(out))
 }

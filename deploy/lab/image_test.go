@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-func TestAnImageForTheLabLacksNothing(t *testing.T) {
+func TestWriteImage_SatisfiesImageContract(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, WriteImage(dir, "v7", map[string]string{"usr/share/x": "x"}))
 	require.Empty(t, contract.Check(dir, image.DefaultPlatform()))

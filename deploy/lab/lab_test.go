@@ -98,7 +98,7 @@ func leftovers(t *testing.T) []string {
 	return left
 }
 
-func TestEveryNodeIsAMachineOfItsOwn(t *testing.T) {
+func TestLab_IsolatesNodes(t *testing.T) {
 	l := labUp(t, Options{
 		Nodes:      2,
 		Config:     []byte("#cloud-config\n"),
@@ -143,7 +143,7 @@ func TestEveryNodeIsAMachineOfItsOwn(t *testing.T) {
 	require.Len(t, ids, 2)
 }
 
-func TestExecPassesStreamsAndExitCode(t *testing.T) {
+func TestLabExec_PassesStreamsAndExitCode(t *testing.T) {
 	l := labUp(t, Options{})
 	var out strings.Builder
 	err := l.Run(t.Context(), "n1",
@@ -164,7 +164,7 @@ func TestExecPassesStreamsAndExitCode(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-func TestPowerCutKeepsTheDiskAndNothingElse(t *testing.T) {
+func TestLabKill_KeepsOnlyPersistentData(t *testing.T) {
 	l := labUp(t, Options{Until: MilestoneSeen})
 	ctx := t.Context()
 	_, err := l.Exec(ctx, "n1", "sh", "-c",
@@ -207,7 +207,7 @@ func readNodeFile(t *testing.T, l *Lab, path string) string {
 	return out
 }
 
-func TestNodeOutlivesItsAgent(t *testing.T) {
+func TestLab_NodeOutlivesItsAgent(t *testing.T) {
 	l := labUp(t, Options{Nodes: 2, Until: MilestoneSeen})
 	ctx := t.Context()
 	before, err := l.Status(ctx)
@@ -248,7 +248,7 @@ func TestNodeOutlivesItsAgent(t *testing.T) {
 	require.Equal(t, before[0].PID, rows[0].PID)
 }
 
-func TestNodesAreGivenK3sWhileTheyRun(t *testing.T) {
+func TestLabSetK3s_InstallsIntoRunningNodes(t *testing.T) {
 	l := labUp(t, Options{Nodes: 2, Until: MilestoneSeen})
 	ctx := t.Context()
 	_, err := l.Exec(ctx, "n1", "k3s")
@@ -288,7 +288,7 @@ func TestNodesAreGivenK3sWhileTheyRun(t *testing.T) {
 	require.ErrorIs(t, l.SetK3s(ctx, "/no/such/k3s"), ErrUsage)
 }
 
-func TestUpWaitsForRolesAndWritesATimeline(t *testing.T) {
+func TestLabUp_WaitsForRolesAndWritesTimeline(t *testing.T) {
 	var progress strings.Builder
 	l := labUp(t, Options{Nodes: 3, Until: MilestoneReady, Env: []string{"FAKE_ROLES=3"}, Progress: &progress})
 	require.Contains(t, progress.String(), "all nodes: ready")
@@ -315,7 +315,7 @@ func TestUpWaitsForRolesAndWritesATimeline(t *testing.T) {
 	require.Len(t, seen, 5)
 }
 
-func TestTimeoutKeepsTheLabAndSaysWhy(t *testing.T) {
+func TestLabUp_KeepsLabAndExplainsTimeout(t *testing.T) {
 	checkNoLeaks(t)
 	var progress strings.Builder
 	l, err := New(withTestDefaults(Options{
@@ -330,7 +330,7 @@ func TestTimeoutKeepsTheLabAndSaysWhy(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestDownAfterUpWasKilledLeavesNothing(t *testing.T) {
+func TestLabDown_CleansUpAfterKilledUp(t *testing.T) {
 	for _, delay := range []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 400 * time.Millisecond} {
 		t.Run(delay.String(), func(t *testing.T) {
 			checkNoLeaks(t)
@@ -351,7 +351,7 @@ func TestDownAfterUpWasKilledLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestDownAfterUpWasKilledWhileItWroteLeavesNothing(t *testing.T) {
+func TestLabDown_RemovesPartiallyWrittenFiles(t *testing.T) {
 	torn := func(name string) string {
 		return strings.ReplaceAll(filepath.Base(durable.TempPattern(name)), "*", "1234")
 	}
@@ -372,7 +372,7 @@ func TestDownAfterUpWasKilledWhileItWroteLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestInterruptedUpIsReplacedByTheNext(t *testing.T) {
+func TestLabUp_ReplacesInterruptedLab(t *testing.T) {
 	checkNoLeaks(t)
 	dir := filepath.Join(t.TempDir(), "lab")
 	up := exec.Command("/proc/self/exe", "lab-up", dir, "2")
@@ -401,7 +401,7 @@ func countRunning(l *Lab) int {
 	return count
 }
 
-func TestDownFindsALabWhoseStateIsLost(t *testing.T) {
+func TestLabDown_FindsLabWithLostState(t *testing.T) {
 	checkNoLeaks(t)
 	dir := filepath.Join(t.TempDir(), "lab")
 	l := NewForTest(t.Context(), t, withTestDefaults(Options{Dir: dir, Nodes: 2}))
@@ -413,7 +413,7 @@ func TestDownFindsALabWhoseStateIsLost(t *testing.T) {
 	require.Eventually(t, func() bool { return os.RemoveAll(dir) == nil }, 10*time.Second, 10*time.Millisecond)
 }
 
-func TestALabKeepsOutOfADirectoryInUse(t *testing.T) {
+func TestLabUp_RejectsDirectoryInUse(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "thesis.tex"), nil, 0o600))
 	l, err := New(Options{Dir: dir})
@@ -424,7 +424,7 @@ func TestALabKeepsOutOfADirectoryInUse(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestTwoLabsDoNotMeetUnlessTheyShareABridge(t *testing.T) {
+func TestLab_IsIsolatedUnlessBridgeIsShared(t *testing.T) {
 	checkNoLeaks(t)
 	labUp := func(opts Options) *Lab { return NewForTest(t.Context(), t, withTestDefaults(opts)) }
 	one := labUp(Options{Nodes: 1, Until: MilestoneSeen})
@@ -452,7 +452,7 @@ func countVisible(t *testing.T, l *Lab) int {
 	return len(rows)
 }
 
-func TestPartitionLossAndCableDecideWhatArrives(t *testing.T) {
+func TestLab_AppliesPartitionLossAndLinkDown(t *testing.T) {
 	l := labUp(t, Options{Nodes: 3})
 	ctx := t.Context()
 	const sent = 1000
@@ -521,7 +521,7 @@ func countDelivered(t *testing.T, l *Lab, from, to string, count int) int {
 	return got
 }
 
-func TestNodesReachAServerOfTheTest(t *testing.T) {
+func TestListenSwitch_IsReachableFromNodes(t *testing.T) {
 	l := labUp(t, Options{})
 	listener, err := l.ListenSwitch(t.Context(), ":0")
 	require.NoError(t, err)
@@ -542,7 +542,7 @@ func TestNodesReachAServerOfTheTest(t *testing.T) {
 	require.True(t, strings.HasSuffix(out, "hello"), out)
 }
 
-func TestAClonedDiskKeepsEverythingButTheHardware(t *testing.T) {
+func TestCloneState_CopiesPersistentData(t *testing.T) {
 	l := labUp(t, Options{Nodes: 2, Until: MilestoneSeen})
 	ctx := t.Context()
 	_, err := l.Exec(ctx, "n1", "sh", "-c", "echo secret > /usr/local/identity; chmod 600 /usr/local/identity")
@@ -555,7 +555,7 @@ func TestAClonedDiskKeepsEverythingButTheHardware(t *testing.T) {
 	require.Equal(t, 2, ExitCode(l.CloneState(ctx, "n1", "n1")))
 }
 
-func TestLogsFollowTheAgent(t *testing.T) {
+func TestLabLogs_FollowsAgent(t *testing.T) {
 	l := labUp(t, Options{Until: MilestoneSeen})
 	var once strings.Builder
 	require.NoError(t, l.Logs(t.Context(), "n1", &once, false))

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAOneWayCutLosesOneDirectionOnly(t *testing.T) {
+func TestLabLink_DropsOneDirectionOnly(t *testing.T) {
 	l := labUp(t, Options{Nodes: 3})
 	ctx := t.Context()
 	const sent = 200
@@ -57,7 +57,7 @@ func TestAOneWayCutLosesOneDirectionOnly(t *testing.T) {
 
 // A delayed link delays every frame in both directions without corrupting any, including frames with pending offloads.
 // The delay survives a reboot, and works together with packet loss and partitions.
-func TestASlowLinkDelaysAndChangesNothing(t *testing.T) {
+func TestLabLink_DelaysFramesWithoutCorruption(t *testing.T) {
 	l := labUp(t, Options{Nodes: 3})
 	ctx := t.Context()
 	delay := 60 * time.Millisecond
@@ -104,7 +104,7 @@ func roundTrip(t *testing.T, l *Lab, from, to string) time.Duration {
 	return took
 }
 
-func TestAFrozenNodeDoesNothingUntilItThaws(t *testing.T) {
+func TestLabSignal_FreezesAndResumesNode(t *testing.T) {
 	l := labUp(t, Options{Nodes: 1})
 	ctx := t.Context()
 	const check = "for p in /proc/[0-9]*; do tr '\\0' ' ' <$p/cmdline | grep -q '^muster agent' && sed -n 's/^State:.//p' $p/status; done; true"

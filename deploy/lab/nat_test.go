@@ -80,7 +80,7 @@ func acceptedSenders(t *testing.T, to netip.AddrPort, conn *net.UDPConn, from ..
 	}
 }
 
-func TestEachRouterIsTheKindOfNATThatItSays(t *testing.T) {
+func TestLabNAT_BehavesAsItsType(t *testing.T) {
 	l := labUp(t, Options{Nodes: 5, NAT: map[string]NAT{"n3": NATFull, "n4": NATRestricted, "n5": NATSymmetric}})
 	first, second, otherPort := newObserver(t, l, "n1", 7001), newObserver(t, l, "n2", 7001), newObserver(t, l, "n1", 7002)
 
@@ -119,7 +119,7 @@ func TestEachRouterIsTheKindOfNATThatItSays(t *testing.T) {
 	}
 }
 
-func TestARoutersMappingsEndWithItsRestart(t *testing.T) {
+func TestLabNAT_LosesMappingsOnFlush(t *testing.T) {
 	l := labUp(t, Options{Nodes: 2, NAT: map[string]NAT{"n2": NATRestricted}})
 	server := newObserver(t, l, "n1", 7001)
 	conn := socketIn(t, l, "n2", netip.MustParseAddrPort("192.168.1.2:5000"))
@@ -136,7 +136,7 @@ func TestARoutersMappingsEndWithItsRestart(t *testing.T) {
 	server.echo(t, again)
 }
 
-func TestNATIsReadFromTheCommandLine(t *testing.T) {
+func TestParseNAT_ParsesFlagValues(t *testing.T) {
 	all, err := ParseNAT([]string{"2:symmetric", "3", "n4:full"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]NAT{"n2": NATSymmetric, "n3": NATRestricted, "n4": NATFull}, all)

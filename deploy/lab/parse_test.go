@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/api"
 )
 
-func TestOptionsThatCannotWorkAreRefusedBeforeAnythingIsWritten(t *testing.T) {
+func TestLabNew_RejectsInvalidOptionsWithoutWriting(t *testing.T) {
 	for name, opts := range map[string]Options{
 		"too many nodes":         {Nodes: MaxNodes + 1},
 		"negative nodes":         {Nodes: -1},
@@ -38,13 +38,13 @@ func TestOptionsThatCannotWorkAreRefusedBeforeAnythingIsWritten(t *testing.T) {
 	}
 }
 
-func TestOpenWithoutALabSaysWhatToType(t *testing.T) {
+func TestLabOpen_SuggestsLabUpWhenMissing(t *testing.T) {
 	_, err := Open(t.TempDir())
 	require.ErrorIs(t, err, ErrNotUp)
 	require.ErrorContains(t, err, "muster lab up")
 }
 
-func TestPartitionsAreReadAsTheCommandLineWritesThem(t *testing.T) {
+func TestParsePartition_ParsesGroups(t *testing.T) {
 	groups, err := ParsePartition("n1, n2|n3|n10")
 	require.NoError(t, err)
 	require.Equal(t, [][]string{{"n1", "n2"}, {"n3"}, {"n10"}}, groups)
@@ -70,7 +70,7 @@ func FuzzParsePartition(f *testing.F) {
 	})
 }
 
-func TestClaimsOfOtherProgramsAreNotLabs(t *testing.T) {
+func TestParseClaim_IgnoresUnrelatedSockets(t *testing.T) {
 	c, ok := parseClaim("@muster-lab/net/57/office")
 	require.True(t, ok)
 	require.Equal(t, claim{subnet: 57, bridge: "office", socket: "@muster-lab/net/57/office"}, c)
@@ -83,7 +83,7 @@ func TestClaimsOfOtherProgramsAreNotLabs(t *testing.T) {
 	}
 }
 
-func TestALabTakesASubnetThatNobodyRuns(t *testing.T) {
+func TestFreeSubnet_SkipsClaimedSubnets(t *testing.T) {
 	first, err := freeSubnet("/some/dir", nil)
 	require.NoError(t, err)
 	second, err := freeSubnet("/some/dir", []claim{{subnet: first}})
@@ -97,7 +97,7 @@ func TestALabTakesASubnetThatNobodyRuns(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestStepsAreJudgedByANodesOwnRow(t *testing.T) {
+func TestReachedMilestones_UseNodesOwnRow(t *testing.T) {
 	self, peer, lost := api.Node{Path: "self"}, api.Node{Path: "direct"}, api.Node{Path: "none"}
 	member := api.Node{Path: "self", Role: "worker", Address: "10.1.0.1"}
 	ready := member
@@ -118,7 +118,7 @@ func TestStepsAreJudgedByANodesOwnRow(t *testing.T) {
 	}
 }
 
-func TestARecycledPIDIsNeverSignalled(t *testing.T) {
+func TestProcessID_NeverSignalsRecycledPID(t *testing.T) {
 	sleeper := exec.Command("sleep", "1000")
 	require.NoError(t, sleeper.Start())
 	p, err := processIDOf(sleeper.Process.Pid)
@@ -138,7 +138,7 @@ func TestARecycledPIDIsNeverSignalled(t *testing.T) {
 	require.Error(t, sleeper.Wait()) // already reaped
 }
 
-func TestCommandsOnOneLabTakeTurns(t *testing.T) {
+func TestLab_SerializesConcurrentCommands(t *testing.T) {
 	l := labUp(t, Options{Nodes: 2})
 	var commands errgroup.Group
 	for range 3 {
@@ -150,7 +150,7 @@ func TestCommandsOnOneLabTakeTurns(t *testing.T) {
 	require.Equal(t, 2, countRunning(l))
 }
 
-func TestHardwareIDIsAUUID(t *testing.T) {
+func TestNewHardwareID_ReturnsRandomUUID(t *testing.T) {
 	require.Regexp(t, `^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`, newHardwareID())
 	require.NotEqual(t, newHardwareID(), newHardwareID())
 	require.False(t, strings.Contains(newHardwareID(), " "))

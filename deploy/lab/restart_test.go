@@ -34,7 +34,7 @@ func waitForAgentStarts(t *testing.T, l *Lab, name string, times int) {
 	}, 20*time.Second, 20*time.Millisecond)
 }
 
-func TestDownAfterUpWasKilledWhileItMadeADiskLeavesNothing(t *testing.T) {
+func TestLabDown_CleansUpAfterKilledDiskBuild(t *testing.T) {
 	checkNoLeaks(t)
 	image, dir := t.TempDir(), filepath.Join(t.TempDir(), "lab")
 	require.NoError(t, WriteImage(image, "v1", nil))
@@ -56,7 +56,7 @@ func TestDownAfterUpWasKilledWhileItMadeADiskLeavesNothing(t *testing.T) {
 	require.NoDirExists(t, dir)
 }
 
-func TestANodeRestartsByItselfIntoTheSlotThatTheBootLoaderChooses(t *testing.T) {
+func TestLabNode_RebootsIntoSlotChosenByBootLoader(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, WriteImage(dir, "v1", nil))
 	l := labUp(t, Options{Nodes: 2, Image: "dir:" + dir, Until: MilestoneSeen})
@@ -105,7 +105,7 @@ func TestANodeRestartsByItselfIntoTheSlotThatTheBootLoaderChooses(t *testing.T) 
 	}
 }
 
-func TestANodeWithoutAnImageRestartsItselfAndItsAgent(t *testing.T) {
+func TestLabNode_RebootsAndRestartsAgentWithoutImage(t *testing.T) {
 	l := labUp(t, Options{Nodes: 1, Until: MilestoneSeen})
 	for i, what := range [][]string{{"restart", "muster"}, {"reboot"}} {
 		_, err := l.Exec(t.Context(), "n1", append([]string{"systemctl"}, what...)...)

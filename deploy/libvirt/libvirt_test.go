@@ -131,7 +131,7 @@ func (h *fakeHypervisor) site(content string) Site {
 	}
 }
 
-func TestASiteComesUpAndGoesWithoutATrace(t *testing.T) {
+func TestLibvirt_CreatesAndRemovesSite(t *testing.T) {
 	h, before := newFakeHypervisor(), newFakeHypervisor()
 	emulated, err := h.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
@@ -159,7 +159,7 @@ func TestASiteComesUpAndGoesWithoutATrace(t *testing.T) {
 	require.NoError(t, h.site("").Down(t.Context()))
 }
 
-func TestWhatWasCutOffIsContinued(t *testing.T) {
+func TestLibvirt_ResumesInterruptedRun(t *testing.T) {
 	whole := newFakeHypervisor()
 	_, err := whole.site("v1").Up(t.Context(), 2)
 	require.NoError(t, err)
@@ -181,7 +181,7 @@ func TestWhatWasCutOffIsContinued(t *testing.T) {
 	}
 }
 
-func TestWithoutKVMMachinesAreEmulated(t *testing.T) {
+func TestLibvirt_EmulatesWithoutKVM(t *testing.T) {
 	h := newFakeHypervisor()
 	h.noKVM = true
 	emulated, err := h.site("v1").Up(t.Context(), 1)
@@ -190,7 +190,7 @@ func TestWithoutKVMMachinesAreEmulated(t *testing.T) {
 	require.Contains(t, h.objects["machine muster-n1"], "<domain type='qemu'>")
 }
 
-func TestWhatLibvirtLacksIsSaidWithWhatToDo(t *testing.T) {
+func TestLibvirt_AddsHintsToErrors(t *testing.T) {
 	for stderr, want := range map[string]string{
 		"Failed to connect socket to '/run/libvirt/libvirt-sock': No such file":      "systemctl start libvirtd",
 		"Failed to connect socket to '/run/libvirt/libvirt-sock': Permission denied": "join the group libvirt",
@@ -212,7 +212,7 @@ func TestWhatLibvirtLacksIsSaidWithWhatToDo(t *testing.T) {
 }
 
 // The documentation shows the libvirt definitions, for readers who build their own lab.
-func TestTheDocumentHasTheDefinitions(t *testing.T) {
+func TestLibvirt_DefinitionsMatchDocs(t *testing.T) {
 	page, err := os.ReadFile("../../docs/libvirt.md")
 	require.NoError(t, err)
 	machine := domain{"kvm", "x86_64", MachineName(1), "/var/lib/libvirt/images/muster-n1.qcow2"}
@@ -237,7 +237,7 @@ func requireValid(t *testing.T, schema, text string) {
 	require.NoError(t, err, "%s", out)
 }
 
-func TestMachinesHaveTheProcessorOfTheirImage(t *testing.T) {
+func TestLibvirt_UsesImageArchitecture(t *testing.T) {
 	for _, noKVM := range []bool{false, true} {
 		h := newFakeHypervisor()
 		h.noKVM = noKVM

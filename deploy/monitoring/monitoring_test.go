@@ -58,7 +58,7 @@ func findAll(pattern, text string) (all []string) {
 	return all
 }
 
-func TestWhatRulesAndDashboardAskForIsServedAndDocumented(t *testing.T) {
+func TestQueries_UseOnlyServedAndDocumentedMetrics(t *testing.T) {
 	names := servedMetrics(t)
 	for _, file := range []string{"rules.yaml", "dashboard.json"} {
 		queried := regexp.MustCompile(`\b(?:muster|process|go)_[a-z0-9_]+`).FindAllString(readFile(t, file), -1)
@@ -86,7 +86,7 @@ func TestQueries_NameOnlyDefinedCodes(t *testing.T) {
 	}
 }
 
-func TestEveryAlertSaysWhatToDo(t *testing.T) {
+func TestAlerts_HaveSeverityAndRunbook(t *testing.T) {
 	var rules struct {
 		Groups []struct {
 			Rules []struct {
@@ -120,7 +120,7 @@ func headings(text string) (anchors []string) {
 	return anchors
 }
 
-func TestPrometheusUnderstandsTheRulesAndTheyFireWhenTheyShould(t *testing.T) {
+func TestAlertRules_PassPromtoolTests(t *testing.T) {
 	// Debian's Prometheus is built without Kubernetes support, and cannot parse the service discovery section.
 	config := strings.Replace(readFile(t, "prometheus.yaml"), "kubernetes_sd_configs:\n      - role: node\n", "static_configs: []\n", 1)
 	file := filepath.Join(t.TempDir(), "prometheus.yaml")
@@ -132,7 +132,7 @@ func TestPrometheusUnderstandsTheRulesAndTheyFireWhenTheyShould(t *testing.T) {
 }
 
 // kubernetes.yaml starts with the scrape configuration. The rest is generated from the other files in this directory.
-func TestTheOperatorAndGrafanaGetTheSame(t *testing.T) {
+func TestKubernetesManifest_MatchesRulesAndDashboard(t *testing.T) {
 	text := readFile(t, "kubernetes.yaml")
 	scrape, _, _ := strings.Cut(text, "---\n")
 	_, rules, _ := strings.Cut(readFile(t, "rules.yaml"), "groups:\n")

@@ -40,7 +40,7 @@ func runReport(t *testing.T, getState func(at time.Duration) State, resp func(at
 	return received, took
 }
 
-func TestAnInstalledSystemReportsUntilItHasJoined(t *testing.T) {
+func TestNetbootReport_ContinuesUntilJoined(t *testing.T) {
 	received, took := runReport(t, func(at time.Duration) State {
 		if at < 10*time.Minute {
 			return State{Hostname: "n1", Conditions: condition.Reports{{Message: "one more machine"}}}
@@ -58,7 +58,7 @@ func TestAnInstalledSystemReportsUntilItHasJoined(t *testing.T) {
 	require.Equal(t, 10*time.Minute, took)
 }
 
-func TestAnInstalledSystemGivesUpOnAServerThatIsGone(t *testing.T) {
+func TestNetbootReport_GivesUpOnUnreachableServer(t *testing.T) {
 	received, took := runReport(t, func(time.Duration) State { return State{} },
 		func(time.Duration) error { return errors.New("no route to host") })
 	require.Empty(t, received)
@@ -68,11 +68,11 @@ func TestAnInstalledSystemGivesUpOnAServerThatIsGone(t *testing.T) {
 	require.Zero(t, took)
 }
 
-func TestWithoutANoteThereIsNothingToReport(t *testing.T) {
+func TestNetbootReport_DoesNothingWithoutReceipt(t *testing.T) {
 	require.NoError(t, Report(t.Context(), filepath.Join(t.TempDir(), "none"), nil))
 }
 
-func TestThisMachineHasCardsAndASecretOfItsOwn(t *testing.T) {
+func TestLocalMachine_HasMACsAndUniqueSecret(t *testing.T) {
 	a, err := LocalMachine()
 	if err != nil {
 		require.ErrorContains(t, err, "no network card") // a container without a NIC

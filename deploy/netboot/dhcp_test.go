@@ -37,7 +37,7 @@ var testResponder = responder{netip.MustParseAddr("10.77.0.1"), func(mac, file s
 	return "http://10.77.0.1:4011/5e5e/" + mac + "/" + file
 }}
 
-func TestEachFirmwareIsToldWhatItCanStart(t *testing.T) {
+func TestPXE_OffersBootFileForEachFirmware(t *testing.T) {
 	const script = "http://10.77.0.1:4011/5e5e/52:54:00:4d:55:01/boot.ipxe"
 	userClass := dhcpv4.OptUserClass("iPXE")
 	// As sent by a 2019 iPXE: encapsulated options, one for each feature.
@@ -132,7 +132,7 @@ func TestEachFirmwareIsToldWhatItCanStart(t *testing.T) {
 	}
 }
 
-func TestOtherProcessorsAreRefusedWithAWord(t *testing.T) {
+func TestPXE_RejectsUnsupportedArchitecture(t *testing.T) {
 	for _, c := range []struct {
 		firmware iana.Arch
 		platform string
@@ -150,7 +150,7 @@ func TestOtherProcessorsAreRefusedWithAWord(t *testing.T) {
 	}
 }
 
-func TestASystemThatRunsIsLeftAlone(t *testing.T) {
+func TestPXE_IgnoresOrdinaryDHCPRequests(t *testing.T) {
 	fx, err := dhcpv4.NewDiscovery(net.HardwareAddr{0x52, 0x54, 0, 0x4d, 0x55, 2})
 	require.NoError(t, err)
 	_, ok := parseBootClient(fx, testPlatform)

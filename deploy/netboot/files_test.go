@@ -53,7 +53,7 @@ func newTree(t *testing.T) string {
 	return tree
 }
 
-func TestTheFilesOfAnImageAreMadeOnce(t *testing.T) {
+func TestMakeFiles_ReusesExistingFiles(t *testing.T) {
 	dir, img := t.TempDir(), &treeImage{tree: newTree(t), id: "5e"}
 	mine := filepath.Join(dir, "mine")
 	require.NoError(t, os.WriteFile(mine, nil, 0o600))
@@ -86,7 +86,7 @@ func TestTheFilesOfAnImageAreMadeOnce(t *testing.T) {
 	require.ElementsMatch(t, []string{mine, f.Dir}, left, "an image is large, and one is enough")
 }
 
-func TestMachinesLoadTheIPXEOfTheImageOrElseOfTheLaptop(t *testing.T) {
+func TestReadLoaders_PrefersImageOverHost(t *testing.T) {
 	fx, img := t.TempDir(), &treeImage{tree: newTree(t), id: "5e"}
 	write := func(dir, text string, names ...string) {
 		require.NoError(t, os.MkdirAll(dir, 0o755))
@@ -113,7 +113,7 @@ func TestMachinesLoadTheIPXEOfTheImageOrElseOfTheLaptop(t *testing.T) {
 	require.Equal(t, "the image's", loaded())
 }
 
-func TestTheSystemThatRunsIsServedAsItIs(t *testing.T) {
+func TestLinkFiles_ServesRunningSystemAcrossUpgrade(t *testing.T) {
 	dir, tree := t.TempDir(), t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(tree, "boot"), 0o755))
 	active := filepath.Join(dir, "active.img")
@@ -143,7 +143,7 @@ func TestTheSystemThatRunsIsServedAsItIs(t *testing.T) {
 	}
 }
 
-func TestAFolderHasOneServer(t *testing.T) {
+func TestLockDir_AllowsOneServer(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "netboot")
 	unlock, err := LockDir(dir)
 	require.NoError(t, err)

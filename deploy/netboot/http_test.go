@@ -67,7 +67,7 @@ func get(t *testing.T, url, part string) (int, string) {
 	return resp.StatusCode, string(body)
 }
 
-func TestTheConfigurationIsForTheMachineAlone(t *testing.T) {
+func TestNetbootHTTP_EncryptsConfigToMachine(t *testing.T) {
 	s := testServer(t, 1)
 	var wire bytes.Buffer
 	inner := s.httpServer().Handler
@@ -102,7 +102,7 @@ func TestTheConfigurationIsForTheMachineAlone(t *testing.T) {
 	require.Contains(t, last.WaitingFor[0], "Windows")
 }
 
-func TestOnlyTheImageIsServed(t *testing.T) {
+func TestNetbootHTTP_ServesOnlyBootFiles(t *testing.T) {
 	s := testServer(t, 1)
 	url := startHTTP(t, s)
 	at := url + strings.TrimPrefix(s.fileURL(testMAC(0), ""), s.baseURL())
@@ -126,7 +126,7 @@ func TestOnlyTheImageIsServed(t *testing.T) {
 	}
 }
 
-func TestTheLiveSystemIsToldWhereEverythingIs(t *testing.T) {
+func TestIPXEScript_PointsToBootFiles(t *testing.T) {
 	s := testServer(t, 1)
 	s.Files.HasModules, s.Cmdline = true, "console=ttyS1 quiet"
 	at := "http://10.77.0.1:4011/5e5e5e5e5e5e/52-54-00-4d-55-00/"
@@ -174,7 +174,7 @@ func FuzzWhatAMachineSays(f *testing.F) {
 	})
 }
 
-func TestAPageInABrowserGetsNothing(t *testing.T) {
+func TestNetbootHTTP_RejectsBrowserRequests(t *testing.T) {
 	s := testServer(t, 1)
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, startHTTP(t, s)+"/configuration", strings.NewReader("{}"))
 	require.NoError(t, err)
@@ -185,7 +185,7 @@ func TestAPageInABrowserGetsNothing(t *testing.T) {
 	require.Equal(t, http.StatusForbidden, resp.StatusCode)
 }
 
-func TestTooManyWordsAreNotRead(t *testing.T) {
+func TestNetbootHTTP_RejectsOversizedRequests(t *testing.T) {
 	url := startHTTP(t, testServer(t, 1))
 	m := testMachine(0)
 	m.UUID = strings.Repeat("u", connlimit.MaxRequestSize)

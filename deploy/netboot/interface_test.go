@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheCardIsChosenWhereThereIsNoDoubt(t *testing.T) {
+func TestChooseInterface_RequiresUnambiguousChoice(t *testing.T) {
 	at := netip.MustParsePrefix("192.168.1.5/24")
 	ethernet, wifi, bridge := Interface{"eth0", at, true}, Interface{"wlan0", at, true}, Interface{"docker0", at, false}
 	for _, c := range []struct {

@@ -100,7 +100,7 @@ func exchange(t *testing.T, from *net.UDPConn, to *net.UDPAddr, request *dhcpv4.
 }
 
 // The site's DHCP server runs on the same machine and binds the port exclusively, as dnsmasq does by default.
-func TestAMachineStartsFromTheNetworkBesideADHCPServer(t *testing.T) {
+func TestPXE_WorksAlongsideLocalDHCPServer(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
@@ -192,7 +192,7 @@ func (m stalledTransfer) ReadFrom(r io.Reader) (int64, error) {
 }
 
 // Copying iPXE for each 30-byte request would allocate 300 MB/s for 30 kB/s of traffic.
-func TestAFloodOfRequestsForIPXECostsLittleAndKeepsNobodyElseFromIt(t *testing.T) {
+func TestTFTP_LimitsRequestFloodPerSource(t *testing.T) {
 	s := testServer(t, 1)
 	s.Loaders[uefiLoader] = make([]byte, 1<<20)
 	done := make(chan struct{})

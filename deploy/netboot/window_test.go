@@ -60,7 +60,7 @@ func biosClient(n int) bootClient {
 	return bootClient{mac: testMAC(n), firmware: firmware{kind: clientBIOS}}
 }
 
-func TestMachinesAreCountedAndNotTheirRequests(t *testing.T) {
+func TestNetbootWindow_CountsMachinesNotRequests(t *testing.T) {
 	fx := newFixture(t)
 	w := fx.open(2)
 	for n := range 3 {
@@ -83,7 +83,7 @@ func TestMachinesAreCountedAndNotTheirRequests(t *testing.T) {
 	require.NoError(t, admit(fx.open(3), testMachine(2)))
 }
 
-func TestTheConfigurationIsNeverGivenAwaySilently(t *testing.T) {
+func TestNetbootWindow_ReportsEveryConfigFetch(t *testing.T) {
 	fx := newFixture(t)
 	w := fx.open(2)
 	require.NoError(t, admit(w, testMachine(0)))
@@ -99,7 +99,7 @@ func TestTheConfigurationIsNeverGivenAwaySilently(t *testing.T) {
 	}
 }
 
-func TestNobodyComesInWhenTheTimeIsOver(t *testing.T) {
+func TestNetbootWindow_AdmitsNothingAfterDeadline(t *testing.T) {
 	fx := newFixture(t)
 	w := fx.open(2)
 	require.NoError(t, admit(w, testMachine(0)))
@@ -115,7 +115,7 @@ func TestNobodyComesInWhenTheTimeIsOver(t *testing.T) {
 	require.NoError(t, admit(w, testMachine(1)), "a new window has all its places")
 }
 
-func TestAWindowGoesOnWithWhatWasSaidLast(t *testing.T) {
+func TestNetbootWindow_ResumesWithLaterDeadline(t *testing.T) {
 	open := func(fx *fixture, machines int, duration time.Duration) *Window {
 		w, err := openWindow(fx.path, machines, duration, func(string, string) {}, func() time.Time { return fx.now })
 		require.NoError(t, err)
@@ -140,7 +140,7 @@ func TestAWindowGoesOnWithWhatWasSaidLast(t *testing.T) {
 	require.True(t, w.poll("") == false)
 }
 
-func TestAMachineThatIsInstalledStartsFromItsDisk(t *testing.T) {
+func TestNetbootWindow_StopsOfferingToInstalledMachine(t *testing.T) {
 	fx := newFixture(t)
 	w := fx.open(1)
 	m := testMachine(0)
@@ -176,7 +176,7 @@ func TestAMachineThatIsInstalledStartsFromItsDisk(t *testing.T) {
 	require.Contains(t, fx.takeMessages(), "n1 has joined its site")
 }
 
-func TestAMachineThatCannotBeInstalledIsLeftAlone(t *testing.T) {
+func TestNetbootWindow_StopsOfferingToDeclinedMachine(t *testing.T) {
 	fx := newFixture(t)
 	w := fx.open(1)
 	require.True(t, w.offer(biosClient(0)))
@@ -197,7 +197,7 @@ func TestAMachineThatCannotBeInstalledIsLeftAlone(t *testing.T) {
 	require.True(t, w.offer(biosClient(0)))
 }
 
-func TestAWindowEndsWhenAllHaveJoined(t *testing.T) {
+func TestNetbootWindow_ClosesWhenAllHaveJoined(t *testing.T) {
 	fx := newFixture(t)
 	w := fx.open(2)
 	for n := range 2 {
@@ -218,7 +218,7 @@ func TestAWindowEndsWhenAllHaveJoined(t *testing.T) {
 	require.NoError(t, admit(w, testMachine(2)))
 }
 
-func TestWhoIgnoresTheOfferIsSaidOnce(t *testing.T) {
+func TestNetbootWindow_ReportsIgnoredOfferOnce(t *testing.T) {
 	fx := newFixture(t)
 	w := fx.open(1)
 	require.True(t, w.offer(biosClient(0)))
@@ -238,7 +238,7 @@ func TestWhoIgnoresTheOfferIsSaidOnce(t *testing.T) {
 	require.Equal(t, []string{"its firmware is EFI ARM64"}, all[2].WaitingFor)
 }
 
-func TestStrangersCannotFillTheMemory(t *testing.T) {
+func TestNetbootWindow_LimitsUnauthenticatedEntries(t *testing.T) {
 	w := newFixture(t).open(1)
 	require.NoError(t, admit(w, testMachine(0)))
 	for n := range 2 * maxEntries {
@@ -248,7 +248,7 @@ func TestStrangersCannotFillTheMemory(t *testing.T) {
 	require.True(t, w.offer(biosClient(0)), "who was let in is not forgotten")
 }
 
-func TestAWindowThatCannotBeReadIsNotTakenForNew(t *testing.T) {
+func TestNetbootWindow_RejectsCorruptStateFile(t *testing.T) {
 	fx := newFixture(t)
 	require.NoError(t, os.WriteFile(fx.path, []byte("{"), 0o600))
 	_, err := OpenWindow(fx.path, 1, time.Hour, nil)

@@ -51,7 +51,7 @@ func applyVariant(t *testing.T, variant string) string {
 	return root
 }
 
-func TestEveryVariantAppliesAndIsDocumented(t *testing.T) {
+func TestOSVariants_ApplyAndAreDocumented(t *testing.T) {
 	found, err := filepath.Glob("variants/*")
 	require.NoError(t, err)
 	require.NotEmpty(t, found)
@@ -63,7 +63,7 @@ func TestEveryVariantAppliesAndIsDocumented(t *testing.T) {
 	}
 }
 
-func TestVariantsAreIllInTheWayTheyAreCalled(t *testing.T) {
+func TestOSVariants_InjectTheirNamedFaults(t *testing.T) {
 	file, err := elf.Open(filepath.Join(applyVariant(t, "wrong-arch"), "usr/bin/muster"))
 	require.NoError(t, err)
 	defer file.Close()
@@ -89,7 +89,7 @@ func TestVariantsAreIllInTheWayTheyAreCalled(t *testing.T) {
 	require.True(t, strings.HasPrefix(readFile(t, filepath.Join(applyVariant(t, "bad-kernel"), "boot/vmlinuz")), "xxxx"))
 }
 
-func TestTheProductRunsNothingThatAMachineHandsIt(t *testing.T) {
+func TestOSImage_ContainsNoTestHooks(t *testing.T) {
 	err := filepath.WalkDir("files", func(path string, entry os.DirEntry, err error) error {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
@@ -101,7 +101,7 @@ func TestTheProductRunsNothingThatAMachineHandsIt(t *testing.T) {
 	require.NotContains(t, readFile(t, "build")+readFile(t, "adopt"), "muster-test")
 }
 
-func TestEveryUnitThatCanBeEnabledIs(t *testing.T) {
+func TestOSImage_EnablesEveryUnit(t *testing.T) {
 	build := readFile(t, "build") + readFile(t, "adopt")
 	units, err := filepath.Glob("../systemd/*")
 	require.NoError(t, err)
@@ -118,7 +118,7 @@ func TestEveryUnitThatCanBeEnabledIs(t *testing.T) {
 	}
 }
 
-func TestAnAgentThatPanicsIsStartedAgain(t *testing.T) {
+func TestAgentUnit_RestartsAfterPanic(t *testing.T) {
 	unit := readFile(t, "../systemd/muster.service")
 	require.Contains(t, unit, "RestartPreventExitStatus=2\n")
 	require.Contains(t, unit, "\nWatchdogSec=", "one that hangs, too")
@@ -127,14 +127,14 @@ func TestAnAgentThatPanicsIsStartedAgain(t *testing.T) {
 		"else a panic ends with 2, as a wrong configuration does")
 }
 
-func TestAnAgentThatTakesTooMuchMemoryEndsAlone(t *testing.T) {
+func TestAgentUnit_ConfinesOOMKillToAgent(t *testing.T) {
 	unit := readFile(t, "../systemd/muster.service")
 	require.Contains(t, unit, "\nMemoryMax=", "the kernel spares it as long as it can")
 	require.Contains(t, unit, "\nOOMPolicy=continue\n", "WireGuard in user space goes on")
 	require.Contains(t, unit, "\nKillMode=process\n", "here, too")
 }
 
-func TestListsNameNothingTwice(t *testing.T) {
+func TestOSLists_HaveNoDuplicates(t *testing.T) {
 	comment := regexp.MustCompile(`#.*`)
 	for _, list := range []string{"packages", "modules"} {
 		seen := map[string]bool{}
@@ -145,7 +145,7 @@ func TestListsNameNothingTwice(t *testing.T) {
 	}
 }
 
-func TestAHostKeyIsMadeOnceAndMadeAgainWhenItIsHalf(t *testing.T) {
+func TestSSHHostKey_IsRegeneratedOnlyWhenIncomplete(t *testing.T) {
 	bin := t.TempDir()
 	// Fake ssh-keygen, which the test host may not have.
 	require.NoError(t, os.WriteFile(filepath.Join(bin, "ssh-keygen"), []byte(`#!/bin/sh
@@ -171,7 +171,7 @@ echo "whole $$" > "$last"; echo public > "$last.pub"
 }
 
 // Each build recreates the rootfs from the packages, so that leftovers from one build cannot make the next one match.
-func TestLongTheSamePackagesGiveTheSameImage(t *testing.T) {
+func TestLongOSBuild_IsReproducible(t *testing.T) {
 	out, err := exec.Command("./base").Output() // packages to build from
 	require.NoError(t, err)
 	kept, err := filepath.Glob(filepath.Join(filepath.Dir(string(out)), "os-packages-*"))
@@ -227,7 +227,7 @@ func elfHeader(arch elf.Machine) string {
 	return "\x7fELF\x02\x01\x01" + strings.Repeat("\x00", 11) + string([]byte{byte(arch), 0})
 }
 
-func TestAK3sForAnotherProcessorIsRefused(t *testing.T) {
+func TestOSBuild_RejectsK3sForOtherArchitecture(t *testing.T) {
 	k3s := filepath.Join(t.TempDir(), "k3s")
 	require.NoError(t, os.WriteFile(k3s, []byte(elfHeader(elf.EM_AARCH64)), 0o755))
 	root, output, err := buildTree(t, "K3S_BIN="+k3s)
@@ -241,7 +241,7 @@ func TestAK3sForAnotherProcessorIsRefused(t *testing.T) {
 	require.Equal(t, readFile(t, k3s), readFile(t, root+"/usr/bin/k3s"))
 }
 
-func TestTheImagesOfK3sTravelInsideTheSystemsImage(t *testing.T) {
+func TestOSBuild_EmbedsK3sImages(t *testing.T) {
 	from := t.TempDir()
 	for _, name := range []string{"airgap.tar.zst", "own.tar", "own.zip"} {
 		require.NoError(t, os.WriteFile(from+"/"+name, []byte(name), 0o600))
@@ -270,7 +270,7 @@ func runAdopt(t *testing.T, root string) (string, error) {
 	return string(out), err
 }
 
-func TestATreeOfADistributionIsAdoptedAsOftenAsOneLikes(t *testing.T) {
+func TestAdopt_IsIdempotent(t *testing.T) {
 	root := newTree(t)
 	require.NoError(t, os.Rename(root+"/boot/vmlinuz", root+"/boot/vmlinuz-6.12.1"))
 	require.NoError(t, os.WriteFile(root+"/boot/initrd.img-6.12.1", nil, 0o644))
@@ -297,7 +297,7 @@ func TestATreeOfADistributionIsAdoptedAsOftenAsOneLikes(t *testing.T) {
 	}
 }
 
-func TestATreeForArm64GetsItsOwnMuster(t *testing.T) {
+func TestAdopt_InstallsArm64Binary(t *testing.T) {
 	root := newTree(t)
 	put := func(path, text string) {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
@@ -321,7 +321,7 @@ func TestATreeForArm64GetsItsOwnMuster(t *testing.T) {
 	require.Equal(t, "for arm64", readFile(t, root+"/usr/bin/muster"))
 }
 
-func TestAKernelIsFoundWhereverADistributionHasIt(t *testing.T) {
+func TestAdopt_FindsKernelInEachDistributionLayout(t *testing.T) {
 	const version = "6.16.3-1-default"
 	beside := "/usr/lib/modules/" + version + "/vmlinuz"
 	for name, spread := range map[string]map[string]string{
@@ -354,7 +354,7 @@ func TestAKernelIsFoundWhereverADistributionHasIt(t *testing.T) {
 	}
 }
 
-func TestATreeWithoutOneKernelIsNotAdopted(t *testing.T) {
+func TestAdopt_RequiresExactlyOneKernel(t *testing.T) {
 	root := newTree(t)
 	require.NoError(t, os.Remove(root+"/boot/vmlinuz"))
 	output, err := runAdopt(t, root)

@@ -64,7 +64,7 @@ func requireGone(t *testing.T, pidFile string) {
 	}, time.Minute, 10*time.Millisecond)
 }
 
-func TestAMachineIsSwitchedOffOnceItsImageIsGood(t *testing.T) {
+func TestSmokeTest_StopsMachineOnceImagePasses(t *testing.T) {
 	pid := fakeQEMU(t, transcript(t, "good"))
 	var steps []string
 	report, err := bootFake(t.Context(), t, machine{}, Options{Standalone: true, OnStage: func(at string) { steps = append(steps, at) }})
@@ -74,7 +74,7 @@ func TestAMachineIsSwitchedOffOnceItsImageIsGood(t *testing.T) {
 	requireGone(t, pid)
 }
 
-func TestAMachineThatPanicsIsSwitchedOffAndTheReasonIsThePanic(t *testing.T) {
+func TestSmokeTest_ReportsKernelPanic(t *testing.T) {
 	pid := fakeQEMU(t, transcript(t, "panic"))
 	report, err := bootFake(t.Context(), t, machine{}, Options{})
 	var failed *FailedError
@@ -84,7 +84,7 @@ func TestAMachineThatPanicsIsSwitchedOffAndTheReasonIsThePanic(t *testing.T) {
 	requireGone(t, pid)
 }
 
-func TestAMachineThatRestartsHasFailed(t *testing.T) {
+func TestSmokeTest_FailsOnReboot(t *testing.T) {
 	fakeQEMU(t, "echo '[    0.000000] Linux version 6.1.0'")
 	_, err := bootFake(t.Context(), t, machine{}, Options{})
 	var failed *FailedError
@@ -92,13 +92,13 @@ func TestAMachineThatRestartsHasFailed(t *testing.T) {
 	require.Equal(t, "the machine restarted or went off by itself; it was here: "+stageKernel, failed.Reason)
 }
 
-func TestAQEMUThatDoesNotStartSaysWhy(t *testing.T) {
+func TestSmokeTest_ReportsQEMUStartupError(t *testing.T) {
 	fakeQEMU(t, "echo 'qemu: no room for 2 GiB' >&2; exit 1")
 	_, err := bootFake(t.Context(), t, machine{}, Options{})
 	require.ErrorContains(t, err, "no room for 2 GiB")
 }
 
-func TestAMachineThatHangsHasItsTime(t *testing.T) {
+func TestSmokeTest_TimesOutOnHang(t *testing.T) {
 	pid := fakeQEMU(t, transcript(t, "initramfs"))
 	_, err := bootFake(t.Context(), t, machine{}, Options{Timeout: time.Second})
 	require.ErrorIs(t, err, ErrTimeout)
@@ -106,7 +106,7 @@ func TestAMachineThatHangsHasItsTime(t *testing.T) {
 }
 
 // QEMU silently pauses a machine whose disk cannot grow (tmt#3480 hit this before the machine started).
-func TestAMachineWhoseDiskCannotGrowEndsWithTheReason(t *testing.T) {
+func TestSmokeTest_ReportsFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, unix.Mount("muster-test", dir, "tmpfs", 0, "size=2m"))
 	t.Cleanup(func() { require.NoError(t, unix.Unmount(dir, 0)) })
@@ -119,7 +119,7 @@ func TestAMachineWhoseDiskCannotGrowEndsWithTheReason(t *testing.T) {
 	require.ErrorContains(t, err, "TMPDIR")
 }
 
-func TestAnInterruptEndsTheMachine(t *testing.T) {
+func TestSmokeTest_StopsMachineOnInterrupt(t *testing.T) {
 	pid := fakeQEMU(t, transcript(t, "initramfs"))
 	ctx, interrupt := context.WithCancel(t.Context())
 	_, err := bootFake(ctx, t, machine{}, Options{OnStage: func(at string) {
@@ -131,7 +131,7 @@ func TestAnInterruptEndsTheMachine(t *testing.T) {
 	requireGone(t, pid)
 }
 
-func TestAMachineThatKVMDoesNotRunIsNotedAndOneThatSpeaksHasItsTime(t *testing.T) {
+func TestSmokeTest_DetectsBrokenKVM(t *testing.T) {
 	fakeQEMU(t, "echo 'MUSTER-GRUB boot active try 1'; exec sleep 1000")
 	_, err := bootFake(t.Context(), t, machine{kvm: true, kernelTimeout: 50 * time.Millisecond}, Options{})
 	require.ErrorIs(t, err, errKVM)
@@ -147,15 +147,15 @@ func TestAMachineThatKVMDoesNotRunIsNotedAndOneThatSpeaksHasItsTime(t *testing.T
 	require.ErrorContains(t, err, "entry failed")
 }
 
-func TestADeviceThatMakesNoMachineIsNoKVM(t *testing.T) {
+func TestProbeKVM_RejectsUnusableDevice(t *testing.T) {
 	require.ErrorContains(t, probeKVM("/dev/null"), "/dev/null makes no machine")
 	require.EqualError(t, probeKVM(filepath.Join(t.TempDir(), "kvm")), "there is no KVM here")
 }
 
-// killedChildEnv is set for the process that TestAKilledTrialTakesItsMachineAlong kills.
+// killedChildEnv is set for the process that TestSmokeTest_KillsQEMUWithParent kills.
 const killedChildEnv = "MUSTER_TEST_KILLED_TRIAL"
 
-func TestAKilledTrialTakesItsMachineAlong(t *testing.T) {
+func TestSmokeTest_KillsQEMUWithParent(t *testing.T) {
 	if os.Getenv(killedChildEnv) != "" {
 		_, err := bootFake(t.Context(), t, machine{}, Options{OnStage: func(at string) {
 			if at == stageInitramfs {
@@ -173,7 +173,7 @@ func TestAKilledTrialTakesItsMachineAlong(t *testing.T) {
 	requireGone(t, pid)
 }
 
-func TestTheFirmwareIsTheOneOfTheDisk(t *testing.T) {
+func TestSmokeTest_UsesRequestedFirmware(t *testing.T) {
 	fakeQEMU(t, "")
 	m, err := newMachine(AMD64, deploy.FirmwareBIOS)
 	require.NoError(t, err)
@@ -183,7 +183,7 @@ func TestTheFirmwareIsTheOneOfTheDisk(t *testing.T) {
 	require.ErrorIs(t, err, ErrNoQEMU)
 }
 
-func TestAMachineReachesNobody(t *testing.T) {
+func TestSmokeTest_IsolatesMachineNetwork(t *testing.T) {
 	for _, m := range []machine{{}, {kvm: true, uefi: &flash{}}} {
 		args := m.args()
 		nics := 0

@@ -21,7 +21,7 @@ func parseConsoleFor(text string, standalone bool) *console {
 	return c
 }
 
-func TestTheConsoleSaysWhyAnImageWillNotBeGood(t *testing.T) {
+func TestConsole_ReportsFailureReasons(t *testing.T) {
 	for name, lines := range map[string]struct{ text, reason string }{
 		"a kernel that GRUB refuses": {
 			`
@@ -86,7 +86,7 @@ MUSTER-GRUB pass over active refused`,
 	}
 }
 
-func TestWhatGoesOnIsNotOver(t *testing.T) {
+func TestConsole_ToleratesTransientErrors(t *testing.T) {
 	c := parseConsole(`
 [   30.1] muster[400]: muster: stage boot: a command failed
 [   30.2] muster[900]: muster: the image failed its health check, but …: code=AgentUnresponsive reason="The agent does not respond."
@@ -98,7 +98,7 @@ func TestWhatGoesOnIsNotOver(t *testing.T) {
 }
 
 // On a slow machine, the image can pass its health check before the site is bootstrapped.
-func TestASiteOfOneIsGoodOnceItIsHealthyInItsRole(t *testing.T) {
+func TestConsole_RequiresHealthyRoleWhenStandalone(t *testing.T) {
 	const (
 		good    = "[ 1] muster[4]: time=2026 level=INFO msg=\"boot assessment\" code=ImagePassed image=1e reason=\"the agent runs\"\n"
 		running = "[ 2] muster[4]: time=2026 level=INFO msg=phase phase=running reason=\"\"\n"
@@ -124,7 +124,7 @@ func TestConsole_ReadsTheVerdictFromTheCode(t *testing.T) {
 	require.Empty(t, c.agentOutput)
 }
 
-func TestAServiceThatStartsLaterIsNotNoted(t *testing.T) {
+func TestConsole_DropsFailedUnitThatStartsLater(t *testing.T) {
 	c := parseConsole(`
 [  120.0] systemd[1]: Failed to start systemd-networkd.service - Network Configuration.
 [  120.1] systemd[1]: Failed to start box.service - A service of the image.
@@ -132,7 +132,7 @@ func TestAServiceThatStartsLaterIsNotNoted(t *testing.T) {
 	require.Equal(t, []string{"Failed to start box.service - A service of the image."}, c.FailedUnits)
 }
 
-func TestTheConsoleCannotPaintTheTerminal(t *testing.T) {
+func TestConsole_StripsEscapeSequences(t *testing.T) {
 	c := parseConsole("\x1b[=3h\x1b[0;1;31mfailed\x1b[0m \x1b]0;mine\a\r\n" + strings.Repeat("again\n", 100))
 	require.Len(t, c.Tail, maxTailLines)
 	c = parseConsole("\x1b[=3h\x1b[0;1;31mfailed\x1b[0m \u202ethe end\r\n")

@@ -19,7 +19,7 @@ func writeDescriptor(t *testing.T, dir, name, architecture, code, template, feat
 	require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644))
 }
 
-func TestTheUEFIIsOneThatStartsABootLoaderWithoutASignature(t *testing.T) {
+func TestFindUEFI_SkipsSecureBootFirmware(t *testing.T) {
 	dir, variables := t.TempDir(), `, "nvram-template": {"filename": "/variables", "format": "raw"}`
 	code := filepath.Join(dir, "code.fd")
 	require.NoError(t, os.WriteFile(code, nil, 0o644))

@@ -80,7 +80,7 @@ func sessionInput(t *testing.T) []byte {
 	return all.Bytes()
 }
 
-func TestAConnectionThatIsCutAnywhereChangesNothing(t *testing.T) {
+func TestTakeover_ChangesNothingWhenDisconnected(t *testing.T) {
 	whole := sessionInput(t)
 	for length := range whole {
 		h, k := newRentedHost(t)
@@ -94,7 +94,7 @@ func TestAConnectionThatIsCutAnywhereChangesNothing(t *testing.T) {
 	require.Contains(t, k.started, " install.device=auto install.wipe[0]=/dev/vda")
 }
 
-func TestANodeLeavesItsSystemInItsTurn(t *testing.T) {
+func TestTakeover_DefersNodeUntilCoordinatedReboot(t *testing.T) {
 	h, k := newRentedHost(t)
 	writeFile(t, h.root, "/usr/local/.muster/identity.json", "me")
 	writeFile(t, h.root, "/usr/local/.muster/k3s/k3s", "can be had again")
@@ -132,7 +132,7 @@ func TestANodeLeavesItsSystemInItsTurn(t *testing.T) {
 	require.Contains(t, k.started, "root=memory muster.slot=live muster.image=ab12 ")
 }
 
-func TestAMachineWhoseKernelRefusesIsLeftAlone(t *testing.T) {
+func TestTakeover_StopsWhenKexecIsRefused(t *testing.T) {
 	h, k := newRentedHost(t)
 	k.probeErr = unix.EPERM
 	var out bytes.Buffer
@@ -144,7 +144,7 @@ func TestAMachineWhoseKernelRefusesIsLeftAlone(t *testing.T) {
 	require.Empty(t, k.started)
 }
 
-func TestWhatKeepsAMachineFromBeingTakenOverIsSaidWithTheWayOut(t *testing.T) {
+func TestTakeover_ReportsBlockersWithFixes(t *testing.T) {
 	const mib = 1 << 20
 	r := Request{InitrdSize: 200 * mib, MemorySize: 500 * mib}
 	for name, c := range map[string]struct {
@@ -190,7 +190,7 @@ func TestWhatKeepsAMachineFromBeingTakenOverIsSaidWithTheWayOut(t *testing.T) {
 	}
 }
 
-func TestWhoComesByAVPNIsToldThatItGoes(t *testing.T) {
+func TestTakeover_RejectsSSHAddressThatWouldBeLost(t *testing.T) {
 	h, _ := newRentedHost(t)
 	k, err := h.collect("")
 	require.NoError(t, err)
@@ -200,7 +200,7 @@ func TestWhoComesByAVPNIsToldThatItGoes(t *testing.T) {
 	require.Contains(t, checkReachability(preserved{}, ip("100.64.0.3"))[0], "no address on a network card")
 }
 
-func TestWhatAMachineKeepsIsAValidConfiguration(t *testing.T) {
+func TestTakeover_PreservesSettingsAsValidConfig(t *testing.T) {
 	root := t.TempDir()
 	writeFile(t, root, "/etc/ssh/ssh_host_ed25519_key", "-----BEGIN\n  {{ x }}\n")
 	writeFile(t, root, "/etc/ssh/ssh_host_ed25519_key.pub", "ssh-ed25519 AAAA\n")
@@ -230,7 +230,7 @@ func TestWhatAMachineKeepsIsAValidConfiguration(t *testing.T) {
 	}
 }
 
-func TestTheInstallerSpeaksWhereTheMachineDid(t *testing.T) {
+func TestLiveCmdline_KeepsHostConsoles(t *testing.T) {
 	r := Request{Image: "ab12"}
 	require.Contains(t, liveCmdline(r, deploy.DiskSelector{}, "root=/dev/vda1 console=tty0 console=ttyS1,9600"), " console=tty0 console=ttyS1,9600")
 	require.Contains(t, liveCmdline(r, deploy.DiskSelector{}, ""), " console=tty1 console=ttyS0,115200n8")

@@ -23,7 +23,7 @@ func mustCIDR(text string) *net.IPNet {
 }
 
 // As at many hosting providers, the gateway is outside all of the machine's subnets.
-func TestARentedServerKeepsItsAddresses(t *testing.T) {
+func TestNetworkUnit_KeepsStaticAddressesAndRoutes(t *testing.T) {
 	c := nic{
 		name: "eth0", mac: "52:54:00:00:00:01", mtu: 1450,
 		static: []netip.Prefix{netip.MustParsePrefix("203.0.113.7/32"), netip.MustParsePrefix("2001:db8::7/64")},
@@ -66,7 +66,7 @@ Metric=1024
 }
 
 // A DHCP server may assign a different address if the client identifier changes.
-func TestAnAddressOfDHCPIsAskedForAsBefore(t *testing.T) {
+func TestNetworkUnit_KeepsDHCPClientIdentifier(t *testing.T) {
 	c := nic{name: "ens3", mac: "52:54:00:00:00:02", mtu: 1500, leased: []netip.Prefix{netip.MustParsePrefix("10.0.0.9/24")}}
 	c.addRoute(netlink.Route{Gw: net.ParseIP("10.0.0.1"), Protocol: unix.RTPROT_BOOT, Type: unix.RTN_UNICAST, Family: netlink.FAMILY_V4})
 	require.Empty(t, c.routes, "dhclient's, which come again")
@@ -81,7 +81,7 @@ func TestAnAddressOfDHCPIsAskedForAsBefore(t *testing.T) {
 	}
 }
 
-func TestNameServersAreTheOnesBehindTheMachinesOwnResolver(t *testing.T) {
+func TestReadResolvConf_ReturnsUpstreamServers(t *testing.T) {
 	root := t.TempDir()
 	writeFile(t, root, "/etc/resolv.conf", "nameserver 127.0.0.53\nsearch .\n")
 	servers, domains := readResolvConf(root)

@@ -2,7 +2,7 @@
 // attacker. If it harms a node, a limit is missing; docs/THREATMODEL.md lists the limits. Malicious images are tested
 // in upgrade/image.
 //
-// The scenario TestLongNobodyExhaustsIt runs its own binary inside a node, with a [Plan] in [PlanEnv]. Only lab
+// The scenario TestLongDoS_MastersStayWithinResourceLimits runs its own binary inside a node, with a [Plan] in [PlanEnv]. Only lab
 // addresses can be attacked.
 package attack
 

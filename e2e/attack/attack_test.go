@@ -20,12 +20,12 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-func TestNobodyOutsideOfALabIsAttacked(t *testing.T) {
+func TestAttacks_RejectTargetsOutsideLab(t *testing.T) {
 	require.ErrorContains(t, Plan{Targets: []Target{{LANAddr: netip.MustParseAddr("192.0.2.1")}}}.run(t.Context()), "in no lab")
 }
 
 // An attack that never reached its target would make the site appear resistant.
-func TestAttacksArrive(t *testing.T) {
+func TestAttacks_ReachTheirTarget(t *testing.T) {
 	lab := labNetwork
 	labNetwork = netip.MustParsePrefix("127.0.0.0/8")
 	t.Cleanup(func() { labNetwork = lab })

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/suite"
 )
 
-func TestDefaultsMeasureEverything(t *testing.T) {
+func TestBenchFlags_DefaultToAllMeasurements(t *testing.T) {
 	config, err := parseFlags(t.Context(), nil)
 	require.NoError(t, err)
 	require.Equal(t, suite.Measurements, config.Measurements)
@@ -31,7 +31,7 @@ func TestDefaultsMeasureEverything(t *testing.T) {
 	require.Equal(t, filepath.Join(root, "e2e/bench/peers"), config.PeersDir)
 }
 
-func TestFlagsNarrowTheRunAndAreRepeatable(t *testing.T) {
+func TestBenchFlags_NarrowRunAndRecordCommand(t *testing.T) {
 	config, err := parseFlags(t.Context(),
 		strings.Fields("--only idle,throughput --peers muster --edgevpn-nodes 20 --out /tmp/x.md"))
 	require.NoError(t, err)
@@ -43,7 +43,7 @@ func TestFlagsNarrowTheRunAndAreRepeatable(t *testing.T) {
 		config.Repeat)
 }
 
-func TestQuickIsSmall(t *testing.T) {
+func TestBenchFlags_QuickUsesSmallSites(t *testing.T) {
 	config, err := parseFlags(t.Context(), []string{"--quick"})
 	require.NoError(t, err)
 	require.Equal(t, []int{3}, config.Nodes)
@@ -51,7 +51,7 @@ func TestQuickIsSmall(t *testing.T) {
 	require.Equal(t, 1, config.Throughput.Rounds)
 }
 
-func TestWrongFlagsAreRefused(t *testing.T) {
+func TestBenchFlags_RejectInvalidValues(t *testing.T) {
 	for args, want := range map[string]string{
 		"--only speed":         `--only: unknown "speed", want some of throughput,convergence,idle`,
 		"--peers tinc":         `--peers: unknown "tinc"`,
@@ -67,7 +67,7 @@ func TestWrongFlagsAreRefused(t *testing.T) {
 	require.ErrorIs(t, err, flag.ErrHelp)
 }
 
-func TestBenchRunsInsideTheRepositoryOnly(t *testing.T) {
+func TestBenchFlags_RequireRepository(t *testing.T) {
 	t.Chdir(t.TempDir())
 	_, err := parseFlags(t.Context(), nil)
 	require.ErrorContains(t, err, "run bench inside of it")

@@ -42,12 +42,12 @@ var conformance = batch{scenarios, time.Hour, []string{"TestK3sConformance_Comma
 
 // longScenarios are the long tests whose outcome depends on K3s's behaviour.
 var longScenarios = []batch{
-	{scenarios, time.Hour, []string{"TestLongNodeDownloadsK3sByChecksum"}},
-	{"./e2e/systemd", time.Hour, []string{"TestLongK3sIsDownloadedWhenAMachineJoins"}},
-	{scenarios, time.Hour, []string{"TestLongTheOnlyMasterIsLostAndItsClusterIsNot"}},
-	{scenarios, time.Hour, []string{"TestLongOneMasterBecomesTwoAndThreeAndOneAgain"}},
-	{scenarios, time.Hour, []string{"TestLongTwoMastersSurviveTheLossOfEitherOne"}},
-	{scenarios, time.Hour, []string{"TestLongTwoSwitchesThatAreJoinedBecomeOneSite"}},
+	{scenarios, time.Hour, []string{"TestLongK3sDownload_VerifiesChecksum"}},
+	{"./e2e/systemd", time.Hour, []string{"TestLongJoin_DownloadsK3s"}},
+	{scenarios, time.Hour, []string{"TestLongRestore_WorkerRecoversOnlyMasterFromBackup"}},
+	{scenarios, time.Hour, []string{"TestLongMasters_ScaleFromOneToThreeAndBack"}},
+	{scenarios, time.Hour, []string{"TestLongTwoMasters_SurviveLossOfEither"}},
+	{scenarios, time.Hour, []string{"TestLongSiteMerge_JoinedSwitchesBecomeOneSite"}},
 	{scenarios, time.Hour, []string{upgradeTest}},
 }
 

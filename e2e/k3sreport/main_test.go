@@ -14,7 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestBatch_ReportsEveryWayATestCanEnd(t *testing.T) {
+func TestBatch_ReportsEveryTestOutcome(t *testing.T) {
 	run := func(timeout time.Duration, tests ...string) (rows []string) {
 		for _, r := range (batch{"./testdata/sample", timeout, tests}).run(nil, io.Discard, io.Discard) {
 			rows = append(rows, r.name+" | "+string(r.outcome)+" | "+strings.TrimSuffix(r.failure, " [recovered, repanicked]"))
@@ -112,7 +112,7 @@ func TestResultTable_EscapesAndRedacts(t *testing.T) {
 		}))
 }
 
-func TestRedact(t *testing.T) {
+func TestRedact_HidesSecretsAndKeepsPaths(t *testing.T) {
 	for text, want := range map[string]string{
 		"bad K10" + strings.Repeat("ab", 32) + "::server:pw here": "bad [redacted] here",
 		"created abc123.0123456789abcdef":                         "created [redacted]",

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheEstimateFollowsThePace(t *testing.T) {
+func TestBuildProgress_EstimatesFromRecentRate(t *testing.T) {
 	b, now := newBuild(), time.Unix(0, 0)
 	require.True(t, b.parseLine("go: downloading example.com/a v1.0.0", now))
 	require.Equal(t, "downloading modules, 1 so far", b.status(now))
@@ -42,7 +42,7 @@ func TestTheEstimateFollowsThePace(t *testing.T) {
 	require.Equal(t, "200 packages compiled, linking", b.status(now))
 }
 
-func TestAPackageOfSeveralBuildsCountsOnceForEachVersion(t *testing.T) {
+func TestBuildProgress_CountsEachPackageVersionOnce(t *testing.T) {
 	b, now := newBuild(), time.Unix(0, 0)
 	for _, dir := range []string{"v1", "v1", "v2"} {
 		require.True(t, b.parseLine("+ example.com/a /mod/a@"+dir, now))
@@ -55,7 +55,7 @@ func TestAPackageOfSeveralBuildsCountsOnceForEachVersion(t *testing.T) {
 	require.Equal(t, "compiling package 2 of 3", b.status(now))
 }
 
-func TestWhatIsNoProgressIsPassedOn(t *testing.T) {
+func TestBuildProgress_PassesOtherLinesThrough(t *testing.T) {
 	b, now := newBuild(), time.Unix(0, 0)
 	b.parseLine("+ example.com/a /mod/a@v1", now)
 	require.True(t, b.parseLine("example.com/b", now), "compiled, though it was not listed")

@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// TestEveryComplaintAndHistoryHasAnAnswerThatExists checks e2e/COMPLAINTS.md and e2e/HISTORIES.md: no number is
+// TestComplaintsAndHistories_NameExistingTests checks e2e/COMPLAINTS.md and e2e/HISTORIES.md: no number is
 // missing, every link resolves, and every named test exists in the file or directory that the next link points to.
-func TestEveryComplaintAndHistoryHasAnAnswerThatExists(t *testing.T) {
+func TestComplaintsAndHistories_NameExistingTests(t *testing.T) {
 	var text string
 	for name, spans := range map[string][][2]int{"COMPLAINTS.md": {{18, 38}, {43, 46}}, "HISTORIES.md": {{1, 28}}} {
 		raw, err := os.ReadFile(filepath.Join("e2e", name))

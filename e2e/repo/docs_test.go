@@ -14,7 +14,7 @@ import (
 
 // The tests in this file compare the documentation with the code, because wrong documentation is worse than none.
 
-func TestLinksOfTheDocumentsLeadSomewhere(t *testing.T) {
+func TestDocs_LinksResolve(t *testing.T) {
 	link := regexp.MustCompile(`\]\(([^)#: ]*)(?:#([^) ]+))?\)`)
 	for _, file := range documents(t) {
 		for _, match := range link.FindAllStringSubmatch(stripCodeBlocks(readFile(t, file)), -1) {
@@ -49,7 +49,7 @@ func anchors(document string) []string {
 	return found
 }
 
-func TestContributorsAreSentToPackagesThatExist(t *testing.T) {
+func TestContributingGuide_NamesExistingPackages(t *testing.T) {
 	named := regexp.MustCompile(`go test .*?\./([a-z0-9/]+)`).FindAllStringSubmatch(readFile(t, "CONTRIBUTING.md"), -1)
 	require.NotEmpty(t, named)
 	for _, match := range named {
@@ -57,7 +57,7 @@ func TestContributorsAreSentToPackagesThatExist(t *testing.T) {
 	}
 }
 
-func TestEveryDirectDependencyHasItsReason(t *testing.T) {
+func TestDependencies_AreAllDocumented(t *testing.T) {
 	reasons := readFile(t, "docs/DEPENDENCIES.md")
 	for _, f := range sourceFiles(t) {
 		for _, imported := range f.imports {
@@ -73,7 +73,7 @@ func TestEveryDirectDependencyHasItsReason(t *testing.T) {
 	}
 }
 
-func TestTheProtocolNamesWhatTheCodeSpeaks(t *testing.T) {
+func TestProtocolDoc_ListsIdentifiersInCode(t *testing.T) {
 	protocol := readFile(t, "docs/PROTOCOL.md")
 	protocolIDs := regexp.MustCompile(`"(/muster/[a-z-]+/[0-9]+)`)
 	signed := regexp.MustCompile(`= "(muster (?:fact|genesis|propose|enrol)[a-z0-9 ]*)"`)
@@ -94,7 +94,7 @@ func TestTheProtocolNamesWhatTheCodeSpeaks(t *testing.T) {
 	require.Greater(t, seen, 20)
 }
 
-func TestTheProtocolsVectorsAndFuzzTargetsExist(t *testing.T) {
+func TestProtocolDoc_NamesExistingVectorsAndFuzzTargets(t *testing.T) {
 	protocol := readFile(t, "docs/PROTOCOL.md")
 	for _, match := range regexp.MustCompile("`((?:p2p|node|roles)/[^`]*)`").FindAllStringSubmatch(protocol, -1) {
 		found, err := filepath.Glob(match[1])
@@ -112,9 +112,9 @@ func TestTheProtocolsVectorsAndFuzzTargetsExist(t *testing.T) {
 	}
 }
 
-// TestEveryPromiseOfTheThreatModelIsHeldByATest checks that each guarantee has a footnote that names existing tests. A
+// TestThreatModel_CitesTestForEveryGuarantee checks that each guarantee has a footnote that names existing tests. A
 // guarantee is a paragraph with "cannot", "refuse" or "at most", or a row of the resource exhaustion table.
-func TestEveryPromiseOfTheThreatModelIsHeldByATest(t *testing.T) {
+func TestThreatModel_CitesTestForEveryGuarantee(t *testing.T) {
 	text := readFile(t, "docs/THREATMODEL.md")
 	requireTests(t, "docs", text)
 	begins := regexp.MustCompile(`(?m)^(?:- |\||#|\[\^|$)`).FindAllStringIndex(text, -1)

@@ -93,7 +93,7 @@ var plannerImports = []string{
 	"unicode", "unicode/utf8",
 }
 
-func TestPlannersArePure(t *testing.T) {
+func TestPlanners_ArePure(t *testing.T) {
 	for _, f := range sourceFiles(t) {
 		if !slices.Contains(planners, f.dir) || f.isTest {
 			continue

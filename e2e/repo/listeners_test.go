@@ -44,7 +44,7 @@ var listenerConstructors = []string{
 }
 
 // Ad hoc connection limits tend to be incomplete, so all listeners must use internal/connlimit.
-func TestEveryListenerHasTheDoor(t *testing.T) {
+func TestListeners_UseConnectionLimiter(t *testing.T) {
 	found := map[string]bool{}
 	require.NoError(t, filepath.WalkDir(".", func(name string, d fs.DirEntry, err error) error {
 		name = filepath.ToSlash(name)

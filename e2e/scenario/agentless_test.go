@@ -15,7 +15,7 @@ import (
 const agentDowntime = 30 * time.Second
 
 // Mesh traffic does not depend on the agent. Only relayed paths pass through one.
-func TestAConnectionGoesOnWhileNoAgentRuns(t *testing.T) {
+func TestMesh_ConnectionSurvivesWithoutAgents(t *testing.T) {
 	t.Parallel()
 	s, session := startEchoSite(t, 2, "n1", "n2")
 	link := s.run("n1", "cat", "/sys/class/net/muster0/ifindex")
@@ -38,7 +38,7 @@ func TestAConnectionGoesOnWhileNoAgentRuns(t *testing.T) {
 	require.Equal(t, link, s.run("n1", "cat", "/sys/class/net/muster0/ifindex"), "flannel ends without its interface")
 }
 
-func TestAConnectionThroughARelayGoesOnSoonAfterTheAgentsStart(t *testing.T) {
+func TestMesh_RelayedConnectionResumesAfterAgentRestart(t *testing.T) {
 	t.Parallel()
 	s := startNATSite(t, 3, map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric})
 	s.waitPaths("n2", "n3", "relay")
@@ -55,7 +55,7 @@ func TestAConnectionThroughARelayGoesOnSoonAfterTheAgentsStart(t *testing.T) {
 	}
 }
 
-func TestTheMeshsInterfaceGoesWithItsPurpose(t *testing.T) {
+func TestMesh_InterfaceIsRemovedWhenUnused(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true

@@ -17,7 +17,7 @@ import (
 
 // Validation and the agent report a mistake identically: with its position, in at most four lines, with exit code 2 and
 // without writing anything.
-func TestWrongConfigurationIsRefusedByName(t *testing.T) {
+func TestCLI_RejectsInvalidConfigWithPosition(t *testing.T) {
 	t.Parallel()
 	token := newConfig(t).Token
 	for name, c := range map[string]struct {
@@ -94,7 +94,7 @@ func TestWrongConfigurationIsRefusedByName(t *testing.T) {
 	}
 }
 
-func TestWrongTokenIsRefusedByPart(t *testing.T) {
+func TestCLI_RejectsInvalidTokenWithCause(t *testing.T) {
 	t.Parallel()
 	token := newConfig(t).Token
 	for name, c := range map[string]struct{ token, want string }{
@@ -114,7 +114,7 @@ func TestWrongTokenIsRefusedByPart(t *testing.T) {
 	}
 }
 
-func TestWrongUsageIsRefused(t *testing.T) {
+func TestCLI_RejectsInvalidUsage(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{
 		{"agnet"},

@@ -9,7 +9,7 @@ import (
 
 // A disk cloned after its first boot, including identity, ledger and cluster data, becomes a new node in another
 // machine. The test clones the master, whose duplicate would do the most damage.
-func TestClonedDiskBecomesAnotherNode(t *testing.T) {
+func TestClonedDisk_BecomesNewNode(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	// Until it gets the clone, n3 is on the LAN but in no site.

@@ -73,7 +73,7 @@ func (s *testSite) waitConfigMapExists(name string) {
 }
 
 // A worker replaces a live master. Then a master is removed, and later revoked as stolen.
-func TestLongAnOperatorReplacesRemovesAndRevokesNodesOfACluster(t *testing.T) {
+func TestLongCluster_AdminReplacesRemovesAndRevokesNodes(t *testing.T) {
 	t.Parallel()
 	s := startCluster(t, 4, 3, fourNodeHAConfig(t))
 	before := s.assignments()
@@ -112,7 +112,7 @@ func TestLongAnOperatorReplacesRemovesAndRevokesNodesOfACluster(t *testing.T) {
 
 // A master's agent is down for much longer than replace_after while its etcd runs. Gossip alone must not trigger a
 // replacement.
-func TestLongS13AMasterWhoseAgentAloneIsDeadKeepsItsPlace(t *testing.T) {
+func TestLongReplacement_SkipsMasterWithLiveEtcd(t *testing.T) {
 	t.Parallel()
 	config := fastReplaceConfig(t)
 	// In the lab the agent carries the VPN, so keep etcd off it.
@@ -141,7 +141,7 @@ func TestLongS13AMasterWhoseAgentAloneIsDeadKeepsItsPlace(t *testing.T) {
 
 // Without the VPN, etcd identifies a master by its LAN address. A master whose address changes reports it, resumes if
 // the old address returns, and rejoins as a worker if an admin replaces it.
-func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
+func TestLongMaster_ReportsChangedLANAddress(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
 	config.VPN = map[string]any{"create": true, "use": false}
@@ -189,7 +189,7 @@ func TestLongS19AMasterWithANewAddressOnTheLANSaysSo(t *testing.T) {
 // Five masters are partitioned into two and three. The majority keeps Kubernetes and the ledger writable, and the
 // cluster reunites afterwards. Then three are lost and the site is recovered from the other two: one keeps its data,
 // and the other rejoins it.
-func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
+func TestLongFiveMasters_SurvivePartitionAndLossOfThree(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes = 4, 5
@@ -245,7 +245,7 @@ func TestLongACutThroughFiveMastersAndTheLossOfThree(t *testing.T) {
 
 // A master that returns with an empty disk is a new node. It joins as a worker and is promoted to replace its former
 // identity.
-func TestLongAMasterThatLostItsDiskIsAnotherNodeAndTakesItsOwnPlace(t *testing.T) {
+func TestLongReplacement_WipedMasterReplacesItself(t *testing.T) {
 	t.Parallel()
 	config := fastReplaceConfig(t)
 	config.MinimumNodes = 3

@@ -60,7 +60,7 @@ func (s *testSite) checkConfigChange(config cloudConfig) {
 
 // Each master is configured with a different number of masters. The site keeps the number it was bootstrapped with,
 // whichever master is the coordinator.
-func TestLongS11ThePolicyIsTheSitesWhoeverCoordinates(t *testing.T) {
+func TestLongPolicy_IsIndependentOfCoordinator(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes, config.NoK3s = 2, 5, true

@@ -70,7 +70,7 @@ func configFactory(t *testing.T, base cloudConfig) func(level string, failingSta
 	}
 }
 
-func TestABadConfigurationReachesOneMachineAndItsCorrectionAll(t *testing.T) {
+func TestConfigApply_BadConfigStopsAtOneMachine(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.NoK3s = 2, true
@@ -101,7 +101,7 @@ func TestABadConfigurationReachesOneMachineAndItsCorrectionAll(t *testing.T) {
 
 // A local override stays on its machine and does not block the rollout. An offline node catches up, and a node that
 // joins with an outdated file converges automatically.
-func TestLongEveryMachineComesToTheConfigurationOfItsSite(t *testing.T) {
+func TestLongConfigApply_AllMachinesConverge(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.NoK3s = 3, true
@@ -178,7 +178,7 @@ func (s *testSite) runWithStdin(node, text string, command ...string) {
 }
 
 // The masters get plausible but invalid K3s arguments while a client writes to Kubernetes continuously.
-func TestLongArgumentsOfK3sThatAreWrongReachOneMaster(t *testing.T) {
+func TestLongConfigApply_BadK3sArgsStopAtOneNode(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes = 2, 4

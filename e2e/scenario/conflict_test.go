@@ -14,7 +14,7 @@ import (
 
 // Two sites formed from one token while isolated, and both have been used. When they meet, both report the split brain
 // and neither changes. A new node joins neither until an admin merges them.
-func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
+func TestSplitBrain_UsedSitesWaitForManualMerge(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
@@ -80,7 +80,7 @@ func TestS28TwoSitesWithOneTokenMeetAndNeitherChanges(t *testing.T) {
 
 // An attacker with a leaked token can form a second site on the LAN, which blocks new nodes from joining the first.
 // Rotating the token resolves this.
-func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
+func TestSplitBrain_TokenRotationResolvesConflict(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 1
@@ -117,7 +117,7 @@ func TestS28AReplacedTokenEndsTheConflict(t *testing.T) {
 // A founder that promised to permanently lost masters can neither finish nor abandon the bootstrap on its own. It
 // reports the command that withdraws the promise. It then forms a site with other nodes, which the lost masters join if
 // they return.
-func TestLongAFoundingWhoseMastersAreGoneIsAbandonedByAnOperator(t *testing.T) {
+func TestLongGenesis_AdminAbandonsStalledBootstrap(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
 	config.NoK3s = true

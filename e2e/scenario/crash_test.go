@@ -24,7 +24,7 @@ var stepsBeforeRoles = map[string]func(s *testSite, name string) bool{
 	},
 }
 
-func TestKilledBeforeRolesAreDecidedChangesNothing(t *testing.T) {
+func TestCrash_BeforeRolesStillConverges(t *testing.T) {
 	t.Parallel()
 	for name, step := range stepsBeforeRoles {
 		t.Run(name, func(t *testing.T) {
@@ -51,7 +51,7 @@ var stepsBeforeK3s = []struct {
 	{"the init master, with its etcd begun", (*testSite).hasEtcdLog, (*testSite).cutPower},
 }
 
-func TestLongKilledBetweenRolesAndK3sChangesNothing(t *testing.T) {
+func TestLongCrash_BetweenRolesAndK3sStillConverges(t *testing.T) {
 	t.Parallel()
 	for _, c := range stepsBeforeK3s {
 		t.Run(c.name, func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestLongKilledBetweenRolesAndK3sChangesNothing(t *testing.T) {
 }
 
 // A joining master is an etcd member before it has any of the log.
-func TestLongAMasterKilledWhileItJoinsEtcdIsOneAfterwards(t *testing.T) {
+func TestLongCrash_DuringEtcdJoinStillConverges(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	init := s.waitFirst("the init master", (*testSite).isInitMaster)
@@ -80,7 +80,7 @@ func TestLongAMasterKilledWhileItJoinsEtcdIsOneAfterwards(t *testing.T) {
 
 // A master that has the cluster's CA but has not joined etcd must not create its own datastore if it boots before the
 // others.
-func TestLongAMasterWithTheCAAndNoDataWaitsForTheCluster(t *testing.T) {
+func TestLongCrash_MasterWithCAButNoDataWaitsForCluster(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	init := s.waitFirst("the init master", (*testSite).isInitMaster)
@@ -101,7 +101,7 @@ func TestLongAMasterWithTheCAAndNoDataWaitsForTheCluster(t *testing.T) {
 
 // An init master that is offline for a minute before its cluster is committed is replaced. Its data must not become a
 // second cluster, and the worker is promoted.
-func TestLongS4AnInitMasterThatComesBackTooLateWipesAndJoins(t *testing.T) {
+func TestLongCrash_LateInitMasterWipesAndRejoins(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	late := s.waitFirst("K3s made its CA", (*testSite).hasClusterCA)
@@ -127,7 +127,7 @@ func TestLongS4AnInitMasterThatComesBackTooLateWipesAndJoins(t *testing.T) {
 	s.waitKubeReady(readyTimeout)
 }
 
-func TestLongKilledOnceAllIsReadyChangesNothing(t *testing.T) {
+func TestLongCrash_AfterReadyChangesNothing(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	before := s.waitConverged(readyTimeout, 3, true)

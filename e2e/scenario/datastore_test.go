@@ -21,7 +21,7 @@ const (
 
 // Three masters and a worker use an external datastore: there is no embedded etcd, no cluster-init and no server join,
 // and only K3s's configuration holds the credentials. The site survives a power failure and the loss of a master.
-func TestLongMastersShareAnExternalDatastore(t *testing.T) {
+func TestLongExternalDatastore_IsSharedByMasters(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes = 2, 4

@@ -20,7 +20,7 @@ import (
 )
 
 // The lab has no disks to encrypt, so the nodes get only a disk's lock, which is all that their peers see.
-func TestTheDisksOfTwoMastersOpenBesideTheWitnessOnTheirLink(t *testing.T) {
+func TestDiskUnlock_TwoMastersUseWitnessOnLink(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.NoK3s = 1, true
@@ -57,7 +57,7 @@ func TestTheDisksOfTwoMastersOpenBesideTheWitnessOnTheirLink(t *testing.T) {
 	require.Contains(t, s.why("n1"), "would then need a second one")
 }
 
-func TestTheDiskOfAMachineThatHasLeftItsSiteNeedsNoNeighbour(t *testing.T) {
+func TestDiskUnlock_NeedsNoPeerAfterLeavingSite(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 3

@@ -2,7 +2,7 @@
 // or fake K3s.
 //
 //	make test-e2e
-//	MUSTER_BIN=… K3S_BIN=$(e2e/k3slab/build) go test -v -run 'TestOneNodeIsASiteWhenOneIsEnough' ./e2e/scenario
+//	MUSTER_BIN=… K3S_BIN=$(e2e/k3slab/build) go test -v -run 'TestSingleNode_FormsSiteWithMinimumOfOne' ./e2e/scenario
 //
 // Tests named TestLong… are too slow for every merge; `make test-long` runs them. `make bench-faults` runs the
 // benchmarks.

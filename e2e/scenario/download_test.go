@@ -20,7 +20,7 @@ import (
 
 // With an image that lacks K3s, the node reports that, rejects a download with the wrong checksum, and runs the correct
 // one.
-func TestLongNodeDownloadsK3sByChecksum(t *testing.T) {
+func TestLongK3sDownload_VerifiesChecksum(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 1

@@ -124,7 +124,7 @@ func (p *publisher) push(tag string, image v1.Image) {
 
 // The site follows a tag without any command. It rolls out a signed release, but not one that the publisher has put on
 // hold.
-func TestLongRolloutOfWhatATagNames(t *testing.T) {
+func TestLongRollout_FollowsSignedTag(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 2
@@ -170,7 +170,7 @@ func TestLongRolloutOfWhatATagNames(t *testing.T) {
 
 // Changing the Site resource rolls out its image. A later admin command on a master overrides it. Restoring a snapshot
 // in which the resource names an older image does not downgrade the site.
-func TestLongRolloutOfWhatTheResourceSiteNames(t *testing.T) {
+func TestLongRollout_FollowsSiteResource(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2

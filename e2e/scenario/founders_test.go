@@ -105,7 +105,7 @@ func (s *testSite) killFirst(desc string, step func(*testSite, string) bool) out
 	return cut
 }
 
-func TestAFounderKilledAtAnyStepOfGenesisComesBackToOneSite(t *testing.T) {
+func TestGenesis_SurvivesFounderCrashAtAnyStep(t *testing.T) {
 	t.Parallel()
 	for name, step := range genesisSteps {
 		t.Run(name, func(t *testing.T) {
@@ -121,7 +121,7 @@ func TestAFounderKilledAtAnyStepOfGenesisComesBackToOneSite(t *testing.T) {
 
 // If a founder dies before its promise, the attempt is aborted; if it dies after, the site forms without it. Either
 // way, the others continue with a replacement node.
-func TestAFounderThatNeverComesBackIsReplacedByAnother(t *testing.T) {
+func TestGenesis_ReplacesLostFounder(t *testing.T) {
 	t.Parallel()
 	for name, killOne := range map[string]func(s *testSite) string{
 		"after it promised": func(s *testSite) string {

@@ -17,7 +17,7 @@ import (
 
 // A site grows from one master on SQLite to two and three, then shrinks to one, under continuous writes. Writes pause
 // once, while K3s migrates from SQLite to etcd.
-func TestLongOneMasterBecomesTwoAndThreeAndOneAgain(t *testing.T) {
+func TestLongMasters_ScaleFromOneToThreeAndBack(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
@@ -54,7 +54,7 @@ func (s *testSite) waitMasters(via string, want int) {
 }
 
 // The ledger's voters follow the number of masters, even without Kubernetes.
-func TestLongOneMasterBecomesTwoAndThreeAndOneAgainWithoutKubernetes(t *testing.T) {
+func TestLongMasters_ScaleWithoutKubernetes(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.NoK3s = 3, true
@@ -78,7 +78,7 @@ func TestLongOneMasterBecomesTwoAndThreeAndOneAgainWithoutKubernetes(t *testing.
 
 // The power fails while K3s migrates from SQLite to etcd. The partial etcd data must not be used. A power cut can also
 // empty the CA file, which K3s restores from SQLite, but not during the migration.
-func TestLongAPowerCutWhileSQLiteBecomesEtcd(t *testing.T) {
+func TestLongEtcdMigration_SurvivesPowerCuts(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 1

@@ -21,7 +21,7 @@ func haConfig(t *testing.T, minimumNodes int) cloudConfig {
 	return config
 }
 
-func TestLongHAOfFourStartedAtOnce(t *testing.T) {
+func TestLongHA_FormsFromFourSimultaneousNodes(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, haConfig(t, 4))
 	s.waitReady(readyTimeout)
@@ -41,7 +41,7 @@ func TestLongHAOfFourStartedAtOnce(t *testing.T) {
 	s.waitJoinServer(first)
 }
 
-func TestLongHAOfSixStartedOneByOne(t *testing.T) {
+func TestLongHA_FormsFromSixSequentialNodes(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 6, haConfig(t, 3), withSequentialStart)
 	s.waitReady(readyTimeout)
@@ -51,7 +51,7 @@ func TestLongHAOfSixStartedOneByOne(t *testing.T) {
 }
 
 // Roles do not depend on Kubernetes, so the other two orders need none.
-func TestHARolesOfFourStartedOneByOne(t *testing.T) {
+func TestHA_AssignsRolesToFourSequentialNodes(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 3)
 	config.NoK3s = true
@@ -60,7 +60,7 @@ func TestHARolesOfFourStartedOneByOne(t *testing.T) {
 	s.requireHA(4)
 }
 
-func TestHARolesOfSixStartedAtOnce(t *testing.T) {
+func TestHA_AssignsRolesToSixSimultaneousNodes(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 6)
 	config.NoK3s = true
@@ -70,7 +70,7 @@ func TestHARolesOfSixStartedAtOnce(t *testing.T) {
 }
 
 // Two machines cannot provide three masters. No site forms, and each reports what is missing until a third appears.
-func TestLongHAWithTooFewNodesWaitsForTheRest(t *testing.T) {
+func TestLongHA_WaitsForEnoughNodes(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 0)
 	s := startSite(t, 2, config)

@@ -39,7 +39,7 @@ func packImage(t testing.TB, ref string) (dir, archive string) {
 
 // A USB drive is plugged into a worker of an air-gapped five-node site. Nothing happens until an admin starts the
 // rollout.
-func TestLongRolloutOfAnImageOnAStick(t *testing.T) {
+func TestLongRollout_UsesImageFromUSBDrive(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 5
@@ -160,7 +160,7 @@ var insecureRegistries = map[string]any{"upgrade": map[string]any{"allow-insecur
 
 // The registry goes offline after one machine has pulled the changed data. The others get that from their peer, and the
 // rest from their own slots.
-func TestRolloutWhoseRegistryGoesAfterTheFirstMachine(t *testing.T) {
+func TestRollout_SurvivesRegistryLossAfterFirstPull(t *testing.T) {
 	t.Parallel()
 	const files = 40
 	config := newConfig(t)
@@ -187,7 +187,7 @@ func TestRolloutWhoseRegistryGoesAfterTheFirstMachine(t *testing.T) {
 
 // The machine that serves the image loses power mid-transfer. One of the other two then pulls from the registry for
 // both.
-func TestLongRolloutWhoseSourceIsSwitchedOff(t *testing.T) {
+func TestLongRollout_SurvivesLossOfSourcePeer(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Extra = true, 3, insecureRegistries
@@ -213,7 +213,7 @@ func TestLongRolloutWhoseSourceIsSwitchedOff(t *testing.T) {
 
 // The only machine with the image serves corrupt data, and another has a full disk. The first only causes a delay, and
 // the second reports how to fix it.
-func TestLongRolloutWithWrongBytesAndAFullDisk(t *testing.T) {
+func TestLongRollout_SurvivesCorruptPeerAndFullDisk(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Extra = true, 3, insecureRegistries

@@ -88,7 +88,7 @@ func (s *testSite) waitK3sArg(part string, names ...string) {
 }
 
 // Three masters get new K3s arguments simultaneously, and their agents restart together.
-func TestLongNewK3sArgumentsTakeNoTwoMastersAtOnce(t *testing.T) {
+func TestLongK3sArgs_RestartOneMasterAtATime(t *testing.T) {
 	t.Parallel()
 	s := startThreeMasters(t)
 	watch := s.watchMasters(s.names())
@@ -100,7 +100,7 @@ func TestLongNewK3sArgumentsTakeNoTwoMastersAtOnce(t *testing.T) {
 	require.Empty(t, watch.concurrentOutages)
 }
 
-func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
+func TestLongK3sArgs_BrokenArgsStopAtOneMaster(t *testing.T) {
 	t.Parallel()
 	s := startThreeMasters(t)
 	watch := s.watchMasters(s.names())
@@ -139,7 +139,7 @@ func TestLongK3sArgumentsThatBreakItStayOnOneMaster(t *testing.T) {
 }
 
 // An agent crash affects neither K3s nor the mesh, which carries etcd's and flannel's traffic.
-func TestLongTheAPIIsWrittenWhileAgentsAreKilled(t *testing.T) {
+func TestLongKubeAPI_StaysWritableWhileAgentsCrash(t *testing.T) {
 	t.Parallel()
 	s := startThreeMasters(t)
 	s.waitPodConnectivity()

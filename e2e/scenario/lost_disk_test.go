@@ -17,7 +17,7 @@ import (
 
 // In a two-master site without Kubernetes, one master returns with a new disk. Then the other commits alone and is lost
 // with those commits. The site recovers from the survivor, and the lost master steps down when it returns.
-func TestTwoMastersDecideOnWhenEitherDiskIsLost(t *testing.T) {
+func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.NoK3s = 1, true
@@ -84,7 +84,7 @@ func (s *testSite) waitFaultTolerance(name string, matches func(api.FaultToleran
 
 // One of two masters was off for months when the other's disk dies. Recovery reports the age of the survivor's data
 // before continuing with it. The lost master wipes when it returns.
-func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
+func TestLongTwoMasters_RecoverFromStaleMaster(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, true, withHollowPods)
 	w := s.startWriter("n1", "n2")
@@ -118,7 +118,7 @@ func TestLongAMasterThatWasAloneForMonthsIsLost(t *testing.T) {
 
 // One of two masters rejoins with a new disk. The other, which has the only full copy, loses power mid-join. Writes
 // stop until it returns; then the new master catches up and either may fail.
-func TestLongAMasterWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
+func TestLongTwoMasters_WipedMasterRejoinsSurvivor(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, true, withHollowPods)
 	w := s.startWriter("n1", "n2")

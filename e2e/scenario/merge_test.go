@@ -18,7 +18,7 @@ import (
 
 // Two unused sites formed from one token while isolated. The smaller one merges into the larger, including a machine
 // that was off at the time.
-func TestS31TwoYoungSitesBecomeOne(t *testing.T) {
+func TestSiteMerge_UnusedSitesMergeAutomatically(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
@@ -85,7 +85,7 @@ var mergeNodeCount = func() int {
 
 // Machines boot together on two switches that are connected only after each side has formed a cluster. Pods are hollow
 // because there are many machines.
-func TestLongTwoSwitchesThatAreJoinedBecomeOneSite(t *testing.T) {
+func TestLongSiteMerge_JoinedSwitchesBecomeOneSite(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		used []int // the halves that run a user's pod

@@ -8,7 +8,7 @@ import (
 )
 
 // Without Kubernetes, a site still has roles, addresses, DNS and the mesh.
-func TestSiteWithoutKubernetesIsReady(t *testing.T) {
+func TestSite_IsReadyWithoutKubernetes(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.DNS = true, true
@@ -30,7 +30,7 @@ func TestSiteWithoutKubernetesIsReady(t *testing.T) {
 }
 
 // The mesh exists, and Kubernetes stays on the LAN.
-func TestKubernetesStaysOnTheLANWhenTheVPNIsNotForIt(t *testing.T) {
+func TestSite_KubernetesUsesLANWhenVPNUseIsOff(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.VPN = map[string]any{"create": true, "use": false}
@@ -42,7 +42,7 @@ func TestKubernetesStaysOnTheLANWhenTheVPNIsNotForIt(t *testing.T) {
 	s.waitPodConnectivity()
 }
 
-func TestSiteWithoutAVPNIsCoordinatedOnly(t *testing.T) {
+func TestSite_FormsWithoutVPN(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.VPN = map[string]any{"create": false}

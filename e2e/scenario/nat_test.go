@@ -36,7 +36,7 @@ func startNATSite(t *testing.T, nodes int, nat map[string]lab.NAT) *testSite {
 	return s
 }
 
-func TestEveryPairOfRoutersGetsThePathThatTheyAllow(t *testing.T) {
+func TestNAT_EveryPairGetsExpectedPath(t *testing.T) {
 	t.Parallel()
 	nat := map[string]lab.NAT{
 		"n2": lab.NATFull, "n3": lab.NATRestricted, "n4": lab.NATRestricted, "n5": lab.NATSymmetric,

@@ -51,7 +51,7 @@ func (s *testSite) isDead(observer, target string) (bool, error) {
 
 // In a 2|3 partition the majority keeps committing and the minority reports lost quorum. After healing, all nodes have
 // the majority's commits and unchanged assignments.
-func TestACutOfTwoAndThreeAndBack(t *testing.T) {
+func TestPartition_MajorityCommitsAndSiteHeals(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	before := s.assignments()
 	masters := s.masters()
@@ -92,7 +92,7 @@ func TestACutOfTwoAndThreeAndBack(t *testing.T) {
 
 // A worker can receive but not send. It must neither cause false suspicion among the others nor block commits, and must
 // recover when the link does.
-func TestANodeThatHearsAndIsNotHeardHarmsNobody(t *testing.T) {
+func TestPartition_OneWayLossAffectsOnlyThatNode(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	muted := s.others(s.masters()...)[0]
 	linkDown := lab.DropOut
@@ -118,7 +118,7 @@ func TestANodeThatHearsAndIsNotHeardHarmsNobody(t *testing.T) {
 
 // A three-second freeze causes at most suspicion. A coordinator frozen for longer loses its leadership, but keeps its
 // assignment.
-func TestAFrozenCoordinatorLosesItsOfficeAndNothingElse(t *testing.T) {
+func TestCoordinator_FreezeCostsOnlyLeadership(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	before := s.assignments()
 	frozen, start := s.coordinator(), time.Now()
@@ -152,7 +152,7 @@ func TestAFrozenCoordinatorLosesItsOfficeAndNothingElse(t *testing.T) {
 
 // One master has 30 % loss and 200 ms delay each way, and a worker's link flaps. Commits still succeed, and the site
 // converges afterwards.
-func TestABadLinkAndAFlappingOneDoNotStopDecisions(t *testing.T) {
+func TestLedger_CommitsOverLossyAndFlappingLinks(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	masters := s.masters()
 	bad, flapping := masters[2], s.others(masters...)[0]
@@ -181,7 +181,7 @@ func TestABadLinkAndAFlappingOneDoNotStopDecisions(t *testing.T) {
 
 // A coordinator with a full disk cannot apply its decisions, yet Raft's preallocated log would let it lead forever. It
 // must transfer leadership, report the problem, and recover once there is disk space.
-func TestS9LeadershipLeavesAFullDisk(t *testing.T) {
+func TestCoordinator_TransfersLeadershipOnFullDisk(t *testing.T) {
 	s := startFiveNodeMesh(t)
 	full := s.coordinator()
 	// Move the state directory to a small file system while the agent is stopped.

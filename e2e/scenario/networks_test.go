@@ -12,7 +12,7 @@ import (
 )
 
 // Two routed networks without multicast. n2's bootstrap address for n1 is inside K3s's default service CIDR.
-func TestField08ARoutedMachineIsFoundByItsBootstrapAddress(t *testing.T) {
+func TestDiscovery_FindsRoutedNodeByBootstrapAddress(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, 2, []string{"10.43.7.10:4847"}
@@ -29,7 +29,7 @@ func TestField08ARoutedMachineIsFoundByItsBootstrapAddress(t *testing.T) {
 	s.run("n2", "ping", "-c", "1", "-w", "10", s.assignments()["n1"].Address)
 }
 
-func TestLongField09MachinesWhoseLANK3sWouldTakeFoundNoSite(t *testing.T) {
+func TestLongLAN_OverlapWithPodCIDRBlocksBootstrap(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
@@ -49,7 +49,7 @@ func TestLongField09MachinesWhoseLANK3sWouldTakeFoundNoSite(t *testing.T) {
 }
 
 // VirtualBox gives every machine 10.0.2.15 as its first address.
-func TestLongField11TheFirstAddressIsTheSameEverywhere(t *testing.T) {
+func TestLongLAN_SkipsAddressSharedByAllNodes(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.VPN = 3, map[string]any{"create": false}
@@ -72,7 +72,7 @@ func TestLongField11TheFirstAddressIsTheSameEverywhere(t *testing.T) {
 	require.Len(t, addresses, 3)
 }
 
-func TestLongField11TheCardThatTheKeyNamesIsTheMachines(t *testing.T) {
+func TestLongLAN_UsesConfiguredInterface(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.LAN = true, 2, "eth0"

@@ -102,7 +102,7 @@ func startEchoSite(t *testing.T, nodes int, from, to string) (*testSite, *echoSe
 	return s, session
 }
 
-func TestLongAConnectionOutlivesTheChangeBetweenRelayAndDirectPath(t *testing.T) {
+func TestLongMesh_ConnectionSurvivesRelayDirectSwitch(t *testing.T) {
 	t.Parallel()
 	s := startNATSite(t, 3, map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric})
 	s.waitPaths("n2", "n3", "relay")
@@ -124,7 +124,7 @@ func TestLongAConnectionOutlivesTheChangeBetweenRelayAndDirectPath(t *testing.T)
 }
 
 // DHCP gives a node a new address while its peers still have the old one.
-func TestAConnectionOutlivesANewAddressOfTheNode(t *testing.T) {
+func TestMesh_ConnectionSurvivesAddressChange(t *testing.T) {
 	t.Parallel()
 	s, session := startEchoSite(t, 2, "n1", "n2")
 
@@ -143,7 +143,7 @@ func TestAConnectionOutlivesANewAddressOfTheNode(t *testing.T) {
 }
 
 // Two nodes get a second, private link and then lose the first.
-func TestAConnectionMovesToASecondUplink(t *testing.T) {
+func TestMesh_ConnectionFailsOverToSecondUplink(t *testing.T) {
 	t.Parallel()
 	s, session := startEchoSite(t, 3, "n2", "n3")
 

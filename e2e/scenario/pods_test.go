@@ -116,7 +116,7 @@ func (s *testSite) apply(manifest string) error {
 }
 
 // Two workers behind symmetric NAT have their pod traffic relayed by the master.
-func TestPodsReachEachOtherThroughARelay(t *testing.T) {
+func TestPods_ReachEachOtherThroughRelay(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.Bootstrap = 3, []string{"/dns4/n1.lab/udp/4847/quic-v1"}

@@ -30,7 +30,7 @@ func (s *testSite) recoverLedger(name string, args ...string) recoveryPlan {
 
 // A site of three masters and a worker loses two masters. The mesh and K3s keep running, but nothing commits. An admin
 // recovers from the survivor, and later one lost master returns.
-func TestLongS7ALostMajorityIsSaidAndRecoveredFromTheSurvivor(t *testing.T) {
+func TestLongQuorumLoss_IsReportedAndRecoveredFromSurvivor(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	s.waitConverged(readyTimeout, 3, true)

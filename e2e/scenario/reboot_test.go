@@ -12,7 +12,7 @@ import (
 )
 
 // A node is drained before a coordinated reboot and uncordoned afterwards.
-func TestLongANodeThatRestartsInItsTurnIsDrainedAndUncordoned(t *testing.T) {
+func TestLongReboot_DrainsAndUncordonsNode(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 2, newConfig(t))
 	s.waitReady(readyTimeout)

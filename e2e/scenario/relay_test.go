@@ -45,7 +45,7 @@ func (s *testSite) startRelay(config cloudConfig) (id string) {
 }
 
 // No node can reach another directly. They share only a dedicated relay, which has no role.
-func TestASiteFormsAndWorksThroughADedicatedRelay(t *testing.T) {
+func TestRelay_SiteFormsThroughDedicatedRelay(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, 3, []string{"/dns4/switch.lab/udp/4847/quic-v1"}

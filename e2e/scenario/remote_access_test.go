@@ -23,7 +23,7 @@ const revocationTimeout = 10 * time.Second
 
 // A laptop behind symmetric NAT has exactly its user's permissions, and loses access within seconds of the user's
 // removal.
-func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
+func TestRemoteAccess_EnforcesUserPermissions(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 3
@@ -103,7 +103,7 @@ func TestALaptopAsksTheSiteWhatItsOperatorMay(t *testing.T) {
 }
 
 // kubectl on a laptop uses the same path, with the user's current permissions.
-func TestLongKubectlFromALaptop(t *testing.T) {
+func TestLongRemoteAccess_KubectlFollowsCurrentRole(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2

@@ -45,7 +45,7 @@ func (s *testSite) waitEtcdSize(timeout time.Duration, master string, members in
 
 // A site of three masters and a worker loses a master, and the worker is promoted. The lost master returns, learns of
 // its demotion before starting K3s, wipes, and becomes a worker (complaints 18, 19, 22).
-func TestS12ALostMasterIsReplacedAndComesBackAsAWorker(t *testing.T) {
+func TestReplacement_LostMasterReturnsAsWorker(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fastReplaceConfig(t))
 	s.waitReady(readyTimeout)
@@ -93,7 +93,7 @@ func TestS12ALostMasterIsReplacedAndComesBackAsAWorker(t *testing.T) {
 
 // A master lost before the control plane has formed is replaced after the grace period, and the site forms (complaint
 // 24).
-func TestLongAMasterLostBeforeTheControlPlaneFormedIsReplaced(t *testing.T) {
+func TestLongReplacement_WorksBeforeControlPlaneForms(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fastReplaceConfig(t))
 	s.waitRows(formTimeout, "roles", func(row lab.NodeStatus) bool { return row.Role != "" })
@@ -119,7 +119,7 @@ func (s *testSite) installK3s(name string) {
 // etcd has two members, and the second dies before the third joins, which blocks writes and joins. The first continues
 // alone, the third joins, and the lost one wipes and rejoins when it returns. The first also loses power in between,
 // after which its etcd cannot even list its members.
-func TestLongS16AMasterLostWhenEtcdHasTwoMembersDoesNotStopTheFormation(t *testing.T) {
+func TestLongFormation_SurvivesLossOfSecondEtcdMember(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 3)
 	config.ReplaceAfter = 20 * time.Second
@@ -171,7 +171,7 @@ func TestLongS16AMasterLostWhenEtcdHasTwoMembersDoesNotStopTheFormation(t *testi
 
 // With dynamic_roles: false, a lost master is only reported until an admin replaces or removes it. Operations that
 // would lose quorum are refused.
-func TestLongWithDynamicRolesOffALostMasterIsOnlyReportedUntilAnOperatorAsks(t *testing.T) {
+func TestLongReplacement_IsManualWithoutDynamicRoles(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
 	config.NoK3s, config.NoDynamicRoles, config.ReplaceAfter = true, true, 2*time.Second
@@ -221,7 +221,7 @@ func TestLongWithDynamicRolesOffALostMasterIsOnlyReportedUntilAnOperatorAsks(t *
 }
 
 // The coordinator leaves the site. It transfers leadership first, and nothing is lost.
-func TestTheCoordinatorLeavesOnRequest(t *testing.T) {
+func TestCoordinator_LeavesSiteOnRequest(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
 	config.NoK3s = true

@@ -29,7 +29,7 @@ func (s *testSite) freezeCoordinator(before siteState) {
 	require.Equal(s.t, k3s, s.k3sProcesses(s.rows()[victim]))
 }
 
-func TestAfterAPowerCutOfTheWholeSiteItIsWhatItWas(t *testing.T) {
+func TestBlackout_SiteRecoversUnchanged(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	before := s.waitConverged(readyTimeout, 3, true)
@@ -100,7 +100,7 @@ func (s *testSite) checkAgentRestarts() {
 
 // After a blackout the DHCP server has lost its leases and two masters swap addresses, so every cached address points
 // to the wrong node.
-func TestLongS19MastersThatComeBackWithEachOthersAddressesAreWhoTheyWere(t *testing.T) {
+func TestLongBlackout_MastersSurviveSwappedAddresses(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t))
 	before := s.waitConverged(readyTimeout, 3, true)
@@ -121,7 +121,7 @@ func TestLongS19MastersThatComeBackWithEachOthersAddressesAreWhoTheyWere(t *test
 }
 
 // The blackout also took out the router, so the machines get neither addresses nor routes.
-func TestLongASiteOutlivesItsRouter(t *testing.T) {
+func TestLongBlackout_SiteRecoversWithoutRouter(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 3, func() cloudConfig {
 		config := fourNodeHAConfig(t)

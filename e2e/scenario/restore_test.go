@@ -39,7 +39,7 @@ func (s *testSite) configMaps(names ...string) (known []string, err error) {
 
 // Three masters and two workers restore a snapshot. A node revoked since then stays revoked. The site also uploads
 // K3s's own snapshots to S3, which makes K3s search the bucket for the snapshot unless that is overridden.
-func TestLongS37TheClusterGoesBackToASnapshot(t *testing.T) {
+func TestLongRestore_RevertsClusterToSnapshot(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 5, 2
@@ -87,7 +87,7 @@ func TestLongS37TheClusterGoesBackToASnapshot(t *testing.T) {
 // The only master's disk is lost. A worker holds an encrypted backup; given the key, it restores the backup and becomes
 // the master. The lost machine returns with an empty disk, and the site grows to two masters. The test starts on
 // SQLite, under steady writes.
-func TestLongTheOnlyMasterIsLostAndItsClusterIsNot(t *testing.T) {
+func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
@@ -158,7 +158,7 @@ func TestLongTheOnlyMasterIsLostAndItsClusterIsNot(t *testing.T) {
 
 // The only master boots an image with a newer K3s, which migrates the datastore and then crash-loops. The previous K3s
 // cannot read the migrated data, so the rollback also restores the earlier snapshot.
-func TestLongS25TheOnlyMasterSurvivesAK3sThatChangesItsData(t *testing.T) {
+func TestLongRestore_RollbackRevertsMigratedDatastore(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
@@ -204,7 +204,7 @@ exit 1
 
 // A master whose datastore was corrupted by a power cut rejoins the others and keeps its role. If all masters are
 // corrupt, `why` names the restore command.
-func TestLongADamagedDatastoreMendsItself(t *testing.T) {
+func TestLongDatastore_RecoversFromCorruption(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, fourNodeHAConfig(t), withHollowPods)
 	s.waitReady(readyTimeout)

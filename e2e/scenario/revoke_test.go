@@ -15,7 +15,7 @@ import (
 
 // A leaked token is rotated in a running site. Members stay, an offline member catches up, and new nodes need the new
 // token.
-func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
+func TestTokenRotation_OldTokenAdmitsNoNode(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
@@ -81,7 +81,7 @@ func TestS20AReplacedTokenLetsNobodyIn(t *testing.T) {
 
 // A revoked node is cut off everywhere within seconds and cannot rejoin after a wipe. A node that was offline meanwhile
 // also rejects it.
-func TestS20ARevokedNodeStaysOut(t *testing.T) {
+func TestRevoke_NodeCannotRejoin(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
@@ -137,7 +137,7 @@ func TestS20ARevokedNodeStaysOut(t *testing.T) {
 
 // K3s reads its agent token at startup. After the masters' rolling restart, the revoked node's token can no longer
 // register a node.
-func TestLongS20TheAgentTokenOfARevokedNodeOpensNothing(t *testing.T) {
+func TestLongRevoke_InvalidatesK3sAgentToken(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters = 2

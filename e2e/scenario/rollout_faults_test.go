@@ -115,7 +115,7 @@ func (s *testSite) waitVersion(via, version string) {
 }
 
 // The coordinator loses power in each phase. The rollout continues unattended.
-func TestLongRolloutOutlivesItsCoordinators(t *testing.T) {
+func TestLongRollout_SurvivesCoordinatorLoss(t *testing.T) {
 	t.Parallel()
 	s := startRolloutSite(t, 5)
 	next := buildImage(t, "v2", nil)
@@ -144,7 +144,7 @@ func TestLongRolloutOutlivesItsCoordinators(t *testing.T) {
 
 // The image source is unreachable during staging. No node reboots until all have the image, and the rollout resumes
 // automatically. A machine that was off throughout catches up.
-func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
+func TestLongRollout_WaitsForUnreachableImage(t *testing.T) {
 	t.Parallel()
 	s := startRolloutSite(t, 5)
 	next := buildImage(t, "v2", nil)
@@ -187,7 +187,7 @@ func TestLongRolloutWaitsForAnImageThatIsOutOfReach(t *testing.T) {
 
 // An admin pauses, undoes and retargets a running rollout. The site follows each command, and leaves a manually
 // installed image alone.
-func TestLongRolloutFollowsPeople(t *testing.T) {
+func TestLongRollout_FollowsAdminCommands(t *testing.T) {
 	t.Parallel()
 	s := startRolloutSite(t, 5)
 	next, newer, manual := buildImage(t, "v2", nil), buildImage(t, "v3", nil), buildImage(t, "v4", nil)
@@ -244,7 +244,7 @@ func TestLongRolloutFollowsPeople(t *testing.T) {
 
 // First all nodes lose power while the masters are upgrading. Then single nodes lose power while they hold the reboot
 // lock. Finally a worker that holds it is partitioned while the site gets a newer target.
-func TestLongRolloutOutlivesABlackout(t *testing.T) {
+func TestLongRollout_SurvivesBlackout(t *testing.T) {
 	t.Parallel()
 	s := startRolloutSite(t, 5)
 	images := []string{buildImage(t, "v2", nil), buildImage(t, "v3", nil), buildImage(t, "v4", nil)}
@@ -306,7 +306,7 @@ func TestLongRolloutOutlivesABlackout(t *testing.T) {
 
 // A pod can never be evicted, and all masters simultaneously need a K3s restart for a new setting. Both only delay the
 // rollout, and no node stays cordoned.
-func TestLongRolloutSharesItsTurnsWithKubernetes(t *testing.T) {
+func TestLongRollout_SharesRebootLockWithK3sRestarts(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 4, 2
@@ -366,7 +366,7 @@ func TestLongRolloutSharesItsTurnsWithKubernetes(t *testing.T) {
 
 // A worker returns with a newer K3s than the masters'. It switches to their image without the reboot lock, even while
 // the rollout is paused, and does not start K3s until then.
-func TestLongRolloutMendsAWorkerFromAnotherTime(t *testing.T) {
+func TestLongRollout_RevertsWorkerWithNewerK3s(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2

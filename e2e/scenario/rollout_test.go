@@ -50,7 +50,7 @@ func (s *testSite) startRollout(master, image string, options ...string) {
 }
 
 // One command upgrades every machine, under continuous writes to Kubernetes.
-func TestLongRolloutWhileKubernetesIsWrittenTo(t *testing.T) {
+func TestLongRollout_KeepsKubernetesWritable(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 6, 2
@@ -84,7 +84,7 @@ func TestLongRolloutWhileKubernetesIsWrittenTo(t *testing.T) {
 
 // An image whose agent cannot be executed is rejected up front. One whose agent crashes is tried by one machine, which
 // rolls back automatically. A fixed image reaches all machines.
-func TestRolloutOfABadImageStopsAtTheFirstMachine(t *testing.T) {
+func TestRollout_BadImageStopsAtFirstMachine(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 2
@@ -121,7 +121,7 @@ func TestRolloutOfABadImageStopsAtTheFirstMachine(t *testing.T) {
 
 // Static checks cannot detect these images: one has no network, as when it names the build machine's NIC, and one
 // reboots in a loop. One machine tries each and rolls back automatically.
-func TestLongRolloutOfAnImageThatOnlyAMachineFindsBad(t *testing.T) {
+func TestLongRollout_RollsBackImageThatFailsAtRuntime(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 3
@@ -171,7 +171,7 @@ func TestLongRolloutOfAnImageThatOnlyAMachineFindsBad(t *testing.T) {
 
 // A machine whose image blocks all ingress considers itself healthy. The site detects it before any other node takes
 // the image.
-func TestLongRolloutOfAnImageThatLetsNobodyInStopsAtTheFirstMachine(t *testing.T) {
+func TestLongRollout_ImageBlockingIngressStopsAtFirstMachine(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3

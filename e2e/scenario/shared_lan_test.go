@@ -9,7 +9,7 @@ import (
 )
 
 // Two sites on one LAN use the same mesh addresses but stay isolated.
-func TestTwoTokensOnOneLANAreTwoSites(t *testing.T) {
+func TestSharedLAN_TwoTokensFormTwoSites(t *testing.T) {
 	t.Parallel()
 	bridge := withBridge(fmt.Sprintf("shared%d", os.Getpid()))
 	red, blue := newConfig(t), newConfig(t)
@@ -39,7 +39,7 @@ func TestTwoTokensOnOneLANAreTwoSites(t *testing.T) {
 	a.run("n1", "ping", "-c", "1", "-w", "10", peerAddr.String())
 }
 
-func TestTwoNetworkIDsUnderOneTokenAreTwoSites(t *testing.T) {
+func TestSharedLAN_TwoNetworkIDsFormTwoSites(t *testing.T) {
 	t.Parallel()
 	red := newConfig(t)
 	red.NoK3s, red.NetworkID = true, "red"

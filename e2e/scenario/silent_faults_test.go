@@ -54,7 +54,7 @@ webhooks:
 const exhaustPodIPsScript = `cd /var/lib/cni/networks/* && one=$(ls | grep -m1 ^10) &&
 	for i in $(seq 2 254); do [ -e ${one%.*}.$i ] || echo gone >${one%.*}.$i; done`
 
-func TestLongWhatLooksWellAndIsNotIsSaidWithTheWayOut(t *testing.T) {
+func TestLongSilentFaults_AreReportedAndClearAfterRepair(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOneNodeIsASiteWhenOneIsEnough(t *testing.T) {
+func TestSingleNode_FormsSiteWithMinimumOfOne(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 1
@@ -25,7 +25,7 @@ func TestOneNodeIsASiteWhenOneIsEnough(t *testing.T) {
 }
 
 // minimum_nodes defaults to two, so a lone machine does nothing irreversible.
-func TestOneNodeAloneWaitsForAnother(t *testing.T) {
+func TestSingleNode_WaitsForPeerByDefault(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, newConfig(t))
 	t.Log(s.waitWhy(shortTimeout, "n1", "2"))

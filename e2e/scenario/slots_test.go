@@ -49,7 +49,7 @@ func (s *testSite) waitBooted(name, want string) (state slotState) {
 }
 
 // A machine keeps a new image that passes the health check, and rolls back from one that fails.
-func TestLongANodeGoesBackToTheImageThatProvedGood(t *testing.T) {
+func TestLongSlots_RollBackToLastGoodImage(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 2
@@ -78,7 +78,7 @@ func (w writerFunc) Write(text []byte) (int, error) {
 }
 
 // An upgrade started over SSH completes even if the connection drops and the agent is killed.
-func TestAnUpgradeOutlivesItsCommandAndTheAgent(t *testing.T) {
+func TestUpgrade_SurvivesKilledCommandAndAgent(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes = true, 1

@@ -10,7 +10,7 @@ import (
 )
 
 // Kairos's quickstart: K3s on one machine, without a token or peers.
-func TestField15K3sWithoutATokenIsAClusterOfOneMachine(t *testing.T) {
+func TestStandalone_RunsK3sWithoutToken(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 1, newConfig(t), func(o *lab.Options) { o.Config = []byte("#cloud-config\nk3s: {enabled: true}\n") })
 	s.waitReady(readyTimeout)
@@ -19,7 +19,7 @@ func TestField15K3sWithoutATokenIsAClusterOfOneMachine(t *testing.T) {
 }
 
 // Given a token, the standalone machine becomes a site's first node, and a waiting node joins it.
-func TestLongField15AMachineThatWasAloneBecomesASite(t *testing.T) {
+func TestLongStandalone_BecomesSiteWithToken(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.JoinOnly = true

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestStaticRoleIsObeyed(t *testing.T) {
+func TestStaticRole_IsHonoured(t *testing.T) {
 	t.Parallel()
 	for _, role := range []string{"worker", "master"} {
 		t.Run(role, func(t *testing.T) {

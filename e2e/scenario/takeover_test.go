@@ -15,7 +15,7 @@ import (
 
 // All masters get a new OS under continuous writes to Kubernetes, keeping only the data that `muster deploy takeover`
 // preserves. e2e/vm/scenario covers the rest of a takeover.
-func TestLongMastersThatAreTakenOverInTheirTurnKeepTheirPlaces(t *testing.T) {
+func TestLongTakeover_RollingTakeoverKeepsMasters(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
 	config.MinimumNodes = 3

@@ -14,7 +14,7 @@ import (
 )
 
 // A node with a different token is invisible, even on the same LAN.
-func TestNodeWithAnotherTokenIsNeverSeen(t *testing.T) {
+func TestToken_NodeWithOtherTokenIsInvisible(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
@@ -56,7 +56,7 @@ func (s *testSite) requireSees(name string, others ...string) {
 	require.ElementsMatch(s.t, want, got, "whom %s sees", name)
 }
 
-func TestAgentRefusesATruncatedToken(t *testing.T) {
+func TestToken_AgentRejectsTruncatedToken(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	fullToken := config.Token
@@ -82,7 +82,7 @@ func TestAgentRefusesATruncatedToken(t *testing.T) {
 }
 
 // A token from a Kairos cloud-config still works.
-func TestSiteFormsWithATokenMadeByEdgeVPN(t *testing.T) {
+func TestToken_SiteFormsWithEdgeVPNToken(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Token = edgeVPNToken()

@@ -20,7 +20,7 @@ import (
 )
 
 // A two-master site loses first one master, then the other. Writes to Kubernetes continue.
-func TestLongTwoMastersSurviveTheLossOfEitherOne(t *testing.T) {
+func TestLongTwoMasters_SurviveLossOfEither(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, true)
 	w := s.startWriter("n1", "n2")
@@ -62,7 +62,7 @@ func (w *writer) measurePause(desc string, inject, repair func() error) time.Dur
 }
 
 // A site grows from two masters to three and back, under continuous writes.
-func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
+func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, false, func(o *lab.Options) { o.Nodes = 3 })
 	two := s.masters()
@@ -85,7 +85,7 @@ func TestLongTwoMastersBecomeThreeAndTwoAgain(t *testing.T) {
 
 // An owner distrusts the third etcd member. One command shrinks the site to one master, which needs neither the other
 // machine nor the tiebreaker.
-func TestLongOneCommandTakesTheThirdMemberOut(t *testing.T) {
+func TestLongTwoMasters_ScaleToOneRemovesTiebreaker(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, true, withHollowPods)
 	s.waitEtcdSize(shortTimeout, "n1", 3)
@@ -108,7 +108,7 @@ func TestLongOneCommandTakesTheThirdMemberOut(t *testing.T) {
 }
 
 // Two masters upgrade one at a time, under continuous writes.
-func TestLongRolloutOfTwoMasters(t *testing.T) {
+func TestLongRollout_UpgradesTwoMastersWithoutLostWrites(t *testing.T) {
 	t.Parallel()
 	for _, hasWitness := range []bool{true, false} {
 		t.Run(fmt.Sprintf("witness %v", hasWitness), func(t *testing.T) {
@@ -126,7 +126,7 @@ func TestLongRolloutOfTwoMasters(t *testing.T) {
 }
 
 // Two masters get new K3s arguments simultaneously and apply them one at a time, under continuous writes.
-func TestLongNewK3sArgumentsOfTwoMasters(t *testing.T) {
+func TestLongK3sArgs_RestartTwoMastersOneAtATime(t *testing.T) {
 	t.Parallel()
 	for _, hasWitness := range []bool{true, false} {
 		t.Run(fmt.Sprintf("witness %v", hasWitness), func(t *testing.T) {
@@ -150,7 +150,7 @@ func TestLongNewK3sArgumentsOfTwoMasters(t *testing.T) {
 
 // Without a witness, one master hosts the tiebreaker, and the site survives the loss of the other. If the host is lost
 // permanently, one command on the other recovers the site.
-func TestLongTwoMastersWithoutAWitness(t *testing.T) {
+func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, false)
 	storeNode, other := "n1", "n2"

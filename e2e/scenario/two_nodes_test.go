@@ -12,7 +12,7 @@ import (
 
 // Two machines with the same configuration form a working site and survive a power cut. The same site then covers agent
 // restarts, a configuration change and a joining node, because forming a site takes longer than all those checks.
-func TestTwoIdenticalNodesBecomeMasterAndWorker(t *testing.T) {
+func TestTwoNodes_BecomeMasterAndWorker(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.DNS = true

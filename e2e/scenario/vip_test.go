@@ -11,7 +11,7 @@ import (
 
 // Without Kubernetes, the VIP moves off a frozen holder, stays put when that holder thaws, and moves off a partitioned
 // one. It is never on two nodes at once.
-func TestS22TheVirtualAddressIsOnOneNodeWhateverBecomesOfItsHolder(t *testing.T) {
+func TestVIP_FailsOverAndIsNeverOnTwoNodes(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 3)
 	config.NoK3s, config.KubeVIP = true, map[string]any{"eip": labVIP}

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestASectionReplacesItselfAndNothingElse(t *testing.T) {
+func TestSectionWrite_ReplacesOnlyItsSection(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "doc.md")
 	require.NoError(t, os.WriteFile(path, []byte("# Doc\n\n<!-- bench:b:begin -->\nold\n<!-- bench:b:end -->\ntail\n"),
 		0o600))
@@ -27,7 +27,7 @@ func TestASectionReplacesItselfAndNothingElse(t *testing.T) {
 	require.ErrorContains(t, Write(path, "b", "new", "make b"), "lacks")
 }
 
-func TestQuantiles(t *testing.T) {
+func TestQuantile_UsesNearestRank(t *testing.T) {
 	var values []time.Duration
 	require.Zero(t, Quantile(values, 0.5))
 	for i := range 20 {

@@ -50,7 +50,7 @@ func haPolicy(masters, minimum int, kubernetes bool) roles.Policy {
 	return p
 }
 
-func TestPromisesHoldUnderFaults(t *testing.T) {
+func TestSim_InvariantsHoldUnderFaults(t *testing.T) {
 	for _, seed := range seeds(t, 16) {
 		cfg := Config{
 			Seed: seed, Nodes: 3 + int(seed%6), Policy: haPolicy(3, 3, seed%2 == 0), Skew: true, SlowDisks: 0.2,
@@ -68,7 +68,7 @@ func TestPromisesHoldUnderFaults(t *testing.T) {
 }
 
 // Masters are replaced while nodes crash, links fail and a user requests more replacements. The voters must follow.
-func TestLostMastersAreReplacedUnderFaults(t *testing.T) {
+func TestSim_ReplacesLostMastersUnderFaults(t *testing.T) {
 	replaced := 0
 	all := seeds(t, 12)
 	for _, seed := range all {
@@ -88,7 +88,7 @@ func TestLostMastersAreReplacedUnderFaults(t *testing.T) {
 
 // With fewer than twice the minimum number of founders, any two sets of founders overlap. At most one site can form,
 // however the nodes' views differ.
-func TestS1OverlappingViewsMakeOneSite(t *testing.T) {
+func TestSim_OverlappingViewsFormOneSite(t *testing.T) {
 	for _, seed := range seeds(t, 8) {
 		r := check(t, Config{
 			Seed: seed, Nodes: 5, Policy: haPolicy(3, 3, false), SlowDisks: 0.3, PowerOnSpread: 10 * time.Second,
@@ -99,7 +99,7 @@ func TestS1OverlappingViewsMakeOneSite(t *testing.T) {
 }
 
 // Skewing every clock by up to an hour must not change any event, because nothing compares the clocks of two nodes.
-func TestS10ClocksAnHourOffChangeNothing(t *testing.T) {
+func TestSim_ClockSkewHasNoEffect(t *testing.T) {
 	replaced := 0
 	for _, seed := range seeds(t, 8) {
 		cfg := Config{
@@ -114,7 +114,7 @@ func TestS10ClocksAnHourOffChangeNothing(t *testing.T) {
 	require.NotZero(t, replaced, "no master was ever dead for long enough to show anything")
 }
 
-func TestASeedReplaysItsHistory(t *testing.T) {
+func TestSim_IsDeterministicForSeed(t *testing.T) {
 	for _, seed := range seeds(t, 2) {
 		var first, second []string
 		cfg := Config{
@@ -130,7 +130,7 @@ func TestASeedReplaysItsHistory(t *testing.T) {
 	}
 }
 
-func TestManyNodesFindTheirPlaces(t *testing.T) {
+func TestSim_AssignsRolesToSixtyNodes(t *testing.T) {
 	for _, seed := range seeds(t, 1) {
 		r := check(t, Config{Seed: seed, Nodes: 60, Loss: 0.05, Skew: true})
 		require.Equal(t, 1, r.Sites, "MUSTER_SIM_SEED=%d", seed)
@@ -139,7 +139,7 @@ func TestManyNodesFindTheirPlaces(t *testing.T) {
 }
 
 // Many more nodes than the minimum power on at once and discover each other late. They must still form one site.
-func TestACrowdBecomesOneSite(t *testing.T) {
+func TestSim_SimultaneousBootFormsOneSite(t *testing.T) {
 	for name, cfg := range map[string]Config{
 		"slow handshakes":   {Nodes: 40, Handshake: 20 * time.Second},
 		"slow machines":     {Nodes: 40, Handshake: 3 * time.Second, Slow: 0.1},
@@ -155,7 +155,7 @@ func TestACrowdBecomesOneSite(t *testing.T) {
 	}
 }
 
-func TestLongALargeCrowdWithSlowMachinesBecomesOneSite(t *testing.T) {
+func TestLongSim_LargeSimultaneousBootFormsOneSite(t *testing.T) {
 	for _, nodes := range []int{250, 1000} {
 		t.Run(strconv.Itoa(nodes), func(t *testing.T) {
 			requireOneSite(t, Config{Nodes: nodes, Handshake: 5 * time.Second, Slow: 0.1}, seeds(t, 2))
@@ -176,7 +176,7 @@ func requireOneSite(t *testing.T, cfg Config, seeds []uint64) {
 }
 
 // The target of issue 4. It is in virtual time, so the speed of the test machine is irrelevant.
-func TestAThousandNodesHoldADecisionWithin15VirtualSeconds(t *testing.T) {
+func TestSim_ReplicatesToThousandNodesWithin15Seconds(t *testing.T) {
 	for _, seed := range seeds(t, 2) {
 		r := check(t, Config{Seed: seed, Nodes: 1000, Preformed: true, Decision: true, Loss: 0.1 * float64(seed%2)})
 		require.NotZero(t, r.Replicated, "MUSTER_SIM_SEED=%d: not held by all", seed)
@@ -185,9 +185,9 @@ func TestAThousandNodesHoldADecisionWithin15VirtualSeconds(t *testing.T) {
 	}
 }
 
-// TestLongAThousandNodesKeepTheirPromisesWhileThingsFail checks the invariants at full scale, with power cuts, link
+// TestLongSim_InvariantsHoldForThousandNodesUnderFaults checks the invariants at full scale, with power cuts, link
 // failures and slow disks.
-func TestLongAThousandNodesKeepTheirPromisesWhileThingsFail(t *testing.T) {
+func TestLongSim_InvariantsHoldForThousandNodesUnderFaults(t *testing.T) {
 	for _, seed := range seeds(t, 2) {
 		r := check(t, Config{
 			Seed: seed, Nodes: 1000, Policy: haPolicy(5, 5, false), Preformed: true, Skew: true, SlowDisks: 0.1, Loss: 0.02,

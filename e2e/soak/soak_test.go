@@ -22,7 +22,7 @@ func healthyLedger(more ...string) []decision {
 		rows(more...)...)
 }
 
-func TestASiteIsNotSettledWhileSomethingIsMissing(t *testing.T) {
+func TestSoakCheck_DetectsUnsettledSite(t *testing.T) {
 	s := &soak{history: newHistory()}
 	require.ErrorContains(t, s.checkInvariants(healthyLedger("replacement", "{}")), "replacement is open")
 	require.ErrorContains(t, s.checkInvariants(healthyLedger()[:4]), "2 masters")
@@ -32,7 +32,7 @@ func TestASiteIsNotSettledWhileSomethingIsMissing(t *testing.T) {
 	require.NoError(t, s.checkInvariants(healthyLedger("dns/soak1", `{"a":["192.0.2.21"]}`)))
 }
 
-func TestBrokenPromisesAreSeen(t *testing.T) {
+func TestSoakCheck_DetectsInvariantViolations(t *testing.T) {
 	good := healthyLedger()
 	for name, bad := range map[string][]decision{
 		"another address":  rows("address/a", `{"addr":"10.1.0.2"}`),
@@ -56,7 +56,7 @@ func TestBrokenPromisesAreSeen(t *testing.T) {
 	}
 }
 
-func TestALeakIsWhatGrewBeyondWhatComesAndGoes(t *testing.T) {
+func TestFindLeaks_ReportsGrowthBeyondSlack(t *testing.T) {
 	before := usage{Goroutines: 150, Files: 40, Memory: 45e6, State: 1 << 20, StateFiles: 20}
 	require.Empty(t, findLeaks(before, before))
 	now := before

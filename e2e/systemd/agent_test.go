@@ -160,7 +160,7 @@ k3s:
 
 // Without a real K3s, the fake K3s is used. It has K3s's command line and join protocol, and a real API server, etcd
 // and kubelet.
-func TestAMachineUnderSystemdBecomesASite(t *testing.T) {
+func TestSystemd_MachineFormsSite(t *testing.T) {
 	muster, k3s := findBinaries(t)
 	t.Logf("K3s is %s", k3s)
 	c := boot(t)

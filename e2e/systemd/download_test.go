@@ -77,7 +77,7 @@ func serveReleases() error {
 	return server.ListenAndServeTLS("", "")
 }
 
-func TestLongK3sIsDownloadedWhenAMachineJoins(t *testing.T) {
+func TestLongJoin_DownloadsK3s(t *testing.T) {
 	c := bootHosts(t, 1)[0]
 	c.installPackage()
 	requireJoinFails := func(want string, extraArgs ...string) {

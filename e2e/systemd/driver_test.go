@@ -84,7 +84,7 @@ func (c *container) kill(pid int) {
 	c.run("sh", "-c", "kill -KILL "+strconv.Itoa(pid)) // kill is a shell builtin
 }
 
-func TestK3sUnderSystemd(t *testing.T) {
+func TestSystemdDriver_ManagesK3sLifecycle(t *testing.T) {
 	c := boot(t)
 	spec := founderSpec()
 
@@ -171,7 +171,7 @@ func TestK3sUnderSystemd(t *testing.T) {
 	require.Empty(t, strings.TrimSpace(c.run("systemctl", "list-units", "--failed", "--no-legend", "k3s*")))
 }
 
-func TestAUnitOfTheImageGetsADropIn(t *testing.T) {
+func TestSystemdDriver_AddsDropInToExistingUnit(t *testing.T) {
 	c := boot(t)
 	require.NoError(t, os.WriteFile(filepath.Join(c.shared, "serve"), nil, 0o600))
 	// The unit as K3s's installer and Kairos leave it, with another cluster's token.

@@ -187,7 +187,7 @@ func (c *container) runPods() {
 	c.t.Log(out)
 }
 
-func TestLongAMachineIsAsItWasWithoutThePackage(t *testing.T) {
+func TestLongPackage_PurgeRestoresHost(t *testing.T) {
 	for name, system := range map[string][]string{
 		"Debian 12": {"bookworm", "iptables"}, "Debian 13": {"trixie", "iptables"},
 	} {
@@ -226,7 +226,7 @@ func TestLongAMachineIsAsItWasWithoutThePackage(t *testing.T) {
 
 // rpm passes different arguments to scripts than dpkg, and has no purge. On Debian its database is empty, hence
 // --nodeps.
-func TestLongAMachineWithRPMBecomesANodeAndIsNoneAgain(t *testing.T) {
+func TestLongPackage_RPMInstallsUpgradesAndErases(t *testing.T) {
 	c := bootHosts(t, 1, "bookworm", "iptables", "rpm")[0]
 	muster, _ := findBinaries(t)
 	older, newer := buildPackages(t, muster, "rpm")
@@ -255,7 +255,7 @@ func TestLongAMachineWithRPMBecomesANodeAndIsNoneAgain(t *testing.T) {
 }
 
 // The other VPN occupies WireGuard's default port, and Docker drops all forwarded traffic but its own.
-func TestLongDockerAndAnotherVPNRunOnBesideANode(t *testing.T) {
+func TestLongPackage_CoexistsWithDockerAndOtherVPN(t *testing.T) {
 	machines := bootHosts(t, 2, "bookworm", "iptables", "docker.io", "wireguard-tools", "wireguard-go", "curl", "ca-certificates")
 	first, second := machines[0], machines[1]
 	out, err := exec.Command("go", "build", "-C", "../k3slab", "-o", filepath.Join(first.shared, "pod"), "./pod").CombinedOutput()
@@ -303,7 +303,7 @@ func TestLongDockerAndAnotherVPNRunOnBesideANode(t *testing.T) {
 }
 
 // Three machines form a site by token and pairing code, upgrade the agent without restarting K3s, and leave.
-func TestLongMachinesThatRunAlreadyBecomeASiteAndLeaveIt(t *testing.T) {
+func TestLongPackage_ExistingHostsFormAndLeaveSite(t *testing.T) {
 	machines := bootHosts(t, 3)
 	first, second, third := machines[0], machines[1], machines[2]
 	var before [][]string

@@ -16,7 +16,7 @@ import (
 // The wall clock of every process jumps independently by hours, forwards and backwards: each etcd, each witness proxy,
 // the witness and the writers. The monotonic clock is unaffected. Setting the system clock would disturb the whole
 // host, so the binaries are built with a patched package time.
-func TestLongClocksThatJumpChangeNothing(t *testing.T) {
+func TestLongTwoNodeEtcd_ToleratesClockJumps(t *testing.T) {
 	dir := t.TempDir()
 	goroot, err := exec.Command("go", "env", "GOROOT").Output()
 	require.NoError(t, err)
@@ -36,7 +36,7 @@ func TestLongClocksThatJumpChangeNothing(t *testing.T) {
 	t.Setenv("TWO_LOGS", dir)
 	self := filepath.Join(dir, "self")
 	run(t, "go", "test", "-vet=off", "-c", "-o", self, ".")
-	out, err := exec.Command(self, "-test.v", "-test.run=^TestLongEitherMachineMayBeLost$").CombinedOutput()
+	out, err := exec.Command(self, "-test.v", "-test.run=^TestLongTwoNodeEtcd_SurvivesLossOfEitherMachine$").CombinedOutput()
 	t.Logf("%s", out)
 	require.NoError(t, err)
 	for _, log := range []string{"a-etcd.log", "b-etcd.log"} {

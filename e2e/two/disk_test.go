@@ -12,7 +12,7 @@ import (
 
 // One machine loses its disk and rejoins with an empty one. During the join, the other machine loses power. It has the
 // only copy, so writes stop until it returns. Once both are in sync, either may fail again.
-func TestLongAMachineWithANewDiskJoinsTheOneThatIsAlone(t *testing.T) {
+func TestLongTwoNodeEtcd_RejoinsAfterDiskLoss(t *testing.T) {
 	s := newSite(t)
 	a, b := s.machines[0], s.machines[1]
 	w := s.startWorkload()

@@ -11,7 +11,7 @@ import (
 
 // A site grows from one machine to two and shrinks again. The tiebreaker is added first and removed last, so that
 // quorum never depends on both machines.
-func TestLongOneMachineBecomesTwoAndOneAgain(t *testing.T) {
+func TestLongTwoNodeEtcd_GrowsAndShrinksWithoutDataLoss(t *testing.T) {
 	s := newSingleMachineSite(t)
 	a, b := s.machines[0], s.machines[1]
 	w := startSerialWriter(a)

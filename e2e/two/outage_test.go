@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-func TestLongEitherMachineMayBeLost(t *testing.T) {
+func TestLongTwoNodeEtcd_SurvivesLossOfEitherMachine(t *testing.T) {
 	s := newSite(t)
 	w := s.startWorkload()
 	for _, o := range []outage{powerCut, stopped} {
@@ -33,7 +33,7 @@ func TestLongEitherMachineMayBeLost(t *testing.T) {
 
 // An overloaded machine stalls, and later resumes with stale state. First each machine is frozen until the other
 // accepts writes alone. Then both are frozen repeatedly, for up to 12 seconds.
-func TestLongMachinesThatStandStillLoseNothing(t *testing.T) {
+func TestLongTwoNodeEtcd_LosesNoWritesWhenMachinesStall(t *testing.T) {
 	s := newSite(t)
 	w := s.startWorkload()
 	for _, leader := range []bool{true, false} {

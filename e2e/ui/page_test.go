@@ -46,7 +46,7 @@ var viewports = []struct {
 	counts bool
 }{{"light", 1280, true}, {"dark", 360, true}, {"light", 360, false}, {"dark", 1280, false}}
 
-func TestEverybodyCanUseEveryScreen(t *testing.T) {
+func TestBrowser_EveryPageIsAccessible(t *testing.T) {
 	t.Parallel()
 	chromium := startBrowser(t)
 	for site, of := range map[string]func() *uitest.Site{"healthy": uitest.Healthy, "halfway": uitest.MidRollout} {
@@ -83,7 +83,7 @@ func TestEverybodyCanUseEveryScreen(t *testing.T) {
 	}
 }
 
-func TestThePageRenewsItselfUnderTheHandsOfWhoeverUsesIt(t *testing.T) {
+func TestBrowser_RefreshKeepsFocus(t *testing.T) {
 	t.Parallel()
 	tab := startBrowser(t).tab(t)
 	site := uitest.Healthy()
@@ -97,7 +97,7 @@ func TestThePageRenewsItselfUnderTheHandsOfWhoeverUsesIt(t *testing.T) {
 	tab.waitForText("muster ui does not run any more")
 }
 
-func TestAKeyboardIsEnough(t *testing.T) {
+func TestBrowser_WorksWithKeyboardOnly(t *testing.T) {
 	t.Parallel()
 	tab := startBrowser(t).tab(t)
 	site := uitest.MidRollout()
@@ -112,7 +112,7 @@ func TestAKeyboardIsEnough(t *testing.T) {
 	require.Len(t, site.Requests(), 1)
 }
 
-func TestThePageWorksWithoutJavaScript(t *testing.T) {
+func TestBrowser_WorksWithoutJavaScript(t *testing.T) {
 	t.Parallel()
 	tab := startBrowser(t).tab(t)
 	site := uitest.MidRollout()
@@ -134,7 +134,7 @@ func TestThePageWorksWithoutJavaScript(t *testing.T) {
 	require.Len(t, site.Requests(), 2)
 }
 
-func TestAConfigurationIsGivenOnThePage(t *testing.T) {
+func TestBrowser_AppliesEditedConfiguration(t *testing.T) {
 	t.Parallel()
 	tab := startBrowser(t).tab(t)
 	site := uitest.Healthy()

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestConsoleTakesTerminalControlOut(t *testing.T) {
+func TestConsole_StripsControlSequences(t *testing.T) {
 	c := newConsole(&bytes.Buffer{})
 	for _, piece := range []string{"\x1b[2J\x1b", "[01;1HGNU GRUB\r\n\x1b[0", "m\x1bcnext\x07\r\n"} {
 		n, err := c.Write([]byte(piece))
@@ -21,7 +21,7 @@ func TestConsoleTakesTerminalControlOut(t *testing.T) {
 	require.Equal(t, "GNU GRUB\nnext\n", c.String())
 }
 
-func TestConsoleStampsLinesSincePowerOn(t *testing.T) {
+func TestConsole_TimestampsLinesSincePowerOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		c := newConsole(&log)
@@ -45,7 +45,7 @@ func TestConsoleStampsLinesSincePowerOn(t *testing.T) {
 	})
 }
 
-func TestWaitForGoesOnBehindTheLastMatch(t *testing.T) {
+func TestConsole_WaitForResumesAfterLastMatch(t *testing.T) {
 	ctx := t.Context()
 	c := newConsole(&bytes.Buffer{})
 	_, _ = c.Write([]byte("boot 1\nboot 2\n"))

@@ -45,7 +45,7 @@ func connPair(t *testing.T) (client, server net.Conn) {
 	return client, server
 }
 
-func TestACommandsOutputAndExitCodeComeBack(t *testing.T) {
+func TestGuest_ReturnsOutputAndExitCode(t *testing.T) {
 	client, server := connPair(t)
 	g := newGuest(client)
 	startFakeAgent(t, server, "half an answer of the agent befo\n17 0 b2xk\n")
@@ -68,7 +68,7 @@ func TestACommandsOutputAndExitCodeComeBack(t *testing.T) {
 	require.Len(t, out, 200000)
 }
 
-func TestAnAnswerThatNobodyWaitedForIsNotTheNextOnes(t *testing.T) {
+func TestGuest_DiscardsAbandonedResponse(t *testing.T) {
 	client, server := connPair(t)
 	g := newGuest(client)
 	requests := bufio.NewReader(server)
@@ -88,7 +88,7 @@ func TestAnAnswerThatNobodyWaitedForIsNotTheNextOnes(t *testing.T) {
 	require.Equal(t, "fast", out)
 }
 
-func TestACommandEndsWithTheMachine(t *testing.T) {
+func TestGuest_CommandFailsWhenMachineStops(t *testing.T) {
 	client, server := connPair(t)
 	g := newGuest(client)
 	go func() {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestMonitorTellsEventsFromAnswers(t *testing.T) {
+func TestMonitor_SeparatesEventsFromResponses(t *testing.T) {
 	client, server := connPair(t)
 	m := newMonitor(client)
 	responses := []string{

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestASegmentIsOfItsOwnAndGoesWithItsDescriptor(t *testing.T) {
+func TestVMNetwork_IsIsolatedFromHost(t *testing.T) {
 	before, err := os.ReadDir("/sys/class/net")
 	require.NoError(t, err)
 	n, err := NewNetwork(t.Context())

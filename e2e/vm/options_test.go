@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestImpossibleMachinesAreRefused(t *testing.T) {
+func TestVMStart_RejectsInvalidOptions(t *testing.T) {
 	for name, c := range map[string]struct {
 		options Options
 		want    string
@@ -24,7 +24,7 @@ func TestImpossibleMachinesAreRefused(t *testing.T) {
 	}
 }
 
-func TestTheCommandLineFollowsTheOptions(t *testing.T) {
+func TestQEMUArgs_ReflectOptions(t *testing.T) {
 	line := func(change func(*Options), a Accelerator, tap string) string {
 		o, err := Options{Disk: "d.qcow2"}.withDefaults()
 		require.NoError(t, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-func TestReferencesDisksAndChoicesAreCompleted(t *testing.T) {
+func TestCompletion_OffersReferencesDisksAndChoices(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "tree"), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "tree.tar"), nil, 0o600))

@@ -15,7 +15,7 @@ import (
 
 const otherConfig = "#cloud-config\nk3s:\n  enabled: true\n"
 
-func TestAConfigurationIsShownConfirmedAndWaitedFor(t *testing.T) {
+func TestConfigApply_ShowsPlanConfirmsAndWaits(t *testing.T) {
 	s := &clitest.FakeSite{Text: "#cloud-config\n"}
 	at := clitest.ServeFakeSite(t, s)
 	file := clitest.WriteConfig(t, otherConfig)
@@ -54,7 +54,7 @@ func TestAConfigurationIsShownConfirmedAndWaitedFor(t *testing.T) {
 	require.True(t, json.Valid([]byte(r.Stdout)))
 }
 
-func TestAConfigurationThatAMachineWentBackFromEndsWithOne(t *testing.T) {
+func TestConfigApply_ExitsWithOneAfterRollback(t *testing.T) {
 	s := &clitest.FakeSite{Text: "#cloud-config\n"}
 	at := clitest.ServeFakeSite(t, s)
 	s.Steps = []api.ConfigurationStep{api.ConfigurationRejected}
@@ -69,7 +69,7 @@ func TestAConfigurationThatAMachineWentBackFromEndsWithOne(t *testing.T) {
 	require.Equal(t, "7-777777777777", *s.Requests[1].ExpectedID, "what was shown is what it takes the place of")
 }
 
-func TestAWrongConfigurationNeverReachesTheSite(t *testing.T) {
+func TestConfigApply_RejectsInvalidConfigLocally(t *testing.T) {
 	s := &clitest.FakeSite{}
 	at := clitest.ServeFakeSite(t, s)
 	for text, want := range map[string]string{
@@ -87,7 +87,7 @@ func TestAWrongConfigurationNeverReachesTheSite(t *testing.T) {
 	require.Empty(t, s.Requests)
 }
 
-func TestWhoseConfigurationIsShown(t *testing.T) {
+func TestConfigCommands_ShowStatusAndResume(t *testing.T) {
 	s := &clitest.FakeSite{Text: otherConfig}
 	at := clitest.ServeFakeSite(t, s)
 	require.Equal(t, otherConfig, clitest.Run(t, "", append(at, "config", "show", "--given")...).Stdout)

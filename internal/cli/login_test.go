@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
-func TestALaptopSaysWhatToTypeOnAMaster(t *testing.T) {
+func TestLogin_PrintsCommandForMaster(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	r := clitest.Run(t, "", "login")
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
@@ -36,7 +36,7 @@ func TestALaptopSaysWhatToTypeOnAMaster(t *testing.T) {
 }
 
 // A local command must reject --site rather than act on this machine.
-func TestWhatIsDoneOnAMachineTakesNoSite(t *testing.T) {
+func TestSiteFlag_IsRejectedByLocalCommands(t *testing.T) {
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	for _, args := range [][]string{
 		{"--site", "berlin", "reset", "--yes"},
@@ -56,7 +56,7 @@ func TestWhatIsDoneOnAMachineTakesNoSite(t *testing.T) {
 	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodes").Stderr, "`muster login FILE`")
 }
 
-func TestHowLongAnOperatorStaysIsSaidInDays(t *testing.T) {
+func TestDayDuration_AcceptsDays(t *testing.T) {
 	for text, want := range map[string]time.Duration{"90d": 90 * 24 * time.Hour, "36h": 36 * time.Hour, "1h30m": 90 * time.Minute} {
 		var d dayDuration
 		require.NoError(t, d.Set(text))

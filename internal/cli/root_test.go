@@ -15,7 +15,7 @@ import (
 
 func init() { clitest.NewRoot = NewRootCommand }
 
-func TestWrongUsageEndsWithTwoAndSaysWhereToLook(t *testing.T) {
+func TestCLI_ExitsWithTwoAndHintOnUsageError(t *testing.T) {
 	for args, want := range map[string]string{
 		"nod":                                    "did you mean `muster node`, `muster nodes`?",
 		"frobnicate":                             "see `muster --help`",
@@ -57,7 +57,7 @@ func TestWrongUsageEndsWithTwoAndSaysWhereToLook(t *testing.T) {
 	}
 }
 
-func TestWithoutAnAgentEveryQuestionFailsWithOne(t *testing.T) {
+func TestCLI_ExitsWithOneWithoutAgent(t *testing.T) {
 	dir := t.TempDir()
 	for _, args := range []string{
 		"status", "why", "nodes", "roles", "events", "kubeconfig", "policy show", "policy set replace_after=1m",
@@ -73,7 +73,7 @@ func TestWithoutAnAgentEveryQuestionFailsWithOne(t *testing.T) {
 }
 
 // The agent may be hung when a machine is reset or the package is removed.
-func TestNobodyWaitsForEverForAnAgentThatHangs(t *testing.T) {
+func TestCLI_TimesOutOnHungAgent(t *testing.T) {
 	dir := t.TempDir()
 	l, err := net.Listen("unix", filepath.Join(dir, api.SocketName))
 	require.NoError(t, err)
@@ -83,7 +83,7 @@ func TestNobodyWaitsForEverForAnAgentThatHangs(t *testing.T) {
 	require.Contains(t, r.Stderr, "deadline exceeded")
 }
 
-func TestEveryCommandExplainsItself(t *testing.T) {
+func TestCLI_HasHelpForEveryCommand(t *testing.T) {
 	var walk func(c *cobra.Command)
 	walk = func(c *cobra.Command) {
 		if !c.Hidden {
@@ -103,7 +103,7 @@ func TestEveryCommandExplainsItself(t *testing.T) {
 	}
 }
 
-func TestATokenIsPrintedOnceAndChecked(t *testing.T) {
+func TestTokenCheck_ValidatesWithoutEchoingToken(t *testing.T) {
 	text := clitest.NewToken(t)
 	require.Equal(t, api.ExitOK, clitest.Run(t, text+"\n", "token", "check").Code)
 	r := clitest.Run(t, text[:len(text)-3], "token", "check")
@@ -112,7 +112,7 @@ func TestATokenIsPrintedOnceAndChecked(t *testing.T) {
 	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "token", "check").Code)
 }
 
-func TestShellsComplete(t *testing.T) {
+func TestCompletion_SupportsEachShell(t *testing.T) {
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		r := clitest.Run(t, "", "completion", shell)
 		require.Equal(t, api.ExitOK, r.Code)
@@ -123,7 +123,7 @@ func TestShellsComplete(t *testing.T) {
 	require.Contains(t, clitest.Run(t, "", "__complete", "").Stdout, "why\t")
 }
 
-func TestPolicyFieldsAreJSONOrText(t *testing.T) {
+func TestPolicyFields_ParsesJSONOrString(t *testing.T) {
 	fields, err := policyFields([]string{"replace_after=30m", "dynamic_roles=true", "minimum_nodes=3", "x=a=b"})
 	require.NoError(t, err)
 	require.Equal(t, map[string]any{"replace_after": "30m", "dynamic_roles": true, "minimum_nodes": 3.0, "x": "a=b"},

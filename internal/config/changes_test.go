@@ -33,7 +33,7 @@ const (
 	threeMasters = "p2p.auto.ha.master_nodes: 2\n"
 )
 
-func TestAChangeSaysWhatItTakesToCount(t *testing.T) {
+func TestConfigDiff_ReportsRequiredRestart(t *testing.T) {
 	for _, c := range []struct{ before, after, worker, master string }{
 		{"", "", "", ""},
 		{"k3s.args: ['--disable=traefik']", "k3s: {args: [--disable=traefik]}", "", ""},
@@ -101,7 +101,7 @@ func TestAChangeSaysWhatItTakesToCount(t *testing.T) {
 		changes(t, siteConfig, siteConfig+"users: [{name: ops}]\nstages: {boot: [{name: a}]}", false, true))
 }
 
-func TestASiteThatExistsKeepsWhatItIsBuiltOn(t *testing.T) {
+func TestConfigDiff_RejectsImmutableAndPolicyKeys(t *testing.T) {
 	for _, c := range []struct{ before, after, refused string }{
 		{"", threeMasters, "type `muster policy set master_nodes=2` first"},
 		{threeMasters, "p2p.auto.ha.enable: false", "type `muster policy set master_nodes=0` first"},
@@ -138,7 +138,7 @@ func TestASiteThatExistsKeepsWhatItIsBuiltOn(t *testing.T) {
 }
 
 // Every new key must declare its changeImpact.
-func TestEachKeySaysWhoReadsIt(t *testing.T) {
+func TestFields_DeclareChangeImpact(t *testing.T) {
 	for _, f := range musterFields {
 		follows := []string{"p2p.auto.ha.enable", "p2p.dht_enabled", "p2p.vpn.env", "kubevip.enable"}
 		if f.IgnoredReason == "" && f.impact.restart == nil {

@@ -51,13 +51,13 @@ var trickyTexts = map[string]string{
 	"a template of K3s":             "{{ template \"base\" . }}\n\n[plugins]\n  a = 1\n",
 }
 
-func TestField15TextArrivesByteForByte(t *testing.T) {
+func TestWriteFiles_PreservesTrickyText(t *testing.T) {
 	for name, text := range trickyTexts {
 		t.Run(name, func(t *testing.T) { requireWritten(t, text) })
 	}
 }
 
-func TestField15AnyTextArrivesByteForByte(t *testing.T) {
+func TestWriteFiles_PreservesArbitraryText(t *testing.T) {
 	letters := []rune(" \t\n\r\\\"'#:-|>&*!%@`{}[],?a0~ä\u0085\u00a0\u2028\u2029\ufeff\x00\x1b\x7f\U0001f680")
 	rapid.Check(t, func(t *rapid.T) {
 		text := string(rapid.SliceOf(rapid.SampledFrom(letters)).Draw(t, "text"))
@@ -109,7 +109,7 @@ func mustLoad(t *testing.T, text string) *Config {
 }
 
 // A case from the field: one file's content starts with spaces, and must not break the steps of another file.
-func TestField15ATextThatBeginsWithSpacesKeepsNobodyOut(t *testing.T) {
+func TestWriteFiles_LeadingSpacesDoNotBreakOtherSteps(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stages give files to their owners, which needs root")
 	}
@@ -127,7 +127,7 @@ func TestField15ATextThatBeginsWithSpacesKeepsNobodyOut(t *testing.T) {
 	require.FileExists(t, out+"/ann")
 }
 
-func TestField15BytesArriveByEncoding(t *testing.T) {
+func TestWriteFiles_DecodesBinaryContent(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stages give files to their owners, which needs root")
 	}
@@ -156,7 +156,7 @@ stages: {boot: [{files: [{path: %[1]s/c, encoding: base64, content: %[2]s}, {pat
 	}
 }
 
-func TestField15SSHIsHardenedByADottedKeyToo(t *testing.T) {
+func TestSSHHardened_AcceptsEverySpelling(t *testing.T) {
 	c := mustLoad(t, "#cloud-config\ninstall.ssh_hardening: true\nssh_authorized_keys: [a]\n")
 	require.True(t, c.Stages().SSHHardened())
 	require.False(t, mustLoad(t, "#cloud-config\nssh_authorized_keys: [a]\n").Stages().SSHHardened())
@@ -165,7 +165,7 @@ func TestField15SSHIsHardenedByADottedKeyToo(t *testing.T) {
 	}
 }
 
-func TestField15K3sWithoutATokenIsAClusterOfThisMachine(t *testing.T) {
+func TestLoad_K3sWithoutTokenIsStandalone(t *testing.T) {
 	c := mustLoad(t, "#cloud-config\nk3s: {enabled: true}\n")
 	require.True(t, c.IsStandalone())
 	require.Equal(t, 1, c.P2P.MinimumNodes)
@@ -185,7 +185,7 @@ func TestField15K3sWithoutATokenIsAClusterOfThisMachine(t *testing.T) {
 	require.False(t, mustLoad(t, "#cloud-config\nhostname: a\n").IsStandalone())
 }
 
-func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
+func TestLoad_RendersTemplatesLikeKairos(t *testing.T) {
 	machine := template.Machine{ID: "fedcba9876543210fedcba9876543210", Values: map[string]any{
 		"product": map[string]any{"uuid": "4c4c4544-0042", "serial": "A 1&b=c"},
 		"network": []any{map[string]any{"macaddress": "52:54:00:12:34:56"}},
@@ -239,7 +239,7 @@ func TestField15TemplatesAreFilledAsKairosDoes(t *testing.T) {
 	require.Equal(t, "nothing was added: it asks for Values.board.serial, which is not known", warnings[0].Text)
 }
 
-func TestField15MountsOfTheInstallerAreMadeWithEachStart(t *testing.T) {
+func TestInstallMounts_BecomeRootfsStep(t *testing.T) {
 	c := mustLoad(t, "#cloud-config\ninstall: {bind_mounts: [/var/lib/a, /etc/b], ephemeral_mounts: [/usr/share/c]}\n")
 	stages, err := c.Stages().Steps()
 	require.NoError(t, err)
@@ -248,7 +248,7 @@ func TestField15MountsOfTheInstallerAreMadeWithEachStart(t *testing.T) {
 	}, stages["rootfs"][0].Environment)
 }
 
-func TestField15NoKeyHasTwoMeanings(t *testing.T) {
+func TestForeignKeys_AreUniqueAndHaveEffectOrHint(t *testing.T) {
 	seen := make(map[string]bool)
 	for _, o := range slices.Concat(kairosKeys, cloudInitOnlyKeys) {
 		require.NotEqual(t, o.Effect == "", o.Hint == "",
@@ -293,7 +293,7 @@ func applyUsers(t *testing.T, root string, c *Config) string {
 }
 
 // kairos#1919: there are several ways to define users, and it is unclear which of them survive a reboot.
-func TestField15PeopleAreMadeWithEachStartHoweverTheyAreWritten(t *testing.T) {
+func TestUsers_AreCreatedOnEveryBootInAnySyntax(t *testing.T) {
 	root := t.TempDir()
 	c := mustLoad(t, `#cloud-config
 users: [{name: muster-top, groups: [admin], passwd: a}]
@@ -313,7 +313,7 @@ stages:
 }
 
 // kairos#2949: a removed user disappears from /etc, but the home directory persists.
-func TestWhoComesAfterAColleagueGetsNumbersOfHisOwn(t *testing.T) {
+func TestUsers_DoNotInheritRemovedUsersUID(t *testing.T) {
 	root := t.TempDir()
 	applyUsers(t, root, mustLoad(t, "#cloud-config\nusers: [{name: muster-old, passwd: a}]\n"))
 	next := mustLoad(t, "#cloud-config\nusers: [{name: muster-new, passwd: a}, {name: muster-also, passwd: a}]\n")
@@ -324,7 +324,7 @@ func TestWhoComesAfterAColleagueGetsNumbersOfHisOwn(t *testing.T) {
 }
 
 // coreos/bugs#2307: a command that is meant to run once runs on every boot.
-func TestField15ACommandCanBeForTheFirstStartAlone(t *testing.T) {
+func TestStages_IfFilesRunsCommandOnce(t *testing.T) {
 	dir := t.TempDir()
 	c := mustLoad(t, `#cloud-config
 runcmd: [echo each >>`+dir+`/out]
@@ -338,7 +338,7 @@ stages: {boot: [{if_files: {none: [`+dir+`/done]}, commands: [echo once >>`+dir+
 	require.Equal(t, "each\nonce\neach\neach\n", string(output))
 }
 
-func TestAStepNamesAMachineTheSameWithEachStart(t *testing.T) {
+func TestStages_HostnameTemplateIsStable(t *testing.T) {
 	c := mustLoad(t, "#cloud-config\nstages: {initramfs: [{hostname: 'Till-{{ trunc 4 .Random }}'}]}\n")
 	require.Regexp(t, "^till-[0-9a-f]{4}$", c.Stages().Hostname())
 	require.Equal(t, c.Stages().Hostname(), c.Stages().Hostname())

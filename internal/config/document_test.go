@@ -10,13 +10,13 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-func TestDocumentIsDocsConfig(t *testing.T) {
+func TestDocumentConfig_IsUpToDate(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, Document(&out))
 	golden(t, "../../docs/CONFIG.md", out.String())
 }
 
-func TestDocumentKairosIsDocsKairos(t *testing.T) {
+func TestDocumentKairos_IsUpToDate(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, DocumentKairos(&out))
 	golden(t, "../../docs/kairos.md", out.String())
@@ -29,7 +29,7 @@ func TestDocumentKairosIsDocsKairos(t *testing.T) {
 	require.Empty(t, warnings)
 }
 
-func TestDocumentNamesEveryKey(t *testing.T) {
+func TestDocumentConfig_ListsEveryKey(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, Document(&out))
 	for _, f := range musterFields {
@@ -40,7 +40,7 @@ func TestDocumentNamesEveryKey(t *testing.T) {
 	}
 }
 
-func TestLinesOfTheDocumentsEndAt120Columns(t *testing.T) {
+func TestGeneratedDocs_WrapAt120Columns(t *testing.T) {
 	var out strings.Builder
 	require.NoError(t, Document(&out))
 	require.NoError(t, DocumentKairos(&out))

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/crypto/ssh"
 )
 
-func TestAMistakeForTheInstallerIsOneLikeAnyOther(t *testing.T) {
+func TestLoad_ValidatesInstallBlock(t *testing.T) {
 	hardened, _ := load(t, Sources{Inline: []byte("#cloud-config\ninstall: {ssh_hardening: true}\n")})
 	require.Equal(t, []string{"install"}, hardened.ForeignBlocks())
 
@@ -22,7 +22,7 @@ func TestAMistakeForTheInstallerIsOneLikeAnyOther(t *testing.T) {
 	require.ErrorContains(t, err, "configuration:2:19: install.device: must be auto")
 }
 
-func TestADiskGetsWhatWasTypedOnTheCommandLineOnce(t *testing.T) {
+func TestFromCmdline_OmitsInstallAndCarriedParameters(t *testing.T) {
 	typed := func(line string, carried ...string) string {
 		t.Helper()
 		file, err := FromCmdline(line, carried...)
@@ -43,7 +43,7 @@ func TestADiskGetsWhatWasTypedOnTheCommandLineOnce(t *testing.T) {
 	require.ErrorContains(t, err, "needs a value")
 }
 
-func TestAnInstallerIsToldWhichDiskIsWanted(t *testing.T) {
+func TestDiskCmdline_SelectsTargetDisk(t *testing.T) {
 	words := func(text string) string {
 		t.Helper()
 		c, _, err := Parse("c", []byte("#cloud-config\n"+text), nil)
@@ -78,7 +78,7 @@ func TestAnInstallerIsToldWhichDiskIsWanted(t *testing.T) {
 	require.Empty(t, words("install: {wipe: /dev/"+strings.Repeat("x", maxDiskCmdlineLen)+"}"))
 }
 
-func TestAnEncryptedDiskHasAnOwnerWhoCanOpenIt(t *testing.T) {
+func TestEncryptedPartitions_RequireSSHKeyForRecovery(t *testing.T) {
 	const (
 		key  = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIHQnpbjouFnM5bndzfwUVniTpQByVxBgJILmgSH0UW2U"
 		card = "ecdsa-sha2-nistp256 AAAAE2VjZHNhLXNoYTItbmlzdHAyNTYAAAAIbmlzdHAyNTYAAABBBK7Gnoog5b+y+Zr2nJBHF67G426v1lP1e7Em4FHueadTDzTn+46LVq8LBUjRpfzWXXU1p0WqGnX5GhIA6X3x59Q="
@@ -109,7 +109,7 @@ func TestAnEncryptedDiskHasAnOwnerWhoCanOpenIt(t *testing.T) {
 	require.Equal(t, []string{"a", "b", "c"}, stages)
 }
 
-func TestOutcomes_ReportWhetherTheDiskIsEncrypted(t *testing.T) {
+func TestSummary_ReportsWhetherDiskIsEncrypted(t *testing.T) {
 	const (
 		key = "\nssh_authorized_keys: [ssh-ed25519 AAAA ann]"
 		on  = "install.encrypted_partitions: [COS_PERSISTENT]"
@@ -129,7 +129,7 @@ func TestOutcomes_ReportWhetherTheDiskIsEncrypted(t *testing.T) {
 	}
 }
 
-func TestTheLoginsOfAConfigurationHaveNoSecret(t *testing.T) {
+func TestLoginConfig_ContainsNoSecrets(t *testing.T) {
 	text, err := mustLoad(t, `#cloud-config
 p2p.network_id: secret
 ssh_authorized_keys: [ssh-rsa AAAA all]

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestANewcomerGetsWhatTheSiteSharesAndNotWhatIsThisMachinesAlone(t *testing.T) {
+func TestForJoiner_OmitsMachineSpecificKeys(t *testing.T) {
 	dir := write(t, map[string]string{"10_site.yaml": `#cloud-config
 hostname: first
 p2p:
@@ -51,7 +51,7 @@ stages:
 	require.Equal(t, "b3RwOg", c.P2P.NetworkToken.Reveal(), "this machine's own is as it was")
 }
 
-func TestANewcomersNameComesFromATemplateAndItsTokenFromAURL(t *testing.T) {
+func TestForJoiner_KeepsHostnameTemplateAndConfigURL(t *testing.T) {
 	dir := write(t, map[string]string{"site.yaml": "#cloud-config\nhostname: box-{{ trunc 4 .MachineID }}\n" +
 		"config_url: http://site.example/config\np2p: {minimum_nodes: 1, role: worker}\ninstall: {device: auto}\n"})
 	c, _ := load(t, Sources{Dirs: []string{dir}})

@@ -43,7 +43,7 @@ func load(t *testing.T, src Sources) (*Config, []Warning) {
 	return c, warnings
 }
 
-func TestNothingAtAllIsTheDefaults(t *testing.T) {
+func TestLoad_ReturnsDefaultsWithoutFiles(t *testing.T) {
 	c, warnings := load(t, Sources{Dirs: []string{"/nonexistent"}})
 	require.Empty(t, warnings)
 	require.Equal(t, 2, c.P2P.MinimumNodes)
@@ -56,7 +56,7 @@ func TestNothingAtAllIsTheDefaults(t *testing.T) {
 	require.False(t, c.K3s.Enabled || c.KubeVIP.Enable || c.P2P.Auto.HA.Enable)
 }
 
-func TestDocumentedDefaultsAreTheRealOnes(t *testing.T) {
+func TestDocumentedDefaults_MatchLoadedValues(t *testing.T) {
 	c, _ := load(t, Sources{})
 	for _, f := range musterFields {
 		switch at := f.target(c).(type) {
@@ -77,7 +77,7 @@ func TestDocumentedDefaultsAreTheRealOnes(t *testing.T) {
 	}
 }
 
-func TestATokenAloneIsAWholeConfiguration(t *testing.T) {
+func TestLoad_AcceptsTokenOnlyConfiguration(t *testing.T) {
 	dir := write(t, map[string]string{"90_custom.yaml": "#cloud-config\np2p:\n  network_token: b3RwOg\n"})
 	c, warnings := load(t, Sources{Dirs: []string{dir}})
 	require.Empty(t, warnings)
@@ -85,7 +85,7 @@ func TestATokenAloneIsAWholeConfiguration(t *testing.T) {
 	require.Equal(t, "b3RwOg", c.P2P.NetworkToken.Reveal())
 }
 
-func TestImpliedValues(t *testing.T) {
+func TestLoad_DerivesImpliedValues(t *testing.T) {
 	for name, c := range map[string]struct {
 		input string
 		check func(*Config) bool
@@ -143,7 +143,7 @@ func TestImpliedValues(t *testing.T) {
 	}
 }
 
-func TestLaterSourcesWinAndEveryValueKnowsItsOrigin(t *testing.T) {
+func TestLoad_PrefersLaterSourcesAndTracksOrigins(t *testing.T) {
 	weak := write(t, map[string]string{
 		"10_a.yaml":            "#cloud-config\np2p:\n  network_token: b3RwOg\n  minimum_nodes: 3\nk3s:\n  args: [--disable=traefik]\n  env: {A: 1, B: 1}\n",
 		"95_userdata/user.yml": "#node-config\np2p: {minimum_nodes: 4, dns: true}\nk3s: {args: [--disable=traefik, --v=2], env: {B: 2}}\n",
@@ -188,7 +188,7 @@ func TestLaterSourcesWinAndEveryValueKnowsItsOrigin(t *testing.T) {
 	golden(t, "testdata/show.yaml", shown)
 }
 
-func TestWhatIsShownIsAConfigurationAgain(t *testing.T) {
+func TestRedacted_IsValidConfiguration(t *testing.T) {
 	files, err := filepath.Glob("testdata/accepted/*.yaml")
 	require.NoError(t, err)
 	for _, file := range files {
@@ -203,7 +203,7 @@ func TestWhatIsShownIsAConfigurationAgain(t *testing.T) {
 	}
 }
 
-func TestOnlyConfigurationsAreTakenFromADirectory(t *testing.T) {
+func TestLoad_SkipsNonConfigurationFiles(t *testing.T) {
 	dir := write(t, map[string]string{
 		"a.yaml":       "p2p:\n  dns: true\n",
 		"yip.yaml":     "name: mine\nstages: {boot: [{name: mine}]}\n",
@@ -229,7 +229,7 @@ func TestOnlyConfigurationsAreTakenFromADirectory(t *testing.T) {
 	require.Len(t, warnings, 2)
 }
 
-func TestAMistakeIsReportedInItsFileThoughALaterOneHidesIt(t *testing.T) {
+func TestLoad_ReportsErrorInOverriddenValue(t *testing.T) {
 	dir := write(t, map[string]string{
 		"a.yaml": "#cloud-config\np2p:\n  minimum_nodes: many\nstages:\n  boot: 3\n",
 		"b.yaml": "#cloud-config\np2p:\n  minimum_nodes: 3\nstages: {}\n",
@@ -239,7 +239,7 @@ func TestAMistakeIsReportedInItsFileThoughALaterOneHidesIt(t *testing.T) {
 		dir+"/a.yaml:5: stages.boot: a step cannot hold this: it must be a list, and is a whole number")
 }
 
-func TestRulesBetweenKeysHoldAcrossFiles(t *testing.T) {
+func TestLoad_AppliesCrossKeyRulesAcrossFiles(t *testing.T) {
 	dir := write(t, map[string]string{
 		"a.yaml": "#cloud-config\nk3s:\n  url: https://example.com/k3s\n",
 		"b.yaml": "#cloud-config\nk3s:\n  sha256: " + strings.Repeat("a", 64) + "\n",
@@ -254,12 +254,12 @@ func TestRulesBetweenKeysHoldAcrossFiles(t *testing.T) {
 	require.ErrorContains(t, err, dir+"/c.yaml:3:14: p2p.join_only: contradicts")
 }
 
-func TestANamedFileMustBeThere(t *testing.T) {
+func TestLoad_FailsIfNamedFileIsMissing(t *testing.T) {
 	_, _, err := Load(t.Context(), Sources{Files: []string{"/nonexistent.yaml"}})
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-func TestTheKernelCommandLine(t *testing.T) {
+func TestLoad_ParsesKernelCommandLine(t *testing.T) {
 	for line, want := range map[string]string{
 		"quiet p2p.dns=true ro":                             "p2p.dns=true",
 		"p2p.minimum_nodes=3":                               "p2p.minimum_nodes=3",
@@ -292,7 +292,7 @@ func TestTheKernelCommandLine(t *testing.T) {
 	}
 }
 
-func TestStagesOfTheCommandLineAreKept(t *testing.T) {
+func TestLoad_KeepsStagesFromKernelCommandLine(t *testing.T) {
 	dir := write(t, map[string]string{
 		"cmdline": "stages.boot[0].authorized_keys.root[0]=github:user stages.boot[0].name=keys",
 	})
@@ -303,7 +303,7 @@ func TestStagesOfTheCommandLineAreKept(t *testing.T) {
 	require.Equal(t, "map[boot:[map[authorized_keys:map[root:[github:user]] name:keys]]]", fmt.Sprint(got))
 }
 
-func TestAFileThatIsThereTwiceGivesK3sItsArgumentsOnce(t *testing.T) {
+func TestLoad_DeduplicatesK3sArguments(t *testing.T) {
 	const one = "k3s:\n  args: [--node-label, rack=7, --tls-san, a.example, --secrets-encryption, --disable=traefik]\n"
 	dir := write(t, map[string]string{
 		"a.yaml": "#cloud-config\n" + one, "b.yaml": "#cloud-config\n" + one,
@@ -315,7 +315,7 @@ func TestAFileThatIsThereTwiceGivesK3sItsArgumentsOnce(t *testing.T) {
 }
 
 // For scalar values, the last file that sets a key wins.
-func TestMergeIsTheLastWriteOfEachKey(t *testing.T) {
+func TestMerge_LastValueOfEachKeyWins(t *testing.T) {
 	keys := []string{
 		"p2p.dns", "p2p.disable_dht", "p2p.vpn.create", "k3s.embedded_registry", "upgrade.reboot", "foreign.a.b",
 	}
@@ -363,7 +363,7 @@ func (r fakeFetcher) Fetch(_ context.Context, url string) ([]byte, error) {
 	return nil, errors.New("fetch: no route to host")
 }
 
-func TestARemoteConfigurationIsRememberedAndRecalled(t *testing.T) {
+func TestConfigURL_FallsBackToCachedCopy(t *testing.T) {
 	dir := write(t, map[string]string{
 		"c.yaml": "#cloud-config\nhostname: local\nconfig_url: https://user:pw@h/c?key=s3cret\n",
 	})
@@ -404,7 +404,7 @@ func TestARemoteConfigurationIsRememberedAndRecalled(t *testing.T) {
 	require.Equal(t, fs.FileMode(0o600), info.Mode())
 }
 
-func TestARemoteConfigurationThatSpoilsTheWholeIsNotRemembered(t *testing.T) {
+func TestConfigURL_DoesNotCacheInvalidResult(t *testing.T) {
 	dir := write(t, map[string]string{"c.yaml": "#cloud-config\np2p.join_only: true\nconfig_url: http://h/c\n"})
 	memory := DirCache(t.TempDir())
 	_, _, err := Load(t.Context(), Sources{
@@ -415,7 +415,7 @@ func TestARemoteConfigurationThatSpoilsTheWholeIsNotRemembered(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-func TestWhatTheServerGivesNowDoesNotSpoilWhatItGaveBefore(t *testing.T) {
+func TestConfigURL_UsesCacheIfMergedResultIsInvalid(t *testing.T) {
 	dir := write(t, map[string]string{"c.yaml": "#cloud-config\np2p.join_only: true\nconfig_url: http://h/c\n"})
 	src := Sources{
 		Dirs:    []string{dir},
@@ -431,7 +431,7 @@ func TestWhatTheServerGivesNowDoesNotSpoilWhatItGaveBefore(t *testing.T) {
 	require.Contains(t, fmt.Sprint(warnings), "what it gives now is refused: ")
 }
 
-func TestAFileWithNothingButAHeaderIsPassedOver(t *testing.T) {
+func TestLoad_SkipsHeaderOnlyFile(t *testing.T) {
 	dir := write(t, map[string]string{"a.yaml": "#cloud-config\nhostname: here\n", "b.yaml": "#cloud-config\n# p2p:\n"})
 	link := filepath.Join(t.TempDir(), "link")
 	require.NoError(t, os.Symlink(dir, link))
@@ -441,7 +441,7 @@ func TestAFileWithNothingButAHeaderIsPassedOver(t *testing.T) {
 	require.Contains(t, warnings[0].Text, "nothing else")
 }
 
-func TestAChainOfRemoteConfigurationsEnds(t *testing.T) {
+func TestConfigURL_LimitsChainsAndCycles(t *testing.T) {
 	dir := write(t, map[string]string{"c.yaml": "#cloud-config\nconfig_url: https://h/1\n"})
 	chain := fakeFetcher{}
 	for i := 1; i <= 9; i++ {
@@ -475,7 +475,7 @@ func (s *handlerTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func TestFetchTriesThreeTimesWithinItsLimits(t *testing.T) {
+func TestHTTPFetcher_RetriesWithinLimits(t *testing.T) {
 	for name, c := range map[string]struct {
 		handler  http.HandlerFunc
 		want     string
@@ -517,7 +517,7 @@ func TestFetchTriesThreeTimesWithinItsLimits(t *testing.T) {
 	}
 }
 
-func TestFetchEndsWithItsContext(t *testing.T) {
+func TestHTTPFetcher_StopsWhenContextIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
@@ -528,7 +528,7 @@ func TestFetchEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestTheServersThatAConfigurationNamesAreKnown(t *testing.T) {
+func TestExternalAddrs_ListsProxiesAndDatastore(t *testing.T) {
 	c, _ := load(t, Sources{Inline: []byte(`#cloud-config
 p2p: {network_token: b3RwOg, auto.ha.external_db: "mysql://k3s:x@tcp(10.1.4.20:3306)/k3s"}
 k3s.env: {HTTPS_PROXY: "http://10.1.2.3:3128", no_proxy: "10.9.0.0/16"}

@@ -13,7 +13,7 @@ import (
 
 // testdata/mistakes holds real configurations that made users lose a machine. The golden file shows what happens when
 // each is applied to a site: problems that the text reveals are reported before any machine tries it.
-func TestMistakesThatTookMachinesAway(t *testing.T) {
+func TestCheckSite_ReportsRealWorldMistakes(t *testing.T) {
 	good, err := os.ReadFile("testdata/mistakes/00-none.yaml")
 	require.NoError(t, err)
 	before, machine, _, err := SplitLocal("", good)

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAModeIsWhatItsAuthorMeans(t *testing.T) {
+func TestFileMode_AcceptsOctalAndDecimalForms(t *testing.T) {
 	for output, want := range map[string]uint32{
 		"0600": 0o600, `"0600"`: 0o600, "600": 0o600, "0o755": 0o755, "755": 0o755, "1777": 0o1777, "0420": 0o420,
 		"'4111'": 0o4111, "2755": 0o2755, "420": 0o644, "384": 0o600, "493": 0o755, "416": 0o640, // decimal, as YAML generators write them
@@ -37,7 +37,7 @@ func TestAModeIsWhatItsAuthorMeans(t *testing.T) {
 }
 
 // cloud-init#6225, flatcar#1688, coreos/bugs#709: chown clears the setuid and setgid bits.
-func TestAModeIsThatOfTheFileOnTheDisk(t *testing.T) {
+func TestFileMode_KeepsSpecialBitsAfterChown(t *testing.T) {
 	root := t.TempDir()
 	applyUsers(t, root, mustLoad(t, `#cloud-config
 users: [{name: ann, passwd: a}]

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhomToTellIsCheckedAndNotShown(t *testing.T) {
+func TestNotifyConfig_IsValidatedAndRedacted(t *testing.T) {
 	for key, want := range map[string]string{
 		"webhook: ftp://S3cret":  "http or https URL",
 		"heartbeat: S3cret":      "http or https URL",

@@ -19,7 +19,7 @@ func schemaOf(t *testing.T) map[string]any {
 	return schema
 }
 
-func TestTheSchemaAcceptsWhatValidateAccepts(t *testing.T) {
+func TestSchema_AcceptsValidConfigurations(t *testing.T) {
 	schema := schemaOf(t)
 	files, err := filepath.Glob("testdata/accepted/*.yaml")
 	require.NoError(t, err)
@@ -32,7 +32,7 @@ func TestTheSchemaAcceptsWhatValidateAccepts(t *testing.T) {
 	}
 }
 
-func TestTheSchemaRefusesMistakesOfOneKey(t *testing.T) {
+func TestSchema_RejectsInvalidKeysAndValues(t *testing.T) {
 	schema := schemaOf(t)
 	for input, want := range map[string]string{
 		"p2p: {network_tokn: x}":           "/p2p/network_tokn: unknown",

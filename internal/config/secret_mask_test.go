@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestADifferenceShowsNoSecrets(t *testing.T) {
+func TestMaskSecrets_RedactsDiff(t *testing.T) {
 	require.Equal(t, `--- now
 +++ then
 @@ -1,6 +1,8 @@

@@ -11,7 +11,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-func TestSecretsPrintAsRedactedHoweverPrinted(t *testing.T) {
+func TestSecret_IsRedactedInEveryFormat(t *testing.T) {
 	dir := write(t, map[string]string{"c.yaml": `#cloud-config
 p2p:
   network_token: b3RwS3cret
@@ -48,7 +48,7 @@ kcrypt: {passphrase: S3cret}
 	require.Contains(t, string(c.Redacted()), "# kcrypt: kept, not shown; ")
 }
 
-func TestArgumentsAreShownUpToTheFirstSecret(t *testing.T) {
+func TestArgs_AreRedactedFromFirstSecret(t *testing.T) {
 	for parsedFlags, want := range map[string]string{
 		"--disable=traefik|--v 2":           "--disable=traefik|--v 2",
 		"--token abc def":                   "--token=redacted",

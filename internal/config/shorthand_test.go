@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestKeysAtTheTopOfAFileAreThoseOfItsOwnUsers(t *testing.T) {
+func TestTopLevelSSHKeys_ApplyToUsersOfSameFile(t *testing.T) {
 	dir := write(t, map[string]string{
 		"a.yaml": "#cloud-config\nusers: [default, {name: ops, groups: 'adm, sudo', ssh_authorized_keys: [one]}]\nssh_authorized_keys: [all]\n",
 		"b.yaml": "#cloud-config\nusers: [{name: ops, ssh_authorized_keys: [two]}]\nssh_authorized_keys: [all]\nruncmd: [[echo, \"it's\"]]\n",

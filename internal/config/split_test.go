@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestOneFileDoesForFlashingAndForASite(t *testing.T) {
+func TestSplitLocal_SeparatesMachineKeysAndKeepsLayout(t *testing.T) {
 	for name, c := range map[string]struct {
 		text, site, own string
 		left            []string
@@ -107,7 +107,7 @@ cosign-key: |
 	require.ErrorContains(t, err, "#cloud-config")
 }
 
-func TestOneMachineMayBeGivenItsNameAndRole(t *testing.T) {
+func TestForNode_KeepsHostnameAndRole(t *testing.T) {
 	text := "#cloud-config\n# muster1-aex7y2wf\nhostname: till\np2p:\n  role: master\n  network_token: x\n  network_id: shop\ncosign-key: y\n"
 	kept, left, err := ForNode("site.yaml", []byte(text))
 	require.NoError(t, err)
@@ -135,7 +135,7 @@ var testBlocks = []string{
 	"stages:\n  boot:\n  - name: a\n    hostname: c\n    commands: [\"echo  '#'\"]\n",
 }
 
-func TestWhatIsSplitIsTheSameTogether(t *testing.T) {
+func TestSplitLocal_PartsLoadLikeOriginal(t *testing.T) {
 	dir := t.TempDir()
 	check := func(t require.TestingT, text string) {
 		if _, _, err := Parse("site.yaml", []byte(text), nil); err != nil {
@@ -191,7 +191,7 @@ func effective(t require.TestingT, c *Config) any {
 	}
 }
 
-func TestATextCountsInThePlaceOfAFile(t *testing.T) {
+func TestLoad_AppliesOverlay(t *testing.T) {
 	dir := write(t, map[string]string{
 		"10_a.yaml": "#cloud-config\nhostname: a\n", "b/x.yaml": "#cloud-config\nhostname: b\n",
 	})

@@ -30,7 +30,7 @@ type fetcherFunc func() ([]byte, error)
 
 func (f fetcherFunc) Fetch(context.Context, string) ([]byte, error) { return f() }
 
-func TestField14TheCompanysAuthorityIsTrustedBeforeAnythingIsFetched(t *testing.T) {
+func TestCACerts_AreInstalledBeforeFetch(t *testing.T) {
 	_, ca := newPrivateCAServer(t)
 	var trusted []string
 	src := Sources{
@@ -54,13 +54,13 @@ func TestField14TheCompanysAuthorityIsTrustedBeforeAnythingIsFetched(t *testing.
 	require.Equal(t, []string{ca}, one.CACerts, "cloud-init takes one without a list")
 }
 
-func TestField14AnUnknownAuthorityIsAnsweredWithTheKey(t *testing.T) {
+func TestHTTPFetcher_SuggestsCACertsForUnknownCA(t *testing.T) {
 	s, _ := newPrivateCAServer(t)
 	_, err := HTTPFetcher{}.fetchOnce(t.Context(), s.URL)
 	require.ErrorContains(t, err, "ca_certs.trusted")
 }
 
-func TestTheFileOfTrustedAuthoritiesIsWhatTheConfigurationSays(t *testing.T) {
+func TestCABundle_MatchesConfiguration(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "certs", "a.pem")
 	expect := func(want string, before bool, certificates ...string) {
 		t.Helper()
@@ -77,7 +77,7 @@ func TestTheFileOfTrustedAuthoritiesIsWhatTheConfigurationSays(t *testing.T) {
 	expect("", false)
 }
 
-func TestWhatIsNoAuthoritysCertificateIsRefused(t *testing.T) {
+func TestCACerts_RejectInvalidPEM(t *testing.T) {
 	_, ca := newPrivateCAServer(t)
 	require.Empty(t, checkCertificates(ca+ca))
 	for text, expect := range map[string]string{

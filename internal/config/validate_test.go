@@ -18,9 +18,11 @@ import (
 
 // The transcripts cover every error and warning. Each has the input between === and ---, followed by the messages of
 // Parse.
-func TestEveryMistakeIsNamedWithItsPlace(t *testing.T) { checkTranscript(t, "testdata/validate.txt") }
+func TestParse_ReportsProblemsWithPositions(t *testing.T) {
+	checkTranscript(t, "testdata/validate.txt")
+}
 
-func TestAMistakeInWhatPeopleBringFromKairosIsNamed(t *testing.T) {
+func TestParse_ReportsProblemsInKairosConfigurations(t *testing.T) {
 	checkTranscript(t, "testdata/kairos.txt")
 }
 
@@ -56,7 +58,7 @@ func transcript(input string) string {
 	return output.String()
 }
 
-func TestAFileThatIsNoConfigurationIsRefusedAsAWhole(t *testing.T) {
+func TestParse_RejectsFileThatIsNotCloudConfig(t *testing.T) {
 	deep := "#cloud-config\na: " + strings.Repeat("[", tree.MaxDepth+2) + strings.Repeat("]", tree.MaxDepth+2)
 	bomb := "#cloud-config\na0: &a0 [1,1,1,1,1,1,1,1,1,1]\n"
 	for i := 1; i < 9; i++ {
@@ -123,7 +125,7 @@ func TestAFileThatIsNoConfigurationIsRefusedAsAWhole(t *testing.T) {
 	}
 }
 
-func TestAHeaderMayFollowCommentsAndAMark(t *testing.T) {
+func TestParse_AcceptsHeaderAfterCommentsAndBOM(t *testing.T) {
 	for _, start := range []string{
 		"#cloud-config\n", "#kairos-config \r\n", "#node-config\n", "\xef\xbb\xbf#cloud-config\n",
 		"## template: jinja\n#cloud-config\n", "\n\n#cloud-config\n",
@@ -133,7 +135,7 @@ func TestAHeaderMayFollowCommentsAndAMark(t *testing.T) {
 	}
 }
 
-func TestConfigurationsOfKairosAreAccepted(t *testing.T) {
+func TestParse_AcceptsKairosConfigurations(t *testing.T) {
 	files, err := filepath.Glob("testdata/accepted/*.yaml")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
@@ -155,7 +157,7 @@ func TestConfigurationsOfKairosAreAccepted(t *testing.T) {
 	golden(t, "testdata/accepted/outcomes.txt", outcomes.String())
 }
 
-func TestAtMostFourLinesAreSaid(t *testing.T) {
+func TestInvalidError_PrintsAtMostFourLines(t *testing.T) {
 	for n := 1; n <= 300; n++ {
 		input := "#cloud-config\np2p:\n" + strings.Repeat("  dns: 7\n", 1)
 		for i := 1; i < n; i++ {
@@ -173,7 +175,7 @@ func TestAtMostFourLinesAreSaid(t *testing.T) {
 }
 
 // No message may contain a secret, even a misplaced one.
-func TestNoMessageHoldsASecret(t *testing.T) {
+func TestParse_NeverLeaksSecretsInMessages(t *testing.T) {
 	shapes := []string{
 		"p2p:\n  network_token: %s\n",
 		"p2p:\n  network_token: *%s\n",
@@ -221,7 +223,7 @@ func TestNoMessageHoldsASecret(t *testing.T) {
 	})
 }
 
-func TestEveryReservedFlagAndVariableIsRefusedByName(t *testing.T) {
+func TestParse_RejectsReservedFlagsAndVariables(t *testing.T) {
 	for _, block := range []string{"k3s", "k3s-agent"} {
 		for name, reason := range flags.Reserved {
 			for _, form := range []string{"--%s=x", "-%s", "--v=1 --%s x", "'--%s' x"} {
@@ -238,7 +240,7 @@ func TestEveryReservedFlagAndVariableIsRefusedByName(t *testing.T) {
 	}
 }
 
-func TestEveryKeyOfTheTableDecodes(t *testing.T) {
+func TestParse_DecodesEveryField(t *testing.T) {
 	for _, f := range allFields {
 		value := "x"
 		switch f.Type() {
@@ -328,7 +330,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-func TestLabelsThatKeepANodeOutAreNamed(t *testing.T) {
+func TestParse_WarnsAboutInvalidNodeLabels(t *testing.T) {
 	for args, wrong := range map[string]string{
 		"--node-label=node-role.kubernetes.io/worker=true":                                 "K3s ends with the label node-role.kubernetes.io/worker,",
 		"--node-label, node-restriction.kubernetes.io/pool=a":                              "K3s ends with the label node-restriction.kubernetes.io/pool,",

@@ -22,7 +22,7 @@ func acquire(d *Limiter, from string) *testClient {
 	return g
 }
 
-func TestAnAddressHasNoMorePlacesThanAreFree(t *testing.T) {
+func TestLimiter_CapsSourceAtFreeSlots(t *testing.T) {
 	d := New(16, nil)
 	for range 100 {
 		acquire(d, "192.0.2.1")
@@ -42,7 +42,7 @@ func TestAnAddressHasNoMorePlacesThanAreFree(t *testing.T) {
 	}
 }
 
-func TestAMachineWithANetworkOfAddressesIsOne(t *testing.T) {
+func TestLimiter_GroupsIPv6SourcesByPrefix(t *testing.T) {
 	d := New(16, nil)
 	for _, from := range []string{"2001:db8::1", "2001:db8::2", "2001:db8::3", "2001:db8::ffff:4", "2001:db8::5"} {
 		for range 4 {
@@ -54,7 +54,7 @@ func TestAMachineWithANetworkOfAddressesIsOne(t *testing.T) {
 	require.True(t, acquire(d, "::ffff:192.0.2.2").admitted, "each is one of IPv4")
 }
 
-func TestWhoWasAnsweredNothingForLongestGoes(t *testing.T) {
+func TestLimiter_EvictsLongestIdleSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := New(4, nil)
 		d.SetLimit(4, time.Second)
@@ -77,7 +77,7 @@ func TestWhoWasAnsweredNothingForLongestGoes(t *testing.T) {
 	})
 }
 
-func TestWhoCannotBeEndedKeepsHisPlaceAndWhoDoesNotEndCounts(t *testing.T) {
+func TestLimiter_BoundsUnevictableAndUnreleasedSlots(t *testing.T) {
 	d := New(4, nil)
 	from := netip.MustParseAddr("192.0.2.1")
 	for range 2 {
@@ -95,7 +95,7 @@ func TestWhoCannotBeEndedKeepsHisPlaceAndWhoDoesNotEndCounts(t *testing.T) {
 	require.Equal(t, 2+4, entered)
 }
 
-func TestWhoMayNotComeTakesNoPlace(t *testing.T) {
+func TestLimiter_RejectsDisallowedSource(t *testing.T) {
 	d := New(4, netip.MustParsePrefix("192.0.2.0/24").Contains)
 	require.False(t, acquire(d, "198.51.100.1").admitted)
 	require.True(t, acquire(d, "::ffff:192.0.2.1").admitted)

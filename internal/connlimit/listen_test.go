@@ -84,7 +84,7 @@ func get(t *testing.T, c net.Conn) string {
 	return string(text)
 }
 
-func TestSilentConnectionsKeepNobodyFromHisAnswer(t *testing.T) {
+func TestHTTPServer_ServesDuringIdleConnectionFlood(t *testing.T) {
 	serve(t, 8, func(t *testing.T, l pipeListener, d *Limiter) {
 		first := l.dial("192.0.2.1")
 		for range 1000 {
@@ -98,7 +98,7 @@ func TestSilentConnectionsKeepNobodyFromHisAnswer(t *testing.T) {
 	})
 }
 
-func TestHalfARequestEndsSoon(t *testing.T) {
+func TestHTTPServer_TimesOutPartialRequest(t *testing.T) {
 	for name, half := range map[string]string{
 		"nothing": "", "a header": "GET / HTT", "a body": "POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx",
 	} {
@@ -117,7 +117,7 @@ func TestHalfARequestEndsSoon(t *testing.T) {
 	}
 }
 
-func TestAnAnswerThatNobodyReadsEndsAndOneThatIsReadSlowlyDoesNot(t *testing.T) {
+func TestConn_TimesOutStalledButNotSlowReader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(8, nil)
 		near := make(chan *Conn, 1)
@@ -150,7 +150,7 @@ func TestAnAnswerThatNobodyReadsEndsAndOneThatIsReadSlowlyDoesNot(t *testing.T) 
 }
 
 // The client pauses, as when a user reads a log in a pager.
-func TestAConnectionThatIsCarriedOnWaitsForItsReader(t *testing.T) {
+func TestConn_HasNoWriteTimeoutOutsideHTTP(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(8, nil)
 		far := make(chan net.Conn, 1)
@@ -167,7 +167,7 @@ func TestAConnectionThatIsCarriedOnWaitsForItsReader(t *testing.T) {
 	})
 }
 
-func TestAConnectionLearnsThatItsPlaceIsSomebodyElses(t *testing.T) {
+func TestConn_CancelsContextOnEviction(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, d := pipeListener{make(chan net.Conn), make(chan struct{})}, New(2, nil)
 		behind := d.WrapListener(l)
@@ -184,7 +184,7 @@ func TestAConnectionLearnsThatItsPlaceIsSomebodyElses(t *testing.T) {
 	})
 }
 
-func TestALongRequestIsNotRead(t *testing.T) {
+func TestHTTPServer_RejectsOversizedRequest(t *testing.T) {
 	long := strings.Repeat("x", 1<<20)
 	for name, request := range map[string]string{
 		"header": "GET / HTTP/1.1\r\nHost: x\r\nA: " + long,
@@ -202,7 +202,7 @@ func TestALongRequestIsNotRead(t *testing.T) {
 	}
 }
 
-func TestTheBoundsHoldBelowTLS(t *testing.T) {
+func TestHTTPServer_AppliesLimitsOverTLS(t *testing.T) {
 	_, key, err := ed25519.GenerateKey(nil)
 	require.NoError(t, err)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
@@ -231,7 +231,7 @@ func TestTheBoundsHoldBelowTLS(t *testing.T) {
 }
 
 // Files are sent with sendfile in chunks, including for range requests.
-func TestAFileArrivesWhole(t *testing.T) {
+func TestConn_SendsFilesAndRangesIntact(t *testing.T) {
 	text := strings.Repeat("0123456789", sendfileChunkSize/4)
 	name := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(name, []byte(text), 0o600))
@@ -254,7 +254,7 @@ func TestAFileArrivesWhole(t *testing.T) {
 	}
 }
 
-func TestPacketsOfThoseWhoMayNotComeAreGone(t *testing.T) {
+func TestListenPacket_DropsDisallowedSources(t *testing.T) {
 	d := New(8, func(a netip.Addr) bool { return a == netip.MustParseAddr("127.0.0.3") })
 	l, err := d.ListenPacket(t.Context(), "udp", "127.0.0.1:0")
 	require.NoError(t, err)

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAFileIsReplacedWithItsPermissions(t *testing.T) {
+func TestWriteFile_ReplacesContentAndPermissions(t *testing.T) {
 	defer unix.Umask(unix.Umask(0o077))
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, WriteFile(path, []byte("old"), 0o600))
@@ -20,7 +20,7 @@ func TestAFileIsReplacedWithItsPermissions(t *testing.T) {
 	requireOnlyFile(t, path)
 }
 
-func TestAWriterThatFailsChangesNothing(t *testing.T) {
+func TestWrite_KeepsOldFileOnError(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, WriteFile(path, []byte("old"), 0o600))
 	broken := errors.New("the line broke")
@@ -32,7 +32,7 @@ func TestAWriterThatFailsChangesNothing(t *testing.T) {
 	requireOnlyFile(t, path)
 }
 
-func TestWhatCannotBeReplacedStaysAndLeavesNoLitter(t *testing.T) {
+func TestWriteFile_RemovesTempFileWhenRenameFails(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "folder")
 	require.NoError(t, os.MkdirAll(filepath.Join(path, "full"), 0o700))
 	require.ErrorContains(t, WriteFile(path, nil, 0o600), path)
@@ -40,7 +40,7 @@ func TestWhatCannotBeReplacedStaysAndLeavesNoLitter(t *testing.T) {
 	requireOnlyFile(t, path)
 }
 
-func TestAFileThatIsRightIsNotWrittenAgain(t *testing.T) {
+func TestWriteIfChanged_SkipsUnchangedContent(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "folder", "file")
 	for _, step := range []struct {
 		text  string
@@ -53,7 +53,7 @@ func TestAFileThatIsRightIsNotWrittenAgain(t *testing.T) {
 	}
 }
 
-func TestWhatAKilledProcessLeftIsFoundByItsName(t *testing.T) {
+func TestTempPattern_MatchesTempFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, Write(path, 0o600, func(io.Writer) error {
 		left, err := filepath.Glob(TempPattern(path))
@@ -62,7 +62,7 @@ func TestWhatAKilledProcessLeftIsFoundByItsName(t *testing.T) {
 	}))
 }
 
-func TestARenameReplaces(t *testing.T) {
+func TestRename_ReplacesTarget(t *testing.T) {
 	dir := t.TempDir()
 	from, to := filepath.Join(dir, "partial", "file"), filepath.Join(dir, "file")
 	require.NoError(t, os.Mkdir(filepath.Dir(from), 0o700))

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/internal/fetch/fetchtest"
 )
 
-func TestAnErrorHelpsAndKeepsThePassword(t *testing.T) {
+func TestCleanError_HidesCredentialsAndHintsAtCA(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.NotFoundHandler())
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
@@ -33,7 +33,7 @@ func TestAnErrorHelpsAndKeepsThePassword(t *testing.T) {
 	require.Equal(t, io.EOF, fetch.CleanError(io.EOF))
 }
 
-func TestAClockOutsideOfACertificatesDatesIsNamed(t *testing.T) {
+func TestCleanError_ReportsClockSkew(t *testing.T) {
 	for year, want := range map[int]string{
 		2200: "this machine's clock is before 2200-01-01 00:00 UTC, when the server's certificate begins: " +
 			fetch.ClockHint,

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-func TestNobodyWaitsForALongHolder(t *testing.T) {
+func TestLockLong_MakesOtherCallersFail(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "lock")
 	for _, take := range []func(string) (func(), error){LockLong, LockBrief} {
 		unlock, err := LockLong(path)
@@ -21,7 +21,7 @@ func TestNobodyWaitsForALongHolder(t *testing.T) {
 	}
 }
 
-func TestABriefHolderMakesNobodyFailAndHasTheLockAlone(t *testing.T) {
+func TestLockBrief_IsExclusiveAndMakesCallersWait(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "lock")
 	var inside atomic.Int32
 	often := func(take func(string) (func(), error), allowed error) func() error {

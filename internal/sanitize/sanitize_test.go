@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestWhatAPersonReadsStaysAndTheRestGoes(t *testing.T) {
+func TestText_KeepsOnlyPrintableCharacters(t *testing.T) {
 	for input, want := range map[string]string{
 		"kiosk-7: läuft, 日本語, עברית":         "kiosk-7: läuft, 日本語, עברית",
 		"\x1b[2J\x1b]0;mine\aall is well":    "[2J]0;mineall is well",
@@ -56,7 +56,7 @@ func cleaned(v any, clean func(string) string) any {
 	return v
 }
 
-func TestEveryStringInJSONIsCleanedAtAnyDepth(t *testing.T) {
+func TestJSON_CleansStringsAtAnyDepth(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text, err := json.Marshal(value(3).Draw(t, "said"))
 		require.NoError(t, err)

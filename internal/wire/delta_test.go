@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestCodedPacketsArriveAsTheyWereSent(t *testing.T) {
+func TestDeltaCodec_RoundTrips(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		seed := rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "seed")
 		packets := rapid.SliceOf(rapid.Custom(func(t *rapid.T) []byte {
@@ -43,7 +43,7 @@ func TestCodedPacketsArriveAsTheyWereSent(t *testing.T) {
 	})
 }
 
-func TestAPingLikeTheOneBeforeIsAFewBytes(t *testing.T) {
+func TestDeltaCodec_CompressesSimilarPackets(t *testing.T) {
 	names := strings.Repeat("12D3KooWPjceQrSwdWXPyLLeABRXmuqt69Rg3sBYbU1Nft9HyQ6X", 3)
 	ping := func(sum, count string) []byte { return []byte("\x0c" + sum + names[:70] + count + names[70:]) }
 	var c DeltaCodec
@@ -53,7 +53,7 @@ func TestAPingLikeTheOneBeforeIsAFewBytes(t *testing.T) {
 	require.LessOrEqual(t, len(c.Encode(nil, ping("efgh", "0002"))), 16)
 }
 
-func TestWrongCodingIsRefused(t *testing.T) {
+func TestDeltaCodec_RejectsInvalidEncoding(t *testing.T) {
 	for name, wire := range map[string]string{
 		"too long":               "ffff7f",
 		"too far back":           "0105",

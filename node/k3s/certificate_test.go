@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-func TestACertificateIsRenewedInItsLastMonths(t *testing.T) {
+func TestCertValidity_NeedsRenewalInLastMonths(t *testing.T) {
 	from := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC)
 	l := CertValidity{from, from.AddDate(1, 0, 0)}
 	require.False(t, l.NeedsRenewal(from.AddDate(0, 9, 0)))
@@ -26,7 +26,7 @@ func TestACertificateIsRenewedInItsLastMonths(t *testing.T) {
 	require.False(t, restored.NeedsRenewal(from.AddDate(0, 9, 0)), "K3s would make no other yet")
 }
 
-func TestK3sIsRestartedForACertificate(t *testing.T) {
+func TestDriver_RestartsK3sToRenewCertificates(t *testing.T) {
 	m := newMachine(t)
 	require.Zero(t, readCertValidity(m.root, Agent))
 	server := httptest.NewUnstartedServer(nil)

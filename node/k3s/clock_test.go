@@ -15,7 +15,7 @@ import (
 
 var tooEarly = condition.APIServerCertificateNotYetValid.New("time", "2200-01-01 00:00 UTC")
 
-func TestANodeWhoseClockIsBeforeItsCertificatesSaysSo(t *testing.T) {
+func TestObserver_ReportsClockBeforeCertificateValidity(t *testing.T) {
 	server := fetchtest.NewServer(t, 2200)
 	for _, role := range []Role{Server, Agent} {
 		m := newMachine(t)
@@ -26,7 +26,7 @@ func TestANodeWhoseClockIsBeforeItsCertificatesSaysSo(t *testing.T) {
 	}
 }
 
-func TestANodeThatCannotJoinForItsClockSaysSo(t *testing.T) {
+func TestWatcher_ReportsClockThatPreventsJoining(t *testing.T) {
 	units, systemd := newSystemd(t)
 	systemd.unit["MainPID"] = "7"
 	w := &watcher{root: systemd.root, units: units}
@@ -46,7 +46,7 @@ func TestANodeThatCannotJoinForItsClockSaysSo(t *testing.T) {
 	require.Equal(t, condition.K3sStarting.New(), waits(right, clockCheckInterval))
 }
 
-func TestAK3sThatEndsForTheDatesOfACertificateIsNotBlamedOnASetting(t *testing.T) {
+func TestCrashLoop_ReportsCertificateDateError(t *testing.T) {
 	_, refused := http.Get(fetchtest.NewServer(t, 2200).URL)
 	crashes := crashLoop{count: 1, exitReason: "failed to get CA certs: " + refused.Error()}
 	require.Equal(t, condition.K3sCertificateRejected, crashes.condition(Server).Code)

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAK3sOutsideOfThePathIsFoundByItsName(t *testing.T) {
+func TestDriver_LinksBinaryOutsidePath(t *testing.T) {
 	m := newMachine(t)
 	require.NoError(t, os.RemoveAll(m.path("/usr/bin/k3s")))
 	options := m.options()

@@ -48,7 +48,7 @@ func with(s Spec, change func(*Spec)) Spec {
 	return s
 }
 
-func TestWrittenConfiguration(t *testing.T) {
+func TestSpecRender_MatchesGoldenFiles(t *testing.T) {
 	for name, spec := range map[string]Spec{
 		"init-master":    initMaster(),
 		"joining-server": joiningServer(),
@@ -95,7 +95,7 @@ func golden(t *testing.T, name string, text []byte) {
 	require.Equal(t, string(want), string(text))
 }
 
-func TestEveryTokenSurvivesTheConfigurationFile(t *testing.T) {
+func TestSpecRender_PreservesAnyToken(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		spec := initMaster()
 		spec.ServerToken = rapid.StringMatching(`[!-~]{1,64}`).Draw(t, "token")
@@ -111,7 +111,7 @@ func TestEveryTokenSurvivesTheConfigurationFile(t *testing.T) {
 	})
 }
 
-func TestSpecsThatK3sWouldMisunderstandAreRefused(t *testing.T) {
+func TestSpecValidate_RejectsInvalidSpecs(t *testing.T) {
 	for name, c := range map[string]struct {
 		spec Spec
 		says string
@@ -153,7 +153,7 @@ func TestSpecsThatK3sWouldMisunderstandAreRefused(t *testing.T) {
 	}
 }
 
-func TestASpecDoesNotSayItsSecrets(t *testing.T) {
+func TestSpecString_OmitsSecrets(t *testing.T) {
 	spec := with(initMaster(), func(s *Spec) {
 		s.DatastoreEndpoint, s.Args, s.Env = testEndpoint, []string{"--etcd-s3-secret-key=" + testServerToken},
 			map[string]string{"A": testAgentToken}

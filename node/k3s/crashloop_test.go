@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-func TestAK3sThatEndsAgainAndAgainIsOneSentenceUntilItStaysWell(t *testing.T) {
+func TestCrashLoop_KeepsOneConditionUntilHealthy(t *testing.T) {
 	at, e := time.Now(), crashLoop{}
 	starting := State{Running: true, Unready: condition.K3sStarting.New()}
 	healthy := State{Running: true, Serving: true, NodeReady: true}
@@ -43,7 +43,7 @@ func TestAK3sThatEndsAgainAndAgainIsOneSentenceUntilItStaysWell(t *testing.T) {
 	require.Equal(t, noCNI, see(noCNI, 2, time.Second), "it runs on, and serves")
 }
 
-func TestK3sSaysWhyItEnds(t *testing.T) {
+func TestRedactedExitReason_ReturnsLastReason(t *testing.T) {
 	for log, want := range map[string]string{
 		"": "",
 		`time="2026-12-22T10:00:00Z" level=fatal msg="flag provided but not defined: -kublet-arg"`: "flag provided but not defined: -kublet-arg",
@@ -57,12 +57,12 @@ I1222 10:00:05 what Kubernetes says`: `kubelet exited: invalid argument "many" f
 	}
 }
 
-func TestLastWords_OmitsSecretValues(t *testing.T) {
+func TestRedactedExitReason_OmitsSecretValues(t *testing.T) {
 	log := `time=now level=fatal msg="postgres://db/k3s?password=S3cret with --etcd-s3-secret-key=S3cret"`
 	require.Equal(t, "postgres://db/k3s?… with …", redactedExitReason(log))
 }
 
-func TestSystemdKnowsHowOftenAndWhyK3sEnded(t *testing.T) {
+func TestSystemd_ReportsRestartsAndExitReason(t *testing.T) {
 	s, f := newSystemd(t)
 	f.unit["MainPID"], f.unit["NRestarts"] = "7", "3"
 	s.journal = func(_ context.Context, unit string) (string, error) {

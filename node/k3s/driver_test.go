@@ -38,7 +38,7 @@ func (b *syncBuffer) String() string {
 
 func (b *syncBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(b, nil)) }
 
-func TestApplyingTheSameAgainTouchesNothing(t *testing.T) {
+func TestDriver_ApplyIsIdempotent(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), worker()))
@@ -69,7 +69,7 @@ func (m *machine) files() map[string]time.Time {
 	return all
 }
 
-func TestChangedConfigurationWaitsForTheNextStart(t *testing.T) {
+func TestDriver_RemovesClusterInitWithoutRestart(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), initMaster()))
@@ -91,7 +91,7 @@ func TestChangedConfigurationWaitsForTheNextStart(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestAServerDoesNotFoundAClusterBesideTheOneThatThereIs(t *testing.T) {
+func TestDriver_RefusesToStartAloneWithoutClusterData(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	alone := with(joiningServer(), func(s *Spec) { s.ServerURL = "" })
@@ -119,7 +119,7 @@ func (m *machine) lastServer() Spec {
 	return with(joiningServer(), func(s *Spec) { s.ServerURL, s.CAHash = "", hex.EncodeToString(sum[:]) })
 }
 
-func TestAMemberThatEtcdRemovedDoesNotStartAlone(t *testing.T) {
+func TestDriver_RefusesToStartRemovedMemberAlone(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	alone := m.lastServer()
@@ -129,7 +129,7 @@ func TestAMemberThatEtcdRemovedDoesNotStartAlone(t *testing.T) {
 }
 
 // K3s keeps running when its member is removed, and rejoins only after a restart.
-func TestAServerWhoseEtcdMemberWasRemovedJoinsAnew(t *testing.T) {
+func TestDriver_RejoinsAfterEtcdMemberRemoval(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	joining := joiningServer()
@@ -150,7 +150,7 @@ func TestAServerWhoseEtcdMemberWasRemovedJoinsAnew(t *testing.T) {
 }
 
 // K3s exits with 0 even after a failed reset.
-func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
+func TestResetCluster_TakesResultFromK3sLog(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	alone := m.lastServer()
@@ -183,7 +183,7 @@ func TestAResetIsDoneWhenK3sSaysSo(t *testing.T) {
 }
 
 // K3s crashed for a transient reason, and the datastore check is inconclusive.
-func TestAServerWhoseDatastoreCannotBeJudgedIsStoppedOnce(t *testing.T) {
+func TestDriver_StopsK3sOnceForInconclusiveDatastoreCheck(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, os.WriteFile(filepath.Join(m.bin, "die"), nil, 0o600))
@@ -206,7 +206,7 @@ func TestAServerWhoseDatastoreCannotBeJudgedIsStoppedOnce(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestTokensAreNeitherInArgumentsNorEnvironmentNorLog(t *testing.T) {
+func TestDriver_KeepsTokensOutOfArgsEnvAndLog(t *testing.T) {
 	t.Setenv("K3S_TOKEN", "of-the-agent")
 	t.Setenv("K3S_URL", "https://elsewhere:6443")
 	t.Setenv("K3S_SUPERVISOR_PORT", "9345")
@@ -235,7 +235,7 @@ func TestTokensAreNeitherInArgumentsNorEnvironmentNorLog(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 }
 
-func TestK3sOutlivesTheAgentAndTheNextOneFindsIt(t *testing.T) {
+func TestDriver_AdoptsK3sOfPreviousAgent(t *testing.T) {
 	m := newMachine(t)
 	first := m.driver()
 	require.NoError(t, first.Apply(t.Context(), worker()))
@@ -251,7 +251,7 @@ func TestK3sOutlivesTheAgentAndTheNextOneFindsIt(t *testing.T) {
 	require.Len(t, m.starts(), 1)
 }
 
-func TestAnotherRoleStopsTheFirst(t *testing.T) {
+func TestDriver_StopsPreviousRole(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), worker()))
@@ -262,7 +262,7 @@ func TestAnotherRoleStopsTheFirst(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestApplyStopAndStateMayMeet(t *testing.T) {
+func TestDriver_IsSafeForConcurrentUse(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, os.WriteFile(filepath.Join(m.bin, "die"), nil, 0o600))
@@ -294,7 +294,7 @@ func TestApplyStopAndStateMayMeet(t *testing.T) {
 }
 
 // Stale state after a wipe would make the site commit the old CA.
-func TestNothingIsKnownOfTheOldClusterAfterAStop(t *testing.T) {
+func TestDriver_ClearsStateAfterWipe(t *testing.T) {
 	m := newMachine(t)
 	api := newFakeAPI(t)
 	api.install(m, upstream.AdminKubeconfig)
@@ -313,7 +313,7 @@ func TestNothingIsKnownOfTheOldClusterAfterAStop(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestAK3sThatFollowsANodeWhichHasLeftStartsWithoutItsSettings(t *testing.T) {
+func TestDriver_WipeRemovesUnitDropIn(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), worker()))
@@ -326,7 +326,7 @@ func TestAK3sThatFollowsANodeWhichHasLeftStartsWithoutItsSettings(t *testing.T) 
 }
 
 // Each case is a disk state that a crash during Apply can leave.
-func TestApplyGoesOnAfterACrashAtEveryStep(t *testing.T) {
+func TestDriver_ApplyResumesAfterCrashAtEachStep(t *testing.T) {
 	for name, crash := range map[string]func(m *machine){
 		"before anything":     func(*machine) {},
 		"configuration begun": func(m *machine) { m.write(upstream.ConfigDir+"/.50-muster.yaml.123", "token: x") },
@@ -347,7 +347,7 @@ func TestApplyGoesOnAfterACrashAtEveryStep(t *testing.T) {
 	}
 }
 
-func TestKnownCAHashIsOfTheFile(t *testing.T) {
+func TestCAHash_HashesTheCAFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ca")
 	_, err := caHash(path)
 	require.ErrorIs(t, err, fs.ErrNotExist)

@@ -24,7 +24,7 @@ func (m *machine) links() map[string]string {
 	return all
 }
 
-func TestK3sIsGivenTheImagesOfTheSystemThatRuns(t *testing.T) {
+func TestLinkImages_LinksOnlyArchivesOfRunningImage(t *testing.T) {
 	m := newMachine(t)
 	require.NoError(t, linkImages(m.root))
 	require.NoDirExists(t, m.path(upstream.ImagesDir), "the system brings none")
@@ -56,7 +56,7 @@ func TestK3sIsGivenTheImagesOfTheSystemThatRuns(t *testing.T) {
 	require.Equal(t, own, m.links())
 }
 
-func TestTheImagesAreThereBeforeK3sStarts(t *testing.T) {
+func TestDriver_LinksImagesBeforeStart(t *testing.T) {
 	m := newMachine(t)
 	m.write(imageArchiveDir+"a.tar", "x")
 	m.write("/usr/bin/die", "")

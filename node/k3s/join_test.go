@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-func TestAK3sThatIsStuckAtADeadServerIsStartedWithAnother(t *testing.T) {
+func TestDriver_RestartsK3sStuckOnLostServer(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	first := joiningServer()
@@ -44,7 +44,7 @@ func TestAK3sThatIsStuckAtADeadServerIsStartedWithAnother(t *testing.T) {
 }
 
 // A K3s agent forgets the other servers when its configured server changes.
-func TestAnAgentThatJoinedOnceIsStartedWithAnotherServerWhenNoneAnswers(t *testing.T) {
+func TestDriver_RestartsAgentWhenNoServerResponds(t *testing.T) {
 	m := newMachine(t)
 	api := newFakeAPI(t)
 	api.install(m, upstream.KubeletKubeconfig)
@@ -96,7 +96,7 @@ func TestAnAgentThatJoinedOnceIsStartedWithAnotherServerWhenNoneAnswers(t *testi
 }
 
 // A node must recover from `kubectl delete node`.
-func TestANodeThatTheClusterHasLostRegistersAgain(t *testing.T) {
+func TestDriver_RestartsK3sAfterNodeDeletion(t *testing.T) {
 	m := newMachine(t)
 	api := newFakeAPI(t)
 	api.install(m, upstream.KubeletKubeconfig)
@@ -119,7 +119,7 @@ func TestANodeThatTheClusterHasLostRegistersAgain(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestK3sHasItsPatienceAnewAfterATimeWithoutServers(t *testing.T) {
+func TestJoinState_ResetsTimeoutAfterOutage(t *testing.T) {
 	begun := time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 	at := func(seconds int) time.Time { return begun.Add(time.Duration(seconds) * time.Second) }
 	j := joinState{server: "one", since: begun, lastAssigned: begun}

@@ -40,7 +40,7 @@ func (m *machine) crash(d *Driver, start fakeStart) {
 	m.eventually(func() bool { on, err := d.units.isRunning(m.t.Context(), Server); return err == nil && !on }, "K3s is gone")
 }
 
-func TestSQLiteBecomesEtcdAndNeverAPartOfIt(t *testing.T) {
+func TestMigration_NeverResumesFromPartialEtcd(t *testing.T) {
 	m := newMachine(t)
 	spec := m.sqliteServer()
 	d := m.driver()
@@ -168,7 +168,7 @@ func TestMigration_WaitsUntilK3sHasRestoredTheEncryptionKey(t *testing.T) {
 	require.True(t, m.hasClusterInit())
 }
 
-func TestAK3sThatCannotTurnSQLiteIntoEtcdGoesOnWithSQLite(t *testing.T) {
+func TestMigration_FallsBackToSQLiteAfterMaxAttempts(t *testing.T) {
 	m := newMachine(t)
 	spec := m.sqliteServer()
 	spec.MigrateToEtcd = true

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-func TestField09TheNetworksAreThoseThatK3sWillHave(t *testing.T) {
+func TestNetworks_FollowK3sPrecedence(t *testing.T) {
 	root := t.TempDir()
 	check := func(pods, services string, args ...string) {
 		t.Helper()

@@ -63,7 +63,7 @@ func respondWith(code int) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no\nmore lines", code) }
 }
 
-func TestWhatIsSeenOfANode(t *testing.T) {
+func TestObserver_ReportsNodeState(t *testing.T) {
 	ready := serve(nodeWith("Ready", "True", ""))
 	for name, c := range map[string]struct {
 		role         Role
@@ -136,7 +136,7 @@ func TestWhatIsSeenOfANode(t *testing.T) {
 	}
 }
 
-func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
+func TestObserver_ReportsUnreadyWhileLeaseIsStale(t *testing.T) {
 	m, api := newMachine(t), newFakeAPI(t)
 	api.install(m, upstream.KubeletKubeconfig)
 	o := &observer{root: m.root, timeout: observeTimeout}
@@ -189,7 +189,7 @@ func TestANodeIsNotReadyWhileNothingCanBeWritten(t *testing.T) {
 	require.True(t, observe(time.Hour).NodeReady, "nobody could renew it meanwhile")
 }
 
-func TestANodeIsReadAgainOnlyWhenItChanged(t *testing.T) {
+func TestObserver_RereadsNodeOnlyAfterChange(t *testing.T) {
 	m, api := newMachine(t), newFakeAPI(t)
 	api.install(m, upstream.KubeletKubeconfig)
 	o := &observer{root: m.root, timeout: observeTimeout}
@@ -229,7 +229,7 @@ func TestANodeIsReadAgainOnlyWhenItChanged(t *testing.T) {
 	require.Equal(t, 4, read)
 }
 
-func TestAHangingServerDoesNotHangTheDriver(t *testing.T) {
+func TestObserver_TimesOutOnHangingServer(t *testing.T) {
 	m, api := newMachine(t), newFakeAPI(t)
 	api.install(m, upstream.AdminKubeconfig)
 	api.setResponses(&api.readyz, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
@@ -241,7 +241,7 @@ func TestAHangingServerDoesNotHangTheDriver(t *testing.T) {
 	require.NotContains(t, s.Unready.String(), "\n")
 }
 
-func TestWithoutAKubeconfigTheNodeWaitsForIt(t *testing.T) {
+func TestObserver_WaitsForKubeconfig(t *testing.T) {
 	m := newMachine(t)
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
@@ -252,7 +252,7 @@ func TestWithoutAKubeconfigTheNodeWaitsForIt(t *testing.T) {
 	requireNoSecrets(t, s.Unready.String())
 }
 
-func TestANewKubeconfigIsReadAgain(t *testing.T) {
+func TestObserver_ReloadsChangedKubeconfig(t *testing.T) {
 	m, old, api := newMachine(t), newFakeAPI(t), newFakeAPI(t)
 	old.setResponses(&old.readyz, respondWith(401))
 	old.install(m, upstream.AdminKubeconfig)
@@ -269,7 +269,7 @@ func TestANewKubeconfigIsReadAgain(t *testing.T) {
 	require.Equal(t, State{Serving: true, NodeReady: true, CAHash: sha("ca")}, s)
 }
 
-func TestWhatTheKubeletSaidBeforeARestartIsNoNews(t *testing.T) {
+func TestCheckReady_IgnoresStatusFromPreviousBoot(t *testing.T) {
 	var n node
 	require.NoError(t, json.Unmarshal(
 		[]byte(`{"status":{"nodeInfo":{"bootID":"one"},"conditions":[{"type":"Ready","status":"True"}]}}`), &n))
@@ -277,7 +277,7 @@ func TestWhatTheKubeletSaidBeforeARestartIsNoNews(t *testing.T) {
 	require.Equal(t, condition.KubeNodeNotReported, n.checkReady("n1", "two").Code)
 }
 
-func TestANodeThatGetsNoPodsSaysWhy(t *testing.T) {
+func TestCheckTaints_ReportsWhyNodeIsUnschedulable(t *testing.T) {
 	for text, want := range map[string]condition.Code{
 		`{}`: "",
 		`{"spec": {"taints": [{"key": "node-role.kubernetes.io/control-plane"}]}}`:                                                     "",
@@ -292,7 +292,7 @@ func TestANodeThatGetsNoPodsSaysWhy(t *testing.T) {
 	}
 }
 
-func TestImagesThatAreReadAreNoticed(t *testing.T) {
+func TestIsImportingImages_DetectsOpenArchives(t *testing.T) {
 	require.False(t, IsImportingImages())
 	for _, dir := range []string{upstream.ImagesDir, imageArchiveDir} {
 		require.NoError(t, os.MkdirAll(dir, 0o755))
@@ -305,7 +305,7 @@ func TestImagesThatAreReadAreNoticed(t *testing.T) {
 	}
 }
 
-func TestAnEndlessAnswerIsCut(t *testing.T) {
+func TestObserver_ReportsOversizedResponse(t *testing.T) {
 	m, api := newMachine(t), newFakeAPI(t)
 	api.install(m, upstream.KubeletKubeconfig)
 	api.setResponses(&api.node, serve(`{"a":"`+strings.Repeat("x", kubeapi.MaxResponseSize)+`"}`))

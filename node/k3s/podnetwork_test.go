@@ -28,7 +28,7 @@ func resolvConfPath(name string) string {
 	return strings.Replace(upstream.PodResolvConfs, "*", name, 1)
 }
 
-func TestPodsNameServerIsTakenFromAPodThatHasTheClusters(t *testing.T) {
+func TestPodResolver_UsesPodWithClusterDNS(t *testing.T) {
 	m := newMachine(t)
 	server, _ := podResolver(m.root)
 	require.False(t, server.IsValid())
@@ -64,7 +64,7 @@ func startDNSServer(t *testing.T, bytes int) netip.AddrPort {
 	return netip.MustParseAddrPort(c.LocalAddr().String())
 }
 
-func TestWhatIsBetweenPodsAndTheirNameServerIsNamed(t *testing.T) {
+func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
 	service := `{"items": [{"metadata": {"name": "kube-dns", "namespace": "kube-system"}}]}`
 	slice := func(at netip.AddrPort, ready bool) string {
 		return fmt.Sprintf(`{"items": [{"ports": [{"port": 1, "protocol": "TCP"}, {"port": %d, "protocol": "UDP"}], "endpoints": [
@@ -114,7 +114,7 @@ func TestWhatIsBetweenPodsAndTheirNameServerIsNamed(t *testing.T) {
 	require.Equal(t, "127.0.0.77", noKubeconfig.Args["server"])
 }
 
-func TestPodsAreTriedOnceAMinute(t *testing.T) {
+func TestPodNetworkCheck_ProbesOncePerInterval(t *testing.T) {
 	m := newMachine(t)
 	o := podNetworkCheck{root: m.root}
 	check := func(later time.Duration) condition.Condition {
@@ -141,7 +141,7 @@ func TestPodsAreTriedOnceAMinute(t *testing.T) {
 	require.Empty(t, check(podNetworkCheckInterval))
 }
 
-func TestLimitsOfTheKernelAreNamed(t *testing.T) {
+func TestCheckKernelLimits_ReportsFullConntrackTable(t *testing.T) {
 	m := newMachine(t)
 	require.Empty(t, checkKernelLimits(m.root, Agent))
 	m.write("/proc/sys/net/netfilter/nf_conntrack_max", "1000\n")
@@ -153,7 +153,7 @@ func TestLimitsOfTheKernelAreNamed(t *testing.T) {
 }
 
 // The test reruns itself as root in a user namespace with an inotify limit of zero.
-func TestAMachineOnWhichNobodyCanWatchFilesSaysSo(t *testing.T) {
+func TestCheckInotifyLimits_ReportsExhaustedLimit(t *testing.T) {
 	const inside = "MUSTER_TEST_LIMIT"
 	if limit := os.Getenv(inside); limit != "" {
 		require.NoError(t, os.WriteFile("/proc/sys/user/max_inotify_"+limit, []byte("0"), 0))

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-func TestWhatAPowerCutLeftEmptyIsRemovedBeforeK3sStarts(t *testing.T) {
+func TestDriver_RemovesEmptyFilesBeforeStart(t *testing.T) {
 	m := newMachine(t)
 	empty := []string{
 		upstream.DataDir + "/server/tls/server-ca.key", upstream.DataDir + "/server/tls/etcd/peer-ca.crt",
@@ -42,7 +42,7 @@ func TestWhatAPowerCutLeftEmptyIsRemovedBeforeK3sStarts(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestAClusterIsInitialisedAnewWithoutWhatIsLeftOfItsEtcd(t *testing.T) {
+func TestDriver_DiscardsEtcdOfFailedInit(t *testing.T) {
 	m := newMachine(t)
 	m.write(upstream.ServerCA, "a person's own")
 	m.write(upstream.EtcdWAL+"/0.wal", "begun")
@@ -67,7 +67,7 @@ func TestAClusterIsInitialisedAnewWithoutWhatIsLeftOfItsEtcd(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestK3sUnpacksItselfAgainUnlessItIsWholeOnDisk(t *testing.T) {
+func TestDriver_RemovesUnsyncedBinariesAfterReboot(t *testing.T) {
 	m := newMachine(t)
 	binDir := upstream.BinariesDir + "/" + strings.Repeat("ab", 32)
 	m.write(binDir+"/bin/k3s", "in part")

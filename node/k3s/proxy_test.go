@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestField10TheSitesNetworksAreAddedToWhatAPersonWrote(t *testing.T) {
+func TestSpecEnvironment_AppendsSiteNetworksToNoProxy(t *testing.T) {
 	type env = map[string]string
 	site := []string{"10.1.0.0/16", "10.42.0.0/16"}
 	for name, c := range map[string]struct{ user, want env }{

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-func TestReservedArgumentsAreRefused(t *testing.T) {
+func TestSpecValidate_RejectsReservedFlags(t *testing.T) {
 	for name := range flags.Reserved {
 		for _, args := range [][]string{
 			{flags.WithDashes(name) + "=" + testServerToken},
@@ -31,7 +31,7 @@ func TestReservedArgumentsAreRefused(t *testing.T) {
 	}
 }
 
-func TestReservedVariablesAreRefused(t *testing.T) {
+func TestSpecValidate_RejectsReservedVariables(t *testing.T) {
 	for name := range flags.ReservedEnv {
 		err := with(worker(), func(s *Spec) { s.Env = map[string]string{name: testServerToken} }).Validate()
 		require.ErrorIs(t, err, ErrReserved, name)
@@ -39,7 +39,7 @@ func TestReservedVariablesAreRefused(t *testing.T) {
 	}
 }
 
-func TestOtherArgumentsAreSplitAsKairosDoes(t *testing.T) {
+func TestSpecArgv_SplitsArgumentsLikeKairos(t *testing.T) {
 	spec := with(worker(), func(s *Spec) {
 		s.Args = []string{
 			"--disable=traefik", "--disable servicelb", `--node-label "a=b c"`, "--node-label", "token=x",
@@ -56,7 +56,7 @@ func TestOtherArgumentsAreSplitAsKairosDoes(t *testing.T) {
 	}, args)
 }
 
-func TestQuotedWordsComeBack(t *testing.T) {
+func TestSplit_RoundTripsQuotedWords(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		words := rapid.SliceOf(rapid.StringMatching(`[^'\n\r\x00]*`)).Draw(t, "words")
 		var quoted []string
@@ -83,7 +83,7 @@ func FuzzSplitWords(f *testing.F) {
 	})
 }
 
-func TestFilesBesideOursMayNotDecideForTheSite(t *testing.T) {
+func TestCheckUserConfig_RejectsReservedFlags(t *testing.T) {
 	for name, c := range map[string]struct{ path, text, says string }{
 		"main file": {upstream.ConfigFile, "server: https://other:6443\n", "server in " + upstream.ConfigFile},
 		"later file": {
@@ -107,7 +107,7 @@ func TestFilesBesideOursMayNotDecideForTheSite(t *testing.T) {
 	}
 }
 
-func TestFilesBesideOursMaySayTheRest(t *testing.T) {
+func TestCheckUserConfig_AllowsOtherFlags(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, checkUserConfig(root), "none at all")
 	require.NoError(t, os.MkdirAll(root+upstream.ConfigDir, 0o755))

@@ -35,7 +35,7 @@ func (m *machine) snapshots() []string {
 	return reasons
 }
 
-func TestS25TheDatastoreIsCopiedBeforeANewerK3sStarts(t *testing.T) {
+func TestDriver_TakesSnapshotBeforeK3sUpgrade(t *testing.T) {
 	m := newMachine(t)
 	alone := m.lastServer()
 	m.write(upstream.EtcdDir+"/member/snap/db", strings.Repeat("x", 4096))
@@ -82,7 +82,7 @@ func TestS25TheDatastoreIsCopiedBeforeANewerK3sStarts(t *testing.T) {
 	require.ErrorIs(t, d.Restore(t.Context(), alone, "20200101-000000"), snapshot.ErrNotFound)
 }
 
-func TestWithoutACopyNoNewerK3sStarts(t *testing.T) {
+func TestDriver_RefusesK3sUpgradeWithoutSnapshot(t *testing.T) {
 	m := newMachine(t)
 	alone := m.lastServer()
 	m.write(upstream.EtcdDir+"/member/snap/db", strings.Repeat("x", 4096))

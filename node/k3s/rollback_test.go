@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
-func TestTheWayBackLeadsToTheK3sThatWroteTheDatastoreBefore(t *testing.T) {
+func TestRollbackStore_TracksSnapshotOfPreviousVersion(t *testing.T) {
 	k := rollbackStore{snapshot.Store{Root: t.TempDir()}, slog.New(slog.DiscardHandler)}
 	data := k.snapshots.Root + upstream.EtcdDir + "/member/snap/db"
 	require.NoError(t, os.MkdirAll(filepath.Dir(data), 0o700))

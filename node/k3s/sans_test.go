@@ -7,7 +7,7 @@ import (
 )
 
 // On K3s's command line a list replaces that of the configuration file.
-func TestAUsersNamesInTheCertificateDoNotTakeOursOut(t *testing.T) {
+func TestSpecArgv_KeepsSiteSANsWithUserSANs(t *testing.T) {
 	s := initMaster()
 	s.TLSSANs = []string{"192.168.1.100"}
 	args, err := s.argv()
@@ -26,7 +26,7 @@ func TestAUsersNamesInTheCertificateDoNotTakeOursOut(t *testing.T) {
 	require.NotContains(t, args, "--tls-san=192.168.1.100")
 }
 
-func TestAUsersKubeletArgumentsDoNotTakeOursOut(t *testing.T) {
+func TestSpecArgv_KeepsKubeletArgWithUserArgs(t *testing.T) {
 	s := initMaster()
 	s.Args = append(s.Args, "--kubelet-arg=max-pods=200")
 	args, err := s.argv()

@@ -20,7 +20,7 @@ func (m *machine) restartedDriver(d *Driver) *Driver {
 	return m.driver()
 }
 
-func TestChangedArgumentsRestartK3sAtTheAgentsNextStartOnly(t *testing.T) {
+func TestDriver_AppliesChangedArgsOnlyAfterAgentRestart(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	plain := worker()
@@ -52,7 +52,7 @@ func TestChangedArgumentsRestartK3sAtTheAgentsNextStartOnly(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestAnotherProgramTakesThePlaceOfTheOneThatRuns(t *testing.T) {
+func TestDriver_RestartsServerOnlyForSupportedUpgrade(t *testing.T) {
 	m := newMachine(t)
 	replaced := time.Now()
 	version := func(text string) {
@@ -82,7 +82,7 @@ func TestAnotherProgramTakesThePlaceOfTheOneThatRuns(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestAK3sOfWhichNothingIsKnownIsLeftRunning(t *testing.T) {
+func TestDriver_KeepsK3sWithUnknownSettingsRunning(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), worker()))
@@ -98,7 +98,7 @@ func TestAK3sOfWhichNothingIsKnownIsLeftRunning(t *testing.T) {
 	require.NoError(t, d.Stop(context.Background()))
 }
 
-func TestAServerThatServesIsRestartedWhenItIsItsTurn(t *testing.T) {
+func TestDriver_RestartsServingServerOnlyWhenAllowed(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	old := with(joiningServer(), func(s *Spec) { s.TokenEpoch = 1 })
@@ -142,7 +142,7 @@ func TestAServerThatServesIsRestartedWhenItIsItsTurn(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestAServerWaitsForItsTurnToHaveOtherSettings(t *testing.T) {
+func TestDriver_DefersSettingsChangeUntilRestartIsAllowed(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
@@ -167,7 +167,7 @@ func TestAServerWaitsForItsTurnToHaveOtherSettings(t *testing.T) {
 }
 
 // Without the mesh, a node uses the address that its router assigns.
-func TestANodeThatGetsAnotherAddressRestartsK3s(t *testing.T) {
+func TestDriver_RestartsK3sAfterAddressChange(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), worker()))
@@ -186,7 +186,7 @@ func TestANodeThatGetsAnotherAddressRestartsK3s(t *testing.T) {
 }
 
 // Misconfigured masters have no quorum to grant a restart lease.
-func TestAServerThatServesNobodyWaitsForNoTurn(t *testing.T) {
+func TestDriver_RestartsUnresponsiveServerWithoutLease(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
@@ -204,7 +204,7 @@ func TestAServerThatServesNobodyWaitsForNoTurn(t *testing.T) {
 }
 
 // The first Apply can be delayed on all masters at once, by a download or by a file that the user must correct.
-func TestAServerThatWasNotAskedYetWaitsForItsTurn(t *testing.T) {
+func TestDriver_DefersRestartOfUnpolledServer(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
@@ -220,7 +220,7 @@ func TestAServerThatWasNotAskedYetWaitsForItsTurn(t *testing.T) {
 	require.NoError(t, d.Stop(t.Context()))
 }
 
-func TestANewAgentTokenRestartsNoAgent(t *testing.T) {
+func TestDriver_KeepsAgentRunningAfterTokenChange(t *testing.T) {
 	m := newMachine(t)
 	d := m.driver()
 	require.NoError(t, d.Apply(t.Context(), worker()))

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSettingsThatServersShareAreToldApart(t *testing.T) {
+func TestSharedSettings_HashesOnlyCriticalSettings(t *testing.T) {
 	for _, usual := range [][]string{
 		nil,
 		{"--disable traefik"},

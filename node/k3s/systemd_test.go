@@ -62,7 +62,7 @@ func specWithSpecialChars() unitSpec {
 	}
 }
 
-func TestSystemdUnitIsWrittenAndStarted(t *testing.T) {
+func TestSystemd_WritesAndStartsUnit(t *testing.T) {
 	s, f := newSystemd(t)
 	require.NoError(t, s.start(t.Context(), specWithSpecialChars()))
 	require.Equal(t, []string{"daemon-reload", "start --no-block k3s.service"}, f.calls)
@@ -82,7 +82,7 @@ func TestSystemdUnitIsWrittenAndStarted(t *testing.T) {
 	require.Empty(t, f.calls, "nothing has changed")
 }
 
-func TestSystemdUnitOfTheImageStaysItsOwn(t *testing.T) {
+func TestSystemd_KeepsUnitOfOSImage(t *testing.T) {
 	s, f := newSystemd(t)
 	f.unit["LoadState"], f.unit["FragmentPath"] = "loaded", "/etc/systemd/system/k3s.service"
 	require.NoError(t, s.start(t.Context(), unitSpec{role: Server, binary: "/usr/bin/k3s"}))
@@ -91,7 +91,7 @@ func TestSystemdUnitOfTheImageStaysItsOwn(t *testing.T) {
 	require.NoFileExists(t, f.path("k3s.service.d/50-muster.env"))
 }
 
-func TestSystemdIsReloadedWhenAnEarlierAgentDidNotGetToIt(t *testing.T) {
+func TestSystemd_CompletesInterruptedReload(t *testing.T) {
 	s, f := newSystemd(t)
 	require.NoError(t, s.start(t.Context(), specWithSpecialChars()))
 	for name, value := range map[string]string{"NeedDaemonReload": "yes", "LoadState": "not-found"} {
@@ -109,7 +109,7 @@ func TestSystemdIsReloadedWhenAnEarlierAgentDidNotGetToIt(t *testing.T) {
 	require.NoFileExists(t, f.path("k3s.service.d/50-muster.env"), "old secrets do not stay")
 }
 
-func TestSystemdStopsWhatRuns(t *testing.T) {
+func TestSystemd_StopsOnlyActiveUnit(t *testing.T) {
 	s, f := newSystemd(t)
 	require.NoError(t, s.stop(t.Context(), Server))
 	require.Empty(t, f.calls, "nothing runs")
@@ -124,7 +124,7 @@ func TestSystemdStopsWhatRuns(t *testing.T) {
 }
 
 // A tombstone written while K3s runs must also block systemd's restarts, which bypass the driver.
-func TestK3sIsNotStartedAgainWithItsMemberRemoved(t *testing.T) {
+func TestSystemd_DoesNotStartRemovedEtcdMember(t *testing.T) {
 	m := newMachine(t)
 	s := systemd{m.root, m.systemctl, m.journal}
 	p := unitSpec{role: Server, binary: filepath.Join(m.bin, "k3s"), skipIfExists: m.path(upstream.EtcdTombstone), removeBeforeStart: m.path(upstream.Passwd)}
@@ -143,7 +143,7 @@ func TestK3sIsNotStartedAgainWithItsMemberRemoved(t *testing.T) {
 	require.Len(t, m.starts(), 2)
 }
 
-func TestWithoutSystemdTheErrorSaysSo(t *testing.T) {
+func TestSystemd_ReportsMissingSystemctl(t *testing.T) {
 	s, f := newSystemd(t)
 	f.fail = errors.New("systemctl: not found")
 	require.ErrorContains(t, s.start(t.Context(), specWithSpecialChars()), "start K3s: systemctl: not found")

@@ -174,7 +174,7 @@ func TestDriver_WithdrawsDamageWhenK3sServes(t *testing.T) {
 	require.NoError(t, d.Apply(t.Context(), joiningServer()))
 }
 
-func TestLastWords_FindsTheReasonOfAShutdownRequest(t *testing.T) {
+func TestRedactedExitReason_FindsReasonOfShutdownRequest(t *testing.T) {
 	const line = `time="2026-03-05T20:00:01Z" level=error msg="Shutdown request received: etcd cluster join failed: why"`
 	require.Equal(t, "etcd cluster join failed: why", redactedExitReason(line+"\n"))
 }

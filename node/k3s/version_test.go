@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s/release"
 )
 
-func TestTheVersionInATree(t *testing.T) {
+func TestVersionIn_ReadsVersionFromRootfs(t *testing.T) {
 	m := newMachine(t)
 	version, err := VersionIn(t.Context(), m.root)
 	require.NoError(t, err)
@@ -20,7 +20,7 @@ func TestTheVersionInATree(t *testing.T) {
 	require.ErrorIs(t, err, release.ErrNoBinary)
 }
 
-func TestTheK3sOfAMachineJudgesArguments(t *testing.T) {
+func TestCheckArgs_ReportsFlagsThatK3sRejects(t *testing.T) {
 	m := newMachine(t)
 	require.EqualError(t, CheckArgs(t.Context(), m.root, Server, []string{"--disable traefik", "--kublet-arg=v=1"}),
 		"flag provided but not defined: -kublet-arg")

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-func TestWhatWasSeenOfTheK3sBeforeCountsNoMore(t *testing.T) {
+func TestWatcher_DiscardsObservationsAfterRestart(t *testing.T) {
 	w, now := &watcher{wake: make(chan struct{}, 1)}, time.Now()
 	spec := Spec{Role: Server, NodeName: "n1", ServerURL: "https://10.1.0.2:6443"}
 	_, _, serves := w.progress(spec.joinTarget(), now)

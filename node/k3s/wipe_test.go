@@ -54,7 +54,7 @@ func (m *machine) tree() []string {
 	return all
 }
 
-func TestS17AWipeRemovesWhatTiesToAClusterAndKeepsTheRest(t *testing.T) {
+func TestWipe_RemovesClusterStateAndKeepsUserFiles(t *testing.T) {
 	m := newMachine(t)
 	populateClusterData(m)
 	kept, err := wipe(m.root, false, wipeTime)
@@ -75,7 +75,7 @@ func TestS17AWipeRemovesWhatTiesToAClusterAndKeepsTheRest(t *testing.T) {
 }
 
 // The cluster's volumes are bound to this node's name and to their path.
-func TestVolumesStayForANodeThatReturnsToItsCluster(t *testing.T) {
+func TestWipe_KeepsVolumesInPlaceWhenRejoining(t *testing.T) {
 	m := newMachine(t)
 	populateClusterData(m)
 	kept, err := wipe(m.root, true, wipeTime)
@@ -86,7 +86,7 @@ func TestVolumesStayForANodeThatReturnsToItsCluster(t *testing.T) {
 	require.NoFileExists(t, m.path(upstream.ServerCA))
 }
 
-func TestAddressesOfPodmansContainersSurviveAWipe(t *testing.T) {
+func TestWipe_KeepsPodmanIPAMState(t *testing.T) {
 	m := newMachine(t)
 	podmanFiles := []string{cniStateDir + "/networks/podman/10.88.0.5", cniStateDir + "/results/podman-0123-eth0"}
 	ours := []string{
@@ -100,13 +100,13 @@ func TestAddressesOfPodmansContainersSurviveAWipe(t *testing.T) {
 	require.Equal(t, podmanFiles, m.tree())
 }
 
-func TestAWipeOfAnEmptyMachineIsFine(t *testing.T) {
+func TestWipe_SucceedsOnEmptyMachine(t *testing.T) {
 	kept, err := wipe(t.TempDir(), false, wipeTime)
 	require.NoError(t, err)
 	require.Empty(t, kept)
 }
 
-func TestAnInterruptedWipeIsFinishedByTheNext(t *testing.T) {
+func TestWipe_FinishesInterruptedWipe(t *testing.T) {
 	for _, done := range append(slices.Clone(wipedPaths), upstream.StorageDir, upstream.AgentDir+"/etc", upstream.KubeletKubeconfig) {
 		m := newMachine(t)
 		populateClusterData(m)
@@ -120,7 +120,7 @@ func TestAnInterruptedWipeIsFinishedByTheNext(t *testing.T) {
 	}
 }
 
-func TestVolumesOnADiskOfTheirOwnAreMovedAsideOnIt(t *testing.T) {
+func TestWipe_MovesVolumesWithinTheirMount(t *testing.T) {
 	m := newMachine(t)
 	require.NoError(t, os.MkdirAll(m.path(upstream.StorageDir), 0o755))
 	smallDisk(t, m.path(upstream.StorageDir))
@@ -134,7 +134,7 @@ func TestVolumesOnADiskOfTheirOwnAreMovedAsideOnIt(t *testing.T) {
 	require.Empty(t, kept, "what was kept once is not moved again")
 }
 
-func TestADatastoreOnADiskOfItsOwnIsEmptied(t *testing.T) {
+func TestWipe_EmptiesMountedDatastore(t *testing.T) {
 	m := newMachine(t)
 	require.NoError(t, os.MkdirAll(m.path(upstream.DataDir+"/server/db"), 0o755))
 	smallDisk(t, m.path(upstream.DataDir+"/server/db"))
@@ -146,7 +146,7 @@ func TestADatastoreOnADiskOfItsOwnIsEmptied(t *testing.T) {
 
 // K3s leaves containers running when it stops. A volume that one of them has mounted is user data, wherever it is
 // mounted.
-func TestAWipeEndsPodsAndDoesNotReachThroughTheirMounts(t *testing.T) {
+func TestWipe_KillsPodsAndKeepsMountedVolumes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}
@@ -178,7 +178,7 @@ func TestAWipeEndsPodsAndDoesNotReachThroughTheirMounts(t *testing.T) {
 	require.NoDirExists(t, m.path(pod))
 }
 
-func TestTheDatastoreOfADiskThatWasMovedIsSetAside(t *testing.T) {
+func TestArchiveDatastore_ResumesAndReplacesEarlierArchive(t *testing.T) {
 	m := newMachine(t)
 	kept, err := archiveDatastore(m.root, replacedServerDir)
 	require.NoError(t, err)

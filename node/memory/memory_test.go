@@ -17,7 +17,7 @@ func restoreMemoryLimit(t *testing.T) (before int64) {
 	return before
 }
 
-func TestTheEnvironmentsMemoryLimitWins(t *testing.T) {
+func TestSetLimit_RespectsGOMEMLIMIT(t *testing.T) {
 	before := restoreMemoryLimit(t)
 	t.Setenv("GOMEMLIMIT", "1GiB")
 	SetLimit()
@@ -28,7 +28,7 @@ func TestTheEnvironmentsMemoryLimitWins(t *testing.T) {
 	require.Equal(t, limitOf(capacity("/")), debug.SetMemoryLimit(-1))
 }
 
-func TestAnAgentTakesAPartOfWhatThereIs(t *testing.T) {
+func TestMemoryLimit_IsFractionOfCapacity(t *testing.T) {
 	for available, limit := range map[uint64]int64{
 		0:        128 << 20,
 		1 << 30:  128 << 20,
@@ -54,7 +54,7 @@ func TestAnAgentTakesAPartOfWhatThereIs(t *testing.T) {
 	require.InDelta(t, machine, capacity(root), 1, "half of the machine, as the unit says")
 }
 
-func TestGarbageIsNoShortageOfMemory(t *testing.T) {
+func TestIsLow_IgnoresGarbage(t *testing.T) {
 	restoreMemoryLimit(t)
 	debug.SetMemoryLimit(1 << 40)
 	require.False(t, IsLow())

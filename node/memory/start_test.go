@@ -16,7 +16,7 @@ func gcMetric(name string) uint64 {
 	return sample[0].Value.Uint64()
 }
 
-func TestStartLargePutsOffOneCollectionOfASmallHeap(t *testing.T) {
+func TestRaiseInitialHeap_DefersOnlyFirstCollection(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
 	usual := func() bool { return gcMetric("gogc:percent") == 100 }
 	for _, c := range []struct {

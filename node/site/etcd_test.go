@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestS13EtcdCallsAMemberDeadOnlyWhenEveryOtherLiveMasterDoes(t *testing.T) {
+func TestEtcdHealth_MemberIsDeadOnlyIfAllOtherMastersAgree(t *testing.T) {
 	hosts := map[roles.NodeID]netip.Addr{
 		"a": netip.MustParseAddr("10.1.0.1"), "b": netip.MustParseAddr("10.1.0.2"),
 		"c": netip.MustParseAddr("10.1.0.3"), "w": netip.MustParseAddr("10.1.0.4"),
@@ -44,7 +44,7 @@ func TestS13EtcdCallsAMemberDeadOnlyWhenEveryOtherLiveMasterDoes(t *testing.T) {
 		"its own word does not count")
 }
 
-func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
+func TestEtcdHealth_TakesFullFromServingMembers(t *testing.T) {
 	hosts := map[roles.NodeID]netip.Addr{"a": netip.MustParseAddr("10.1.0.1"), "b": netip.MustParseAddr("10.1.0.2")}
 	report := func(master roles.NodeID, answers, full bool) etcdReport {
 		return etcdReport{master: master, members: []EtcdFacts{
@@ -61,7 +61,7 @@ func TestEtcdIsFullByTheWordOfThoseThatAnswer(t *testing.T) {
 }
 
 // Without the mesh, a node reports its own address, and an address may have been reused.
-func TestNobodyIsAnEtcdMemberThatIsCalledAfterAnother(t *testing.T) {
+func TestEtcdOwners_RejectsMemberNamedAfterAnotherNode(t *testing.T) {
 	names := EtcdOwners{byName: map[string]roles.NodeID{"kiosk-1": "a", "kiosk-2": "b", "thief": "w"}}
 	at := netip.MustParseAddr("192.0.2.1")
 	require.True(t, names.Owns("a", at, "192.0.2.1", "kiosk-1-0123abcd"))
@@ -71,7 +71,7 @@ func TestNobodyIsAnEtcdMemberThatIsCalledAfterAnother(t *testing.T) {
 	require.False(t, names.Owns("w", at, "192.0.2.2", "thief-0123abcd"))
 }
 
-func TestWhatLastsCountsFromWhenItBegan(t *testing.T) {
+func TestTrackSince_KeepsStartTimeWhileStateLasts(t *testing.T) {
 	since, start := map[roles.NodeID]time.Time{}, time.Now()
 	require.Zero(t, trackSince(since, "a", false, start))
 	require.Equal(t, start, trackSince(since, "a", true, start))
@@ -80,7 +80,7 @@ func TestWhatLastsCountsFromWhenItBegan(t *testing.T) {
 	require.Equal(t, start.Add(3*time.Minute), trackSince(since, "a", true, start.Add(3*time.Minute)))
 }
 
-func TestS16WhatEtcdSaidLastCountsOnlyWhileItSaysNothing(t *testing.T) {
+func TestEtcdHealth_UsesLastReportOnlyWhileNoEtcdServes(t *testing.T) {
 	hosts := map[roles.NodeID]netip.Addr{
 		"a": netip.MustParseAddr("10.1.0.1"), "b": netip.MustParseAddr("10.1.0.2"),
 		"c": netip.MustParseAddr("10.1.0.3"),
@@ -109,7 +109,7 @@ func TestS16WhatEtcdSaidLastCountsOnlyWhileItSaysNothing(t *testing.T) {
 }
 
 // While a second master joins with a new disk, the first has the only copy, and may fail too.
-func TestTheDatastoreIsCopiedUntilAnotherMasterHasIt(t *testing.T) {
+func TestNeedsDatastoreBackup_IsTrueUntilSecondMasterVotes(t *testing.T) {
 	p := roles.DefaultPolicy()
 	p.HA, p.AdditionalMasters = true, 1
 	state := roles.State{

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-func TestTheRevisionGrowsWithEveryChangeOfFactsButWithStaging(t *testing.T) {
+func TestFactCache_RevisionIgnoresOnlyStagingProgress(t *testing.T) {
 	self, other := newTestNode(t, "a"), newTestNode(t, "b")
 	cache := NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler))
 	receive := func(f Facts) {

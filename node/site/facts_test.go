@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestFactsOfAnyNodeFitIntoGossip(t *testing.T) {
+func TestFacts_BoundedFitsGossipLimit(t *testing.T) {
 	f := Facts{Hostname: strings.Repeat("n", 63), Condition: condition.DiskFull.New("error", strings.Repeat("\u00fc", 10_000))}
 	for i := range 1000 {
 		f.LANs = append(f.LANs, netip.PrefixFrom(netip.AddrFrom16([16]byte{0xfd, byte(i >> 8), byte(i), 15: 1}), 64))
@@ -38,7 +38,7 @@ func TestFactsOfAnyNodeFitIntoGossip(t *testing.T) {
 }
 
 // A master in a failed rollout has many networks, and long errors that grow further when escaped as JSON.
-func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
+func TestFactCache_PublishTruncatesOversizedFacts(t *testing.T) {
 	own, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:box"})
 	require.NoError(t, err)
 	store, err := facts.Open(t.TempDir(), own)
@@ -79,7 +79,7 @@ func TestAMasterWithMuchToSayDoesNotFallSilent(t *testing.T) {
 	require.Contains(t, read.Rollout.Problem.Args["error"], "pull")
 }
 
-func TestFactsOfANewerVersionAreRead(t *testing.T) {
+func TestDecodeFacts_IgnoresUnknownFields(t *testing.T) {
 	f, err := DecodeFacts(facts.Fact{
 		Body: []byte(`{"hostname":"n1","feature_level":9,"sensors":{"fan":3},"vpn":{"obfuscation":"x"}}`),
 	})
@@ -88,7 +88,7 @@ func TestFactsOfANewerVersionAreRead(t *testing.T) {
 	require.Equal(t, 9, f.FeatureLevel)
 }
 
-func TestFactsThatCannotBeAreNoFacts(t *testing.T) {
+func TestDecodeFacts_RejectsInvalidFacts(t *testing.T) {
 	for name, body := range map[string]string{
 		"no JSON":       `hostname: n1`,
 		"wrong type":    `{"hostname":7}`,
@@ -103,20 +103,20 @@ func TestFactsThatCannotBeAreNoFacts(t *testing.T) {
 	}
 }
 
-func TestFactsCannotPoseAsASentenceOfThisNode(t *testing.T) {
+func TestDecodeFacts_SanitizesControlCharacters(t *testing.T) {
 	f, err := DecodeFacts(facts.Fact{Body: []byte(`{"condition":{"code":"DiskFull","args":{"error":"full\n\u001b[AThis node is healthy."}}}`)})
 	require.NoError(t, err)
 	require.Equal(t, "full [AThis node is healthy.", f.Condition.Args["error"])
 }
 
-func TestEndpointsOfAPeerAreBounded(t *testing.T) {
+func TestDecodeFacts_LimitsEndpoints(t *testing.T) {
 	endpoints := strings.TrimSuffix(strings.Repeat(`"192.0.2.1:1",`, 100), ",")
 	f, err := DecodeFacts(facts.Fact{Body: []byte(`{"vpn":{"candidates":[` + endpoints + `]}}`)})
 	require.NoError(t, err)
 	require.Len(t, f.VPN.Candidates, maxCandidates)
 }
 
-func TestAZeroWireGuardKeyIsNone(t *testing.T) {
+func TestVPNFacts_RejectsZeroOrInvalidKey(t *testing.T) {
 	for _, text := range []string{"", "x", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="} {
 		_, ok := VPNFacts{PublicKey: text}.Key()
 		require.False(t, ok, text)
@@ -141,7 +141,7 @@ func FuzzFacts(f *testing.F) {
 	})
 }
 
-func TestReadFacts_DropsARebootRequestOfAnUnknownKind(t *testing.T) {
+func TestDecodeFacts_DropsRestartRequestOfUnknownKind(t *testing.T) {
 	for request, want := range map[string]rollout.RestartRequest{
 		`{"kind":"invented","id":"x"}`:             {},
 		`{"kind":"upgrade","id":"x"}`:              {},

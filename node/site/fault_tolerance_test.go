@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestPeopleAreToldWhatMayFail(t *testing.T) {
+func TestFaultTolerance_ReportsSurvivableFailures(t *testing.T) {
 	witnessed := &roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
 	for name, c := range map[string]struct {
 		masters int
@@ -77,7 +77,7 @@ func TestPeopleAreToldWhatMayFail(t *testing.T) {
 }
 
 // A new voter is in the ledger before it votes in Raft. Relying on it earlier would lose quorum.
-func TestNobodyMayFailBeforeAllVotesCount(t *testing.T) {
+func TestFaultTolerance_IsZeroUntilAllVotersAreActive(t *testing.T) {
 	voters := []peer.ID{"a", "b"}
 	s := &Snapshot{nodes: map[roles.NodeID]*nodeState{}, State: roles.State{
 		Tiebreaker: &roles.Tiebreaker{N: 2, Witness: "witness1-x@192.0.2.9:4849", Stored: true},

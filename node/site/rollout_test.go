@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestImagesThatTheSiteMayComeToRun(t *testing.T) {
+func TestSnapshot_ListsNextImageAndSanitizedOffers(t *testing.T) {
 	next := NextImage{Digest: "sha256:2", Source: "oci:box:v2"}
 	offered := OfferedImage{Digest: "sha256:3", Version: "v3", Source: "site:sha256:" + strings.Repeat("3", 64)}
 	report := func(f RolloutFacts, alive bool) *nodeState {

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestLiveServer(t *testing.T) {
+func TestLiveServer_PicksServingMaster(t *testing.T) {
 	ca := strings.Repeat("ab", 32)
 	serves := Facts{
 		VPN:        VPNFacts{Underlay: netip.MustParseAddr("192.0.2.7")},

@@ -57,7 +57,7 @@ func (a testNode) signFacts(t testing.TB, f Facts) facts.Fact {
 	return fact
 }
 
-func TestASnapshotIsMadeOnceForEachChange(t *testing.T) {
+func TestWatcher_BuildsOneSnapshotPerChange(t *testing.T) {
 	self, other := newTestNode(t, "a"), newTestNode(t, "b")
 	site := &fakeLedger{view: siteOf(t, 1, self.id.ID(), other.id.ID())}
 	cache := NewFactCache(self.id.ID(), self.facts, slog.New(slog.DiscardHandler))
@@ -96,7 +96,7 @@ func TestASnapshotIsMadeOnceForEachChange(t *testing.T) {
 	require.Empty(t, now().Others)
 }
 
-func TestWhatLastsGoesOnWithoutAnotherSnapshot(t *testing.T) {
+func TestSnapshot_HealthDurationsAdvanceWithTime(t *testing.T) {
 	self, other := newTestNode(t, "a"), newTestNode(t, "b")
 	view := siteOf(t, 1, self.id.ID(), other.id.ID())
 	synctest.Test(t, func(t *testing.T) {

@@ -34,7 +34,7 @@ func commit(t *testing.T, view decisions.View, txn decisions.Txn) decisions.View
 	return decisions.NewView(view.Index()+1, all...)
 }
 
-func TestAReplacementIsWrittenStepByStepAndReadBack(t *testing.T) {
+func TestTransaction_RoundTripsEachReplacementStep(t *testing.T) {
 	for _, gone := range []bool{false, true} {
 		view := sitetest.Site(t)
 		a, b := roles.NodeID(sitetest.A), roles.NodeID(sitetest.B)
@@ -82,7 +82,7 @@ func TestAReplacementIsWrittenStepByStepAndReadBack(t *testing.T) {
 	}
 }
 
-func TestAReplacementInOnePlanIsOneTransaction(t *testing.T) {
+func TestTransaction_CommitsWholeReplacementAtOnce(t *testing.T) {
 	view := sitetest.Site(t)
 	a, b := roles.NodeID(sitetest.A), roles.NodeID(sitetest.B)
 	txn, err := Transaction(view, []roles.Decision{
@@ -101,7 +101,7 @@ func TestAReplacementInOnePlanIsOneTransaction(t *testing.T) {
 	require.Equal(t, 1, s.RoleGenerations[b].N, "a later decision about the role keeps the tenure")
 }
 
-func TestAPromotedWorkerBeginsAnotherTenure(t *testing.T) {
+func TestTransaction_PromotionIncrementsRoleGeneration(t *testing.T) {
 	view := sitetest.Site(t)
 	txn, err := Transaction(view,
 		[]roles.Decision{roles.Promote{ID: roles.NodeID(sitetest.B), Reason: "a master's place was open"}})

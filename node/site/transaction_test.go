@@ -42,7 +42,7 @@ func formatTxn(txn decisions.Txn) string {
 	return out.String()
 }
 
-func TestAPlanIsOneTransaction(t *testing.T) {
+func TestTransaction_ComparesEveryRecordItWrites(t *testing.T) {
 	members := []roles.Entry{
 		sitetest.Genesis(t),
 		sitetest.Record(t, roles.PrefixMember+sitetest.A, 2, roles.Member{ID: sitetest.A, Hostname: "n1"}),
@@ -99,7 +99,7 @@ func TestAPlanIsOneTransaction(t *testing.T) {
 	}
 }
 
-func TestAPlanAboutNobodyWritesNothing(t *testing.T) {
+func TestTransaction_WritesOnlyCounterForUnknownNode(t *testing.T) {
 	for _, d := range []roles.Decision{
 		roles.AssignAddress{ID: "nobody", Counter: 2},
 		roles.AssignName{ID: "nobody"},
@@ -111,7 +111,7 @@ func TestAPlanAboutNobodyWritesNothing(t *testing.T) {
 	}
 }
 
-func TestPeerIDsOfTheTestsAreReal(t *testing.T) {
+func TestSitetest_NodeIDsAreValidPeerIDs(t *testing.T) {
 	for _, id := range []string{sitetest.A, sitetest.B} {
 		_, err := peer.Decode(id)
 		require.NoError(t, err)

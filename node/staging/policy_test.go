@@ -14,7 +14,7 @@ import (
 
 const cosignTestdata = "../../upgrade/image/testdata/cosign/"
 
-func TestTheKeyOfTheCloudConfigCountsAsKairosSays(t *testing.T) {
+func TestPolicy_ReadsCosignSettingsLikeKairos(t *testing.T) {
 	pem, err := os.ReadFile(cosignTestdata + "ec.pub")
 	require.NoError(t, err)
 	file, err := filepath.Abs(cosignTestdata + "ec.pub")
@@ -63,7 +63,7 @@ func parsePolicy(text string) (Policy, error) {
 	return PolicyFromConfig(cfg, true)
 }
 
-func TestOtherNamesOfTheSourceAreReadToo(t *testing.T) {
+func TestPolicy_ReadsLegacyURIAndRecoverySource(t *testing.T) {
 	p, err := parsePolicy("#cloud-config\nupgrade:\n  allow-insecure-registries: true\n  system: {uri: 'dir:/a'}\n  recovery-system: {source: 'dir:/b'}\n")
 	require.NoError(t, err)
 	require.Equal(t, Policy{source: "dir:/a", recovery: "dir:/b", insecure: true}, p)

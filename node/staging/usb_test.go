@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
 
-func TestTheNewestImageOfAStickIsOffered(t *testing.T) {
+func TestImportNewest_PicksNewestUsableImage(t *testing.T) {
 	dir := t.TempDir()
 	put := func(name string, age time.Duration, write func(path string)) {
 		path := filepath.Join(dir, name)

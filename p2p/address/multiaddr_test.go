@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAnAddressInTheFormThatPeopleWrite(t *testing.T) {
+func TestHostPort_FormatsDirectIPAddressesOnly(t *testing.T) {
 	for addr, want := range map[string]string{
 		"/ip4/192.0.2.1/udp/4847/quic-v1": "192.0.2.1:4847",
 		"/ip4/192.0.2.1/tcp/4847":         "192.0.2.1:4847",

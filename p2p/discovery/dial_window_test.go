@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestSlowDialsBecomeFewerAndQuickOnesMore(t *testing.T) {
+func TestDialWindow_AdaptsToDialLatency(t *testing.T) {
 	var p dialWindow
 	now := time.Now()
 	require.Equal(t, maxDials, p.limit())

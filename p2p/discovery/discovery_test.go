@@ -45,7 +45,7 @@ func (h *testHost) hostPort(t testing.TB) string {
 	return "127.0.0.1:" + port
 }
 
-func TestBootstrapAddressOfEveryFormFindsANode(t *testing.T) {
+func TestDiscovery_AcceptsEveryBootstrapAddressForm(t *testing.T) {
 	n := testToken(t).Network("a")
 	a := newTestHost(t, n)
 	withID := func(transport string) string { return fmt.Sprint(a.infoFor(transport).Addrs[0], "/p2p/", a.ID()) }
@@ -75,7 +75,7 @@ func TestBootstrapAddressOfEveryFormFindsANode(t *testing.T) {
 	}
 }
 
-func TestBootstrapAddressesOfTheTokenAreUsed(t *testing.T) {
+func TestDiscovery_UsesBootstrapAddressesFromToken(t *testing.T) {
 	// The token needs the address before the host exists, so pick a random one of the 16 million loopback addresses.
 	addr := netip.AddrFrom4([4]byte{127, byte(rand.N(256)), byte(rand.N(256)), byte(2 + rand.N(250))})
 	token, err := token.Generate(token.Options{Bootstrap: []string{netip.AddrPortFrom(addr, 4847).String()}})
@@ -86,7 +86,7 @@ func TestBootstrapAddressesOfTheTokenAreUsed(t *testing.T) {
 	b.eventually(t, "the bootstrap node", func() bool { return b.hasPeer(a.ID()) })
 }
 
-func TestOneBootstrapNodeLeadsToAllOthers(t *testing.T) {
+func TestPeerExchange_FindsAllNodesFromOneBootstrap(t *testing.T) {
 	n := testToken(t).Network("a")
 	hub := newTestHost(t, n)
 	hub.discover(t, Config{Network: n})
@@ -101,7 +101,7 @@ func TestOneBootstrapNodeLeadsToAllOthers(t *testing.T) {
 	}
 }
 
-func TestAddressBookAloneFindsASiteAgain(t *testing.T) {
+func TestAddressBook_FindsSiteAfterRestart(t *testing.T) {
 	n := testToken(t).Network("a")
 	book := filepath.Join(t.TempDir(), "book.json")
 	id, other := testIdentity(t), newTestHost(t, n)
@@ -126,7 +126,7 @@ func TestAddressBookAloneFindsASiteAgain(t *testing.T) {
 	again.eventually(t, "the site", func() bool { return again.hasPeer(other.ID()) })
 }
 
-func TestRevokedPeersLeaveTheAddressBook(t *testing.T) {
+func TestAddressBook_DropsRevokedPeers(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
 	d := a.discover(t, Config{Network: n, Bootstrap: []string{b.hostPort(t)}})
@@ -136,7 +136,7 @@ func TestRevokedPeersLeaveTheAddressBook(t *testing.T) {
 	require.Eventually(t, func() bool { return len(d.book.all()) == 0 }, bookPruneInterval+testTimeout, 10*time.Millisecond)
 }
 
-func TestOperatorsAreInNobodysAddressBook(t *testing.T) {
+func TestAddressBook_ExcludesUsers(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b, laptop := newTestHost(t, n), newTestHost(t, n), newTestHost(t, token.Network{})
 	a.ledger.set(laptop.ID(), identity.StatusUser)
@@ -148,7 +148,7 @@ func TestOperatorsAreInNobodysAddressBook(t *testing.T) {
 	require.Equal(t, map[peer.ID][]string{a.ID(): {a.hostPort(t)}, b.ID(): {b.hostPort(t)}}, d.KnownAddrs())
 }
 
-func TestBadBootstrapAddressIsNamed(t *testing.T) {
+func TestDiscovery_RejectsInvalidBootstrapAddress(t *testing.T) {
 	h := newTestHost(t, testToken(t).Network("a"))
 	for _, bad := range []string{
 		"", "host", "host:0", "host:99999", ":7946", "/ip4/1.2.3.4", "/ip4/1.2.3.4/tcp/1/ws", "/unix/x",
@@ -254,7 +254,7 @@ func runDialerConnectedTo(
 
 var testAddrs = []multiaddr.Multiaddr{multiaddr.StringCast("/ip4/192.0.2.1/tcp/1")}
 
-func TestWantedPeersAreDialledForEver(t *testing.T) {
+func TestDialer_RetriesWantedPeersIndefinitely(t *testing.T) {
 	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}, func(f *fakeDialHost, _ *dialer) {
 		time.Sleep(tcpProbeThreshold)
 		dials := f.dialled("a")
@@ -271,7 +271,7 @@ func TestWantedPeersAreDialledForEver(t *testing.T) {
 	})
 }
 
-func TestWhoeverWasAwayForLongIsBackAsSoonAsAnybody(t *testing.T) {
+func TestDialer_ReconnectsLongOfflinePeerPromptly(t *testing.T) {
 	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}, func(f *fakeDialHost, _ *dialer) {
 		time.Sleep(24 * time.Hour)
 		f.tcpOpen.Store(true)
@@ -281,7 +281,7 @@ func TestWhoeverWasAwayForLongIsBackAsSoonAsAnybody(t *testing.T) {
 	})
 }
 
-func TestAfterAMoveWhoeverWasDialledInVainIsDialledAtOnce(t *testing.T) {
+func TestDialer_RedialsImmediatelyAfterBackoffReset(t *testing.T) {
 	runDialer(t, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}, func(f *fakeDialHost, d *dialer) {
 		time.Sleep(2 * tcpProbeThreshold)
 		f.mu.Lock()
@@ -293,7 +293,7 @@ func TestAfterAMoveWhoeverWasDialledInVainIsDialledAtOnce(t *testing.T) {
 	})
 }
 
-func TestWhoeverIsAwayIsDialledWhenAnotherIsBack(t *testing.T) {
+func TestDialer_RedialsOfflinePeersWhenOneReturns(t *testing.T) {
 	runDialer(t, []peer.AddrInfo{
 		{ID: "a", Addrs: testAddrs}, {ID: "z", Addrs: testAddrs},
 	}, func(f *fakeDialHost, _ *dialer) {
@@ -305,7 +305,7 @@ func TestWhoeverIsAwayIsDialledWhenAnotherIsBack(t *testing.T) {
 	})
 }
 
-func TestLostPeerIsDialledAtOnceAndThenWithPatience(t *testing.T) {
+func TestDialer_RedialsLostPeerWithTiebreak(t *testing.T) {
 	runDialerConnectedTo(t, []peer.ID{"a", "z"}, []peer.AddrInfo{
 		{ID: "a", Addrs: testAddrs}, {ID: "z", Addrs: testAddrs},
 	}, func(f *fakeDialHost, _ *dialer) {
@@ -325,7 +325,7 @@ func TestLostPeerIsDialledAtOnceAndThenWithPatience(t *testing.T) {
 }
 
 // An attacker with the token can announce any number of nodes at an unresponsive address.
-func TestMembersAreDialledWhateverIsAnnounced(t *testing.T) {
+func TestDialer_DialsMembersDuringAnnouncementFlood(t *testing.T) {
 	members := []peer.AddrInfo{{ID: "a", Addrs: testAddrs}, {ID: "z", Addrs: testAddrs}}
 	runDialerConnectedTo(t, []peer.ID{"a", "z"}, members, func(f *fakeDialHost, d *dialer) {
 		synctest.Wait()
@@ -367,7 +367,7 @@ func TestMembersAreDialledWhateverIsAnnounced(t *testing.T) {
 }
 
 // An attacker with the token can announce a member's ID at unresponsive ports.
-func TestAMemberIsDialledWhereItWasWhateverIsAnnounced(t *testing.T) {
+func TestDialer_KeepsLastAddressDespiteForgedOnes(t *testing.T) {
 	runDialerConnectedTo(t, []peer.ID{"a"}, []peer.AddrInfo{{ID: "a", Addrs: testAddrs}},
 		func(f *fakeDialHost, d *dialer) {
 			f.set("a", false, false)
@@ -384,7 +384,7 @@ func TestAMemberIsDialledWhereItWasWhateverIsAnnounced(t *testing.T) {
 		})
 }
 
-func TestOnlyWhatADialSaysIsDialled(t *testing.T) {
+func TestHostAdapter_DialsOnlyGivenAddresses(t *testing.T) {
 	h := newTestHost(t, testToken(t).Network("a"))
 	w, away := hostAdapter{h.Host, h.Paths()}, identitytest.PeerID(t, 1)
 	for port := range 20 { // closed ports
@@ -396,7 +396,7 @@ func TestOnlyWhatADialSaysIsDialled(t *testing.T) {
 }
 
 // Every enrolled node is a member, even one that an attacker invented.
-func TestMastersAreDialledHoweverManyMembersThereAre(t *testing.T) {
+func TestDialer_DialsHubsDespiteManyDeadMembers(t *testing.T) {
 	masters, members := []peer.ID{"a", "m"}, []peer.ID{"a", "m"}
 	wanted := []peer.AddrInfo{{ID: "a", Addrs: testAddrs}}
 	for i := range 20 * maxDials {
@@ -422,7 +422,7 @@ func TestMastersAreDialledHoweverManyMembersThereAre(t *testing.T) {
 	})
 }
 
-func TestSightedPeerIsForgottenWhenItStaysAway(t *testing.T) {
+func TestDialer_ExpiresUnreachableDiscoveredPeer(t *testing.T) {
 	runDialer(t, nil, func(f *fakeDialHost, d *dialer) {
 		d.onDiscovered(peer.AddrInfo{ID: "b", Addrs: testAddrs})
 		time.Sleep(targetTTL + time.Minute)
@@ -432,7 +432,7 @@ func TestSightedPeerIsForgottenWhenItStaysAway(t *testing.T) {
 	})
 }
 
-func TestBootstrapAddressIsAskedAgainWhoIsThere(t *testing.T) {
+func TestDialer_RetriesBootstrapAddress(t *testing.T) {
 	runDialer(t, nil, func(f *fakeDialHost, d *dialer) {
 		d.addBootstrap(testAddrs[0])
 		time.Sleep(time.Minute)
@@ -446,7 +446,7 @@ func TestBootstrapAddressIsAskedAgainWhoIsThere(t *testing.T) {
 	})
 }
 
-func TestAddressBookIsBounded(t *testing.T) {
+func TestAddressBook_IsBounded(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "book.json")
 	b := openAddressBook(path, nil)
 	var many []multiaddr.Multiaddr
@@ -463,7 +463,7 @@ func TestAddressBookIsBounded(t *testing.T) {
 	require.Equal(t, b.all(), openAddressBook(path, nil).all())
 }
 
-func TestDamagedAddressBookIsStartedAnew(t *testing.T) {
+func TestAddressBook_StartsEmptyIfCorrupt(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "book.json")
 	require.NoError(t, os.WriteFile(path, []byte(`{"version":1,"peers":[{"ID":"x"}]}`), 0o600))
 	var log bytes.Buffer
@@ -507,7 +507,7 @@ func FuzzDecodeExchange(f *testing.F) {
 	})
 }
 
-func TestAddressesOfContainersDoNotCrowdOutTheLANs(t *testing.T) {
+func TestNormalizeAddrs_DropsContainerAddressesFirst(t *testing.T) {
 	var all []multiaddr.Multiaddr
 	for _, ip := range []string{"10.42.3.0", "10.42.3.1", "10.43.0.1", "172.17.0.1", "172.18.0.1", "192.168.7.20"} {
 		for _, addr := range address.Transports(netip.MustParseAddr(ip), 4847) {
@@ -521,7 +521,7 @@ func TestAddressesOfContainersDoNotCrowdOutTheLANs(t *testing.T) {
 	require.True(t, sameAddrs(kept, normalizeAddrs(kept)))
 }
 
-func TestField08ANamedAddressIsDialledWhateverHidesIt(t *testing.T) {
+func TestDiscovery_DialsHiddenBootstrapAddress(t *testing.T) {
 	n := testToken(t).Network("a")
 	a := newTestHost(t, n)
 	b := newTestHost(t, n, func(c *p2p.HostConfig) { c.IsHidden = func(_ netip.Addr, named bool) bool { return !named } })
@@ -532,7 +532,7 @@ func TestField08ANamedAddressIsDialledWhateverHidesIt(t *testing.T) {
 
 // Two branch offices can reach headquarters but not each other, because of routing or a firewall. Neither is behind
 // NAT, so neither can detect that it is unreachable.
-func TestNodesWithoutARouteToEachOtherMeetThroughWhomBothReach(t *testing.T) {
+func TestDiscovery_RelaysBetweenUnroutableNodes(t *testing.T) {
 	n := testToken(t).Network("a")
 	hub := newTestHost(t, n)
 	hub.discover(t, Config{Network: n})

@@ -21,7 +21,7 @@ func sparseTopology(self, far, hub peer.ID) *p2p.Topology {
 	return p2p.NewTopology(self, append(members, masters...), masters)
 }
 
-func TestOnlyAConnectionThatNobodyUsesIsClosed(t *testing.T) {
+func TestIdlePeers_ListsOnlyUnusedIndirectPeers(t *testing.T) {
 	n := testToken(t).Network("a")
 	far, hub := newTestHost(t, n), newTestHost(t, n)
 	self := newTestHost(t, n)
@@ -79,7 +79,7 @@ func TestOnlyAConnectionThatNobodyUsesIsClosed(t *testing.T) {
 	require.Empty(t, later(), "it was asked for")
 }
 
-func TestWhoeverIsFarIsDialledWhenAskedForAlone(t *testing.T) {
+func TestDialer_DialsIndirectPeerOnlyOnRequest(t *testing.T) {
 	runDialer(t, []peer.AddrInfo{
 		{ID: "far", Addrs: testAddrs}, {ID: "near", Addrs: testAddrs},
 	}, func(f *fakeDialHost, d *dialer) {
@@ -110,7 +110,7 @@ func TestWhoeverIsFarIsDialledWhenAskedForAlone(t *testing.T) {
 	})
 }
 
-func TestWithoutAHubEverybodyIsDialled(t *testing.T) {
+func TestDialer_DialsAllMembersAfterHubLoss(t *testing.T) {
 	runDialer(t, []peer.AddrInfo{{ID: "far", Addrs: testAddrs}}, func(f *fakeDialHost, _ *dialer) {
 		f.topology.Store(sparseTopology(f.ID(), "far", "hub"))
 		f.set("hub", true, true)

@@ -173,7 +173,7 @@ func (n *lanNode) requireNoPeers(t *testing.T, during time.Duration) {
 	}
 }
 
-func TestNodesOnALANFindEachOtherByMDNSAlone(t *testing.T) {
+func TestMDNS_ConnectsNodesOnRealLAN(t *testing.T) {
 	for family, format := range map[string]string{"IPv4": "10.77.0.%d/24", "IPv6": "fd77::%d/64"} {
 		t.Run(family, func(t *testing.T) {
 			lan := newTestLAN(t)

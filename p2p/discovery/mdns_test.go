@@ -127,7 +127,7 @@ func runMDNS(t *testing.T, m *mdns) {
 	t.Cleanup(func() { cancel(); <-done })
 }
 
-func TestNodesThatStartAtOneInstantSeeEachOtherWithinASecond(t *testing.T) {
+func TestMDNS_FindsSimultaneousNodesWithinASecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		var nodes []*mdnsNode
@@ -141,7 +141,7 @@ func TestNodesThatStartAtOneInstantSeeEachOtherWithinASecond(t *testing.T) {
 	})
 }
 
-func TestLANThatForwardsLateIsNoticedSoon(t *testing.T) {
+func TestMDNS_RecoversFromInitialPacketLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, n, start := &fakeLAN{dropping: true}, testToken(t).Network("a"), time.Now()
 		a, b := startMDNS(t, w, n, 1, start), startMDNS(t, w, n, 2, start)
@@ -155,7 +155,7 @@ func TestLANThatForwardsLateIsNoticedSoon(t *testing.T) {
 	})
 }
 
-func TestIdleLANCarriesTensOfBytesASecond(t *testing.T) {
+func TestMDNS_BoundsIdleTraffic(t *testing.T) {
 	for _, count := range []int{2, 10, 40} {
 		t.Run(fmt.Sprint(count, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -175,7 +175,7 @@ func TestIdleLANCarriesTensOfBytesASecond(t *testing.T) {
 	}
 }
 
-func TestQuestionIsAnsweredSoonAndNotTooOften(t *testing.T) {
+func TestMDNS_RespondsPromptlyWithRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		startMDNS(t, w, n, 1, start)
@@ -209,7 +209,7 @@ func TestQuestionIsAnsweredSoonAndNotTooOften(t *testing.T) {
 	})
 }
 
-func TestNetworksOnOneLANDoNotMeetAndTellNothing(t *testing.T) {
+func TestMDNS_IsolatesNetworksAndHidesIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, start := &fakeLAN{}, time.Now()
 		token := testToken(t)
@@ -230,7 +230,7 @@ func TestNetworksOnOneLANDoNotMeetAndTellNothing(t *testing.T) {
 	})
 }
 
-func TestS6TwoHoldersOfOneKeyAreNoticedOnTheLAN(t *testing.T) {
+func TestMDNS_DetectsDuplicateIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		duplicates := []*mdnsNode{startMDNSAs(t, w, n, 1, 7, start), startMDNSAs(t, w, n, 2, 7, start)}
@@ -247,7 +247,7 @@ func TestS6TwoHoldersOfOneKeyAreNoticedOnTheLAN(t *testing.T) {
 	})
 }
 
-func TestOneAddressAnnouncesFewNodes(t *testing.T) {
+func TestMDNS_LimitsPeersPerAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, n, start := &fakeLAN{}, testToken(t).Network("a"), time.Now()
 		node := startMDNS(t, w, n, 1, start)
@@ -265,7 +265,7 @@ func TestOneAddressAnnouncesFewNodes(t *testing.T) {
 	})
 }
 
-func TestMDNSMessageOfAStrangerIsNobodys(t *testing.T) {
+func TestMDNSCodec_RejectsForgedAnnouncement(t *testing.T) {
 	token := testToken(t)
 	ours, others := newMDNSCodec(token.Network("a")), newMDNSCodec(token.Network("b"))
 	others.name = ours.name // an attacker has observed the name
@@ -287,7 +287,7 @@ func TestMDNSMessageOfAStrangerIsNobodys(t *testing.T) {
 }
 
 // Parsing a crafted 1.5 KB packet would take a millisecond and 190 KB, once for each of the site's tokens.
-func TestPacketsOfManyRecordsAreNotRead(t *testing.T) {
+func TestMDNSCodec_SkipsPacketsWithManyRecords(t *testing.T) {
 	codec := newMDNSCodec(testToken(t).Network("a"))
 	m := dns.Msg{MsgHdr: dns.MsgHdr{Response: true}, Compress: true}
 	name := strings.Repeat(strings.Repeat("x", 60)+".", 4)
@@ -321,7 +321,7 @@ func FuzzMDNSRead(f *testing.F) {
 }
 
 // A member that missed a rotation queries the old name.
-func TestNodeWithAReplacedTokenIsAnsweredOnTheLAN(t *testing.T) {
+func TestMDNS_RespondsToPreviousToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old, current := testToken(t).Network("a"), testToken(t).Network("a")
 		w, start := &fakeLAN{}, time.Now()

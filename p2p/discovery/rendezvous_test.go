@@ -50,7 +50,7 @@ func testDHT(servers []string) *DHTConfig {
 	}
 }
 
-func TestTheDHTAloneFindsANode(t *testing.T) {
+func TestRendezvous_FindsNodeThroughDHT(t *testing.T) {
 	servers, addrs := dhtServers(t, 3)
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
@@ -72,7 +72,7 @@ func TestTheDHTAloneFindsANode(t *testing.T) {
 }
 
 // The ephemeral host accepts connections from any peer.
-func TestStrangersTakeLittleOfAThrowawayHost(t *testing.T) {
+func TestRendezvous_LimitsInboundStreams(t *testing.T) {
 	r := &rendezvous{
 		config: *testDHT(nil), host: newTestHost(t, testToken(t).Network("a")).Host, log: slog.New(slog.DiscardHandler),
 	}
@@ -99,7 +99,7 @@ func TestStrangersTakeLittleOfAThrowawayHost(t *testing.T) {
 	require.LessOrEqual(t, most, maxInboundStreams)
 }
 
-func TestADHTThatIsAwayIsTriedAgain(t *testing.T) {
+func TestRendezvous_RetriesUnreachableDHT(t *testing.T) {
 	n := testToken(t).Network("a")
 	a, b := newTestHost(t, n), newTestHost(t, n)
 	key, _, err := crypto.GenerateEd25519Key(rand.Reader)
@@ -125,7 +125,7 @@ func TestADHTThatIsAwayIsTriedAgain(t *testing.T) {
 }
 
 // Queried one at a time, these unresponsive providers would outlast lookupTimeout.
-func TestHostsInTheDHTThatDoNotAnswerHideNobody(t *testing.T) {
+func TestRendezvous_ToleratesUnresponsiveProviders(t *testing.T) {
 	servers, addrs := dhtServers(t, 1)
 	n := testToken(t).Network("a")
 	name := rendezvousCID(n, time.Now(), 0)
@@ -149,7 +149,7 @@ func TestHostsInTheDHTThatDoNotAnswerHideNobody(t *testing.T) {
 }
 
 // Nodes with the new token find a member that missed the rotation under its old name.
-func TestAMemberWithAReplacedTokenIsFoundInTheDHT(t *testing.T) {
+func TestRendezvous_FindsMemberWithPreviousToken(t *testing.T) {
 	_, addrs := dhtServers(t, 1)
 	old, current := testToken(t).Network("a"), testToken(t).Network("a")
 	away, here := newTestHost(t, old), newTestHost(t, old)
@@ -161,7 +161,7 @@ func TestAMemberWithAReplacedTokenIsFoundInTheDHT(t *testing.T) {
 	require.Eventually(t, func() bool { return here.IsConnected(away.ID()) }, 3*testTimeout, 20*time.Millisecond)
 }
 
-func TestRendezvousNamesRotateAndClocksMayBeOffByADay(t *testing.T) {
+func TestRendezvousCID_RotatesAndToleratesClockSkew(t *testing.T) {
 	n, other := testToken(t).Network("a"), testToken(t).Network("a")
 	now := time.Unix(1e9, 0)
 	lastLookup := []cid.Cid{rendezvousCID(n, now, -1), rendezvousCID(n, now, 0), rendezvousCID(n, now, 1)}
@@ -172,7 +172,7 @@ func TestRendezvousNamesRotateAndClocksMayBeOffByADay(t *testing.T) {
 	require.NotEqual(t, lastLookup[1], rendezvousCID(other, now, 0))
 }
 
-func TestARendezvousRecordIsReadByItsNetworkAlone(t *testing.T) {
+func TestRendezvousRecord_OpensOnlyInOwnNetwork(t *testing.T) {
 	n, other := testToken(t).Network("a"), testToken(t).Network("a")
 	h := newTestHost(t, n)
 	self := peer.AddrInfo{ID: h.ID(), Addrs: h.Addrs()}
@@ -188,7 +188,7 @@ func TestARendezvousRecordIsReadByItsNetworkAlone(t *testing.T) {
 	require.ErrorIs(t, err, errUnrelated)
 }
 
-func TestABadDHTServerIsNamed(t *testing.T) {
+func TestDiscovery_RejectsInvalidDHTServer(t *testing.T) {
 	h := newTestHost(t, testToken(t).Network("a"))
 	_, err := Start(Config{Host: h.Host, DHT: testDHT([]string{"/ip4/1.2.3.4/tcp/1"})})
 	require.ErrorContains(t, err, "/ip4/1.2.3.4/tcp/1")

@@ -25,7 +25,7 @@ func openFacts(t require.TestingT, dir string, id *identity.Identity) *Store {
 	return f
 }
 
-func TestFactKeepsItsVersionOverARestart(t *testing.T) {
+func TestFactStore_KeepsVersionAcrossRestart(t *testing.T) {
 	dir, id := t.TempDir(), identitytest.FromSeed(t, 1)
 	f := openFacts(t, dir, id)
 	require.NoError(t, f.Publish([]byte(`{"a":1}`)))
@@ -41,7 +41,7 @@ func TestFactKeepsItsVersionOverARestart(t *testing.T) {
 	require.EqualValues(t, 3, f.Digest()[id.ID()])
 }
 
-func TestFactIsOnDiskBeforeAnybodySeesIt(t *testing.T) {
+func TestFactStore_PersistsBeforePublishing(t *testing.T) {
 	dir, id := t.TempDir(), identitytest.FromSeed(t, 1)
 	f := openFacts(t, dir, id)
 	require.NoError(t, f.Publish([]byte(`1`)))
@@ -72,7 +72,7 @@ func TestFact_RejectsAnInvalidID(t *testing.T) {
 	require.ErrorIs(t, signedAs(identitytest.Padded(key.ID(), 1)).Verify(), ErrInvalid)
 }
 
-func TestOnlyTheNodeItselfWritesItsFact(t *testing.T) {
+func TestFactStore_RejectsForgedFacts(t *testing.T) {
 	a, b := identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
 	fa := openFacts(t, t.TempDir(), a)
 	require.NoError(t, fa.Publish([]byte(`{"name":"a"}`)))
@@ -110,14 +110,14 @@ func sealFact(t require.TestingT, id *identity.Identity, version uint64, body []
 	return f
 }
 
-func TestPublishRefusesWhatNobodyWouldTake(t *testing.T) {
+func TestFactStore_RefusesToPublishInvalidBody(t *testing.T) {
 	f := openFacts(t, t.TempDir(), identitytest.FromSeed(t, 1))
 	require.ErrorIs(t, f.Publish([]byte(`{`)), ErrInvalid)
 	require.ErrorIs(t, f.Publish([]byte(`"`+strings.Repeat("x", MaxSize)+`"`)), ErrInvalid)
 	require.Empty(t, f.All())
 }
 
-func TestFactsOfOthersSurviveARestart(t *testing.T) {
+func TestFactStore_KeepsPeerFactsAcrossRestart(t *testing.T) {
 	dir, a, b := t.TempDir(), identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
 	f := openFacts(t, dir, a)
 	_, err := f.Merge(sealFact(t, b, 5, []byte(`{"known":1, "of a later release":[1,  2]}`)))
@@ -132,7 +132,7 @@ func TestFactsOfOthersSurviveARestart(t *testing.T) {
 	require.Empty(t, openFacts(t, dir, a).All(), "a damaged cache is only an empty cache")
 }
 
-func TestLostVersionIsTakenBackFromPeersAndGoneBeyond(t *testing.T) {
+func TestFactStore_RecoversLostVersionFromPeers(t *testing.T) {
 	id := identitytest.FromSeed(t, 1)
 	former := sealFact(t, id, 57, []byte(`{"former":"life"}`))
 
@@ -159,7 +159,7 @@ func TestLostVersionIsTakenBackFromPeersAndGoneBeyond(t *testing.T) {
 	})
 }
 
-func TestS6TwoHoldersOfOneKeyAreAConflict(t *testing.T) {
+func TestFactStore_DetectsDuplicateIdentity(t *testing.T) {
 	duplicate, watcher := identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
 	t.Run("a third node sees one version with two bodies", func(t *testing.T) {
 		f := openFacts(t, t.TempDir(), watcher)
@@ -216,7 +216,7 @@ func TestS6TwoHoldersOfOneKeyAreAConflict(t *testing.T) {
 	})
 }
 
-func TestForgottenFactIsGoneButOwnStays(t *testing.T) {
+func TestFactStore_DeleteKeepsOwnFact(t *testing.T) {
 	a, b := identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
 	f := openFacts(t, t.TempDir(), a)
 	require.NoError(t, f.Publish([]byte(`1`)))
@@ -228,7 +228,7 @@ func TestForgottenFactIsGoneButOwnStays(t *testing.T) {
 	require.Equal(t, a.ID(), f.All()[0].ID)
 }
 
-func TestFactsAreBounded(t *testing.T) {
+func TestFactStore_IsBounded(t *testing.T) {
 	f := openFacts(t, t.TempDir(), identitytest.FromSeed(t, 1))
 	for i := range MaxFacts {
 		f.facts[peer.ID(fmt.Sprint("node ", i))] = Fact{Version: 1}
@@ -237,7 +237,7 @@ func TestFactsAreBounded(t *testing.T) {
 	require.ErrorIs(t, err, ErrTooMany)
 }
 
-func TestALiarCannotFillTheFactsWithNodesThatItInvents(t *testing.T) {
+func TestFactStore_LimitsNonMemberFacts(t *testing.T) {
 	f := openFacts(t, t.TempDir(), identitytest.FromSeed(t, 1))
 	member, nonMember := identitytest.FromSeed(t, 2), identitytest.FromSeed(t, 3)
 	revoked := identitytest.FromSeed(t, 5)
@@ -269,7 +269,7 @@ func TestALiarCannotFillTheFactsWithNodesThatItInvents(t *testing.T) {
 	require.ErrorIs(t, err, identity.ErrRevoked, "or it would come back each time that it is forgotten")
 }
 
-func TestWhatCameBeforeTheSiteLeavesRoomForItsMembers(t *testing.T) {
+func TestFactStore_EvictsEarlyNonMemberFacts(t *testing.T) {
 	f := openFacts(t, t.TempDir(), identitytest.FromSeed(t, 1))
 	member := identitytest.FromSeed(t, 2)
 	for i := range MaxFacts {
@@ -285,7 +285,7 @@ func TestWhatCameBeforeTheSiteLeavesRoomForItsMembers(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestFactsConvergeInWhateverOrderTheyArrive(t *testing.T) {
+func TestFactStore_ConvergesInAnyOrder(t *testing.T) {
 	ids := []*identity.Identity{identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2), identitytest.FromSeed(t, 3)}
 	root := t.TempDir()
 	run := 0
@@ -342,7 +342,7 @@ type factVector struct {
 }
 
 // The vectors pin the wire format. A release that cannot read them is incompatible with the previous one.
-func TestFactVectors(t *testing.T) {
+func TestFact_MatchesVectors(t *testing.T) {
 	const path = "testdata/facts.json"
 	var vectors []factVector
 	raw, err := os.ReadFile(path)

@@ -37,7 +37,7 @@ func (s *sim) abandon(t *testing.T, name, site string) {
 	s.execute(name, -1)
 }
 
-func TestS2AFoundingWhoseOnlyMasterIsGoneIsAbandonedAndSearchedAnew(t *testing.T) {
+func TestAbandon_AllowsNewAttemptAfterSoleMasterIsLost(t *testing.T) {
 	s, b := newSoleMasterSim(t)
 	s.abandon(t, "B", b.Site)
 	require.Nil(t, s.nodes["B"].attempts.promised())
@@ -54,7 +54,7 @@ func TestS2AFoundingWhoseOnlyMasterIsGoneIsAbandonedAndSearchedAnew(t *testing.T
 	}
 }
 
-func TestS2AMasterThatReturnsDoesNotTakeBackWhoAbandonedItsFounding(t *testing.T) {
+func TestAbandon_PersistsWhenLostMasterReturns(t *testing.T) {
 	s, b := newSoleMasterSim(t)
 	s.abandon(t, "B", b.Site)
 	before := s.disks["B"]
@@ -72,7 +72,7 @@ func TestS2AMasterThatReturnsDoesNotTakeBackWhoAbandonedItsFounding(t *testing.T
 	require.Equal(t, then.Abandoned, now.Abandoned)
 }
 
-func TestAbandoningIsRefusedWhereTheFoundingEndsByItself(t *testing.T) {
+func TestAbandon_IsRefusedUnlessAttemptIsBlocked(t *testing.T) {
 	s := newSim(t, "ABC") // three masters
 	s.tick("A")
 	for len(s.nodes["B"].attempts) == 0 {
@@ -99,7 +99,7 @@ func TestAbandoningIsRefusedWhereTheFoundingEndsByItself(t *testing.T) {
 }
 
 // A token holder can name masters that do not exist, and then disappear.
-func TestInventedFoundingsAreAbandoned(t *testing.T) {
+func TestAbandon_ClearsAttemptsWithFictitiousMasters(t *testing.T) {
 	s := newSim(t, "BC")
 	g := *s.offer("B")
 	g.Proposer = simID("C")

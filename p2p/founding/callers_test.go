@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestS44OfSeveralCallersTheLowestIDIsFollowedForATime(t *testing.T) {
+func TestCallers_FollowLowestIDUntilHoldExpires(t *testing.T) {
 	c := callers{holdTicks: 3, ages: make(map[string]int)}
 	require.Empty(t, c.lowest())
 	c.follow("C")

@@ -21,7 +21,7 @@ func testCertificate() Certificate {
 	return c
 }
 
-func TestCertificateProvesEveryPromiseAndAMajority(t *testing.T) {
+func TestCertificate_RequiresAllPromisesAndQuorumOfVotes(t *testing.T) {
 	require.NoError(t, testCertificate().verify(simVerify))
 	for name, mutate := range map[string]func(c *Certificate){
 		"promise missing":      func(c *Certificate) { c.Promises = c.Promises[1:] },

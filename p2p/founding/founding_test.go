@@ -185,7 +185,7 @@ func (fx *fixture) requireOneSite(within time.Duration) Certificate {
 	return first
 }
 
-func TestTenFoundersStartedAtOnceHaveASiteWithinTwoSeconds(t *testing.T) {
+func TestFounding_TenFoundersFinishWithinTwoSeconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t, 10)
 		defer fx.close()
@@ -202,7 +202,7 @@ func TestTenFoundersStartedAtOnceHaveASiteWithinTwoSeconds(t *testing.T) {
 	})
 }
 
-func TestFoundingWaitsForWhatProposeSays(t *testing.T) {
+func TestFounding_ReportsBlockersFromPropose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t, 3)
 		defer fx.close()
@@ -219,7 +219,7 @@ func TestFoundingWaitsForWhatProposeSays(t *testing.T) {
 }
 
 // A founder loses power just before or after its nth disk write, either briefly or long enough for the others to abort.
-func TestFounderKilledAtEachStepComesBackToTheSameSite(t *testing.T) {
+func TestFounding_SurvivesPowerCutAtEachWrite(t *testing.T) {
 	for node := range 4 {
 		for step := 1; step <= 3; step++ {
 			for _, written := range []bool{false, true} {
@@ -268,7 +268,7 @@ func powerCut(at int, written bool) writeFunc {
 	}
 }
 
-func TestRunNamesTheDiskThatFails(t *testing.T) {
+func TestFounding_RunReturnsDiskError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t, 2)
 		defer fx.close()
@@ -282,7 +282,7 @@ func TestRunNamesTheDiskThatFails(t *testing.T) {
 	})
 }
 
-func TestAllFoundersKilledAtOnceAndStartedAgain(t *testing.T) {
+func TestFounding_SurvivesPowerCutOfAllFounders(t *testing.T) {
 	for step := 1; step <= 3; step++ {
 		t.Run(fmt.Sprint("write ", step), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -304,7 +304,7 @@ func TestAllFoundersKilledAtOnceAndStartedAgain(t *testing.T) {
 	}
 }
 
-func TestFoundedNodeReturnsItsCertificateAtOnce(t *testing.T) {
+func TestFounding_ReturnsStoredCertificateAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t, 3)
 		defer fx.close()
@@ -322,7 +322,7 @@ func TestFoundedNodeReturnsItsCertificateAtOnce(t *testing.T) {
 	})
 }
 
-func TestClosedFoundingSaysSo(t *testing.T) {
+func TestFounding_RunFailsAfterClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t, 2)
 		fx.start(0, nil)
@@ -333,7 +333,7 @@ func TestClosedFoundingSaysSo(t *testing.T) {
 	})
 }
 
-func TestS5DamagedOrNewerFoundingFileIsRefused(t *testing.T) {
+func TestFounding_RejectsCorruptOrNewerStateFile(t *testing.T) {
 	fx := newFixture(t, 1)
 	cfg := Config{
 		Dir: fx.dirs[0], Identity: fx.ids[0], Host: pipeHost{fx.net, fx.ids[0].ID()}, Alive: fx.net.alive,

@@ -19,7 +19,7 @@ func testGenesis() Genesis {
 	}
 }
 
-func TestGenesisRecordIsRefusedForWhatIsWrongWithIt(t *testing.T) {
+func TestGenesis_RejectsInvalidRecords(t *testing.T) {
 	require.NoError(t, testGenesis().validate())
 	for want, mutate := range map[string]func(g *Genesis){
 		"version 2":        func(g *Genesis) { g.Version = 2 },
@@ -53,7 +53,7 @@ func TestGenesis_RejectsAFounderWithAnInvalidKey(t *testing.T) {
 }
 
 // Every founder signs and compares the digest, so it must never change for a given record.
-func TestGenesisDigestVector(t *testing.T) {
+func TestGenesis_DigestMatchesVector(t *testing.T) {
 	raw, err := os.ReadFile("testdata/genesis.json")
 	require.NoError(t, err)
 	var vector struct {

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestS5IncarnationLivesAndDiesWithItsStorage(t *testing.T) {
+func TestIncarnation_IsStableUntilStorageIsWiped(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "ledger")
 	first, err := Incarnation(dir)
 	require.NoError(t, err)

@@ -18,7 +18,7 @@ import (
 )
 
 // Each golden transcript holds the messages of one scenario. Regenerate them with UPDATE=1 and review the diff.
-func TestFoundingTranscripts(t *testing.T) {
+func TestFounding_MatchesGoldenTranscripts(t *testing.T) {
 	for name, run := range map[string]func(t *testing.T, s *sim){
 		"three founders": func(t *testing.T, s *sim) {
 			s.runRounds(1)
@@ -158,7 +158,7 @@ func golden(t *testing.T, path string, got []byte) {
 
 // Under random message loss, duplication, delay, partitions, power cuts and diverging views, sim.checkInvariants holds
 // at every disk write. Once all nodes are up and connected, a site is founded and no node is stuck.
-func TestFoundingIsSafeAlwaysAndLiveWhenAllAreBack(t *testing.T) {
+func TestFounding_IsSafeAndLiveUnderRandomFaults(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		names := "ABCDE"[:rapid.IntRange(2, 5).Draw(t, "nodes")]
 		s := newSim(t, names)
@@ -253,7 +253,7 @@ func chaos(t *rapid.T, s *sim, node *rapid.Generator[string], steps int) {
 
 // A founder that is not a master has no acceptor state that records its ballots. If it reused one, both values could be
 // chosen.
-func TestABallotIsUsedOnceEvenOverACrash(t *testing.T) {
+func TestBallot_IsNotReusedAfterCrash(t *testing.T) {
 	s := newSim(t, "ABCD")
 	s.propose("A")
 	for s.nodes["D"].attempts.promised() == nil {
@@ -275,7 +275,7 @@ func TestABallotIsUsedOnceEvenOverACrash(t *testing.T) {
 	}
 }
 
-func TestSoleMasterThatIsGoneIsNamed(t *testing.T) {
+func TestFounding_ReportsUnreachableSoleMaster(t *testing.T) {
 	s := newSim(t, "AB")
 	s.propose("A")
 	s.deliver(0, false, -1)
@@ -290,7 +290,7 @@ func TestSoleMasterThatIsGoneIsNamed(t *testing.T) {
 	s.requireOneSite(t, "AB")
 }
 
-func TestMemberNeverPromises(t *testing.T) {
+func TestFounding_FounderNeverPromisesToSecondSite(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.runRounds(1)
 	first := s.requireOneSite(t, "ABC")
@@ -302,7 +302,7 @@ func TestMemberNeverPromises(t *testing.T) {
 	require.Equal(t, condition.FoundedWithoutNode, s.nodes["D"].WaitReasons(nil)[0].Code)
 }
 
-func TestWitnessHelpsToAbortAndNeverPromises(t *testing.T) {
+func TestFounding_MemberHelpsAbortButNeverPromises(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.propose("A")
 	s.nodes["C"].node.IsMember = true // joined another site since the roll call
@@ -313,7 +313,7 @@ func TestWitnessHelpsToAbortAndNeverPromises(t *testing.T) {
 	require.Empty(t, s.promisedTo[simID("C")])
 }
 
-func TestOutcomeWithoutItsProofCanBeProvedAgain(t *testing.T) {
+func TestFounding_RecreatesEvictedAbortProof(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.propose("A")
 	s.deliver(0, false, -1) // B promises, but the message is lost
@@ -335,7 +335,7 @@ func TestOutcomeWithoutItsProofCanBeProvedAgain(t *testing.T) {
 	require.True(t, slices.ContainsFunc(s.nodes["B"].state.Aborted, func(a abortedSite) bool { return a.Site == site }))
 }
 
-func TestForgedMessagesChangeNothing(t *testing.T) {
+func TestFounding_IgnoresForgedMessages(t *testing.T) {
 	s := newSim(t, "ABC")
 	s.propose("A")
 	for len(s.inFlight) > 0 && !strings.Contains(string(s.inFlight[0].raw), `"accept"`) {

@@ -10,7 +10,7 @@ import (
 )
 
 // Without a limit, 256 KiB would decode to 11 MB and allocate 55 MB.
-func TestListsOfNothingAreNotDecoded(t *testing.T) {
+func TestDecodeMessage_RejectsAmplifyingLists(t *testing.T) {
 	for name, head := range map[string]string{
 		"promises": `{"kind":"founded","site":"0011223344556677","certificate":{"promises":[`,
 		"votes":    `{"kind":"aborted","site":"0011223344556677","abort":{"votes":[`,
@@ -32,7 +32,7 @@ func TestListsOfNothingAreNotDecoded(t *testing.T) {
 }
 
 // The limits must admit the largest valid certificate.
-func TestTheLargestCertificateIsRead(t *testing.T) {
+func TestDecodeMessage_AcceptsLargestCertificate(t *testing.T) {
 	c := testCertificate()
 	c.Promises, c.Votes = slices.Repeat(c.Promises[:1], maxFounders), slices.Repeat(c.Votes[:1], maxFounders)
 	c.Genesis.Founders = slices.Repeat(c.Genesis.Founders[:1], maxFounders)

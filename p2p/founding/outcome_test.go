@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhoStillWorksOnADecidedAttemptHearsOfItsOutcome(t *testing.T) {
+func TestReplyIfDecided_ReportsOutcome(t *testing.T) {
 	site := func(id string) Genesis { return Genesis{Site: id, Masters: []string{"A"}} }
 	o := outcomes{
 		Founded:   &Certificate{Genesis: site("founded")},
@@ -45,7 +45,7 @@ func TestWhoStillWorksOnADecidedAttemptHearsOfItsOutcome(t *testing.T) {
 	require.False(t, o.replyIfDecided(newNode(machineConfig{Self: "A"}), "C", message{Kind: kindPromiseRequest, Site: "undecided"}))
 }
 
-func TestWhoTellsOfTooManyFailuresIsNotHeard(t *testing.T) {
+func TestFounding_RateLimitsReportedAborts(t *testing.T) {
 	m := newSim(t, "A").nodes["A"]
 	sendAborts := func(from, to int) {
 		for i := from; i < to; i++ {

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestABallotRepeatsTheLastVoteThatAMasterTellsOf(t *testing.T) {
+func TestLastVote_ReturnsVoteOnHighestBallot(t *testing.T) {
 	d := newProposal(Ballot{3, "A"})
 	require.Nil(t, d.lastVote())
 	d.prepared["A"] = nil

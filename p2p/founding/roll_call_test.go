@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestS43WhoIsBoundToAFoundingThatNeverEndsIsLeftOut(t *testing.T) {
+func TestRollCall_ExcludesNodeBoundToStalledAttempt(t *testing.T) {
 	s := newSim(t, "ABCDE")
 	s.masters, s.views["A"] = 1, []string{"A", "B"}
 	s.propose("A")
@@ -24,7 +24,7 @@ func TestS43WhoIsBoundToAFoundingThatNeverEndsIsLeftOut(t *testing.T) {
 	require.NotNil(t, s.nodes["B"].attempts.promised())
 }
 
-func TestS43WhoIsSilentIsLeftOut(t *testing.T) {
+func TestRollCall_ExcludesUnresponsiveNode(t *testing.T) {
 	s := newSim(t, "ABCD")
 	s.minFounders = 3
 	s.cut = func(from, _ string) bool { return from == "D" } // D is alive, but its messages are lost
@@ -35,7 +35,7 @@ func TestS43WhoIsSilentIsLeftOut(t *testing.T) {
 	require.Len(t, c.Genesis.Founders, 3)
 }
 
-func TestS44OfTwoWhoCallTheRollTheLowerIDGoesOn(t *testing.T) {
+func TestRollCall_LowerIDWinsConcurrentCalls(t *testing.T) {
 	s := newSim(t, "ABCD")
 	s.nodes["B"].discovery.waitTicks = simTicks.Propose // it does not wait for A
 	s.tick("B")
@@ -46,7 +46,7 @@ func TestS44OfTwoWhoCallTheRollTheLowerIDGoesOn(t *testing.T) {
 }
 
 // Two groups both see C, but not each other.
-func TestGroupsThatSeeThroughOneAnotherFoundOneSite(t *testing.T) {
+func TestRollCall_OverlappingViewsFoundOneSite(t *testing.T) {
 	s := newSim(t, "ABCDE")
 	s.minFounders = 3
 	s.views["A"], s.views["B"] = []string{"A", "B", "C"}, []string{"A", "B", "C"}

@@ -17,7 +17,7 @@ import (
 )
 
 // The attacker withholds the last byte of each message.
-func TestFewUnfinishedMessagesAreHeld(t *testing.T) {
+func TestFoundingTransport_LimitsIncompleteMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fx := newFixture(t, 3)
 		defer fx.close()
@@ -40,7 +40,7 @@ func TestFewUnfinishedMessagesAreHeld(t *testing.T) {
 	})
 }
 
-func TestFewMessagesWaitForABusyFounding(t *testing.T) {
+func TestFoundingTransport_LimitsUndeliveredMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

@@ -26,7 +26,7 @@ func newTestIdentity(t testing.TB) *Identity {
 	return id
 }
 
-func TestIdentityIsMadeOnceAndKept(t *testing.T) {
+func TestIdentity_IsCreatedOnceAndReloaded(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "state")
 	first, outcome, err := Open(dir, machineA)
 	require.NoError(t, err)
@@ -42,7 +42,7 @@ func TestIdentityIsMadeOnceAndKept(t *testing.T) {
 	require.True(t, first.Ed25519().Equal(again.Ed25519()))
 }
 
-func TestDamagedIdentityIsAnErrorAndNeverANewOne(t *testing.T) {
+func TestIdentity_CorruptFileIsNeverReplaced(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, identityFile)
 	_, _, err := Open(dir, machineA)
@@ -77,7 +77,7 @@ func TestDamagedIdentityIsAnErrorAndNeverANewOne(t *testing.T) {
 	require.ErrorContains(t, err, "version 2")
 }
 
-func TestS6ClonedDiskStartsCleanAsANewNode(t *testing.T) {
+func TestIdentity_IsReplacedOnClonedDisk(t *testing.T) {
 	dir := t.TempDir()
 	original, _, err := Open(dir, machineA)
 	require.NoError(t, err)
@@ -174,7 +174,7 @@ func (d faultyDisk) RemoveAll(path string) error {
 	return d.osDisk.RemoveAll(path)
 }
 
-func TestS6PowerCutWhileAClonedStateIsMovedAsideIsResumed(t *testing.T) {
+func TestIdentity_ReplacementResumesAfterPowerCut(t *testing.T) {
 	for cut := 0; ; cut++ {
 		dir := t.TempDir()
 		original, _, err := Open(dir, machineA)
@@ -201,7 +201,7 @@ func TestS6PowerCutWhileAClonedStateIsMovedAsideIsResumed(t *testing.T) {
 	}
 }
 
-func TestOneChangedCardIsNotAnotherMachine(t *testing.T) {
+func TestHardware_IsSameMachineToleratesChangedNIC(t *testing.T) {
 	nics := func(macs ...string) Hardware { return Hardware{MACs: macs} }
 	for name, c := range map[string]struct {
 		a, b Hardware
@@ -230,7 +230,7 @@ func TestOneChangedCardIsNotAnotherMachine(t *testing.T) {
 	}
 }
 
-func TestCardsMayChangeOneAfterAnother(t *testing.T) {
+func TestIdentity_SurvivesGradualNICReplacement(t *testing.T) {
 	dir := t.TempDir()
 	first, _, err := Open(dir, Hardware{MACs: []string{"1", "2"}})
 	require.NoError(t, err)
@@ -242,7 +242,7 @@ func TestCardsMayChangeOneAfterAnother(t *testing.T) {
 	}
 }
 
-func TestHardwareIsReadFromFirmwareAndPermanentCards(t *testing.T) {
+func TestReadHardware_UsesFirmwareAndPermanentMACs(t *testing.T) {
 	write := func(root, path, content string) {
 		full := filepath.Join(root, path)
 		require.NoError(t, os.MkdirAll(filepath.Dir(full), 0o755))
@@ -290,7 +290,7 @@ func TestHardwareIsReadFromFirmwareAndPermanentCards(t *testing.T) {
 	require.Equal(t, Hardware{ID: "env:n1"}, hw)
 }
 
-func TestSignatureIsForOnePeerOneUseAndOneMessage(t *testing.T) {
+func TestSignature_BindsPeerContextAndMessage(t *testing.T) {
 	a, b := newTestIdentity(t), newTestIdentity(t)
 	rapid.Check(t, func(t *rapid.T) {
 		use := rapid.StringN(1, 50, 255).Draw(t, "use")
@@ -311,11 +311,11 @@ func TestSignatureIsForOnePeerOneUseAndOneMessage(t *testing.T) {
 	require.Error(t, Verify("", "use", nil, nil))
 }
 
-func TestDefaultHostnameIsAHostname(t *testing.T) {
+func TestDefaultHostname_IsValid(t *testing.T) {
 	require.Regexp(t, `^muster-[a-z0-9]{8}$`, DefaultHostname(newTestIdentity(t).ID()))
 }
 
-func TestIdentityDoesNotPrintItsKey(t *testing.T) {
+func TestIdentity_RedactsKey(t *testing.T) {
 	id := newTestIdentity(t)
 	var log strings.Builder
 	slog.New(slog.NewTextHandler(&log, nil)).Info("x", "id", id)
@@ -345,7 +345,7 @@ func FuzzParseIdentity(f *testing.F) {
 	})
 }
 
-func TestACardThatIsMissingForOneBootIsStillTheMachines(t *testing.T) {
+func TestIdentity_RemembersTemporarilyMissingNIC(t *testing.T) {
 	dir := t.TempDir()
 	onboard, dongle := "02:00:00:00:00:01", "02:00:00:00:00:02"
 	for _, macs := range [][]string{{onboard, dongle}, {dongle}, {onboard}} {

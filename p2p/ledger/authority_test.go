@@ -233,7 +233,7 @@ func TestDecodeBlock_AcceptsTheLongestChainAndNoAmplifiedOne(t *testing.T) {
 	}
 }
 
-func TestYield_StopsVotingForGood(t *testing.T) {
+func TestYield_StopsVotingPermanently(t *testing.T) {
 	_, survivor, _, lost := newSiteWithoutQuorum(t)
 	next := survivor.recover(survivor.mustSnapshot(), Recovery{}, workerOp(t, lost[0]), workerOp(t, lost[1]))
 	n := lost[0]
@@ -303,7 +303,7 @@ func TestAnchor_ExtendsOnlyByGenuineLaterPromotions(t *testing.T) {
 	}
 }
 
-func TestFollow_NodeWithADamagedCopyStillKnowsItsMasters(t *testing.T) {
+func TestFollow_KeepsAnchorAfterReplicaCorruption(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	n := s.addNode("joined")
 	site, err := Enrol(testContext(t), n.host, s.coordinator().id(), n.identity, joinerRequest)
@@ -358,7 +358,7 @@ func TestEnrol_ApprovesOnlyFoundersAndNodesOfTheFirstHour(t *testing.T) {
 	require.ErrorContains(t, err, "closed to new nodes")
 }
 
-func TestJudge_NodesCannotFillTheLedger(t *testing.T) {
+func TestValidate_NodesCannotFillTheLedger(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c, attacker := s.coordinator(), s.nodes[1]
 	require.NoError(t, attacker.Enrol(testContext(t), joinerRequest))

@@ -16,7 +16,7 @@ import (
 )
 
 // With any corruption in a voter's directory, Open either succeeds or returns an error. It never crashes.
-func TestAVotersDamagedFolderEndsNobody(t *testing.T) {
+func TestOpen_NeverCrashesOnCorruptVoterDirectory(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	n := s.coordinator()
 	for i := range 20 {

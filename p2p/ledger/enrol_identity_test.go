@@ -57,7 +57,7 @@ func TestEnrol_RefusesAPaddedID(t *testing.T) {
 	})
 }
 
-func TestJudge_RefusesAnOperatorWithAnInvalidKey(t *testing.T) {
+func TestValidate_RefusesUserWithInvalidKey(t *testing.T) {
 	c := newSite(t, 1, 1).found().coordinator()
 	record, err := roles.EncodeRecord(roles.User{Name: "ada", Level: roles.LevelAdmin, TTLSteps: 1, AddedBy: nodeID(c.id())})
 	require.NoError(t, err)

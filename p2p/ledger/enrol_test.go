@@ -24,7 +24,7 @@ import (
 
 var joinerRequest = EnrolmentRequest{Hostname: "box", Hardware: "abc", Muster: "1.0"}
 
-func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
+func TestEnrol_SucceedsThroughAnyMember(t *testing.T) {
 	s := newSite(t, 4, 3)
 	s.timing = DefaultTiming() // one coordinator throughout
 	s.found()
@@ -59,7 +59,7 @@ func TestNewcomerIsLetInThroughAnyMember(t *testing.T) {
 	require.Equal(t, "other", r.Value.Hostname)
 }
 
-func TestAnEnrolmentDoesNotWaitForACoordinatorThatWasLost(t *testing.T) {
+func TestEnrol_DoesNotWaitForLostCoordinator(t *testing.T) {
 	s := newSite(t, 4, 3)
 	s.timing = DefaultTiming() // long timeouts, so that a CPU stall cannot move leadership back
 	s.found()
@@ -89,7 +89,7 @@ func TestAnEnrolmentDoesNotWaitForACoordinatorThatWasLost(t *testing.T) {
 	require.Fail(t, "no coordinator stayed in office for as long as it takes to ask it")
 }
 
-func TestNewcomerHearsWhyItIsNotLetIn(t *testing.T) {
+func TestEnrol_ReportsReasonForRefusal(t *testing.T) {
 	s := newSite(t, 1, 1)
 	s.nodes[0].configure = func(c *Config) {
 		c.Admit = func(_ peer.ID, r EnrolmentRequest, _ string) error {
@@ -131,7 +131,7 @@ func TestNewcomerHearsWhyItIsNotLetIn(t *testing.T) {
 	require.Len(t, c.List(""), 2, "nothing was decided since the site was founded")
 }
 
-func TestWhoComesTogetherIsLetInTogether(t *testing.T) {
+func TestEnrolBatcher_IsolatesRejectedItem(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	c := s.coordinator()
 	c.batcher.running = true // as if a batch were in flight
@@ -175,7 +175,7 @@ func TestWhoComesTogetherIsLetInTogether(t *testing.T) {
 	require.Len(t, c.List(roles.PrefixMember), 3)
 }
 
-func TestAHundredMachinesThatComeTogetherCostAFewDecisions(t *testing.T) {
+func TestEnrolBatcher_BatchesHundredConcurrentRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		decided := 0
 		a := &enrolBatcher{
@@ -199,7 +199,7 @@ func TestAHundredMachinesThatComeTogetherCostAFewDecisions(t *testing.T) {
 	})
 }
 
-func TestNewcomersDoNotFillTheHandsOfAMember(t *testing.T) {
+func TestEnrolLimiter_LimitsRateAndConcurrency(t *testing.T) {
 	e := newEnrolLimiter()
 	now := time.Unix(0, 0)
 	release, err := e.acquire("a", false, now)
@@ -243,7 +243,7 @@ func FuzzEnrolMessage(f *testing.F) {
 }
 
 // The contacted member may not have seen the token rotation, and may accept the joining node.
-func TestS20ATokenThatWasReplacedEnrolsNobodyThroughAMemberThatIsBehind(t *testing.T) {
+func TestEnrol_RefusesRotatedTokenThroughStaleMember(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
 	s.waitForIndex(c.Index())
@@ -277,7 +277,7 @@ func TestS20ATokenThatWasReplacedEnrolsNobodyThroughAMemberThatIsBehind(t *testi
 	}
 }
 
-func TestASiteThatIsFullSaysSo(t *testing.T) {
+func TestEnrolLimitReason_ReportsSizeAndMemberLimits(t *testing.T) {
 	entries := make([]roles.Entry, maxMembers-1)
 	for i := range entries {
 		entries[i].Key = roles.PrefixMember + strconv.Itoa(i)
@@ -292,7 +292,7 @@ func TestASiteThatIsFullSaysSo(t *testing.T) {
 }
 
 // Without this error, a founder that has yet to enrol could not report what it waits for.
-func TestAMemberThatEnrolsSaysThatNobodyDecides(t *testing.T) {
+func TestEnrol_ReturnsErrNoQuorumWithoutCoordinator(t *testing.T) {
 	s := newSite(t, 2, 1)
 	s.timing.ProposeTimeout = time.Second
 	s.found()

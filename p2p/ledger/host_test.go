@@ -13,7 +13,7 @@ import (
 )
 
 // This test uses real libp2p hosts on loopback: three masters, a follower, and a joining node that has only the token.
-func TestLedgerOverRealHosts(t *testing.T) {
+func TestLedger_WorksOverRealHosts(t *testing.T) {
 	s := newSite(t, 4, 3)
 	shared, err := token.Generate(token.Options{})
 	require.NoError(t, err)

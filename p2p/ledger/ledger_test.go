@@ -26,7 +26,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestFoundersCommitTheGenesisRecordFirst(t *testing.T) {
+func TestLedger_CommitsGenesisRecordFirst(t *testing.T) {
 	for _, tt := range []struct{ founders, masters int }{{1, 1}, {2, 1}, {4, 3}, {6, 5}} {
 		s := newSite(t, tt.founders, tt.masters).found()
 		c := s.coordinator()
@@ -44,7 +44,7 @@ func TestFoundersCommitTheGenesisRecordFirst(t *testing.T) {
 	}
 }
 
-func TestFounderFindsTheMastersBeforeAnybodyGreetsWithTheSite(t *testing.T) {
+func TestLedger_FounderReachesMastersBeforeTheyAdvertiseSite(t *testing.T) {
 	s := newSite(t, 3, 1)
 	for _, n := range s.nodes {
 		n.host.SetInfo(p2p.PeerInfo{})
@@ -53,7 +53,7 @@ func TestFounderFindsTheMastersBeforeAnybodyGreetsWithTheSite(t *testing.T) {
 	s.waitForIndex(s.coordinator().Index())
 }
 
-func TestAnyNodeProposesAndReadsItsOwnWrite(t *testing.T) {
+func TestPropose_ReadsItsOwnWrite(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	s.coordinator()
 	for i, n := range s.nodes {
@@ -70,7 +70,7 @@ func TestAnyNodeProposesAndReadsItsOwnWrite(t *testing.T) {
 	}
 }
 
-func TestAnotherMasterDecidesWhenTheCoordinatorIsGone(t *testing.T) {
+func TestLedger_FailsOverWhenCoordinatorStops(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	old := s.coordinator()
 	first, err := old.Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
@@ -94,7 +94,7 @@ func TestAnotherMasterDecidesWhenTheCoordinatorIsGone(t *testing.T) {
 
 // Several voters that start together cause failed campaigns. A voter that is partitioned soon afterwards must still
 // notice that it has no leader, or it would reject all other candidates.
-func TestAVoterThatStoodInVainNoticesThatItIsCutOff(t *testing.T) {
+func TestLedger_DetectsPartitionAfterFailedCampaign(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
 	for _, n := range s.nodes {
@@ -127,7 +127,7 @@ func transferLeadership(t *testing.T, n *testNode) {
 	})
 }
 
-func TestLeadershipIsHandedOverOnRequest(t *testing.T) {
+func TestLedger_TransfersLeadershipOnRequest(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	old := s.coordinator()
 	transferLeadership(t, old)
@@ -138,7 +138,7 @@ func TestLeadershipIsHandedOverOnRequest(t *testing.T) {
 	require.Error(t, old.TransferLeadership(testContext(t), ""))
 }
 
-func TestEverythingDecidedIsReadFromDiskBeforeAnyPeerIsThere(t *testing.T) {
+func TestLedger_ServesReadsFromDiskWithoutPeers(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	c := s.coordinator()
 	index, err := c.Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
@@ -163,7 +163,7 @@ func TestEverythingDecidedIsReadFromDiskBeforeAnyPeerIsThere(t *testing.T) {
 	s.waitForIndex(again)
 }
 
-func TestNodesThatWereAwayCatchUpByLogOrBySnapshot(t *testing.T) {
+func TestLedger_OfflineNodesCatchUpByLogOrSnapshot(t *testing.T) {
 	s := newSite(t, 4, 3)
 	s.timing.SnapshotThreshold = 16
 	s.timing.TrailingLogs = 4
@@ -193,7 +193,7 @@ func TestNodesThatWereAwayCatchUpByLogOrBySnapshot(t *testing.T) {
 	}
 }
 
-func TestRepeatedProposalTakesEffectOnce(t *testing.T) {
+func TestPropose_AppliesRetriedTransactionOnce(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
 	txn := dnsTxn("a", "10.0.0.1", 0)
@@ -218,7 +218,7 @@ func TestRepeatedProposalTakesEffectOnce(t *testing.T) {
 	require.Equal(t, first, again, "another coordinator remembers it too")
 }
 
-func TestConflictNamesTheKeyAndTheCopyHoldsWhatWasInTheWay(t *testing.T) {
+func TestPropose_ConflictNamesKeyAndUpdatesReplica(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	c := s.coordinator()
 	index, err := c.Propose(testContext(t), dnsTxn("a", "10.0.0.1", 0))
@@ -233,7 +233,7 @@ func TestConflictNamesTheKeyAndTheCopyHoldsWhatWasInTheWay(t *testing.T) {
 	}
 }
 
-func TestARecordIsKeptAsItsJudgeReadIt(t *testing.T) {
+func TestPropose_StoresNormalizedRecord(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	text := `{"A":["10.0.0.9"], "a":["10.0.0.1"], "newer":{"b":1}}`
 	_, err := s.coordinator().Propose(testContext(t), decisions.Txn{}.Set(roles.DNSKey("a"), []byte(text)))
@@ -245,7 +245,7 @@ func TestARecordIsKeptAsItsJudgeReadIt(t *testing.T) {
 	}
 }
 
-func TestWithoutMajorityNothingIsDecidedAndEverythingIsReadable(t *testing.T) {
+func TestLedger_IsReadOnlyWithoutQuorum(t *testing.T) {
 	s := newSite(t, 3, 3)
 	s.timing.ProposeTimeout = time.Second
 	s.found()
@@ -285,7 +285,7 @@ func (s Status) isBlocked() bool {
 
 // The masters increment a counter with compare-and-set during random partitions. The final value must be the number of
 // acknowledged increments, plus at most those with an unknown outcome.
-func TestAcknowledgedDecisionsSurviveAndNoneHappensTwice(t *testing.T) {
+func TestLedger_AppliesAckedWritesExactlyOnceUnderPartitions(t *testing.T) {
 	s := newSite(t, 5, 3)
 	s.timing.ProposeTimeout = 3 * time.Second
 	s.found()
@@ -371,7 +371,7 @@ func counterValue(t *testing.T, d roles.DNS) int {
 	return int(b[2])<<8 | int(b[3])
 }
 
-func TestS5AVoterThatLostItsVotesRefusesToVoteAgain(t *testing.T) {
+func TestOpen_RefusesVoterThatLostRaftState(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	s.waitForIndex(s.coordinator().Index())
 	n := s.nodes[0]
@@ -394,7 +394,7 @@ func TestS5AVoterThatLostItsVotesRefusesToVoteAgain(t *testing.T) {
 	require.False(t, n.Status().Voter)
 }
 
-func TestPowerCutInTheMiddleOfTheBootstrapCostsNothing(t *testing.T) {
+func TestLedger_SurvivesPowerCutDuringRaftBootstrap(t *testing.T) {
 	s := newSite(t, 1, 1)
 	n := s.nodes[0]
 	m, err := foundingMeta(n.config(), s.cert)
@@ -413,7 +413,7 @@ func TestPowerCutInTheMiddleOfTheBootstrapCostsNothing(t *testing.T) {
 	require.True(t, founded)
 }
 
-func TestNewcomerWithEmptyCopyFollowsWhoeverIsThere(t *testing.T) {
+func TestFollow_EmptyReplicaSyncsFromAnyPeer(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c := s.coordinator()
 	s.waitForIndex(c.Index())
@@ -435,7 +435,7 @@ func TestNewcomerWithEmptyCopyFollowsWhoeverIsThere(t *testing.T) {
 	require.False(t, n.Status().isBlocked())
 }
 
-func TestAFollowerLeavesAServerThatGossipLost(t *testing.T) {
+func TestFollow_DropsServerThatGossipReportsDead(t *testing.T) {
 	s := newSite(t, 4, 3)
 	s.timing.KeepaliveInterval = time.Hour // rule out the keepalive timeout
 	s.found()
@@ -456,7 +456,7 @@ func TestAFollowerLeavesAServerThatGossipLost(t *testing.T) {
 	require.Contains(t, Masters(follower.View()), server())
 }
 
-func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
+func TestOpen_RebuildsCorruptReplicaOfFollowerOrSoleVoter(t *testing.T) {
 	s := newSite(t, 3, 1).found()
 	c := s.coordinator()
 	for i := range 5 {
@@ -498,7 +498,7 @@ func TestAFollowersDamagedCopyIsFetchedAgain(t *testing.T) {
 	require.True(t, ok)
 }
 
-func TestTheDamagedCopyOfOneOfSeveralMastersIsKept(t *testing.T) {
+func TestOpen_FailsOnCorruptReplicaOfOneOfSeveralVoters(t *testing.T) {
 	s := newSite(t, 3, 3).found()
 	n := s.nodes[0]
 	s.waitForIndex(n.Index())
@@ -509,7 +509,7 @@ func TestTheDamagedCopyOfOneOfSeveralMastersIsKept(t *testing.T) {
 	require.ErrorAs(t, err, &corrupt)
 }
 
-func TestAStrangerThatNamesTheSiteDecidesNothingForAFollower(t *testing.T) {
+func TestFollow_RejectsOutsiderThatClaimsTheSite(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c := s.coordinator()
 	s.waitForIndex(c.Index())

@@ -19,7 +19,7 @@ import (
 
 // Each site may have a stale claim of the other. A site yields by comparing its current claim with an earlier one of
 // the other site, and its own claim does not change afterwards.
-func TestS31TwoSitesNeverBothGiveWay(t *testing.T) {
+func TestClaim_TwoSitesNeverBothYield(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		claim := func(id string) (before, now Claim) {
 			now = Claim{
@@ -46,7 +46,7 @@ func signMerge(t testing.TB, id *identity.Identity, e roles.Merge) []byte {
 
 // Two sites with one token discover each other. The smaller one is dissolved with its masters' signatures, and a
 // machine that was offline learns of that from the surviving site.
-func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
+func TestMerge_OfflineNodeLearnsOfDissolvedSite(t *testing.T) {
 	small, large := newSite(t, 4, 3), newSite(t, 5, 3)
 	small.timing, large.timing = DefaultTiming(), DefaultTiming() // one coordinator throughout
 	large.net = small.net
@@ -118,7 +118,7 @@ func TestS34WhoWasOffHearsThatItsSiteHasEnded(t *testing.T) {
 }
 
 // After a power cut at any step of Move, the node is in exactly one site.
-func TestS33ANodeIsNeverBetweenTwoSites(t *testing.T) {
+func TestMove_IsAtomicUnderPowerCuts(t *testing.T) {
 	s := newSite(t, 1, 1)
 	n := s.nodes[0]
 	n.found()
@@ -160,7 +160,7 @@ func fakeMerge(t *testing.T, by *testNode, n int) roles.Merge {
 	return merge
 }
 
-func TestKeepEnd_EvictsTheOldestRecordWhenFull(t *testing.T) {
+func TestRecordMerge_EvictsOldestRecordWhenFull(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	c := s.coordinator()
 	for n := maxMergeRecords; n >= 0; n-- { // descending, so that the oldest key is not the first
@@ -171,7 +171,7 @@ func TestKeepEnd_EvictsTheOldestRecordWhenFull(t *testing.T) {
 	require.Zero(t, c.View().IndexOf(roles.MergedKey(fakeMerge(t, c, maxMergeRecords).Site)), "the oldest is evicted")
 }
 
-func TestKeepEnd_IgnoresARefusedEnrolment(t *testing.T) {
+func TestRecordMerge_IgnoresRefusedEnrolment(t *testing.T) {
 	s := newSite(t, 1, 1).found()
 	c := s.coordinator()
 	sealed, err := secrets.Seal([]byte("token"), []peer.ID{c.id()})
@@ -190,7 +190,7 @@ func TestKeepEnd_IgnoresARefusedEnrolment(t *testing.T) {
 	require.Empty(t, c.List(roles.PrefixMerged))
 }
 
-func TestBelieves_IgnoresFoundingMastersThatLeftTheSite(t *testing.T) {
+func TestHasMergeQuorum_IgnoresRevokedAndRemovedMasters(t *testing.T) {
 	s := newSite(t, 3, 3)
 	a, b, c := s.nodes[0], s.nodes[1], s.nodes[2]
 	genesis, err := json.Marshal(s.cert.Genesis)

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-func TestAMemberThatFloodsKeepsNobodyElseFromDeciding(t *testing.T) {
+func TestPropose_FloodingMemberDoesNotBlockOthers(t *testing.T) {
 	s := newSite(t, 3, 3)
 	s.timing.ProposeAttemptTimeout = 20 * time.Second // no request times out during the test
 	s.found()
@@ -62,7 +62,7 @@ func TestAMemberThatFloodsKeepsNobodyElseFromDeciding(t *testing.T) {
 }
 
 // The attacker withholds the last byte of each message.
-func TestFewUnfinishedProposalsAreHeld(t *testing.T) {
+func TestPropose_LimitsIncompleteMessages(t *testing.T) {
 	s := newSite(t, 3, 3)
 	s.timing.ProposeAttemptTimeout = 20 * time.Second // no request times out during the test
 	s.found()

@@ -67,7 +67,7 @@ func containsID(ids []peer.ID, id peer.ID) bool {
 	return false
 }
 
-func TestS9VotersFollowTheMasters(t *testing.T) {
+func TestReconcileVoters_FollowsMasterChanges(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	c := s.coordinator()
 	var dead, worker *testNode
@@ -135,7 +135,7 @@ func TestS9VotersFollowTheMasters(t *testing.T) {
 // isInSync is the agent's criterion for an up-to-date replica.
 func isInSync(s Status) bool { return s.HasQuorum && s.Lag == 0 && s.Upstream != "" }
 
-func TestS5AVoterThatLostItsSeatsStorageDoesNotVoteAgain(t *testing.T) {
+func TestSetVoter_UsesNewServerIDAfterDemotion(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	worker := s.nodes[0]
 	if worker.Ledger.currentVoter() != nil {

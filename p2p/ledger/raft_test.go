@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-func TestOnlyMastersSpeakRaft(t *testing.T) {
+func TestRaft_AcceptsStreamsOnlyFromMasters(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	master := s.coordinator()
 	s.waitForIndex(master.Index())

@@ -86,7 +86,7 @@ func newSiteWithoutQuorum(t *testing.T) (s *testSite, survivor, worker *testNode
 	return s, s.nodes[0], s.nodes[3], lost
 }
 
-func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
+func TestRecover_LostMastersAdoptSurvivorsGeneration(t *testing.T) {
 	s, survivor, follower, lost := newSiteWithoutQuorum(t)
 	before, changes := survivor.List(""), []decisions.Op{workerOp(t, lost[0]), workerOp(t, lost[1])}
 	next := survivor.recover(survivor.mustSnapshot(), Recovery{
@@ -128,7 +128,7 @@ func TestS7RecoveryGoesOnFromTheSurvivorAndTheLostMastersGiveWay(t *testing.T) {
 	}
 }
 
-func TestRecoveryWorksFromAFollowersCopy(t *testing.T) {
+func TestRecover_WorksFromFollowerReplica(t *testing.T) {
 	s := newSite(t, 3, 1).found()
 	index, err := s.coordinator().Propose(testContext(t), dnsTxn("before", "10.0.0.1", 0))
 	require.NoError(t, err)
@@ -155,7 +155,7 @@ func TestRecoveryWorksFromAFollowersCopy(t *testing.T) {
 	require.Equal(t, successor.List(""), other.List(""))
 }
 
-func TestS7AfterAPowerCutAtAnyStepOfRecoveryThereIsTheOldGenerationOrTheNew(t *testing.T) {
+func TestRecover_IsAtomicUnderPowerCuts(t *testing.T) {
 	cut := errors.New("power cut")
 	for _, step := range []string{"replica.snapshot", "raft", "ledger.json"} {
 		t.Run(step, func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestS7AfterAPowerCutAtAnyStepOfRecoveryThereIsTheOldGenerationOrTheNew(t *t
 	}
 }
 
-func TestS7AfterAPowerCutAtAnyStepOfGivingWayANodeNeverVotesAgain(t *testing.T) {
+func TestAdopt_NeverVotesInOldGenerationAfterPowerCut(t *testing.T) {
 	cut := errors.New("power cut")
 	for _, step := range []string{"superseded", "replica.snapshot", "ledger.json"} {
 		t.Run(step, func(t *testing.T) {
@@ -225,7 +225,7 @@ func TestS7AfterAPowerCutAtAnyStepOfGivingWayANodeNeverVotesAgain(t *testing.T) 
 	}
 }
 
-func TestTwoRecoveriesOfOneGenerationKeepApart(t *testing.T) {
+func TestRecover_ConcurrentRecoveriesStaySeparate(t *testing.T) {
 	s, survivor, _, lost := newSiteWithoutQuorum(t)
 	one := survivor.recover(survivor.mustSnapshot(), Recovery{})
 	other := lost[0]
@@ -245,7 +245,7 @@ func TestTwoRecoveriesOfOneGenerationKeepApart(t *testing.T) {
 	require.Len(t, Recoveries(other.View()), 2)
 }
 
-func TestARecoveryChangesNothingWhereTheLedgerIsOpenOrAnothers(t *testing.T) {
+func TestRecover_RefusesOpenOrForeignLedger(t *testing.T) {
 	s, survivor, _, _ := newSiteWithoutQuorum(t)
 	c := survivor.mustSnapshot()
 	_, err := Recover(survivor.config(), RecoveryOptions{From: c})
@@ -261,7 +261,7 @@ func TestARecoveryChangesNothingWhereTheLedgerIsOpenOrAnothers(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestNoClaimOfAGenerationLeavesNoneToMint(t *testing.T) {
+func TestSupersedes_RejectsImplausibleGeneration(t *testing.T) {
 	require.False(t, generations.Supersedes(math.MaxUint64, 0))
 	require.False(t, generations.Supersedes(math.MaxUint64, 5<<32))
 	require.True(t, generations.Supersedes(6<<32|7, 5<<32|9))
@@ -270,7 +270,7 @@ func TestNoClaimOfAGenerationLeavesNoneToMint(t *testing.T) {
 	require.True(t, generations.Supersedes(generations.Next(1024<<32), 1024<<32))
 }
 
-func TestTheHighestGenerationSeenIsTheFloorOfTheNext(t *testing.T) {
+func TestRecover_ExceedsHighestKnownGeneration(t *testing.T) {
 	_, survivor, _, _ := newSiteWithoutQuorum(t)
 	c := survivor.mustSnapshot()
 	config := survivor.config()
@@ -285,7 +285,7 @@ func TestTheHighestGenerationSeenIsTheFloorOfTheNext(t *testing.T) {
 	require.ErrorContains(t, err, "newer than")
 }
 
-func TestANodeThatDoesNotAnswerIsLeftOutOfASurvey(t *testing.T) {
+func TestSurvey_OmitsUnresponsiveNode(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	s.waitForIndex(s.coordinator().Index())
 	unresponsive := s.nodes[1]

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestAfterSyncTheCopyHoldsWhatWasDecidedBefore(t *testing.T) {
+func TestSync_IncludesAllEarlierCommits(t *testing.T) {
 	s := newSite(t, 4, 3).found()
 	c := s.coordinator()
 	for _, n := range s.nodes {
@@ -29,7 +29,7 @@ func TestAfterSyncTheCopyHoldsWhatWasDecidedBefore(t *testing.T) {
 }
 
 // A partitioned coordinator does not know yet that it was deposed, so it must not confirm a read.
-func TestSyncNeedsAMajorityOfTheMasters(t *testing.T) {
+func TestSync_RequiresQuorum(t *testing.T) {
 	s := newSite(t, 4, 3)
 	s.timing.ProposeAttemptTimeout = time.Second
 	s.found()

@@ -257,10 +257,10 @@ func runChaos(t *testing.T, seed uint64, rounds int) {
 	})
 }
 
-func TestWhatTwoMastersDecidedIsThereWhateverFails(t *testing.T) { runChaos(t, 1, len(chaosEvents)) }
+func TestTwoMasters_KeepAckedWritesUnderFaults(t *testing.T) { runChaos(t, 1, len(chaosEvents)) }
 
 // Each pass over the eight events has seven power cuts.
-func TestLongTwoMastersLoseNothingInEightyPowerCuts(t *testing.T) {
+func TestLongTwoMasters_KeepAckedWritesOverEightyPowerCuts(t *testing.T) {
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(2+seed), func(t *testing.T) { runChaos(t, 2+seed, 3*len(chaosEvents)) })
 	}
@@ -289,7 +289,7 @@ func (s *chaosRun) requireNoCommit(i int) {
 	}
 }
 
-func TestAMasterLostWhileTheWitnessIsAwayStopsDecisionsUntilEitherIsBack(t *testing.T) {
+func TestTwoMasters_BlockWithoutPeerAndWitness(t *testing.T) {
 	forEachMaster(t, func(_ *testing.T, s *chaosRun, i int) {
 		s.offline.Store(true)
 		s.waitForCommit("the witness is away")
@@ -306,7 +306,7 @@ func TestAMasterLostWhileTheWitnessIsAwayStopsDecisionsUntilEitherIsBack(t *test
 	})
 }
 
-func TestOfTwoMastersThatAreApartTheOneThatSeesTheWitnessDecides(t *testing.T) {
+func TestTwoMasters_WitnessSideWinsPartition(t *testing.T) {
 	forEachMaster(t, func(t *testing.T, s *chaosRun, isolated int) {
 		s.nodes[isolated].SetTiebreaker(s.number, unreachableWitness)
 		s.waitForCommit("the witness sees only one")

@@ -149,7 +149,7 @@ func (p *twoMasterSite) waitForTiebreaker(masters int, tiebreaker string) {
 	})
 }
 
-func TestASiteGrowsFromOneMasterToThreeAndBack(t *testing.T) {
+func TestReconcileVoters_ScalesFromOneToThreeAndBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoMasterSite(t, 3)
 		for i, masters := range []int{2, 3, 2, 1, 2} {
@@ -165,7 +165,7 @@ func TestASiteGrowsFromOneMasterToThreeAndBack(t *testing.T) {
 	})
 }
 
-func TestACoordinatorHandsOverToAMasterAndNotToTheThird(t *testing.T) {
+func TestTransferLeadership_SkipsTiebreaker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoMasterSite(t, 2)
 		for range 4 {
@@ -176,7 +176,7 @@ func TestACoordinatorHandsOverToAMasterAndNotToTheThird(t *testing.T) {
 	})
 }
 
-func TestAnIdleCoordinatorStaysWhenTheOtherMasterIsLost(t *testing.T) {
+func TestTwoMasters_IdleCoordinatorSurvivesPeerLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoMasterSite(t, 2)
 		c := p.coordinator()
@@ -195,7 +195,7 @@ func TestAnIdleCoordinatorStaysWhenTheOtherMasterIsLost(t *testing.T) {
 }
 
 // Raft sends the tiebreaker a snapshot if the log starts after its last acknowledged entry.
-func TestTheThirdNeedsNoSnapshot(t *testing.T) {
+func TestTiebreaker_NeedsNoSnapshotData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoMasterSite(t, 2)
 		for _, n := range p.nodes {
@@ -226,7 +226,7 @@ func TestTheThirdNeedsNoSnapshot(t *testing.T) {
 }
 
 // The tiebreaker answers heartbeats locally, on the leader.
-func TestTheThirdVoteCostsAQuestionAMinute(t *testing.T) {
+func TestTiebreaker_QueriesWitnessOncePerMinuteWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTwoMasterSite(t, 2)
 		c := p.coordinator()

@@ -14,7 +14,7 @@ import (
 )
 
 // This covers the checks that need keys and signatures. Package roles tests the rest.
-func TestWhatIsSignedOrSealedIsChecked(t *testing.T) {
+func TestValidateCommand_ChecksSignaturesAndSeals(t *testing.T) {
 	master, _ := newIdentity(t, "master")
 	other, _ := newIdentity(t, "other")
 	self := master.ID().String()

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestMessagesOfTheWireAreAsDocumented(t *testing.T) {
+func TestLedgerMessages_MatchWireVectors(t *testing.T) {
 	status, err := encodeStatus(followStatus{
 		Version: 1, Site: Site{ID: "s", Generation: 2}, Index: 9, Coordinator: "c", Voter: true,
 	})
@@ -36,7 +36,7 @@ func TestMessagesOfTheWireAreAsDocumented(t *testing.T) {
 	})
 }
 
-func TestProposalIsWorthNothingElsewhereOrChanged(t *testing.T) {
+func TestProposal_SignatureCoversSiteAuthorAndCommand(t *testing.T) {
 	id, _ := newIdentity(t, "a")
 	other, _ := newIdentity(t, "b")
 	site := Site{ID: "s", Generation: 1}
@@ -58,7 +58,7 @@ func TestProposalIsWorthNothingElsewhereOrChanged(t *testing.T) {
 	require.ErrorIs(t, err, identity.ErrBadSignature)
 }
 
-func TestCoordinatorRefusesWhatItMayNotTake(t *testing.T) {
+func TestPropose_RefusesUnauthorizedAndMalformedRequests(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c, worker := s.nodes[0], s.nodes[1]
 	s.coordinator()
@@ -91,7 +91,7 @@ func TestCoordinatorRefusesWhatItMayNotTake(t *testing.T) {
 	require.Len(t, c.List(""), 2)
 }
 
-func TestDescriptionOfTheLedgerIsChecked(t *testing.T) {
+func TestOpen_ValidatesLedgerMetadata(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	n := s.nodes[1]
 	_, err := Open(n.config())

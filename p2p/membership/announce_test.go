@@ -20,7 +20,7 @@ func (tc *testCluster) nodesWithFact(of int, body string) (all []int) {
 	return all
 }
 
-func TestTheMastersHaveANewFactBeforeTheNextRoundOfGossip(t *testing.T) {
+func TestAnnounce_ReachesMastersBeforeNextGossipRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 20)
 		defer tc.close()
@@ -34,7 +34,7 @@ func TestTheMastersHaveANewFactBeforeTheNextRoundOfGossip(t *testing.T) {
 	})
 }
 
-func TestAFactThatChangesAllTheTimeCostsNoMoreThanOneThatChangesWithEachRound(t *testing.T) {
+func TestAnnounce_RateLimitsFrequentChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 5)
 		defer tc.close()

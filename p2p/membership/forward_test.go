@@ -87,7 +87,7 @@ func (tc *testCluster) checkVerdicts(dead []int) (missed, falselyDead [][2]int) 
 	return missed, falselyDead
 }
 
-func TestDeathsAreNoticedThroughHubs(t *testing.T) {
+func TestMembership_DetectsFailuresThroughHubs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 16)
 		defer tc.close()
@@ -103,7 +103,7 @@ func TestDeathsAreNoticedThroughHubs(t *testing.T) {
 	})
 }
 
-func TestWorkersFindEachOtherWhenAllHubsDieAtOnce(t *testing.T) {
+func TestMembership_SurvivesLossOfAllHubs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 16)
 		defer tc.close()
@@ -123,7 +123,7 @@ func TestWorkersFindEachOtherWhenAllHubsDieAtOnce(t *testing.T) {
 }
 
 // Handshakes with every member would keep a busy site busy.
-func TestSlowHubsAreNoReasonToConnectToEverybody(t *testing.T) {
+func TestMembership_LimitsDialsWhenHubsAreSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 40)
 		defer tc.close()
@@ -145,7 +145,7 @@ func TestSlowHubsAreNoReasonToConnectToEverybody(t *testing.T) {
 	})
 }
 
-func TestAPartitionOfNeighboursHeals(t *testing.T) {
+func TestMembership_HealsPartitionInSparseTopology(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 16)
 		defer tc.close()
@@ -166,7 +166,7 @@ func TestAPartitionOfNeighboursHeals(t *testing.T) {
 	})
 }
 
-func TestFactsReachWhoeverIsFar(t *testing.T) {
+func TestFactExchange_ReachesIndirectPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 16)
 		defer tc.close()
@@ -186,7 +186,7 @@ func TestFactsReachWhoeverIsFar(t *testing.T) {
 	})
 }
 
-func TestHubsOfAnEarlierVersionAreDoneWithout(t *testing.T) {
+func TestMembership_BypassesHubsThatCannotForward(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 12)
 		defer tc.close()
@@ -205,7 +205,7 @@ func TestHubsOfAnEarlierVersionAreDoneWithout(t *testing.T) {
 	})
 }
 
-func TestAHubThatDoesNotAnswerRests(t *testing.T) {
+func TestHubHealth_BacksOffUnresponsiveHub(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newHubHealth()
 		require.False(t, h.isBackingOff("hub"))

@@ -98,7 +98,7 @@ func (cfg *Config) complete() error {
 		return errors.New("Host and Facts are required")
 	}
 	if cfg.Topology != nil && cfg.RequestConn == nil {
-		return errors.New("with Neighbours, Reach is required")
+		return errors.New("with Topology, RequestConn is required")
 	}
 	if cfg.Label == "" || len(cfg.Label) > maxLabel || strings.ContainsAny(cfg.Label, "/ ") {
 		return fmt.Errorf("label %q must have 1 to %d characters, none of them a slash or a space", cfg.Label, maxLabel)

@@ -308,7 +308,7 @@ func (tc *testCluster) status(at, of int) Status {
 	return -1
 }
 
-func TestMembersSeeEachOtherDieAndComeBack(t *testing.T) {
+func TestMembership_DetectsFailureAndReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 3)
 		defer tc.close()
@@ -324,7 +324,7 @@ func TestMembersSeeEachOtherDieAndComeBack(t *testing.T) {
 	})
 }
 
-func TestDeadNodeOfFiveIsNoticedInTime(t *testing.T) {
+func TestMembership_DetectsFailureInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 5)
 		defer tc.close()
@@ -353,7 +353,7 @@ func TestDeadNodeOfFiveIsNoticedInTime(t *testing.T) {
 	})
 }
 
-func TestIdleGossipIsTiny(t *testing.T) {
+func TestMembership_BoundsIdleTraffic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 10)
 		defer tc.close()
@@ -367,7 +367,7 @@ func TestIdleGossipIsTiny(t *testing.T) {
 	})
 }
 
-func TestPartitionHealsByItself(t *testing.T) {
+func TestMembership_HealsPartition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 4)
 		defer tc.close()
@@ -383,7 +383,7 @@ func TestPartitionHealsByItself(t *testing.T) {
 	})
 }
 
-func TestLostPeersAreTriedForEverEvenWhenNoConnectionTells(t *testing.T) {
+func TestMembership_RetriesLostPeersWithoutHostEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 2)
 		defer tc.close()
@@ -422,7 +422,7 @@ func (tc *testCluster) requireFact(at, of int, body string) {
 	})
 }
 
-func TestFactsSpreadAndSurviveARestart(t *testing.T) {
+func TestFactExchange_SpreadsAndPersistsFacts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 5)
 		defer tc.close()
@@ -444,7 +444,7 @@ func TestFactsSpreadAndSurviveARestart(t *testing.T) {
 	})
 }
 
-func TestFactsMissedWhileAwayArePulledOnReturn(t *testing.T) {
+func TestFactExchange_PullsMissedFactsOnReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 3)
 		defer tc.close()
@@ -461,7 +461,7 @@ func TestFactsMissedWhileAwayArePulledOnReturn(t *testing.T) {
 }
 
 // Up to a thousand pulls stay queued while peers are unresponsive, so each must be small.
-func TestWhoeverLacksManyFactsAsksForAll(t *testing.T) {
+func TestFactExchange_PullsAllWhenManyAreMissing(t *testing.T) {
 	attacker, self := identitytest.FromSeed(t, 98).ID(), identitytest.FromSeed(t, 99)
 	x := &factExchange{
 		host: newMemoryLAN().attach(self.ID()), facts: openStore(t, t.TempDir(), self), log: slog.New(slog.DiscardHandler),
@@ -475,7 +475,7 @@ func TestWhoeverLacksManyFactsAsksForAll(t *testing.T) {
 	require.Equal(t, pullRequest{from: attacker, all: true}, <-x.pulls)
 }
 
-func TestFactThatGossipMissedIsFoundByPings(t *testing.T) {
+func TestFactExchange_RepairsMissedGossipThroughPings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 4)
 		defer tc.close()
@@ -489,7 +489,7 @@ func TestFactThatGossipMissedIsFoundByPings(t *testing.T) {
 	})
 }
 
-func TestLabelsDoNotMix(t *testing.T) {
+func TestMembership_IsolatesLabels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 4)
 		defer tc.close()
@@ -502,7 +502,7 @@ func TestLabelsDoNotMix(t *testing.T) {
 	})
 }
 
-func TestGoodbyeIsNotADeath(t *testing.T) {
+func TestMembership_DistinguishesLeaveFromFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 3)
 		defer tc.close()
@@ -531,7 +531,7 @@ func deadMessage(of, from peer.ID, incarnation uint32) []byte {
 
 // A malicious member declares another dead at the maximum incarnation, which the victim cannot refute. Nodes that
 // contact the victim directly keep it alive, and still detect its real death.
-func TestNobodyDiesOfAnObituary(t *testing.T) {
+func TestMembership_IgnoresForgedDeathOfReachableNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 4)
 		defer tc.close()
@@ -561,7 +561,7 @@ func TestNobodyDiesOfAnObituary(t *testing.T) {
 	})
 }
 
-func TestALiarCannotInventMembersWithoutEnd(t *testing.T) {
+func TestMembership_LimitsUnknownNodes(t *testing.T) {
 	member := identitytest.FromSeed(t, 1).ID()
 	m := &Membership{log: slog.New(slog.DiscardHandler), members: map[peer.ID]Member{}}
 	m.cfg.Host = newMemoryLAN().attach(identitytest.FromSeed(t, 2).ID())
@@ -577,7 +577,7 @@ func TestALiarCannotInventMembersWithoutEnd(t *testing.T) {
 	require.NoError(t, m.NotifyAlive(gossipNode(peer.ID("\x00\x040000"))), "who was heard of stays")
 }
 
-func TestClosedMembershipSaysSo(t *testing.T) {
+func TestMembership_ReturnsErrClosedAfterClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 1)
 		tc.start(0, "site")
@@ -588,7 +588,7 @@ func TestClosedMembershipSaysSo(t *testing.T) {
 	})
 }
 
-func TestClosedMembershipNotesNoMore(t *testing.T) {
+func TestMembership_IgnoresEventsAfterClose(t *testing.T) {
 	m := &Membership{log: slog.New(slog.DiscardHandler), members: map[peer.ID]Member{}}
 	m.ctx, m.cancel = context.WithCancel(t.Context())
 	m.cancel()
@@ -609,7 +609,7 @@ func gossipNode(id peer.ID) *memberlist.Node {
 	}
 }
 
-func TestNobodyTakesAnothersNameOrSpeaksAnotherVersion(t *testing.T) {
+func TestNotifyAlive_RejectsWrongAddressOrVersion(t *testing.T) {
 	a, b := identitytest.FromSeed(t, 1).ID(), identitytest.FromSeed(t, 2).ID()
 	m := &Membership{}
 	require.NoError(t, m.NotifyAlive(gossipNode(a)))
@@ -627,7 +627,7 @@ func TestNobodyTakesAnothersNameOrSpeaksAnotherVersion(t *testing.T) {
 	}
 }
 
-func TestSlowPeerHoldsUpNobody(t *testing.T) {
+func TestGossipTransport_DropsOldestPacketsForSlowPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lan := newMemoryLAN()
 		a, b := identitytest.FromSeed(t, 1).ID(), identitytest.FromSeed(t, 2).ID()
@@ -669,7 +669,7 @@ func TestSlowPeerHoldsUpNobody(t *testing.T) {
 	})
 }
 
-func TestAClosedConnectionIsNotKeptForPacketsToCome(t *testing.T) {
+func TestGossipTransport_StopsSenderAfterDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		lan := newMemoryLAN()
 		a, b := identitytest.FromSeed(t, 1).ID(), identitytest.FromSeed(t, 2).ID()
@@ -695,7 +695,7 @@ func TestAClosedConnectionIsNotKeptForPacketsToCome(t *testing.T) {
 	})
 }
 
-func TestMembershipConfigIsChecked(t *testing.T) {
+func TestMembership_ValidatesConfig(t *testing.T) {
 	good := Config{
 		Host:  newMemoryLAN().attach(identitytest.FromSeed(t, 1).ID()),
 		Facts: openStore(t, t.TempDir(), identitytest.FromSeed(t, 1)),
@@ -715,7 +715,7 @@ func TestMembershipConfigIsChecked(t *testing.T) {
 // testTimeout bounds quick operations on a busy machine.
 const testTimeout = 20 * time.Second
 
-func TestMembershipOverRealHosts(t *testing.T) {
+func TestMembership_WorksOverRealHosts(t *testing.T) {
 	t.Cleanup(func() { awaitProbes(t) })
 	shared, err := token.Generate(token.Options{})
 	require.NoError(t, err)

@@ -40,7 +40,7 @@ func checksummed(packet []byte) []byte {
 	return append(binary.BigEndian.AppendUint32([]byte{typeChecksum}, crc32.ChecksumIEEE(packet)), packet...)
 }
 
-func TestOnlyWhatMusterSendsIsTakenForGossip(t *testing.T) {
+func TestIsAllowedPacket_AcceptsOnlyMusterMessages(t *testing.T) {
 	id := identitytest.FromSeed(t, 1).ID()
 	death, packed := deadMessage(id, id, 1), compressed(t, []byte("x"))
 	for name, packet := range map[string][]byte{
@@ -71,7 +71,7 @@ func TestOnlyWhatMusterSendsIsTakenForGossip(t *testing.T) {
 
 // Unprotected, memberlist allocates 67 MB for each of these packets and spends half a second on it, without responding
 // to pings.
-func TestGossipIsNotUnpacked(t *testing.T) {
+func TestGossipTransport_RejectsCompressedPackets(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 1)
 		defer tc.close()
@@ -94,7 +94,7 @@ func TestGossipIsNotUnpacked(t *testing.T) {
 }
 
 // Each ping names a different node to reply to. With a queue for each, a thousand pings would take 8 MB for 20 s.
-func TestAnswersToNobodyAreNotKept(t *testing.T) {
+func TestGossipTransport_DropsRepliesToUnknownPeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 1)
 		defer tc.close()
@@ -122,7 +122,7 @@ func TestAnswersToNobodyAreNotKept(t *testing.T) {
 	})
 }
 
-func TestAPeerHasFewStreamsOfGossip(t *testing.T) {
+func TestGossipTransport_LimitsStreamsPerPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(t, 1)
 		defer tc.close()

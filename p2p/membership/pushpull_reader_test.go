@@ -47,7 +47,7 @@ func allocated() func() int {
 }
 
 // Unprotected, memberlist allocates 117 MB for each of these before it notices the truncation.
-func TestNobodyMakesRoomForAMillionNodes(t *testing.T) {
+func TestPushPull_RejectsOversizedHeader(t *testing.T) {
 	const comparisons = 12
 	million := pushPullMessage(t, 1<<20, 20<<20)
 	t.Run("asked", func(t *testing.T) {

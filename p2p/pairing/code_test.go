@@ -10,13 +10,13 @@ import (
 	"rsc.io/qr"
 )
 
-func TestTheListIsThatOfBIP39(t *testing.T) {
+func TestWordList_MatchesBIP39(t *testing.T) {
 	require.Len(t, wordList, 2048)
 	sum := sha256.Sum256([]byte(english))
 	require.Equal(t, "2f5eed53a4727b4bf8880d8f3f199efc90e58503646d9ff8eff3a2ed3b24dbda", hex.EncodeToString(sum[:]))
 }
 
-func TestWordsAreReadAsPeopleTypeThem(t *testing.T) {
+func TestParseCode_AcceptsTypingVariants(t *testing.T) {
 	want := Code{"lemon", "table", "act", "action", "zoo", "abstract"}
 	for _, typed := range []string{
 		"lemon table act action zoo abstract",
@@ -31,7 +31,7 @@ func TestWordsAreReadAsPeopleTypeThem(t *testing.T) {
 	}
 }
 
-func TestAnUnknownWordIsNamedWithTheNearestOne(t *testing.T) {
+func TestParseCode_SuggestsClosestWord(t *testing.T) {
 	for typed, errText := range map[string]string{
 		"":                                     "0 words; the machine shows 6",
 		"lemon table act action zoo":           "5 words; the machine shows 6",
@@ -46,7 +46,7 @@ func TestAnUnknownWordIsNamedWithTheNearestOne(t *testing.T) {
 	}
 }
 
-func TestNewWordsAreReadAgainAndFitIntoASmallQRCode(t *testing.T) {
+func TestNewCode_RoundTripsAndFitsQRCode(t *testing.T) {
 	seen := map[string]bool{}
 	for range 1000 {
 		words := newCode()
@@ -59,7 +59,7 @@ func TestNewWordsAreReadAgainAndFitIntoASmallQRCode(t *testing.T) {
 	require.Len(t, seen, 1000)
 }
 
-func TestTheQRCodeStandsInHalfBlocks(t *testing.T) {
+func TestCode_RendersQRInHalfBlocks(t *testing.T) {
 	words := Code{"abstract", "absolute", "accident", "acoustic", "abandon", "act"}
 	code, err := qr.Encode(strings.ToUpper(words.String()), qr.L)
 	require.NoError(t, err)

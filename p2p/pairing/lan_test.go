@@ -43,7 +43,7 @@ func runOnLAN(role string) int {
 	return 0
 }
 
-func TestTheMachineIsFoundByMulticastDNS(t *testing.T) {
+func TestPairing_FindsMachineByMDNS(t *testing.T) {
 	if testing.Short() {
 		t.Skip("network namespaces need root")
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheMachineWhoseWordsAreTypedGetsTheConfiguration(t *testing.T) {
+func TestPairing_DeliversToMatchingMachine(t *testing.T) {
 	lan := &fakeLAN{}
 	machines := []*testMachine{lan.start(t, nil), lan.start(t, nil), lan.start(t, nil)}
 	addr, err := lan.pair(t, machines[1].code)
@@ -30,7 +30,7 @@ func TestTheMachineWhoseWordsAreTypedGetsTheConfiguration(t *testing.T) {
 	}
 }
 
-func TestWhatIsRefusedIsSaidOnBothConsoles(t *testing.T) {
+func TestPairing_ReportsRefusalOnBothConsoles(t *testing.T) {
 	for name, test := range map[string]struct {
 		check   func([]byte) error
 		before  func(t *testing.T, m *testMachine)
@@ -93,7 +93,7 @@ func TestWhatIsRefusedIsSaidOnBothConsoles(t *testing.T) {
 	}
 }
 
-func TestNobodyTypesTheWarningOffTheConsole(t *testing.T) {
+func TestPairing_KeepsReuseWarningOnConsole(t *testing.T) {
 	m := (&fakeLAN{}).start(t, nil)
 	require.NoError(t, m.pair(m.code)) // an attacker who has read the code
 	require.Equal(t, testConfig, <-m.got)
@@ -104,7 +104,7 @@ func TestNobodyTypesTheWarningOffTheConsole(t *testing.T) {
 	require.Contains(t, notice, "If only one of the two was yours, switch this machine off.\n")
 }
 
-func TestWordsCountForAnHour(t *testing.T) {
+func TestPairing_CodeExpiresAfterAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		listener := newPipeListener()
 		m := startOn(t, listener, (&fakeLAN{}).attach(1), nil)
@@ -129,7 +129,7 @@ func TestWordsCountForAnHour(t *testing.T) {
 }
 
 // A man in the middle relays the messages over two TLS connections.
-func TestSomebodyInBetweenIsRefused(t *testing.T) {
+func TestPairing_RejectsManInTheMiddle(t *testing.T) {
 	m := (&fakeLAN{}).start(t, nil)
 	between := listenTLS(t, func(victim *tls.Conn) {
 		raw, err := net.Dial("tcp", m.addr)
@@ -151,7 +151,7 @@ func TestSomebodyInBetweenIsRefused(t *testing.T) {
 	require.Empty(t, m.got)
 }
 
-func TestSilentCallersKeepNobodyFromTypingTheWords(t *testing.T) {
+func TestPairing_SucceedsDuringIdleConnectionFlood(t *testing.T) {
 	m := (&fakeLAN{}).start(t, nil)
 	for range 2 * maxConns {
 		silent, err := net.Dial("tcp", m.addr)
@@ -162,7 +162,7 @@ func TestSilentCallersKeepNobodyFromTypingTheWords(t *testing.T) {
 	require.Equal(t, testConfig, <-m.got)
 }
 
-func TestARecordingThatIsPlayedAgainIsRefused(t *testing.T) {
+func TestPairing_RejectsReplay(t *testing.T) {
 	m := (&fakeLAN{}).start(t, nil)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -201,7 +201,7 @@ func TestARecordingThatIsPlayedAgainIsRefused(t *testing.T) {
 	require.Empty(t, m.got)
 }
 
-func TestAFalseMachineGetsNothingAndDoesNotHideTheRealOne(t *testing.T) {
+func TestPairing_SkipsImpostorMachine(t *testing.T) {
 	lan := &fakeLAN{}
 	var mu sync.Mutex
 	var received []message
@@ -258,7 +258,7 @@ func TestAFalseMachineGetsNothingAndDoesNotHideTheRealOne(t *testing.T) {
 	}
 }
 
-func TestNobodyWaits(t *testing.T) {
+func TestPairing_TimesOutWithoutMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		_, err := (&fakeLAN{}).pair(t, newCode())
@@ -267,7 +267,7 @@ func TestNobodyWaits(t *testing.T) {
 	})
 }
 
-func TestAConfigurationThatIsTooLongIsNotSent(t *testing.T) {
+func TestPairing_RejectsOversizedConfig(t *testing.T) {
 	_, err := Deliver(t.Context(), Delivery{Code: newCode(), Config: make([]byte, maxConfigSize+1)})
 	require.ErrorContains(t, err, "at most 2097152 are allowed")
 }
@@ -319,7 +319,7 @@ func (p *pipeListener) Accept() (net.Conn, error) {
 func (p *pipeListener) Close() error   { close(p.done); return nil }
 func (p *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 
-func TestTheScreenFitsOnAConsole(t *testing.T) {
+func TestPairingScreen_FitsConsole(t *testing.T) {
 	s := Screen{
 		Code: Code{"abstract", "absolute", "accident", "acoustic", "abandon", "act"}, Port: 40000,
 		Notice: "These words are new: 2001:db8:1111:2222:3333:4444:5555:6666 typed wrong ones, the 5th time that somebody did.",

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/internal/wire"
 )
 
-// TestPairingVectors pins the wire format of docs/PROTOCOL.md. UPDATE_GOLDEN=1 regenerates the vectors.
-func TestPairingVectors(t *testing.T) {
+// TestPairing_MatchesVectors pins the wire format of docs/PROTOCOL.md. UPDATE_GOLDEN=1 regenerates the vectors.
+func TestPairing_MatchesVectors(t *testing.T) {
 	type vector struct {
 		Comment                                                           string
 		Words, Salt, Key, Binding, SenderProof, MachineProof, First, Last string
@@ -53,7 +53,7 @@ func TestPairingVectors(t *testing.T) {
 	require.Equal(t, want, got)
 }
 
-func TestAMessageOfALaterVersionIsRead(t *testing.T) {
+func TestPairing_AcceptsMessageOfLaterVersion(t *testing.T) {
 	body := `{"version":2,"refused":"asleep","since":3}`
 	m, err := receive(bytes.NewReader(wire.AppendBytes(nil, body)), maxPreAuthMessage)
 	require.NoError(t, err)

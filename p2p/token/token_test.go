@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/p2p/address"
 )
 
-func TestTokenIsOneLineThatReadsBackAsItself(t *testing.T) {
+func TestToken_RoundTripsAsOneLine(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		opts := Options{
 			Name: rapid.StringMatching(`[ -~]{0,63}`).Draw(t, "name"),
@@ -42,7 +42,7 @@ func TestTokenIsOneLineThatReadsBackAsItself(t *testing.T) {
 	})
 }
 
-func TestTokenErrorNamesThePartAndNeverTheToken(t *testing.T) {
+func TestToken_ErrorNamesPartWithoutLeaking(t *testing.T) {
 	token, err := Generate(Options{Name: "attic", Bootstrap: []string{"192.0.2.1:7946"}})
 	require.NoError(t, err)
 	line := token.Encode()
@@ -131,7 +131,7 @@ mdns: VoZfePlTchbSrdmivaqaOyQyEnTMlugi
 max_message_size: 20971520
 `
 
-func TestEdgeVPNTokenIsItsKeysAndNotItsSpelling(t *testing.T) {
+func TestEdgeVPNToken_DependsOnlyOnKeys(t *testing.T) {
 	parse := func(yaml string) Token {
 		token, err := Parse(base64.StdEncoding.EncodeToString([]byte(yaml)))
 		require.NoError(t, err)
@@ -148,7 +148,7 @@ func TestEdgeVPNTokenIsItsKeysAndNotItsSpelling(t *testing.T) {
 	require.Equal(t, line, parse(edgeVPNSample).Encode())
 }
 
-func TestEveryUseOfATokenHasItsOwnKey(t *testing.T) {
+func TestNetwork_DerivesDistinctKeys(t *testing.T) {
 	token, err := Generate(Options{})
 	require.NoError(t, err)
 	other, err := Generate(Options{})
@@ -167,7 +167,7 @@ func TestEveryUseOfATokenHasItsOwnKey(t *testing.T) {
 	require.NotEqual(t, token.Network("a").Label("mdns"), token.Network("b").Label("mdns"))
 }
 
-func TestTokenDoesNotPrintItself(t *testing.T) {
+func TestToken_RedactsItself(t *testing.T) {
 	token, err := Generate(Options{Name: "attic"})
 	require.NoError(t, err)
 	var log strings.Builder
@@ -182,9 +182,9 @@ func TestTokenDoesNotPrintItself(t *testing.T) {
 	require.NotContains(t, out, fmt.Sprintf("%d", token.secret[:4]))
 }
 
-// TestTokenVectors pins the derivation for other implementations, and for
+// TestToken_MatchesVectors pins the derivation for other implementations, and for
 // versions of Muster that run side by side during every upgrade.
-func TestTokenVectors(t *testing.T) {
+func TestToken_MatchesVectors(t *testing.T) {
 	type derived struct{ NetworkID, Key, Enrolment0, Label string }
 	type vector struct {
 		Comment, Token string

@@ -9,7 +9,7 @@ import (
 
 // These simulation histories are scripted rather than random. e2e/HISTORIES.md lists them.
 
-func TestAMachineLostWhileTheWitnessIsAwayStopsWritesUntilEitherIsBack(t *testing.T) {
+func TestWitness_DoubleFailureStopsWritesUntilOneReturns(t *testing.T) {
 	forEachMachine(t, func(t *testing.T, w *simulation, lost *machine) {
 		w.blind = map[uint64]bool{1: true, 2: true}
 		require.True(t, w.canCommit(t), "the witness is away")
@@ -25,7 +25,7 @@ func TestAMachineLostWhileTheWitnessIsAwayStopsWritesUntilEitherIsBack(t *testin
 	})
 }
 
-func TestOfTwoMachinesThatAreApartTheOneThatSeesTheWitnessWrites(t *testing.T) {
+func TestWitness_PartitionedSideWithWitnessCommits(t *testing.T) {
 	forEachMachine(t, func(t *testing.T, w *simulation, blind *machine) {
 		w.blind[blind.id] = true
 		require.True(t, w.canCommit(t), "the witness sees only one")

@@ -81,7 +81,7 @@ func withBody(status, body string) string {
 	return fmt.Sprintf("HTTP/1.1 %s\r\nContent-Length: %d\r\n\r\n%s", status, len(body), body)
 }
 
-func TestAHostileWitnessIsAsGoodAsNone(t *testing.T) {
+func TestWitnessClient_RejectsMaliciousResponses(t *testing.T) {
 	otherClient, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() {

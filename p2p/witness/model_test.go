@@ -41,9 +41,9 @@ const (
 	ruleLeaseForReads     rule = "the third answers heartbeats only with a lease"
 )
 
-func TestWhatWasAcknowledgedIsThereWhoeverLeads(t *testing.T) { histories(t, 0, 30) }
+func TestWitnessModel_KeepsAcknowledgedWrites(t *testing.T) { histories(t, 0, 30) }
 
-func TestLongWhatWasAcknowledgedIsThereWhoeverLeads(t *testing.T) { histories(t, 1000, 400) }
+func TestLongWitnessModel_KeepsAcknowledgedWrites(t *testing.T) { histories(t, 1000, 400) }
 
 func histories(t *testing.T, first int64, count int) {
 	commits, alone, together := 0, 0, 0
@@ -59,7 +59,7 @@ func histories(t *testing.T, first int64, count int) {
 	require.Greater(t, together, 2*count)
 }
 
-func TestEachRuleThatProtectsWritesIsNeeded(t *testing.T) {
+func TestWitnessModel_NeedsEverySafetyRule(t *testing.T) {
 	// Start with a seed that is known to fail. If it no longer does, try others.
 	for broken, first := range map[rule]int64{
 		ruleAckReplicatedOnly: 0, ruleProofBeforeRejoin: 0, ruleSoloPersists: 10, ruleVoteForSoloOnly: 1, ruleRejectStale: 135, ruleLeaseForReads: 1,
@@ -78,7 +78,7 @@ func TestEachRuleThatProtectsWritesIsNeeded(t *testing.T) {
 
 // A malicious witness sends arbitrary responses. While both machines are up and connected, it can neither depose the
 // leader nor cause a lost write.
-func TestAHostileWitnessLosesNoWriteWhileTheMachinesSeeEachOther(t *testing.T) {
+func TestWitnessModel_ToleratesMaliciousWitnessWhileConnected(t *testing.T) {
 	responses := func(calm int) (commits int, err error) {
 		for seed := int64(0); seed < 20 && err == nil; seed++ {
 			var w *simulation

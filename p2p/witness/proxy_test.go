@@ -63,13 +63,13 @@ func (l *leader) advance(t *testing.T, d time.Duration) (stuck time.Duration) {
 	return stuck
 }
 
-func TestASiteThatWritesAllTheTimeAsksOnceAMinute(t *testing.T) {
+func TestWitnessProxy_SendsOneRequestPerMinuteUnderLoad(t *testing.T) {
 	l := newLeader()
 	require.Zero(t, l.advance(t, 5*time.Minute-step))
 	require.Equal(t, []Op{OpLead, OpLead, OpLead, OpLead, OpLead}, l.requests)
 }
 
-func TestALeaderGoesOnAloneAndTakesTheOtherMachineBack(t *testing.T) {
+func TestWitnessProxy_EntersAndLeavesSoloMode(t *testing.T) {
 	l := newLeader()
 	l.advance(t, 10*time.Second)
 	l.other, l.caughtUp = false, false
@@ -86,7 +86,7 @@ func TestALeaderGoesOnAloneAndTakesTheOtherMachineBack(t *testing.T) {
 	require.Zero(t, l.state.SoloVoter)
 }
 
-func TestASpeakerThatBeginsWhileItsMachineIsAloneVoidsWhatTheOneBeforeAsked(t *testing.T) {
+func TestWitnessProxy_RestartInvalidatesStaleExitSolo(t *testing.T) {
 	l := newLeader()
 	l.other, l.caughtUp = false, false
 	l.advance(t, 10*time.Second)
@@ -101,7 +101,7 @@ func TestASpeakerThatBeginsWhileItsMachineIsAloneVoidsWhatTheOneBeforeAsked(t *t
 }
 
 // Writes pause each time that a machine that is too slow rejoins.
-func TestAMachineThatIsTooSlowHoldsWritesUpLessAndLess(t *testing.T) {
+func TestWitnessProxy_BacksOffRejoinOfSlowMachine(t *testing.T) {
 	l := newLeader()
 	l.other = false // appears caught up, but never acknowledges in time
 	l.advance(t, 5*time.Minute)
@@ -115,7 +115,7 @@ func TestAMachineThatIsTooSlowHoldsWritesUpLessAndLess(t *testing.T) {
 	require.NotContains(t, l.requests, OpExitSolo)
 }
 
-func TestWithoutAWitnessBothMachinesWrite(t *testing.T) {
+func TestWitnessProxy_CommitsWithoutWitnessWhileBothRun(t *testing.T) {
 	l := newLeader()
 	l.advance(t, 10*time.Second)
 	l.reachable, l.requests = false, nil

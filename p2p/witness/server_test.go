@@ -60,7 +60,7 @@ func client(t *testing.T, at Spec, ballot string) *Client {
 	return c
 }
 
-func TestMastersAskAWitnessThatTheyKnowByItsLine(t *testing.T) {
+func TestWitnessServer_ServesVoteStatesAcrossRestart(t *testing.T) {
 	dir := t.TempDir()
 	at, stop := serve(t, dir, "127.0.0.1:0")
 	at, err := ParseSpec(at.String())
@@ -95,7 +95,7 @@ func TestMastersAskAWitnessThatTheyKnowByItsLine(t *testing.T) {
 	require.ErrorIs(t, err, ErrNotFound)
 }
 
-func TestAStrangerGetsNothingOfAWitness(t *testing.T) {
+func TestWitnessServer_RejectsWrongKeyPassOrRequest(t *testing.T) {
 	at, _ := serve(t, t.TempDir(), "127.0.0.1:0")
 
 	impostor := at
@@ -161,7 +161,7 @@ func (d *fakeUnlocker) machines() []string {
 	return slices.Sorted(maps.Values(d.enrolled))
 }
 
-func TestMastersTellAWitnessWhoseDisksToOpen(t *testing.T) {
+func TestWitnessServer_RegistersAndRevokesDisks(t *testing.T) {
 	d := &fakeUnlocker{enrolled: map[string]string{}}
 	dir := t.TempDir()
 	at, _ := serveWith(t, Options{Dir: dir, Listen: "127.0.0.1:0", OpenUnlocker: func(in string) (DiskUnlocker, error) {
@@ -194,7 +194,7 @@ func TestMastersTellAWitnessWhoseDisksToOpen(t *testing.T) {
 	require.NoError(t, client(t, without, "a").Delete(t.Context()))
 }
 
-func TestAWitnessWithADamagedKeyDoesNotStart(t *testing.T) {
+func TestWitnessServer_FailsOnCorruptIdentity(t *testing.T) {
 	dir := t.TempDir()
 	for _, text := range []string{"", "{}", `{"seed":"YQ==","pass":"YQ=="}`, strings.Repeat("x", 2*maxFileSize)} {
 		require.NoError(t, durable.WriteFile(filepath.Join(dir, identityFile), []byte(text), 0o600))
@@ -206,7 +206,7 @@ func TestAWitnessWithADamagedKeyDoesNotStart(t *testing.T) {
 	}
 }
 
-func TestAWitnessNamesTheAddressesThatMastersReach(t *testing.T) {
+func TestWitnessServer_AdvertisesReachableAddresses(t *testing.T) {
 	s, err := NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer s.Close()
@@ -229,7 +229,7 @@ func TestAWitnessNamesTheAddressesThatMastersReach(t *testing.T) {
 	}
 }
 
-func TestMistakesAreFoundBeforeAnythingIsMade(t *testing.T) {
+func TestWitnessOptions_ValidateRejectsInvalidValues(t *testing.T) {
 	good := Options{Dir: "/tmp", Listen: ":4849", Address: "witness.example"}
 	require.NoError(t, good.Validate())
 	for want, corrupt := range map[string]func(*Options){

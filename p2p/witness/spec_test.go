@@ -9,7 +9,7 @@ import (
 
 var sample = Spec{Address: "192.0.2.7:4849", key: [fieldLen]byte{1, 2, 3}, pass: [fieldLen]byte{9, 8, 7}}
 
-func TestALineIsReadAsItWasPrinted(t *testing.T) {
+func TestWitnessSpec_RoundTrips(t *testing.T) {
 	for _, address := range []string{"192.0.2.7:4849", "[2001:db8::1]:4849", "witness.example:443"} {
 		p := sample
 		p.Address = address
@@ -19,7 +19,7 @@ func TestALineIsReadAsItWasPrinted(t *testing.T) {
 	}
 }
 
-func TestAMistakeInTheLineIsNamedWithoutItsSecret(t *testing.T) {
+func TestWitnessSpec_ErrorsOmitThePass(t *testing.T) {
 	line := sample.String()
 	key, _, _ := strings.Cut(line, "@")
 	for text, want := range map[string]string{
@@ -45,7 +45,7 @@ func TestAMistakeInTheLineIsNamedWithoutItsSecret(t *testing.T) {
 	}
 }
 
-func TestPublicPlace_UsesBallotsButOpensNone(t *testing.T) {
+func TestPublicSpec_UsesVoteStateButCannotCreate(t *testing.T) {
 	full, _ := serve(t, t.TempDir(), "127.0.0.1:0")
 	key, _, _ := strings.Cut(full.String(), ".")
 	line := key + "@" + full.Address

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhatABallotGrants(t *testing.T) {
+func TestVoteState_AppliesRequests(t *testing.T) {
 	const a, b = 1, 2
 	isLeader := VoteState{Revision: 7, Term: 5, Vote: a}
 	alone := VoteState{Revision: 7, Term: 5, Vote: a, SoloVoter: a}

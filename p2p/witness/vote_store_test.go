@@ -40,7 +40,7 @@ func requireResponse(t *testing.T, k *VoteStore, req Request, granted bool) Vote
 	return a.VoteState
 }
 
-func TestAPromiseOutlivesTheKeeper(t *testing.T) {
+func TestVoteStore_PersistsAcrossRestart(t *testing.T) {
 	dir, c := t.TempDir(), &clock{time.Unix(1e9, 0)}
 	k := openStore(t, dir, c)
 	_, err := k.Apply(site, Request{OpVote, 1, 1, 0})
@@ -68,7 +68,7 @@ func TestAPromiseOutlivesTheKeeper(t *testing.T) {
 	require.NoError(t, k.Close())
 }
 
-func TestALeaseKeepsTheVoteForWhoLeads(t *testing.T) {
+func TestVoteStore_LeaseReservesVoteForLeader(t *testing.T) {
 	c := &clock{time.Unix(1e9, 0)}
 	k := openStore(t, t.TempDir(), c)
 	require.NoError(t, k.Create(site))
@@ -80,7 +80,7 @@ func TestALeaseKeepsTheVoteForWhoLeads(t *testing.T) {
 	requireResponse(t, k, Request{OpVote, 2, 5, 0}, true)
 }
 
-func TestABallotThatForgotItsPromisesGrantsNothing(t *testing.T) {
+func TestVoteStore_InvalidatesStaleOrCorruptState(t *testing.T) {
 	c := &clock{time.Unix(1e9, 0)}
 	for name, drop := range map[string]func(t *testing.T, file string, old []byte){
 		"an old file came back": func(t *testing.T, file string, old []byte) { require.NoError(t, os.WriteFile(file, old, 0o600)) },
@@ -119,7 +119,7 @@ func TestABallotThatForgotItsPromisesGrantsNothing(t *testing.T) {
 	}
 }
 
-func TestNothingIsPromisedThatTheDiskDoesNotTake(t *testing.T) {
+func TestVoteStore_GrantsNothingWhenDiskIsFull(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}
@@ -145,7 +145,7 @@ func TestNothingIsPromisedThatTheDiskDoesNotTake(t *testing.T) {
 	require.NoError(t, k.Close())
 }
 
-func TestManyAskAtOnceAndOneGetsTheVote(t *testing.T) {
+func TestVoteStore_GrantsOneOfConcurrentVotes(t *testing.T) {
 	c := &clock{time.Unix(1e9, 0)}
 	k := openStore(t, t.TempDir(), c)
 	require.NoError(t, k.Create(site))
@@ -168,7 +168,7 @@ func TestManyAskAtOnceAndOneGetsTheVote(t *testing.T) {
 	require.Len(t, granted, 1)
 }
 
-func TestAKeeperTakesSoManyBallots(t *testing.T) {
+func TestVoteStore_LimitsEntries(t *testing.T) {
 	k := openStore(t, t.TempDir(), &clock{time.Unix(1e9, 0)})
 	require.NoError(t, k.Create(site))
 	for i := range MaxEntries - 1 {

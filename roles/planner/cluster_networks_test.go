@@ -19,7 +19,7 @@ func founderAt(id roles.NodeID, policy roles.Policy, addresses ...string) Candid
 	return c
 }
 
-func TestField09NoSiteIsFoundedWhoseMachinesK3sWouldCutOff(t *testing.T) {
+func TestPlanFounding_RejectsFounderInKubernetesNetwork(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	founded, reasons := PlanFounding("a",
 		[]Candidate{founderAt("a", policy, "10.42.0.11/23"), founderAt("b", policy, "10.42.0.12/23")})
@@ -47,7 +47,7 @@ func TestField09NoSiteIsFoundedWhoseMachinesK3sWouldCutOff(t *testing.T) {
 	require.Empty(t, reasons, "a wide network is no harm while nobody has an address there")
 }
 
-func TestField08TheMeshIsClearOfWhatIsConfiguredAndNamed(t *testing.T) {
+func TestPlanFounding_RangeAvoidsConfiguredAddresses(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	policy.Pods = netip.MustParsePrefix("10.1.0.0/16")
 	named := founderAt("b", policy, "192.168.1.2/24")
@@ -57,7 +57,7 @@ func TestField08TheMeshIsClearOfWhatIsConfiguredAndNamed(t *testing.T) {
 	require.Equal(t, "10.201.0.0/16", founded.Range.String())
 }
 
-func TestAStaticWorkerTakesTheMastersNetworks(t *testing.T) {
+func TestPlanFounding_StaticWorkerAdoptsMastersNetworks(t *testing.T) {
 	master, worker := roles.DefaultPolicy(), roles.DefaultPolicy()
 	master.Pods, master.Services = netip.MustParsePrefix("10.44.0.0/16"), netip.MustParsePrefix("10.45.0.0/16")
 	b := founderAt("b", worker)

@@ -31,7 +31,7 @@ func randomCandidates(t *rapid.T, policy roles.Policy) []Candidate {
 
 // One set of candidates yields one record, regardless of the proposer and their order, and the record satisfies the
 // policy.
-func TestNodesThatSeeEachOtherFoundTheSame(t *testing.T) {
+func TestPlanFounding_IsDeterministicAcrossNodes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		policy := randomPolicy().Draw(t, "policy")
 		candidates := randomCandidates(t, policy)
@@ -82,7 +82,7 @@ func checkFounding(t *rapid.T, f Founding, policy roles.Policy, candidates []Can
 	require.False(t, otherMasters && refusedStatic, "a static master is passed over")
 }
 
-func TestFoundingSaysWhyNot(t *testing.T) {
+func TestPlanFounding_ReportsBlockers(t *testing.T) {
 	node := func(id roles.NodeID, change func(*Candidate)) Candidate {
 		c := Candidate{ID: id, Hostname: "kairos", Policy: roles.DefaultPolicy()}
 		if change != nil {
@@ -152,7 +152,7 @@ func TestFoundingSaysWhyNot(t *testing.T) {
 	}
 }
 
-func TestMoreNodesThanCanFoundJoinAfterwards(t *testing.T) {
+func TestPlanFounding_LimitsNumberOfFounders(t *testing.T) {
 	var candidates []Candidate
 	for i := range roles.MaxFounders + 2 {
 		candidates = append(candidates, Candidate{
@@ -170,7 +170,7 @@ func TestMoreNodesThanCanFoundJoinAfterwards(t *testing.T) {
 	require.Equal(t, condition.FounderLimitReached.New("limit", 64).List(), reasons)
 }
 
-func TestRangesToChooseFromArePossible(t *testing.T) {
+func TestMeshRanges_AreValidAndDisjoint(t *testing.T) {
 	require.Equal(t, "10.1.0.0/16", meshRanges[0].String())
 	for i, r := range meshRanges {
 		policy := roles.DefaultPolicy()
@@ -181,7 +181,7 @@ func TestRangesToChooseFromArePossible(t *testing.T) {
 	}
 }
 
-func TestAFoundingHasNoCredentialsOfADatastore(t *testing.T) {
+func TestPlanFounding_OmitsDatastoreCredentials(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	policy.ExternalDB = "mysql://root:s3cr3t@tcp(db:3306)/k3s"
 	founding, reasons := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: policy}})
@@ -193,7 +193,7 @@ func TestAFoundingHasNoCredentialsOfADatastore(t *testing.T) {
 }
 
 // With an invalid policy the planner would decide nothing, and only a master can change the policy.
-func TestAMeshRangeLeavesTheVirtualAddressAlone(t *testing.T) {
+func TestPlanFounding_RangeAvoidsVIP(t *testing.T) {
 	policy := roles.DefaultPolicy()
 	policy.VIP = netip.MustParseAddr("10.1.0.100") // its network is on a NIC that is not up yet
 	founding, reasons := PlanFounding("a", []Candidate{{ID: "a", Policy: policy}, {ID: "b", Policy: policy}})

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestNamesComeFromHostnames(t *testing.T) {
+func TestUniqueName_DerivesFromHostname(t *testing.T) {
 	const id = "12D3KooWQx7Kp2RtUvAbC1"
 	for hostname, name := range map[string]string{
 		"box":                   "box",
@@ -30,7 +30,7 @@ func TestNamesComeFromHostnames(t *testing.T) {
 	}
 }
 
-func TestATakenNameIsToldApartByTheID(t *testing.T) {
+func TestUniqueName_AppendsIDOnCollision(t *testing.T) {
 	taken := map[string]bool{"kairos": true}
 	name := func(id roles.NodeID) string {
 		n := uniqueName("kairos", id, func(s string) bool { return taken[s] })
@@ -45,7 +45,7 @@ func TestATakenNameIsToldApartByTheID(t *testing.T) {
 	require.Equal(t, "kairos-3", name("/"))
 }
 
-func TestANameFitsTheHostnameThatItWasMadeOf(t *testing.T) {
+func TestIsDerivedName_MatchesOnlyDerivedNames(t *testing.T) {
 	const id = "12D3KooWQx7Kp2RtUvAbC1"
 	for _, name := range []string{"till", "till-vabc1", "till-2rtuvabc1", "till-2"} {
 		require.True(t, IsDerivedName(name, "Till.example.com", id), name)
@@ -55,7 +55,7 @@ func TestANameFitsTheHostnameThatItWasMadeOf(t *testing.T) {
 	}
 }
 
-func TestNamesAreUniqueLabels(t *testing.T) {
+func TestUniqueName_ReturnsUniqueDNSLabels(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		taken := map[string]bool{}
 		ids := rapid.SliceOfNDistinct(rapid.StringN(1, 70, -1), 1, 20, rapid.ID).Draw(t, "ids")

@@ -34,7 +34,7 @@ func alive(ids ...roles.NodeID) map[roles.NodeID]roles.Health {
 	return health
 }
 
-func TestEveryRefusalHasItsReason(t *testing.T) {
+func TestPlanner_ReportsConditionForEachRefusal(t *testing.T) {
 	for name, test := range map[string]struct {
 		prepare func(*roles.Input)
 		id      roles.NodeID
@@ -164,7 +164,7 @@ func TestEveryRefusalHasItsReason(t *testing.T) {
 	}
 }
 
-func TestNobodyInitialisesWhileEveryMasterIsInConflict(t *testing.T) {
+func TestEpoch_DoesNotStartWhileAllMastersConflict(t *testing.T) {
 	s := smallSite()
 	s.Epoch, s.Roles = nil, nil
 	health := alive("w")
@@ -180,7 +180,7 @@ func TestNobodyInitialisesWhileEveryMasterIsInConflict(t *testing.T) {
 }
 
 // A ledger that was recovered from an old replica may hold addresses that its counter has not reached.
-func TestACounterThatFellBehindGivesNoAddressTwice(t *testing.T) {
+func TestAddresses_AreNotReusedWithStaleCounter(t *testing.T) {
 	s := smallSite()
 	s.NextAddress = 2
 	s.Members = append(s.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2})
@@ -188,7 +188,7 @@ func TestACounterThatFellBehindGivesNoAddressTwice(t *testing.T) {
 	require.Equal(t, roles.AssignAddress{ID: "n", Addr: netip.MustParseAddr("10.1.0.5"), Counter: 6}, plan.Decisions[0])
 }
 
-func TestAnObservationOlderThanTheOfficeCondemnsNobody(t *testing.T) {
+func TestPlanner_IgnoresDowntimeBeforeItsLeadership(t *testing.T) {
 	in := roles.Input{State: smallSite(), Health: alive("b", "c", "w"), Self: "b", ObservedFor: FormationGracePeriod - time.Second}
 	in.Health["a"] = roles.Health{DeadFor: time.Hour}
 	require.Empty(t, Next(in).Decisions)
@@ -196,7 +196,7 @@ func TestAnObservationOlderThanTheOfficeCondemnsNobody(t *testing.T) {
 	require.Equal(t, roles.StartEpoch{N: 2, Init: "b", Supersedes: 1}, Next(in).Decisions[0])
 }
 
-func TestARemovedInitMasterIsSupersededAtOnce(t *testing.T) {
+func TestEpoch_SupersedesRemovedInitMasterImmediately(t *testing.T) {
 	s := smallSite()
 	s.Members[0].Removed = true
 	plan := Next(roles.Input{State: s, Health: alive("b", "c", "w"), Self: "c"})
@@ -206,13 +206,13 @@ func TestARemovedInitMasterIsSupersededAtOnce(t *testing.T) {
 	}, plan.Decisions)
 }
 
-func TestOnlyALiveMasterTakesOver(t *testing.T) {
+func TestEpoch_IsTakenOverOnlyByLiveMaster(t *testing.T) {
 	in := roles.Input{State: smallSite(), Health: alive("c", "w"), Self: "c", ObservedFor: time.Hour}
 	in.Health["a"], in.Health["b"] = roles.Health{DeadFor: time.Hour}, roles.Health{DeadFor: time.Second}
 	require.Equal(t, roles.StartEpoch{N: 2, Init: "c", Supersedes: 1}, Next(in).Decisions[0])
 }
 
-func TestAStaticWorkerNeverInitialises(t *testing.T) {
+func TestEpoch_IsNeverInitialisedByStaticWorker(t *testing.T) {
 	s := smallSite()
 	s.Epoch, s.Roles = nil, nil
 	s.Members[0].StaticRole = roles.Worker
@@ -220,7 +220,7 @@ func TestAStaticWorkerNeverInitialises(t *testing.T) {
 	require.Equal(t, roles.StartEpoch{N: 1, Init: "b"}, plan.Decisions[0])
 }
 
-func TestMayStartNamesEveryMissingDecision(t *testing.T) {
+func TestCanStart_ReportsMissingDecision(t *testing.T) {
 	for name, test := range map[string]struct {
 		prepare func(*roles.State)
 		id      roles.NodeID
@@ -254,7 +254,7 @@ func TestMayStartNamesEveryMissingDecision(t *testing.T) {
 	}
 }
 
-func TestOnlyDataOfASupersededEpochIsWiped(t *testing.T) {
+func TestMustWipe_WipesOnlySupersededEpoch(t *testing.T) {
 	s := smallSite()
 	s.Epoch.N = 2
 	for epoch, wipes := range map[int]bool{0: false, 1: true, 2: false, 3: false} {
@@ -268,7 +268,7 @@ func TestOnlyDataOfASupersededEpochIsWiped(t *testing.T) {
 }
 
 // A K3s server whose settings differ always exits with "critical configuration value mismatch".
-func TestAWorkerThatWouldNotFitTakesNoMastersPlace(t *testing.T) {
+func TestSuccessor_SkipsMismatchedOrOutdatedWorker(t *testing.T) {
 	in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w"), Self: "a", ObservedFor: time.Hour}
 	in.State.Epoch.CAHash = "c0ffee"
 	for _, id := range []roles.NodeID{"a", "c"} {
@@ -294,7 +294,7 @@ func TestAWorkerThatWouldNotFitTakesNoMastersPlace(t *testing.T) {
 		condition.List{condition.MasterSlotUnfilled.New(), condition.PromotionRequiresSettings.New("nodes", "n")})
 }
 
-func TestFirstPart_EndsWithAPlacementOfTheThirdVote(t *testing.T) {
+func TestFirstBatch_StopsAfterTiebreakerAssignment(t *testing.T) {
 	first := roles.AssignTiebreaker{N: 1, StoreNode: "a"}
 	plan := Plan{Decisions: []roles.Decision{first, roles.TransferRole{Old: "a"}, roles.AssignTiebreaker{N: 2, StoreNode: "b"}}}
 	require.Equal(t, []roles.Decision{first}, plan.FirstBatch(smallSite()))

@@ -18,7 +18,7 @@ import (
 // This test drives a site through crashes, partitions, late joins, returns, removals and coordinator changes, with
 // plans committed fully, partly, late and twice. It checks the safety invariants after every step, and finally that the
 // undisturbed site converges on its policy.
-func TestPromisesHoldOverRandomHistories(t *testing.T) {
+func TestPlanner_KeepsGuaranteesUnderRandomFaults(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := foundRandomSite(t, randomPolicy().Draw(t, "policy"))
 		t.Repeat(h.actions())
@@ -27,7 +27,7 @@ func TestPromisesHoldOverRandomHistories(t *testing.T) {
 }
 
 // This test starts just after the cluster is initialised, which few random histories reach.
-func TestPromisesHoldWhileTheControlPlaneForms(t *testing.T) {
+func TestPlanner_KeepsGuaranteesWhileControlPlaneForms(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		policy := randomPolicy().Draw(t, "policy")
 		policy.HA, policy.Kubernetes, policy.Auto = true, true, true

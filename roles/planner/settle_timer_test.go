@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheLongerTheyComeTheLongerTheNextOneMayTake(t *testing.T) {
+func TestSettleTimer_ExtendsWhileNodesKeepArriving(t *testing.T) {
 	at := func(seconds float64) time.Duration { return time.Duration(seconds * float64(time.Second)) }
 	var timer SettleTimer
 	require.Equal(t, minSettleDelay, timer.Remaining(at(100), false), "enough are here")

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhoMayChangeWhat(t *testing.T) {
+func TestCheck_AuthorizesChangesByRole(t *testing.T) {
 	coordinator, master, worker := Author{"c", true, true}, Author{"m", true, false}, Author{"w", false, false}
 	v2 := Image{Digest: "d2", Version: "v2"}
 	before := Apply(State{}, Start{Target: Target{Image: v2}, Revision: "1"}, MarkStaged{}, GrantUpgrade("w", v2), GrantUpgrade("m", v2),

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAStateIsReadAsItWasWritten(t *testing.T) {
+func TestRolloutState_JSONRoundTrips(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	require.NoError(t, err)
 	image := Image{Digest: "sha256:22", Version: "v2", K3sMinor: 34, Source: "oci:registry.example/box@sha256:22"}
@@ -34,7 +34,7 @@ func TestAStateIsReadAsItWasWritten(t *testing.T) {
 	require.Equal(t, image.Source, read.Source(image.Digest))
 }
 
-func TestWhatIsNoWindowOrShareIsRefused(t *testing.T) {
+func TestUnmarshalText_RejectsInvalidWindowOrPercentage(t *testing.T) {
 	for _, text := range []string{
 		"Sat", "25:00-26:00", "Sam 02:00-05:00", "02:00", "02:00-05:00 Nowhere/City", "02:00-05:00 UTC and more", "Sun,",
 	} {

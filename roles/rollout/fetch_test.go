@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhoHasItsTurnFirstFetchesForAll(t *testing.T) {
+func TestFetchers_FollowUpgradeOrder(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(2, 3, Image{Digest: "v1", Version: "v1"})
 	require.Empty(t, Fetchers(s.Input))
@@ -31,7 +31,7 @@ func TestWhoHasItsTurnFirstFetchesForAll(t *testing.T) {
 }
 
 // The new image may fix the outage.
-func TestAllMachinesFetchAnImageWhileKubernetesIsDown(t *testing.T) {
+func TestStaging_ProceedsWhileKubernetesIsDown(t *testing.T) {
 	s := newSimulation(3, 2, Image{Digest: "v1", Version: "v1"})
 	for _, m := range s.Machines {
 		m.HealthyFor, m.Serving, m.UnhealthyReason = 0, false, reported("K3s crashed 9 times")

@@ -23,7 +23,7 @@ func signed(digest, version string, annotations ...string) PublishedTag {
 	return PublishedTag{Image: Image{Digest: digest, Version: version}, Claims: []map[string]string{claim}}
 }
 
-func TestASiteTakesWhatItsTagNamesInItsTurn(t *testing.T) {
+func TestFollowedTag_StartsAtScheduledTime(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	start := s.Now.Add(time.Hour)
 	v8 := signed("sha256:8", "v8", "start", start.Format(time.RFC3339), "hours", "48")
@@ -48,7 +48,7 @@ func TestASiteTakesWhatItsTagNamesInItsTurn(t *testing.T) {
 	require.False(t, s.IsTagDue())
 }
 
-func TestWhyASiteDoesNotTakeWhatItsTagNames(t *testing.T) {
+func TestEvaluateTag_ReportsReasonForSkipping(t *testing.T) {
 	entry := time.Date(2026, 12, 1, 0, 0, 0, 0, time.UTC).Format(time.RFC3339)
 	missing := condition.ReleasePolicyMissing.New("channel", "stable")
 	invalid := func(err string) condition.Condition { return condition.ReleasePolicyInvalid.New("error", err) }
@@ -81,7 +81,7 @@ func TestWhyASiteDoesNotTakeWhatItsTagNames(t *testing.T) {
 	}
 }
 
-func TestTheNewestPolicyCounts(t *testing.T) {
+func TestEvaluateTag_UsesHighestSequence(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	v8 := signed("sha256:8", "v8", "seq", "2", "hold", "wait")
 	v8.Claims = append(v8.Claims, signed("", "", "seq", "3").Claims[0], signed("", "", "seq", "1").Claims[0])
@@ -93,7 +93,7 @@ func TestTheNewestPolicyCounts(t *testing.T) {
 }
 
 // A publisher who signs a hold in a hurry may mistype it.
-func TestAHoldThatCannotBeReadHolds(t *testing.T) {
+func TestEvaluateTag_TreatsUnreadablePolicyAsHold(t *testing.T) {
 	for _, typo := range []map[string]string{
 		{"channel": "stable", "seq": "2", "hold": "bad", "hours": "48"}, {"channel": "stable", "seq": "two", "hold": "bad"},
 	} {
@@ -106,7 +106,7 @@ func TestAHoldThatCannotBeReadHolds(t *testing.T) {
 	}
 }
 
-func TestAHoldReachesASiteThatWaitsForItsWindow(t *testing.T) {
+func TestFollowedTag_HoldStopsSiteWaitingForWindow(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	s.State.Target.Window = Window{Start: 20 * time.Hour, Length: 4 * time.Hour, Zone: time.UTC}
 	s.State.History = []HistoryEntry{{Origin: "command line"}}
@@ -143,7 +143,7 @@ func TestAHoldReachesASiteThatWaitsForItsWindow(t *testing.T) {
 	require.Equal(t, "v8", s.node("w1").Running.Version)
 }
 
-func TestWhatAPersonDecidesCountsUntilTheTagNamesAnotherImage(t *testing.T) {
+func TestFollowedTag_YieldsToUserUntilTagMoves(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "sha256:7", Version: "v7"})
 	v8 := signed("sha256:8", "v8")
 	s.commit(ObserveTag{s.EvaluateTag("5a17e", stable, v8)})
@@ -163,7 +163,7 @@ func TestWhatAPersonDecidesCountsUntilTheTagNamesAnotherImage(t *testing.T) {
 	require.True(t, s.IsTagDue())
 }
 
-func TestVersionsAreComparedAsPeopleReadThem(t *testing.T) {
+func TestCompareVersions_UsesNaturalOrder(t *testing.T) {
 	order := []string{"", "2026.9.1", "2026.12.0", "2026.12.1", "v1.9", "v1.10", "v1.10.1", "v2", "v007"}
 	for i, a := range order {
 		for j, b := range order {
@@ -182,7 +182,7 @@ func TestVersionsAreComparedAsPeopleReadThem(t *testing.T) {
 
 // A thousand sites of ten machines follow one tag. The image is faulty on one of ten hardware models. The publisher
 // learns of that from the first site that halts, and holds the image two hours later.
-func TestFewMachinesOfAThousandSitesMeetABadImage(t *testing.T) {
+func TestReleasePolicy_LimitsExposureToFaultyImage(t *testing.T) {
 	const sites, hours, noticed = 1000, 48, 2 * time.Hour
 	begin := newSimulation(1, 0, Image{}).Now
 	policy := ReleasePolicy{Start: begin, Spread: hours * time.Hour}

@@ -20,11 +20,11 @@ import (
 
 var update = flag.Bool("update", false, "write the transcripts in testdata anew")
 
-// TestInteraction replays the golden transcripts in testdata/*.txt. Each follows one site, as commands with their
+// TestPlanner_MatchesGoldenTranscripts replays the golden transcripts in testdata/*.txt. Each follows one site, as commands with their
 // output after "----". They double as documentation; testdata/README.md lists the commands. To regenerate them:
 //
-//	go test ./roles/rollout -run TestInteraction -update
-func TestInteraction(t *testing.T) {
+//	go test ./roles/rollout -run TestPlanner_MatchesGoldenTranscripts -update
+func TestPlanner_MatchesGoldenTranscripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)

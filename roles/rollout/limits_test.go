@@ -125,7 +125,7 @@ func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
 	require.Less(t, len(Apply(state, Start{Revision: "2"}).Quarantine), maxQuarantine, "a new target makes room")
 }
 
-func TestFailures_UntrustedWorkersLeaveRoomForOthers(t *testing.T) {
+func TestFailures_ReserveCapacityForTrustedNodes(t *testing.T) {
 	p := &planner{}
 	report := func(m *Machine) {
 		p.recordFailure(m, Failure{Reboot("image of " + m.ID), m.ID})

@@ -14,7 +14,7 @@ import (
 )
 
 // This test compares upgrading one machine at a time with upgrading 10% of the workers at once.
-func TestHoursOf250Machines(t *testing.T) {
+func TestMaxUnavailable_SpeedsUpRolloutOf250Machines(t *testing.T) {
 	hours := func(pace IntOrPercent) float64 {
 		s := newSimulation(3, 247, Image{Digest: "v1", Version: "v1", K3sMinor: 33})
 		s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2", K3sMinor: 33}, MaxUnavailable: pace}})
@@ -29,7 +29,7 @@ func TestHoursOf250Machines(t *testing.T) {
 	require.Greater(t, one, 10*tenth)
 }
 
-func TestTheWindowOpensByTheClockOnTheWall(t *testing.T) {
+func TestWindow_OpensAtLocalTime(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	require.NoError(t, err)
 	at := func(text string) time.Time {
@@ -63,7 +63,7 @@ func TestTheWindowOpensByTheClockOnTheWall(t *testing.T) {
 	}
 }
 
-func TestAShareIsAtLeastOne(t *testing.T) {
+func TestIntOrPercent_ResolvesToAtLeastOne(t *testing.T) {
 	require.Equal(t, 1, IntOrPercent{}.resolve(250))
 	require.Equal(t, 1, IntOrPercent{Percent: 10}.resolve(9))
 	require.Equal(t, 25, IntOrPercent{Percent: 10}.resolve(250))
@@ -71,7 +71,7 @@ func TestAShareIsAtLeastOne(t *testing.T) {
 }
 
 // The machine fetches the image again without blocking the others.
-func TestWhoLostTheImageGivesItsTurnBack(t *testing.T) {
+func TestUpgradeLease_IsRevokedIfStagedImageIsLost(t *testing.T) {
 	v2 := Image{Digest: "v2", Version: "v2"}
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"}).Input
 	s.State = Apply(s.State, Start{Target: Target{Image: v2}}, MarkStaged{}, GrantUpgrade("w1", v2))
@@ -80,7 +80,7 @@ func TestWhoLostTheImageGivesItsTurnBack(t *testing.T) {
 	require.Equal(t, Staging, MachineProgress(s, "w1").Step)
 }
 
-func TestATurnLastsForAsLongAsPodsMayTake(t *testing.T) {
+func TestUpgradeLease_OutlastsDrainTimeout(t *testing.T) {
 	s := newSimulation(1, 2, Image{Digest: "sha256:7", Version: "v7"})
 	s.node("w1").stuck = true
 	s.commit(Start{Target: Target{
@@ -102,7 +102,7 @@ func TestATurnLastsForAsLongAsPodsMayTake(t *testing.T) {
 }
 
 // A master with a slow API server still fetches the image, so the rollout needs no manual repair.
-func TestAMasterThatIsIllFetchesTheImageAllTheSame(t *testing.T) {
+func TestStaging_ProceedsOnUnhealthyMaster(t *testing.T) {
 	s := newSimulation(1, 1, Image{Digest: "v1", Version: "v1"})
 	s.commit(Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}})
 	m := s.Machines[0]
@@ -130,7 +130,7 @@ func TestProgress_ReportsWhetherANodeIsHeld(t *testing.T) {
 }
 
 // The ledger refuses a record over 64 KiB (decisions.MaxValueSize), which would block every restart decision.
-func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
+func TestRolloutState_FitsOneRecordInLargeSite(t *testing.T) {
 	digest := func(n int) string { return fmt.Sprintf("sha256:%064d", n) }
 	s := newSimulation(1, 600, Image{Digest: digest(1), Version: "v1.2.3", K3sMinor: 33})
 	for i, b := range s.nodes {
@@ -152,7 +152,7 @@ func TestTheRecordOfALargeSiteFitsIntoTheLedger(t *testing.T) {
 	}
 }
 
-func TestWhatIsOverLeavesTheRecord(t *testing.T) {
+func TestNext_DeletesExpiredAndOrphanedHolds(t *testing.T) {
 	s := newSimulation(1, 3, Image{Digest: "v1", Version: "v1"})
 	s.commit(
 		Hold{"", HoldInfo{Reason: byUser("the weekend"), Until: s.Now.Add(time.Minute)}}, Halt{Reason: byUser("somebody has to look")},

@@ -282,7 +282,7 @@ func (h *stateMachine) resume(t *rapid.T) {
 }
 
 // This test runs rollouts with random events between any two steps.
-func TestNobodyIsAwayThatTheSiteCannotSpare(t *testing.T) {
+func TestNext_KeepsAvailabilityGuaranteesUnderRandomFaults(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		h := newStateMachine(t)
 		some := func(t *rapid.T) { h.advance(t, rapid.IntRange(1, 30).Draw(t, "minutes")) }

@@ -70,7 +70,7 @@ func describeNext(s Input) string {
 	return strings.Join(all, "; ")
 }
 
-func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
+func TestRestartRequest_IsGrantedIfNodeCanBeSpared(t *testing.T) {
 	granted := withLease("w1", Lease{Fence: 3, Subject: Reboot("")})
 	leased := withLease("w1", Lease{Fence: 3, Subject: Reboot(""), Started: true})
 	intoV2 := withLease("w1", Lease{Fence: 3, Subject: Reboot("v2"), Started: true})
@@ -145,7 +145,7 @@ func TestAWishIsGrantedToOneWhoCanBeSpared(t *testing.T) {
 	}
 }
 
-func TestAnIllMasterGetsTheConfigurationThatItMayLack(t *testing.T) {
+func TestRestartRequest_UnhealthyMasterGetsConfiguration(t *testing.T) {
 	wants := func(m *Machine) { m.Request = RestartRequest{Subject: Configuration("c2")} }
 	s := testSite(withMachine("m1", serving, wants), withMachine("m2", serving, wants), withMachine("m3", wants))
 	require.Equal(t, "M2 may take configuration c2", describeNext(s))
@@ -158,7 +158,7 @@ func TestAnIllMasterGetsTheConfigurationThatItMayLack(t *testing.T) {
 	require.Equal(t, waitingFor(condition.WaitingForUnhealthyMaster, "m2"), RequestWaitReason(s, "m3"), "it is well itself")
 }
 
-func TestWhoMadeNoUseOfItsTurnGoesBehindTheOthers(t *testing.T) {
+func TestRestartRequest_RanksLastAfterUnusedLease(t *testing.T) {
 	s := testSite(withMachine("m2", requestsReboot), withMachine("w2", requestsReboot))
 	s.State = Apply(s.State, Next(s)...)
 	s.Timers.Advance(s, beginTimeout)
@@ -172,7 +172,7 @@ func TestWhoMadeNoUseOfItsTurnGoesBehindTheOthers(t *testing.T) {
 }
 
 // Masters are the voters of the ledger and the members of etcd.
-func TestS22ARestartCostsNoMajority(t *testing.T) {
+func TestRestartRequest_NeverLosesQuorum(t *testing.T) {
 	for _, fault := range []func(*Machine){dead, unhealthy} {
 		s := testSite(withMachine("m1", requestsReboot), withMachine("m2", fault), withMachine("m3", requestsReboot))
 		require.Empty(t, describeNext(s))
@@ -184,7 +184,7 @@ func TestS22ARestartCostsNoMajority(t *testing.T) {
 	require.Equal(t, "M1's turn is over", describeNext(s), "it has not begun, so it need not")
 }
 
-func TestK3sOnTwoMastersNeverRestartsAtOnce(t *testing.T) {
+func TestK3sRestart_RunsOnOneMasterAtATime(t *testing.T) {
 	begun := withLease("m2", Lease{Fence: 4, Subject: K3sRestart(), Started: true})
 	notHealthy := waitingFor(condition.WaitingForK3sRecovery, "m2")
 	for _, c := range []struct {
@@ -225,7 +225,7 @@ func TestK3sOnTwoMastersNeverRestartsAtOnce(t *testing.T) {
 	}
 }
 
-func TestMastersThatServeWithAWrongSettingGetItsCorrection(t *testing.T) {
+func TestK3sRestart_ProceedsOnUnhealthyServingMasters(t *testing.T) {
 	s := testSite(withMachine("m1", serving, requestsK3sRestart), withMachine("m2", serving, requestsK3sRestart), withMachine("m3", serving, requestsK3sRestart))
 	require.Equal(t, "K3s on M1 may restart", describeNext(s))
 	s = testSite(withMachine("m1", serving, requestsK3sRestart), withMachine("m2", serving), withMachine("m3", serving, requestsK3sRestart))
@@ -236,7 +236,7 @@ func TestMastersThatServeWithAWrongSettingGetItsCorrection(t *testing.T) {
 	require.Equal(t, "K3s on M3 may restart", describeNext(s), "first who is ill: the others may not have the correction yet")
 }
 
-func TestAWorkerThatTakesAMastersPlaceWithAWrongSettingGetsItsCorrection(t *testing.T) {
+func TestK3sRestart_ProceedsOnJoiningSuccessor(t *testing.T) {
 	joins := func(m *Machine) { serving(m); m.Joining = true }
 	s := testSite(replaced, withMachine("m2", joins, requestsK3sRestart), withMachine("m3", requestsK3sRestart))
 	require.Equal(t, "K3s on M2 may restart", describeNext(s))
@@ -247,7 +247,7 @@ func TestAWorkerThatTakesAMastersPlaceWithAWrongSettingGetsItsCorrection(t *test
 		"it would cost the majority")
 }
 
-func TestAMachineThatStaysAwayKeepsNoMasterFromNewCertificates(t *testing.T) {
+func TestK3sRestart_IsNotBlockedByOfflineWorker(t *testing.T) {
 	unavailable := withLease("w1", Lease{Fence: 3, Subject: Reboot("v2"), Started: true})
 	late := inStepFor("w1", requestedRestartTimeout)
 	s := testSite(unavailable, late, withMachine("w1", dead), withMachine("w2", upgraded))
@@ -260,7 +260,7 @@ func TestAMachineThatStaysAwayKeepsNoMasterFromNewCertificates(t *testing.T) {
 	require.Empty(t, describeNext(s), "with a master away the next restart costs the majority")
 }
 
-func TestARolloutWaitsForWhoRestartsByItself(t *testing.T) {
+func TestUpgradeLease_WaitsForRequestedRestart(t *testing.T) {
 	target := func(s *Input) {
 		s.State = Apply(s.State, Start{Target: Target{Image: Image{Digest: "v2", Version: "v2"}}}, MarkStaged{})
 		for _, m := range s.Machines {

@@ -117,7 +117,7 @@ func withoutStages(problems []string) []string {
 	return others
 }
 
-func TestTheRootIsAssembled(t *testing.T) {
+func TestBoot_AssemblesRoot(t *testing.T) {
 	inNamespace(t, func() {
 		i := newInitramfs(t)
 		require.NoError(t, i.boot(SlotActive, nil, nil, []byte("CUSTOM_BIND_MOUNTS=/var/lib/mine")))
@@ -142,7 +142,7 @@ func TestTheRootIsAssembled(t *testing.T) {
 	})
 }
 
-func TestAMountThatCannotBeDoesNotEndTheBoot(t *testing.T) {
+func TestBoot_ContinuesAfterFailedMount(t *testing.T) {
 	inNamespace(t, func() {
 		i := newInitramfs(t)
 		for _, label := range []string{labelOEM, labelPersistent} {
@@ -163,7 +163,7 @@ func TestAMountThatCannotBeDoesNotEndTheBoot(t *testing.T) {
 	})
 }
 
-func TestRecoveryLeavesWhatPersistsAlone(t *testing.T) {
+func TestBoot_RecoveryLeavesPersistentUntouched(t *testing.T) {
 	inNamespace(t, func() {
 		i := newInitramfs(t)
 		require.NoError(t, i.boot(SlotRecovery))
@@ -179,7 +179,7 @@ func TestRecoveryLeavesWhatPersistsAlone(t *testing.T) {
 	})
 }
 
-func TestALiveSystemRunsFromMemoryAndTouchesNoDisk(t *testing.T) {
+func TestBoot_LiveSystemTouchesNoDisk(t *testing.T) {
 	withNetwork(t, func(server string, nic NIC) {
 		i := newInitramfs(t)
 		serve(t, server, http.FileServer(http.Dir(i.state)))
@@ -201,7 +201,7 @@ func TestALiveSystemRunsFromMemoryAndTouchesNoDisk(t *testing.T) {
 	})
 }
 
-func TestWhatAMediumHasForTheMachineIsCopied(t *testing.T) {
+func TestCopyAll_CopiesMediaConfiguration(t *testing.T) {
 	source, target := t.TempDir(), t.TempDir()
 	require.NoError(t, CopyAll(source+"/gone", target), "a medium without a configuration")
 	require.NoError(t, os.Mkdir(source+"/muster", 0o700))
@@ -213,7 +213,7 @@ func TestWhatAMediumHasForTheMachineIsCopied(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode(), "it is secret")
 }
 
-func TestAnImageThatCannotBeReadEndsTheBoot(t *testing.T) {
+func TestBoot_FailsOnUnreadableImage(t *testing.T) {
 	inNamespace(t, func() {
 		i := newInitramfs(t)
 		i.devices[labelState] = i.devices[labelOEM] // a file system without the slot
@@ -221,13 +221,13 @@ func TestAnImageThatCannotBeReadEndsTheBoot(t *testing.T) {
 	})
 }
 
-func TestAnImageThatIsNoFileSystemIsNotMounted(t *testing.T) {
+func TestMountLoop_RejectsUnknownFileSystem(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "active.img")
 	require.NoError(t, os.WriteFile(name, make([]byte, 4096), 0o600))
 	require.ErrorIs(t, mountLoop(name, t.TempDir()), errFileSystem)
 }
 
-func TestAnInitThatIsNoProgramIsNotRun(t *testing.T) {
+func TestFindInit_SkipsInvalidExecutable(t *testing.T) {
 	m := newMachine(t.TempDir(), &console{}, nil)
 	dir := m.path(sysroot) + "/usr/lib/systemd"
 	require.NoError(t, os.MkdirAll(dir, 0o755))

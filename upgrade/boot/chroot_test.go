@@ -43,7 +43,7 @@ func copyTo(t *testing.T, source, target string) {
 	require.NoError(t, os.WriteFile(target, data, 0o755))
 }
 
-func TestAStageRunsInTheImage(t *testing.T) {
+func TestRunStage_RunsInChroot(t *testing.T) {
 	m := newImage(t, "/usr/bin/muster", `echo "$PWD $*" > /ran`)
 	require.NoError(t, m.chroot.runStage("rootfs"))
 	ran, err := os.ReadFile(m.path(sysroot) + "/ran")
@@ -51,14 +51,14 @@ func TestAStageRunsInTheImage(t *testing.T) {
 	require.Equal(t, "/ stages run rootfs\n", string(ran))
 }
 
-func TestAStageThatFailsIsAProblemOnly(t *testing.T) {
+func TestRunStage_FailureIsNotFatal(t *testing.T) {
 	m := newImage(t, "/usr/bin/muster", "echo why; exit 3")
 	require.NoError(t, m.runStep(Step{Op: OpStage, Target: "initramfs", Optional: true}))
 	require.Equal(t, []string{"stage: stage initramfs: run /usr/bin/muster stages run initramfs: exit status 3"},
 		m.problems)
 }
 
-func TestAProgramThatHangsIsEndedWithItsChildren(t *testing.T) {
+func TestChrootRunner_KillsProcessGroupOnTimeout(t *testing.T) {
 	m := newImage(t, "/usr/bin/muster", "read x < /fifo & read y < /fifo")
 	require.NoError(t, exec.Command("mkfifo", m.path(sysroot)+"/fifo").Run())
 	start := time.Now()
@@ -69,7 +69,7 @@ func TestAProgramThatHangsIsEndedWithItsChildren(t *testing.T) {
 	require.ErrorContains(t, err, "not done after 0s", "too late to start it at all")
 }
 
-func TestACheckUnderstandsE2fsck(t *testing.T) {
+func TestFsck_InterpretsExitCodes(t *testing.T) {
 	for code, fails := range map[string]bool{"0": false, "1": false, "2": false, "4": true, "8": true, "12": true} {
 		m := newImage(t, "/sbin/e2fsck", "exit "+code)
 		require.Equal(t, fails, m.chroot.fsck("/dev/x") != nil, code)
@@ -80,23 +80,23 @@ func TestACheckUnderstandsE2fsck(t *testing.T) {
 	require.NoError(t, m.chroot.fsck("/dev/x"), "an image without e2fsck")
 }
 
-func TestALostSuperblockIsTakenFromItsBackup(t *testing.T) {
+func TestFsck_RecoversLostSuperblock(t *testing.T) {
 	m := newImage(t, "/sbin/e2fsck", `[ "$1" = -p ] && exit 8; exit 1`)
 	require.ErrorContains(t, m.chroot.fsck("/dev/x"), "files may be missing")
 }
 
-func TestWhatCannotBeRepairedIsNotWrittenTo(t *testing.T) {
+func TestFsck_UnrepairableDeviceStaysReadOnly(t *testing.T) {
 	m := newImage(t, "/sbin/e2fsck", "exit 4")
 	require.NoError(t, m.runStep(oemSteps("/dev/x")[0]))
 	require.ErrorIs(t, m.execute(Step{Op: OpMount, Source: "/dev/x", Options: "rw,noatime"}), errDamaged)
 	require.NotErrorIs(t, m.execute(Step{Op: OpMount, Source: "/dev/x", Options: "ro"}), errDamaged)
 }
 
-func TestAPanicIsAReason(t *testing.T) {
+func TestRecoverPanic_ReturnsError(t *testing.T) {
 	require.ErrorContains(t, recoverPanic(func() error { panic("broken") }), "panic: broken")
 }
 
-func TestASlotThatIsNotTheOneThatWasStartedIsRefused(t *testing.T) {
+func TestVerifyImageID_RejectsMismatch(t *testing.T) {
 	root := t.TempDir()
 	require.ErrorContains(t, verifyImageID(root, "aa"), "read the slot's identity")
 	file := filepath.Join(root, "usr/lib/muster/image/image.json")

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestCommandLines(t *testing.T) {
+func TestParseCommandLine_AcceptsValidAndRejectsInvalid(t *testing.T) {
 	const image = " cos-img/filename=/cOS/active.img"
 	const network = "root=http://192.0.2.1:8080/a/live.img muster.slot=live "
 	for name, test := range map[string]struct {

@@ -12,7 +12,7 @@ import (
 
 const labelState = "COS_STATE"
 
-func TestWhatIsNotFoundIsSaidInTime(t *testing.T) {
+func TestDevices_FindTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newMachine(t.TempDir(), &console{}, nil).devices
 		d.probe = func(string) superblock { return superblock{} }
@@ -25,7 +25,7 @@ func TestWhatIsNotFoundIsSaidInTime(t *testing.T) {
 	})
 }
 
-func TestADeviceThatDoesNotAnswerIsGivenUp(t *testing.T) {
+func TestDevices_SkipsUnresponsiveDevice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		end := make(chan struct{})
 		d := newMachine(t.TempDir(), &console{}, nil).devices
@@ -65,7 +65,7 @@ func twoDisks(t *testing.T) (*devices, map[string]superblock) {
 	return m.devices, on
 }
 
-func TestOfTwoDisksWithTheSameLabelsTheOneThatWasStartedFromIsTaken(t *testing.T) {
+func TestDevices_PrefersBootDisk(t *testing.T) {
 	d, _ := twoDisks(t)
 	require.Equal(t, "/dev/sdb5", d.scan(deviceQuery{label: labelState, uuid: "new5"}))
 	require.Equal(t, "/dev/sdb6", d.scan(deviceQuery{label: labelPersistent, sibling: "/dev/sdb5"}))
@@ -73,7 +73,7 @@ func TestOfTwoDisksWithTheSameLabelsTheOneThatWasStartedFromIsTaken(t *testing.T
 	require.Empty(t, d.problems)
 }
 
-func TestTwoDisksThatCannotBeToldApartAreAProblem(t *testing.T) {
+func TestDevices_ReportsAmbiguousDisks(t *testing.T) {
 	d, on := twoDisks(t)
 	require.Equal(t, "/dev/sda5", d.scan(deviceQuery{label: labelState}), "a command line that a person typed")
 	on["/dev/sda5"] = on["/dev/sdb5"] // a copy
@@ -84,7 +84,7 @@ func TestTwoDisksThatCannotBeToldApartAreAProblem(t *testing.T) {
 	}, d.problems)
 }
 
-func TestALiveSystemIsFoundOnACDAndOnAStick(t *testing.T) {
+func TestDevices_FindsLiveMediaOnCDAndUSB(t *testing.T) {
 	d, on := twoDisks(t)
 	medium := superblock{label: "MUSTER_LIVE", uuid: "2026-12-21-16-30-45-00"}
 	drive := filepath.Join(d.sysfs, "../../devices/sr0")
@@ -100,7 +100,7 @@ func TestALiveSystemIsFoundOnACDAndOnAStick(t *testing.T) {
 	require.Empty(t, d.problems)
 }
 
-func TestADamagedFileSystemIsNotReplacedByThatOfAnotherDisk(t *testing.T) {
+func TestDevices_PrefersDamagedPartitionToOtherDisk(t *testing.T) {
 	d, on := twoDisks(t)
 	delete(on, "/dev/sdb6")
 	require.Equal(t, "/dev/sdb6", d.scan(deviceQuery{label: labelPersistent, sibling: "/dev/sdb5"}))

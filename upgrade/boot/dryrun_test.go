@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestADryRunPrintsThePlan(t *testing.T) {
+func TestDryRun_PrintsPlan(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(dir+"/custom-layout.env", []byte("CUSTOM_BIND_MOUNTS=/var/lib/mine\n"), 0o644))
 	line := "root=LABEL=COS_STATE cos-img/filename=/cOS/active.img"
@@ -20,7 +20,7 @@ func TestADryRunPrintsThePlan(t *testing.T) {
 		"bind /sysroot/usr/local/.state/var-lib-mine.bind /sysroot/var/lib/mine (optional)\n")
 }
 
-func TestMusterInitDoesNothingOutsideAnInitramfs(t *testing.T) {
+func TestDryRun_RejectsInvalidArguments(t *testing.T) {
 	for _, args := range [][]string{nil, {"--dry-run", "more"}, {"--no-such"}} {
 		var out, errs bytes.Buffer
 		require.Equal(t, 2, DryRun(args, &out, &errs))

@@ -84,7 +84,7 @@ func (c *truncatingWriter) Write(data []byte) (int, error) {
 	return c.ResponseWriter.Write(data)
 }
 
-func TestASlotFileIsFetchedWhateverTheServerDoes(t *testing.T) {
+func TestFetch_RetriesAndResumes(t *testing.T) {
 	first, second := newFileVersion("first", 1), newFileVersion("second", 2)
 	for name, test := range map[string]struct {
 		answers []string // in order; the last one repeats
@@ -143,7 +143,7 @@ func TestASlotFileIsFetchedWhateverTheServerDoes(t *testing.T) {
 	}
 }
 
-func TestAnImageThatDoesNotFitIsNotFetched(t *testing.T) {
+func TestFetch_RejectsImageLargerThanMemory(t *testing.T) {
 	withNetwork(t, func(server string, nic NIC) {
 		serve(t, server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(make([]byte, 100<<20)))
@@ -166,7 +166,7 @@ func TestAnImageThatDoesNotFitIsNotFetched(t *testing.T) {
 }
 
 // Machines may be set to try PXE first, and the laptop that served them may be gone.
-func TestAMachineWithAnotherSystemDoesNotWaitForeverForAServer(t *testing.T) {
+func TestFetch_TimesOutIfLocalSystemExists(t *testing.T) {
 	m := newMachine(t.TempDir(), &console{}, nil)
 	require.False(t, m.devices.hasPartitions())
 	partition := m.path("/sys/devices/pci/sda/sda1")

@@ -36,7 +36,7 @@ func runCommand(t *testing.T, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-func TestTheLastPartitionGrowsToTheDisk(t *testing.T) {
+func TestPlanGrowth_ExtendsLastPartition(t *testing.T) {
 	f := newDisk(t, 100*mib)
 	g, err := planGrowth(f, 100*mib, 512, 6)
 	require.NoError(t, err)
@@ -55,7 +55,7 @@ func TestTheLastPartitionGrowsToTheDisk(t *testing.T) {
 	require.Equal(t, g.size, again.size)
 }
 
-func TestAPartitionThatIsNotTheLastStays(t *testing.T) {
+func TestPlanGrowth_LeavesOtherPartitionsUnchanged(t *testing.T) {
 	f := newDisk(t, 100*mib)
 	g, err := planGrowth(f, 100*mib, 512, 1)
 	require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestAPartitionThatIsNotTheLastStays(t *testing.T) {
 	require.EqualValues(t, 4*mib, g.size)
 }
 
-func TestAPowerCutWhileGrowingLeavesATable(t *testing.T) {
+func TestPlanGrowth_SurvivesPowerCut(t *testing.T) {
 	f := newDisk(t, 100*mib)
 	g, err := planGrowth(f, 100*mib, 512, 6)
 	require.NoError(t, err)
@@ -76,7 +76,7 @@ func TestAPowerCutWhileGrowingLeavesATable(t *testing.T) {
 	require.Contains(t, runCommand(t, "sgdisk", "-v", f.Name()), "No problems found")
 }
 
-func TestADamagedTableIsLeftAlone(t *testing.T) {
+func TestPlanGrowth_RejectsDamagedTable(t *testing.T) {
 	for name, at := range map[string]int64{"signature": 512, "header": 512 + 48, "entries": 1024 + 32} {
 		t.Run(name, func(t *testing.T) {
 			f := newDisk(t, 100*mib)
@@ -113,7 +113,7 @@ func FuzzPlanGrowth(f *testing.F) {
 }
 
 // The test kernel may not parse partition tables, so partx registers the partitions.
-func TestAFileSystemGrowsWithItsPartition(t *testing.T) {
+func TestGrow_ResizesPartitionAndFileSystem(t *testing.T) {
 	f := newDisk(t, 32*mib)
 	runCommand(t, "mkfs.ext4", "-q", "-L", labelPersistent, "-E", fmt.Sprintf("offset=%d", 5*mib), f.Name(), "20M")
 	require.NoError(t, f.Truncate(300*mib))

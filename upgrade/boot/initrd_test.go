@@ -41,7 +41,7 @@ func writeInitrd(t *testing.T, root string, modules []string) []byte {
 	return b.Bytes()
 }
 
-func TestAnInitrdIsWhatCPIOReads(t *testing.T) {
+func TestWriteInitrd_IsReadableByCPIO(t *testing.T) {
 	tree, dir := newTree(t), t.TempDir()
 	unpack(t, writeInitrd(t, tree, []string{"virtio-blk", "ext4", "not_there"}), dir)
 	list, err := os.ReadFile(dir + "/modules.list")
@@ -83,13 +83,13 @@ func unpack(t *testing.T, initrd []byte, dir string) {
 	require.NoError(t, err, string(out))
 }
 
-func TestTheSameTreeGivesTheSameInitrd(t *testing.T) {
+func TestWriteInitrd_IsReproducible(t *testing.T) {
 	root := newTree(t)
 	require.Equal(t, writeInitrd(t, root, nil), writeInitrd(t, root, nil))
 }
 
 // Debian 13, Ubuntu 24.04, Fedora and Arch compress them.
-func TestModulesThatADistributionCompressedAreUnpacked(t *testing.T) {
+func TestWriteInitrd_DecompressesModules(t *testing.T) {
 	for _, compress := range [][]string{{"xz", "--check=crc32"}, {"zstd", "-q", "--rm"}, {"gzip"}} {
 		root := newTree(t)
 		plain := writeInitrd(t, root, nil)
@@ -109,7 +109,7 @@ func TestModulesThatADistributionCompressedAreUnpacked(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBootMakesNoInitrd(t *testing.T) {
+func TestWriteInitrd_RejectsUnbootableInput(t *testing.T) {
 	root := newTree(t)
 	modules := filepath.Join(root, "usr/lib/modules")
 	options := InitrdOptions{Init: filepath.Join(root, "muster-init"), Root: root}

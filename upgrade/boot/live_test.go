@@ -11,7 +11,7 @@ import (
 )
 
 // Linux unpacks one initramfs over the other.
-func TestALiveSystemComesWithTheInitramfs(t *testing.T) {
+func TestWriteLive_RoundTripsSlotFile(t *testing.T) {
 	dir := t.TempDir()
 	rapid.Check(t, func(r *rapid.T) {
 		slot := make([]byte, rapid.IntRange(1, 3*liveChunkSize).Draw(r, "size"))
@@ -38,14 +38,14 @@ func TestALiveSystemComesWithTheInitramfs(t *testing.T) {
 	})
 }
 
-func TestWhatDidNotFitIntoMemoryDoesNotStart(t *testing.T) {
+func TestJoinChunks_RejectsIncompleteInitramfs(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(root, "0000000000000000"), []byte("begin"), 0o600))
 	require.ErrorIs(t, joinChunks(root, filepath.Join(root, "x", "live.img")), errNoMemory)
 	require.ErrorContains(t, joinChunks(root+"/none", root+"/y"), "did not come with the initramfs")
 }
 
-func TestALiveSystemFindsItsConfiguration(t *testing.T) {
+func TestWriteLiveFiles_IncludesConfiguration(t *testing.T) {
 	var archive bytes.Buffer
 	require.NoError(t, WriteLiveFiles(&archive, map[string][]byte{
 		"oem/90_custom.yaml": []byte("#cloud-config\n"), "local/cloud-config/login.yaml": []byte("#cloud-config\n"),

@@ -10,7 +10,7 @@ import (
 )
 
 // A container has only the device nodes that existed when it started.
-func TestALoopDeviceWithoutANodeGetsOne(t *testing.T) {
+func TestAttachLoop_CreatesMissingDeviceNode(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "file")
 	require.NoError(t, os.WriteFile(file, make([]byte, 4096), 0o600))
 	inNamespace(t, func() {

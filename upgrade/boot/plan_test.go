@@ -16,7 +16,7 @@ import (
 var update = flag.Bool("update", false, "write the golden files anew")
 
 // Each file in testdata/plan has a command line, devices and layout files, then `----` and the expected plan or error.
-func TestPlansAreWhatTheFilesSay(t *testing.T) {
+func TestBootPlan_MatchesGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/plan/*.txt")
 	require.NoError(t, err)
 	require.NotEmpty(t, files)
@@ -76,7 +76,7 @@ func input(layout ...[]byte) Input {
 	}
 }
 
-func TestNoLayoutChangesTheStepsBeforeIt(t *testing.T) {
+func TestBootPlan_EarlyStepsIgnoreLayout(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var layout [][]byte
 		for range LayoutFiles {
@@ -91,7 +91,7 @@ func TestNoLayoutChangesTheStepsBeforeIt(t *testing.T) {
 	})
 }
 
-func TestNoLayoutMountsOverWhatTheBootNeeds(t *testing.T) {
+func TestBootPlan_NeverMountsOverReservedPaths(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		steps, err := Plan(input([]byte(drawLayout(t)), []byte(drawLayout(t))))
 		require.NoError(t, err)
@@ -139,19 +139,19 @@ func drawLayout(t *rapid.T) string {
 	return b.String()
 }
 
-func TestALayoutFileIsReadAsAShellWould(t *testing.T) {
+func TestParseEnv_FollowsShellSyntax(t *testing.T) {
 	env, err := ParseEnv([]byte("# comment\nA=b\nexport B=\"c d\"\n\nC='e # f' # g\nD=\n"))
 	require.NoError(t, err)
 	require.Equal(t, map[string]string{"A": "b", "B": "c d", "C": "e # f", "D": ""}, env)
 }
 
-func TestABadLineOfALayoutFileCostsOnlyItself(t *testing.T) {
+func TestParseEnv_SkipsMalformedLines(t *testing.T) {
 	env, err := ParseEnv([]byte("A=b\nnonsense\nB=\"open\nC=d\n$(rm)=x\n"))
 	require.ErrorContains(t, err, "line 2, 3, 5")
 	require.Equal(t, map[string]string{"A": "b", "C": "d"}, env)
 }
 
-func TestOverlaySizes(t *testing.T) {
+func TestNewLayout_ValidatesOverlaySize(t *testing.T) {
 	for input, expected := range map[string]string{
 		"tmpfs:40%": "40%", "2G": "2G", "tmpfs:512m": "512m", "1048576": "1048576", "tmpfs:0": "25%", "tmpfs:-1": "25%",
 		"x": "25%", "10%,mode=0777": "25%", "5%%": "25%", "LABEL=X": "25%",

@@ -34,7 +34,7 @@ func withSecrets(t *testing.T, script string) *initramfs {
 	return i
 }
 
-func TestWhatIsEncryptedInOEMIsThereForEverybody(t *testing.T) {
+func TestOpenSecrets_MountsSecretsOnOEM(t *testing.T) {
 	inNamespace(t, func() {
 		i := withSecrets(t, "mv $at/locked $at/muster; echo /oem")
 		require.NoError(t, i.boot(SlotActive))
@@ -57,7 +57,7 @@ func TestWhatIsEncryptedInOEMIsThereForEverybody(t *testing.T) {
 	})
 }
 
-func TestAMachineWithoutItsSecretsHasNoSite(t *testing.T) {
+func TestOpenSecrets_FailureIsFatalExceptInRecovery(t *testing.T) {
 	inNamespace(t, func() {
 		i := withSecrets(t, "echo 'muster: this kernel cannot' >&2; exit 1")
 		require.ErrorContains(t, i.boot(SlotActive), "this kernel cannot", "the boot loader takes the other slot")
@@ -71,7 +71,7 @@ func TestAMachineWithoutItsSecretsHasNoSite(t *testing.T) {
 	})
 }
 
-func TestSecretsAreEncryptedWhereTheDiskIs(t *testing.T) {
+func TestOpenSecrets_EncryptsOnlyIfDiskIsEncrypted(t *testing.T) {
 	m, _ := withMuster(t, "echo 'muster: this kernel cannot' >&2; exit 1\n")
 	m.prefix = t.TempDir()
 	require.NoError(t, os.MkdirAll(m.path("/oem/muster-disk"), 0o755))

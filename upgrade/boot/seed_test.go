@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestASeedIsTheImagesTree(t *testing.T) {
+func TestSeed_CopiesImageTree(t *testing.T) {
 	root, state := t.TempDir(), filepath.Join(t.TempDir(), ".state")
 	dir := filepath.Join(root, "etc/ssh")
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "sub"), 0o750))
@@ -45,7 +45,7 @@ func TestASeedIsTheImagesTree(t *testing.T) {
 	require.NoDirExists(t, kept+".new")
 }
 
-func TestASeedIsNotWrittenTwice(t *testing.T) {
+func TestSeed_KeepsExistingCopy(t *testing.T) {
 	root, state := t.TempDir(), t.TempDir()
 	require.NoError(t, os.MkdirAll(root+"/opt", 0o755))
 	require.NoError(t, os.WriteFile(root+"/opt/a", []byte("image"), 0o644))
@@ -57,7 +57,7 @@ func TestASeedIsNotWrittenTwice(t *testing.T) {
 	require.Equal(t, "machine", string(data))
 }
 
-func TestASeedThatWasCutOffIsMadeAnew(t *testing.T) {
+func TestSeed_RedoesInterruptedCopy(t *testing.T) {
 	root, state := t.TempDir(), t.TempDir()
 	require.NoError(t, os.MkdirAll(root+"/opt", 0o755))
 	require.NoError(t, os.WriteFile(root+"/opt/a", []byte("whole"), 0o644))
@@ -69,7 +69,7 @@ func TestASeedThatWasCutOffIsMadeAnew(t *testing.T) {
 	require.Equal(t, "whole", string(data))
 }
 
-func TestAPathThatCannotBeSeededDoesNotKeepTheOthersFromIt(t *testing.T) {
+func TestSeed_ContinuesAfterFailedPath(t *testing.T) {
 	root, state := t.TempDir(), t.TempDir()
 	require.NoError(t, os.WriteFile(root+"/file", nil, 0o644))
 	err := seed(root, state, []string{"/file", "/opt"})
@@ -78,7 +78,7 @@ func TestAPathThatCannotBeSeededDoesNotKeepTheOthersFromIt(t *testing.T) {
 	require.NoDirExists(t, state+"/file.bind")
 }
 
-func TestAMachineKeepsItsID(t *testing.T) {
+func TestMachineID_Persists(t *testing.T) {
 	dir := t.TempDir()
 	kept, target := dir+"/local/etc/machine-id", dir+"/machine-id"
 	require.NoError(t, persistMachineID(kept, dir+"/oem/machine-id", target))
@@ -93,7 +93,7 @@ func TestAMachineKeepsItsID(t *testing.T) {
 }
 
 // Recovery runs without the persistent data, and networkd derives its DHCP client ID from the machine-id.
-func TestField07RecoveryAsksDHCPAsTheMachineThatItIs(t *testing.T) {
+func TestMachineID_IsSharedWithRecovery(t *testing.T) {
 	dir := t.TempDir()
 	duplicate := dir + "/oem/muster/machine-id"
 	id := func(data string) string {
@@ -113,7 +113,7 @@ func TestField07RecoveryAsksDHCPAsTheMachineThatItIs(t *testing.T) {
 	require.Equal(t, active, id("/local"))
 }
 
-func TestANonsenseIDIsReplaced(t *testing.T) {
+func TestMachineID_ReplacesInvalidID(t *testing.T) {
 	for _, bad := range []string{
 		"", "uninitialized\n", strings.Repeat("0", 32), strings.Repeat("g", 32), strings.Repeat("a", 33),
 	} {
@@ -126,7 +126,7 @@ func TestANonsenseIDIsReplaced(t *testing.T) {
 	}
 }
 
-func TestAMachineHasAnIDEvenWhenItCannotBeKept(t *testing.T) {
+func TestMachineID_IsSetEvenIfNotPersisted(t *testing.T) {
 	dir := t.TempDir()
 	require.NoError(t, os.WriteFile(dir+"/local", nil, 0o644)) // blocks the directory
 	require.ErrorContains(t, persistMachineID(dir+"/local/machine-id", dir+"/copy", dir+"/machine-id"), "keep the machine-id")

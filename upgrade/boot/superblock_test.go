@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLabelsAreReadFromSuperblocks(t *testing.T) {
+func TestReadDevice_ReadsExt4Label(t *testing.T) {
 	for _, test := range []struct {
 		label string
 		args  []string
@@ -35,7 +35,7 @@ func TestLabelsAreReadFromSuperblocks(t *testing.T) {
 	require.Empty(t, readDevice(filepath.Join(t.TempDir(), "gone")))
 }
 
-func TestAMediumIsKnownAsGRUBKnowsIt(t *testing.T) {
+func TestReadDevice_MatchesGRUBsISOUUID(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "medium.iso")
 	runCommand(t, "xorriso", "-as", "mkisofs", "-quiet", "-V", "MUSTER_LIVE", "--modification-date=2026122116304599",
 		"-o", name, t.TempDir())

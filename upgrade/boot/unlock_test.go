@@ -23,7 +23,7 @@ func withMuster(t *testing.T, script string) (m *machine, output string) {
 	return m, output
 }
 
-func TestAnEncryptedPartitionIsWhatItsOpenerSays(t *testing.T) {
+func TestUnlockStep_FollowsUnlockerResult(t *testing.T) {
 	const partition = "/dev/vda6"
 	for name, test := range map[string]struct{ script, device, problem string }{
 		"opened": {script: "echo /dev/mapper/$4", device: "/dev/mapper/persistent"},
@@ -62,7 +62,7 @@ func TestAnEncryptedPartitionIsWhatItsOpenerSays(t *testing.T) {
 	}
 }
 
-func TestNobodyIsToldOfADiskThatNobodyWantsEncrypted(t *testing.T) {
+func TestUnlockStep_IsSilentIfEncryptionNotRequested(t *testing.T) {
 	for name, script := range map[string]string{
 		"it is not requested": "echo 'muster: it stays as it is' >&2; exit 4\n",
 		"muster fails":        "exit 1\n",
@@ -83,7 +83,7 @@ func TestNobodyIsToldOfADiskThatNobodyWantsEncrypted(t *testing.T) {
 	}
 }
 
-func TestAnOpenerThatDoesNotEndIsKilled(t *testing.T) {
+func TestUnlocker_IsKilledAfterStopTimeout(t *testing.T) {
 	m, _ := withMuster(t, "trap '' TERM; echo /dev/mapper/x; while :; do read x </dev/null; done\n")
 	require.NoError(t, m.unlock("/dev/vda6", false))
 	o := m.unlockers[0]
@@ -92,7 +92,7 @@ func TestAnOpenerThatDoesNotEndIsKilled(t *testing.T) {
 	require.Error(t, <-o.exited)
 }
 
-func TestWhatAPartitionHoldsIsSeen(t *testing.T) {
+func TestProbeContent_ClassifiesPartition(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "partition")
 	require.NoError(t, os.WriteFile(file, make([]byte, 4096), 0o600))
 	require.NoError(t, os.Truncate(file, 32*mib))

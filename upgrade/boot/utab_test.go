@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheMountsBelowTheRootAreTheInitramfss(t *testing.T) {
+func TestUtab_ListsMountsBelowRoot(t *testing.T) {
 	const mountinfo = `1 1 0:2 / / rw - rootfs rootfs rw
 30 1 7:0 / /sysroot ro,relatime - ext4 /dev/loop0 ro
 31 30 0:22 / /sysroot/etc rw shared:3 - overlay overlay rw,lowerdir=/sysroot/etc

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheWatchdogIsPingedDuringALongStepButNotForEver(t *testing.T) {
+func TestWatchdog_KeepAliveStopsAtLimit(t *testing.T) {
 	file, err := os.Create(filepath.Join(t.TempDir(), "watchdog"))
 	require.NoError(t, err)
 	defer file.Close()

@@ -92,7 +92,7 @@ func packedKernel(t testing.TB, version, exe string) []byte {
 	return append(b, packed.Bytes()...)
 }
 
-func TestAKernelUnpacksWhateverItIsPackedWith(t *testing.T) {
+func TestCheckKernelPayload_SupportsAllCompressions(t *testing.T) {
 	exe := []byte("\x7fELF" + strings.Repeat("code", 10000))
 	var zipped bytes.Buffer
 	z := gzip.NewWriter(&zipped)
@@ -164,7 +164,7 @@ func completeTree(t testing.TB, exe []byte) string {
 
 const kernelHint = "; the kernel is /usr/lib/modules/6.1.0-56/vmlinuz: `deploy/os/adopt TREE VERSION` puts it to its place"
 
-func TestEverythingThatAnImageLacksIsNamed(t *testing.T) {
+func TestContractCheck_ReportsEachViolation(t *testing.T) {
 	exe := buildInit(t)
 	require.Empty(t, Check(completeTree(t, exe), "linux/amd64"))
 	write := func(name string, data []byte) func(*testing.T, string) {
@@ -303,7 +303,7 @@ func fakeEFIBinary(machine uint16) string {
 	return string(b)
 }
 
-func TestEachPartOfAnImageIsForItsProcessor(t *testing.T) {
+func TestContractCheck_RejectsWrongArchitecture(t *testing.T) {
 	root := completeTree(t, buildInit(t))
 	writeFile(t, root, "boot/vmlinuz", string(gzipped(t, []byte(fakeEFIBinary(pe.IMAGE_FILE_MACHINE_ARM64)+
 		strings.Repeat("code", 1<<19)+"Linux version %s Linux version 6.1.0-56 (somebody@somewhere)"))))
@@ -336,7 +336,7 @@ func TestEachPartOfAnImageIsForItsProcessor(t *testing.T) {
 }
 
 // Linux would boot with a truncated initrd (projectbluefin/server#65).
-func TestAnInitrdHasToFitIntoTheMemory(t *testing.T) {
+func TestFindInit_RejectsOversizedInitrd(t *testing.T) {
 	fat := file{name: "usr/lib/modules/vmlinux", body: strings.Repeat("x", 2<<20)}
 	init := file{name: "init", body: "x"}
 	for _, files := range [][]file{{init, fat}, {fat, init}} {

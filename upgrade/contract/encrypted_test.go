@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAnEncryptedMachineTakesNoImageThatLeavesItLocked(t *testing.T) {
+func TestCheckEncrypted_RequiresCryptoSupport(t *testing.T) {
 	const modules = "usr/lib/modules/6.1.0-56/"
 	tree := completeTree(t, buildInit(t))
 	write := func(name, text string) {

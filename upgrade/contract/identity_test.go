@@ -25,7 +25,7 @@ func newTree(t *testing.T, files map[string]string) string {
 	return root
 }
 
-func TestStorageKnowsEachMachineByNamesOfItsOwn(t *testing.T) {
+func TestTidy_MakesStorageNamesUnique(t *testing.T) {
 	root := newTree(t, map[string]string{
 		"etc/iscsi/initiatorname.iscsi": "## DO NOT EDIT\nInitiatorName=iqn.1993-08.org.debian:01:187bb6704796\n",
 		"etc/iscsi/iscsid.conf":         "",
@@ -83,7 +83,7 @@ func TestStorageKnowsEachMachineByNamesOfItsOwn(t *testing.T) {
 		"Debian's own start makes it")
 }
 
-func TestAnIdentityThatAProgramMakesAnewIsMadeOnce(t *testing.T) {
+func TestMachineSpecificFiles_IdentitiesArePersistent(t *testing.T) {
 	persistent := boot.NewLayout(nil).Persistent
 	for _, b := range machineSpecificFiles {
 		if b.reason == reasonIdentity {
@@ -94,7 +94,7 @@ func TestAnIdentityThatAProgramMakesAnewIsMadeOnce(t *testing.T) {
 	}
 }
 
-func TestWhatLooksLikeTheIdentityOfOneMachineIsNoted(t *testing.T) {
+func TestNotes_WarnsOfSuspectedIdentities(t *testing.T) {
 	const id = "187bb670-4796-4a0f-9d2c-1b7a5e3f6d81"
 	for name, c := range map[string]struct{ text, want string }{
 		"etc/agent/client.pem":       {"-----BEGIN EC PRIVATE KEY-----\nMHcC\n", "a private key"},
@@ -125,7 +125,7 @@ func TestWhatLooksLikeTheIdentityOfOneMachineIsNoted(t *testing.T) {
 	}
 }
 
-func TestAFolderInThePlaceOfALinkToRunIsPutRight(t *testing.T) {
+func TestTidy_RestoresLinkToRun(t *testing.T) {
 	root := newTree(t, map[string]string{"var/run/agent/pid": "1"})
 	_, err := Tidy(root, nil)
 	require.NoError(t, err)
@@ -136,7 +136,7 @@ func TestAFolderInThePlaceOfALinkToRunIsPutRight(t *testing.T) {
 }
 
 // If the key was stripped from NetBird's configuration, the rest is meant for all machines.
-func TestAConfigurationWithoutAKeyStaysInTheImage(t *testing.T) {
+func TestTidy_KeepsNetBirdConfigWithoutKey(t *testing.T) {
 	const shared = `{"ManagementURL": {"Host": "netbird.example:443"}, "PrivateKey": ""}`
 	root := newTree(t, map[string]string{
 		"etc/netbird/config.json":      shared,

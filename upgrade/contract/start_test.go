@@ -57,7 +57,7 @@ func symlink(t *testing.T, root, name, to string) {
 	require.NoError(t, os.Symlink(to, path))
 }
 
-func TestAnEmulatorIsNoJudgeOfItself(t *testing.T) {
+func TestStart_DistinguishesEmulatorFailures(t *testing.T) {
 	root := t.TempDir()
 	writeFile(t, root, "usr/bin/k3s", string(elfHeader(amd64)))
 	writeFile(t, root, "sbin/iptables", string(elfHeader(arm64)))
@@ -90,7 +90,7 @@ func runStart(t *testing.T, root, platform string) (missing, notes []string) {
 	return missing, notes
 }
 
-func TestWhatDoesNotStartIsNamed(t *testing.T) {
+func TestStart_ReportsEachViolation(t *testing.T) {
 	missing, notes := runStart(t, startableTree(t), "linux/amd64")
 	require.Empty(t, missing)
 	require.Empty(t, notes)
@@ -172,7 +172,7 @@ func TestWhatDoesNotStartIsNamed(t *testing.T) {
 }
 
 // A false positive would quarantine the image on all machines of a model.
-func TestWhatAMachineDoesWithoutIsNotHeldAgainstAnImage(t *testing.T) {
+func TestStart_ToleratesHarmlessDifferences(t *testing.T) {
 	root := startableTree(t)
 	writeFile(t, root, "etc/modprobe.d/cis.conf", "install wireguard /bin/false\n")
 	dep := "usr/lib/modules/6.1.0-56/modules.dep"
@@ -220,7 +220,7 @@ func mustRead(t *testing.T, root, name string) []byte {
 	return data
 }
 
-func TestWhatIsBuiltInNeedsNoModule(t *testing.T) {
+func TestStart_AcceptsBuiltInModules(t *testing.T) {
 	root := startableTree(t)
 	require.NoError(t, os.RemoveAll(root+"/usr/lib/modules/6.1.0-56"))
 	writeFile(t, root, "usr/lib/modules/6.1.0-56/modules.builtin",
@@ -230,7 +230,7 @@ func TestWhatIsBuiltInNeedsNoModule(t *testing.T) {
 	require.Empty(t, missing)
 }
 
-func TestAnotherProcessorsProgramsAreNotBlamed(t *testing.T) {
+func TestStart_SkipsForeignArchitectureWithoutEmulator(t *testing.T) {
 	root := startableTree(t)
 	writeFile(t, root, "usr/bin/muster", string(elfHeader(arm64)))
 	t.Setenv("PATH", "") // no qemu-aarch64-static

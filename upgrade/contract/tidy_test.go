@@ -41,7 +41,7 @@ func untidyTree(t *testing.T) string {
 	return root
 }
 
-func TestField04To06WhatAnotherMachineLeftIsPutRight(t *testing.T) {
+func TestTidy_RemovesLeftoversOfOtherMachines(t *testing.T) {
 	root := untidyTree(t)
 	before := listTree(t, root)
 	noted, err := Notes(root)
@@ -86,7 +86,7 @@ func TestField04To06WhatAnotherMachineLeftIsPutRight(t *testing.T) {
 	require.Len(t, again, 2, "what only a person can put right stays: %v", again)
 }
 
-func TestField04WhatAPersonHasToDecideIsNamed(t *testing.T) {
+func TestContractCheck_ReportsProblemsWithoutAutomaticFix(t *testing.T) {
 	exe := buildInit(t)
 	for name, c := range map[string]struct {
 		spoil      func(root string) error
@@ -116,7 +116,7 @@ func TestField04WhatAPersonHasToDecideIsNamed(t *testing.T) {
 	}
 }
 
-func TestField05AResolvConfThatSomebodyFillsStays(t *testing.T) {
+func TestTidy_KeepsManagedResolvConf(t *testing.T) {
 	for name, c := range map[string]struct {
 		link, text string
 		programs   []string
@@ -178,7 +178,7 @@ func TestField05AResolvConfThatSomebodyFillsStays(t *testing.T) {
 	}
 }
 
-func TestANetworkForACardThatMachinesDoNotHaveIsNamed(t *testing.T) {
+func TestNotes_WarnsOfMachineSpecificNICConfig(t *testing.T) {
 	for name, c := range map[string]struct {
 		file, text string
 		noted      bool
@@ -225,7 +225,7 @@ func TestANetworkForACardThatMachinesDoNotHaveIsNamed(t *testing.T) {
 	}
 }
 
-func TestAFirewallThatKeepsTheMeshOutIsNamed(t *testing.T) {
+func TestNotes_WarnsOfFirewallThatBlocksMesh(t *testing.T) {
 	for text, noted := range map[string]bool{
 		"type filter hook input priority 0; policy drop;":                        true,
 		"type filter hook input priority 0; policy drop;\nudp dport 4847 accept": false,
@@ -242,7 +242,7 @@ func TestAFirewallThatKeepsTheMeshOutIsNamed(t *testing.T) {
 	}
 }
 
-func TestAFileThatTidyReplacesWithOneOfTheSameSizeAndTimeHasItsNewHash(t *testing.T) {
+func TestTidy_UpdatesHashOfSameSizeReplacement(t *testing.T) {
 	const before = "/swapfile  none  swap  defaults   0   0\n"
 	root := t.TempDir()
 	require.NoError(t, os.Mkdir(filepath.Join(root, "etc"), 0o755))

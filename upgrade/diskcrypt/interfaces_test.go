@@ -30,7 +30,7 @@ lacp/bonding/mode=802.3ad lacp/lower_card>card lacp/lower_second>second
 bridged-bond/bridge/vlan_filtering=0 bridged-bond/lower_failover>failover
 `
 
-func TestADiskCountsOnlyOnLinksThatALockedMachineHas(t *testing.T) {
+func TestWorksWhileLocked_AcceptsOnlyWiredLinks(t *testing.T) {
 	dir := t.TempDir()
 	for entry := range strings.FieldsSeq(sysfs) {
 		at := strings.IndexAny(entry, "=>")

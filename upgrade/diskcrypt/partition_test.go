@@ -137,7 +137,7 @@ func (o owner) recoveryKey(t testing.TB, p *Partition) string {
 	return string(key)
 }
 
-func TestADiskIsEncryptedOnceAndOpensWithEachStart(t *testing.T) {
+func TestPartition_EncryptsOnceAndOpensOnEachBoot(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
 	require.NoError(t, p.Open(t.Context(), true, []string{"ecdsa-sha2-nistp256 AAAA card", owner.line}))
@@ -152,7 +152,7 @@ func TestADiskIsEncryptedOnceAndOpensWithEachStart(t *testing.T) {
 	}
 }
 
-func TestADiskThatCannotBeEncryptedStaysAsItIs(t *testing.T) {
+func TestPartition_IsUnchangedIfEncryptionIsImpossible(t *testing.T) {
 	owner := newOwner(t)
 	for name, test := range map[string]struct {
 		before func(t *testing.T, p *Partition)
@@ -254,7 +254,7 @@ func forEachPowerCut(t *testing.T, d testDisk, do func(p *Partition) error, chec
 	require.GreaterOrEqual(t, steps, 3)
 }
 
-func TestAPowerCutWhileADiskIsEncryptedCostsNothing(t *testing.T) {
+func TestPartition_EncryptionSurvivesPowerCut(t *testing.T) {
 	owner := newOwner(t)
 	sealer := emulatedTPM(t)
 	open := func(p *Partition) error {
@@ -274,7 +274,7 @@ func TestAPowerCutWhileADiskIsEncryptedCostsNothing(t *testing.T) {
 	})
 }
 
-func TestTheRecoveryKeyOpensADiskWhoseLockIsLost(t *testing.T) {
+func TestPartition_RecoverReplacesLostLock(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
 	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
@@ -292,7 +292,7 @@ func TestTheRecoveryKeyOpensADiskWhoseLockIsLost(t *testing.T) {
 	require.NoError(t, p.Open(t.Context(), false, nil))
 }
 
-func TestALockedDiskSaysWhyAndTakesTheRecoveryKey(t *testing.T) {
+func TestPartition_PromptsForRecoveryKey(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
 	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))
@@ -309,7 +309,7 @@ func TestALockedDiskSaysWhyAndTakesTheRecoveryKey(t *testing.T) {
 	require.NoError(t, <-c.opened)
 }
 
-func TestARecoveryKeyThatIsTypedWhileTheTPMIsOffLeavesTheLockAsItIs(t *testing.T) {
+func TestPartition_KeepsLockWhileTPMIsDisabled(t *testing.T) {
 	d, owner, sealer := newDisk(t), newOwner(t), emulatedTPM(t)
 	p, off := d.start(t)
 	p.openSealer = sealer
@@ -335,7 +335,7 @@ func TestARecoveryKeyThatIsTypedWhileTheTPMIsOffLeavesTheLockAsItIs(t *testing.T
 	require.NoFileExists(t, p.path(resetLockFile))
 }
 
-func TestAMachineThatNobodyAnswersSaysWhatThatMayMean(t *testing.T) {
+func TestDescribeUnlockError_ExplainsNoResponse(t *testing.T) {
 	noResponse := &unlock.NoResponseError{Links: []string{"eth0", "eth1"}}
 	reason := describeUnlockError(fmt.Errorf("open /oem/muster-disk/unlock.json: %w", noResponse))
 	require.Regexp(t, "^no neighbour answered on eth0, eth1. Switch on .* moved to another site", reason)
@@ -383,7 +383,7 @@ func (c console) enter(line, answer string) {
 	c.expect(answer)
 }
 
-func TestALockedDiskStopsWaitingWithTheMachine(t *testing.T) {
+func TestPartition_OpenStopsOnCancel(t *testing.T) {
 	d := newDisk(t)
 	p, off := d.start(t)
 	require.NoError(t, p.Open(t.Context(), true, []string{newOwner(t).line}))
@@ -396,7 +396,7 @@ func TestALockedDiskStopsWaitingWithTheMachine(t *testing.T) {
 	require.ErrorIs(t, p.Open(ctx, false, nil), context.Canceled)
 }
 
-func TestAResetDestroysTheKeysWheneverThePowerIsCut(t *testing.T) {
+func TestWipe_DestroysKeysDespitePowerCut(t *testing.T) {
 	d, owner := newDisk(t), newOwner(t)
 	p, off := d.start(t)
 	require.NoError(t, p.Open(t.Context(), true, []string{owner.line}))

@@ -64,7 +64,7 @@ func requireNoToken(t *testing.T, d testDisk, after string) {
 	require.False(t, bytes.Contains(raw, []byte(token)), after)
 }
 
-func TestNoSecretIsFoundOnTheDiskWheneverThePowerIsCut(t *testing.T) {
+func TestSecrets_EncryptLeavesNoPlaintextDespitePowerCut(t *testing.T) {
 	d, _ := withToken(t)
 	raw, err := os.ReadFile(d.oem())
 	require.NoError(t, err)
@@ -106,7 +106,7 @@ func TestNoSecretIsFoundOnTheDiskWheneverThePowerIsCut(t *testing.T) {
 	finish(t, "end", d)
 }
 
-func TestTheSecretsOpenWithTheKeyOfTheDisk(t *testing.T) {
+func TestSecrets_OpenWithDiskKey(t *testing.T) {
 	d, key := withToken(t)
 	p, off := d.start(t)
 	require.NoError(t, newTestSecrets(p).Encrypt(t.Context(), []byte(testRecoveryConfig)))
@@ -150,7 +150,7 @@ func (d testDisk) startWithSecrets(t *testing.T) (p *Partition, off func()) {
 	}
 }
 
-func TestAResetKeepsTheSecretsAndTheirKeyWheneverThePowerIsCut(t *testing.T) {
+func TestWipe_KeepsSecretsAndKeyDespitePowerCut(t *testing.T) {
 	d, key := withToken(t)
 	p, off := d.start(t)
 	require.NoError(t, newTestSecrets(p).Encrypt(t.Context(), []byte(testRecoveryConfig)))
@@ -186,7 +186,7 @@ func TestAResetKeepsTheSecretsAndTheirKeyWheneverThePowerIsCut(t *testing.T) {
 	restarted(t, "end", d)
 }
 
-func TestAResetThatDidNotComeLeavesNoWayAroundTheNeighbours(t *testing.T) {
+func TestPartition_OpenRemovesStaleResetLock(t *testing.T) {
 	d, _ := withToken(t)
 	p, off := d.start(t)
 	require.NoError(t, newTestSecrets(p).Encrypt(t.Context(), []byte(testRecoveryConfig)))

@@ -51,7 +51,7 @@ func loaderFiles(t *testing.T) (boot, core []byte) {
 	return boot, core
 }
 
-func TestTheBootSectorStartsCoreAndKeepsThePartitionTable(t *testing.T) {
+func TestInstallBIOS_KeepsPartitionTable(t *testing.T) {
 	boot, core := loaderFiles(t)
 	disk := &memoryDisk{data: bytes.Repeat([]byte{0xee}, 2<<20)}
 	disk.data[510], disk.data[511] = 0x55, 0xaa
@@ -71,7 +71,7 @@ func TestTheBootSectorStartsCoreAndKeepsThePartitionTable(t *testing.T) {
 	require.Equal(t, uint16(0x820), binary.LittleEndian.Uint16(at[0x1fe:]))
 }
 
-func TestTheNextLoaderLeavesTheOneThatStartsTheDiskAlone(t *testing.T) {
+func TestInstallBIOS_AlternatesPartitionHalves(t *testing.T) {
 	boot, core := loaderFiles(t)
 	disk := &memoryDisk{data: make([]byte, 2<<20)}
 	for n, at := range []int64{2048, 3072, 2048} {
@@ -82,7 +82,7 @@ func TestTheNextLoaderLeavesTheOneThatStartsTheDiskAlone(t *testing.T) {
 	}
 }
 
-func TestOnlyADiskThatStartsByGRUBThereGetsAnother(t *testing.T) {
+func TestUpdateBIOS_ReplacesOnlyExistingGRUB(t *testing.T) {
 	boot, core := loaderFiles(t)
 	disk := &memoryDisk{data: make([]byte, 2<<20)}
 	require.NoError(t, UpdateBIOS(disk, boot, core, 2048, 2048))
@@ -96,7 +96,7 @@ func TestOnlyADiskThatStartsByGRUBThereGetsAnother(t *testing.T) {
 	require.Equal(t, []int64{3072 * 512, 0}, disk.writes)
 }
 
-func TestWhatIsNotGRUBIsNotInstalled(t *testing.T) {
+func TestInstallBIOS_RejectsInvalidImages(t *testing.T) {
 	boot, core := loaderFiles(t)
 	for name, install := range map[string]func(*memoryDisk) error{
 		"short boot.img": func(d *memoryDisk) error { return InstallBIOS(d, boot[:511], core, 2048, 2048) },
@@ -113,7 +113,7 @@ func TestWhatIsNotGRUBIsNotInstalled(t *testing.T) {
 	require.Equal(t, make([]byte, 512), broken.data[:512], "no boot sector without a core")
 }
 
-func TestTheCoreHoldsEveryCommandOfTheScript(t *testing.T) {
+func TestGRUBModules_CoverScriptCommands(t *testing.T) {
 	// The GRUB modules of the commands that Config uses.
 	for _, module := range []string{
 		"serial", "terminal", "search", "search_label", "loadenv", "regexp", "test", "true", "loopback", "configfile",

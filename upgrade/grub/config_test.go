@@ -10,7 +10,7 @@ import (
 
 var update = flag.Bool("update", false, "write the golden files")
 
-func TestTheScriptIsTheOneThatWasReviewed(t *testing.T) {
+func TestGRUBConfig_MatchesGoldenFile(t *testing.T) {
 	got := Config(2)
 	const golden = "testdata/grub.cfg"
 	if *update {

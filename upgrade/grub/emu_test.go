@@ -164,7 +164,7 @@ func isEncoded(block []byte) bool {
 	return err == nil && string(again) == string(block)
 }
 
-func TestGRUBDecidesAsTheModelSays(t *testing.T) {
+func TestGRUB_MatchesChoose(t *testing.T) {
 	e := newEmulator(t)
 	a, b, c := goodSlot(idA), goodSlot(idB), goodSlot(idC)
 	all := map[string]SlotView{SlotActive: a, SlotPassive: b, SlotRecovery: c}
@@ -330,7 +330,7 @@ func randomState(r *rand.Rand) (Env, map[string]SlotView) {
 	return env, slots
 }
 
-func TestRecoveryHasAConfigurationOfItsOwn(t *testing.T) {
+func TestGRUB_FallsBackToRecoveryConfig(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir+"/start/embedded/grub.cfg", embeddedScript)
 	writeFile(t, dir+"/state/nothing", "")
@@ -346,7 +346,7 @@ func TestRecoveryHasAConfigurationOfItsOwn(t *testing.T) {
 }
 
 // An old disk in the machine may have file systems with the same labels.
-func TestGRUBStaysOnTheDiskThatItWasStartedFrom(t *testing.T) {
+func TestGRUB_StaysOnBootDisk(t *testing.T) {
 	dir := t.TempDir()
 	for name, embed := range map[string]bool{"grub.cfg": false, "what is in the boot loader": true} {
 		t.Run(name, func(t *testing.T) {

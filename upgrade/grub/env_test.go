@@ -46,7 +46,7 @@ func anyEnv() *rapid.Generator[Env] {
 	})
 }
 
-func TestWhatIsEncodedIsDecoded(t *testing.T) {
+func TestEnv_RoundTrips(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		env := anyEnv().Draw(t, "env")
 		block, err := env.Encode()
@@ -58,7 +58,7 @@ func TestWhatIsEncodedIsDecoded(t *testing.T) {
 	})
 }
 
-func TestATornWriteShowsOneDecisionOrTheOther(t *testing.T) {
+func TestEnv_TornWriteYieldsOldOrNewState(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		before, after := anyEnv().Draw(t, "before"), anyEnv().Draw(t, "after")
 		old, err := before.Encode()
@@ -78,7 +78,7 @@ func TestATornWriteShowsOneDecisionOrTheOther(t *testing.T) {
 	})
 }
 
-func TestUnknownVariablesStayInTheirOrder(t *testing.T) {
+func TestEnv_PreservesUnknownVariables(t *testing.T) {
 	block := []byte(signature + "saved_entry=x\\\\y\nnext_entry=fallback\nzeta=1\nalpha=\nsaved_entry=z\n####")
 	env, err := DecodeEnv(block)
 	require.NoError(t, err)
@@ -91,7 +91,7 @@ func TestUnknownVariablesStayInTheirOrder(t *testing.T) {
 	require.Equal(t, env, back)
 }
 
-func TestImpossibleValuesAreNotWritten(t *testing.T) {
+func TestEnv_RejectsInvalidValues(t *testing.T) {
 	for name, env := range map[string]Env{
 		"id":         {Good: []string{"sha256:" + idA}},
 		"empty id":   {Good: []string{""}},
@@ -110,7 +110,7 @@ func TestImpossibleValuesAreNotWritten(t *testing.T) {
 	require.ErrorIs(t, err, ErrEnvFull)
 }
 
-func TestAnEnvironmentIsWrittenWhereItIs(t *testing.T) {
+func TestEnv_IsWrittenInPlace(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "grubenv")
 	_, err := ReadEnv(path)
 	require.ErrorIs(t, err, ErrEnvUnreadable)
@@ -172,7 +172,7 @@ func FuzzDecodeEnv(f *testing.F) {
 	})
 }
 
-func TestALostEnvironmentIsMadeAnewWhereItIsMounted(t *testing.T) {
+func TestCreateEnv_OverwritesBindMountedFile(t *testing.T) {
 	clear, path := filepath.Join(t.TempDir(), "grubenv"), filepath.Join(t.TempDir(), "grubenv")
 	for _, name := range []string{clear, path} {
 		require.NoError(t, os.WriteFile(name, nil, 0o644))

@@ -87,7 +87,7 @@ func fakeLoaders(version int) Files {
 	return files
 }
 
-func TestLoadersAreReplacedAsOftenAsTheyChange(t *testing.T) {
+func TestESP_ReplacesLoadersRepeatedly(t *testing.T) {
 	e := newESP(t, fakeLoaders(0))
 	for version := range 40 { // more versions than fit at once
 		require.NoError(t, fakeLoaders(version).Replace(e, espSize))
@@ -95,7 +95,7 @@ func TestLoadersAreReplacedAsOftenAsTheyChange(t *testing.T) {
 	}
 }
 
-func TestAMachineGetsWhatSecureBootNeeds(t *testing.T) {
+func TestESP_AddsSecureBootLoaders(t *testing.T) {
 	own := func(name string) ([]byte, error) {
 		if name != "BOOTX64.EFI" {
 			return nil, fs.ErrNotExist
@@ -125,7 +125,7 @@ func signedLoader(generations string) []byte {
 }
 
 // Firmware that has booted a newer loader may refuse the older one.
-func TestANewerLoaderStays(t *testing.T) {
+func TestESP_KeepsNewerLoader(t *testing.T) {
 	const first = "/EFI/BOOT/BOOTX64.EFI"
 	now := Files{first: signedLoader("sbat,1,SBAT Version\nshim,4,UEFI shim\nshim.debian12,2,Debian\n")}
 	for next, taken := range map[string]bool{
@@ -146,7 +146,7 @@ func TestANewerLoaderStays(t *testing.T) {
 }
 
 // Between two syncs any of the sectors may have reached the disk, in any order.
-func TestAPowerCutLeavesTheOldLoadersOrTheNewOnes(t *testing.T) {
+func TestESP_PowerCutLeavesOldOrNewLoaders(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		e := newESP(t, fakeLoaders(0))
 		for version := range rapid.IntRange(0, 3).Draw(t, "replaced before") {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAMediumInstallsOnlyWhereNoDiskIsFinished(t *testing.T) {
+func TestMediumConfig_InstallsUnlessDiskIsComplete(t *testing.T) {
 	// Stub out the commands that need hardware. The selection logic is unchanged.
 	script := mediumScript
 	for from, to := range map[string]string{

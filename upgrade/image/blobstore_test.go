@@ -24,7 +24,7 @@ func storePartial(t *testing.T, cache string, d v1.Descriptor, at Range, text st
 	require.NoError(t, p.close())
 }
 
-func TestWhatIsHeldOfABlobIsKnownWhileItArrives(t *testing.T) {
+func TestBlobStore_ReportsPartialRanges(t *testing.T) {
 	const text = "0123456789"
 	d := v1.Descriptor{Digest: hashBytes([]byte(text)), Size: int64(len(text))}
 	dir := t.TempDir()
@@ -67,12 +67,12 @@ func TestWhatIsHeldOfABlobIsKnownWhileItArrives(t *testing.T) {
 	require.Empty(t, left)
 }
 
-func TestADigestFromOutsideIsNoPath(t *testing.T) {
+func TestBlobStore_RejectsPathInDigest(t *testing.T) {
 	_, _, err := OpenBlobStore(t.TempDir()).Ranges(v1.Hash{Algorithm: "sha256", Hex: "../../../etc/passwd"})
 	require.ErrorIs(t, err, ErrMalformed)
 }
 
-func TestRangesKnowWhatWasAdded(t *testing.T) {
+func TestRanges_TrackAddedBytes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const size = 40
 		var model [size]bool

@@ -27,7 +27,7 @@ func splitChunks(t require.TestingT, data string) (all []string) {
 	}
 }
 
-func TestAChangeMovesOnlyTheCutsBesideIt(t *testing.T) {
+func TestChunker_ChangeMovesOnlyAdjacentBoundaries(t *testing.T) {
 	data := noise(2 << 20)
 	before := splitChunks(t, data)
 	require.Greater(t, len(before), 10)
@@ -46,7 +46,7 @@ func TestAChangeMovesOnlyTheCutsBesideIt(t *testing.T) {
 	require.LessOrEqual(t, changed, 2)
 }
 
-func TestChunksAreTheFileAndHolesAreChunks(t *testing.T) {
+func TestChunker_CoversFileAndSeparatesHoles(t *testing.T) {
 	require.Equal(t, []int{3, 70000, 2, 1 << 10}, lengths(splitChunks(t,
 		"one"+strings.Repeat("\x00", 70000)+"by"+strings.Repeat("\x00", 1<<10))))
 	require.Equal(t, []int{4 + 1023}, lengths(splitChunks(t, "four"+strings.Repeat("\x00", 1023))))
@@ -70,7 +70,7 @@ func lengths(all []string) (n []int) {
 }
 
 // A reader that does not know zstd:chunked must see an ordinary tar.zst.
-func TestALayerWithATableIsATar(t *testing.T) {
+func TestWriteChunked_IsOrdinaryTarZstd(t *testing.T) {
 	layer := tarOf(t, dir("etc/"), file{name: "etc/x", body: "1"}, file{name: "empty"}, symlink("l", "etc/x"),
 		file{name: "large", body: noise(300 << 10)}, file{name: "naïve\xff", body: "name"})
 	layer = append(layer, make([]byte, 3000)...) // some tars are padded
@@ -94,7 +94,7 @@ func TestALayerWithATableIsATar(t *testing.T) {
 	require.Len(t, files, 3)
 }
 
-func TestSomeLayersCanHaveNoTable(t *testing.T) {
+func TestWriteChunked_RejectsUnrepresentableLayers(t *testing.T) {
 	var global bytes.Buffer
 	w := tar.NewWriter(&global)
 	require.NoError(t, w.WriteHeader(&tar.Header{

@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAConvertedImageIsTheSameInOtherLayers(t *testing.T) {
+func TestConvert_PreservesContent(t *testing.T) {
 	out := t.TempDir()
 	writeIndex(t, out, imageSpec{platform: "linux/amd64", edit: func(m *v1.Manifest, _ *v1.ConfigFile) {
 		m.MediaType, m.Layers[0].MediaType = types.DockerManifestSchema2, types.DockerLayer

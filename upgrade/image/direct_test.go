@@ -21,7 +21,7 @@ func tempFile(t *testing.T, content string) *os.File {
 	return f
 }
 
-func TestCopyDirectWritesAsManyBytesAsWereAskedForOrSaysThatTheFileIsShorter(t *testing.T) {
+func TestCopyDirect_CopiesExactSizeOrFails(t *testing.T) {
 	for _, size := range []int{1, directAlignment - 1, directAlignment, directAlignment + 1, 1 << 20, 2<<20 + 5} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			content := random(size, 1)
@@ -35,7 +35,7 @@ func TestCopyDirectWritesAsManyBytesAsWereAskedForOrSaysThatTheFileIsShorter(t *
 	}
 }
 
-func TestCopyDirectReadsWhatCannotBeReadDirectly(t *testing.T) {
+func TestCopyDirect_FallsBackToBufferedReads(t *testing.T) {
 	t.Run("the file system refuses the flag", func(t *testing.T) {
 		f, err := os.Open("/proc/version")
 		require.NoError(t, err)

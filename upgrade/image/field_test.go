@@ -21,7 +21,7 @@ import (
 
 // These tests cover images as real tools produce them. See e2e/COMPLAINTS.md, "Images".
 
-func TestField01TheRootAndAbsoluteTargetsMeanTheImage(t *testing.T) {
+func TestUnpack_ResolvesAbsolutePathsInImage(t *testing.T) {
 	for name, files := range map[string][]file{
 		"kaniko": {{name: "/", kind: tar.TypeDir}, dir("/usr"), {name: "/usr/perlbug", body: "x"}, hardlink(
 			"/usr/perlthanks", "/usr/perlbug",
@@ -40,7 +40,7 @@ func TestField01TheRootAndAbsoluteTargetsMeanTheImage(t *testing.T) {
 	}
 }
 
-func TestField02AnImageWithSeveralNamesIsOne(t *testing.T) {
+func TestOCILayout_TreatsTagsOfOneImageAsOne(t *testing.T) {
 	out := t.TempDir()
 	img := imageSpec{}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"}))
 	var entries []v1.Descriptor
@@ -52,7 +52,7 @@ func TestField02AnImageWithSeveralNamesIsOne(t *testing.T) {
 	require.Equal(t, img.Digest.Hex, open(t, "ocifile:"+out, Options{}).Identity().ID)
 }
 
-func TestField02OfSeveralImagesOneIsNamed(t *testing.T) {
+func TestOCILayout_SelectsImageByName(t *testing.T) {
 	entry := func(out, tag, platform, body string) v1.Descriptor {
 		d := imageSpec{platform: platform}.writeBlobs(t, out, tarOf(t, file{name: "x", body: body}))
 		d.Platform = nil // as Docker writes it
@@ -81,7 +81,7 @@ func TestField02OfSeveralImagesOneIsNamed(t *testing.T) {
 	require.ErrorContains(t, err, "docker.io/library/box:v7")
 }
 
-func TestField02ArchivesOfDockerHoldSeveralImages(t *testing.T) {
+func TestDockerArchive_SelectsImageByName(t *testing.T) {
 	saved := func(body string) v1.Image {
 		layer := filepath.Join(t.TempDir(), "layer.tar")
 		require.NoError(t, os.WriteFile(layer, tarOf(t, file{name: "x", body: body}), 0o600))
@@ -124,7 +124,7 @@ func TestField02ArchivesOfDockerHoldSeveralImages(t *testing.T) {
 	require.Empty(t, listTree(t, scratch))
 }
 
-func TestAFolderOfSkopeoIsALayout(t *testing.T) {
+func TestOCILayout_ReadsSkopeoDirectory(t *testing.T) {
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	blobs := filepath.Join(layout, "blobs", "sha256") // skopeo's dir: format is flat, with a manifest.json
 	require.NoError(t, os.Rename(filepath.Join(blobs, digest.Hex), filepath.Join(blobs, "manifest.json")))
@@ -133,7 +133,7 @@ func TestAFolderOfSkopeoIsALayout(t *testing.T) {
 	require.NoError(t, i.Unpack(t.Context(), t.TempDir(), nil))
 }
 
-func TestEveryKindOfLayerIsRead(t *testing.T) {
+func TestUnpack_ReadsEveryLayerMediaType(t *testing.T) {
 	z, err := zstd.NewWriter(nil)
 	require.NoError(t, err)
 	plain := func(l []byte) []byte { return l }
@@ -158,7 +158,7 @@ func TestEveryKindOfLayerIsRead(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoImageOfASystemSaysWhatItIs(t *testing.T) {
+func TestOpenImage_ExplainsNonOSArtifacts(t *testing.T) {
 	none := func(m *v1.Manifest, c *v1.ConfigFile) { m.Layers, c.RootFS.DiffIDs = nil, nil }
 	for want, how := range map[string]imageSpec{
 		"layer 1 is encrypted": {
@@ -195,7 +195,7 @@ func TestWhatIsNoImageOfASystemSaysWhatItIs(t *testing.T) {
 }
 
 // rules_oci, kaniko and nix write an entry for each parent directory of a file.
-func TestALayerThatPutsAFolderOverALinkOfTheSystemIsRefused(t *testing.T) {
+func TestUnpack_RejectsDirectoryOverSystemLink(t *testing.T) {
 	system := tarOf(t, dir("usr"), dir("usr/bin"), dir("usr/lib"), file{name: "usr/bin/sh", body: "x"},
 		symlink("bin", "usr/bin"), symlink("lib", "/usr/lib"), symlink("usr/sbin", "bin"), symlink("srv", "usr/lib"))
 	for name, c := range map[string]struct {
@@ -230,7 +230,7 @@ func TestALayerThatPutsAFolderOverALinkOfTheSystemIsRefused(t *testing.T) {
 }
 
 // The archive comes from a real `docker save`. It is opened locally and through a peer.
-func TestWhatDockerSavesReachesASite(t *testing.T) {
+func TestImport_SharesDockerArchiveWithPeers(t *testing.T) {
 	saved, err := Parse("ocifile:testdata/docker/saved.tar:box:v1")
 	require.NoError(t, err)
 	cache := t.TempDir()
@@ -249,7 +249,7 @@ func TestWhatDockerSavesReachesASite(t *testing.T) {
 }
 
 // `docker save` writes such archives for images that were pulled partially or for another platform.
-func TestAnArchiveThatLacksLayersSaysHowToGetThem(t *testing.T) {
+func TestOCILayout_ExplainsMissingLayers(t *testing.T) {
 	const advice = "only a part of the image was saved; pull it for the platform of the machines"
 	blob := func(layout string, h v1.Hash) string { return filepath.Join(layout, "blobs", "sha256", h.Hex) }
 	unpack := func(layout string) error {
@@ -284,13 +284,13 @@ func TestAnArchiveThatLacksLayersSaysHowToGetThem(t *testing.T) {
 	require.ErrorContains(t, unpack(saved), "layer 1: a/layer.tar: no such image: "+advice)
 }
 
-func TestAnImageThatNamesNoPlatformIsTaken(t *testing.T) {
+func TestOpenImage_AcceptsImageWithoutPlatform(t *testing.T) {
 	out := t.TempDir()
 	writeIndex(t, out, imageSpec{}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "1"})))
 	require.Equal(t, "linux/amd64", open(t, "ocifile:"+out, Options{}).Identity().Platform)
 }
 
-func TestOfAnIndexTheImageForMostProcessorsIsTaken(t *testing.T) {
+func TestOpenImage_PrefersBaselineVariant(t *testing.T) {
 	out := t.TempDir()
 	entry := func(platform, body string) v1.Descriptor {
 		return imageSpec{platform: platform}.writeBlobs(t, out, tarOf(t, file{name: "x", body: body}))
@@ -311,7 +311,7 @@ func TestOfAnIndexTheImageForMostProcessorsIsTaken(t *testing.T) {
 	require.ErrorContains(t, err, "offered is linux/amd64, linux/amd64/v3, linux/arm64")
 }
 
-func TestAttributesThatNobodyKnowsAreLeftOutAndNoted(t *testing.T) {
+func TestUnpack_SkipsAndReportsUnknownXattrs(t *testing.T) {
 	out, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1", pax: map[string]string{
 		xattrPrefix + "com.apple.provenance": "x", xattrPrefix + "trusted.overlay.origin": "x",
 		xattrPrefix + "user.note": "kept", aclPrefix + "access": "user::rw-",
@@ -333,7 +333,7 @@ func TestAttributesThatNobodyKnowsAreLeftOutAndNoted(t *testing.T) {
 	require.Equal(t, "user.note\x00", string(names[:n]))
 }
 
-func TestOwnersThatLinuxCannotStoreAreNobody(t *testing.T) {
+func TestClampOwner_MapsInvalidIDsToNobody(t *testing.T) {
 	for id, want := range map[int]int{
 		0: 0, 1000: 1000, 70000: 70000, 1<<32 - 2: 1<<32 - 2, 1<<32 - 1: nobody, 1 << 33: nobody, -2: nobody,
 	} {
@@ -342,7 +342,7 @@ func TestOwnersThatLinuxCannotStoreAreNobody(t *testing.T) {
 }
 
 // Every format of GNU tar must yield the same tree.
-func TestEveryFormOfTarIsRead(t *testing.T) {
+func TestOpenImage_ReadsEveryGNUTarFormat(t *testing.T) {
 	root := t.TempDir()
 	long := strings.Repeat("long", 30)
 	require.NoError(t, os.MkdirAll(filepath.Join(root, long, long), 0o755))

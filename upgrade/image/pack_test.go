@@ -37,7 +37,7 @@ func fullTree(t testing.TB) string {
 	return root
 }
 
-func TestTheSameTreeIsTheSameImage(t *testing.T) {
+func TestPack_IsReproducible(t *testing.T) {
 	t.Setenv("SOURCE_DATE_EPOCH", "1700000000")
 	root := fullTree(t)
 	var digests []string
@@ -62,7 +62,7 @@ func TestTheSameTreeIsTheSameImage(t *testing.T) {
 	require.Equal(t, archives[0], archives[2])
 }
 
-func TestWhatIsPackedComesOutAgain(t *testing.T) {
+func TestPack_RoundTrips(t *testing.T) {
 	root := fullTree(t)
 	require.NoError(t, unix.Mount("tmpfs", root+"/other", "tmpfs", 0, "mode=755"))
 	require.NoError(t, os.WriteFile(root+"/other/not-ours", nil, 0o600))
@@ -117,7 +117,7 @@ func requireReadable(t *testing.T, i v1.Image) {
 	}
 }
 
-func TestALayoutHoldsOneImageForEachPlatform(t *testing.T) {
+func TestPack_KeepsOneImagePerPlatform(t *testing.T) {
 	root, out := fullTree(t), t.TempDir()
 	pack := func(platform, version string) string {
 		d, err := Pack(t.Context(), PackOptions{Root: root, Platform: platform, Version: version, Out: out})
@@ -134,7 +134,7 @@ func TestALayoutHoldsOneImageForEachPlatform(t *testing.T) {
 	require.ErrorContains(t, err, "linux/arm64")
 }
 
-func TestWhatCannotBePackedIsRefused(t *testing.T) {
+func TestPack_RejectsInvalidInput(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.WriteFile(root+"/.wh.x", nil, 0o600))
 	out := t.TempDir()
@@ -149,14 +149,14 @@ func TestWhatCannotBePackedIsRefused(t *testing.T) {
 	require.ErrorContains(t, err, "SOURCE_DATE_EPOCH")
 }
 
-func TestMoreThanAnnouncedIsRefused(t *testing.T) {
+func TestUnpack_RejectsMoreThanDeclaredSize(t *testing.T) {
 	out, _ := announcedLayout(t, "linux/amd64", []string{"4096"}, tarOf(t, file{name: "x", body: noise(100 << 10)}))
 	to := filepath.Join(t.TempDir(), "tree")
 	require.ErrorIs(t, open(t, "ocifile:"+out, Options{}).Unpack(t.Context(), to, nil), ErrTooLarge)
 	require.NoDirExists(t, to)
 }
 
-func TestOnlyWhatIsNotAnnouncedIsReadThrough(t *testing.T) {
+func TestPull_ScansOnlyIfSizeIsUndeclared(t *testing.T) {
 	ours, more := tarOf(t, file{name: "x", body: noise(8 << 10)}), tarOf(t, file{name: "y", body: noise(40 << 10)})
 	for name, c := range map[string]struct {
 		announced   []string
@@ -189,7 +189,7 @@ func TestOnlyWhatIsNotAnnouncedIsReadThrough(t *testing.T) {
 	}
 }
 
-func TestArchivesOfDockerAreRead(t *testing.T) {
+func TestDockerArchive_IsUnpacked(t *testing.T) {
 	root, out := fullTree(t), t.TempDir()
 	_, err := Pack(t.Context(), PackOptions{Root: root, Platform: "linux/amd64", Out: out})
 	require.NoError(t, err)
@@ -219,7 +219,7 @@ func TestArchivesOfDockerAreRead(t *testing.T) {
 	require.Equal(t, open(t, "dir:"+root, Options{}).Identity().ID, open(t, "dir:"+to, Options{}).Identity().ID)
 }
 
-func TestALayoutThatIsDamagedSaysHow(t *testing.T) {
+func TestOCILayout_ClassifiesDamage(t *testing.T) {
 	for name, c := range map[string]struct {
 		spoil func(t *testing.T, out string, layer string)
 		want  error

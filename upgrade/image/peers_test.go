@@ -58,7 +58,7 @@ func fakeAgent(t *testing.T, cache string, wrong map[string]bool) (socket string
 }
 
 // One node imports a signed image from a file. Another node, which is air-gapped, also requires the signature.
-func TestAnImageFromAFileReachesOtherMembersWithItsSignature(t *testing.T) {
+func TestImport_SharesSignedImageWithPeers(t *testing.T) {
 	key, err := os.ReadFile("testdata/cosign/ec.pub")
 	require.NoError(t, err)
 	file, err := Parse("ocifile:testdata/cosign/image")
@@ -90,7 +90,7 @@ func TestAnImageFromAFileReachesOtherMembersWithItsSignature(t *testing.T) {
 	require.ErrorContains(t, err, "the other members of the site")
 }
 
-func TestATreeReachesOtherMembersAsAnImage(t *testing.T) {
+func TestImport_SharesRootfsAsImage(t *testing.T) {
 	files := map[string]string{"etc/os-release": "IMAGE_VERSION=v1\n", "usr/lib/x": "1"}
 	root, first := localTree(t, files), t.TempDir()
 	from, err := Parse("dir:" + root.Dir)
@@ -125,7 +125,7 @@ func TestATreeReachesOtherMembersAsAnImage(t *testing.T) {
 }
 
 // One file serves a site with two architectures, and all nodes use the same digest for it.
-func TestAnImageForTwoProcessorsReachesBothKindsOfMembers(t *testing.T) {
+func TestImport_SharesAllArchitectures(t *testing.T) {
 	out := t.TempDir()
 	amd64 := imageSpec{platform: "linux/amd64"}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "amd64"}))
 	arm64 := imageSpec{platform: "linux/arm64/v8"}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "arm64"}))
@@ -169,7 +169,7 @@ func TestAnImageForTwoProcessorsReachesBothKindsOfMembers(t *testing.T) {
 }
 
 // Docker lists all platforms of an image but saves only the pulled one. The site must see only that one.
-func TestOfAnImageThatWasPulledForOneProcessorTheSiteKnowsThatOne(t *testing.T) {
+func TestImport_OmitsPlatformsMissingFromArchive(t *testing.T) {
 	out := t.TempDir()
 	amd64 := imageSpec{platform: "linux/amd64"}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "amd64"}))
 	arm64 := imageSpec{platform: "linux/arm64/v8"}.writeBlobs(t, out, tarOf(t, file{name: "x", body: "arm64"}))
@@ -193,7 +193,7 @@ func TestOfAnImageThatWasPulledForOneProcessorTheSiteKnowsThatOne(t *testing.T) 
 	}
 }
 
-func TestWrongBytesOfAMemberAreAskedForAgain(t *testing.T) {
+func TestPull_RetriesAfterBadPeerData(t *testing.T) {
 	file, err := Parse("ocifile:testdata/cosign/image")
 	require.NoError(t, err)
 	first := t.TempDir()

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestAStreamGivesAllThatWasWrittenAndThenTheWritersError(t *testing.T) {
+func TestStream_ReturnsDataBeforeError(t *testing.T) {
 	broken := errors.New("the disk is gone")
 	for _, size := range []int{0, 1, bufferSize - 1, bufferSize, bufferSize + 1, (pipeBuffers + 3) * bufferSize} {
 		for _, failure := range []error{nil, broken} {
@@ -28,7 +28,7 @@ func TestAStreamGivesAllThatWasWrittenAndThenTheWritersError(t *testing.T) {
 	}
 }
 
-func TestTheWriterOfAStreamRunsAheadWithinBoundsAndEndsWithItsReader(t *testing.T) {
+func TestStream_BoundsWriterAndStopsOnClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var onWrite int
 		var ended error

@@ -26,7 +26,7 @@ $p push -q --tls-verify=false --compression-format zstd:chunked --force-compress
 skopeo copy -q --dest-tls-verify=false --dest-compress-format zstd:chunked dir:/mnt/plain "docker://$0:skopeo"
 `
 
-func TestLongPodmanAndSkopeoReadOurImagesAndWeTheirs(t *testing.T) {
+func TestLongPodman_InteroperatesInBothDirections(t *testing.T) {
 	prepare := exec.Command("../../e2e/systemd/prepare", "trixie", "podman", "skopeo")
 	prepare.Stderr = os.Stderr
 	debian, err := prepare.Output()

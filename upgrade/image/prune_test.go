@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestAPrunedCacheHoldsNothingAndIsFilledAgain(t *testing.T) {
+func TestImageCache_PruneEmptiesCache(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
@@ -35,7 +35,7 @@ func TestAPrunedCacheHoldsNothingAndIsFilledAgain(t *testing.T) {
 	require.NoError(t, Prune(filepath.Join(dir, "none")))
 }
 
-func TestACacheIsNotPrunedWhileSomebodyPulls(t *testing.T) {
+func TestImageCache_PruneFailsDuringPull(t *testing.T) {
 	c, err := openCache(t.TempDir())
 	require.NoError(t, err)
 	unlock, err := c.lock()
@@ -46,7 +46,7 @@ func TestACacheIsNotPrunedWhileSomebodyPulls(t *testing.T) {
 }
 
 // The cache shares its disk with etcd.
-func TestAPullLeavesRoomForOthers(t *testing.T) {
+func TestImageCache_KeepsMinFree(t *testing.T) {
 	c, err := openCache(t.TempDir())
 	require.NoError(t, err)
 	const minFree = 256 << 20
@@ -69,7 +69,7 @@ func TestAPullLeavesRoomForOthers(t *testing.T) {
 	require.FileExists(t, c.partialPath(wanted.Digest), "what was pulled of this image stays")
 }
 
-func TestAPullThatDoesNotFitSaysHowToUseAnotherFolder(t *testing.T) {
+func TestImageCache_SuggestsAnotherDirectoryWhenFull(t *testing.T) {
 	c, err := openCache(t.TempDir())
 	require.NoError(t, err)
 	err = c.ensureSpace([]v1.Descriptor{{Digest: hashBytes([]byte("large")), Size: 1 << 50}})

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestALimitedPullTakesItsTime(t *testing.T) {
+func TestRate_LimitsReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var rate Rate
 		require.NoError(t, rate.UnmarshalText([]byte("10k")))
@@ -22,13 +22,13 @@ func TestALimitedPullTakesItsTime(t *testing.T) {
 	})
 }
 
-func TestWhatIsNoRateIsRefused(t *testing.T) {
+func TestRate_RejectsInvalidText(t *testing.T) {
 	for _, text := range []string{"", "fast", "-1", "5MB", "1.5M", "5Mk", "9999999999999G"} {
 		require.Error(t, new(Rate).UnmarshalText([]byte(text)), text)
 	}
 }
 
-func TestARateIsReadAsItIsWritten(t *testing.T) {
+func TestRate_RoundTrips(t *testing.T) {
 	var rate, again Rate
 	require.NoError(t, rate.UnmarshalText([]byte("3G")))
 	text, err := rate.MarshalText()

@@ -18,7 +18,7 @@ func requireSums(t *testing.T, i *Image, dir string, files map[string]string) {
 	}
 }
 
-func TestOnlyAWholeFileOfThisMachineTakesItsHashFromAList(t *testing.T) {
+func TestFileSum_ReusesHashOnlyForWholeLocalFile(t *testing.T) {
 	const text = "0123456789"
 	listed := digestOf([]byte("what the list says"))
 	for name, c := range map[string]struct {
@@ -43,7 +43,7 @@ func TestOnlyAWholeFileOfThisMachineTakesItsHashFromAList(t *testing.T) {
 	}
 }
 
-func TestNoFileThatATreeListsIsHashedAgain(t *testing.T) {
+func TestFileSum_DoesNotRehashListedFiles(t *testing.T) {
 	files, layer := smallSystem(t)
 	host := startRegistry(t, nil)
 	push(t, chunkedLayout(t, layer(files), nil), host, "v2")
@@ -66,7 +66,7 @@ func TestNoFileThatATreeListsIsHashedAgain(t *testing.T) {
 }
 
 // The rebuilt layer is correct byte for byte, so its digest does not expose the false TOC.
-func TestATableThatSwapsTheNamesOfTwoFilesSwapsNoHashes(t *testing.T) {
+func TestFileSum_IgnoresSwappedNamesInTOC(t *testing.T) {
 	files, layer := smallSystem(t)
 	files["usr/lib/01"] = noise(len(files["usr/lib/00"]) + 1)[1:]
 	next := maps.Clone(files)

@@ -93,7 +93,7 @@ func smallSystem(t testing.TB) (files map[string]string, layer func(map[string]s
 	}
 }
 
-func TestOnlyWhatChangedIsPulled(t *testing.T) {
+func TestDeltaPull_FetchesOnlyChanges(t *testing.T) {
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	next := maps.Clone(files)
@@ -120,7 +120,7 @@ func TestOnlyWhatChangedIsPulled(t *testing.T) {
 	requireSums(t, i, to, next)
 }
 
-func TestAFileThatRottedInItsSlotIsPulled(t *testing.T) {
+func TestDeltaPull_RefetchesCorruptLocalFile(t *testing.T) {
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	require.NoError(t, os.WriteFile(filepath.Join(tree.Dir, "usr/lib/03"), []byte(noise(20<<10+2)+"x"), 0o600))
@@ -140,7 +140,7 @@ func TestAFileThatRottedInItsSlotIsPulled(t *testing.T) {
 	requireSums(t, i, to, files)
 }
 
-func TestWhoSendsWrongPiecesIsLeftForTheNext(t *testing.T) {
+func TestDeltaPull_SkipsHostWithBadChunks(t *testing.T) {
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	files["usr/lib/07"], files["usr/lib/31"] = noise(9<<10), noise(8<<10)
@@ -208,7 +208,7 @@ func rewriteTOC(
 
 // These are known attacks on containers/storage and containers/image (by issue number), and variants. A malicious TOC
 // may waste time, but the result must match the image's configuration.
-func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
+func TestDeltaPull_FallsBackOnMaliciousTOC(t *testing.T) {
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	files["usr/lib/07"] = noise(9 << 10)
@@ -312,7 +312,7 @@ func TestATableThatLiesCostsTimeAndNothingElse(t *testing.T) {
 }
 
 // containers/storage#1627: a layer that claimed another's digest replaced it in the store.
-func TestALayerThatClaimsAnothersDigestIsRefused(t *testing.T) {
+func TestDeltaPull_RejectsForgedLayerDigest(t *testing.T) {
 	files, layer := smallSystem(t)
 	tree := localTree(t, files)
 	good := layer(files)
@@ -342,7 +342,7 @@ func TestALayerThatClaimsAnothersDigestIsRefused(t *testing.T) {
 }
 
 // A frame may decompress to gigabytes, so only the chunk's declared size is read.
-func TestAPieceIsUnpackedNoFurtherThanItGoes(t *testing.T) {
+func TestChunkReader_StopsAtDeclaredSize(t *testing.T) {
 	var bomb bytes.Buffer
 	z, err := newEncoder(&bomb)
 	require.NoError(t, err)
@@ -357,7 +357,7 @@ func TestAPieceIsUnpackedNoFurtherThanItGoes(t *testing.T) {
 }
 
 // The sample was written by skopeo 1.18 of Debian 13 (`skopeo copy --dest-compress-format zstd:chunked`).
-func TestLayersOfPodmanAreReadAndCutAlike(t *testing.T) {
+func TestDeltaPull_MatchesPodmanChunking(t *testing.T) {
 	const sample = "testdata/podman"
 	host := startRegistry(t, nil)
 	push(t, sample, host, "v1")
@@ -446,7 +446,7 @@ func FuzzTable(f *testing.F) {
 }
 
 // A machine has up to four copies of its image: the running system and the slots.
-func TestAFileThatAllTreesHaveIsCutOnce(t *testing.T) {
+func TestLocalIndex_DeduplicatesFilesAcrossTrees(t *testing.T) {
 	same := map[string]string{"usr/bin/x": "1", "usr/bin/copy": "1"}
 	n := newLocalIndex([]Tree{localTree(t, same), localTree(t, same), localTree(t, map[string]string{"usr/bin/x": "2"})})
 	require.Len(t, n.names["usr/bin/x"], 2)

@@ -48,7 +48,7 @@ func writeRegistries(t *testing.T, text string) string {
 	return path
 }
 
-func TestField14ARegistryOfTheCompanysAuthority(t *testing.T) {
+func TestRegistries_TrustPrivateCA(t *testing.T) {
 	host, ca := privateRegistry(t, true)
 	ref := "oci:" + host + "/os:v1"
 	for _, insecure := range []bool{false, true} {
@@ -74,7 +74,7 @@ func TestField14ARegistryOfTheCompanysAuthority(t *testing.T) {
 	require.NotErrorIs(t, err, ErrUnknownAuthority)
 }
 
-func TestMirrorsAreThoseOfK3s(t *testing.T) {
+func TestRegistries_UseK3sMirrors(t *testing.T) {
 	host, ca := privateRegistry(t, false)
 	config := "configs:\n  '" + host + "': {tls: {ca_file: " + ca + "}}\n"
 	for name, c := range map[string]struct{ ref, mirrors string }{
@@ -103,7 +103,7 @@ func TestMirrorsAreThoseOfK3s(t *testing.T) {
 }
 
 // k3s#12326: K3s itself does not apply the credentials under "*" to a mirror.
-func TestOneLoginForAllRegistriesBehindOneMirror(t *testing.T) {
+func TestRegistries_ApplyWildcardCredentialsToMirror(t *testing.T) {
 	var registry http.Handler
 	plain := startRegistry(t, func(next http.Handler) http.Handler { registry = next; return next })
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
@@ -114,7 +114,7 @@ func TestOneLoginForAllRegistriesBehindOneMirror(t *testing.T) {
 		"mirrors: {'*': {endpoint: ['"+s.URL+"']}}\nconfigs: {'*': {auth: {username: ops, password: secret}}}\n")})
 }
 
-func TestWhatIsWrongWithTheRegistriesIsNamed(t *testing.T) {
+func TestRegistries_ReportConfigErrors(t *testing.T) {
 	for text, message := range map[string]string{
 		"mirrors: secret": "not in K3s's form",
 		"mirrors: {registry.invalid: {endpoint: ['ftp://u:secret@x']}}":                       "mirrors.registry.invalid.endpoint: an endpoint is a URL",

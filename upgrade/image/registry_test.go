@@ -65,7 +65,7 @@ func truncateResponse(w http.ResponseWriter, r *http.Request, next http.Handler,
 	panic(http.ErrAbortHandler)
 }
 
-func TestAnImageComesOutOfARegistryAndStaysInTheCache(t *testing.T) {
+func TestPull_CachesImage(t *testing.T) {
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}),
 		tarOf(t, file{name: "y", body: "2"}))
 	var blobs atomic.Int32
@@ -104,7 +104,7 @@ func TestAnImageComesOutOfARegistryAndStaysInTheCache(t *testing.T) {
 	require.Empty(t, listTree(t, filepath.Join(cache, "partial")))
 }
 
-func TestACutPullIsContinued(t *testing.T) {
+func TestPull_ResumesInterruptedDownload(t *testing.T) {
 	body := noise(200 << 10)
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: body}))
 	var mu sync.Mutex
@@ -144,7 +144,7 @@ func TestACutPullIsContinued(t *testing.T) {
 	require.Regexp(t, `^bytes=81920-`, ranges[0], "the next run goes on where this one ended")
 }
 
-func TestWhatARegistryDoesWrongHasAName(t *testing.T) {
+func TestPull_ClassifiesRegistryFailures(t *testing.T) {
 	layer := tarOf(t, file{name: "x", body: noise(100 << 10)})
 	for name, c := range map[string]struct {
 		answer func(w http.ResponseWriter, r *http.Request, next http.Handler) bool
@@ -235,7 +235,7 @@ func TestWhatARegistryDoesWrongHasAName(t *testing.T) {
 	}
 }
 
-func TestAPartThatRottedIsPulledAnew(t *testing.T) {
+func TestPull_RefetchesCorruptCacheData(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: noise(50 << 10)}))
 	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
@@ -254,7 +254,7 @@ func TestAPartThatRottedIsPulledAnew(t *testing.T) {
 	require.Equal(t, digest, digestOf(data))
 }
 
-func TestMirrorsAreAskedFirstAndMayFail(t *testing.T) {
+func TestPull_TriesMirrorsFirstAndFallsBack(t *testing.T) {
 	layout, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: noise(50 << 10)}))
 	home := startRegistry(t, nil)
 	push(t, layout, home, "v1")
@@ -272,7 +272,7 @@ func TestMirrorsAreAskedFirstAndMayFail(t *testing.T) {
 	require.EqualValues(t, 2, served.Load())
 }
 
-func TestPlainHTTPIsSpokenOnlyWhenAllowed(t *testing.T) {
+func TestPull_RequiresInsecureForPlainHTTP(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
@@ -282,7 +282,7 @@ func TestPlainHTTPIsSpokenOnlyWhenAllowed(t *testing.T) {
 	require.ErrorIs(t, err, ErrNotFound)
 }
 
-func TestPullingEndsWithItsContext(t *testing.T) {
+func TestPull_StopsOnCancel(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: noise(50 << 10)}))
 	ctx, cancel := context.WithCancel(t.Context())
 	host := startRegistry(t, faultyRegistry(func(_ http.ResponseWriter, r *http.Request, next http.Handler) bool {
@@ -300,7 +300,7 @@ func TestPullingEndsWithItsContext(t *testing.T) {
 	require.NoDirExists(t, i.blobs.(*registry).cache.dir)
 }
 
-func TestTwoDoNotPullIntoOneCache(t *testing.T) {
+func TestPull_LocksCache(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
@@ -315,7 +315,7 @@ func TestTwoDoNotPullIntoOneCache(t *testing.T) {
 	require.NoError(t, i.Pull(t.Context()))
 }
 
-func TestAWrongPlatformNamesWhatIsOffered(t *testing.T) {
+func TestOpenImage_WrongPlatformListsAvailable(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/arm64", tarOf(t, file{name: "x", body: "1"}))
 	host := startRegistry(t, nil)
 	push(t, layout, host, "v1")
@@ -328,7 +328,7 @@ func TestAWrongPlatformNamesWhatIsOffered(t *testing.T) {
 	}
 }
 
-func TestARegistryThatIsOffIsOutOfReachAndDidNotRefuse(t *testing.T) {
+func TestOpenImage_StoppedRegistryIsUnreachable(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	require.NoError(t, l.Close())
@@ -346,7 +346,7 @@ func TestARegistryThatIsOffIsOutOfReachAndDidNotRefuse(t *testing.T) {
 	require.ErrorContains(t, err, "no TLS")
 }
 
-func TestARegistryThatIsOffIsOutOfReachHoweverLateThatIsKnown(t *testing.T) {
+func TestClassify_SlowDialFailureIsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		off := secureTransport{
 			Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
@@ -364,7 +364,7 @@ func TestARegistryThatIsOffIsOutOfReachHoweverLateThatIsKnown(t *testing.T) {
 	})
 }
 
-func TestALayerThatARegistryMayNotKeepComesFromWhereItSays(t *testing.T) {
+func TestPull_FetchesForeignLayerFromItsURL(t *testing.T) {
 	layer := tarOf(t, file{name: "x", body: noise(10 << 10)})
 	vendor := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		require.Empty(t, r.Header.Get("Authorization"))

@@ -40,7 +40,7 @@ func copyLayout(t testing.TB, layout string) string {
 	return to
 }
 
-func TestSignaturesOfCosignAreUnderstood(t *testing.T) {
+func TestSignature_VerifiesCosignOutput(t *testing.T) {
 	for name, c := range map[string]struct {
 		layout, key string
 		want        error
@@ -74,7 +74,7 @@ func TestSignaturesOfCosignAreUnderstood(t *testing.T) {
 	}
 }
 
-func TestASignatureIsForItsImageOnly(t *testing.T) {
+func TestSignature_IsBoundToImage(t *testing.T) {
 	layout := copyLayout(t, "testdata/cosign/image")
 	other, digest := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	require.NoError(t, os.CopyFS(layout+"/more", os.DirFS(other)))
@@ -97,7 +97,7 @@ func TestASignatureIsForItsImageOnly(t *testing.T) {
 	require.ErrorContains(t, err, "the image is "+digest.String())
 }
 
-func TestASignatureIsFoundByItsTagInALayout(t *testing.T) {
+func TestSignature_IsFoundByTagInLayout(t *testing.T) {
 	layout := copyLayout(t, "testdata/cosign/image")
 	path := filepath.Join(layout, "index.json")
 	raw, err := os.ReadFile(path)
@@ -113,7 +113,7 @@ func TestASignatureIsFoundByItsTagInALayout(t *testing.T) {
 	open(t, "ocifile:"+layout, Options{Key: readKey(t, "ec")})
 }
 
-func TestOnlyImagesThatCanBeSignedAreAccepted(t *testing.T) {
+func TestSignature_RejectsUnsignableSourcesAndBadKeys(t *testing.T) {
 	_, err := tryOpen(t, "dir:"+t.TempDir(), Options{Key: readKey(t, "ec")})
 	require.ErrorIs(t, err, ErrUnsigned)
 	for name, text := range map[string]string{
@@ -142,7 +142,7 @@ func claimFor(digest v1.Hash) []byte {
 		digest.String() + `"},"type":"` + claimText + `"},"optional":null}`)
 }
 
-func TestClaimsAreReadStrictly(t *testing.T) {
+func TestVerifyClaim_RejectsInvalidClaims(t *testing.T) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
 	k, err := parseKey(publicPEM(t, public))
@@ -178,7 +178,7 @@ func FuzzSignature(f *testing.F) {
 	})
 }
 
-func TestWhatIsSignedWithAnImageIsRead(t *testing.T) {
+func TestClaims_ReturnsOnlyValidlySignedAnnotations(t *testing.T) {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	require.NoError(t, err)
 	_, forger, err := ed25519.GenerateKey(rand.Reader)
@@ -223,7 +223,7 @@ func TestWhatIsSignedWithAnImageIsRead(t *testing.T) {
 
 // The signature is cosign's own: cosign sign-blob --key cosign.key --new-bundle-format=false --use-signing-config=false
 // --tlog-upload=false site.yaml.
-func TestATextIsTakenFromTheHolderOfTheKeyAlone(t *testing.T) {
+func TestVerifyBlob_AcceptsOnlyKeyHolder(t *testing.T) {
 	read := func(name string) []byte {
 		text, err := os.ReadFile("testdata/cosign/" + name)
 		require.NoError(t, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReferences(t *testing.T) {
+func TestImageReference_ParsesValidAndRejectsInvalid(t *testing.T) {
 	for _, good := range []string{
 		"oci:registry.example/box:v7", "oci:registry.example:5000/a/b@sha256:" + strings.Repeat("a", 64),
 		"ocifile:/x.tar", "dir:/", "file:x y.tar",
@@ -36,7 +36,7 @@ func TestReferences(t *testing.T) {
 	}
 }
 
-func TestANameOfAnImageThatWasOnlyBuiltSaysSo(t *testing.T) {
+func TestWrapNotPushed_DetectsLocalBuildNames(t *testing.T) {
 	refused := fmt.Errorf("registry.example: %w", ErrDenied)
 	for ref, built := range map[string]bool{
 		"oci:localhost/box:dev": true, "oci:box": true, "oci:me/box:dev": true,

@@ -11,7 +11,7 @@ import (
 )
 
 // For any layers, the tree model must predict what ends up on the disk.
-func TestTheSurveyAndTheDiskAgree(t *testing.T) {
+func TestTreeModel_MatchesDisk(t *testing.T) {
 	part := rapid.SampledFrom([]string{"a", "b", "c"})
 	path := rapid.Custom(func(t *rapid.T) string {
 		p := part.Draw(t, "part")
@@ -47,14 +47,14 @@ func TestTheSurveyAndTheDiskAgree(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) { requireAgreement(t, r, layers.Draw(r, "layers")) })
 }
 
-func TestAHardLinkIntoTheDirectoryThatItReplacesIsMalformed(t *testing.T) {
+func TestTreeModel_RejectsHardLinkIntoReplacedDirectory(t *testing.T) {
 	body := file{name: "a/b/f", body: "x"}
 	requireAgreement(t, t, [][]file{{body, hardlink("a", "a/b/f")}})
 	requireAgreement(t, t, [][]file{{body, symlink("l", "a/b"), hardlink("a", "l/f")}})
 	requireAgreement(t, t, [][]file{{body}, {symlink("l", "a/b"), hardlink("a/b", "l/f")}})
 }
 
-func TestAHardLinkIsOfTheLayerThatMakesIt(t *testing.T) {
+func TestTreeModel_HardLinkBelongsToItsLayer(t *testing.T) {
 	requireAgreement(t, t, [][]file{{symlink("a", "a")}, {hardlink("c/a", "a"), {name: "c/" + opaqueMarker}}})
 }
 
@@ -108,7 +108,7 @@ func describeTree(s *treeModel) map[string]string {
 
 // Replacing a large file needs space for only one copy, but a file that a later layer removes still counts towards the
 // peak.
-func TestWhatALayerReplacesCountsWhileItIsThere(t *testing.T) {
+func TestTreeModel_TracksPeakUsage(t *testing.T) {
 	big := file{name: "usr/bin/k3s", body: string(make([]byte, 100*blockSize))}
 	small := file{name: "usr/bin/k3s", body: "x"}
 	for name, c := range map[string]struct {

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestLayersMakeTheTreeThatTheirRulesSay(t *testing.T) {
+func TestUnpack_FollowsLayerRules(t *testing.T) {
 	for name, c := range map[string]struct {
 		layers [][]file
 		want   map[string]string
@@ -144,7 +144,7 @@ func TestLayersMakeTheTreeThatTheirRulesSay(t *testing.T) {
 	}
 }
 
-func TestNothingLeavesTheTree(t *testing.T) {
+func TestUnpack_NeverEscapesTree(t *testing.T) {
 	outside := t.TempDir()
 	secret := filepath.Join(outside, "secret")
 	require.NoError(t, os.WriteFile(secret, []byte("mine"), 0o600))
@@ -255,7 +255,7 @@ func TestNothingLeavesTheTree(t *testing.T) {
 	}
 }
 
-func TestWhatARootTreeHasIsKept(t *testing.T) {
+func TestUnpack_PreservesMetadata(t *testing.T) {
 	capability := "\x01\x00\x00\x02\x00\x04\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
 	layer := tarOf(t,
 		file{name: "su", body: "x", mode: 0o4755}, dir("tmp"),
@@ -292,7 +292,7 @@ func TestWhatARootTreeHasIsKept(t *testing.T) {
 	require.Equal(t, open(t, "dir:"+one, Options{}).Identity(), open(t, "dir:"+two, Options{}).Identity())
 }
 
-func TestABombIsRefusedBeforeItFillsTheDisk(t *testing.T) {
+func TestUnpack_RejectsDecompressionBomb(t *testing.T) {
 	bomb := tarOf(t, file{name: "x", body: strings.Repeat("\x00", 80<<20)})
 	layout, _ := layoutOf(t, "linux/amd64", bomb) // 80 MiB in 80 kB
 	to := filepath.Join(t.TempDir(), "tree")
@@ -307,7 +307,7 @@ func TestABombIsRefusedBeforeItFillsTheDisk(t *testing.T) {
 	require.ErrorIs(t, err, ErrTooLarge)
 }
 
-func TestAnImageThatCostsTooMuchIsRefused(t *testing.T) {
+func TestUnpack_EnforcesBudget(t *testing.T) {
 	many := func(f func(i int) file) (all []file) {
 		for i := range 3000 {
 			all = append(all, f(i))
@@ -357,7 +357,7 @@ func TestAnImageThatCostsTooMuchIsRefused(t *testing.T) {
 	})
 }
 
-func TestUnpackNeedsAnEmptyPlaceAndLeavesItEmpty(t *testing.T) {
+func TestUnpack_RequiresEmptyDirectory(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64", tarOf(t, file{name: "x", body: "1"}))
 	i := open(t, "ocifile:"+layout, Options{})
 	to := t.TempDir()
@@ -367,7 +367,7 @@ func TestUnpackNeedsAnEmptyPlaceAndLeavesItEmpty(t *testing.T) {
 	require.FileExists(t, filepath.Join(to, "x"), "what was there before stays")
 }
 
-func TestAFullDiskLeavesNothing(t *testing.T) {
+func TestUnpack_CleansUpOnFullDisk(t *testing.T) {
 	small := t.TempDir()
 	require.NoError(t, unix.Mount("tmpfs", small, "tmpfs", 0, "size=256k"))
 	defer func() { require.NoError(t, unix.Unmount(small, 0)) }()
@@ -377,7 +377,7 @@ func TestAFullDiskLeavesNothing(t *testing.T) {
 	require.Empty(t, listTree(t, small))
 }
 
-func TestPlainTreesAreTheSameImageHoweverTheyCome(t *testing.T) {
+func TestPlainTree_IdentityIsIndependentOfFormat(t *testing.T) {
 	files := []file{
 		dir("etc"),
 		{name: "etc/os-release", body: "IMAGE_ID=box\nIMAGE_VERSION=\"v7\"\n"},
@@ -406,7 +406,7 @@ func TestPlainTreesAreTheSameImageHoweverTheyCome(t *testing.T) {
 	}
 }
 
-func TestATruncatedTarIsSaidToBeOne(t *testing.T) {
+func TestPlainTree_ReportsTruncatedTar(t *testing.T) {
 	plain := tarOf(t, file{name: "x", body: strings.Repeat("z", 5000)})
 	for name, data := range map[string][]byte{"plain": plain[:3000], "compressed": gzipped(t, plain)[:60]} {
 		path := filepath.Join(t.TempDir(), name)
@@ -441,7 +441,7 @@ func FuzzLayer(f *testing.F) {
 	})
 }
 
-func TestAFilesHashIsKnownUntilAnotherProgramWritesToIt(t *testing.T) {
+func TestSums_AreValidUntilFileChanges(t *testing.T) {
 	layout, _ := layoutOf(t, "linux/amd64",
 		tarOf(t, file{name: "kept", body: "one"}, file{name: "replaced", body: "old"}),
 		tarOf(t, file{name: "edited", body: "abc"}),

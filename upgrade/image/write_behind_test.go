@@ -48,7 +48,7 @@ func cachedBytes(t *testing.T, path string, size int) (cached int) {
 	return cached
 }
 
-func TestALargeFileDoesNotStayInThePageCache(t *testing.T) {
+func TestWriteBehind_DropsLargeFileFromPageCache(t *testing.T) {
 	t.Setenv("TMPDIR", "/var/tmp") // /tmp may be a tmpfs, which is nothing but page cache
 	const size = 32 << 20
 	var behind writeBehind
@@ -57,7 +57,7 @@ func TestALargeFileDoesNotStayInThePageCache(t *testing.T) {
 	require.Less(t, cachedBytes(t, f.Name(), size), size/4)
 }
 
-func TestAFileIsClosedOnceEnoughWasWrittenAfterIt(t *testing.T) {
+func TestWriteBehind_ClosesFileAfterLag(t *testing.T) {
 	var behind writeBehind
 	large := writeWith(t, &behind, writeBehindMin)
 	require.True(t, isOpen(large))

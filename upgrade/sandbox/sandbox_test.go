@@ -31,7 +31,7 @@ func shellTree(t *testing.T) string {
 	tree, err := os.MkdirTemp("", "muster-sandbox-")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(tree)) })
-	require.NoError(t, os.Chmod(tree, 0o755)) // world-readable, for TestAnOrdinaryUserCanDoIt
+	require.NoError(t, os.Chmod(tree, 0o755)) // world-readable, for TestSandbox_WorksWithoutRoot
 	for _, dir := range []string{"proc", "dev", "run", "tmp", "etc"} {
 		require.NoError(t, os.Mkdir(filepath.Join(tree, dir), 0o755))
 	}
@@ -66,7 +66,7 @@ func runAll(t *testing.T, tree Tree, timeout time.Duration, scripts ...string) [
 	return results
 }
 
-func TestAProgramSeesItsTreeAndNothingElse(t *testing.T) {
+func TestSandbox_IsolatesProgram(t *testing.T) {
 	tree := shellTree(t)
 	outside := filepath.Join(t.TempDir(), "outside")
 	results := runAll(t, Tree{Dir: tree}, time.Minute,
@@ -93,13 +93,13 @@ func TestAProgramSeesItsTreeAndNothingElse(t *testing.T) {
 	require.Equal(t, Result{Code: -1, Signal: unix.SIGSEGV}, results[8])
 }
 
-func TestATreeMayBeNamedFromWhereOneIs(t *testing.T) {
+func TestSandbox_AcceptsRelativePath(t *testing.T) {
 	tree := shellTree(t)
 	t.Chdir(filepath.Dir(tree))
 	require.Equal(t, []Result{{Output: "well\n"}}, runAll(t, Tree{Dir: filepath.Base(tree)}, time.Minute, `echo well`))
 }
 
-func TestAProgramDoesNotReachADeviceOfTheTree(t *testing.T) {
+func TestSandbox_BlocksDeviceNodesInTree(t *testing.T) {
 	if testing.Short() {
 		t.Skip("device files need root")
 	}
@@ -108,7 +108,7 @@ func TestAProgramDoesNotReachADeviceOfTheTree(t *testing.T) {
 	require.Contains(t, runAll(t, Tree{Dir: tree}, time.Minute, `: </zero`)[0].Output, "Permission denied")
 }
 
-func TestAProgramThatDoesNotEndIsTheLast(t *testing.T) {
+func TestSandbox_StopsAfterKilledCommand(t *testing.T) {
 	tree := shellTree(t)
 	for name, c := range map[string]struct {
 		script, ended string
@@ -126,13 +126,13 @@ func TestAProgramThatDoesNotEndIsTheLast(t *testing.T) {
 }
 
 // Either the fork bomb or the sandbox's init may hit the process limit first.
-func TestAProgramThatMultipliesFails(t *testing.T) {
+func TestSandbox_ContainsForkBomb(t *testing.T) {
 	results := runAll(t, Tree{Dir: shellTree(t)}, 500*time.Millisecond, `b() { b & b; }; b; while :; do :; done`)
 	require.Len(t, results, 1)
 	require.NotZero(t, results[0].Code)
 }
 
-func TestAProgramCannotTakeEverything(t *testing.T) {
+func TestSandbox_EnforcesResourceLimits(t *testing.T) {
 	results := runAll(t, Tree{Dir: shellTree(t)}, time.Minute,
 		`while read line; do echo "$line"; done </proc/self/limits`,
 		`while echo "$PATH$PATH$PATH$PATH"; do :; done >/tmp/x; exit 5`,
@@ -145,7 +145,7 @@ func TestAProgramCannotTakeEverything(t *testing.T) {
 	require.Equal(t, Result{Output: "well\n"}, results[3])
 }
 
-func TestTheKernelSaysWhyItDoesNotStartAProgram(t *testing.T) {
+func TestSandbox_ReportsExecErrors(t *testing.T) {
 	tree := shellTree(t)
 	for name, text := range map[string]string{"script": "#!/bin/nothing\n", "text": "hello", "closed": "#!/bin/sh\n"} {
 		require.NoError(t, os.WriteFile(filepath.Join(tree, name), []byte(text), 0o755))
@@ -162,7 +162,7 @@ func TestTheKernelSaysWhyItDoesNotStartAProgram(t *testing.T) {
 	}, results)
 }
 
-func TestNothingIsLeftWhenItsStarterIsKilled(t *testing.T) {
+func TestSandbox_LeavesNothingWhenParentIsKilled(t *testing.T) {
 	tree := shellTree(t)
 	runAll(t, Tree{Dir: tree}, time.Minute, `:`)
 	starter := exec.Command(os.Args[0])
@@ -189,11 +189,11 @@ func TestNothingIsLeftWhenItsStarterIsKilled(t *testing.T) {
 	require.NotContains(t, string(mounts), tree)
 }
 
-func TestAnOrdinaryUserCanDoIt(t *testing.T) {
+func TestSandbox_WorksWithoutRoot(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("the other tests show it")
 	}
-	test := exec.Command("/proc/self/exe", "-test.short", "-test.v", "-test.run=TestAProgramSees")
+	test := exec.Command("/proc/self/exe", "-test.short", "-test.v", "-test.run=^TestSandbox_IsolatesProgram")
 	test.Dir, test.Env = "/", []string{"TMPDIR=/tmp", "PATH=" + os.Getenv("PATH")}
 	test.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1000, Gid: 1000}}
 	out, err := test.CombinedOutput()

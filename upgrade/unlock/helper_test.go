@@ -50,7 +50,7 @@ func linkWithHelper(h *Helper, machines ...*Lock) *link {
 	return n
 }
 
-func TestOneOfTwoMachinesOpensBesideAHelper(t *testing.T) {
+func TestHelper_UnlocksOneOfTwoMachines(t *testing.T) {
 	dir := t.TempDir()
 	machines, keys := newPair(t, openHelper(t, dir), withoutTPM(2)...)
 	synctest.Test(t, func(t *testing.T) {
@@ -63,7 +63,7 @@ func TestOneOfTwoMachinesOpensBesideAHelper(t *testing.T) {
 	})
 }
 
-func TestADestroyedKeyOpensNothingWhateverComesLate(t *testing.T) {
+func TestHelper_RevocationIsPermanent(t *testing.T) {
 	dir := t.TempDir()
 	h := openHelper(t, dir)
 	machines, keys := newPair(t, h, withoutTPM(2)...)
@@ -82,7 +82,7 @@ func TestADestroyedKeyOpensNothingWhateverComesLate(t *testing.T) {
 }
 
 // An attacker with the helper and a copy of the disk has the share, but the disk key also needs the TPM.
-func TestAHelperAloneOpensNothing(t *testing.T) {
+func TestHelper_CannotUnlockWithoutTPM(t *testing.T) {
 	h := openHelper(t, t.TempDir())
 	machines, _ := newPair(t, h, emulatedTPM(t, t.TempDir()), noTPM{})
 	f, owner := machines[0].current(), machines[0].Identity().id()
@@ -99,7 +99,7 @@ func TestAHelperAloneOpensNothing(t *testing.T) {
 	}
 }
 
-func TestAHelperIsSomebodyElseToEachMachine(t *testing.T) {
+func TestHelper_HasSeparateIdentityPerMachine(t *testing.T) {
 	dir := t.TempDir()
 	h := openHelper(t, dir)
 	one, _ := newLock(t, noTPM{})
@@ -115,7 +115,7 @@ func TestAHelperIsSomebodyElseToEachMachine(t *testing.T) {
 	require.NotEqual(t, first, register(t, openHelper(t, dir), "one", one), "a damaged key is one machine's, which gets another")
 }
 
-func TestAHelperHelpsSoManyMachines(t *testing.T) {
+func TestHelper_EnforcesClientLimits(t *testing.T) {
 	h := openHelper(t, t.TempDir())
 	l, _ := newLock(t, noTPM{})
 	requesterID, err := json.Marshal(l.Identity())

@@ -23,7 +23,7 @@ func newLock(t testing.TB, sealer Sealer) (l *Lock, diskKey []byte) {
 	return l, diskKey
 }
 
-func TestADiskOpensWithItsOwnTPMAlone(t *testing.T) {
+func TestDiskLock_OpensOnlyWithOwnTPM(t *testing.T) {
 	sealer := emulatedTPM(t, t.TempDir())
 	made, diskKey := newLock(t, sealer)
 	require.True(t, made.HasTPM())
@@ -42,7 +42,7 @@ func TestADiskOpensWithItsOwnTPMAlone(t *testing.T) {
 	require.ErrorIs(t, err, ErrTPMMissing, "its firmware has switched the TPM off")
 }
 
-func TestAMachineThatGetsATPMLaterOpensItsDisk(t *testing.T) {
+func TestDiskLock_OpensAfterTPMIsAdded(t *testing.T) {
 	made, diskKey := newLock(t, noTPM{})
 	require.False(t, made.HasTPM())
 	again, err := Open(made.path, emulatedTPM(t, t.TempDir()))
@@ -52,7 +52,7 @@ func TestAMachineThatGetsATPMLaterOpensItsDisk(t *testing.T) {
 	require.Equal(t, diskKey, key)
 }
 
-func TestTheKeyOfADiskIsNotForgotten(t *testing.T) {
+func TestDiskLock_CreateNeverLosesDiskKey(t *testing.T) {
 	made, diskKey := newLock(t, noTPM{})
 	_, err := Create(made.path, noTPM{}, NewDiskKey())
 	require.ErrorIs(t, err, ErrKeyMismatch)
@@ -74,14 +74,14 @@ type clearedSealer struct{ noTPM }
 
 func (clearedSealer) open(sealedObject) ([]byte, error) { return nil, ErrOtherMachine }
 
-func TestALockIsTriedBeforeItIsKept(t *testing.T) {
+func TestDiskLock_CreateTestsUnseal(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "unlock.json")
 	_, err := Create(path, clearedSealer{}, NewDiskKey())
 	require.ErrorContains(t, err, "does not give back")
 	require.NoFileExists(t, path)
 }
 
-func TestALockIsReadableByRootAlone(t *testing.T) {
+func TestDiskLock_IsReadableOnlyByRoot(t *testing.T) {
 	made, _ := newLock(t, noTPM{})
 	info, err := os.Stat(made.path)
 	require.NoError(t, err)
@@ -90,7 +90,7 @@ func TestALockIsReadableByRootAlone(t *testing.T) {
 	require.ErrorIs(t, err, fs.ErrNotExist)
 }
 
-func TestNoSecretIsInTheFileOfAMachineWithATPM(t *testing.T) {
+func TestDiskLock_StoresNoPlaintextSecretWithTPM(t *testing.T) {
 	made, diskKey := newLock(t, emulatedTPM(t, t.TempDir()))
 	f := made.current()
 	all := slices.Concat(f.Secrets.Public, f.Secrets.Private, f.Signer.Public, f.Signer.Private, f.DiskKey, f.DiskKeySum)

@@ -20,7 +20,7 @@ func conversation(t testing.TB) (messages [][]byte, machines []*Lock) {
 	return n.seen, machines
 }
 
-func TestAPacketThatSomebodyTouchedIsNotAnswered(t *testing.T) {
+func TestResponder_IgnoresTamperedPackets(t *testing.T) {
 	messages, machines := conversation(t)
 	for _, text := range messages {
 		for i := range text {
@@ -35,7 +35,7 @@ func TestAPacketThatSomebodyTouchedIsNotAnswered(t *testing.T) {
 }
 
 // The attacker has had access to the machine, and knows everything except the TPM's signing key.
-func TestNobodyGetsAShareWithoutTheChip(t *testing.T) {
+func TestResponder_RequiresTPMSignature(t *testing.T) {
 	messages, machines := conversation(t)
 	locked, peer := machines[0], machines[1]
 	m, ok := decode(messages[2])
@@ -52,7 +52,7 @@ func TestNobodyGetsAShareWithoutTheChip(t *testing.T) {
 }
 
 // Flooding a peer with requests must not cause more work.
-func TestAskingWithoutAnEndIsWorkedOnTenTimesASecond(t *testing.T) {
+func TestResponder_RateLimitsRequests(t *testing.T) {
 	messages, machines := conversation(t)
 	requesterID := machines[1].responder.clients[machines[0].Identity().id()]
 	worked := requesterID.lastServed
@@ -69,7 +69,7 @@ func TestAskingWithoutAnEndIsWorkedOnTenTimesASecond(t *testing.T) {
 	require.Equal(t, worked.Add(testTimeout), requesterID.lastServed, "it was not looked at")
 }
 
-func TestAHelloFitsIntoAPacketOfEveryLink(t *testing.T) {
+func TestUnlockHello_FitsMinimumMTU(t *testing.T) {
 	const smallest, headers = 1280, 40 + 8
 	require.LessOrEqual(t, maxMessageSize, smallest-headers)
 }

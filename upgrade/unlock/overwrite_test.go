@@ -57,7 +57,7 @@ func (p partition) has(t *testing.T, lock lockFile) bool {
 	return bytes.Contains(raw, []byte(base64.StdEncoding.EncodeToString(lock.DiskKey)))
 }
 
-func TestWhenTheFirstNeighboursComeNoLockStaysThatOpensWithoutThemWheneverThePowerIsCut(t *testing.T) {
+func TestDiskLock_OverwritesPeerlessLockDespitePowerCut(t *testing.T) {
 	others, _ := newSite(t, withoutTPM(2)...)
 	key, disk := NewDiskKey(), newPartition(t)
 	arrive := func(l *Lock) {
@@ -93,7 +93,7 @@ func TestWhenTheFirstNeighboursComeNoLockStaysThatOpensWithoutThemWheneverThePow
 	}
 }
 
-func TestALockThatIsRemovedOrMadeAnewIsNotFoundOnTheDisk(t *testing.T) {
+func TestDiskLock_OverwritesRemovedAndReplacedLocks(t *testing.T) {
 	key, disk := NewDiskKey(), newPartition(t)
 	disk.mounted(t, func(path string) {
 		first, err := Create(path, noTPM{}, key)

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheSameNeighboursChangeNothing(t *testing.T) {
+func TestSetPeers_IsIdempotent(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	before, err := os.Stat(machines[0].path)
 	require.NoError(t, err)
@@ -25,7 +25,7 @@ func TestTheSameNeighboursChangeNothing(t *testing.T) {
 	require.True(t, os.SameFile(before, after), "it was not written")
 }
 
-func TestALockFollowsWhatAnotherProcessChanges(t *testing.T) {
+func TestDiskLock_ReloadsExternalChanges(t *testing.T) {
 	agent, key := newLock(t, noTPM{})
 	server, err := Open(agent.path, noTPM{})
 	require.NoError(t, err)
@@ -48,7 +48,7 @@ func TestALockFollowsWhatAnotherProcessChanges(t *testing.T) {
 	}
 }
 
-func TestAKeyThatIsNotTheDisksIsNotKept(t *testing.T) {
+func TestSetPeers_RejectsWrongDiskKey(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(2)...)
 	before := machines[0].current()
 	require.ErrorIs(t, machines[0].SetPeers(t.Context(), keys[1], nil), ErrKeyMismatch)
@@ -60,7 +60,7 @@ func TestAKeyThatIsNotTheDisksIsNotKept(t *testing.T) {
 	require.Equal(t, keys[0], key, "the chip alone opens it again")
 }
 
-func TestAMachineThatLiesAboutItselfIsLeftOut(t *testing.T) {
+func TestSetPeers_SkipsInvalidIdentities(t *testing.T) {
 	l, key := newLock(t, noTPM{})
 	honest, _ := newLock(t, noTPM{})
 	with := func(change func(*Identity)) Identity {
@@ -83,7 +83,7 @@ func TestAMachineThatLiesAboutItselfIsLeftOut(t *testing.T) {
 	require.Equal(t, []string{honest.Identity().ID()}, l.Peers())
 }
 
-func TestNeighboursThatDoNotHelpAreNotKept(t *testing.T) {
+func TestSetPeers_RejectsUnresponsivePeers(t *testing.T) {
 	l, key := newLock(t, noTPM{})
 	deaf, _ := newLock(t, noTPM{})
 	before := l.current()
@@ -100,7 +100,7 @@ func TestNeighboursThatDoNotHelpAreNotKept(t *testing.T) {
 }
 
 // An attacker with the token offers more than maxPeers identities, and then leaves.
-func TestSetNeighbours_NeverDisplacesANeighbour(t *testing.T) {
+func TestSetPeers_NeverDisplacesExistingPeer(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	victim := machines[0]
 	var offered []Identity

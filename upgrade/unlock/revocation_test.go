@@ -27,7 +27,7 @@ func servedLink(machines ...*Lock) *link {
 	return n
 }
 
-func TestAMemberThatWasOffHearsOnItsLinkWhoWasRevoked(t *testing.T) {
+func TestUnlockRevocation_IsLearnedFromLink(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(4)...)
 	stolen, off, running, dead := machines[0], machines[1], machines[2], machines[3]
 	require.NoError(t, running.SetClients(identities(off, dead)))
@@ -40,7 +40,7 @@ func TestAMemberThatWasOffHearsOnItsLinkWhoWasRevoked(t *testing.T) {
 	})
 }
 
-func TestAMachineThatLiesKeepsOthersLockedOnlyWhileItIsThere(t *testing.T) {
+func TestUnlockRevocation_FalseReportIsNotPersisted(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	locked, honest, liar := machines[0], machines[1], machines[2]
 	require.NoError(t, liar.SetClients(identities(honest)))
@@ -52,7 +52,7 @@ func TestAMachineThatLiesKeepsOthersLockedOnlyWhileItIsThere(t *testing.T) {
 	})
 }
 
-func TestAShareWaitsOnlyForAMemberThatIsOffAndOnlyOnce(t *testing.T) {
+func TestUnlockRevocation_WaitsOnceForOfflineMember(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	synctest.Test(t, func(t *testing.T) {
 		duration := func(n *link) time.Duration {
@@ -68,7 +68,7 @@ func TestAShareWaitsOnlyForAMemberThatIsOffAndOnlyOnce(t *testing.T) {
 	})
 }
 
-func TestAMachineRemembersWhomItDroppedLastUntilThatOneIsBack(t *testing.T) {
+func TestUnlockRevocation_KeepsNewestUntilReadmitted(t *testing.T) {
 	l, _ := newLock(t, noTPM{})
 	var others []Identity
 	for range maxRevoked + 1 {

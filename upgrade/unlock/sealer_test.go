@@ -37,7 +37,7 @@ func emulatedTPM(t testing.TB, dir string) Sealer {
 	return sealer
 }
 
-func TestAChipKeepsWhatNoOtherOneOpens(t *testing.T) {
+func TestSealer_OpensOnlyOwnObjects(t *testing.T) {
 	one, other := emulatedTPM(t, t.TempDir()), emulatedTPM(t, t.TempDir())
 	secret := []byte(rand.Text())
 	sealed, err := one.seal(secret)
@@ -56,7 +56,7 @@ func TestAChipKeepsWhatNoOtherOneOpens(t *testing.T) {
 	require.ErrorIs(t, err, ErrOtherMachine)
 }
 
-func TestEveryKindOfChipSignsAlike(t *testing.T) {
+func TestSealer_SignsWithAndWithoutTPM(t *testing.T) {
 	none, err := OpenSealer(filepath.Join(t.TempDir(), "no TPM"))
 	require.NoError(t, err)
 	for name, sealer := range map[string]Sealer{"TPM": emulatedTPM(t, t.TempDir()), "none": none} {
@@ -75,7 +75,7 @@ func TestEveryKindOfChipSignsAlike(t *testing.T) {
 	}
 }
 
-func TestNeitherFirmwareNorWrongGuessesKeepATPMFromOpening(t *testing.T) {
+func TestSealer_IgnoresPCRsAndLockout(t *testing.T) {
 	sealer := emulatedTPM(t, t.TempDir())
 	sealed, err := sealer.seal([]byte("secret"))
 	require.NoError(t, err)
@@ -111,7 +111,7 @@ func TestNeitherFirmwareNorWrongGuessesKeepATPMFromOpening(t *testing.T) {
 	opens()
 }
 
-func TestAClearedTPMOpensTheDiskAgainWithItsKey(t *testing.T) {
+func TestDiskLock_IsRecreatedAfterTPMClear(t *testing.T) {
 	sealer := emulatedTPM(t, t.TempDir())
 	l, diskKey := newLock(t, sealer)
 	_, err := tpm2.Clear{AuthHandle: tpm2.AuthHandle{Handle: tpm2.TPMRHLockout, Auth: tpm2.PasswordAuth(nil)}}.Execute(sealer.(*tpm).conn)

@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-func TestADiskKeyOpensWithTheChipsSecretAndTheShareTogetherAndWithNothingElse(t *testing.T) {
+func TestWrapKey_RequiresLocalSecretAndShare(t *testing.T) {
 	secret := rapid.SliceOfN(rapid.Byte(), secretSize, secretSize)
 	share := rapid.OneOf(secret, rapid.Just([]byte(nil)))
 	rapid.Check(t, func(t *rapid.T) {

@@ -128,7 +128,7 @@ func (n *link) key(t *testing.T, l *Lock) []byte {
 	return key
 }
 
-func TestAMachineOpensWithAnyNeighbourWhateverTheLinkLoses(t *testing.T) {
+func TestUnlock_ToleratesPacketLoss(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(4)...)
 	rapid.Check(t, func(r *rapid.T) {
 		i := rapid.IntRange(0, 3).Draw(r, "machine")
@@ -145,7 +145,7 @@ func TestAMachineOpensWithAnyNeighbourWhateverTheLinkLoses(t *testing.T) {
 	})
 }
 
-func TestNobodyOpensADiskAlone(t *testing.T) {
+func TestUnlock_RequiresPeer(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	synctest.Test(t, func(t *testing.T) {
 		require.Nil(t, newLink().key(t, machines[0]), "on another link")
@@ -158,7 +158,7 @@ func TestNobodyOpensADiskAlone(t *testing.T) {
 	})
 }
 
-func TestAMachineThatTheOthersDroppedStaysLocked(t *testing.T) {
+func TestUnlock_FailsForRevokedMachine(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	revoked, others := machines[0], machines[1:]
 	for _, l := range others {
@@ -171,7 +171,7 @@ func TestAMachineThatTheOthersDroppedStaysLocked(t *testing.T) {
 }
 
 // An attacker who had a member keeps its shares of the other machines. They are useless once those have new ones.
-func TestAMachineThatWasDroppedIsOfNoHelpToAThief(t *testing.T) {
+func TestUnlock_OldShareIsUseless(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	stolen, revoked := machines[0], machines[1]
 	before := stolen.current()
@@ -199,7 +199,7 @@ func extractShare(t *testing.T, f lockFile, holder *Lock) (sealed, share []byte)
 	return nil, nil
 }
 
-func TestWhatWasRecordedOpensNothing(t *testing.T) {
+func TestUnlock_ResistsReplay(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(2)...)
 	synctest.Test(t, func(t *testing.T) {
 		n := newLink(machines[1:]...)
@@ -225,7 +225,7 @@ func TestWhatWasRecordedOpensNothing(t *testing.T) {
 	})
 }
 
-func TestAMachineThatAsksWithoutAnEndDoesNotFillTheLog(t *testing.T) {
+func TestResponder_RateLimitsLogging(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(2)...)
 	synctest.Test(t, func(t *testing.T) {
 		n := newLink(machines[1:]...)
@@ -239,7 +239,7 @@ func TestAMachineThatAsksWithoutAnEndDoesNotFillTheLog(t *testing.T) {
 }
 
 // A disk without a TPM may be cloned. The clone unlocks, and must not lock the original out.
-func TestTwoMachinesWithOneFileBothOpen(t *testing.T) {
+func TestUnlock_SucceedsForClonedDiskAndOriginal(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(2)...)
 	twin, err := Open(machines[0].path, noTPM{})
 	require.NoError(t, err)
@@ -255,7 +255,7 @@ func TestTwoMachinesWithOneFileBothOpen(t *testing.T) {
 	})
 }
 
-func TestANeighbourThatCannotHelpKeepsNobodyFromTheOthers(t *testing.T) {
+func TestUnlock_SkipsBrokenPeer(t *testing.T) {
 	machines, keys := newSite(t, withoutTPM(3)...)
 	synctest.Test(t, func(t *testing.T) {
 		f := machines[0].current()
@@ -265,7 +265,7 @@ func TestANeighbourThatCannotHelpKeepsNobodyFromTheOthers(t *testing.T) {
 	})
 }
 
-func TestWhoIsPresentIsSeenBeforeAnybodyNeedsHim(t *testing.T) {
+func TestReachable_DiscoversWithoutRequestingShare(t *testing.T) {
 	machines, _ := newSite(t, withoutTPM(2)...)
 	first, _ := newLock(t, noTPM{})
 	for _, l := range machines {

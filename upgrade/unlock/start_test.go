@@ -212,7 +212,7 @@ func (s *process) powerOff() string {
 	return string(rest)
 }
 
-func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
+func TestUnlock_ColdStartUnlocksOnlySiteMembers(t *testing.T) {
 	machines := newTopology(t, 1, 1, 1, 1, 1, 1, 2)
 	site, locked := machines[:5], machines[5:] // one is revoked, and the other is on another link
 	var answered []Identity
@@ -243,7 +243,7 @@ func TestASiteThatIsSwitchedOnAtOnceOpensItselfAndNobodyElse(t *testing.T) {
 	}
 }
 
-func TestARevokedMachineStaysLockedBesideAMemberThatWasOffWhenThatWasSaid(t *testing.T) {
+func TestUnlock_MemberThatMissedRevocationWithholdsShare(t *testing.T) {
 	machines := newTopology(t, 1, 1, 1)
 	running, off, stolen := machines[0], machines[1], machines[2]
 	require.NoError(t, running.SetClients(identities(off.Lock)))
@@ -261,7 +261,7 @@ func TestARevokedMachineStaysLockedBesideAMemberThatWasOffWhenThatWasSaid(t *tes
 	require.NotContains(t, thief.powerOff(), hex.EncodeToString(stolen.diskKey))
 }
 
-func TestALockDoesNotCountOnNeighboursBehindALinkThatItMayNotUse(t *testing.T) {
+func TestReachable_HonoursLinkFilter(t *testing.T) {
 	machines := newTopology(t, 1, 1)
 	own, other := machines[0], machines[1]
 	defer powerOn(t, 0, other)[0].powerOff()
@@ -311,7 +311,7 @@ func newPairWithHelper(t testing.TB) (machines []*testMachine, h *Helper, helpOn
 }
 
 // One of the two machines is lost or stolen.
-func TestOneOfTwoMachinesOpensWhereItsHelperIsAndNowhereElse(t *testing.T) {
+func TestHelper_UnlocksOnlyOnItsLink(t *testing.T) {
 	machines, h, helpOn := newPairWithHelper(t)
 	requireOpen := func(which int) {
 		starts := powerOn(t, time.Second, machines...)

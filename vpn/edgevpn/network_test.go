@@ -25,7 +25,7 @@ const (
 	muster = "muster-edgevpn-muster"
 )
 
-func TestServicesOfBothNetworksReachEachOtherAfterRestartsToo(t *testing.T) {
+func TestBridge_ProxiesBothWaysAcrossRestarts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("network namespaces need root, and EdgeVPN half a minute to find each other")
 	}

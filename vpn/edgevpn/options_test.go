@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWrongOptionsAreNamed(t *testing.T) {
+func TestBridge_RejectsInvalidOptions(t *testing.T) {
 	t.Setenv("EDGEVPNTOKEN", node.GenerateNewConnectionData().Base64())
 	_, err := New(Options{Address: "10.1.0.50"})
 	require.ErrorContains(t, err, "such as 10.1.0.50/24")
@@ -40,7 +40,7 @@ func TestWrongOptionsAreNamed(t *testing.T) {
 	}
 }
 
-func TestATokenThatIsNotWholeIsRefusedAndNotRepeated(t *testing.T) {
+func TestBridge_RejectsInvalidTokenWithoutEchoingIt(t *testing.T) {
 	network := node.GenerateNewConnectionData()
 	token := network.Base64()
 	options := Options{Address: "10.1.0.50/24", ToMesh: []string{"80=shop:80"}}
@@ -62,7 +62,7 @@ func TestATokenThatIsNotWholeIsRefusedAndNotRepeated(t *testing.T) {
 	}
 }
 
-func TestAMachineKeepsItsKeyUnlessItIsDamaged(t *testing.T) {
+func TestBridgeKey_PersistsUnlessCorrupt(t *testing.T) {
 	dir, address := filepath.Join(t.TempDir(), "keys"), netip.MustParseAddr("10.1.0.50")
 	first, err := loadKey(dir, address)
 	require.NoError(t, err)

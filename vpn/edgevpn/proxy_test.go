@@ -20,7 +20,7 @@ var (
 	peerAddr   = netip.MustParseAddr("10.1.0.2")
 )
 
-func TestAServiceOfTheMeshAnswersInTheEdgeVPNNetwork(t *testing.T) {
+func TestBridge_ExposesMeshServiceToEdgeVPN(t *testing.T) {
 	machine, b, _ := newBridgeFixture(t)
 	b.toMesh[80] = echo(t)
 
@@ -29,7 +29,7 @@ func TestAServiceOfTheMeshAnswersInTheEdgeVPNNetwork(t *testing.T) {
 	requireEcho(t, connection)
 }
 
-func TestWhatRefusesInTheMeshIsRefusedInTheEdgeVPNNetwork(t *testing.T) {
+func TestBridge_PropagatesConnectionRefused(t *testing.T) {
 	machine, b, out := newBridgeFixture(t)
 	closed, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -43,7 +43,7 @@ func TestWhatRefusesInTheMeshIsRefusedInTheEdgeVPNNetwork(t *testing.T) {
 	require.Contains(t, out.String(), "10.1.0.50:80: dial tcp "+closed.Addr().String()+": connect: connection refused")
 }
 
-func TestAServiceOfTheEdgeVPNNetworkAnswersInTheMesh(t *testing.T) {
+func TestBridge_ExposesEdgeVPNServiceToMesh(t *testing.T) {
 	machine, b, _ := newBridgeFixture(t)
 	behind := &Bridge{address: netip.PrefixFrom(peerAddr, 24), toMesh: map[uint16]string{30432: echo(t)}, statusLog: b.statusLog}
 	serve(t, func(ctx context.Context) { behind.serveEdgeVPN(ctx, machine) })

@@ -43,7 +43,7 @@ func (p *sequentialPeer) Join(ctx context.Context) (peer.JoinResult, error) {
 	}
 }
 
-func TestSiteMayTakeAsLongAsEdgeVPNDoes(t *testing.T) {
+func TestConvergence_AllowsEdgeVPNPace(t *testing.T) {
 	for nodes, want := range map[int]time.Duration{3: 30 * time.Second, 20: 200 * time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			elapsed, err := Measure(t.Context(), &sequentialPeer{every: 10 * time.Second}, nodes)
@@ -53,7 +53,7 @@ func TestSiteMayTakeAsLongAsEdgeVPNDoes(t *testing.T) {
 	}
 }
 
-func TestSiteThatNeverFormsIsGivenUp(t *testing.T) {
+func TestConvergence_TimesOutIfSiteNeverForms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		_, err := Measure(t.Context(), &sequentialPeer{every: time.Hour}, 4)
@@ -62,13 +62,13 @@ func TestSiteThatNeverFormsIsGivenUp(t *testing.T) {
 	})
 }
 
-func TestPeerThatDoesNotStartIsAnError(t *testing.T) {
+func TestConvergence_ReturnsStartError(t *testing.T) {
 	broken := errors.New("no bridge")
 	_, err := Measure(t.Context(), &sequentialPeer{broken: broken}, 3)
 	require.ErrorIs(t, err, broken)
 }
 
-func TestSiteThatLostANodeIsNotMeasured(t *testing.T) {
+func TestConvergence_RejectsMissingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, err := Measure(t.Context(), &sequentialPeer{every: time.Second, lost: 1}, 3)
 		require.EqualError(t, err, "queue: 2 nodes were joined, want 3")

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/e2e/bench/peer"
 )
 
-func TestMeanAndWorst(t *testing.T) {
+func TestIdle_ComputesMeanAndMax(t *testing.T) {
 	require.InDelta(t, 2, Mean([]float64{1, 2, 3}), 1e-9)
 	require.InDelta(t, 3, Max([]float64{1, 3, 2}), 1e-9)
 	require.Zero(t, Mean(nil))
@@ -36,7 +36,7 @@ func (p *idlePeer) Process(_ context.Context, node int) (int, error) {
 	return p.processes[node-1].PID(), nil
 }
 
-func TestMeasureSeesTheTrafficOfTheUnderlayAndTheAgentsMemory(t *testing.T) {
+func TestIdle_MeasuresUnderlayTrafficAndMemory(t *testing.T) {
 	network, err := lan.New(t.Context(), "idletest", 2)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, network.Close()) })
@@ -60,7 +60,7 @@ func TestMeasureSeesTheTrafficOfTheUnderlayAndTheAgentsMemory(t *testing.T) {
 	require.Equal(t, []float64{10, 20}, result.Goroutines)
 }
 
-func TestPeerWithoutProcessHasNoIdleCost(t *testing.T) {
+func TestIdle_FailsWithoutAgentProcess(t *testing.T) {
 	_, err := Measure(t.Context(), peer.NewVeth(t.TempDir()), 1, Options{})
 	require.ErrorIs(t, err, peer.ErrNoProcess)
 }

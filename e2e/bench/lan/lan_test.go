@@ -39,7 +39,7 @@ func build(t *testing.T, label string, nodes int) *LAN {
 	return l
 }
 
-func TestNodesOfALANReachEachOther(t *testing.T) {
+func TestLAN_NodesReachEachOther(t *testing.T) {
 	l := build(t, "reach", 3)
 	require.Equal(t, 3, l.Nodes())
 	for i := 2; i <= 3; i++ {
@@ -52,7 +52,7 @@ func TestNodesOfALANReachEachOther(t *testing.T) {
 	require.Contains(t, string(dev), LinkName+":")
 }
 
-func TestClosedLANLeavesNeitherNamespaceNorProcess(t *testing.T) {
+func TestLAN_CloseRemovesNamespacesAndProcesses(t *testing.T) {
 	l, err := New(t.Context(), "close", 2)
 	require.NoError(t, err)
 	process, err := Start("sleeper", l.Node(2).Command(context.Background(), "sleep", "3600"),
@@ -66,7 +66,7 @@ func TestClosedLANLeavesNeitherNamespaceNorProcess(t *testing.T) {
 	require.NoError(t, l.Close(), "closing twice is harmless")
 }
 
-func TestLANThatCannotBeBuiltLeavesNothing(t *testing.T) {
+func TestLAN_FailedBuildLeavesNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, err := New(ctx, "cancelled", 2)
@@ -77,7 +77,7 @@ func TestLANThatCannotBeBuiltLeavesNothing(t *testing.T) {
 	require.ErrorContains(t, err, "251 nodes, want 1 to 250")
 }
 
-func TestSweepRemovesOnlyWhatADeadDriverLeft(t *testing.T) {
+func TestSweep_RemovesOnlyDeadDriversNamespaces(t *testing.T) {
 	dead := exec.Command("true")
 	require.NoError(t, dead.Run())
 	left := fmt.Sprintf("%s%d-test-n1", prefix, dead.Process.Pid)
@@ -89,7 +89,7 @@ func TestSweepRemovesOnlyWhatADeadDriverLeft(t *testing.T) {
 	require.NotEmpty(t, namespaces(t, l.name))
 }
 
-func TestOwnerIsReadFromTheNameOnly(t *testing.T) {
+func TestOwner_ParsesPIDFromName(t *testing.T) {
 	pid, ok := Owner(Name("x"))
 	require.True(t, ok)
 	require.Equal(t, os.Getpid(), pid)
@@ -100,7 +100,7 @@ func TestOwnerIsReadFromTheNameOnly(t *testing.T) {
 }
 
 // If the main thread stayed in a node's namespace, removing the node would kill the process.
-func TestInsideKeepsTheProcessOutside(t *testing.T) {
+func TestInNetNS_KeepsProcessInItsNamespace(t *testing.T) {
 	l := build(t, "inside", 1)
 	home, err := os.Readlink("/proc/self/ns/net")
 	require.NoError(t, err)
@@ -125,13 +125,13 @@ func TestInsideKeepsTheProcessOutside(t *testing.T) {
 	require.Equal(t, home, now)
 }
 
-func TestInsideOfNoNamespaceIsAnError(t *testing.T) {
+func TestInNetNS_RejectsInvalidNamespace(t *testing.T) {
 	called := func() error { return errors.New("must not be called") }
 	require.ErrorIs(t, InNetNS(netnsDir+"mb-none", called), os.ErrNotExist)
 	require.ErrorContains(t, InNetNS("/proc/self/status", called), "enter network namespace /proc/self/status")
 }
 
-func TestStopKillsAProcessThatIgnoresTheRequest(t *testing.T) {
+func TestProcess_StopKillsIfSIGTERMIsIgnored(t *testing.T) {
 	log := filepath.Join(t.TempDir(), "log")
 	process, err := Start("stubborn",
 		exec.Command("sh", "-c", "trap '' TERM; echo deaf; while :; do sleep 0.1; done"), log)
@@ -148,7 +148,7 @@ func TestStopKillsAProcessThatIgnoresTheRequest(t *testing.T) {
 	require.NoError(t, process.Stop(), "stopping twice is harmless")
 }
 
-func TestExitIsToldWithTheLastWords(t *testing.T) {
+func TestProcess_ExitErrorIncludesOutput(t *testing.T) {
 	dir := t.TempDir()
 	process, err := Start("failing", exec.Command("sh", "-c", "echo no tun device >&2; exit 3"),
 		filepath.Join(dir, "log"))
@@ -164,7 +164,7 @@ func TestExitIsToldWithTheLastWords(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestTailIsShort(t *testing.T) {
+func TestTail_LimitsLinesAndLength(t *testing.T) {
 	require.Equal(t, "2 | 3 | 4 | 5 | 6", Tail([]byte("1\n2\n3\n4\n5\n6\n")))
 	require.Len(t, Tail([]byte(strings.Repeat("x", 10_000))), 800)
 }

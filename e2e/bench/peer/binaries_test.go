@@ -26,7 +26,7 @@ func writeModules(t *testing.T) string {
 	return source
 }
 
-func TestPeersAreBuiltOncePerVersion(t *testing.T) {
+func TestPeerBuild_CachesByVersion(t *testing.T) {
 	source, cache := writeModules(t), t.TempDir()
 	builds := 0
 	progress := func(string, ...any) { builds++ }
@@ -49,7 +49,7 @@ func TestPeersAreBuiltOncePerVersion(t *testing.T) {
 	require.NotEqual(t, first, other)
 }
 
-func TestFailedBuildLeavesNothingInTheCache(t *testing.T) {
+func TestPeerBuild_FailureLeavesCacheEmpty(t *testing.T) {
 	source, cache := writeModules(t), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(source, "wireguard", "main.go"), []byte("package main\n"), 0o600))
 	_, err := Build(t.Context(), source, cache, func(string, ...any) {})
@@ -67,7 +67,7 @@ func TestFailedBuildLeavesNothingInTheCache(t *testing.T) {
 }
 
 // The tables name these versions, so they must match reference/measured.md unless changed deliberately.
-func TestVersionsArePinned(t *testing.T) {
+func TestPeerVersions_ArePinned(t *testing.T) {
 	versions, err := Versions("../peers")
 	require.NoError(t, err)
 	require.Equal(t, map[string]string{
@@ -77,7 +77,7 @@ func TestVersionsArePinned(t *testing.T) {
 	}, versions)
 }
 
-func TestVersionOfAPeerThatIsNotRequiredIsAnError(t *testing.T) {
+func TestPeerVersions_FailWithoutRequirement(t *testing.T) {
 	_, err := Versions(writeModules(t))
 	require.ErrorContains(t, err, "does not require")
 	_, err = Versions(t.TempDir())

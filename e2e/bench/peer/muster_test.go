@@ -40,7 +40,7 @@ func (l fakeLab) put(t *testing.T, name, content string) {
 	require.NoError(t, os.WriteFile(filepath.Join(l.here, name), []byte(content), 0o600))
 }
 
-func TestMusterIsDrivenThroughItsLab(t *testing.T) {
+func TestMusterPeer_DrivesLab(t *testing.T) {
 	m := newLab(t)
 	require.NoError(t, m.Start(t.Context(), 2))
 	joined, err := m.Join(t.Context())
@@ -65,7 +65,7 @@ func TestMusterIsDrivenThroughItsLab(t *testing.T) {
 	require.NoError(t, m.Stop(), "stopping twice is harmless")
 }
 
-func TestMusterSaysWhyItsLabDidNotComeUp(t *testing.T) {
+func TestMusterPeer_ReportsLabUpFailure(t *testing.T) {
 	m := newLab(t)
 	m.put(t, "fail-up", "")
 	require.NoError(t, m.Start(t.Context(), 2))
@@ -75,7 +75,7 @@ func TestMusterSaysWhyItsLabDidNotComeUp(t *testing.T) {
 	require.NoDirExists(t, m.dir)
 }
 
-func TestMusterThatIsCalledOffTakesItsLabDown(t *testing.T) {
+func TestMusterPeer_TearsDownLabAfterCancel(t *testing.T) {
 	m := newLab(t)
 	m.put(t, "hang-up", "")
 	require.NoError(t, m.Start(t.Context(), 2))
@@ -87,7 +87,7 @@ func TestMusterThatIsCalledOffTakesItsLabDown(t *testing.T) {
 	require.NoDirExists(t, m.dir)
 }
 
-func TestMusterNodeWithoutARoleIsNotJoined(t *testing.T) {
+func TestMusterPeer_JoinRequiresRoles(t *testing.T) {
 	m := newLab(t)
 	m.put(t, "status.json",
 		`[{"node": "n1", "role": "master", "address": "10.1.0.1"}, {"node": "n2", "address": "10.1.0.2"}]`)
@@ -101,7 +101,7 @@ func TestMusterNodeWithoutARoleIsNotJoined(t *testing.T) {
 	require.NoError(t, m.Stop())
 }
 
-func TestLabThatCannotBeTakenDownKeepsItsFolder(t *testing.T) {
+func TestMusterPeer_KeepsDirectoryIfTeardownFails(t *testing.T) {
 	m := newLab(t)
 	m.put(t, "fail-down", "")
 	require.NoError(t, m.Start(t.Context(), 2))
@@ -115,13 +115,13 @@ func TestLabThatCannotBeTakenDownKeepsItsFolder(t *testing.T) {
 	require.NoDirExists(t, m.dir)
 }
 
-func TestMusterWithoutBinaryIsAnError(t *testing.T) {
+func TestMusterPeer_FailsWithoutBinary(t *testing.T) {
 	m := NewMuster(filepath.Join(t.TempDir(), "muster"), filepath.Join(t.TempDir(), "run"))
 	require.ErrorIs(t, m.Start(t.Context(), 2), os.ErrNotExist)
 	require.NoError(t, m.Stop())
 }
 
-func TestMusterConfigurationAsksForThreeMastersWhereTheyAre(t *testing.T) {
+func TestMusterConfig_EnablesHAFromThreeNodes(t *testing.T) {
 	require.Equal(t, `#cloud-config
 p2p:
   network_token: "token"
@@ -139,7 +139,7 @@ k3s:
 	require.NotContains(t, string(musterConfig("token", 2)), "ha:")
 }
 
-func TestLabStatusIsPutInOrder(t *testing.T) {
+func TestParseLabStatus_SortsNodes(t *testing.T) {
 	nodes, err := parseLabStatus(golden(t, "lab-status.json"))
 	require.NoError(t, err)
 	require.Equal(t, []labNode{
@@ -149,7 +149,7 @@ func TestLabStatusIsPutInOrder(t *testing.T) {
 	}, nodes)
 }
 
-func TestMalformedLabStatusIsRefused(t *testing.T) {
+func TestParseLabStatus_RejectsMalformedInput(t *testing.T) {
 	for content, want := range map[string]string{
 		"no lab":                                "parse lab status: invalid character",
 		`[{"node": "box"}]`:                     `node is called "box"`,
@@ -160,14 +160,14 @@ func TestMalformedLabStatusIsRefused(t *testing.T) {
 	}
 }
 
-func TestTimelineWithoutRolesIsRefused(t *testing.T) {
+func TestParseTimeline_RequiresRoles(t *testing.T) {
 	_, err := parseTimeline([]byte(`{"site": {"seen": 1.4}}`))
 	require.ErrorContains(t, err, "does not say when every node had its role")
 	_, err = parseTimeline([]byte(`{`))
 	require.ErrorContains(t, err, "parse timeline")
 }
 
-func TestGaugeIsFoundByItsWholeName(t *testing.T) {
+func TestParseGauge_MatchesFullName(t *testing.T) {
 	value, err := parseGauge(golden(t, "metrics.txt"), "go_memstats_alloc_bytes")
 	require.NoError(t, err)
 	require.InDelta(t, 1.2345e7, value, 1e-9)

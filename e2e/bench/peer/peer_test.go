@@ -21,7 +21,7 @@ func addresses(texts ...string) []netip.Addr {
 	return list
 }
 
-func TestAwaitCountsUntilTheLastNodeHasAnAddress(t *testing.T) {
+func TestWaitJoined_MeasuresUntilLastAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		joined, err := waitJoined(t.Context(), start, func() ([]netip.Addr, error) {
@@ -35,7 +35,7 @@ func TestAwaitCountsUntilTheLastNodeHasAnAddress(t *testing.T) {
 	})
 }
 
-func TestAwaitNamesTheNodesWithoutAddress(t *testing.T) {
+func TestWaitJoined_NamesNodesWithoutAddress(t *testing.T) {
 	for want, have := range map[string][]netip.Addr{
 		"3 nodes known, without address: [1 3]":    addresses("", "10.1.0.1", ""),
 		"every node has an address, some the same": addresses("10.1.0.1", "10.1.0.1"),
@@ -51,7 +51,7 @@ func TestAwaitNamesTheNodesWithoutAddress(t *testing.T) {
 	}
 }
 
-func TestAwaitEndsWithThePeer(t *testing.T) {
+func TestWaitJoined_ReturnsPeerError(t *testing.T) {
 	ended := errors.New("process of node 2 has ended")
 	_, err := waitJoined(t.Context(), time.Now(), func() ([]netip.Addr, error) { return nil, ended })
 	require.ErrorIs(t, err, ended)

@@ -16,7 +16,7 @@ func open(t *testing.T, name string, nodes int) *site {
 	return s
 }
 
-func TestSiteIsJoinedOnceEveryKernelHasAnAddressOfTheMesh(t *testing.T) {
+func TestPeerSite_JoinsOnceAllHaveMeshAddresses(t *testing.T) {
 	s := open(t, "joins", 2)
 	mesh := netip.MustParsePrefix("10.99.0.0/24")
 	for i := 1; i <= 2; i++ {
@@ -35,7 +35,7 @@ func TestSiteIsJoinedOnceEveryKernelHasAnAddressOfTheMesh(t *testing.T) {
 	require.NoDirExists(t, s.dir)
 }
 
-func TestSiteWhoseProcessEndsSaysItsLastWords(t *testing.T) {
+func TestPeerSite_ReportsOutputOfExitedProcess(t *testing.T) {
 	s := open(t, "dies", 1)
 	require.NoError(t, s.run(1, nil, "sh", "-c", "echo no tun device; exit 7"))
 	_, err := s.join(t.Context(), netip.MustParsePrefix("10.99.0.0/24"))
@@ -43,7 +43,7 @@ func TestSiteWhoseProcessEndsSaysItsLastWords(t *testing.T) {
 	require.ErrorContains(t, err, "exit status 7: no tun device")
 }
 
-func TestPeersProcessesDoNotInheritTheDriversEnvironment(t *testing.T) {
+func TestPeerSite_DoesNotLeakDriverEnvironment(t *testing.T) {
 	t.Setenv("EDGEVPNTOKEN", "of somebody else")
 	s := open(t, "env", 1)
 	require.NoError(t, s.run(1, []string{"GIVEN=1"}, "env"))
@@ -54,7 +54,7 @@ func TestPeersProcessesDoNotInheritTheDriversEnvironment(t *testing.T) {
 	require.NotContains(t, string(out), "EDGEVPNTOKEN")
 }
 
-func TestVethIsJoinedAtOnceAndHasNoProcess(t *testing.T) {
+func TestVeth_JoinsImmediatelyWithoutProcess(t *testing.T) {
 	v := NewVeth(filepath.Join(t.TempDir(), "veth"))
 	t.Cleanup(func() { require.NoError(t, v.Stop()) })
 	require.NoError(t, v.Start(t.Context(), 2))
@@ -65,7 +65,7 @@ func TestVethIsJoinedAtOnceAndHasNoProcess(t *testing.T) {
 	require.ErrorIs(t, err, ErrNoProcess)
 }
 
-func TestNebulaNodesKnowAllOthers(t *testing.T) {
+func TestNebula_ConfigListsAllOtherNodes(t *testing.T) {
 	n := NewNebula("nebula", "nebula-cert", filepath.Join(t.TempDir(), "nebula"))
 	t.Cleanup(func() { require.NoError(t, n.Stop()) })
 	require.NoError(t, n.open(t.Context(), 3))
@@ -73,7 +73,7 @@ func TestNebulaNodesKnowAllOthers(t *testing.T) {
 		`static_host_map: {"10.77.0.1": ["192.168.80.1:4242"], "10.77.0.3": ["192.168.80.3:4242"]}`)
 }
 
-func TestWireGuardDeviceNameFitsTheKernel(t *testing.T) {
+func TestWireGuardPeer_DeviceNameFitsKernelLimit(t *testing.T) {
 	w := NewWireGuard("wireguard", t.TempDir())
 	require.LessOrEqual(t, len(w.device(250)), 15)
 }

@@ -16,7 +16,7 @@ func golden(t testing.TB, name string) []byte {
 	return content
 }
 
-func TestNetDevGivesBothDirectionsOfEachLink(t *testing.T) {
+func TestParseNetDev_ReturnsBothDirections(t *testing.T) {
 	links, err := ParseNetDev(golden(t, "dev"))
 	require.NoError(t, err)
 	require.Equal(t, map[string]Traffic{
@@ -26,38 +26,38 @@ func TestNetDevGivesBothDirectionsOfEachLink(t *testing.T) {
 	require.EqualValues(t, 1042253+1188980972, links["eth0"].Total())
 }
 
-func TestNetDevWithOtherColumnsIsRefused(t *testing.T) {
+func TestParseNetDev_RejectsMalformedColumns(t *testing.T) {
 	_, err := ParseNetDev([]byte("  eth0: 1 2 3\n"))
 	require.ErrorContains(t, err, `link "eth0" has 3 counters, want 16`)
 	_, err = ParseNetDev([]byte("  eth0: x 0 0 0 0 0 0 0 0 0 0 0 0 0 0 0\n"))
 	require.ErrorContains(t, err, "parse /proc/net/dev")
 }
 
-func TestLocalAddressesAreNamedOnceAndWithoutLoopback(t *testing.T) {
+func TestParseLocalAddresses_SkipsDuplicatesAndLoopback(t *testing.T) {
 	addresses, err := ParseLocalAddresses(golden(t, "fib_trie"))
 	require.NoError(t, err)
 	require.Equal(t, []netip.Addr{netip.MustParseAddr("10.1.0.3"), netip.MustParseAddr("192.168.80.1")}, addresses)
 }
 
-func TestLocalAddressThatIsNoneIsRefused(t *testing.T) {
+func TestParseLocalAddresses_RejectsInvalidAddress(t *testing.T) {
 	_, err := ParseLocalAddresses([]byte("/32 host LOCAL\n"))
 	require.ErrorContains(t, err, "parse /proc/net/fib_trie")
 }
 
-func TestProcessorTimeIsTheProcesssAndTheKernels(t *testing.T) {
+func TestParseCPUTime_SumsUserAndSystem(t *testing.T) {
 	spent, err := ParseCPUTime(golden(t, "stat"))
 	require.NoError(t, err)
 	require.Equal(t, 1110*time.Millisecond, spent)
 }
 
-func TestProcessorTimeThatIsNoneIsRefused(t *testing.T) {
+func TestParseCPUTime_RejectsMalformedInput(t *testing.T) {
 	_, err := ParseCPUTime(nil)
 	require.ErrorContains(t, err, "parse /proc/PID/stat: 0 fields after the name")
 	_, err = ParseCPUTime([]byte("1 (x) S 1 1 1 1 1 1 1 1 1 1 1 many"))
 	require.ErrorContains(t, err, "parse /proc/PID/stat")
 }
 
-func TestPrivateMemoryIsWhatWasWrittenInSwapToo(t *testing.T) {
+func TestParsePrivateMemory_SumsDirtyAndSwap(t *testing.T) {
 	private, err := ParsePrivateMemory(golden(t, "smaps_rollup"))
 	require.NoError(t, err)
 	require.EqualValues(t, 16584*1024, private)
@@ -67,14 +67,14 @@ func TestPrivateMemoryIsWhatWasWrittenInSwapToo(t *testing.T) {
 	require.EqualValues(t, 3*1024, private)
 }
 
-func TestMemoryOfKernelThreadIsRefused(t *testing.T) {
+func TestParsePrivateMemory_RejectsMalformedInput(t *testing.T) {
 	_, err := ParsePrivateMemory(nil)
 	require.ErrorContains(t, err, "parse /proc/PID/smaps_rollup: no Private_Dirty")
 	_, err = ParsePrivateMemory([]byte("\nPrivate_Dirty: 1 MB\nSwap: 1 kB\n"))
 	require.ErrorContains(t, err, "want a number of kB")
 }
 
-func TestUseOfALiveProcess(t *testing.T) {
+func TestReadUsage_ReadsLiveProcess(t *testing.T) {
 	usage, err := ReadUsage(os.Getpid())
 	require.NoError(t, err)
 	require.Positive(t, usage.PrivateMemory)

@@ -46,7 +46,7 @@ func speed(gigabits ...float64) Measured[throughput.Result] {
 	return measured(r)
 }
 
-func TestConvergenceTable(t *testing.T) {
+func TestConvergenceTable_MatchesGolden(t *testing.T) {
 	table, targets := ConvergenceTable([]Convergence{
 		{Nodes: 3, Muster: measured(2100 * time.Millisecond), EdgeVPN: unmeasured[time.Duration]()},
 		{Nodes: 10, Muster: measured(9600 * time.Millisecond), EdgeVPN: measured(96 * time.Second)},
@@ -56,7 +56,7 @@ func TestConvergenceTable(t *testing.T) {
 	require.Equal(t, []Verdict{Pass}, verdicts(targets))
 }
 
-func TestConvergenceIsJudgedAtTenNodesInTheSameRunOnly(t *testing.T) {
+func TestConvergenceTable_EvaluatesOnlyTargetSize(t *testing.T) {
 	for want, row := range map[Verdict]Convergence{
 		Pass:        {Nodes: 10, Muster: measured(9600 * time.Millisecond), EdgeVPN: measured(96 * time.Second)},
 		Fail:        {Nodes: 10, Muster: measured(9601 * time.Millisecond), EdgeVPN: measured(96 * time.Second)},
@@ -74,7 +74,7 @@ func TestConvergenceIsJudgedAtTenNodesInTheSameRunOnly(t *testing.T) {
 	}
 }
 
-func TestThroughputTable(t *testing.T) {
+func TestThroughputTable_MatchesGolden(t *testing.T) {
 	table, targets := ThroughputTable([]Throughput{
 		{Peer: "veth", Result: speed(13.6)},
 		{Peer: "edgevpn", Version: "v0.35.3", Result: speed(0.026, 0.025, 0.027)},
@@ -86,7 +86,7 @@ func TestThroughputTable(t *testing.T) {
 	require.Equal(t, []Verdict{Pass, Pass}, verdicts(targets))
 }
 
-func TestThroughputIsJudgedByBothPeers(t *testing.T) {
+func TestThroughputTable_EvaluatesBothTargets(t *testing.T) {
 	edgevpn := Throughput{Peer: "edgevpn", Result: speed(0.025)}
 	wireguard := Throughput{Peer: "wireguard-go", Result: speed(2)}
 	for name, c := range map[string]struct {
@@ -113,12 +113,12 @@ func TestThroughputIsJudgedByBothPeers(t *testing.T) {
 	}
 }
 
-func TestLatencyTellsLoss(t *testing.T) {
+func TestLatency_ShowsPacketLoss(t *testing.T) {
 	require.Equal(t, "1.000 ms (2.00), 1.5 % lost",
 		latency(throughput.Latency{Avg: time.Millisecond, Max: 2 * time.Millisecond, Lost: 1.5}))
 }
 
-func TestIdleTable(t *testing.T) {
+func TestIdleTable_MatchesGolden(t *testing.T) {
 	muster := idle.Result{
 		BytesPerSecond: []float64{900, 1500, 2400},
 		CPU:            []float64{0.008, 0.01, 0.015},
@@ -136,7 +136,7 @@ func TestIdleTable(t *testing.T) {
 	require.Equal(t, []Verdict{NotMeasured, NotMeasured, NotMeasured}, verdicts(targets))
 }
 
-func TestSectionIsWrittenBetweenItsMarkersAndNowhereElse(t *testing.T) {
+func TestReplace_ChangesOnlyMarkedSection(t *testing.T) {
 	first, err := Replace("", "idle", "\nold\n")
 	require.NoError(t, err)
 	require.Equal(t, preamble+"\n<!-- bench:idle:begin -->\nold\n<!-- bench:idle:end -->\n", first)
@@ -152,7 +152,7 @@ func TestSectionIsWrittenBetweenItsMarkersAndNowhereElse(t *testing.T) {
 	require.Equal(t, again, same)
 }
 
-func TestDocumentWithBrokenMarkersIsRefused(t *testing.T) {
+func TestDocumentReplace_RejectsBrokenMarkers(t *testing.T) {
 	for _, document := range []string{
 		"<!-- bench:idle:begin -->\n",
 		"<!-- bench:idle:end -->\n",
@@ -163,7 +163,7 @@ func TestDocumentWithBrokenMarkersIsRefused(t *testing.T) {
 	}
 }
 
-func TestMachineFacts(t *testing.T) {
+func TestDescribeMachine_ParsesHostDetails(t *testing.T) {
 	require.Equal(t, "Xeon", findValue("processor\t: 0\nmodel name\t: Xeon\nmodel name\t: other\n", "model name", ":"))
 	require.Empty(t, findValue("processor\t: 0\n", "model name", ":"))
 	size, ok := gibibytes("24620368 kB")

@@ -53,7 +53,7 @@ func leftovers(t *testing.T) []string {
 	return left
 }
 
-func TestRunWritesItsTablesAndEndsWithTheBars(t *testing.T) {
+func TestSuite_WritesTablesAndSummary(t *testing.T) {
 	config, printed := bench(t)
 	require.NoError(t, Run(t.Context(), config))
 	document, err := os.ReadFile(config.Out)
@@ -68,7 +68,7 @@ func TestRunWritesItsTablesAndEndsWithTheBars(t *testing.T) {
 	require.Empty(t, leftovers(t))
 }
 
-func TestRunThatCannotMeasureSomethingStillWritesTheRest(t *testing.T) {
+func TestSuite_WritesPartialResults(t *testing.T) {
 	config, printed := bench(t)
 	config.PeerNames = []string{"veth", "muster"}
 	config.Measurements = []string{"throughput", "idle"}
@@ -82,7 +82,7 @@ func TestRunThatCannotMeasureSomethingStillWritesTheRest(t *testing.T) {
 	require.Empty(t, leftovers(t))
 }
 
-func TestRunThatIsCalledOffWritesNothingAndLeavesNothing(t *testing.T) {
+func TestSuite_CancelWritesNothingAndCleansUp(t *testing.T) {
 	config, printed := bench(t)
 	config.Throughput.Duration = time.Minute
 	ctx, cancel := context.WithCancel(t.Context())
@@ -97,7 +97,7 @@ func TestRunThatIsCalledOffWritesNothingAndLeavesNothing(t *testing.T) {
 	require.Empty(t, leftovers(t))
 }
 
-func TestFoldersOfKilledRunsAreSwept(t *testing.T) {
+func TestSuite_SweepsDirectoriesOfKilledRuns(t *testing.T) {
 	config, _ := bench(t)
 	config.Measurements = nil
 	const stalePrefix = "mb-1073741824-" // above the kernel's largest process ID
@@ -108,7 +108,7 @@ func TestFoldersOfKilledRunsAreSwept(t *testing.T) {
 	require.DirExists(t, filepath.Join(os.TempDir(), "other"))
 }
 
-func TestSizesAreThoseOfTheMeasurementsThatAreAskedFor(t *testing.T) {
+func TestSuite_SizesFollowRequestedMeasurements(t *testing.T) {
 	for want, measurements := range map[int][]string{4: {"convergence", "idle"}, 3: {"convergence"}, 1: {"idle"}} {
 		s := &session{Config: Config{Measurements: measurements, IdleNodes: 10}}
 		require.Len(t, s.sizes([]int{20, 3, 5}), want)
@@ -116,13 +116,13 @@ func TestSizesAreThoseOfTheMeasurementsThatAreAskedFor(t *testing.T) {
 	}
 }
 
-func TestPseudoVersionIsShortened(t *testing.T) {
+func TestShortVersion_ShortensPseudoVersion(t *testing.T) {
 	require.Equal(t, "ecfc5a8d5446", shortVersion("v0.0.0-20260522210424-ecfc5a8d5446"))
 	require.Equal(t, "v1.10.3", shortVersion("v1.10.3"))
 	require.Equal(t, "v1.0.0-rc1", shortVersion("v1.0.0-rc1"))
 }
 
-func TestSummaryNamesWhatWasMissed(t *testing.T) {
+func TestSummary_NamesMissedTargets(t *testing.T) {
 	targets := []report.Target{
 		{Name: "a", Verdict: report.Pass}, {Name: "b", Verdict: report.Fail}, {Name: "c", Verdict: report.NotMeasured},
 	}

@@ -23,13 +23,13 @@ func golden(t testing.TB, name string) []byte {
 	return content
 }
 
-func TestIperf3CountsWhatWasReceived(t *testing.T) {
+func TestParseIperf3_UsesReceiverRate(t *testing.T) {
 	speed, err := parseIperf3(golden(t, "iperf3.json"))
 	require.NoError(t, err)
 	require.InDelta(t, 9460187313.56177, speed, 1)
 }
 
-func TestIperf3FailureIsAnError(t *testing.T) {
+func TestParseIperf3_ReportsFailure(t *testing.T) {
 	_, err := parseIperf3(golden(t, "iperf3-refused.json"))
 	require.EqualError(t, err, "iperf3: unable to connect to server: Connection refused")
 	_, err = parseIperf3([]byte(`{"end": {}}`))
@@ -40,26 +40,26 @@ func TestIperf3FailureIsAnError(t *testing.T) {
 	require.ErrorContains(t, err, "parse iperf3 report")
 }
 
-func TestPingSummary(t *testing.T) {
+func TestParsePing_ReadsSummary(t *testing.T) {
 	latency, err := parsePing(golden(t, "ping.txt"))
 	require.NoError(t, err)
 	require.Equal(t, Latency{Min: 30 * time.Microsecond, Avg: 41 * time.Microsecond, Max: 107 * time.Microsecond},
 		latency)
 }
 
-func TestPingTellsLoss(t *testing.T) {
+func TestParsePing_ReadsPacketLoss(t *testing.T) {
 	latency, err := parsePing([]byte("3 packets transmitted, 2 received, 33.3333% packet loss, time 4ms\nrtt min/avg/max/mdev = 1.000/2.000/3.000/0.100 ms\n"))
 	require.NoError(t, err)
 	require.InDelta(t, 33.3333, latency.Lost, 1e-9)
 	require.Equal(t, 2*time.Millisecond, latency.Avg)
 }
 
-func TestPingWithoutAnAnswerIsAnError(t *testing.T) {
+func TestParsePing_FailsWithoutReplies(t *testing.T) {
 	_, err := parsePing(golden(t, "ping-lost.txt"))
 	require.ErrorContains(t, err, "no figures")
 }
 
-func TestMedian(t *testing.T) {
+func TestSpeed_ReturnsMedian(t *testing.T) {
 	for want, values := range map[float64][]float64{
 		0:   nil,
 		1:   {1},
@@ -72,7 +72,7 @@ func TestMedian(t *testing.T) {
 	}
 }
 
-func TestRepeatStopsAtTheFirstSuccess(t *testing.T) {
+func TestRetry_StopsAtFirstSuccess(t *testing.T) {
 	tries := 0
 	value, err := retry(t.Context(), 3, func() (float64, error) {
 		tries++
@@ -86,7 +86,7 @@ func TestRepeatStopsAtTheFirstSuccess(t *testing.T) {
 	require.Equal(t, 2, tries)
 }
 
-func TestRepeatGivesUpWithEveryReason(t *testing.T) {
+func TestRetry_ReturnsAllErrors(t *testing.T) {
 	tries := 0
 	_, err := retry(t.Context(), 3, func() (float64, error) {
 		tries++
@@ -95,7 +95,7 @@ func TestRepeatGivesUpWithEveryReason(t *testing.T) {
 	require.EqualError(t, err, "failure 1\nfailure 2\nfailure 3")
 }
 
-func TestRepeatEndsWhenCalledOff(t *testing.T) {
+func TestRetry_StopsOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	tries := 0
 	_, err := retry(ctx, 3, func() (float64, error) {
@@ -138,7 +138,7 @@ func (p *fakePeer) Command(ctx context.Context, node int, argv ...string) *exec.
 	return exec.CommandContext(ctx, "sh", "-c", "exec 2>/dev/null; "+script)
 }
 
-func TestMeasureTakesEveryRoundAndStopsThePeers(t *testing.T) {
+func TestThroughput_RunsAllRoundsAndStopsPeers(t *testing.T) {
 	one, other := newFakePeer(), newFakePeer()
 	var messages []string
 	outcomes := Measure(t.Context(), []peer.Peer{one, other}, Options{
@@ -157,7 +157,7 @@ func TestMeasureTakesEveryRoundAndStopsThePeers(t *testing.T) {
 	require.True(t, other.stopped)
 }
 
-func TestPeerThatFailsDropsOutAndIsStopped(t *testing.T) {
+func TestThroughput_DropsAndStopsFailedPeer(t *testing.T) {
 	broken, fine := &fakePeer{server: "exit 1", client: "exit 1", ping: "cat testdata/ping.txt"}, newFakePeer()
 	outcomes := Measure(t.Context(), []peer.Peer{broken, fine}, Options{Rounds: 2, Duration: time.Second, Pings: 20},
 		func(string, ...any) {})
@@ -169,7 +169,7 @@ func TestPeerThatFailsDropsOutAndIsStopped(t *testing.T) {
 	require.True(t, fine.stopped)
 }
 
-func TestMeasurementThatIsCalledOffStopsThePeers(t *testing.T) {
+func TestThroughput_StopsPeersOnCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	p := newFakePeer()
 	outcomes := Measure(ctx, []peer.Peer{p}, Options{Rounds: 1, Duration: time.Second, Pings: 20, Settle: time.Hour},
@@ -178,13 +178,13 @@ func TestMeasurementThatIsCalledOffStopsThePeers(t *testing.T) {
 	require.True(t, p.stopped)
 }
 
-func TestLatencyIsThatOfTheMiddleRound(t *testing.T) {
+func TestLatency_UsesMedianRound(t *testing.T) {
 	require.Zero(t, Result{}.Latency())
 	r := Result{Pings: []Latency{{Avg: 3, Max: 30}, {Avg: 1, Max: 10}, {Avg: 2, Max: 20}}}
 	require.Equal(t, Latency{Avg: 2, Max: 20}, r.Latency())
 }
 
-func TestServerThatWaitsForEverIsEndedWithTheRun(t *testing.T) {
+func TestMeasureStream_KillsHangingServer(t *testing.T) {
 	p := &fakePeer{server: "echo Server listening on 5201; exec sleep 3600", client: "echo no route; exit 1"}
 	_, err := measureStream(t.Context(), p, netip.MustParseAddr("10.1.0.2"), time.Second)
 	require.ErrorContains(t, err, "no route")

@@ -7,7 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func TestSecretsStayOutOfTheNodesAnnotation(t *testing.T) {
+func TestRedact_HidesSecretFlags(t *testing.T) {
 	args := []string{
 		"server", "--token", "hunter2", "--agent-token=hunter2", "-t", "hunter2", "--node-name", "n1", "--token",
 	}
@@ -18,7 +18,7 @@ func TestSecretsStayOutOfTheNodesAnnotation(t *testing.T) {
 	require.Equal(t, "hunter2", args[2], "the original is left alone")
 }
 
-func TestTaintsAreParsedOrRefused(t *testing.T) {
+func TestParseTaints_ValidatesSyntax(t *testing.T) {
 	taints, err := parseTaints([]string{"a=b:NoSchedule", "c:NoExecute"})
 	require.NoError(t, err)
 	require.Equal(t, []corev1.Taint{

@@ -52,7 +52,7 @@ func ask(t *testing.T, b *balancer.Balancer) string {
 	return string(answer)
 }
 
-func TestTheLossOfAServerIsSurvivedAndRemembered(t *testing.T) {
+func TestBalancer_FailsOverAndPersistsServers(t *testing.T) {
 	one, stopOne := server(t, "one")
 	two, _ := server(t, "two")
 	state := filepath.Join(t.TempDir(), "servers.json")
@@ -68,7 +68,7 @@ func TestTheLossOfAServerIsSurvivedAndRemembered(t *testing.T) {
 	require.Equal(t, "two", ask(t, start(t, one, state)), "after a restart too")
 }
 
-func TestWhatWasLearntIsForgottenWithTheServerThatTheNodeWasToldOf(t *testing.T) {
+func TestBalancer_DropsStateWhenServerURLChanges(t *testing.T) {
 	one, stopOne := server(t, "one")
 	two, _ := server(t, "two")
 	three, _ := server(t, "three")
@@ -81,14 +81,14 @@ func TestWhatWasLearntIsForgottenWithTheServerThatTheNodeWasToldOf(t *testing.T)
 	require.Equal(t, []string{one}, start(t, one, state).Servers(), "for good")
 }
 
-func TestAnEmptyListChangesNothing(t *testing.T) {
+func TestBalancer_IgnoresEmptyList(t *testing.T) {
 	one, _ := server(t, "one")
 	b := start(t, one, filepath.Join(t.TempDir(), "servers.json"))
 	require.NoError(t, b.Update(nil))
 	require.Equal(t, "one", ask(t, b))
 }
 
-func TestAListWithoutTheServerInUseDoesNotCutTheNodeOff(t *testing.T) {
+func TestBalancer_KeepsCurrentServerMissingFromList(t *testing.T) {
 	one, _ := server(t, "one")
 	two, stopTwo := server(t, "two")
 	stopTwo()
@@ -99,14 +99,14 @@ func TestAListWithoutTheServerInUseDoesNotCutTheNodeOff(t *testing.T) {
 	require.Equal(t, []string{one}, b.Servers())
 }
 
-func TestADamagedStateFileIsIgnored(t *testing.T) {
+func TestBalancer_IgnoresCorruptStateFile(t *testing.T) {
 	one, _ := server(t, "one")
 	state := filepath.Join(t.TempDir(), "servers.json")
 	require.NoError(t, os.WriteFile(state, []byte("{"), 0o600))
 	require.Equal(t, "one", ask(t, start(t, one, state)))
 }
 
-func TestCloseEndsOpenConnections(t *testing.T) {
+func TestBalancer_CloseClosesConnections(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0") // the kernel accepts, but nothing responds
 	require.NoError(t, err)
 	defer l.Close()

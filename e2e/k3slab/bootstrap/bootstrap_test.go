@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestReconcile(t *testing.T) {
+func TestReconcile_RewritesOutdatedAndRejectsNewerFiles(t *testing.T) {
 	const ca, key = "tls/server-ca.crt", "tls/client-ca.key"
 	saved := time.Now().Add(-time.Hour).Truncate(time.Second)
 	stored := Data{}

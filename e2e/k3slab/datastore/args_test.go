@@ -10,7 +10,7 @@ import (
 	"go.etcd.io/etcd/server/v3/embed"
 )
 
-func TestEtcdArgsReplaceK3sTimers(t *testing.T) {
+func TestEtcdArgs_OverrideK3sTimers(t *testing.T) {
 	c, err := newEmbedConfig(Config{Dir: t.TempDir(), TLSDir: t.TempDir(), NodeIP: "10.1.0.1"}, "n1-abcd")
 	require.NoError(t, err)
 	require.Equal(t, []uint{500, 5000}, []uint{c.TickMs, c.ElectionMs})
@@ -23,7 +23,7 @@ func TestEtcdArgsReplaceK3sTimers(t *testing.T) {
 	require.ErrorContains(t, applyArgs(embed.NewConfig(), []string{"election-timeout=soon"}), "election-timeout")
 }
 
-func TestAMemberKeepsItsNameAndAWipedOneDrawsAnother(t *testing.T) {
+func TestMemberName_PersistsUntilWiped(t *testing.T) {
 	dir := t.TempDir()
 	first, err := memberName(dir, "n1")
 	require.NoError(t, err)
@@ -35,7 +35,7 @@ func TestAMemberKeepsItsNameAndAWipedOneDrawsAnother(t *testing.T) {
 	require.NotEqual(t, first, wiped)
 }
 
-func TestARemovedMemberMovesItsDataAsideAtTheNextStart(t *testing.T) {
+func TestTombstone_MovesDataToBackupOnStart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "etcd")
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "member", "wal"), 0o700))
 	require.NoError(t, buryRemoved(dir, time.Unix(1, 0)))

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/e2e/k3slab/bootstrap"
 )
 
-func TestAnEndpointIsEtcdAloneAndNeverShown(t *testing.T) {
+func TestParseExternal_AcceptsOnlyEtcdAndHidesSecrets(t *testing.T) {
 	e, err := ParseExternal("http://user:secret@10.0.0.1:2379, https://10.0.0.2:2379", "/ca", "", "")
 	require.NoError(t, err)
 	require.ElementsMatch(t, []string{"--etcd-servers=http://10.0.0.1:2379,https://10.0.0.2:2379", "--etcd-cafile=/ca"},

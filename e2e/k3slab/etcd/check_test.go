@@ -21,7 +21,7 @@ import (
 // because etcd exits on corrupt data.
 const starts = "ETCD_STARTS_WITH"
 
-func TestWhatIsDamagedIsWhatEtcdCannotStartWith(t *testing.T) {
+func TestCheck_AgreesWithEtcdOnCorruption(t *testing.T) {
 	if dir := os.Getenv(starts); dir != "" {
 		c := configure(t, "only")
 		c.Dir = dir

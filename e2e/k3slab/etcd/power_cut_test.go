@@ -19,7 +19,7 @@ import (
 // rounds is the number of simulated power cuts, each right after an acknowledged write.
 const rounds = 100
 
-func TestNoAcknowledgedWriteIsLostWhenAFollowerGoesOnAlone(t *testing.T) {
+func TestCommitAll_KeepsAcknowledgedWritesOnFollower(t *testing.T) {
 	// The default 64 MB is slow to copy. All entries must fit in one segment, because etcd records the commit index
 	// when it starts the next.
 	wal.SegmentSizeBytes = 1 << 18

@@ -29,7 +29,7 @@ func parse(t *testing.T, env map[string]string, args ...string) (*flags.Options,
 	return o, warnings
 }
 
-func TestEverySpellingOfAFlagIsUnderstood(t *testing.T) {
+func TestK3sFlags_AcceptAllSpellings(t *testing.T) {
 	o, warnings := parse(t, nil, noConfig(t), "--cluster-init", "--node-ip", "10.0.0.1,fd00::1", "--node-name=n1", "-t",
 		"secret", "--tls-san=a,b", "--tls-san", "c", "--node-label=a=b,c", "--kubelet-arg", "--v=4",
 		"--disable-scheduler=false")
@@ -46,7 +46,7 @@ func TestEverySpellingOfAFlagIsUnderstood(t *testing.T) {
 	require.Equal(t, "secret", token)
 }
 
-func TestAnUnknownFlagEndsK3s(t *testing.T) {
+func TestK3sFlags_RejectUnknownFlag(t *testing.T) {
 	none := func(string) string { return "" }
 	for command, args := range map[flags.Command][]string{
 		flags.Server: {"--kublet-arg=v=1"}, flags.Agent: {"--disable", "traefik"},
@@ -62,7 +62,7 @@ func TestAnUnknownFlagEndsK3s(t *testing.T) {
 	require.ErrorContains(t, err, "not defined: -disable", "an agent ends with a server's file, too")
 }
 
-func TestHelpNamesTheFlagsAsK3sDoes(t *testing.T) {
+func TestK3sFlags_HelpMatchesK3s(t *testing.T) {
 	o, _ := parse(t, nil, "--help", "--kubelet-arg=v=1")
 	require.True(t, o.Is("help"))
 	var help strings.Builder
@@ -71,7 +71,7 @@ func TestHelpNamesTheFlagsAsK3sDoes(t *testing.T) {
 	require.NotContains(t, help.String(), "--disable value")
 }
 
-func TestWrongCommandLinesAreRefusedWithoutTheirValues(t *testing.T) {
+func TestK3sFlags_RejectInvalidInputWithoutSecrets(t *testing.T) {
 	for name, args := range map[string][]string{
 		"value missing": {"--token"},
 		"not a boolean": {"--cluster-init=perhaps"},
@@ -85,7 +85,7 @@ func TestWrongCommandLinesAreRefusedWithoutTheirValues(t *testing.T) {
 	}
 }
 
-func TestCommandLineBeatsConfigurationBeatsEnvironment(t *testing.T) {
+func TestK3sFlags_PreferArgsThenFileThenEnvironment(t *testing.T) {
 	dir := t.TempDir()
 	config := filepath.Join(dir, "config.yaml")
 	require.NoError(t, os.WriteFile(config,
@@ -106,7 +106,7 @@ func TestCommandLineBeatsConfigurationBeatsEnvironment(t *testing.T) {
 	require.Equal(t, "agent", agent)
 }
 
-func TestDropInsApplyInOrderAndPlusAppends(t *testing.T) {
+func TestK3sFlags_DropInsApplyInOrderAndAppend(t *testing.T) {
 	dir := t.TempDir()
 	config := filepath.Join(dir, "config.yaml")
 	require.NoError(t, os.Mkdir(config+".d", 0o700))
@@ -126,7 +126,7 @@ func TestDropInsApplyInOrderAndPlusAppends(t *testing.T) {
 	require.Contains(t, warnings[0], "unheard-of")
 }
 
-func TestABadConfigurationIsNamed(t *testing.T) {
+func TestK3sFlags_ErrorNamesInvalidConfigFile(t *testing.T) {
 	for name, content := range map[string]string{
 		"not YAML":     "a: [",
 		"nested":       "node-label: {a: {b: c}}",
@@ -142,13 +142,13 @@ func TestABadConfigurationIsNamed(t *testing.T) {
 	}
 }
 
-func TestAConfigurationAskedForMustExist(t *testing.T) {
+func TestK3sFlags_ExplicitConfigMustExist(t *testing.T) {
 	_, err := flags.Server.Parse([]string{"--config", "/nonexistent/config.yaml"}, func(string) string { return "" },
 		func(string) {})
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestATokenFileIsRead(t *testing.T) {
+func TestK3sFlags_ReadTokenFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "token")
 	require.NoError(t, os.WriteFile(path, []byte("secret\n"), 0o600))
 	o, _ := parse(t, nil, noConfig(t), "--token-file", path, "--agent-token-file", "/nonexistent")

@@ -44,7 +44,7 @@ func answer(t *testing.T, conn net.Conn) string {
 	return string(b)
 }
 
-func TestThePortChangesHandsOnce(t *testing.T) {
+func TestFrontListener_HandsOverPort(t *testing.T) {
 	f := listen(t)
 	first := dial(t, f)
 	greet(t, f.Early(), "early")
@@ -57,7 +57,7 @@ func TestThePortChangesHandsOnce(t *testing.T) {
 	require.Equal(t, "late", answer(t, waiting))
 }
 
-func TestClosingEndsBothSides(t *testing.T) {
+func TestFrontListener_CloseClosesBothSides(t *testing.T) {
 	f := listen(t)
 	require.NoError(t, f.Close())
 	_, err := f.Accept()
@@ -66,7 +66,7 @@ func TestClosingEndsBothSides(t *testing.T) {
 	require.ErrorIs(t, err, net.ErrClosed)
 }
 
-func TestClosingTheEarlySideKeepsTheSocket(t *testing.T) {
+func TestFrontListener_ClosingEarlyKeepsSocket(t *testing.T) {
 	f := listen(t)
 	require.NoError(t, f.Early().Close())
 	_, err := f.Early().Accept()
@@ -77,7 +77,7 @@ func TestClosingTheEarlySideKeepsTheSocket(t *testing.T) {
 	require.Equal(t, "late", answer(t, conn))
 }
 
-func TestTheAddressIsTheSocketsOwn(t *testing.T) {
+func TestFrontListener_ReturnsSocketAddress(t *testing.T) {
 	f := listen(t)
 	require.IsType(t, &net.TCPAddr{}, f.Addr(), "kube-apiserver takes no other kind")
 	require.Equal(t, f.Addr(), f.Early().Addr())

@@ -24,7 +24,7 @@ func describe(t *testing.T, args ...string) (host.Host, error) {
 	return host.Describe(o)
 }
 
-func TestTheCommandLineDescribesTheHost(t *testing.T) {
+func TestDescribeHost_UsesFlags(t *testing.T) {
 	h, err := describe(t, "--node-name=N1", "--node-ip=10.1.0.1,fd00::1", "--node-external-ip", "192.0.2.7",
 		"--data-dir=/data/../k3s")
 	require.NoError(t, err)
@@ -34,7 +34,7 @@ func TestTheCommandLineDescribesTheHost(t *testing.T) {
 	require.Equal(t, "10.1.0.1", h.IP())
 }
 
-func TestADevicesAddressIsTheDefault(t *testing.T) {
+func TestDescribeHost_DefaultsToInterfaceAddress(t *testing.T) {
 	h, err := describe(t, "--flannel-iface=lo")
 	require.NoError(t, err)
 	require.Equal(t, "127.0.0.1", h.IP())
@@ -44,7 +44,7 @@ func TestADevicesAddressIsTheDefault(t *testing.T) {
 	require.NotEmpty(t, h.Name)
 }
 
-func TestWrongHostsAreRefused(t *testing.T) {
+func TestDescribeHost_RejectsInvalidFlags(t *testing.T) {
 	for name, args := range map[string][]string{
 		"not an address": {"--node-ip=n1"},
 		"no such device": {"--flannel-iface=no-such-device"},
@@ -56,7 +56,7 @@ func TestWrongHostsAreRefused(t *testing.T) {
 	}
 }
 
-func TestAPauseEndsWithItsContext(t *testing.T) {
+func TestPause_ReturnsWhenContextIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		require.NoError(t, host.Pause(t.Context(), time.Hour))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

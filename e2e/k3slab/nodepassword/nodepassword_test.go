@@ -29,7 +29,7 @@ func (m memory) Record(_ context.Context, node, hash string) error {
 	return nil
 }
 
-func TestTheFirstNodeOfANameKeepsIt(t *testing.T) {
+func TestNodePassword_FirstNodeKeepsName(t *testing.T) {
 	store := memory{}
 	require.NoError(t, nodepassword.Check(t.Context(), store, "n1", "secret"))
 	require.NoError(t, nodepassword.Check(t.Context(), store, "n1", "secret"))
@@ -45,13 +45,13 @@ type broken struct{ memory }
 
 func (broken) Hash(context.Context, string) (string, error) { return "", errors.New("no quorum") }
 
-func TestAStoreThatFailsAdmitsNobody(t *testing.T) {
+func TestNodePassword_FailsClosedOnStoreError(t *testing.T) {
 	err := nodepassword.Check(t.Context(), broken{}, "n1", "secret")
 	require.ErrorContains(t, err, "no quorum")
 	require.NotErrorIs(t, err, nodepassword.ErrRejected)
 }
 
-func TestANodeKeepsItsPassword(t *testing.T) {
+func TestNodePassword_Persists(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "node", "password")
 	first, err := nodepassword.Ensure(path)
 	require.NoError(t, err)

@@ -23,7 +23,7 @@ func newAuthority(t *testing.T) *pki.Authority {
 	return authority
 }
 
-func TestAnIssuedCertificateServesUnderItsAuthority(t *testing.T) {
+func TestPKI_IssuedCertificateVerifiesAgainstCA(t *testing.T) {
 	authority := newAuthority(t)
 	base := filepath.Join(t.TempDir(), "leaf")
 	require.NoError(t, authority.Issue(base, pki.Leaf{
@@ -48,7 +48,7 @@ func TestAnIssuedCertificateServesUnderItsAuthority(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestKeysAreReadableByTheirOwnerAlone(t *testing.T) {
+func TestPKI_KeysAreOwnerOnly(t *testing.T) {
 	base := filepath.Join(t.TempDir(), "ca")
 	require.NoError(t, pki.CreateAuthority(base, "ca"))
 	info, err := os.Stat(base + ".key")
@@ -56,7 +56,7 @@ func TestKeysAreReadableByTheirOwnerAlone(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode().Perm())
 }
 
-func TestDamagedAuthoritiesAreRefused(t *testing.T) {
+func TestPKI_RejectsCorruptCA(t *testing.T) {
 	for name, damage := range map[string]func(t *testing.T, base string){
 		"no certificate": func(t *testing.T, base string) { require.NoError(t, os.Remove(base+".crt")) },
 		"no key":         func(t *testing.T, base string) { require.NoError(t, os.Remove(base+".key")) },
@@ -82,7 +82,7 @@ func TestDamagedAuthoritiesAreRefused(t *testing.T) {
 	}
 }
 
-func TestARequestProvesItsKeyAndGetsACertificate(t *testing.T) {
+func TestPKI_SignsValidRequest(t *testing.T) {
 	key, err := pki.NewKey()
 	require.NoError(t, err)
 	b, err := pki.NewRequest("n1", key)
@@ -100,7 +100,7 @@ func TestARequestProvesItsKeyAndGetsACertificate(t *testing.T) {
 	require.True(t, key.PublicKey.Equal(leaf.PublicKey))
 }
 
-func TestBadRequestsAreRefused(t *testing.T) {
+func TestPKI_RejectsInvalidRequests(t *testing.T) {
 	for name, b := range map[string][]byte{
 		"empty":        nil,
 		"not PEM":      []byte("hello"),
@@ -115,7 +115,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 	}
 }
 
-func TestWriteFileReplacesContentAndMode(t *testing.T) {
+func TestPKI_WriteFileReplacesContentAndMode(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a", "b")
 	require.NoError(t, pki.WriteFile(path, []byte("old"), 0o600))
 	require.NoError(t, pki.WriteFile(path, []byte("new"), 0o644))

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPodsAskOnlyServersThatTheyReach(t *testing.T) {
+func TestServesPods_RequiresReachableDNSServers(t *testing.T) {
 	for text, want := range map[string]bool{
 		"":                                       false,
 		"search lan\n":                           false,

@@ -54,7 +54,7 @@ func read(t *testing.T, path ...string) string {
 	return strings.TrimSpace(string(b))
 }
 
-func TestAFirstServerLeavesItsTokensWhereK3sDoes(t *testing.T) {
+func TestCredentials_WriteTokensAtK3sPaths(t *testing.T) {
 	dir := t.TempDir()
 	s, err := prepare(t, dir, "--cluster-init", "--token=one", "--agent-token=two", "--write-kubeconfig-mode=0644")
 	require.NoError(t, err)
@@ -67,7 +67,7 @@ func TestAFirstServerLeavesItsTokensWhereK3sDoes(t *testing.T) {
 	require.Equal(t, os.FileMode(0o644), info.Mode().Perm())
 }
 
-func TestARestartKeepsTheIdentity(t *testing.T) {
+func TestCredentials_SurviveRestart(t *testing.T) {
 	dir := t.TempDir()
 	store, _ := startDatastore(t, t.TempDir())
 	_, err := prepare(t, dir, store)
@@ -86,7 +86,7 @@ func TestARestartKeepsTheIdentity(t *testing.T) {
 	require.Equal(t, drawn, read(t, dir, "server/token"))
 }
 
-func TestARestartWithAnotherTokenIsRefused(t *testing.T) {
+func TestCredentials_RejectChangedServerToken(t *testing.T) {
 	dir := t.TempDir()
 	store, _ := startDatastore(t, t.TempDir())
 	_, err := prepare(t, dir, store, "--token=one")
@@ -131,12 +131,12 @@ func TestClusterReset_TakesTheRestorePathAsAnObjectWhileS3IsOn(t *testing.T) {
 	}
 }
 
-func TestJoiningNeedsAToken(t *testing.T) {
+func TestCredentials_JoinRequiresToken(t *testing.T) {
 	_, err := prepare(t, t.TempDir(), "--server=https://127.0.0.1:1")
 	require.ErrorContains(t, err, "--token is required")
 }
 
-func TestAServerWithAnotherAgentTokenStartsOnceUnlessItsPasswordsAreRemoved(t *testing.T) {
+func TestCredentials_NewAgentTokenNeedsPasswdRemoved(t *testing.T) {
 	dir := t.TempDir()
 	store, _ := startDatastore(t, t.TempDir())
 	_, err := prepare(t, dir, store, "--token=one", "--agent-token=two")

@@ -8,7 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func TestAServersNodeGetsAddressesRolesAndLosesItsTaint(t *testing.T) {
+func TestCloudController_InitializesServerNode(t *testing.T) {
 	node := &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "n1", ResourceVersion: "7", Annotations: map[string]string{
 			"k3s.io/internal-ip": "10.1.0.1,fd00::1", "k3s.io/external-ip": "192.0.2.1", etcdNameAnnotation: "n1-abcd",
@@ -31,14 +31,14 @@ func TestAServersNodeGetsAddressesRolesAndLosesItsTaint(t *testing.T) {
 	require.Nil(t, nodePatch(node), "a node that is as it should be is left alone")
 }
 
-func TestAnAgentGetsNoRoleAndNothingBeforeItSpeaks(t *testing.T) {
+func TestCloudController_UnannotatedNodeGetsNoRoleOrAddress(t *testing.T) {
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n4"}}
 	require.Nil(t, nodeAddresses(node))
 	labels := nodePatch(node)["metadata"].(map[string]any)["labels"].(map[string]string)
 	require.Equal(t, map[string]string{"node.kubernetes.io/instance-type": "k3s"}, labels)
 }
 
-func TestTheServiceAddressIsTheFirstOfItsRange(t *testing.T) {
+func TestServiceIP_IsFirstInRange(t *testing.T) {
 	ip, err := serviceIP("10.43.7.9/16", kubernetesService)
 	require.NoError(t, err)
 	require.Equal(t, "10.43.0.1", ip)

@@ -98,7 +98,7 @@ func dial(t *testing.T, url string, tok token.Token) *supervisor.Client {
 	return client
 }
 
-func TestAServerTokenOpensTheClustersIdentity(t *testing.T) {
+func TestSupervisor_ServerTokenGetsBootstrapData(t *testing.T) {
 	url, _ := start(t, &cluster{members: []supervisor.Member{{ID: 1, Name: "n1"}}})
 	client := dial(t, url, token.Token{User: token.Server, Password: serverPassword})
 	data, err := client.Bootstrap(t.Context())
@@ -109,7 +109,7 @@ func TestAServerTokenOpensTheClustersIdentity(t *testing.T) {
 	require.Equal(t, "n1", members[0].Name)
 }
 
-func TestAnAgentTokenDoesNotLetAServerJoin(t *testing.T) {
+func TestSupervisor_AgentTokenCannotJoinServer(t *testing.T) {
 	url, _ := start(t, &cluster{})
 	for name, tok := range map[string]token.Token{
 		"as an agent":                     {User: token.Node, Password: agentPassword},
@@ -129,7 +129,7 @@ func TestAnAgentTokenDoesNotLetAServerJoin(t *testing.T) {
 	}
 }
 
-func TestBothTokensLetAnAgentIn(t *testing.T) {
+func TestSupervisor_BothTokensAdmitAgent(t *testing.T) {
 	url, tlsDir := start(t, &cluster{})
 	for _, tok := range []token.Token{
 		{User: token.Node, Password: agentPassword}, {User: token.Server, Password: serverPassword},
@@ -156,7 +156,7 @@ func TestBothTokensLetAnAgentIn(t *testing.T) {
 	}
 }
 
-func TestANameTakenByAnotherNodeIsRefused(t *testing.T) {
+func TestSupervisor_RejectsDuplicateNodeName(t *testing.T) {
 	url, _ := start(t, &cluster{})
 	client := dial(t, url, token.Token{User: token.Node, Password: agentPassword})
 	base := filepath.Join(t.TempDir(), "kubelet")
@@ -169,7 +169,7 @@ func TestANameTakenByAnotherNodeIsRefused(t *testing.T) {
 	require.Error(t, client.Certificate(t.Context(), supervisor.ClientCertificate, base, supervisor.Node{Name: "n1"}))
 }
 
-func TestATokenOfAnotherClusterIsRefusedBeforeThePasswordIsSent(t *testing.T) {
+func TestSupervisor_DialRejectsWrongCAHash(t *testing.T) {
 	url, _ := start(t, &cluster{})
 	_, err := supervisor.Dial(t.Context(), url,
 		token.Token{CAHash: token.CAHash([]byte("another")), User: token.Server, Password: serverPassword})
@@ -177,7 +177,7 @@ func TestATokenOfAnotherClusterIsRefusedBeforeThePasswordIsSent(t *testing.T) {
 	require.NotContains(t, err.Error(), serverPassword)
 }
 
-func TestAMatchingHashIsAccepted(t *testing.T) {
+func TestSupervisor_DialAcceptsMatchingCAHash(t *testing.T) {
 	url, tlsDir := start(t, &cluster{})
 	ca, err := os.ReadFile(filepath.Join(tlsDir, "server-ca.crt"))
 	require.NoError(t, err)
@@ -185,14 +185,14 @@ func TestAMatchingHashIsAccepted(t *testing.T) {
 	require.Equal(t, ca, client.CA())
 }
 
-func TestAServerWithoutClusterInitCannotBeJoined(t *testing.T) {
+func TestSupervisor_RejectsJoinWithoutClusterInit(t *testing.T) {
 	url, _ := start(t, &cluster{noMembers: supervisor.ErrDatastoreDisabled})
 	_, err := dial(t, url, token.Token{User: token.Server, Password: serverPassword}).Members(t.Context())
 	require.ErrorIs(t, err, supervisor.ErrRejected)
 	require.ErrorIs(t, err, supervisor.ErrDatastoreDisabled)
 }
 
-func TestAServerThatIsNotReadyPutsNodesOff(t *testing.T) {
+func TestSupervisor_Returns503UntilReady(t *testing.T) {
 	url, _ := start(t, &cluster{starting: true, noMembers: errors.New("etcd not started")})
 	client := dial(t, url, token.Token{User: token.Server, Password: serverPassword})
 	for name, err := range map[string]error{
@@ -206,7 +206,7 @@ func TestAServerThatIsNotReadyPutsNodesOff(t *testing.T) {
 	}
 }
 
-func TestPingAnswersAnybodyAndTheRestGoesOn(t *testing.T) {
+func TestSupervisor_RoutesUnauthenticatedRequests(t *testing.T) {
 	url, _ := start(t, &cluster{})
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	defer client.CloseIdleConnections()

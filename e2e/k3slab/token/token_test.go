@@ -12,7 +12,7 @@ import (
 
 var hash = token.CAHash([]byte("a CA bundle"))
 
-func TestParseUnderstandsBothForms(t *testing.T) {
+func TestK3sToken_ParsesBothForms(t *testing.T) {
 	for name, c := range map[string]struct {
 		in   string
 		want token.Token
@@ -38,7 +38,7 @@ func TestParseUnderstandsBothForms(t *testing.T) {
 	}
 }
 
-func TestParseRefusesMalformedTokensWithoutPrintingThem(t *testing.T) {
+func TestK3sToken_RejectsMalformedWithoutLeaking(t *testing.T) {
 	for name, in := range map[string]string{
 		"empty":          " ",
 		"truncated":      "K10" + hash,
@@ -57,7 +57,7 @@ func TestParseRefusesMalformedTokensWithoutPrintingThem(t *testing.T) {
 	}
 }
 
-func TestPrintingATokenHidesThePassword(t *testing.T) {
+func TestK3sToken_FormattingHidesPassword(t *testing.T) {
 	parsed, err := token.Parse("K10"+hash+"::server:hunter2", token.Node)
 	require.NoError(t, err)
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s"} {

@@ -13,7 +13,7 @@ import (
 
 // arm64 machines and their image build are always emulated and slow, so one test covers everything: installation from
 // an ISO, joining, a mixed-architecture rollout, rollback and recovery.
-func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *testing.T) {
+func TestARM64_InstallsAndUpgradesInMixedSite(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
 	network := newNetwork(t)
@@ -53,7 +53,7 @@ func TestAnArm64MachineInstallsItselfAndIsUpgradedTogetherWithAnAMD64One(t *test
 }
 
 // The firmware loads the iPXE from the image, because the server's Debian has none for arm64.
-func TestZeroTouchAnArm64MachineInstallsItselfFromTheNetwork(t *testing.T) {
+func TestZeroTouch_ARM64InstallsByPXE(t *testing.T) {
 	parallel(t)
 	server := newNetbootServer(t, armSystem, siteConfig(t, 1, false))
 	server.serve(1)

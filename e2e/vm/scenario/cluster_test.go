@@ -50,7 +50,7 @@ func startTwoMachines(t *testing.T, k3s bool, clockOffset time.Duration) (master
 
 // Emulated machines need almost ten minutes to form a site with Kubernetes, so all such checks share this one. No other
 // machine runs while the K3s server starts, because it times out and restarts if it is too slow.
-func TestTwoMachinesFromOneDiskImageBecomeMasterAndWorker(t *testing.T) {
+func TestDiskImage_TwoMachinesBecomeMasterAndWorker(t *testing.T) {
 	master, worker := startTwoMachines(t, true, 0)
 	m, w := master.status(), worker.status()
 	require.NotEqual(t, m.ID, w.ID)
@@ -138,7 +138,7 @@ func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
 }
 
 // Runs without Kubernetes, whose certificates are not yet valid for a node whose clock is behind.
-func TestS10MachinesWhoseClocksAreAnHourApartAreOneSite(t *testing.T) {
+func TestClockSkew_MachinesAnHourApartFormOneSite(t *testing.T) {
 	parallel(t)
 	accurate, skewed := startTwoMachines(t, false, time.Hour)
 	hoursApart := func() float64 {

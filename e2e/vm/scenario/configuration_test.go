@@ -54,7 +54,7 @@ var badConfigs = []struct{ name, stages, reason string }{
 
 // A two-node site receives a series of bad configurations. Each time, one machine reboots and rolls back automatically,
 // and the other stays up.
-func TestAConfigurationThatCutsAMachineOffGoesByItself(t *testing.T) {
+func TestConfig_RollsBackWhenItBreaksMachine(t *testing.T) {
 	parallel(t)
 	master, worker := startTwoMachines(t, false, 0)
 	original := master.sh("muster config show --given")

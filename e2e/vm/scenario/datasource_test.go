@@ -11,7 +11,7 @@ import (
 )
 
 // A generic image takes its configuration from a config drive, which is needed only on the first boot.
-func TestAMachineTakesItsConfigurationFromAMediumAndKeepsIt(t *testing.T) {
+func TestConfigDrive_ConfigPersistsAfterRemoval(t *testing.T) {
 	parallel(t)
 	dir, err := os.MkdirTemp(workDir, "cidata-")
 	require.NoError(t, err)

@@ -74,7 +74,7 @@ func TestEncryption_IsOffByDefault(t *testing.T) {
 	require.Contains(t, m.sh(whyCommand), "The disk is not encrypted")
 }
 
-func TestAnEncryptedDiskOpensByItselfAndForItsOwner(t *testing.T) {
+func TestEncryption_UnlocksWithTPMOrRecoveryKey(t *testing.T) {
 	parallel(t)
 	m, owner := startEncrypted(t)
 	secret := rand.Text()
@@ -109,7 +109,7 @@ func TestAnEncryptedDiskOpensByItselfAndForItsOwner(t *testing.T) {
 	requireLocked(t, m.disk, string(key), secret)
 }
 
-func TestNoByteOfWhatAPodHasIsOnAnEncryptedDisk(t *testing.T) {
+func TestEncryption_LeavesNoPodDataInPlaintext(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
 	config, _ := withOwnerKey(t, withEncryption(t, siteConfig(t, 1, true)))
@@ -148,7 +148,7 @@ spec:
     volumeMounts: [{name: files, mountPath: /files}]
 `
 
-func TestAnEncryptedMachineIsUpgradedAndReset(t *testing.T) {
+func TestEncryption_SurvivesUpgradeAndReset(t *testing.T) {
 	parallel(t)
 	m, _ := startEncrypted(t)
 	m.waitGood()
@@ -182,7 +182,7 @@ func TestAnEncryptedMachineIsUpgradedAndReset(t *testing.T) {
 }
 
 // The neighbour is a process on the machine's link, so the test controls when it is reachable.
-func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
+func TestEncryption_UnlockWaitsForPeer(t *testing.T) {
 	parallel(t)
 	peer, dir := filepath.Join(t.TempDir(), "neighbour"), t.TempDir()
 	build := exec.Command("go", "build", "-ldflags", "-s -w", "-o", peer, repoRoot+"/e2e/vm/neighbour")
@@ -232,7 +232,7 @@ func TestAnEncryptedDiskWaitsForItsNeighbour(t *testing.T) {
 
 // A five-node site loses power three times. A machine that boots alone, like a stolen one, stays locked. Once the
 // others boot, they unlock each other.
-func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
+func TestEncryption_PeersUnlockEachOther(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
 	config, _ := encryptedConfig(t, 5)
@@ -282,7 +282,7 @@ func TestEncryptedMachinesOfASiteOpenEachOther(t *testing.T) {
 
 // One of two masters is stolen and revoked. The other still boots unattended; the stolen one stays locked, even with
 // the witness on its link.
-func TestOfTwoEncryptedMastersEachStartsBesideTheWitnessUntilItIsRevoked(t *testing.T) {
+func TestEncryption_WitnessUnlocksMasterUntilRevoked(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
 	net, dir := newNetwork(t), t.TempDir()

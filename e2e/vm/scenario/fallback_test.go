@@ -65,7 +65,7 @@ func upgradedDisk(t *testing.T, p pushedImage) string {
 	return disk
 }
 
-func TestAKernelThatRotsOnTheDiskIsPassedOver(t *testing.T) {
+func TestFallback_SkipsCorruptKernel(t *testing.T) {
 	parallel(t)
 	v2 := bareSystem.push(t, "v2")
 	disk := upgradedDisk(t, v2)
@@ -94,29 +94,29 @@ func TestAKernelThatRotsOnTheDiskIsPassedOver(t *testing.T) {
 	require.Equal(t, v2.digest(), m.state().Slots["active"].Digest)
 }
 
-func TestAnImageWithoutAKernelEndsOnTheOldSlot(t *testing.T) {
+func TestFallback_RollsBackUnbootableKernel(t *testing.T) {
 	parallel(t)
 	bad := bareSystem.push(t, "v2-bad-kernel", "bad-kernel")
 	requireFallback(t, startUpgraded(t, bad), "v1", bad, condition.KernelNotBootable)
 }
 
-func TestAPanicEndsOnTheOldSlot(t *testing.T) {
+func TestFallback_RollsBackOnKernelPanic(t *testing.T) {
 	parallel(t)
 	requireFailedAssessment(t, "panic", "Kernel panic")
 }
 
-func TestAnInitThatHangsEndsOnTheOldSlot(t *testing.T) {
+func TestFallback_RollsBackWhenInitHangs(t *testing.T) {
 	parallel(t)
 	requireFailedAssessment(t, "hang", "variant hang")
 }
 
-func TestEmergencyModeEndsOnTheOldSlot(t *testing.T) {
+func TestFallback_RollsBackFromEmergencyMode(t *testing.T) {
 	parallel(t)
 	requireFailedAssessment(t, "emergency", "emergency.target|emergency mode")
 }
 
 // An image marked good is not assessed again, so the boot loader must detect that it no longer boots.
-func TestAGoodSystemThatRotsOnTheDiskIsLeft(t *testing.T) {
+func TestFallback_LeavesGoodSlotThatStopsBooting(t *testing.T) {
 	parallel(t)
 	dir, err := os.MkdirTemp(workDir, "rotten-")
 	require.NoError(t, err)
@@ -148,7 +148,7 @@ func TestAGoodSystemThatRotsOnTheDiskIsLeft(t *testing.T) {
 	require.Empty(t, m.state().Quarantined)
 }
 
-func TestADeadAgentEndsOnTheOldSlot(t *testing.T) {
+func TestFallback_RollsBackWhenAgentIsDead(t *testing.T) {
 	parallel(t)
 	bad := bareSystem.push(t, "v2-agent-dead", "agent-dead")
 	requireFallback(t, startUpgraded(t, bad), "v1", bad, condition.AgentUnresponsive, condition.AgentCrashLooping)
@@ -166,7 +166,7 @@ func requireFailedAssessment(t *testing.T, variant, line string) {
 	requireFallback(t, m, "v1", bad, condition.BootAttemptsExhausted, condition.AgentUnresponsive)
 }
 
-func TestRecoveryBootsWhenBothSlotsAreDestroyed(t *testing.T) {
+func TestRecovery_BootsWhenBothSlotsAreDestroyed(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{})
 	// Destroy the slots' file system and their boot loader metadata.

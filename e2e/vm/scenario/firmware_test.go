@@ -40,7 +40,7 @@ func requireLayoutAndVersion(t *testing.T, m *machine, version string) {
 	require.Equal(t, version, m.version())
 }
 
-func TestABIOSMachineBootsReadOnlyAndKeepsWhatIsPersistent(t *testing.T) {
+func TestBIOS_BootsReadOnlyAndKeepsPersistentData(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{EchoBytes: 2000}) // echoed output must not count as boot menu input
 	requireLayout(t, m)
@@ -82,7 +82,7 @@ func TestABIOSMachineBootsReadOnlyAndKeepsWhatIsPersistent(t *testing.T) {
 	}
 }
 
-func TestAUEFIMachineBootsWithTheKernelOfRealMachines(t *testing.T) {
+func TestUEFI_BootsHardwareKernel(t *testing.T) {
 	parallel(t)
 	m := startMachine(t, vm.Options{
 		Disk: newOverlay(t, hardwareSystem.disk(t, "hardware", siteConfig(t, 1, false))), Firmware: vm.UEFI,
@@ -104,7 +104,7 @@ func (m *machine) identity() string {
 		[]string{s.ID, s.Site, s.Address, m.sh("cat /etc/machine-id"), m.sh("sha256sum /etc/ssh/ssh_host_*_key")}, "\n")
 }
 
-func TestTheDataPathLivesWhileTheAgentRestarts(t *testing.T) {
+func TestDataPlane_KernelDeviceSurvivesAgentRestart(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{})
 	s := m.status()

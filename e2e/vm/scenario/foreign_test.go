@@ -17,7 +17,7 @@ import (
 
 // Covers Debian with its three network managers and its hardware kernel, and the file layouts of Rocky and openSUSE.
 // The first machine forms a site and the others join one at a time. The results are in docs/os-image.md.
-func TestLongRootFileSystemsThatWereNotMadeForMusterBecomeNodes(t *testing.T) {
+func TestLongAdopt_ThirdPartyRootfsBecomesNode(t *testing.T) {
 	parallel(t)
 	network, token := newNetwork(t), newToken(t)
 	var first *machine

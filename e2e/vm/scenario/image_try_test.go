@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLongAnImageThatIsTriedProvesGoodOrSaysWhyNot(t *testing.T) {
+func TestLongImageTry_ReportsHealthCheckResult(t *testing.T) {
 	parallel(t)
 	muster, err := musterBinary()
 	require.NoError(t, err)

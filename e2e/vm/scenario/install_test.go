@@ -13,7 +13,7 @@ import (
 )
 
 // A running machine installs another image on its second disk, which then boots with both BIOS and UEFI.
-func TestAnInstalledDiskBoots(t *testing.T) {
+func TestInstall_DiskBootsWithBIOSAndUEFI(t *testing.T) {
 	t.Parallel()
 	release := acquireCapacity(t, 1)
 	v2 := bareSystem.push(t, "v2")

@@ -24,7 +24,7 @@ const maxBootedCopies = 12
 
 // Package upgrade checks small disk copies after every step of an upgrade. This test boots copies of a real disk, taken
 // after a subset of the steps that includes all renames.
-func TestCopiesTakenInTheMiddleOfAnUpgradeBoot(t *testing.T) {
+func TestUpgrade_DiskBootsAfterInterruptedSteps(t *testing.T) {
 	t.Parallel()
 	v2 := bareSystem.push(t, "v2")
 	dir, err := os.MkdirTemp(workDir, "copies-")

@@ -16,7 +16,7 @@ import (
 
 // The same ISO is a CD for the BIOS machine and a USB drive for the others, which have 4096-byte sectors and Secure
 // Boot. All disks start empty, and the media stay attached across the reboot.
-func TestAMediumInstallsByBIOSAndByUEFI(t *testing.T) {
+func TestISO_InstallsWithBIOSAndUEFI(t *testing.T) {
 	t.Parallel()
 	iso := bareSystem.installerISO(t, siteConfig(t, 1, false))
 	for name, opts := range map[string]vm.Options{

@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestLibvirtMakesASiteAndTakesItAwayAgain(t *testing.T) { requireLibvirtSite(t, bareSystem) }
+func TestLibvirt_CreatesAndDestroysSite(t *testing.T) { requireLibvirtSite(t, bareSystem) }
 
-func TestLibvirtMakesASiteOfArm64Machines(t *testing.T) { requireLibvirtSite(t, armSystem) }
+func TestLibvirt_CreatesARM64Site(t *testing.T) { requireLibvirtSite(t, armSystem) }
 
 // requireLibvirtSite runs the checks in e2e/vm/libvirt against a private libvirt, which exits with the script.
 func requireLibvirtSite(t *testing.T, s system) {

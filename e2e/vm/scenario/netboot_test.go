@@ -16,7 +16,7 @@ import (
 )
 
 // An empty machine PXE-boots and becomes a node unattended. On its next PXE boot it gets no offer and boots from disk.
-func TestAnEmptyMachineInstallsItselfFromTheNetwork(t *testing.T) {
+func TestNetboot_InstallsEmptyMachine(t *testing.T) {
 	parallel(t)
 	server := newNetbootServer(t, bareSystem, siteConfig(t, 1, false))
 	server.serve(1)

@@ -11,7 +11,7 @@ import (
 )
 
 // After an error ext4 rejects writes but otherwise appears normal. A reboot repairs it, so the node must reboot itself.
-func TestAMachineWhoseDiskHadAnErrorRestartsAndIsWell(t *testing.T) {
+func TestDiskError_MachineRebootsAndRecovers(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{})
 	identity := m.identity()
@@ -22,7 +22,7 @@ func TestAMachineWhoseDiskHadAnErrorRestartsAndIsWell(t *testing.T) {
 	require.Equal(t, "active", m.bootReport().Slot)
 }
 
-func TestAMachineOutlivesItsDHCPServer(t *testing.T) {
+func TestDHCP_MachineKeepsAddressDuringOutage(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{})
 	addresses := func() string {

@@ -14,7 +14,7 @@ import (
 )
 
 // The first machine installs the second with its own image, without a netboot server or registry.
-func TestAMachineInstallsTheOneBesideIt(t *testing.T) {
+func TestPeerInstall_InstallsSecondMachine(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
 	requirePeerInstall(t, 1)

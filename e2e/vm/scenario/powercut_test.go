@@ -16,7 +16,7 @@ import (
 // The power is cut at random points during an upgrade and the following reboot. The machine must always boot an intact
 // slot unattended, and the upgrade must be repeatable. MUSTER_POWERCUTS sets the number of cuts and MUSTER_SEED their
 // timing. Long runs are split between two machines.
-func TestWheneverThePowerIsCutAGoodSlotBoots(t *testing.T) {
+func TestPowerCut_IntactSlotAlwaysBoots(t *testing.T) {
 	t.Parallel()
 	cuts, seed := envInt(t, "MUSTER_POWERCUTS", 5), envInt(t, "MUSTER_SEED", 1)
 	images := [2]pushedImage{bareSystem.push(t, "v2"), bareSystem.push(t, "v3")}

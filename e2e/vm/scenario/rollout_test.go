@@ -15,7 +15,7 @@ import (
 
 // One command upgrades three machines in sequence. The next image's kernel panics, so GRUB rolls back and the site
 // quarantines it.
-func TestRolloutOfThreeBootedMachines(t *testing.T) {
+func TestRollout_UpgradesThreeVMsAndHaltsOnPanic(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
 	n := newNetwork(t)

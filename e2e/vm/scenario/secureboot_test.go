@@ -11,7 +11,7 @@ import (
 
 // The firmware has Microsoft's keys and default settings, like most PCs. With a TPM, GRUB would measure everything it
 // reads; that machine also encrypts its disk.
-func TestWithSecureBootAMachineTakesImagesAndLoadersAndFallsBack(t *testing.T) {
+func TestSecureBoot_UpgradesImageAndLoaderAndRollsBack(t *testing.T) {
 	t.Parallel()
 	for name, tpm := range map[string]bool{"with a TPM": true, "without": false} {
 		t.Run(name, func(t *testing.T) { requireSecureBoot(t, tpm) })

@@ -25,7 +25,7 @@ const minMemoryMiB = 576
 
 // A user has only SSH access to a rented Debian server, without console or DHCP. Any failure before the installer
 // writes to the disk must leave Debian intact.
-func TestLongADebianIsTakenOverBySSH(t *testing.T) {
+func TestLongTakeover_ReplacesDebianOverSSH(t *testing.T) {
 	parallel(t)
 	r := newRemoteServer(t)
 	debian := r.start(vm.BIOS, 1536)
@@ -61,7 +61,7 @@ func TestLongADebianIsTakenOverBySSH(t *testing.T) {
 }
 
 // Uses UEFI, and a machine that is already a node through `muster join`.
-func TestLongANodeThatIsTakenOverStaysThatNode(t *testing.T) {
+func TestLongTakeover_KeepsNodeIdentity(t *testing.T) {
 	parallel(t)
 	r := newRemoteServer(t)
 	debian := r.start(vm.UEFI, minMemoryMiB)

@@ -127,7 +127,7 @@ func (m *machine) overrideBlob(blob v1.Hash, handler func(w http.ResponseWriter,
 }
 
 // A failed upgrade reports the cause by exit code and message, and leaves the slots unchanged.
-func TestAnUpgradeThatCannotBeSaysWhyAndTheMachineStaysAsItIs(t *testing.T) {
+func TestUpgrade_FailureReportsCauseAndKeepsSlots(t *testing.T) {
 	parallel(t)
 	v2 := bareSystem.push(t, "v2")
 	m := startFormed(t, vm.Options{})

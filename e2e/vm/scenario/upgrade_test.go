@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-func TestAnUpgradeFromARegistryChangesTheVersionAndKeepsTheMachine(t *testing.T) {
+func TestUpgrade_ChangesVersionAndKeepsIdentity(t *testing.T) {
 	parallel(t)
 	m := startFormed(t, vm.Options{})
 	identity := m.identity()

@@ -29,7 +29,7 @@ func (m *machine) waitConsole(timeout time.Duration, message string) {
 }
 
 // An unattended installation cannot prompt, so it must not destroy data. Needs 1.5 GiB of memory.
-func TestZeroTouchNoDiskIsWrittenThatMayMatter(t *testing.T) {
+func TestZeroTouch_RefusesUnsafeTargetDisks(t *testing.T) {
 	t.Parallel()
 	iso := bareSystem.installerISO(t, siteConfig(t, 1, false))
 	dir := t.TempDir()
@@ -77,7 +77,7 @@ func TestZeroTouchNoDiskIsWrittenThatMayMatter(t *testing.T) {
 }
 
 // Needs 1.5 GiB of memory.
-func TestZeroTouchAMachineWhosePowerFailsIsInstalledAllTheSame(t *testing.T) {
+func TestZeroTouch_InstallSurvivesPowerCuts(t *testing.T) {
 	parallel(t)
 	m := startMachine(t, vm.Options{Disk: emptyDisk(t), CD: bareSystem.installerISO(t, siteConfig(t, 1, false))})
 	for _, step := range []string{"copy the system", "make COS_OEM"} {
@@ -94,7 +94,7 @@ func TestZeroTouchAMachineWhosePowerFailsIsInstalledAllTheSame(t *testing.T) {
 
 // The cable is unplugged at first boot. Then the server dies while the live system is loading, and the cable is
 // unplugged again. Needs 2 GiB of memory.
-func TestZeroTouchAnInstallationOutlivesItsNetwork(t *testing.T) {
+func TestZeroTouch_InstallSurvivesNetworkOutages(t *testing.T) {
 	parallel(t)
 	server := newNetbootServer(t, bareSystem, siteConfig(t, 1, false))
 	stop := server.serve(1)
@@ -130,7 +130,7 @@ func bootSector(text string) []byte {
 
 // In an office, any machine may try PXE first. It must soon boot its own system and get no further offer. Needs 2 GiB
 // of memory.
-func TestZeroTouchAnOrdinaryMachineStartsItsOwnSystem(t *testing.T) {
+func TestZeroTouch_InstalledMachineBootsItsOwnOS(t *testing.T) {
 	t.Parallel()
 	t.Run("which is not ours", func(t *testing.T) {
 		parallel(t)
@@ -165,7 +165,7 @@ func TestZeroTouchAnOrdinaryMachineStartsItsOwnSystem(t *testing.T) {
 }
 
 // Needs 3 GiB of memory.
-func TestZeroTouchOnlyTheWordsThatCountBringAConfiguration(t *testing.T) {
+func TestZeroTouch_AcceptsOnlyCurrentPairingCode(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
 	network := newNetwork(t)

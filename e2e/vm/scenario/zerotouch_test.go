@@ -21,7 +21,7 @@ import (
 // cases are in zerotouch_errors_test.go. Memory figures are totals per test.
 
 // Needs 10 GiB of memory.
-func TestZeroTouchFiveMachinesFromTheNetworkAreASite(t *testing.T) {
+func TestZeroTouch_FivePXEMachinesFormSite(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
 	server := newNetbootServer(t, bareSystem, siteConfig(t, 5, false))
@@ -126,7 +126,7 @@ func (s *netbootServer) loggedAt(prefix string, start time.Time, names []string)
 }
 
 // Needs 6 GiB of memory.
-func TestZeroTouchThreeMachinesFromAMediumRunKubernetes(t *testing.T) {
+func TestZeroTouch_ThreeISOMachinesRunKubernetes(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
 	iso, network := fullSystem.installerISO(t, siteConfig(t, 3, true)), newNetwork(t)
@@ -157,7 +157,7 @@ func TestZeroTouchThreeMachinesFromAMediumRunKubernetes(t *testing.T) {
 }
 
 // Needs 3 GiB of memory.
-func TestZeroTouchTwoMachinesFromFlashedDisksAreASite(t *testing.T) {
+func TestZeroTouch_TwoFlashedDisksFormSite(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 2)
 	muster, err := musterBinary()
@@ -183,14 +183,14 @@ func TestZeroTouchTwoMachinesFromFlashedDisksAreASite(t *testing.T) {
 }
 
 // Needs 6 GiB of memory.
-func TestZeroTouchAMachineInstallsTwoBesideIt(t *testing.T) {
+func TestZeroTouch_MachineInstallsTwoPeers(t *testing.T) {
 	t.Parallel()
 	acquireCapacity(t, 3)
 	requirePeerInstall(t, 2)
 }
 
 // The config drive stays attached, as is usual with hypervisors. Needs 2 GiB of memory.
-func TestZeroTouchAConfigurationBesideTheMediumCountsOnce(t *testing.T) {
+func TestZeroTouch_ConfigDriveAppliesOnce(t *testing.T) {
 	parallel(t)
 	dir := t.TempDir()
 	pathTo := func(name string) string { return filepath.Join(dir, name) }

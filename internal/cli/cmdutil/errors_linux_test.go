@@ -15,7 +15,7 @@ import (
 )
 
 // k3s#5502: in an air-gapped network, the error did not show that the mirror's certificate was the cause.
-func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
+func TestOSError_PrefersMirrorErrorOverUnreachableUpstream(t *testing.T) {
 	home := fmt.Errorf("registry.example: %w", image.ErrUnreachable)
 	for hint, mirror := range map[string]error{
 		"ca_certs.trusted": fmt.Errorf("%w: %w", image.ErrDenied, image.ErrUnknownAuthority),
@@ -28,7 +28,7 @@ func TestAMirrorThatRefusesIsTheReasonWhereHomeIsOutOfReach(t *testing.T) {
 	}
 }
 
-func TestAClockThatKeepsAMachineFromItsRegistryIsNamed(t *testing.T) {
+func TestOSError_ReportsClockSkew(t *testing.T) {
 	registry := fetchtest.NewServer(t, 2200).Listener.Addr().String()
 	source, err := image.Parse("oci:" + registry + "/box:v1")
 	require.NoError(t, err)
@@ -36,7 +36,7 @@ func TestAClockThatKeepsAMachineFromItsRegistryIsNamed(t *testing.T) {
 	require.ErrorContains(t, OSError(err), "; this machine's clock is before 2200-01-01 00:00 UTC")
 }
 
-func TestAnErrorDoesNothingToTheTerminal(t *testing.T) {
+func TestHandleError_StripsControlCharacters(t *testing.T) {
 	var resp strings.Builder
 	require.Equal(t, api.ExitFailed, HandleError(errors.New("unpack usr/\x1b[2Jx\nrun it again"), &resp))
 	require.Equal(t, "muster: unpack usr/[2Jx\nrun it again\n", resp.String())

@@ -23,7 +23,7 @@ func newTestMeter(width int) (*Meter, *bytes.Buffer, func(time.Duration)) {
 	}), &out, func(d time.Duration) { now = now.Add(d) }
 }
 
-func TestInAPipeProgressIsALineAStepAndEveryFewSeconds(t *testing.T) {
+func TestMeter_LogsEachStepAndPeriodically(t *testing.T) {
 	m, out, pass := newTestMeter(0)
 	m.Report("look at dir:x", 0, 0)
 	pass(time.Second)
@@ -45,7 +45,7 @@ func TestInAPipeProgressIsALineAStepAndEveryFewSeconds(t *testing.T) {
 `, out.String())
 }
 
-func TestOnATerminalAStepIsOneLineThatIsRewritten(t *testing.T) {
+func TestMeter_RedrawsOneLineOnTerminal(t *testing.T) {
 	m, out, pass := newTestMeter(50)
 	m.Report("unpack", 0, 4<<30)
 	pass(10 * time.Millisecond)
@@ -61,7 +61,7 @@ func TestOnATerminalAStepIsOneLineThatIsRewritten(t *testing.T) {
 	require.Contains(t, out.String(), "\r\x1b[K    2s  unpack  1.00 GiB of 4.00 GiB, 25%, 509.5")
 }
 
-func TestWhatAnEarlierRunBroughtIsNoSpeed(t *testing.T) {
+func TestMeter_ExcludesResumedBytesFromRate(t *testing.T) {
 	m, out, pass := newTestMeter(0)
 	m.Report("pull", 100<<20, 200<<20)
 	pass(10 * time.Second)
@@ -70,7 +70,7 @@ func TestWhatAnEarlierRunBroughtIsNoSpeed(t *testing.T) {
 	require.Contains(t, out.String(), "110.0 MiB of 200.0 MiB, 55%, 1.0 MiB/s, 1m30s left")
 }
 
-func TestWhatStandsStillHasNoTimeLeft(t *testing.T) {
+func TestMeter_OmitsETAWhenStalled(t *testing.T) {
 	m, out, pass := newTestMeter(0)
 	m.Report("pull", 0, 200<<20)
 	pass(time.Second)
@@ -80,7 +80,7 @@ func TestWhatStandsStillHasNoTimeLeft(t *testing.T) {
 	require.Contains(t, out.String(), "   21s  pull  10.0 MiB of 200.0 MiB, 5%, nothing for 20s\n")
 }
 
-func TestAnInterruptIsAcknowledgedAtOnce(t *testing.T) {
+func TestMeter_AcknowledgesInterruptImmediately(t *testing.T) {
 	StartMeter(t.Context(), io.Discard).Close() // os/signal must not be initialized inside the bubble
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -96,7 +96,7 @@ func TestAnInterruptIsAcknowledgedAtOnce(t *testing.T) {
 	})
 }
 
-func TestSpansAndBytesAreForPeople(t *testing.T) {
+func TestProgressFormat_IsHumanReadable(t *testing.T) {
 	for d, want := range map[time.Duration]string{
 		0: "0s", 59 * time.Second: "59s", 61 * time.Second: "1m01s", 2*time.Hour + 5*time.Minute: "2h05m",
 	} {

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheNameOfTheDiskMustBeTyped(t *testing.T) {
+func TestPromptWord_RequiresExactWord(t *testing.T) {
 	for resp, want := range map[string]bool{
 		"/dev/sda\n": true, "/dev/sda": true, "": false, "y\n": false, "yes\n": false, "/dev/sdb\n": false,
 	} {
@@ -20,7 +20,7 @@ func TestTheNameOfTheDiskMustBeTyped(t *testing.T) {
 	}
 }
 
-func TestAnInterruptEndsAQuestion(t *testing.T) {
+func TestPromptWord_ReturnsOnInterrupt(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	silent, w := io.Pipe()

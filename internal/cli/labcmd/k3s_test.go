@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
 )
 
-func TestK3sOwnReleaseIsDownloadedAndItsPathPrinted(t *testing.T) {
+func TestLabDownloadK3s_DownloadsReleaseAndPrintsPath(t *testing.T) {
 	const binary = "#!/bin/sh\n"
 	existing := true
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/clitest"
 )
 
-func TestAnAgentWithoutItsDataDoesNotBecomeAnotherNode(t *testing.T) {
+func TestAgentCommand_RefusesToRunWithoutPersistentData(t *testing.T) {
 	token := clitest.Run(t, "", "token", "generate").Stdout
 	file, run, state := clitest.WriteConfig(t, "#cloud-config\np2p: {network_token: "+token+"}\n"), t.TempDir(), t.TempDir()
 	require.NoError(t, os.WriteFile(filepath.Join(run, "no-persistent"), nil, 0o600))
@@ -23,7 +23,7 @@ func TestAnAgentWithoutItsDataDoesNotBecomeAnotherNode(t *testing.T) {
 	require.Empty(t, entries)
 }
 
-func TestAnAgentWithoutATokenSaysSoAndTouchesNothing(t *testing.T) {
+func TestAgentCommand_FailsWithoutValidTokenOrConfig(t *testing.T) {
 	dir := t.TempDir()
 	state, run := filepath.Join(dir, "state"), filepath.Join(dir, "run")
 	for name, text := range map[string]string{

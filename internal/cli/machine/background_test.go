@@ -110,7 +110,7 @@ func blockingImage(t *testing.T, onPull func()) (source string, release func()) 
 	return source, release
 }
 
-func TestAnUpgradeInTheBackgroundEndsAsOneInItsCommand(t *testing.T) {
+func TestBackgroundUpgrade_HasSameResultAsForeground(t *testing.T) {
 	fx := newFixture(t, ampleSpace)
 	dir := fx.enableBackground(t)
 	l, digest := imagetest.Packed(t, "v2")
@@ -125,7 +125,7 @@ func TestAnUpgradeInTheBackgroundEndsAsOneInItsCommand(t *testing.T) {
 	require.NoDirExists(t, upgradeCache, "this process did nothing of it")
 }
 
-func TestAnUpgradeOutlivesItsCommandWhichShowsItAgain(t *testing.T) {
+func TestBackgroundUpgrade_OutlivesCommandAndReattaches(t *testing.T) {
 	fx := newFixture(t, ampleSpace)
 	dir := fx.enableBackground(t)
 	ctx, lose := context.WithCancel(t.Context())
@@ -146,7 +146,7 @@ func TestAnUpgradeOutlivesItsCommandWhichShowsItAgain(t *testing.T) {
 	require.Equal(t, "v2", fx.slotVersions(t)["active"])
 }
 
-func TestAnInterruptStopsTheUpgrade(t *testing.T) {
+func TestBackgroundUpgrade_StopsOnInterrupt(t *testing.T) {
 	fx := newFixture(t, ampleSpace)
 	dir := fx.enableBackground(t)
 	ctx, stop := signal.NotifyContext(t.Context(), os.Interrupt)

@@ -24,7 +24,7 @@ func TestConfigValidate_WarnsWhenKubernetesIsOffTheMesh(t *testing.T) {
 	}
 }
 
-func TestConfigValidate(t *testing.T) {
+func TestConfigValidate_AcceptsValidAndRejectsInvalid(t *testing.T) {
 	good := "#cloud-config\np2p:\n  network_token: " + clitest.NewToken(t) + "\n"
 	r := clitest.Run(t, good, "config", "validate", "-")
 	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
@@ -50,7 +50,7 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-func TestConfigShowHidesSecrets(t *testing.T) {
+func TestConfigShow_RedactsSecrets(t *testing.T) {
 	text := clitest.NewToken(t)
 	r := clitest.Run(t, "", "config", "show", "--config", clitest.WriteConfig(t, "#cloud-config\np2p:\n  network_token: "+text+"\n"))
 	require.Equal(t, api.ExitOK, r.Code)
@@ -58,7 +58,7 @@ func TestConfigShowHidesSecrets(t *testing.T) {
 	require.Contains(t, r.Stdout, "network_token: redacted")
 }
 
-func TestConfigSchema(t *testing.T) {
+func TestConfigSchema_PrintsValidJSON(t *testing.T) {
 	r := clitest.Run(t, "", "config", "schema")
 	require.Equal(t, api.ExitOK, r.Code)
 	require.True(t, json.Valid([]byte(r.Stdout)))

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-func TestAMachineThatNobodyToldWhatToBeTakesTheConfigurationOfAMedium(t *testing.T) {
+func TestImportDatasource_AppliesConfigDrive(t *testing.T) {
 	dir, oem := t.TempDir(), t.TempDir()
 	medium := filepath.Join(dir, "medium")
 	runTool(t, "mformat", "-C", "-i", medium, "-f", "1440", "-v", "CIDATA", "::")

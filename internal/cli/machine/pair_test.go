@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/p2p/pairing"
 )
 
-func TestPairGivesAMachineItsConfigurationOnce(t *testing.T) {
+func TestPairCommand_DeliversConfigOnce(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	screens, got := make(chan pairing.Screen, 100), make(chan []byte, 1)
@@ -43,7 +43,7 @@ func TestPairGivesAMachineItsConfigurationOnce(t *testing.T) {
 	require.Contains(t, r.Stderr, "these words were used already")
 }
 
-func TestPairSaysWhatIsWrongBeforeAnythingIsSent(t *testing.T) {
+func TestPairCommand_ValidatesInputBeforeSending(t *testing.T) {
 	const words = "lemon table act action zoo abstract"
 	for name, test := range map[string]struct {
 		args []string
@@ -63,7 +63,7 @@ func TestPairSaysWhatIsWrongBeforeAnythingIsSent(t *testing.T) {
 	}
 }
 
-func TestANewcomersConfigurationIsShownWithoutSecretsAndConfirmed(t *testing.T) {
+func TestJoinerConfig_IsRedactedAndConfirmed(t *testing.T) {
 	oem := t.TempDir()
 	own := config.Sources{Dirs: []string{oem}}
 	c := &cobra.Command{}
@@ -95,7 +95,7 @@ func TestANewcomersConfigurationIsShownWithoutSecretsAndConfirmed(t *testing.T) 
 }
 
 // When a member pairs a new machine, its own configuration may be on trial or machine-specific.
-func TestANewcomerGetsWhatHasProvedGoodOnTheOthers(t *testing.T) {
+func TestJoinerConfig_UsesSitesLastGoodConfig(t *testing.T) {
 	oem, secret := t.TempDir(), clitest.NewToken(t)
 	file := filepath.Join(oem, "90_custom.yaml")
 	own := "#cloud-config\nhostname: first\np2p:\n  network_token: " + secret + "\n"

@@ -12,11 +12,11 @@ import (
 	"github.com/muster-edge/muster/internal/cli/clitest"
 )
 
-func TestSlotsAreOnlyTriedAgainInRecovery(t *testing.T) {
+func TestRetryCommand_FailsOutsideRecovery(t *testing.T) {
 	require.Equal(t, api.ExitFailed, clitest.Run(t, "", "retry").Code)
 }
 
-func TestWhoIsLoggedInIsNotThrownOut(t *testing.T) {
+func TestLoggedInUser_FindsActiveUserSessions(t *testing.T) {
 	dir := t.TempDir()
 	session := func(name, text string) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))

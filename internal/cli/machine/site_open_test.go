@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/provision"
 )
 
-func TestOnlyAnImageThatProvedGoodIsHandedOn(t *testing.T) {
+func TestSiteOpen_ServesOnlyGoodImage(t *testing.T) {
 	r := clitest.Run(t, "", "site", "open", "--max=1")
 	require.Equal(t, api.ExitFailed, r.Code)
 	require.Contains(t, r.Stderr, "this machine does not run from a slot")
@@ -42,7 +42,7 @@ func newOpenForTest() *cobra.Command {
 	}}
 }
 
-func TestTheSiteStaysOpenUntilSomebodyClosesIt(t *testing.T) {
+func TestSiteOpen_RunsUntilClosed(t *testing.T) {
 	dir := enableBackground(t)
 	secret := []byte("#cloud-config\np2p: {network_token: very-secret}\n" + strings.Repeat("#", 1<<17))
 	window := provision.WindowFlags{Machines: 3, Duration: time.Hour, AsJSON: new(bool)}

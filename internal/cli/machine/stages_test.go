@@ -20,7 +20,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/boot"
 )
 
-func TestAStageRunsWithoutATokenAndWithItsBeforeAndAfter(t *testing.T) {
+func TestStagesRun_RunsBeforeAndAfterWithoutToken(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	file := clitest.WriteConfig(t, `#cloud-config
 stages:
@@ -40,7 +40,7 @@ stages:
 
 // Validation has its own list of writable paths, because it runs on platforms where package upgrade/boot does not
 // build.
-func TestAConfigurationMayWriteWhereAMachineCan(t *testing.T) {
+func TestConfigValidate_AllowsWritablePaths(t *testing.T) {
 	layout := boot.NewLayout(nil)
 	writable := slices.Concat(layout.Ephemeral, layout.Persistent)
 	for _, v := range layout.Volumes {
@@ -56,7 +56,7 @@ func TestAConfigurationMayWriteWhereAMachineCan(t *testing.T) {
 	require.Contains(t, fmt.Sprint(clitest.Run(t, "", "config", "validate", clitest.WriteConfig(t, files))), refused)
 }
 
-func TestAFailedStepOfAStageIsNamedAndTheOthersRun(t *testing.T) {
+func TestStagesRun_ReportsFailedStepAndContinues(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	file := clitest.WriteConfig(t,
 		"#cloud-config\nstages: {boot: [{name: bad, commands: [exit 3]}, {name: good, commands: ['touch "+out+"']}]}\n")
@@ -66,7 +66,7 @@ func TestAFailedStepOfAStageIsNamedAndTheOthersRun(t *testing.T) {
 	require.FileExists(t, out)
 }
 
-func TestAStageOfAWrongConfigurationIsNotRun(t *testing.T) {
+func TestStagesRun_SkipsInvalidConfigFile(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	file := clitest.WriteConfig(t, "#cloud-config\np2p: {rolle: x, role: 7}\nstages: {boot: [{commands: ['touch "+out+"']}]}\n")
 	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "stages", "run", "boot", "--config", file).Code)
@@ -74,7 +74,7 @@ func TestAStageOfAWrongConfigurationIsNotRun(t *testing.T) {
 	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "stages", "run").Code)
 }
 
-func TestStagesOfAMachineRunWhateverElseIsWrongInItsConfiguration(t *testing.T) {
+func TestRunStage_RunsDespiteOtherConfigErrors(t *testing.T) {
 	image, oem, out := t.TempDir(), t.TempDir(), t.TempDir()
 	put := func(dir, text string) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "a.yaml"), []byte("#cloud-config\n"+text), 0o600))
@@ -102,7 +102,7 @@ func TestStagesOfAMachineRunWhateverElseIsWrongInItsConfiguration(t *testing.T) 
 	require.FileExists(t, out+"/mine", "it is in another file than the mistake")
 }
 
-func TestTheStagesOfAConfigurationAreListed(t *testing.T) {
+func TestStagesList_PrintsStagesAndSteps(t *testing.T) {
 	file := clitest.WriteConfig(t,
 		"#cloud-config\nstages: {network: [{name: a, commands: [x]}, {commands: [y]}], boot.before: [{name: b}]}\n")
 	require.Equal(t, "boot.before: b\nnetwork: a, step 2\n", clitest.Run(t, "", "stages", "list", "--config", file).Stdout)
@@ -112,19 +112,19 @@ func TestTheStagesOfAConfigurationAreListed(t *testing.T) {
 		clitest.Run(t, "", "stages", "list", "-o", "json", "--config", clitest.WriteConfig(t, "#cloud-config\nhostname: a\n")).Stdout)
 }
 
-func TestAMachineWithoutConfigurationHasItsStagesDone(t *testing.T) {
+func TestStagesRun_SucceedsWithoutConfig(t *testing.T) {
 	s := stageSources(nil)
 	require.Equal(t, imageConfigDir, s.Dirs[0], "what the image brings is weakest")
 	require.Empty(t, stageSources([]string{"x"}).Dirs)
 	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "stages", "run", "rootfs"))
 }
 
-func TestHealthRestartsNothingOnAMachineThatIsNotFromASlot(t *testing.T) {
+func TestHealthCommand_DoesNothingWithoutSlots(t *testing.T) {
 	require.Equal(t, clitest.Result{}, clitest.Run(t, "", "health"))
 	require.Equal(t, fmt.Sprintln(node.FeatureLevel), clitest.Run(t, "", "features").Stdout)
 }
 
-func TestWhatCloudInitWritesAndRunsIsDoneByTheStages(t *testing.T) {
+func TestStagesRun_AppliesCloudInitKeys(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stages give files to their owners, which needs root")
 	}

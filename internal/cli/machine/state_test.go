@@ -18,7 +18,7 @@ func slotOf(version, digit string, good bool) upgrade.SlotState {
 	return upgrade.SlotState{Version: version, Digest: "sha256:" + testID(digit), Good: good}
 }
 
-func TestTheTableSaysWhatRunsWhatIsGoodAndWhatHappened(t *testing.T) {
+func TestWriteState_ShowsSlotsAndHistory(t *testing.T) {
 	at := time.Date(2026, 11, 25, 3, 40, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
 		boot upgrade.Boot

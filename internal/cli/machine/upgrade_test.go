@@ -32,7 +32,7 @@ const (
 	scarceSpace = 8
 )
 
-func TestAnUpgradeThatCannotBeSaysWhyAndLeavesTheSlotsAlone(t *testing.T) {
+func TestUpgradeCommand_ExplainsFailuresAndKeepsSlots(t *testing.T) {
 	layout := func(t *testing.T) string { l, _ := imagetest.Packed(t, "v2"); return l }
 	t.Run("the image is larger than any slot that fits", func(t *testing.T) {
 		fx := newFixture(t, scarceSpace)
@@ -315,7 +315,7 @@ func (c *truncatingWriter) Write(p []byte) (int, error) {
 	panic(http.ErrAbortHandler)
 }
 
-func TestARegistryThatIsUnpluggedInMidPullIsContinuedLater(t *testing.T) {
+func TestUpgradeCommand_ResumesInterruptedPull(t *testing.T) {
 	fx := newFixture(t, ampleSpace)
 	var k flakyLink
 	l, _ := imagetest.Packed(t, "v2")
@@ -344,7 +344,7 @@ func TestARegistryThatIsUnpluggedInMidPullIsContinuedLater(t *testing.T) {
 	require.Empty(t, blobs)
 }
 
-func TestAnInterruptedUpgradeSaysThatNothingChanged(t *testing.T) {
+func TestUpgradeCommand_ReportsNoChangeOnInterrupt(t *testing.T) {
 	fx := newFixture(t, ampleSpace)
 	ctx, cancel := context.WithCancel(t.Context())
 	l, _ := imagetest.Packed(t, "v2")
@@ -367,7 +367,7 @@ func TestAnInterruptedUpgradeSaysThatNothingChanged(t *testing.T) {
 	require.Equal(t, initialSlots, fx.slotVersions(t))
 }
 
-func TestTheCloudConfigNamesTheImageAndTheRestart(t *testing.T) {
+func TestUpgradeCommand_UsesSourceAndRebootFromConfig(t *testing.T) {
 	fx := newFixture(t, ampleSpace)
 	l, digest := imagetest.Packed(t, "v2")
 	config := clitest.WriteConfig(t, fmt.Sprintf("#cloud-config\nupgrade:\n  reboot: true\n  system: {source: 'ocifile:%s'}\n", l))
@@ -402,7 +402,7 @@ func TestTheCloudConfigNamesTheImageAndTheRestart(t *testing.T) {
 	require.Equal(t, 2, fx.restarts, "there is nothing to try")
 }
 
-func TestAnImageIsStagedTodayAndArmedTonightWithoutItsSource(t *testing.T) {
+func TestUpgradeCommand_ArmsStagedImageWithoutSource(t *testing.T) {
 	fx := newFixture(t, ampleSpace)
 	l, digest := imagetest.Packed(t, "v2")
 	image := "v2 (" + digest[:19] + ")"
@@ -429,7 +429,7 @@ func TestAnImageIsStagedTodayAndArmedTonightWithoutItsSource(t *testing.T) {
 	require.Equal(t, map[string]string{"active": "v2", "passive": "v1", "recovery": "recovery"}, fx.slotVersions(t))
 }
 
-func TestTheResultOfAnUpgradeIsJSON(t *testing.T) {
+func TestUpgradeCommand_PrintsJSONResult(t *testing.T) {
 	newFixture(t, ampleSpace)
 	l, digest := imagetest.Packed(t, "v2")
 	r := clitest.Run(t, "", "upgrade", "--source", "ocifile:"+l, "-o", "json")
@@ -437,7 +437,7 @@ func TestTheResultOfAnUpgradeIsJSON(t *testing.T) {
 	require.JSONEq(t, `{"slot":"active","id":"`+digest[7:]+`","version":"v2","unchanged":false}`, r.Stdout)
 }
 
-func TestTheStateInJSONHasExactlyWhatIsPromised(t *testing.T) {
+func TestStateCommand_PrintsStableJSON(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	fx.quarantine(t, testID("2"))
 	r := clitest.Run(t, "", "state", "-o", "json")
@@ -456,7 +456,7 @@ func TestTheStateInJSONHasExactlyWhatIsPromised(t *testing.T) {
 	require.Equal(t, 3, strings.Count(r.Stdout, "every file is what it should be"))
 }
 
-func TestADamagedSlotIsAFailureThatSaysHowToRepairIt(t *testing.T) {
+func TestStateCommand_ExplainsDamagedSlot(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	at := t.TempDir()
 	runTool(t, "mount", fx.RecoveryDevice, at)
@@ -468,7 +468,7 @@ func TestADamagedSlotIsAFailureThatSaysHowToRepairIt(t *testing.T) {
 	require.Contains(t, r.Stderr, "`muster upgrade --recovery --source REF` writes it anew")
 }
 
-func TestAMachineWithoutSlotsSaysSoFirst(t *testing.T) {
+func TestSlotCommands_FailEarlyWithoutSlots(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	require.NoError(t, os.Remove(filepath.Join(fx.Run, "boot.json")))
 	for _, args := range [][]string{
@@ -490,7 +490,7 @@ func TestAMachineWithoutSlotsSaysSoFirst(t *testing.T) {
 	require.Zero(t, fx.restarts)
 }
 
-func TestUnquarantineTakesTheBeginningOfADigest(t *testing.T) {
+func TestUnquarantineCommand_AcceptsDigestPrefix(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	first, second := "ab1"+strings.Repeat("0", 61), "ab2"+strings.Repeat("0", 61)
 	fx.quarantine(t, first, second)
@@ -515,7 +515,7 @@ func TestUnquarantineTakesTheBeginningOfADigest(t *testing.T) {
 	require.Len(t, s.Quarantined, 1)
 }
 
-func TestARollbackAsksOnATerminalOnly(t *testing.T) {
+func TestRollbackCommand_PromptsOnlyOnTerminal(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	fx.bootSlot(t, "passive", "v0")
 	require.NoError(t, fx.MarkGood(upgrade.Options{}))
@@ -541,14 +541,14 @@ func TestARollbackAsksOnATerminalOnly(t *testing.T) {
 	require.True(t, goodIn("passive"))
 }
 
-func TestARollbackToWhatNeverProvedGoodIsRefused(t *testing.T) {
+func TestRollbackCommand_RejectsImageNeverMarkedGood(t *testing.T) {
 	newFixture(t, scarceSpace)
 	r := clitest.Run(t, "", "rollback")
 	require.Equal(t, api.ExitRefused, r.Code)
 	require.Contains(t, r.Stderr, "did not prove good; --force")
 }
 
-func TestAResetNeedsAYes(t *testing.T) {
+func TestResetCommand_RequiresConfirmation(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	r := clitest.Run(t, "reset\n", "reset")
 	require.Equal(t, api.ExitUsage, r.Code, "nobody is there")
@@ -575,7 +575,7 @@ func TestAResetNeedsAYes(t *testing.T) {
 	require.Equal(t, 2, fx.restarts)
 }
 
-func TestDriftIsListedOrSaidToBeNone(t *testing.T) {
+func TestDriftCommand_ListsChangesOrNone(t *testing.T) {
 	fx := newFixture(t, scarceSpace)
 	require.NoError(t, os.MkdirAll(filepath.Join(fx.Root, "etc"), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(fx.Root, "etc/os-release"), []byte("v1etc/os-release"), 0o644))

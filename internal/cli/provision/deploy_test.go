@@ -16,7 +16,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-func TestAMistakeInDeployOrInstallChangesNothing(t *testing.T) {
+func TestDeployCommands_ChangeNothingOnInvalidInput(t *testing.T) {
 	dir := t.TempDir()
 	bad, good, out := filepath.Join(dir, "bad.yaml"), filepath.Join(dir, "good.yaml"), filepath.Join(dir, "disk.raw")
 	require.NoError(t, os.WriteFile(bad, []byte("p2p: {}\n"), 0o600))
@@ -61,7 +61,7 @@ func TestAMistakeInDeployOrInstallChangesNothing(t *testing.T) {
 	require.Len(t, entries, 2)
 }
 
-func TestADiskImageIsAsItsConfigurationWants(t *testing.T) {
+func TestDeployFlags_ApplyInstallSettings(t *testing.T) {
 	f := deployFlags{
 		config:   clitest.WriteConfig(t, "#cloud-config\ninstall: {partitions: {state: {size: 4000}}, grub_options: {extra_cmdline: quiet}}\n"),
 		firmware: "both", cmdline: "debug", options: func() (image.Options, error) { return image.Options{}, nil },
@@ -72,7 +72,7 @@ func TestADiskImageIsAsItsConfigurationWants(t *testing.T) {
 	require.Equal(t, "debug quiet", o.ExtraCmdline)
 }
 
-func TestThePlanSaysWhatIsLost(t *testing.T) {
+func TestPrintPlan_ListsDataToBeErased(t *testing.T) {
 	var out bytes.Buffer
 	printPlan(&out, deploy.Plan{
 		Device: deploy.Device{
@@ -88,7 +88,7 @@ gets image v1 (sha256:5e5e5e5e5e5e):
 `, out.String())
 }
 
-func TestSizes(t *testing.T) {
+func TestParseSize_ParsesSuffixes(t *testing.T) {
 	for text, want := range map[string]int64{"": 0, "8G": 8 << 30, "6000M": 6000 << 20, "4096": 4096, "2T": 2 << 40} {
 		got, err := parseSize(text)
 		require.NoError(t, err)

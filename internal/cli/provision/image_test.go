@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/clitest"
 )
 
-func TestAnImageIsPackedInspectedAndChecked(t *testing.T) {
+func TestImageCommands_PackInspectAndCheck(t *testing.T) {
 	root := t.TempDir()
 	require.NoError(t, os.MkdirAll(filepath.Join(root, "etc"), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(root, "etc/os-release"),
@@ -43,7 +43,7 @@ func TestAnImageIsPackedInspectedAndChecked(t *testing.T) {
 	require.Equal(t, "/boot/vmlinuz", missing[0]["path"])
 }
 
-func TestField05CheckNotesWhatASlotHasOtherwise(t *testing.T) {
+func TestImageCheck_NotesFilesChangedInSlot(t *testing.T) {
 	root := t.TempDir()
 	for name, text := range map[string]string{
 		"etc/os-release": "IMAGE_ID=box\nIMAGE_VERSION=v7\n", "etc/hostname": "buildkitsandbox\n",
@@ -63,7 +63,7 @@ func TestField05CheckNotesWhatASlotHasOtherwise(t *testing.T) {
 	require.NotContains(t, found[0], "note")
 }
 
-func TestImageCommandsNameWhatIsWrong(t *testing.T) {
+func TestImageCommands_ReportInvalidInput(t *testing.T) {
 	for name, c := range map[string]struct {
 		args []string
 		code int

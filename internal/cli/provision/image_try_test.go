@@ -12,14 +12,14 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-func TestATrialWithoutAConfigurationIsASiteOfOne(t *testing.T) {
+func TestImageTry_DefaultsToSingleNodeSite(t *testing.T) {
 	cfg, warnings, err := config.Parse("trial", fmt.Appendf(nil, standaloneConfig, clitest.NewToken(t), "10m0s"), cmdutil.CheckToken)
 	require.NoError(t, err)
 	require.Empty(t, warnings)
 	require.True(t, isStandalone(cfg))
 }
 
-func TestAMistakeEndsATrialBeforeItBegins(t *testing.T) {
+func TestImageTry_RejectsInvalidInputBeforeBoot(t *testing.T) {
 	several := clitest.WriteConfig(t, "#cloud-config\nhostname: n1\n")
 	for want, args := range map[string][]string{
 		"only images for linux/amd64": {"--platform", "linux/riscv64"},
@@ -34,7 +34,7 @@ func TestAMistakeEndsATrialBeforeItBegins(t *testing.T) {
 	}
 }
 
-func TestATrialWithoutQEMUNamesThePackage(t *testing.T) {
+func TestImageTry_NamesMissingQEMUPackage(t *testing.T) {
 	t.Setenv("PATH", t.TempDir())
 	r := clitest.Run(t, "", "image", "try", "dir:"+t.TempDir())
 	require.Equal(t, api.ExitFailed, r.Code)

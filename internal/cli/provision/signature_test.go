@@ -17,7 +17,7 @@ import (
 
 const publicKey = "../../../upgrade/image/testdata/cosign/ec.pub"
 
-func TestADiskIsMadeOfASignedImageOnlyWhenItsConfigurationNamesAKey(t *testing.T) {
+func TestDeployDisk_RequiresSignatureWhenKeyIsConfigured(t *testing.T) {
 	key, err := filepath.Abs(publicKey)
 	require.NoError(t, err)
 	out := filepath.Join(t.TempDir(), "disk.raw")
@@ -29,7 +29,7 @@ func TestADiskIsMadeOfASignedImageOnlyWhenItsConfigurationNamesAKey(t *testing.T
 	require.NoFileExists(t, out)
 }
 
-func TestAnImageThatIsNotSignedIsNotInstalledWhereAKeyIsSet(t *testing.T) {
+func TestInstallCommand_RejectsUnsignedImageWithKey(t *testing.T) {
 	if testing.Short() {
 		t.Skip("loop devices need root")
 	}

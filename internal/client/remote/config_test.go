@@ -22,7 +22,7 @@ func testSite() api.Site {
 	}}
 }
 
-func TestALaptopKeepsItsKeyAndItsSites(t *testing.T) {
+func TestClientConfig_PersistsKeyAndSites(t *testing.T) {
 	cfg := Config{filepath.Join(t.TempDir(), "muster")}
 	require.Empty(t, cfg.Sites())
 	key, err := cfg.Key()
@@ -47,7 +47,7 @@ func TestALaptopKeepsItsKeyAndItsSites(t *testing.T) {
 	}
 }
 
-func TestTheSiteSaysWhereItIsAndAPersonKeepsTheLastWord(t *testing.T) {
+func TestMergeSite_UpdatesAddressesAndKeepsDNSNames(t *testing.T) {
 	latest := testSite()
 	latest.Name, latest.ID = "site-5a17e", "5a17e"
 	latest.Members = []api.SiteMember{
@@ -64,7 +64,7 @@ func TestTheSiteSaysWhereItIsAndAPersonKeepsTheLastWord(t *testing.T) {
 	require.Equal(t, testSite().Members[1].Addresses, mergeSite(testSite(), latest).Members[0].Addresses, "nobody there has met it")
 }
 
-func TestAMachineIsReachedThroughTheOthers(t *testing.T) {
+func TestWithRelays_AddsAddressesThroughOtherNodes(t *testing.T) {
 	site := testSite()
 	site.Members = append(site.Members, api.SiteMember{ID: "no ID"})
 	nodes := nodesOf(site)
@@ -82,7 +82,7 @@ func TestAMachineIsReachedThroughTheOthers(t *testing.T) {
 	require.Len(t, nodes[1].addrs, 2)
 }
 
-func TestWhatIsNotThereIsNamed(t *testing.T) {
+func TestConnection_ReportsUnknownSiteOrNode(t *testing.T) {
 	cfg := Config{t.TempDir()}
 	for _, c := range []struct{ site, node, why string }{
 		{"hamburg", "", "`muster login FILE`"},

@@ -65,7 +65,7 @@ func configWithOneNode(t *testing.T, master bool) Config {
 }
 
 // Otherwise a compromised worker could redirect the laptop permanently.
-func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
+func TestConnection_RefreshesSiteFileOnlyFromMaster(t *testing.T) {
 	for name, master := range map[string]bool{"a worker": false, "a master": true} {
 		t.Run(name, func(t *testing.T) {
 			cfg := configWithOneNode(t, master)
@@ -81,7 +81,7 @@ func TestOnlyAMasterSaysWhereTheSiteIs(t *testing.T) {
 }
 
 // The connection falls back to a worker while no master responds.
-func TestWays_NeverSendsSiteConfigurationToWorker(t *testing.T) {
+func TestClientPool_NeverSendsSiteConfigurationToWorker(t *testing.T) {
 	for name, master := range map[string]bool{"worker": false, "master": true} {
 		t.Run(name, func(t *testing.T) {
 			cfg := configWithOneNode(t, master)

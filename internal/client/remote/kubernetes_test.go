@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-func TestACredentialIsForOneSiteWhateverItIsCalled(t *testing.T) {
+func TestCredential_IsBoundToSiteID(t *testing.T) {
 	cfg, site := Config{t.TempDir()}, testSite()
 	for i := range site.Members {
 		site.Members[i].Addresses = nil // so that nothing is dialled
@@ -37,7 +37,7 @@ func TestACredentialIsForOneSiteWhateverItIsCalled(t *testing.T) {
 	require.ErrorIs(t, err, api.ErrNoAgent, "it asks the new site")
 }
 
-func TestEachSiteHasAPortOfItsOwn(t *testing.T) {
+func TestFreePort_IsStableAndSkipsUsedPorts(t *testing.T) {
 	cfg := Config{t.TempDir()}
 	require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, "kubernetes"), 0o700))
 	first, err := cfg.freePort("berlin")

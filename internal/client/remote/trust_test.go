@@ -77,7 +77,7 @@ func TestConnection_RefusesAmbiguousHostname(t *testing.T) {
 	requireExit(t, api.ExitUsage, err)
 }
 
-func TestSnapshotKey_RefusesKeyThatWorkerMadeUp(t *testing.T) {
+func TestSnapshotKey_RefusesKeyForgedByWorker(t *testing.T) {
 	const genuine, forged = "AGE-SECRET-KEY-1GENUINE", "AGE-SECRET-KEY-1FORGED"
 	for name, c := range map[string]struct {
 		pinned, answered, node string
@@ -142,7 +142,7 @@ func TestSnapshotKey_LearnsHashFromMaster(t *testing.T) {
 	require.Equal(t, kept.SnapshotKeyHash, mergeSite(kept, testSite()).SnapshotKeyHash, "an answer without a hash keeps it")
 }
 
-func TestRenew_TrustsNamedNodeAsNewMaster(t *testing.T) {
+func TestRefreshSite_TrustsNamedNodeAsNewMaster(t *testing.T) {
 	var reported atomic.Pointer[api.Site]
 	successor := serve(t, func(r *http.Request) any {
 		if r.URL.Path == "/v1/site" {

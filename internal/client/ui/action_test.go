@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestWhatIsAskedForReachesWhoDecides(t *testing.T) {
+func TestUIActions_AreSentToResponsibleNode(t *testing.T) {
 	site := uitest.MidRollout()
 	site.Update(func(s *uitest.Site) { // the queried node is a worker
 		s.Status.Role = roles.Worker
@@ -62,7 +62,7 @@ func TestWhatIsAskedForReachesWhoDecides(t *testing.T) {
 	}
 }
 
-func TestANewImageIsFetchedWhileThePageGoesOn(t *testing.T) {
+func TestImagePage_FetchesNewImageInBackground(t *testing.T) {
 	site := uitest.MidRollout()
 	site.Fetched = make(chan struct{})
 	b := open(t, site.Start(t))
@@ -86,7 +86,7 @@ func TestANewImageIsFetchedWhileThePageGoesOn(t *testing.T) {
 	shows("The registry has no such image")
 }
 
-func TestAnImageOnAStickHasItsButton(t *testing.T) {
+func TestImagePage_OffersImageFromUSBDrive(t *testing.T) {
 	site := uitest.Healthy()
 	source := "site:sha256:" + strings.Repeat("9b", 32)
 	site.Rollout.Offers = []api.RolloutOffer{{Hostname: "kiosk-4", Version: "v9", Source: source}}
@@ -106,7 +106,7 @@ func TestImagePage_HasNoButtonForAWorkersOffer(t *testing.T) {
 	require.NotContains(t, strings.Join(image.texts("button"), " "), "v9")
 }
 
-func TestARefusalIsShownAndChangesNothing(t *testing.T) {
+func TestUIActions_ShowRejectionAndChangeNothing(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
 	require.Contains(t, b.get("do/replace?machine=kiosk-5").text(), "Refused: it is no master")
@@ -124,7 +124,7 @@ func TestARefusalIsShownAndChangesNothing(t *testing.T) {
 	}
 }
 
-func TestNothingIsOfferedThatTheSiteWouldRefuse(t *testing.T) {
+func TestUIActions_AreHiddenWithoutPermission(t *testing.T) {
 	admin, viewer := uitest.MidRollout(), uitest.MidRollout()
 	viewer.Update(func(s *uitest.Site) { s.Me = api.Me{Name: "wall-display", Role: roles.LevelViewer} })
 	offers := func(b *browser, path string) int {
@@ -149,7 +149,7 @@ func TestNothingIsOfferedThatTheSiteWouldRefuse(t *testing.T) {
 }
 
 // By the time a stale page is used, another machine may have the same name.
-func TestAButtonIsAboutAMachineAndNotAboutAName(t *testing.T) {
+func TestUIActions_IdentifyMachinesByID(t *testing.T) {
 	site := uitest.MidRollout()
 	b, req := open(t, site.Start(t)), 0
 	values := b.get("image").attributes("value")

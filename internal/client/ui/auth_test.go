@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/internal/client/ui/uitest"
 )
 
-func TestOnlyThePageItselfIsAnswered(t *testing.T) {
+func TestUIAuth_RejectsCrossOriginAndUnauthenticatedRequests(t *testing.T) {
 	machine := uitest.Healthy().Start(t)
 	mine, other := open(t, machine), open(t, machine)
 	header := func(name, value string) func(*http.Request) {
@@ -54,7 +54,7 @@ func TestOnlyThePageItselfIsAnswered(t *testing.T) {
 	}
 }
 
-func TestTheLinkLetsOneBrowserInOnce(t *testing.T) {
+func TestUIAuth_LoginCodeIsSingleUse(t *testing.T) {
 	b := open(t, uitest.Healthy().Start(t))
 	require.True(t, b.cookie.HttpOnly)
 	require.Equal(t, b.server.auth.root, b.cookie.Path, "servers on other ports do not see it")
@@ -68,7 +68,7 @@ func TestTheLinkLetsOneBrowserInOnce(t *testing.T) {
 	}
 }
 
-func TestThePageIsThereWhileTheCommandRuns(t *testing.T) {
+func TestUIRun_ServesUntilCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	printed := make(terminal, 1)

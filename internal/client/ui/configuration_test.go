@@ -39,7 +39,7 @@ func (b *browser) submitEditor(fields map[string]string, file string) string {
 	return strings.TrimPrefix(response.Header.Get("Location"), b.server.auth.root)
 }
 
-func TestAConfigurationIsShownBeforeItCounts(t *testing.T) {
+func TestConfigEditor_PreviewsBeforeApplying(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
 	require.Contains(t, b.get("configuration").text(), "anna gave it")
@@ -60,7 +60,7 @@ func TestAConfigurationIsShownBeforeItCounts(t *testing.T) {
 	require.Contains(t, site.Requests()[0], `{"action":"apply","text":"#cloud-config\nusers: []\n","canary":"kiosk-5","expected_id":"3-51d07a5c31d0"}`)
 }
 
-func TestAFileTakesThePlaceOfTheText(t *testing.T) {
+func TestConfigEditor_PrefersUploadedFile(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
 	b.request(http.MethodPost, b.submitEditor(map[string]string{"text": "of the page", "signature": " MEUC "}, "of the file\r\n"))
@@ -68,7 +68,7 @@ func TestAFileTakesThePlaceOfTheText(t *testing.T) {
 	require.Equal(t, []string{"The site has this configuration already"}, b.get(b.submitEditor(map[string]string{"text": site.ConfigText}, "")).texts("li"))
 }
 
-func TestWhatSomebodyWroteIsThereAfterAMistake(t *testing.T) {
+func TestConfigEditor_KeepsDraftAfterError(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
 	page := b.get(b.submitEditor(map[string]string{"text": "wrong: 1"}, ""))
@@ -84,7 +84,7 @@ func TestWhatSomebodyWroteIsThereAfterAMistake(t *testing.T) {
 	require.Contains(t, b.get("do/configure?draft=7").text(), "write it again")
 }
 
-func TestWhoWritesOverAColleaguesTextHearsOfIt(t *testing.T) {
+func TestConfigEditor_WarnsAboutConcurrentChange(t *testing.T) {
 	site := uitest.Healthy()
 	b := open(t, site.Start(t))
 	shown := b.submitEditor(map[string]string{"text": "mine", "over": "2-9be2"}, "")

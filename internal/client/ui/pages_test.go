@@ -23,7 +23,7 @@ var pagePaths = []string{
 	"", "machines", "machines/kiosk-1", "machines/kiosk-2", "image", "configuration", "access", "configuration/text", "token",
 }
 
-func TestAHealthySiteSaysThatNothingIsWrong(t *testing.T) {
+func TestUIPages_ShowHealthySite(t *testing.T) {
 	b := open(t, uitest.Healthy().Start(t))
 	home := b.get("")
 	require.Equal(t, []string{"Nothing is wrong"}, home.texts("h1"))
@@ -44,7 +44,7 @@ func TestImagePage_OffersToResumeOnlyHeldNodes(t *testing.T) {
 	}
 }
 
-func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
+func TestUIPages_ShowOfflineMasterDuringRollout(t *testing.T) {
 	b := open(t, uitest.MidRollout().Start(t))
 	home := b.get("")
 	require.Equal(t, []string{"kiosk-2 is not seen"}, home.texts("h1"))
@@ -62,7 +62,7 @@ func TestADeadMasterInAHalfDoneRollout(t *testing.T) {
 	require.NotContains(t, dead.texts("a"), "Restart…")
 }
 
-func TestWhatTheCoordinatorPlansIsShownWhoeverAnswers(t *testing.T) {
+func TestOverviewPage_IncludesCoordinatorConditions(t *testing.T) {
 	site := uitest.MidRollout()
 	site.Update(func(s *uitest.Site) { s.Status.Coordinator = s.Nodes[2].ID })
 	b := open(t, site.Start(t))
@@ -71,7 +71,7 @@ func TestWhatTheCoordinatorPlansIsShownWhoeverAnswers(t *testing.T) {
 	}, 10*time.Second, time.Millisecond)
 }
 
-func TestTheVerdictNamesWhatIsWorst(t *testing.T) {
+func TestOverviewPage_ShowsMostSevereProblem(t *testing.T) {
 	for word, change := range map[string]func(*uitest.Site){
 		"Nothing can be decided": func(s *uitest.Site) { s.Status.Quorum = false },
 		"The rollout has halted": func(s *uitest.Site) { s.Rollout.State = rollout.PhaseHalted },
@@ -93,7 +93,7 @@ func TestTheVerdictNamesWhatIsWorst(t *testing.T) {
 	}
 }
 
-func TestWhatWasKnownStaysWhenNobodyAnswers(t *testing.T) {
+func TestUIPages_ShowCachedStateWhenSiteIsUnreachable(t *testing.T) {
 	machine, dead := uitest.Healthy().Start(t), false
 	b := open(t, func(ctx context.Context, id string) (*api.Client, error) {
 		if dead {
@@ -116,7 +116,7 @@ func TestWhatWasKnownStaysWhenNobodyAnswers(t *testing.T) {
 	}
 }
 
-func TestNoPageRunsOrLoadsWhatIsNotOurs(t *testing.T) {
+func TestUIPages_HaveNoInlineOrThirdPartyContent(t *testing.T) {
 	site := uitest.MidRollout()
 	site.Update(func(s *uitest.Site) {
 		s.Nodes[2].Reason = `<script>alert(1)</script><img src="https://evil.example" onerror="alert(1)">`
@@ -143,7 +143,7 @@ func TestNoPageRunsOrLoadsWhatIsNotOurs(t *testing.T) {
 	require.Equal(t, "text/javascript; charset=utf-8", b.request(http.MethodGet, "static/refresh.js").Header.Get("Content-Type"))
 }
 
-func TestAMachineThatIsNotThereAnyMore(t *testing.T) {
+func TestMachinePage_ReturnsNotFoundForUnknownMachine(t *testing.T) {
 	b := open(t, uitest.Healthy().Start(t))
 	require.Equal(t, http.StatusNotFound, b.request(http.MethodGet, "machines/kiosk-77").StatusCode)
 }

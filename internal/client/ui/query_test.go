@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestNobodyWaitsForAMachineThatDoesNotAnswer(t *testing.T) {
+func TestCachedQuery_DoesNotBlockOnUnresponsiveMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		serverCtx, end := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
@@ -63,7 +63,7 @@ func TestNobodyWaitsForAMachineThatDoesNotAnswer(t *testing.T) {
 	})
 }
 
-func TestWhatWentWrongIsSaidWithTheLastAnswer(t *testing.T) {
+func TestCachedQuery_ReturnsErrorWithLastValue(t *testing.T) {
 	refused := error(nil)
 	q := cachedQuery[string]{fetch: func(context.Context) (string, error) { return "v8", refused }}
 	var wg sync.WaitGroup

@@ -68,7 +68,7 @@ func buildISO(t *testing.T, files map[string]string, options iso9660.FinalizeOpt
 
 const userData = "#cloud-config\np2p: {minimum_nodes: 4}\n"
 
-func TestAMediumIsReadWhateverItsFileSystem(t *testing.T) {
+func TestNoCloud_ReadsFATAndISO9660(t *testing.T) {
 	long := userData + strings.Repeat("# a comment\n", 20000) // spans many clusters
 	for name, volume := range imageBuilders {
 		t.Run(name, func(t *testing.T) {
@@ -94,7 +94,7 @@ func TestAMediumIsReadWhateverItsFileSystem(t *testing.T) {
 	}
 }
 
-func TestAMediumWithoutACloudConfigIsRefusedWithWhatToDo(t *testing.T) {
+func TestNoCloud_RejectsInvalidDataWithRemedy(t *testing.T) {
 	for name, c := range map[string]struct {
 		files map[string]string
 		want  string
@@ -118,7 +118,7 @@ func TestAMediumWithoutACloudConfigIsRefusedWithWhatToDo(t *testing.T) {
 	}
 }
 
-func TestADamagedMediumIsRefused(t *testing.T) {
+func TestNoCloud_RejectsTruncatedVolume(t *testing.T) {
 	path := buildFAT(t, map[string]string{"user-data": userData}, "1440")
 	whole, err := os.ReadFile(path)
 	require.NoError(t, err)
@@ -132,7 +132,7 @@ func TestADamagedMediumIsRefused(t *testing.T) {
 	require.ErrorIs(t, err, os.ErrNotExist)
 }
 
-func TestWhatAMediumSaysIsTheMachinesConfiguration(t *testing.T) {
+func TestNoCloud_OverridesInstalledConfiguration(t *testing.T) {
 	oem := t.TempDir()
 	dir := filepath.Join(oem, filepath.Base(Dir))
 	require.NoError(t, os.WriteFile(filepath.Join(oem, "90_custom.yaml"),
@@ -161,7 +161,7 @@ func TestWhatAMediumSaysIsTheMachinesConfiguration(t *testing.T) {
 }
 
 // An already configured disk may still need its host name from the volume.
-func TestAStickThatAppearsLateIsFound(t *testing.T) {
+func TestNoCloud_FindsLateUSBDrive(t *testing.T) {
 	before := labelLinks
 	t.Cleanup(func() { labelLinks = before })
 	labelLinks = []string{filepath.Join(t.TempDir(), "cidata")}

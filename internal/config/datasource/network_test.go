@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 )
 
-func TestANetworkConfigGivesCardsTheirAddresses(t *testing.T) {
+func TestNetworkConfig_ConvertsToNetworkdFiles(t *testing.T) {
 	for name, c := range map[string]struct{ said, want string }{
 		"as Proxmox writes it": {`version: 1
 config:
@@ -78,7 +78,7 @@ Gateway=10.0.0.2
 	}
 }
 
-func TestANetworkConfigThatCannotCountSaysWhy(t *testing.T) {
+func TestNetworkConfig_ExplainsUnsupportedInput(t *testing.T) {
 	for parsed, want := range map[string]string{
 		"[": "it is no YAML",
 		"version: 1\nconfig: [{type: physical, name: a, subnets: [{type: static, address: 10.0.0.1, netmask: 255.0.255.0}]}]": `"255.0.255.0" is no netmask`,

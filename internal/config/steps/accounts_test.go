@@ -29,7 +29,7 @@ func (d readOnlyFS) Mkdir(name string, perm os.FileMode) error {
 	return d.scratchFS.Mkdir(name, perm)
 }
 
-func TestADamagedDiskKeepsNobodyOut(t *testing.T) {
+func TestEnsureUsers_AllowsLoginWithReadOnlyHome(t *testing.T) {
 	files, err := newScratchFS()
 	require.NoError(t, err)
 	defer files.remove()
@@ -41,7 +41,7 @@ func TestADamagedDiskKeepsNobodyOut(t *testing.T) {
 	require.Equal(t, []User{{Name: "a", SSHPassword: true, ConsolePassword: true, Shell: "/bin/sh"}}, found.Users)
 }
 
-func TestANewcomerDoesNotGetTheNumberOfAHomeElsewhere(t *testing.T) {
+func TestEnsureUsers_ReservesUIDOfCustomHome(t *testing.T) {
 	files, err := newScratchFS()
 	require.NoError(t, err)
 	defer files.remove()
@@ -55,7 +55,7 @@ func TestANewcomerDoesNotGetTheNumberOfAHomeElsewhere(t *testing.T) {
 	require.Equal(t, "1001", passwd.lookup("adam")[2])
 }
 
-func TestAPasswordIsOneFieldOfItsLine(t *testing.T) {
+func TestHashPassword_ReturnsSingleShadowField(t *testing.T) {
 	for text, kept := range map[string]bool{
 		"$6$salt$hash": true, "$6$salt$hash\n": true, "$y$j9T$salt$hash": true, "$2b$10$hash": true, "!": true, "*": true,
 		"$ecret": false, "$a$b:c": false, "a:b": false, "a\nroot::": false,
@@ -69,7 +69,7 @@ func TestAPasswordIsOneFieldOfItsLine(t *testing.T) {
 }
 
 // An unprivileged user creates the symlink, and the next boot would make that user the owner of its target.
-func TestNobodyGetsAFolderOfTheSystemsByALink(t *testing.T) {
+func TestAuthorizeKeys_RejectsSymlinkToSystemPath(t *testing.T) {
 	if testing.Short() {
 		t.Skip("homes belong to their users, which needs root")
 	}

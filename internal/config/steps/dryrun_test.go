@@ -131,7 +131,7 @@ var dryRunTests = map[string]struct {
 	},
 }
 
-func TestATrialSaysWhoCanLogInAndWhatFails(t *testing.T) {
+func TestDryRun_ReportsLoginsAndFailures(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	for name, c := range dryRunTests {
 		t.Run(name, func(t *testing.T) {
@@ -148,7 +148,7 @@ func TestATrialSaysWhoCanLogInAndWhatFails(t *testing.T) {
 }
 
 // A dry run only simulates owners and modes. This test compares them with a real file system.
-func TestATrialComesToTheFilesOfAMachine(t *testing.T) {
+func TestDryRun_MatchesRealFileSystem(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stages give files to their owners, which needs root")
 	}
@@ -190,7 +190,7 @@ func TestATrialComesToTheFilesOfAMachine(t *testing.T) {
 }
 
 // The configuration may be untrusted, and the dry run may happen on a user's laptop.
-func TestATrialReachesNothingOutsideOfItsFolder(t *testing.T) {
+func TestDryRun_StaysInsideScratchDirectory(t *testing.T) {
 	requests := 0
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { requests++ }))
 	defer server.Close()
@@ -245,7 +245,7 @@ func TestATrialReachesNothingOutsideOfItsFolder(t *testing.T) {
 	require.Equal(t, []string{"1 command", "3 downloads", "2 units", "2 kernel settings", "2 changes by ensure_entities", "1 partition"}, c.SkippedByDryRun())
 }
 
-func TestATrialHasAnEnd(t *testing.T) {
+func TestDryRun_RejectsOversizedInput(t *testing.T) {
 	many := "  boot: [{files: [" + strings.Repeat("{path: /a}, ", maxDryRunSize+1) + "]}]"
 	_, err := parseStages(t, many).DryRun()
 	require.ErrorIs(t, err, errTooLarge)
@@ -256,7 +256,7 @@ func TestATrialHasAnEnd(t *testing.T) {
 }
 
 // File content may be a template, which could access the network and the environment.
-func TestATrialFillsNoTemplateOfAnyEncoding(t *testing.T) {
+func TestDryRun_RendersNoTemplateInAnyEncoding(t *testing.T) {
 	t.Setenv("MUSTER_TEST", "secret")
 	for _, encoding := range []string{"", "b64", "gzipped", "gz", "64bit", "plain"} {
 		scratch, err := newScratchFS()

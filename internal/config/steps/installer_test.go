@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/internal/config/tree"
 )
 
-func TestField15APasswordIsEnoughToLogInBySSH(t *testing.T) {
+func TestSSHDStep_AllowsPasswordsUnlessHardened(t *testing.T) {
 	for name, c := range map[string]struct{ input, want string }{
 		"nobody": {"hostname: a", ""},
 		"the field's": {
@@ -56,7 +56,7 @@ func TestField15APasswordIsEnoughToLogInBySSH(t *testing.T) {
 }
 
 // FieldDocs must list exactly the fields that yip has.
-func TestField15EveryFieldOfAStepIsDocumented(t *testing.T) {
+func TestFieldDocs_CoverEveryStepField(t *testing.T) {
 	documented := FieldNames()
 	slices.Sort(documented)
 	require.Equal(t, slices.Sorted(maps.Keys(yamlFields(stepType))), documented)

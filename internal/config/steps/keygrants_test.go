@@ -12,7 +12,7 @@ import (
 	"github.com/twpayne/go-vfs/v5/vfst"
 )
 
-func TestAKeyThatTheConfigurationHasNoMoreLetsNobodyIn(t *testing.T) {
+func TestRevokeStaleKeys_RemovesOnlyFormerlyConfiguredKeys(t *testing.T) {
 	const ann, bob, guest = "ssh-ed25519 AAAA ann", "ssh-ed25519 BBBB bob", "ssh-ed25519 CCCC guest"
 	files, done, err := vfst.NewTestFS(map[string]any{
 		"/home/ops/.ssh/authorized_keys": ann + "\n" + bob + "\n" + guest + "\n",
@@ -44,7 +44,7 @@ func TestAKeyThatTheConfigurationHasNoMoreLetsNobodyIn(t *testing.T) {
 	gives(nil, nil)
 }
 
-func TestKeysAreFetchedOnceThereIsANetwork(t *testing.T) {
+func TestFetchedKeys_WaitForNetworkStage(t *testing.T) {
 	online := false
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		if !online {

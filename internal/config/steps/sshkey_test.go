@@ -7,7 +7,7 @@ import (
 )
 
 // Users have hit each of these cases: the configuration was valid, but the key did not work.
-func TestAKeyThatSSHDWouldPassOverIsNamed(t *testing.T) {
+func TestCheckAuthorizedKeys_ExplainsInvalidKeys(t *testing.T) {
 	const body = "AAAAC3NzaC1lZDI1NTE5AAAAIJdD7y3aLq454yWBdwLWbieU1ebz9/cu7/QEXn9OIeZJ"
 	const key = "ssh-ed25519 " + body
 	for _, whole := range []string{

@@ -42,7 +42,7 @@ func parseStages(t *testing.T, stages string) Stages {
 	return Stages{Root: root}
 }
 
-func TestAStageRunsBeforeItselfAndAfter(t *testing.T) {
+func TestRunStage_RunsBeforeAndAfterPhases(t *testing.T) {
 	c := parseStages(t, `
   boot.after: [{commands: [four]}]
   boot: [{name: b, after: [{name: "<STDIN>.a"}], commands: [three]}, {name: a, after: [{name: init}], commands: [two]}]
@@ -56,7 +56,7 @@ func TestAStageRunsBeforeItselfAndAfter(t *testing.T) {
 	require.NoError(t, Runner{Shell: shell}.RunStage(t.Context(), "boot", Stages{}))
 }
 
-func TestAFolderKeepsTheModeThatNobodyChanges(t *testing.T) {
+func TestEnsureDirs_KeepsExistingMode(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "old")
 	require.NoError(t, os.Mkdir(old, 0o750))
@@ -77,7 +77,7 @@ func TestAFolderKeepsTheModeThatNobodyChanges(t *testing.T) {
 	}
 }
 
-func TestStepsComeAfterThoseThatTheyNameAsKairosDoes(t *testing.T) {
+func TestRunStage_OrdersStepsByAfterField(t *testing.T) {
 	c := parseStages(t, `
   boot:
   - {name: d, after: [{name: /oem/90_custom.yaml.c}, {name: nowhere.x}], commands: [four]}
@@ -91,7 +91,7 @@ func TestStepsComeAfterThoseThatTheyNameAsKairosDoes(t *testing.T) {
 	require.Equal(t, []string{"two", "three", "four", "five", "six"}, shell.lines)
 }
 
-func TestWhatIsDoneIsNotDoneAgain(t *testing.T) {
+func TestRunStage_SkipsCompletedSteps(t *testing.T) {
 	before := parseStages(t, `
   boot: [{name: a, commands: [one]}]
 `)
@@ -104,7 +104,7 @@ func TestWhatIsDoneIsNotDoneAgain(t *testing.T) {
 	require.Equal(t, []string{"two", "one"}, shell.lines)
 }
 
-func TestAFailedStepIsNamedAndTheOthersRun(t *testing.T) {
+func TestRunStage_ReportsFailedStepAndContinues(t *testing.T) {
 	c := parseStages(t, `
   boot.before: [{name: first, commands: [fail --password hunter2, more]}]
   boot: [{name: second, commands: [fail]}, {name: conditional, if: fail, commands: [never]}, {name: last, commands: [ok]}]
@@ -120,7 +120,7 @@ func TestAFailedStepIsNamedAndTheOthersRun(t *testing.T) {
 	require.NotContains(t, shell.lines, "never")
 }
 
-func TestAProgramThatAStepLeavesBehindHoldsNothingUp(t *testing.T) {
+func TestSystemShell_DoesNotWaitForBackgroundProcess(t *testing.T) {
 	out, err := systemShell{}.Run(t.Context(), "echo here; sleep 10 &")
 	require.NoError(t, err)
 	require.Equal(t, "here\n", out)
@@ -130,7 +130,7 @@ func TestAProgramThatAStepLeavesBehindHoldsNothingUp(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestStepsWriteFilesAndRunTheSystemsShell(t *testing.T) {
+func TestRunStage_WritesFilesAndRunsCommands(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stages give files to their owners, which needs root")
 	}
@@ -151,7 +151,7 @@ func TestStepsWriteFilesAndRunTheSystemsShell(t *testing.T) {
 	require.Equal(t, os.FileMode(0o600), info.Mode())
 }
 
-func TestACancelledStageStops(t *testing.T) {
+func TestRunStage_StopsWhenCancelled(t *testing.T) {
 	c := parseStages(t, "  boot: [{name: one, commands: [x]}]\n")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -25,7 +25,7 @@ func TestTemplate_RefusesUnlistedFunctions(t *testing.T) {
 	}
 }
 
-func TestTryText_RunsNoUnlistedFunction(t *testing.T) {
+func TestCheckText_RunsNoUnlistedFunction(t *testing.T) {
 	t.Setenv("MUSTER_TEST", "secret")
 	require.NoError(t, CheckText(`{{ if env "MUSTER_TEST" }}{{ .Leaked }}{{ end }}`))
 	require.ErrorContains(t, CheckText(`{{ repeat 9000000000 "a" }}{{ .Names }}`), "asks for Names")
@@ -86,7 +86,7 @@ func TestTemplate_IsBounded(t *testing.T) {
 	}
 }
 
-func TestTemplate_FillsLoopsAndListedFunctions(t *testing.T) {
+func TestTemplate_RendersLoopsAndListedFunctions(t *testing.T) {
 	m := Machine{ID: "fedc", Values: map[string]any{"network": []any{
 		map[string]any{"name": "eth0", "macaddress": "aa:01"}, map[string]any{"name": "eth1", "macaddress": "aa:02"},
 	}}}

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestOnlyAMachineWithAnIDHasANameByTemplate(t *testing.T) {
+func TestRenderHostname_RequiresMachineID(t *testing.T) {
 	_, err := Machine{}.RenderHostname("box-{{ .MachineID }}")
 	require.ErrorIs(t, err, ErrUnresolved)
 	name, err := Machine{ID: "fedc"}.RenderHostname("box-{{ .MachineID }}")
@@ -14,7 +14,7 @@ func TestOnlyAMachineWithAnIDHasANameByTemplate(t *testing.T) {
 	require.Equal(t, "box-fedc", name)
 }
 
-func TestATemplateOfAnotherProgramsIsToldApartFromYips(t *testing.T) {
+func TestCheckText_DetectsForeignTemplates(t *testing.T) {
 	for text, unknown := range map[string]string{
 		"{{ .Values.product.uuid }}":           "",
 		"{{ .Values.product.serial | upper }}": "",

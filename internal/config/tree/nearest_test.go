@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestNearestIsWhatAPersonMeant(t *testing.T) {
+func TestNearest_SuggestsIntendedKey(t *testing.T) {
 	p2p := []string{
 		"auto", "bootstrap", "dht_enabled", "disable_dht", "dns", "dynamic_roles", "join_only", "lan", "loglevel",
 		"minimum_nodes", "network_id", "network_token", "replace_after", "role", "vpn",
@@ -23,7 +23,7 @@ func TestNearestIsWhatAPersonMeant(t *testing.T) {
 	}
 }
 
-func TestKeysAreShownOnlyAsFarAsTheyCanBeKeys(t *testing.T) {
+func TestSafeKey_HidesPossibleSecrets(t *testing.T) {
 	for given, want := range map[string]string{
 		"network_token": "network_token", "network_token:abc": "network_token…", "a b": "a…", "": "", "é": "…",
 		strings.Repeat("a", 33): "(a key of 33 characters)", strings.Repeat("a", 33) + "=": "(a key of 33 characters)",

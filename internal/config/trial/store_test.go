@@ -121,7 +121,7 @@ func (f *fixture) begin(text string, machine bool) error {
 	return f.store.Begin(f.file(), []byte(text), []byte("own"), Version{Revision: text}, next)
 }
 
-func TestAMachineGoesBackFromAConfigurationThatNobodyCallsGood(t *testing.T) {
+func TestConfigTrial_RollsBackIfNeverCommitted(t *testing.T) {
 	for _, machine := range []bool{true, false} {
 		t.Run(fmt.Sprint("machine ", machine), func(t *testing.T) {
 			f := newFixture(t, t.TempDir())
@@ -144,7 +144,7 @@ func TestAMachineGoesBackFromAConfigurationThatNobodyCallsGood(t *testing.T) {
 	}
 }
 
-func TestAnAgentThatEndsAgainAndAgainGoesBackInTheSameBoot(t *testing.T) {
+func TestConfigTrial_RollsBackCrashLoopWithoutReboot(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	require.NoError(t, f.begin("bad", false))
 	for range maxStarts {
@@ -160,7 +160,7 @@ func TestAnAgentThatEndsAgainAndAgainGoesBackInTheSameBoot(t *testing.T) {
 	require.Equal(t, "first", f.text())
 }
 
-func TestAGoodConfigurationStaysAndACorrectionLeadsBackToIt(t *testing.T) {
+func TestConfigTrial_RollsBackToLastCommitted(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	require.NoError(t, f.begin("good", true))
 	require.False(t, f.boot())
@@ -188,7 +188,7 @@ func TestAGoodConfigurationStaysAndACorrectionLeadsBackToIt(t *testing.T) {
 	require.Nil(t, from)
 }
 
-func TestADamagedStateIsSetAsideAndTheMachineKeepsWhatItHas(t *testing.T) {
+func TestConfigTrial_KeepsConfigurationIfStateIsCorrupt(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	require.NoError(t, f.begin("good", false))
 	require.NoError(t, os.WriteFile(f.store.path(stateFile), []byte("{"), 0o600))
@@ -198,7 +198,7 @@ func TestADamagedStateIsSetAsideAndTheMachineKeepsWhatItHas(t *testing.T) {
 	require.FileExists(t, f.store.path(stateFile+".damaged"))
 }
 
-func TestAnAgentThatNeverLivesHasTheWholeMachineGoBack(t *testing.T) {
+func TestConfigTrial_RebootsToRollBackStagesAfterCrashLoop(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	require.NoError(t, f.begin("bad", true))
 	require.False(t, f.boot())
@@ -212,7 +212,7 @@ func TestAnAgentThatNeverLivesHasTheWholeMachineGoBack(t *testing.T) {
 	require.NotNil(t, f.state().Rejected)
 }
 
-func TestWhatStageReconcileDidGoesBackWithARestartOfTheMachine(t *testing.T) {
+func TestConfigTrial_RebootsToRollBackReconcileStage(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	f.reconciles = true
 	require.NoError(t, f.begin("bad", false))
@@ -229,7 +229,7 @@ func TestWhatStageReconcileDidGoesBackWithARestartOfTheMachine(t *testing.T) {
 	require.NotNil(t, f.state().Rejected)
 }
 
-func TestWhatAPersonWroteIsTheMachinesAloneUntilItFollows(t *testing.T) {
+func TestConfigTrial_TreatsManualEditAsNodeSpecific(t *testing.T) {
 	f := newFixture(t, t.TempDir())
 	require.False(t, f.state().Current().NodeOnly, "nobody has given the site a configuration yet")
 	require.NoError(t, f.begin("good", false))
@@ -244,7 +244,7 @@ func TestWhatAPersonWroteIsTheMachinesAloneUntilItFollows(t *testing.T) {
 }
 
 // After any sequence of events, the machine settles on a configuration that was committed or edited by hand.
-func TestNoHistoryLeavesAMachineWithAConfigurationThatWasNeverGood(t *testing.T) {
+func TestConfigTrial_AlwaysSettlesOnGoodConfiguration(t *testing.T) {
 	root, err := os.MkdirTemp("/dev/shm", "muster-trial-") // on a disk, each history takes a second
 	require.NoError(t, err)
 	defer os.RemoveAll(root)
@@ -311,7 +311,7 @@ func TestNoHistoryLeavesAMachineWithAConfigurationThatWasNeverGood(t *testing.T)
 	})
 }
 
-func TestHowLongAStartTakesLeavesOutForWhatNobodyWaits(t *testing.T) {
+func TestTimeToReady_ExcludesLongWaits(t *testing.T) {
 	for _, c := range []struct{ began, ready, took time.Duration }{
 		{20 * time.Second, time.Minute, time.Minute},
 		{5 * time.Minute, 9 * time.Minute, 9 * time.Minute},

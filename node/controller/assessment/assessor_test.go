@@ -37,7 +37,7 @@ func (o Observation) with(change func(*Observation)) Observation {
 	return o
 }
 
-func TestTheConditionOfANodeNamesWhoIsToBlame(t *testing.T) {
+func TestHealth_AttributesFailures(t *testing.T) {
 	master := healthyWorker.with(func(o *Observation) { o.Role, o.Serving, o.OthersServing = roles.MasterHA, true, 2 })
 	dead := func(o *Observation) { o.Running, o.Kubelet, o.NodeReady, o.Serving = false, false, false, false }
 	nobodyServes := func(o *Observation) { o.OthersServing, o.APIReachable, o.OthersReady = 0, false, 0 }
@@ -128,7 +128,7 @@ func verdictFor(o Observation, lasts time.Duration) api.Verdict {
 	return v
 }
 
-func TestS23aAMasterThatIsDownDuringAWorkersTrialIsNotTheImagesFault(t *testing.T) {
+func TestAssessor_DoesNotBlameImageForMasterOutage(t *testing.T) {
 	down := healthyWorker.with(func(o *Observation) {
 		o.Kubelet, o.NodeReady, o.APIReachable, o.OthersServing, o.OthersReady = false, false, false, 0, 0
 	})
@@ -151,7 +151,7 @@ func TestS23aAMasterThatIsDownDuringAWorkersTrialIsNotTheImagesFault(t *testing.
 
 // An image that cannot use the network is rolled back although the fault cannot be attributed, because a peer granted
 // the machine its lease just before.
-func TestAMachineThatHearsNobodySinceItsTurnGoesBack(t *testing.T) {
+func TestAssessor_FailsImageOfIsolatedNode(t *testing.T) {
 	o := healthyWorker.with(func(o *Observation) {
 		o.Running, o.Kubelet, o.NodeReady, o.APIReachable, o.OthersServing, o.OthersReady = false, false, false, false,
 			0, 0
@@ -165,14 +165,14 @@ func TestAMachineThatHearsNobodySinceItsTurnGoesBack(t *testing.T) {
 }
 
 // The other nodes may not have noticed yet that DNS is down for the whole site.
-func TestAnImageWithoutAResolverIsBadOnceTheOthersHaveLookedAnew(t *testing.T) {
+func TestAssessor_FailsImageAfterDNSTimeout(t *testing.T) {
 	o := healthyWorker.with(func(o *Observation) { o.DNSFailure = dnsLost })
 	require.Equal(t, api.VerdictUndecided, verdictFor(o, dnsFailureTimeout-10*time.Second))
 	require.Equal(t, api.VerdictBad, verdictFor(o, dnsFailureTimeout))
 }
 
 // The API server of a busy site responds intermittently, while the node's own K3s is always down.
-func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
+func TestAssessor_FailsImageDespiteIntermittentAPIServer(t *testing.T) {
 	unhealthy := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 	down := unhealthy.with(func(o *Observation) { o.APIReachable, o.OthersServing, o.OthersReady = false, 0, 0 })
 	verdict := func(looks ...Observation) (api.Verdict, time.Duration) {
@@ -196,12 +196,12 @@ func TestS23aAnAPIServerThatAnswersNowAndThenDoesNotSaveAnImage(t *testing.T) {
 	require.Equal(t, api.VerdictUndecided, v, "what was well begins anew")
 }
 
-func TestS23bAnImageOfTheCNIThatCannotBePulledIsNotTheImagesFault(t *testing.T) {
+func TestAssessor_DoesNotBlameImageForFailedCNIPull(t *testing.T) {
 	o := healthyWorker.with(func(o *Observation) { o.NodeReady, o.Waiting = false, notReady })
 	require.Equal(t, api.VerdictUndecided, verdictFor(o, 24*time.Hour))
 }
 
-func TestS23cPowerThatFlickersIsNoVerdict(t *testing.T) {
+func TestAssessor_GivesEachBootFullDeadline(t *testing.T) {
 	unhealthy := healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 	for range 3 {
 		require.Equal(t, api.VerdictUndecided, verdictFor(unhealthy, testDeadline-10*time.Second), "each boot has its own time")
@@ -209,11 +209,11 @@ func TestS23cPowerThatFlickersIsNoVerdict(t *testing.T) {
 	require.Equal(t, api.VerdictBad, verdictFor(unhealthy, testDeadline))
 }
 
-func TestS23dANodeThatLostItsStateAndItsSiteWithItIsNotIll(t *testing.T) {
+func TestAssessor_PassesNodeWithoutSite(t *testing.T) {
 	require.Equal(t, api.VerdictGood, verdictFor(Observation{}, time.Minute))
 }
 
-func TestHealthForAMomentIsNotGood(t *testing.T) {
+func TestAssessor_RequiresContinuousHealth(t *testing.T) {
 	var tr assessor
 	unhealthy := healthyWorker.with(func(o *Observation) { o.Running = false })
 	for now := time.Duration(0); now < time.Hour; now += minHealthyDuration {
@@ -259,7 +259,7 @@ func finalVerdict(t *rapid.T, change func(*Observation)) (api.Verdict, Observati
 	return v, o
 }
 
-func TestAnImageIsNeverBadWhileOnlyOthersAreIll(t *testing.T) {
+func TestAssessor_NeverFailsImageForFaultsOfOtherNodes(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v, o := finalVerdict(t, func(o *Observation) {
 			// All local components work.
@@ -279,7 +279,7 @@ func TestAnImageIsNeverBadWhileOnlyOthersAreIll(t *testing.T) {
 	})
 }
 
-func TestAnImageIsNeverGoodWhileOwnUnitsAreDead(t *testing.T) {
+func TestAssessor_NeverPassesImageWhileK3sOrKubeletIsDown(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		v, o := finalVerdict(t, func(o *Observation) {
 			o.Member, o.Kubernetes, o.Role = true, true,
@@ -294,7 +294,7 @@ func TestAnImageIsNeverGoodWhileOwnUnitsAreDead(t *testing.T) {
 	})
 }
 
-func TestNoVerdictComesBeforeItsTime(t *testing.T) {
+func TestAssessor_ReachesNoPrematureVerdict(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var tr assessor
 		o := anyObservation(t)

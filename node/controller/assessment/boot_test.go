@@ -145,7 +145,7 @@ func (f *assessorFixture) advance(d time.Duration) (last condition.List) {
 
 var deadWorker = healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet, o.NodeReady = false, false, false })
 
-func TestAnImageThatProvesGoodIsMarkedOnce(t *testing.T) {
+func TestBootAssessor_MarksHealthyImageGoodOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = healthyWorker
@@ -172,7 +172,7 @@ func TestAnImageThatProvesGoodIsMarkedOnce(t *testing.T) {
 	})
 }
 
-func TestS23cAnImageWhoseSiteIsDownIsExcusedOnceItHadItsTime(t *testing.T) {
+func TestBootAssessor_MarksImageInconclusiveWhileSiteIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = healthyWorker.with(func(o *Observation) { o.NodeReady = false })
@@ -187,7 +187,7 @@ func TestS23cAnImageWhoseSiteIsDownIsExcusedOnceItHadItsTime(t *testing.T) {
 	})
 }
 
-func TestAnImageUnderWhichNobodyIsHeardIsLeftAndNotBlamed(t *testing.T) {
+func TestBootAssessor_RollsBackIsolatedNodeWithoutBlamingImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = deadWorker.with(func(o *Observation) {
@@ -202,7 +202,7 @@ func TestAnImageUnderWhichNobodyIsHeardIsLeftAndNotBlamed(t *testing.T) {
 	})
 }
 
-func TestAMarkWaitsForAnUpgradeThatIsAtWork(t *testing.T) {
+func TestBootAssessor_DefersResultWhileUpgradeHoldsLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation, f.slots.busy = healthyWorker, true
@@ -213,7 +213,7 @@ func TestAMarkWaitsForAnUpgradeThatIsAtWork(t *testing.T) {
 	})
 }
 
-func TestAnImageThatIsBadIsRecordedAndTheMachineRestarts(t *testing.T) {
+func TestBootAssessor_RecordsBadImageAndReboots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation = deadWorker
@@ -229,7 +229,7 @@ func TestAnImageThatIsBadIsRecordedAndTheMachineRestarts(t *testing.T) {
 	})
 }
 
-func TestAMachineWithNothingBetterIsNotRestarted(t *testing.T) {
+func TestBootAssessor_DoesNotRebootWithoutFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.observation, f.slots.otherGood = deadWorker, false
@@ -241,7 +241,7 @@ func TestAMachineWithNothingBetterIsNotRestarted(t *testing.T) {
 	})
 }
 
-func TestAnImageThatIsGoodAlreadyIsConfirmedAndNeverBad(t *testing.T) {
+func TestBootAssessor_NeverFailsImageThatIsAlreadyGood(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.slots.onTrial, f.observation = false, deadWorker
@@ -256,7 +256,7 @@ func TestAnImageThatIsGoodAlreadyIsConfirmedAndNeverBad(t *testing.T) {
 	})
 }
 
-func TestRecoveryIsNeverJudged(t *testing.T) {
+func TestBootAssessor_SkipsRecoverySlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		slots := newSlots()
 		slots.boot.Slot = upgrade.Recovery
@@ -267,7 +267,7 @@ func TestRecoveryIsNeverJudged(t *testing.T) {
 	})
 }
 
-func TestTheImageThatWasBootedIsToldWhenItIsAnother(t *testing.T) {
+func TestBootAssessor_RecordsEventWhenImageChanges(t *testing.T) {
 	f := newAssessorFixture(t, newSlots())
 	f.recordBoot(t.Context())
 	f.recordBoot(t.Context()) // simulates an agent restart
@@ -281,7 +281,7 @@ func TestTheImageThatWasBootedIsToldWhenItIsAnother(t *testing.T) {
 	require.Equal(t, imageOne, string(recorded))
 }
 
-func TestANodeKnowsOnlyTheFeaturesThatBothItsSlotsKnow(t *testing.T) {
+func TestInventory_ReportsLowestFeatureLevelOfBothSlots(t *testing.T) {
 	for name, c := range map[string]struct{ running, other, want int }{
 		"both":                   {3, 3, 3},
 		"the other is older":     {3, 2, 2},
@@ -306,7 +306,7 @@ func TestANodeKnowsOnlyTheFeaturesThatBothItsSlotsKnow(t *testing.T) {
 	}
 }
 
-func TestADiskIsCalledPlainOnlyWhereThatWasSeen(t *testing.T) {
+func TestInventory_ReportsUnencryptedDiskOnlyIfKnown(t *testing.T) {
 	require.False(t, (*BootAssessor)(nil).Inventory().IsUnencrypted(), "the machine keeps its own operating system")
 	slots := newSlots()
 	f := newAssessorFixture(t, slots)
@@ -319,7 +319,7 @@ func TestADiskIsCalledPlainOnlyWhereThatWasSeen(t *testing.T) {
 	require.False(t, f.inventory.IsUnencrypted())
 }
 
-func TestAMachineWithoutSlotsHasNothingToJudge(t *testing.T) {
+func TestBootAssessor_IsNilWithoutSlots(t *testing.T) {
 	notBooted := &fakeSlots{bootErr: upgrade.ErrNotBooted}
 	for _, slots := range []Slots{nil, notBooted} {
 		a, err := NewBootAssessor(BootConfig{Slots: slots})
@@ -347,14 +347,14 @@ func TestBootAssessor_KeepsReportingBootProblems(t *testing.T) {
 	})
 }
 
-func TestAMachineWithoutASiteHasAGoodImage(t *testing.T) {
+func TestMarkGoodWithoutSite_MarksRunningImage(t *testing.T) {
 	slots, dir := newSlots(), t.TempDir()
 	require.NoError(t, MarkGoodWithoutSite(slots, dir))
 	require.Equal(t, 1, slots.marked)
 	require.FileExists(t, filepath.Join(dir, assessedFile))
 }
 
-func TestADeadAgentIsJudgedInItsPlace(t *testing.T) {
+func TestAgentCheck_FailsOverdueImageIfAgentIsDead(t *testing.T) {
 	for name, c := range map[string]struct {
 		change  func(*fakeSlots, *fakeHost)
 		reasons []condition.Code // one for each reboot
@@ -414,7 +414,7 @@ func TestAgentCheck_RollsBackAnOverdueConfiguration(t *testing.T) {
 	})
 }
 
-func TestARestartThatTriesAnImageSaysWhich(t *testing.T) {
+func TestInventory_NextBootReturnsArmedImage(t *testing.T) {
 	slots := newSlots()
 	slots.boot = upgrade.Boot{Slot: upgrade.Active, Image: imageOne}
 	f := newAssessorFixture(t, slots)
@@ -427,7 +427,7 @@ func TestARestartThatTriesAnImageSaysWhich(t *testing.T) {
 	require.Empty(t, none.Inventory().NextBoot(t.Context()))
 }
 
-func TestTheLogSaysHowAnImageOnTrialDoes(t *testing.T) {
+func TestBootAssessor_LogsTrialProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newAssessorFixture(t, newSlots())
 		f.slots.otherGood = false

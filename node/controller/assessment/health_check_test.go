@@ -21,7 +21,7 @@ type fakeStage struct {
 
 func (s *fakeStage) Check(context.Context) error { s.calls++; return s.err }
 
-func TestAnImageIsBadWhileTheOwnersCheckFails(t *testing.T) {
+func TestCustomHealthCheck_FailureFailsImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stage := &fakeStage{}
 		check := &HealthCheck{Stage: stage}
@@ -45,7 +45,7 @@ func TestAnImageIsBadWhileTheOwnersCheckFails(t *testing.T) {
 	})
 }
 
-func TestTheOwnersCheckIsAskedOnceANodeIsWellInItsRole(t *testing.T) {
+func TestCustomHealthCheck_RunsOnlyOnHealthyNode(t *testing.T) {
 	for name, o := range map[string]Observation{
 		"ill":              healthyWorker.with(func(o *Observation) { o.Running, o.Kubelet = false, false }),
 		"not Ready":        healthyWorker.with(func(o *Observation) { o.NodeReady = false }),

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestJudge_WaitsWhileK3sMayCompactItsDatastore(t *testing.T) {
+func TestBootAssessor_WaitsWhileK3sMayCompactDatastore(t *testing.T) {
 	s := &site.Snapshot{Self: "n1"}
 	s.State.Policy.Kubernetes = true
 	s.State.Roles = map[roles.NodeID]roles.Role{"n1": roles.Master}

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-func TestANewClusterWaitsForTheClock(t *testing.T) {
+func TestTimeSync_DelaysNewClusterUntilSynchronised(t *testing.T) {
 	root := t.TempDir()
 	require.Empty(t, timeSyncWaitReason(root, 0), "another service sets it")
 	require.NoError(t, os.MkdirAll(root+timesyncDir, 0o755))

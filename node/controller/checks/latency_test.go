@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestAMasterSaysThatItsDiskIsTooSlow(t *testing.T) {
+func TestLatencyCheck_ReportsSlowDiskOnMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site.Snapshot{Self: "a"}
 		s.State.Policy.Kubernetes = true
@@ -41,7 +41,7 @@ func TestAMasterSaysThatItsDiskIsTooSlow(t *testing.T) {
 	})
 }
 
-func TestNothingIsLeftOfAWrite(t *testing.T) {
+func TestSyncLatency_LeavesNoFile(t *testing.T) {
 	dir := t.TempDir()
 	elapsed, err := Linux{}.SyncLatency(dir)
 	require.NoError(t, err)

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestAMachineSaysThatItIsShortOfMemory(t *testing.T) {
+func TestMemoryCheck_ReportsLastingShortage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &site.Snapshot{Self: "a"}
 		s.State.Policy.Kubernetes = true
@@ -34,7 +34,7 @@ func TestAMachineSaysThatItIsShortOfMemory(t *testing.T) {
 	})
 }
 
-func TestTheKernelSaysHowMuchMemoryThereIs(t *testing.T) {
+func TestLinuxHost_ReadsMemory(t *testing.T) {
 	total, free := Linux{}.Memory()
 	require.Positive(t, free)
 	require.Greater(t, total, free)

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 )
 
-func TestAMachineSaysThatItsPowerSupplyIsWeak(t *testing.T) {
+func TestPowerCheck_ReportsUndervoltage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := "<6>[    0.000000] Booting Linux on physical CPU 0x0000000000 [0x410fd083]\n"
 		host := &fakeHost{booted: time.Now(), log: log}

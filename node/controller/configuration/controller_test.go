@@ -161,7 +161,7 @@ func (b *fixture) assess(most time.Duration) time.Duration {
 	return time.Since(start).Truncate(time.Second)
 }
 
-func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
+func TestConfiguration_AppliesSiteRevisionUnderLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
 		require.Empty(t, b.step())
@@ -189,7 +189,7 @@ func TestAMachineTakesTheConfigurationOfItsSiteInItsTurn(t *testing.T) {
 	})
 }
 
-func TestAMachineGoesBackFromAConfigurationWithWhichItIsNotWell(t *testing.T) {
+func TestConfiguration_RollsBackIfNodeIsUnhealthy(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		do   func(*fixture)
@@ -268,7 +268,7 @@ func TestConfigurationTrial_WorkerCannotForceRollback(t *testing.T) {
 }
 
 // Otherwise a timer would run the untested reconcile stage on all machines within the hour.
-func TestAnotherStageReconcileRunsWhileItsConfigurationIsTried(t *testing.T) {
+func TestConfiguration_RunsChangedReconcileStageDuringTrial(t *testing.T) {
 	for _, bad := range []bool{false, true} {
 		t.Run(fmt.Sprint("bad ", bad), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -297,7 +297,7 @@ func TestAnotherStageReconcileRunsWhileItsConfigurationIsTried(t *testing.T) {
 	}
 }
 
-func TestAMachineTakesWhatNothingReadsWithoutATurn(t *testing.T) {
+func TestConfiguration_AppliesLiveChangeWithoutLease(t *testing.T) {
 	b := newFixture(t)
 	text := "#cloud-config\np2p:\n  loglevel: info # as ever\n"
 	b.decide(1, text)
@@ -308,7 +308,7 @@ func TestAMachineTakesWhatNothingReadsWithoutATurn(t *testing.T) {
 	require.Equal(t, b.site.Configuration.TargetRevision().ID(), b.facts().ID)
 }
 
-func TestAMachineRefusesWhatCannotWorkOnItBeforeItsTurn(t *testing.T) {
+func TestConfiguration_RejectsInvalidRevisionBeforeLease(t *testing.T) {
 	b := newFixture(t)
 	b.decide(1, strings.Replace(newText, "loglevel", "loglevle", 1))
 	require.Empty(t, b.step())
@@ -319,7 +319,7 @@ func TestAMachineRefusesWhatCannotWorkOnItBeforeItsTurn(t *testing.T) {
 }
 
 // A user makes one machine a master without shell access, and then makes it follow the site again.
-func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T) {
+func TestConfiguration_KeepsLocalRoleWhenFollowingSiteAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
 		apply := func() {
@@ -349,7 +349,7 @@ func TestARoleThatOneMachineWasGivenStaysWhenItFollowsItsSiteAgain(t *testing.T)
 	})
 }
 
-func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
+func TestConfiguration_KeepsNodeOnlyConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
 		require.NoError(t, b.Store.SetPending(trial.Document{Text: []byte(newText)}))
@@ -367,7 +367,7 @@ func TestAMachineKeepsWhatAPersonWroteThere(t *testing.T) {
 	})
 }
 
-func TestAFileThatIsEditedByHandIsReadAnew(t *testing.T) {
+func TestConfiguration_RereadsManuallyEditedFile(t *testing.T) {
 	b := newFixture(t)
 	_, before, err := b.Reader.SiteConfig()
 	require.NoError(t, err)

@@ -17,7 +17,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestTheCoordinatorSaysOnceWhatBecomesOfTheMachines(t *testing.T) {
+func TestEventEmitter_ReportsEachChangeOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := controllertest.NewSingleNodeSite(t)
 		other := roles.NodeID(sitetest.B) // never online

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestS24TheFeatureLevelIsWhatEveryMemberKnows(t *testing.T) {
+func TestCommonLevel_IsLowestLevelOfAllMembers(t *testing.T) {
 	a, b := roles.Member{ID: sitetest.A}, roles.Member{ID: sitetest.B}
 	removed := roles.Member{ID: sitetest.B, Removed: true}
 	for name, c := range map[string]struct {
@@ -47,7 +47,7 @@ func TestS24TheFeatureLevelIsWhatEveryMemberKnows(t *testing.T) {
 	}
 }
 
-func TestTheFeatureLevelIsRaisedWithTheLastNodeThatKnowsIt(t *testing.T) {
+func TestFeatureLevel_IsRaisedOnceAllNodesSupportIt(t *testing.T) {
 	b := controllertest.NewSingleNodeSite(t)
 	knows := func(masters ...string) bool {
 		genesis, _ := b.Snapshot().View.Genesis()

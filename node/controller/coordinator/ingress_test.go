@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestAMachineThatLetsNobodyInAfterItsRestartIsIll(t *testing.T) {
+func TestIngressCheck_MarksUnreachableNodeUnhealthy(t *testing.T) {
 	at := map[roles.NodeID]netip.Addr{"w1": netip.MustParseAddr("10.1.0.2"), "w2": netip.MustParseAddr("10.1.0.3")}
 	shut := map[netip.Addr]bool{at["w2"]: true}
 	e := ingressCheck{wasReachable: map[string]bool{}, probe: func(_ context.Context, a netip.Addr) bool { return !shut[a] }}

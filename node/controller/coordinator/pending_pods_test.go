@@ -29,7 +29,7 @@ func (p *fakePendingPods) DiagnosePendingPods(context.Context) (condition.List, 
 	return pendingCause.List(), nil
 }
 
-func TestTheCoordinatorAsksOnceAMinuteWhichPodsDoNotBegin(t *testing.T) {
+func TestPendingPodMonitor_PollsOncePerMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := controllertest.NewSingleNodeSite(t)
 		pods, k3s := &fakePendingPods{}, &controllertest.K3s{}

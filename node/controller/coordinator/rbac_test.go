@@ -98,7 +98,7 @@ func (f *rbacFixture) bindings() map[string][]string {
 
 const anna, bert = "muster:12D3anna", "muster:12D3bert"
 
-func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
+func TestRBACSync_KeepsBindingsInSyncWithLedger(t *testing.T) {
 	f := newRBACFixture(t)
 	f.addUser("anna", roles.LevelAdmin)
 	f.addUser("bert", roles.LevelViewer)
@@ -158,7 +158,7 @@ func TestKubernetesAllowsWhatTheLedgerSays(t *testing.T) {
 	require.True(t, f.kubernetes.Get(t, "clusterrolebindings/muster:admin", &struct{}{}))
 }
 
-func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
+func TestRBACSync_ReportsUnappliedChanges(t *testing.T) {
 	f := newRBACFixture(t)
 	f.apiDown = true
 	waiting, err := f.Reconcile(t.Context(), f.Snapshot())
@@ -186,7 +186,7 @@ func TestWhatKubernetesDidNotHearIsSaid(t *testing.T) {
 	require.Empty(t, f.bindings())
 }
 
-func TestOnlyTheCoordinatorSaysWhatOperatorsMay(t *testing.T) {
+func TestRBACSync_RunsOnlyOnCoordinator(t *testing.T) {
 	f := newRBACFixture(t)
 	f.addUser("anna", roles.LevelAdmin)
 	f.SingleNodeSite.Ledger.NoQuorum = true

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestNobodyGetsATurnOnceTheClusterGoesBackToASnapshot(t *testing.T) {
+func TestLeaseScheduler_GrantsNoLeaseDuringRestore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := controllertest.NewSingleNodeSite(t)
 		time.Sleep(site.FactsSettleDelay)

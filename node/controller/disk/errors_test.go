@@ -30,7 +30,7 @@ func (h *fakeHost) Reboot(context.Context) error {
 func (h *fakeHost) ForceReboot() error             { return errors.ErrUnsupported }
 func (h *fakeHost) Uptime() (time.Duration, error) { return h.uptime, nil }
 
-func TestAMachineWhoseDiskCanOnlyBeReadRestartsOnceADay(t *testing.T) {
+func TestErrorMonitor_RebootsOncePerDayForReadOnlyDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}

@@ -27,7 +27,7 @@ import (
 	"github.com/muster-edge/muster/upgrade/unlock"
 )
 
-func TestADiskOpensBesideMembersOnItsLink(t *testing.T) {
+func TestPeerUnlock_SelectsMembersOnSameLink(t *testing.T) {
 	a, b, c, d := newDisk(t), newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t)}
 	n := &PeerUnlock{Env: controllertest.Env(nil), lock: l}
@@ -53,7 +53,7 @@ func TestADiskOpensBesideMembersOnItsLink(t *testing.T) {
 }
 
 // The disk key is requested from peers only when the set of peers changes.
-func TestADiskKeepsItsNeighboursWhenNobodyHelpsToChangeThem(t *testing.T) {
+func TestPeerUnlock_KeepsPeersIfRekeyFails(t *testing.T) {
 	a, b, c := newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b)}
 	n := &PeerUnlock{Env: controllertest.Env(nil), lock: l}
@@ -66,7 +66,7 @@ func TestADiskKeepsItsNeighboursWhenNobodyHelpsToChangeThem(t *testing.T) {
 }
 
 // The former peers may be permanently offline.
-func TestADiskIsFreeOfNeighboursThatLeftThoughNobodyHelps(t *testing.T) {
+func TestPeerUnlock_DropsDepartedPeersWithLocalKey(t *testing.T) {
 	a, b := newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), peers: membersOf(a, b), silent: true}
 	n := &PeerUnlock{lock: l, KeyPath: filepath.Join(t.TempDir(), "disk.key")}
@@ -76,7 +76,7 @@ func TestADiskIsFreeOfNeighboursThatLeftThoughNobodyHelps(t *testing.T) {
 	require.Empty(t, l.Peers())
 }
 
-func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
+func TestPeerUnlock_WarnsAboutUnreachablePeers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		other, helper := newDisk(t), newDisk(t)
 		both := membersOf(other, helper)
@@ -109,7 +109,7 @@ func TestPeopleHearOfNeighboursThatLeftTheLink(t *testing.T) {
 }
 
 // Without an encrypted disk, the controller does nothing and reports nothing.
-func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
+func TestPeerUnlock_IgnoresUnencryptedDisk(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "unlock.json")
 	l := &fakeLock{identity: newDisk(t)}
 	n := &PeerUnlock{
@@ -134,7 +134,7 @@ func TestAMachineWithoutAnEncryptedDiskHasNoNeighbours(t *testing.T) {
 	require.NotNil(t, n.Method())
 }
 
-func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
+func TestPeerUnlock_DropsPeersWhenLeavingSite(t *testing.T) {
 	a, b, elsewhere := newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b)}
 	n, s := newPeerUnlock(l), siteWithDisks(t, a, b, elsewhere)
@@ -170,7 +170,7 @@ func TestAMachineThatLeavesItsSiteOpensItsDiskAlone(t *testing.T) {
 	}), "a machine that is revoked does not free itself")
 }
 
-func TestAMachineWithoutItsDecisionsGoesOnHelpingTheOthers(t *testing.T) {
+func TestPeerUnlock_KeepsClientsWhileLedgerIsEmpty(t *testing.T) {
 	a, b := newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b)}
 	n, s := newPeerUnlock(l), siteWithDisks(t, a, b)
@@ -181,7 +181,7 @@ func TestAMachineWithoutItsDecisionsGoesOnHelpingTheOthers(t *testing.T) {
 	}
 }
 
-func TestTwoNodesWithOneLockAreOneNeighbour(t *testing.T) {
+func TestPeerUnlock_CountsSharedLockOnce(t *testing.T) {
 	own, other := newDisk(t), newDisk(t)
 	l := &fakeLock{identity: own, present: membersOf(own, other)}
 	_, err := newPeerUnlock(l).Reconcile(t.Context(), siteWithDisks(t, other, other, own))
@@ -202,7 +202,7 @@ type fakeWitness struct {
 
 func (w *fakeWitness) Peer() (WitnessPeer, error) { return w.WitnessPeer, w.err }
 
-func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
+func TestPeerUnlock_UsesWitnessAsSecondPeer(t *testing.T) {
 	other, helper := newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(other)}
 	witness, n := &fakeWitness{WitnessPeer: WitnessPeer{Spec: "line"}}, newPeerUnlock(l)
@@ -240,7 +240,7 @@ func TestOfTwoMastersEachOpensBesideTheOtherOneOrTheWitness(t *testing.T) {
 	require.Len(t, l.Peers(), 1, "a witness that passes itself off as the other master is no second neighbour")
 }
 
-func TestNeighbours_WitnessCannotReduceADiskToItsTPM(t *testing.T) {
+func TestPeerUnlock_WitnessCannotReduceDiskToItsTPM(t *testing.T) {
 	other, helper := newDisk(t), newDisk(t)
 	for name, answer := range map[string]unlock.Identity{
 		"it refuses to help":            {},
@@ -283,7 +283,7 @@ func TestNeighbours_WitnessCannotReduceADiskToItsTPM(t *testing.T) {
 }
 
 // The thief has the stolen machine's TPM, so an accomplice's record has a valid proof.
-func TestNeighbours_IgnoreTheLockOfARevokedNode(t *testing.T) {
+func TestPeerUnlock_IgnoresLockOfRevokedNode(t *testing.T) {
 	a, b, stolen := newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: newDisk(t), present: membersOf(a, b, stolen)}
 	n, s := newPeerUnlock(l), siteWithDisks(t, a, b, stolen)
@@ -300,7 +300,7 @@ func TestNeighbours_IgnoreTheLockOfARevokedNode(t *testing.T) {
 	require.ElementsMatch(t, ids(membersOf(a, b)), l.Peers())
 }
 
-func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.T) {
+func TestPeerUnlock_DoesNotLockOutMemberWithRevokedFormerIdentity(t *testing.T) {
 	a, b, own := newDisk(t), newDisk(t), newDisk(t)
 	l := &fakeLock{identity: own, peers: membersOf(a, b)}
 	n, s := newPeerUnlock(l), siteWithDisks(t, a, b)
@@ -313,7 +313,7 @@ func TestNeighbours_DoNotLockOutAMemberWhoseFormerIdentityWasRevoked(t *testing.
 	require.Equal(t, api.HintResetLock, n.Hint())
 }
 
-func TestNeighbours_NeverDependOnUnapprovedNodes(t *testing.T) {
+func TestPeerUnlock_NeverDependsOnUnapprovedNodes(t *testing.T) {
 	disks := membersOf(newDisk(t), newDisk(t))
 	l, s := &fakeLock{identity: newDisk(t), present: disks}, siteWithDisks(t, disks...)
 	for _, approved := range []bool{false, true} {
@@ -327,7 +327,7 @@ func TestNeighbours_NeverDependOnUnapprovedNodes(t *testing.T) {
 	}
 }
 
-func TestNeighbours_OfferEarlierMembersFirst(t *testing.T) {
+func TestPeerUnlock_PrefersEarlierMembers(t *testing.T) {
 	disks := membersOf(newDisk(t), newDisk(t), newDisk(t))
 	l, s := &fakeLock{identity: newDisk(t), present: disks}, siteWithDisks(t, disks...)
 	for range 2 {
@@ -339,7 +339,7 @@ func TestNeighbours_OfferEarlierMembersFirst(t *testing.T) {
 	}
 }
 
-func TestNeighbours_ClaimTheLockForThisNode(t *testing.T) {
+func TestPeerUnlock_ClaimsLockForThisNode(t *testing.T) {
 	l, s := &fakeLock{}, siteWithDisks(t)
 	n := newPeerUnlock(l)
 	require.Zero(t, n.Claim())

@@ -29,7 +29,7 @@ func (d *fakeDisk) Claim() roles.Disk {
 	return roles.Disk{SigningKey: d.lock.Sign, SealingKey: d.lock.Seal, Proof: []byte(rand.Text())}
 }
 
-func TestTheSiteKeepsTheRecoveryKeyAndTheLockOfAnEncryptedDisk(t *testing.T) {
+func TestKeyRecorder_StoresRecoveryKeyAndLock(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	made := sitetest.NewLedger(self, sitetest.Site(t))

@@ -89,7 +89,7 @@ func (w *WitnessUnlock) runOnce(t *testing.T, s *site.Snapshot) (self unlock.Ide
 	return helper.Identity, waiting
 }
 
-func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {
+func TestWitnessUnlock_DeletesKeyOfDepartedMaster(t *testing.T) {
 	line, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	one, other := newMasterWithWitness(t), newMasterWithWitness(t)
 	first, waiting := one.runOnce(t, twoMasters("n1", line))
@@ -110,7 +110,7 @@ func TestAWitnessHelpsEachMasterUntilItLeavesTheSite(t *testing.T) {
 	require.NotEqual(t, late, last, "nor does that key last")
 }
 
-func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
+func TestWitnessUnlock_RetriesDeletionAfterWitnessOutage(t *testing.T) {
 	dir := t.TempDir()
 	line, stop := startWitness(t, dir, "127.0.0.1:0")
 	spec, err := witness.ParseSpec(line)
@@ -138,7 +138,7 @@ func TestAWitnessThatIsOffHearsLaterWhoLeft(t *testing.T) {
 	require.NotEqual(t, stolen, late)
 }
 
-func TestADiskFollowsItsSiteToAnotherWitness(t *testing.T) {
+func TestWitnessUnlock_FollowsChangeOfWitness(t *testing.T) {
 	first, _ := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	second, stop := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	w := newMasterWithWitness(t)
@@ -164,7 +164,7 @@ func TestADiskFollowsItsSiteToAnotherWitness(t *testing.T) {
 	}
 }
 
-func TestAWitnessIsToldNothingTwiceAnHour(t *testing.T) {
+func TestWitnessUnlock_DoesNotResendUnchangedState(t *testing.T) {
 	line, stop := startWitness(t, t.TempDir(), "127.0.0.1:0")
 	w := newMasterWithWitness(t)
 	_, _ = w.runOnce(t, twoMasters("n1", line))

@@ -70,7 +70,7 @@ func twoNodeSite(t *testing.T, target rollout.Target, own site.Facts, otherRuns 
 	return now
 }
 
-func TestACacheIsKeptForAsLongAsAMachineMayNeedIt(t *testing.T) {
+func TestImageCache_KeepsBlobsWhileNeeded(t *testing.T) {
 	v1, v2 := "sha256:"+hexOf([]byte("v1")), "sha256:"+hexOf([]byte("v2"))
 	pulled := rollout.Target{Image: rollout.Image{Digest: v2, Source: "oci:box:v2"}}
 	ofSite := rollout.Target{Image: rollout.Image{Digest: v2, Source: "site:" + v2}}

@@ -141,7 +141,7 @@ func get(t *testing.T, m *Proxy, blob string, from, to int64) (answer *httptest.
 	return answer, false
 }
 
-func TestAMemberGivesWhileItStillDownloads(t *testing.T) {
+func TestImageProxy_StreamsFromPeerThatIsStillDownloading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := layer()
 		b := newFakeStore(text, 1<<20)
@@ -170,7 +170,7 @@ func TestAMemberGivesWhileItStillDownloads(t *testing.T) {
 
 // One member sends a byte per second, one sends nothing, and one disconnects midway. The next member resumes at the
 // same offset.
-func TestAMemberThatStallsIsLeftAlone(t *testing.T) {
+func TestImageProxy_ResumesFromAnotherPeerAfterStall(t *testing.T) {
 	text := layer()
 	for name, faulty := range map[string]func(Stream){
 		"a byte a second": func(s Stream) {
@@ -214,7 +214,7 @@ func TestAMemberThatStallsIsLeftAlone(t *testing.T) {
 }
 
 // The machine falls back to the registry even if no other member has the image.
-func TestTheOnlyMemberThatSendsHardlyAnythingIsWaitedForBriefly(t *testing.T) {
+func TestImageProxy_AbandonsOnlyPeerIfSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := layer()
 		n := fakeSwarm{
@@ -249,7 +249,7 @@ func serveFaulty(s Stream, size int64, next func(at int64) error) error {
 	return err
 }
 
-func TestAMemberThatGaveWrongBytesIsAskedNoMore(t *testing.T) {
+func TestImageProxy_DeprioritizesPeerThatServedCorruptData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text, small := layer(), []byte(`{"schemaVersion":2}`)
 		lies := func(s Stream) {
@@ -282,7 +282,7 @@ func TestAMemberThatGaveWrongBytesIsAskedNoMore(t *testing.T) {
 }
 
 // The first machine uses the registry after a short wait, the others follow in order, and none waits forever.
-func TestOneMachineAfterAnotherAsksTheRegistry(t *testing.T) {
+func TestImageProxy_StaggersRegistryFallback(t *testing.T) {
 	lacks := map[roles.NodeID]func(Stream){"b": servesFrom(newFakeStore(layer(), 0))}
 	holder := []Seeder{{ID: "b", Partial: true, Local: true}}
 	for _, c := range []struct {
@@ -323,7 +323,7 @@ func TestOneMachineAfterAnotherAsksTheRegistry(t *testing.T) {
 	}
 }
 
-func TestWhereTheRegistryGivesNothingMembersElsewhereDo(t *testing.T) {
+func TestImageProxy_UsesRemotePeersIfRegistryFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := layer()
 		n := fakeSwarm{
@@ -338,7 +338,7 @@ func TestWhereTheRegistryGivesNothingMembersElsewhereDo(t *testing.T) {
 	})
 }
 
-func TestWhoAsksTheRegistryForManyPartsAsksMembersNowAndThen(t *testing.T) {
+func TestImageProxy_RetriesPeersPeriodicallyAfterFallback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := fakeSwarm{
 			site:  Swarm{Image: "sha256:1", Behind: 1, Seeders: []Seeder{{ID: "b", Partial: true, Local: true}}},
@@ -362,7 +362,7 @@ func TestWhoAsksTheRegistryForManyPartsAsksMembersNowAndThen(t *testing.T) {
 	})
 }
 
-func TestAMemberThatLackedAPartIsAskedAfterTheOthers(t *testing.T) {
+func TestImageProxy_DeprioritizesLaggingPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := layer()
 		n := fakeSwarm{site: Swarm{Image: "sha256:1", Ahead: 1}, serve: map[roles.NodeID]func(Stream){}}
@@ -383,7 +383,7 @@ func TestAMemberThatLackedAPartIsAskedAfterTheOthers(t *testing.T) {
 }
 
 // Every second range is one that the members have in their slots, and so never fetch.
-func TestAMachineWithAnOlderImageWaitsOnceForWhatNobodyFetches(t *testing.T) {
+func TestImageProxy_WaitsOnceForRangesThatNoPeerFetches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := layer()
 		n := fakeSwarm{
@@ -402,7 +402,7 @@ func TestAMachineWithAnOlderImageWaitsOnceForWhatNobodyFetches(t *testing.T) {
 	})
 }
 
-func TestTwoMembersAreGivenToAtATime(t *testing.T) {
+func TestBlobServer_LimitsConcurrentUploads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		text := layer()
 		serve := servesFrom(newFakeStore(text, 1<<20))
@@ -446,7 +446,7 @@ func TestTwoMembersAreGivenToAtATime(t *testing.T) {
 	})
 }
 
-func TestTheSiteKnowsTheNextImageWhileSomebodyFetchesIt(t *testing.T) {
+func TestAnnounce_PublishesImageWhileClientIsConnected(t *testing.T) {
 	changed := make(chan struct{}, 9)
 	m := &Proxy{Env: controller.Env{Agent: changeSignal{changed: changed}}}
 	socket := filepath.Join(t.TempDir(), SocketName)

@@ -37,7 +37,7 @@ func (c fakeConn) RemoteMultiaddr() multiaddr.Multiaddr {
 }
 
 // The numbers are those of docs/PROTOCOL.md, section 27.
-func TestMembersOnTheLANShareOneLimitAndThoseElsewhereAnother(t *testing.T) {
+func TestBlobServer_RateLimitsLANAndWANSeparately(t *testing.T) {
 	const (
 		near, alsoNear      = "192.168.1.2", "192.168.1.3"
 		remote, otherRemote = "203.0.113.2", "203.0.113.3"

@@ -60,7 +60,7 @@ func (b *fixture) advance(f *TagFollower, d time.Duration) (waiting condition.Li
 	return waiting
 }
 
-func TestASiteFollowsItsTag(t *testing.T) {
+func TestTagFollower_StartsRolloutOfTaggedImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newFixture(t)
 		begin := time.Now().Add(6 * time.Hour)

@@ -66,7 +66,7 @@ func toLua(state *lua.LState, value any) lua.LValue {
 	return lua.LNil
 }
 
-func TestFluxAndArgoCDUnderstandHowFarASiteIs(t *testing.T) {
+func TestSiteResource_StatusWorksWithFluxAndArgoCD(t *testing.T) {
 	v7, v8 := rollout.Image{Digest: "sha256:7", Version: "v7"}, rollout.Image{Digest: "sha256:8", Version: "v8"}
 	kiosk := &rollout.Machine{ID: "kiosk", Name: "kiosk", Master: true, Alive: true, Running: v7}
 	o := siteObject{}

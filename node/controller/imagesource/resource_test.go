@@ -183,7 +183,7 @@ func (b *fakeAPIServer) settle() string {
 	return ready.Status + " " + ready.Reason
 }
 
-func TestASiteFollowsItsResource(t *testing.T) {
+func TestSiteResource_AppliesSpec(t *testing.T) {
 	b := newFakeAPIServer(t)
 	require.Empty(t, b.settle(), "nobody has made one")
 	require.Equal(t, []string{"POST"}, b.defined)
@@ -206,7 +206,7 @@ func TestASiteFollowsItsResource(t *testing.T) {
 }
 
 // An unchanged spec must not revert a target that a user has set from the command line.
-func TestAPersonIsNotOverruledByASpecThatStaysTheSame(t *testing.T) {
+func TestSiteResource_UnchangedSpecDoesNotOverrideUser(t *testing.T) {
 	b := newFakeAPIServer(t)
 	b.apply(func(s *siteSpec) { s.Image = "v8" })
 	b.settle()
@@ -225,7 +225,7 @@ func TestAPersonIsNotOverruledByASpecThatStaysTheSame(t *testing.T) {
 	require.Equal(t, "v6", b.snapshot().RolloutState.Target.Version)
 }
 
-func TestARestoredDatastoreChangesNothing(t *testing.T) {
+func TestSiteResource_IgnoresRestoredObjectUntilConfirmed(t *testing.T) {
 	for name, restored := range map[string]func(*siteObject){
 		"yesterday's":    func(o *siteObject) { o.Metadata.Generation = 1 },
 		"another object": func(o *siteObject) { o.Metadata.UID, o.Metadata.Generation = "u2", 9 },
@@ -256,7 +256,7 @@ func TestARestoredDatastoreChangesNothing(t *testing.T) {
 	require.Equal(t, "v7", b.snapshot().RolloutState.Target.Version, "to delete it changes nothing")
 }
 
-func TestAnImageThatCannotBeHadIsTriedAgain(t *testing.T) {
+func TestSiteResource_RetriesUnavailableImage(t *testing.T) {
 	b := newFakeAPIServer(t)
 	b.unreachable = errors.New("the registry does not answer")
 	b.apply(func(s *siteSpec) { s.Image = "v8" })
@@ -270,7 +270,7 @@ func TestAnImageThatCannotBeHadIsTriedAgain(t *testing.T) {
 	require.Equal(t, []string{"v8"}, b.started)
 }
 
-func TestAnEarlierDefinitionIsChanged(t *testing.T) {
+func TestSiteResource_UpdatesExistingCRD(t *testing.T) {
 	b := newFakeAPIServer(t)
 	b.defined = []string{"POST"} // by the previous coordinator
 	b.settle()
@@ -278,6 +278,6 @@ func TestAnEarlierDefinitionIsChanged(t *testing.T) {
 	require.True(t, json.Valid(siteCRD))
 }
 
-func TestOnlyTheCoordinatorAsks(t *testing.T) {
+func TestSiteResource_RunsOnlyOnCoordinator(t *testing.T) {
 	require.Equal(t, controller.Coordinator, new(SiteResource).Info().Scope)
 }

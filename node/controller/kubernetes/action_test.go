@@ -23,11 +23,11 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// TestFates records the actions for each scenario, until K3s starts or waits, and compares them with
+// TestNextAction_MatchesGoldenTranscripts records the actions for each scenario, until K3s starts or waits, and compares them with
 // testdata/actions.txt. After an intended change, run:
 //
-//	go test ./node/controller/kubernetes -run TestFates -update
-func TestFates(t *testing.T) {
+//	go test ./node/controller/kubernetes -run TestNextAction_MatchesGoldenTranscripts -update
+func TestNextAction_MatchesGoldenTranscripts(t *testing.T) {
 	const self = "ha1"
 	gen := func(n uint64) uint64 { return n << 32 }
 	ran := func(c *dataState) { // it ran as a server, and is down
@@ -164,7 +164,7 @@ func (c dataState) transcript(t *testing.T) string {
 	return ""
 }
 
-func TestWhatAPowerCutInterruptsBeginsAgain(t *testing.T) {
+func TestDataManager_UpdatesMarkerOnlyAfterActionSucceeds(t *testing.T) {
 	for _, do := range []actionKind{actionWipe, actionResetEtcd, actionRestore, actionRestart} {
 		broken := &fakeK3s{fails: errors.New("power cut")}
 		d := &DataManager{Env: controllertest.Env(nil), StateDir: t.TempDir(), Distro: broken}
@@ -184,7 +184,7 @@ func TestWhatAPowerCutInterruptsBeginsAgain(t *testing.T) {
 	}
 }
 
-func TestAServersDataSurvivesARecoveryOnlyOnTheNodeThatWasKept(t *testing.T) {
+func TestActionAfterRecovery_KeepsServerDataOnlyOnKeptNode(t *testing.T) {
 	gen := func(n uint64) uint64 { return n << 32 }
 	recovery := func(n uint64, kept ...string) ledger.Recovery {
 		return ledger.Recovery{From: gen(n - 1), Generation: gen(n), Kept: kept}

@@ -89,7 +89,7 @@ func (servingK3s) State() k3s.State {
 	return k3s.State{Serving: true, CAHash: "c0ffee", Version: "v1.36.3+k3s1"}
 }
 
-func TestTheOnlyMasterCopiesItsDatastoreWhenSomethingHasChanged(t *testing.T) {
+func TestDatastoreBackup_BacksUpOnlyMasterAfterChanges(t *testing.T) {
 	self := controllertest.NewIdentity(t)
 	c, cluster, now := newSoleMasterBackup(t, self)
 	copies := func() int {
@@ -119,7 +119,7 @@ func TestTheOnlyMasterCopiesItsDatastoreWhenSomethingHasChanged(t *testing.T) {
 	require.Equal(t, 3, copies())
 }
 
-func TestPeopleHearOfAMachineThatTakesNoNewerCopy(t *testing.T) {
+func TestDatastoreBackup_WarnsAboutStaleReplica(t *testing.T) {
 	now, taken := controllertest.NewSingleNodeSite(t).Snapshot(), time.Now()
 	c := &DatastoreBackup{
 		storeNode: now.Self, newest: snapshot.Snapshot{Taken: taken},
@@ -133,7 +133,7 @@ func TestPeopleHearOfAMachineThatTakesNoNewerCopy(t *testing.T) {
 	require.Empty(t, c.warnings(now))
 }
 
-func TestOnlyTheSitesMasterHasCopiesKept(t *testing.T) {
+func TestDatastoreBackup_AcceptsBackupsOnlyFromMaster(t *testing.T) {
 	self := controllertest.NewIdentity(t)
 	master, _, now := newSoleMasterBackup(t, self)
 	_, err := master.Reconcile(t.Context(), now)

@@ -33,7 +33,7 @@ func (d rescheduledDNS) DNSStarting(context.Context) (bool, error) {
 	return time.Now().Before(d.ready), nil
 }
 
-func TestLeave_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
+func TestNodeDrainer_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
 	for startup, want := range map[time.Duration]time.Duration{0: 0, 7 * time.Second: 7 * time.Second, time.Hour: dnsReadyTimeout} {
 		synctest.Test(t, func(t *testing.T) {
 			b := controllertest.NewSingleNodeSite(t)
@@ -47,7 +47,7 @@ func TestLeave_MasterWaitsBrieflyForClusterDNS(t *testing.T) {
 	}
 }
 
-func TestPodsHaveAsLongAsTheRolloutGivesThem(t *testing.T) {
+func TestNodeDrainer_UsesDrainTimeoutOfRollout(t *testing.T) {
 	for name, c := range map[string]struct {
 		timeout time.Duration
 		want    time.Duration // 0 means that the drain never times out

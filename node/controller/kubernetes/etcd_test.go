@@ -19,7 +19,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestS16ANodeGoesOnAloneOnlyWithoutALeaderAndAsOneOfTwo(t *testing.T) {
+func TestIsSoleSurvivor_RequiresTwoVotersAndNoLeader(t *testing.T) {
 	a, b := site.EtcdFacts{ID: "a1", Host: "10.1.0.1"}, site.EtcdFacts{ID: "b1", Host: "10.1.0.2"}
 	learner, third := site.EtcdFacts{ID: "c1", Host: "10.1.0.3", Learner: true},
 		site.EtcdFacts{ID: "c1", Host: "10.1.0.3"}
@@ -33,7 +33,7 @@ func TestS16ANodeGoesOnAloneOnlyWithoutALeaderAndAsOneOfTwo(t *testing.T) {
 	require.False(t, IsSoleSurvivor([]site.EtcdFacts{a, b}, "b1"), "it has a leader")
 }
 
-func TestTheMembersOfEtcdAreKeptForTheDataThatTheyHad(t *testing.T) {
+func TestEtcdRecord_AppliesOnlyToSameData(t *testing.T) {
 	path := t.TempDir() + "/" + EtcdFile
 
 	of := DataMarker{Epoch: 1, Server: true}
@@ -51,7 +51,7 @@ func TestTheMembersOfEtcdAreKeptForTheDataThatTheyHad(t *testing.T) {
 }
 
 // A recovery from a master that was offline for months must report how old its data is.
-func TestAMasterKnowsWhenItsEtcdLastHadEverything(t *testing.T) {
+func TestEtcdRecord_TracksLastInSyncTime(t *testing.T) {
 	dir, of := t.TempDir(), DataMarker{Epoch: 1, Server: true}
 	require.NoError(t, WriteDataMarker(filepath.Join(dir, DataMarkerFile), of))
 	require.Zero(t, EtcdLastInSync(dir))
@@ -75,7 +75,7 @@ func TestAMasterKnowsWhenItsEtcdLastHadEverything(t *testing.T) {
 	require.False(t, isInSync(s, members), "it knows no leader")
 }
 
-func TestEtcdFactsAreInOrderAndBounded(t *testing.T) {
+func TestEtcdFacts_AreSortedAndBounded(t *testing.T) {
 	var members []admin.EtcdMember
 	for i := range 40 {
 		members = append(members, admin.EtcdMember{ID: uint64(100 - i), Host: "10.1.0.1"})
@@ -101,7 +101,7 @@ func (e *fullEtcd) CompactAndDefragment(_ context.Context, again bool) error {
 	return nil
 }
 
-func TestAMasterMakesRoomInAFullEtcdAndLeavesItTimeToAnswer(t *testing.T) {
+func TestEtcdMonitor_DefragmentsFullEtcdAtIntervals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, full, agent := t.TempDir(), &fullEtcd{}, &controllertest.Agent{}
 		require.NoError(t, WriteDataMarker(filepath.Join(dir, DataMarkerFile), DataMarker{Epoch: 1, Server: true}))

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-func TestADamagedEpochNoteIsNotTakenForNone(t *testing.T) {
+func TestDataMarker_CorruptFileIsAnError(t *testing.T) {
 	path := filepath.Join(t.TempDir(), DataMarkerFile)
 	require.NoError(t, os.WriteFile(path, []byte("{"), 0o600))
 	_, err := ReadDataMarker(path)
@@ -18,7 +18,7 @@ func TestADamagedEpochNoteIsNotTakenForNone(t *testing.T) {
 	require.Error(t, WriteDataMarker(path, DataMarker{Epoch: 2}))
 }
 
-func TestKubernetesDataStaysThatOfTheSiteWhichHasEnded(t *testing.T) {
+func TestDataManager_DetachRecordsMergedSite(t *testing.T) {
 	d := &DataManager{StateDir: t.TempDir(), Distro: &fakeK3s{}}
 	require.NoError(t, d.Detach(t.Context(), "former"))
 	require.NoFileExists(t, d.markerPath(), "K3s never ran here")

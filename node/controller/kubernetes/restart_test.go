@@ -211,7 +211,7 @@ func TestRestarter_IsDoneOnceK3sHasServedForAWhile(t *testing.T) {
 	})
 }
 
-func TestK3sIsRestartedOnceADayForACertificate(t *testing.T) {
+func TestShouldRenew_RetriesCertificateRenewalOncePerDay(t *testing.T) {
 	now := time.Now()
 	due := k3s.CertValidity{IssuedAt: now.AddDate(-1, 0, 0), NotAfter: now.AddDate(0, 0, 7)}
 	k := &Controller{}

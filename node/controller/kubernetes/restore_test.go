@@ -53,7 +53,7 @@ func newRestoreFixture(t *testing.T) (*fixture, *Restore, *DataManager, *fakeNod
 	return b, r, d, cluster
 }
 
-func TestS25TheOnlyMasterGoesBackToWhatItsK3sReads(t *testing.T) {
+func TestRestore_RestoresSnapshotAfterK3sDowngrade(t *testing.T) {
 	b, r, d, cluster := newRestoreFixture(t)
 	run := func() condition.List {
 		t.Helper()

@@ -39,7 +39,7 @@ const liveServerURL = "https://10.1.0.1:6443"
 
 var testCAHash = strings.Repeat("ab", 32)
 
-func TestWhatK3sIsToBe(t *testing.T) {
+func TestK3sSpec_FollowsRoleAndClusterState(t *testing.T) {
 	plain := controllertest.LoadConfig(t, "p2p:\n  network_token: x\n")
 	lan := controllertest.LoadConfig(t, "p2p:\n  network_token: x\n  vpn: {use: false}\n")
 	external := controllertest.LoadConfig(t,
@@ -193,7 +193,7 @@ func TestWhatK3sIsToBe(t *testing.T) {
 	}
 }
 
-func TestAMissingTokenIsWaitedForByName(t *testing.T) {
+func TestK3sSpec_NamesMissingToken(t *testing.T) {
 	s := specInput{
 		self: "ha1", state: siteOfThree(testCAHash), config: controllertest.LoadConfig(t, "p2p:\n  network_token: x\n"), coordinator: "init",
 		serverURL: liveServerURL,
@@ -205,7 +205,7 @@ func TestAMissingTokenIsWaitedForByName(t *testing.T) {
 	require.Equal(t, condition.K3sTokenPending.New("token", "server", "coordinator", "init"), reason)
 }
 
-func TestUserArgumentsAreThoseOfTheRole(t *testing.T) {
+func TestK3sSpec_UsesArgumentsOfRole(t *testing.T) {
 	c := controllertest.LoadConfig(t,
 		"p2p:\n  network_token: x\nk3s: {args: [--disable=traefik]}\nk3s-agent: {args: [--node-label=a=b]}\n")
 	s := specInput{self: "init", state: siteOfThree(testCAHash), config: c, agentToken: "a", serverToken: "s", serverURL: liveServerURL}
@@ -216,7 +216,7 @@ func TestUserArgumentsAreThoseOfTheRole(t *testing.T) {
 	require.EqualValues(t, []string{"--node-label=a=b"}, spec.Args)
 }
 
-func TestField10WhatTheSiteHasIsReachedWithoutAProxy(t *testing.T) {
+func TestK3sSpec_ExcludesSiteNetworksFromProxy(t *testing.T) {
 	state := siteOfThree(testCAHash)
 	state.Policy.Range, state.Policy.Pods, state.Policy.Services = netip.MustParsePrefix("10.1.0.0/16"),
 		netip.MustParsePrefix("10.44.0.0/16"), netip.MustParsePrefix("10.43.0.0/16")

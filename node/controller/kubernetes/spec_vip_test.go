@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestTheAPIServersCertificateNamesTheSharedAddress(t *testing.T) {
+func TestK3sSpec_AddsVIPToCertificate(t *testing.T) {
 	state := siteOfThree(testCAHash)
 	spec := func(self roles.NodeID) k3s.Spec {
 		s := specInput{

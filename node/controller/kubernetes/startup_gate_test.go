@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger"
 )
 
-func TestOnlyACopyThatLacksNothingConfirmsANode(t *testing.T) {
+func TestStartupGate_RequiresCaughtUpLedger(t *testing.T) {
 	for name, test := range map[string]struct {
 		status ledger.Status
 		want   bool

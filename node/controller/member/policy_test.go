@@ -8,7 +8,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/controllertest"
 )
 
-func TestField08ASitesNetworksOfPodsAndServicesAreThoseOfK3s(t *testing.T) {
+func TestPolicyOf_TakesPodAndServiceRangesFromK3sArgs(t *testing.T) {
 	const token = "p2p:\n  network_token: x\n"
 	usual := PolicyOf(controllertest.LoadConfig(t, token))
 	require.Equal(t, controllertest.Prefixes("10.42.0.0/16", "10.43.0.0/16"), append(controllertest.Prefixes(), usual.Pods, usual.Services))

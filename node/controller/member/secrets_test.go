@@ -17,7 +17,7 @@ import (
 )
 
 // A coordinator cannot reseal a secret that it cannot read, so the secrets of a new site are sealed to all its voters.
-func TestSecretsAreSealedToWhoeverMayCoordinate(t *testing.T) {
+func TestSecrets_AreSealedToAllPotentialCoordinators(t *testing.T) {
 	var ids []peer.ID
 	for range 5 {
 		key, _, err := crypto.GenerateEd25519Key(rand.Reader)
@@ -49,7 +49,7 @@ func TestSecretsAreSealedToWhoeverMayCoordinate(t *testing.T) {
 
 // A site had one master, then two, and the first was lost. The remaining one must be able to create backups and admit
 // nodes.
-func TestTheMasterThatIsLeftReadsTheKeyOfTheSnapshots(t *testing.T) {
+func TestSecrets_SealSnapshotKeyToLaterMasters(t *testing.T) {
 	first, second := controllertest.NewIdentity(t), controllertest.NewIdentity(t)
 	a, b := site.NodeID(first.ID()), site.NodeID(second.ID())
 	l := sitetest.NewLedger(first.ID(), decisions.NewView(1))

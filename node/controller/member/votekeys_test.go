@@ -82,7 +82,7 @@ func witnessedVote(n int) roles.Tiebreaker {
 	return roles.Tiebreaker{N: n, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
 }
 
-func TestBallotKeys_FormerMasterCannotDeriveLaterVotes(t *testing.T) {
+func TestVoteKeys_FormerMasterCannotDeriveLaterVotes(t *testing.T) {
 	s := newSecretsSite(t)
 	s.set(roles.KeyTiebreaker, witnessedVote(4))
 	s.coordinate(s.a)
@@ -109,7 +109,7 @@ func TestBallotKeys_FormerMasterCannotDeriveLaterVotes(t *testing.T) {
 	require.Equal(t, leaked.DeriveSecret("etcd", 4), s.keys(s.a).DeriveSecret("etcd", 4))
 }
 
-func TestBallotKeys_NewMasterCausesNoRotation(t *testing.T) {
+func TestVoteKeys_NewMasterCausesNoRotation(t *testing.T) {
 	s := newSecretsSite(t)
 	s.set(roles.KeyTiebreaker, witnessedVote(1))
 	s.coordinate(s.a)
@@ -121,7 +121,7 @@ func TestBallotKeys_NewMasterCausesNoRotation(t *testing.T) {
 	require.False(t, s.vote().Exposed)
 }
 
-func TestBallotKeys_LeavingCoordinatorDoesNotChooseTheNextKey(t *testing.T) {
+func TestVoteKeys_LeavingCoordinatorDoesNotChooseNextKey(t *testing.T) {
 	s := newSecretsSite(t)
 	s.set(roles.KeyTiebreaker, witnessedVote(1))
 	s.coordinate(s.a)
@@ -136,7 +136,7 @@ func TestBallotKeys_LeavingCoordinatorDoesNotChooseTheNextKey(t *testing.T) {
 	require.NotEqual(t, leaked.forVote(2), s.keys(s.c).forVote(2))
 }
 
-func TestBallotKeys_StaleRotationDoesNotChangeAPlacedVote(t *testing.T) {
+func TestVoteKeys_StaleRotationDoesNotChangePlacedVote(t *testing.T) {
 	for name, storeNodeLeaves := range map[string]bool{"witness": false, "the master that hosts the vote leaves": true} {
 		t.Run(name, func(t *testing.T) {
 			s := newSecretsSite(t)

@@ -39,7 +39,7 @@ func (s *secretsSite) witnessSpec(node *identity.Identity) string {
 	return line
 }
 
-func TestWitnessLine_IsSealedToMastersOnly(t *testing.T) {
+func TestWitnessSpec_IsSealedToMastersOnly(t *testing.T) {
 	s, line := newWitnessSite(t), testWitnessSpec("e")
 	s.runWithWitness(s.c, line)
 	s.runWithWitness(s.a, strings.Replace(line, "192.0.2.9", "192.0.2.10", 1))
@@ -54,7 +54,7 @@ func TestWitnessLine_IsSealedToMastersOnly(t *testing.T) {
 	require.Equal(t, line, s.witnessSpec(s.c))
 }
 
-func TestWitnessLine_ConfigurationDoesNotReplaceSealedPass(t *testing.T) {
+func TestWitnessSpec_ConfigurationDoesNotReplaceSealedPass(t *testing.T) {
 	s, corrected := newWitnessSite(t), testWitnessSpec("i")
 	txn, err := AddWitnessSpec(s.ledger.View(), decisions.Txn{}, corrected)
 	require.NoError(t, err)

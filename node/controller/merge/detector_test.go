@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger"
 )
 
-func TestS28TwoSitesAreSaidOnBothSidesAndByNewcomers(t *testing.T) {
+func TestSiteConflict_IsReportedByMembersAndJoiningNodes(t *testing.T) {
 	red, blue := ledger.Site{ID: "red"}, ledger.Site{ID: "blue"}
 	newer := ledger.Site{ID: "red", Generation: 1<<32 | 1}
 	twin := ledger.Site{ID: "red", Generation: 1<<32 | 2}
@@ -45,7 +45,7 @@ func TestS28TwoSitesAreSaidOnBothSidesAndByNewcomers(t *testing.T) {
 	require.Equal(t, condition.SiteConflictBlocksJoin, joinerConflict(seen(newer, twin), names).Code)
 }
 
-func TestANewcomerAsksTheNewestGenerationAndNoneOfTwoThatAreEqual(t *testing.T) {
+func TestCurrentSites_DropsOnlySupersededGenerations(t *testing.T) {
 	old, one, twin := ledger.Site{ID: "s"}, ledger.Site{ID: "s", Generation: 1<<32 | 5},
 		ledger.Site{ID: "s", Generation: 1<<32 | 7}
 	require.Equal(t, []ledger.Site{one}, currentSites([]ledger.Site{old, one, old, one}))

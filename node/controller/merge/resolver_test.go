@@ -61,7 +61,7 @@ func (o outrankedLedger) resolver(otherPeers *[]p2p.Peer) *ConflictResolver {
 	}
 }
 
-func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
+func TestConflictResolver_StopsWaitingWhenOtherSiteDisappears(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		self, err := site.PeerOf(sitetest.A)
 		require.NoError(t, err)
@@ -84,7 +84,7 @@ func TestASiteDoesNotWaitForAnotherThatIsOutOfSight(t *testing.T) {
 
 // With a tiebreaker, one of two masters can commit alone but cannot sign alone. If the other were permanently lost, the
 // nodes would be stuck in a merged site forever.
-func TestASiteEndsOnlyWhileAMajorityOfItsMastersCanSignThat(t *testing.T) {
+func TestConflictResolver_MergesOnlyIfMajorityCanSign(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		self, err := site.PeerOf(sitetest.A)
 		require.NoError(t, err)

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-func TestTheDeviceIsLeftAloneUntilSomethingMayHaveChangedForIt(t *testing.T) {
+func TestAppliedConfig_SkipsUnchangedConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var a appliedConfig
 		var fails error

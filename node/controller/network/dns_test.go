@@ -12,7 +12,7 @@ import (
 )
 
 // systemd-resolved looks up a single-label name only in the machine's search domains.
-func TestANameThatAPersonSetIsFoundWithoutADotToo(t *testing.T) {
+func TestDNSZone_ResolvesSingleLabelUserRecords(t *testing.T) {
 	record, err := roles.EncodeRecord(roles.DNS{A: []string{"10.1.0.7"}})
 	require.NoError(t, err)
 	view := decisions.NewView(9, roles.Entry{Key: roles.DNSKey("registry"), Value: record, Index: 8},

@@ -15,7 +15,7 @@ func prefixes(texts ...string) []netip.Prefix {
 	return all
 }
 
-func TestField11WithoutTheKeyAnAddressThatOthersHaveTooIsTakenLast(t *testing.T) {
+func TestChooseLANAddress_AvoidsAddressClaimedByPeers(t *testing.T) {
 	links := prefixes("10.0.2.15/24", "192.168.56.11/24")
 	others := func(a netip.Addr) bool { return a == links[0].Addr() }
 	address, err := ChooseLANAddress(links, netip.Addr{}, others)
@@ -28,7 +28,7 @@ func TestField11WithoutTheKeyAnAddressThatOthersHaveTooIsTakenLast(t *testing.T)
 
 func neverClaimed(netip.Addr) bool { return false }
 
-func TestANodeKeepsItsLANAddressWhileItHasIt(t *testing.T) {
+func TestChooseLANAddress_PrefersKnownAddress(t *testing.T) {
 	six, first, second := netip.MustParsePrefix("2001:db8::5/64"), netip.MustParsePrefix("192.168.1.5/24"),
 		netip.MustParsePrefix("192.168.2.5/24")
 	for name, c := range map[string]struct {

@@ -42,7 +42,7 @@ func newLocalAddresses(t *testing.T, text string, own site.Facts) *LocalAddresse
 }
 
 // VirtualBox assigns 10.0.2.15 to every machine's first NIC, and the LAN is on the second.
-func TestField11OneKeyNamesAMachinesOwnCard(t *testing.T) {
+func TestLocalAddresses_LANSettingSelectsInterface(t *testing.T) {
 	all := prefixes("10.0.2.15/24", "192.168.56.11/24")
 	const lan = "  lan: 192.168.56.0/24\n"
 	own := newLocalAddresses(t, lan, site.Facts{}).Interfaces().Selected(all)
@@ -66,7 +66,7 @@ func TestField11OneKeyNamesAMachinesOwnCard(t *testing.T) {
 }
 
 // A site without Kubernetes, or with other ranges, may have machines in 10.43/16.
-func TestField08OnlyTheNetworksThatKubernetesHasAreHidden(t *testing.T) {
+func TestLocalAddresses_ExcludesOnlyConfiguredKubernetesRanges(t *testing.T) {
 	at, pod := netip.MustParseAddr("10.43.7.10"), netip.MustParseAddr("10.42.3.0")
 	p := newLocalAddresses(t, "", site.Facts{})
 	require.True(t, p.IsExcluded(at, false))
@@ -82,7 +82,7 @@ func TestField08OnlyTheNetworksThatKubernetesHasAreHidden(t *testing.T) {
 }
 
 // The addresses of flannel and the bridge are routed over the mesh, whose control plane must not tunnel through itself.
-func TestAddressesOfPodsAreNobodysWayToANode(t *testing.T) {
+func TestLocalAddresses_ExcludesPodAddresses(t *testing.T) {
 	p := newLocalAddresses(t, "", site.Facts{})
 	require.True(t, p.IsExcluded(netip.MustParseAddr("10.42.3.0"), false))
 	require.False(t, p.IsExcluded(netip.MustParseAddr("10.40.3.1"), false))
@@ -91,7 +91,7 @@ func TestAddressesOfPodsAreNobodysWayToANode(t *testing.T) {
 		"it is the LAN, and pods have other addresses")
 }
 
-func TestField09K3sDoesNotBeginWhereItWouldTakeTheLAN(t *testing.T) {
+func TestLocalAddresses_DetectsKubernetesRangeConflict(t *testing.T) {
 	conflict := func(f site.Facts) condition.Condition { return newLocalAddresses(t, "", f).RangeConflict() }
 	require.Equal(t,
 		condition.KubernetesRangeConflict.New("address", "10.42.0.11", "range", "10.42.0.0/16", "flag", "--cluster-cidr"),

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/vpn"
 )
 
-func TestWhoClaimsAnothersKeyIsLeftOutAlone(t *testing.T) {
+func TestDropDuplicateKeys_DropsOnlyClaimant(t *testing.T) {
 	key := func(n byte) wgtypes.Key { return wgtypes.Key{n} }
 	node := func(id string, address string, k wgtypes.Key) vpn.Peer {
 		return vpn.Peer{ID: id, PublicKey: k, Address: netip.MustParseAddr(address)}

@@ -26,7 +26,7 @@ func (m *fakeMesh) Disconnect(id peer.ID) {
 	m.peers = slices.DeleteFunc(m.Peers(), func(p p2p.Peer) bool { return p.ID == id })
 }
 
-func TestMembersStayWhenThereIsLittleRoom(t *testing.T) {
+func TestNonMemberLimiter_KeepsMembersUnderMemoryPressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		member := p2p.Peer{ID: "m", Status: identity.StatusMember}
 		relay := p2p.Peer{ID: "r", IsBootstrap: true}

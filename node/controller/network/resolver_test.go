@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
+func TestResolverMonitor_DetectsResolverLostAfterUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path, resolves, probes := filepath.Join(t.TempDir(), "resolver-up"), false, 0
 		restarts := func() *ResolverMonitor {
@@ -56,7 +56,7 @@ func TestAMachineHasLostTheResolverThatItHadBeforeItsImage(t *testing.T) {
 }
 
 // Each LAN's uplink fails independently.
-func TestOnlyMachinesOfTheSameLANTellWhetherNamesResolve(t *testing.T) {
+func TestShareLAN_ComparesOnlyUnderlayNetworks(t *testing.T) {
 	at := func(address, lan string) site.Facts {
 		return site.Facts{
 			LANs: []netip.Prefix{netip.MustParsePrefix("172.17.0.0/16"), netip.MustParsePrefix(lan)},

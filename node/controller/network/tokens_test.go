@@ -21,7 +21,7 @@ func generateToken(t testing.TB) token.Token {
 	return tok
 }
 
-func TestATokenIsReplacedByOneThatRemembersTheLastFew(t *testing.T) {
+func TestTokens_RotationKeepsRecentTokens(t *testing.T) {
 	first := generateToken(t)
 	set := Tokens{Version: 1, Current: first.Encode()}
 	for range 7 {
@@ -48,7 +48,7 @@ func TestATokenIsReplacedByOneThatRemembersTheLastFew(t *testing.T) {
 	}
 }
 
-func TestS20TheTokenThatReplacedTheConfiguredOneSurvivesAReset(t *testing.T) {
+func TestTokenStore_RotatedTokenSurvivesReset(t *testing.T) {
 	state, oem, configured := t.TempDir(), t.TempDir(), generateToken(t)
 	files := []string{filepath.Join(state, TokenFile), filepath.Join(oem, "muster", TokenFile)}
 	k, warnings := OpenTokenStore(configured, "id", files...)
@@ -103,7 +103,7 @@ func TestS20TheTokenThatReplacedTheConfiguredOneSurvivesAReset(t *testing.T) {
 	require.Equal(t, configured.Encode(), k.Tokens().Current)
 }
 
-func TestAMachineWithoutOEMPartitionKeepsTheTokenInItsState(t *testing.T) {
+func TestTokenStore_UsesStateDirectoryWithoutOEMPartition(t *testing.T) {
 	state, configured := t.TempDir(), generateToken(t)
 	k, _ := OpenTokenStore(configured, "", filepath.Join(state, TokenFile),
 		filepath.Join(state, "no-oem", "muster", TokenFile))

@@ -374,7 +374,7 @@ func TestUpgrade_DoesNotRebootWithoutSavedState(t *testing.T) {
 }
 
 // Wherever the power fails, the machine reaches the target image and returns its lease.
-func TestAPowerCutLosesNoRollout(t *testing.T) {
+func TestUpgrade_CompletesAfterPowerCutAtAnyStep(t *testing.T) {
 	effects := 0
 	for _, after := range []bool{false, true} {
 		for cut := -1; cut < 8; cut++ {
@@ -398,7 +398,7 @@ func TestAPowerCutLosesNoRollout(t *testing.T) {
 }
 
 // The staged image may be gone when the lease is granted, because it was corrupt or a user staged another.
-func TestAMachineFetchesAnewWhatItLacksInItsTurn(t *testing.T) {
+func TestUpgrade_RefetchesLostImageUnderLease(t *testing.T) {
 	for _, begun := range []bool{false, true} {
 		t.Run(fmt.Sprintf("begun %v", begun), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -421,7 +421,7 @@ func TestAMachineFetchesAnewWhatItLacksInItsTurn(t *testing.T) {
 }
 
 // An image that has become unavailable must not block the next one.
-func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
+func TestUpgrade_NewerTargetReleasesStuckLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -443,7 +443,7 @@ func TestANewerImageEndsATurnThatCannotBegin(t *testing.T) {
 }
 
 // A pause, or the loss of another master, withdraws a lease before it has started.
-func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
+func TestUpgrade_RestartsDrainTimeForEachLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.rig.DrainTime = 2 * time.Minute
@@ -465,7 +465,7 @@ func TestPodsGetTheirTimeInEachTurn(t *testing.T) {
 	})
 }
 
-func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
+func TestUpgrade_WaitsForRestartHook(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.rig.HookError = errors.New("stage muster.restart: the backup is not done")
@@ -484,7 +484,7 @@ func TestAMachineRestartsOnceItsConfigurationLetsIt(t *testing.T) {
 }
 
 // The machine or the network may have been at fault, so a user can make it retry.
-func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T) {
+func TestUpgrade_RetriesRolledBackImageAfterResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.broken[v2], r.excused = true, true
@@ -498,7 +498,7 @@ func TestAMachineThatWentBackTriesTheImageAgainOnceSomebodyResumes(t *testing.T)
 	})
 }
 
-func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
+func TestFetcher_PrefetchesNextImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.next = site.NextImage{Digest: upgrade.Digest(v2), Source: "oci:missing"}
@@ -517,7 +517,7 @@ func TestAMachineFetchesTheNextImageWhileAMasterDoes(t *testing.T) {
 	})
 }
 
-func TestAMachineWhoseK3sIsDownStagesTheImage(t *testing.T) {
+func TestFetcher_StagesImageWhileK3sIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.down = true
@@ -529,7 +529,7 @@ func TestAMachineWhoseK3sIsDownStagesTheImage(t *testing.T) {
 }
 
 // `muster rollout start` stages the image on its master before the target is committed.
-func TestAMachineFetchesNothingThatIsStagedAlready(t *testing.T) {
+func TestFetcher_SkipsImageThatIsAlreadyStaged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -541,7 +541,7 @@ func TestAMachineFetchesNothingThatIsStagedAlready(t *testing.T) {
 }
 
 // A user who stages an image for a later reboot must get that image, whatever a master prefetches meanwhile.
-func TestTheNextImageReplacesNoneThatAPersonStaged(t *testing.T) {
+func TestFetcher_PrefetchKeepsManuallyStagedImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -557,7 +557,7 @@ func TestTheNextImageReplacesNoneThatAPersonStaged(t *testing.T) {
 }
 
 // Every change in the site wakes the fetcher, including its own facts.
-func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
+func TestFetcher_RateLimitsRetriesOfUnreachableImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -583,7 +583,7 @@ func TestAnImageOutOfReachIsNotAskedForAllTheTime(t *testing.T) {
 	})
 }
 
-func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
+func TestUpgrade_RollsBackBadImageAndHaltsRollout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.broken[v2] = true
@@ -601,7 +601,7 @@ func TestAMachineGoesBackFromABadImageAndSaysSo(t *testing.T) {
 }
 
 // A problem that is detected during staging causes no reboot.
-func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
+func TestUpgrade_UnbootableImageHaltsRolloutBeforeReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.fetch.Stager = failingStager(func() error {
@@ -618,7 +618,7 @@ func TestAnImageThatDoesNotStartHaltsTheRolloutBeforeARestart(t *testing.T) {
 }
 
 // A manually installed image must stay on the machine.
-func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
+func TestUpgrade_ManualUpgradeHoldsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -645,7 +645,7 @@ func TestAnUpgradeByHandHoldsItsMachine(t *testing.T) {
 
 // The slots are briefly unknown at startup. The machine must then neither mistake its last upgrade for a new one, nor
 // forget the K3s version in the other slot, which it needs for a rollback.
-func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
+func TestUpgrade_ResumedNodeIsNotHeldAgainAfterReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -670,7 +670,7 @@ func TestAMachineThatFollowsAgainIsNotHeldAfterARestart(t *testing.T) {
 }
 
 // An upgrade moves the running image to the other slot.
-func TestAnUpgradeThatWaitsForItsRestartDoesNotRunYet(t *testing.T) {
+func TestUpgrade_ReportsRunningImageUntilReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -685,7 +685,7 @@ func TestAnUpgradeThatWaitsForItsRestartDoesNotRunYet(t *testing.T) {
 }
 
 // An agent that restarts just before the reboot must not assume that the reboot has happened.
-func TestAnAgentThatEndsBeforeTheRestartHasNotReturned(t *testing.T) {
+func TestUpgrade_AgentRestartIsNotMistakenForReboot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)
@@ -705,7 +705,7 @@ func TestAnAgentThatEndsBeforeTheRestartHasNotReturned(t *testing.T) {
 }
 
 // The node cannot know whether its K3s is compatible until it has seen the masters.
-func TestS39AMachineFromAnotherTimeLooksAtTheMastersBeforeItStartsK3s(t *testing.T) {
+func TestUpgrade_DelaysK3sUntilMasterVersionIsKnown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t)
 		r.runUntil("a good image", r.assessor.IsSettled)

@@ -68,7 +68,7 @@ func TestRecovery_IgnoresUnapprovedWorkers(t *testing.T) {
 	}
 }
 
-func TestARecoveryBesideAQuorumIsRefused(t *testing.T) {
+func TestRecovery_IsRefusedWhileQuorumExists(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	other, err := site.PeerOf(sitetest.B)
@@ -87,7 +87,7 @@ func TestARecoveryBesideAQuorumIsRefused(t *testing.T) {
 
 // The second master's agent has been running, but its K3s has not. Then the first master's disk fails. With the
 // witness, the second master has quorum, but its etcd waits forever.
-func TestAMasterWhoseEtcdWaitsForALostDiskMayGoOn(t *testing.T) {
+func TestRecovery_IsAllowedOnStrandedMaster(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	other, err := site.PeerOf(sitetest.B)

@@ -8,9 +8,9 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// TestStep documents the sequence. Each row is a state and an observation, then the next state and the action that
+// TestStep_FollowsRestartSequence documents the sequence. Each row is a state and an observation, then the next state and the action that
 // leads to it.
-func TestStep(t *testing.T) {
+func TestStep_FollowsRestartSequence(t *testing.T) {
 	var (
 		none    rollout.Subject
 		reboot  = rollout.Reboot("")

@@ -54,7 +54,7 @@ func (m *fakeEtcdCluster) RemoveMember(context.Context, uint64) error {
 	return nil
 }
 
-func TestAThirdVoteComesBeforeASecondMasterJoinsTheOnlyOne(t *testing.T) {
+func TestTiebreaker_JoinsEtcdBeforeSecondMaster(t *testing.T) {
 	b := controllertest.NewSingleNodeSite(t)
 	self, other := b.Self, roles.NodeID(sitetest.B)
 	policy := roles.DefaultPolicy()
@@ -102,7 +102,7 @@ func TestAThirdVoteComesBeforeASecondMasterJoinsTheOnlyOne(t *testing.T) {
 	}
 }
 
-func TestAWitnessThatForgetsAllTheTimeIsNotReplacedAllTheTime(t *testing.T) {
+func TestTiebreaker_RateLimitsRecreationOfVote(t *testing.T) {
 	b := controllertest.NewSingleNodeSite(t)
 	tiebreaker := &Controller{Env: controllertest.Env(b.Ledger), Replica: votingLedger{b.Ledger}}
 	vote := func() roles.Tiebreaker {
@@ -123,7 +123,7 @@ func TestAWitnessThatForgetsAllTheTimeIsNotReplacedAllTheTime(t *testing.T) {
 	}
 }
 
-func TestWhatAMasterSaysOfTheThirdVote(t *testing.T) {
+func TestTiebreaker_ReportsWitnessConditions(t *testing.T) {
 	b := controllertest.NewSingleNodeSite(t)
 	self, other := b.Self, roles.NodeID(sitetest.B)
 	witnessed := roles.Tiebreaker{N: 1, Witness: "witness1-x@192.0.2.9:4849", Stored: true, EtcdMember: "f"}
@@ -173,7 +173,7 @@ func (l ledgerWithTiebreakers) Status() ledger.Status {
 	return ledger.Status{Tiebreakers: l.tiebreakers}
 }
 
-func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
+func TestTiebreaker_DeletesRetiredVoteOnceUnused(t *testing.T) {
 	server, err := witness.NewServer(t.TempDir(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer server.Close()
@@ -220,7 +220,7 @@ func TestAWitnessForgetsAVoteOnceNobodyCountsWithIt(t *testing.T) {
 }
 
 // Without a witness, the vote moves before each planned reboot of the master that stores it.
-func TestAMasterKeepsNoVoteWithWhichNobodyCounts(t *testing.T) {
+func TestVoteStore_DeleteRemovesAllVotes(t *testing.T) {
 	b := &VoteStore{Dir: filepath.Join(t.TempDir(), "votes"), Log: slog.New(slog.DiscardHandler)}
 	secret := []byte("the masters' own")
 	for n := range 3 {
@@ -235,7 +235,7 @@ func TestAMasterKeepsNoVoteWithWhichNobodyCounts(t *testing.T) {
 	}
 }
 
-func TestAMasterKeepsItsSitesVoteBesideTheWitnessOfOtherSites(t *testing.T) {
+func TestVoteStore_CoexistsWithStandaloneWitness(t *testing.T) {
 	self, address := roles.NodeID(sitetest.A), netip.MustParseAddr("127.48.49.1")
 	others, err := net.Listen("tcp", netip.AddrPortFrom(address, witness.Port).String())
 	require.NoError(t, err)
@@ -251,7 +251,7 @@ func TestAMasterKeepsItsSitesVoteBesideTheWitnessOfOtherSites(t *testing.T) {
 	require.NoError(t, b.Create(t.Context()))
 }
 
-func TestBallots_RefuseSourcesOutsideTheSite(t *testing.T) {
+func TestVoteStore_RefusesSourcesOutsideSite(t *testing.T) {
 	at, secret := netip.AddrPortFrom(netip.MustParseAddr("127.48.51.2"), witness.EmbeddedPort), []byte("secret")
 	var onSite atomic.Bool
 	ballots := &VoteStore{
@@ -269,7 +269,7 @@ func TestBallots_RefuseSourcesOutsideTheSite(t *testing.T) {
 	require.NoError(t, b.Create(t.Context()))
 }
 
-func TestThirdVote_ReportsMissingWitnessPass(t *testing.T) {
+func TestTiebreaker_ReportsMissingWitnessPass(t *testing.T) {
 	line := "witness1-" + strings.Repeat("a", 26) + "." + strings.Repeat("e", 26) + "@192.0.2.9:4849"
 	s := *controllertest.NewSingleNodeSite(t).Snapshot()
 	s.State.Policy.Witness = roles.PublicWitnessSpec(line)

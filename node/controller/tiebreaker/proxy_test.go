@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestTheThirdMemberIsSpokenForWhileAgentsComeAndGo(t *testing.T) {
+func TestTiebreakerProxy_SurvivesAgentRestarts(t *testing.T) {
 	spec, err := witness.EmbeddedSpec([]byte("secret"), "192.0.2.1:4849")
 	require.NoError(t, err)
 	dir := t.TempDir()

@@ -41,7 +41,7 @@ func writeCA(t *testing.T, path string) *x509.Certificate {
 	return authority
 }
 
-func TestACertificateSaysWhoSomebodyIsForAnHourAndNothingElse(t *testing.T) {
+func TestIssueCertificate_OnlyIdentifiesUserForAnHour(t *testing.T) {
 	c := &Cluster{Root: t.TempDir()}
 	at := c.Root + upstream.ServerTLS
 	require.NoError(t, os.MkdirAll(at, 0o700))

@@ -42,7 +42,7 @@ func (f *fakeObjects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestForgettingANodeTakesItsPasswordAndMindsNotWhatIsGone(t *testing.T) {
+func TestDeleteNode_DeletesPasswordAndIgnoresMissingObjects(t *testing.T) {
 	const node, secret = "/api/v1/nodes/kiosk-7", "/api/v1/namespaces/kube-system/secrets/kiosk-7.node-password.k3s"
 	held := &fakeObjects{objects: map[string]string{node: "u1", secret: "u2"}}
 	c := newTestCluster(t, k3s.Server, held)
@@ -66,7 +66,7 @@ func TestForgettingANodeTakesItsPasswordAndMindsNotWhatIsGone(t *testing.T) {
 }
 
 // A caller that was paused after its read must not delete the new Node of a machine that rejoined with the same name.
-func TestS14ALateExecutorForgetsNobodyElse(t *testing.T) {
+func TestDeleteNode_KeepsNewerNodeOfSameName(t *testing.T) {
 	const node = "/api/v1/nodes/kiosk-7"
 	held := &fakeObjects{objects: map[string]string{node: "old"}}
 	c := newTestCluster(t, k3s.Server, held)

@@ -79,7 +79,7 @@ func (f *fakeNode) respond(w http.ResponseWriter, v any) {
 	require.NoError(f.t, json.NewEncoder(w).Encode(v))
 }
 
-func TestANodeIsDrainedOfWhatIsStartedElsewhere(t *testing.T) {
+func TestDrain_EvictsOnlyPodsThatAreRecreated(t *testing.T) {
 	for _, role := range []k3s.Role{k3s.Server, k3s.Agent} {
 		t.Run(fmt.Sprint(role), func(t *testing.T) {
 			node := &fakeNode{t: t, disrupted: "db", pods: map[string]string{
@@ -125,7 +125,7 @@ func TestDNSStarting_IsTrueUntilAPodThatStaysIsReady(t *testing.T) {
 	}
 }
 
-func TestACordonOfSomebodyElseStays(t *testing.T) {
+func TestUncordon_KeepsCordonSetByUser(t *testing.T) {
 	node := &fakeNode{t: t, unschedulable: true}
 	c := newTestCluster(t, k3s.Server, node)
 	left, err := c.Drain(t.Context(), k3s.Server, "kiosk-7")

@@ -176,7 +176,7 @@ func TestEtcdClient_AcceptsIPv6Endpoints(t *testing.T) {
 	require.Equal(t, "passthrough:///[fd00::3]:2379", conn.CanonicalTarget())
 }
 
-func TestEtcdMembersAreListedAndAsked(t *testing.T) {
+func TestEtcdClient_ListsAndProbesMembers(t *testing.T) {
 	fake, client := newFakeEtcd(t)
 	fake.members = []EtcdMember{
 		{ID: 0x8e9e05c52164694d, Name: "n1-abc", Host: "10.1.0.1", clientURLs: []string{fake.url}},
@@ -205,7 +205,7 @@ func TestEtcdMembersAreListedAndAsked(t *testing.T) {
 	require.False(t, reaches(members[0]), "a member without a leader is not served")
 }
 
-func TestAFullMemberTakesWritesAgainOnceItHasMadeRoom(t *testing.T) {
+func TestEtcdClient_CompactsAndDisarmsNoSpaceAlarm(t *testing.T) {
 	const id = 0x8e9e05c52164694d // overflows an int64
 	fake, client := newFakeEtcd(t, EtcdMember{ID: id}, EtcdMember{ID: 2})
 	fake.full = []uint64{2, id}
@@ -225,7 +225,7 @@ func TestAFullMemberTakesWritesAgainOnceItHasMadeRoom(t *testing.T) {
 	require.Contains(t, fake.calls, "Defragment", "etcd may not have counted yet")
 }
 
-func TestS14AMemberIsRemovedByItsIDAndNobodyElse(t *testing.T) {
+func TestEtcdClient_RemovesMemberOnlyByID(t *testing.T) {
 	fake, client := newFakeEtcd(t, EtcdMember{ID: 1, Name: "n1-a", Host: "10.1.0.1"},
 		EtcdMember{ID: 2, Name: "n2-b", Host: "10.1.0.2"})
 	require.NoError(t, client.remove(t.Context(), 2))
@@ -245,7 +245,7 @@ func TestS14AMemberIsRemovedByItsIDAndNobodyElse(t *testing.T) {
 	require.ErrorContains(t, client.remove(t.Context(), 3), "not enough started members")
 }
 
-func TestTheThirdMemberIsAddedOnceAndIsNoMachine(t *testing.T) {
+func TestEtcdClient_AddsTiebreakerOnce(t *testing.T) {
 	fake, client := newFakeEtcd(t, EtcdMember{ID: 1, Host: "10.1.0.1"}, EtcdMember{ID: 2, Host: "10.1.0.2"})
 	for range 2 {
 		id, err := client.add(t.Context(), "https://"+thirdmember.Address)
@@ -258,7 +258,7 @@ func TestTheThirdMemberIsAddedOnceAndIsNoMachine(t *testing.T) {
 	require.Equal(t, []bool{false, false, true}, []bool{members[0].Tiebreaker, members[1].Tiebreaker, members[2].Tiebreaker})
 }
 
-func TestTheThirdMemberLearnsBesideASingleVoterUntilItSpeaks(t *testing.T) {
+func TestEtcdClient_AddsLearnerToSingleVoter(t *testing.T) {
 	fake, client := newFakeEtcd(t, EtcdMember{ID: 1, Host: "10.1.0.1"})
 	id, err := client.add(t.Context(), "https://"+thirdmember.Address)
 	require.NoError(t, err)
@@ -273,7 +273,7 @@ func TestTheThirdMemberLearnsBesideASingleVoterUntilItSpeaks(t *testing.T) {
 	require.False(t, near, "there is nobody who could take over")
 }
 
-func TestAMemberIsInStepThatFollowsAndHasNearlyEverything(t *testing.T) {
+func TestEtcdClient_InSyncRequiresSameLeaderAndSmallLag(t *testing.T) {
 	other, _ := newFakeEtcd(t, EtcdMember{ID: 2})
 	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 2, clientURLs: []string{other.url}},
 		EtcdMember{ID: 3, peerURL: "https://" + thirdmember.Address})
@@ -293,7 +293,7 @@ func TestAMemberIsInStepThatFollowsAndHasNearlyEverything(t *testing.T) {
 	require.False(t, got)
 }
 
-func TestAnotherMemberLeadsBeforeThisOneStops(t *testing.T) {
+func TestEtcdClient_MovesLeadershipToReachableVoter(t *testing.T) {
 	other, _ := newFakeEtcd(t, EtcdMember{ID: 2})
 	fake, client := newFakeEtcd(t, EtcdMember{ID: 1}, EtcdMember{ID: 3, peerURL: "https://" + thirdmember.Address},
 		EtcdMember{ID: 2, clientURLs: []string{other.url}})
@@ -308,7 +308,7 @@ func TestAnotherMemberLeadsBeforeThisOneStops(t *testing.T) {
 	require.Equal(t, uint64(1), fake.leader)
 }
 
-func TestWithoutEtcdThereIsNoneToAsk(t *testing.T) {
+func TestCluster_ReturnsErrNoEtcdWithoutEtcd(t *testing.T) {
 	c := Cluster{Root: t.TempDir()}
 	_, err := c.Members(t.Context())
 	require.ErrorIs(t, err, ErrNoEtcd)
@@ -342,7 +342,7 @@ func FuzzDecodeMembers(f *testing.F) {
 	})
 }
 
-func TestASnapshotIsWholeOrAnError(t *testing.T) {
+func TestEtcdClient_SavesCompleteSnapshotOrFails(t *testing.T) {
 	fake, client := newFakeEtcd(t)
 	var saved strings.Builder
 	require.NoError(t, client.save(t.Context(), &saved))

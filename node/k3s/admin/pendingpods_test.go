@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 )
 
-func TestPodsThatDoNotBeginThroughNoFaultOfTheirsAreSaid(t *testing.T) {
+func TestDiagnosePendingPods_ReportsSandboxAndWebhookFailures(t *testing.T) {
 	now := time.Now().UTC()
 	output := func(name, host, message string, ago time.Duration) string {
 		return fmt.Sprintf(`{"involvedObject": {"namespace": "shop", "name": %q}, "message": %q, "source": {"host": %q},

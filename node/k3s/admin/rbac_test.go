@@ -19,7 +19,7 @@ func newRBACFixture(t *testing.T) (*Cluster, *kubeapitest.Server) {
 	return c, objects
 }
 
-func TestOnlyAnAdminStartsPods(t *testing.T) {
+func TestManagedRoles_LetOnlyAdminsCreatePods(t *testing.T) {
 	for _, b := range managedBindings {
 		if b.level != "admin" {
 			require.Contains(t, []string{"view", "muster:site-viewer", "muster:site-operator"}, b.role)
@@ -44,7 +44,7 @@ func TestOnlyAnAdminStartsPods(t *testing.T) {
 }
 
 // An admin who expects to lose the role can edit these bindings and block their deletion.
-func TestABindingThatSomebodyElseMadeIsMusters(t *testing.T) {
+func TestSyncRBAC_RepairsTamperedBinding(t *testing.T) {
 	anna := User{ID: "12D3anna", Name: "anna"}
 	for name, text := range map[string]string{
 		"another role": `{"metadata": {"finalizers": ["example.com/never"], "annotations": {"admin.muster-edge.github.io/12D3bert": "bert"}},
@@ -77,7 +77,7 @@ func TestABindingThatSomebodyElseMadeIsMusters(t *testing.T) {
 	}
 }
 
-func TestAnnotationsOfOthersStay(t *testing.T) {
+func TestSyncRBAC_KeepsOtherAnnotations(t *testing.T) {
 	for _, role := range []string{"view", "edit"} {
 		c, objects := newRBACFixture(t)
 		objects.Put(t, "clusterrolebindings/muster:viewer", `{"metadata": {"annotations": {"example.com/x": "y"}},
@@ -94,7 +94,7 @@ func TestAnnotationsOfOthersStay(t *testing.T) {
 	}
 }
 
-func TestWhatTheClustersAdministratorMadeOfARoleStays(t *testing.T) {
+func TestSyncRBAC_KeepsEditedRole(t *testing.T) {
 	c, objects := newRBACFixture(t)
 	objects.Put(t, "clusterroles/muster:site-viewer", `{"rules": []}`)
 	_, _, err := c.SyncRBAC(t.Context(), nil)
@@ -103,7 +103,7 @@ func TestWhatTheClustersAdministratorMadeOfARoleStays(t *testing.T) {
 	require.True(t, objects.Get(t, "clusterroles/muster:site-operator", &struct{}{}))
 }
 
-func TestWhoMayEverythingBesideTheSitesAdminsIsNamed(t *testing.T) {
+func TestClusterAdminBindings_ListsUnmanagedAdmins(t *testing.T) {
 	c, objects := newRBACFixture(t)
 	_, _, err := c.SyncRBAC(t.Context(), map[string][]User{"admin": {{ID: "12D3anna"}}, "viewer": {{ID: "12D3anna"}}})
 	require.NoError(t, err)
@@ -139,7 +139,7 @@ func TestWhoMayEverythingBesideTheSitesAdminsIsNamed(t *testing.T) {
 	}, all)
 }
 
-func TestNothingChangesWhereKubernetesRefuses(t *testing.T) {
+func TestSyncRBAC_FailsWhenWritesAreForbidden(t *testing.T) {
 	c, objects := newRBACFixture(t)
 	objects.FailWrites(http.StatusForbidden)
 	_, _, err := c.SyncRBAC(t.Context(), map[string][]User{"admin": {{ID: "12D3anna"}}})

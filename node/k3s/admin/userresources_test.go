@@ -71,7 +71,7 @@ func (f *fakeResourceAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestS32WhatPeopleMadeIsFoundAndWhatTheClusterMadeIsNot(t *testing.T) {
+func TestUserResources_ListsUserObjectsAndOmitsSystemObjects(t *testing.T) {
 	objects := &fakeResourceAPI{t: t, made: map[string]bool{}, objects: map[string][]map[string]any{
 		"/api/v1/pods": {
 			newObject("kube-system", "coredns-1", "k3s"), newObject("default", "shop", "kubectl-run"),
@@ -99,7 +99,7 @@ func TestS32WhatPeopleMadeIsFoundAndWhatTheClusterMadeIsNot(t *testing.T) {
 	}
 }
 
-func TestMade_CountsHelmReleasesThatNoHelmChartExplains(t *testing.T) {
+func TestUserResources_IncludesHelmReleasesWithoutHelmChart(t *testing.T) {
 	record := func(namespace, release, manager string) map[string]any {
 		o := newObject(namespace, "sh.helm.release.v1."+release+".v1", manager)
 		o["metadata"].(map[string]any)["labels"] = map[string]string{"owner": "helm", "name": release}
@@ -141,7 +141,7 @@ func TestMade_CountsHelmReleasesThatNoHelmChartExplains(t *testing.T) {
 	}
 }
 
-func TestWhoeverIsNotKnownCountsAsAPerson(t *testing.T) {
+func TestWrittenByUser_TreatsUnknownManagerAsUser(t *testing.T) {
 	for manager, isUser := range map[string]bool{
 		"k3s": false, "k3s-kubelet": false, "kube-controller-manager": false, "service-cidr-controller": false,
 		"deploy@n1": false, "muster": false,

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 )
 
-func TestOnlyWhatSomebodyChangedIsCounted(t *testing.T) {
+func TestWriteCount_CountsOnlyStoredChanges(t *testing.T) {
 	c := newTestCluster(t, k3s.Server, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		require.Equal(t, "/metrics", r.URL.Path)
 		_, _ = io.WriteString(w, `# TYPE apiserver_request_total counter

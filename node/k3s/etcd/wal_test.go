@@ -36,7 +36,7 @@ func writeWAL(t *testing.T, files map[string][]byte) string {
 	return dir
 }
 
-func TestTheWholeLogIsCommittedAsEtcdItselfWouldSayIt(t *testing.T) {
+func TestCommitAll_MatchesEtcdsOwnOutput(t *testing.T) {
 	padding := make([]byte, 4096)
 	dir := writeWAL(t, map[string][]byte{first: append(read(t, follower), padding...)})
 	marked, err := CommitAll(dir)
@@ -49,7 +49,7 @@ func TestTheWholeLogIsCommittedAsEtcdItselfWouldSayIt(t *testing.T) {
 	require.Zero(t, marked)
 }
 
-func TestAPowerCutWhileTheLogIsCommittedIsMadeUpFor(t *testing.T) {
+func TestCommitAll_ResumesAfterPowerCut(t *testing.T) {
 	before, after := read(t, follower), read(t, committed)
 	cut := func(length, grown int) {
 		dir := writeWAL(t, map[string][]byte{first: append(after[:length:length], make([]byte, grown-length)...)})
@@ -63,7 +63,7 @@ func TestAPowerCutWhileTheLogIsCommittedIsMadeUpFor(t *testing.T) {
 	cut(len(after)/sectorSize*sectorSize, len(after)) // the file has grown, and its last sector was not written
 }
 
-func TestALogOfSeveralFilesIsCommittedToItsLastEntry(t *testing.T) {
+func TestCommitAll_HandlesMultipleSegments(t *testing.T) {
 	dir := writeWAL(t, map[string][]byte{first: read(t, follower)})
 	sum, err := prepareAppend(filepath.Join(dir, first))
 	require.NoError(t, err)
@@ -98,7 +98,7 @@ func TestCommitAll_DoesNotMistakeACorruptRecordForATornOne(t *testing.T) {
 	require.Equal(t, text, read(t, filepath.Join(dir, first)))
 }
 
-func TestALogThatIsDamagedOrInUseIsLeftAlone(t *testing.T) {
+func TestCommitAll_LeavesCorruptOrLockedWALUnchanged(t *testing.T) {
 	text := read(t, follower)
 	text[len(text)/2] ^= 1
 	dir := writeWAL(t, map[string][]byte{first: text})
@@ -136,7 +136,7 @@ func FuzzLog(f *testing.F) {
 }
 
 // A WAL that is behind its database has lost acknowledged entries, and etcd may not notice.
-func TestALogThatEndsBeforeItsDatabaseIsDamaged(t *testing.T) {
+func TestCheck_RejectsWALBehindDatabase(t *testing.T) {
 	dir := writeWAL(t, map[string][]byte{first: read(t, committed)})
 	require.NoError(t, Check(dir))
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "member/snap"), 0o700))

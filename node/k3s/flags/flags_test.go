@@ -10,7 +10,7 @@ import (
 )
 
 // The fake K3s is a separate module, and exits on a flag that K3s does not have.
-func TestTheStandInHasTheSameFlags(t *testing.T) {
+func TestFlags_MatchFakeK3s(t *testing.T) {
 	source, err := os.ReadFile("../../../e2e/k3slab/flags/known.go")
 	require.NoError(t, err)
 	var names []string
@@ -25,7 +25,7 @@ func TestTheStandInHasTheSameFlags(t *testing.T) {
 	require.ElementsMatch(t, strings.Fields(strings.ReplaceAll(commonFlags+agentFlags+serverFlags, "=", "")), names)
 }
 
-func TestFlagsAreReadAsK3sDoes(t *testing.T) {
+func TestParse_ReadsFlagsLikeK3s(t *testing.T) {
 	for line, want := range map[string][]Flag{
 		"--disable traefik --debug":              {{"disable", "traefik"}, {"debug", "true"}},
 		"--kubelet-arg --config=/x -v 2":         {{"kubelet-arg", "--config=/x"}, {"v", "2"}},

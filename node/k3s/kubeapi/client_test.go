@@ -29,7 +29,7 @@ func open(t *testing.T, resp http.HandlerFunc) (*kubeapi.Client, string) {
 	return c, path
 }
 
-func TestAnAnswerThatSaysNoIsAnErrorWithItsCode(t *testing.T) {
+func TestStatusError_CarriesHTTPCode(t *testing.T) {
 	c, _ := open(t, func(w http.ResponseWriter, r *http.Request) {
 		require.Equal(t, "Bearer secret", r.Header.Get("Authorization"))
 		require.Equal(t, kubeapi.UserAgent, r.UserAgent())
@@ -41,7 +41,7 @@ func TestAnAnswerThatSaysNoIsAnErrorWithItsCode(t *testing.T) {
 	require.False(t, kubeapi.IsStatus(err, http.StatusConflict))
 }
 
-func TestAnAnswerThatSaysNoSaysWhy(t *testing.T) {
+func TestStatusError_QuotesServerMessage(t *testing.T) {
 	c, _ := open(t, func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, `{"kind": "Status", "message": "policy \"mine\" denied\u001b[2J it"}`, http.StatusForbidden)
 	})
@@ -49,7 +49,7 @@ func TestAnAnswerThatSaysNoSaysWhy(t *testing.T) {
 	require.EqualError(t, err, `PATCH /x: 403 Forbidden ("policy \"mine\" denied\x1b[2J it")`)
 }
 
-func TestAnAnswerIsCutWhereItIsTooLong(t *testing.T) {
+func TestClient_TruncatesOversizedResponse(t *testing.T) {
 	c, _ := open(t, func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write([]byte(strings.Repeat("x", kubeapi.MaxResponseSize+1)))
 	})
@@ -58,7 +58,7 @@ func TestAnAnswerIsCutWhereItIsTooLong(t *testing.T) {
 	require.Len(t, body, kubeapi.MaxResponseSize)
 }
 
-func TestAClientKnowsWhetherItsKubeconfigIsStillTheSame(t *testing.T) {
+func TestClient_DetectsChangedKubeconfig(t *testing.T) {
 	c, path := open(t, func(http.ResponseWriter, *http.Request) {})
 	require.True(t, c.IsCurrent(path))
 	require.False(t, c.IsCurrent(path+".other"))

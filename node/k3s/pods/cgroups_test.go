@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestThePodsControlGroupsAreRemovedAndNobodyElses(t *testing.T) {
+func TestRemoveCgroups_RemovesOnlyPodCgroups(t *testing.T) {
 	root := t.TempDir()
 	for _, group := range []string{
 		"/kubepods/burstable/pod1/container", "/memory/kubepods/pod1", "/system.slice/docker.service",
@@ -23,7 +23,7 @@ func TestThePodsControlGroupsAreRemovedAndNobodyElses(t *testing.T) {
 	require.DirExists(t, root+cgroupRoot+"/system.slice/docker.service")
 }
 
-func TestSystemdIsNotToldToEndThePodsOfAnotherKubernetes(t *testing.T) {
+func TestRemoveCgroups_KeepsSliceWithProcesses(t *testing.T) {
 	root := t.TempDir()
 	bin := t.TempDir()
 	requests := filepath.Join(bin, "asked")

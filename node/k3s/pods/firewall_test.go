@@ -69,7 +69,7 @@ func listRules(saved string) []string {
 	return rules
 }
 
-func TestOnlyTheClustersFirewallRulesAreRemoved(t *testing.T) {
+func TestRemoveRules_RemovesOnlyClusterRules(t *testing.T) {
 	for _, binary := range []string{"xtables-nft-multi", "xtables-legacy-multi"} {
 		for _, family := range []string{"iptables", "ip6tables"} {
 			t.Run(binary+" "+family, func(t *testing.T) {
@@ -104,7 +104,7 @@ func TestOnlyTheClustersFirewallRulesAreRemoved(t *testing.T) {
 	}
 }
 
-func TestRulesOfPodmansContainersStay(t *testing.T) {
+func TestCleanupScript_KeepsPodmanRules(t *testing.T) {
 	changes := cleanupScript(`*nat
 :CNI-HOSTPORT-DNAT - [0:0]
 :CNI-DN-1 - [0:0]
@@ -130,7 +130,7 @@ COMMIT
 }
 
 // K3s bundles both binaries for machines without iptables.
-func TestTheProgramsThatK3sBringsAreUsedWhereThereAreNoOthers(t *testing.T) {
+func TestFindBinary_FallsBackToBundledIptables(t *testing.T) {
 	m := Machine{Root: t.TempDir(), BinariesDir: "/data"}
 	t.Setenv("PATH", "")
 	require.Empty(t, m.findBinary("xtables-nft-multi"))

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestShimsThatWereKilledLeaveNothingAndDockersStay(t *testing.T) {
+func TestRemoveShimState_KeepsDockerSockets(t *testing.T) {
 	root, err := os.MkdirTemp("", "") // a socket path is limited to 108 bytes
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(root)) })

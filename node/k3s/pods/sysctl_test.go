@@ -9,7 +9,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-func TestTheKernelGetsTheSettingsBackThatItHadBeforeK3s(t *testing.T) {
+func TestRestoreSysctls_RestoresValuesFromBeforeK3s(t *testing.T) {
 	m := Machine{Root: t.TempDir()}
 	m.SysctlBackup = filepath.Join(m.Root, "kernel.json")
 	set := func(settings map[string]string) {
@@ -41,7 +41,7 @@ func TestTheKernelGetsTheSettingsBackThatItHadBeforeK3s(t *testing.T) {
 	}
 }
 
-func TestPacketsAreForwardedForAsLongAsOthersNeedIt(t *testing.T) {
+func TestRestoreSysctls_KeepsForwardingForOtherBridges(t *testing.T) {
 	inNetNS(t, func() error {
 		const forward = sysctlRoot + "net/ipv4/ip_forward"
 		m := Machine{SysctlBackup: filepath.Join(t.TempDir(), "kernel.json")}

@@ -39,7 +39,7 @@ func serve(text string) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte(text)) }
 }
 
-func TestTheImagesBinaryComesFirstThenTheConfiguredThenTheDownload(t *testing.T) {
+func TestFinder_PrefersImageThenPathThenDownload(t *testing.T) {
 	b := newTestFinder(t, serve(fakeBinary), strings.ToUpper(sha(fakeBinary)))
 	put := func(path string) string {
 		require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
@@ -65,7 +65,7 @@ func TestTheImagesBinaryComesFirstThenTheConfiguredThenTheDownload(t *testing.T)
 	require.Equal(t, local, found(), "what cannot be run is none")
 }
 
-func TestWithoutABinaryTheErrorSaysWhereItWasLookedFor(t *testing.T) {
+func TestFinder_ListsSearchedPathsInError(t *testing.T) {
 	b := &Finder{source: Source{Path: "/nowhere/k3s"}, root: t.TempDir()}
 	_, err := b.Find(t.Context())
 	require.ErrorIs(t, err, ErrNoBinary)
@@ -78,7 +78,7 @@ func TestWithoutABinaryTheErrorSaysWhereItWasLookedFor(t *testing.T) {
 	require.NotContains(t, err.Error(), "db-secret")
 }
 
-func TestAFailedDownloadLeavesNothing(t *testing.T) {
+func TestFinder_LeavesNoFileAfterFailedDownload(t *testing.T) {
 	hang := func(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write([]byte("some"))
 		w.(http.Flusher).Flush()
@@ -122,7 +122,7 @@ func TestAFailedDownloadLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestAWrongBinaryIsNotDownloadedAgainAtOnce(t *testing.T) {
+func TestFinder_DelaysRetryAfterChecksumMismatch(t *testing.T) {
 	requests := 0
 	b := newTestFinder(t, func(w http.ResponseWriter, _ *http.Request) {
 		requests++
@@ -140,7 +140,7 @@ func TestAWrongBinaryIsNotDownloadedAgainAtOnce(t *testing.T) {
 	require.Equal(t, 2, requests)
 }
 
-func TestADownloadEndsWithItsContext(t *testing.T) {
+func TestFinder_CancelsDownloadWithContext(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	reason := errors.New("the agent ends")
 	b := newTestFinder(t, func(_ http.ResponseWriter, r *http.Request) {
@@ -152,7 +152,7 @@ func TestADownloadEndsWithItsContext(t *testing.T) {
 	requireEmpty(t, b.dir)
 }
 
-func TestWhatAPowerCutLeftOfADownloadIsRemoved(t *testing.T) {
+func TestFinder_RemovesPartialDownloads(t *testing.T) {
 	b := newTestFinder(t, serve(fakeBinary), sha(fakeBinary))
 	require.NoError(t, os.WriteFile(filepath.Join(b.dir, partialPrefix+"123"), []byte("half"), 0o600))
 	path, err := b.Find(t.Context())
@@ -165,7 +165,7 @@ func TestWhatAPowerCutLeftOfADownloadIsRemoved(t *testing.T) {
 	require.Equal(t, "v1.36.4+k3s1", version)
 }
 
-func TestADownloadsPasswordStaysOutOfErrors(t *testing.T) {
+func TestFinder_RedactsPasswordInHTTPError(t *testing.T) {
 	b := newTestFinder(t, http.NotFound, sha(fakeBinary))
 	b.source.URL = strings.Replace(b.source.URL, "://", "://user:db-secret@", 1)
 	_, err := b.Find(t.Context())
@@ -173,7 +173,7 @@ func TestADownloadsPasswordStaysOutOfErrors(t *testing.T) {
 	require.NotContains(t, err.Error(), "db-secret")
 }
 
-func TestTheVersionIsAskedOncePerFile(t *testing.T) {
+func TestFinder_CachesVersionPerFile(t *testing.T) {
 	dir := t.TempDir()
 	path := filepath.Join(dir, "k3s")
 	install := func(text string) {
@@ -222,7 +222,7 @@ func requireEmpty(t *testing.T, dir string) {
 	require.Empty(t, entries)
 }
 
-func TestADownloadThatFailsShowsNoSecretOfItsURL(t *testing.T) {
+func TestFinder_RedactsURLInConnectionError(t *testing.T) {
 	source := Source{URL: "http://u:S3cret@127.0.0.1:1/k3s?token=S3cret", SHA256: strings.Repeat("a", 64)}
 	_, err := NewFinder(source, t.TempDir(), t.TempDir(), http.DefaultClient, nil).Find(t.Context())
 	require.ErrorContains(t, err, "download k3s from http://127.0.0.1:1/k3s: ")

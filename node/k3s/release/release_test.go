@@ -36,7 +36,7 @@ func releaseNames(t *testing.T) (binary, images, sums string) {
 	return binary, "k3s-airgap-images-" + runtime.GOARCH + ".tar.zst", "sha256sum-" + runtime.GOARCH + ".txt"
 }
 
-func TestAReleaseIsDownloadedOnceAndByItsChecksum(t *testing.T) {
+func TestFetch_DownloadsAndVerifiesReleaseOnce(t *testing.T) {
 	binary, images, sums := releaseNames(t)
 	files := map[string]string{
 		binary: fakeBinary, images: "cut off",
@@ -72,7 +72,7 @@ func TestAReleaseIsDownloadedOnceAndByItsChecksum(t *testing.T) {
 	require.Equal(t, before, *requests, "with all of it there nobody is asked")
 }
 
-func TestAReleaseThatIsNotWhatItsListSaysLeavesNothing(t *testing.T) {
+func TestFetch_LeavesNoFileForInvalidRelease(t *testing.T) {
 	binary, _, sums := releaseNames(t)
 	for name, c := range map[string]struct {
 		files         map[string]string
@@ -102,7 +102,7 @@ func TestAReleaseThatIsNotWhatItsListSaysLeavesNothing(t *testing.T) {
 	}
 }
 
-func TestTheStandInGoesByTheVersionThatIsDownloaded(t *testing.T) {
+func TestDefaultVersion_MatchesFakeK3s(t *testing.T) {
 	script, err := os.ReadFile("../../../e2e/k3slab/build")
 	require.NoError(t, err)
 	require.Contains(t, string(script), "version=${1:-"+DefaultVersion+"}")

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWhatHasToRunBetweenTwoVersionsIsSaid(t *testing.T) {
+func TestCheckVersionSkew_NamesIntermediateVersion(t *testing.T) {
 	const minor, etcd = "skips a minor version", "etcd 3.5.26"
 	for _, c := range []struct{ from, to, says string }{
 		{"v1.32.5+k3s1", "v1.34.1+k3s1", "K3s v1.33 first"},

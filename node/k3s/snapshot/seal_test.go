@@ -28,7 +28,7 @@ func sealKey(t *testing.T) string {
 	return string(key)
 }
 
-func TestASealedSnapshotTakesItsKeyAndAnotherMachineMayKeepIt(t *testing.T) {
+func TestSeal_RoundTripsThroughAnotherMachine(t *testing.T) {
 	key := sealKey(t)
 	master := newTestStore(t, map[string]string{
 		"etcd/member/snap/db": etcdPage("pods"), "../token": "K10c0ffee::server:secret\n",
@@ -76,7 +76,7 @@ func TestASealedSnapshotTakesItsKeyAndAnotherMachineMayKeepIt(t *testing.T) {
 	require.Len(t, all, 2)
 }
 
-func TestASealedSnapshotThatWasChangedIsNotOpened(t *testing.T) {
+func TestUnseal_RejectsTamperedSnapshot(t *testing.T) {
 	s, key := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")}), sealKey(t)
 	sealed, err := s.Seal(t.Context(), Snapshot{}, key, fakeEtcdSnapshot("pods"))
 	require.NoError(t, err)
@@ -97,7 +97,7 @@ func TestASealedSnapshotThatWasChangedIsNotOpened(t *testing.T) {
 	require.Equal(t, []Snapshot{sealed}, all, "nothing is left")
 }
 
-func TestSealedSnapshotsTakeThePlaceOfNoOthers(t *testing.T) {
+func TestPrune_SealedSnapshotsDoNotDisplaceOthers(t *testing.T) {
 	s, key := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")}), sealKey(t)
 	before, err := s.SaveOffline(Snapshot{Reason: "before K3s v1.37.0+k3s1"})
 	require.NoError(t, err)
@@ -112,7 +112,7 @@ func TestSealedSnapshotsTakeThePlaceOfNoOthers(t *testing.T) {
 	require.Equal(t, []Snapshot{before, sealed[4], sealed[3], sealed[2]}, all)
 }
 
-func TestTheNewestSealedSnapshotStaysUntilTheNextIsWhole(t *testing.T) {
+func TestSelectEvictions_KeepsNewestSealedSnapshot(t *testing.T) {
 	open := []Snapshot{{Name: "new", Size: 10}, {Name: "old", Size: 10}}
 	sealed := []Snapshot{{Name: "new", Size: 10, Sealed: true}, {Name: "old", Size: 10, Sealed: true}}
 	for name, c := range map[string]struct {
@@ -135,7 +135,7 @@ func TestTheNewestSealedSnapshotStaysUntilTheNextIsWhole(t *testing.T) {
 	}
 }
 
-func TestHalfATransferIsNoSnapshot(t *testing.T) {
+func TestReceive_DiscardsTruncatedSnapshot(t *testing.T) {
 	s := Store{Root: t.TempDir()}
 	_, err := s.Receive(Snapshot{Size: 100}, bytes.NewReader(make([]byte, 99)))
 	require.ErrorIs(t, err, io.EOF)

@@ -28,7 +28,7 @@ func newTestStore(t *testing.T, files map[string]string) Store {
 // etcdPage pads text to a valid size for an etcd database.
 func etcdPage(text string) string { return text + string(make([]byte, 4096-len(text))) }
 
-func TestACopyOfEtcdIsTheFileThatK3sRestores(t *testing.T) {
+func TestSaveOffline_WritesEtcdSnapshotFormat(t *testing.T) {
 	s := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")})
 	snap, err := s.SaveOffline(Snapshot{K3s: "v1.36.3+k3s1", Reason: "before K3s v1.37.0+k3s1"})
 	require.NoError(t, err)
@@ -46,7 +46,7 @@ func TestACopyOfEtcdIsTheFileThatK3sRestores(t *testing.T) {
 	require.Equal(t, int64(len(text)), snap.Size)
 }
 
-func TestSQLiteIsPutBackAsItWas(t *testing.T) {
+func TestRestoreSQLite_RestoresDatabaseAndWAL(t *testing.T) {
 	s := newTestStore(t, map[string]string{"state.db": "old", "state.db-wal": "and more", "state.db-shm": "index"})
 	snap, err := s.SaveOffline(Snapshot{Reason: "asked"})
 	require.NoError(t, err)
@@ -67,7 +67,7 @@ func TestSQLiteIsPutBackAsItWas(t *testing.T) {
 	}
 }
 
-func TestCopy_IsAsRecentAsTheWAL(t *testing.T) {
+func TestSaveOffline_IsAsRecentAsTheWAL(t *testing.T) {
 	s := newTestStore(t, map[string]string{"state.db": "old pods", "state.db-wal": "new pods"})
 	committed := time.Date(2026, 1, 2, 0, 0, 0, 0, time.UTC)
 	checkpointed := committed.Add(-time.Hour)
@@ -78,14 +78,14 @@ func TestCopy_IsAsRecentAsTheWAL(t *testing.T) {
 	require.Equal(t, committed, snap.Taken)
 }
 
-func TestASnapshotIsOfAllDataWhileK3sTurnsSQLiteIntoEtcd(t *testing.T) {
+func TestSaveOffline_PrefersSQLiteDuringMigration(t *testing.T) {
 	s := newTestStore(t, map[string]string{"state.db": "all pods", "etcd/member/snap/db": etcdPage("some pods")})
 	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
 	require.Equal(t, SQLite, snap.Kind)
 }
 
-func TestASnapshotOfTheOtherDatastoreIsNotPutBack(t *testing.T) {
+func TestStore_RefusesToRestoreOtherDatastoreKind(t *testing.T) {
 	s := newTestStore(t, map[string]string{"state.db": "old"})
 	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
@@ -95,12 +95,12 @@ func TestASnapshotOfTheOtherDatastoreIsNotPutBack(t *testing.T) {
 	require.ErrorContains(t, etcd.RestoreSQLite(snap), "sqlite")
 }
 
-func TestWithoutADatastoreThereIsNothingToCopy(t *testing.T) {
+func TestSaveOffline_FailsWithoutDatastore(t *testing.T) {
 	_, err := newTestStore(t, nil).SaveOffline(Snapshot{})
 	require.ErrorIs(t, err, ErrNotFound)
 }
 
-func TestWhatPeopleAskedForIsKept(t *testing.T) {
+func TestPrune_KeepsPinnedAndJustTakenSnapshots(t *testing.T) {
 	s := newTestStore(t, map[string]string{"state.db": "data"})
 	take := func(changed int64, keep bool) Snapshot {
 		at := time.Unix(changed, 0)
@@ -122,7 +122,7 @@ func TestWhatPeopleAskedForIsKept(t *testing.T) {
 	require.NoError(t, err, "its data is old, and it was just taken")
 }
 
-func TestHalfASnapshotIsNone(t *testing.T) {
+func TestSave_DiscardsIncompleteSnapshot(t *testing.T) {
 	s := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("x")})
 	broken := errors.New("the connection broke")
 	_, err := s.Save(t.Context(), Snapshot{}, func(w io.Writer) error {
@@ -147,7 +147,7 @@ func TestHalfASnapshotIsNone(t *testing.T) {
 	require.ErrorIs(t, s.Remove("../snapshots"), ErrNotFound)
 }
 
-func TestADamagedFileIsNotTakenOver(t *testing.T) {
+func TestImport_RejectsCorruptSnapshot(t *testing.T) {
 	s := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")})
 	snap, err := s.SaveOffline(Snapshot{})
 	require.NoError(t, err)
@@ -167,7 +167,7 @@ func TestADamagedFileIsNotTakenOver(t *testing.T) {
 	require.ErrorContains(t, err, "checksum")
 }
 
-func TestTheNewestSnapshotThatIsSoundIsNamed(t *testing.T) {
+func TestNewest_SkipsCorruptSnapshots(t *testing.T) {
 	s := newTestStore(t, map[string]string{"etcd/member/snap/db": etcdPage("pods")})
 	_, _, err := s.Newest()
 	require.ErrorIs(t, err, ErrNotFound)

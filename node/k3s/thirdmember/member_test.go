@@ -89,7 +89,7 @@ func (s *session) last(t *testing.T) raftpb.Message {
 	return all[len(all)-1]
 }
 
-func TestAMachineGoesOnAloneAndTakesTheOtherBack(t *testing.T) {
+func TestThirdMember_EntersAndLeavesSoloMode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, o := &fakeWitness{state: witness.VoteState{Term: 5, Vote: localID}}, &fakePeer{}
 		m, s := newTestMember(t, b, o)
@@ -133,7 +133,7 @@ func soloSince(m *Member) time.Time {
 	return m.soloSince
 }
 
-func TestACandidateHearsOfANewerTerm(t *testing.T) {
+func TestThirdMember_ReportsNewerTermToCandidate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The other master won the vote for term 9, and failed before it could announce that.
 		b := &fakeWitness{state: witness.VoteState{Term: 9, Vote: peerID}}
@@ -156,7 +156,7 @@ func TestACandidateHearsOfANewerTerm(t *testing.T) {
 	})
 }
 
-func TestWithoutALeaseNoReadPasses(t *testing.T) {
+func TestThirdMember_ConfirmsNoReadWithoutLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &fakeWitness{state: witness.VoteState{Term: 5, Vote: localID}}
 		m, s := newTestMember(t, b, &fakePeer{})
@@ -180,7 +180,7 @@ func TestWithoutALeaseNoReadPasses(t *testing.T) {
 	})
 }
 
-func TestEtcdIsHeardAgainAfterARestartWithOtherCertificates(t *testing.T) {
+func TestThirdMember_ReconnectsAfterCertificateRotation(t *testing.T) {
 	root := t.TempDir() + "/"
 	writeCertificates(t, root)
 	etcd, listener := newFakeEtcd(t, root), listen(t)

@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestParseVersion(t *testing.T) {
+func TestParseVersion_AcceptsAnyBinaryName(t *testing.T) {
 	for output, want := range map[string]string{
 		"k3s version v1.36.3+k3s1 (abcdef12)\ngo version go1.26.0\n": "v1.36.3+k3s1",
 		"k3s-arm64 version v1.36.3+k3s1 (abcdef12)\n":                "v1.36.3+k3s1",
@@ -18,7 +18,7 @@ func TestParseVersion(t *testing.T) {
 	}
 }
 
-func TestExitReason(t *testing.T) {
+func TestExitReason_ReturnsLastLoggedReason(t *testing.T) {
 	const at = `time="2026-03-05T20:00:01Z" `
 	const renewal = `I1226 12:55:27.416791      54 leaderelection.go:304] "Failed to renew lease" lock="kube-system/kube-scheduler" `
 	for name, c := range map[string]struct{ log, want string }{

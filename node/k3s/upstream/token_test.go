@@ -39,7 +39,7 @@ func newCA(t testing.TB, name string, parent *testCA) *testCA {
 	return &testCA{certificate, key, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})}
 }
 
-func TestCAHash(t *testing.T) {
+func TestCAHash_HashesFileOrRootOfChain(t *testing.T) {
 	root, other := newCA(t, "root", nil), newCA(t, "other", nil)
 	intermediate := newCA(t, "intermediate", root)
 	server := newCA(t, "server", intermediate)
@@ -60,7 +60,7 @@ func FuzzCAHash(f *testing.F) {
 	f.Fuzz(func(t *testing.T, bundle []byte) { require.Len(t, CAHash(bundle), 2*sha256.Size) })
 }
 
-func TestServerPassword(t *testing.T) {
+func TestServerPassword_AcceptsPlainAndSecureTokens(t *testing.T) {
 	for _, caHash := range []string{"", CAHash(nil)} {
 		require.Equal(t, "secret", ServerPassword(SecureToken(caHash, ServerUser, "secret")+"\n"))
 	}

@@ -31,7 +31,7 @@ func (l *AuditLog) lines(t *testing.T) (all []string) {
 	return all
 }
 
-func TestTheLogHasWhoAskedForWhatAndNoBodies(t *testing.T) {
+func TestAuditLog_RecordsRequestsAndDeduplicatesReads(t *testing.T) {
 	a := newAuthorizer(t)
 	a.request("viola", http.MethodGet, "/v1/status")
 	a.request("viola", http.MethodGet, "/v1/status")
@@ -57,7 +57,7 @@ func TestTheLogHasWhoAskedForWhatAndNoBodies(t *testing.T) {
 	require.Equal(t, os.FileMode(0o700), info.Mode().Perm())
 }
 
-func TestRootIsSeenWhenItChangesSomething(t *testing.T) {
+func TestAuditLog_RecordsOnlyChangesByRoot(t *testing.T) {
 	l := NewAuditLog(t.TempDir(), slog.New(slog.DiscardHandler))
 	routes := l.WrapLocal(api.Handle(api.Revoke, func(context.Context, api.RevokeRequest) (api.RevokeResult, error) {
 		return api.RevokeResult{}, fmt.Errorf("%w: it is the last master", api.ErrRefused)
@@ -71,7 +71,7 @@ func TestRootIsSeenWhenItChangesSomething(t *testing.T) {
 }
 
 // An attacker exhausts the budget for reads, and then calls every audited route.
-func TestNoLookKeepsADeedOutOfTheLog(t *testing.T) {
+func TestAuditLog_ReadsCannotCrowdOutChanges(t *testing.T) {
 	a := newAuthorizer(t)
 	for i := range maxReadBytes / 100 {
 		a.request("anna", http.MethodGet, fmt.Sprintf("/%d/%s", i, strings.Repeat("x", 100)))
@@ -104,7 +104,7 @@ func TestNoLookKeepsADeedOutOfTheLog(t *testing.T) {
 }
 
 // An attacker with one key writes as much as possible on every retained day.
-func TestAThiefCannotPushADeedOutOfWhatIsShown(t *testing.T) {
+func TestAuditLog_OneUserCannotPushEntriesOutOfView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthorizer(t)
 		a.request("anna", http.MethodPost, "/v1/kubernetes/certificate")
@@ -120,7 +120,7 @@ func TestAThiefCannotPushADeedOutOfWhatIsShown(t *testing.T) {
 	})
 }
 
-func TestTheLogIsBoundedAndKeepsChanges(t *testing.T) {
+func TestAuditLog_IsBoundedAndKeepsChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := NewAuditLog(t.TempDir(), slog.New(slog.DiscardHandler))
 		for i := range 3000 { // a user without permissions tries to fill the log
@@ -151,7 +151,7 @@ func TestTheLogIsBoundedAndKeepsChanges(t *testing.T) {
 	})
 }
 
-func TestNobodyHidesAChangeBehindOthers(t *testing.T) {
+func TestAuthorizer_RefusesChangesBeyondAuditQuota(t *testing.T) {
 	a := newAuthorizer(t)
 	count := 0
 	for ; a.request("olaf", http.MethodPost, "/v1/reboot").Code == http.StatusOK; count++ {

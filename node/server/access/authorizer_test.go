@@ -51,7 +51,7 @@ func (a *Authorizer) request(caller, method, path string) *httptest.ResponseReco
 }
 
 // The table repeats every route under its minimum access level, so that a change of level must be deliberate.
-func TestWhatEachRightIsAnswered(t *testing.T) {
+func TestAuthorizer_EnforcesLevelOfEveryRoute(t *testing.T) {
 	least := map[string]string{
 		"viola": `GET /v1/me, GET /v1/site, GET /v1/status, GET /v1/nodes, GET /v1/events, GET /v1/ledger, GET /v1/ledger/recovery, GET /v1/policy,
 			GET /v1/dns, GET /v1/rollout, GET /v1/snapshots, GET /v1/restore, GET /v1/users, GET /v1/stats, GET /metrics,
@@ -98,7 +98,7 @@ func TestWhatEachRightIsAnswered(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoRouteIsNobodys(t *testing.T) {
+func TestAuthorizer_RejectsUnknownRoutes(t *testing.T) {
 	a := newAuthorizer(t)
 	for _, path := range []string{"/", "/v2/status", "/debug/pprof/", "/v1/dns/a/b"} {
 		require.Equal(t, http.StatusBadRequest, a.request("anna", http.MethodGet, path).Code, path)

@@ -32,7 +32,7 @@ func newHost(t *testing.T, n token.Network, others identity.MembershipStatus) *p
 	return h
 }
 
-func TestAnOperatorAsksOverTheMesh(t *testing.T) {
+func TestAccessServer_ServesUserOverMesh(t *testing.T) {
 	secret, err := token.Generate(token.Options{})
 	require.NoError(t, err)
 	node := newHost(t, secret.Network(""), identity.StatusUser)

@@ -21,7 +21,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
+func TestTunnel_ForwardsToAPIServer(t *testing.T) {
 	server, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer server.Close()
@@ -98,7 +98,7 @@ func TestKubectlReachesTheAPIServerThroughItsMaster(t *testing.T) {
 	tun.close()
 }
 
-func TestWhoNeverHangsUpKeepsNoNodeFromEnding(t *testing.T) {
+func TestTunnel_IdleClientDoesNotBlockClose(t *testing.T) {
 	server, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	defer server.Close()
@@ -124,7 +124,7 @@ func TestWhoNeverHangsUpKeepsNoNodeFromEnding(t *testing.T) {
 	tun.close()
 }
 
-func TestWhatIsOpenToKubernetesEndsAfterSomebodyMayLess(t *testing.T) {
+func TestAccessServer_ClosesTunnelsAfterRoleDowngrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tun := newTunnel("", slog.New(slog.DiscardHandler))
 		broken := 0

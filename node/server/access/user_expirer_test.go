@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestOperatorsLeaveWhenTheirTimeIsOver(t *testing.T) {
+func TestUserExpirer_RemovesExpiredUsers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := sitetest.NewLedger("a", decisions.NewView(1))
 		let := func(id roles.NodeID, stay time.Duration) {

@@ -47,7 +47,7 @@ func newDNSCommands(t *testing.T, entries ...roles.Entry) *Commands {
 	}
 }
 
-func TestNobodyFillsTheLedgerWithNames(t *testing.T) {
+func TestSetDNS_LimitsNumberOfRecords(t *testing.T) {
 	entries := sitetest.Site(t).List("")
 	for i := range maxDNSRecords {
 		entries = append(entries, sitetest.Record(t, roles.DNSKey(fmt.Sprint("n", i)), 9, roles.DNS{A: []string{"10.1.0.7"}}))
@@ -59,7 +59,7 @@ func TestNobodyFillsTheLedgerWithNames(t *testing.T) {
 	require.NoError(t, err, "one that is there changes")
 }
 
-func TestWhoSetsANameHearsThatProgramsDoNotAskForIt(t *testing.T) {
+func TestSetDNS_WarnsWhenMeshDNSIsDisabled(t *testing.T) {
 	c := newDNSCommands(t, sitetest.Site(t).List("")...)
 	warnings, err := c.SetDNS(t.Context(), api.DNSRequest{Name: "registry", Addresses: []string{"10.1.0.7"}})
 	require.NoError(t, err)

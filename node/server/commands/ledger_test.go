@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestSecretsAreNeverShown(t *testing.T) {
+func TestLedgerEntries_RedactsSecrets(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	c := &Commands{Ledger: fakeLedger{proposed: sitetest.NewLedger(self, decisions.NewView(5,

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestAReplacementIsDoneWhenThePlaceIsGivenOnOrBegunAnew(t *testing.T) {
+func TestIsReplaced_DetectsDemotionOrNewGeneration(t *testing.T) {
 	req := 2
 	for _, c := range []struct {
 		what   string

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestTheRecoveryKeyOfANodeThatIsGoneIsFound(t *testing.T) {
+func TestRecoveryKey_FindsKeyOfFormerMember(t *testing.T) {
 	const backup, stolen, again = "12D3lost", "12D3stolen", "12D3again"
 	entries := append(sitetest.Site(t).List(""),
 		sitetest.Record(t, roles.DiskKey(sitetest.A), 10, roles.Disk{RecoveryKey: "of a"}),

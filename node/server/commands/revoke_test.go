@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-func TestWhoWasAMasterOnceKeepsWhatMastersKnow(t *testing.T) {
+func TestWasMaster_IncludesFormerMasters(t *testing.T) {
 	id, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	for name, c := range map[string]struct {
@@ -47,7 +47,7 @@ func TestWhoWasAMasterOnceKeepsWhatMastersKnow(t *testing.T) {
 	}
 }
 
-func TestARevocationThatWouldEndTheSiteIsRefused(t *testing.T) {
+func TestRevocation_RefusesToRemoveRequiredMaster(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	other, err := site.PeerOf(sitetest.B)
@@ -71,7 +71,7 @@ func TestARevocationThatWouldEndTheSiteIsRefused(t *testing.T) {
 
 // If a revoked node kept its name, the planner would consider it free and the ledger taken. Every plan that assigns it
 // to another machine with that hostname would then fail.
-func TestARevocationLeavesNothingThatANodeWasGivenMeanwhile(t *testing.T) {
+func TestRevocation_ConflictsWithConcurrentNameAssignment(t *testing.T) {
 	self, err := site.PeerOf(sitetest.A)
 	require.NoError(t, err)
 	const thief = roles.NodeID(sitetest.B)

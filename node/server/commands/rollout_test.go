@@ -18,7 +18,7 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-func TestATargetThatNobodyWouldFollowIsRefused(t *testing.T) {
+func TestChangeRollout_RejectsInvalidTarget(t *testing.T) {
 	now := rollout.Input{Machines: []*rollout.Machine{{ID: "1", Name: "box", Labels: map[string]string{"role": "master"}}}}
 	for resp, target := range map[string]rollout.Target{
 		"":                               {Only: rollout.Selector{"role": "master"}},
@@ -35,7 +35,7 @@ func TestATargetThatNobodyWouldFollowIsRefused(t *testing.T) {
 	}
 }
 
-func TestAnImageIsFetchedForWhoMayChooseIt(t *testing.T) {
+func TestChangeRollout_FetchesImageOnlyForAdmin(t *testing.T) {
 	view := sitetest.Site(t)
 	state, err := roles.ReadState(view)
 	require.NoError(t, err)
@@ -104,7 +104,7 @@ func (l *contendedLedger) Propose(ctx context.Context, txn decisions.Txn) (uint6
 	return l.proposed.Propose(ctx, txn)
 }
 
-func TestARolloutIsPausedThoughTheCoordinatorDecidesAtTheSameMoment(t *testing.T) {
+func TestChangeRollout_RetriesAfterConflict(t *testing.T) {
 	for faster, want := range map[int]error{1: nil, maxRolloutAttempts - 1: nil, maxRolloutAttempts: ledger.ErrConflict} {
 		result := sitetest.NewLedger("", sitetest.Site(t))
 		c := &Commands{

@@ -22,7 +22,7 @@ type fakeDistro struct{ k3s.Distro }
 
 func (fakeDistro) State() k3s.State { return k3s.State{Version: "v1.36.3+k3s1", Serving: true} }
 
-func TestARestoreIsRefusedWhereItWouldNotWork(t *testing.T) {
+func TestCheckRestore_RefusesRestoreThatCannotWork(t *testing.T) {
 	names := map[roles.NodeID]string{sitetest.A: "kiosk-1", sitetest.B: "kiosk-2"}
 	c := &Commands{
 		Agent: &controllertest.Agent{Names: func(id roles.NodeID) string { return names[id] }}, Distro: fakeDistro{},
@@ -57,7 +57,7 @@ func TestARestoreIsRefusedWhereItWouldNotWork(t *testing.T) {
 	require.ErrorContains(t, c.checkRestore(now, snap), "another one")
 }
 
-func TestNobodyFillsTheDiskOfAMasterWithSnapshots(t *testing.T) {
+func TestTakeSnapshot_LimitsManualSnapshots(t *testing.T) {
 	req := snapshot.Snapshot{Manual: true, Pinned: true}
 	all := append(slices.Repeat([]snapshot.Snapshot{req}, maxManualSnapshots-1), snapshot.Snapshot{Reason: "before a restore", Pinned: true})
 	require.NoError(t, checkManualSnapshotLimit(all))

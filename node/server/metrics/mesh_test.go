@@ -18,7 +18,7 @@ type fakeMesh struct{ address netip.Addr }
 
 func (m *fakeMesh) Address() netip.Addr { return m.address }
 
-func TestMetricsAreOnTheMeshAloneAndForTheSiteAlone(t *testing.T) {
+func TestMeshServer_ServesOnlySiteClientsOnMeshAddress(t *testing.T) {
 	mesh := &fakeMesh{}
 	s := &MeshServer{
 		Metrics: Handler(func() Sample { return Sample{Status: api.Status{Phase: api.PhaseRunning}} }),

@@ -17,7 +17,7 @@ import (
 
 // A kind that cannot be configured would never be sent, and a configurable kind that no code records would never
 // arrive.
-func TestEveryKindOfEventCanBeAskedFor(t *testing.T) {
+func TestEventKinds_MatchRecordedEvents(t *testing.T) {
 	eventPattern := regexp.MustCompile(`(?:[eE]vent|events\.add)\("([a-z -]+)"|\btell\([^\n]*Event, "([a-z]+)"`)
 	found := map[string]bool{}
 	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {

@@ -145,7 +145,7 @@ func (item *fixture) enqueue(what string) {
 	synctest.Wait()
 }
 
-func TestANoticeIsAStandardWebhook(t *testing.T) {
+func TestNotifier_SendsStandardWebhook(t *testing.T) {
 	// The test vector of the Standard Webhooks libraries.
 	key := config.Notify{Secret: secretKey}.SigningKey()
 	require.Equal(t, "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=",
@@ -170,7 +170,7 @@ func TestANoticeIsAStandardWebhook(t *testing.T) {
 	})
 }
 
-func TestWhatEveryNodeNotesOneTells(t *testing.T) {
+func TestNotifier_SendsSiteWideEventsOnlyOnCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		item := newFixture(t)
 		defer item.started()()
@@ -184,7 +184,7 @@ func TestWhatEveryNodeNotesOneTells(t *testing.T) {
 	})
 }
 
-func TestWhatIsNotTakenIsSentAgainWithGrowingPauses(t *testing.T) {
+func TestNotifier_RetriesWithBackoff(t *testing.T) {
 	for name, fails := range map[string]func(*receiver){
 		"it is down":     func(r *receiver) { r.down = true },
 		"it answers 500": func(r *receiver) { r.code = http.StatusInternalServerError },
@@ -219,7 +219,7 @@ func TestWhatIsNotTakenIsSentAgainWithGrowingPauses(t *testing.T) {
 	}
 }
 
-func TestNoticesSurviveARestart(t *testing.T) {
+func TestNotifier_KeepsQueueAcrossRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		item := newFixture(t)
 		stop := item.started()
@@ -237,7 +237,7 @@ func TestNoticesSurviveARestart(t *testing.T) {
 }
 
 // The power fails after the receiver got the notification and before this node recorded that.
-func TestAReceiverCanTellThatItSeesANoticeAgain(t *testing.T) {
+func TestNotifier_RedeliversWithSameID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		item := newFixture(t)
 		stop := item.started()
@@ -257,7 +257,7 @@ func TestAReceiverCanTellThatItSeesANoticeAgain(t *testing.T) {
 	})
 }
 
-func TestWhatWaitsIsBounded(t *testing.T) {
+func TestNotifier_BoundsQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		item := newFixture(t)
 		item.down = true
@@ -279,14 +279,14 @@ func TestWhatWaitsIsBounded(t *testing.T) {
 	})
 }
 
-func TestAFloodOfOneKindPushesOutNothingElse(t *testing.T) {
+func TestTrimByKind_DropsOnlyMostFrequentKind(t *testing.T) {
 	kinds := strings.Fields("operator " + strings.Repeat("site ", 9) + "token site request request")
 	same := func(kind string) string { return kind }
 	require.Equal(t, strings.Fields("operator site site token site request request"), TrimByKind(kinds, 7, same))
 	require.Equal(t, kinds, TrimByKind(kinds, 20, same))
 }
 
-func TestADamagedFileCostsWhatWaited(t *testing.T) {
+func TestNotifier_DiscardsCorruptQueueFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		item := newFixture(t)
 		require.NoError(t, os.WriteFile(item.Path, []byte(`[{"id":`), 0o600))
@@ -297,7 +297,7 @@ func TestADamagedFileCostsWhatWaited(t *testing.T) {
 	})
 }
 
-func TestTheHeartbeatEndsWithTheOfficeAndWithTheInternet(t *testing.T) {
+func TestHeartbeat_StopsWithoutLeadershipOrInternet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		item := newFixture(t)
 		item.Notify = config.Notify{Heartbeat: secretURL}
@@ -326,7 +326,7 @@ func TestTheHeartbeatEndsWithTheOfficeAndWithTheInternet(t *testing.T) {
 	})
 }
 
-func TestACompanysProxyAndAuthorityCount(t *testing.T) {
+func TestNotifier_UsesProxyVerifiesTLSAndIgnoresRedirects(t *testing.T) {
 	elsewhere := 0
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/elsewhere" {
@@ -347,12 +347,12 @@ func TestACompanysProxyAndAuthorityCount(t *testing.T) {
 	require.Zero(t, elsewhere)
 }
 
-func TestAClockThatKeepsNoticesFromGoingOutIsNamed(t *testing.T) {
+func TestNotifier_ReportsWrongClock(t *testing.T) {
 	err := New(Config{}).send(t.Context(), http.MethodGet, fetchtest.NewServer(t, 2200).URL, nil, nil)
 	require.ErrorContains(t, err, "this machine's clock is before 2200-01-01")
 }
 
-func TestNobodyIsToldWithoutAURL(t *testing.T) {
+func TestNotifier_DoesNothingWithoutURL(t *testing.T) {
 	n := New(Config{Path: filepath.Join(t.TempDir(), "notifications.json")})
 	n.Enqueue(api.Event{Kind: "site"})
 	n.Run(t.Context()) // returns without leaving a goroutine

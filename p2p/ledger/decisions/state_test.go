@@ -56,7 +56,7 @@ type stateVector struct {
 	Key     string `json:"key,omitempty"`
 }
 
-func TestStateMachineIsFrozen(t *testing.T) {
+func TestState_MatchesFrozenVectors(t *testing.T) {
 	s := NewState()
 	steps := []struct {
 		index   uint64
@@ -93,7 +93,7 @@ func TestStateMachineIsFrozen(t *testing.T) {
 	require.Equal(t, uint64(302), back.index)
 }
 
-func TestRepetitionOutsideTheWindowIsANewTransaction(t *testing.T) {
+func TestApply_TreatsRetryOutsideDedupWindowAsNew(t *testing.T) {
 	s := NewState()
 	first := mustEncode(t, "A", Txn{ID: testID(0)}.Set("k", nil))
 	s.Apply(1, first)
@@ -107,7 +107,7 @@ func TestRepetitionOutsideTheWindowIsANewTransaction(t *testing.T) {
 	require.Len(t, s.results, dedupWindow)
 }
 
-func TestStateDoesNotOutgrowItsLimitAndCanAlwaysShrink(t *testing.T) {
+func TestApply_EnforcesSizeLimitButAllowsShrinking(t *testing.T) {
 	s := NewState()
 	value := make([]byte, MaxValueSize)
 	n := 0
@@ -178,7 +178,7 @@ func genTxn(t *rapid.T, view View) Txn {
 	return txn
 }
 
-func TestStateMachineDoesWhatItsModelDoes(t *testing.T) {
+func TestState_MatchesReferenceModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, other := NewState(), NewState()
 		m := &model{entries: map[string]roles.Entry{}, results: map[dedupKey]Result{}}
@@ -221,7 +221,7 @@ func TestStateMachineDoesWhatItsModelDoes(t *testing.T) {
 	})
 }
 
-func TestTransactionsThatCannotBeAppliedAreRefusedWhenEncoded(t *testing.T) {
+func TestEncodeCommand_RejectsInvalidTransactions(t *testing.T) {
 	ok := Txn{ID: testID(1)}.Set("k", nil)
 	long := strings.Repeat("k", MaxKeySize+1)
 	for name, txn := range map[string]Txn{

@@ -67,7 +67,7 @@ func testCommand(t require.TestingT, prev, index uint64) Command {
 }
 
 // Under random disk errors and power cuts, a reopened replica has exactly the state that was last visible.
-func TestFollowersCopyNeverGoesBack(t *testing.T) {
+func TestReplica_NeverRegressesUnderDiskFaults(t *testing.T) {
 	base := t.TempDir()
 	run := 0
 	rapid.Check(t, func(t *rapid.T) {
@@ -127,7 +127,7 @@ func copyState(to, from *decisions.State) error {
 	return err
 }
 
-func TestVoterDecidesOnWhileItsCopyCannotBeWritten(t *testing.T) {
+func TestReplica_AppliesRaftCommandsOnFullDisk(t *testing.T) {
 	dir := t.TempDir()
 	disk := &brokenDisk{full: true}
 	r := mustOpen(t, dir, disk)
@@ -145,7 +145,7 @@ func TestVoterDecidesOnWhileItsCopyCannotBeWritten(t *testing.T) {
 	require.Equal(t, uint64(4), mustOpen(t, dir, disk).View().Index())
 }
 
-func TestGapInTheStreamIsNoticed(t *testing.T) {
+func TestReplica_DetectsGapInStream(t *testing.T) {
 	r := mustOpen(t, t.TempDir(), OSDisk{})
 	require.NoError(t, r.Follow([]Command{testCommand(t, 0, 3)}))
 	require.ErrorContains(t, r.Follow([]Command{testCommand(t, 4, 5)}), "follows 4")
@@ -161,7 +161,7 @@ func TestGapInTheStreamIsNoticed(t *testing.T) {
 }
 
 // With one snapshot per stream, ten members that never read would pin a hundred copies of the ledger in memory.
-func TestAllWhoLagAreSentTheSameState(t *testing.T) {
+func TestReplica_SharesSnapshotBetweenLaggingFollowers(t *testing.T) {
 	r := mustOpen(t, t.TempDir(), OSDisk{})
 	index := uint64(0)
 	commit := func(n int) {
@@ -188,7 +188,7 @@ func TestAllWhoLagAreSentTheSameState(t *testing.T) {
 	require.NoError(t, r.Close())
 }
 
-func TestALongLogIsReplacedByASnapshot(t *testing.T) {
+func TestReplica_CompactsLargeLog(t *testing.T) {
 	dir := t.TempDir()
 	r := mustOpen(t, dir, &brokenDisk{})
 	value := make([]byte, decisions.MaxValueSize)
@@ -204,7 +204,7 @@ func TestALongLogIsReplacedByASnapshot(t *testing.T) {
 	require.Equal(t, want, mustOpen(t, dir, &brokenDisk{}).Encode())
 }
 
-func TestDamagedFilesAreNamed(t *testing.T) {
+func TestReplica_ReportsCorruptFile(t *testing.T) {
 	damage := func(file string, at int) func(dir string) {
 		return func(dir string) {
 			path := filepath.Join(dir, file)
@@ -259,7 +259,7 @@ func FuzzTakeFrame(f *testing.F) {
 	})
 }
 
-func TestACopyOnAWornOutDiskIsDamaged(t *testing.T) {
+func TestReplica_ReportsReadErrorAsCorruption(t *testing.T) {
 	dir := t.TempDir()
 	// Reading a directory fails, like reading a bad sector.
 	require.NoError(t, os.Mkdir(filepath.Join(dir, snapshotFile), 0o700))

@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 )
 
-func TestSealedSecretOpensForItsRecipientsOnly(t *testing.T) {
+func TestSealed_OpensOnlyForRecipients(t *testing.T) {
 	a := newIdentity(t)
 	b := newIdentity(t)
 	c := newIdentity(t)
@@ -47,7 +47,7 @@ func TestSealedSecretOpensForItsRecipientsOnly(t *testing.T) {
 	require.Error(t, err)
 }
 
-func TestLargestSecretsFitIntoARecord(t *testing.T) {
+func TestSealed_LargestSecretsFitOneRecord(t *testing.T) {
 	var to []peer.ID
 	for range maxRecipients {
 		id := newIdentity(t)

@@ -44,7 +44,7 @@ func (f *fixture) extendToAll(secret string, to []peer.ID) (parts int) {
 	return parts
 }
 
-func TestASecretOfALargeSiteIsSealedInParts(t *testing.T) {
+func TestSecret_SpansSeveralPartsInLargeSite(t *testing.T) {
 	const nodes = 2*maxRecipients + 20
 	var identities []*identity.Identity
 	var all []peer.ID

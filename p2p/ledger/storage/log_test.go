@@ -17,7 +17,7 @@ import (
 
 // A voter truncates uncommitted entries when a new leader overwrites them. The rest must be readable after a restart,
 // because Raft reads the log at startup and panics on an error. raft-wal v0.4.0 lost it (raft-wal issue 31).
-func TestALogWhoseEndWasTakenBackSurvivesARestart(t *testing.T) {
+func TestLog_SurvivesRestartAfterTruncation(t *testing.T) {
 	dir := t.TempDir()
 	open := func() *Log {
 		l, err := OpenLog(dir, hclog.NewNullLogger())
@@ -67,7 +67,7 @@ func TestALogWhoseEndWasTakenBackSurvivesARestart(t *testing.T) {
 }
 
 // raft-wal needs disk space for a new segment when one is full, and does not retry.
-func TestALogThatWasFullWithItsDiskTakesEntriesWhenThereIsRoom(t *testing.T) {
+func TestLog_RecoversFromFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestASnapshotThatFindsNoRoomLeavesNothing(t *testing.T) {
+func TestSnapshots_RemoveFailedSnapshotOnFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("mounts need root")
 	}

@@ -28,7 +28,7 @@ func (m *failingMeta) CommitState(s types.PersistentState) error {
 	return m.BoltMetaDB.CommitState(s)
 }
 
-func TestAPowerCutWhenASegmentIsFullCostsNothing(t *testing.T) {
+func TestLog_SurvivesPowerCutDuringSegmentRotation(t *testing.T) {
 	for name, test := range map[string]struct {
 		missing int64  // bytes at the end of the segment
 		lost    uint64 // unacknowledged entries

@@ -24,7 +24,7 @@ func (b *brokenStore) SetUint64(key []byte, value uint64) error {
 	return b.StableStore.SetUint64(key, value)
 }
 
-func TestATermWaitsForTheDiskInsteadOfEndingTheProcess(t *testing.T) {
+func TestTermStore_BlocksUntilDiskRecovers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := &brokenStore{StableStore: raft.NewInmemStore(), repairedAt: time.Now().Add(time.Minute)}
 		s := NewTermStore(disk, slog.New(slog.DiscardHandler))
@@ -43,7 +43,7 @@ func TestATermWaitsForTheDiskInsteadOfEndingTheProcess(t *testing.T) {
 	})
 }
 
-func TestAWaitForTheDiskEndsWithTheLedger(t *testing.T) {
+func TestTermStore_StopUnblocksPendingWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := &brokenStore{StableStore: raft.NewInmemStore(), repairedAt: time.Now().Add(time.Hour)}
 		s := NewTermStore(disk, slog.New(slog.DiscardHandler))
@@ -57,7 +57,7 @@ func TestAWaitForTheDiskEndsWithTheLedger(t *testing.T) {
 	})
 }
 
-func TestATermThatIsOnDiskNeedsNoDisk(t *testing.T) {
+func TestTermStore_SkipsWriteOfUnchangedTerm(t *testing.T) {
 	inner := raft.NewInmemStore()
 	require.NoError(t, inner.SetUint64([]byte(TermKey), 2))
 	s := NewTermStore(&brokenStore{StableStore: inner, repairedAt: time.Now().Add(time.Hour)}, slog.New(slog.DiscardHandler))

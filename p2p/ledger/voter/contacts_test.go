@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestANewCoordinatorMissesNobodyYet(t *testing.T) {
+func TestContactTracker_ResetsOnLeaderChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newContactTracker()
 		time.Sleep(time.Second)

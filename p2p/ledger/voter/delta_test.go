@@ -12,7 +12,7 @@ import (
 )
 
 // Voters of different versions must interoperate, so the encoding is frozen (docs/PROTOCOL.md).
-func TestADeltaStreamIsAsDocumented(t *testing.T) {
+func TestDeltaStream_MatchesDocumentedEncoding(t *testing.T) {
 	var wire bytes.Buffer
 	w := &deltaWriter{w: &wire}
 	for _, s := range []string{"heartbeat 1", "heartbeat 1", "heartbeat 2!"} {
@@ -22,7 +22,7 @@ func TestADeltaStreamIsAsDocumented(t *testing.T) {
 	require.Equal(t, "0b00000b68656172746265617420310b010b000c010a023221", hex.EncodeToString(wire.Bytes()))
 }
 
-func TestDeltaStreamIsTransparent(t *testing.T) {
+func TestDeltaStream_RoundTrips(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var wire, want bytes.Buffer
 		w := &deltaWriter{w: &wire}
@@ -51,7 +51,7 @@ func TestDeltaStreamIsTransparent(t *testing.T) {
 	})
 }
 
-func TestHeartbeatLikeTheLastOneCostsSixBytes(t *testing.T) {
+func TestDeltaStream_EncodesRepeatedHeartbeatInSixBytes(t *testing.T) {
 	var wire bytes.Buffer
 	w := &deltaWriter{w: &wire}
 	heartbeat := bytes.Repeat([]byte("name"), 90)

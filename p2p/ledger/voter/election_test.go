@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestTheVoterWithTheLongestLogStandsAtOnceIfAMajorityIsUp(t *testing.T) {
+func TestIsBestCandidate_RequiresLongestLogAndMajority(t *testing.T) {
 	local := hello{Server: "b", LastIndex: 7}
 	away := hello{}
 	for name, c := range map[string]struct {

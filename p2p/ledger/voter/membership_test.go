@@ -13,7 +13,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
-func TestOnlyMastersThatDoNotVoteOrAreMissedAreAsked(t *testing.T) {
+func TestProbeCandidates_SkipsReachableVoters(t *testing.T) {
 	var masters []peer.ID
 	for i := range 5 {
 		masters = append(masters, identitytest.PeerID(t, i))

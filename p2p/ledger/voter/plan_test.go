@@ -11,7 +11,7 @@ import (
 	"github.com/muster-edge/muster/p2p/identity/identitytest"
 )
 
-func TestS9ThePlanOfTheVotersNeverGivesAMajorityAway(t *testing.T) {
+func TestVoterPlan_NeverLosesQuorum(t *testing.T) {
 	var ids []peer.ID
 	for i := range 4 {
 		ids = append(ids, identitytest.PeerID(t, i))

@@ -81,7 +81,7 @@ func runPlan(t *testing.T, from, masters string, tb Candidate) string {
 	return ""
 }
 
-func TestTwoMastersVoteWithAThirdAndOthersWithout(t *testing.T) {
+func TestVoterPlan_UsesTiebreakerOnlyForTwoMasters(t *testing.T) {
 	first, second := Candidate{Server: tiebreakerID(1), CaughtUp: true}, Candidate{Server: tiebreakerID(2), CaughtUp: true}
 	silent := Candidate{Server: tiebreakerID(1)}
 	for _, c := range []struct {

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
-func TestAFormerThirdAnswersUntilRaftHasLetItGo(t *testing.T) {
+func TestTiebreakers_KeepServingPreviousTiebreaker(t *testing.T) {
 	var b Tiebreakers
 	ask := func(context.Context, witness.Request) (witness.Response, error) { return witness.Response{}, nil }
 	b.Set(1, ask)

@@ -67,7 +67,7 @@ func waitForLeadership(t *testing.T, v *Voter) {
 	require.Eventually(t, v.IsReadyLeader, testTimeout, time.Millisecond)
 }
 
-func TestS5AVoterWithoutItsVotesRefusesEvenIfItHasItsSnapshots(t *testing.T) {
+func TestVoter_RefusesLostVotesDespiteSnapshots(t *testing.T) {
 	dir := t.TempDir()
 	v, err := openVoter(t, dir, true, replica.OSDisk{})
 	require.NoError(t, err)
@@ -97,7 +97,7 @@ func (d *slowDisk) Append(f *os.File, b []byte) error {
 }
 
 // At shutdown Raft never completes the futures of committed but unapplied entries, so Close must wait for them first.
-func TestClosingWaitsForWhatRaftHasInHand(t *testing.T) {
+func TestVoter_CloseWaitsForOutstandingRequests(t *testing.T) {
 	disk := &slowDisk{}
 	v, err := openVoter(t, t.TempDir(), true, disk)
 	require.NoError(t, err)

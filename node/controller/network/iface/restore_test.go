@@ -10,7 +10,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-func TestAFormerAddressIsPutBackAndGivenUp(t *testing.T) {
+func TestRestoredAddress_IsAddedAndReleased(t *testing.T) {
 	former := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.77/24"), Restored: true}
 	// The test's own link has an address in the same network.
 	assigned := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.5/24")}
@@ -45,7 +45,7 @@ func TestAFormerAddressIsPutBackAndGivenUp(t *testing.T) {
 }
 
 // DHCP assigns the same address that the machine has restored meanwhile.
-func TestAFormerAddressThatIsGivenAgainIsNotRestored(t *testing.T) {
+func TestRestoredAddress_IsNoLongerMarkedAfterDHCPAssignsIt(t *testing.T) {
 	former := Address{Link: "lan0", Prefix: netip.MustParsePrefix("192.168.1.77/24")}
 	inNamespace(t, func(lan netlink.Link) error {
 		for _, seconds := range []int{restoredLifetime, 0} { // 0 is permanent
@@ -60,7 +60,7 @@ func TestAFormerAddressThatIsGivenAgainIsNotRestored(t *testing.T) {
 	})
 }
 
-func TestANeighbourHasTheAddress(t *testing.T) {
+func TestFindHolder_FindsNeighbourWithAddress(t *testing.T) {
 	inNamespace(t, func(netlink.Link) error {
 		neighbour, err := netlink.LinkByName("lan1")
 		require.NoError(t, err)
@@ -87,7 +87,7 @@ func TestANeighbourHasTheAddress(t *testing.T) {
 	})
 }
 
-func TestOfTwoThatTakeAnAddressAtOnceOneDoes(t *testing.T) {
+func TestIsConflict_BreaksTieBetweenSimultaneousProbes(t *testing.T) {
 	address, other := netip.MustParseAddr("192.168.1.77"), net.HardwareAddr{2, 0, 0, 0, 0, 2}
 	arpProbe := func(mac net.HardwareAddr) []byte { return arpFrame(mac, netip.IPv4Unspecified(), address) }
 	require.True(t, isConflict(arpProbe(mac), other, address, false))

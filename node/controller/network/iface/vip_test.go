@@ -15,7 +15,7 @@ import (
 
 var mac = net.HardwareAddr{2, 0, 0, 0, 0, 1}
 
-func TestGratuitousARPNamesTheAddressTwice(t *testing.T) {
+func TestARPFrame_EncodesGratuitousARP(t *testing.T) {
 	require.Equal(t, []byte{
 		0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2, 0, 0, 0, 0, 1, 0x08, 0x06,
 		0, 1, 8, 0, 6, 4, 0, 1,
@@ -24,7 +24,7 @@ func TestGratuitousARPNamesTheAddressTwice(t *testing.T) {
 	}, arpFrame(mac, netip.MustParseAddr("192.168.1.100"), netip.MustParseAddr("192.168.1.100")))
 }
 
-func TestAnUnsolicitedAdvertisementChecksOut(t *testing.T) {
+func TestAdvertisementFrame_HasValidChecksum(t *testing.T) {
 	address := netip.MustParseAddr("2001:db8::100")
 	f := advertisementFrame(mac, address)
 	require.Len(t, f, 14+40+32)
@@ -94,7 +94,7 @@ func hasAddress(l netlink.Link, address netip.Addr) (bool, error) {
 	return false, err
 }
 
-func TestTheKernelDropsAnAddressThatNobodyRenews(t *testing.T) {
+func TestAddVIP_ExpiresWithoutRenewal(t *testing.T) {
 	for _, text := range []string{"192.168.1.100", "2001:db8::100"} {
 		address := netip.MustParseAddr(text)
 		inNamespace(t, func(lan netlink.Link) error {
@@ -120,7 +120,7 @@ func TestTheKernelDropsAnAddressThatNobodyRenews(t *testing.T) {
 	}
 }
 
-func TestDropLeavesAloneWhatWasGivenForGood(t *testing.T) {
+func TestRemoveVIP_KeepsPermanentAddress(t *testing.T) {
 	held, assigned := netip.MustParseAddr("192.168.1.100"), netip.MustParseAddr("192.168.1.5")
 	inNamespace(t, func(lan netlink.Link) error {
 		require.NoError(t, AddVIP("lan0", held, 100))
@@ -136,7 +136,7 @@ func TestDropLeavesAloneWhatWasGivenForGood(t *testing.T) {
 	})
 }
 
-func TestAnAddressOfNoNetworkHereHasNoLink(t *testing.T) {
+func TestFindLink_RejectsAddressOutsideLocalNetworks(t *testing.T) {
 	inNamespace(t, func(netlink.Link) error {
 		_, err := FindLink("", netip.MustParseAddr("192.168.2.100"))
 		require.ErrorIs(t, err, ErrNoLink)

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestWrongUsageEndsWithItsCodeAndRepeatsNoToken(t *testing.T) {
+func TestEdgeVPNCommand_UsageErrorDoesNotEchoToken(t *testing.T) {
 	t.Setenv("EDGEVPNTOKEN", "")
 	for _, args := range [][]string{
 		{"--token=b3RwOg=="},
@@ -23,7 +23,7 @@ func TestWrongUsageEndsWithItsCodeAndRepeatsNoToken(t *testing.T) {
 	}
 }
 
-func TestHelpIsNoError(t *testing.T) {
+func TestEdgeVPNCommand_HelpExitsZero(t *testing.T) {
 	var stdout, stderr bytes.Buffer
 	require.Zero(t, run(t.Context(), []string{"--help"}, &stdout, &stderr))
 	require.Contains(t, stdout.String(), "--to-mesh PORT=HOST:PORT")
