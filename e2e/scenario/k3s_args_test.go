@@ -110,7 +110,7 @@ func TestLongK3sArgs_BrokenArgsStopAtOneMaster(t *testing.T) {
 	first := ""
 	s.eventually(readyTimeout, "one master tries the new arguments", func() error {
 		for name, row := range s.rows() {
-			if all, err := s.conditions(name); err == nil && !row.Ready && all.Has(condition.K3sNotRunning) {
+			if all, err := s.conditions(name); err == nil && !row.Ready && all.Has(condition.K3sCrashLooping) {
 				first = name
 				return nil
 			}
@@ -132,7 +132,7 @@ func TestLongK3sArgs_BrokenArgsStopAtOneMaster(t *testing.T) {
 	s.configure("--debug=perhaps")
 	require.NoError(t, s.Restart(t.Context()))
 	for _, name := range s.names() {
-		s.waitCondition(readyTimeout, name, condition.K3sNotRunning)
+		s.waitCondition(readyTimeout, name, condition.K3sCrashLooping)
 	}
 	s.applyArgs("--node-label=edge.test/color=blue")
 	s.waitAllK3sArg("blue")
