@@ -186,5 +186,3 @@ func (c phaseController) phase(s *site.Snapshot) (api.Phase, condition.Condition
 	}
 	return api.PhaseInstalling, reason
 }
-
-func (m *siteMember) nodeName(id roles.NodeID) string { return site.NameOf(id, m.agent.nameOf) }
