@@ -7,7 +7,6 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
@@ -70,6 +69,5 @@ func (c *Controller) RequestReboot(ctx context.Context, s *site.Snapshot, force 
 	}
 	c.Event("reboot", "reboot requested", "")
 	c.Changed()
-	names := func(id string) string { return c.NodeName(roles.NodeID(id)) }
-	return api.RebootState{Requested: true, Conditions: c.waitReason(s).List().Explain(names)}, nil
+	return api.RebootState{Requested: true, Conditions: c.waitReason(s).List().Explain(c.Names())}, nil
 }
