@@ -124,6 +124,9 @@ type Spec struct {
 	DatastoreEndpoint string
 	TLSSANs           []string
 	EmbeddedRegistry  bool
+	// Mirror is the URL of a registry that containerd tries first for every image, or empty. Setting it requires a
+	// restart; clearing it takes effect at the next start.
+	Mirror string
 	// Args and Env come from the user and are appended to Muster's. With ReplaceArgs, they replace Muster's unreserved
 	// flags, such as the TLSSANs.
 	Args        []string
@@ -171,6 +174,8 @@ type State struct {
 	RestartReason condition.Condition
 	// TokenEpoch is the latest Spec.TokenEpoch whose agent token the running server accepts.
 	TokenEpoch uint64
+	// UsesMirror is set if K3s was started with [Spec.Mirror].
+	UsesMirror bool
 	// Datastore is the status of a server's local datastore.
 	Datastore DatastoreStatus
 	// Unready is the reason why the node is not ready in its role.

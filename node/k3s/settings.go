@@ -31,7 +31,8 @@ type startConfig struct {
 	address        string // Spec.NodeIP
 	version        string // of the K3s binary
 	// sans are the names that the site's policy adds to a server's certificate. They can change at any time.
-	sans string
+	sans   string
+	mirror string // Spec.Mirror
 }
 
 func (s Spec) startConfig(version string) (startConfig, error) {
@@ -49,7 +50,7 @@ func (s Spec) startConfig(version string) (startConfig, error) {
 	if err != nil {
 		return startConfig{}, fmt.Errorf("compare K3s's settings: %w", err)
 	}
-	cfg := startConfig{settingsHash: hashOf(text), address: s.NodeIP.String(), version: version}
+	cfg := startConfig{settingsHash: hashOf(text), address: s.NodeIP.String(), version: version, mirror: s.Mirror}
 	if s.Role == Server {
 		cfg.agentTokenHash, cfg.epoch = hashOf([]byte(s.AgentToken)), s.TokenEpoch
 		cfg.sans = strings.Join(s.listFlags()["tls-san"], ",")
@@ -112,6 +113,7 @@ func (l *lastStart) compare(
 	}
 	// The epoch changed but the token did not, so record the new epoch without a restart.
 	wanted.settingsHash, wanted.address, wanted.version, wanted.sans = l.settingsHash, l.address, l.version, l.sans
+	wanted.mirror = l.mirror
 	return false, condition.Condition{}, l.save(wanted)
 }
 
@@ -128,7 +130,7 @@ func (l *lastStart) restartReason(wanted startConfig) condition.Condition {
 		return condition.K3sConfigChanged.New()
 	case !l.addressChangedAt.IsZero() && time.Since(l.addressChangedAt) >= addressChangeDelay:
 		return condition.K3sAddressChanged.New()
-	case wanted.sans != "" && l.sans != wanted.sans:
+	case wanted.sans != "" && l.sans != wanted.sans, wanted.mirror != "" && l.mirror != wanted.mirror:
 		return condition.K3sConfigChanged.New()
 	case l.agentTokenHash != wanted.agentTokenHash:
 		return condition.K3sAgentTokenChanged.New()
@@ -142,11 +144,11 @@ func (l *lastStart) load() (startConfig, error) {
 		return startConfig{}, err
 	}
 	lines := strings.Split(string(text), "\n")
-	if len(lines) != 7 {
+	if len(lines) != 8 {
 		return startConfig{}, fmt.Errorf("%s is corrupt", l.path)
 	}
 	epoch, err := strconv.ParseUint(lines[2], 10, 64)
-	return startConfig{lines[0], lines[1], epoch, lines[3], lines[4], lines[5]}, err
+	return startConfig{lines[0], lines[1], epoch, lines[3], lines[4], lines[5], lines[6]}, err
 }
 
 // save records the configuration with which K3s was started. It updates the in-memory copy even if the write fails,
@@ -156,8 +158,8 @@ func (l *lastStart) save(cfg startConfig) error {
 	if err := os.MkdirAll(filepath.Dir(l.path), 0o755); err != nil {
 		return fmt.Errorf("save K3s's settings: %w", err)
 	}
-	text := fmt.Sprintf("%s\n%s\n%d\n%s\n%s\n%s\n",
-		cfg.settingsHash, cfg.agentTokenHash, cfg.epoch, cfg.address, cfg.version, cfg.sans)
+	text := fmt.Sprintf("%s\n%s\n%d\n%s\n%s\n%s\n%s\n",
+		cfg.settingsHash, cfg.agentTokenHash, cfg.epoch, cfg.address, cfg.version, cfg.sans, cfg.mirror)
 	if err := durable.WriteFile(l.path, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("save K3s's settings: %w", err)
 	}

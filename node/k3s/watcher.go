@@ -85,8 +85,8 @@ func (w *watcher) progress(join string, now time.Time) (joinStatus joinState, lo
 	return w.join.withTarget(join, now), w.registered.isLost(now), now.Sub(w.lastServed) < unresponsiveTimeout
 }
 
-// setApplied records the applied spec, and the fields that only Apply knows: Version, RestartReason, TokenEpoch and
-// Datastore.
+// setApplied records the applied spec, and the fields that only Apply knows: Version, RestartReason, TokenEpoch,
+// UsesMirror and Datastore.
 func (w *watcher) setApplied(spec Spec, starting bool, joinStatus joinState, applied State) {
 	w.mu.Lock()
 	before := w.spec
@@ -107,6 +107,7 @@ func (w *watcher) setApplied(spec Spec, starting bool, joinStatus joinState, app
 	w.join, w.spec, w.version = joinStatus, &spec, applied.Version
 	was := w.state
 	w.state.RestartReason, w.state.TokenEpoch, w.state.Datastore = applied.RestartReason, applied.TokenEpoch, applied.Datastore
+	w.state.UsesMirror = applied.UsesMirror
 	changed := !w.state.equal(was)
 	w.mu.Unlock()
 	if changed {
@@ -166,6 +167,7 @@ func (w *watcher) watch(ctx context.Context) {
 		}
 		w.mu.Lock()
 		now.RestartReason, now.TokenEpoch = w.state.RestartReason, w.state.TokenEpoch // set by Apply
+		now.UsesMirror = w.state.UsesMirror
 		if now.Datastore = w.state.Datastore; now.Serving {
 			now.Datastore.Corruption = nil // a serving K3s disproves the finding
 		} else if err := now.Datastore.Corruption; err != nil {

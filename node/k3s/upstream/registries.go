@@ -1,0 +1,12 @@
+package upstream
+
+// RegistriesFile configures containerd's mirrors and credentials, unless RegistriesFlag names another file. K3s reads it
+// at startup, and writes a hosts.toml for each registry under "mirrors" or "configs". That file hides the one for
+// AnyRegistry. A mirror's "rewrite" applies to all of its endpoints.
+//
+// Source: pkg/agent/containerd/config.go (getHostConfigs). Read for K3s of 2026.
+const (
+	RegistriesFile = "/etc/rancher/k3s/registries.yaml"
+	RegistriesFlag = "private-registry"
+	AnyRegistry    = "*"
+)
