@@ -224,7 +224,12 @@ bench-peers: build ## benchmark against EdgeVPN, Nebula and wireguard-go
 .PHONY: bench-faults
 bench-faults: build ## benchmark failure detection, elections, replacement, commits, revocation and idle links (80 minutes; BENCH=NAME selects one)
 	e2e/prepare
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '$(or $(BENCH),.)' -skip '^Benchmark(Scale|Images|MasterLost)$$' -benchtime 20x -timeout 2h -v ./e2e/scenario
+	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '$(or $(BENCH),.)' -skip '^Benchmark(Scale|Images|MasterLost|Failover.*)$$' -benchtime 20x -timeout 2h -v ./e2e/scenario
+
+.PHONY: bench-failover
+bench-failover: build ## benchmark workload failover after N (5) power cuts of each kind of node (90 minutes; BENCH=TwoMasters, ThreeMasters or Idle selects a part)
+	e2e/prepare
+	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkFailover$(BENCH)' -benchtime $(or $(N),5)x -timeout 4h -v ./e2e/scenario
 
 .PHONY: bench-scale
 bench-scale: build ## benchmark simultaneous boots of 10, 30 and 60 nodes, N times each (5; 50 minutes)
