@@ -14,6 +14,8 @@ export GOFLAGS := $(GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 TESTFLAGS ?= -v -count=1 -timeout 20m
 D ?= 10m
 SEED ?= 1
+# Only the long tests need Helm. Building it first keeps the build out of their timeouts.
+WITH_HELM = HELM_BIN=$${HELM_BIN:-$$(e2e/helm/build)}
 
 .PHONY: help
 help: ## list the targets
@@ -68,8 +70,9 @@ package: build build/tools/nfpm ## build the .deb and .rpm for the host's archit
 	deploy/package/build bin/muster $$($(GO) env GOARCH) $(VERSION) build
 
 .PHONY: os-image
-os-image: build ## build the Muster OS image in build/os, or build/os-arm64 with OS_ARCH=arm64 (needs root; VERSION, K3S_BIN, OS_OUT)
-	VERSION=$(VERSION) MUSTER_BIN=$(CURDIR)/bin/muster deploy/os/build
+os-image: build ## build the Muster OS image in build/os, or build/os-arm64 with OS_ARCH=arm64 (needs root; VERSION, K3S_BIN, HELM_BIN, OS_OUT)
+	set -e; helm=$${HELM_BIN-$$(GOARCH=$(OS_ARCH) e2e/helm/build)}; \
+	HELM_BIN=$$helm VERSION=$(VERSION) MUSTER_BIN=$(CURDIR)/bin/muster deploy/os/build
 
 .PHONY: demo
 demo: ## run a site with 3 masters, 1 worker and a sample application on this machine (DEMO_EXIT=1 tears it down afterwards)
@@ -140,21 +143,21 @@ test-long: test test-long-e2e ## run `make test` and the tests that are too slow
 	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' ./e2e/sim
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	e2e/vm/prepare
-	$(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$($(GO) list ./... | grep -vE '/e2e/(scenario|systemd|vm/scenario)$$')
+	$(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$($(GO) list ./... | grep -vE '/e2e/(scenario|systemd|vm/scenario)$$')
 	$(VMTEST) -timeout 30m -run '^Test(ClockSkew_|BIOS_Boots)' ./e2e/vm/scenario
 
 .PHONY: test-long-e2e
 test-long-e2e: build ## run only the long scenarios
 	e2e/prepare
 	e2e/systemd/prepare
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 90m -parallel 2 -run '^TestLong' ./e2e/systemd ./e2e/scenario
+	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 90m -parallel 2 -run '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: e2e-k3s
 e2e-k3s: build ## run all K3s-dependent tests on K3S_BIN or a downloaded release, and print a report (RUN=regexp selects tests)
 	e2e/prepare
 	@# Six machines for the site merge: the default of twenty fits into memory only with the fake's hollow nodes.
 	set -e; if [ "$${K3S_BIN:-download}" = download ]; then K3S_BIN=$$(e2e/download-k3s); fi; \
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$$(realpath -s "$$K3S_BIN") MUSTER_SWITCHED=$${MUSTER_SWITCHED:-6} \
+	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$$(realpath -s "$$K3S_BIN") MUSTER_SWITCHED=$${MUSTER_SWITCHED:-6} \
 		$(GO) run ./e2e/k3sreport -run '$(value RUN)'
 
 .PHONY: test-edgevpn

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -17,6 +18,9 @@ import (
 // MaxNodes is the maximum number of nodes in a lab. Each lab has a /24 of the underlay, whose upper addresses are
 // reserved for the switch.
 const MaxNodes = 250
+
+// helmPath is the path of the helm binary in a node.
+const helmPath = "/usr/local/bin/helm"
 
 // Options configures a lab. Every field has a useful zero value, so Options{Nodes: 3, Config: c} is enough.
 type Options struct {
@@ -37,6 +41,8 @@ type Options struct {
 	// K3s is the k3s binary to install in the nodes' /usr/local/bin, along with kubectl. If empty, nodes have no K3s. A
 	// lab is air-gapped, so K3s imports the k3s-airgap-images* archives from the binary's directory.
 	K3s string
+	// Helm is the helm binary to install in the nodes' /usr/local/bin. Only bundles with charts need it.
+	Helm string
 	// Image is the initial content of each node's slots, as a reference for `muster upgrade`. Such a node
 	// selects a slot on each boot. It uses only the image's metadata, and its muster and k3s binaries unless they are
 	// stubs ([WriteImage]). If empty, nodes have no OS image.
@@ -107,6 +113,14 @@ func (o *Options) applyDefaults() error {
 		if o.K3s, err = resolveExecutable(o.K3s); err != nil {
 			return fmt.Errorf("k3s binary: %w", err)
 		}
+	}
+	if o.Helm != "" {
+		if o.Helm, err = resolveExecutable(o.Helm); err != nil {
+			return fmt.Errorf("helm binary: %w", err)
+		}
+		binds := map[string]string{helmPath: o.Helm}
+		maps.Copy(binds, o.Binds)
+		o.Binds = binds
 	}
 	if o.Image != "" {
 		if _, err := image.Parse(o.Image); err != nil {

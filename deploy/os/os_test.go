@@ -215,7 +215,7 @@ func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 		require.NoError(t, os.WriteFile(path, []byte(text), 0o755))
 	}
 	cmd := exec.Command(here + "/build")
-	cmd.Env = append(os.Environ(), "OS_TREE=1", "OS_OUT="+here+"/out", "OS_ARCH=", "VERSION=v1",
+	cmd.Env = append(os.Environ(), "OS_TREE=1", "OS_OUT="+here+"/out", "OS_ARCH=", "VERSION=v1", "HELM_BIN=",
 		"MUSTER_BIN="+here+"/muster", "K3S_BIN="+base+"/usr/bin/k3s")
 	cmd.Env = append(cmd.Env, env...)
 	out, err := cmd.CombinedOutput()
@@ -239,6 +239,20 @@ func TestOSBuild_RejectsK3sForOtherArchitecture(t *testing.T) {
 	root, output, err = buildTree(t, "K3S_BIN="+k3s)
 	require.NoError(t, err, output)
 	require.Equal(t, readFile(t, k3s), readFile(t, root+"/usr/bin/k3s"))
+}
+
+func TestOSBuild_InstallsHelmOfSameArchitecture(t *testing.T) {
+	helm := filepath.Join(t.TempDir(), "helm")
+	require.NoError(t, os.WriteFile(helm, []byte(elfHeader(elf.EM_AARCH64)), 0o755))
+	root, output, err := buildTree(t, "HELM_BIN="+helm)
+	require.Error(t, err)
+	require.Contains(t, output, "HELM_BIN "+helm+" is not built for ")
+	require.NoDirExists(t, root)
+
+	require.NoError(t, os.WriteFile(helm, []byte(elfHeader(elf.EM_X86_64)), 0o755))
+	root, output, err = buildTree(t, "HELM_BIN="+helm)
+	require.NoError(t, err, output)
+	require.Equal(t, readFile(t, helm), readFile(t, root+"/usr/bin/helm"))
 }
 
 func TestOSBuild_EmbedsK3sImages(t *testing.T) {

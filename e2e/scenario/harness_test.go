@@ -214,6 +214,30 @@ func withImage(ref string) func(*lab.Options) {
 
 func withoutK3sBinary(o *lab.Options) { o.K3s = "" }
 
+// helmBinary returns the path of HELM_BIN, or of a Helm that is built from source. The first build takes minutes, so
+// only tests named TestLong… may call it.
+func helmBinary(t testing.TB) string {
+	t.Helper()
+	path := os.Getenv("HELM_BIN")
+	if path == "" {
+		build := exec.CommandContext(t.Context(), "../helm/build")
+		build.Stderr = os.Stderr
+		out, err := build.Output()
+		require.NoError(t, err, "build Helm")
+		path = strings.TrimSpace(string(out))
+	}
+	path, err := filepath.Abs(path)
+	require.NoError(t, err)
+	return path
+}
+
+// withHelm installs [helmBinary] in the nodes.
+func withHelm(t testing.TB) func(*lab.Options) {
+	t.Helper()
+	path := helmBinary(t)
+	return func(o *lab.Options) { o.Helm = path }
+}
+
 // withHollowPods makes the fake K3s simulate pods, which would otherwise cause most of the load.
 func withHollowPods(o *lab.Options) { o.Env = append(o.Env, "K3SLAB_HOLLOW=1") }
 

@@ -40,7 +40,8 @@ to read it from standard input, which keeps it out of shell history and sudo log
 neither a token nor --config, the machine displays a pairing code for ` + "`muster pair`" + `.
 
 K3s is downloaded and verified unless /usr/local/bin/k3s or /usr/bin/k3s exists. On an
-existing node, --k3s upgrades K3s; upgrade the masters first.
+existing node, --k3s upgrades K3s; upgrade the masters first. Helm, which applies
+bundles, is downloaded along with K3s unless Helm 4 is installed.
 
 To undo the join, run ` + "`muster node leave`" + ` and remove the package.`,
 		Example: `  muster join - < token.txt
@@ -139,6 +140,13 @@ func join(c *cobra.Command, given []byte, k3s string) (err error) {
 	if cfg.K3s.Enabled {
 		if hostCfg.K3s, _, err = findK3s(c, host, cfg, k3s); err != nil {
 			return cmdutil.WrapInterrupted(err, "nothing was changed")
+		}
+	}
+	if hostCfg.K3s.URL != "" { // the machine has Internet access
+		if err := downloadHelm(c, cfg); c.Context().Err() != nil {
+			return cmdutil.WrapInterrupted(c.Context().Err(), "nothing was changed")
+		} else if err != nil {
+			fmt.Fprintf(c.ErrOrStderr(), "warning: %v. Only bundles need Helm, and the node retries then.\n", err)
 		}
 	}
 	if free := hostos.FreePort(port); free != port && cfg.Origin("p2p.vpn.port").IsDefault() {
@@ -322,6 +330,17 @@ func probeK3s(c *cobra.Command, client *http.Client, source release.Source) (pat
 		_ = os.Remove(node.DefaultStateDir)
 	}
 	return path, version, err
+}
+
+// downloadHelm fetches Helm unless the machine has it. The agent would do so for the first bundle, but by then the
+// machine may be offline.
+func downloadHelm(c *cobra.Command, cfg *config.Config) error {
+	progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+	defer progress.Close()
+	finder := release.NewHelmFinder(node.K3sDir(node.DefaultStateDir), fetch.NewClient(cfg.CACerts))
+	finder.SetProgress(func(done, total int64) { progress.Report("download Helm", done, total) })
+	_, err := finder.Find(c.Context())
+	return err
 }
 
 // printJoined prints a summary of the new node, and what Muster does not manage on it.

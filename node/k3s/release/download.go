@@ -30,7 +30,7 @@ const (
 // errChecksum marks a complete download with the wrong checksum.
 var errChecksum = errors.New("checksum")
 
-// downloader downloads a K3s release file.
+// downloader downloads a file of a release.
 type downloader struct {
 	client *http.Client
 	stall  time.Duration

@@ -1,5 +1,5 @@
 // Package release locates and downloads K3s binaries, reads their versions, and checks upgrade paths between versions.
-// Downloads are atomic and verified against a checksum.
+// It also locates and downloads Helm. Downloads are atomic and verified against a checksum.
 package release
 
 import (
@@ -43,7 +43,7 @@ func Locate(ctx context.Context, client *http.Client, releases, version string) 
 	if err != nil {
 		return Source{}, err
 	}
-	sum, err := fetchChecksum(ctx, client, base, runtime.GOARCH, binary)
+	sum, err := fetchChecksum(ctx, client, checksumsURL(base, runtime.GOARCH), binary)
 	if err != nil {
 		return Source{URL: base + binary}, fmt.Errorf("look up K3s %s: %w", version, err)
 	}
@@ -86,7 +86,7 @@ func Fetch(
 		if _, err := os.Stat(file.path); err == nil { // only a verified file gets this name
 			continue
 		}
-		want, err := fetchChecksum(ctx, http.DefaultClient, base, arch, file.name)
+		want, err := fetchChecksum(ctx, http.DefaultClient, checksumsURL(base, arch), file.name)
 		if err == nil {
 			from := downloader{client: http.DefaultClient, stall: stallTimeout, max: maxDownloadSize}
 			from.progress = func(done, total int64) { progress(file.name, done, total) }
@@ -99,11 +99,14 @@ func Fetch(
 	return path, nil
 }
 
-// fetchChecksum returns the checksum of a file of the release at base, from the checksum file for arch.
-func fetchChecksum(ctx context.Context, client *http.Client, base, arch, name string) ([]byte, error) {
+// checksumsURL returns the URL of the checksum file for arch of the K3s release at base.
+func checksumsURL(base, arch string) string { return base + "sha256sum-" + arch + ".txt" }
+
+// fetchChecksum returns the checksum of the named file, from a list in the format of sha256sum(1).
+func fetchChecksum(ctx context.Context, client *http.Client, listURL, name string) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, stallTimeout, fmt.Errorf("no response for %s", stallTimeout))
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"sha256sum-"+arch+".txt", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, listURL, nil)
 	if err != nil {
 		return nil, err
 	}
