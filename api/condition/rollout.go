@@ -266,3 +266,24 @@ var (
 		Message: "K3s will start once the node knows which K3s version the masters run.",
 	})
 )
+
+// The application's part in a rollout.
+var (
+	ApplicationNotStaged = define(Definition{
+		Code: "ApplicationNotStaged", Severity: Pending,
+		Message: "Waiting for {@node} to stage application {version}.",
+	})
+	ApplicationAwaitsOS = define(Definition{
+		Code: "ApplicationAwaitsOS", Severity: Pending,
+		Message: "The application is installed after {@node} has upgraded its OS.",
+	})
+	ApplicationLacksOS = define(Definition{
+		Code: "ApplicationLacksOS", Severity: Warning,
+		Message: "Application {version} is not installed, because its OS image is quarantined and no node runs it.",
+		Remedy:  "Run `muster rollout start` with a fixed bundle.",
+	})
+	ApplicationRejected = define(Definition{
+		Code: "ApplicationRejected", Severity: Warning,
+		Message: "Application {version} failed its health check.",
+	})
+)

@@ -23,6 +23,7 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 	p := rollout.Input{
 		State: s.RolloutState, Now: now, BlockedReason: s.restartBlocker(),
 		Configuration: s.Configuration.TargetRevision().ID(), ConfigurationCanary: string(s.Configuration.Canary),
+		WithoutKubernetes: !s.State.Policy.Kubernetes,
 	}
 	if s.IsCoordinator() {
 		p.Coordinator = string(s.Self)
@@ -39,6 +40,9 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		m.Master = m.Master || slices.Contains(voters, id)
 		m.Untrusted = i < len(s.State.Members) && !s.State.IsTrusted(s.State.Members[i])
 		m.Alive = n.health.Alive && !n.health.Conflict
+		if m.Master && m.Alive {
+			p.ApplicationProgress = condition.First(p.ApplicationProgress, f.Rollout.ApplicationProgress)
+		}
 		settled := seenFor >= FactsSettleDelay
 		m.Serving = f.Kubernetes.Serving && settled
 		// A node that does not boot from a slot has no image to assess.
@@ -140,6 +144,7 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 			Current: f.Configuration.ID, OnTrial: f.Configuration.Pending, Rejected: f.Configuration.Rejected,
 			Local: f.Configuration.Local,
 		},
+		Applications: f.Application.Staged(), ApplicationProblem: f.Application.Problem,
 		Problem: problem, UnhealthyReason: condition.First(problem, f.Condition),
 		Running: rollout.Image{Digest: f.Image, Version: f.ImageVersion, K3sMinor: f.Rollout.K3sMinor},
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"reflect"
 )
 
 // Author identifies the node that proposes a change to a State.
@@ -32,7 +33,7 @@ func Check(before, after State, by Author) error {
 		return errors.New("only the coordinator may grant or release a restart lease, and only the holder may start it")
 	}
 	if by.Master {
-		return nil
+		return checkApplication(before, after)
 	}
 	if hold, held := after.Holds[by.ID]; held && jsonSize(hold.Reason) <= MaxReasonLength {
 		own = Apply(own, Hold{ID: by.ID, HoldInfo: hold})
@@ -52,4 +53,14 @@ func Check(before, after State, by Author) error {
 		return errors.New("only masters may change the rollout")
 	}
 	return nil
+}
+
+// checkApplication limits a master other than the coordinator to undoing the application.
+func checkApplication(before, after State) error {
+	for _, allowed := range []State{before, Apply(before, Undo{})} {
+		if reflect.DeepEqual(allowed.Application, after.Application) {
+			return nil
+		}
+	}
+	return errors.New("only the coordinator may begin or assess the trial of an application")
 }

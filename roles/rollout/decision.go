@@ -48,7 +48,7 @@ type (
 	}
 	// Resume removes a hold. With ID "" it also clears a halt and cancels a rollback.
 	Resume struct{ ID string }
-	// Undo rolls back the upgraded machines. The coordinator also issues it if Target.UndoOnFailure is set.
+	// Undo rolls back the upgraded machines and the application. The coordinator also issues it if Target.UndoOnFailure is set.
 	Undo struct{}
 	// Unquarantine lets an image be tried again, on all hardware.
 	Unquarantine struct{ Digest string }
@@ -57,7 +57,8 @@ type (
 // Decisions of the coordinator, see Next.
 type (
 	// MarkStaged records that the image is staged on every machine that can stage it, so restarts may begin.
-	MarkStaged struct{}
+	// ChangesOS is as in [State].
+	MarkStaged struct{ ChangesOS bool }
 	// GrantLease allows a machine to restart.
 	GrantLease struct {
 		ID      string
@@ -102,11 +103,14 @@ func (d Start) apply(s *State) {
 	if f := s.Followed; d.Origin != f.Tag && f.Reason.IsZero() && f.Image.Digest != "" {
 		setKey(&s.OriginRevisions, f.Tag, f.Image.Digest) // a user's target overrides the followed tag
 	}
+	s.ChangesOS = s.ChangesOS && s.Target.Digest == d.Target.Digest
 	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false
 	// Only a new target evicts entries from these lists: a worker's report must not displace that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == KindReboot })
-	s.History = append(s.History, HistoryEntry{Image: d.Target.Image, Origin: d.Origin, At: d.At})
+	entry := HistoryEntry{Image: d.Target.Image, Origin: d.Origin, At: d.At}
+	entry.Application = Application{} // the record is limited in size
+	s.History = append(s.History, entry)
 	s.History = s.History[max(0, len(s.History)-maxHistory):]
 }
 
@@ -124,8 +128,12 @@ func (d Unquarantine) apply(s *State) {
 	s.Quarantine = slices.DeleteFunc(s.Quarantine, func(m QuarantineEntry) bool { return m.Digest == d.Digest })
 }
 
-func (Undo) apply(s *State)       { s.Undo = true }
-func (MarkStaged) apply(s *State) { s.Staged = true }
+func (Undo) apply(s *State) {
+	s.Undo = true
+	s.Application.undo(s.Target.Digest)
+}
+
+func (d MarkStaged) apply(s *State) { s.Staged, s.ChangesOS = true, s.ChangesOS || d.ChangesOS }
 
 func (d GrantLease) apply(s *State) {
 	s.Fence++

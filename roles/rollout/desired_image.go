@@ -9,17 +9,19 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 	hold, held := s.activeHold(m.ID)
 	image, supported := target.ForPlatform(m.Platform)
 	switch {
+	case m.Running.Digest == "" && !target.Application.IsZero() && !target.HasOS():
+		return m.Running, nil
 	case m.Running.Digest == "":
 		return m.Running, condition.UpgradeNeedsOSImage.New().List()
 	case held:
 		return m.Running, append(condition.NodeHeld.New("node", m.ID).List(), hold.conditions()...)
 	case s.violatesSkew(m):
 		image, supported = s.matchingImage(s.masters().firstServing(m, isOlder), m)
-	case target.Digest == "":
+	case !target.HasOS():
 		return m.Running, nil
 	case !target.Only.matches(m):
 		return m.Running, condition.NodeNotSelected.New().List()
-	case s.State.Undo && !target.Matches(m.Running.Digest):
+	case s.State.Undo && (!s.State.undoesOS() || !target.Matches(m.Running.Digest)):
 		return m.Running, nil
 	case s.State.Undo && m.Previous.Digest == "":
 		return m.Running, condition.NoRollbackImage.New().List()

@@ -43,6 +43,7 @@ func Next(s Input) []Decision {
 		p.grantRequest()
 		p.planStaging()
 		p.grantUpgradeLeases()
+		p.planTrial()
 	}
 	return p.decisions
 }
@@ -149,10 +150,12 @@ func (p *planner) planStaging() {
 			return
 		}
 		timedOut := !m.Master && p.timeInStep(m) >= stagingTimeout
-		ready = ready && (step != Staging || timedOut)
+		// A node whose version predates bundles stages the application after its upgrade.
+		awaitsApplication := p.awaitsApplication(m) && !m.MayPredateBundles
+		ready = ready && (step != Staging || timedOut) && !awaitsApplication
 	}
 	if ready && !p.State.Staged {
-		p.decide(MarkStaged{})
+		p.decide(MarkStaged{ChangesOS: !p.State.Target.Application.IsZero() && p.isOSNew()})
 	}
 }
 

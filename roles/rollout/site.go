@@ -19,6 +19,10 @@ type Input struct {
 	Configuration string
 	// ConfigurationCanary is the ID of the node that the user chose to try it first, or empty.
 	ConfigurationCanary string
+	// WithoutKubernetes means that the site runs no Kubernetes, so an application is only staged.
+	WithoutKubernetes bool
+	// ApplicationProgress is what the application reconciler is doing or waiting for. It is for display only.
+	ApplicationProgress condition.Condition
 	// Timers holds the coordinator's step timers.
 	Timers StepTimers
 	// Now is the wall-clock time. It is used for maintenance windows, hold expiry and release policies.
@@ -62,6 +66,12 @@ type Machine struct {
 	Configuration     ConfigurationStatus
 	// Staged is the digest of a fully downloaded image that is not set to boot yet.
 	Staged string
+	// Applications holds the digests (Application.Digest) of the applications that are complete in the node's store.
+	Applications []string
+	// ApplicationProblem is why the node cannot stage an application.
+	ApplicationProblem condition.Condition
+	// MayPredateBundles means that the version of Muster in one of the node's slots does not know bundles.
+	MayPredateBundles bool
 	// Rejected is the digest of an image that the node found faulty.
 	Rejected string
 	// RollbackReason is why the node last rolled back.

@@ -22,6 +22,10 @@ type State struct {
 	// Staged means that the target (or the intermediate image, where one is needed) is staged on every machine that can
 	// stage it. No upgrade restart begins before that.
 	Staged bool `json:"staged,omitempty"`
+	// ChangesOS means that the target is a bundle whose OS image was new to the site. Only then does Undo apply to it.
+	ChangesOS bool `json:"changes_os,omitempty"`
+	// Application is the state of the site's application.
+	Application ApplicationState `json:"application,omitzero"`
 
 	// Leases holds the restart leases by node ID.
 	Leases map[string]Lease `json:"leases,omitempty"`
@@ -40,7 +44,7 @@ type State struct {
 	HaltReason condition.List `json:"halt_reason,omitempty"`
 	// HaltedBy is the ID of the node that caused the halt. It is empty if several did.
 	HaltedBy string `json:"halted_by,omitempty"`
-	// Undo means that machines that run the target roll back to their previous image.
+	// Undo means that the site returns to what it ran before the target: the previous image and application.
 	Undo bool `json:"undo,omitempty"`
 }
 
@@ -103,6 +107,9 @@ type QuarantineEntry struct {
 
 // IsHalted reports whether the planner has halted the rollout.
 func (s State) IsHalted() bool { return len(s.HaltReason) > 0 }
+
+// undoesOS reports whether the machines that run the target roll back to their previous image.
+func (s State) undoesOS() bool { return s.Undo && (s.Target.Application.IsZero() || s.ChangesOS) }
 
 func (s State) clone() State {
 	s.OriginRevisions, s.Leases = maps.Clone(s.OriginRevisions), maps.Clone(s.Leases)

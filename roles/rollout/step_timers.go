@@ -14,6 +14,9 @@ type stepTimer struct {
 	// request is the node's pending request, and requestAge how long it has been pending.
 	request    Subject
 	requestAge time.Duration
+	// application is the digest of the application that the node is staging, and applicationAge for how long.
+	application    string
+	applicationAge time.Duration
 }
 
 // activity identifies what a timer measures. A change resets the timer.
@@ -48,6 +51,12 @@ func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 		if before.request == now.request {
 			now.requestAge = before.requestAge + elapsed
 		}
+		if s.lacksApplication(m) && !stopped {
+			now.application = s.State.Target.Application.Digest
+			if before.application == now.application {
+				now.applicationAge = before.applicationAge + elapsed
+			}
+		}
 		unused := now.fence > 0 && now.step == Draining && now.elapsed >= beginTimeout
 		now.idle = !m.Request.IsZero() && (before.idle || unused)
 		t[m.ID] = now
@@ -58,6 +67,14 @@ func (t StepTimers) Advance(s Input, elapsed time.Duration) {
 func (s *Input) requestAge(m *Machine) time.Duration {
 	if seen := s.Timers[m.ID]; seen.request == m.Request.Subject {
 		return seen.requestAge
+	}
+	return 0
+}
+
+// applicationStagingAge returns how long a node has been staging the target's application.
+func (s *Input) applicationStagingAge(m *Machine) time.Duration {
+	if seen := s.Timers[m.ID]; seen.application == s.State.Target.Application.Digest {
+		return seen.applicationAge
 	}
 	return 0
 }

@@ -1,11 +1,12 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
 
-// Target is the OS image that a site should run, and the rollout strategy. It is set once for the whole site.
+// Target is the OS image or bundle that a site should run, and the rollout strategy. It is set once for the whole site.
 type Target struct {
 	Image
 	// Intermediate is the image to install first on machines that are too old for the target (see
@@ -36,18 +37,29 @@ func NewTarget(image Image) Target {
 	return Target{Image: image, MaxUnavailable: IntOrPercent{Count: 1}, Soak: time.Minute}
 }
 
-// Image is an operating system that a machine can boot.
+// Image is an operating system that a machine can boot, or a bundle: an application and optionally an operating system.
 type Image struct {
-	// Digest is "sha256:…". For a multi-platform image it is the digest of the index, which no machine runs.
+	// Digest is "sha256:…". For a multi-platform image or a bundle it is the digest of the index, which no machine runs.
 	Digest string `json:"digest"`
-	// Platforms maps each platform ("linux/arm64") to its digest. If it is empty, the image is for all machines.
+	// Platforms maps each platform ("linux/arm64") to the digest of its OS. If it is empty, an OS image is for all
+	// machines, and a bundle has no OS. A bundle with an OS sets it even for a single platform.
 	Platforms map[string]string `json:"platforms,omitempty"`
-	// Version is the human-readable version.
+	// Version is the human-readable version. For a bundle it is that of the bundle.
 	Version string `json:"version"`
 	// K3sMinor is the minor version of its K3s: 34 for v1.34.2+k3s1. It is 0 where Kubernetes does not run.
 	K3sMinor int `json:"k3s_minor,omitempty"`
 	// Source is the location that machines pull it from, or "" if unspecified.
 	Source string `json:"source,omitempty"`
+
+	// Application is set for a bundle. OSVersion is the version of the bundle's OS image, if it has one.
+	Application Application `json:"application,omitzero"`
+	OSVersion   string      `json:"os_version,omitempty"`
+}
+
+// HasOS reports whether there is an operating system to boot. That is not so for the zero value, and for a bundle that
+// has only an application.
+func (i Image) HasOS() bool {
+	return i.Digest != "" && (i.Application.IsZero() || len(i.Platforms) > 0)
 }
 
 // Matches reports whether a machine that runs digest runs this image.
@@ -63,11 +75,12 @@ func (i Image) Matches(digest string) bool {
 	return false
 }
 
-// ForPlatform resolves the image for a platform, and reports whether the platform is supported.
+// ForPlatform resolves the OS image for a platform, and reports whether the platform is supported.
 func (i Image) ForPlatform(platform string) (_ Image, supported bool) {
 	if len(i.Platforms) > 0 {
 		i.Digest, supported = i.Platforms[platform]
-		i.Platforms = nil
+		i.Version = cmp.Or(i.OSVersion, i.Version)
+		i.Platforms, i.Application, i.OSVersion = nil, Application{}, ""
 		return i, supported
 	}
 	return i, true

@@ -1,0 +1,215 @@
+package rollout
+
+import (
+	"slices"
+
+	"github.com/muster-edge/muster/api/condition"
+)
+
+// Application is the part of a bundle that runs in Kubernetes: Helm charts and their container images. The zero value
+// is no application.
+type Application struct {
+	// Digest ("sha256:…") is that of the application manifest, and identifies the application.
+	Digest string `json:"digest"`
+	// Version is the bundle's version, of at most MaxVersionLength bytes.
+	Version string `json:"version"`
+	// Bundle is the digest of the signed index that lists the manifest. Source is a reference that is pinned to it.
+	Bundle string `json:"bundle"`
+	Source string `json:"source,omitempty"`
+	// Platforms lists the platforms ("linux/arm64") whose container images the bundle has. Empty means all.
+	Platforms []string `json:"platforms,omitempty"`
+	// NoRollback means that no earlier application may be installed automatically once this one has been tried.
+	NoRollback bool `json:"no_rollback,omitempty"`
+}
+
+// IsZero reports whether there is no application.
+func (a Application) IsZero() bool { return a.Digest == "" }
+
+// Supports reports whether nodes of a platform can run the application. An unknown platform ("") is supported.
+func (a Application) Supports(platform string) bool {
+	return len(a.Platforms) == 0 || platform == "" || slices.Contains(a.Platforms, platform)
+}
+
+// ApplicationMode says what the application reconciler does.
+//
+//	             BeginTrial           FailApplication, Undo
+//	installed ──────────────► trial ────────────────────────► rollback, or failed if none is possible
+//	    ▲                       │                                │
+//	    └─── PassApplication ───┴────────────────────────────────┘
+//
+// [BeginTrial] is possible in every mode. [Undo] also leads from installed to rollback.
+type ApplicationMode string
+
+// The values appear in `muster rollout status -o json`.
+const (
+	// ModeNone means that the site has never had an application.
+	ModeNone ApplicationMode = ""
+	// ModeInstalled keeps the good application installed, for example after a restore of the datastore. It has no verdict.
+	ModeInstalled ApplicationMode = "installed"
+	// ModeTrial installs a new application with its hooks, and assesses it.
+	ModeTrial ApplicationMode = "trial"
+	// ModeRollback installs the good application again without hooks, and waits until it is ready.
+	ModeRollback ApplicationMode = "rollback"
+	// ModeFailed leaves a failed application in place, because it is the site's first or forbids a rollback.
+	ModeFailed ApplicationMode = "failed"
+)
+
+// ApplicationState is the state of a site's application. It outlives the target that brought the application.
+type ApplicationState struct {
+	Mode ApplicationMode `json:"mode,omitempty"`
+	// Attempt increases with every trial and every rollback. It fences verdicts: one on an earlier attempt has no effect.
+	Attempt uint64 `json:"attempt,omitempty"`
+	// Good is the last application that passed its trial. Previous is the one before it, which [Undo] returns to.
+	Good     Application `json:"good,omitzero"`
+	Previous Application `json:"previous,omitzero"`
+	// Trial is the application on trial. It is set only in ModeTrial.
+	Trial Application `json:"trial,omitzero"`
+	// Failed is the application that failed the last trial, and Reason says why. The next trial clears both.
+	Failed Application         `json:"failed,omitzero"`
+	Reason condition.Condition `json:"reason,omitzero"`
+	// RollbackProblem is why the rollback missed its deadline. The rollback continues nevertheless.
+	RollbackProblem condition.Condition `json:"rollback_problem,omitzero"`
+	// Irreversible means that an application with NoRollback has been tried since Good passed.
+	Irreversible bool `json:"irreversible,omitempty"`
+}
+
+// DesiredApplication is the application reconciler's work.
+type DesiredApplication struct {
+	// Application should be installed now. It is zero in ModeNone and ModeFailed, in which nothing may be changed.
+	Application
+	Mode ApplicationMode
+	// Attempt identifies the trial or rollback in [PassApplication] and [FailApplication]. When it changes, the deadline
+	// and the soak time (Target.Soak) start again, even for the same application.
+	Attempt uint64
+}
+
+// DesiredApplication returns what should be installed now. Pauses and maintenance windows have been taken into account:
+// they delay the start of a trial, and never interrupt one.
+func (s State) DesiredApplication() DesiredApplication {
+	a := s.Application
+	desired := DesiredApplication{Mode: a.Mode, Attempt: a.Attempt}
+	switch a.Mode {
+	case ModeTrial:
+		desired.Application = a.Trial
+	case ModeInstalled, ModeRollback:
+		desired.Application = a.Good
+	}
+	return desired
+}
+
+// KeptApplications returns the applications that every node keeps in its store, without duplicates. The most urgent
+// comes first: those whose pods may be running, then the target's, then the one that [Undo] returns to.
+func (s State) KeptApplications() (kept []Application) {
+	a := s.Application
+	all := []Application{a.Trial, a.Good, s.Target.Application, a.Previous}
+	if a.Mode == ModeFailed {
+		all[0] = a.Failed
+	}
+	for _, next := range all {
+		isKept := func(k Application) bool { return k.Digest == next.Digest }
+		if !next.IsZero() && !slices.ContainsFunc(kept, isKept) {
+			kept = append(kept, next)
+		}
+	}
+	return kept
+}
+
+// Decisions about the application. Only the coordinator may commit them.
+type (
+	// BeginTrial puts the target's application on trial, in place of any other. The planner issues it, see [Next].
+	BeginTrial struct{ Application Application }
+	// PassApplication is the reconciler's verdict that a trial has passed, or that a rollback is complete.
+	PassApplication struct{ Desired DesiredApplication }
+	// FailApplication is the reconciler's verdict that a trial has failed. It begins the rollback if one is possible,
+	// and halts the rollout unless that has a newer target. During a rollback it only records the reason, once.
+	// Reason should name the pod or the chart, and is truncated to MaxReasonLength.
+	FailApplication struct {
+		Desired DesiredApplication
+		Reason  condition.Condition
+	}
+)
+
+func (d BeginTrial) apply(s *State) {
+	a := s.Application
+	s.Application = ApplicationState{
+		Mode: ModeTrial, Attempt: a.Attempt + 1, Good: a.Good, Previous: a.Previous, Trial: d.Application,
+		Irreversible: a.Irreversible || d.Application.NoRollback,
+	}
+}
+
+func (d PassApplication) apply(s *State) {
+	a := &s.Application
+	switch {
+	case d.Desired.Attempt != a.Attempt:
+	case a.Mode == ModeRollback:
+		a.Mode, a.RollbackProblem = ModeInstalled, condition.Condition{}
+	case a.Mode == ModeTrial:
+		previous := a.Good
+		switch {
+		case a.Irreversible:
+			previous = Application{}
+		case a.Trial.Digest == a.Good.Digest:
+			previous = a.Previous
+		}
+		*a = ApplicationState{Mode: ModeInstalled, Attempt: a.Attempt, Good: a.Trial, Previous: previous}
+	}
+}
+
+func (d FailApplication) apply(s *State) {
+	a, reason := &s.Application, bounded(d.Reason, MaxReasonLength)
+	switch {
+	case d.Desired.Attempt != a.Attempt:
+	case a.Mode == ModeRollback:
+		a.RollbackProblem = condition.First(a.RollbackProblem, reason)
+	case a.Mode == ModeTrial:
+		a.Mode, a.Failed, a.Reason, a.Trial = ModeFailed, a.Trial, reason, Application{}
+		if a.canRollBack() {
+			a.beginRollback()
+		}
+		if a.Failed.Digest == s.Target.Application.Digest {
+			failed := condition.ApplicationRejected.New("version", a.Failed.Version)
+			Halt{Reason: append(failed.List(), reason.List()...)}.apply(s)
+			s.Undo = s.Undo || (s.Target.UndoOnFailure && a.Mode == ModeRollback)
+		}
+	}
+}
+
+// canRollBack reports whether the good application may replace one that has not passed its trial.
+func (a *ApplicationState) canRollBack() bool { return !a.Good.IsZero() && !a.Irreversible }
+
+func (a *ApplicationState) beginRollback() {
+	a.Mode, a.Attempt, a.Trial = ModeRollback, a.Attempt+1, Application{}
+}
+
+// undo rolls back the application that a bundle brought, if that is possible.
+func (a *ApplicationState) undo(bundle string) {
+	switch {
+	case a.Mode == ModeTrial && a.Trial.Bundle == bundle && a.canRollBack():
+		a.beginRollback()
+	case a.Mode == ModeInstalled && a.Good.Bundle == bundle && !a.Previous.IsZero():
+		a.Good, a.Previous = a.Previous, Application{}
+		a.beginRollback()
+	}
+}
+
+// Describe implements [Decision].
+func (d BeginTrial) Describe(func(string) string) string {
+	return "installing application " + d.Application.Version
+}
+
+// Describe implements [Decision].
+func (d PassApplication) Describe(func(string) string) string {
+	if d.Desired.Mode == ModeRollback {
+		return "rolled back to application " + d.Desired.Version
+	}
+	return "application " + d.Desired.Version + " passed its health check"
+}
+
+// Describe implements [Decision].
+func (d FailApplication) Describe(name func(string) string) string {
+	what := "application " + d.Desired.Version + " failed its health check: "
+	if d.Desired.Mode == ModeRollback {
+		what = "the rollback to application " + d.Desired.Version + " is overdue: "
+	}
+	return what + d.Reason.Report(name).Text()
+}
