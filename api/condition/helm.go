@@ -1,0 +1,76 @@
+package condition
+
+// Progress of the coordinator's application controller.
+var (
+	ChartApplying = define(Definition{
+		Code: "ChartApplying", Severity: Pending,
+		Message: "Helm is applying chart {chart} of {version}.",
+	})
+	ApplicationSoaking = define(Definition{
+		Code: "ApplicationSoaking", Severity: Pending,
+		Message: "The application {version} is ready. It is accepted when it has run for {soak} without a container restart.",
+	})
+	ApplicationAwaitsNode = define(Definition{
+		Code: "ApplicationAwaitsNode", Severity: Pending,
+		Message: "The assessment of {version} waits for {@node}, which is offline or restarting.",
+		Remedy:  "If the node is lost, run `muster node remove {@node}`.",
+	})
+	ApplicationAwaitsBundle = define(Definition{
+		Code: "ApplicationAwaitsBundle", Severity: Pending,
+		Message: "The coordinator cannot apply {version} until it has downloaded the bundle.",
+	})
+	ApplicationAwaitsValues = define(Definition{
+		Code: "ApplicationAwaitsValues", Severity: Pending,
+		Message: "The application is not applied until the coordinator can decrypt the site's values.",
+	})
+)
+
+// Reasons why an application is not healthy, or has failed its trial. The ledger stores them.
+var (
+	ChartInvalid = define(Definition{
+		Code: "ChartInvalid", Severity: Warning,
+		Message: "Chart {chart} does not render with the site's values: {error}.",
+		Remedy:  "Correct the chart, or `applications.values.{chart}` in the site's configuration.",
+	})
+	ChartFailed = define(Definition{
+		Code: "ChartFailed", Severity: Warning,
+		Message: "Helm could not apply chart {chart}: {error}.",
+	})
+	ChartNotReady = define(Definition{
+		Code: "ChartNotReady", Severity: Pending,
+		Message: "The {object} of chart {chart} is not ready: {reason}.",
+	})
+	PodNotReady = define(Definition{
+		Code: "PodNotReady", Severity: Pending,
+		Message: "Pod {namespace}/{pod} of chart {chart} is not ready: {reason}.",
+	})
+	PodRestarted = define(Definition{
+		Code: "PodRestarted", Severity: Warning,
+		Message: "Pod {namespace}/{pod} of chart {chart} keeps restarting (restarts: {restarts}, last exit: {exit}).",
+	})
+)
+
+// Conditions of the site's values, and of releases that no bundle manages any more.
+var (
+	ValuesOnTrial = define(Definition{
+		Code: "ValuesOnTrial", Severity: Pending,
+		Message: "The coordinator is checking the application with the new configuration.",
+	})
+	ValuesRejected = define(Definition{
+		Code: "ValuesRejected", Severity: Warning,
+		Message: "The application failed with the values of configuration {revision}, and uses the previous values.",
+		Remedy: "Run `muster config apply` with a fixed configuration, or `muster config undo` to return to the " +
+			"previous one.",
+	})
+	ValuesLost = define(Definition{
+		Code: "ValuesLost", Severity: Warning,
+		Message: "The application is not updated or repaired, because only the lost masters could decrypt the site's " +
+			"values.",
+		Remedy: "Run `muster config apply` with your copy of the site's configuration file.",
+	})
+	ReleasesOrphaned = define(Definition{
+		Code: "ReleasesOrphaned", Severity: Warning,
+		Message: "These Helm releases are still installed, but are not part of {version}: {releases}.",
+		Remedy:  "Muster never uninstalls a release. Run `helm uninstall --namespace NAMESPACE NAME` to remove one.",
+	})
+)
