@@ -165,7 +165,7 @@ func newUpCommand(dir *string) *cobra.Command {
 	flags.StringVar(&opts.Bridge, "bridge", "", "name of a bridge to share with other labs")
 	addWaitFlags(cmd, &until, &opts.Timeout)
 	flags.StringVar(&opts.K3s, "k3s", "", "K3s binary for the nodes (default: $K3S_BIN, or none)")
-	flags.StringVar(&opts.Helm, "helm", "", "Helm binary for the nodes, to apply bundles (default: $HELM_BIN, or none)")
+	flags.StringVar(&opts.Helm, "helm", "", "Helm binary for the nodes (default: $HELM_BIN, or none)")
 	flags.StringVar(&opts.Image, "image", "", "OS image to put in the nodes' A/B slots; see muster lab image")
 	flags.BoolVar(&opts.Sequential, "one-by-one", false,
 		"start the nodes one at a time, waiting for each agent to respond")
