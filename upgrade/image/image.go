@@ -49,7 +49,8 @@ type Image struct {
 	layered       bool // interpret whiteouts
 	blobs         blobSource
 	progress      func(Progress)
-	signedDigests []v1.Hash // the digests that a signature may cover
+	signedDigests []v1.Hash       // the digests that a signature may cover
+	manifests     []v1.Descriptor // of signedDigests
 	trees         []Tree
 	config        v1.Descriptor // none in a plain tree
 	// platforms holds the entries of the image's index, by platform.

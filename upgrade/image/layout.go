@@ -21,19 +21,17 @@ import (
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
-// openLayout opens an OCI layout (a directory or a tar), or the output of `docker save`. PATH:NAME selects one of
-// several images.
-func openLayout(
-	ctx context.Context, at string, want v1.Platform, key *verifier, o Options,
-) (_ *Image, err error) {
+// openLayout opens an OCI layout (a directory or a tar), or the output of `docker save`, and returns its manifest or
+// index. PATH:NAME selects one of several images.
+func openLayout(ctx context.Context, at string, want v1.Platform, o Options) (_ blobSource, _ []byte, err error) {
 	at, name := splitName(at)
 	at, err = filepath.Abs(at)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	files, err := openFiles(ctx, at, o.Cache)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer func() {
 		if err != nil {
@@ -48,15 +46,15 @@ func openLayout(
 		raw, err = l.pick(ctx, raw, name, want)
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if o.importCache == nil {
-		return openBlobs(ctx, l, raw, want, key, o.Progress)
+		return l, raw, nil
 	}
 	if err := o.importCache.put(hashBytes(raw), raw); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return openBlobs(ctx, cachingLayout{l, o.importCache}, raw, want, key, o.Progress)
+	return cachingLayout{l, o.importCache}, raw, nil
 }
 
 // splitName splits PATH:NAME as skopeo does. The longest prefix that exists is the path, even if it contains colons.

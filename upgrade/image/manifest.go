@@ -42,14 +42,15 @@ func openBlobs(
 	ctx context.Context, store blobSource, raw []byte, want v1.Platform, key *verifier, progress func(Progress),
 ) (*Image, error) {
 	var chain []v1.Hash // digests that a signature may cover: the indexes, then the manifest
+	var manifests []v1.Descriptor
 	var platforms map[string]v1.Descriptor
 	for len(chain) < maxNesting {
 		chain = append(chain, hashBytes(raw))
-		kind, err := mediaType(raw)
+		current, err := describe(raw)
 		if err != nil {
 			return nil, err
 		}
-		if kind.IsImage() {
+		if manifests = append(manifests, current); current.MediaType.IsImage() {
 			if key != nil {
 				// One valid signature is enough. It may be on the index, which covers the manifests that it lists.
 				if err := key.verifyChain(ctx, store, chain, false).requireOne(store); err != nil {
@@ -58,7 +59,7 @@ func openBlobs(
 			}
 			i, err := openManifest(ctx, store, raw, want, progress)
 			if err == nil {
-				i.signedDigests, i.platforms = chain, platforms
+				i.signedDigests, i.manifests, i.platforms = chain, manifests, platforms
 			}
 			return i, err
 		}
@@ -173,7 +174,7 @@ func openManifest(
 	var packed, announced int64
 	for n, d := range m.Layers {
 		diffID := config.RootFS.DiffIDs[n]
-		if err := checkDescriptor(d, 1<<40); err != nil {
+		if err := checkDescriptor(d, maxBlobSize); err != nil {
 			return nil, err
 		}
 		if err := checkDigest(diffID); err != nil {

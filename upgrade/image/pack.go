@@ -266,15 +266,28 @@ func writeArchive(
 	if err != nil {
 		return err
 	}
-	name := func(d v1.Descriptor) string { return "blobs/sha256/" + d.Digest.Hex }
 	var names []string
 	for _, layer := range layers {
-		names = append(names, name(layer))
+		names = append(names, blobName(layer))
 	}
-	saved, err := json.Marshal([]map[string]any{{"Config": name(config), "Layers": names}})
+	saved, err := json.Marshal([]map[string]any{{"Config": blobName(config), "Layers": names}})
 	if err != nil {
 		return err
 	}
+	files := []layoutEntry{{"oci-layout", []byte(layoutFile)}, {"index.json", index}, {"manifest.json", saved}}
+	return writeTar(ctx, path, out, epoch, files, slices.Concat([]v1.Descriptor{manifest, config}, layers, signatures))
+}
+
+// layoutEntry is a file of a layout that is not a blob.
+type layoutEntry struct {
+	name string
+	data []byte
+}
+
+func blobName(d v1.Descriptor) string { return "blobs/sha256/" + d.Digest.Hex }
+
+// writeTar writes files, and blobs of the layout out, to an archive.
+func writeTar(ctx context.Context, path, out string, epoch time.Time, files []layoutEntry, blobs []v1.Descriptor) error {
 	return durable.Write(path, 0o644, func(w io.Writer) error {
 		t := tar.NewWriter(w)
 		add := func(name string, size int64, from io.Reader) error {
@@ -286,21 +299,17 @@ func writeArchive(
 			_, err := io.Copy(t, contextReader{ctx, from})
 			return err
 		}
-		small := []struct {
-			name string
-			data []byte
-		}{{"oci-layout", []byte(layoutFile)}, {"index.json", index}, {"manifest.json", saved}}
-		for _, s := range small {
+		for _, s := range files {
 			if err := add(s.name, int64(len(s.data)), bytes.NewReader(s.data)); err != nil {
 				return err
 			}
 		}
-		for _, d := range slices.Concat([]v1.Descriptor{manifest, config}, layers, signatures) {
-			f, err := os.Open(filepath.Join(out, name(d)))
+		for _, d := range blobs {
+			f, err := os.Open(filepath.Join(out, blobName(d)))
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(add(name(d), d.Size, f), f.Close()); err != nil {
+			if err := errors.Join(add(blobName(d), d.Size, f), f.Close()); err != nil {
 				return err
 			}
 		}

@@ -89,23 +89,17 @@ func (h *host) name() string {
 	return h.repo.RegistryStr()
 }
 
-func openRegistry(
-	ctx context.Context, ref name.Reference, want v1.Platform, key *verifier, o Options,
-) (_ *Image, err error) {
+// openRegistry returns a reference's repository, and its manifest or index.
+func openRegistry(ctx context.Context, ref name.Reference, o Options) (blobSource, []byte, error) {
 	r, err := newRegistry(ref, o)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, r.close())
-		}
-	}()
 	raw, err := r.manifest(ctx, ref.Identifier())
 	if err != nil {
-		return nil, err
+		return nil, nil, errors.Join(err, r.close())
 	}
-	return openBlobs(ctx, r, raw, want, key, o.Progress)
+	return r, raw, nil
 }
 
 // resolve returns the digest of what a reference names.

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/v1"
 
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -139,19 +140,39 @@ func (s Source) open(ctx context.Context, o Options) (*Image, error) {
 			return nil, err
 		}
 	}
-	switch s.scheme {
-	case "oci", siteScheme:
-		i, err := openRegistry(ctx, s.remote, *platform, key, o)
-		return i, s.wrapNotPushed(err)
-	case "ocifile":
-		return openLayout(ctx, s.rest, *platform, key, o)
-	case "dir", "file":
+	if s.IsRootFS() {
 		if key != nil {
 			return nil, errUnsignable
 		}
 		return openPlain(ctx, s.scheme, s.rest, *platform)
 	}
-	return nil, fmt.Errorf("%w: %s", ErrReference, referenceUsage)
+	store, raw, err := s.openRoot(ctx, *platform, o)
+	if err != nil {
+		return nil, err
+	}
+	i, err := openBlobs(ctx, store, raw, *platform, key, o.Progress)
+	if err != nil {
+		return nil, errors.Join(err, store.close())
+	}
+	return i, nil
+}
+
+// IsRootFS reports whether s is a plain root file system (dir: or file:), which has no manifest.
+func (s Source) IsRootFS() bool { return s.scheme == imageref.Dir || s.scheme == imageref.File }
+
+// openRoot returns the source's blobs, and the manifest or index that it names.
+func (s Source) openRoot(ctx context.Context, want v1.Platform, o Options) (blobSource, []byte, error) {
+	switch s.scheme {
+	case imageref.Registry, siteScheme:
+		store, raw, err := openRegistry(ctx, s.remote, o)
+		return store, raw, s.wrapNotPushed(err)
+	case imageref.Layout:
+		return openLayout(ctx, s.rest, want, o)
+	case imageref.Dir, imageref.File:
+		return nil, nil, fmt.Errorf("%w: a rootfs has no manifest; create an image from it with `muster image pack`",
+			ErrReference)
+	}
+	return nil, nil, fmt.Errorf("%w: %s", ErrReference, referenceUsage)
 }
 
 // wrapNotPushed adds ErrNotPushed to a registry's error if the name looks like a local build: Podman prefixes those
