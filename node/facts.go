@@ -86,6 +86,7 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	m.backups.ReportFacts(f)
 	m.imageCache.ReportFacts(f)
 	m.imageProxy.ReportFacts(f)
+	m.bundleMirror.ReportFacts(f)
 	m.usbWatcher.ReportFacts(f)
 	f.Ledger.Generation = m.ledger.Site().Generation
 	if !m.ledger.Status().HasQuorum {

@@ -3,6 +3,7 @@ package node
 import (
 	"net/http"
 
+	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/staging"
 )
 
@@ -13,6 +14,19 @@ func (s *siteState) serveImages(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	http.Error(w, "this machine has not joined a site", http.StatusNotFound)
+}
+
+// serveBundles is like serveImages, for the application of a bundle.
+func (s *siteState) serveBundles(w http.ResponseWriter, r *http.Request) {
+	if m := s.member.Load(); m != nil {
+		m.bundleProxy.ServeHTTP(w, r)
+		return
+	}
+	http.Error(w, "this machine has not joined a site", http.StatusNotFound)
+}
+
+func (a *Agent) bundleStore() bundlestore.Store {
+	return bundlestore.Store{Dir: a.path(bundlestore.DirName)}
 }
 
 // stager returns the client of the staging worker.

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/bundles"
 	"github.com/muster-edge/muster/node/controller/configuration"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/disk"
@@ -62,6 +63,8 @@ type siteMember struct {
 	fetcher       *osupgrade.Fetcher
 	imageCache    *imageshare.Cache
 	imageProxy    *imageshare.Proxy
+	bundleProxy   *imageshare.Proxy
+	bundleMirror  *bundles.Mirror
 	usbWatcher    *imageshare.USBWatcher
 	peerUnlock    *disk.PeerUnlock
 
@@ -79,6 +82,7 @@ func (m *siteMember) run(ctx context.Context) (err error) {
 	controllers := m.controllers()
 	a.member.Store(m)
 	defer m.tiebreaker.Close()
+	defer func() { err = errors.Join(err, m.bundleMirror.Close()) }()
 	defer func() { err = errors.Join(err, l.Close()) }()
 	a.setPhase(api.PhaseJoining, condition.Condition{})
 	if corrupt, was := l.Corruption(); was {

@@ -146,3 +146,25 @@ var (
 		Remedy: "To apply it, run `kubectl annotate site site --overwrite {annotation}`.",
 	})
 )
+
+// Conditions of the node's bundle store, and of the mirror that serves it to containerd.
+var (
+	ApplicationStaging = define(Definition{
+		Code: "ApplicationStaging", Severity: Pending,
+		Message: "Staging application {version}: {progress}.",
+	})
+	ApplicationStagingFailed = define(Definition{
+		Code: "ApplicationStagingFailed", Severity: Warning,
+		Message: "Application {version} cannot be staged: {error}.",
+	})
+	BundleMirrorFailed = define(Definition{
+		Code: "BundleMirrorFailed", Severity: Warning,
+		Message: "The node cannot serve the application's container images on {address}: {error}.",
+		Remedy:  "Stop the program that uses this port. `ss -ltnp` shows it.",
+	})
+	ImagesNotInBundle = define(Definition{
+		Code: "ImagesNotInBundle", Severity: Warning,
+		Message: "containerd keeps requesting images that no bundle on this node contains: {images}.",
+		Remedy:  "If the site cannot reach their registry, add them to `images` in bundle.yaml and roll out a new bundle.",
+	})
+)

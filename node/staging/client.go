@@ -26,6 +26,15 @@ func (c Client) Stage(
 	return result, err
 }
 
+// StageApplication verifies an application's bundle, and writes the application to the bundle store. If the bundle is
+// in no registry, seed also stores the images of other platforms.
+func (c Client) StageApplication(
+	ctx context.Context, a rollout.Application, seed bool, rate int64, progress func(image.Progress),
+) error {
+	req := request{Operation: opStageApplication, Source: a.Source, Bundle: a.Bundle, Seed: seed, Rate: rate}
+	return c.call(ctx, req, &struct{}{}, progress)
+}
+
 // StageTarget runs [Stager.StageTarget].
 func (c Client) StageTarget(ctx context.Context, source string, rate int64) (target rollout.Image, err error) {
 	err = c.call(ctx, request{Operation: opStageTarget, Source: source, Rate: rate}, &target, nil)

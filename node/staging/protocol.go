@@ -16,6 +16,8 @@ const (
 	opStageTarget operation = "stage-target"
 	opResolveTag  operation = "resolve-tag"
 	opImportUSB   operation = "import-usb"
+
+	opStageApplication operation = "stage-application"
 )
 
 // request is the worker's input. Its values may come from the ledger, so it must never carry a key or anything else
@@ -25,6 +27,9 @@ type request struct {
 	Source    string    `json:"source,omitempty"`
 	// Rate limits the pull, in bytes per second. Zero is no limit.
 	Rate int64 `json:"rate,omitempty"`
+	// Bundle is the digest of the bundle at Source, and Seed is as in [Client.StageApplication].
+	Bundle string `json:"bundle,omitempty"`
+	Seed   bool   `json:"seed,omitempty"`
 }
 
 // message is one line of the worker's output, and has one field set. The last one has Result or Error.

@@ -14,24 +14,36 @@ import (
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // StageTarget stages the image that ref names, which verifies it, and describes it as the target of a rollout. The image
-// stays in the cache, from which the peers fetch it.
+// stays in the cache, from which the peers fetch it. If ref names a bundle, its application goes to the bundle store.
 func (s Stager) StageTarget(ctx context.Context, ref string, o image.Options, r Reporter) (rollout.Image, error) {
 	source, err := image.Parse(ref)
 	if err != nil {
 		return rollout.Image{}, invalid(err)
 	}
-	boot, err := s.Machine.Booted()
-	if err != nil {
-		return rollout.Image{}, err
-	}
 	if err := s.applyPolicy(ctx, &o); err != nil {
 		return rollout.Image{}, err
 	}
 	if source, err = source.Pin(ctx, o); err != nil {
+		return rollout.Image{}, err
+	}
+	switch b, err := s.findBundle(ctx, source, o); {
+	case err != nil:
+		return rollout.Image{}, err
+	case b != nil:
+		return s.stageBundleTarget(ctx, source, b, o, r)
+	}
+	return s.stageSystem(ctx, source, o, r)
+}
+
+// stageSystem shares and stages the OS image of a source that names a digest.
+func (s Stager) stageSystem(ctx context.Context, source image.Source, o image.Options, r Reporter) (rollout.Image, error) {
+	boot, err := s.Machine.Booted()
+	if err != nil {
 		return rollout.Image{}, err
 	}
 	if source, o, err = s.share(ctx, source, o, r); err != nil {
@@ -105,13 +117,11 @@ func (s Stager) resolveTag(ctx context.Context, tag string, o image.Options) (pu
 	// Claims verifies the image. Return the image even if that fails, so that the site knows which image is held back.
 	key := o.Key
 	o.Key = nil
-	found, err := source.Open(ctx, o)
+	found, candidate, err := openPublished(ctx, source, o)
 	if err != nil {
 		return published, err
 	}
 	defer func() { err = errors.Join(err, found.Close()) }()
-	candidate := rollout.Image{Version: found.Identity().Version, Source: source.String()}
-	candidate.Digest, candidate.Platforms = found.Platforms()
 	claims, err := found.Claims(ctx, key)
 	switch {
 	case errors.Is(err, image.ErrIncompleteClaims):
@@ -120,4 +130,27 @@ func (s Stager) resolveTag(ctx context.Context, tag string, o image.Options) (pu
 		return published, fmt.Errorf("verify image %s: %w", source, err)
 	}
 	return rollout.PublishedTag{Image: candidate, Claims: claims}, nil
+}
+
+// signed is an opened OS image or bundle.
+type signed interface {
+	Claims(ctx context.Context, key []byte) ([]map[string]string, error)
+	Close() error
+}
+
+// openPublished opens an OS image or a bundle, and describes it.
+func openPublished(ctx context.Context, source image.Source, o image.Options) (signed, rollout.Image, error) {
+	switch b, err := bundle.Open(ctx, source, o); {
+	case err == nil:
+		return b, describeBundle(b, source), nil
+	case !errors.Is(err, bundle.ErrNotBundle):
+		return nil, rollout.Image{}, err
+	}
+	i, err := source.Open(ctx, o)
+	if err != nil {
+		return nil, rollout.Image{}, err
+	}
+	found := rollout.Image{Version: i.Identity().Version, Source: source.String()}
+	found.Digest, found.Platforms = i.Platforms()
+	return i, found, nil
 }

@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/release"
 	"github.com/muster-edge/muster/node/memory"
@@ -40,6 +41,8 @@ type Stager struct {
 	Config config.Sources
 	// Cache is the directory that images are pulled to. It is on disk, so that a pull resumes after a power cut.
 	Cache string
+	// Bundles receives the applications of bundles.
+	Bundles bundlestore.Store
 	// PeerSocket is where the agent serves the parts of an image that its peers have.
 	PeerSocket string
 }

@@ -18,7 +18,7 @@ import (
 )
 
 // importUSB implements [Client.ImportUSB].
-func (s Stager) importUSB(ctx context.Context, o image.Options) (found rollout.Image, err error) {
+func (s Stager) importUSB(ctx context.Context, o image.Options, r Reporter) (found rollout.Image, err error) {
 	if err := s.applyPolicy(ctx, &o); err != nil {
 		return found, err
 	}
@@ -31,7 +31,7 @@ func (s Stager) importUSB(ctx context.Context, o image.Options) (found rollout.I
 		// A drive that cannot be mounted, or is in use, holds no image for this site.
 		_ = drive.Mount(func(dir string) error {
 			var problem error
-			found, problem = importNewest(ctx, dir, boot.Image, o)
+			found, problem = s.importNewest(ctx, dir, boot.Image, o, r)
 			err = cmp.Or(err, problem)
 			return nil
 		})
@@ -44,7 +44,9 @@ func (s Stager) importUSB(ctx context.Context, o image.Options) (found rollout.I
 
 // importNewest imports the most recently modified acceptable image in dir, unless this machine runs it. Archives that
 // are not images are ignored. If no image is acceptable, it returns the error of the newest one.
-func importNewest(ctx context.Context, dir, running string, o image.Options) (found rollout.Image, err error) {
+func (s Stager) importNewest(
+	ctx context.Context, dir, running string, o image.Options, r Reporter,
+) (found rollout.Image, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return found, err
@@ -59,7 +61,7 @@ func importNewest(ctx context.Context, dir, running string, o image.Options) (fo
 		return cmp.Or(b.ModTime().Compare(a.ModTime()), cmp.Compare(b.Name(), a.Name()))
 	})
 	for _, f := range files {
-		found, problem := importArchive(ctx, filepath.Join(dir, f.Name()), running, o)
+		found, problem := s.importArchive(ctx, filepath.Join(dir, f.Name()), running, o, r)
 		if problem == nil {
 			return found, nil
 		}
@@ -71,8 +73,10 @@ func importNewest(ctx context.Context, dir, running string, o image.Options) (fo
 	return found, err
 }
 
-// importArchive copies the image in a file to the cache. It returns the zero Image if this machine runs it.
-func importArchive(ctx context.Context, path, running string, o image.Options) (found rollout.Image, err error) {
+// importArchive copies the image or bundle in a file to this node. It returns the zero Image for the running image.
+func (s Stager) importArchive(
+	ctx context.Context, path, running string, o image.Options, r Reporter,
+) (found rollout.Image, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return found, err
@@ -85,6 +89,12 @@ func importArchive(ctx context.Context, path, running string, o image.Options) (
 	source, err := image.Parse("ocifile:" + path)
 	if err != nil {
 		return found, err
+	}
+	switch b, err := s.findBundle(ctx, source, o); {
+	case err != nil:
+		return found, err
+	case b != nil:
+		return s.importBundle(ctx, source, b, o, r)
 	}
 	img, err := source.Open(ctx, o)
 	if err != nil {

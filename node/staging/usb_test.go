@@ -33,7 +33,7 @@ func TestImportNewest_PicksNewestUsableImage(t *testing.T) {
 	put("box-v9.tar", time.Minute, pack("v9"))
 	put("photos.tar", 0, func(path string) { require.NoError(t, os.WriteFile(path, make([]byte, 1024), 0o600)) })
 	o := image.Options{Cache: t.TempDir()}
-	found, err := importNewest(t.Context(), dir, "", o)
+	found, err := Stager{}.importNewest(t.Context(), dir, "", o, nil)
 	require.NoError(t, err)
 	require.Equal(t, "v9", found.Version)
 	require.Equal(t, digests["v9"], found.Digest)
@@ -41,13 +41,13 @@ func TestImportNewest_PicksNewestUsableImage(t *testing.T) {
 	_, whole := image.OpenBlobStore(o.Cache).HasImage(found.Digest)
 	require.True(t, whole, "the USB drive can be removed")
 
-	found, err = importNewest(t.Context(), dir, digests["v9"][len("sha256:"):], o)
+	found, err = Stager{}.importNewest(t.Context(), dir, digests["v9"][len("sha256:"):], o, nil)
 	require.NoError(t, err)
 	require.Empty(t, found, "this machine runs it")
 
 	o.Key, err = os.ReadFile("../../upgrade/image/testdata/cosign/ec.pub")
 	require.NoError(t, err)
-	_, err = importNewest(t.Context(), dir, "", o)
+	_, err = Stager{}.importNewest(t.Context(), dir, "", o, nil)
 	require.ErrorIs(t, err, image.ErrUnsigned)
 
 	// Newer unusable archives do not hide the image, and are not unpacked.
@@ -59,7 +59,7 @@ func TestImportNewest_PicksNewestUsableImage(t *testing.T) {
 	put("packed.tar", 0, func(path string) {
 		require.NoError(t, exec.CommandContext(t.Context(), "sh", "-c", `gzip <"$0" >"$1"`, filepath.Join(dir, "box-v8.tar"), path).Run())
 	})
-	found, err = importNewest(t.Context(), dir, "", o)
+	found, err = Stager{}.importNewest(t.Context(), dir, "", o, nil)
 	require.NoError(t, err)
 	require.Equal(t, "v9", found.Version)
 	require.Equal(t, digests["v9"], found.Digest)

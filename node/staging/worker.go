@@ -52,7 +52,9 @@ func (s Stager) handle(ctx context.Context, line []byte, r Reporter) (any, error
 	case opResolveTag:
 		return s.resolveTag(ctx, req.Source, o)
 	case opImportUSB:
-		return s.importUSB(ctx, o)
+		return s.importUSB(ctx, o, r)
+	case opStageApplication:
+		return struct{}{}, s.stageApplication(ctx, req, o, r)
 	}
 	return nil, fmt.Errorf("%w: unknown operation %q", ErrInvalid, req.Operation)
 }

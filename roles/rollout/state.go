@@ -132,12 +132,12 @@ func (s State) Source(digest string) string { return s.findImage(digest).Source 
 // findImage returns the current or past target image that matches digest, or the zero value.
 func (s State) findImage(digest string) Image {
 	for _, image := range []Image{s.Target.Image, s.Target.Intermediate} {
-		if image.Matches(digest) {
+		if image.Digest == digest || image.Matches(digest) {
 			return image
 		}
 	}
 	for _, entry := range slices.Backward(s.History) {
-		if entry.Matches(digest) {
+		if entry.Digest == digest || entry.Matches(digest) {
 			return entry.Image
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/controller/restart"
 	"github.com/muster-edge/muster/node/staging"
@@ -28,6 +29,7 @@ func bootedMachine() (*upgrade.Machine, upgrade.Boot, error) {
 func newStager(m *upgrade.Machine) staging.Stager {
 	return staging.Stager{
 		Machine: m, Config: cmdutil.ConfigSources(nil), Cache: upgradeCache,
+		Bundles:    bundlestore.Store{Dir: filepath.Join(filepath.Dir(upgradeCache), bundlestore.DirName)},
 		PeerSocket: filepath.Join(node.DefaultRunDir, imageshare.SocketName),
 	}
 }

@@ -66,7 +66,7 @@ func (c *Cache) Reconcile(_ context.Context, s *site.Snapshot) (condition.List, 
 	if upcoming, _ := s.NextImage(); upcoming.Digest != "" {
 		pinned = append(pinned, upcoming.Digest)
 	}
-	if target := s.RolloutState.Target; image.IsSiteReference(target.Source) {
+	if target := s.RolloutState.Target; target.HasOS() && image.IsSiteReference(target.Source) {
 		pinned = append(append(pinned, target.Digest), slices.Sorted(maps.Values(target.Platforms))...)
 	}
 	wanted := append(rollout.PendingDigests(s.Rollout(time.Now())), pinned...)

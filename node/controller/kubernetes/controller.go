@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/bundles"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/k3s/snapshot"
@@ -347,6 +348,7 @@ func (c *Controller) spec(ctx context.Context, s *site.Snapshot) (k3s.Spec, cond
 		}
 	}
 	spec, reason := in.spec()
+	spec.Mirror = bundles.MirrorURL(s.RolloutState)
 	return spec, reason, nil
 }
 
