@@ -43,12 +43,13 @@ var (
 
 // Endpoints for operators.
 var (
-	GetLog       = readOnlyEndpoint[Empty, []string]("GET /v1/log", roles.LevelOperator) // the last few hours, oldest first
-	SetDNS       = auditedEndpoint[DNSRequest, []string]("PUT /v1/dns/{name}", roles.LevelOperator)
-	RemoveDNS    = auditedEndpoint[string, Empty]("DELETE /v1/dns/{name}", roles.LevelOperator)
-	ChangeMember = auditedEndpoint[ChangeRequest, Change]("POST /v1/change", roles.LevelOperator)
-	Reboot       = auditedEndpoint[RebootRequest, RebootState]("POST /v1/reboot", roles.LevelOperator)
-	TakeSnapshot = auditedEndpoint[Empty, Snapshot]("POST /v1/snapshots", roles.LevelOperator)
+	GetLog          = readOnlyEndpoint[Empty, []string]("GET /v1/log", roles.LevelOperator) // the last few hours, oldest first
+	SetDNS          = auditedEndpoint[DNSRequest, []string]("PUT /v1/dns/{name}", roles.LevelOperator)
+	RemoveDNS       = auditedEndpoint[string, Empty]("DELETE /v1/dns/{name}", roles.LevelOperator)
+	ChangeMember    = auditedEndpoint[ChangeRequest, Change]("POST /v1/change", roles.LevelOperator)
+	Reboot          = auditedEndpoint[RebootRequest, RebootState]("POST /v1/reboot", roles.LevelOperator)
+	TakeSnapshot    = auditedEndpoint[Empty, Snapshot]("POST /v1/snapshots", roles.LevelOperator)
+	SetOutOfService = auditedEndpoint[OutOfServiceRequest, OutOfService]("POST /v1/out-of-service", roles.LevelOperator)
 	// Choosing an image requires an admin; the handler in package commands checks that.
 	ChangeRollout = auditedEndpoint[RolloutRequest, Rollout]("POST /v1/rollout", roles.LevelOperator)
 )

@@ -17,3 +17,23 @@ type Certificate struct {
 	// CA is the PEM certificate that verifies the cluster's API servers.
 	CA string `json:"ca"`
 }
+
+// OutOfServiceRequest declares that a node is powered off.
+type OutOfServiceRequest struct {
+	// Node is a peer ID or a host name.
+	Node string `json:"node"`
+	// Confirm applies the declaration. Without it, the request is only checked.
+	Confirm bool `json:"confirm,omitempty"`
+}
+
+func (r OutOfServiceRequest) auditTarget() string { return r.Node }
+func (r OutOfServiceRequest) isDryRun() bool      { return !r.Confirm }
+
+// OutOfService describes a node that is, or would be, out of service.
+type OutOfService struct {
+	ID       string `json:"id"`
+	Hostname string `json:"hostname"`
+	// Pods are the stateful pods that Kubernetes force-deletes, as NAMESPACE/NAME.
+	Pods []string `json:"pods,omitempty"`
+	Done bool     `json:"done"`
+}

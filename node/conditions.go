@@ -264,6 +264,9 @@ func desiredPolicy(c *config.Config, site roles.Policy) roles.Policy {
 	if c.Origin("p2p.replace_after").IsDefault() {
 		own.ReplaceAfter = site.ReplaceAfter
 	}
+	if c.Origin("p2p.failover_after").IsDefault() {
+		own.FailoverAfter = site.FailoverAfter
+	}
 	if c.Origin("p2p.dynamic_roles").IsDefault() {
 		own.DynamicRoles = site.DynamicRoles
 	}

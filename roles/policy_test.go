@@ -99,7 +99,21 @@ func TestPolicy_JSONRoundTrips(t *testing.T) {
 	require.NoError(t, err)
 	require.JSONEq(t,
 		`{"auto":false,"ha":true,"master_nodes":2,"minimum_nodes":4,"dynamic_roles":true,"replace_after":"20m0s",
-		"external_db":"mysql://tcp(db:3306)/k3s","range":"10.9.0.0/16","kubernetes":false}`, string(record))
+		"external_db":"mysql://tcp(db:3306)/k3s","range":"10.9.0.0/16","kubernetes":false,
+		"failover_after":"off"}`, string(record))
+}
+
+func TestParsePolicy_ReadsFailoverAfter(t *testing.T) {
+	for text, want := range map[string]time.Duration{`"off"`: 0, `"1s"`: time.Second, `"5m"`: 5 * time.Minute} {
+		parsed, err := ParsePolicy([]byte(`{"failover_after":` + text + `}`))
+		require.NoError(t, err)
+		require.Equal(t, want, parsed.FailoverAfter)
+	}
+	for _, text := range []string{`"0s"`, `"-1s"`, `"999ms"`, `"301s"`, `""`, `"on"`, `false`, `5`} {
+		_, err := ParsePolicy([]byte(`{"failover_after":` + text + `}`))
+		require.ErrorIs(t, err, ErrInvalidPolicy, text)
+		require.ErrorContains(t, err, "failover_after")
+	}
 }
 
 func TestParsePolicy_IgnoresUnknownFields(t *testing.T) {
@@ -187,6 +201,7 @@ func TestPolicy_DriftNamesDifferingKeys(t *testing.T) {
 		"minimum_nodes is 2 instead of 3",
 		"dynamic_roles is true instead of false",
 		"replace_after is 15m instead of 1h",
+		"failover_after is 5s instead of off",
 		"ha.external_db is unset instead of db",
 		"k3s.enabled is true instead of false",
 	}, DefaultPolicy().Drift(site))

@@ -54,6 +54,7 @@ p2p.replace_after. The replaced master rejoins as a worker. The command refuses
 (exit code 4) if the site would lose quorum or no online worker is eligible.`,
 			Example: "  muster node replace kiosk-2",
 		}, roles.RequestReplace)),
+		cmdutil.AllowRemote(newNodeOutOfServiceCommand()),
 		newNodeApproveCommand(),
 		cmdutil.AllowRemote(newNodeRevokeCommand()),
 		newRecoveryKeyCommand(),

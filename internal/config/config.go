@@ -69,6 +69,7 @@ type P2P struct {
 	VPN          VPN
 	Auto         Auto
 
+	FailoverAfter     time.Duration // zero: off
 	PromoteUnapproved bool
 	Witness           Secret // see witness.ParseSpec; empty: none
 

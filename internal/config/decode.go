@@ -217,7 +217,14 @@ func (d *decoder) decodeInt(key string, f *Field, n *tree.Node, into *int) {
 	*into = number
 }
 
+// durationOff turns off the feature that a duration delays.
+const durationOff = "off"
+
 func (d *decoder) decodeDuration(key string, f *Field, n *tree.Node, into *time.Duration) {
+	if f.allowOff && n.Kind == tree.Scalar && n.Text == durationOff {
+		*into = 0
+		return
+	}
 	if n.Kind != tree.Scalar {
 		d.Errorf(n.Origin, key, "must be a duration such as 15m, got %s", n.TypeName())
 		return

@@ -43,7 +43,8 @@ muster config schema          # JSON Schema for editors
 - For ~stages~, ~users~, ~write_files~, ~runcmd~, ~cosign-key~ and other Kairos keys, see
   [Kairos compatibility](kairos.md).
 
-**Site policy.** ~p2p.auto.*~, ~p2p.minimum_nodes~, ~p2p.dynamic_roles~, ~p2p.replace_after~, ~k3s.enabled~ and
+**Site policy.** ~p2p.auto.*~, ~p2p.minimum_nodes~, ~p2p.dynamic_roles~, ~p2p.replace_after~, ~p2p.failover_after~,
+~k3s.enabled~ and
 ~kubevip.eip~ must match on all initial nodes. After bootstrap, use ~muster policy show~ and ~muster policy set~.
 
 **Merge order.** Later sources take precedence:

@@ -23,6 +23,7 @@ type Field struct {
 	UnimplementedReason string   // what is not implemented yet
 
 	minDuration, maxDuration time.Duration                      // range of a duration
+	allowOff                 bool                               // a duration may be "off", which is stored as zero
 	check                    func(text string) string           // validates a string; the message must not contain a secret
 	allowScalar              bool                               // a list may be written as a single item
 	target                   func(*Config) any                  // pointer to the destination, which determines the type
@@ -207,6 +208,14 @@ var musterFields = []Field{
 		Description: "How long both gossip and etcd must report a master as down before it is replaced.",
 		KairosNote:  "Muster only.",
 		impact:      setByPolicy("replace_after"), target: func(c *Config) any { return &c.P2P.ReplaceAfter },
+	},
+	{
+		Key: "p2p.failover_after", Default: "5s", Unit: "duration, 1s to 5m, or `off`", minDuration: time.Second,
+		maxDuration: 5 * time.Minute, allowOff: true,
+		Description: "How long the kubelet of an offline node must be silent before its workloads fail over. `off` " +
+			"leaves that to Kubernetes's own timeouts.",
+		KairosNote: "Muster only.",
+		impact:     setByPolicy("failover_after"), target: func(c *Config) any { return &c.P2P.FailoverAfter },
 	},
 	{
 		Key: "p2p.dns", Default: "false",

@@ -16,8 +16,8 @@ type Notify struct {
 
 // EventKinds are the kinds of events that `muster events` shows.
 var EventKinds = []string{
-	"configuration", "conflict", "coordinator", "decision", "disk", "enrolled", "etcd", "feature", "founding",
-	"generation", "identity", "image", "kubernetes", "ledger", "moved", "phase", "reboot", "recovery",
+	"configuration", "conflict", "coordinator", "decision", "disk", "enrolled", "etcd", "failover", "feature",
+	"founding", "generation", "identity", "image", "kubernetes", "ledger", "moved", "phase", "reboot", "recovery",
 	"replacement", "request", "restore", "revoked", "rollout", "site", "site-merged", "snapshot", "stage",
 	"state-corrupt", "tiebreaker", "token", "uplink", "user", "vip", "vpn",
 }

@@ -19,13 +19,14 @@ import (
 func defaults() *Config {
 	return &Config{
 		P2P: P2P{
-			NetworkID:    "kairos",
-			LogLevel:     "info",
-			MinimumNodes: 2,
-			ReplaceAfter: 15 * time.Minute,
-			DynamicRoles: true,
-			VPN:          VPN{Create: true, Use: true, Port: 51820},
-			Auto:         Auto{Enable: true, HA: HA{MasterNodes: 2}},
+			NetworkID:     "kairos",
+			LogLevel:      "info",
+			MinimumNodes:  2,
+			ReplaceAfter:  15 * time.Minute,
+			FailoverAfter: 5 * time.Second,
+			DynamicRoles:  true,
+			VPN:           VPN{Create: true, Use: true, Port: 51820},
+			Auto:          Auto{Enable: true, HA: HA{MasterNodes: 2}},
 		},
 		Upgrade: Upgrade{HealthDeadline: 10 * time.Minute, Tries: 2},
 		Notify:  Notify{Events: defaultEvents},

@@ -66,8 +66,11 @@ func (f Field) schema() map[string]any {
 	case *int:
 		s["type"], s["minimum"], s["maximum"], s["default"] = []string{"integer", "null"}, f.Min, f.Max, *at
 	case *time.Duration:
-		s["type"], s["pattern"], s["default"] = []string{"string", "null"},
-			`^([0-9.]+(ns|us|µs|ms|s|m|h))*$`, formatDuration(*at)
+		pattern := `^([0-9.]+(ns|us|µs|ms|s|m|h))*$`
+		if f.allowOff {
+			pattern += "|^" + durationOff + "$"
+		}
+		s["type"], s["pattern"], s["default"] = []string{"string", "null"}, pattern, formatDuration(*at)
 	case *Args, *[]string:
 		s["type"], s["items"] = []string{"array", "null"}, map[string]any{"type": scalar}
 		if f.allowScalar {

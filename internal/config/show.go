@@ -52,6 +52,9 @@ func (f Field) redactedValue(c *Config) any {
 	case *int:
 		return *at
 	case *time.Duration:
+		if f.allowOff && *at == 0 {
+			return durationOff
+		}
 		return formatDuration(*at)
 	case *netip.Addr:
 		if at.IsValid() {

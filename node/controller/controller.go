@@ -24,6 +24,15 @@ type Controller interface {
 	Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error)
 }
 
+// Poller is a [Controller] that at times must run more often than its period, which then costs an idle node nothing.
+type Poller interface {
+	// IsPolling reports whether the next run is due after [PollInterval]. The loop calls it after each run.
+	IsPolling() bool
+}
+
+// PollInterval is the pause between the runs of a [Poller] while it polls.
+const PollInterval = time.Second
+
 // Info is what a controller declares about itself. It is constant.
 type Info struct {
 	// Name appears in logs and conditions. It is lower case, with hyphens.

@@ -125,6 +125,9 @@ func (l *Loop) nextRun(ctx context.Context, r *runner, err error) time.Duration 
 	period := r.info.Period
 	if err == nil {
 		r.backoff, r.lastError = 0, ""
+		if p, ok := r.controller.(Poller); ok && p.IsPolling() {
+			return PollInterval
+		}
 		// Controllers with the same period run together, so that an idle machine wakes up less often.
 		pause := period - time.Since(l.started)%period
 		if pause < period/2 {

@@ -35,3 +35,9 @@ func (s *Snapshot) holdsActiveLease(id roles.NodeID, n *nodeState) bool {
 		return n.facts.CompletedFence != lease.Fence
 	}
 }
+
+// IsRestarting reports whether a member may restart at any moment under a lease, or has not returned from that restart.
+func (s *Snapshot) IsRestarting(id roles.NodeID) bool {
+	n, known := s.nodes[id]
+	return known && n.health.HoldsLease
+}

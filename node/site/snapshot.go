@@ -75,6 +75,19 @@ func (s *Snapshot) LiveFacts(id roles.NodeID) (Facts, bool) {
 	return n.facts, n.hasFacts
 }
 
+// IsOnline reports whether gossip considers a member alive.
+func (s *Snapshot) IsOnline(id roles.NodeID) bool {
+	n, known := s.nodes[id]
+	return known && n.health.Alive
+}
+
+// HasKubernetesNode reports whether a node has a role and a name, and has not been removed or revoked. The Node of that
+// name is then its own.
+func (s *Snapshot) HasKubernetesNode(id roles.NodeID) bool {
+	isAssigned := s.State.Roles[id] != roles.None && s.State.Names[id] != ""
+	return isAssigned && !roles.IsRemoved(s.View, id) && !roles.IsRevoked(s.View, id)
+}
+
 // IsFounded reports whether the site has been bootstrapped, that is, whether the ledger has its genesis record.
 func (s *Snapshot) IsFounded() bool {
 	_, founded := s.View.Get(roles.KeyGenesis)

@@ -2,12 +2,7 @@ package coordinator
 
 import (
 	"context"
-	"errors"
-	"net"
 	"net/netip"
-	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles"
@@ -47,19 +42,4 @@ func (c *ingressCheck) verify(
 		warnings = append(warnings, m.UnhealthyReason)
 	}
 	return warnings
-}
-
-const (
-	kubeletPort        = 10250
-	kubeletDialTimeout = 2 * time.Second
-)
-
-// isKubeletReachable reports whether packets reach a machine's kubelet port, which the API server and metrics need.
-func isKubeletReachable(ctx context.Context, address netip.Addr) bool {
-	d := net.Dialer{Timeout: kubeletDialTimeout}
-	c, err := d.DialContext(ctx, "tcp", netip.AddrPortFrom(address, kubeletPort).String())
-	if err == nil {
-		_ = c.Close() // nothing was written
-	}
-	return err == nil || errors.Is(err, unix.ECONNREFUSED)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -35,7 +36,7 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 	now := time.Now()
 	if r.timers == nil || !r.leaderSince.Equal(s.LeaderSince) {
 		r.leaderSince, r.timers, r.lastTick = s.LeaderSince, rollout.StepTimers{}, now
-		r.ingress = ingressCheck{probe: isKubeletReachable, wasReachable: map[string]bool{}}
+		r.ingress = ingressCheck{probe: k3s.IsKubeletReachable, wasReachable: map[string]bool{}}
 	}
 	view := s.Rollout(now)
 	var warnings condition.List

@@ -37,6 +37,7 @@ func PolicyOf(c *config.Config) roles.Policy {
 		MinimumNodes: mesh.MinimumNodes, DynamicRoles: mesh.DynamicRoles, ReplaceAfter: mesh.ReplaceAfter,
 		ExternalDB: mesh.Auto.HA.ExternalDB.Reveal(), VIP: c.KubeVIP.EIP, Range: mesh.VPN.Range,
 		Witness:           mesh.Witness.Reveal(),
+		FailoverAfter:     mesh.FailoverAfter,
 		PromoteUnapproved: mesh.PromoteUnapproved,
 		Kubernetes:        c.K3s.Enabled || c.K3sAgent.Enabled,
 	}

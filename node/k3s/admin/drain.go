@@ -129,11 +129,17 @@ func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
 // pod is the subset of a Pod that this package reads.
 type pod struct {
 	Metadata struct {
-		Name, Namespace   string
-		DeletionTimestamp time.Time
-		OwnerReferences   []ownerReference
+		Name, Namespace      string
+		UID, ResourceVersion string
+		DeletionTimestamp    time.Time
+		OwnerReferences      []ownerReference
 	}
-	Spec struct{ NodeName string }
+	Spec struct {
+		NodeName    string
+		Tolerations []toleration
+		Volumes     []map[string]any // a name, and the source under its type
+	}
+	Status struct{ Conditions conditions }
 }
 
 type ownerReference struct {

@@ -29,13 +29,14 @@ func ownerLabel(taint flags.Taint) string {
 	return fmt.Sprintf("muster.node-restriction.kubernetes.io/taint-%x", sum[:12])
 }
 
-// nodeObject is the subset of a Node that holds its labels and taints.
+// nodeObject is the subset of a Node that holds its labels, taints and conditions.
 type nodeObject struct {
 	Metadata struct {
-		ResourceVersion     string
-		Labels, Annotations map[string]string
+		Name, ResourceVersion string
+		Labels, Annotations   map[string]string
 	}
-	Spec struct{ Taints []nodeTaint }
+	Spec   struct{ Taints []nodeTaint }
+	Status struct{ Conditions conditions }
 }
 
 type nodeTaint struct {
@@ -57,7 +58,7 @@ func (c *Cluster) updateNode(ctx context.Context, role k3s.Role, name string, ed
 		if err := client.getJSON(ctx, path, &before); err != nil {
 			return err
 		}
-		var after nodeObject
+		after := nodeObject{Status: before.Status}
 		after.Metadata.Labels, after.Metadata.Annotations = map[string]string{}, map[string]string{}
 		maps.Copy(after.Metadata.Labels, before.Metadata.Labels)
 		maps.Copy(after.Metadata.Annotations, before.Metadata.Annotations)

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/failover"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
@@ -37,6 +38,8 @@ type Commands struct {
 	Cluster   Cluster
 	Distro    Distro
 	StateDir  string
+	// Fencer declares nodes out of service.
+	Fencer failover.Fencer
 	// Discovery returns the addresses of nodes, as HOST:PORT, and the label under which they announce themselves.
 	Discovery interface {
 		KnownAddrs() map[peer.ID][]string
@@ -95,6 +98,7 @@ func Handlers(open func() (*Commands, error)) []api.Handler {
 		handle(open, api.ConfirmRecovery, (*Commands).ConfirmRecovery),
 		handle(open, api.FollowRecovery, (*Commands).FollowRecovery),
 		handle(open, api.ApproveNode, (*Commands).Approve),
+		handle(open, api.SetOutOfService, (*Commands).SetOutOfService),
 		handle(open, api.Revoke, (*Commands).Revoke),
 		handle(open, api.GetRollout, (*Commands).Rollout),
 		api.WithoutTimeout(handle(open, api.ChangeRollout, (*Commands).ChangeRollout)),

@@ -1,0 +1,31 @@
+package condition
+
+// Conditions of the workloads on a lost node.
+var (
+	WorkloadsFailedOver = define(Definition{
+		Code: "WorkloadsFailedOver", Severity: Warning,
+		Message: "The node is offline and its kubelet is silent, so its pods get no traffic and the stateless ones " +
+			"were evicted.",
+		Remedy: "Check its power and its network.",
+	})
+	FailoverSuspended = define(Definition{
+		Code: "FailoverSuspended", Severity: Warning, SiteWide: true,
+		Message: "{count} nodes became unreachable at about the same time, and {remaining} remain. The network may " +
+			"be at fault, so their pods are left to Kubernetes's own timeouts.",
+		Remedy: "Check the network and the power. `muster nodes` shows which nodes are offline.",
+	})
+	FailoverFailed = define(Definition{
+		Code: "FailoverFailed", Severity: Warning,
+		Message: "The failover of the node's workloads failed and will be retried: {error}.",
+	})
+	StatefulPodsStranded = define(Definition{
+		Code: "StatefulPodsStranded", Severity: Warning,
+		Message: "Stateful pods stay on the unreachable node, because they may still be running there: {pods} " +
+			"({count} in total).",
+		Remedy: "Bring the node back, or power it off and run `muster node out-of-service {@node}`.",
+	})
+	NodeOutOfService = define(Definition{
+		Code: "NodeOutOfService", Severity: Warning,
+		Message: "Node {name} is out of service. It gets pods again once it is Ready and its stateful pods are gone.",
+	})
+)
