@@ -22,7 +22,7 @@ var (
 		Code: "StatefulPodsStranded", Severity: Warning,
 		Message: "Stateful pods stay on the unreachable node, because they may still be running there: {pods} " +
 			"({count} in total).",
-		Remedy: "Bring the node back, or power it off and run `muster node out-of-service {@node}`.",
+		Remedy: "Bring the node back, or power it off and run `muster node out-of-service {name}`.",
 	})
 	NodeOutOfService = define(Definition{
 		Code: "NodeOutOfService", Severity: Warning,

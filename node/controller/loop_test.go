@@ -65,6 +65,28 @@ func TestLoop_RunsImmediatelyAndThenPeriodically(t *testing.T) {
 	})
 }
 
+// poller polls until it has run three times.
+type poller struct {
+	Controller
+	runs []time.Duration
+}
+
+func (p *poller) IsPolling() bool { return len(p.runs) < 3 }
+
+func TestLoop_RunsPollerMoreOftenOnlyWhileItPolls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, begun := &poller{}, time.Now()
+		p.Controller = machine(Info{Name: "r", Period: time.Minute}, func(context.Context) (condition.List, error) {
+			p.runs = append(p.runs, time.Since(begun))
+			return nil, nil
+		})
+		b := startLoop(t, nil, p)
+		time.Sleep(90 * time.Second)
+		b.stop()
+		require.Equal(t, []time.Duration{0, PollInterval, 2 * PollInterval, time.Minute}, p.runs)
+	})
+}
+
 func TestLoop_RunsAfterChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int32

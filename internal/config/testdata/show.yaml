@@ -13,6 +13,7 @@ p2p:
   dynamic_roles: true # default
   promote_unapproved: false # default
   replace_after: 15m # default
+  failover_after: 5s # default
   dns: false # /strong/a.yaml:2:10
   disable_dht: false # default
   dht_enabled: true # default

@@ -265,7 +265,8 @@ func (c *Controller) reportStranded(ctx context.Context, id roles.NodeID, name s
 	if len(pods) == 0 {
 		return nil, err
 	}
-	return condition.StatefulPodsStranded.New("pods", firstPods(pods), "count", len(pods)).About(string(id)).List(), nil
+	stranded := condition.StatefulPodsStranded.New("pods", firstPods(pods), "count", len(pods), "name", name)
+	return stranded.About(string(id)).List(), nil
 }
 
 func firstPods(pods []string) []string { return pods[:min(len(pods), maxListedPods)] }
