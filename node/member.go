@@ -50,6 +50,7 @@ type siteMember struct {
 	restart       *restart.Controller
 	k3s           *kubernetes.Controller
 	nodeMetadata  *kubernetes.NodeMetadata
+	vip           *network.VIP
 	drainer       *kubernetes.NodeDrainer
 	k3sRestarter  *kubernetes.Restarter
 	osUpgrade     *osupgrade.Controller

@@ -27,6 +27,10 @@ var (
 		Code: "RestartAwaitsTiebreaker", Severity: Pending,
 		Message: "The reboot is waiting until the tiebreaker has moved to the other master.",
 	})
+	RestartAwaitsVIP = define(Definition{
+		Code: "RestartAwaitsVIP", Severity: Pending,
+		Message: "The restart is waiting until the virtual IP has moved to another master.",
+	})
 	RestartHookFailed = define(Definition{
 		Code: "RestartHookFailed", Severity: Pending,
 		Message: "The reboot is waiting for the restart hook, which failed and is retried every minute: {error}.",

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -23,6 +24,10 @@ const (
 	vipAnnounceInterval = time.Minute
 	// vipRenewSlack allows a slightly early renewal, so that it is not delayed by a whole period.
 	vipRenewSlack = 500 * time.Millisecond
+	// vipPeriod is how soon a failed renewal is retried, and an expired lease granted again.
+	vipPeriod = time.Second
+	// vipSyncTimeout abandons a renewal that was sent to a lost coordinator.
+	vipSyncTimeout = 2 * time.Second
 )
 
 // VIPLedger confirms which node holds the VIP; *ledger.Ledger implements it.
@@ -30,6 +35,7 @@ type VIPLedger interface {
 	View() decisions.View
 	IsCoordinator() bool
 	Sync(ctx context.Context) error // returns once View holds all entries that were committed before the call
+	LastRemoteSync(ctx context.Context) (time.Time, error)
 }
 
 // VIPSite supplies the state of the site; *site.Watcher implements it.
@@ -60,18 +66,19 @@ type VIP struct {
 	announced     int
 	lastAnnounced time.Time
 
-	// revokedAt is when this node first saw the revocation of the grant that revokedFence identifies.
-	revokedAt    time.Time
+	// renewedBy is a time after which the revoked grant that revokedFence identifies cannot have been renewed.
+	renewedBy    time.Time
 	revokedFence uint64
-	// notServingSince records when the coordinator first saw each master's API server down.
-	notServingSince map[roles.NodeID]time.Time
+	// unreadySince records when the coordinator first saw each master unready.
+	unreadySince map[roles.NodeID]time.Time
 }
 
 // Info implements [controller.Controller].
 func (*VIP) Info() controller.Info {
 	return controller.Info{
-		Name: "vip", Scope: controller.Member, Period: planner.VIPRenewInterval, Input: controller.NoSnapshot,
-		Description: "Serves the API server's virtual IP while the node has the lease. On the coordinator, also " +
+		Name: "vip", Scope: controller.Member, Period: vipPeriod, Input: controller.NoSnapshot,
+		MinInterval: controller.Debounce, // during a handover, no node has the address for two runs
+		Description: "Serves the site's virtual IP while the node has the lease. On the coordinator, also " +
 			"grants the lease.",
 	}
 }
@@ -87,19 +94,28 @@ func (v *VIP) Reconcile(ctx context.Context, _ *site.Snapshot) (condition.List, 
 	if err != nil || unused {
 		return nil, err
 	}
-	v.observeRevocation(record.Value)
+	v.observeRevocation(ctx, record.Value)
 	conditions, err := v.renew(ctx, state.Policy.VIP)
 	if !v.Raft.IsCoordinator() {
-		v.notServingSince = nil
+		v.unreadySince = nil
 		return conditions, err
 	}
 	pending, grantErr := v.grant(ctx)
 	return append(conditions, pending...), errors.Join(err, grantErr)
 }
 
-func (v *VIP) observeRevocation(r roles.VIP) {
-	if r.Status == roles.VIPRevoked && v.revokedFence != r.Fence {
-		v.revokedFence, v.revokedAt = r.Fence, time.Now()
+// observeRevocation bounds the last renewal of a revoked lease. No renewal succeeds after the revocation, and the
+// coordinator knows when another node last tried.
+func (v *VIP) observeRevocation(ctx context.Context, r roles.VIP) {
+	if r.Status != roles.VIPRevoked || v.revokedFence == r.Fence {
+		return
+	}
+	v.revokedFence, v.renewedBy = r.Fence, time.Now()
+	if r.Holder == v.Self || !v.Raft.IsCoordinator() {
+		return
+	}
+	if last, err := v.Raft.LastRemoteSync(ctx); err == nil && last.Before(v.renewedBy) {
+		v.renewedBy = last
 	}
 }
 
@@ -120,6 +136,8 @@ func (v *VIP) renew(ctx context.Context, address netip.Addr) (condition.List, er
 	if v.fence != record.Value.Fence || time.Since(v.leaseStart) >= planner.VIPRenewInterval-vipRenewSlack {
 		// Count the lease from before the Sync: its result proves only that this node held the VIP at that moment.
 		start := time.Now()
+		ctx, cancel := context.WithTimeout(ctx, vipSyncTimeout)
+		defer cancel()
 		if err := v.Raft.Sync(ctx); err != nil {
 			if planner.VIPLifetime(0, time.Since(v.leaseStart)) == 0 {
 				err = errors.Join(err, v.drop("the lease cannot be confirmed by a quorum"))
@@ -223,16 +241,16 @@ func (v *VIP) grant(ctx context.Context) (condition.List, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.observeRevocation(record.Value)
+	v.observeRevocation(ctx, record.Value)
 	if !s.IsCoordinator() {
-		v.notServingSince = nil
+		v.unreadySince = nil
 		return nil, nil
 	}
 	in := planner.VIPInput{Input: s.Input(time.Now()), Candidates: v.eligibility(s)}
 	if granted {
 		in.VIP = &record.Value
-		if v.revokedFence == record.Value.Fence && !v.revokedAt.IsZero() {
-			in.RevokedFor = time.Since(v.revokedAt)
+		if v.revokedFence == record.Value.Fence && !v.renewedBy.IsZero() {
+			in.UnrenewedFor = time.Since(v.renewedBy)
 		}
 	}
 	next, conditions := planner.NextVIP(in)
@@ -250,27 +268,51 @@ func (v *VIP) grant(ctx context.Context) (condition.List, error) {
 
 // eligibility returns each master's ability to hold the address, from its facts.
 func (v *VIP) eligibility(s *site.Snapshot) map[roles.NodeID]planner.VIPCandidate {
-	if v.notServingSince == nil {
-		v.notServingSince = map[roles.NodeID]time.Time{}
+	if v.unreadySince == nil {
+		v.unreadySince = map[roles.NodeID]time.Time{}
 	}
 	all := map[roles.NodeID]planner.VIPCandidate{}
-	for id, role := range s.State.Roles {
-		facts, ok := s.Facts(id)
-		if !role.IsMaster() || !ok {
+	for _, id := range s.State.Masters() {
+		able, ok := vipCandidate(s, id)
+		if !ok {
 			continue
 		}
-		able := planner.VIPCandidate{HasInterface: facts.HasVIPInterface, Serving: facts.Kubernetes.Serving}
-		switch since, silent := v.notServingSince[id]; {
-		case able.Serving:
-			delete(v.notServingSince, id)
-		case silent:
-			able.NotServingFor = time.Since(since)
+		switch since, unready := v.unreadySince[id]; {
+		case able.Ready:
+			delete(v.unreadySince, id)
+		case unready:
+			able.UnreadyFor = time.Since(since)
 		default:
-			v.notServingSince[id] = time.Now()
+			v.unreadySince[id] = time.Now()
 		}
 		all[id] = able
 	}
 	return all
+}
+
+// vipCandidate describes a master, or returns false if its facts are unknown.
+func vipCandidate(s *site.Snapshot, id roles.NodeID) (planner.VIPCandidate, bool) {
+	facts, ok := s.Facts(id)
+	_, restarts := s.RolloutState.Leases[string(id)]
+	return planner.VIPCandidate{
+		HasInterface: facts.HasVIPInterface, Serving: facts.Kubernetes.Serving, Ready: facts.Ready,
+		Leaving: restarts || s.State.Replacement.Stops(id),
+	}, ok
+}
+
+// IsHandingOver reports whether this node has the address or had it last, and another master can take it. The
+// coordinator moves it away from a node with a restart lease.
+func (v *VIP) IsHandingOver(s *site.Snapshot) bool {
+	record, _, err := roles.Read[roles.VIP](s.View, roles.KeyVIP)
+	if err != nil || record.Value.Holder != s.Self || !s.State.Policy.VIP.IsValid() {
+		return false
+	}
+	self, _ := vipCandidate(s, s.Self)
+	return slices.ContainsFunc(s.State.Masters(), func(id roles.NodeID) bool {
+		_, alive := s.LiveFacts(id)
+		other, _ := vipCandidate(s, id)
+		return id != s.Self && alive && other.CanRelieve(self)
+	})
 }
 
 // propose commits the record, unless it has changed since it was read.

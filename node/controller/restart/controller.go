@@ -29,6 +29,9 @@ type Controller struct {
 	Host Host
 	Pods Drainer
 	Raft Raft
+	VIP  interface {
+		IsHandingOver(s *site.Snapshot) bool
+	}
 	Etcd interface {
 		MoveLeader(ctx context.Context) error
 	}
@@ -251,8 +254,14 @@ func (c *Controller) prepare(ctx context.Context, s *site.Snapshot, lease rollou
 			return wait, err
 		}
 	}
+	if c.preparation.fence != lease.Fence { // pods may have returned since the previous lease
+		c.preparation = preparation{fence: lease.Fence, start: time.Now()}
+	}
+	if c.VIP.IsHandingOver(s) && time.Since(c.preparation.start) < vipHandoverTimeout {
+		return condition.RestartAwaitsVIP.New(), nil
+	}
 	if lease.Kind == rollout.KindUpgrade || kind.Request().Reboots {
-		if wait := c.prepareReboot(ctx, s, lease.Fence); !wait.IsZero() {
+		if wait := c.prepareReboot(ctx, s); !wait.IsZero() {
 			return wait, nil
 		}
 	}

@@ -16,11 +16,14 @@ const (
 	hookRetryInterval = time.Minute
 	// leadershipTransferTimeout bounds one attempt to transfer the ledger's leadership.
 	leadershipTransferTimeout = 10 * time.Second
+	// vipHandoverTimeout bounds the wait until another master holds the virtual IP.
+	vipHandoverTimeout = 15 * time.Second
 )
 
-// preparation is the progress of prepareReboot under one lease. It is not persisted: a new agent prepares again.
+// preparation is the progress of the preparation under one lease. It is not persisted: a new agent prepares again.
 type preparation struct {
 	fence        uint64
+	start        time.Time
 	hookDone     bool
 	hookFailure  condition.Condition
 	hookFailedAt time.Time
@@ -28,10 +31,7 @@ type preparation struct {
 }
 
 // prepareReboot runs the restart hook, drains the node and moves leadership away. It returns what the reboot waits for.
-func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot, fence uint64) condition.Condition {
-	if c.preparation.fence != fence { // pods may have returned since the previous lease
-		c.preparation = preparation{fence: fence}
-	}
+func (c *Controller) prepareReboot(ctx context.Context, s *site.Snapshot) condition.Condition {
 	if time.Since(c.JoinedAt) < peerDiscoveryDelay {
 		return condition.RestartAwaitsPeers.New()
 	}

@@ -209,3 +209,20 @@ func TestStore_IgnoresDamagedFile(t *testing.T) {
 		require.Zero(t, f.plan())
 	})
 }
+
+func TestReboot_WaitsBrieflyForVIPHandover(t *testing.T) {
+	for _, moves := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFixture(t)
+			f.rig.HoldsVIP = true
+			f.plan()
+			require.Equal(t, condition.RestartAwaitsVIP.New().List(), f.rig.Run())
+			require.False(t, f.rig.Cordoned || f.rig.Lease().Started)
+			if f.rig.HoldsVIP = !moves; !moves {
+				time.Sleep(time.Minute)
+			}
+			f.rig.Run()
+			require.Equal(t, restart.ScopeMachine, f.rig.Due)
+		})
+	}
+}

@@ -33,6 +33,7 @@ type Rig struct {
 	// These fields control the fake machine.
 	HookError, RebootError error
 	DrainTime              time.Duration
+	HoldsVIP               bool
 	ImageOnTrial           bool
 	NextImage              string
 
@@ -77,7 +78,7 @@ func (r *Rig) StartAgent(kinds map[rollout.Kind]restart.Handler) {
 	store := restart.OpenStore(r.StateDir, r.RunDir, env.Log)
 	r.Due = restart.ScopeNone
 	r.Controller = &restart.Controller{
-		Env: env, Store: store, Host: m, Pods: m, Raft: r.ledger, Etcd: m, JoinedAt: time.Now(),
+		Env: env, Store: store, Host: m, Pods: m, Raft: r.ledger, VIP: m, Etcd: m, JoinedAt: time.Now(),
 		Upgrade:       checked(rollout.KindUpgrade),
 		Configuration: checked(rollout.KindConfiguration),
 		K3s:           checked(rollout.KindK3sRestart),
@@ -127,6 +128,8 @@ type machine struct{ *Rig }
 func (m machine) NextBoot(context.Context) string { return m.NextImage }
 func (m machine) HasPassed() bool                 { return !m.ImageOnTrial }
 func (m machine) OnTrial() bool                   { return false }
+
+func (m machine) IsHandingOver(*site.Snapshot) bool { return m.HoldsVIP }
 
 func (m machine) Propose(ctx context.Context, txn decisions.Txn) (index uint64, err error) {
 	m.effect(func() { index, err = m.Proposer.Propose(ctx, txn) })
