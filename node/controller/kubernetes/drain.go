@@ -2,12 +2,14 @@ package kubernetes
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
@@ -15,6 +17,10 @@ import (
 
 // defaultDrainTimeout bounds a drain, unless a rollout sets another limit. It exceeds a pod's default grace period.
 const defaultDrainTimeout = 2 * time.Minute
+
+// unlimitedDrainPatience is how long a drain without a timeout waits for replacement pods. It is half of the time after
+// which a rollout gives up on such a drain.
+const unlimitedDrainPatience = 5 * time.Minute
 
 // dnsReadyTimeout bounds a master's wait for cluster DNS, from the start of the drain. DNS may be down anyway.
 const dnsReadyTimeout = time.Minute
@@ -24,7 +30,7 @@ const maxListedPods = 5
 
 // Drainer drains and uncordons nodes; *admin.Cluster implements it.
 type Drainer interface {
-	Drain(ctx context.Context, role k3s.Role, node string) (left []string, err error)
+	Drain(ctx context.Context, role k3s.Role, node string, state *admin.DrainState) (left []string, err error)
 	DNSStarting(ctx context.Context) (bool, error)
 	Uncordon(ctx context.Context, role k3s.Role, node string) error
 }
@@ -35,6 +41,9 @@ type NodeDrainer struct {
 	K3s     K3s
 	// uncordoned is false at first, because the previous agent may have left the node cordoned.
 	uncordoned atomic.Bool
+
+	mu    sync.Mutex
+	state admin.DrainState
 }
 
 // Drain cordons the node, evicts its pods and returns what it waits for. The drain is over when the pods are gone, have
@@ -57,7 +66,7 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, startedAt *ti
 		return condition.Condition{}
 	}
 	d.uncordoned.Store(false)
-	left, err := d.Cluster.Drain(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self])
+	left, err := d.step(ctx, s, *startedAt, timeout)
 	switch {
 	case err != nil:
 		return condition.DrainFailed.New("error", sanitize.Line(err.Error()))
@@ -76,6 +85,21 @@ func (d *NodeDrainer) Drain(ctx context.Context, s *site.Snapshot, startedAt *ti
 		}
 	}
 	return condition.Condition{}
+}
+
+// step protects Services for half of the timeout. The other half is left for their last pods to terminate.
+func (d *NodeDrainer) step(
+	ctx context.Context, s *site.Snapshot, start time.Time, timeout time.Duration,
+) (left []string, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.state.Start.Equal(start) {
+		d.state = admin.DrainState{Start: start}
+	}
+	if d.state.Patience = timeout / 2; timeout < 0 {
+		d.state.Patience = unlimitedDrainPatience
+	}
+	return d.Cluster.Drain(ctx, k3sRole(s.State.Roles[s.Self]), s.State.Names[s.Self], &d.state)
 }
 
 func hasOtherReadyNode(s *site.Snapshot) bool {

@@ -10,13 +10,14 @@ import (
 
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // stuckPods is a node whose pods can never be evicted.
 type stuckPods struct{}
 
-func (stuckPods) Drain(context.Context, k3s.Role, string) ([]string, error) {
+func (stuckPods) Drain(context.Context, k3s.Role, string, *admin.DrainState) ([]string, error) {
 	return []string{"default/db-0"}, nil
 }
 func (stuckPods) Uncordon(context.Context, k3s.Role, string) error { return nil }
@@ -28,7 +29,10 @@ type rescheduledDNS struct {
 	ready time.Time
 }
 
-func (rescheduledDNS) Drain(context.Context, k3s.Role, string) ([]string, error) { return nil, nil }
+func (rescheduledDNS) Drain(context.Context, k3s.Role, string, *admin.DrainState) ([]string, error) {
+	return nil, nil
+}
+
 func (d rescheduledDNS) DNSStarting(context.Context) (bool, error) {
 	return time.Now().Before(d.ready), nil
 }

@@ -18,6 +18,8 @@ import (
 type Cluster struct {
 	// Root is prepended to K3s's paths. Tests set it to a temporary directory.
 	Root string
+	// propagationDelay replaces defaultPropagationDelay in tests.
+	propagationDelay time.Duration
 
 	mu sync.Mutex
 	// etcd is reused between calls, because a TLS handshake costs more than the requests.
@@ -55,7 +57,11 @@ type apiClient struct{ *kubeapi.Client }
 
 // withClient calls fn with a client that uses the node's credentials for role.
 func (c *Cluster) withClient(role k3s.Role, fn func(apiClient) error) error {
-	client, err := kubeapi.Open(c.Root+k3s.KubeconfigPath(role), requestTimeout)
+	return c.withKubeconfig(k3s.KubeconfigPath(role), fn)
+}
+
+func (c *Cluster) withKubeconfig(path string, fn func(apiClient) error) error {
+	client, err := kubeapi.Open(c.Root+path, requestTimeout)
 	if err != nil {
 		return err
 	}

@@ -11,13 +11,30 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/kubeapi"
 	"github.com/muster-edge/muster/node/k3s/upstream"
 )
 
+// soleReplicaDelay is how long a drain keeps a Service's only pod. A second one is not listed until it has an address,
+// which it may still lack after the previous node's restart.
+const soleReplicaDelay = 10 * time.Second
+
+// DrainState is what one drain keeps between its steps.
+type DrainState struct {
+	Start time.Time
+	// Patience is how long after Start the drain protects Services. Then it evicts all remaining pods at once.
+	Patience time.Duration
+
+	// replicated holds the Services that have had several pods since Start.
+	replicated map[string]bool
+}
+
 // Drain performs one step of `kubectl drain` on the local Node and returns the pods that remain. It evicts only pods
 // that are recreated elsewhere, so not DaemonSet, static or unmanaged pods. The node's own credentials suffice.
-func (c *Cluster) Drain(ctx context.Context, role k3s.Role, node string) (remaining []string, err error) {
+//
+// The replicas behind a Service leave one at a time, each while another serves. Such a step takes a few seconds.
+func (c *Cluster) Drain(
+	ctx context.Context, role k3s.Role, node string, state *DrainState,
+) (remaining []string, err error) {
 	err = c.withClient(role, func(client apiClient) error {
 		if err := client.cordon(ctx, node, true); err != nil {
 			return err
@@ -26,22 +43,21 @@ func (c *Cluster) Drain(ctx context.Context, role k3s.Role, node string) (remain
 		if err != nil {
 			return err
 		}
-		var errs error
+		var replicas, others []pod
 		for _, p := range pods {
 			if !p.isEvictable() {
 				continue
 			}
 			remaining = append(remaining, p.Metadata.Name)
-			if !p.Metadata.DeletionTimestamp.IsZero() {
-				continue
-			}
-			err := client.evict(ctx, p)
-			// 429 means that a PodDisruptionBudget blocks the eviction for now.
-			if err != nil && !kubeapi.IsStatus(err, http.StatusTooManyRequests) && !kubeapi.IsStatus(err, http.StatusNotFound) {
-				errs = errors.Join(errs, err)
+			switch {
+			case !p.Metadata.DeletionTimestamp.IsZero():
+			case p.isServingReplica() && time.Since(state.Start) < state.Patience:
+				replicas = append(replicas, p)
+			default:
+				others = append(others, p)
 			}
 		}
-		return errs
+		return errors.Join(client.evictAll(ctx, others), c.evictReplicas(ctx, role, client, replicas, state))
 	})
 	if err != nil {
 		return remaining, fmt.Errorf("drain Node %s: %w", node, err)
@@ -49,26 +65,66 @@ func (c *Cluster) Drain(ctx context.Context, role k3s.Role, node string) (remain
 	return remaining, nil
 }
 
+// evictReplicas evicts the replicas that their Services can spare.
+func (c *Cluster) evictReplicas(
+	ctx context.Context, role k3s.Role, client apiClient, replicas []pod, state *DrainState,
+) error {
+	if len(replicas) == 0 {
+		return nil
+	}
+	kubeconfig := k3s.KubeconfigPath(role)
+	if role == k3s.Agent { // a kubelet may not read EndpointSlices
+		kubeconfig = upstream.KubeProxyKubeconfig
+	}
+	return c.withKubeconfig(kubeconfig, func(endpoints apiClient) error {
+		e := c.newEvictor(client, endpoints)
+		services, err := e.backends(ctx, replicas)
+		if err != nil {
+			return err
+		}
+		spare, unprotected := state.choose(replicas, services)
+		return errors.Join(client.evictAll(ctx, unprotected), e.evict(ctx, spare))
+	})
+}
+
+// choose returns at most one spare replica per Service, and the replicas that gain nothing from waiting.
+func (s *DrainState) choose(replicas []pod, services backends) (spare, unprotected []pod) {
+	if s.replicated == nil {
+		s.replicated = map[string]bool{}
+	}
+	for service, pods := range services {
+		s.replicated[service] = s.replicated[service] || len(pods) > 1
+	}
+	var busy []string
+	for _, p := range replicas {
+		own, dependents := services.servicesOf(p), services.dependents(p)
+		switch {
+		case len(own) == 0:
+			unprotected = append(unprotected, p)
+		case slices.ContainsFunc(own, func(service string) bool { return slices.Contains(busy, service) }):
+		case len(dependents) == 0:
+			spare, busy = append(spare, p), append(busy, own...)
+		case slices.ContainsFunc(dependents, func(service string) bool { return s.replicated[service] }):
+			// Another replica is on its way.
+		case time.Since(s.Start) >= soleReplicaDelay:
+			unprotected = append(unprotected, p)
+		}
+	}
+	return spare, unprotected
+}
+
 // DNSStarting reports whether cluster DNS has pods and none of them is ready. Only a server may call it.
 func (c *Cluster) DNSStarting(ctx context.Context) (starting bool, err error) {
 	var pods, ready int
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		var list struct {
-			Items []struct {
-				pod
-				Status struct {
-					Conditions []struct{ Type, Status string }
-				}
-			}
-		}
+		var list struct{ Items []pod }
 		query := url.Values{"labelSelector": {upstream.DNSPodSelector}}
 		if err := client.getJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
 			return err
 		}
 		pods = len(list.Items)
 		for _, p := range list.Items {
-			isReady := slices.Contains(p.Status.Conditions, struct{ Type, Status string }{"Ready", "True"})
-			if isReady && p.Metadata.DeletionTimestamp.IsZero() {
+			if p.isReady() {
 				ready++
 			}
 		}
@@ -154,9 +210,11 @@ func (p pod) isEvictable() bool {
 	})
 }
 
+const notTerminated = "status.phase!=Succeeded,status.phase!=Failed"
+
 // listPods returns the pods on a node that have not terminated.
 func (c apiClient) listPods(ctx context.Context, node string) ([]pod, error) {
-	query := url.Values{"fieldSelector": {"spec.nodeName=" + node + ",status.phase!=Succeeded,status.phase!=Failed"}}
+	query := url.Values{"fieldSelector": {"spec.nodeName=" + node + "," + notTerminated}}
 	body, err := c.Get(ctx, "/api/v1/pods?"+query.Encode())
 	if err != nil {
 		return nil, err
@@ -168,15 +226,32 @@ func (c apiClient) listPods(ctx context.Context, node string) ([]pod, error) {
 	return list.Items, nil
 }
 
-func (c apiClient) evict(ctx context.Context, p pod) error {
-	eviction, err := json.Marshal(map[string]any{
-		"apiVersion": "policy/v1", "kind": "Eviction",
+// isReady reports whether the pod is ready and not terminating.
+func (p pod) isReady() bool {
+	return p.Status.Conditions.ready("status") == statusTrue && p.Metadata.DeletionTimestamp.IsZero()
+}
+
+// isServingReplica reports whether the pod belongs to a Deployment and is ready, or would be without an [evictor].
+func (p pod) isServingReplica() bool {
+	return p.isControlledBy("ReplicaSet") && (p.isReady() || p.Status.Conditions.ready("reason") == withdrawnReason)
+}
+
+func (c apiClient) evictAll(ctx context.Context, pods []pod) (errs error) {
+	for _, p := range pods {
+		errs = errors.Join(errs, ignoreBlockedEviction(c.evict(ctx, p, nil)))
+	}
+	return errs
+}
+
+// evict requests an eviction. options are its DeleteOptions.
+func (c apiClient) evict(ctx context.Context, p pod, options map[string]any) error {
+	return c.sendJSON(ctx, http.MethodPost, p.path()+"/eviction", map[string]any{
+		"apiVersion": "policy/v1", "kind": "Eviction", "deleteOptions": options,
 		"metadata": map[string]string{"name": p.Metadata.Name, "namespace": p.Metadata.Namespace},
 	})
-	if err == nil {
-		path := "/api/v1/namespaces/" + url.PathEscape(p.Metadata.Namespace) + "/pods/" +
-			url.PathEscape(p.Metadata.Name) + "/eviction"
-		_, err = c.Do(ctx, http.MethodPost, path, eviction)
-	}
-	return err
+}
+
+// ignoreBlockedEviction returns nil if a PodDisruptionBudget blocks an eviction for now, or the pod has changed or gone.
+func ignoreBlockedEviction(err error) error {
+	return ignoreStatus(err, http.StatusTooManyRequests, http.StatusConflict, http.StatusNotFound)
 }

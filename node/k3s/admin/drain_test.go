@@ -87,18 +87,18 @@ func TestDrain_EvictsOnlyPodsThatAreRecreated(t *testing.T) {
 			}}
 			c := newTestCluster(t, role, node)
 
-			left, err := c.Drain(t.Context(), role, "kiosk-7")
+			left, err := c.Drain(t.Context(), role, "kiosk-7", &DrainState{})
 			require.NoError(t, err)
 			require.ElementsMatch(t, []string{"web", "db"}, left, "they are asked")
 			require.True(t, node.unschedulable)
-			left, err = c.Drain(t.Context(), role, "kiosk-7")
+			left, err = c.Drain(t.Context(), role, "kiosk-7", &DrainState{})
 			require.NoError(t, err)
 			require.Equal(t, []string{"db"}, left)
 			require.Equal(t, []string{"web"}, node.evicted)
 			node.disrupted = ""
-			_, err = c.Drain(t.Context(), role, "kiosk-7")
+			_, err = c.Drain(t.Context(), role, "kiosk-7", &DrainState{})
 			require.NoError(t, err)
-			left, err = c.Drain(t.Context(), role, "kiosk-7")
+			left, err = c.Drain(t.Context(), role, "kiosk-7", &DrainState{})
 			require.NoError(t, err)
 			require.Empty(t, left)
 
@@ -128,7 +128,7 @@ func TestDNSStarting_IsTrueUntilAPodThatStaysIsReady(t *testing.T) {
 func TestUncordon_KeepsCordonSetByUser(t *testing.T) {
 	node := &fakeNode{t: t, unschedulable: true}
 	c := newTestCluster(t, k3s.Server, node)
-	left, err := c.Drain(t.Context(), k3s.Server, "kiosk-7")
+	left, err := c.Drain(t.Context(), k3s.Server, "kiosk-7", &DrainState{})
 	require.NoError(t, err)
 	require.Empty(t, left)
 	require.NoError(t, c.Uncordon(t.Context(), k3s.Server, "kiosk-7"))

@@ -19,11 +19,34 @@ const HelmChartsPath = "/apis/helm.cattle.io/v1/helmcharts"
 // manifests/gateway-api-crd.yaml, which v1.37.0 added.
 var BundledChartAccounts = []string{"helm-traefik", "helm-traefik-crd", "helm-gateway-api-crd"}
 
-// DNSPodSelector selects CoreDNS's pods in kube-system. There is one, and an update stops it before its replacement is
-// ready.
+// DNSPodSelector selects CoreDNS's pods in kube-system. An update stops one before its replacement is ready.
 //
 // Source: manifests/coredns.yaml. Read for K3s of 2021 and 2024.
 const DNSPodSelector = "k8s-app=kube-dns"
+
+// CoreDNS is the name of cluster DNS's Deployment in kube-system, and of the add-on that applies it. AddonAnnotation
+// names the add-on of an object.
+//
+// The manifest sets no replica count, and K3s applies it with a three-way merge, so a count that another client sets is
+// kept. Its topology spread constraint keeps a second pod off a node while any other Node has none, even one that is
+// down, cordoned or tainted. A rolling update can still leave two on one node.
+//
+// Source: manifests/coredns.yaml, read for 2024; pkg/deploy/controller.go, read for about v1.36.
+const (
+	CoreDNS         = "coredns"
+	AddonAnnotation = "objectset.rio.cattle.io/owner-name"
+)
+
+// Traefik is the name of the ingress controller's HelmChart and Deployment in kube-system. The HelmChart's URL contains
+// BundledChartDir. Its chart does set a replica count, from deployment.replicas. A HelmChartConfig of the same name
+// overrides the chart's values, and any change to it runs `helm upgrade`.
+//
+// Source: docs.k3s.io/add-ons/helm; manifests/traefik.yaml, read for 2024; pkg/controllers/chart/chart.go in
+// k3s-io/helm-controller, read for 2023.
+const (
+	Traefik         = "traefik"
+	BundledChartDir = "/static/charts/"
+)
 
 // AirGapArchives matches the archives of a K3s release with the images of its add-ons. Each server applies its own
 // release's add-on manifests to the whole cluster when it starts, so every node needs the new archive first.
