@@ -31,6 +31,10 @@ var (
 		Code: "MergeAwaitsReboot", Severity: Pending,
 		Message: "The merge is waiting for a node to finish rebooting.",
 	})
+	MergeAwaitsApplication = define(Definition{
+		Code: "MergeAwaitsApplication", Severity: Pending,
+		Message: "The merge is waiting for the application's health check, to see whether it creates volumes.",
+	})
 	MergeAwaitsAPIServer = define(Definition{
 		Code: "MergeAwaitsAPIServer", Severity: Pending,
 		Message: "The merge is waiting for this node's API server, to check that the cluster is not in use.",

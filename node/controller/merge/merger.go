@@ -134,6 +134,9 @@ func (m *Merger) TryMerge(
 				roles.JoinNames(resources)), m.UnfreezeAPI(ctx, state))
 		}
 	}
+	if target.Value.Application.Mode == rollout.ModeTrial { // the freeze would make Helm fail
+		return pending(condition.MergeAwaitsApplication.New()), m.UnfreezeAPI(ctx, state)
+	}
 	if err := m.Merges.RequestMerge(ctx, via, false); err != nil {
 		return pending(condition.MergeAwaitsConsent.New("error", sanitize.Line(err.Error()))), m.UnfreezeAPI(ctx, state)
 	}

@@ -31,6 +31,11 @@ func (o object) release() helmRelease {
 	return helmRelease{m.Annotations["meta.helm.sh/release-namespace"], m.Annotations["meta.helm.sh/release-name"]}
 }
 
+// isBundledRelease reports whether the object is the record of a release that Muster has installed from a bundle.
+func (o object) isBundledRelease() bool {
+	return o.Metadata.Labels["owner"] == "helm" && o.Metadata.Labels["muster/chart"] != ""
+}
+
 // dropChartReleases deletes the releases that K3s installed for a HelmChart. A HelmChart that a user created counts as
 // use by itself.
 func (c apiClient) dropChartReleases(ctx context.Context, releases map[helmRelease]string) error {

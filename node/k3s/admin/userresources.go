@@ -19,8 +19,8 @@ import (
 const maxUserResources = 20
 
 // UserResources lists up to maxUserResources objects that users created, such as "Deployment default/shop". It omits
-// what K3s deploys, including manifests from the image or the cloud-config. It includes every PersistentVolume, which
-// may hold user data.
+// what K3s deploys, including manifests from the image or the cloud-config, and the charts of a bundle. It includes
+// every PersistentVolume and claim, which may hold user data.
 func (c *Cluster) UserResources(ctx context.Context) (found []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		resources, err := client.listResources(ctx)
@@ -28,19 +28,25 @@ func (c *Cluster) UserResources(ctx context.Context) (found []string, err error)
 			return err
 		}
 		releases := map[helmRelease]string{} // one object of each
+		var bundled []helmRelease
 		for _, res := range resources {
 			if err := client.forEachObject(ctx, res, func(o object) {
 				name := res.Kind + " " + strings.TrimPrefix(o.Metadata.Namespace+"/"+o.Metadata.Name, "/")
 				switch release := o.release(); {
 				case o.Metadata.Name == freezePolicy, len(found) == maxUserResources: // the former is SetWriteFreeze's
-				case res.Name == "persistentvolumes", o.writtenByUser():
+				case res.Name == "persistentvolumes", res.Name == "persistentvolumeclaims", o.writtenByUser():
 					found = append(found, name)
+				case o.isBundledRelease():
+					bundled = append(bundled, release)
 				case release != helmRelease{}:
 					releases[release] = name
 				}
 			}); err != nil {
 				return err
 			}
+		}
+		for _, release := range bundled {
+			delete(releases, release)
 		}
 		// HelmCharts are read last: K3s may install one while the objects are being listed.
 		if err := client.dropChartReleases(ctx, releases); err != nil {
@@ -180,7 +186,8 @@ func (o object) writtenBySystem(manager string) bool {
 		return true
 	case isHelm(manager):
 		// UserResources evaluates a release as a whole. Hooks and the CRDs of a chart's crds directory name no release.
-		return o.release() != helmRelease{} || o.Metadata.Namespace == systemNamespace || o.Metadata.Namespace == ""
+		isPartOfRelease := o.release() != helmRelease{} || o.Metadata.Annotations["helm.sh/hook"] != ""
+		return isPartOfRelease || o.Metadata.Namespace == systemNamespace || o.Metadata.Namespace == ""
 	}
 	return false
 }

@@ -41,6 +41,7 @@ func (f *fakeResourceAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		resp(map[string]any{"resources": []any{
 			kind("pods", "Pod", "list", "create"), kind("pods/log", "Pod", "get"),
 			kind("events", "Event", "list", "create"), kind("persistentvolumes", "PersistentVolume", "list", "create"),
+			kind("persistentvolumeclaims", "PersistentVolumeClaim", "list", "create"),
 		}})
 	case path == "/apis/apps/v1":
 		resp(map[string]any{"resources": []any{kind("deployments", "Deployment", "list", "create")}})
@@ -139,6 +140,32 @@ func TestUserResources_IncludesHelmReleasesWithoutHelmChart(t *testing.T) {
 			require.Equal(t, c.used, len(found) > 0, found)
 		})
 	}
+}
+
+func TestUserResources_OmitsBundleButNotItsVolumes(t *testing.T) {
+	with := func(name, manager, field string, values map[string]string) map[string]any {
+		o := newObject("shop", name, manager)
+		o["metadata"].(map[string]any)[field] = values
+		return o
+	}
+	owned := map[string]string{"meta.helm.sh/release-name": "till", "meta.helm.sh/release-namespace": "shop"}
+	record := map[string]string{"owner": "helm", "name": "till", "muster/chart": "51d0"}
+	objects := &fakeResourceAPI{t: t, objects: map[string][]map[string]any{
+		"/api/v1/pods": { // the kind does not matter
+			with("sh.helm.release.v1.till.v1", "Helm", "labels", record),
+			with("migrate", "helm", "annotations", map[string]string{"helm.sh/hook": "pre-install"}),
+		},
+		"/apis/apps/v1/deployments": {with("till", "helm", "annotations", owned)},
+	}}
+	c := newTestCluster(t, k3s.Server, objects)
+	found, err := c.UserResources(t.Context())
+	require.NoError(t, err)
+	require.Empty(t, found)
+
+	objects.objects["/api/v1/persistentvolumeclaims"] = []map[string]any{with("data", "helm", "annotations", owned)}
+	found, err = c.UserResources(t.Context())
+	require.NoError(t, err)
+	require.Equal(t, []string{"PersistentVolumeClaim shop/data"}, found)
 }
 
 func TestWrittenByUser_TreatsUnknownManagerAsUser(t *testing.T) {
