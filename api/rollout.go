@@ -11,19 +11,51 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Rollout is the status of a site's OS rollout, as shown by `muster rollout status -o json`.
+// Rollout is the status of a site's rollout, as shown by `muster rollout status -o json`.
 type Rollout struct {
 	Target RolloutTarget `json:"target"`
 	State  rollout.Phase `json:"state"`
 	// Conditions explain why the rollout is paused, halted, blocked or rolling back.
 	Conditions condition.Reports `json:"conditions"`
 	Machines   []RolloutMachine  `json:"machines"`
+	// Application is set once the site has tried an application.
+	Application *RolloutApplication `json:"application,omitempty"`
 	// History lists the targets so far, with the current one last.
 	History []rollout.HistoryEntry `json:"history"`
 	// Followed is the image tag that the site tracks for updates, if any.
 	Followed *RolloutTag `json:"followed,omitempty"`
 	// Offers are images on USB drives that an admin can roll out.
 	Offers []RolloutOffer `json:"offers,omitempty"`
+}
+
+// RolloutApplication is the state of the site's application. The strings are versions of bundles.
+type RolloutApplication struct {
+	State rollout.ApplicationMode `json:"state"`
+	// Version is the application that is installed, or is being installed.
+	Version string `json:"version"`
+	// Good is the last one that passed its health check, and Previous the one before it.
+	Good     string `json:"good,omitempty"`
+	Previous string `json:"previous,omitempty"`
+	// Failed is set if the last trial failed. Reason then names the pod or the chart.
+	Failed string           `json:"failed,omitempty"`
+	Reason condition.Report `json:"reason,omitzero"`
+}
+
+// Summary returns a form like "v9, on trial; the last good version is v8".
+func (a RolloutApplication) Summary() string {
+	switch {
+	case a.State == rollout.ModeTrial && a.Good != "":
+		return a.Version + ", on trial; the last good version is " + a.Good
+	case a.State == rollout.ModeTrial:
+		return a.Version + ", on trial"
+	case a.State == rollout.ModeRollback:
+		return "rolling back to " + a.Version
+	case a.State == rollout.ModeFailed:
+		return a.Version + ", failed"
+	case a.Failed != "":
+		return a.Version + ", rolled back from " + a.Failed
+	}
+	return a.Version
 }
 
 // RolloutTag is the image tag that a site tracks for updates.
@@ -46,6 +78,8 @@ type RolloutTarget struct {
 	Version string `json:"version"`
 	Digest  string `json:"digest"`
 	Source  string `json:"source"`
+	// IsBundle means that the target has an application.
+	IsBundle bool `json:"bundle,omitempty"`
 }
 
 // RolloutMachine is one node's progress in a rollout.
@@ -91,6 +125,8 @@ type RolloutRequest struct {
 	// target that it replaces.
 	Resource       string `json:"-"`
 	ExpectedDigest string `json:"-"`
+	// Initial means that the target is the bundle in the cloud-config.
+	Initial bool `json:"-"`
 	// Node is a host name or a peer ID, for pause and resume; empty is the whole site.
 	Node   string    `json:"node,omitempty"`
 	Reason string    `json:"reason,omitempty"`
@@ -129,6 +165,13 @@ func writeRollout(w io.Writer, r Rollout, noTarget string) error {
 	} else {
 		state := WithConditions(string(r.State), r.Conditions)
 		b.line("%s (%s): %s\n", cmp.Or(r.Target.Version, "Target image"), shortImage(r.Target.Digest), state)
+	}
+	if a := r.Application; a != nil {
+		b.line("Application: %s", a.Summary())
+		if a.Failed != "" && !r.Conditions.Has(condition.ApplicationRejected) {
+			b.line("%s failed: %s", a.Failed, a.Reason.Text())
+		}
+		b.line("")
 	}
 	pending := func(m RolloutMachine) bool { return m.Step != rollout.Done }
 	if r.Target.Digest == "" && !slices.ContainsFunc(r.Machines, pending) {

@@ -286,4 +286,57 @@ var (
 		Code: "ApplicationRejected", Severity: Warning,
 		Message: "Application {version} failed its health check.",
 	})
+	ApplicationLacksPlatform = define(Definition{
+		Code: "ApplicationLacksPlatform", Severity: Warning,
+		Message: "Bundle {version} has no container images for {@node} ({platform}).",
+		Remedy:  "Add the platform to `platforms` in bundle.yaml, and pack the bundle again.",
+	})
+	ApplicationNeedsKubernetes = define(Definition{
+		Code: "ApplicationNeedsKubernetes", Severity: Warning,
+		Message: "The application is staged but not installed, because the site runs no Kubernetes.",
+	})
+	ApplicationOnTrial = define(Definition{
+		Code: "ApplicationOnTrial", Severity: Pending,
+		Message: "Application {version} is being installed and checked.",
+	})
+	ApplicationTrialFailed = define(Definition{
+		Code: "ApplicationTrialFailed", Severity: Warning,
+		Message: "Application {version} failed its health check. {reason}",
+	})
+	ApplicationRollingBack = define(Definition{
+		Code: "ApplicationRollingBack", Severity: Pending,
+		Message: "The site is rolling back to application {version}.",
+	})
+	ApplicationRolledBack = define(Definition{
+		Code: "ApplicationRolledBack", Severity: Warning,
+		Message: "The site runs application {version} again.",
+		Remedy: "Run `muster rollout start` with a fixed bundle, `muster rollout resume` to try again, " +
+			"or `muster rollout stop` to keep {version}.",
+	})
+	ApplicationRollbackOverdue = define(Definition{
+		Code: "ApplicationRollbackOverdue", Severity: Warning,
+		Message: "The rollback to application {version} has missed its deadline, and continues.",
+		Remedy:  "Inspect the application's pods with kubectl, or run `muster rollout start` with a fixed bundle.",
+	})
+	ApplicationCannotRollBack = define(Definition{
+		Code: "ApplicationCannotRollBack", Severity: Warning,
+		Message: "Application {version} stays installed: the site has no earlier one to return to, " +
+			"or a bundle sets `rollback: false`.",
+		Remedy: "Run `muster rollout start` with another bundle.",
+	})
+	BundleUndone = define(Definition{
+		Code: "BundleUndone", Severity: Pending,
+		Message: "The rollout of {version} was undone.",
+		Remedy:  "Run `muster rollout resume` to continue with {version}.",
+	})
+	InitialBundleFailed = define(Definition{
+		Code: "InitialBundleFailed", Severity: Warning,
+		Message: "Cannot start the bundle in `applications.bundle`: {error}.",
+		Remedy:  "The coordinator retries. To use another bundle, run `muster rollout start`.",
+	})
+	TargetNotExamined = define(Definition{
+		Code: "TargetNotExamined", Severity: Warning,
+		Message: "An older version of Muster started the rollout, and its application, if any, cannot be fetched: {error}.",
+		Remedy:  "The coordinator retries. To end that, run `muster rollout start` or `muster rollout stop`.",
+	})
 )

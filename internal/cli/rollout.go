@@ -17,20 +17,23 @@ import (
 func newRolloutCommand() *cobra.Command {
 	parent := &cobra.Command{
 		Use:   "rollout",
-		Short: "Roll out an OS image to the whole site",
+		Short: "Roll out an OS image or a bundle to the whole site",
 		Long: `Upgrade every node of the site to a new OS image. The image is staged on all
 nodes first. Then a canary reboots into it, followed by the masters one at a time
 and then the workers. Offline nodes catch up when they return.
 
 A node that fails its health check rolls back automatically, and the rollout
-halts.`,
+halts.
+
+A bundle (see muster bundle pack) adds an application, which is installed last.
+If it fails its health check, the previous application is restored.`,
 		Example: `  muster rollout start registry.example/os:v8
   muster rollout watch
   muster rollout undo`,
 	}
 	status := queryCommand(&cobra.Command{
 		Use: "status", Args: cobra.NoArgs,
-		Short: "Show the target image and each node's progress",
+		Short: "Show the target, the application and each node's progress",
 	}, queryEndpoint(api.GetRollout), api.WriteRollout)
 	history := queryCommand(&cobra.Command{
 		Use: "history", Args: cobra.NoArgs,
@@ -46,7 +49,7 @@ halts.`,
 		}, api.RolloutResume),
 		rolloutChangeCommand(&cobra.Command{
 			Use: "undo", Args: cobra.NoArgs,
-			Short: "Roll upgraded nodes back to their previous image (on a master)",
+			Short: "Roll back to the previous OS image and application (on a master)",
 		}, api.RolloutUndo),
 		rolloutChangeCommand(&cobra.Command{
 			Use: "stop", Args: cobra.NoArgs,
@@ -100,9 +103,10 @@ func newRolloutWatchCommand() *cobra.Command {
 		Short: "Follow the rollout until it finishes",
 		Long: `Print each node's progress until the rollout finishes.
 
-Exit codes: 0 every online node runs the image or reported why not, 1 the rollout
-halted, 3 the command was interrupted (for example by this node's reboot) and the
-rollout continues.`,
+Exit codes: 0 every online node runs the image or reported why not, and a bundle's
+application is healthy; 1 the rollout halted, after any rollback of the application;
+3 the command was interrupted (for example by this node's reboot) and the rollout
+continues.`,
 	}
 	output := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error { return watchRollout(c, *output) }

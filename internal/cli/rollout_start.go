@@ -21,9 +21,9 @@ func newRolloutStartCommand() *cobra.Command {
 	var only, first map[string]string
 	onFailure := "halt"
 	c := cmdutil.AllowRemote(&cobra.Command{
-		Use: "start IMAGE", Args: cobra.ExactArgs(1),
-		Short: "Start rolling out an OS image (on a master)",
-		Long: `Start rolling out an OS image to the site.
+		Use: "start IMAGE|BUNDLE", Args: cobra.ExactArgs(1),
+		Short: "Start rolling out an OS image or a bundle (on a master)",
+		Long: `Start rolling out an OS image or a bundle to the site.
 
 ` + cmdutil.ReferenceForms + `
 
@@ -32,26 +32,32 @@ signature, contents and size. The other nodes then fetch it from that master. A
 tag is resolved once, so every node gets the same digest. --insecure, --mirror,
 --key and --cache apply only to this node.
 
---first and --only select nodes by name, role (master or worker) and model.
+A bundle's application is installed with Helm after all nodes have upgraded. If it
+is not healthy within upgrade.health_deadline, the previous application is restored
+and the rollout halts. No node reboots for a bundle without a new OS.
+
+--first and --only select nodes by name, role (master or worker) and model. --only
+cannot be used with a bundle.
 
 The command refuses (exit code 4) on a worker, or if the image would skip a minor
 version of K3s.`,
 		Example: `  muster rollout start registry.example/os:v8 --wait
   muster rollout start registry.example/os:v8 --max-unavailable 10% --limit-rate 2M
   muster rollout start registry.example/os:v8 --window "Sat,Sun 02:00-05:00 Europe/Berlin"
+  muster rollout start registry.example/shop:v9 --soak 5m --wait
   muster rollout start ocifile:muster-os.tar --only model=NUC8`,
 	})
 	f := c.Flags()
 	f.TextVar(&target.MaxUnavailable, "max-unavailable", target.MaxUnavailable,
 		"`COUNT` or percentage of workers that may be unavailable at once")
-	f.DurationVar(&target.Soak, "soak", target.Soak, "how long a node must stay healthy before the rollout continues")
+	f.DurationVar(&target.Soak, "soak", target.Soak, "how long a node or application must stay healthy before the rollout continues")
 	f.DurationVar(&drain, "drain-timeout", 2*time.Minute,
 		"how long to drain a node before rebooting anyway; 0 means postponing the reboot if the drain fails")
 	f.TextVar(&target.Window, "window", target.Window,
 		"maintenance `WINDOW` in which upgrades may start: \"[DAY,…] FROM-TO [ZONE]\" (default: always)")
 	f.StringToStringVar(&first, "first", nil, "upgrade nodes that match `KEY=VALUE` before others of their role")
 	f.StringToStringVar(&only, "only", nil, "upgrade only nodes that match `KEY=VALUE`")
-	f.StringVar(&onFailure, "on-failure", onFailure, "`ACTION` when a node fails: halt, or undo to roll back upgraded nodes")
+	f.StringVar(&onFailure, "on-failure", onFailure, "`ACTION` when a node or application fails: halt, or undo to roll back upgraded nodes")
 	f.BoolVar(&wait, "wait", false, "follow the rollout until it finishes, like muster rollout watch")
 	cmdutil.CompleteChoices(c, "on-failure", "halt", "undo")
 	output := cmdutil.AddOutputFlag(c)

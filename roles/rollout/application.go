@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -112,6 +113,55 @@ func (s State) KeptApplications() (kept []Application) {
 		}
 	}
 	return kept
+}
+
+// HasFailedApplication reports whether a failed trial needs attention: the application is still the target's, or the
+// site has not recovered from it.
+func (s State) HasFailedApplication() bool {
+	a := s.Application
+	return !a.Failed.IsZero() && (a.Mode != ModeInstalled || a.Failed.Digest == s.Target.Application.Digest)
+}
+
+// Version returns the version of the application that is installed, or is being installed.
+func (a ApplicationState) Version() string {
+	if a.Mode == ModeFailed {
+		return a.Failed.Version
+	}
+	return cmp.Or(a.Trial.Version, a.Good.Version)
+}
+
+// Outcome describes a trial or rollback in progress, or what became of a failed trial. It is empty otherwise.
+func (a ApplicationState) Outcome() condition.List {
+	switch {
+	case a.Mode == ModeTrial:
+		return condition.ApplicationOnTrial.New("version", a.Trial.Version).List()
+	case !a.RollbackProblem.IsZero():
+		return condition.List{condition.ApplicationRollbackOverdue.New("version", a.Good.Version), a.RollbackProblem}
+	case a.Mode == ModeRollback:
+		return condition.ApplicationRollingBack.New("version", a.Good.Version).List()
+	case a.Mode == ModeFailed:
+		return condition.ApplicationCannotRollBack.New("version", a.Failed.Version).List()
+	case !a.Failed.IsZero():
+		return condition.ApplicationRolledBack.New("version", a.Good.Version).List()
+	}
+	return nil
+}
+
+// UndoBlocker returns why [Undo] would leave a bundle in place, or no condition.
+func (s State) UndoBlocker() condition.Condition {
+	if s.ChangesOS {
+		return condition.Condition{}
+	}
+	return s.applicationUndoBlocker()
+}
+
+func (s State) applicationUndoBlocker() condition.Condition {
+	wanted, after := s.Target.Application, Apply(s, Undo{})
+	remains := after.DesiredApplication().Digest == wanted.Digest || after.Application.Mode == ModeFailed
+	if wanted.IsZero() || !remains {
+		return condition.Condition{}
+	}
+	return condition.ApplicationCannotRollBack.New("version", wanted.Version)
 }
 
 // Decisions about the application. Only the coordinator may commit them.

@@ -29,7 +29,9 @@ func (s *Input) lacksApplication(m *Machine) bool {
 // waits for masters indefinitely: any of them may become the coordinator, which needs the charts.
 func (s *Input) awaitsApplication(m *Machine) bool {
 	_, held := s.activeHold(m.ID)
-	isExempt := held || s.applicationStagingAge(m) >= stagingTimeout
+	// The timers restart with a new coordinator, but a worker that is known to fail is waited for only once.
+	hasHadItsTime := s.State.Staged && !m.ApplicationProblem.IsZero()
+	isExempt := held || hasHadItsTime || s.applicationStagingAge(m) >= stagingTimeout
 	return s.lacksApplication(m) && (m.Master || !isExempt)
 }
 
@@ -60,8 +62,7 @@ func (s *Input) trialBlocker() condition.List {
 	for _, m := range s.Machines {
 		switch step, _ := s.step(m); {
 		case s.awaitsApplication(m):
-			waiting := condition.ApplicationNotStaged.New("node", m.ID, "version", target.Application.Version)
-			return append(waiting.List(), m.cause(m.ApplicationProblem)...)
+			return s.notStaged(m)
 		case step == Waiting, step == Staging && m.Problem.IsZero():
 			return condition.ApplicationAwaitsOS.New("node", m.ID).List()
 		case step == Skipped:
@@ -93,4 +94,49 @@ func (s *Input) isOSNew() bool {
 		}
 	}
 	return s.State.Target.HasOS() && balance >= 0
+}
+
+func (s *Input) notStaged(m *Machine) condition.List {
+	waiting := condition.ApplicationNotStaged.New("node", m.ID, "version", s.State.Target.Application.Version)
+	return append(waiting.List(), m.cause(m.ApplicationProblem)...)
+}
+
+func unsupportedPlatform(a Application, m *Machine) condition.Condition {
+	return condition.ApplicationLacksPlatform.New("version", a.Version, "node", m.ID, "platform", m.Platform)
+}
+
+// withApplication adds the staging of the application to a machine's progress. Agents do not see this: for them,
+// [Staging] means that the OS image is missing.
+func (s *Input) withApplication(m *Machine, p Progress) Progress {
+	isIdle := p.Step == Done || p.Step == Waiting || p.Step == Skipped
+	switch wanted := s.State.Target.Application; {
+	case !isIdle || p.Held:
+	case !wanted.Supports(m.Platform) && p.Step == Done:
+		p.Step, p.Conditions = Skipped, unsupportedPlatform(wanted, m).List()
+	case s.lacksApplication(m):
+		p.Step, p.Conditions = Staging, m.ApplicationProblem.List()
+	}
+	return p
+}
+
+// applicationPhase returns the phase of a bundle's rollout once no machine has an upgrade pending.
+func (s *Input) applicationPhase() (Phase, condition.List) {
+	a, target := s.State.Application, s.State.Target
+	switch {
+	case target.Application.IsZero():
+	case s.WithoutKubernetes:
+		return PhaseDone, condition.ApplicationNeedsKubernetes.New().List()
+	case s.needsTrial() && s.trialBlocker().Has(condition.ApplicationLacksOS):
+		return PhaseHalted, s.trialBlocker()
+	case s.needsTrial():
+		return PhaseApplication, s.trialBlocker()
+	case !a.RollbackProblem.IsZero():
+		return PhaseHalted, a.Outcome()
+	case a.Mode == ModeTrial, a.Mode == ModeRollback:
+		return PhaseApplication, append(a.Outcome(), s.ApplicationProgress.List()...)
+	case s.State.Undo:
+		undone := condition.BundleUndone.New("version", target.Version)
+		return PhaseDone, append(undone.List(), s.State.applicationUndoBlocker().List()...)
+	}
+	return PhaseDone, nil
 }

@@ -25,8 +25,13 @@ func Apply(s State, decisions ...Decision) State {
 	return s
 }
 
-// OriginSiteResource is the origin of targets that come from the Site resource in Kubernetes.
-const OriginSiteResource = "Site resource"
+// Origins of targets. A followed tag is its own origin.
+const (
+	// OriginSiteResource is the Site resource in Kubernetes.
+	OriginSiteResource = "Site resource"
+	// OriginCloudConfig is the bundle with which a new site starts (applications.bundle).
+	OriginCloudConfig = "cloud-config"
+)
 
 // Decisions of a user, or of automation acting for one.
 type (
@@ -37,6 +42,8 @@ type (
 		Target           Target
 		Origin, Revision string
 		At               time.Time // wall-clock time, for display only
+		// OmitsApplication means that the target is only the OS of a bundle, see [Start.ForSite].
+		OmitsApplication bool
 	}
 	// ObserveOrigin records an origin's latest revision when that does not change the target.
 	ObserveOrigin struct{ Origin, Revision string }
@@ -100,17 +107,19 @@ func (d Start) apply(s *State) {
 		return
 	}
 	setKey(&s.OriginRevisions, d.Origin, d.Revision)
-	if f := s.Followed; d.Origin != f.Tag && f.Reason.IsZero() && f.Image.Digest != "" {
+	isFromUser := d.Origin != s.Followed.Tag && d.Origin != OriginCloudConfig
+	if f := s.Followed; isFromUser && f.Reason.IsZero() && f.Image.Digest != "" {
 		setKey(&s.OriginRevisions, f.Tag, f.Image.Digest) // a user's target overrides the followed tag
+	}
+	if s.Examined = d.Target.Digest; d.OmitsApplication {
+		s.Examined = ""
 	}
 	s.ChangesOS = s.ChangesOS && s.Target.Digest == d.Target.Digest
 	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false
 	// Only a new target evicts entries from these lists: a worker's report must not displace that of another node.
 	s.Quarantine = s.Quarantine[max(0, len(s.Quarantine)-maxQuarantine/3):]
 	s.Failures = slices.DeleteFunc(s.Failures, func(f Failure) bool { return f.Kind == KindReboot })
-	entry := HistoryEntry{Image: d.Target.Image, Origin: d.Origin, At: d.At}
-	entry.Application = Application{} // the record is limited in size
-	s.History = append(s.History, entry)
+	s.History = append(s.History, newHistoryEntry(d.Target.Image, d.Origin, d.At))
 	s.History = s.History[max(0, len(s.History)-maxHistory):]
 }
 
@@ -219,7 +228,7 @@ func (d Resume) Describe(name func(string) string) string {
 	return name(d.ID) + " is no longer held"
 }
 
-func (Undo) Describe(func(string) string) string { return "rolling back the upgraded nodes" }
+func (Undo) Describe(func(string) string) string { return "rolling back to what the site ran before" }
 func (MarkStaged) Describe(func(string) string) string {
 	return "the image is staged; reboots may begin"
 }

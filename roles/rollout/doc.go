@@ -18,6 +18,12 @@
 // at a time, followed by the workers, as many at once as the target allows. From [GrantLease] to [ReleaseLease] a
 // machine holds a lease and is considered unavailable.
 //
+// # Applications
+//
+// A target may be a bundle, which has an [Application]. Every node stages it together with the OS image. When no
+// upgrade is pending and no lease is held, the planner puts it on trial ([BeginTrial]). The coordinator's application
+// reconciler installs [State.DesiredApplication], and commits the verdict. A trial takes no lease.
+//
 // # Requested restarts
 //
 // Nodes request the other kinds of restart ([Subject]) as soon as they need them, and the planner alone orders them.
@@ -40,5 +46,7 @@
 //   - A rollback on any machine halts the rollout. If the machine blames the image, no other machine of its model tries
 //     it.
 //   - K3s on a master advances one minor version at a time, and is never newer on a worker than on any master.
+//   - An application is tried only after its OS, and a rollback returns only to one that has passed its trial, never
+//     across one that forbids it.
 //   - Every online machine reaches the target or reports why not.
 package rollout

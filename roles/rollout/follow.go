@@ -116,6 +116,7 @@ func (s Input) EvaluateTag(site, tag string, found PublishedTag) TagState {
 		before = TagState{}
 	}
 	now := TagState{Tag: tag, Image: found.Image, Sequence: before.Sequence, HeldSequence: before.HeldSequence}
+	now.Image.Application = Application{} // the start of the rollout resolves it again
 	now.HeldDigest, now.HoldReason = before.HeldDigest, before.HoldReason
 	channel := tag[strings.LastIndexByte(tag, ':')+1:]
 	policy, parseErr := newestPolicy(found.Claims, channel)
@@ -221,6 +222,9 @@ func leadingNumber(text string) (digits, rest string) {
 func (s Input) IsTagDue() bool {
 	f := s.State.Followed
 	isNew := !slices.Contains([]string{"", s.State.OriginRevisions[f.Tag], s.State.Target.Digest}, f.Image.Digest)
+	if s.isStartingInitialBundle() {
+		return false // an OS image would replace it before its application is installed
+	}
 	return isNew && f.Reason.IsZero() && !s.Now.Before(f.StartAt)
 }
 
@@ -237,7 +241,7 @@ func (s State) StartFromOrigin(tag string, image Image, at time.Time) Start {
 // isHeldByPublisher reports whether the target came from the followed tag and its publisher has since put it on hold.
 func (s State) isHeldByPublisher() bool {
 	held := s.Followed.HeldDigest != "" && s.Followed.HeldDigest == s.Target.Digest
-	return held && len(s.History) > 0 && s.History[len(s.History)-1].Origin == s.Followed.Tag
+	return held && s.isFrom(s.Followed.Tag)
 }
 
 // ObserveTag records the followed tag's image and the site's start time.

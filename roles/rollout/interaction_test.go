@@ -97,6 +97,13 @@ func (s *script) run(words []string) error {
 	case "image":
 		image := Image{Digest: "sha256:" + one, Version: one, K3sMinor: number("k3s")}
 		s.images[one] = image.withPlatforms(strings.FieldsFunc(options["for"], func(r rune) bool { return r == ',' }))
+	case "bundle":
+		bundle := s.images[options["os"]].withApplication(one)
+		bundle.Application.NoRollback = options["rollback"] == "false"
+		bundle.Application.Platforms = strings.Fields(options["for"])
+		s.images[one] = bundle
+	case "crash":
+		s.badApplications[one] = true
 	case "site":
 		s.simulation = newSimulation(number("masters"), number("workers"), s.images[options["runs"]])
 		s.onCommit = func(d Decision) { s.log(d.Describe(s.Name)) }
@@ -116,6 +123,7 @@ func (s *script) run(words []string) error {
 		}
 		_, node.NeedsIntermediate = options["old"]
 		node.silent = options["configuration"] == "ignored"
+		node.full = options["disk"] == "full"
 		node.stuck = options["pods"] == "stay"
 		node.unhealthy = options["network"] == "dead"
 	case "bad":
@@ -218,6 +226,9 @@ func (s *script) status() {
 		fmt.Fprintf(&s.out, ": %s", report.Conditions.Explain(s.Name).Paragraph())
 	}
 	fmt.Fprintln(&s.out)
+	if a := s.State.Application; a.Mode != ModeNone {
+		fmt.Fprintf(&s.out, "application %s: %s (good: %q, previous: %q)\n", a.Version(), a.Mode, a.Good.Version, a.Previous.Version)
+	}
 	table := tabwriter.NewWriter(&s.out, 0, 0, 2, ' ', 0)
 	for i, p := range report.Machines {
 		row := fmt.Sprintf("%s\t%s\t%s\t%s", p.ID, s.Machines[i].Running.Version, p.Step, p.Conditions.Explain(s.Name).Paragraph())

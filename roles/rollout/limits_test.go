@@ -49,7 +49,14 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("a", 64)
 	p := &planner{}
 	for n := range maxHistory {
+		application := Application{
+			Digest: digest + fmt.Sprint(n), Version: longest(n, MaxVersionLength), Bundle: digest,
+			Source: "oci:registry.example.com/edge/os@" + digest, Platforms: []string{"linux/amd64", "linux/arm64"},
+		}
+		p.decide(PassApplication{p.State.DesiredApplication()})
+		p.decide(BeginTrial{application})
 		p.decide(Start{Origin: "command line", Revision: fmt.Sprint(n), At: time.Now(), Target: NewTarget(Image{
+			Application: application, OSVersion: "v1.2.3",
 			Digest: digest, Version: "v1.2.3", K3sMinor: 34, Source: "oci:registry.example.com/edge/os@" + digest,
 			Platforms: map[string]string{"linux/amd64": digest, "linux/arm64": digest},
 		})})
@@ -69,6 +76,9 @@ func TestState_FitsOneRecordWhateverWorkersReport(t *testing.T) {
 		p.quarantine(m, Image{Digest: longest(n, MaxDigestLength)}, rolledBack)
 		p.decide(RecordFailure{Failure{Reboot(longest(n, MaxDigestLength)), m.ID}})
 		p.decide(RecordFailure{Failure{Configuration(longest(n, MaxDigestLength)), m.ID}})
+	}
+	for range 2 { // the trial, and then the rollback
+		p.decide(FailApplication{p.State.DesiredApplication(), reported(longest(0, 2*MaxReasonLength))})
 	}
 	text, err := json.Marshal(p.State)
 	require.NoError(t, err)

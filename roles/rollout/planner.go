@@ -149,10 +149,13 @@ func (p *planner) planStaging() {
 			p.halt(m, conflict)
 			return
 		}
+		if wanted := p.State.Target.Application; m.Master && !wanted.Supports(m.Platform) {
+			p.halt(m, unsupportedPlatform(wanted, m))
+			return
+		}
 		timedOut := !m.Master && p.timeInStep(m) >= stagingTimeout
-		// A node whose version predates bundles stages the application after its upgrade.
-		awaitsApplication := p.awaitsApplication(m) && !m.MayPredateBundles
-		ready = ready && (step != Staging || timedOut) && !awaitsApplication
+		hasImage := step != Staging || timedOut
+		ready = ready && hasImage && !p.awaitsApplication(m)
 	}
 	if ready && !p.State.Staged {
 		p.decide(MarkStaged{ChangesOS: !p.State.Target.Application.IsZero() && p.isOSNew()})

@@ -15,9 +15,11 @@ const (
 	PhaseCanary  Phase = "canary"
 	PhaseMasters Phase = "masters"
 	PhaseWorkers Phase = "workers"
-	PhaseDone    Phase = "done"
-	PhasePaused  Phase = "paused"
-	PhaseHalted  Phase = "halted"
+	// PhaseApplication includes the rollback of an application.
+	PhaseApplication Phase = "application"
+	PhaseDone        Phase = "done"
+	PhasePaused      Phase = "paused"
+	PhaseHalted      Phase = "halted"
 )
 
 // Step is a machine's current upgrade step. Its agent derives it from the local replica with [MachineProgress].
@@ -63,7 +65,7 @@ func Status(s Input) Report {
 	var masters, workers bool
 	for _, m := range s.Machines {
 		progress := s.progress(m)
-		report.Machines = append(report.Machines, progress)
+		report.Machines = append(report.Machines, s.withApplication(m, progress))
 		_, held := s.activeHold(m.ID)
 		fetching := progress.Step == Staging && m.Problem.IsZero() // a failing download may never finish
 		if !held && (fetching || slices.Contains(moving, progress.Step)) {
@@ -72,7 +74,14 @@ func Status(s Input) Report {
 	}
 	pause, paused := s.activeHold("")
 	rollingBack := s.State.Undo && (masters || workers)
+	application := s.State.Application
+	isRestoring := application.Mode == ModeRollback && application.RollbackProblem.IsZero()
 	switch {
+	case s.State.IsHalted() && !rollingBack && s.State.HaltReason.Has(condition.ApplicationRejected):
+		report.Phase, report.Conditions = PhaseHalted, slices.Concat(s.State.HaltReason, application.Outcome())
+		if isRestoring {
+			report.Phase = PhaseApplication
+		}
 	case s.State.IsHalted() && !rollingBack:
 		report.Phase, report.Conditions = PhaseHalted, s.State.HaltReason
 	case paused:
@@ -81,6 +90,7 @@ func Status(s Input) Report {
 	case !s.State.Staged && !s.State.Undo:
 		report.Phase, report.Conditions = PhaseStaging, s.stagingBlocker()
 	case !masters && !workers:
+		report.Phase, report.Conditions = s.applicationPhase()
 	case !s.State.Undo && slices.ContainsFunc(s.Machines, s.needsCanary):
 		report.Phase = PhaseCanary
 	case masters:
@@ -105,6 +115,9 @@ func (s *Input) stagingBlocker() condition.List {
 	for _, m := range s.masters() {
 		if step, image := s.step(m); step == Staging && !m.Problem.IsZero() {
 			return append(condition.MasterNotStaged.New("node", m.ID, "image", image.Version).List(), m.cause(m.Problem)...)
+		}
+		if s.lacksApplication(m) && !m.ApplicationProblem.IsZero() {
+			return s.notStaged(m)
 		}
 	}
 	return nil

@@ -22,6 +22,11 @@ type simulation struct {
 	incompatible map[string][]string
 	// badConfigs holds the configurations with which no machine becomes healthy.
 	badConfigs map[string]bool
+	// badApplications holds the versions whose pods crash. attempt is what the application reconciler works on, and
+	// attemptMinutes for how long.
+	badApplications map[string]bool
+	attempt         uint64
+	attemptMinutes  int
 	// onCommit is called with every decision, before it is applied.
 	onCommit func(Decision)
 }
@@ -46,10 +51,14 @@ type simNode struct {
 	appliesLive, silent bool
 	// unhealthy means that this node alone is not Ready on its next image. stuck means that its drain fails.
 	unhealthy, stuck bool
+	// full means that its disk has no space for an application. fetched is the minutes spent on the next one.
+	full    bool
+	fetched int
 }
 
 const (
 	fetchMinutes, drainMinutes, bootMinutes, healMinutes = 5, 1, 1, 2
+	applicationMinutes                                   = 3
 	trialMinutes                                         = 10
 )
 
@@ -61,6 +70,7 @@ func byUser(reason string) condition.List { return condition.PausedByUser.New("r
 
 func newSimulation(masters, workers int, runs Image) *simulation {
 	s := &simulation{registry: true, bad: map[string][]string{}, incompatible: map[string][]string{}, badConfigs: map[string]bool{}, onCommit: func(Decision) {}}
+	s.badApplications = map[string]bool{}
 	s.Now, s.Timers = time.Date(2026, 12, 21, 8, 0, 0, 0, time.UTC), StepTimers{}
 	for i := range masters {
 		s.add(fmt.Sprintf("m%d", i+1), true, runs)
@@ -139,7 +149,55 @@ func (s *simulation) coordinate(elapsed time.Duration) {
 		}
 	}
 	s.Timers.Advance(s.Input, elapsed)
+	s.reconcileApplication()
 	s.commit(Next(s.Input)...)
+}
+
+// reconcileApplication models the application reconciler. It has no verdict while a machine is offline.
+func (s *simulation) reconcileApplication() {
+	desired := s.State.DesiredApplication()
+	if desired.Attempt != s.attempt {
+		s.attempt, s.attemptMinutes = desired.Attempt, 0
+	}
+	s.attemptMinutes++
+	isAnyOffline := slices.ContainsFunc(s.Machines, func(m *Machine) bool { return !m.Alive })
+	switch isBad := s.badApplications[desired.Version]; {
+	case desired.Mode != ModeTrial && desired.Mode != ModeRollback:
+	case isBad && s.attemptMinutes == trialMinutes:
+		s.commit(FailApplication{desired, reported("pod web-1 restarted 5 times")})
+	case !isBad && !isAnyOffline && s.attemptMinutes >= applicationMinutes:
+		s.commit(PassApplication{desired})
+	}
+}
+
+// stageApplications fetches the applications that a node keeps, and deletes the others.
+func (s *simulation) stageApplications(node *simNode) {
+	had := node.Applications
+	node.Applications, node.ApplicationProblem = nil, condition.Condition{}
+	for _, kept := range s.State.KeptApplications() {
+		switch {
+		case slices.Contains(had, kept.Digest):
+		case node.full:
+			node.ApplicationProblem = reported("the disk is full")
+			continue
+		case node.fetched < applicationMinutes-1:
+			node.fetched++
+			continue
+		default:
+			node.fetched = 0
+		}
+		node.Applications = append(node.Applications, kept.Digest)
+	}
+}
+
+// withApplication returns a bundle of the OS image i, which may be zero.
+func (i Image) withApplication(version string) Image {
+	if i.Digest != "" && i.Platforms == nil {
+		i.Platforms = map[string]string{"amd64": i.Digest}
+	}
+	i.Digest, i.Version, i.OSVersion = "sha256:bundle-"+version, version, i.Version
+	i.Application = Application{Digest: "sha256:application-" + version, Version: version, Bundle: i.Digest}
+	return i
 }
 
 // tickNode advances one machine by one minute.
@@ -156,6 +214,7 @@ func (s *simulation) tickNode(node *simNode) {
 	if node.partitioned || !s.hasQuorum() {
 		return // it receives no decisions
 	}
+	s.stageApplications(node)
 	if free := node.Request.Kind == "" || node.Request.Kind == KindConfiguration; free {
 		s.followConfiguration(node)
 	}

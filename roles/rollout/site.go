@@ -70,8 +70,8 @@ type Machine struct {
 	Applications []string
 	// ApplicationProblem is why the node cannot stage an application.
 	ApplicationProblem condition.Condition
-	// MayPredateBundles means that the version of Muster in one of the node's slots does not know bundles.
-	MayPredateBundles bool
+	// PredatesBundles means that the node runs a version of Muster below [BundleFeatureLevel].
+	PredatesBundles bool
 	// Rejected is the digest of an image that the node found faulty.
 	Rejected string
 	// RollbackReason is why the node last rolled back.

@@ -22,6 +22,8 @@ type State struct {
 	// Staged means that the target (or the intermediate image, where one is needed) is staged on every machine that can
 	// stage it. No upgrade restart begins before that.
 	Staged bool `json:"staged,omitempty"`
+	// Examined is the digest of the last target that a version with bundles has resolved, see [Input.NeedsExamination].
+	Examined string `json:"examined,omitempty"`
 	// ChangesOS means that the target is a bundle whose OS image was new to the site. Only then does Undo apply to it.
 	ChangesOS bool `json:"changes_os,omitempty"`
 	// Application is the state of the site's application.
@@ -54,6 +56,14 @@ type HistoryEntry struct {
 	Origin string `json:"origin"`
 	// At is the wall-clock time on the node that set it.
 	At time.Time `json:"at"`
+	// IsBundle means that the target had an application. The entry omits it, because the record's size is limited.
+	IsBundle bool `json:"bundle,omitempty"`
+}
+
+func newHistoryEntry(image Image, origin string, at time.Time) HistoryEntry {
+	entry := HistoryEntry{Image: image, Origin: origin, At: at, IsBundle: !image.Application.IsZero()}
+	entry.Application = Application{}
+	return entry
 }
 
 // Lease is a node's permission to restart. While the lease lasts, the node counts as unavailable.
@@ -128,6 +138,19 @@ func setKey[M ~map[K]V, K comparable, V any](m *M, key K, value V) {
 
 // Source returns the source of a current or past target image, or "" if it is unknown.
 func (s State) Source(digest string) string { return s.findImage(digest).Source }
+
+// TargetK3sMinor returns the target's K3s version. A bundle without an OS keeps that of the target before it.
+func (s State) TargetK3sMinor() int {
+	if s.Target.Application.IsZero() || s.Target.HasOS() {
+		return s.Target.K3sMinor
+	}
+	for _, entry := range slices.Backward(s.History) {
+		if entry.K3sMinor > 0 {
+			return entry.K3sMinor
+		}
+	}
+	return 0
+}
 
 // findImage returns the current or past target image that matches digest, or the zero value.
 func (s State) findImage(digest string) Image {

@@ -185,7 +185,9 @@ func (inv *Inventory) addFacts(f *site.Facts) {
 		f.Passive = site.SlotFacts{
 			Image: other.Digest, Version: other.Version, FeatureLevel: max(1, other.FeatureLevel), Good: other.Good,
 		}
-		f.FeatureLevel = min(f.FeatureLevel, f.Passive.FeatureLevel)
+		if f.Passive.FeatureLevel < f.FeatureLevel {
+			f.RunningLevel, f.FeatureLevel = f.FeatureLevel, f.Passive.FeatureLevel
+		}
 	}
 	state := inv.snapshot()
 	f.Rollout.Model, f.Rollout.Staged, f.Rollout.RollbackReason = state.Model, inv.Staged(), state.FallbackReason

@@ -80,7 +80,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		return nil, err
 	}
 	if s.OwnLease(rollout.KindUpgrade).Fence == 0 { // under a lease, the change is the rollout's own
-		if s.RolloutState.Target.Digest == "" {
+		if !s.RolloutState.Target.HasOS() {
 			return nil, c.recordChange(c.Inventory.LastChange())
 		}
 		if held, err := c.holdIfChanged(ctx, s); held || err != nil {
@@ -206,7 +206,7 @@ const masterDiscoveryDelay = 15 * time.Second
 // K3sBlockedReason returns why K3s must not start yet. After months without power, its version may be incompatible with
 // the masters', so the node upgrades to their image first. It does not wait for an image that it cannot get.
 func (c *Controller) K3sBlockedReason(s *site.Snapshot) condition.Condition {
-	target := s.RolloutState.Target.K3sMinor
+	target := s.RolloutState.TargetK3sMinor()
 	if c.Inventory == nil || target == 0 {
 		return condition.Condition{}
 	}

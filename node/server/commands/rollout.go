@@ -20,7 +20,7 @@ import (
 // originCommandLine is the origin of targets that users set through the API.
 const originCommandLine = "command line"
 
-// Rollout returns the status of the site's OS rollout.
+// Rollout returns the status of the site's rollout.
 func (c *Commands) Rollout(context.Context, api.Empty) (api.Rollout, error) {
 	s, err := c.Watch.Snapshot()
 	if err != nil {
@@ -35,9 +35,17 @@ func (c *Commands) Rollout(context.Context, api.Empty) (api.Rollout, error) {
 func toAPIRollout(now rollout.Input, s *site.Snapshot) api.Rollout {
 	target, report := now.State.Target, rollout.Status(now)
 	resp := api.Rollout{
-		Target: api.RolloutTarget{Version: target.Version, Digest: target.Digest, Source: target.Source},
-		State:  report.Phase, Conditions: report.Conditions.Explain(now.Name), Machines: []api.RolloutMachine{},
+		Target: api.RolloutTarget{
+			Version: target.Version, Digest: target.Digest, Source: target.Source, IsBundle: !target.Application.IsZero(),
+		},
+		State: report.Phase, Conditions: report.Conditions.Explain(now.Name), Machines: []api.RolloutMachine{},
 		History: append([]rollout.HistoryEntry{}, now.State.History...),
+	}
+	if a := now.State.Application; a.Mode != rollout.ModeNone {
+		resp.Application = &api.RolloutApplication{
+			State: a.Mode, Version: a.Version(),
+			Good: a.Good.Version, Previous: a.Previous.Version, Failed: a.Failed.Version, Reason: a.Reason.Report(now.Name),
+		}
 	}
 	if tag := now.State.Followed; tag.Tag != "" {
 		resp.Followed = &api.RolloutTag{TagState: tag, Reason: tag.Reason.Report(now.Name)}
@@ -102,6 +110,11 @@ func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.
 	l, err := rolloutDecision(now, req)
 	if err != nil {
 		return api.Rollout{}, err
+	}
+	if start, ok := l.(rollout.Start); ok {
+		if l, err = start.ForSite(now); err != nil {
+			return api.Rollout{}, fmt.Errorf("%w: %w", api.ErrRefused, err)
+		}
 	}
 	now.State = rollout.Apply(now.State, l)
 	if start, ok := l.(rollout.Start); ok && start.Target.Digest != "" {
@@ -170,6 +183,9 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 			}
 			return now.State.StartFromOrigin(req.Tag, req.Target.Image, at), nil
 		}
+		if req.Initial {
+			return startInitialBundle(now, req.Target.Image, at)
+		}
 		start.Target = *req.Target
 		return start, validateTarget(now, start.Target)
 	case api.RolloutStop:
@@ -190,6 +206,9 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 		if now.State.Target.Digest == "" {
 			return nil, api.UsageError(errors.New("there is no rollout to undo"))
 		}
+		if blocker := now.State.UndoBlocker(); !blocker.IsZero() {
+			return nil, fmt.Errorf("%w: %s", api.ErrRefused, blocker.List().Explain(now.Name).Paragraph())
+		}
 		return rollout.Undo{}, nil
 	case api.RolloutUnquarantine:
 		prefix := "sha256:" + strings.TrimPrefix(req.Digest, "sha256:") // users paste a prefix of the digest
@@ -204,10 +223,23 @@ func rolloutDecision(now rollout.Input, req api.RolloutRequest) (rollout.Decisio
 	return nil, api.UsageError(fmt.Errorf("unknown rollout action %q", req.Action))
 }
 
+func startInitialBundle(now rollout.Input, bundle rollout.Image, at time.Time) (rollout.Decision, error) {
+	switch {
+	case bundle.Application.IsZero():
+		return nil, fmt.Errorf("%w: %s is an OS image, not a bundle", api.ErrRefused, bundle.Source)
+	case !now.IsInitialBundleDue():
+		return nil, fmt.Errorf("%w: the rollout target was changed concurrently", api.ErrRefused)
+	}
+	return now.State.StartInitialBundle(bundle, at), nil
+}
+
 // validateTarget rejects a target that matches no node or could never complete.
 func validateTarget(now rollout.Input, target rollout.Target) error {
 	if target.Soak < 0 {
 		return api.UsageError(fmt.Errorf("soak time %s must not be negative", target.Soak))
+	}
+	if len(target.Only) > 0 && !target.Application.IsZero() {
+		return api.UsageError(errors.New("--only cannot be used with a bundle, because its application is site-wide"))
 	}
 	for _, machines := range []rollout.Selector{target.Only, target.First} {
 		if !machines.MatchesAny(now.Machines) {

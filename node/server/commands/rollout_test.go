@@ -125,3 +125,31 @@ func TestChangeRollout_RetriesAfterConflict(t *testing.T) {
 		require.Equal(t, want == nil, len(now.RolloutState.Holds) == 1, "paused")
 	}
 }
+
+func TestChangeRollout_RefusesBundleBeforeAnythingChanges(t *testing.T) {
+	bundle := rollout.Image{Digest: "sha256:9", Version: "v9", Application: rollout.Application{
+		Digest: "sha256:a", Version: "v9", Bundle: "sha256:9", Platforms: []string{"linux/amd64"},
+	}}
+	start := func(t rollout.Target) api.RolloutRequest {
+		return api.RolloutRequest{Action: api.RolloutStart, Target: &t}
+	}
+	initial := start(rollout.Target{Image: rollout.Image{Digest: "sha256:8", Source: "oci:os"}})
+	initial.Initial = true
+	for want, c := range map[string]struct {
+		platform string
+		level    int
+		request  api.RolloutRequest
+	}{
+		"no container images for box (linux/arm64)": {"linux/arm64", 2, start(rollout.NewTarget(bundle))},
+		"does not support bundles":                  {"linux/amd64", 1, start(rollout.NewTarget(bundle))},
+		"--only cannot be used":                     {"linux/amd64", 2, start(rollout.Target{Image: bundle, Only: rollout.Selector{"name": "box"}})},
+		"is an OS image, not a bundle":              {"linux/amd64", 2, initial},
+	} {
+		b := controllertest.NewSingleNodeSite(t)
+		b.Publish(func(f *site.Facts) { f.Rollout.Platform, f.FeatureLevel = c.platform, c.level })
+		commands := &Commands{Ledger: &contendedLedger{proposed: b.Ledger}, Agent: new(controllertest.Agent), Watch: b.Watch}
+		_, err := commands.commitRollout(t.Context(), b.Snapshot(), c.request)
+		require.ErrorContains(t, err, want)
+		require.Zero(t, b.Snapshot().RolloutState)
+	}
+}
