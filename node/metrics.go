@@ -33,6 +33,7 @@ func (v *statusView) metricsSample() metrics.Sample {
 	if m := v.state.member.Load(); m != nil && m.isFounded() {
 		if now, err := m.watch.Snapshot(); err == nil {
 			s.Rollout = rollout.Status(now.Rollout(time.Now())).Phase
+			s.Application, s.HasFailedApplication = now.RolloutState.Application, now.RolloutState.HasFailedApplication()
 		}
 	}
 	return s

@@ -89,9 +89,19 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: The OS rollout has halted (RolloutHalted).
-            description: A node rolled back, or did not return after its reboot. Run `muster rollout status` on a master.
+            summary: The rollout has halted (RolloutHalted).
+            description: A node or the application rolled back, or a node did not return after its reboot. Run `muster rollout status` on a master.
             runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#rollouthalted
+
+        - alert: MusterApplicationFailed
+          expr: max without (instance, node) (muster_application_failed) == 1
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: "Application {{ $labels.version }} failed its health check (ApplicationTrialFailed)."
+            description: "{{ $labels.reason }} Run `muster rollout status` to see whether the site has rolled back."
+            runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationtrialfailed
 
         - alert: MusterImageOnTrial
           expr: muster_image_good == 0

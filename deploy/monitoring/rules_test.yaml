@@ -84,6 +84,21 @@ tests:
       - {eval_time: 30m, alertname: MusterSiteConflict}
       - {eval_time: 30m, alertname: MusterNoMetrics}
 
+  - name: a failed application that two nodes report is one alert, which names the pod
+    interval: 1m
+    input_series:
+      - {series: 'muster_application_failed{job="muster",instance="10.1.0.1:4848",version="v9",reason="Pod web-1 restarted."}', values: "1x10"}
+      - {series: 'muster_application_failed{job="muster",instance="10.1.0.2:4848",version="v9",reason="Pod web-1 restarted."}', values: "1x10"}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: MusterApplicationFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: muster, version: v9, reason: Pod web-1 restarted.}
+            exp_annotations:
+              summary: Application v9 failed its health check (ApplicationTrialFailed).
+              description: Pod web-1 restarted. Run `muster rollout status` to see whether the site has rolled back.
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationtrialfailed
+
   - name: a site conflict that two nodes report is one alert
     interval: 1m
     input_series:

@@ -50,7 +50,9 @@ var viewports = []struct {
 func TestBrowser_EveryPageIsAccessible(t *testing.T) {
 	t.Parallel()
 	chromium := startBrowser(t)
-	for site, of := range map[string]func() *uitest.Site{"healthy": uitest.Healthy, "halfway": uitest.MidRollout} {
+	for site, of := range map[string]func() *uitest.Site{
+		"healthy": uitest.Healthy, "halfway": uitest.MidRollout, "application": uitest.FailedApplication,
+	} {
 		t.Run(site, func(t *testing.T) {
 			tab := chromium.tab(t)
 			link, _ := serve(t, of())

@@ -29,7 +29,11 @@ func (a actionRequest) selectedImage() (rollout.Image, error) {
 	if i < 0 {
 		return rollout.Image{}, errors.New("that image is not in the rollout history; enter an image reference instead")
 	}
-	return a.Rollout.History[i].Image, nil
+	entry := a.Rollout.History[i]
+	if entry.IsBundle { // the history lacks its application, and the nodes may have deleted it
+		return rollout.Image{Source: entry.Source, Version: entry.Version}, nil
+	}
+	return entry.Image, nil
 }
 
 func previewStartRollout(_ context.Context, _ *Server, a actionRequest) (preview, error) {
@@ -40,6 +44,7 @@ func previewStartRollout(_ context.Context, _ *Server, a actionRequest) (preview
 			"every node downloads the image first, while its workloads keep running",
 			"a canary node upgrades first, then the masters one at a time, then the workers",
 			"a node that fails its health check rolls back automatically, and the rollout halts",
+			"a bundle's application is installed last, and is rolled back if it fails its health check",
 		},
 		ConfirmLabel: "Start rollout",
 	}
@@ -95,14 +100,21 @@ func previewStopRollout(context.Context, *Server, actionRequest) (preview, error
 }
 
 func previewUndoRollout(_ context.Context, _ *Server, a actionRequest) (preview, error) {
-	return preview{
+	p := preview{
 		Title: "Undo the rollout",
 		Effects: []string{
 			fmt.Sprintf("nodes that run %s roll back to their previous image, one at a time", a.Rollout.Target.Version),
 			"the other nodes are not changed",
 		},
 		ConfirmLabel: "Roll back",
-	}, nil
+	}
+	if a.Rollout.Target.IsBundle {
+		p.Effects = []string{
+			"the application before " + a.Rollout.Target.Version + " is installed again; its data is not restored",
+			"if the bundle brought a new OS, the nodes roll back to their previous image, one at a time",
+		}
+	}
+	return p, nil
 }
 
 // changeRollout returns an action whose only parameters are its name and an optional machine.

@@ -45,7 +45,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /{$}", s.pageHandler("overview", "Overview"))
 	mux.HandleFunc("GET /nodes", s.pageHandler("nodes", "Nodes"))
 	mux.HandleFunc("GET /nodes/{node}", s.handleMachine)
-	mux.HandleFunc("GET /image", s.pageHandler("image", "OS image"))
+	mux.HandleFunc("GET /image", s.pageHandler("image", "Rollout"))
 	mux.HandleFunc("GET /configuration", s.pageHandler("configuration", "Configuration"))
 	mux.HandleFunc("GET /configuration/text", s.handleEditor)
 	mux.HandleFunc("POST /configuration/text", s.handleSaveDraft)
@@ -185,7 +185,7 @@ func (v view) NavLinks() []navLink {
 	return []navLink{
 		{".", "Overview", v.Path == ""},
 		{"nodes", "Nodes", strings.HasPrefix(v.Path, "nodes")},
-		{"image", "OS image", v.Path == "image"},
+		{"image", "Rollout", v.Path == "image"},
 		{"configuration", "Configuration", strings.HasPrefix(v.Path, "configuration")},
 		{"access", "Access", v.Path == "access" || v.Path == "token"},
 	}
@@ -197,13 +197,18 @@ type navLink struct {
 }
 
 // phases lists the phases of an uninterrupted rollout, in order.
-var phases = []rollout.Phase{rollout.PhaseStaging, rollout.PhaseCanary, rollout.PhaseMasters, rollout.PhaseWorkers, rollout.PhaseDone}
+var phases = []rollout.Phase{
+	rollout.PhaseStaging, rollout.PhaseCanary, rollout.PhaseMasters, rollout.PhaseWorkers, rollout.PhaseApplication,
+	rollout.PhaseDone,
+}
 
 // Phases returns the rollout's phases, marking the completed and current ones.
 func (v view) Phases() (all []phase) {
 	now := slices.Index(phases, v.Rollout.State)
 	for i, name := range phases {
-		all = append(all, phase{name, i < now, i == now})
+		if name != rollout.PhaseApplication || v.Rollout.Target.IsBundle {
+			all = append(all, phase{name, i < now, i == now})
+		}
 	}
 	return all
 }
@@ -242,7 +247,7 @@ func (v view) InProgress() bool {
 // CanResume reports whether there is something to resume: a pause, a halt or a rollback.
 func (v view) CanResume() bool {
 	stopped := v.Rollout.State == rollout.PhasePaused || v.Rollout.State == rollout.PhaseHalted
-	return stopped || v.Rollout.Conditions.Has(condition.RolloutRollingBack)
+	return stopped || v.Rollout.Conditions.Has(condition.RolloutRollingBack) || v.Rollout.Conditions.Has(condition.BundleUndone)
 }
 
 // PreviousImages returns the earlier rollout targets, newest first and without duplicates.

@@ -206,3 +206,20 @@ func TestSpans_MarkCommandsAndMachines(t *testing.T) {
 		require.Equal(t, want, format(now.Spans(text)))
 	}
 }
+
+func TestPages_ShowApplicationAndFailedPod(t *testing.T) {
+	b := open(t, uitest.FailedApplication().Start(t))
+	require.Contains(t, b.get("").text(), "shop/web-6f9")
+	page := b.get("image").text()
+	require.Contains(t, page, "shop/web-6f9")
+	require.Contains(t, page, "Application: 2.0, rolled back from 2.1")
+}
+
+func TestSelectedImage_FetchesBundleOfHistoryAgain(t *testing.T) {
+	a := actionRequest{Form: url.Values{"digest": {"sha256:9be2"}}}
+	a.Rollout = uitest.FailedApplication().Rollout
+	image, err := a.selectedImage()
+	require.NoError(t, err)
+	require.Empty(t, image.Digest, "without its application, the entry would be rolled out as an OS image")
+	require.NotEmpty(t, image.Source)
+}

@@ -25,6 +25,9 @@ type Sample struct {
 	PhaseSince time.Time
 	// Rollout is the phase of the site's rollout, or "" if this node has no site.
 	Rollout rollout.Phase
+	// Application is the state of the site's application. HasFailedApplication is as in [rollout.State].
+	Application          rollout.ApplicationState
+	HasFailedApplication bool
 	// Connected is the number of connected mesh peers. Refused is the number of rejected connections, by reason.
 	Connected int
 	Refused   map[string]uint64
@@ -69,6 +72,12 @@ var (
 		"Number of errors and pending conditions that the node reports.", nil, nil)
 	descRollout = prometheus.NewDesc("muster_rollout",
 		"1 for the current state of the rollout, as in `muster rollout status`.", []string{"state"}, nil)
+	descApplication = prometheus.NewDesc("muster_application_info",
+		"1 for the site's application. The state is installed, trial, rollback or failed. Absent without an application.",
+		[]string{"state", "version"}, nil)
+	descApplicationFailed = prometheus.NewDesc("muster_application_failed",
+		"1 after an application has failed its health check, until another one is rolled out. The reason names the pod.",
+		[]string{"version", "reason"}, nil)
 	descImage = prometheus.NewDesc("muster_image_info",
 		"1 for the booted OS image. Absent on a node without A/B slots.",
 		[]string{"slot", "image", "version"}, nil)
@@ -125,6 +134,12 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	if s.Rollout != "" {
 		gauge(descRollout, 1, string(s.Rollout))
+	}
+	if a := s.Application; a.Mode != rollout.ModeNone {
+		gauge(descApplication, 1, string(a.Mode), a.Version())
+	}
+	if a := s.Application; s.HasFailedApplication {
+		gauge(descApplicationFailed, 1, a.Failed.Version, a.Reason.Report(nil).Message)
 	}
 }
 

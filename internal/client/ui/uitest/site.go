@@ -296,6 +296,23 @@ k3s-agent:
 	return s
 }
 
+// FailedApplication returns a site that has rolled back from a bundle.
+func FailedApplication() *Site {
+	s := Healthy()
+	crashed := condition.PodRestarted.New(
+		"namespace", "shop", "pod", "web-6f9", "chart", "till", "restarts", 5, "exit", "code 1")
+	s.Rollout.State = rollout.PhaseHalted
+	s.Rollout.Target = api.RolloutTarget{Version: "2.1", Digest: "sha256:b21f", IsBundle: true}
+	s.Rollout.History[1].IsBundle = true
+	s.Rollout.Conditions = condition.List{
+		condition.ApplicationRejected.New("version", "2.1"), crashed, condition.ApplicationRolledBack.New("version", "2.0"),
+	}.Explain(nil)
+	s.Rollout.Application = &api.RolloutApplication{
+		State: rollout.ModeInstalled, Version: "2.0", Good: "2.0", Failed: "2.1", Reason: crashed.Report(nil),
+	}
+	return s
+}
+
 // MidRollout returns a site in the middle of a rollout, with one master offline.
 func MidRollout() *Site {
 	s := Healthy()
