@@ -70,6 +70,7 @@ nav:
   - Reference:
       - reference/cli.md
       - Configuration reference: reference/configuration.md
+      - reference/bundle.md
       - reference/conditions.md
       - reference/metrics.md
       - reference/lab.md

@@ -41,6 +41,11 @@ func Choose(slot string, s DiskSelector) (Device, error) {
 	if err != nil {
 		return Device{}, err
 	}
+	carried, err := bundleNextTo(slot)
+	if err != nil {
+		return Device{}, err
+	}
+	s.Sizes.bundle = carried.size
 	return s.choose(found, minDiskSize(info.Size(), s.Sizes))
 }
 

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,12 +10,14 @@ import (
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
 // DiskOptions configures Disk and ISO. ISO ignores the firmware and the sizes.
 type DiskOptions struct {
 	Image        string // reference (image.Parse)
+	Bundle       string // reference of the bundle to carry; defaults to Image if that is a bundle
 	Options      image.Options
 	Config       []byte // cloud-config, validated by the caller; becomes /oem/90_custom.yaml; may be nil
 	Out          string // replaced only when the new file is complete
@@ -23,11 +26,14 @@ type DiskOptions struct {
 	Sizes        Sizes
 	ExtraCmdline string // appended to every kernel command line
 	Progress     func(image.Progress)
+
+	bundle bundleFile
 }
 
 // Result describes the disk or ISO that was written.
 type Result struct {
 	Identity   image.Identity
+	Bundle     string // the version of the bundle that it carries, if any and if known
 	Partitions []Partition
 	Size       int64 // bytes
 }
@@ -38,15 +44,16 @@ func Disk(ctx context.Context, o DiskOptions) (Result, error) {
 	if _, err := ParseFirmware(string(o.Firmware)); err != nil {
 		return Result{}, err
 	}
-	return withImage(ctx, o.Image, o.Options, func(img upgrade.Image) (Result, error) {
+	return withImage(ctx, o.Image, o.Bundle, o.Options, func(img upgrade.Image, b bundleFile) (Result, error) {
+		o.bundle = b
 		return makeDisk(ctx, o, img, nil)
 	})
 }
 
-// withImage opens the referenced image and passes it to do.
+// withImage opens the referenced image, pulls the bundle to carry with it, and passes both to do.
 func withImage(
-	ctx context.Context, reference string, o image.Options, do func(upgrade.Image) (Result, error),
-) (Result, error) {
+	ctx context.Context, reference, bundleRef string, o image.Options, do func(upgrade.Image, bundleFile) (Result, error),
+) (_ Result, err error) {
 	src, err := image.Parse(reference)
 	if err == nil {
 		err = upgrade.CheckMountSupport(ctx)
@@ -54,12 +61,27 @@ func withImage(
 	if err != nil {
 		return Result{}, err
 	}
-	opened, err := src.Open(ctx, o)
+	img, err := src.Open(ctx, o)
 	if err != nil {
 		return Result{}, err
 	}
-	result, err := do(opened)
-	return result, errors.Join(err, opened.Close())
+	defer func() { err = errors.Join(err, img.Close()) }()
+	if bundleRef == "" && !img.InBundle() {
+		return do(img, bundleFile{})
+	}
+	if src, err = image.Parse(cmp.Or(bundleRef, reference)); err != nil {
+		return Result{}, err
+	}
+	b, err := bundle.Open(ctx, src, o)
+	if err != nil {
+		return Result{}, err
+	}
+	defer func() { err = errors.Join(err, b.Close()) }()
+	file, err := pullBundle(ctx, b, img.Identity().Platform)
+	if err != nil {
+		return Result{}, fmt.Errorf("bundle %s: %w", src, err)
+	}
+	return do(img, file)
 }
 
 func makeDisk(ctx context.Context, o DiskOptions, img upgrade.Image, step func(string)) (r Result, err error) {
@@ -74,8 +96,8 @@ func makeDisk(ctx context.Context, o DiskOptions, img upgrade.Image, step func(s
 	if err := img.Pull(ctx); err != nil {
 		return r, err
 	}
-	s := sourceFromImage(img)
-	r = Result{Identity: s.identity, Size: o.Size}
+	s := sourceFromImage(img, o.bundle)
+	r, o.Sizes.bundle = Result{Identity: s.identity, Bundle: s.bundle.version, Size: o.Size}, s.bundle.size
 	if r.Size == 0 {
 		r.Size = minDiskSize(s.size, o.Sizes)
 	}
@@ -83,7 +105,7 @@ func makeDisk(ctx context.Context, o DiskOptions, img upgrade.Image, step func(s
 	if r.Partitions, err = planLayout(r.Size, s.size, o.Sizes); err != nil {
 		return r, err
 	}
-	err = writeAtomically(o.Out, 3*(img.Bytes()+img.Bytes()/32)+diskOverhead, func(file string) error {
+	err = writeAtomically(o.Out, 3*(img.Bytes()+img.Bytes()/32)+s.bundle.size+diskOverhead, func(file string) error {
 		if err := createSparseFile(file, r.Size); err != nil {
 			return err
 		}

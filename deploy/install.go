@@ -26,6 +26,7 @@ type Plan struct {
 type InstallOptions struct {
 	Device       string // a whole disk
 	Image        string // reference (image.Parse)
+	Bundle       string // as in DiskOptions; requires Image
 	Options      image.Options
 	Slot         string // the live system's slot file (upgrade.WriteSlot), used instead of Image
 	OEM          string // the live system's /oem, copied to the disk; optional
@@ -41,6 +42,8 @@ type InstallOptions struct {
 	Confirm func(Plan) (bool, error)
 	// Step is called after each step is synced to disk. Tests simulate power cuts there.
 	Step func(name string)
+
+	bundle bundleFile
 }
 
 // Install overwrites a disk of the running machine with a bootable system. It returns ErrInUse for a busy disk before
@@ -63,14 +66,17 @@ func Install(ctx context.Context, o InstallOptions) (r Result, err error) {
 	if err != nil {
 		return r, fmt.Errorf("install: %w", err)
 	}
-	return withImage(ctx, o.Image, o.Options, func(img upgrade.Image) (Result, error) { return install(ctx, o, img) })
+	return withImage(ctx, o.Image, o.Bundle, o.Options, func(img upgrade.Image, b bundleFile) (Result, error) {
+		o.bundle = b
+		return install(ctx, o, img)
+	})
 }
 
 func install(ctx context.Context, o InstallOptions, img upgrade.Image) (Result, error) {
 	if err := img.Pull(ctx); err != nil {
 		return Result{}, fmt.Errorf("install on %s: %w", o.Device, err)
 	}
-	return o.write(ctx, sourceFromImage(img))
+	return o.write(ctx, sourceFromImage(img, o.bundle))
 }
 
 // write confirms the plan and writes the disk.
@@ -90,7 +96,7 @@ func (o InstallOptions) write(ctx context.Context, s slotSource) (r Result, err 
 	if o.Firmware, err = device.bootFirmware(o.Firmware); err != nil {
 		return r, err
 	}
-	r = Result{Identity: s.identity, Size: device.Size}
+	r, o.Sizes.bundle = Result{Identity: s.identity, Bundle: s.bundle.version, Size: device.Size}, s.bundle.size
 	if r.Partitions, err = planLayout(device.Size, s.size, o.Sizes.forSectors(device.SectorSize)); err != nil {
 		return r, err
 	}

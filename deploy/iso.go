@@ -35,7 +35,8 @@ func ISO(ctx context.Context, o DiskOptions) (Result, error) {
 	if _, err := exec.LookPath("xorriso"); err != nil {
 		return Result{}, fmt.Errorf("create ISO %s: %w", o.Out, ErrNoXorriso)
 	}
-	return withImage(ctx, o.Image, o.Options, func(img upgrade.Image) (Result, error) {
+	return withImage(ctx, o.Image, o.Bundle, o.Options, func(img upgrade.Image, b bundleFile) (Result, error) {
+		o.bundle = b
 		return makeISO(ctx, o, img, nil)
 	})
 }
@@ -43,15 +44,16 @@ func ISO(ctx context.Context, o DiskOptions) (Result, error) {
 func makeISO(ctx context.Context, o DiskOptions, img upgrade.Image, step func(string)) (r Result, err error) {
 	err = img.Pull(ctx)
 	if err == nil {
-		err = writeAtomically(o.Out, 2*upgrade.SlotSize(img.Bytes())+2*isoESPSize, func(file string) error {
-			w := isoWriter{&writer{disk: file, source: sourceFromImage(img), config: o.Config, extraCmdline: o.ExtraCmdline}}
+		err = writeAtomically(o.Out, 2*(upgrade.SlotSize(img.Bytes())+o.bundle.size+isoESPSize), func(file string) error {
+			source := sourceFromImage(img, o.bundle)
+			w := isoWriter{&writer{disk: file, source: source, config: o.Config, extraCmdline: o.ExtraCmdline}}
 			w.setCallbacks(step, o.Progress)
 			if err := w.write(ctx); err != nil {
 				return err
 			}
 			info, err := os.Stat(file)
 			if err == nil {
-				r = Result{Identity: img.Identity(), Size: info.Size()}
+				r = Result{Identity: img.Identity(), Bundle: o.bundle.version, Size: info.Size()}
 			}
 			return err
 		})
@@ -81,6 +83,9 @@ func (w isoWriter) write(ctx context.Context) error {
 		return err
 	}
 	if err := upgrade.WithSlot(slot, false, w.installLoaders); err != nil {
+		return err
+	}
+	if err := w.writeBundle(ctx, w.path("tree")); err != nil {
 		return err
 	}
 	w.progress(image.Progress{Step: "medium"})

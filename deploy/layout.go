@@ -46,6 +46,7 @@ const (
 type Sizes struct {
 	OEM, Recovery, State, Persistent int64
 	efi                              int64 // see forSectors
+	bundle                           int64 // size of the bundle that COS_STATE holds in addition to the slots
 }
 
 // minEFISize fits the smallest FAT32 with 512-byte sectors, which has 65525 one-sector clusters.
@@ -97,6 +98,7 @@ func minLayout(slot int64, want Sizes) []Partition {
 	} {
 		parts[i].Size = max(parts[i].Size, minSize)
 	}
+	parts[partState].Size += (want.bundle + want.bundle/32 + mib - 1) / mib * mib // with the file system's overhead
 	next := int64(mib)
 	for i := range parts {
 		parts[i].Start = next

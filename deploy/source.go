@@ -16,10 +16,11 @@ type slotSource struct {
 	identity image.Identity
 	size     int64                                                     // bytes of a slot file
 	write    func(ctx context.Context, w *writer, active string) error // writes and verifies the first slot file
+	bundle   bundleFile
 }
 
 // sourceFromImage returns a source for a pulled image.
-func sourceFromImage(img upgrade.Image) slotSource {
+func sourceFromImage(img upgrade.Image, b bundleFile) slotSource {
 	write := func(ctx context.Context, w *writer, active string) error {
 		return upgrade.WriteSlot(ctx, img, active, upgrade.SlotOptions{
 			Check:    contract.Check,
@@ -27,7 +28,7 @@ func sourceFromImage(img upgrade.Image) slotSource {
 			Step:     w.step,
 		})
 	}
-	return slotSource{img.Identity(), upgrade.SlotSize(img.Bytes()), write}
+	return slotSource{img.Identity(), upgrade.SlotSize(img.Bytes()), write, b}
 }
 
 // sourceFromSlot returns a source for an existing slot file. Package image has no such source, because reading a slot
@@ -44,7 +45,8 @@ func sourceFromSlot(slot string) (slotSource, error) {
 	write := func(ctx context.Context, w *writer, active string) error {
 		return w.copySlot(ctx, upgrade.Active, slot, filepath.Dir(filepath.Dir(active)))
 	}
-	return slotSource{identity, info.Size(), write}, nil
+	b, err := bundleNextTo(slot)
+	return slotSource{identity, info.Size(), write, b}, err
 }
 
 // copySlot copies a slot file into a file system.

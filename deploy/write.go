@@ -217,6 +217,9 @@ func (w *writer) writeSlots(ctx context.Context) (l upgrade.Loaders, err error) 
 			return err
 		}
 		w.step("copy passive")
+		if err := w.writeBundle(ctx, dir); err != nil {
+			return err
+		}
 		return makeFilesystem(ctx, w.disk, recovery, func(dir string) error {
 			if err := upgrade.WriteScript(dir); err != nil {
 				return err

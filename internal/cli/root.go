@@ -58,7 +58,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 var commandGroups = []struct{ title, commands string }{
 	{"Site", "cluster config dns kubeconfig ledger login node policy rollout site token ui user"},
 	{"Node", "drift events join logs pair reboot reset rollback stages state status support upgrade why"},
-	{"Images and installation", "deploy image install"},
+	{"Images and installation", "bundle deploy image install"},
 	{"Services", "agent relay witness"},
 	{"Lab", "lab"},
 	{"Other", "version"},

@@ -12,11 +12,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
-	"strings"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
+	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -29,10 +30,22 @@ const (
 	// imageBlobType replaces the media types of the container images' blobs in the list of layers. Copying tools would
 	// otherwise follow a manifest to platforms that the bundle lacks, and skip non-distributable layers.
 	imageBlobType = "application/vnd.muster.application.blob.v1"
-
-	// applicationTypePrefix matches every version of the format.
-	applicationTypePrefix = "application/vnd.muster.application."
 )
+
+// MediaFile is the bundle that installation media carry, as an OCI archive. The path is relative to the file system
+// that a machine boots from: the ISO, or COS_STATE once it is installed.
+const MediaFile = "cOS/bundle.tar"
+
+// bootMount is where the initramfs mounts that file system.
+const bootMount = "/run/initramfs/cos-state/"
+
+// FromMedia returns the reference of the bundle that was installed with this machine, or "" if there is none.
+func FromMedia() string {
+	if _, err := os.Stat(bootMount + MediaFile); err != nil {
+		return ""
+	}
+	return imageref.Layout + ":" + bootMount + MediaFile
+}
 
 var (
 	// ErrNotBundle means that a reference names something else, such as a plain OS image.
@@ -79,7 +92,7 @@ func read(ctx context.Context, artifact *image.Artifact, key []byte) (*Bundle, e
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	at := slices.IndexFunc(index.Manifests, isApplication)
+	at := slices.IndexFunc(index.Manifests, image.IsApplication)
 	if at < 0 {
 		return nil, ErrNotBundle
 	}
@@ -108,10 +121,6 @@ func read(ctx context.Context, artifact *image.Artifact, key []byte) (*Bundle, e
 		return nil, invalidf("the OS image is for %q, but the application for %q", have, b.Application.Platforms)
 	}
 	return b, nil
-}
-
-func isApplication(d v1.Descriptor) bool {
-	return strings.HasPrefix(d.ArtifactType, applicationTypePrefix)
 }
 
 // systemManifests returns the digests of the OS image by platform. Each platform must appear once, so that package

@@ -181,3 +181,35 @@ func TestNormalizeName_MatchesContainerd(t *testing.T) {
 		require.Equal(t, want == "", err != nil, text)
 	}
 }
+
+func TestPullArchive_KeepsAllPlatformsAndSignature(t *testing.T) {
+	spec := shop()
+	spec.Key, spec.System = bundletest.NewKey(t), "ocifile:"+bundletest.ImageLayout(t, both, "os")
+	built := bundletest.Build(t, spec)
+	for _, ref := range references(t, built) {
+		b, err := open(t, ref, image.Options{})
+		require.NoError(t, err)
+		archive, err := b.PullArchive(t.Context())
+		require.NoError(t, err)
+		var data bytes.Buffer
+		require.NoError(t, archive.Write(t.Context(), &data))
+		require.LessOrEqual(t, int64(data.Len()), archive.Size())
+		path := filepath.Join(t.TempDir(), "copy.tar")
+		require.NoError(t, os.WriteFile(path, data.Bytes(), 0o600))
+
+		copied, err := open(t, "ocifile:"+path, image.Options{Key: spec.Key.Public})
+		require.NoError(t, err)
+		require.Equal(t, built.Digest, copied.Digest)
+		require.NoError(t, copied.Pull(t.Context(), copied.Application.Blobs(both...)))
+		for _, platform := range both {
+			system, err := copied.Contents(t.Context(), platform)
+			require.NoError(t, err)
+			require.NoError(t, copied.Pull(t.Context(), system.Layers))
+		}
+	}
+}
+
+func TestSourceOpen_RejectsBundleWithoutSystem(t *testing.T) {
+	_, err := bundletest.Build(t, shop()).Source(t).Open(t.Context(), image.Options{})
+	require.ErrorIs(t, err, image.ErrReference)
+}

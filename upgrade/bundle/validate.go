@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/distribution/reference"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"gopkg.in/yaml.v3"
 
@@ -39,18 +39,11 @@ func invalidf(format string, args ...any) error {
 // NormalizeName returns the name under which containerd requests an image: "nginx" becomes
 // "docker.io/library/nginx:latest". A name with both a tag and a digest loses the tag.
 func NormalizeName(text string) (string, error) {
-	ref, err := name.ParseReference(text)
+	ref, err := reference.ParseDockerRef(text)
 	if err != nil {
 		return "", fmt.Errorf("invalid image name %q", sanitize.Truncate(text))
 	}
-	host, separator := ref.Context().RegistryStr(), ":"
-	if host == name.DefaultRegistry {
-		host = "docker.io"
-	}
-	if _, pinned := ref.(name.Digest); pinned {
-		separator = "@"
-	}
-	return host + "/" + ref.Context().RepositoryStr() + separator + ref.Identifier(), nil
+	return ref.String(), nil
 }
 
 func (a *Application) validate() error {

@@ -31,7 +31,7 @@ type Artifact struct {
 func (s Source) OpenArtifact(ctx context.Context, o Options) (*Artifact, error) {
 	a, err := s.openArtifact(ctx, o)
 	if err != nil {
-		return nil, fmt.Errorf("open %s: %w", s, err)
+		return nil, fmt.Errorf("open image %s: %w", s, err)
 	}
 	return a, nil
 }

@@ -55,6 +55,7 @@ type Image struct {
 	config        v1.Descriptor // none in a plain tree
 	// platforms holds the entries of the image's index, by platform.
 	platforms map[string]v1.Descriptor
+	inBundle  bool
 	sums      Sums // from the last Unpack
 }
 
@@ -97,6 +98,9 @@ const (
 
 // Identity returns the image's identity.
 func (i *Image) Identity() Identity { return i.identity }
+
+// InBundle reports whether the image was opened through a bundle, which also has an application.
+func (i *Image) InBundle() bool { return i.inBundle }
 
 // Platforms returns the digest ("sha256:…") of the whole reference, which is that of the index if there are several
 // platforms, and the digest for each platform. The map is nil for a plain tree.

@@ -123,13 +123,10 @@ func (w *LayoutWriter) Commit(ctx context.Context, root v1.Descriptor, archive s
 	if err != nil {
 		return err
 	}
-	index, err := json.Marshal(v1.IndexManifest{
-		SchemaVersion: 2, MediaType: types.OCIImageIndex, Manifests: []v1.Descriptor{root},
-	})
+	files, err := layoutFilesFor(root)
 	if err != nil {
 		return err
 	}
-	files := []layoutEntry{{"oci-layout", []byte(layoutFile)}, {"index.json", index}}
 	for _, f := range files {
 		if err := durable.WriteFile(filepath.Join(w.dir, f.name), f.data, 0o644); err != nil {
 			return err
@@ -138,8 +135,14 @@ func (w *LayoutWriter) Commit(ctx context.Context, root v1.Descriptor, archive s
 	if archive == "" {
 		return nil
 	}
-	if err := writeTar(ctx, archive, w.dir, epoch, files, w.written); err != nil {
+	if err := archiveLayout(ctx, archive, w.dir, epoch, files, w.written); err != nil {
 		return fmt.Errorf("write %s: %w", archive, err)
 	}
 	return nil
+}
+
+// layoutFilesFor returns the files that make a directory of blobs a layout with the given entries.
+func layoutFilesFor(entries ...v1.Descriptor) ([]layoutEntry, error) {
+	index, err := json.Marshal(v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex, Manifests: entries})
+	return []layoutEntry{{"oci-layout", []byte(layoutFile)}, {"index.json", index}}, err
 }

@@ -44,6 +44,7 @@ func openBlobs(
 	var chain []v1.Hash // digests that a signature may cover: the indexes, then the manifest
 	var manifests []v1.Descriptor
 	var platforms map[string]v1.Descriptor
+	inBundle := false
 	for len(chain) < maxNesting {
 		chain = append(chain, hashBytes(raw))
 		current, err := describe(raw)
@@ -59,7 +60,7 @@ func openBlobs(
 			}
 			i, err := openManifest(ctx, store, raw, want, progress)
 			if err == nil {
-				i.signedDigests, i.manifests, i.platforms = chain, manifests, platforms
+				i.signedDigests, i.manifests, i.platforms, i.inBundle = chain, manifests, platforms, inBundle
 			}
 			return i, err
 		}
@@ -67,12 +68,16 @@ func openBlobs(
 		if err != nil {
 			return nil, fmt.Errorf("read index: %w: %w", ErrMalformed, err)
 		}
+		if len(index.Manifests) == 1 && IsApplication(index.Manifests[0]) {
+			return nil, fmt.Errorf("%w: it is a bundle without an OS image; deploy it with `muster rollout start`",
+				ErrReference)
+		}
 		found, err := selectByPlatform(ctx, store, index.Manifests, want)
 		if err != nil {
 			return nil, err
 		}
 		if len(chain) == 1 {
-			platforms = byPlatform(index.Manifests)
+			platforms, inBundle = byPlatform(index.Manifests), slices.ContainsFunc(index.Manifests, IsApplication)
 		}
 		d := slices.MinFunc(found, compareVariants)
 		if err := checkDescriptor(d, maxMetadataSize); err != nil {
@@ -83,6 +88,12 @@ func openBlobs(
 		}
 	}
 	return nil, fmt.Errorf("%w: indexes are nested more than %d deep", ErrMalformed, maxNesting)
+}
+
+// IsApplication reports whether an entry of an index is a bundle's application, in any version of its format. Package
+// bundle reads it.
+func IsApplication(d v1.Descriptor) bool {
+	return strings.HasPrefix(d.ArtifactType, "application/vnd.muster.application.")
 }
 
 // mediaType detects from its content whether raw is a manifest or an index. It rejects a document that is both.

@@ -275,10 +275,10 @@ func writeArchive(
 		return err
 	}
 	files := []layoutEntry{{"oci-layout", []byte(layoutFile)}, {"index.json", index}, {"manifest.json", saved}}
-	return writeTar(ctx, path, out, epoch, files, slices.Concat([]v1.Descriptor{manifest, config}, layers, signatures))
+	return archiveLayout(ctx, path, out, epoch, files, slices.Concat([]v1.Descriptor{manifest, config}, layers, signatures))
 }
 
-// layoutEntry is a file of a layout that is not a blob.
+// layoutEntry is a file of a layout that is held in memory.
 type layoutEntry struct {
 	name string
 	data []byte
@@ -286,33 +286,39 @@ type layoutEntry struct {
 
 func blobName(d v1.Descriptor) string { return "blobs/sha256/" + d.Digest.Hex }
 
-// writeTar writes files, and blobs of the layout out, to an archive.
-func writeTar(ctx context.Context, path, out string, epoch time.Time, files []layoutEntry, blobs []v1.Descriptor) error {
-	return durable.Write(path, 0o644, func(w io.Writer) error {
-		t := tar.NewWriter(w)
-		add := func(name string, size int64, from io.Reader) error {
-			if err := t.WriteHeader(&tar.Header{
-				Name: name, Size: size, Mode: 0o644, ModTime: epoch, Typeflag: tar.TypeReg,
-			}); err != nil {
-				return err
-			}
-			_, err := io.Copy(t, contextReader{ctx, from})
+// archiveLayout writes files, and blobs of the layout out, to an archive.
+func archiveLayout(ctx context.Context, path, out string, epoch time.Time, files []layoutEntry, blobs []v1.Descriptor) error {
+	open := func(d v1.Descriptor) (io.ReadCloser, error) { return os.Open(filepath.Join(out, blobName(d))) }
+	return durable.Write(path, 0o644, func(w io.Writer) error { return writeTar(ctx, w, epoch, files, blobs, open) })
+}
+
+func writeTar(
+	ctx context.Context, w io.Writer, epoch time.Time, files []layoutEntry, blobs []v1.Descriptor,
+	open func(v1.Descriptor) (io.ReadCloser, error),
+) error {
+	t := tar.NewWriter(w)
+	add := func(name string, size int64, from io.Reader) error {
+		if err := t.WriteHeader(&tar.Header{
+			Name: name, Size: size, Mode: 0o644, ModTime: epoch, Typeflag: tar.TypeReg,
+		}); err != nil {
 			return err
 		}
-		for _, s := range files {
-			if err := add(s.name, int64(len(s.data)), bytes.NewReader(s.data)); err != nil {
-				return err
-			}
+		_, err := io.Copy(t, contextReader{ctx, from})
+		return err
+	}
+	for _, f := range files {
+		if err := add(f.name, int64(len(f.data)), bytes.NewReader(f.data)); err != nil {
+			return err
 		}
-		for _, d := range blobs {
-			f, err := os.Open(filepath.Join(out, blobName(d)))
-			if err != nil {
-				return err
-			}
-			if err := errors.Join(add(blobName(d), d.Size, f), f.Close()); err != nil {
-				return err
-			}
+	}
+	for _, d := range blobs {
+		f, err := open(d)
+		if err != nil {
+			return err
 		}
-		return t.Close()
-	})
+		if err := errors.Join(add(blobName(d), d.Size, f), f.Close()); err != nil {
+			return err
+		}
+	}
+	return t.Close()
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/node/staging"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -25,7 +26,7 @@ import (
 var (
 	usageErrors = []error{
 		image.ErrReference, image.ErrAmbiguous, deploy.ErrFirmware, deploy.ErrNotADisk, deploy.ErrNotAFile,
-		deploy.ErrNotADiskImage, deploy.ErrTooSmall,
+		deploy.ErrNotADiskImage, deploy.ErrTooSmall, bundle.ErrNotBundle,
 	}
 	refusalErrors = []error{
 		upgrade.ErrRefused, upgrade.ErrBusy, image.ErrUnsigned, image.ErrSignature, deploy.ErrInUse, deploy.ErrDeclined,

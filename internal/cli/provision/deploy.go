@@ -1,6 +1,7 @@
 package provision
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 
@@ -33,8 +34,8 @@ With --key or a cosign-key in the cloud-config, the image must be signed (exit c
 
 // deployFlags selects an image, a configuration and a firmware type.
 type deployFlags struct {
-	config, firmware, cmdline string
-	options                   func() (image.Options, error)
+	config, firmware, cmdline, bundle string
+	options                           func() (image.Options, error)
 }
 
 func (f *deployFlags) add(c *cobra.Command) {
@@ -51,14 +52,23 @@ func (f *deployFlags) addWithoutFirmware(c *cobra.Command) {
 	c.Flags().StringVar(&f.cmdline, "cmdline", "", "extra kernel arguments")
 }
 
+func (f *deployFlags) addBundle(c *cobra.Command) {
+	c.Flags().StringVar(&f.bundle, "bundle", "",
+		"`BUNDLE` whose application a new site starts without a registry (default: IMAGE, if it is a bundle)")
+	cmdutil.Complete(c, "bundle", cmdutil.CompleteReference)
+}
+
 // read converts the flags and the configuration to disk options. reference is empty if the image is already present.
 // All input is validated before anything is fetched or written.
 func (f *deployFlags) read(
 	c *cobra.Command, reference string,
 ) (o deploy.DiskOptions, cfg *config.Config, err error) {
-	o.Image, o.ExtraCmdline = reference, f.cmdline
-	if reference != "" {
-		if _, err = image.Parse(reference); err != nil {
+	o.Image, o.Bundle, o.ExtraCmdline = reference, f.bundle, f.cmdline
+	if f.bundle != "" && reference == "" {
+		return o, nil, cmdutil.UsageError(errors.New("--bundle requires IMAGE"))
+	}
+	for _, ref := range []string{reference, f.bundle} {
+		if _, err := image.Parse(ref); err != nil && ref != "" {
 			return o, nil, cmdutil.UsageError(err)
 		}
 	}
@@ -110,6 +120,7 @@ on first boot. Requires root, and --privileged in a container.
 		},
 	}
 	flags.add(c)
+	flags.addBundle(c)
 	addOutFlag(c)
 	c.Flags().StringVar(&size, "size", "", "disk size, such as 8G or 6000M (default: the minimum)")
 	return c
@@ -137,6 +148,7 @@ root, xorriso and temporary space of twice the ISO's size next to FILE.
 		},
 	}
 	flags.addWithoutFirmware(c)
+	flags.addBundle(c)
 	addOutFlag(c)
 	return c
 }
@@ -165,8 +177,11 @@ func (f *deployFlags) makeFile(
 	if err != nil {
 		return cmdutil.OSError(cmdutil.WrapInterrupted(err, out+" is unchanged"))
 	}
-	return cmdutil.Printf(c, "%s: %s, image %s\n", out, progress.FormatBytes(result.Size),
-		cmdutil.ImageName(result.Identity.Version, result.Identity.ID))
+	contents := "image " + cmdutil.ImageName(result.Identity.Version, result.Identity.ID)
+	if result.Bundle != "" {
+		contents += ", bundle " + result.Bundle
+	}
+	return cmdutil.Printf(c, "%s: %s, %s\n", out, progress.FormatBytes(result.Size), contents)
 }
 
 // imageArg returns the IMAGE argument, or "" if there is none.

@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/progress"
 	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/sandbox"
@@ -81,6 +82,11 @@ type openedImage struct {
 
 // withImage makes c open the image named by its argument and pass it to do.
 func withImage(c *cobra.Command, do func(openedImage) error) {
+	withReference(c, func(img openedImage) error { return img.open(c, do) })
+}
+
+// withReference is like withImage, but leaves it to do to open the image.
+func withReference(c *cobra.Command, do func(openedImage) error) {
 	output := cmdutil.AddOutputFlag(c)
 	options := cmdutil.AddSourceFlags(c)
 	cmdutil.AddPlatformFlag(c)
@@ -95,15 +101,24 @@ func withImage(c *cobra.Command, do func(openedImage) error) {
 		}
 		img.progress = startImageMeter(c, img.ref, &img.options)
 		defer img.progress.Close()
-		if img.Image, err = staging.Open(c.Context(), img.ref, img.options); err != nil {
-			if errors.Is(err, fs.ErrNotExist) {
-				return cmdutil.UsageError(err)
-			}
-			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was written"))
-		}
-		defer func() { err = errors.Join(err, img.Close()) }()
 		return do(img)
 	}
+}
+
+// open opens the image and passes it to do.
+func (img openedImage) open(c *cobra.Command, do func(openedImage) error) (err error) {
+	if img.Image, err = staging.Open(c.Context(), img.ref, img.options); err != nil {
+		return openError(err)
+	}
+	defer func() { err = errors.Join(err, img.Close()) }()
+	return do(img)
+}
+
+func openError(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return cmdutil.UsageError(err)
+	}
+	return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was written"))
 }
 
 // finding is an entry in the JSON output of `muster image check`.
@@ -226,13 +241,16 @@ Docker before version 23 cannot load such images.`,
 func newImageInspectCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "inspect IMAGE", Args: cobra.ExactArgs(1),
-		Short: "Show an image's ID, version, platform and size",
+		Short: "Show an image's ID, version and size, or a bundle's contents",
 		Long: `Show an image's ID, version, platform and unpacked size, without pulling its layers. The
 size is exact for a root file system and for the output of ` + "`muster image pack`" + `, and
-otherwise estimated as three times the download. With --key, the signature is verified.`,
-		Example: "  muster image inspect registry.example/os:v8 -o json",
+otherwise estimated as three times the download. With --key, the signature is verified.
+
+For a bundle, show its digest, version, platforms, OS image, charts and images.`,
+		Example: `  muster image inspect registry.example/os:v8 -o json
+  muster image inspect ocifile:shop-v9.tar --key cosign.pub`,
 	}
-	withImage(c, func(img openedImage) error {
+	showImage := func(img openedImage) error {
 		found := struct {
 			Ref string `json:"ref"`
 			image.Identity
@@ -243,12 +261,22 @@ otherwise estimated as three times the download. With --key, the signature is ve
 		if img.output.IsStructured() {
 			return img.output.Encode(c.OutOrStdout(), found)
 		}
-		verified := "no (use --key to verify the signature)"
-		if found.Verified {
-			verified = "yes"
-		}
 		return cmdutil.Printf(c, "id        %s\nversion   %s\nplatform  %s\nsize      %s\nverified  %s\n",
-			found.ID, found.Version, found.Platform, progress.FormatBytes(found.Bytes), verified)
+			found.ID, found.Version, found.Platform, progress.FormatBytes(found.Bytes), formatVerified(found.Verified))
+	}
+	withReference(c, func(img openedImage) error {
+		found, err := inspectBundle(c.Context(), img.ref, img.options)
+		switch {
+		case errors.Is(err, bundle.ErrNotBundle):
+			return img.open(c, showImage)
+		case err != nil:
+			return openError(err)
+		}
+		img.progress.Close()
+		if img.output.IsStructured() {
+			return img.output.Encode(c.OutOrStdout(), found)
+		}
+		return found.print(c.OutOrStdout())
 	})
 	return c
 }

@@ -76,7 +76,7 @@ the installation there is unattended: it selects a disk and reboots.`,
 			changed := false
 			result, err := i.InstallManually(c.Context(), deploy.InstallOptions{
 				Device: device, Image: source, Slot: slot, Options: o.Options, Config: o.Config, Firmware: o.Firmware,
-				ExtraCmdline: flags.cmdline, Progress: progress.ShowProgress,
+				Bundle: o.Bundle, ExtraCmdline: flags.cmdline, Progress: progress.ShowProgress,
 				Confirm: func(p deploy.Plan) (bool, error) {
 					progress.Pause()
 					printPlan(c.OutOrStdout(), p)
@@ -104,6 +104,7 @@ the installation there is unattended: it selects a disk and reboots.`,
 		},
 	}
 	flags.add(c)
+	flags.addBundle(c)
 	c.Flags().StringVar(&device, "device", "", "whole disk to install on, such as /dev/sda or /dev/disk/by-id/…")
 	cmdutil.Complete(c, "device", completeDisk)
 	confirm = cmdutil.AddConfirmFlags(c)

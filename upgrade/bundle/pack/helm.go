@@ -1,0 +1,119 @@
+package pack
+
+import (
+	"archive/tar"
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/upgrade/bundle"
+)
+
+// HelmProgram implements [Helm] with the program of this name or path. It uses the user's repositories and logins.
+type HelmProgram string
+
+// Package implements [Helm]. It removes the timestamps, so that nodes recognise an unchanged chart.
+func (h HelmProgram) Package(ctx context.Context, dir string) ([]byte, error) {
+	archive, err := h.produceArchive(ctx, "package", dir)
+	if err != nil {
+		return nil, err
+	}
+	plain, err := gzip.NewReader(bytes.NewReader(archive))
+	if err != nil {
+		return nil, err
+	}
+	files := map[string][]byte{}
+	for r := tar.NewReader(plain); ; {
+		header, err := r.Next()
+		if errors.Is(err, io.EOF) {
+			return bundle.ChartArchive(files)
+		}
+		if err == nil {
+			files[header.Name], err = io.ReadAll(r)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read the output of helm package: %w", err)
+		}
+	}
+}
+
+// Pull implements [Helm].
+func (h HelmProgram) Pull(ctx context.Context, chart, repo, version string) ([]byte, error) {
+	return h.produceArchive(ctx, "pull", "--repo="+repo, "--version="+version, "--", chart)
+}
+
+// produceArchive runs a command that writes one chart archive, and returns that.
+func (h HelmProgram) produceArchive(ctx context.Context, command string, args ...string) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "muster-chart-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	if _, err := h.run(ctx, append([]string{command, "--destination", dir}, args...)...); err != nil {
+		return nil, err
+	}
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	if len(files) != 1 {
+		return nil, fmt.Errorf("helm %s wrote %d files instead of one chart archive", command, len(files))
+	}
+	return os.ReadFile(filepath.Join(dir, files[0].Name()))
+}
+
+// Template implements [Helm].
+func (h HelmProgram) Template(
+	ctx context.Context, name, namespace string, archive []byte, values ...[]byte,
+) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "muster-chart-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	chart := filepath.Join(dir, name+".tgz")
+	args := []string{"template", name, chart, "--namespace", namespace, "--skip-tests"}
+	err = os.WriteFile(chart, archive, 0o600)
+	for n, text := range values {
+		path := filepath.Join(dir, fmt.Sprintf("values-%d.yaml", n+1))
+		err, args = errors.Join(err, os.WriteFile(path, text, 0o600)), append(args, "--values", path)
+	}
+	if err != nil {
+		return nil, err
+	}
+	install, err := h.run(ctx, args...)
+	if err != nil {
+		return nil, err
+	}
+	// Many charts have a migration job only in an upgrade. Others look up their own secrets then, which fails without
+	// a cluster, so an error is not conclusive.
+	upgrade, _ := h.run(ctx, append(args, "--is-upgrade")...)
+	return bytes.Join([][]byte{install, upgrade}, []byte("\n---\n")), ctx.Err()
+}
+
+// run returns Helm's standard output, or its error message.
+func (h HelmProgram) run(ctx context.Context, args ...string) ([]byte, error) {
+	out, err := exec.CommandContext(ctx, string(h), args...).Output()
+	exit, exited := errors.AsType[*exec.ExitError](err)
+	switch {
+	case err == nil:
+		return out, nil
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	case !exited:
+		return nil, fmt.Errorf("%w; install Helm (https://helm.sh/docs/intro/install/), or set HELM_BIN to its path", err)
+	}
+	message, _, _ := strings.Cut(string(exit.Stderr), "Use --debug flag") // a flag of Helm, not of this command
+	if message = strings.TrimSpace(strings.TrimPrefix(message, "Error: ")); message == "" {
+		message = exit.String()
+	}
+	return nil, fmt.Errorf("helm %s: %s", args[0], sanitize.Text(message))
+}
