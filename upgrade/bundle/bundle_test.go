@@ -1,6 +1,7 @@
 package bundle_test
 
 import (
+	"bytes"
 	"io"
 	"log"
 	"net/http/httptest"

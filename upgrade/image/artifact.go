@@ -71,7 +71,7 @@ func describe(raw []byte) (v1.Descriptor, error) {
 		return v1.Descriptor{}, err
 	}
 	if m, err := v1.ParseManifest(bytes.NewReader(raw)); err == nil {
-		if (kind.IsImage() && m.MediaType.IsImage()) || (kind.IsIndex() && m.MediaType.IsIndex()) {
+		if declared := m.MediaType; declared.IsImage() == kind.IsImage() && declared.IsIndex() == kind.IsIndex() {
 			kind = m.MediaType
 		}
 	}

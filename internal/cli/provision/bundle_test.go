@@ -42,8 +42,10 @@ func TestBundlePack_WritesWhatInspectShows(t *testing.T) {
 	require.Equal(t, api.ExitRefused, clitest.Run(t, "", "image", "inspect", "ocifile:"+archive, "--key", key).Code)
 
 	for _, args := range [][]string{
-		{"bundle", "pack", spec, "--version", "v9"}, {"bundle", "pack", spec, "--out", archive},
-		{"bundle", "pack", spec + ".missing", "--out", archive}, {"image", "check", "ocifile:" + archive},
+		{"bundle", "pack", spec, "--version", "v9"},
+		{"bundle", "pack", spec, "--out", archive},
+		{"bundle", "pack", spec + ".missing", "--out", archive},
+		{"image", "check", "ocifile:" + archive},
 	} {
 		require.Equal(t, api.ExitUsage, clitest.Run(t, "", args...).Code, args)
 	}

@@ -194,14 +194,14 @@ func TestPack_FailureLeavesPreviousBundle(t *testing.T) {
 	before, err := pack(t, dir, nil)
 	require.NoError(t, err)
 	for text, want := range map[string]error{
-		"charts: [{name: a, namespace: b, chart: broken.tgz}]":                               errRender,
-		"charts: [{name: a, namespace: b, chart: missing.tgz}]":                              ErrSpec,
-		"charts: [{name: A, namespace: b, chart: broken.tgz}]":                               bundle.ErrInvalid,
-		"charts: [{name: a, namespace: b, chart: broken.tgz, values: list.yaml}]":            bundle.ErrInvalid,
-		"images: [" + r.host + "/missing:1]":                                                 image.ErrNotFound,
-		"images: [" + web + "]\nplatforms: [linux/riscv64]":                                  image.ErrPlatform,
-		"images: [" + web + "]\nplatforms: [amd64]":                                          bundle.ErrInvalid,
-		"images: [" + web + "]\nsystem: dir:/":                                               image.ErrReference,
+		"charts: [{name: a, namespace: b, chart: broken.tgz}]":                              errRender,
+		"charts: [{name: a, namespace: b, chart: missing.tgz}]":                             ErrSpec,
+		"charts: [{name: A, namespace: b, chart: broken.tgz}]":                              bundle.ErrInvalid,
+		"charts: [{name: a, namespace: b, chart: broken.tgz, values: list.yaml}]":           bundle.ErrInvalid,
+		"images: [" + r.host + "/missing:1]":                                                image.ErrNotFound,
+		"images: [" + web + "]\nplatforms: [linux/riscv64]":                                 image.ErrPlatform,
+		"images: [" + web + "]\nplatforms: [amd64]":                                         bundle.ErrInvalid,
+		"images: [" + web + "]\nsystem: dir:/":                                              image.ErrReference,
 		"images: [{name: web@sha256:" + strings.Repeat("0", 64) + ", from: '" + web + "'}]": bundle.ErrInvalid,
 	} {
 		require.NoError(t, os.WriteFile(dir+"/bundle.yaml", []byte("version: v2\n"+text), 0o600))
@@ -214,17 +214,17 @@ func TestPack_FailureLeavesPreviousBundle(t *testing.T) {
 
 func TestParse_NamesTheMistake(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                      "neither charts nor images",
-		"version: v1\nchart: []":                `line 2: unknown key "chart"`,
-		"images: [{name: a, form: b}]":          `line 1: unknown key "form"`,
-		"images: nginx":                         "line 1: expected a list",
-		"charts: [till]":                        "line 1: expected a mapping",
-		"charts: [{values: {a: 1}}]":            "line 1: expected a string",
-		"images: [a]\n---\nimages: [b]":         "only one YAML document",
-		"images: [Nginx]":                       "images[0]: invalid image name",
-		"images: [a]\nskip_images: [a:latest]":  "listed twice",
-		"charts: [{name: a, chart: c}]":         "charts[0]: name and namespace are required",
-		"charts: [{name: a, namespace: b}]":     "either chart or manifests",
+		"":                                     "neither charts nor images",
+		"version: v1\nchart: []":               `line 2: unknown key "chart"`,
+		"images: [{name: a, form: b}]":         `line 1: unknown key "form"`,
+		"images: nginx":                        "line 1: expected a list",
+		"charts: [till]":                       "line 1: expected a mapping",
+		"charts: [{values: {a: 1}}]":           "line 1: expected a string",
+		"images: [a]\n---\nimages: [b]":        "only one YAML document",
+		"images: [Nginx]":                      "images[0]: invalid image name",
+		"images: [a]\nskip_images: [a:latest]": "listed twice",
+		"charts: [{name: a, chart: c}]":        "charts[0]: name and namespace are required",
+		"charts: [{name: a, namespace: b}]":    "either chart or manifests",
 		"charts: [{name: a, namespace: b, manifests: m, values: v}]": "take no values",
 		"charts: [{name: a, namespace: b, chart: c, version: 1}]":    "version applies only",
 	} {
