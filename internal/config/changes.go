@@ -98,21 +98,9 @@ func (f Field) describeChange(before, after *Config) string {
 	case *Args, *[]string:
 		return describeListChange(f.redactedValue(before).([]string), f.redactedValue(after).([]string))
 	case *Env:
-		is := *f.target(after).(*Env)
-		var names []string
-		for _, name := range sortedKeys(is) {
-			if value, ok := (*was)[name]; !ok {
-				names = append(names, name+" added")
-			} else if value != is[name] {
-				names = append(names, name+" changed")
-			}
-		}
-		for _, name := range sortedKeys(*was) {
-			if _, ok := is[name]; !ok {
-				names = append(names, name+" removed")
-			}
-		}
-		return joinChanges(names)
+		return describeMapChange(*was, *f.target(after).(*Env))
+	case *ChartValues:
+		return describeMapChange(*was, *f.target(after).(*ChartValues))
 	}
 	was, is := sanitize.Line(fmt.Sprint(f.redactedValue(before))), sanitize.Line(fmt.Sprint(f.redactedValue(after)))
 	switch {
@@ -128,6 +116,24 @@ func (f Field) describeChange(before, after *Config) string {
 		return was + " removed"
 	}
 	return is + " instead of " + was
+}
+
+// describeMapChange names the keys whose values differ, without the values.
+func describeMapChange[V comparable](before, after map[string]V) string {
+	var names []string
+	for _, name := range sortedKeys(after) {
+		if value, ok := before[name]; !ok {
+			names = append(names, name+" added")
+		} else if value != after[name] {
+			names = append(names, name+" changed")
+		}
+	}
+	for _, name := range sortedKeys(before) {
+		if _, ok := after[name]; !ok {
+			names = append(names, name+" removed")
+		}
+	}
+	return joinChanges(names)
 }
 
 // describeListChange describes the difference between two redacted lists. Redacted secrets compare equal, and

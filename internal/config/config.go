@@ -27,6 +27,8 @@ type Config struct {
 	Notify    Notify
 	Install   Install
 
+	Applications Applications
+
 	root    *tree.Node        // merged, foreign blocks included
 	stages  steps.Stages      // without Root, which Stages fills in
 	origins map[string]Origin // of every key that is set; map keys as "k3s.env.NAME"

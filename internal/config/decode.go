@@ -181,6 +181,8 @@ func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {
 		*into = d.decodeList(key, f, n)
 	case *Env:
 		*into = d.decodeEnv(key, f, n)
+	case *ChartValues:
+		*into = d.decodeChartValues(key, n)
 	}
 }
 

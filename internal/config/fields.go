@@ -55,6 +55,8 @@ func (f Field) Type() string {
 		return "list of strings"
 	case *Env:
 		return "map of strings"
+	case *ChartValues:
+		return "map of maps"
 	}
 	return "string"
 }
@@ -68,6 +70,7 @@ var blocks = []Block{
 	{"kubevip", "A virtual IP (VIP) for the Kubernetes API, managed by the masters. See " +
 		"[Networking](../guides/networking.md)."},
 	{"upgrade", "A/B upgrades of the OS. See [Upgrades](../guides/upgrade.md)."},
+	{"applications", "The charts of the site's bundle."},
 	{"notify", "Notifications. Use the same values on all nodes; each event is sent once. See " +
 		"[Monitoring](../guides/monitoring.md)."},
 	{"install", "Unattended [installation](../guides/install.md). `partitions` and `grub_options` also apply to " +
@@ -404,7 +407,7 @@ var musterFields = []Field{
 		Key: "upgrade.health_deadline", Default: "10m", Unit: "duration, 1s to 24h", minDuration: time.Second,
 		maxDuration: 24 * time.Hour,
 		Description: "How long K3s, the kubelet or the agent may be down before a new image fails its health check " +
-			"and the node reboots.",
+			"and the node reboots. Also how long a chart may take to become ready before the application rolls back.",
 		KairosNote: "Muster only.",
 		impact:     restartsAgent, target: func(c *Config) any { return &c.Upgrade.HealthDeadline },
 	},
@@ -419,6 +422,22 @@ var musterFields = []Field{
 			"start time must be signed with the private key for `cosign-key`.",
 		KairosNote: "Muster only.", check: checkTag,
 		impact: restartsAgent, target: func(c *Config) any { return &c.Upgrade.Follow },
+	},
+
+	{
+		Key: "applications.values", Secret: true,
+		Description: "The site's Helm values for each chart, by its name in the bundle. They override the bundle's " +
+			"values. After `muster config apply`, only masters can read them. A change upgrades the affected charts " +
+			"and restarts no node. If the application then fails, it returns to the previous values.",
+		KairosNote: "Muster only.",
+		impact:     restartsNothing, target: func(c *Config) any { return &c.Applications.Values },
+	},
+	{
+		Key: keyValuesOmitted, Default: "false",
+		Description: "Set by Muster in a worker's copy of the [site configuration](../guides/configuration.md), " +
+			"which omits `applications.values`.",
+		KairosNote: "Muster only.",
+		impact:     derived, target: func(c *Config) any { return &c.Applications.ValuesOmitted },
 	},
 
 	{

@@ -21,9 +21,10 @@ type changeImpact struct {
 
 // The impacts that musterFields uses.
 var (
-	derived        = changeImpact{}
-	restartsAgent  = changeImpact{restart: always(RestartAgent)}
-	hostnameImpact = changeImpact{restart: always(RestartAgent), note: "the node keeps its current name in " +
+	derived         = changeImpact{}
+	restartsNothing = changeImpact{restart: always(RestartNone)}
+	restartsAgent   = changeImpact{restart: always(RestartAgent)}
+	hostnameImpact  = changeImpact{restart: always(RestartAgent), note: "the node keeps its current name in " +
 		"Kubernetes and the site until you run `muster reset` on it"}
 	restartsK3s     = changeImpact{restart: always(RestartK3s)}
 	restartsServers = changeImpact{restart: onMasters(RestartK3s), reject: rejectSharedFlagChange}

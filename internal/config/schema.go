@@ -78,6 +78,9 @@ func (f Field) schema() map[string]any {
 		}
 	case *Env:
 		s["type"], s["additionalProperties"] = []string{"object", "null"}, map[string]any{"type": scalar}
+	case *ChartValues:
+		s["type"] = []string{"object", "null"}
+		s["additionalProperties"] = map[string]any{"type": s["type"]}
 	case *netip.Addr:
 		s["type"], s["anyOf"] = []string{"string", "null"},
 			[]any{map[string]any{"format": "ipv4"}, map[string]any{"format": "ipv6"}, map[string]any{"maxLength": 0}}

@@ -72,6 +72,8 @@ func (f Field) redactedValue(c *Config) any {
 		return at.Redacted()
 	case *Env:
 		return at.Redacted()
+	case *ChartValues:
+		return at.redacted()
 	case *[]string:
 		return append([]string{}, *at...)
 	case *string:

@@ -43,8 +43,8 @@ func checkSite(name string, data []byte, oneNode bool) ([]Warning, error) {
 				"`muster config show --raw` to get the site's configuration file")
 			return d.Warnings(), d.Err()
 		}
-		if !oneNode && IsWorkerPart(data) {
-			d.Errorf(root.Get("k3s").Get("from_site").Origin, keyFromSite, "this file is a worker's copy and lacks "+
+		if key, mark := findMark(root, keyFromSite, keyValuesOmitted); !oneNode && key != "" {
+			d.Errorf(mark.Origin, key, "this file is a worker's copy and lacks "+
 				"the masters' settings. Run `muster config show --raw` on a master, or add those settings and remove this key")
 			return d.Warnings(), d.Err()
 		}

@@ -8,15 +8,17 @@ import (
 	"github.com/muster-edge/muster/node/k3s/flags"
 )
 
-// keyFromSite marks a cloud-config from which [WorkerPart] has removed something.
+// keyFromSite marks a cloud-config from which [WorkerPart] has removed settings of K3s.
 const keyFromSite = "k3s.from_site"
 
-// WorkerPart returns a site's cloud-config without the settings that only masters need: k3s.env, the credentials and
-// options of p2p.auto.ha.external_db, and all of k3s.args except the flags that [isPublicFlag] names.
+// WorkerPart returns a site's cloud-config without the settings that only masters need: applications.values,
+// k3s.env, the credentials and options of p2p.auto.ha.external_db, and all of k3s.args except the flags that
+// [isPublicFlag] names.
 //
 // If the text has no such settings, WorkerPart returns it unchanged and removed is false. Otherwise the result has
-// k3s.from_site set and no comments, which may hold old secrets. It does not depend on the removed values, so its
-// digest and its signature can be published. The error is an *InvalidError: the text is not a cloud-config.
+// k3s.from_site or applications.values_omitted set, and no comments, which may hold old secrets. It does not depend on
+// the removed values, so its digest and its signature can be published. The error is an *InvalidError: the text is not
+// a cloud-config.
 func WorkerPart(name string, text []byte) (part []byte, removed bool, err error) {
 	var r tree.Report
 	parse(name, text, &r)
@@ -28,29 +30,57 @@ func WorkerPart(name string, text []byte) (part []byte, removed bool, err error)
 	removedArgs := removePrivateArgs(k3s.Get("args"))
 	removedEnv := clearMap(k3s.Get("env"))
 	removedCredentials := removeCredentials(root.Get("p2p").Get("auto").Get("ha").Get("external_db"))
-	if !removedArgs && !removedEnv && !removedCredentials {
+	removedK3s := removedArgs || removedEnv || removedCredentials
+	removedValues := clearMap(root.Get("applications").Get("values"))
+	if !removedK3s && !removedValues {
 		return text, false, nil
 	}
-	if !k3s.Is(tree.Map) {
-		k3s = &tree.Node{Kind: tree.Map}
-		root.Set("k3s", root.Origin, k3s)
+	// The marks are separate because the agent restarts when k3s.from_site changes, and values must restart nothing.
+	if removedK3s {
+		setMark(root, keyFromSite)
 	}
-	k3s.Set("from_site", root.Origin, &tree.Node{Kind: tree.Scalar, Tag: "!!bool", Text: "true"})
+	if removedValues {
+		setMark(root, keyValuesOmitted)
+	}
 	part, err = encode(root.YAML())
 	return part, true, err
 }
 
-// IsWorkerPart reports whether a cloud-config has k3s.from_site set, so that it lacks the masters' settings.
-func IsWorkerPart(text []byte) bool {
-	mark := parseRaw("", text).Get("k3s").Get("from_site")
-	if mark == nil {
-		return false
+// setMark sets a key of the form BLOCK.NAME to true.
+func setMark(root *tree.Node, key string) {
+	block, name, _ := strings.Cut(key, ".")
+	if !root.Get(block).Is(tree.Map) {
+		root.Set(block, root.Origin, &tree.Node{Kind: tree.Map})
 	}
-	on, _ := tree.ParseBool(mark.Text)
-	return on
+	root.Get(block).Set(name, root.Origin, &tree.Node{Kind: tree.Scalar, Tag: "!!bool", Text: "true"})
 }
 
-// WithMasterSettings returns a copy of c in which the settings that [WorkerPart] removes are restored from full.
+// findMark returns the first of these keys that is true, and its value. The key is "" if there is none.
+func findMark(root *tree.Node, keys ...string) (string, *tree.Node) {
+	for _, key := range keys {
+		block, name, _ := strings.Cut(key, ".")
+		if mark := root.Get(block).Get(name); mark != nil {
+			if on, _ := tree.ParseBool(mark.Text); on {
+				return key, mark
+			}
+		}
+	}
+	return "", nil
+}
+
+// IsWorkerPart reports whether [WorkerPart] has removed any of the masters' settings from a cloud-config.
+func IsWorkerPart(text []byte) bool {
+	key, _ := findMark(parseRaw("", text), keyFromSite, keyValuesOmitted)
+	return key != ""
+}
+
+// LacksK3sSettings reports whether a cloud-config has k3s.from_site set.
+func LacksK3sSettings(text []byte) bool {
+	key, _ := findMark(parseRaw("", text), keyFromSite)
+	return key != ""
+}
+
+// WithMasterSettings returns a copy of c in which the K3s settings that [WorkerPart] removes are restored from full.
 func (c *Config) WithMasterSettings(full *Config) *Config {
 	merged := *c
 	merged.K3s.Args, merged.K3s.Env = full.K3s.Args, full.K3s.Env

@@ -12,8 +12,8 @@ func newConfigWorkerPartCommand() *cobra.Command {
 		Use: "worker-part FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CompleteCloudConfigs,
 		Short: "Print the part of a site's cloud-config that workers receive",
 		Long: `Print the part of a site's cloud-config that workers receive ("-" reads standard input).
-It omits k3s.env, most of k3s.args and the credentials of p2p.auto.ha.external_db.
-Anyone with the network token can read this part.
+It omits applications.values, k3s.env, most of k3s.args and the credentials of
+p2p.auto.ha.external_db. Anyone with the network token can read this part.
 
 If cosign-key is set, workers verify this part, so it needs its own signature if it differs
 from the full file. ` + "`muster config apply FILE`" + ` reads that signature from FILE.worker.sig.`,

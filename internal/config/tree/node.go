@@ -159,6 +159,20 @@ func (n *Node) YAML() *yaml.Node {
 	return y
 }
 
+// Sorted returns a copy of n in which the keys of every map are in alphabetical order.
+func (n *Node) Sorted() *Node {
+	sorted := *n
+	sorted.Entries, sorted.Items, sorted.index = nil, nil, nil
+	for _, item := range n.Items {
+		sorted.Items = append(sorted.Items, item.Sorted())
+	}
+	byKey := func(a, b Entry) int { return strings.Compare(a.Key, b.Key) }
+	for _, e := range slices.SortedFunc(slices.Values(n.Entries), byKey) {
+		sorted.Set(e.Key, e.Origin, e.Value.Sorted())
+	}
+	return &sorted
+}
+
 // Merge merges b over a as Kairos does: maps merge recursively, lists of maps concatenate, other lists form a union,
 // and any other value of b replaces a's. Neither a nor b may be used afterwards. Unlike in Kairos, args lists merge by
 // flag: Kairos turns [--disable, a] and [--disable, b] into --disable a b, and K3s ignores b.

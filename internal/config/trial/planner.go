@@ -211,15 +211,24 @@ func matchesFullOrWorkerPart(text, full []byte) bool {
 // LoadWith returns this machine's configuration as it would be with the site configuration doc, and changes nothing. It
 // returns an error if the machine does not accept the signature, or if the result is invalid.
 func (p *Planner) LoadWith(ctx context.Context, doc Document) (*config.Config, error) {
+	text, _, err := doc.Effective()
+	if err != nil {
+		return nil, err
+	}
+	if err := p.Verify(doc); err != nil && !p.isPrevious(text, false) {
+		return nil, err
+	}
+	return p.LoadAccepted(ctx, doc)
+}
+
+// LoadAccepted is like LoadWith for a configuration that the site's nodes have accepted. It checks no signature.
+func (p *Planner) LoadAccepted(ctx context.Context, doc Document) (*config.Config, error) {
 	file, _, err := p.SiteConfig()
 	if err != nil {
 		return nil, err
 	}
 	text, _, err := doc.Effective()
 	if err != nil {
-		return nil, err
-	}
-	if err := p.Verify(doc); err != nil && !p.isPrevious(text, false) {
 		return nil, err
 	}
 	overlay, _, err := Overlay(file, text, false)

@@ -337,8 +337,8 @@ func (c *Commands) planWorkerPart(s *site.Snapshot, before string, given trial.D
 		}
 	}
 	partBefore, _, err := trial.Document{Text: []byte(before)}.WorkerPart()
-	removedBefore := s.Configuration.Target != "" && config.IsWorkerPart(partBefore.Text)
-	if removed != removedBefore {
+	removedBefore := s.Configuration.Target != "" && config.LacksK3sSettings(partBefore.Text)
+	if config.LacksK3sSettings(part.Text) != removedBefore {
 		return config.RestartAgent, err
 	}
 	return config.RestartNone, err
