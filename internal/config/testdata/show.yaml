@@ -42,5 +42,7 @@ kubevip:
 upgrade:
   health_deadline: 10m # default
   tries: 2 # default
+applications:
+  values_omitted: false # default
 # stages: set, but not shown; /more/b.yaml:3:3
 # users: set, but not shown; /strong/a.yaml:6:8

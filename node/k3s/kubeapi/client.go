@@ -85,15 +85,28 @@ func (c *Client) GetAs(ctx context.Context, path, accept string) ([]byte, error)
 	return c.send(request)
 }
 
-// Delete deletes the object at path only if it has this UID.
+// Delete deletes the object at path only if it has this UID. Its dependents are deleted in the background.
 func (c *Client) Delete(ctx context.Context, path, uid string) error {
 	options := map[string]any{
 		"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": map[string]string{"uid": uid},
+		"propagationPolicy": "Background",
 	}
 	body, err := json.Marshal(options)
 	if err == nil {
 		_, err = c.Do(ctx, http.MethodDelete, path, body)
 	}
+	return err
+}
+
+// Apply creates or updates the object at path by server-side apply, and takes over fields from other managers.
+func (c *Client) Apply(ctx context.Context, path string, object []byte) error {
+	url := c.base + path + "?force=true&fieldManager=" + UserAgent
+	request, err := http.NewRequestWithContext(ctx, http.MethodPatch, url, bytes.NewReader(object))
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Content-Type", "application/apply-patch+yaml")
+	_, err = c.send(request)
 	return err
 }
 

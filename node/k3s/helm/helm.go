@@ -1,0 +1,123 @@
+// Package helm applies Helm charts to the local cluster with the helm program, and reports the state of their objects.
+// Its caller decides when.
+//
+// Labels on Helm's release records say what is installed, so the package keeps no state. Every step can be interrupted
+// and repeated. Nothing here uninstalls a release or deletes a volume.
+package helm
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/muster-edge/muster/internal/config"
+)
+
+// ID identifies a release.
+type ID struct{ Namespace, Name string }
+
+func (id ID) String() string { return id.Namespace + "/" + id.Name }
+
+// Chart is a chart with its values, and the release that it is installed as.
+type Chart struct {
+	ID
+	// Archive is the path of the packaged chart, and Digest identifies its content.
+	Archive, Digest string
+	// Defaults and Values are values files: the bundle's, and the site's, which takes precedence.
+	Defaults []byte
+	Values   config.Secret
+}
+
+// Fingerprint identifies what a release was made from.
+type Fingerprint struct {
+	// Chart covers the archive and the defaults. Values is empty if the site has none for the chart.
+	Chart, Values string
+}
+
+// Fingerprint returns the fingerprint of the release that results from the chart.
+func (c Chart) Fingerprint() Fingerprint {
+	hash := func(text string) string {
+		sum := sha256.Sum256([]byte(text))
+		return hex.EncodeToString(sum[:16]) // a label's value has at most 63 characters
+	}
+	f := Fingerprint{Chart: hash(c.Digest + "\n" + string(c.Defaults))}
+	if c.Values != "" {
+		f.Values = hash(c.Values.Reveal())
+	}
+	return f
+}
+
+// Finder returns the path of the helm program. *release.HelmFinder implements it.
+type Finder interface {
+	Find(context.Context) (string, error)
+}
+
+// Client manages the releases of one cluster. It is not safe for concurrent use.
+type Client struct {
+	Binary     Finder
+	Kubeconfig string
+	// Dir is Helm's home directory. It exists only while Helm runs.
+	Dir string
+}
+
+// ChartError is a failure that a chart or its values may have caused. It is not returned while the API server is down.
+type ChartError struct {
+	Chart string
+	// Message is Helm's or the API server's explanation, without the site's values.
+	Message string
+}
+
+func (e *ChartError) Error() string { return "chart " + e.Chart + ": " + e.Message }
+
+// errHelmFailed is wrapped if Helm ran, and reported an error.
+var errHelmFailed = errors.New("helm")
+
+// run runs a command of Helm that takes a release and a chart, and returns its output.
+func (s *session) run(ctx context.Context, command string, chart Chart, flags ...string) ([]byte, error) {
+	if err := errors.Join(os.RemoveAll(s.Dir), os.MkdirAll(s.Dir, 0o700)); err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(s.Dir)
+	defaults := filepath.Join(s.Dir, "defaults.yaml")
+	if err := os.WriteFile(defaults, chart.Defaults, 0o600); err != nil {
+		return nil, err
+	}
+	args := []string{command, chart.Name, chart.Archive, "--namespace", chart.Namespace, "--values", defaults}
+	args = append(append(args, "--values", "-"), flags...)
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(ctx, s.binary, args...)
+	cmd.Stdin, cmd.Stderr = strings.NewReader(chart.Values.Reveal()), &stderr
+	// Root's plugins, HELM_* variables and proxies must not change the result.
+	cmd.Env, cmd.Dir = []string{"HOME=" + s.Dir, "KUBECONFIG=" + s.Kubeconfig}, s.Dir
+	cmd.WaitDelay = time.Second
+	// Helm must not outlive the agent. The signal is sent when the starting thread exits (golang/go#27505).
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	out, err := cmd.Output()
+	if ctx.Err() != nil {
+		return nil, ctx.Err()
+	}
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
+		text := "\n" + stderr.String()
+		if _, message, found := strings.Cut(text, "\nError: "); found { // warnings precede it
+			text = strings.TrimPrefix(message, "UPGRADE FAILED: ")
+		}
+		text, _, _ = strings.Cut(text, "\n\nUse --debug flag")
+		return nil, fmt.Errorf("%w: %s", errHelmFailed, text)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("run helm: %w", err)
+	}
+	return out, nil
+}

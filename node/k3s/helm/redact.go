@@ -1,0 +1,59 @@
+package helm
+
+import (
+	"cmp"
+	"encoding/base64"
+	"slices"
+	"strconv"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+// minSecretLength is the length of the shortest value that is redacted. Shorter ones occur in any message by chance.
+const minSecretLength = 4
+
+// redact returns a message as one line, without the scalars of a values file. Helm and the API server quote invalid
+// values, and every node can read a condition. It recognises a value as it is, quoted and in base64, but not what else
+// a template makes of it.
+func redact(message string, values config.Secret) string {
+	var root yaml.Node
+	if yaml.Unmarshal([]byte(values.Reveal()), &root) != nil {
+		return "the message is withheld, because it may contain the site's values"
+	}
+	var secrets []string
+	for _, value := range scalars(&root) {
+		if len(value) >= minSecretLength {
+			quoted := strconv.Quote(value)
+			secrets = append(secrets, quoted[1:len(quoted)-1], base64.StdEncoding.EncodeToString([]byte(value)))
+			for line := range strings.Lines(value) {
+				secrets = append(secrets, strings.TrimSpace(line))
+			}
+		}
+	}
+	slices.SortFunc(secrets, func(a, b string) int { return cmp.Compare(len(b), len(a)) }) // one may contain another
+	var pairs []string
+	for _, secret := range secrets {
+		if len(secret) >= minSecretLength {
+			pairs = append(pairs, secret, "[redacted]")
+		}
+	}
+	words := strings.Fields(strings.NewReplacer(pairs...).Replace(message))
+	return strings.TrimSuffix(sanitize.Line(strings.Join(words, " ")), ".")
+}
+
+// scalars returns the strings and numbers below n, except the keys of maps.
+func scalars(n *yaml.Node) (all []string) {
+	if tag := n.ShortTag(); n.Kind == yaml.ScalarNode && tag != "!!bool" && tag != "!!null" {
+		return []string{n.Value}
+	}
+	for i, child := range n.Content {
+		if n.Kind != yaml.MappingNode || i%2 == 1 {
+			all = append(all, scalars(child)...)
+		}
+	}
+	return all
+}
