@@ -33,14 +33,14 @@ type ConfigurationState string
 const (
 	ConfigurationNone        ConfigurationState = "none"        // each node uses its own file
 	ConfigurationProgressing ConfigurationState = "progressing" // nodes apply it one at a time
-	ConfigurationHalted      ConfigurationState = "halted"      // a node rolled back, so no other node applies it
+	ConfigurationHalted      ConfigurationState = "halted"      // a node or the application rolled back from it
 	ConfigurationDone        ConfigurationState = "done"        // every online node has applied it, or reports a reason
 )
 
 // Configuration is the status of the site's configuration. It does not include the text.
 type Configuration struct {
 	State ConfigurationState `json:"state"`
-	// Conditions explain why it has halted.
+	// Conditions explain why it has halted, or that the application is on trial with its values.
 	Conditions condition.Reports `json:"conditions,omitempty"`
 	// Revision is the revision that nodes apply. Previous is the one that `config undo` restores, or nil.
 	Revision *roles.Revision        `json:"revision,omitempty"`

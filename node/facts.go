@@ -88,6 +88,7 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	m.imageProxy.ReportFacts(f)
 	m.bundleMirror.ReportFacts(f)
 	m.usbWatcher.ReportFacts(f)
+	m.application.ReportFacts(f)
 	f.Ledger.Generation = m.ledger.Site().Generation
 	if !m.ledger.Status().HasQuorum {
 		f.Ledger.Index = m.ledger.Index()

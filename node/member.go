@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/controller/application"
 	"github.com/muster-edge/muster/node/controller/bundles"
 	"github.com/muster-edge/muster/node/controller/configuration"
 	"github.com/muster-edge/muster/node/controller/coordinator"
@@ -55,6 +56,7 @@ type siteMember struct {
 	k3sRestarter  *kubernetes.Restarter
 	osUpgrade     *osupgrade.Controller
 	configuration *configuration.Controller
+	application   *application.Controller
 	startupGate   *kubernetes.StartupGate
 	generation    *recovery.Follower
 	conflicts     *merge.ConflictResolver

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/muster-edge/muster/api/condition"
 )
 
 // KeyConfiguration is the key of the site's Configuration.
@@ -22,6 +24,8 @@ type Configuration struct {
 	InitialDigest string `json:"initial_digest,omitempty"`
 	// Canary is the node that tries the target first, or "" for any.
 	Canary NodeID `json:"canary,omitempty"`
+	// ValuesFailure is why the application failed with the target's values. The target then never becomes LastGood.
+	ValuesFailure condition.Condition `json:"values_failure,omitzero"`
 }
 
 // ConfigurationSlots are the names of the two slots.
@@ -53,6 +57,23 @@ func (c Configuration) OtherSlot() string {
 		return ConfigurationSlots[1]
 	}
 	return ConfigurationSlots[0]
+}
+
+// AwaitsVerdict reports whether the target has neither become the last good revision nor failed with its values.
+func (c Configuration) AwaitsVerdict() bool {
+	return c.LastGood != c.Target && c.ValuesFailure.IsZero()
+}
+
+// FallbackSlot returns the slot whose values apply while the target's are not on trial. Until a revision has proved
+// good, that is revision 1: the cloud-config that the site was installed with.
+func (c Configuration) FallbackSlot() string {
+	switch {
+	case c.LastGood != "":
+		return c.LastGood
+	case c.Slots[c.OtherSlot()].Number == 1:
+		return c.OtherSlot()
+	}
+	return c.Target
 }
 
 // maxAuthorLength limits a revision's Author, in bytes.

@@ -64,7 +64,7 @@ var (
 	})
 	ValuesLost = define(Definition{
 		Code: "ValuesLost", Severity: Warning,
-		Message: "The application is not updated or repaired, because only the lost masters could decrypt the site's " +
+		Message: "The application is not updated or repaired, because the coordinator does not have the site's " +
 			"values.",
 		Remedy: "Run `muster config apply` with your copy of the site's configuration file.",
 	})

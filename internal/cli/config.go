@@ -350,5 +350,8 @@ func printConfigProgress(w io.Writer, current api.Configuration, printed map[str
 	for _, m := range current.Machines {
 		err = errors.Join(err, printChange(w, printed, m.ID, m.Describe()))
 	}
+	if current.State == api.ConfigurationProgressing && len(current.Conditions) > 0 {
+		err = errors.Join(err, printChange(w, printed, "application", current.Conditions.Paragraph()))
+	}
 	return err
 }

@@ -183,7 +183,7 @@ func TestConfigDiff_RejectsImmutableAndPolicyKeys(t *testing.T) {
 // Every new key must declare its changeImpact.
 func TestFields_DeclareChangeImpact(t *testing.T) {
 	for _, f := range musterFields {
-		follows := []string{"p2p.auto.ha.enable", "p2p.dht_enabled", "p2p.vpn.env", "kubevip.enable"}
+		follows := []string{"p2p.auto.ha.enable", "p2p.dht_enabled", "p2p.vpn.env", "kubevip.enable", keyValuesOmitted}
 		if f.IgnoredReason == "" && f.impact.restart == nil {
 			require.Contains(t, follows, f.Key)
 		}

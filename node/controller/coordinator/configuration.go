@@ -10,12 +10,16 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
-	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// ConfigPromoter records the site's configuration as the last good one, once every live member has applied it. From
-// then on, joining nodes apply it before they start Kubernetes.
-type ConfigPromoter struct{ controller.Env }
+// ConfigPromoter records the site's configuration as the last good one, once every live member has applied it and
+// the application works with its values. From then on, joining nodes apply it before they start Kubernetes.
+type ConfigPromoter struct {
+	controller.Env
+
+	// Application may be nil.
+	Application interface{ AcceptsConfiguration(*site.Snapshot) bool }
+}
 
 // Info implements [controller.Controller].
 func (*ConfigPromoter) Info() controller.Info {
@@ -28,24 +32,10 @@ func (*ConfigPromoter) Info() controller.Info {
 // Reconcile implements [controller.Controller].
 func (c *ConfigPromoter) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
 	wanted := s.Configuration.TargetRevision()
-	if wanted.Number == 0 || s.Configuration.LastGood == s.Configuration.Target {
+	if !s.Configuration.AwaitsVerdict() || !s.IsConfigurationApplied() {
 		return nil, nil
 	}
-	taken, failed := false, s.RolloutState.Failure(rollout.Configuration(wanted.ID())).Node != ""
-	for _, m := range s.State.Members {
-		f, alive := s.LiveFacts(m.ID)
-		if m.Removed || !alive || f.Configuration.Local {
-			continue
-		}
-		if f.Configuration.Rejected == wanted.ID() && !failed {
-			continue // it reports its own rejection, which does not block the site
-		}
-		if f.Configuration.ID != wanted.ID() || f.Configuration.Pending != "" {
-			return nil, nil
-		}
-		taken = true
-	}
-	if !taken {
+	if c.Application != nil && !c.Application.AcceptsConfiguration(s) {
 		return nil, nil
 	}
 	record, _, err := roles.Read[roles.Configuration](s.View, roles.KeyConfiguration)

@@ -16,6 +16,9 @@ import (
 type LeaseScheduler struct {
 	controller.Env
 
+	// Application may be nil.
+	Application interface{ HasCheckedTarget(*site.Snapshot) bool }
+
 	// The fields below belong to the term that began at leaderSince.
 	leaderSince time.Time
 	timers      rollout.StepTimers
@@ -39,6 +42,13 @@ func (r *LeaseScheduler) Reconcile(ctx context.Context, s *site.Snapshot) (condi
 		r.ingress = ingressCheck{probe: k3s.IsKubeletReachable, wasReachable: map[string]bool{}}
 	}
 	view := s.Rollout(now)
+	if r.Application != nil && !r.Application.HasCheckedTarget(s) {
+		for _, m := range view.Machines {
+			if m.ID == view.Coordinator {
+				m.Applications = nil // its staging is not complete until the charts are known to render
+			}
+		}
+	}
 	var warnings condition.List
 	if s.State.Policy.Kubernetes {
 		warnings = r.ingress.verify(ctx, s.State.Addresses, view)

@@ -4,12 +4,15 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/node/k3s/kubeapi"
 )
 
 // Options control [Client.Apply].
@@ -117,7 +120,9 @@ func (s *session) prune(ctx context.Context, o object, owner ID) error {
 	if !isOwned || notes[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind()) {
 		return nil
 	}
-	return s.api.Delete(ctx, path, string(live.Metadata.UID))
+	options := fmt.Sprintf(`{"preconditions":{"uid":%q},"propagationPolicy":"Background"}`, live.Metadata.UID)
+	_, err = s.api.Do(ctx, http.MethodDelete, path, []byte(options)) // by default, a Job's pods would be orphaned
+	return err
 }
 
 // protectData makes sure that no data is lost if an upgrade deletes these objects.
@@ -190,6 +195,9 @@ func (s *session) applyCRDs(ctx context.Context, chart Chart) error {
 		body, err := json.Marshal(o.Object)
 		if err == nil {
 			err = s.api.Apply(ctx, path, body)
+		}
+		if kubeapi.IsStatus(err, http.StatusUnprocessableEntity) && strings.Contains(err.Error(), "status.storedVersions") {
+			continue // a later chart has stored objects in a version that this one lacks
 		}
 		if err != nil {
 			return err

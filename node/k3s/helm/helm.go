@@ -19,8 +19,6 @@ import (
 	"strings"
 	"syscall"
 	"time"
-
-	"github.com/muster-edge/muster/internal/config"
 )
 
 // ID identifies a release.
@@ -31,11 +29,11 @@ func (id ID) String() string { return id.Namespace + "/" + id.Name }
 // Chart is a chart with its values, and the release that it is installed as.
 type Chart struct {
 	ID
-	// Archive is the path of the packaged chart, and Digest identifies its content.
-	Archive, Digest string
-	// Defaults and Values are values files: the bundle's, and the site's, which takes precedence.
-	Defaults []byte
-	Values   config.Secret
+	// Archive returns the path of the packaged chart, and Digest identifies its content.
+	Archive func() (string, error)
+	Digest  string
+	// Defaults and Values are values files: the bundle's, and the site's, which takes precedence and is secret.
+	Defaults, Values string
 }
 
 // Fingerprint identifies what a release was made from.
@@ -50,9 +48,9 @@ func (c Chart) Fingerprint() Fingerprint {
 		sum := sha256.Sum256([]byte(text))
 		return hex.EncodeToString(sum[:16]) // a label's value has at most 63 characters
 	}
-	f := Fingerprint{Chart: hash(c.Digest + "\n" + string(c.Defaults))}
+	f := Fingerprint{Chart: hash(c.Digest + "\n" + c.Defaults)}
 	if c.Values != "" {
-		f.Values = hash(c.Values.Reveal())
+		f.Values = hash(c.Values)
 	}
 	return f
 }
@@ -89,14 +87,18 @@ func (s *session) run(ctx context.Context, command string, chart Chart, flags ..
 	}
 	defer os.RemoveAll(s.Dir)
 	defaults := filepath.Join(s.Dir, "defaults.yaml")
-	if err := os.WriteFile(defaults, chart.Defaults, 0o600); err != nil {
+	if err := os.WriteFile(defaults, []byte(chart.Defaults), 0o600); err != nil {
 		return nil, err
 	}
-	args := []string{command, chart.Name, chart.Archive, "--namespace", chart.Namespace, "--values", defaults}
+	archive, err := chart.Archive()
+	if err != nil {
+		return nil, err
+	}
+	args := []string{command, chart.Name, archive, "--namespace", chart.Namespace, "--values", defaults}
 	args = append(append(args, "--values", "-"), flags...)
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, s.binary, args...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(chart.Values.Reveal()), &stderr
+	cmd.Stdin, cmd.Stderr = strings.NewReader(chart.Values), &stderr
 	// Root's plugins, HELM_* variables and proxies must not change the result.
 	cmd.Env, cmd.Dir = []string{"HOME=" + s.Dir, "KUBECONFIG=" + s.Kubeconfig}, s.Dir
 	cmd.WaitDelay = time.Second

@@ -9,7 +9,6 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/sanitize"
 )
 
@@ -19,9 +18,9 @@ const minSecretLength = 4
 // redact returns a message as one line, without the scalars of a values file. Helm and the API server quote invalid
 // values, and every node can read a condition. It recognises a value as it is, quoted and in base64, but not what else
 // a template makes of it.
-func redact(message string, values config.Secret) string {
+func redact(message string, values string) string {
 	var root yaml.Node
-	if yaml.Unmarshal([]byte(values.Reveal()), &root) != nil {
+	if yaml.Unmarshal([]byte(values), &root) != nil {
 		return "the message is withheld, because it may contain the site's values"
 	}
 	var secrets []string

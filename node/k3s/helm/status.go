@@ -10,8 +10,6 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/muster-edge/muster/internal/config"
 )
 
 // Object is the state of one of a release's objects.
@@ -92,7 +90,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 }
 
 // observe fills in the state of the object at path.
-func (s *session) observe(ctx context.Context, path, kind string, values config.Secret, state *Object) error {
+func (s *session) observe(ctx context.Context, path, kind string, values string, state *Object) error {
 	var live liveObject
 	// A custom resource may use the names of these fields for other types.
 	if err := s.get(ctx, path, &live); err != nil {
@@ -247,7 +245,7 @@ func (o liveObject) isPodOf(workload liveObject, kind string) bool {
 }
 
 // pod returns the state of a Pod. It omits termination messages, which are the application's output.
-func (o liveObject) pod(values config.Secret) Pod {
+func (o liveObject) pod(values string) Pod {
 	p := Pod{
 		Namespace: o.Metadata.Namespace, Name: o.Metadata.Name, UID: string(o.Metadata.UID), Node: o.Spec.NodeName,
 		Terminating: o.Metadata.DeletionTimestamp != nil,

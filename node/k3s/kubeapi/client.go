@@ -85,11 +85,10 @@ func (c *Client) GetAs(ctx context.Context, path, accept string) ([]byte, error)
 	return c.send(request)
 }
 
-// Delete deletes the object at path only if it has this UID. Its dependents are deleted in the background.
+// Delete deletes the object at path only if it has this UID.
 func (c *Client) Delete(ctx context.Context, path, uid string) error {
 	options := map[string]any{
 		"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": map[string]string{"uid": uid},
-		"propagationPolicy": "Background",
 	}
 	body, err := json.Marshal(options)
 	if err == nil {

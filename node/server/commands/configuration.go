@@ -65,6 +65,9 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 	}
 	switch failed := s.RolloutState.Failure(rollout.Configuration(wanted.ID())); {
 	case wanted.Number == 0:
+	case !c.ValuesFailure.IsZero():
+		rejected := condition.List{condition.ValuesRejected.New("revision", wanted.Number), c.ValuesFailure}
+		resp.State, resp.Conditions = api.ConfigurationHalted, rejected.Explain(now.Name)
 	case rejection != nil && (failed.Node != "" || !progressing):
 		resp.State, resp.Conditions = api.ConfigurationHalted, rejection.Explain(now.Name)
 		for i := range resp.Machines {
@@ -74,6 +77,9 @@ func configurationOf(s *site.Snapshot) api.Configuration {
 		}
 	case progressing || hasConfigurationLease(s):
 		resp.State = api.ConfigurationProgressing
+	case c.AwaitsVerdict() && s.IsConfigurationApplied() && !s.RolloutState.DesiredApplication().IsZero():
+		onTrial := append(condition.ValuesOnTrial.New().List(), now.ApplicationProgress.List()...)
+		resp.State, resp.Conditions = api.ConfigurationProgressing, onTrial.Explain(now.Name)
 	}
 	return resp
 }

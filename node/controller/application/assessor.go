@@ -1,0 +1,158 @@
+package application
+
+import (
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/k3s/helm"
+)
+
+type verdict int
+
+const (
+	undecided verdict = iota
+	passed
+	failed
+)
+
+// observation is the state of the charts that have been applied, at one moment.
+type observation struct {
+	charts []chartState
+	// unavailable holds the IDs of the nodes that are offline or restarting, by their names in Kubernetes.
+	unavailable map[string]string
+	// elapsed is the time since the previous observation.
+	elapsed time.Duration
+}
+
+type chartState struct {
+	name    string
+	objects []helm.Object
+}
+
+// assessor decides whether an application is healthy. It has no I/O and no clock.
+type assessor struct {
+	version        string
+	deadline, soak time.Duration
+
+	spent  time.Duration // counted towards the deadline
+	soaked time.Duration // without an unready object or a restart
+	// wasHealthy describes the previous observation.
+	wasHealthy bool
+	// restarts holds the pods' restart counts by UID. It is nil before the first observation.
+	restarts map[string]int
+	// suspectFor is how much longer the last restart keeps the deadline running while a node is unavailable.
+	suspectFor time.Duration
+}
+
+// assess returns the verdict after another observation, and the reason unless it is passed.
+func (a *assessor) assess(o observation) (verdict, condition.Condition) {
+	a.suspectFor -= o.elapsed
+	restarted := a.findRestart(o)
+	if !restarted.IsZero() {
+		a.suspectFor = a.soak
+	}
+	problem, awaitedNode := o.findProblem()
+	problem = condition.First(restarted, problem)
+	isHealthy := problem.IsZero() && awaitedNode == ""
+	if a.soaked += o.elapsed; !isHealthy || !a.wasHealthy {
+		a.soaked = 0
+	}
+	a.wasHealthy = isHealthy
+	a.spent += o.elapsed
+	switch {
+	case isHealthy && a.soaked >= a.soak:
+		return passed, condition.Condition{}
+	case isHealthy: // the soak may outlast the deadline
+		return undecided, condition.ApplicationSoaking.New("version", a.version, "soak", a.soak)
+	case problem.IsZero():
+		if a.suspectFor <= 0 {
+			a.spent = 0 // the node's pods get the whole time when it returns
+		}
+		return undecided, condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
+	case a.spent >= a.deadline:
+		return failed, problem
+	}
+	return undecided, problem
+}
+
+// findRestart returns a condition if a container has restarted since the previous observation.
+func (a *assessor) findRestart(o observation) (found condition.Condition) {
+	before := a.restarts
+	a.restarts = map[string]int{}
+	for _, chart := range o.charts {
+		for _, object := range chart.objects {
+			for _, pod := range object.Pods {
+				a.restarts[pod.UID] = pod.Restarts
+				if before != nil && pod.Restarts > before[pod.UID] && o.isAssessed(pod) {
+					found = condition.First(found, podProblem(chart.name, pod))
+				}
+			}
+		}
+	}
+	return found
+}
+
+// isAssessed reports whether a pod's state says something about the application.
+func (o observation) isAssessed(pod helm.Pod) bool {
+	return !pod.Terminating && o.awaitedBy(pod) == ""
+}
+
+// awaitedBy returns the ID of an unavailable node that a pod is on or may be waiting for, or "".
+func (o observation) awaitedBy(pod helm.Pod) string {
+	if pod.Node == "" {
+		return o.anyUnavailable()
+	}
+	return o.unavailable[pod.Node]
+}
+
+func (o observation) anyUnavailable() (first string) {
+	for _, id := range o.unavailable {
+		if first == "" || id < first {
+			first = id
+		}
+	}
+	return first
+}
+
+// findProblem returns why the first object is not ready, among those for which no unavailable node is an explanation.
+// awaitedNode is the ID of a node that explains another.
+func (o observation) findProblem() (problem condition.Condition, awaitedNode string) {
+	for _, chart := range o.charts {
+		for _, object := range chart.objects {
+			if object.NotReady == "" {
+				continue
+			}
+			isFailing := func(pod helm.Pod) bool { return pod.NotReady != "" && o.isAssessed(pod) }
+			isAwaiting := func(pod helm.Pod) bool { return o.awaitedBy(pod) != "" }
+			if i := slices.IndexFunc(object.Pods, isFailing); i >= 0 {
+				return podProblem(chart.name, object.Pods[i]), awaitedNode
+			}
+			if i := slices.IndexFunc(object.Pods, isAwaiting); i >= 0 {
+				awaitedNode = o.awaitedBy(object.Pods[i])
+				continue
+			}
+			// A failing pod of a later object is the better explanation.
+			problem = condition.First(problem, condition.ChartNotReady.New(
+				"chart", chart.name, "object", object.Kind+" "+object.Name, "reason", object.NotReady))
+		}
+	}
+	return problem, awaitedNode
+}
+
+// isReady reports whether all objects are ready.
+func (c chartState) isReady() bool {
+	return !slices.ContainsFunc(c.objects, func(o helm.Object) bool { return o.NotReady != "" })
+}
+
+func podProblem(chart string, pod helm.Pod) condition.Condition {
+	if pod.Restarts > 0 && pod.LastExit != "" {
+		return condition.PodRestarted.New(
+			"chart", chart, "namespace", pod.Namespace, "pod", pod.Name, "restarts", pod.Restarts, "exit", pod.LastExit)
+	}
+	reason := pod.NotReady
+	if reason == "" {
+		reason = "a container has restarted"
+	}
+	return condition.PodNotReady.New("chart", chart, "namespace", pod.Namespace, "pod", pod.Name, "reason", reason)
+}

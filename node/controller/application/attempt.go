@@ -1,0 +1,321 @@
+package application
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/node/k3s/helm"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+const (
+	// stepInterval is the least time between two observations. idleInterval applies while there is nothing to assess.
+	stepInterval = 2 * time.Second
+	idleInterval = time.Minute
+	// maxObservationGap is the most that one observation adds to the timers. The agent may have been frozen.
+	maxObservationGap = 30 * time.Second
+	// maxHelmFailures is how often Helm may fail on a chart during a trial. An admission webhook that has just become
+	// ready, or an API server that restarted in between, fails the first run of a good chart.
+	maxHelmFailures = 3
+	// minRetryDelay doubles with each failure of a chart, up to maxRetryDelay.
+	minRetryDelay = 5 * time.Second
+	maxRetryDelay = 5 * time.Minute
+)
+
+// goal identifies what the controller works towards. All timers start again when it changes.
+type goal struct {
+	term  time.Time // when this node became the coordinator
+	epoch int       // of the cluster
+	// mode and number are those of the rollout's attempt.
+	mode   rollout.ApplicationMode
+	number uint64
+	// revision is the ID of the configuration whose values are on trial, or "".
+	revision string
+}
+
+// isTrial reports whether the application or its values are new.
+func (g goal) isTrial() bool { return g.mode == rollout.ModeTrial || g.revision != "" }
+
+// cause marks the releases that were changed for this goal, for any later coordinator.
+func (g goal) cause() string {
+	if g.revision != "" {
+		return "configuration-" + g.revision
+	}
+	return fmt.Sprint("attempt-", g.number)
+}
+
+// attempt is the progress towards a goal.
+type attempt struct {
+	goal     goal
+	charts   []helm.Chart
+	assessor assessor
+
+	isChecked bool // the charts render
+	isSettled bool // the application has been ready since Helm last ran
+	failures  map[helm.ID]failure
+
+	conditions   condition.List // of the last step
+	nextStep     time.Time
+	lastObserved time.Time // zero after an interruption
+}
+
+// pause keeps the time until the next observation from being counted, and makes that observation due.
+func (a *attempt) pause() { a.lastObserved, a.nextStep = time.Time{}, time.Time{} }
+
+// failure describes Helm's consecutive failures on one chart.
+type failure struct {
+	count   int
+	spent   time.Duration // by Helm
+	retryAt time.Time
+	reason  condition.Condition
+}
+
+func (c *Controller) newAttempt(s *site.Snapshot, g goal) attempt {
+	a := attempt{goal: g, failures: map[helm.ID]failure{}}
+	a.assessor = assessor{version: s.RolloutState.DesiredApplication().Version, deadline: c.Deadline}
+	if target := s.RolloutState.Target; g.isTrial() {
+		if target.Digest == "" { // the rollout was stopped
+			target = rollout.NewTarget(rollout.Image{})
+		}
+		a.assessor.soak = target.Soak
+	}
+	return a
+}
+
+// step applies the next chart that differs, or assesses the application.
+func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	a := &c.attempt
+	releases, err := c.Helm.Releases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if lacksValues(s, a.charts, releases) {
+		return condition.ValuesLost.New().List(), nil
+	}
+	differs := func(chart helm.Chart) bool { return !releases[chart.ID].Matches(chart) }
+	next := slices.IndexFunc(a.charts, differs)
+	switch {
+	case next >= 0 && a.goal.isTrial():
+		return c.advanceTrial(ctx, s, releases, next)
+	case next >= 0:
+		return c.restore(ctx, s, slices.DeleteFunc(slices.Clone(a.charts), func(c helm.Chart) bool { return !differs(c) }))
+	}
+	var conditions condition.List
+	if !a.isSettled {
+		o, err := c.observe(ctx, s, a.charts)
+		if err != nil {
+			return nil, err
+		}
+		result, reason := a.assessor.assess(o)
+		if err := c.conclude(ctx, s, result, reason); err != nil {
+			return nil, err
+		}
+		conditions = reason.List()
+	}
+	if a.isSettled {
+		a.nextStep = time.Now().Add(idleInterval)
+	}
+	return append(conditions, orphans(a.assessor.version, releases, a.charts).List()...), nil
+}
+
+// lacksValues reports whether the releases were made with values from another master's file, which this one lacks. A
+// worker that joined with only the token may have been promoted, in a site that has no site-wide configuration.
+func lacksValues(s *site.Snapshot, charts []helm.Chart, releases map[helm.ID]helm.Release) bool {
+	hasOwn := slices.ContainsFunc(charts, func(c helm.Chart) bool { return c.Values != "" })
+	hadSome := slices.ContainsFunc(charts, func(c helm.Chart) bool { return releases[c.ID].Fingerprint.Values != "" })
+	return s.Configuration.Target == "" && hadSome && !hasOwn
+}
+
+// advanceTrial applies the chart at index next, once the charts that the trial has changed before it are ready.
+func (c *Controller) advanceTrial(
+	ctx context.Context, s *site.Snapshot, releases map[helm.ID]helm.Release, next int,
+) (condition.List, error) {
+	a := &c.attempt
+	if !a.isChecked {
+		err := c.Helm.Check(ctx, a.charts)
+		if invalid, ok := errors.AsType[*helm.ChartError](err); ok {
+			reason := condition.ChartInvalid.New("chart", invalid.Chart, "error", invalid.Message)
+			return reason.List(), c.conclude(ctx, s, failed, reason)
+		} else if err != nil {
+			return nil, err
+		}
+		a.isChecked = true
+	}
+	// An unchanged chart is not waited for: a later one may be what repairs it.
+	isUnchanged := func(chart helm.Chart) bool { return releases[chart.ID].Cause != a.goal.cause() }
+	o, err := c.observe(ctx, s, slices.DeleteFunc(slices.Clone(a.charts[:next]), isUnchanged))
+	if err != nil {
+		return nil, err
+	}
+	if slices.ContainsFunc(o.charts, func(chart chartState) bool { return !chart.isReady() }) {
+		result, reason := a.assessor.assess(o)
+		return reason.List(), c.conclude(ctx, s, result, reason)
+	}
+	chart := a.charts[next]
+	if f := a.failures[chart.ID]; f.count >= maxHelmFailures || (f.count > 0 && f.spent >= c.Deadline) {
+		return f.reason.List(), c.conclude(ctx, s, failed, f.reason)
+	} else if time.Now().Before(f.retryAt) {
+		return f.reason.List(), nil
+	}
+	return c.apply(ctx, s, chart)
+}
+
+// restore applies the next of the charts that differ from the good application. It waits for none of them to become
+// ready, and one that fails does not hold up the others.
+func (c *Controller) restore(ctx context.Context, s *site.Snapshot, charts []helm.Chart) (condition.List, error) {
+	a := &c.attempt
+	for _, chart := range charts {
+		if !time.Now().Before(a.failures[chart.ID].retryAt) {
+			return c.apply(ctx, s, chart)
+		}
+	}
+	if _, err := c.observe(ctx, s, a.charts); err != nil { // deletes stuck pods
+		return nil, err
+	}
+	f := a.failures[charts[0].ID]
+	if f.count < maxHelmFailures {
+		return f.reason.List(), nil
+	}
+	return f.reason.List(), c.conclude(ctx, s, failed, f.reason)
+}
+
+// apply runs Helm for one chart. It first returns once without doing so, so that the status shows the run.
+func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart helm.Chart) (condition.List, error) {
+	a := &c.attempt
+	applying := condition.ChartApplying.New("chart", chart.Name, "version", a.assessor.version)
+	a.nextStep = time.Time{}
+	defer c.Changed()
+	if !applying.Equal(condition.First(a.conditions...)) {
+		return applying.List(), nil
+	}
+	// A coordinator that was frozen or partitioned must not act on its snapshot.
+	if err := c.Quorum.Sync(ctx); err != nil || !c.isWanted(a.goal) {
+		return nil, err
+	}
+	c.Log.Info("applying a chart", "release", chart.ID.String(), "version", a.assessor.version)
+	state := s.RolloutState.Application
+	f, start := a.failures[chart.ID], time.Now()
+	err := c.whileWanted(ctx, a.goal, func(ctx context.Context) error {
+		return c.Helm.Apply(ctx, chart, helm.Options{
+			Cause: a.goal.cause(), Timeout: c.Deadline, SkipHooks: !a.goal.isTrial() || state.Mode == rollout.ModeRollback,
+			SkipCRDs: state.Mode == rollout.ModeRollback, // an older CRD may lack a version that objects are stored in
+		})
+	})
+	a.isSettled, a.lastObserved = false, time.Time{}
+	if refused, ok := errors.AsType[*helm.ChartError](err); ok {
+		f.reason = condition.ChartFailed.New("chart", chart.Name, "error", refused.Message)
+		f.retryAt = time.Now().Add(min(minRetryDelay<<min(f.count, 10), maxRetryDelay))
+		f.count, f.spent = f.count+1, f.spent+time.Since(start)
+		a.failures[chart.ID] = f
+		return f.reason.List(), nil
+	}
+	if errors.Is(err, errUnwanted) {
+		c.interrupted = chart.ID
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("apply chart %s: %w", chart.Name, err)
+	}
+	delete(a.failures, chart.ID)
+	a.assessor = assessor{version: a.assessor.version, deadline: a.assessor.deadline, soak: a.assessor.soak}
+	return nil, nil
+}
+
+// errUnwanted means that the goal changed, or another node became the coordinator, during a run of Helm.
+var errUnwanted = errors.New("the run is no longer wanted")
+
+// whileWanted calls run, and cancels its context when the goal is no longer wanted. A hook can take many minutes.
+func (c *Controller) whileWanted(ctx context.Context, g goal, run func(context.Context) error) error {
+	runCtx, cancel := context.WithCancel(ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() {
+		defer cancel()
+		for process.Sleep(runCtx, time.Second) == nil && c.isWanted(g) {
+		}
+	})
+	err := run(runCtx)
+	cancel()
+	watcher.Wait()
+	if !c.isWanted(g) {
+		return errUnwanted
+	}
+	return err
+}
+
+// isWanted reports whether the latest snapshot still has the goal.
+func (c *Controller) isWanted(g goal) bool {
+	s, err := c.Site.Snapshot()
+	if err != nil {
+		return false
+	}
+	sameValues := g.revision == "" || g.revision == s.Configuration.TargetRevision().ID()
+	return s.LeaderSince.Equal(g.term) && s.RolloutState.Application.Attempt == g.number && sameValues
+}
+
+// observe returns the state of the charts' objects, and deletes the pods that block a StatefulSet's update.
+func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []helm.Chart) (observation, error) {
+	o := observation{unavailable: map[string]string{}}
+	for _, m := range s.Rollout(time.Now()).Machines {
+		if _, hasLease := s.RolloutState.Leases[m.ID]; hasLease || !m.Alive {
+			o.unavailable[m.Name] = m.ID
+		}
+	}
+	for _, chart := range charts {
+		objects, err := c.Helm.Observe(ctx, chart)
+		if err == nil {
+			err = c.deleteStuckPods(ctx, objects)
+		}
+		if err != nil {
+			return o, fmt.Errorf("observe chart %s: %w", chart.Name, err)
+		}
+		o.charts = append(o.charts, chartState{name: chart.Name, objects: objects})
+	}
+	if last := c.attempt.lastObserved; !last.IsZero() {
+		o.elapsed = min(time.Since(last), maxObservationGap)
+	}
+	c.attempt.lastObserved = time.Now()
+	return o, nil
+}
+
+func (c *Controller) deleteStuckPods(ctx context.Context, objects []helm.Object) error {
+	for _, object := range objects {
+		for _, pod := range object.Pods {
+			if !pod.Stuck {
+				continue
+			}
+			c.Log.Info("deleting a pod that blocks its StatefulSet's update", "pod", pod.Namespace+"/"+pod.Name)
+			if err := c.Helm.DeletePod(ctx, pod); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// conclude acts on a verdict. A commit that loses a race is repeated by the next step.
+func (c *Controller) conclude(ctx context.Context, s *site.Snapshot, result verdict, reason condition.Condition) error {
+	a, desired := &c.attempt, s.RolloutState.DesiredApplication()
+	// During an application's trial, the verdict is the application's. New values then get a trial of their own.
+	isAboutValues := a.goal.revision != "" && desired.Mode != rollout.ModeTrial
+	switch {
+	case result == undecided:
+	case isAboutValues && result == passed:
+		c.acceptValues(s)
+	case isAboutValues:
+		return c.rejectValues(ctx, s, reason)
+	case desired.Mode == rollout.ModeInstalled:
+		a.isSettled, a.nextStep = result == passed, time.Now().Add(idleInterval)
+	case result == passed:
+		return c.commit(ctx, s, rollout.PassApplication{Desired: desired})
+	case s.RolloutState.Application.RollbackProblem.IsZero():
+		return c.commit(ctx, s, rollout.FailApplication{Desired: desired, Reason: reason})
+	}
+	return nil
+}

@@ -1,0 +1,262 @@
+package application
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/node/k3s/helm"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/bundle"
+)
+
+// Controller keeps the site's application installed, and commits the verdict on a new one.
+type Controller struct {
+	controller.Env
+
+	Helm    Helm
+	Bundles Bundles
+	Secrets Secrets
+	Config  ConfigLoader
+	K3s     interface{ State() k3s.State }
+	// Site and Quorum tell whether a run of Helm is still wanted.
+	Site   controller.SnapshotSource
+	Quorum interface{ Sync(context.Context) error }
+	// Deadline is how long a chart may take to become ready.
+	Deadline time.Duration
+
+	values  map[string]config.Applications // by the ID of a revision of the configuration
+	loaded  *bundle.Application            // the last result of Bundles.Load
+	attempt attempt
+	// interrupted is a release that Helm was changing when this node stopped being the coordinator.
+	interrupted helm.ID
+
+	mu     sync.Mutex
+	report report
+}
+
+// Helm manages the cluster's releases; *helm.Client implements it.
+type Helm interface {
+	Releases(context.Context) (map[helm.ID]helm.Release, error)
+	Check(context.Context, []helm.Chart) error
+	Apply(context.Context, helm.Chart, helm.Options) error
+	Invalidate(context.Context, helm.ID) error
+	Observe(context.Context, helm.Chart) ([]helm.Object, error)
+	DeletePod(context.Context, helm.Pod) error
+}
+
+// Bundles is the node's bundle store; bundlestore.Store implements it.
+type Bundles interface {
+	// Load returns an application that is complete on this node.
+	Load(digest string) (*bundle.Application, error)
+	ChartPath(digest string, chart bundle.Chart) (string, error)
+}
+
+// report is what the controller tells others.
+type report struct {
+	progress condition.Condition
+	// acceptedRevision is the ID of the last configuration whose values need no further trial.
+	acceptedRevision string
+	// checkedTarget identifies the last target whose charts were rendered; see targetKey.
+	checkedTarget string
+}
+
+// Info implements [controller.Controller].
+func (*Controller) Info() controller.Info {
+	return controller.Info{
+		Name: "application", Scope: controller.Member, Period: 5 * time.Second,
+		Description: "On the coordinator, applies the site's application with Helm, assesses it and rolls it back.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	conditions, err := c.reconcile(ctx, s)
+	if errors.Is(err, errValuesPending) {
+		conditions, err = condition.ApplicationAwaitsValues.New().List(), nil
+	}
+	progress := condition.First(conditions...)
+	if err != nil {
+		progress = condition.ControllerFailed.New("controller", c.Info().Name, "error", err)
+	}
+	c.update(func(r *report) { r.progress = progress })
+	if s.IsCoordinator() && !s.Configuration.ValuesFailure.IsZero() {
+		rejected := condition.ValuesRejected.New("revision", s.Configuration.TargetRevision().Number)
+		conditions = append(slices.Clip(conditions), rejected)
+	}
+	return conditions, err
+}
+
+func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	if c.interrupted != (helm.ID{}) && c.K3s.State().Serving {
+		// If this node was frozen, Helm may have written objects after the next coordinator's.
+		if err := c.Helm.Invalidate(ctx, c.interrupted); err != nil {
+			return nil, err
+		}
+		c.interrupted = helm.ID{}
+	}
+	if !s.IsCoordinator() {
+		c.attempt = attempt{}
+		return nil, nil
+	}
+	if err := errors.Join(c.acceptUnchangedValues(ctx, s), c.checkTarget(ctx, s)); err != nil {
+		return nil, err
+	}
+	desired := s.RolloutState.DesiredApplication()
+	if desired.IsZero() {
+		return nil, nil
+	}
+	app, err := c.load(desired.Digest)
+	if err != nil {
+		return condition.ApplicationAwaitsBundle.New("version", desired.Version).List(), nil //nolint:nilerr // staging reports why
+	}
+	values, onTrial, err := c.selectValues(ctx, s, chartNames(app))
+	if err != nil {
+		return nil, err
+	}
+	if onTrial.Number == 0 && s.Configuration.AwaitsVerdict() && s.IsConfigurationApplied() {
+		c.acceptValues(s) // only those of other charts differ
+	}
+	if values.ValuesOmitted {
+		return condition.ValuesLost.New().List(), nil
+	}
+	g := goal{
+		term: s.LeaderSince, epoch: s.State.Epoch.N, mode: desired.Mode, number: desired.Attempt, revision: onTrial.ID(),
+	}
+	if g != c.attempt.goal {
+		c.attempt = c.newAttempt(s, g)
+	}
+	c.attempt.charts = c.charts(app, values.Values)
+	if !c.K3s.State().Serving {
+		c.attempt.pause()
+		return nil, nil
+	}
+	if time.Now().Before(c.attempt.nextStep) {
+		return c.attempt.conditions, nil
+	}
+	c.attempt.nextStep = time.Now().Add(stepInterval)
+	if c.attempt.conditions, err = c.step(ctx, s); err != nil {
+		c.attempt.pause()
+	}
+	return c.attempt.conditions, err
+}
+
+func (c *Controller) load(digest string) (*bundle.Application, error) {
+	if c.loaded == nil || c.loaded.Digest.String() != digest {
+		app, err := c.Bundles.Load(digest)
+		if err != nil {
+			return nil, err
+		}
+		c.loaded = app
+	}
+	return c.loaded, nil
+}
+
+func chartNames(app *bundle.Application) (names []string) {
+	for _, chart := range app.Charts {
+		names = append(names, chart.Name)
+	}
+	return names
+}
+
+func (c *Controller) charts(app *bundle.Application, values config.ChartValues) (all []helm.Chart) {
+	for _, chart := range app.Charts {
+		all = append(all, helm.Chart{
+			ID:      helm.ID{Namespace: chart.Namespace, Name: chart.Name},
+			Archive: func() (string, error) { return c.Bundles.ChartPath(app.Digest.String(), chart) },
+			Digest:  chart.Archive.Digest.String(), Defaults: chart.Values, Values: values[chart.Name].Reveal(),
+		})
+	}
+	return all
+}
+
+// targetKey identifies the target's application and the configuration.
+func targetKey(s *site.Snapshot) string {
+	return s.RolloutState.Target.Application.Digest + " " + s.Configuration.TargetRevision().ID()
+}
+
+// HasCheckedTarget reports whether the rollout may proceed, because [Controller.checkTarget] has nothing left to do.
+func (c *Controller) HasCheckedTarget(s *site.Snapshot) bool {
+	state := s.RolloutState
+	isNew := !state.Target.Application.IsZero() && state.Target.Application.Digest != state.DesiredApplication().Digest
+	return !isNew || c.currentReport().checkedTarget == targetKey(s)
+}
+
+// checkTarget renders the target's charts as soon as they are staged, and halts the rollout before any node restarts if
+// one is invalid. Any other obstacle leaves the check to the trial, because the bundle's OS image may be what brings
+// Helm or repairs Kubernetes.
+func (c *Controller) checkTarget(ctx context.Context, s *site.Snapshot) error {
+	state := s.RolloutState
+	if c.HasCheckedTarget(s) || state.IsHalted() || state.Undo {
+		return nil
+	}
+	app, err := c.Bundles.Load(state.Target.Application.Digest)
+	if err != nil {
+		return nil //nolint:nilerr // it is not staged yet
+	}
+	values, _, err := c.selectValues(ctx, s, chartNames(app))
+	if err == nil && !values.ValuesOmitted && c.K3s.State().Serving {
+		err = c.Helm.Check(ctx, c.charts(app, values.Values))
+	}
+	if invalid, ok := errors.AsType[*helm.ChartError](err); ok {
+		reason := condition.ChartInvalid.New("chart", invalid.Chart, "error", invalid.Message)
+		return c.commit(ctx, s, rollout.Halt{Reason: reason.Bounded(rollout.MaxReasonLength).List()})
+	}
+	if err != nil {
+		c.Log.Warn("cannot check the charts before the rollout", "error", err)
+	}
+	c.update(func(r *report) { r.checkedTarget = targetKey(s) })
+	return nil
+}
+
+func (c *Controller) commit(ctx context.Context, s *site.Snapshot, d rollout.Decision) error {
+	committed, err := s.CommitRollout(ctx, c.Ledger, d)
+	if committed {
+		site.LogDecisions(c.Log, c.Event, "rollout", d.Describe(c.Names()))
+	}
+	return err
+}
+
+// orphans returns a condition if Muster has installed releases that are not among the charts.
+func orphans(version string, releases map[helm.ID]helm.Release, charts []helm.Chart) condition.Condition {
+	var names []string
+	for id := range releases {
+		if !slices.ContainsFunc(charts, func(chart helm.Chart) bool { return chart.ID == id }) {
+			names = append(names, id.String())
+		}
+	}
+	if slices.Sort(names); len(names) == 0 {
+		return condition.Condition{}
+	}
+	return condition.ReleasesOrphaned.New("version", version, "releases", names)
+}
+
+func (c *Controller) update(change func(*report)) {
+	c.mu.Lock()
+	before := c.report
+	change(&c.report)
+	after := c.report
+	c.mu.Unlock()
+	sameKeys := before.acceptedRevision == after.acceptedRevision && before.checkedTarget == after.checkedTarget
+	if !sameKeys || !before.progress.Equal(after.progress) {
+		c.Changed()
+	}
+}
+
+func (c *Controller) currentReport() report {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.report
+}
+
+// ReportFacts adds what the controller is doing or waiting for.
+func (c *Controller) ReportFacts(f *site.Facts) {
+	f.Rollout.ApplicationProgress = c.currentReport().progress
+}

@@ -1,0 +1,275 @@
+package application
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/bundle"
+)
+
+// shop returns the charts db, mqtt and till with these contents.
+func shop(db, mqtt, till string) []bundle.Chart {
+	return []bundle.Chart{fakeChart("db", db), fakeChart("mqtt", mqtt), fakeChart("till", till)}
+}
+
+var runningV8 = map[string]string{"db": "8", "mqtt": "8", "till": "8"}
+
+// withV8 runs a test in virtual time, on a site that has installed v8.
+func withV8(t *testing.T, test func(*testing.T, *rig, *fakeHelm)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newFakeHelm()
+		r := newRig(t, cluster)
+		r.begin("v8", shop("8", "8", "8")...)
+		r.requireInstalled("v8")
+		require.Equal(t, []string{"db 8", "mqtt 8", "till 8"}, cluster.takeApplied())
+		test(t, r, cluster)
+	})
+}
+
+func valuesOf(chart, text string) config.Applications {
+	return config.Applications{Values: config.ChartValues{chart: config.Secret(text)}}
+}
+
+func TestController_AppliesChangedChartsInOrder(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.begin("v9", shop("9", "8", "9")...)
+		r.run(9 * time.Second)
+		require.Equal(t, []string{"db 9"}, cluster.takeApplied(), "till waits until db is ready")
+		var facts site.Facts
+		r.controller.ReportFacts(&facts)
+		require.Equal(t, condition.PodNotReady, facts.Rollout.ApplicationProgress.Code)
+		r.run(testSoak)
+		require.Equal(t, rollout.ModeTrial, r.state().Mode, "it has not soaked yet")
+		r.requireInstalled("v9")
+		require.Equal(t, []string{"till 9"}, cluster.takeApplied())
+		require.Empty(t, r.conditions)
+	})
+}
+
+func TestController_RollsBackACrashingPodAndNamesIt(t *testing.T) {
+	for _, fault := range []string{"crash", "late-crash", "stateful-crash"} {
+		t.Run(fault, func(t *testing.T) {
+			withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+				r.begin("v9", shop("8", fault, "8")...)
+				r.requireInstalled("v8")
+				require.Equal(t, condition.PodRestarted, r.state().Reason.Code)
+				require.Equal(t, "mqtt", r.state().Reason.Args["pod"])
+				require.True(t, r.Snapshot().RolloutState.IsHalted())
+				require.Equal(t, []string{"mqtt " + fault, "mqtt 8 without hooks"}, cluster.takeApplied())
+			})
+		})
+	}
+}
+
+func TestController_RollsBackAllChartsWhenTheThirdFails(t *testing.T) {
+	for fault, reason := range map[string]condition.Code{"crash": condition.PodRestarted, "bad-hook": condition.ChartFailed} {
+		t.Run(fault, func(t *testing.T) {
+			withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+				r.begin("v9", shop("9", "9", fault)...)
+				r.requireInstalled("v8")
+				require.Equal(t, reason, r.state().Reason.Code)
+				require.Equal(t, runningV8, cluster.running)
+				require.Contains(t, cluster.takeApplied(), "till 8 without hooks")
+			})
+		})
+	}
+}
+
+func TestController_LeavesAFailedFirstApplicationInPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newFakeHelm()
+		r := newRig(t, cluster)
+		r.begin("v1", shop("1", "crash", "1")...)
+		r.run(2 * testDeadline)
+		require.Equal(t, rollout.ModeFailed, r.state().Mode)
+		require.Equal(t, []string{"db 1", "mqtt crash"}, cluster.takeApplied())
+	})
+}
+
+func TestController_RefusesAChartThatDoesNotRender(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		app := r.stage("v9", shop("9", "9", "invalid")...)
+		r.run(time.Second)
+		require.False(t, r.controller.HasCheckedTarget(r.Snapshot()), "no node may restart")
+		require.Equal(t, condition.ChartInvalid, r.Snapshot().RolloutState.HaltReason[0].Code)
+
+		r.decide(rollout.BeginTrial{Application: app}) // as if Helm had come with the OS image
+		r.requireInstalled("v8")
+		require.Equal(t, condition.ChartInvalid, r.state().Reason.Code)
+		require.Empty(t, cluster.takeApplied())
+
+		r.stage("v10", shop("9", "9", "9")...)
+		require.False(t, r.controller.HasCheckedTarget(r.Snapshot()))
+		r.run(time.Second)
+		require.True(t, r.controller.HasCheckedTarget(r.Snapshot()))
+	})
+}
+
+func TestController_BlamesNobodyForAnOutage(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.begin("v9", shop("9", "8", "8")...)
+		r.run(5 * time.Second)
+		cluster.outage = errors.New("connection refused")
+		for range 20 {
+			time.Sleep(time.Minute)
+			require.Error(t, r.step(t.Context()))
+		}
+		cluster.outage, cluster.since["db"] = nil, time.Now() // the pods start again too
+		r.requireInstalled("v9")
+	})
+}
+
+func TestController_FinishesAfterARestartAtAnyTime(t *testing.T) {
+	for delay := time.Duration(0); delay < testDeadline+time.Minute; delay += 17 * time.Second {
+		withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+			r.begin("v9", shop("9", "9", "crash")...)
+			r.run(delay)
+			r.restart()
+			r.requireInstalled("v8")
+			require.Equal(t, runningV8, cluster.running, delay)
+		})
+	}
+}
+
+func TestController_StopsHelmWhenItsGoalIsWithdrawn(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.begin("v9", shop("9", "8", "8")...)
+		before := maps.Clone(cluster.releases)
+		cluster.beforeApply = func(ctx context.Context) error {
+			// Another coordinator rolls back meanwhile, and then this Helm writes an object, but not its record.
+			r.decide(rollout.FailApplication{Desired: r.Snapshot().RolloutState.DesiredApplication()})
+			cluster.releases, cluster.running["db"] = before, "9"
+			cluster.beforeApply = func(context.Context) error { return nil }
+			<-ctx.Done()
+			return ctx.Err()
+		}
+		r.requireInstalled("v8")
+		require.Equal(t, runningV8, cluster.running)
+	})
+}
+
+func TestController_ReappliesTheGoodApplicationAfterARestore(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		releases, running := maps.Clone(cluster.releases), maps.Clone(cluster.running)
+		r.begin("v9", shop("9", "8", "9")...)
+		r.requireInstalled("v9")
+		cluster.releases, cluster.running = releases, running
+		r.run(2 * idleInterval)
+		require.Equal(t, map[string]string{"db": "9", "mqtt": "8", "till": "9"}, cluster.running)
+		require.Empty(t, r.conditions)
+	})
+}
+
+func TestController_NamesReleasesThatTheBundleLacks(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
+		r.begin("v9", fakeChart("till", "9"))
+		r.requireInstalled("v9")
+		require.Equal(t, condition.ReleasesOrphaned.New("version", "v9", "releases", "shop/db, shop/mqtt").List(), r.conditions)
+	})
+}
+
+func TestController_ReportsARollbackThatFails(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.begin("v9", shop("9", "8", "crash")...)
+		r.run(time.Minute)
+		cluster.running["mqtt"] = "crash"
+		r.run(3 * testDeadline)
+		require.Equal(t, rollout.ModeRollback, r.state().Mode)
+		require.Equal(t, "mqtt", r.state().RollbackProblem.Args["pod"])
+		cluster.running["mqtt"] = "8"
+		r.requireInstalled("v8")
+	})
+}
+
+func TestValues_BecomeGoodOnlyAfterTheirTrial(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.configure(valuesOf("till", "+store"))
+		applied, _ := r.Snapshot().Facts(r.Self)
+		r.Publish(func(*site.Facts) {})
+		r.run(testDeadline)
+		require.Empty(t, cluster.takeApplied(), "the node has not accepted the revision")
+
+		r.Publish(func(f *site.Facts) { *f = applied })
+		r.run(testSoak)
+		require.True(t, r.Snapshot().Configuration.AwaitsVerdict())
+		r.run(testSoak)
+		require.Equal(t, "b", r.Snapshot().Configuration.LastGood)
+		r.restart()
+		r.run(testSoak)
+		require.Equal(t, []string{"till 8+store"}, cluster.takeApplied())
+	})
+}
+
+func TestValues_RollBackWhenTheyBreakTheApplication(t *testing.T) {
+	for fault, reason := range map[string]condition.Code{
+		"late-crash": condition.PodRestarted, "bad-hook": condition.ChartFailed, "invalid": condition.ChartInvalid,
+	} {
+		t.Run(fault, func(t *testing.T) {
+			withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+				r.configure(valuesOf("till", fault))
+				r.requireInstalled("v8")
+				require.Equal(t, reason, r.Snapshot().Configuration.ValuesFailure.Code)
+				require.Empty(t, r.Snapshot().Configuration.LastGood)
+				require.Equal(t, runningV8, cluster.running)
+				require.Equal(t, []condition.Code{condition.ValuesRejected}, r.conditions.Codes())
+				require.False(t, r.Snapshot().RolloutState.IsHalted())
+
+				r.configure(valuesOf("till", "+store"))
+				r.requireInstalled("v8")
+				require.Equal(t, "8+store", cluster.running["till"])
+				require.Empty(t, r.conditions)
+			})
+		})
+	}
+}
+
+func TestValues_NeedNoTrialIfNoChartUsesThem(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+		r.k3s.Serving = false
+		for _, values := range []config.Applications{{}, valuesOf("future", "+store")} {
+			r.configure(values)
+			r.run(time.Second)
+			require.False(t, r.Snapshot().Configuration.AwaitsVerdict())
+		}
+		require.Empty(t, cluster.takeApplied())
+	})
+}
+
+func TestValues_AreNotRemovedByACoordinatorThatLacksThem(t *testing.T) {
+	for name, lose := range map[string]func(*rig){
+		"joined without them": func(r *rig) { r.local = config.Applications{} },
+		"recovered on a worker": func(r *rig) {
+			r.configure(r.local)
+			r.run(time.Second)
+			r.revisions["b"] = config.Applications{ValuesOmitted: true}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withV8(t, func(t *testing.T, r *rig, cluster *fakeHelm) {
+				r.local = valuesOf("till", "+store")
+				r.requireInstalled("v8")
+				lose(r)
+				r.restart()
+				r.requireInstalled("v8")
+				require.Equal(t, []condition.Code{condition.ValuesLost}, r.conditions.Codes())
+				require.Equal(t, "8+store", cluster.running["till"])
+
+				r.configure(valuesOf("till", "+store"))
+				r.requireInstalled("v8")
+				require.Empty(t, r.conditions)
+				require.Len(t, cluster.takeApplied(), 1)
+			})
+		})
+	}
+}

@@ -1,0 +1,17 @@
+// Package application installs the site's application with Helm, and assesses it. It runs on the coordinator.
+//
+// The rollout's state says which application should be installed ([rollout.State.DesiredApplication]), and the site's
+// configuration holds its values. The [Controller] applies each chart whose release differs from these, in the bundle's
+// order. It keeps only timers in memory, so another coordinator can continue after any step.
+//
+// A new application or new values are on trial: each chart runs its hooks, and must be ready before the next is
+// applied. The verdict is one of three (assessor.go):
+//
+//   - Passed: every object is ready, and no container has restarted for the soak time.
+//   - Failed: a chart does not render, Helm fails three times, or the deadline passes.
+//   - Undecided: only an offline or restarting node, or the API server, is in the way. The deadline does not run.
+//
+// A failure is committed first. That changes what should be installed, so a rollback is the same loop with the previous
+// application or values. It runs no hooks, and needs neither Helm's history nor a network. The same loop also repairs
+// an application after a restore of the datastore. It does not correct changes that were made without Helm.
+package application

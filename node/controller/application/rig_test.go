@@ -1,0 +1,250 @@
+package application
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/controller/coordinator"
+	"github.com/muster-edge/muster/node/k3s/helm"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/bundle"
+)
+
+const (
+	testDeadline = 3 * time.Minute
+	testSoak     = time.Minute
+)
+
+// rig runs a controller and the configuration's promoter on a site of one master. It is also the controller's bundle
+// store and configuration.
+type rig struct {
+	*controllertest.SingleNodeSite
+
+	t          *testing.T
+	helm       Helm
+	k3s        controllertest.K3s
+	controller *Controller
+	conditions condition.List
+
+	applications map[string]*bundle.Application
+	archives     map[v1.Hash]string
+	local        config.Applications
+	revisions    map[string]config.Applications // by slot
+}
+
+func newRig(t *testing.T, h Helm) *rig {
+	r := &rig{
+		SingleNodeSite: controllertest.NewSingleNodeSite(t), t: t, helm: h, k3s: controllertest.K3s{Serving: true},
+		applications: map[string]*bundle.Application{}, archives: map[v1.Hash]string{},
+		revisions: map[string]config.Applications{},
+	}
+	r.restart()
+	return r
+}
+
+// restart replaces the controller, as a power cut or another coordinator does.
+func (r *rig) restart() {
+	r.controller = &Controller{
+		Env: controllertest.Env(r.Ledger), Helm: r.helm, Bundles: r, Secrets: r, Config: r, K3s: &r.k3s,
+		Site: r.Watch, Quorum: r.Ledger, Deadline: testDeadline,
+	}
+}
+
+func (r *rig) Load(digest string) (*bundle.Application, error) {
+	if app := r.applications[digest]; app != nil {
+		return app, nil
+	}
+	return nil, errors.New("not staged")
+}
+
+func (r *rig) ChartPath(_ string, chart bundle.Chart) (string, error) {
+	return r.archives[chart.Archive.Digest], nil
+}
+
+func (r *rig) Configuration(_ decisions.View, slot string, _ bool) (trial.Document, error) {
+	return trial.Document{Text: []byte(slot)}, nil
+}
+
+func (r *rig) Applied() *config.Config { return &config.Config{Applications: r.local} }
+
+func (r *rig) LoadAccepted(_ context.Context, doc trial.Document) (*config.Config, error) {
+	return &config.Config{Applications: r.revisions[string(doc.Text)]}, nil
+}
+
+func hashOf(text string) v1.Hash {
+	hash, _, _ := v1.SHA256(strings.NewReader(text))
+	return hash
+}
+
+// stage stores an application, and makes it the target.
+func (r *rig) stage(version string, charts ...bundle.Chart) rollout.Application {
+	app := &bundle.Application{Digest: hashOf(version), Version: version, Charts: charts}
+	r.applications[app.Digest.String()] = app
+	target := rollout.NewTarget(rollout.Image{Digest: app.Digest.String(), Version: version})
+	target.Application = rollout.Application{Digest: app.Digest.String(), Version: version, Bundle: app.Digest.String()}
+	target.Soak = testSoak
+	r.decide(rollout.Start{Target: target, Origin: "test", Revision: version})
+	return target.Application
+}
+
+// begin puts an application on trial.
+func (r *rig) begin(version string, charts ...bundle.Chart) {
+	r.decide(rollout.BeginTrial{Application: r.stage(version, charts...)})
+}
+
+func (r *rig) decide(d rollout.Decision) {
+	committed, err := r.Snapshot().CommitRollout(r.t.Context(), r.Ledger, d)
+	require.NoError(r.t, err)
+	require.True(r.t, committed)
+}
+
+// configure commits a revision of the site's configuration, which the node applies.
+func (r *rig) configure(values config.Applications) {
+	record, _, err := roles.Read[roles.Configuration](r.Ledger.View(), roles.KeyConfiguration)
+	require.NoError(r.t, err)
+	now := record.Value
+	if now.Target == "" {
+		now = roles.Configuration{Slots: map[string]roles.Revision{"a": {Number: 1}}, Target: "b"}
+		now.Slots["b"], r.revisions["a"] = now.Slots["a"], r.local
+	}
+	next := roles.Configuration{Slots: maps.Clone(now.Slots), Target: now.Target, LastGood: now.LastGood}
+	if now.LastGood == now.Target {
+		next.Target = now.OtherSlot()
+	}
+	next.Slots[next.Target] = roles.Revision{Number: now.TargetRevision().Number + 1}
+	record.Value, r.revisions[next.Target] = next, values
+	_, err = site.Commit(r.t.Context(), r.Ledger, roles.KeyConfiguration, record, decisions.Txn{})
+	require.NoError(r.t, err)
+	r.Publish(func(f *site.Facts) { f.Configuration.ID = next.TargetRevision().ID() })
+}
+
+func (r *rig) state() rollout.ApplicationState { return r.Snapshot().RolloutState.Application }
+
+func (r *rig) step(ctx context.Context) (err error) {
+	r.conditions, err = r.controller.Reconcile(ctx, r.Snapshot())
+	promoter := coordinator.ConfigPromoter{Env: r.controller.Env, Application: r.controller}
+	_, promoteErr := promoter.Reconcile(ctx, r.Snapshot())
+	return errors.Join(err, promoteErr)
+}
+
+// run reconciles once a second, in virtual time.
+func (r *rig) run(duration time.Duration) {
+	r.t.Helper()
+	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(time.Second) {
+		require.NoError(r.t, r.step(r.t.Context()))
+	}
+}
+
+// requireInstalled runs for the time in which any trial and its rollback must end, and checks the outcome.
+func (r *rig) requireInstalled(version string) {
+	r.t.Helper()
+	r.run(testDeadline + 2*time.Minute)
+	require.Equal(r.t, rollout.ModeInstalled, r.state().Mode, "%v", r.conditions)
+	require.Equal(r.t, version, r.state().Good.Version)
+}
+
+// fakeChart returns a chart for a fakeHelm. If its content or the site's values name a fault, it has that fault.
+func fakeChart(name, content string) bundle.Chart {
+	return bundle.Chart{Name: name, Namespace: "shop", Values: content}
+}
+
+// fakeHelm is a cluster in which every release has one pod.
+type fakeHelm struct {
+	releases map[helm.ID]helm.Release
+	running  map[string]string    // the content and values of each chart
+	since    map[string]time.Time // of running
+	stuck    map[string]bool      // a StatefulSet's pod has crashed, and is not replaced
+	applied  []string             // "NAME CONTENT", with " without hooks"
+	// beforeApply can fail or block a run.
+	beforeApply func(context.Context) error
+	outage      error
+}
+
+func newFakeHelm() *fakeHelm {
+	return &fakeHelm{
+		releases: map[helm.ID]helm.Release{}, running: map[string]string{}, since: map[string]time.Time{},
+		stuck: map[string]bool{}, beforeApply: func(context.Context) error { return nil },
+	}
+}
+
+// takeApplied returns the runs since the last call.
+func (f *fakeHelm) takeApplied() (all []string) {
+	all, f.applied = f.applied, nil
+	return all
+}
+
+func (f *fakeHelm) Releases(context.Context) (map[helm.ID]helm.Release, error) {
+	return maps.Clone(f.releases), f.outage
+}
+
+func (f *fakeHelm) Check(_ context.Context, charts []helm.Chart) error {
+	for _, c := range charts {
+		if strings.Contains(c.Defaults+c.Values, "invalid") {
+			return &helm.ChartError{Chart: c.Name, Message: "a value is required"}
+		}
+	}
+	return nil
+}
+
+func (f *fakeHelm) Invalidate(_ context.Context, id helm.ID) error {
+	release := f.releases[id]
+	release.Complete = false
+	f.releases[id] = release
+	return nil
+}
+
+func (f *fakeHelm) Apply(ctx context.Context, c helm.Chart, opts helm.Options) error {
+	content := c.Defaults + c.Values
+	if err := errors.Join(f.Invalidate(ctx, c.ID), f.beforeApply(ctx)); err != nil {
+		return err
+	}
+	entry := fmt.Sprint(c.Name, " ", content)
+	if opts.SkipHooks {
+		entry += " without hooks"
+	}
+	f.applied = append(f.applied, entry)
+	if strings.Contains(content, "bad-hook") {
+		return &helm.ChartError{Chart: c.Name, Message: "job migrate failed"}
+	}
+	f.releases[c.ID] = helm.Release{Fingerprint: c.Fingerprint(), Cause: opts.Cause, Complete: true}
+	f.stuck[c.Name] = f.stuck[c.Name] || strings.Contains(f.running[c.Name], "stateful-crash")
+	f.running[c.Name], f.since[c.Name] = content, time.Now()
+	return nil
+}
+
+func (f *fakeHelm) Observe(_ context.Context, c helm.Chart) ([]helm.Object, error) {
+	pod, age := helm.Pod{Node: "n1"}, time.Since(f.since[c.Name])
+	switch content := f.running[c.Name]; {
+	case f.stuck[c.Name]:
+		pod.NotReady, pod.Stuck = "CrashLoopBackOff", true
+	case strings.Contains(content, "late-crash"):
+		pod = crashing(age, 20*time.Second)
+	case strings.Contains(content, "crash"):
+		pod = crashing(age, 0)
+	case age < 10*time.Second:
+		pod.NotReady = "it is starting"
+	}
+	object := workload(pod)
+	object.Pods[0].Name, object.Pods[0].UID = c.Name, c.Name+f.running[c.Name]
+	return []helm.Object{object}, nil
+}
+
+func (f *fakeHelm) DeletePod(_ context.Context, pod helm.Pod) error {
+	delete(f.stuck, pod.Name)
+	return nil
+}

@@ -1,0 +1,145 @@
+package helm
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"encoding/json"
+	"testing"
+
+	kstatus "github.com/fluxcd/cli-utils/pkg/kstatus/status"
+	"github.com/stretchr/testify/require"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/yaml"
+)
+
+func TestRedact_HidesTheSitesValues(t *testing.T) {
+	const values = "db: {password: \"S3cret\\\\x\", pin: 4711, tls: true}\nkeys:\n  - |\n    first-line\n    second-line\nid: 7\n"
+	for message, want := range map[string]string{
+		`password: Invalid value: "S3cret\\x".`:       `password: Invalid value: "[redacted]"`,
+		"bad S3cret\\x and 4711":                      "bad [redacted] and [redacted]",
+		"data: UzNjcmV0XHg=":                          "data: [redacted]",
+		"line 7:\n  second-line\x1b is true":          "line 7: [redacted]",
+		`cannot parse "first-line\nsecond-line\n"`:    `cannot parse "[redacted]"`,
+		"values.db.password: must be at least 8 long": "values.db.password: must be at least 8 long",
+	} {
+		require.Contains(t, redact(message, values), want)
+		require.NotContains(t, redact(message, values), "\x1b")
+	}
+}
+
+func TestParseManifest_FindsEveryNamedObject(t *testing.T) {
+	objects, err := parseManifest([]byte(`
+# Source: empty.yaml
+---
+{apiVersion: apps/v1, kind: Deployment, metadata: {name: web}}
+---
+apiVersion: v1
+kind: List
+items: [{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data, namespace: other}}, 7]
+---
+{apiVersion: batch/v1, kind: Job, metadata: {generateName: job-}}
+`), "shop")
+	require.NoError(t, err)
+	require.Len(t, objects, 2)
+	require.Equal(t, objectKey{kindDeployment, "shop", "web"}, objects[0].key())
+	require.Equal(t, objectKey{"PersistentVolumeClaim", "other", "data"}, objects[1].key())
+}
+
+func FuzzDecodeRecord(f *testing.F) {
+	f.Add([]byte(`{"manifest": "kind: List\nitems: [{kind: Pod, apiVersion: v1, metadata: {name: a}}]"}`))
+	f.Add([]byte(`{"manifest": "kind: Pod\napiVersion: a/b/c\nmetadata: 7"}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var packed bytes.Buffer
+		w := gzip.NewWriter(&packed)
+		_, err := w.Write(text)
+		require.NoError(t, err)
+		require.NoError(t, w.Close())
+		for _, payload := range [][]byte{text, []byte(base64.StdEncoding.EncodeToString(packed.Bytes()))} {
+			objects, _ := decodeRecord(payload, "shop")
+			for _, o := range objects {
+				require.NotEmpty(t, o.key().name)
+			}
+			definedAPIs(objects)
+		}
+	})
+}
+
+func decodeLive(t *testing.T, text string) (live liveObject, generic unstructured.Unstructured) {
+	t.Helper()
+	encoded, err := yaml.ToJSON([]byte("---\n" + text))
+	require.NoError(t, err)
+	require.NoError(t, json.Unmarshal(encoded, &live))
+	require.NoError(t, generic.UnmarshalJSON(encoded))
+	return live, generic
+}
+
+func TestNotReadyReason_AgreesWithKstatus(t *testing.T) {
+	const (
+		apps       = "apiVersion: apps/v1\nmetadata: {generation: 2}\n"
+		deployment = apps + "kind: Deployment\nspec: {replicas: 2}\nstatus: {conditions: [{type: Available, status: 'True'}], "
+		set        = apps + "kind: StatefulSet\nstatus: {observedGeneration: 2, replicas: 2, "
+		daemons    = apps + "kind: DaemonSet\nstatus: {observedGeneration: 2, desiredNumberScheduled: 2, currentNumberScheduled: 2, "
+		custom     = "apiVersion: shop.example/v1\nkind: Till\nmetadata: {generation: 2}\n"
+		crd        = "apiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\n"
+		job        = "apiVersion: batch/v1\nkind: Job\n"
+		pod        = "apiVersion: v1\nkind: Pod\n"
+		available  = "readyReplicas: 2, availableReplicas: 2}\n"
+		partition  = "spec: {replicas: 2, updateStrategy: {rollingUpdate: {partition: 1}}}"
+	)
+	for text, ready := range map[string]bool{
+		deployment + "observedGeneration: 2, replicas: 2, updatedReplicas: 2, " + available: true,
+		deployment + "observedGeneration: 1, replicas: 2, updatedReplicas: 2, " + available: false,
+		deployment + "observedGeneration: 2, replicas: 3, updatedReplicas: 2, " + available: false,
+		deployment + "observedGeneration: 2, replicas: 2, updatedReplicas: 1, " + available: false,
+		deployment + "observedGeneration: 2, replicas: 2, updatedReplicas: 2}":              false,
+		set + "updatedReplicas: 1, " + available + partition:                                true,
+		set + "updatedReplicas: 0, " + available + partition:                                false,
+		set + "updatedReplicas: 2}\n" + partition:                                           false,
+		set + available + "spec: {replicas: 2, updateStrategy: {type: OnDelete}}":           true,
+		daemons + "updatedNumberScheduled: 2, numberAvailable: 2, numberReady: 2}":          true,
+		daemons + "updatedNumberScheduled: 1, numberAvailable: 2, numberReady: 2}":          false,
+		apps + "kind: DaemonSet":                                            false,
+		job + "status: {startTime: '2026-01-01T00:00:00Z'}":                 true,
+		job + "status: {conditions: [{type: Failed, status: 'True'}]}":      false,
+		pod + "status: {phase: Succeeded}":                                  true,
+		pod + "status: {phase: Running}":                                    false,
+		crd + "status: {conditions: [{type: Established, status: 'True'}]}": true,
+		crd:    false,
+		custom: true,
+		custom + "status: {observedGeneration: 1}":                                               false,
+		custom + "status: {conditions: [{type: Ready, status: 'False'}]}":                        false,
+		custom + "status: {conditions: [{type: Stalled, status: 'True'}]}":                       false,
+		"apiVersion: v1\nkind: Namespace\nmetadata: {deletionTimestamp: '2026-01-01T00:00:00Z'}": false,
+	} {
+		live, generic := decodeLive(t, text)
+		require.Equal(t, ready, live.notReadyReason(object{generic}.groupKind()) == "", text)
+		theirs, err := kstatus.Compute(&generic)
+		require.NoError(t, err)
+		require.Equal(t, ready, theirs.Status == kstatus.CurrentStatus, "kstatus: %s", text)
+	}
+}
+
+func TestIsBlockedBy_SelectsOnlyObsoleteFailingPods(t *testing.T) {
+	const (
+		set      = "kind: StatefulSet\nmetadata: {generation: 2}\nstatus: {observedGeneration: 2, updateRevision: new}\n"
+		old      = "kind: Pod\nmetadata: {creationTimestamp: '2999-01-01T00:00:00Z', labels: {controller-revision-hash: old}}\n"
+		crashing = "status: {containerStatuses: [{restartCount: 3}]}"
+	)
+	for _, tc := range []struct {
+		set, pod string
+		want     bool
+	}{
+		{set, old + crashing, true},
+		{set, "kind: Pod\nmetadata: {creationTimestamp: '2000-01-01T00:00:00Z'}", true},
+		{set, old, false},
+		{set, old + "status: {conditions: [{type: Ready, status: 'True'}], containerStatuses: [{restartCount: 3}]}", false},
+		{set, "kind: Pod\nmetadata: {labels: {controller-revision-hash: new}}\n" + crashing, false},
+		{set + "spec: {updateStrategy: {type: OnDelete}}", old + crashing, false},
+		{set + "spec: {updateStrategy: {rollingUpdate: {partition: 1}}}", old + crashing, false},
+	} {
+		owner, _ := decodeLive(t, tc.set)
+		pod, _ := decodeLive(t, tc.pod)
+		require.Equal(t, tc.want, owner.isBlockedBy(pod, pod.pod("")), "%s\n%s", tc.set, tc.pod)
+	}
+}

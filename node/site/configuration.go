@@ -1,0 +1,27 @@
+package site
+
+import "github.com/muster-edge/muster/roles/rollout"
+
+// IsConfigurationApplied reports whether every live member that follows the site's configuration has applied its target
+// revision, and there is at least one.
+func (s *Snapshot) IsConfigurationApplied() bool {
+	wanted := s.Configuration.TargetRevision()
+	if wanted.Number == 0 {
+		return false
+	}
+	taken, failed := false, s.RolloutState.Failure(rollout.Configuration(wanted.ID())).Node != ""
+	for _, m := range s.State.Members {
+		f, alive := s.LiveFacts(m.ID)
+		if m.Removed || !alive || f.Configuration.Local {
+			continue
+		}
+		if f.Configuration.Rejected == wanted.ID() && !failed {
+			continue // it reports its own rejection, which does not block the site
+		}
+		if f.Configuration.ID != wanted.ID() || f.Configuration.Pending != "" {
+			return false
+		}
+		taken = true
+	}
+	return taken
+}
