@@ -12,6 +12,7 @@ import (
 	"github.com/muster-edge/muster/internal/imageref"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"
 )
@@ -69,7 +70,12 @@ func (s Stager) stageBundleTarget(
 ) (rollout.Image, error) {
 	found := describeBundle(b, source)
 	if found.HasOS() {
-		if _, err := s.Machine.Booted(); err != nil {
+		_, err := s.Machine.Booted()
+		switch {
+		case errors.Is(err, upgrade.ErrNotBooted): // an OS that no master has checked must not reach the other nodes
+			r.Warn("this node has no A/B slots, so only the bundle's application is rolled out, and not its OS image")
+			found.Platforms = nil
+		case err != nil:
 			return rollout.Image{}, fmt.Errorf("bundle %s contains an OS image: %w", found.Version, err)
 		}
 	}
