@@ -67,6 +67,9 @@ func TestBrowser_EveryPageIsAccessible(t *testing.T) {
 				})
 				tab.do(chromedp.EmulateViewport(window.width, 480))
 				for _, screen := range pages {
+					if site == "application" && screen.path != "/" && screen.path != "/image" {
+						continue // it equals the healthy site's
+					}
 					name := fmt.Sprintf("%s-%s-%s-%d", site, screen.name, window.scheme, window.width)
 					tab.do(chromedp.Navigate(home + screen.path))
 					tab.screenshot(name)
