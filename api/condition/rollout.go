@@ -331,7 +331,7 @@ var (
 	})
 	InitialBundleFailed = define(Definition{
 		Code: "InitialBundleFailed", Severity: Warning,
-		Message: "Cannot start the bundle in `applications.bundle`: {error}.",
+		Message: "Cannot start the bundle of the cloud-config or the installation media: {error}.",
 		Remedy:  "The coordinator retries. To use another bundle, run `muster rollout start`.",
 	})
 	TargetNotExamined = define(Definition{

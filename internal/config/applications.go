@@ -13,6 +13,7 @@ const keyValuesOmitted = "applications.values_omitted"
 
 // Applications configures the charts of the site's bundle.
 type Applications struct {
+	Bundle        string // [oci:]NAME or ocifile:PATH
 	Values        ChartValues
 	ValuesOmitted bool // see WorkerPart
 }

@@ -199,6 +199,20 @@ func checkTag(text string) string {
 	return ""
 }
 
+// checkBundle accepts a reference to a registry, or to an OCI layout or archive.
+func checkBundle(text string) string {
+	scheme, location, _ := imageref.Split(text)
+	isName := scheme == imageref.Registry && imageNamePattern.MatchString(location)
+	isPath := scheme == imageref.Layout && strings.HasPrefix(location, "/")
+	if !isName && !isPath {
+		return "must be a reference such as registry.example/shop:v9, or ocifile: and an absolute path"
+	}
+	return ""
+}
+
+// imageNamePattern rejects file paths and URLs. Package upgrade/image validates the name when it is pulled.
+var imageNamePattern = regexp.MustCompile(`^[\w\[][^\s/]*(/[^\s/]+)*$`)
+
 // privateNetworks are not routed on the Internet (RFC 1918, RFC 6598 and RFC 2544).
 var privateNetworks = []netip.Prefix{
 	netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("172.16.0.0/12"), netip.MustParsePrefix("192.168.0.0/16"),

@@ -425,6 +425,13 @@ var musterFields = []Field{
 	},
 
 	{
+		Key: "applications.bundle", Unit: "[oci:]NAME or ocifile:PATH",
+		Description: "The bundle that [a new site starts with](../guides/rollouts.md#start-a-new-site-with-a-bundle). " +
+			"The default is the bundle on the installation media, if any.",
+		KairosNote: "Muster only.", check: checkBundle,
+		impact: initialBundleImpact, target: func(c *Config) any { return &c.Applications.Bundle },
+	},
+	{
 		Key: "applications.values", Secret: true,
 		Description: "The site's Helm values for each chart, by its name in the bundle. They override the bundle's " +
 			"values. After `muster config apply`, only masters can read them. A change upgrades the affected charts " +

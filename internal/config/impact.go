@@ -47,6 +47,10 @@ var (
 	atJoin     = changeImpact{restart: always(RestartNone), note: "takes effect when a machine joins the site"}
 	atFounding = changeImpact{restart: always(RestartNone), note: "takes effect only at site bootstrap"}
 
+	initialBundleImpact = changeImpact{
+		restart: always(RestartAgent), note: "has no effect once the site has an application or a user's rollout",
+	}
+
 	// configURLImpact rejects a config_url, because its content changes on all machines at once, without a rolling
 	// update.
 	configURLImpact = changeImpact{restart: always(RestartAgent), reject: func(_ Field, _, after *Config) string {

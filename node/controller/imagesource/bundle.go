@@ -21,7 +21,7 @@ type Stager interface {
 type BundleStarter struct {
 	controller.Env
 
-	Initial  string // applications.bundle; empty if there is none
+	Initial  string // applications.bundle, or the bundle of the installation media; empty if there is none
 	Stager   Stager
 	Rollouts Rollouts
 

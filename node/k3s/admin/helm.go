@@ -32,6 +32,7 @@ func (o object) release() helmRelease {
 }
 
 // isBundledRelease reports whether the object is the record of a release that Muster has installed from a bundle.
+// Package node/k3s/helm sets the label.
 func (o object) isBundledRelease() bool {
 	return o.Metadata.Labels["owner"] == "helm" && o.Metadata.Labels["muster/chart"] != ""
 }
