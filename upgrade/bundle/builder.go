@@ -22,6 +22,9 @@ import (
 const (
 	annotationVersion = "org.opencontainers.image.version"
 	annotationRefName = "org.opencontainers.image.ref.name"
+	// annotationZstd marks an image with zstd layers. skopeo adds it if it is missing, which would change the digest
+	// of the index and invalidate its signature.
+	annotationZstd = "io.github.containers.compression.zstd"
 	// annotationBundle marks the entry of a layout that a Builder may replace.
 	annotationBundle = "io.github.muster-edge.bundle"
 )
@@ -98,6 +101,9 @@ func (b *Builder) SetSystem(ctx context.Context, from *image.Artifact) error {
 		entry := c.Manifests[0]
 		system, architecture, _ := strings.Cut(platform, "/")
 		entry.Platform = &v1.Platform{OS: system, Architecture: architecture}
+		if slices.ContainsFunc(c.Layers, func(d v1.Descriptor) bool { return d.MediaType == types.OCILayerZStd }) {
+			entry.Annotations = map[string]string{annotationZstd: "true"}
+		}
 		b.system = append(b.system, entry)
 	}
 	return nil
