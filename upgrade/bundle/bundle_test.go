@@ -154,6 +154,12 @@ func TestBuilder_ReplacesOnlyBundles(t *testing.T) {
 	require.ErrorContains(t, err, "other images")
 }
 
+func TestBuilder_RejectsValuesInUTF16(t *testing.T) {
+	b, err := bundle.NewBuilder(t.TempDir(), "v1", true, both)
+	require.NoError(t, err)
+	require.ErrorIs(t, b.AddChart("till", "shop", nil, "\xff\xfe{\x00}\x00"), bundle.ErrInvalid)
+}
+
 func TestApplication_ChecksPlatformOnlyWithImages(t *testing.T) {
 	spec := shop()
 	app := bundletest.Build(t, spec).Application

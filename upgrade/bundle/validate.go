@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/distribution/reference"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
@@ -110,6 +111,8 @@ func (c Chart) validate() error {
 		return invalidf("chart %s: namespace %q must be 1 to %d %s", c.Name, c.Namespace, maxNamespace, label)
 	case c.Archive.MediaType != ChartType:
 		return invalidf("chart %s: the archive has the media type %q", c.Name, c.Archive.MediaType)
+	case !utf8.ValidString(c.Values): // YAML allows UTF-16, which JSON would corrupt
+		return invalidf("chart %s: the values are not UTF-8", c.Name)
 	case yaml.Unmarshal([]byte(c.Values), new(map[string]any)) != nil: // its error would quote the values
 		return invalidf("chart %s: the values are not a YAML mapping with unique keys", c.Name)
 	}

@@ -124,12 +124,15 @@ func (cl cachingLayout) pull(ctx context.Context, all []layer, _ []Tree, progres
 	return nil
 }
 
+// open opens the cache's copy, because that is the one which pull verified.
+func (cl cachingLayout) open(d v1.Descriptor) (io.ReadCloser, error) { return cl.cache.open(d) }
+
 // copy copies one blob into the cache and verifies it.
 func (cl cachingLayout) copy(ctx context.Context, d v1.Descriptor, progress func(int64)) (err error) {
 	if ok, err := cl.cache.has(d); ok || err != nil {
 		return err
 	}
-	f, err := cl.open(d)
+	f, err := cl.layout.open(d)
 	if err != nil {
 		return err
 	}

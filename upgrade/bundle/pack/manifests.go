@@ -39,6 +39,9 @@ func (o object) kind() string { return stringAt(o.fields, "kind") }
 
 func (o object) isCRD() bool { return o.kind() == "CustomResourceDefinition" }
 
+// isCustom reports whether o may be a custom resource. The API groups of Kubernetes's own workloads have no dot.
+func (o object) isCustom() bool { return strings.Contains(stringAt(o.fields, "apiVersion"), ".") }
+
 // parseObjects parses a YAML stream as kubectl and Helm do. It skips empty documents.
 func parseObjects(text []byte) (all []object, _ error) {
 	documents := yaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(text)))
@@ -72,11 +75,12 @@ func findImages(manifests []byte) ([]string, error) {
 			continue
 		}
 		for _, text := range podImages(o.fields) {
-			name, err := bundle.NormalizeName(text)
-			if err != nil {
+			switch name, err := bundle.NormalizeName(text); {
+			case err == nil:
+				found[name] = true
+			case !o.isCustom(): // policies and workflows have patterns and variables in place of names
 				return nil, fmt.Errorf("%s %q: %w", o.kind(), stringAt(o.fields, "metadata", "name"), err)
 			}
-			found[name] = true
 		}
 		// Operators conventionally take their operand from these keys. They may also mean something else, so only a
 		// name with a tag or digest counts.

@@ -252,6 +252,8 @@ items: [{kind: Pod, spec: {containers: [{image: "docker.io/library/init:latest"}
 ---
 {kind: VirtualMachine, spec: {image: "a.example:5000/debian", containers: 3}}
 ---
+{apiVersion: kyverno.io/v1, kind: ClusterPolicy, spec: {pattern: {containers: [{image: "!*:latest"}]}}}
+---
 {kind: ConfigMap, data: {image: "logo.png", pod: "containers: [{image: text}]"}}
 ---
 {kind: CustomResourceDefinition, spec: {default: {containers: [{image: example}]}}}
