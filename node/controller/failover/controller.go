@@ -81,7 +81,7 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	online := c.track(s)
 	hasCluster := c.K3s.State().Running && !s.State.RoleGenerations[s.Self].IsPending() && !s.State.Restore.InProgress()
 	if !hasCluster {
-		clear(c.suspects)
+		c.interruptLeaseWatch()
 		c.returns.arm() // a restored snapshot may contain the taint
 		return nil, nil
 	}
@@ -136,9 +136,7 @@ func (c *Controller) checkSuspects(ctx context.Context, s *site.Snapshot, online
 	silent := c.probe(ctx, s, ids)
 	for _, id := range silent {
 		if err := c.step(ctx, s, id, c.observe(s, id, online)); err != nil {
-			for _, n := range c.suspects {
-				n.readAt, n.leaseIdleFor = time.Time{}, 0 // no kubelet could renew its Lease either
-			}
+			c.interruptLeaseWatch()
 			return nil, err
 		}
 	}
@@ -151,6 +149,14 @@ func (c *Controller) checkSuspects(ctx context.Context, s *site.Snapshot, online
 		}
 	}
 	return all, nil
+}
+
+// interruptLeaseWatch restarts the observation of all Leases, because no kubelet could renew its Lease while Kubernetes
+// was unavailable.
+func (c *Controller) interruptLeaseWatch() {
+	for _, n := range c.suspects {
+		n.readAt, n.leaseIdleFor = time.Time{}, 0
+	}
 }
 
 // probe probes the suspects that are due, all at once, and returns those that do not answer.

@@ -1,0 +1,222 @@
+package scenario
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/deploy/lab"
+)
+
+// deployOn creates a workload with one pod that prefers a node, even a lost one. toleration is YAML, or empty.
+func (s *testSite) deployOn(hostname, kind, name, toleration string) {
+	s.t.Helper()
+	require.NoError(s.t, s.apply(fmt.Sprintf(`
+apiVersion: apps/v1
+kind: %[2]s
+metadata: {name: %[3]s}
+spec:
+  selector: {matchLabels: {workload: %[3]s}}
+  template:
+    metadata: {labels: {workload: %[3]s}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      tolerations: [%[4]s]
+      affinity:
+        nodeAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - {weight: 100, preference: {matchFields: [{key: metadata.name, operator: In, values: [%[1]s]}]}}
+      containers: [{name: main, image: "muster.test/pod:1", args: [serve], env: [{name: WORKLOAD, value: %[3]s}]}]
+`, hostname, kind, name, toleration)))
+}
+
+// workloadPod is the pod of a workload from deployOn.
+type workloadPod struct {
+	UID, Node string
+	Ready     bool
+}
+
+// workloadPods returns the pods that are not terminating, by workload.
+func (s *testSite) workloadPods() (map[string]workloadPod, error) {
+	out, err := s.kubectl("get", "pods", "--selector", "workload", "--output", "json")
+	if err != nil {
+		return nil, err
+	}
+	type podCondition struct{ Type, Status string }
+	var list struct {
+		Items []struct {
+			Metadata struct {
+				UID, DeletionTimestamp string
+				Labels                 map[string]string
+			}
+			Spec   struct{ NodeName string }
+			Status struct{ Conditions []podCondition }
+		}
+	}
+	err = json.Unmarshal([]byte(out), &list)
+	pods := map[string]workloadPod{}
+	for _, p := range list.Items {
+		if p.Metadata.DeletionTimestamp == "" {
+			ready := slices.Contains(p.Status.Conditions, podCondition{"Ready", "True"})
+			pods[p.Metadata.Labels["workload"]] = workloadPod{p.Metadata.UID, p.Spec.NodeName, ready}
+		}
+	}
+	return pods, err
+}
+
+// waitWorkloads waits until the workloads' pods satisfy ok, and returns them.
+func (s *testSite) waitWorkloads(desc string, ok func(map[string]workloadPod) bool) (pods map[string]workloadPod) {
+	s.t.Helper()
+	s.eventually(readyTimeout, desc, func() (err error) {
+		if pods, err = s.workloadPods(); err == nil && !ok(pods) {
+			err = fmt.Errorf("the pods are %+v", pods)
+		}
+		return err
+	})
+	return pods
+}
+
+// nodesRunning returns the nodes that have a process of the workload, whatever Kubernetes believes.
+func (s *testSite) nodesRunning(workload string) []string {
+	s.t.Helper()
+	return slices.DeleteFunc(s.names(), func(name string) bool {
+		return s.run(name, "sh", "-c", "grep -lsxz WORKLOAD="+workload+" /proc/[0-9]*/environ; true") == ""
+	})
+}
+
+func (s *testSite) waitUntainted(hostname string) {
+	s.t.Helper()
+	s.eventually(readyTimeout, hostname+" has no taints", func() error {
+		taints, err := s.kubectl("get", "node", hostname, "--output", "jsonpath={.spec.taints}")
+		if err == nil && taints != "" {
+			err = fmt.Errorf("it has %s", taints)
+		}
+		return err
+	})
+}
+
+// failoverEvents returns the messages of a node's failover events.
+func (s *testSite) failoverEvents(name string) (messages []string) {
+	s.t.Helper()
+	var events []api.Event
+	require.NoError(s.t, s.runJSON(name, &events, "muster", "events", "-o", "json"))
+	for _, e := range events {
+		if e.Kind == "failover" {
+			messages = append(messages, e.Message)
+		}
+	}
+	return messages
+}
+
+// One worker loses 10 % of its packets for ten minutes, and keeps its pod. Meanwhile the other one has faults that must
+// evict nothing, is partitioned, and is finally powered off.
+func TestLongWorkloadFailover_MovesOnlyWhatIsSafe(t *testing.T) {
+	t.Parallel()
+	ctx, config := t.Context(), newConfig(t)
+	config.MinimumNodes = 3
+	s := startSite(t, 3, config)
+	s.waitReady(readyTimeout)
+	master, workers, assignments := s.masters()[0], s.byRole()["worker"], s.assignments()
+	lossy, victim := workers[0], workers[1]
+	lossyHost, victimHost := assignments[lossy].Hostname, assignments[victim].Hostname
+	s.waitUntainted(lossyHost)
+	s.waitUntainted(victimHost)
+
+	const toleration = "{key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: %d}"
+	s.deployOn(lossyHost, "Deployment", "bystander", "")
+	s.deployOn(victimHost, "Deployment", "web", "")
+	s.deployOn(victimHost, "Deployment", "patient", fmt.Sprintf(toleration, 3600))
+	s.deployOn(victimHost, "StatefulSet", "db", "")
+	// Kubernetes deletes this pod during the partition, as it would delete db's after five minutes.
+	s.deployOn(victimHost, "StatefulSet", "hasty", fmt.Sprintf(toleration, 5))
+	allReady := func(pods map[string]workloadPod) bool {
+		isUnready := func(p workloadPod) bool { return !p.Ready }
+		return len(pods) == 5 && !slices.ContainsFunc(slices.Collect(maps.Values(pods)), isUnready)
+	}
+	initial := s.waitWorkloads("all pods are Ready", allReady)
+	for name, p := range initial {
+		require.Equal(t, name == "bystander", p.Node == lossyHost, "%+v", initial)
+		require.Equal(t, name != "bystander", p.Node == victimHost, "%+v", initial)
+	}
+	loss := lab.LinkChange{Loss: new(10.0)}
+	require.NoError(t, s.Link(ctx, lossy, loss))
+	lossBegan := time.Now()
+	outOfService := []string{"muster", "node", "out-of-service", victimHost, "--yes"}
+	s.requireExit(api.ExitRefused, master, outOfService...)
+
+	t.Log("the node is frozen, then its agent is stopped, and then its kubelet's port is blocked too")
+	require.NoError(t, s.Signal(ctx, victim, unix.SIGSTOP))
+	hold(t, 3*time.Second)
+	require.NoError(t, s.Signal(ctx, victim, unix.SIGCONT))
+	hold(t, 15*time.Second)
+	s.killAgent(victim)
+	s.waitSeenDead(master, victim)
+	hold(t, 2*time.Minute)
+	t.Log(s.requireExit(api.ExitRefused, master, outOfService...))
+	blockKubelet := []string{"INPUT", "-p", "tcp", "--dport", "10250", "-j", "DROP"}
+	s.run(victim, append([]string{"iptables", "-I"}, blockKubelet...)...)
+	hold(t, 45*time.Second)
+	t.Log(s.requireExit(api.ExitRefused, master, outOfService...))
+	s.run(victim, append([]string{"iptables", "-D"}, blockKubelet...)...)
+	require.NoError(t, s.Start(ctx, victim))
+	s.waitReady(readyTimeout)
+	require.Empty(t, s.failoverEvents(master))
+	require.Equal(t, initial, s.waitWorkloads("all pods are Ready", allReady))
+
+	t.Log("the node is partitioned")
+	require.NoError(t, s.Partition(ctx, []string{victim}, s.others(victim)))
+	cut := time.Now()
+	s.waitWorkloads("db is not Ready", func(pods map[string]workloadPod) bool { return !pods["db"].Ready })
+	t.Logf("its pods are not Ready after %s", time.Since(cut).Round(time.Second))
+	s.waitWorkloads("web runs elsewhere", func(pods map[string]workloadPod) bool {
+		return pods["web"].Ready && pods["web"].Node != victimHost
+	})
+	t.Logf("its stateless pod runs elsewhere after %s", time.Since(cut).Round(time.Second))
+	s.waitCondition(shortTimeout, master, condition.StatefulPodsStranded, "default/db-0", "out-of-service "+victimHost)
+	t.Log(s.why(master))
+	s.waitWorkloads("hasty is terminating", func(pods map[string]workloadPod) bool { return pods["hasty"].UID == "" })
+	for range 12 { // Kubernetes's pod garbage collector runs every 20 seconds
+		require.Equal(t, []string{victim}, s.nodesRunning("db"))
+		require.Equal(t, []string{victim}, s.nodesRunning("hasty"))
+		hold(t, 5*time.Second)
+	}
+	require.NoError(t, s.Heal(ctx))
+	require.NoError(t, s.Link(ctx, lossy, loss)) // Heal has ended it too
+	s.waitUntainted(victimHost)
+	healed := s.waitWorkloads("all pods are Ready again", allReady)
+	require.Equal(t, initial["db"], healed["db"])
+	require.Equal(t, initial["patient"], healed["patient"])
+	s.waitNoCondition(shortTimeout, master, condition.StatefulPodsStranded)
+
+	t.Log("the node is powered off")
+	require.NoError(t, s.Kill(ctx, victim))
+	s.waitCondition(shortTimeout, master, condition.StatefulPodsStranded, "default/db-0")
+	out := s.run(master, outOfService...)
+	t.Log(out)
+	require.Contains(t, out, "default/db-0")
+	s.waitWorkloads("db runs elsewhere", func(pods map[string]workloadPod) bool {
+		return pods["db"].Ready && pods["db"].Node != victimHost
+	})
+	s.waitCondition(shortTimeout, master, condition.NodeOutOfService, victimHost)
+	require.NoError(t, s.Start(ctx, victim))
+	s.waitUntainted(victimHost)
+	s.waitNoCondition(shortTimeout, master, condition.NodeOutOfService)
+	require.Len(t, s.nodesRunning("db"), 1)
+
+	hold(t, 10*time.Minute-time.Since(lossBegan))
+	require.Equal(t, initial["bystander"], s.waitWorkloads("all pods are Ready", allReady)["bystander"])
+	events := s.failoverEvents(master)
+	t.Log(strings.Join(events, "\n"))
+	for _, message := range events {
+		require.NotContains(t, message, lossyHost)
+	}
+}
