@@ -57,6 +57,7 @@ nav:
           - guides/configuration.md
           - guides/networking.md
           - guides/high-availability.md
+          - guides/workload-failover.md
           - guides/encryption.md
           - examples/README.md
       - Operate:
