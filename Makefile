@@ -218,7 +218,7 @@ vulncheck: ## run govulncheck on the release binaries; fails on findings not acc
 	GOVULNCHECK='build/tools/govulncheck $(if $(VULNDB),-db $(VULNDB))' e2e/vulncheck docs/reference/dependencies.md build/vulncheck/*
 
 .PHONY: bench
-bench: bench-peers $(if $(BENCH_ARGS),,bench-faults bench-scale bench-images bench-sim) ## run the peers, faults, scale, images and sim benchmarks (hours; updates docs/reference/benchmarks.md); with BENCH_ARGS, only bench-peers
+bench: bench-peers $(if $(BENCH_ARGS),,bench-faults bench-scale bench-images bench-bundles bench-sim) ## run the peers, faults, scale, images, bundles and sim benchmarks (hours; updates docs/reference/benchmarks.md); with BENCH_ARGS, only bench-peers
 
 .PHONY: bench-peers
 bench-peers: build ## benchmark against EdgeVPN, Nebula and wireguard-go
@@ -238,6 +238,11 @@ bench-failover: build ## benchmark workload failover after N (5) power cuts of e
 bench-scale: build ## benchmark simultaneous boots of 10, 30 and 60 nodes, N times each (5; 50 minutes)
 	e2e/prepare
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkScale$$' -benchtime $(or $(N),5)x -timeout 4h -v ./e2e/scenario
+
+.PHONY: bench-bundles
+bench-bundles: build ## benchmark the uplink traffic of a bundle for 2, 5 and 10 nodes, N times each (3; 3 minutes)
+	e2e/prepare
+	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkBundles$$' -benchtime $(or $(N),3)x -timeout 30m -v ./e2e/scenario
 
 .PHONY: bench-images
 bench-images: build ## benchmark image distribution to 2, 5 and 10 nodes over a slow uplink, N times each (3; 25 minutes)
