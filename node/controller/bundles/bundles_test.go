@@ -21,6 +21,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/controllertest"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image"
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
@@ -161,12 +162,12 @@ func TestRegistry_ServesOnlyImagesOfKeptApplications(t *testing.T) {
 		"library/web/manifests/" + web.Manifest.Digest.String() + "?ns=docker.io": web.Manifest,
 		"cache/web/blobs/" + layer.Digest.String() + "?ns=docker.io":              layer,
 
-		"library/web/manifests/v0?ns=docker.io":                                          {},
-		"library/web/manifests/v1?ns=quay.io":                                            {},
-		"other/web/manifests/v1?ns=docker.io":                                            {},
-		"library/web/manifests/" + foreign.Digest.String() + "?ns=docker.io":             {},
+		"library/web/manifests/v0?ns=docker.io":                                        {},
+		"library/web/manifests/v1?ns=quay.io":                                          {},
+		"other/web/manifests/v1?ns=docker.io":                                          {},
+		"library/web/manifests/" + foreign.Digest.String() + "?ns=docker.io":           {},
 		"a/blobs/" + b.Application.Charts[0].Archive.Digest.String() + "?ns=docker.io": {},
-		"a/blobs/" + a.Digest + "?ns=docker.io":                                          {},
+		"a/blobs/" + a.Digest + "?ns=docker.io":                                        {},
 	} {
 		got := n.request(http.MethodGet, "/v2/"+path)
 		if want.Size == 0 {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"reflect"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/k3s"
@@ -57,6 +57,8 @@ const (
 	// rollout start` stages a bundle before it becomes the target.
 	retention     = time.Hour
 	pruneInterval = 10 * time.Minute
+	// maxConnections is far above what containerd needs, which is three per pull.
+	maxConnections = 256
 )
 
 // Info implements [controller.Controller].
@@ -68,7 +70,10 @@ func (*Mirror) Info() controller.Info {
 }
 
 // Reconcile implements [controller.Controller].
-func (m *Mirror) Reconcile(_ context.Context, s *site.Snapshot) (conditions condition.List, err error) {
+func (m *Mirror) Reconcile(ctx context.Context, s *site.Snapshot) (conditions condition.List, err error) {
+	if !s.IsFounded() { // the copy of the ledger is being fetched again, so nothing may be pruned
+		return nil, nil
+	}
 	kept := s.RolloutState.KeptApplications()
 	var facts site.ApplicationFacts
 	for _, a := range kept {
@@ -82,7 +87,7 @@ func (m *Mirror) Reconcile(_ context.Context, s *site.Snapshot) (conditions cond
 	}
 	m.Registry.serve(kept)
 	if len(kept) > 0 && s.State.Policy.Kubernetes {
-		if err := m.listen(); err != nil {
+		if err := m.listen(ctx); err != nil {
 			facts.Problem = condition.BundleMirrorFailed.New("address", m.Address, "error", err)
 			conditions = append(conditions, facts.Problem)
 		}
@@ -100,15 +105,15 @@ func (m *Mirror) Reconcile(_ context.Context, s *site.Snapshot) (conditions cond
 	return conditions, m.prune(s, kept)
 }
 
-func (m *Mirror) listen() error {
+func (m *Mirror) listen(ctx context.Context) error {
 	if m.server != nil {
 		return nil
 	}
-	listener, err := net.Listen("tcp", m.Address)
+	listener, err := connlimit.New(maxConnections, nil).Listen(ctx, "tcp", m.Address)
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: m.Registry, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}
+	server := connlimit.NewHTTPServer(m.Registry, m.Log)
 	m.server = server
 	m.serving.Go(func() {
 		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
