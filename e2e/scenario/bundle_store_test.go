@@ -22,6 +22,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/node/k3s/upstream"
+	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 
@@ -100,7 +101,7 @@ func startSigningSite(t testing.TB, nodes int, key *bundletest.Key) *testSite {
 func (s *testSite) waitBundleStored(b bundletest.Bundle, names ...string) {
 	s.t.Helper()
 	for _, name := range names {
-		s.waitOutput(readyTimeout, b.Application.Digest.Hex, name, "cat", bundleStoreDir+"/"+b.Digest.Hex+"/application")
+		s.waitOutput(2*shortTimeout, b.Application.Digest.Hex, name, "cat", bundleStoreDir+"/"+b.Digest.Hex+"/application")
 	}
 }
 
@@ -135,7 +136,6 @@ func TestLongBundle_CrossesUplinkOnceAndSurvivesBadPeers(t *testing.T) {
 	require.NoError(t, s.Kill(t.Context(), others...))
 	s.startRollout(master, uplink.publish(t, v3))
 	t.Log(s.waitCondition(readyTimeout, full, condition.ApplicationStagingFailed, "v3", "MiB free"))
-	s.waitBundleStored(v1, full)
 	s.run(master, "sh", "-c", "for f in $(find "+fullDir+"/blobs -size +4096 -links 1); do "+
 		"printf wrong | dd of=$f bs=1 seek=5000000 conv=notrunc; done")
 	before := uplink.sent.Load()
@@ -180,7 +180,6 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 	const name = "registry.example/shop/web:1"
 	key := bundletest.NewKey(t)
 	b := bundletest.Build(t, bundletest.Spec{Key: key, Images: []bundletest.Image{{Name: name, From: "ocifile:" + archive}}})
-	b.WriteArchive(t, archive)
 
 	config := newConfig(t)
 	config.Extra = map[string]any{
@@ -190,12 +189,13 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 	s := startSite(t, 2, config)
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
-	file, err := os.Open(archive)
-	require.NoError(t, err)
-	defer file.Close()
-	require.NoError(t, s.Run(t.Context(), master, lab.Command{Args: []string{"sh", "-c", "cat >/run/shop.tar"}, Stdin: file}))
-	s.startRollout(master, "ocifile:/run/shop.tar", "--soak", "1s")
-	s.waitRollout(master, "done")
+	s.startRollout(master, s.copyBundle(master, b), "--soak", "1s")
+	s.waitRollout(master, rollout.PhaseDone)
+
+	t.Log("a bundle that does not fit is refused, and the installed one stays whole")
+	large := layeredBundle(t, key, "v2", "large")
+	s.run(master, "sh", "-c", `mkdir "$0" && mount -t tmpfs -o size=4m tmpfs "$0"`, bundleStoreDir+"/"+large.Digest.Hex)
+	require.Contains(t, s.requireExit(1, master, "muster", "rollout", "start", s.copyBundle(master, large)), "MiB free")
 	s.run(master, "rm", "/run/shop.tar")
 	require.NoError(t, s.apply(bundledPods))
 	s.waitBundledPods(2)
@@ -232,6 +232,18 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 	s.waitReady(readyTimeout)
 	require.NoError(t, s.apply(bundledPods))
 	s.waitBundledPods(3)
+}
+
+// copyBundle copies a bundle to a node as /run/shop.tar, and returns its reference.
+func (s *testSite) copyBundle(node string, b bundletest.Bundle) string {
+	s.t.Helper()
+	archive := filepath.Join(s.t.TempDir(), "shop.tar")
+	b.WriteArchive(s.t, archive)
+	file, err := os.Open(archive)
+	require.NoError(s.t, err)
+	defer file.Close()
+	require.NoError(s.t, s.Run(s.t.Context(), node, lab.Command{Args: []string{"sh", "-c", "cat >/run/shop.tar"}, Stdin: file}))
+	return "ocifile:/run/shop.tar"
 }
 
 func (s *testSite) waitBundledPods(want int) {
