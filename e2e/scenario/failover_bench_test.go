@@ -55,15 +55,20 @@ func BenchmarkFailoverThreeMasters(b *testing.B) {
 func benchmarkFailover(b *testing.B, s *testSite, title string) {
 	s.waitReady(readyTimeout)
 	s.run("n1", "muster", "policy", "set", "vip="+labVIP)
+	// The masters restart K3s one at a time to add the address to their certificates.
+	masters := s.masters()
+	for _, name := range masters {
+		s.eventually(readyTimeout, name+" has restarted K3s", func() error { return s.checkNodeArg(s.rows()[name].Hostname, labVIP) })
+	}
+	s.waitHealthy()
 	s.waitPodConnectivity()
 	require.NoError(b, s.apply(serverManifest("web", 2, webNodePort)+serverManifest("single", 1, singleNodePort)))
-	masters := s.masters()
 	worker := s.others(masters...)[0]
 
 	var ofWorker, ofMaster, ofLeader []downtime
 	for b.Loop() {
-		ofWorker = append(ofWorker, s.measureDowntime("worker", worker))
 		follower := s.others(worker, s.gatherLeadership())[0]
+		ofWorker = append(ofWorker, s.measureDowntime("worker", worker))
 		ofMaster = append(ofMaster, s.measureDowntime("master", follower))
 		ofLeader = append(ofLeader, s.measureDowntime("leader", s.gatherLeadership()))
 	}
