@@ -132,7 +132,11 @@ func printRolloutProgress(w io.Writer, current api.Rollout, printed map[string]s
 	state := api.WithConditions(string(current.State), current.Conditions)
 	err := printChange(w, printed, "", fmt.Sprintf("%s: %s", current.Target.Version, state))
 	for _, m := range current.Machines {
-		msg := fmt.Sprintf("%s (%s): %s", m.Hostname, m.ImageVersion, m.Step)
+		node := m.Hostname
+		if m.ImageVersion != "" { // it has A/B slots
+			node += " (" + m.ImageVersion + ")"
+		}
+		msg := fmt.Sprintf("%s: %s", node, m.Step)
 		err = errors.Join(err, printChange(w, printed, m.ID, api.WithConditions(msg, m.Conditions)))
 	}
 	return err

@@ -60,10 +60,11 @@ func (s *Input) trialBlocker() condition.List {
 	}
 	var isQuarantined, isProven bool
 	for _, m := range s.Machines {
+		isFetchingOS := m.Problem.IsZero() && (m.Master || s.timeInStep(m) < stagingTimeout)
 		switch step, _ := s.step(m); {
 		case s.awaitsApplication(m):
 			return s.notStaged(m)
-		case step == Waiting, step == Staging && m.Problem.IsZero():
+		case step == Waiting, step == Staging && isFetchingOS:
 			return condition.ApplicationAwaitsOS.New("node", m.ID).List()
 		case step == Skipped:
 			_, skipReason := s.desiredImage(m)

@@ -184,7 +184,7 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 	}
 	idlePhases := []rollout.Phase{rollout.PhaseDone, rollout.PhaseHalted, rollout.PhasePaused}
 	if now := rollout.Status(s.Rollout(time.Now())).Phase; !slices.Contains(idlePhases, now) && !req.DryRun {
-		return api.ConfigurationPlan{}, fmt.Errorf("%w: an OS rollout is in progress. "+
+		return api.ConfigurationPlan{}, fmt.Errorf("%w: a rollout is in progress. "+
 			"Run `muster rollout status` to see its progress", api.ErrRefused)
 	}
 	next, given, plan, err := c.nextRevision(ctx, s, req)
