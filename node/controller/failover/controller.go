@@ -182,6 +182,7 @@ func (c *Controller) probe(ctx context.Context, s *site.Snapshot, ids []roles.No
 func (c *Controller) observe(s *site.Snapshot, id roles.NodeID, online int) observation {
 	o := observation{
 		delay: s.State.Policy.FailoverAfter, wasOnline: c.wasOnline[id], restarting: s.IsRestarting(id), remaining: online,
+		silentFor: time.Since(c.suspects[id].aliveAt),
 	}
 	for other, n := range c.suspects {
 		switch {
@@ -235,13 +236,17 @@ func (c *Controller) act(
 	n := c.suspects[id]
 	switch next {
 	case actionSuspend:
+		var all condition.List
 		if o.wasOnline {
-			return condition.FailoverSuspended.New("count", o.lostTogether, "remaining", o.remaining).List(), nil
+			all = condition.FailoverSuspended.New("count", o.lostTogether, "remaining", o.remaining).List()
 		}
+		if o.silentFor < bootGrace {
+			return all, nil
+		}
+		stranded, _ := c.reportStranded(ctx, id, name) // the same fault may have taken the API server's quorum
+		return append(all, stranded...), nil
 	case actionReport:
-		if o.status.Unreachable {
-			return c.reportStranded(ctx, id, name)
-		}
+		return c.reportStranded(ctx, id, name)
 	case actionMark:
 		if err := c.Cluster.MarkLost(ctx, name); err != nil {
 			return nil, err
@@ -249,6 +254,10 @@ func (c *Controller) act(
 		c.Event("failover", name+" is lost, and its pods get no more traffic", "it is offline and its kubelet is silent")
 	case actionEvict:
 		if !n.evicted {
+			// A kubelet that was back for a moment may have reported its pods as ready, but not its Node.
+			if err := c.Cluster.MarkLost(ctx, name); err != nil {
+				return nil, err
+			}
 			pods, err := c.Cluster.EvictStateless(ctx, name)
 			if len(pods) > 0 {
 				c.Event("failover", fmt.Sprintf("stateless pods were evicted from %s: %s (%d in total)",

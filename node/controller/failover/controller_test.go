@@ -24,6 +24,7 @@ import (
 type fakeNode struct {
 	admin.NodeStatus
 	answers, renews, outOfService bool
+	hasReadyPods                  bool // although the Node is unreachable
 	clockSkew                     time.Duration
 	stateful                      []string
 }
@@ -53,8 +54,12 @@ func (f *fakeCluster) write(what string) error {
 }
 
 func (f *fakeCluster) MarkLost(_ context.Context, name string) error {
-	if n := f.nodes[name]; f.writeErr == nil {
-		n.Unreachable, n.MarkedLost, n.Tainted = true, true, true
+	n := f.nodes[name]
+	if n.Unreachable && !n.hasReadyPods {
+		return nil
+	}
+	if f.writeErr == nil {
+		n.Unreachable, n.MarkedLost, n.Tainted, n.hasReadyPods = true, true, true, false
 	}
 	return f.write("mark " + name)
 }
@@ -188,12 +193,59 @@ func TestController_LeavesNodeAlone(t *testing.T) {
 
 func TestController_IgnoresPlannedReboot(t *testing.T) {
 	runRig(t, func(t *testing.T, r *rig) {
+		r.nodes["w1"].stateful = []string{"default/db-0"}
 		r.cutPower("w1")
-		require.Empty(t, r.run(10*time.Minute))
+		require.Empty(t, r.run(4*time.Minute))
+		require.Equal(t, []condition.Code{condition.StatefulPodsStranded}, r.run(6*time.Minute), "it never returns")
 		require.Empty(t, r.writes)
-	}, func(lan *controllertest.LANSite) {
-		lease := rollout.Lease{Fence: 1, Subject: rollout.Reboot(""), Started: true}
+	}, withRebootLease(true))
+}
+
+func withRebootLease(started bool) func(*controllertest.LANSite) {
+	return func(lan *controllertest.LANSite) {
+		lease := rollout.Lease{Fence: 1, Subject: rollout.Reboot(""), Started: started}
 		lan.Put(roles.KeyRollout, rollout.State{Leases: map[string]rollout.Lease{string(lan.ID("w1")): lease}})
+	}
+}
+
+func TestController_FailsOverNodeThatWasStillDraining(t *testing.T) {
+	runRig(t, func(t *testing.T, r *rig) {
+		r.cutPower("w1")
+		r.run(25 * time.Second)
+		require.Equal(t, failedOver, r.writes)
+	}, withRebootLease(false))
+}
+
+func TestController_FailsOverNodeThatWasLostBeforeAgentStarted(t *testing.T) {
+	runRig(t, func(t *testing.T, r *rig) {
+		clear(r.controller.wasOnline)
+		r.cutPower("w1")
+		r.nodes["w1"].Unreachable, r.nodes["w1"].Tainted = true, true
+		r.run(bootGrace)
+		require.Empty(t, r.writes)
+		r.run(2 * time.Second)
+		require.Equal(t, []string{"evict w1"}, r.writes)
+	})
+}
+
+func TestController_MarksPodsAgainAfterBriefReturn(t *testing.T) {
+	runRig(t, func(t *testing.T, r *rig) {
+		r.cutPower("w1")
+		r.run(time.Minute)
+		r.nodes["w1"].hasReadyPods, r.nodes["w1"].RenewedAt = true, time.Now()
+		r.run(time.Minute)
+		require.Equal(t, slices.Repeat(failedOver, 2), r.writes)
+	})
+}
+
+func TestController_ReportsStrandedPodsWhileSuspended(t *testing.T) {
+	runRig(t, func(t *testing.T, r *rig) {
+		r.nodes["w1"].stateful = []string{"default/db-0"}
+		r.cutPower("w1")
+		r.cutPower("m2")
+		require.ElementsMatch(t,
+			[]condition.Code{condition.FailoverSuspended, condition.StatefulPodsStranded}, r.run(2*time.Minute))
+		require.Empty(t, r.writes)
 	})
 }
 

@@ -9,6 +9,10 @@ import (
 const (
 	// simultaneous is the interval within which the loss of several nodes suggests a common cause.
 	simultaneous = time.Minute
+	// bootGrace is the least time that a node gets to appear after this agent has started.
+	bootGrace = time.Minute
+	// restartGrace is how long a planned restart explains a node's silence. Kubernetes evicts its pods soon afterwards.
+	restartGrace = 5 * time.Minute
 	// minRenewInterval is the kubelet's default. renewSlack covers its jitter and the request.
 	minRenewInterval = 10 * time.Second
 	renewSlack       = 2 * time.Second
@@ -22,7 +26,7 @@ type observation struct {
 	silentFor time.Duration
 	// wasOnline means that this agent has seen the node online. After a site-wide power cut, the others are booting.
 	wasOnline bool
-	// restarting means that the node holds a restart lease.
+	// restarting means that the node has begun a restart under a lease.
 	restarting bool
 	// lostTogether counts the nodes that fell silent at about the same time, including this one. remaining counts those
 	// that are alive.
@@ -35,6 +39,13 @@ type observation struct {
 	// leaseAge is the time since the last renewal. It depends on the node's clock until a renewal has been observed, so
 	// it never justifies an eviction.
 	leaseAge time.Duration
+}
+
+// mayBeBooting reports whether the node may only be slower to start than this master. That doubt ends when Kubernetes's
+// own grace period has passed too.
+func (o observation) mayBeBooting() bool {
+	isOverdue := o.status.Unreachable && o.silentFor >= bootGrace
+	return !o.wasOnline && !o.status.MarkedLost && !isOverdue
 }
 
 // action is the next step for an offline node.
@@ -53,14 +64,16 @@ const (
 // decide returns the next step for a node.
 func decide(o observation) action {
 	switch {
-	case o.restarting:
+	case o.restarting && o.silentFor < restartGrace:
 		return actionIgnore
+	case o.restarting:
+		return actionReport
 	case o.lostTogether > 1 && o.lostTogether >= o.remaining:
 		return actionSuspend
 	case o.status == nil:
 		return actionRead
-	case !o.wasOnline && !o.status.MarkedLost:
-		return actionReport
+	case o.mayBeBooting():
+		return actionWait
 	}
 	interval := max(o.status.RenewInterval, minRenewInterval)
 	missedRenewal := max(o.leaseAge, o.leaseIdleFor) >= interval+renewSlack

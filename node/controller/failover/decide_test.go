@@ -29,7 +29,14 @@ func TestDecide_ChoosesNextStep(t *testing.T) {
 		"two of three":            {func(o *observation) { o.lostTogether, o.remaining = 2, 1 }, actionSuspend},
 		"two of four":             {func(o *observation) { o.lostTogether, o.remaining = 2, 2 }, actionSuspend},
 		"two of five":             {func(o *observation) { o.lostTogether, o.remaining = 2, 3 }, actionEvict},
-		"cold start":              {func(o *observation) { o.wasOnline, o.status.MarkedLost = false, false }, actionReport},
+		"cold start":              {func(o *observation) { o.wasOnline, o.status.MarkedLost = false, false }, actionWait},
+		"overdue after a restart": {func(o *observation) { o.restarting, o.silentFor = true, restartGrace }, actionReport},
+		"never seen, and overdue": {func(o *observation) {
+			o.wasOnline, o.status.MarkedLost, o.silentFor = false, false, bootGrace
+		}, actionEvict},
+		"never seen, but Ready": {func(o *observation) {
+			o.wasOnline, *o.status, o.silentFor = false, admin.NodeStatus{}, time.Hour
+		}, actionWait},
 		"resumed after a restart": {func(o *observation) { o.wasOnline = false }, actionEvict},
 		"marked by Kubernetes":    {func(o *observation) { o.status.MarkedLost = false }, actionEvict},
 		"fresh Lease": {func(o *observation) {
@@ -74,7 +81,10 @@ func TestDecide_ActsOnlyOnEvidence(t *testing.T) {
 		require.False(t, o.restarting)
 		require.GreaterOrEqual(t, o.silentFor, o.delay)
 		require.True(t, o.lostTogether == 1 || o.lostTogether < o.remaining)
-		require.True(t, o.wasOnline || o.status.MarkedLost)
+		if !o.wasOnline && !o.status.MarkedLost {
+			require.Equal(t, actionEvict, next, "only Kubernetes marks a node that this agent has not seen")
+			require.GreaterOrEqual(t, o.silentFor, bootGrace)
+		}
 		if next == actionEvict {
 			require.True(t, o.status.Unreachable && o.status.Tainted)
 			require.Greater(t, o.leaseIdleFor, 2*max(o.status.RenewInterval, minRenewInterval))

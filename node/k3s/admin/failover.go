@@ -95,7 +95,7 @@ func (c *Cluster) MarkLost(ctx context.Context, name string) error {
 			notReady := p.Status.Conditions.withReady(statusFalse, lostReason, lostMessage)
 			return client.setConditions(ctx, p.path(), p.Metadata.ResourceVersion, notReady)
 		})
-		if err != nil {
+		if err != nil || node.isUnreachable() {
 			return err
 		}
 		unknown := node.Status.Conditions.withReady(statusUnknown, lostReason, lostMessage)

@@ -135,6 +135,13 @@ func TestMarkLost_ChangesNodeOnlyAfterAllPods(t *testing.T) {
 	require.Equal(t, "2026-01-01T00:00:00Z", node.Status.Conditions.ready("lastHeartbeatTime"))
 }
 
+func TestMarkLost_ChangesOnlyPodsOfUnreachableNode(t *testing.T) {
+	c, f := newLostNode(t)
+	f.ready = statusUnknown
+	require.NoError(t, c.MarkLost(t.Context(), "n1"))
+	require.Equal(t, []string{"PATCH namespaces/shop/pods/db/status", "PATCH namespaces/shop/pods/web/status"}, f.writes)
+}
+
 func TestEvictStateless_DeletesGracefullyByUID(t *testing.T) {
 	c, f := newLostNode(t)
 	evicted, err := c.EvictStateless(t.Context(), "n1")
