@@ -228,7 +228,10 @@ func (d Resume) Describe(name func(string) string) string {
 	return name(d.ID) + " is no longer held"
 }
 
-func (Undo) Describe(func(string) string) string { return "rolling back to what the site ran before" }
+func (Undo) Describe(func(string) string) string {
+	return "rolling back to what the site ran before"
+}
+
 func (MarkStaged) Describe(func(string) string) string {
 	return "the image is staged; reboots may begin"
 }
