@@ -13,21 +13,21 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
-// Every node reboots into a new image, while clients use a Deployment whose two replicas start on one node, have no
-// PodDisruptionBudget and exit at once on SIGTERM.
+// Every node reboots into a new image, while clients use a Deployment whose two replicas start on the worker, have
+// no PodDisruptionBudget and exit at once on SIGTERM.
 func TestLongRollout_DropsNoRequests(t *testing.T) {
 	const nodePort = 30080
-	config := haConfig(t, 3)
+	config := haConfig(t, 4)
 	config.KubeVIP = map[string]any{"eip": labVIP}
-	s := startSite(t, 3, config, withImage(buildImage(t, "v1", nil)))
+	s := startSite(t, 4, config, withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)
 	s.waitReady(readyTimeout)
 	s.waitDNSOnTwoNodes()
 
-	rows := s.rows()
+	rows, master := s.rows(), s.masters()[0]
 	setSchedulable := func(verb string) {
-		for _, name := range s.others("n1") {
-			s.run("n1", "k3s", "kubectl", verb, rows[name].Hostname)
+		for _, name := range s.masters() {
+			s.run(master, "k3s", "kubectl", verb, rows[name].Hostname)
 		}
 	}
 	setSchedulable("cordon")
@@ -48,8 +48,8 @@ func TestLongRollout_DropsNoRequests(t *testing.T) {
 
 	watch := s.watchAddress(labVIP)
 	start := time.Now()
-	s.startRollout("n1", next, "--soak", "1s")
-	s.waitRollout("n1", rollout.PhaseDone)
+	s.startRollout(master, next, "--soak", "1s")
+	s.waitRollout(master, rollout.PhaseDone)
 	s.waitDNSOnTwoNodes()
 	stop()
 	watch.requireExclusive()
@@ -65,9 +65,6 @@ func TestLongRollout_DropsNoRequests(t *testing.T) {
 		}
 		t.Logf("%s: %d of %d requests failed", path, len(failed), requests)
 		assert.Empty(t, failed, path)
-	}
-	for _, name := range s.names() {
-		t.Logf("events of %s:\n%s", name, s.run(name, "muster", "events"))
 	}
 }
 
