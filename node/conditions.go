@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/controller/failover"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
@@ -86,6 +87,7 @@ func (v *statusView) memberConditions(m *siteMember) condition.List {
 	if len(s.State.Members) > 0 {
 		all = append(all, policyDrift(desiredPolicy(v.configReader.Applied(), s.State.Policy), s.State.Policy)...)
 	}
+	all = append(all, failover.RemoteConditions(s)...)
 	return append(all, v.localAddrs.RangeConflict(), member.LostMasterSettingsWarning(s, v.config))
 }
 

@@ -89,6 +89,7 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	m.bundleMirror.ReportFacts(f)
 	m.usbWatcher.ReportFacts(f)
 	m.application.ReportFacts(f)
+	m.failover.ReportFacts(f)
 	f.Ledger.Generation = m.ledger.Site().Generation
 	if !m.ledger.Status().HasQuorum {
 		f.Ledger.Index = m.ledger.Index()

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/node/controller/configuration"
 	"github.com/muster-edge/muster/node/controller/coordinator"
 	"github.com/muster-edge/muster/node/controller/disk"
+	"github.com/muster-edge/muster/node/controller/failover"
 	"github.com/muster-edge/muster/node/controller/imageshare"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
 	"github.com/muster-edge/muster/node/controller/member"
@@ -52,6 +53,7 @@ type siteMember struct {
 	k3s           *kubernetes.Controller
 	nodeMetadata  *kubernetes.NodeMetadata
 	vip           *network.VIP
+	failover      *failover.Controller
 	drainer       *kubernetes.NodeDrainer
 	k3sRestarter  *kubernetes.Restarter
 	osUpgrade     *osupgrade.Controller

@@ -22,10 +22,11 @@ var (
 		Code: "StatefulPodsStranded", Severity: Warning,
 		Message: "Stateful pods stay on the unreachable node, because they may still be running there: {pods} " +
 			"({count} in total).",
-		Remedy: "Bring the node back, or power it off and run `muster node out-of-service {name}`.",
+		Remedy: "Bring the node back, or power it off and run `muster node out-of-service {name}` on a master.",
 	})
 	NodeOutOfService = define(Definition{
 		Code: "NodeOutOfService", Severity: Warning,
 		Message: "Node {name} is out of service. It gets pods again once it is Ready and its stateful pods are gone.",
+		Remedy:  "Power it on. If it will not return, run `muster node remove {name}` on a master.",
 	})
 )

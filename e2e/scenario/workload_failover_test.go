@@ -182,6 +182,7 @@ func TestLongWorkloadFailover_MovesOnlyWhatIsSafe(t *testing.T) {
 	})
 	t.Logf("its stateless pod runs elsewhere after %s", time.Since(cut).Round(time.Second))
 	s.waitCondition(shortTimeout, master, condition.StatefulPodsStranded, "default/db-0", "out-of-service "+victimHost)
+	s.waitCondition(readyTimeout, lossy, condition.StatefulPodsStranded, "out-of-service "+victimHost)
 	t.Log(s.why(master))
 	s.waitWorkloads("hasty is terminating", func(pods map[string]workloadPod) bool { return pods["hasty"].UID == "" })
 	for range 12 { // Kubernetes's pod garbage collector runs every 20 seconds

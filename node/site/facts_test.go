@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -69,6 +70,8 @@ func TestFactCache_PublishTruncatesOversizedFacts(t *testing.T) {
 			ID: strings.Repeat("e", 16), Host: address(0, i).String(), Name: strings.Repeat("n", 72), Reachable: true,
 		})
 	}
+	stranded := condition.StatefulPodsStranded.New("pods", problem, "count", 9, "name", f.Hostname)
+	f.Failover = slices.Repeat(stranded.About(own.ID().String()).List(), 100)
 	cache := NewFactCache(own.ID(), store, slog.New(slog.DiscardHandler))
 	require.NoError(t, cache.Publish(f.Bounded()))
 	decoded, found := store.Get(own.ID())

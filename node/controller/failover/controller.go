@@ -57,6 +57,7 @@ type Controller struct {
 	suspects  map[roles.NodeID]*suspect
 	term      time.Time
 	returns   returnWatch
+	report    report
 }
 
 // Info implements [controller.Controller].
@@ -74,16 +75,24 @@ func (c *Controller) IsPolling() bool { return c.returns.isArmed() }
 // Reconcile implements [controller.Controller]. It returns no errors, because an API server that is unavailable after
 // the loss of a master is no fault of this node.
 func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	all := c.reconcile(ctx, s)
+	if c.report.update(all) {
+		c.Changed()
+	}
+	return all, nil
+}
+
+func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) condition.List {
 	if !s.State.Policy.Kubernetes || !s.State.Roles[s.Self].IsMaster() {
 		c.wasOnline, c.suspects = nil, nil
-		return nil, nil
+		return nil
 	}
 	online := c.track(s)
 	hasCluster := c.K3s.State().Running && !s.State.RoleGenerations[s.Self].IsPending() && !s.State.Restore.InProgress()
 	if !hasCluster {
 		c.interruptLeaseWatch()
 		c.returns.arm() // a restored snapshot may contain the taint
-		return nil, nil
+		return nil
 	}
 	if !s.LeaderSince.Equal(c.term) {
 		c.term = s.LeaderSince
@@ -103,13 +112,13 @@ func (c *Controller) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 		var err error
 		if all, err = c.checkSuspects(ctx, s, online); err != nil {
 			c.Log.Debug("failover waits for the API server", "error", err)
-			return nil, nil
+			return nil
 		}
 	}
 	if !s.IsCoordinator() {
-		return nil, nil
+		return nil
 	}
-	return append(all, c.returns.reconcile(ctx, c.Env, c.Cluster)...), nil
+	return append(all, c.returns.reconcile(ctx, c.Env, c.Cluster)...)
 }
 
 // track updates the suspects from gossip, and returns the number of nodes that are online.

@@ -1,0 +1,59 @@
+package failover
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller/controllertest"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestController_PublishesConditionsOnlyAsCoordinator(t *testing.T) {
+	runRig(t, func(t *testing.T, r *rig) {
+		var f site.Facts
+		r.nodes["w1"].stateful = []string{"default/db-0"}
+		r.cutPower("w1")
+		r.run(time.Minute)
+		r.controller.ReportFacts(&f)
+		require.Equal(t, []condition.Code{condition.StatefulPodsStranded, condition.WorkloadsFailedOver}, f.Failover.Codes())
+
+		r.snapshot.LeaderSince = time.Time{}
+		r.run(time.Second)
+		r.controller.ReportFacts(&f)
+		require.Empty(t, f.Failover)
+	})
+}
+
+func TestReport_PutsActionsFirstAndIgnoresChangedArguments(t *testing.T) {
+	var r report
+	failedWith := func(err string) condition.List {
+		return condition.List{condition.WorkloadsFailedOver.New(), condition.FailoverFailed.New("error", err)}
+	}
+	require.True(t, r.update(failedWith("refused")))
+	require.False(t, r.update(failedWith("timeout")))
+	require.Equal(t, condition.FailoverFailed.New("error", "timeout"), r.conditions[0])
+	require.True(t, r.update(nil))
+}
+
+func TestRemoteConditions_ComeOnlyFromLiveMasters(t *testing.T) {
+	lan := controllertest.NewLANSite(t)
+	lan.Join("w1", roles.Worker)
+	lan.Join("w2", roles.Worker)
+	lost := condition.WorkloadsFailedOver.New().About(string(lan.ID("w2"))).List()
+	for _, name := range []string{"m1", "m2", "w1"} {
+		lan.Publish(name, site.Facts{Hostname: name, Failover: lost})
+	}
+	seenBy := func(reader, online string) condition.List {
+		s := *lan.SnapshotOf(online)
+		s.Self = lan.ID(reader)
+		return RemoteConditions(&s)
+	}
+	require.Equal(t, lost, seenBy("w1", "m1"))
+	require.Empty(t, seenBy("m1", "w1"), "a worker and an offline master")
+	require.Empty(t, seenBy("m1", "m1"), "its own")
+	require.Empty(t, seenBy("w2", "m1"), "about itself")
+}
