@@ -54,16 +54,10 @@ func BenchmarkFailoverThreeMasters(b *testing.B) {
 // failover turned off.
 func benchmarkFailover(b *testing.B, s *testSite, title string) {
 	s.waitReady(readyTimeout)
-	s.run("n1", "muster", "policy", "set", "vip="+labVIP)
-	// The masters restart K3s one at a time to add the address to their certificates.
-	masters := s.masters()
-	for _, name := range masters {
-		s.eventually(readyTimeout, name+" has restarted K3s", func() error { return s.checkNodeArg(s.rows()[name].Hostname, labVIP) })
-	}
-	s.waitHealthy()
+	s.setVIP()
 	s.waitPodConnectivity()
 	require.NoError(b, s.apply(serverManifest("web", 2, webNodePort)+serverManifest("single", 1, singleNodePort)))
-	worker := s.others(masters...)[0]
+	worker := s.others(s.masters()...)[0]
 
 	var ofWorker, ofMaster, ofLeader []downtime
 	for b.Loop() {
@@ -89,6 +83,20 @@ func benchmarkFailover(b *testing.B, s *testSite, title string) {
 		command := fmt.Sprintf("make bench-failover BENCH=%s N=%d", strings.TrimPrefix(name, "Failover"), b.N)
 		require.NoError(b, section.Write(path, name, body, command))
 	}
+}
+
+// setVIP sets the virtual IP, and waits until every master has restarted K3s to add it to its certificate.
+func (s *testSite) setVIP() {
+	s.t.Helper()
+	s.run("n1", "muster", "policy", "set", "vip="+labVIP)
+	for _, name := range s.masters() {
+		s.eventually(readyTimeout, name+" has a certificate for the virtual IP", func() error {
+			_, err := s.Exec(s.t.Context(), name, "curl", "--silent", "--show-error", "--connect-to", "::127.0.0.1:",
+				"--cacert", "/var/lib/rancher/k3s/agent/server-ca.crt", "https://"+labVIP+":6443/ping")
+			return err
+		})
+	}
+	s.waitHealthy()
 }
 
 func downtimeQuantile(all []downtime, q float64) downtime {
