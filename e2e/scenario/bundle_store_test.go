@@ -165,8 +165,7 @@ spec:
 `
 
 // The user's registries.yaml names the image's registry and rewrites its repositories, which both affect the mirror.
-const userRegistries = `
-mirrors:
+const userRegistries = `mirrors:
   registry.example: {endpoint: ["https://mirror.invalid"], rewrite: {"^shop/(.*)": "cache/$1"}}
 `
 
