@@ -148,6 +148,17 @@ func TestLongBundle_CrossesUplinkOnceAndSurvivesBadPeers(t *testing.T) {
 	uplink.offline.Store(true)
 	s.run(full, "umount", fullDir)
 	s.waitBundleStored(v3, full)
+
+	t.Log("the only node with the bundle dies, and one of the others pulls it for all")
+	uplink.offline.Store(false)
+	require.NoError(t, s.Kill(t.Context(), s.names()...))
+	for _, name := range workers {
+		require.NoError(t, os.RemoveAll(filepath.Join(s.NodeDir(name), "usr-local", ".muster", "bundles")))
+	}
+	before = uplink.sent.Load()
+	require.NoError(t, s.Start(t.Context(), workers...))
+	s.waitBundleStored(v3, workers...)
+	require.InEpsilon(t, 2*size, uplink.sent.Load()-before, 0.1)
 }
 
 // bundledPods runs an image that only the bundle has on every node.
