@@ -66,7 +66,7 @@ func benchmarkFailover(b *testing.B, s *testSite, title string) {
 		ofMaster = append(ofMaster, s.measureDowntime("master", follower))
 		ofLeader = append(ofLeader, s.measureDowntime("leader", s.gatherLeadership()))
 	}
-	s.run("n1", "muster", "policy", "set", "failover_after=off")
+	s.run(s.masters()[0], "muster", "policy", "set", "failover_after=off")
 	off := s.measureDowntime("leader, failover off", s.gatherLeadership())
 
 	all := slices.Concat(ofWorker, ofMaster, ofLeader)
@@ -88,7 +88,7 @@ func benchmarkFailover(b *testing.B, s *testSite, title string) {
 // setVIP sets the virtual IP, and waits until every master has restarted K3s to add it to its certificate.
 func (s *testSite) setVIP() {
 	s.t.Helper()
-	s.run("n1", "muster", "policy", "set", "vip="+labVIP)
+	s.run(s.masters()[0], "muster", "policy", "set", "vip="+labVIP)
 	for _, name := range s.masters() {
 		s.eventually(readyTimeout, name+" has a certificate for the virtual IP", func() error {
 			_, err := s.Exec(s.t.Context(), name, "curl", "--silent", "--show-error", "--connect-to", "::127.0.0.1:",
@@ -133,7 +133,9 @@ func (s *testSite) measureDowntime(kind, victim string) downtime {
 	s.waitPodConnectivity()
 	clients, err := s.podAddresses()
 	require.NoError(s.t, err)
-	client := rows[s.others(victim)[0]]
+	// A worker is the harder case, because it may depend on the victim's API server.
+	survivors := s.others(victim)
+	client := rows[survivors[max(0, slices.IndexFunc(survivors, func(name string) bool { return !rows[name].Role.IsMaster() }))]]
 
 	ctx, stop := context.WithCancel(s.t.Context())
 	defer stop()
@@ -157,8 +159,8 @@ func (s *testSite) measureDowntime(kind, victim string) downtime {
 	o := downtime{vip.lastFailureAfter(cut), byName.lastFailureAfter(cut), single.lastFailureAfter(cut)}
 	stop()
 	// The log of a benchmark is truncated, and printed only at its end.
-	fmt.Printf("%s %s (%s): virtual IP %.1f s, Service by name %.1f s, single replica %.1f s\n", cut.Format(time.TimeOnly),
-		kind, victim, o.vip.Seconds(), o.byName.Seconds(), o.single.Seconds())
+	fmt.Printf("%s %s (%s): virtual IP %s; Service by name %s; single replica %s\n", cut.Format(time.TimeOnly), kind, victim,
+		vip.describeFailures(cut), byName.describeFailures(cut), single.describeFailures(cut))
 
 	require.NoError(s.t, s.Start(s.t.Context(), victim))
 	s.waitHealthy()
@@ -172,6 +174,25 @@ func (p *requestProbe) lastFailureAfter(t time.Time) time.Duration {
 		return 0
 	}
 	return max(0, failures[len(failures)-1].Start.Sub(t))
+}
+
+// describeFailures lists the periods with failed requests, in seconds after t. A relapse includes its last error.
+func (p *requestProbe) describeFailures(t time.Time) string {
+	const minGap = 5 * time.Second
+	_, failures := p.results()
+	var periods []string
+	first := 0
+	for i, f := range failures {
+		if i+1 < len(failures) && failures[i+1].Start.Sub(f.Start) < minGap {
+			continue
+		}
+		periods = append(periods, fmt.Sprintf("%.1f to %.1f s", failures[first].Start.Sub(t).Seconds(), f.Start.Sub(t).Seconds()))
+		if first > 0 {
+			periods[len(periods)-1] += fmt.Sprintf(" (%v)", f.Err)
+		}
+		first = i + 1
+	}
+	return strings.Join(periods, ", ")
 }
 
 // waitHealthy waits until all nodes are ready and report no conditions.
