@@ -7,8 +7,11 @@
 //
 // The coordinator acts in two steps, which [decide] chooses:
 //
-//  1. It marks the Node and its pods as not ready. This stops their traffic, and a live kubelet reverts it.
+//  1. It marks the Node, its pods and their endpoints as not ready. This stops their traffic, and a live kubelet
+//     reverts it.
 //  2. It evicts the stateless pods. This cannot be reverted, so it waits for two missed renewals of the Lease.
+//
+// Meanwhile, workers leave the API server of a lost master; see [Reconnector].
 //
 // Stateful pods move only after a user has declared the node powered off; see [Fencer].
 //

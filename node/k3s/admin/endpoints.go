@@ -24,6 +24,15 @@ const (
 	endpointPolls = 10
 )
 
+func endpointSlicesPath(namespace string) string {
+	return "/apis/discovery.k8s.io/v1/namespaces/" + url.PathEscape(namespace) + "/endpointslices"
+}
+
+// followsPods reports whether Kubernetes derives the EndpointSlice with these labels from the readiness of pods.
+func followsPods(labels map[string]string) bool {
+	return labels["endpointslice.kubernetes.io/managed-by"] == "endpointslice-controller.k8s.io"
+}
+
 // backends maps each Service to its pods, and those to whether they serve. Names are "namespace/name".
 type backends map[string]map[string]bool
 
@@ -79,10 +88,9 @@ func (e evictor) backends(ctx context.Context, pods []pod) (backends, error) {
 	}
 	all := backends{}
 	for namespace := range namespaces {
-		path := "/apis/discovery.k8s.io/v1/namespaces/" + url.PathEscape(namespace) + "/endpointslices"
-		err := forEach(ctx, e.endpoints, path, "application/json", func(slice endpointSlice) {
-			if slice.Metadata.Labels["endpointslice.kubernetes.io/managed-by"] != "endpointslice-controller.k8s.io" {
-				return // it need not follow the pods' readiness
+		err := forEach(ctx, e.endpoints, endpointSlicesPath(namespace), "application/json", func(slice endpointSlice) {
+			if !followsPods(slice.Metadata.Labels) {
+				return
 			}
 			service := namespace + "/" + slice.Metadata.Labels["kubernetes.io/service-name"]
 			if all[service] == nil {

@@ -95,7 +95,10 @@ func (c *Cluster) MarkLost(ctx context.Context, name string) error {
 			notReady := p.Status.Conditions.withReady(statusFalse, lostReason, lostMessage)
 			return client.setConditions(ctx, p.path(), p.Metadata.ResourceVersion, notReady)
 		})
-		if err != nil || node.isUnreachable() {
+		if err != nil {
+			return err
+		}
+		if err := client.withdrawEndpoints(ctx, name); err != nil || node.isUnreachable() {
 			return err
 		}
 		unknown := node.Status.Conditions.withReady(statusUnknown, lostReason, lostMessage)
@@ -103,6 +106,45 @@ func (c *Cluster) MarkLost(ctx context.Context, name string) error {
 	})
 	if err != nil {
 		return fmt.Errorf("mark Node %s as lost: %w", name, err)
+	}
+	return nil
+}
+
+// withdrawEndpoints marks a node's endpoints as not ready. The EndpointSlice controller derives the same from the pods,
+// but it has no leader for about 30 seconds if the lost node was that leader. It resyncs any slice that another client
+// changes, so a false alarm leaves nothing behind.
+func (c apiClient) withdrawEndpoints(ctx context.Context, node string) error {
+	type endpointSlice struct {
+		Metadata struct {
+			Name, Namespace, ResourceVersion string
+			Labels                           map[string]string
+		}
+		Endpoints []map[string]any // with all fields, because a merge patch replaces the whole list
+	}
+	var changed []endpointSlice
+	err := forEach(ctx, c, "/apis/discovery.k8s.io/v1/endpointslices", "application/json", func(slice endpointSlice) {
+		isChanged := false
+		for _, endpoint := range slice.Endpoints {
+			if state, _ := endpoint["conditions"].(map[string]any); endpoint["nodeName"] == node && state["serving"] == true {
+				state["ready"], state["serving"], isChanged = false, false, true
+			}
+		}
+		if isChanged && followsPods(slice.Metadata.Labels) {
+			changed = append(changed, slice)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, slice := range changed {
+		path := endpointSlicesPath(slice.Metadata.Namespace) + "/" + url.PathEscape(slice.Metadata.Name)
+		err := c.sendJSON(ctx, http.MethodPatch, path, map[string]any{
+			"metadata": map[string]any{"resourceVersion": slice.Metadata.ResourceVersion}, "endpoints": slice.Endpoints,
+		})
+		// A conflict shows that the controller is running.
+		if err := ignoreStatus(err, http.StatusConflict, http.StatusNotFound); err != nil {
+			return err
+		}
 	}
 	return nil
 }

@@ -64,7 +64,7 @@ func TestPod_FailsOverOnlyIfStatelessWithoutOwnToleration(t *testing.T) {
 // lostNode is an API server with the Node n1. It records writes without applying them.
 type lostNode struct {
 	ready, taints string
-	pods          []string
+	pods, slices  []string
 	conflict      string // the path of a write that fails
 	writes        []string
 	bodies        map[string]string
@@ -87,6 +87,8 @@ func (f *lostNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, node)
 	case path == "pods":
 		fmt.Fprintf(w, `{"items": [%s]}`, strings.Join(f.pods, ","))
+	case strings.HasSuffix(path, "/endpointslices"):
+		fmt.Fprintf(w, `{"items": [%s]}`, strings.Join(f.slices, ","))
 	case strings.HasSuffix(path, "kube-node-lease/leases/n1"):
 		fmt.Fprint(w, `{"spec": {"renewTime": "2026-01-01T00:00:00.000000Z", "leaseDurationSeconds": 40}}`)
 	}
@@ -185,4 +187,30 @@ func TestReturnToService_WaitsUntilNodeIsReadyWithoutStatefulPods(t *testing.T) 
 		"metadata": {"resourceVersion": "7", "labels": {"`+outOfServiceLabel+`": null}, "annotations": {}},
 		"spec": {"taints": [{"key": "own", "effect": "NoExecute"}]}
 	}`, f.bodies["nodes/n1"])
+}
+
+func TestMarkLost_WithdrawsEndpointsWithoutControllerManager(t *testing.T) {
+	endpoint := func(node string, serving bool) string {
+		return fmt.Sprintf(`{"nodeName": %q, "zone": "a", "conditions": {"ready": %[2]t, "serving": %[2]t}}`, node, serving)
+	}
+	slice := func(name, manager string, endpoints ...string) string {
+		return fmt.Sprintf(`{"endpoints": [%s], "metadata": {"name": %q, "namespace": "shop", "resourceVersion": "5",
+			"labels": {"endpointslice.kubernetes.io/managed-by": %q}}}`, strings.Join(endpoints, ","), name, manager)
+	}
+	const kubernetes = "endpointslice-controller.k8s.io"
+	c, f := newLostNode(t)
+	f.pods, f.ready = nil, statusUnknown
+	f.slices = []string{
+		slice("raced", kubernetes, endpoint("n1", true)),
+		slice("web", kubernetes, endpoint("n1", true), endpoint("n2", true)),
+		slice("withdrawn", kubernetes, endpoint("n1", false)),
+		slice("elsewhere", kubernetes, endpoint("n2", true)),
+		slice("custom", "example.com", endpoint("n1", true)),
+	}
+	f.conflict = endpointSlicesPath("shop") + "/raced"
+	require.NoError(t, c.MarkLost(t.Context(), "n1"))
+	web := endpointSlicesPath("shop") + "/web"
+	require.Equal(t, []string{"PATCH " + web}, f.writes)
+	require.JSONEq(t, `{"metadata": {"resourceVersion": "5"}, "endpoints": [`+endpoint("n1", false)+","+endpoint("n2", true)+"]}",
+		f.bodies[web])
 }
