@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"compress/gzip"
 	"context"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -19,7 +20,8 @@ import (
 )
 
 const (
-	// HelmVersion is the Helm release that is downloaded. e2e/helm builds the same version.
+	// HelmVersion is the Helm release that is downloaded. e2e/helm builds the same version. Change
+	// helmChecksums with it.
 	HelmVersion = "v4.3.2"
 	// helmURL is where Helm publishes its releases. The file names are from scripts/release-notes.sh in helm/helm.
 	helmURL = "https://get.helm.sh/"
@@ -28,6 +30,12 @@ const (
 	// helmRetryDelay is the delay before a failed download is retried.
 	helmRetryDelay = time.Minute
 )
+
+// helmChecksums holds the SHA-256 of HelmVersion's Linux archives, by architecture. They are in its release notes.
+var helmChecksums = map[string]string{
+	"amd64": "d1c0278d46beab79582d7e50f5b3dc206944ba8e577cde618513fd07daa53983",
+	"arm64": "df31cb61680ef728f82c770e5280dd565617bee6b039d37e85c677288be4bbb0",
+}
 
 // helmPaths are where OS images and Helm's installer put the binary.
 var helmPaths = []string{"/usr/bin/helm", "/usr/local/bin/helm"}
@@ -40,6 +48,7 @@ type HelmFinder struct {
 	// dir holds only the download. root is prepended to helmPaths.
 	dir, root string
 	baseURL   string
+	checksum  string // of the archive, in hex
 	download  downloader
 
 	downloadErr error // from the last download
@@ -50,7 +59,7 @@ type HelmFinder struct {
 // downloads.
 func NewHelmFinder(dir string, client *http.Client) *HelmFinder {
 	return &HelmFinder{
-		dir: filepath.Join(dir, "helm"), baseURL: helmURL,
+		dir: filepath.Join(dir, "helm"), baseURL: helmURL, checksum: helmChecksums[runtime.GOARCH],
 		download: downloader{client: client, stall: stallTimeout, max: maxDownloadSize},
 	}
 }
@@ -59,7 +68,7 @@ func NewHelmFinder(dir string, client *http.Client) *HelmFinder {
 func (f *HelmFinder) SetProgress(progress func(done, total int64)) { f.download.progress = progress }
 
 // Find returns the path of a Helm 4 binary: the OS image's, one that the user installed, or a download that matches
-// Helm's published checksum. It runs the binary to check its version, so call it only when there is work for Helm. The
+// the built-in checksum. It runs the binary to check its version, so call it only when there is work for Helm. The
 // error wraps [ErrNoHelm] and includes the remedy.
 func (f *HelmFinder) Find(ctx context.Context) (string, error) {
 	for _, path := range helmPaths {
@@ -103,9 +112,9 @@ func isSupportedHelm(ctx context.Context, path string) bool {
 func (f *HelmFinder) install(ctx context.Context, path string) error {
 	platform := "linux-" + runtime.GOARCH
 	name := "helm-" + HelmVersion + "-" + platform + ".tar.gz"
-	want, err := fetchChecksum(ctx, f.download.client, f.baseURL+name+".sha256sum", name)
-	if err != nil {
-		return err
+	want, err := hex.DecodeString(f.checksum)
+	if err != nil || len(want) == 0 {
+		return fmt.Errorf("no checksum is known for %s", platform)
 	}
 	if err := os.RemoveAll(f.dir); err != nil { // leftovers of an interrupted download
 		return err

@@ -39,7 +39,7 @@ func helmArchive(t *testing.T, member, content string) []byte {
 	return archive.Bytes()
 }
 
-// newTestHelmFinder returns a finder whose server publishes the checksum of one archive and serves another.
+// newTestHelmFinder returns a finder that expects one archive, and whose server serves another.
 func newTestHelmFinder(t *testing.T, published, served []byte) (f *HelmFinder, requests *atomic.Int32) {
 	t.Helper()
 	const name = "helm-" + HelmVersion + "-linux-" + runtime.GOARCH + ".tar.gz"
@@ -47,8 +47,6 @@ func newTestHelmFinder(t *testing.T, published, served []byte) (f *HelmFinder, r
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		switch r.URL.Path {
-		case "/" + name + ".sha256sum":
-			fmt.Fprintf(w, "%x  %s\n", sha256.Sum256(published), name)
 		case "/" + name:
 			_, _ = w.Write(served)
 		default:
@@ -57,7 +55,7 @@ func newTestHelmFinder(t *testing.T, published, served []byte) (f *HelmFinder, r
 	}))
 	t.Cleanup(server.Close)
 	f = NewHelmFinder(t.TempDir(), server.Client())
-	f.root, f.baseURL = t.TempDir(), server.URL+"/"
+	f.root, f.baseURL, f.checksum = t.TempDir(), server.URL+"/", fmt.Sprintf("%x", sha256.Sum256(published))
 	return f, requests
 }
 
@@ -93,7 +91,7 @@ func TestHelmFinder_DownloadsOnce(t *testing.T) {
 	again, err := f.Find(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, path, again)
-	require.EqualValues(t, 2, requests.Load(), "the checksum and the archive")
+	require.EqualValues(t, 1, requests.Load())
 	files, err := os.ReadDir(f.dir)
 	require.NoError(t, err)
 	require.Len(t, files, 1)
@@ -114,7 +112,7 @@ func TestHelmFinder_RejectsBadDownload(t *testing.T) {
 				_, err := f.Find(t.Context())
 				require.ErrorIs(t, err, ErrNoHelm)
 			}
-			require.EqualValues(t, 2, requests.Load(), "the retry is delayed")
+			require.EqualValues(t, 1, requests.Load(), "the retry is delayed")
 			files, err := os.ReadDir(f.dir)
 			require.NoError(t, err)
 			require.Empty(t, files)
@@ -122,7 +120,7 @@ func TestHelmFinder_RejectsBadDownload(t *testing.T) {
 			f.retryAfter = time.Time{}
 			_, err = f.Find(t.Context())
 			require.ErrorIs(t, err, ErrNoHelm)
-			require.EqualValues(t, 4, requests.Load())
+			require.EqualValues(t, 2, requests.Load())
 		})
 	}
 }
