@@ -17,10 +17,10 @@ import (
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
-// findBundle reads the metadata of the bundle at source, without verifying its signature. The bundle is closed. It is
-// nil if source is an OS image.
+// findBundle reads and verifies the metadata of the bundle at source, so that an unsigned one writes nothing to the
+// store. The bundle is closed. It is nil if source is an OS image.
 func (s Stager) findBundle(ctx context.Context, source image.Source, o image.Options) (*bundle.Bundle, error) {
-	o.Key, o.Cache = nil, ""
+	o.Cache = ""
 	if digest, isSite := strings.CutPrefix(source.String(), imageref.Site+":"); isSite { // this node may be its only source
 		o.Cache, o.PeerSocket = s.Cache, s.bundleSocket()
 		if dir, has := s.Bundles.CacheDir(digest); has {

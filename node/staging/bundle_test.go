@@ -116,3 +116,17 @@ func TestImportNewest_KeepsAllOfABundleForPeers(t *testing.T) {
 	_, whole := image.OpenBlobStore(s.Cache).HasImage(systemDigest)
 	require.True(t, whole)
 }
+
+func TestImportNewest_ReportsBadBundleAndStoresNothing(t *testing.T) {
+	s, path := Stager{Bundles: bundlestore.Store{Dir: t.TempDir()}}, filepath.Join(t.TempDir(), "shop.tar")
+	bundletest.Build(t, bundletest.Spec{Images: webImage("a")}).WriteArchive(t, path)
+	o := image.Options{Key: bundletest.NewKey(t).Public}
+	_, err := s.importNewest(t.Context(), filepath.Dir(path), "", o, silent{})
+	require.ErrorIs(t, err, image.ErrUnsigned)
+	require.Empty(t, s.Bundles.Caches())
+
+	const intoSecondHeader = 1100
+	require.NoError(t, os.Truncate(path, intoSecondHeader))
+	_, err = s.importNewest(t.Context(), filepath.Dir(path), "", o, silent{})
+	require.ErrorIs(t, err, image.ErrTruncated, "the drive was unplugged too early")
+}

@@ -107,6 +107,9 @@ func openTarFiles(ctx context.Context, at, scratch string) (_ layoutFiles, err e
 		if errors.Is(err, io.EOF) {
 			break
 		}
+		if errors.Is(err, io.ErrUnexpectedEOF) && n > 0 { // a shorter file may be anything
+			return nil, fmt.Errorf("read archive: %w", ErrTruncated)
+		}
 		if err != nil {
 			return nil, fmt.Errorf("read archive: %w: %w", ErrMalformed, err)
 		}

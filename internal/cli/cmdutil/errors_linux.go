@@ -50,7 +50,7 @@ var (
 		{upgrade.ErrDamaged, "run `muster state --verify` to check every slot"},
 		{image.ErrPlatform, "use an image built for this architecture, or set --platform if the command supports it"},
 		{image.ErrNotPushed, "for a local image, run `podman save -o os.tar NAME` (or docker save) and use ocifile:os.tar"},
-		{image.ErrTruncated, "fetch or push the image again"},
+		{image.ErrTruncated, "copy, fetch or push the image again"},
 		{image.ErrDigest, "the image was corrupted at the source or in transit. Push it again, or use another mirror"},
 		{image.ErrUnsafe, "do not use this image"},
 		{deploy.ErrNoXorriso, "install it: `apt-get install xorriso` (Debian, Ubuntu), `dnf install xorriso` (Fedora)"},
