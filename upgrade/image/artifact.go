@@ -106,8 +106,8 @@ func (a *Artifact) Claims(ctx context.Context, key []byte) ([]map[string]string,
 	return found.claims, found.requireOne(a.blobs)
 }
 
-// Signatures returns the layers that hold the root's signatures, unverified. It also stores them in [Options.Cache],
-// where other nodes find them.
+// Signatures returns the layers that hold the root's signatures, unverified. Those of a layout are also stored in
+// [Options.Cache], where other nodes find them.
 func (a *Artifact) Signatures(ctx context.Context) ([]v1.Descriptor, error) {
 	layers, err := a.blobs.signatures(ctx, a.root.Digest)
 	if err != nil {

@@ -90,6 +90,37 @@ func TestImport_SharesSignedImageWithPeers(t *testing.T) {
 	require.ErrorContains(t, err, "site peers")
 }
 
+func TestOpen_LyingPeerCannotReplaceSignatures(t *testing.T) {
+	key, err := os.ReadFile("testdata/cosign/ec.pub")
+	require.NoError(t, err)
+	file, err := Parse("ocifile:testdata/cosign/image")
+	require.NoError(t, err)
+	seed, liar := t.TempDir(), t.TempDir()
+	shared, err := file.Import(t.Context(), Options{Cache: seed})
+	require.NoError(t, err)
+	_, err = file.Import(t.Context(), Options{Cache: liar})
+	require.NoError(t, err)
+	signed, err := v1.NewHash(strings.TrimPrefix(shared.String(), "site:"))
+	require.NoError(t, err)
+	forged, err := openCache(liar)
+	require.NoError(t, err)
+	require.NoError(t, forged.putSignatures(signed, []v1.Descriptor{{MediaType: "text/plain", Digest: signed}}))
+	socket, _ := fakeAgent(t, liar, nil)
+
+	open(t, shared.String(), Options{Cache: seed, Key: key, PeerSocket: socket})
+
+	victim := Options{Cache: t.TempDir(), Key: key, PeerSocket: socket}
+	_, err = shared.Open(t.Context(), victim)
+	require.Error(t, err)
+	_, err = OpenBlobStore(victim.Cache).Signatures(signed)
+	require.ErrorIs(t, err, os.ErrNotExist, "it would pass the forgery on")
+
+	victim.PeerSocket, _ = fakeAgent(t, seed, nil)
+	open(t, shared.String(), victim)
+	_, err = OpenBlobStore(victim.Cache).Signatures(signed)
+	require.NoError(t, err)
+}
+
 func TestImport_SharesRootfsAsImage(t *testing.T) {
 	files := map[string]string{"etc/os-release": "IMAGE_VERSION=v1\n", "usr/lib/x": "1"}
 	root, first := localTree(t, files), t.TempDir()

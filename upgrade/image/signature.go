@@ -112,6 +112,9 @@ func (v *verifier) verifyChain(ctx context.Context, store blobSource, chain []v1
 			isForeign := errors.Is(err, ErrSignature) && !errors.As(err, new(unreadableError))
 			switch {
 			case err == nil:
+				if err := shareSignatures(store, signed, layers); err != nil {
+					found.unread = append(found.unread, err)
+				}
 				found.isRootSigned = found.isRootSigned || signed == chain[0]
 				if found.claims = append(found.claims, claim); !all {
 					return found
@@ -127,6 +130,15 @@ func (v *verifier) verifyChain(ctx context.Context, store blobSource, chain []v1
 		}
 	}
 	return found
+}
+
+// shareSignatures caches downloaded signatures for other nodes. One of them must be valid, or a lying peer could
+// replace every node's copy.
+func shareSignatures(store blobSource, signed v1.Hash, layers []v1.Descriptor) error {
+	if r, isRemote := store.(*registry); isRemote {
+		return r.cache.putSignatures(signed, layers)
+	}
+	return nil
 }
 
 var errTooManySignatures = unreadableError{fmt.Sprintf("there are more than %d signatures", maxSignatures)}

@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -77,15 +78,27 @@ func mayBeSignature(d v1.Descriptor) bool {
 	return (isGeneric || isSigstore) && !isAttestation(d.Annotations)
 }
 
-// signatures implements [blobSource]. It uses the first host that has any, and caches the result for other nodes.
+// signatures implements [blobSource]. If the only hosts are peers, which may lie, this node's own copy comes first.
 func (r *registry) signatures(ctx context.Context, signed v1.Hash) ([]v1.Descriptor, error) {
-	tagged, referrers, err := r.listSignatures(ctx, signed)
+	fetched, err := r.fetchSignatures(ctx, signed)
 	onlyPeers := len(r.hosts) == 1 && r.hosts[0].isPeers
-	if tagged == nil && onlyPeers { // this node may be the one that seeds the image
-		if own, missing := r.cache.Signatures(signed); missing == nil {
-			tagged, err = own, nil
+	raw, missing := r.cache.Signatures(signed)
+	if !onlyPeers || missing != nil {
+		return fetched, err
+	}
+	own, err := taggedSignatures(raw)
+	for _, d := range fetched {
+		isKnown := slices.ContainsFunc(own, func(other v1.Descriptor) bool { return reflect.DeepEqual(d, other) })
+		if !isKnown && len(own) < maxSignatures {
+			own = append(own, d)
 		}
 	}
+	return own, err
+}
+
+// fetchSignatures returns the signatures of the first host that has any.
+func (r *registry) fetchSignatures(ctx context.Context, signed v1.Hash) ([]v1.Descriptor, error) {
+	tagged, referrers, err := r.listSignatures(ctx, signed)
 	var layers []v1.Descriptor
 	if tagged != nil {
 		var invalid error
@@ -110,9 +123,6 @@ func (r *registry) signatures(ctx context.Context, signed v1.Hash) ([]v1.Descrip
 			break
 		}
 		layers = append(layers, more...)
-	}
-	if len(layers) > 0 {
-		err = cmp.Or(err, r.cache.putSignatures(signed, layers))
 	}
 	return layers, err
 }

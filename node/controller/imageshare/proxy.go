@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"math/rand/v2"
 	"net/http"
 	"path"
 	"slices"
@@ -131,7 +132,11 @@ func (p *Proxy) fetchFromPeers(ctx context.Context, resp *response) error {
 	defer ticker.Stop()
 	for {
 		busy := false
-		for _, h := range p.rankSeeders(swarm, registryTried) {
+		seeders := p.rankSeeders(swarm, registryTried)
+		if resp.digest == "" { // signatures have no digest that would expose a liar, so each attempt asks another member
+			rand.Shuffle(len(seeders), func(i, j int) { seeders[i], seeders[j] = seeders[j], seeders[i] })
+		}
+		for _, h := range seeders {
 			before := resp.sent
 			err := p.fetchFrom(ctx, h, resp)
 			progressed := err == nil || resp.sent-before >= minProgressBytes // a trickle of data must not prevent trying other members

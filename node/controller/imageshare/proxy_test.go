@@ -495,3 +495,18 @@ func FuzzRequest(f *testing.F) {
 		}
 	})
 }
+
+func TestImageProxy_AsksDifferentPeersForSignatures(t *testing.T) {
+	serve := servesFrom(newFakeStore(nil, 0))
+	n := fakeSwarm{
+		site:  Swarm{Self: "a", Seeders: []Seeder{{ID: "liar", Local: true}, {ID: "seed", Partial: true, Local: true}}},
+		serve: map[roles.NodeID]func(Stream){"liar": serve, "seed": serve},
+	}
+	proxy := n.proxy()
+	for range 64 {
+		got, _ := get(t, proxy, "sha256-"+hexOf(nil)+".sig", 0, 0)
+		require.Equal(t, http.StatusOK, got.Code)
+	}
+	n.done.Wait()
+	require.Contains(t, n.requests, roles.NodeID("seed"))
+}
