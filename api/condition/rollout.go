@@ -114,6 +114,10 @@ var (
 		Code: "NoRollbackImage", Severity: Warning,
 		Message: "The node has no other good image to roll back to.",
 	})
+	RollbackImagePredatesBundles = define(Definition{
+		Code: "RollbackImagePredatesBundles", Severity: Warning,
+		Message: "The node does not roll back to {image}, whose version of Muster cannot manage a site with an application.",
+	})
 	IntermediateImageMissing = define(Definition{
 		Code: "IntermediateImageMissing", Severity: Warning,
 		Message: "The node runs {current}, which is too old to upgrade directly to {image}, and the rollout has no " +

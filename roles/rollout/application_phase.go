@@ -54,7 +54,7 @@ func (s *Input) trialBlocker() condition.List {
 		return s.BlockedReason.List()
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.State.Leases)) {
-		if _, held := s.activeHold(id); !held {
+		if _, held := s.activeHold(id); !held && !s.isOverdueWorker(id) {
 			return condition.WaitingForReboot.New("node", id).List()
 		}
 	}
@@ -79,6 +79,14 @@ func (s *Input) trialBlocker() condition.List {
 		return condition.WaitingForWindow.New("time", at.Format(displayTimeLayout)).List()
 	}
 	return nil
+}
+
+// isOverdueWorker reports whether a worker has failed to return from a restart that it requested. It keeps its lease,
+// but delays a trial no more than any other offline node.
+func (s *Input) isOverdueWorker(id string) bool {
+	m := s.machine(id)
+	isRequested := m != nil && s.State.Leases[id].isRequested()
+	return isRequested && !m.Master && s.timeInStep(m) >= requestedRestartTimeout
 }
 
 // isOSNew reports whether at least half of the machines with A/B slots do not run the target's OS image. Fewer are only

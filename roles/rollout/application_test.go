@@ -30,7 +30,8 @@ func (h *applicationModel) check(t *rapid.T, d Decision) {
 		require.NotContains(t, h.State.Holds, "", "the rollout is paused")
 		for _, node := range h.nodes {
 			_, held := h.State.Holds[node.ID]
-			require.False(t, node.gone && !held, "%s is restarting", node.ID)
+			isOverdue := !node.Master && h.timeInStep(node.Machine) >= requestedRestartTimeout
+			require.False(t, node.gone && !held && !isOverdue, "%s is restarting", node.ID)
 			require.True(t, !node.Master || !node.Alive || slices.Contains(node.Applications, d.Application.Digest))
 		}
 		if d.Application.NoRollback {
@@ -260,4 +261,32 @@ func TestStatus_HaltsWhenRollbackIsOverdue(t *testing.T) {
 	s.badApplications["v8"] = false
 	s.coordinate(time.Minute)
 	require.True(t, Status(s.Input).Conditions.Has(condition.ApplicationRolledBack))
+}
+
+func TestTrial_DoesNotWaitForeverForRebootingWorker(t *testing.T) {
+	bundle := Image{}.withApplication("v9")
+	for id, begins := range map[string]bool{"w1": true, "m2": false} {
+		s := testSite(withLease(id, Lease{Fence: 3, Subject: Reboot(""), Started: true}), withMachine(id, dead))
+		s.State.Target = NewTarget(bundle)
+		for _, m := range s.Machines {
+			m.Applications = []string{bundle.Application.Digest}
+		}
+		require.NotContains(t, Next(s), BeginTrial{bundle.Application})
+		inStepFor(id, requestedRestartTimeout)(&s)
+		require.Equal(t, begins, Apply(s.State, Next(s)...).Application.Mode == ModeTrial, id)
+	}
+}
+
+// An older version cannot write a rollout record with applications, so it could neither coordinate nor upgrade again.
+func TestUndo_SkipsImageThatPredatesBundles(t *testing.T) {
+	s := newSimulation(1, 1, oldOS)
+	s.rollOut(userStart(newOS.withApplication("v9")))
+	s.node("m1").PreviousPredatesBundles = true
+	s.commit(Undo{})
+	for range 60 {
+		s.tick()
+	}
+	require.Equal(t, newOS.Digest, s.node("m1").Running.Digest)
+	require.True(t, MachineProgress(s.Input, "m1").Conditions.Has(condition.RollbackImagePredatesBundles))
+	require.Equal(t, oldOS.Digest, s.node("w1").Running.Digest)
 }

@@ -10,7 +10,7 @@ import (
 // cannot update a State that holds one, because they limit the size of unknown fields.
 //
 // Bundles wait until every node runs this level, but not for the nodes' other slots. Otherwise the bundle that brings
-// the new version could not install its application.
+// the new version could not install its application. Instead, [Undo] skips a node whose other slot is older.
 const BundleFeatureLevel = 2
 
 // outdatedMachine returns a member that does not support bundles, or nil.

@@ -71,7 +71,8 @@ type Machine struct {
 	// ApplicationProblem is why the node cannot stage an application.
 	ApplicationProblem condition.Condition
 	// PredatesBundles means that the node runs a version of Muster below [BundleFeatureLevel].
-	PredatesBundles bool
+	// PreviousPredatesBundles means the same for Previous.
+	PredatesBundles, PreviousPredatesBundles bool
 	// Rejected is the digest of an image that the node found faulty.
 	Rejected string
 	// RollbackReason is why the node last rolled back.
