@@ -65,11 +65,14 @@ downloaded again. --key verifies the OS image; sign the bundle itself with cosig
 		if err != nil {
 			return cmdutil.UsageError(err)
 		}
-		spec.Version = cmp.Or(version, spec.Version)
-		o := pack.Options{Helm: pack.HelmProgram(cmp.Or(os.Getenv("HELM_BIN"), "helm"))}
+		if spec.Version = cmp.Or(version, spec.Version); spec.Version == "" {
+			return cmdutil.UsageError(fmt.Errorf("%s has no version; add one, such as `version: v1`, or use --version", args[0]))
+		}
+		var o pack.Options
 		if o.Images, err = imageOptions(); err != nil {
 			return err
 		}
+		o.Helm = pack.HelmProgram{Path: cmp.Or(os.Getenv("HELM_BIN"), "helm"), Insecure: o.Images.Insecure}
 		meter := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
 		o.Images.Progress = meter.ShowProgress
 		digest, err := out.write(func(layout, archive string) (string, error) {

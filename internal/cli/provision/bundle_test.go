@@ -24,7 +24,7 @@ func TestBundlePack_WritesWhatInspectShows(t *testing.T) {
 	write("pod.yaml", "{apiVersion: v1, kind: Pod, spec: {containers: [{image: web}]}}")
 	spec := write("bundle.yaml", "charts: [{name: web, namespace: shop, manifests: pod.yaml}]\n"+
 		"images: [{name: web, from: 'ocifile:"+bundletest.ImageLayout(t, []string{image.DefaultPlatform()})+"'}]")
-	archive := filepath.Join(dir, "shop.tar")
+	archive := filepath.Join(dir, "new", "shop.tar")
 	packed := clitest.Run(t, "", "bundle", "pack", spec, "--out", archive, "--version", "v9")
 	require.Equal(t, api.ExitOK, packed.Code, packed.Stderr)
 	require.Contains(t, packed.Stderr, "docker.io/library/web:latest", "progress")
@@ -45,10 +45,13 @@ func TestBundlePack_WritesWhatInspectShows(t *testing.T) {
 		{"bundle", "pack", spec, "--version", "v9"},
 		{"bundle", "pack", spec, "--out", archive},
 		{"bundle", "pack", spec + ".missing", "--out", archive},
+		{"bundle", "pack", spec, "--version", "v9", "--out", dir + "/registry.example/shop:v9"},
+		{"bundle", "pack", spec, "--version", "v9", "--out", dir + "/shop.tar.gz"},
 		{"image", "check", "ocifile:" + archive},
 	} {
 		require.Equal(t, api.ExitUsage, clitest.Run(t, "", args...).Code, args)
 	}
+	write("Chart.yaml", "")
 	needsHelm := write("helm.yaml", "{version: v1, charts: [{name: a, namespace: b, chart: .}]}")
 	failed := clitest.Run(t, "", "bundle", "pack", needsHelm, "--out", archive)
 	require.Equal(t, api.ExitFailed, failed.Code)

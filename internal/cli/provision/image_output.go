@@ -3,6 +3,7 @@ package provision
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -19,8 +20,14 @@ func (o *imageOutput) addTo(c *cobra.Command) {
 
 func (o *imageOutput) Set(path string) error {
 	target := &o.layout
-	if strings.HasSuffix(path, ".tar") {
+	switch _, missing := os.Stat(path); {
+	case strings.HasSuffix(path, ".tar"):
 		target = &o.archive
+	case missing == nil:
+	case strings.Contains(filepath.Base(path), ".tar.") || strings.HasSuffix(path, ".tgz"):
+		return errors.New("an archive's name must end in .tar; its layers are compressed already")
+	case strings.Contains(filepath.Base(path), ":"):
+		return errors.New("it must be a path, not a reference; write a directory and push that with `crane push`")
 	}
 	if *target != "" {
 		return errors.New("specify at most one directory and one .tar file")
@@ -37,6 +44,9 @@ func (o *imageOutput) isEmpty() bool { return *o == imageOutput{} }
 
 // write calls do with the paths to write. An archive is built from a layout, which is temporary unless it was requested.
 func (o *imageOutput) write(do func(layout, archive string) (digest string, err error)) (string, error) {
+	if err := os.MkdirAll(filepath.Dir(o.archive), 0o755); err != nil { // the archive is written last
+		return "", err
+	}
 	if o.layout != "" {
 		return do(o.layout, o.archive)
 	}

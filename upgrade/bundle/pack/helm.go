@@ -3,6 +3,7 @@ package pack
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -17,11 +18,20 @@ import (
 	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
-// HelmProgram implements [Helm] with the program of this name or path. It uses the user's repositories and logins.
-type HelmProgram string
+// HelmProgram implements [Helm] with the helm command. It uses the user's repositories and logins.
+type HelmProgram struct {
+	// Path may also be a name in PATH.
+	Path string
+	// Insecure allows repositories and registries with an untrusted certificate or plain HTTP.
+	Insecure bool
+}
 
 // Package implements [Helm]. It removes the timestamps, so that nodes recognise an unchanged chart.
 func (h HelmProgram) Package(ctx context.Context, dir string) ([]byte, error) {
+	if _, err := os.Stat(filepath.Join(dir, "Chart.yaml")); errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("%w: %s has no Chart.yaml; for plain YAML files, use `manifests` instead of `chart`",
+			ErrSpec, dir)
+	}
 	archive, err := h.produceArchive(ctx, "package", dir)
 	if err != nil {
 		return nil, err
@@ -47,7 +57,21 @@ func (h HelmProgram) Package(ctx context.Context, dir string) ([]byte, error) {
 
 // Pull implements [Helm].
 func (h HelmProgram) Pull(ctx context.Context, chart, repo, version string) ([]byte, error) {
-	return h.produceArchive(ctx, "pull", "--repo="+repo, "--version="+version, "--", chart)
+	pull := func(flags ...string) ([]byte, error) {
+		return h.produceArchive(ctx, "pull", append(flags, "--repo="+repo, "--version="+version, "--", chart)...)
+	}
+	if !h.Insecure {
+		return pull()
+	}
+	archive, err := pull("--insecure-skip-tls-verify")
+	if err != nil && strings.HasPrefix(cmp.Or(repo, chart), "oci://") { // Helm tries only one of the two
+		archive, plainErr := pull("--plain-http")
+		if plainErr != nil {
+			return nil, errors.Join(err, plainErr)
+		}
+		return archive, nil
+	}
+	return archive, err
 }
 
 // produceArchive runs a command that writes one chart archive, and returns that.
@@ -101,7 +125,7 @@ func (h HelmProgram) Template(
 
 // run returns Helm's standard output, or its error message.
 func (h HelmProgram) run(ctx context.Context, args ...string) ([]byte, error) {
-	out, err := exec.CommandContext(ctx, string(h), args...).Output()
+	out, err := exec.CommandContext(ctx, h.Path, args...).Output()
 	exit, exited := errors.AsType[*exec.ExitError](err)
 	switch {
 	case err == nil:
@@ -115,5 +139,22 @@ func (h HelmProgram) run(ctx context.Context, args ...string) ([]byte, error) {
 	if message = strings.TrimSpace(strings.TrimPrefix(message, "Error: ")); message == "" {
 		message = exit.String()
 	}
+	for _, hint := range helmHints {
+		if strings.Contains(message, hint.symptom) {
+			message += "\n" + hint.remedy
+			break
+		}
+	}
 	return nil, fmt.Errorf("helm %s: %s", args[0], sanitize.Text(message))
 }
+
+// helmHints adds the next step to Helm's messages, which are all that it reports about a failure.
+var helmHints = []struct{ symptom, remedy string }{
+	{"missing in charts/ directory", "Run `helm dependency build` on the chart first."},
+	{"HTTP response to HTTPS client", "To allow plain HTTP, use --insecure."},
+	{"execution error at", placeholderHint},
+	{"nil pointer evaluating", placeholderHint},
+	{"specifications of the schema", placeholderHint},
+}
+
+const placeholderHint = "If the chart needs values that each site sets, give examples in `placeholder_values`."

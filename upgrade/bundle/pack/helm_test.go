@@ -17,11 +17,11 @@ import (
 func realHelm(t *testing.T) HelmProgram {
 	t.Helper()
 	if path := os.Getenv("HELM_BIN"); path != "" {
-		return HelmProgram(path)
+		return HelmProgram{Path: path}
 	}
 	out, err := exec.CommandContext(t.Context(), "../../../e2e/helm/build").Output()
 	require.NoError(t, err, "build Helm")
-	return HelmProgram(strings.TrimSpace(string(out)))
+	return HelmProgram{Path: strings.TrimSpace(string(out))}
 }
 
 func TestLongHelm_PackagesReproduciblyAndRendersHooks(t *testing.T) {
@@ -58,6 +58,7 @@ skip_images: [migrate]`,
 	require.Equal(t, []string{"docker.io/library/migrate:latest", "docker.io/library/till:9"}, names)
 	_, err = helm.Template(t.Context(), "till", "shop", archive)
 	require.ErrorContains(t, err, "set a password")
+	require.ErrorContains(t, err, "placeholder_values")
 }
 
 func TestLongHelm_DoesNotEvaluatePlainManifests(t *testing.T) {
@@ -76,4 +77,18 @@ func TestLongHelm_DoesNotEvaluatePlainManifests(t *testing.T) {
 	for n := range want {
 		require.Equal(t, want[n].fields, got[n].fields)
 	}
+}
+
+func TestHelmProgram_PullsOverPlainHTTPOnlyIfInsecure(t *testing.T) {
+	helm := HelmProgram{Path: filepath.Join(t.TempDir(), "helm")}
+	const script = `#!/bin/sh
+[ "$4" = --plain-http ] && echo chart >"$3/till.tgz" && exit
+echo "Error: server gave HTTP response to HTTPS client" >&2; exit 1`
+	require.NoError(t, os.WriteFile(helm.Path, []byte(script), 0o755))
+	_, err := helm.Pull(t.Context(), "oci://registry.example/till", "", "")
+	require.ErrorContains(t, err, "--insecure")
+	helm.Insecure = true
+	archive, err := helm.Pull(t.Context(), "oci://registry.example/till", "", "")
+	require.NoError(t, err)
+	require.Equal(t, "chart\n", string(archive))
 }

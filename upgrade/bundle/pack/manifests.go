@@ -3,6 +3,7 @@ package pack
 import (
 	"bufio"
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -61,6 +62,26 @@ func parseObjects(text []byte) (all []object, _ error) {
 			all = append(all, o)
 		}
 	}
+}
+
+// expandLists replaces each List, such as the output of `kubectl get -o yaml`, by its items.
+func expandLists(objects []object) (all []object, _ error) {
+	for _, o := range objects {
+		if o.kind() != "List" {
+			all = append(all, o)
+			continue
+		}
+		items, _ := o.fields["items"].([]any)
+		for _, item := range items {
+			text, err := json.Marshal(item)
+			if err != nil {
+				return nil, err
+			}
+			fields, _ := item.(map[string]any)
+			all = append(all, object{fields: fields, text: text})
+		}
+	}
+	return all, nil
 }
 
 // findImages returns the normalized names of the images in a stream of objects, sorted.
@@ -190,6 +211,9 @@ func readManifest(file string) ([]object, error) {
 		return nil, err
 	}
 	objects, err := parseObjects(text)
+	if err == nil {
+		objects, err = expandLists(objects)
+	}
 	for n, o := range objects {
 		if o.kind() == "" || stringAt(o.fields, "apiVersion") == "" {
 			return nil, fmt.Errorf("object %d has no kind or no apiVersion", n+1)

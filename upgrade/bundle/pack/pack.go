@@ -102,13 +102,9 @@ func (p packer) imageOptions(step, platform string) image.Options {
 
 func (p packer) openSystem(ctx context.Context) (*image.Artifact, error) {
 	p.report("open " + p.spec.System)
-	source, err := p.spec.source(p.spec.System)
-	if err != nil {
-		return nil, err
-	}
 	o := p.imageOptions(systemStep, cmp.Or(p.spec.Platforms...))
 	o.Key = p.Images.Key
-	return source.OpenArtifact(ctx, o)
+	return p.spec.openImage(ctx, p.spec.System, o)
 }
 
 func (p packer) addChart(ctx context.Context, c ChartSpec) error {
@@ -130,7 +126,7 @@ func (p packer) addChart(ctx context.Context, c ChartSpec) error {
 	}
 	if c.Manifests == "" {
 		if rendered, err = p.Helm.Template(ctx, c.Name, c.Namespace, archive, values, placeholders); err != nil {
-			return fmt.Errorf("%w\nIf the chart needs values that each site sets, give examples in placeholder_values", err)
+			return err
 		}
 	}
 	names, err := findImages(rendered)
@@ -149,6 +145,8 @@ func (p packer) chartArchive(ctx context.Context, c ChartSpec) (archive, manifes
 	path := p.spec.path(cmp.Or(c.Chart, c.Manifests))
 	info, err := os.Stat(path)
 	switch {
+	case errors.Is(err, os.ErrNotExist) && c.Manifests == "":
+		err = fmt.Errorf("%w: %s does not exist; to download the chart, set `repo` to its repository's URL", ErrSpec, path)
 	case err != nil:
 		err = fmt.Errorf("%w: %w", ErrSpec, err)
 	case c.Manifests != "":
@@ -171,12 +169,19 @@ func (p packer) addImages(ctx context.Context, platform string) error {
 		sources[i.Name] = cmp.Or(i.From, imageref.InRegistry(i.Name))
 	}
 	for _, name := range p.spec.SkipImages {
+		if p.images[name] == "" { // after a chart's upgrade, the image's new tag would be packed
+			return fmt.Errorf("%w: skip_images lists %s, which no chart uses; the charts use %q",
+				ErrSpec, name, slices.Sorted(maps.Keys(p.images)))
+		}
 		delete(sources, name)
 	}
 	for n, name := range slices.Sorted(maps.Keys(sources)) {
 		step := fmt.Sprintf("copy image %d of %d: %s", n+1, len(sources), name)
 		p.report(step)
 		if err := p.addImage(ctx, name, sources[name], p.imageOptions(step, platform)); err != nil {
+			if errors.Is(err, image.ErrNotFound) && sources[name] == imageref.InRegistry(name) {
+				err = fmt.Errorf("%w; if it is a local build, `docker save` it and list it in `images` with `from`", err)
+			}
 			if chart := p.images[name]; chart != "" {
 				name += " of chart " + chart
 			}
@@ -187,11 +192,7 @@ func (p packer) addImages(ctx context.Context, platform string) error {
 }
 
 func (p packer) addImage(ctx context.Context, name, from string, o image.Options) error {
-	source, err := p.spec.source(from)
-	if err != nil {
-		return err
-	}
-	artifact, err := source.OpenArtifact(ctx, o)
+	artifact, err := p.spec.openImage(ctx, from, o)
 	if err != nil {
 		return err
 	}

@@ -200,6 +200,8 @@ func TestPack_FailureLeavesPreviousBundle(t *testing.T) {
 		"charts: [{name: a, namespace: b, chart: broken.tgz, values: list.yaml}]":           bundle.ErrInvalid,
 		"images: [" + r.host + "/missing:1]":                                                image.ErrNotFound,
 		"images: [" + web + "]\nplatforms: [linux/riscv64]":                                 image.ErrPlatform,
+		"images: [{name: a, from: 'ocifile:missing.tar'}]":                                  ErrSpec,
+		"images: [" + web + "]\nskip_images: [typo]":                                        ErrSpec,
 		"images: [" + web + "]\nplatforms: [amd64]":                                         bundle.ErrInvalid,
 		"images: [" + web + "]\nsystem: dir:/":                                              image.ErrReference,
 		"images: [{name: web@sha256:" + strings.Repeat("0", 64) + ", from: '" + web + "'}]": bundle.ErrInvalid,
@@ -303,6 +305,19 @@ func TestWrapManifests_SeparatesCRDsAndKeepsText(t *testing.T) {
 		_, _, err := wrapManifests("extra", writeFiles(t, map[string]string{file: "a: 1"}))
 		require.ErrorContains(t, err, want)
 	}
+}
+
+func TestWrapManifests_SeparatesCRDsInList(t *testing.T) {
+	archive, _, err := wrapManifests("extra", writeFiles(t, map[string]string{"a.yaml": `
+apiVersion: v1
+kind: List
+items:
+  - {apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition}
+  - {apiVersion: a.example/v1, kind: Till, spec: {limit: 9007199254740993}}`}))
+	require.NoError(t, err)
+	files := archiveFiles(t, archive)
+	require.Contains(t, files, "extra/crds/00000.yaml")
+	require.Contains(t, files["extra/manifests/00001.yaml"], "9007199254740993")
 }
 
 func FuzzParseSpec(f *testing.F) {

@@ -2,6 +2,7 @@ package pack
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -176,10 +177,18 @@ func (s *Spec) readOptional(name string) ([]byte, error) {
 	return text, nil
 }
 
-// source parses an image reference in bundle.yaml.
-func (s *Spec) source(ref string) (image.Source, error) {
+// openImage opens an image that bundle.yaml refers to.
+func (s *Spec) openImage(ctx context.Context, ref string, o image.Options) (*image.Artifact, error) {
 	if scheme, location, _ := imageref.Split(ref); scheme == imageref.Layout && location != "" {
 		ref = scheme + ":" + s.path(location)
 	}
-	return image.Parse(ref)
+	source, err := image.Parse(ref)
+	if err != nil {
+		return nil, err
+	}
+	artifact, err := source.OpenArtifact(ctx, o)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("%w: %w", ErrSpec, err)
+	}
+	return artifact, err
 }
