@@ -56,3 +56,20 @@ mirrors:
   quay.io: {endpoint: [`+testMirror+`]}
 configs: {quay.io: {auth: {username: me, password: "0123"}, tls: {insecure_skip_verify: true}}}`, string(text))
 }
+
+func TestWriteRegistries_FollowsEditsAndKeepsPasswordsPrivate(t *testing.T) {
+	m := newMachine(t)
+	d := m.driver()
+	path := filepath.Join(d.opts.RunDir, registriesFile)
+	for _, password := range []string{"first", "second"} {
+		m.write(upstream.RegistriesFile, "configs: {quay.io: {auth: {password: "+password+"}}}")
+		_, err := d.writeRegistries(Spec{Mirror: testMirror})
+		require.NoError(t, err)
+		written, err := readRegistries(path)
+		require.NoError(t, err)
+		require.Equal(t, password, written.Configs["quay.io"].Auth["password"])
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		require.EqualValues(t, 0o600, info.Mode().Perm())
+	}
+}
