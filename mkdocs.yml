@@ -60,14 +60,20 @@ nav:
           - guides/workload-failover.md
           - guides/encryption.md
           - examples/README.md
+      - Run applications:
+          - guides/applications.md
+          - guides/helm-and-flux.md
+          - guides/storage.md
       - Operate:
           - guides/remote-access.md
           - guides/operations.md
           - guides/backup.md
+          - guides/site-backup.md
           - guides/rollouts.md
           - guides/upgrade.md
           - guides/monitoring.md
           - guides/troubleshooting.md
+          - guides/debug-node.md
   - Reference:
       - reference/cli.md
       - Configuration reference: reference/configuration.md

@@ -47,25 +47,31 @@ func TestLongRollout_UsesImageFromUSBDrive(t *testing.T) {
 	_, archive := packImage(t, buildImage(t, "v2", nil))
 	s.waitReady(readyTimeout)
 	master, worker := s.masters()[0], s.byRole()["worker"][0]
-	file, err := os.Open(archive)
-	require.NoError(t, err)
-	defer file.Close()
-	var device strings.Builder
-	require.NoError(t, s.Run(t.Context(), worker, lab.Command{
-		Args: []string{"sh", "-ec", plugUSBDriveScript}, Stdin: file, Stdout: &device, Stderr: io.Discard,
-	}))
-	t.Cleanup(func() {
-		require.NoError(t, exec.Command("losetup", "--detach", strings.TrimSpace(device.String())).Run())
-	})
+	source := s.plugUSBDrive(worker, archive, "v2")
 
 	s.waitCondition(shortTimeout, master, condition.USBImageUnverified, "v2")
 	require.NotContains(t, s.waitWhy(shortTimeout, master, "v2"), "site:sha256:")
-	source := s.waitCondition(shortTimeout, worker, condition.USBImageAvailable, "v2").Args["source"]
 	s.startRollout(master, source, "--soak", "1s", "--max-unavailable", "4")
 	_, versions := s.waitRollout(master, rollout.PhaseDone)
 	for _, name := range s.names() {
 		require.Equal(t, "v2", versions[name], name)
 	}
+}
+
+// plugUSBDrive plugs a drive with an archive into a node, and returns the source that the node then offers.
+func (s *testSite) plugUSBDrive(name, archive, version string) (source string) {
+	s.t.Helper()
+	file, err := os.Open(archive)
+	require.NoError(s.t, err)
+	defer file.Close()
+	var device strings.Builder
+	require.NoError(s.t, s.Run(s.t.Context(), name, lab.Command{
+		Args: []string{"sh", "-ec", plugUSBDriveScript}, Stdin: file, Stdout: &device, Stderr: io.Discard,
+	}))
+	s.t.Cleanup(func() {
+		require.NoError(s.t, exec.Command("losetup", "--detach", strings.TrimSpace(device.String())).Run())
+	})
+	return s.waitCondition(shortTimeout, name, condition.USBImageAvailable, version).Args["source"]
 }
 
 // plugUSBDriveScript simulates a USB drive that holds the file from standard input, including its sysfs entries.
