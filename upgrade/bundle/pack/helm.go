@@ -3,7 +3,6 @@ package pack
 import (
 	"archive/tar"
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -64,12 +63,8 @@ func (h HelmProgram) Pull(ctx context.Context, chart, repo, version string) ([]b
 		return pull()
 	}
 	archive, err := pull("--insecure-skip-tls-verify")
-	if err != nil && strings.HasPrefix(cmp.Or(repo, chart), "oci://") { // Helm tries only one of the two
-		archive, plainErr := pull("--plain-http")
-		if plainErr != nil {
-			return nil, errors.Join(err, plainErr)
-		}
-		return archive, nil
+	if err != nil && strings.Contains(err.Error(), plainHTTPSymptom) { // Helm does not fall back by itself
+		return pull("--plain-http")
 	}
 	return archive, err
 }
@@ -151,10 +146,13 @@ func (h HelmProgram) run(ctx context.Context, args ...string) ([]byte, error) {
 // helmHints adds the next step to Helm's messages, which are all that it reports about a failure.
 var helmHints = []struct{ symptom, remedy string }{
 	{"missing in charts/ directory", "Run `helm dependency build` on the chart first."},
-	{"HTTP response to HTTPS client", "To allow plain HTTP, use --insecure."},
+	{plainHTTPSymptom, "To allow plain HTTP, use --insecure."},
 	{"execution error at", placeholderHint},
 	{"nil pointer evaluating", placeholderHint},
 	{"specifications of the schema", placeholderHint},
 }
 
-const placeholderHint = "If the chart needs values that each site sets, give examples in `placeholder_values`."
+const (
+	plainHTTPSymptom = "HTTP response to HTTPS client"
+	placeholderHint  = "If the chart needs values that each site sets, give examples in `placeholder_values`."
+)
