@@ -92,18 +92,8 @@ func (a *Artifact) Verify(ctx context.Context, key []byte) error {
 
 // Claims is like [Image.Claims], for the signatures of the root.
 func (a *Artifact) Claims(ctx context.Context, key []byte) ([]map[string]string, error) {
-	v, err := newVerifier(key)
-	if err != nil {
-		return nil, err
-	}
-	found := v.verifyChain(ctx, a.blobs, []v1.Hash{a.root.Digest}, true)
-	switch {
-	case ctx.Err() != nil:
-		return nil, context.Cause(ctx)
-	case len(found.unread) > 0:
-		return nil, fmt.Errorf("%w: %w", ErrIncompleteClaims, found.unread.first(maxReportedErrors))
-	}
-	return found.claims, found.requireOne(a.blobs)
+	found, err := verifyAll(ctx, a.blobs, []v1.Hash{a.root.Digest}, key)
+	return found.claims, err
 }
 
 // Signatures returns the layers that hold the root's signatures, unverified. Those of a layout are also stored in

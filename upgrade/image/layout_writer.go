@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 
@@ -101,19 +100,8 @@ func (w *LayoutWriter) copyBlob(ctx context.Context, from *Artifact, d v1.Descri
 
 // Entries returns the entries that the layout has before Commit.
 func (w *LayoutWriter) Entries() ([]v1.Descriptor, error) {
-	path := filepath.Join(w.dir, "index.json")
-	raw, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	var index v1.IndexManifest
-	if err := json.Unmarshal(raw, &index); err != nil {
-		return nil, fmt.Errorf("read %s: %w: %w", path, ErrMalformed, err)
-	}
-	return slices.DeleteFunc(index.Manifests, isSignature), nil
+	index, err := readLayoutIndex(w.dir)
+	return slices.DeleteFunc(index.Manifests, isSignature), err
 }
 
 // Commit makes root the layout's only entry. If archive is not empty, it also writes the blobs that were added to an

@@ -229,16 +229,28 @@ func (w blobWriter) putJSON(kind types.MediaType, what any) (v1.Descriptor, erro
 
 const layoutFile = `{"imageLayoutVersion":"1.0.0"}`
 
+// readLayoutIndex returns the index.json in a directory, or an empty index if there is none.
+func readLayoutIndex(dir string) (v1.IndexManifest, error) {
+	index := v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex}
+	path := filepath.Join(dir, "index.json")
+	raw, err := os.ReadFile(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return index, nil
+	}
+	if err != nil {
+		return index, err
+	}
+	if err := json.Unmarshal(raw, &index); err != nil {
+		return index, fmt.Errorf("read %s: %w: %w", path, ErrMalformed, err)
+	}
+	return index, nil
+}
+
 // writeLayout adds the image to the index, keeping the entries for other platforms. The index is replaced last and
 // atomically.
 func writeLayout(out string, manifest v1.Descriptor) error {
-	index := v1.IndexManifest{SchemaVersion: 2, MediaType: types.OCIImageIndex}
-	raw, err := os.ReadFile(filepath.Join(out, "index.json"))
-	if err == nil {
-		if err := json.Unmarshal(raw, &index); err != nil {
-			return fmt.Errorf("read %s: %w: %w", filepath.Join(out, "index.json"), ErrMalformed, err)
-		}
-	} else if !errors.Is(err, os.ErrNotExist) {
+	index, err := readLayoutIndex(out)
+	if err != nil {
 		return err
 	}
 	index.Manifests = slices.DeleteFunc(index.Manifests, func(d v1.Descriptor) bool {
@@ -260,9 +272,7 @@ func writeArchive(
 	ctx context.Context, path, out string, epoch time.Time, manifest, config v1.Descriptor,
 	layers, signatures []v1.Descriptor,
 ) error {
-	index, err := json.Marshal(v1.IndexManifest{
-		SchemaVersion: 2, MediaType: types.OCIImageIndex, Manifests: []v1.Descriptor{manifest},
-	})
+	files, err := layoutFilesFor(manifest)
 	if err != nil {
 		return err
 	}
@@ -274,7 +284,7 @@ func writeArchive(
 	if err != nil {
 		return err
 	}
-	files := []layoutEntry{{"oci-layout", []byte(layoutFile)}, {"index.json", index}, {"manifest.json", saved}}
+	files = append(files, layoutEntry{"manifest.json", saved})
 	return archiveLayout(ctx, path, out, epoch, files, slices.Concat([]v1.Descriptor{manifest, config}, layers, signatures))
 }
 

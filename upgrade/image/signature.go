@@ -51,26 +51,34 @@ func (e unreadableError) Unwrap() error { return ErrSignature }
 // The claims apply to all of [Image.Platforms], so an index of several platforms must itself be signed. Otherwise
 // anyone could list a released manifest next to any other signed image.
 func (i *Image) Claims(ctx context.Context, key []byte) ([]map[string]string, error) {
-	v, err := newVerifier(key)
-	if err != nil {
-		return nil, err
-	}
 	if i.blobs == nil {
 		return nil, errUnsignable
 	}
-	found := v.verifyChain(ctx, i.blobs, i.signedDigests, true)
-	digest, platforms := i.Platforms()
-	hasUnsignedIndex := len(platforms) > 1 && !found.isRootSigned
-	switch {
-	case ctx.Err() != nil:
-		return nil, context.Cause(ctx)
-	case len(found.unread) > 0:
-		return nil, fmt.Errorf("%w: %w", ErrIncompleteClaims, found.unread.first(maxReportedErrors))
-	case hasUnsignedIndex && len(found.claims) > 0:
+	found, err := verifyAll(ctx, i.blobs, i.signedDigests, key)
+	if err != nil {
+		return nil, err
+	}
+	if digest, platforms := i.Platforms(); len(platforms) > 1 && !found.isRootSigned {
 		return nil, fmt.Errorf("%w: only the manifest for %s is signed, not the index %s. Run `cosign sign` on the index",
 			ErrUnsigned, i.identity.Platform, digest)
 	}
-	return found.claims, found.requireOne(i.blobs)
+	return found.claims, nil
+}
+
+// verifyAll verifies every signature of the digests in chain. All must be readable, and one must be valid for key.
+func verifyAll(ctx context.Context, store blobSource, chain []v1.Hash, key []byte) (verdicts, error) {
+	v, err := newVerifier(key)
+	if err != nil {
+		return verdicts{}, err
+	}
+	found := v.verifyChain(ctx, store, chain, true)
+	switch {
+	case ctx.Err() != nil:
+		return verdicts{}, context.Cause(ctx)
+	case len(found.unread) > 0:
+		return verdicts{}, fmt.Errorf("%w: %w", ErrIncompleteClaims, found.unread.first(maxReportedErrors))
+	}
+	return found, found.requireOne(store)
 }
 
 var errUnsignable = fmt.Errorf("%w: only registry and ocifile: images can be signed", ErrUnsigned)
