@@ -53,7 +53,9 @@ spec:
 ---
 {apiVersion: shop.example/v1, kind: Till, metadata: {name: till}}
 ---
-{apiVersion: v1, kind: Secret, metadata: {name: hook, annotations: {helm.sh/hook: "pre-install,post-upgrade"}}}
+{apiVersion: v1, kind: Secret, metadata: {name: hook, annotations: {helm.sh/hook: pre-install}}}
+---
+{apiVersion: v1, kind: Secret, metadata: {name: migration, annotations: {helm.sh/hook: post-upgrade}}}
 {{- if eq (toString .Values.version) "9" }}
 ---
 apiVersion: v1
@@ -75,7 +77,9 @@ type helmRig struct {
 }
 
 func newHelmRig(t *testing.T) *helmRig {
-	s := startSite(t, 1, newConfig(t), withHollowPods)
+	single := newConfig(t)
+	single.MinimumNodes = 1
+	s := startSite(t, 1, single, withHollowPods)
 	s.waitReady(readyTimeout)
 	config, err := clientcmd.BuildConfigFromFlags("", filepath.Join(s.NodeDir("n1"), "etc-rancher/k3s/k3s.yaml"))
 	require.NoError(t, err)
@@ -185,7 +189,7 @@ func (r *helmRig) converge(namespace string, version int) {
 func TestLongHelm_RecoversFromEveryInterruption(t *testing.T) {
 	t.Parallel()
 	r := newHelmRig(t)
-	const maxWrites = 14 // a little more than an upgrade makes
+	const maxWrites = 15 // a little more than an upgrade makes
 
 	t.Log("100 kills before a random write, during installations, upgrades and rollbacks")
 	random := rand.New(rand.NewPCG(68, 0))

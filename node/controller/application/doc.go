@@ -13,5 +13,5 @@
 //
 // A failure is committed first. That changes what should be installed, so a rollback is the same loop with the previous
 // application or values. It runs no hooks, and needs neither Helm's history nor a network. The same loop also repairs
-// an application after a restore of the datastore. It does not correct changes that were made without Helm.
+// an application after a restore of the datastore. It does not correct other drift.
 package application

@@ -92,8 +92,9 @@ func UnreadableMasterSettings(view decisions.View, node peer.ID) []string {
 	if err != nil || !secret.Exists() || len(secret.Missing([]peer.ID{node})) == 0 {
 		return nil
 	}
-	return []string{"k3s.env and most of k3s.args in the site's configuration, which only the lost masters can " +
-		"decrypt. K3s starts without them. Afterwards, run `muster config apply` with your copy of the site's file"}
+	return []string{"applications.values, k3s.env and most of k3s.args in the site's configuration, which only the " +
+		"lost masters can decrypt. K3s starts without them, and the application is not updated. Afterwards, run " +
+		"`muster config apply` with your copy of the site's file"}
 }
 
 // mastersCanRead reports whether a secret exists and is sealed to at least one of the present masters.

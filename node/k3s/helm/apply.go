@@ -10,6 +10,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/k3s/kubeapi"
@@ -144,16 +145,27 @@ func (s *session) protectData(ctx context.Context, objects []object) error {
 		}
 	}
 	for _, namespace := range namespaces {
-		if err := s.retainOwnedVolumes(ctx, namespace); err != nil {
+		if err := s.retainVolumes(ctx, namespace, objects); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// retainOwnedVolumes sets the reclaim policy Retain on the volumes whose claims Kubernetes deletes with their owner:
-// an operator's resource, or a StatefulSet with a retention policy. A claim that a pod owns is scratch space.
-func (s *session) retainOwnedVolumes(ctx context.Context, namespace string) error {
+// isCollectable reports whether Kubernetes itself may delete a claim when these objects change: with its owner, such as
+// an operator's resource, or when its StatefulSet is scaled down. A claim that a pod owns is scratch space.
+func isCollectable(claim metav1.ObjectMeta, objects []object) bool {
+	if owners := claim.OwnerReferences; len(owners) > 0 {
+		return owners[0].Kind != kindPod
+	}
+	return slices.ContainsFunc(objects, func(o object) bool {
+		policy, _, _ := unstructured.NestedString(o.Object, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled")
+		return policy == "Delete" && strings.Contains(claim.Name, "-"+o.GetName()+"-") // TEMPLATE-SET-ORDINAL
+	})
+}
+
+// retainVolumes sets the reclaim policy Retain on the volumes of a namespace's collectable claims.
+func (s *session) retainVolumes(ctx context.Context, namespace string, objects []object) error {
 	type claim struct {
 		Metadata metav1.ObjectMeta
 		Spec     struct{ VolumeName string }
@@ -163,8 +175,7 @@ func (s *session) retainOwnedVolumes(ctx context.Context, namespace string) erro
 		return err
 	}
 	for _, c := range claims {
-		owners := c.Metadata.OwnerReferences
-		if len(owners) == 0 || owners[0].Kind == "Pod" || c.Spec.VolumeName == "" {
+		if c.Spec.VolumeName == "" || !isCollectable(c.Metadata, objects) {
 			continue
 		}
 		const retain = `{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}`
