@@ -177,7 +177,9 @@ func (r *helmRig) installed(namespace string) int {
 // converge does what the next coordinator does.
 func (r *helmRig) converge(namespace string, version int) {
 	r.t.Helper()
-	if r.installed(namespace) != version {
+	releases, err := r.direct.Releases(r.t.Context())
+	require.NoError(r.t, err)
+	if chart := r.chart(namespace, version); !releases[chart.ID].Matches(chart) {
 		require.NoError(r.t, r.apply(r.t.Context(), r.direct, namespace, version))
 	}
 	require.Equal(r.t, version, r.installed(namespace))
@@ -186,12 +188,13 @@ func (r *helmRig) converge(namespace string, version int) {
 	}), "the first installation runs its hooks")
 }
 
-func TestLongHelm_RecoversFromEveryInterruption(t *testing.T) {
+// maxWrites is a little more than the write requests of an upgrade.
+const maxWrites = 15
+
+// Each kill comes before a random write of an installation, an upgrade or a rollback.
+func TestLongHelm_RecoversFrom100Kills(t *testing.T) {
 	t.Parallel()
 	r := newHelmRig(t)
-	const maxWrites = 15 // a little more than an upgrade makes
-
-	t.Log("100 kills before a random write, during installations, upgrades and rollbacks")
 	random := rand.New(rand.NewPCG(68, 0))
 	for kills := 0; kills < 100; {
 		namespace := fmt.Sprint("kills-", kills/10)
@@ -210,8 +213,12 @@ func TestLongHelm_RecoversFromEveryInterruption(t *testing.T) {
 		r.installed(namespace)
 		kill()
 	}
+}
 
-	t.Log("a frozen Helm resumes after the next coordinator has tried the same version, and rolled it back")
+// Helm freezes before each of its writes, and resumes after the next coordinator has rolled back.
+func TestLongHelm_UndoesAFrozenRunThatResumes(t *testing.T) {
+	t.Parallel()
+	r := newHelmRig(t)
 	r.converge("frozen", 8)
 	for n := int32(1); n <= maxWrites; n++ {
 		frozen, thaw, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
