@@ -86,7 +86,7 @@ var (
 	})
 	WaitingForReboot = define(Definition{
 		Code: "WaitingForReboot", Severity: Pending,
-		Message: "Waiting for the requested reboot of {@node}.",
+		Message: "Waiting for the planned restart of {@node}.",
 	})
 	WaitingForConfigTrial = define(Definition{
 		Code: "WaitingForConfigTrial", Severity: Pending,
