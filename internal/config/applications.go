@@ -1,7 +1,10 @@
 package config
 
 import (
+	"math"
 	"regexp"
+	"slices"
+	"strings"
 
 	"gopkg.in/yaml.v3"
 
@@ -56,4 +59,31 @@ func (d *decoder) decodeChartValues(key string, n *tree.Node) ChartValues {
 		}
 	}
 	return all
+}
+
+// valueMark ends a line that [MaskSecrets] hides entirely. YAML does not allow this character.
+const valueMark = "\x00"
+
+// MarkValues prepares a cloud-config for a diff that [MaskSecrets] redacts. It marks the lines of applications.values,
+// because any of them may hold a secret, whatever its key is called.
+func MarkValues(text string) string {
+	root := parseRaw("", []byte(text))
+	block := root.Get("applications")
+	values := block.Get("values")
+	if !values.Is(tree.Map) {
+		return text
+	}
+	first, end := values.Origin.Line, math.MaxInt
+	for _, e := range slices.Concat(root.Entries, block.Entries) {
+		if e.Origin.Line > first {
+			end = min(end, e.Origin.Line)
+		}
+	}
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if number := i + 1; number >= first && number < end && line != "" {
+			lines[i] += valueMark
+		}
+	}
+	return strings.Join(lines, "\n")
 }

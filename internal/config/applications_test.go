@@ -51,3 +51,19 @@ func TestChartValues_RestartNothingAndStayOnMasters(t *testing.T) {
 	_, err := CheckSite("worker.yaml", []byte(part))
 	require.ErrorContains(t, err, keyValuesOmitted, "applying it would delete the values")
 }
+
+func TestMarkValues_HidesEveryValueInADiff(t *testing.T) {
+	for text, want := range map[string]string{
+		"applications:\n  values:\n    till:\n      pin: 4711\n  bundle: b\nusers: []\n": "applications:\n  values:\n" +
+			"    redacted\n      redacted\n  bundle: b\nusers: []\n",
+		"applications: {values: {till: {pin: 4711}}}\nusers: []\n": "redacted\nusers: []\n",
+		"users: []\n": "users: []\n",
+		"[\n":         "[\n",
+	} {
+		var got string
+		for line := range strings.Lines(MarkValues(text)) {
+			got += MaskSecrets("+" + line)[1:]
+		}
+		require.Equal(t, want, got)
+	}
+}

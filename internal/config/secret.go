@@ -99,14 +99,16 @@ func (a Args) GoString() string     { return a.String() }
 func (a Args) LogValue() slog.Value { return slog.StringValue(a.String()) }
 
 // MaskSecrets redacts a unified diff: the values of keys with secret-like names, including continuation lines, key
-// material, and credentials in URLs. It cannot recognize other secrets, such as a word in a file's content.
+// material, credentials in URLs, and the lines that [MarkValues] has marked. It cannot recognize other secrets, such
+// as a word in a file's content.
 func MaskSecrets(difference string) string {
 	var masked strings.Builder
 	hidden := -1 // indentation of a secret key whose value continues on later lines
 	for line := range strings.Lines(difference) {
 		mark, text := line[:1], strings.TrimSuffix(line[1:], "\n")
 		indent := len(text) - len(strings.TrimLeft(text, " "))
-		if hidden >= 0 && (indent > hidden || text == "") {
+		continuesSecret := hidden >= 0 && (indent > hidden || text == "")
+		if continuesSecret || strings.HasSuffix(text, valueMark) {
 			masked.WriteString(mark + strings.Repeat(" ", indent) + redacted + "\n")
 			continue
 		}

@@ -494,7 +494,7 @@ func parseConfigurationRequest(req api.ConfigurationRequest) (given trial.Docume
 // unifiedDiff returns a unified diff of two texts, with secrets redacted.
 func unifiedDiff(before, after string) string {
 	lines := func(text string) (all []string) {
-		for line := range strings.Lines(text) {
+		for line := range strings.Lines(config.MarkValues(text)) {
 			all = append(all, strings.TrimSuffix(line, "\n")+"\n")
 		}
 		return all
