@@ -26,6 +26,9 @@ type Options struct {
 	Timeout time.Duration
 }
 
+// maxSlowHooks is how many hooks of one run may each use all of [Options.Timeout].
+const maxSlowHooks = 3
+
 // The annotation that stops Helm from deleting an object.
 const (
 	resourcePolicy = "helm.sh/resource-policy"
@@ -77,7 +80,8 @@ func (s *session) apply(ctx context.Context, chart Chart, opts Options) error {
 		}
 	}
 	f := chart.Fingerprint()
-	_, err = s.run(ctx, "upgrade", chart, "--install", "--create-namespace", "--skip-crds",
+	timeout := renderTimeout + maxSlowHooks*opts.Timeout
+	_, err = s.run(ctx, timeout, "upgrade", chart, "--install", "--create-namespace", "--skip-crds",
 		"--reset-values",                          // otherwise empty values mean the previous ones
 		"--server-side=true", "--force-conflicts", // otherwise one field that was edited by hand fails the upgrade
 		fmt.Sprintf("--no-hooks=%t", opts.SkipHooks && !isNew), "--timeout", opts.Timeout.String(), "--history-max=5",
@@ -98,6 +102,9 @@ func (s *session) discard(ctx context.Context, r record, installed []object, nex
 	}
 	if r.fingerprint() != next.Fingerprint() {
 		for _, o := range without(objects, installed) {
+			if len(installed) == 0 && o.groupKind() == "Secret" {
+				continue // a failed first installation may have initialised a volume with a generated password
+			}
 			if err := ignoreAbsent(s.prune(ctx, o, next.ID)); err != nil {
 				return err
 			}

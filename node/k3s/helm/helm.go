@@ -80,8 +80,13 @@ func (e *ChartError) Error() string { return "chart " + e.Chart + ": " + e.Messa
 // errHelmFailed is wrapped if Helm ran, and reported an error.
 var errHelmFailed = errors.New("helm")
 
-// run runs a command of Helm that takes a release and a chart, and returns its output.
-func (s *session) run(ctx context.Context, command string, chart Chart, flags ...string) ([]byte, error) {
+// renderTimeout is how long Helm may take without hooks. Its own timeout covers neither templates nor requests.
+const renderTimeout = 3 * time.Minute
+
+// run runs a command of Helm that takes a release and a chart, and returns its output. It kills Helm after the timeout.
+func (s *session) run(
+	ctx context.Context, timeout time.Duration, command string, chart Chart, flags ...string,
+) ([]byte, error) {
 	if err := errors.Join(os.RemoveAll(s.Dir), os.MkdirAll(s.Dir, 0o700)); err != nil {
 		return nil, err
 	}
@@ -97,7 +102,9 @@ func (s *session) run(ctx context.Context, command string, chart Chart, flags ..
 	args := []string{command, chart.Name, archive, "--namespace", chart.Namespace, "--values", defaults}
 	args = append(append(args, "--values", "-"), flags...)
 	var stderr bytes.Buffer
-	cmd := exec.CommandContext(ctx, s.binary, args...)
+	runCtx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	cmd := exec.CommandContext(runCtx, s.binary, args...)
 	cmd.Stdin, cmd.Stderr = strings.NewReader(chart.Values), &stderr
 	// Root's plugins, HELM_* variables and proxies must not change the result.
 	cmd.Env, cmd.Dir = []string{"HOME=" + s.Dir, "KUBECONFIG=" + s.Kubeconfig}, s.Dir
@@ -109,6 +116,9 @@ func (s *session) run(ctx context.Context, command string, chart Chart, flags ..
 	out, err := cmd.Output()
 	if ctx.Err() != nil {
 		return nil, ctx.Err()
+	}
+	if err != nil && runCtx.Err() != nil {
+		return nil, fmt.Errorf("%w: `helm %s` did not finish within %s", errHelmFailed, command, timeout)
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
 		text := "\n" + stderr.String()

@@ -5,7 +5,11 @@ import (
 	"compress/gzip"
 	"encoding/base64"
 	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	kstatus "github.com/fluxcd/cli-utils/pkg/kstatus/status"
 	"github.com/stretchr/testify/require"
@@ -25,6 +29,34 @@ func TestRedact_HidesTheSitesValues(t *testing.T) {
 	} {
 		require.Contains(t, redact(message, values), want)
 		require.NotContains(t, redact(message, values), "\x1b")
+	}
+}
+
+func TestRedact_HidesEncodedValues(t *testing.T) {
+	require.Equal(t, `{"value":"[redacted]"} db://u:[redacted]@db [redacted]`,
+		redact(`{"value":"a\u0026b/c"} db://u:a%26b%2Fc@db 1.2345678e+07`, "{password: a&b/c, pin: 12345678}"))
+}
+
+func TestRun_KillsAHelmThatHangs(t *testing.T) {
+	s := session{Client: &Client{Dir: filepath.Join(t.TempDir(), "home")}, binary: "/bin/sh"}
+	script := filepath.Join(t.TempDir(), "hang")
+	require.NoError(t, os.WriteFile(script, []byte("exec /bin/sleep 600"), 0o600))
+	_, err := s.run(t.Context(), time.Millisecond, script, Chart{Archive: func() (string, error) { return "", nil }})
+	require.ErrorIs(t, err, errHelmFailed)
+	require.ErrorContains(t, err, "did not finish within 1ms")
+	require.NoDirExists(t, s.Dir)
+}
+
+func TestNotReadyReason_ReportsAJobThatIsRetrying(t *testing.T) {
+	for status, want := range map[string]string{
+		"{active: 1, ready: 1}":            "",
+		"{active: 1, ready: 1, failed: 1}": "",
+		"{active: 1}":                      "0 of 1 pods are ready",
+		"{failed: 2}":                      "2 of its pods failed",
+		"{failed: 2, conditions: [{type: Complete, status: 'True'}]}": "",
+	} {
+		live, _ := decodeLive(t, "kind: Job\nstatus: "+status)
+		require.Equal(t, want, live.notReadyReason(kindJob), status)
 	}
 }
 
@@ -133,6 +165,9 @@ func TestIsBlockedBy_SelectsOnlyObsoleteFailingPods(t *testing.T) {
 		{set, old + crashing, true},
 		{set, "kind: Pod\nmetadata: {creationTimestamp: '2000-01-01T00:00:00Z'}", true},
 		{set, old, false},
+		{strings.Replace(set, "updateRevision", "currentRevision: old, updateRevision", 1), old + crashing, false},
+		{set, "kind: Pod\nstatus: {conditions: [{type: Ready, lastTransitionTime: '2999-01-01T00:00:00Z'}]}", false},
+		{set, old + "status: {conditions: [{type: Ready, lastTransitionTime: '2000-01-01T00:00:00Z'}]}", true},
 		{set, old + "status: {conditions: [{type: Ready, status: 'True'}], containerStatuses: [{restartCount: 3}]}", false},
 		{set, "kind: Pod\nmetadata: {labels: {controller-revision-hash: new}}\n" + crashing, false},
 		{set + "spec: {updateStrategy: {type: OnDelete}}", old + crashing, false},

@@ -3,6 +3,9 @@ package helm
 import (
 	"cmp"
 	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,8 +19,8 @@ import (
 const minSecretLength = 4
 
 // redact returns a message as one line, without the scalars of a values file. Helm and the API server quote invalid
-// values, and every node can read a condition. It recognises a value as it is, quoted and in base64, but not what else
-// a template makes of it.
+// values, and every node can read a condition. It recognises the [spellings] of a value, but not what else a template
+// makes of it.
 func redact(message string, values string) string {
 	var root yaml.Node
 	if yaml.Unmarshal([]byte(values), &root) != nil {
@@ -26,11 +29,7 @@ func redact(message string, values string) string {
 	var secrets []string
 	for _, value := range scalars(&root) {
 		if len(value) >= minSecretLength {
-			quoted := strconv.Quote(value)
-			secrets = append(secrets, quoted[1:len(quoted)-1], base64.StdEncoding.EncodeToString([]byte(value)))
-			for line := range strings.Lines(value) {
-				secrets = append(secrets, strings.TrimSpace(line))
-			}
+			secrets = append(secrets, spellings(value)...)
 		}
 	}
 	slices.SortFunc(secrets, func(a, b string) int { return cmp.Compare(len(b), len(a)) }) // one may contain another
@@ -42,6 +41,22 @@ func redact(message string, values string) string {
 	}
 	words := strings.Fields(strings.NewReplacer(pairs...).Replace(message))
 	return strings.TrimSuffix(sanitize.Line(strings.Join(words, " ")), ".")
+}
+
+// spellings returns a value's lines, and the value as Go, JSON, a URL and base64 encode it.
+func spellings(value string) []string {
+	all := []string{url.QueryEscape(value), base64.StdEncoding.EncodeToString([]byte(value))}
+	inJSON, _ := json.Marshal(value) // a string is always encodable
+	for _, quoted := range []string{strconv.Quote(value), string(inJSON)} {
+		all = append(all, quoted[1:len(quoted)-1])
+	}
+	if number, err := strconv.ParseFloat(value, 64); err == nil { // Helm prints 12345678 as 1.2345678e+07
+		all = append(all, fmt.Sprint(number))
+	}
+	for line := range strings.Lines(value) {
+		all = append(all, strings.TrimSpace(line))
+	}
+	return all
 }
 
 // scalars returns the strings and numbers below n, except the keys of maps.

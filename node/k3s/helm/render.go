@@ -42,9 +42,11 @@ func (s *session) render(ctx context.Context, chart Chart, flags ...string) ([]o
 	if err := s.get(ctx, "/version", &version); err != nil {
 		return nil, err
 	}
-	out, err := s.run(ctx, "template", chart, slices.Concat(flags, []string{"--kube-version", version.GitVersion})...)
+	out, err := s.run(ctx, renderTimeout, "template", chart,
+		slices.Concat(flags, []string{"--kube-version", version.GitVersion})...)
 	if errors.Is(err, errHelmFailed) {
-		out, err = s.run(ctx, "template", chart, slices.Concat(flags, []string{"--dry-run=server", "--take-ownership"})...)
+		out, err = s.run(ctx, renderTimeout, "template", chart,
+			slices.Concat(flags, []string{"--dry-run=server", "--take-ownership"})...)
 	}
 	if err != nil {
 		return nil, err

@@ -17,7 +17,7 @@ type Object struct {
 	Kind, Namespace, Name string
 	// NotReady is the reason why the object has not reached its desired state, or "" if it has.
 	NotReady string
-	// Pods are the pods of a Deployment, StatefulSet, DaemonSet or ReplicaSet, or the Pod itself, unless they have ended.
+	// Pods are the pods of a Deployment, StatefulSet, DaemonSet, ReplicaSet or Job, or the Pod itself, until they end.
 	Pods []Pod
 }
 
@@ -104,7 +104,7 @@ func (s *session) observe(ctx context.Context, path, kind string, values string,
 	var pods []liveObject
 	if kind == kindPod {
 		pods = append(pods, live)
-	} else if slices.Contains(workloadKinds, kind) {
+	} else if kind == kindJob || slices.Contains(workloadKinds, kind) {
 		selector, err := metav1.LabelSelectorAsSelector(live.Spec.Selector)
 		if err != nil {
 			return err
@@ -154,14 +154,15 @@ type liveObject struct {
 
 		Replicas, UpdatedReplicas, AvailableReplicas                    int
 		DesiredNumberScheduled, UpdatedNumberScheduled, NumberAvailable int
-		UpdateRevision                                                  string
+		CurrentRevision, UpdateRevision                                 string
+		Active, Ready, Failed                                           int // pods of a Job
 
 		Phase                                    string
 		InitContainerStatuses, ContainerStatuses []liveContainer
 	}
 }
 
-type liveCondition struct{ Type, Status, Reason, Message string }
+type liveCondition struct{ Type, Status, Reason, Message, LastTransitionTime string }
 
 type liveContainer struct {
 	Image            string
@@ -186,7 +187,8 @@ func (o liveObject) condition(conditionType, status string) string {
 }
 
 // notReadyReason returns why an object has not reached its desired state, or "" if it has. It follows kstatus, except
-// that a claim need not be bound: most are bound only when a pod uses them, and that pod is assessed.
+// that a claim need not be bound: most are bound only when a pod uses them, and that pod is assessed. It is
+// stricter with a Job, which takes longer than the default soak to exhaust its retries.
 func (o liveObject) notReadyReason(kind string) string {
 	spec, status := o.Spec, o.Status
 	isObserved := !slices.Contains(workloadKinds, kind)
@@ -209,7 +211,7 @@ func (o liveObject) notReadyReason(kind string) string {
 	case kindDaemonSet:
 		want, updated, available = status.DesiredNumberScheduled, status.UpdatedNumberScheduled, status.NumberAvailable
 	case kindJob:
-		return o.condition("Failed", "True")
+		return o.jobProblem()
 	case kindCRD:
 		if o.condition("Established", "True") == "" {
 			return cmp.Or(o.condition("NamesAccepted", "False"), "it is not established")
@@ -231,6 +233,19 @@ func (o liveObject) notReadyReason(kind string) string {
 		return fmt.Sprintf("%d of %d pods are available", available, want)
 	case status.Replicas > want:
 		return "old pods are still running"
+	}
+	return ""
+}
+
+// jobProblem returns why a Job is neither complete nor running, or "".
+func (o liveObject) jobProblem() string {
+	switch failure, status := o.condition("Failed", "True"), o.Status; {
+	case failure != "" || o.condition("Complete", "True") != "":
+		return failure
+	case status.Failed > 0 && status.Active == 0:
+		return fmt.Sprintf("%d of its pods failed", status.Failed)
+	case status.Ready < status.Active:
+		return fmt.Sprintf("%d of %d pods are ready", status.Ready, status.Active)
 	}
 	return ""
 }
@@ -277,7 +292,20 @@ func (o liveObject) isBlockedBy(live liveObject, p Pod) bool {
 	if !updatesAll || observed == nil || *observed < o.Metadata.Generation {
 		return false
 	}
-	isObsolete := live.Metadata.Labels["controller-revision-hash"] != o.Status.UpdateRevision && !p.Terminating
-	isLate := p.Restarts > 0 || time.Since(live.Metadata.CreationTimestamp.Time) > podStartTime
+	revision := live.Metadata.Labels["controller-revision-hash"]
+	isObsolete := revision != o.Status.UpdateRevision && !p.Terminating
+	// A pod of the last complete revision may be unready only because a peer restarts. Its successor would be untested.
+	hasCrashed := p.Restarts > 0 && revision != o.Status.CurrentRevision
+	isLate := hasCrashed || time.Since(live.readinessChanged()) > podStartTime
 	return isObsolete && isLate && p.NotReady != ""
+}
+
+// readinessChanged returns when a pod last became ready or unready, or else when it was created.
+func (o liveObject) readinessChanged() time.Time {
+	for _, c := range o.Status.Conditions {
+		if at, err := time.Parse(time.RFC3339, c.LastTransitionTime); c.Type == "Ready" && err == nil {
+			return at
+		}
+	}
+	return o.Metadata.CreationTimestamp.Time
 }
