@@ -68,6 +68,11 @@ var (
 			"values.",
 		Remedy: "Run `muster config apply` with your copy of the site's configuration file.",
 	})
+	ValuesUnused = define(Definition{
+		Code: "ValuesUnused", Severity: Warning,
+		Message: "The values for {names} have no effect, because {version} has no such chart (it has: {charts}).",
+		Remedy:  "Correct the names under `applications.values`, unless they are for a later bundle.",
+	})
 	ReleasesOrphaned = define(Definition{
 		Code: "ReleasesOrphaned", Severity: Warning,
 		Message: "These Helm releases are still installed, but are not part of {version}: {releases}.",

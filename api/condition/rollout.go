@@ -326,7 +326,8 @@ var (
 		Code: "ApplicationCannotRollBack", Severity: Warning,
 		Message: "Application {version} stays installed: the site has no earlier one to return to, " +
 			"or a bundle sets `rollback: false`.",
-		Remedy: "Run `muster rollout start` with another bundle.",
+		Remedy: "Run `muster rollout start` with another bundle. If the site's values made it fail, correct them and run " +
+			"`muster rollout resume`.",
 	})
 	BundleUndone = define(Definition{
 		Code: "BundleUndone", Severity: Pending,

@@ -1,6 +1,7 @@
 package application
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -30,13 +31,19 @@ type chartState struct {
 	objects []helm.Object
 }
 
+// maxRelapses is how often an application may stop being healthy before its healthy time counts towards the deadline.
+// One relapse has other explanations, such as a drain or a failover.
+const maxRelapses = 3
+
 // assessor decides whether an application is healthy. It has no I/O and no clock.
 type assessor struct {
 	version        string
 	deadline, soak time.Duration
 
-	spent  time.Duration // counted towards the deadline
-	soaked time.Duration // without an unready object or a restart
+	spent     time.Duration // since the last change, or since a node returned
+	unhealthy time.Duration // the part of spent with a problem
+	relapses  int           // changes from healthy to unhealthy during spent
+	soaked    time.Duration // without an unready object, a restart or a new pod
 	// wasHealthy describes the previous observation.
 	wasHealthy bool
 	// restarts holds the pods' restart counts by UID. It is nil before the first observation.
@@ -58,6 +65,12 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 	if a.soaked += o.elapsed; !isHealthy || !a.wasHealthy {
 		a.soaked = 0
 	}
+	if !isHealthy {
+		a.unhealthy += o.elapsed
+	}
+	if !isHealthy && a.wasHealthy {
+		a.relapses++
+	}
 	a.wasHealthy = isHealthy
 	a.spent += o.elapsed
 	switch {
@@ -67,16 +80,26 @@ func (a *assessor) assess(o observation) (verdict, condition.Condition) {
 		return undecided, condition.ApplicationSoaking.New("version", a.version, "soak", a.soak)
 	case problem.IsZero():
 		if a.suspectFor <= 0 {
-			a.spent = 0 // the node's pods get the whole time when it returns
+			a.spent, a.unhealthy, a.relapses = 0, 0, 0 // the node's pods get the whole time when it returns
 		}
 		return undecided, condition.ApplicationAwaitsNode.New("version", a.version, "node", awaitedNode)
-	case a.spent >= a.deadline:
+	case a.isOverdue(problem):
 		return failed, problem
 	}
 	return undecided, problem
 }
 
-// findRestart returns a condition if a container has restarted since the previous observation.
+// isOverdue reports whether a problem fails the application. A pod that merely starts on another node, late in a long
+// soak, does not.
+func (a *assessor) isOverdue(problem condition.Condition) bool {
+	if problem.Code == condition.PodRestarted || a.relapses >= maxRelapses {
+		return a.spent >= a.deadline
+	}
+	return a.unhealthy >= a.deadline
+}
+
+// findRestart returns a condition if a container has restarted since the previous observation, or if a pod of a healthy
+// application has been replaced. An evicted pod's successor can be ready before the next observation.
 func (a *assessor) findRestart(o observation) (found condition.Condition) {
 	before := a.restarts
 	a.restarts = map[string]int{}
@@ -84,7 +107,12 @@ func (a *assessor) findRestart(o observation) (found condition.Condition) {
 		for _, object := range chart.objects {
 			for _, pod := range object.Pods {
 				a.restarts[pod.UID] = pod.Restarts
-				if before != nil && pod.Restarts > before[pod.UID] && o.isAssessed(pod) {
+				switch restarts, isKnown := before[pod.UID]; {
+				case before == nil || !o.isAssessed(pod):
+				case pod.Restarts > restarts:
+					found = condition.First(found, podProblem(chart.name, pod))
+				case a.wasHealthy && !isKnown:
+					pod.NotReady = cmp.Or(pod.NotReady, "it was created during the soak, for example after an eviction")
 					found = condition.First(found, podProblem(chart.name, pod))
 				}
 			}

@@ -72,6 +72,33 @@ func TestAssessor_Verdicts(t *testing.T) {
 			},
 			soak: time.Minute, want: failed, at: deadline, reason: condition.PodRestarted,
 		},
+		"is replaced between observations": {
+			object: func(now time.Duration) helm.Object {
+				return workload(helm.Pod{Node: (now / (30 * time.Second)).String()})
+			},
+			soak: time.Minute, want: failed, at: deadline, reason: condition.PodNotReady,
+		},
+		"moves to another node late in a long soak": {
+			object: func(now time.Duration) helm.Object {
+				switch {
+				case now < 30*time.Minute:
+					return workload(ready)
+				case now < 32*time.Minute:
+					return workload(helm.Pod{Node: "n3", NotReady: "it is starting"})
+				}
+				return workload(helm.Pod{Node: "n3"})
+			},
+			soak: time.Hour, want: passed, at: 92 * time.Minute,
+		},
+		"is ready only now and then": {
+			object: func(now time.Duration) helm.Object {
+				if now%time.Minute < 50*time.Second {
+					return workload(ready)
+				}
+				return workload(helm.Pod{Node: "n1", NotReady: "the probe fails"})
+			},
+			soak: time.Minute, want: failed, at: deadline, reason: condition.PodNotReady,
+		},
 		"cannot be scheduled": {
 			object: constant(workload(helm.Pod{NotReady: "insufficient memory"})),
 			want:   failed, at: deadline, reason: condition.PodNotReady,

@@ -56,6 +56,8 @@ type attempt struct {
 	goal     goal
 	charts   []helm.Chart
 	assessor assessor
+	// unusedValues names the site's values that match none of the charts.
+	unusedValues condition.Condition
 
 	isChecked bool // the charts render
 	isSettled bool // the application has been ready since Helm last ran
@@ -72,9 +74,19 @@ func (a *attempt) pause() { a.lastObserved, a.nextStep = time.Time{}, time.Time{
 // failure describes Helm's consecutive failures on one chart.
 type failure struct {
 	count   int
+	since   time.Time     // of the first
 	spent   time.Duration // by Helm
 	retryAt time.Time
 	reason  condition.Condition
+}
+
+// isFinal reports whether the failures end a trial. An unavailable node may run a webhook or a database that the chart
+// needs, so Helm is then retried for as long as a pod may take to start elsewhere.
+func (f failure) isFinal(deadline time.Duration, isNodeUnavailable bool) bool {
+	if f.count == 0 || (isNodeUnavailable && time.Since(f.since) < deadline) {
+		return false
+	}
+	return f.count >= maxHelmFailures || f.spent >= deadline
 }
 
 func (c *Controller) newAttempt(s *site.Snapshot, g goal) attempt {
@@ -122,7 +134,7 @@ func (c *Controller) step(ctx context.Context, s *site.Snapshot) (condition.List
 	if a.isSettled {
 		a.nextStep = time.Now().Add(idleInterval)
 	}
-	return append(conditions, orphans(a.assessor.version, releases, a.charts).List()...), nil
+	return slices.Concat(conditions, orphans(a.assessor.version, releases, a.charts).List(), a.unusedValues.List()), nil
 }
 
 // lacksValues reports whether the releases were made with values from another master's file, which this one lacks. A
@@ -159,7 +171,7 @@ func (c *Controller) advanceTrial(
 		return reason.List(), c.conclude(ctx, s, result, reason)
 	}
 	chart := a.charts[next]
-	if f := a.failures[chart.ID]; f.count >= maxHelmFailures || (f.count > 0 && f.spent >= c.Deadline) {
+	if f := a.failures[chart.ID]; f.isFinal(c.Deadline, len(o.unavailable) > 0) {
 		return f.reason.List(), c.conclude(ctx, s, failed, f.reason)
 	} else if time.Now().Before(f.retryAt) {
 		return f.reason.List(), nil
@@ -212,6 +224,9 @@ func (c *Controller) apply(ctx context.Context, s *site.Snapshot, chart helm.Cha
 	if refused, ok := errors.AsType[*helm.ChartError](err); ok {
 		f.reason = condition.ChartFailed.New("chart", chart.Name, "error", refused.Message)
 		f.retryAt = time.Now().Add(min(minRetryDelay<<min(f.count, 10), maxRetryDelay))
+		if f.count == 0 {
+			f.since = start
+		}
 		f.count, f.spent = f.count+1, f.spent+time.Since(start)
 		a.failures[chart.ID] = f
 		return f.reason.List(), nil
@@ -270,7 +285,7 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []hel
 	for _, chart := range charts {
 		objects, err := c.Helm.Observe(ctx, chart)
 		if err == nil {
-			err = c.deleteStuckPods(ctx, objects)
+			err = c.deleteStuckPods(ctx, objects, o.unavailable)
 		}
 		if err != nil {
 			return o, fmt.Errorf("observe chart %s: %w", chart.Name, err)
@@ -284,10 +299,11 @@ func (c *Controller) observe(ctx context.Context, s *site.Snapshot, charts []hel
 	return o, nil
 }
 
-func (c *Controller) deleteStuckPods(ctx context.Context, objects []helm.Object) error {
+// deleteStuckPods spares the pods of unavailable nodes, which a failover or a drain has marked as not ready.
+func (c *Controller) deleteStuckPods(ctx context.Context, objects []helm.Object, unavailable map[string]string) error {
 	for _, object := range objects {
 		for _, pod := range object.Pods {
-			if !pod.Stuck {
+			if !pod.Stuck || unavailable[pod.Node] != "" {
 				continue
 			}
 			c.Log.Info("deleting a pod that blocks its StatefulSet's update", "pod", pod.Namespace+"/"+pod.Name)

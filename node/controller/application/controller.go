@@ -133,7 +133,7 @@ func (c *Controller) reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if g != c.attempt.goal {
 		c.attempt = c.newAttempt(s, g)
 	}
-	c.attempt.charts = c.charts(app, values.Values)
+	c.attempt.charts, c.attempt.unusedValues = c.charts(app, values.Values), unusedValues(app, values.Values)
 	if !c.K3s.State().Serving {
 		c.attempt.pause()
 		return nil, nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/node/k3s/helm"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
@@ -272,4 +273,28 @@ func TestValues_AreNotRemovedByACoordinatorThatLacksThem(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestValues_ForAnUnknownChartAreReported(t *testing.T) {
+	withV8(t, func(t *testing.T, r *rig, _ *fakeHelm) {
+		r.configure(valuesOf("til", "+store"))
+		r.run(2 * idleInterval)
+		require.Equal(t, condition.ValuesUnused.New("names", "til", "version", "v8", "charts", "db, mqtt, till").List(), r.conditions)
+	})
+}
+
+func TestFailure_IsRetriedUntilTheDeadlineWhileANodeIsUnavailable(t *testing.T) {
+	f := failure{count: maxHelmFailures, since: time.Now()}
+	require.True(t, f.isFinal(time.Hour, false))
+	require.False(t, f.isFinal(time.Hour, true))
+	f.since = f.since.Add(-time.Hour)
+	require.True(t, f.isFinal(time.Hour, true))
+}
+
+func TestController_DeletesNoPodOfAnUnavailableNode(t *testing.T) {
+	cluster := newFakeHelm()
+	cluster.stuck = map[string]bool{"web-n1": true, "web-n2": true}
+	objects := []helm.Object{workload(helm.Pod{Node: "n1", Stuck: true}, helm.Pod{Node: "n2", Stuck: true})}
+	require.NoError(t, newRig(t, cluster).controller.deleteStuckPods(t.Context(), objects, map[string]string{"n2": "id2"}))
+	require.Equal(t, map[string]bool{"web-n2": true}, cluster.stuck)
 }

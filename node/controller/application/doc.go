@@ -7,7 +7,7 @@
 // A new application or new values are on trial: each chart runs its hooks, and must be ready before the next is
 // applied. The verdict is one of three (assessor.go):
 //
-//   - Passed: every object is ready, and no container has restarted for the soak time.
+//   - Passed: every object is ready, and no container has restarted or been replaced for the soak time.
 //   - Failed: a chart does not render, Helm fails three times, or the deadline passes.
 //   - Undecided: only an offline or restarting node, or the API server, is in the way. The deadline does not run.
 //

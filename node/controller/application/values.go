@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/config"
@@ -13,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
+	"github.com/muster-edge/muster/upgrade/bundle"
 )
 
 // Secrets opens the site's configurations; *member.Secrets implements it.
@@ -94,6 +96,18 @@ func only(values config.ChartValues, charts []string) config.ChartValues {
 		selected[name] = values[name]
 	}
 	return selected
+}
+
+// unusedValues returns a condition if there are values for charts that the application lacks. They may be misspelt.
+func unusedValues(app *bundle.Application, values config.ChartValues) condition.Condition {
+	charts := chartNames(app)
+	unused := slices.DeleteFunc(slices.Sorted(maps.Keys(values)), func(name string) bool {
+		return slices.Contains(charts, name)
+	})
+	if len(unused) == 0 {
+		return condition.Condition{}
+	}
+	return condition.ValuesUnused.New("names", unused, "version", app.Version, "charts", charts)
 }
 
 // acceptUnchangedValues accepts a revision of the configuration whose values are the last good ones. That needs neither
