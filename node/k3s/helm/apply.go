@@ -165,6 +165,9 @@ func isCollectable(claim metav1.ObjectMeta, objects []object) bool {
 	if owners := claim.OwnerReferences; len(owners) > 0 {
 		return owners[0].Kind != kindPod
 	}
+	if strings.Contains(claim.Annotations["helm.sh/hook"], "install") {
+		return true // Helm deletes a hook's objects before it repeats a failed installation, whatever their annotations
+	}
 	return slices.ContainsFunc(objects, func(o object) bool {
 		policy, _, _ := unstructured.NestedString(o.Object, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled")
 		return policy == "Delete" && strings.Contains(claim.Name, "-"+o.GetName()+"-") // TEMPLATE-SET-ORDINAL

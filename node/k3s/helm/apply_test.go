@@ -28,6 +28,7 @@ func TestProtectData_KeepsClaimsAndRetainsCollectableVolumes(t *testing.T) {
 				{"metadata": {"name": "data-db-2"}, "spec": {"volumeName": "scaled"}},
 				{"metadata": {"ownerReferences": [{"kind": "Cluster"}]}, "spec": {"volumeName": "owned"}},
 				{"metadata": {"ownerReferences": [{"kind": "Cluster"}]}},
+				{"metadata": {"annotations": {"helm.sh/hook": "pre-install"}}, "spec": {"volumeName": "hook"}},
 				{"metadata": {"ownerReferences": [{"kind": "Pod"}]}, "spec": {"volumeName": "scratch"}}]}`)
 		}
 	}))
@@ -52,5 +53,6 @@ spec: {persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}}
 	require.Equal(t, []string{
 		`/api/v1/namespaces/shop/persistentvolumeclaims/data {"metadata":{"annotations":{"helm.sh/resource-policy":"keep"}}}`,
 		"/api/v1/persistentvolumes/scaled" + retain, "/api/v1/persistentvolumes/owned" + retain,
+		"/api/v1/persistentvolumes/hook" + retain,
 	}, patches)
 }
