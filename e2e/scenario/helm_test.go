@@ -251,3 +251,31 @@ func TestLongHelm_UndoesAFrozenRunThatResumes(t *testing.T) {
 	require.NotContains(t, refused.Message, "S3cret")
 	r.converge("frozen", 8)
 }
+
+// Plain manifests often include their Namespace, in which an earlier chart may be installed already.
+func TestLongHelm_AdoptsNamespaceAndNeverDeletesIt(t *testing.T) {
+	t.Parallel()
+	r := newHelmRig(t)
+	archive := filepath.Join(t.TempDir(), "chart")
+	files := map[string]string{"templates/namespace.yaml": `{{- if .Values.namespace }}
+{apiVersion: v1, kind: Namespace, metadata: {name: {{ .Release.Namespace }}, labels: {tier: edge}}}
+{{- end }}`}
+	require.NoError(t, os.WriteFile(archive, bundletest.Chart{Name: "extra", Files: files}.Archive(t), 0o600))
+	r.converge("existing", 9)
+	for _, name := range []string{"existing", "new"} {
+		chart := helm.Chart{
+			ID: helm.ID{Namespace: name, Name: "extra"}, Archive: func() (string, error) { return archive, nil },
+		}
+		for _, chart.Values = range []string{"namespace: true", "namespace: false", "namespace: true"} {
+			require.NoError(t, r.direct.Apply(t.Context(), chart, helm.Options{Cause: "test", Timeout: time.Minute}))
+			body, err := r.api.Get(t.Context(), "/api/v1/namespaces/"+name)
+			require.NoError(t, err)
+			var namespace metav1.PartialObjectMetadata
+			require.NoError(t, json.Unmarshal(body, &namespace))
+			require.Equal(t, "edge", namespace.Labels["tier"])
+			require.Nil(t, namespace.DeletionTimestamp)
+		}
+	}
+	require.NoError(t, r.apply(t.Context(), r.direct, "existing", 10))
+	require.Equal(t, 10, r.installed("existing"))
+}

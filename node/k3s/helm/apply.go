@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -33,6 +34,12 @@ const maxSlowHooks = 3
 const (
 	resourcePolicy = "helm.sh/resource-policy"
 	keepPolicy     = "keep"
+)
+
+// The annotations that name the release to which an object belongs.
+const (
+	ownerName      = "meta.helm.sh/release-name"
+	ownerNamespace = "meta.helm.sh/release-namespace"
 )
 
 // keptKinds are never deleted, because data would be deleted with them.
@@ -75,7 +82,7 @@ func (s *session) apply(ctx context.Context, chart Chart, opts Options) error {
 	}
 	isNew := h.base == nil
 	if isNew || !opts.SkipCRDs {
-		if err := s.applyCRDs(ctx, chart); err != nil {
+		if err := s.prepare(ctx, chart); err != nil {
 			return err
 		}
 	}
@@ -124,7 +131,7 @@ func (s *session) prune(ctx context.Context, o object, owner ID) error {
 		return err
 	}
 	notes := live.Metadata.Annotations
-	isOwned := owner == ID{notes["meta.helm.sh/release-namespace"], notes["meta.helm.sh/release-name"]}
+	isOwned := owner == ID{notes[ownerNamespace], notes[ownerName]}
 	if !isOwned || notes[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind()) {
 		return nil
 	}
@@ -196,11 +203,40 @@ func (s *session) retainVolumes(ctx context.Context, namespace string, objects [
 	return nil
 }
 
-// applyCRDs applies the crds directories of a chart and its enabled subcharts. Helm never upgrades them.
-func (s *session) applyCRDs(ctx context.Context, chart Chart) error {
+// prepare does what Helm leaves undone before an installation or an upgrade.
+func (s *session) prepare(ctx context.Context, chart Chart) error {
 	all, err := s.render(ctx, chart, "--include-crds")
-	if err != nil || !slices.ContainsFunc(all, func(o object) bool { return o.groupKind() == kindCRD }) {
+	if err != nil {
 		return err
+	}
+	if err := s.adoptNamespaces(ctx, chart.ID, all); err != nil {
+		return err
+	}
+	return s.applyCRDs(ctx, chart, all)
+}
+
+// adoptNamespaces gives a release the Namespaces among its objects that exist already, as they do if an earlier chart is
+// installed in them. Helm refuses objects of another owner. Other kinds are not adopted, because a rollback would delete
+// them.
+func (s *session) adoptNamespaces(ctx context.Context, owner ID, objects []object) error {
+	patch := fmt.Sprintf(`{"metadata":{"labels":{"app.kubernetes.io/managed-by":"Helm"},"annotations":{%q:%q,%q:%q}}}`,
+		ownerName, owner.Name, ownerNamespace, owner.Namespace)
+	for _, o := range objects {
+		if o.groupKind() != "Namespace" {
+			continue
+		}
+		if err := s.patch(ctx, "/api/v1/namespaces/"+url.PathEscape(o.GetName()), patch); ignoreAbsent(err) != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// applyCRDs applies the crds directories of a chart and its enabled subcharts. Helm never upgrades them.
+// all holds the chart's objects, including those CRDs.
+func (s *session) applyCRDs(ctx context.Context, chart Chart, all []object) error {
+	if !slices.ContainsFunc(all, func(o object) bool { return o.groupKind() == kindCRD }) {
+		return nil
 	}
 	templated, err := s.render(ctx, chart)
 	if err != nil {
