@@ -110,7 +110,7 @@ test-all: build
 # Packages with little or no concurrency. The race detector would find nothing in them, and a race build takes longer
 # than their tests, so only test-long runs it there. e2e/adversary is listed because the race detector makes it five
 # times slower.
-SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|deploy(/(monitoring|os))?|internal/(cli(/[a-z]+)?|config(/[a-z]+)?|durable)|node/(controller/(assessment|checks|configuration|coordinator|disk|kubernetes|member|merge|network|osupgrade|recovery|restart|tiebreaker)|k3s/[a-z]+|server/commands|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/grub|e2e/(adversary|k3sreport|progress|repo|section|sim|soak|ui))$$
+SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|deploy(/(monitoring|os))?|internal/(cli(/[a-z]+)?|config(/[a-z]+)?|durable)|node/(controller/(application|assessment|checks|configuration|coordinator|disk|failover|kubernetes|member|merge|network|osupgrade|recovery|restart|tiebreaker)|k3s/[a-z]+|server/commands|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/grub|e2e/(adversary|k3sreport|progress|repo|section|sim|soak|ui))$$
 
 .PHONY: test-unit
 test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages
@@ -124,13 +124,13 @@ test-unit: ## run unit, property and simulation tests, with the race detector on
 	exit $$failed
 
 .PHONY: test-e2e
-test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, the systemd tests, and two VM tests (upgrade and PXE install)
+test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, the systemd tests, and an upgrade in a VM
 	e2e/prepare
 	e2e/systemd/prepare
 	@# The e2e/systemd containers are mostly idle, so they can share the CPU with the scenarios.
 	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -parallel 3 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
 	e2e/vm/prepare
-	$(VMTEST) -timeout 60m -parallel 2 -run '^Test(Upgrade_ChangesVersion|Netboot_InstallsEmptyMachine)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 60m -run '^TestUpgrade_ChangesVersion' ./e2e/vm/scenario
 
 .PHONY: test-long
 test-long: test test-long-e2e ## run `make test` and the tests that are too slow for every merge
@@ -144,7 +144,7 @@ test-long: test test-long-e2e ## run `make test` and the tests that are too slow
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	e2e/vm/prepare
 	$(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$($(GO) list ./... | grep -vE '/e2e/(scenario|systemd|vm/scenario)$$')
-	$(VMTEST) -timeout 30m -run '^Test(ClockSkew_|BIOS_Boots)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 45m -run '^Test(ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine)' ./e2e/vm/scenario
 
 .PHONY: test-long-e2e
 test-long-e2e: build ## run only the long scenarios
@@ -230,7 +230,7 @@ bench-faults: build ## benchmark failure detection, elections, replacement, comm
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '$(or $(BENCH),.)' -skip '^Benchmark(Scale|Images|MasterLost|Failover.*)$$' -benchtime 20x -timeout 2h -v ./e2e/scenario
 
 .PHONY: bench-failover
-bench-failover: build ## benchmark workload failover after N (5) power cuts of each kind of node (90 minutes; BENCH=TwoMasters, ThreeMasters or Idle selects a part)
+bench-failover: build ## benchmark workload failover after N (5) power cuts of each kind of node (65 minutes; BENCH=TwoMasters, ThreeMasters or Idle selects a part)
 	e2e/prepare
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkFailover$(BENCH)' -benchtime $(or $(N),5)x -timeout 4h -v ./e2e/scenario
 
