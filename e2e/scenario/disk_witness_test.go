@@ -43,6 +43,7 @@ func TestDiskUnlock_TwoMastersUseWitnessOnLink(t *testing.T) {
 	s.waitOutput(readyTimeout, "n1 or the witness on the same link", "n2", "muster", "status")
 	require.Len(t, listDir(t, keys), 2)
 
+	s.waitFaultTolerance("n1", eitherMayFail) // the witness holds the disks' keys before it votes
 	require.NoError(t, s.Kill(t.Context(), "n2"))
 	s.eventually(shortTimeout, "n2 to be revoked", func() error {
 		_, err := s.Exec(t.Context(), "n1", "muster", "node", "revoke", "n2", "--yes")
