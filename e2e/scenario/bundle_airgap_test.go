@@ -93,12 +93,21 @@ func TestLongBundle_UpgradesAirGappedSiteFromUSBDriveAndRollsBack(t *testing.T) 
 	}
 	s.waitVersionServed(worker, "v1")
 
+	k3sPIDs := func() (all []int) {
+		for _, name := range s.names() {
+			all = append(all, s.k3sPID(name))
+		}
+		return all
+	}
+	agents, k3s := s.agentPIDs(), k3sPIDs()
 	source, start = s.plugUSBDrive(worker, build("v2", "lifetime: 20\n"), "v2"), time.Now()
 	t.Log(s.requireExit(1, master, "muster", "rollout", "start", source, "--soak", "40s", "--wait"))
 	s.waitVersionServed(worker, "v1")
 	t.Logf("v1 was serving again after %s, with a deadline of %s", time.Since(start).Round(time.Second), deadline)
 	s.waitApplication(master, "v1")
 	s.waitCondition(shortTimeout, worker, condition.ApplicationTrialFailed, "v2", "shop/app9-")
+	require.Equal(t, agents, s.agentPIDs(), "a bundle with the same OS restarts no node")
+	require.Equal(t, k3s, k3sPIDs(), "only the first bundle restarts K3s")
 }
 
 // waitVersionServed waits until every chart's node port answers with the version.
