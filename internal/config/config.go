@@ -133,7 +133,7 @@ func (k K3s) LogValue() slog.Value {
 	return slog.GroupValue(slog.Bool("enabled", k.Enabled), slog.Int("args", len(k.Args)), slog.Int("env", len(k.Env)))
 }
 
-// KubeVIP configures a virtual IP for the API server.
+// KubeVIP configures the site's virtual IP.
 type KubeVIP struct {
 	Enable    bool
 	EIP       netip.Addr // the zero Addr if Enable is false

@@ -18,7 +18,7 @@ type report struct {
 // update replaces the conditions, and reports whether that is worth publishing at once. A change of arguments is not,
 // because the text of an error can differ on every retry.
 func (r *report) update(all condition.List) (changed bool) {
-	// Facts have room for only a few, so those that need no action come last.
+	// Facts hold only a few, so those that need no action come last.
 	rank := map[condition.Code]int{condition.WorkloadsFailedOver: 1, condition.NodeOutOfService: 1}
 	all = slices.Clone(all)
 	slices.SortStableFunc(all, func(a, b condition.Condition) int { return cmp.Compare(rank[a.Code], rank[b.Code]) })

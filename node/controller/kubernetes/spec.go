@@ -31,7 +31,7 @@ type specInput struct {
 	serverURL string
 	// running is set while K3s runs here, and hasDatastore if this node's disk holds a server's datastore.
 	running, hasDatastore bool
-	// vip is the API server's virtual IP, or the zero value if there is none.
+	// vip is the site's virtual IP, or the zero value if there is none.
 	vip netip.Addr
 	// filesDigest becomes [k3s.Spec.FilesDigest].
 	filesDigest string
