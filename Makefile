@@ -69,6 +69,10 @@ build/tools/nfpm:
 package: build build/tools/nfpm ## build the .deb and .rpm for the host's architecture in build/ (docs/guides/existing-linux.md)
 	deploy/package/build bin/muster $$($(GO) env GOARCH) $(VERSION) build
 
+.PHONY: relay-image
+relay-image: build ## build the container image muster-relay:VERSION for the host's architecture (needs Docker)
+	docker build --file deploy/relay/Dockerfile --tag muster-relay:$(VERSION) bin
+
 .PHONY: os-image
 os-image: build ## build the Muster OS image in build/os, or build/os-arm64 with OS_ARCH=arm64 (needs root; VERSION, K3S_BIN, HELM_BIN, OS_OUT)
 	set -e; helm=$${HELM_BIN-$$(GOARCH=$(OS_ARCH) e2e/helm/build)}; \

@@ -50,6 +50,8 @@ type Site struct {
 	SnapshotKeyHash string `json:"snapshot_key_hash,omitempty"`
 	// MDNSLabel is the label under which the nodes announce themselves. Every host on their LAN sees it.
 	MDNSLabel string `json:"mdns_label,omitempty"`
+	// Relays are the site's p2p.relays without their passwords: witness1-KEY@HOST:PORT.
+	Relays []string `json:"relays,omitempty"`
 }
 
 // SiteMember is a node of the site.

@@ -19,10 +19,14 @@ import (
 
 // openHost starts the mesh's control plane.
 func (a *Agent) openHost() error {
-	host, err := p2p.NewHost(p2p.HostConfig{
+	cfg := p2p.HostConfig{
 		Identity: a.identity, Network: a.tokens.Networks().Current, Port: a.opts.Port, Listen: a.opts.Listen,
 		MembershipStatus: a.membershipStatus, IsHidden: a.localAddrs.IsExcluded, Log: a.log,
-	})
+	}
+	if len(a.opts.Config.P2P.Relays) > 0 {
+		cfg.RelayListener = a.relayListener
+	}
+	host, err := p2p.NewHost(cfg)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		if holder := cmp.Or(connlimit.PortOwner("udp", a.opts.Port), connlimit.PortOwner("tcp", a.opts.Port)); holder != "" {
 			err = fmt.Errorf("%w: port %d is in use by %s; stop that process, because the mesh needs the port",

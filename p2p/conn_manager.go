@@ -10,18 +10,23 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/p2p/address"
+	"github.com/muster-edge/muster/p2p/identity"
 )
 
-// connManager keeps one working connection per peer by closing duplicate and dead connections.
+// connManager keeps one working connection per peer by closing duplicate and dead connections. Users are exempt,
+// because each of their commands has its own connection.
 type connManager struct {
 	network    network.Network
+	statusOf   func(peer.ID) identity.MembershipStatus
 	log        *slog.Logger
 	tasks      *TaskGroup
 	duplicates chan struct{} // signals that a peer has several connections
 }
 
-func newConnManager(n network.Network, log *slog.Logger, t *TaskGroup) *connManager {
-	c := &connManager{network: n, log: log, tasks: t, duplicates: make(chan struct{}, 1)}
+func newConnManager(
+	n network.Network, statusOf func(peer.ID) identity.MembershipStatus, log *slog.Logger, t *TaskGroup,
+) *connManager {
+	c := &connManager{network: n, statusOf: statusOf, log: log, tasks: t, duplicates: make(chan struct{}, 1)}
 	t.Go(c.mergeLoop)
 	return c
 }
@@ -29,6 +34,9 @@ func newConnManager(n network.Network, log *slog.Logger, t *TaskGroup) *connMana
 // onOpened checks the liveness of the peer's older connections, because a peer that reconnects may have lost them.
 // mergeOnce handles the duplicates that result from simultaneous dials.
 func (m *connManager) onOpened(c network.Conn) {
+	if m.statusOf(c.RemotePeer()) == identity.StatusUser {
+		return
+	}
 	all := m.network.ConnsToPeer(c.RemotePeer())
 	if len(all) > 1 {
 		select {
@@ -77,7 +85,7 @@ func (m *connManager) mergeOnce(since map[peer.ID]time.Time, now time.Time) (aga
 	duplicated := map[peer.ID]bool{}
 	for _, p := range m.network.Peers() {
 		conns := m.network.ConnsToPeer(p)
-		if len(conns) < 2 || cmp.Compare(m.network.LocalPeer(), p) > 0 {
+		if len(conns) < 2 || cmp.Compare(m.network.LocalPeer(), p) > 0 || m.statusOf(p) == identity.StatusUser {
 			continue
 		}
 		duplicated[p] = true
@@ -106,7 +114,7 @@ func (m *connManager) mergeOnce(since map[peer.ID]time.Time, now time.Time) (aga
 func preferredConn(conns []network.Conn) network.Conn {
 	best := conns[0]
 	for _, c := range conns[1:] {
-		if relayed := address.IsCircuit(c.RemoteMultiaddr()); relayed != address.IsCircuit(best.RemoteMultiaddr()) {
+		if relayed := isRelayed(c); relayed != isRelayed(best) {
 			if !relayed {
 				best = c
 			}
@@ -118,6 +126,10 @@ func preferredConn(conns []network.Conn) network.Conn {
 		}
 	}
 	return best
+}
+
+func isRelayed(c network.Conn) bool {
+	return address.IsCircuit(c.RemoteMultiaddr()) || address.IsCall(c.RemoteMultiaddr())
 }
 
 const (

@@ -37,6 +37,20 @@ func (r *dialRanker) tcpDelay() time.Duration {
 }
 
 func (r *dialRanker) rank(addrs []multiaddr.Multiaddr) []network.AddrDelay {
+	// Calls start at once: a laptop outside the site would otherwise wait for LAN addresses that it cannot reach.
+	var calls []network.AddrDelay
+	var others []multiaddr.Multiaddr
+	for _, addr := range addrs {
+		if address.IsCall(addr) {
+			calls = append(calls, network.AddrDelay{Addr: addr})
+		} else {
+			others = append(others, addr)
+		}
+	}
+	return append(calls, r.rankOthers(others)...)
+}
+
+func (r *dialRanker) rankOthers(addrs []multiaddr.Multiaddr) []network.AddrDelay {
 	ranked := swarm.DefaultDialRanker(addrs)
 	if !slices.ContainsFunc(addrs, address.IsQUIC) {
 		return ranked

@@ -96,14 +96,19 @@ func listen(h *Host, cfg HostConfig, port int) error {
 	if err != nil {
 		return errors.Join(err, inner.Close())
 	}
-	if cfg.Network.IsZero() {
-		return nil
+	closeHost := inner.Close
+	if !cfg.Network.IsZero() {
+		if h.relay, err = startRelay(inner, circuits, relayACL{h}); err != nil {
+			return errors.Join(err, inner.Close())
+		}
+		closeHost = func() error { return errors.Join(h.relay.Close(), inner.Close()) }
+		if err := Listen(inner, cfg.Listen, port); err != nil {
+			return errors.Join(err, closeHost())
+		}
 	}
-	if h.relay, err = startRelay(inner, circuits, relayACL{h}); err != nil {
-		return errors.Join(err, inner.Close())
-	}
-	if err := Listen(inner, cfg.Listen, port); err != nil {
-		return errors.Join(err, h.relay.Close(), inner.Close())
+	// This comes last, because closing the host to try another port would also close cfg.RelayListener.
+	if err := addCallTransport(h, cfg, upgrader); err != nil {
+		return errors.Join(err, closeHost())
 	}
 	return nil
 }

@@ -74,7 +74,7 @@ func (ps *Paths) filterAdvertised(addrs []multiaddr.Multiaddr) []multiaddr.Multi
 	var loopback, rest []multiaddr.Multiaddr
 	for _, addr := range addrs {
 		switch {
-		case ps.isHidden(addr, false):
+		case ps.isHidden(addr, false), address.IsCall(addr):
 		case manet.IsIPLoopback(addr):
 			loopback = append(loopback, addr)
 		default:

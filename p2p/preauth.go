@@ -75,9 +75,9 @@ func (l preAuthListener) Accept() (manet.Conn, network.ConnManagementScope, erro
 }
 
 // acquireSlot takes a slot for a new connection, unless it comes from a member's address. Relayed connections have a
-// separate limiter, because a relay has already admitted them.
+// separate limiter, because a relay has already admitted them. Calls are limited by their listener.
 func (g *gate) acquireSlot(conn manet.Conn) (*preAuthConn, bool) {
-	if g.isAllowlisted(conn.RemoteMultiaddr()) {
+	if address.IsCall(conn.RemoteMultiaddr()) || g.isAllowlisted(conn.RemoteMultiaddr()) {
 		return newPreAuthConn(conn, func() {}), true
 	}
 	limiter := g.limiter

@@ -153,7 +153,7 @@ func refusalReason(err error) string {
 		return "token_replaced"
 	case errors.Is(err, ErrRevokedByPeer):
 		return "revoked_by_peer"
-	case errors.Is(err, ErrAuthFailed):
+	case errors.Is(err, ErrAuthFailed), errors.Is(err, errCallerNotUser):
 		return "auth_failed"
 	case errors.Is(err, ErrBadProtocol), errors.Is(err, identity.ErrInvalidID):
 		return "not_muster"

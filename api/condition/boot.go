@@ -141,6 +141,12 @@ var (
 		Code: "ConfigBrokeDNS", Severity: Pending,
 		Message: "DNS names no longer resolve.",
 	})
+	ConfigLostRelays = define(Definition{
+		Code: "ConfigLostRelays", Severity: Pending,
+		Message: "The node is no longer connected to any of the relays that it reached before.",
+		Remedy: "Check the proxy settings and p2p.relays. To replace all relays, add a new one first. To use none, " +
+			"set `relays: []`.",
+	})
 	ConfigLostAllPeers = define(Definition{
 		Code: "ConfigLostAllPeers", Severity: Pending,
 		Message: "All other nodes have become unreachable.",

@@ -17,6 +17,12 @@ var (
 		Code: "KubernetesRangeBlocksK3s", Severity: Error,
 		Message: "K3s is not started, because its range {range} would make the address {address} unreachable.",
 	})
+	RelayUnreachable = define(Definition{
+		Code: "RelayUnreachable", Severity: Warning,
+		Message: "Users cannot reach the node through the relay {relay}: {error}.",
+		Remedy: "Check that the relay is running and that p2p.relays has the line that it prints. If the network " +
+			"requires a proxy, set HTTPS_PROXY for muster.service.",
+	})
 	DHCPPending = define(Definition{
 		Code: "DHCPPending", Severity: Pending,
 		Message: "{interface} has no address. In {remaining} this node will fall back to its previous address " +

@@ -15,6 +15,7 @@ rpm: {buildhost: muster}
 contents:
   - {src: "${BINARY}", dst: /usr/bin/muster, expand: true, file_info: {mode: 0755}}
   - {src: deploy/systemd/muster.service, dst: /usr/lib/systemd/system/muster.service, file_info: {mode: 0644}}
+  - {src: deploy/systemd/muster-mesh-relay.service, dst: /usr/lib/systemd/system/muster-mesh-relay.service, file_info: {mode: 0644}}
   - {src: deploy/systemd/muster-relay.service, dst: /usr/lib/systemd/system/muster-relay.service, file_info: {mode: 0644}}
   - {src: deploy/systemd/muster-witness.service, dst: /usr/lib/systemd/system/muster-witness.service, file_info: {mode: 0644}}
   - src: deploy/os/adopted/usr/lib/systemd/network/05-muster-links.network

@@ -1,7 +1,7 @@
 #cloud-config
 p2p:
   network_token: REPLACE_WITH_TOKEN   # muster token generate
-  bootstrap: [relay.example:4847]     # a relay or node that is reachable on UDP and TCP port 4847
+  bootstrap: [relay.example:4847]     # a mesh relay or node that is reachable on UDP and TCP port 4847
   disable_dht: true                   # use only that address, not the public DHT
 
 # There is no default user. Members of the admin group can use sudo.

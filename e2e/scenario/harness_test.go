@@ -68,6 +68,7 @@ type cloudConfig struct {
 	ReplaceAfter   time.Duration
 	NoDynamicRoles bool // dynamic_roles: false
 	ExternalDB     string
+	Relays         []string
 	Witness        string
 	Extra          map[string]any // top-level blocks other than p2p and k3s
 }
@@ -97,6 +98,7 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 	set(p2p, "dns", true, c.DNS)
 	set(p2p, "replace_after", c.ReplaceAfter.String(), c.ReplaceAfter != 0)
 	set(p2p, "dynamic_roles", false, c.NoDynamicRoles)
+	set(p2p, "relays", c.Relays, len(c.Relays) > 0)
 	set(p2p, "witness", c.Witness, c.Witness != "")
 	set(p2p, "join_only", true, c.JoinOnly)
 	set(p2p, "bootstrap", c.Bootstrap, c.Bootstrap != nil)

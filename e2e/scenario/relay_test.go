@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
-// startRelay runs `muster relay` where every node reaches it and returns its peer ID.
+// startRelay runs `muster mesh-relay` where every node reaches it and returns its peer ID.
 func (s *testSite) startRelay(config cloudConfig) (id string) {
 	s.t.Helper()
 	dir := s.t.TempDir()
@@ -22,7 +22,7 @@ func (s *testSite) startRelay(config cloudConfig) (id string) {
 	require.NoError(s.t, os.WriteFile(file, config.yaml(s.t), 0o600))
 	ns, err := s.SwitchNetNS()
 	require.NoError(s.t, err)
-	cmd := exec.Command("nsenter", "--net="+ns, binaries.muster, "relay", "--config", file,
+	cmd := exec.Command("nsenter", "--net="+ns, binaries.muster, "mesh-relay", "--config", file,
 		"--state-dir", filepath.Join(dir, "state"))
 	cmd.Env = append(os.Environ(), "MUSTER_HARDWARE_ID=relay")
 	stderr, err := cmd.StderrPipe()

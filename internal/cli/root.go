@@ -43,7 +43,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 		newCredentialCommand(), newForwardCommand(), newPolicyCommand(), newDNSCommand(), newLedgerCommand(),
 		newNodeCommand(), newConfigCommand(), newRebootCommand(), newSiteCommand(), newClusterCommand(), newRolloutCommand(),
 		newImageCommand(),
-		newSupportCommand(), newWitnessCommand(), newVersionCommand(),
+		newSupportCommand(), newRelayCommand(), newWitnessCommand(), newVersionCommand(),
 	)
 	root.AddCommand(newQueryCommands()...)
 	addLinuxCommands(root)
@@ -59,7 +59,7 @@ var commandGroups = []struct{ title, commands string }{
 	{"Site", "cluster config dns kubeconfig ledger login node policy rollout site token ui user"},
 	{"Node", "drift events join logs pair reboot reset rollback stages state status support upgrade why"},
 	{"Images and installation", "bundle deploy image install"},
-	{"Services", "agent relay witness"},
+	{"Services", "agent mesh-relay relay witness"},
 	{"Lab", "lab"},
 	{"Other", "version"},
 }

@@ -5,9 +5,12 @@ import (
 	"io"
 	"strings"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 
@@ -16,15 +19,15 @@ import (
 var diskHelper func(dir string) (witness.DiskUnlocker, error)
 
 func newWitnessCommand() *cobra.Command {
-	opts := witness.Options{OpenUnlocker: diskHelper}
-	c := &cobra.Command{
+	return asWitnessServer(&cobra.Command{
 		Use: "witness", Args: cobra.NoArgs,
 		Short: "Run a quorum witness for sites with two masters",
 		Long: `Run a witness: the tiebreaker that lets a site with two masters survive the loss
 of either. It runs on any machine whose TCP port 4849 both masters can reach, and
 prints the p2p.witness setting for their configuration. One witness serves
 thousands of sites, and learns no names, tokens or cluster data. Anyone who knows
-the setting can register more sites with the witness, but can do nothing else.
+the setting can register more sites with the witness, and use it as a relay (see
+` + "`muster relay`" + `), but can do nothing else.
 
 On the masters' LAN, it also helps to unlock their encrypted disks (UDP port
 4850), so that either can boot alone. In a container, this needs --network host.
@@ -38,29 +41,47 @@ restore the directory from a backup or a VM snapshot.`,
   docker run -d --name witness --restart always -p 4849:4849 \
     -v /volume1/witness:/witness -v /volume1/muster:/muster:ro \
     alpine /muster witness --state-dir /witness --address 192.168.1.9`,
-	}
+	}, witness.Port, printWitness)
+}
+
+// asWitnessServer makes c run the server that is both witness and relay. The two commands differ only in their default
+// port and in the setting that they print.
+func asWitnessServer(c *cobra.Command, port int, printSetting func(io.Writer, witnessOutput) error) *cobra.Command {
+	opts := witness.Options{OpenUnlocker: diskHelper}
+	var denied []string
 	f := c.Flags()
 	f.StringVar(&opts.Dir, "state-dir", witness.DefaultDir(), "`DIR` that stores the votes and the key")
-	f.StringVar(&opts.Listen, "listen", fmt.Sprintf(":%d", witness.Port), "TCP `[HOST]:PORT` to listen on")
+	f.StringVar(&opts.Listen, "listen", fmt.Sprintf(":%d", port), "TCP `[HOST]:PORT` to listen on")
 	f.StringVar(&opts.Address, "address", "",
 		"`HOST[:PORT]` to advertise, if behind NAT or in a container (default: a local address)")
+	f.StringSliceVar(&denied, "deny", nil, "relay nothing for this user's or node's `KEY` (repeatable)")
 	output := cmdutil.AddOutputFlag(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := opts.Validate(); err != nil {
 			return cmdutil.UsageError(err)
 		}
+		var deny []peer.ID
+		for _, key := range denied {
+			id, ok := identity.Parse(key)
+			if !ok {
+				return cmdutil.UsageError(fmt.Errorf("invalid --deny %.64q: expected a key as `muster user list` shows it", key))
+			}
+			deny = append(deny, id)
+		}
 		log, err := cmdutil.NewLogger("text", "info")
 		if err != nil {
 			return err
 		}
-		opts.Log = log
+		server := relay.NewServer(deny, log)
+		defer server.Close()
+		opts.Log, opts.Relay = log, server
 		opts.Ready = func(specs []witness.Spec) error {
 			out := witnessOutput{Witness: specs[0].String()}
 			for _, other := range specs[1:] {
 				out.Others = append(out.Others, other.Address)
 			}
 			defer cmdutil.NotifySystemd(log, "READY=1")
-			return cmdutil.Print(c, *output, out, printWitness)
+			return cmdutil.Print(c, *output, out, printSetting)
 		}
 		return witness.Run(c.Context(), opts)
 	}
@@ -69,7 +90,7 @@ restore the directory from a backup or a VM snapshot.`,
 
 // witnessOutput is the command's JSON output.
 type witnessOutput struct {
-	Witness string   `json:"witness"`          // the value for p2p.witness
+	Witness string   `json:"witness"`          // the value for p2p.witness and p2p.relays
 	Others  []string `json:"others,omitempty"` // alternative addresses for the part after the @
 }
 
@@ -83,9 +104,14 @@ For an existing site, run:
 
 muster policy set witness=%[1]s
 `, out.Witness)
-	if len(out.Others) > 0 {
-		text += "\nIf the masters need a different address, replace the part after the @ with one of: " + strings.Join(out.Others, ", ") + "\n"
-	}
-	_, err := io.WriteString(w, text)
+	_, err := io.WriteString(w, text+out.describeOthers())
 	return err
+}
+
+func (out witnessOutput) describeOthers() string {
+	if len(out.Others) == 0 {
+		return ""
+	}
+	return "\nIf the masters need a different address, replace the part after the @ with one of: " +
+		strings.Join(out.Others, ", ") + "\n"
 }

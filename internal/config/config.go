@@ -66,6 +66,7 @@ type P2P struct {
 	ReplaceAfter time.Duration
 	Bootstrap    []string // see address.ParseBootstrap
 	DHTBootstrap []string // multiaddrs with a peer ID; empty: the public ones
+	Relays       Relays
 	DynamicRoles bool
 	LAN          []string // interface names and CIDRs; empty: all
 	VPN          VPN

@@ -179,6 +179,11 @@ func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {
 		*into = d.decodeList(key, f, n)
 	case *Args:
 		*into = d.decodeList(key, f, n)
+	case *Relays:
+		*into = d.decodeList(key, f, n)
+		if _, err := into.Specs(); err != nil {
+			d.Errorf(n.Origin, key, "%v", err)
+		}
 	case *Env:
 		*into = d.decodeEnv(key, f, n)
 	case *ChartValues:

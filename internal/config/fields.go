@@ -51,7 +51,7 @@ func (f Field) Type() string {
 		return "integer"
 	case *time.Duration:
 		return "duration"
-	case *[]string, *Args:
+	case *[]string, *Args, *Relays:
 		return "list of strings"
 	case *Env:
 		return "map of strings"
@@ -248,6 +248,14 @@ var musterFields = []Field{
 			"`/ip4/192.0.2.1/udp/4847/quic-v1/p2p/12D3…`.",
 		KairosNote: "Replaces `EDGEVPNBOOTSTRAPPEERS`.", checkItem: checkBootstrap,
 		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.Bootstrap },
+	},
+	{
+		Key: "p2p.relays", Secret: true,
+		Description: "Addresses printed by `muster relay`. Masters stay connected to each, so that users can " +
+			"[reach the site](../guides/remote-access.md#reach-a-site-through-relays) without an open port. A change " +
+			"after which a master reaches none of its previous relays is rolled back, unless the new value is `[]`.",
+		KairosNote: "Muster only.", checkItem: checkRelay,
+		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.Relays },
 	},
 	{
 		Key: "p2p.loglevel", Default: "info",

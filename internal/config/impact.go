@@ -134,6 +134,8 @@ func (f Field) noteOnChange(before, after *Config) string {
 	switch {
 	case f.Key == "k3s.args":
 		return noteDelayedFlags(before, after)
+	case f.Key == "p2p.relays":
+		return noteRelayChange(before, after)
 	case f.impact.setByPolicy && after.Origin(f.Key).IsDefault():
 		return "only `muster policy set` changes the site's policy"
 	}

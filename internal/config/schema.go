@@ -71,7 +71,7 @@ func (f Field) schema() map[string]any {
 			pattern += "|^" + durationOff + "$"
 		}
 		s["type"], s["pattern"], s["default"] = []string{"string", "null"}, pattern, formatDuration(*at)
-	case *Args, *[]string:
+	case *Args, *[]string, *Relays:
 		s["type"], s["items"] = []string{"array", "null"}, map[string]any{"type": scalar}
 		if f.allowScalar {
 			s["type"] = []string{"array", "string", "null"}

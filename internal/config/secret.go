@@ -122,6 +122,7 @@ func MaskSecrets(difference string) string {
 		} else if secretLine.MatchString(text) && !strings.Contains(text, "ssh-") && !strings.Contains(text, "ecdsa-") {
 			text = text[:indent] + redacted
 		}
+		text = specPass.ReplaceAllString(text, "${1}."+redacted)
 		masked.WriteString(mark + secretURL.ReplaceAllString(text, "${1}"+redacted+"@") + "\n")
 	}
 	return masked.String()

@@ -18,8 +18,8 @@ const maxExternalAddrs = 8
 var ipv4Pattern = regexp.MustCompile(`\b\d{1,3}(\.\d{1,3}){3}(/\d{1,2}\b)?`)
 
 // ExternalHosts returns the sorted names and addresses of the servers outside the site that this machine must reach:
-// proxies, the datastore, the witness, bootstrap peers, and the hosts of k3s.url, config_url, upgrade.follow and
-// applications.bundle.
+// proxies, the datastore, the witness, relays, bootstrap peers, and the hosts of k3s.url, config_url, upgrade.follow
+// and applications.bundle.
 func (c *Config) ExternalHosts() (all []string) {
 	_, image, _ := imageref.Split(c.Upgrade.Follow)
 	registry, _, _ := strings.Cut(image, "/")
@@ -28,6 +28,7 @@ func (c *Config) ExternalHosts() (all []string) {
 		registry, _, _ = strings.Cut(name, "/")
 		endpoints = append(endpoints, registry)
 	}
+	endpoints = append(endpoints, c.P2P.Relays.Public()...)
 	for _, text := range []string{c.ConfigURL, c.K3s.URL} {
 		if u, err := url.Parse(text); err == nil {
 			endpoints = append(endpoints, u.Host)

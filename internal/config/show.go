@@ -70,6 +70,8 @@ func (f Field) redactedValue(c *Config) any {
 		return at.String()
 	case *Args:
 		return at.Redacted()
+	case *Relays:
+		return at.Public()
 	case *Env:
 		return at.Redacted()
 	case *ChartValues:

@@ -58,6 +58,23 @@ func (c *Conn) applyHTTPLimits() {
 	}
 }
 
+// Detach frees the slot of a hijacked connection, and lifts its read limit and TCP keepalives. The caller must then
+// limit the connection itself. No Read may be in progress.
+func Detach(hijacked net.Conn) {
+	if tlsConn, ok := hijacked.(*tls.Conn); ok {
+		hijacked = tlsConn.NetConn()
+	}
+	c, ok := hijacked.(*Conn)
+	if !ok {
+		return
+	}
+	c.releaseOnce.Do(c.slot.Release)
+	c.readLimit = 0
+	if tcp, ok := c.Conn.(*net.TCPConn); ok {
+		_ = tcp.SetKeepAlive(false) // fails only if the connection is closed
+	}
+}
+
 func bufferBody(handler http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)

@@ -5,6 +5,7 @@ package address
 import (
 	"net"
 	"net/netip"
+	"net/url"
 	"strconv"
 	"strings"
 
@@ -89,4 +90,16 @@ func IsCircuit(addr multiaddr.Multiaddr) bool {
 // CircuitVia returns the address for dialling a peer through relay.
 func CircuitVia(relay peer.ID) multiaddr.Multiaddr {
 	return multiaddr.StringCast("/p2p/" + relay.String() + "/p2p-circuit")
+}
+
+// CallVia returns the address for calling a machine through the relay with the given public spec (package relay), which
+// must not be empty. libp2p has no protocol for such an address and refuses a circuit on top of /p2p-circuit, so the
+// spec is stored in /http-path, which libp2p neither resolves nor interprets.
+func CallVia(publicSpec string) multiaddr.Multiaddr {
+	return multiaddr.StringCast("/http-path/" + url.QueryEscape(publicSpec))
+}
+
+// IsCall reports whether addr begins with the result of [CallVia].
+func IsCall(addr multiaddr.Multiaddr) bool {
+	return len(addr) > 0 && addr[0].Code() == multiaddr.P_HTTP_PATH
 }

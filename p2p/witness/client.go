@@ -47,11 +47,10 @@ func NewClient(spec Spec, secret []byte) *Client {
 		// The witness's key is pinned. The certificate's names and dates are irrelevant.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(c tls.ConnectionState) error {
-			key, err := fingerprint(c.PeerCertificates[0].PublicKey)
-			if err == nil && key != spec.key {
-				err = errors.New("the server's key does not match the configured witness")
+			if !spec.HasKey(c.PeerCertificates[0].PublicKey) {
+				return errors.New("the server's key does not match the configured witness")
 			}
-			return err
+			return nil
 		},
 	}
 	c := &Client{spec: spec, secret: secret, transport: &http.Transport{

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -30,7 +31,16 @@ type Options struct {
 	// OpenUnlocker opens the disk unlocker for masters on this machine's link, with its state in dir. Nil disables
 	// unlocking.
 	OpenUnlocker func(dir string) (DiskUnlocker, error)
-	Log          *slog.Logger
+	// Relay shares the witness's port and key. It may be nil.
+	Relay Relay
+	Log   *slog.Logger
+}
+
+// Relay is the server of package relay.
+type Relay interface {
+	// Handler returns a handler that serves the relay's route, and passes other requests to next. specs are the
+	// server's own.
+	Handler(specs []Spec, next http.Handler) http.Handler
 }
 
 // DefaultDir returns the default state directory: a system path for root, or one in the user's configuration directory.
@@ -75,7 +85,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	defer func() { err = errors.Join(err, server.Close()) }()
 	listener, err := server.Listen(ctx, o.Listen)
 	if err != nil {
-		return fmt.Errorf("listen for masters: %w; use --listen to choose another port", err)
+		return fmt.Errorf("listen: %w; use --listen to choose another port", err)
 	}
 	defer listener.Close() // in case Serve is not reached
 	specs, err := server.specs(o.Address, listener.Addr().(*net.TCPAddr).AddrPort())
@@ -91,6 +101,9 @@ func Run(ctx context.Context, o Options) (err error) {
 	}
 	if err := o.Ready(specs); err != nil {
 		return err
+	}
+	if o.Relay != nil {
+		return server.serve(ctx, listener, o.Relay.Handler(specs, server))
 	}
 	return server.Serve(ctx, listener)
 }

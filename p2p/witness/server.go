@@ -88,11 +88,15 @@ func (s *Server) Listen(ctx context.Context, address string) (net.Listener, erro
 
 // Serve handles requests until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
+	return s.serve(ctx, listener, s)
+}
+
+func (s *Server) serve(ctx context.Context, listener net.Listener, handler http.Handler) error {
 	certificate, err := s.certificate()
 	if err != nil {
 		return fmt.Errorf("create witness certificate: %w", err)
 	}
-	server := connlimit.NewHTTPServer(s, s.Log)
+	server := connlimit.NewHTTPServer(handler, s.Log)
 	server.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{certificate}}
 	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
 	defer stop()
@@ -103,11 +107,15 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 	return err
 }
 
-// certificate creates a self-signed certificate at each start. Clients check only its key.
+// certificate creates a self-signed certificate at each start. Clients check only its key. It is always
+// valid, because a proxy that intercepts TLS may copy its dates.
 func (s *Server) certificate() (tls.Certificate, error) {
 	key := s.id.key()
-	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{SerialNumber: big.NewInt(1)},
-		&x509.Certificate{SerialNumber: big.NewInt(1)}, key.Public(), key)
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1), NotBefore: time.Unix(0, 0),
+		NotAfter: time.Date(9999, time.December, 31, 23, 59, 59, 0, time.UTC), // no expiry, RFC 5280 §4.1.2.5
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
 }
 

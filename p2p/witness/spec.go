@@ -2,6 +2,7 @@ package witness
 
 import (
 	"crypto/ed25519"
+	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
@@ -93,6 +94,25 @@ func (s Spec) validate() error {
 // String returns the spec, including its secret pass.
 func (s Spec) String() string {
 	return specPrefix + specEncoding.EncodeToString(s.key[:]) + "." + specEncoding.EncodeToString(s.pass[:]) + "@" + s.Address
+}
+
+// Public returns the spec without its pass, for [ParsePublicSpec].
+func (s Spec) Public() string { return specPrefix + s.Key() + "@" + s.Address }
+
+// Key returns the fingerprint of the server's key, which identifies the server at any address.
+func (s Spec) Key() string { return specEncoding.EncodeToString(s.key[:]) }
+
+// HasKey reports whether public is the server's key.
+func (s Spec) HasKey(public any) bool {
+	key, err := fingerprint(public)
+	return err == nil && key == s.key
+}
+
+// ProvePass returns the HMAC-SHA256 of message under the pass.
+func (s Spec) ProvePass(message []byte) []byte {
+	mac := hmac.New(sha256.New, s.pass[:])
+	mac.Write(message)
+	return mac.Sum(nil)
 }
 
 // identity is a witness's key and pass, as stored in its state directory.

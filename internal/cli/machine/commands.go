@@ -11,7 +11,7 @@ import (
 // AddCommands adds this package's commands to root, and to its portable command groups.
 func AddCommands(root *cobra.Command) {
 	root.AddCommand(
-		newRelayCommand(), newVPNDeviceCommand(), newTiebreakerCommand(), newStateCommand(), newDriftCommand(),
+		newMeshRelayCommand(), newVPNDeviceCommand(), newTiebreakerCommand(), newStateCommand(), newDriftCommand(),
 		newStagesCommand(), newBackgroundCommand(), newFeaturesCommand(), newDiskCommand(), newStagingWorkerCommand(),
 	)
 	for _, c := range []*cobra.Command{

@@ -164,6 +164,9 @@ func (cfg Config) sitePath(name string) string { return filepath.Join(cfg.Dir, "
 func mergeSite(old, latest api.Site) api.Site {
 	latest.Name = old.Name
 	latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash) // a former master cannot read the key
+	if len(latest.Relays) == 0 {                                                 // this master may have a node-only configuration
+		latest.Relays = old.Relays
+	}
 	for i := range latest.Members {
 		m := &latest.Members[i]
 		noAddresses := len(m.Addresses) == 0

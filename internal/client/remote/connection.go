@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,7 @@ import (
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -55,6 +57,7 @@ type Connection struct {
 
 	mu         sync.Mutex
 	host       *p2p.Host
+	relays     *relayDialer
 	current    peer.ID
 	lastFailed peer.ID // the node that last failed to respond
 }
@@ -157,15 +160,24 @@ func (c *Connection) connect(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if c.host, err = p2p.NewHost(p2p.HostConfig{Identity: key, MembershipStatus: c.membershipStatus}); err != nil {
+		c.relays = &relayDialer{client: relay.Client{Key: key}}
+		c.host, err = p2p.NewHost(p2p.HostConfig{Identity: key, MembershipStatus: c.membershipStatus, RelayDialer: c.relays})
+		if err != nil {
 			return err
 		}
 	}
+	c.relays.reset()
 	search := newSearch(c.host.Paths(), site, c.browse)
 	found, err := c.find(ctx, nodes, search)
 	site = c.config.rememberAddresses(site, search.results())
 	if tried := search.describe(); tried != "" && errors.Is(err, api.ErrNoAgent) {
 		err = fmt.Errorf("%w. %s", err, tried)
+	}
+	if results, refused := c.relays.describe(); len(results) > 0 && errors.Is(err, api.ErrNoAgent) {
+		if refused { // only now, because a relay may lie while another path works
+			return refusedError("%w. %s", c.notAuthorizedError(), strings.Join(results, ". "))
+		}
+		err = fmt.Errorf("%w. %s", err, strings.Join(results, ". "))
 	}
 	if c.mastersOnly && errors.Is(err, api.ErrNoAgent) {
 		return fmt.Errorf("%w. This request needs a master. If you made another node the master, run "+
@@ -204,7 +216,11 @@ func (c *Connection) find(ctx context.Context, nodes []node, search *search) (no
 			return node{}, &api.ExitError{Code: api.ExitUsage, Err: fmt.Errorf(
 				"more than one node is named %.64q. Use the node's ID", c.node)}
 		}
-		return c.dialFirst(ctx, nodeDialTimeout, []node{nodes[i].withRelays(nodes)}, search)
+		// From outside the site, a worker is reachable only through a master that is registered with a relay.
+		gateways := slices.DeleteFunc(slices.Clone(nodes), func(n node) bool {
+			return !n.Master || len(n.calls) == 0 || n.id == nodes[i].id
+		})
+		return c.dialFirst(ctx, nodeDialTimeout, []node{nodes[i].withRelays(nodes)}, gateways, search)
 	}
 	var masters, others, rest []node
 	for _, n := range nodes {
@@ -226,7 +242,7 @@ func (c *Connection) find(ctx context.Context, nodes []node, search *search) (no
 		if len(group) == 0 {
 			continue
 		}
-		if found, err := c.dialFirst(ctx, masterDialTimeout, group, search); !errors.Is(err, api.ErrNoAgent) {
+		if found, err := c.dialFirst(ctx, masterDialTimeout, group, nil, search); !errors.Is(err, api.ErrNoAgent) {
 			return found, err
 		}
 		tried = append(tried, group...)
@@ -242,9 +258,9 @@ func unreachableError(nodes []node) error {
 }
 
 // dialFirst dials nodes concurrently and keeps the first connection that succeeds. It dials them at their listed
-// addresses, and wherever search finds them.
+// addresses, through the site's relays, through each of gateways that responds, and wherever search finds them.
 func (c *Connection) dialFirst(
-	ctx context.Context, timeout time.Duration, nodes []node, search *search,
+	ctx context.Context, timeout time.Duration, nodes, gateways []node, search *search,
 ) (found node, err error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -257,8 +273,8 @@ func (c *Connection) dialFirst(
 		pending++
 		go func() { results <- result{n, c.host.Connect(ctx, peer.AddrInfo{ID: n.id, Addrs: addrs})} }()
 	}
-	for _, n := range nodes {
-		dial(n, n.addrs)
+	for _, n := range slices.Concat(nodes, gateways) {
+		dial(n, slices.Concat(n.addrs, n.calls))
 	}
 	searchCtx, stopSearch := context.WithCancel(ctx)
 	defer stopSearch()
@@ -283,6 +299,12 @@ func (c *Connection) dialFirst(
 			case errors.Is(res.err, p2p.ErrClosedByPeer):
 				refused = true
 			case res.err != nil:
+			case slices.ContainsFunc(gateways, func(n node) bool { return n.id == res.id }):
+				// Only now, because libp2p tries a peer's circuits one at a time and waits 5 s for each dead gateway.
+				// The circuit uses the existing connection, and a call address exempts it from the dial delay.
+				for _, n := range nodes {
+					dial(n, circuitsVia(res.id, res.calls[:1]))
+				}
 			case found.id == "":
 				found = res.node
 				cancel()
@@ -298,11 +320,14 @@ func (c *Connection) dialFirst(
 	case found.id != "":
 		return found, nil
 	case refused:
-		return node{}, &api.ExitError{Code: api.ExitRefused, Err: fmt.Errorf(
-			"this machine's key is not authorized, or was removed. Run `muster user add %s` on a master",
-			c.host.ID())}
+		return node{}, &api.ExitError{Code: api.ExitRefused, Err: c.notAuthorizedError()}
 	}
 	return node{}, unreachableError(nodes)
+}
+
+func (c *Connection) notAuthorizedError() error {
+	return fmt.Errorf("this machine's key is not authorized, or was removed. Run `muster user add %s` on a master",
+		c.host.ID())
 }
 
 // refreshSite saves the site's current members, so that the site stays reachable after all known nodes have been
@@ -326,16 +351,18 @@ type node struct {
 	api.SiteMember
 	id    peer.ID
 	addrs []multiaddr.Multiaddr
+	calls []multiaddr.Multiaddr // through the site's relays
 }
 
 // nodesOf returns the members of a site: first those with a DNS name, then masters, then the rest.
 func nodesOf(site api.Site) (all []node) {
+	calls := relay.Addrs(site.Relays[:min(len(site.Relays), maxSiteRelays)])
 	for _, m := range site.Members {
 		id, ok := identity.Parse(m.ID)
 		if !ok {
 			continue
 		}
-		n := node{SiteMember: m, id: id}
+		n := node{SiteMember: m, id: id, calls: calls}
 		for _, hostPort := range m.Addresses {
 			if addr, err := address.ParseBootstrap(hostPort); err == nil {
 				n.addrs = append(n.addrs, address.DialForms(addr)...)
@@ -377,9 +404,9 @@ func (n node) withRelays(nodes []node) node {
 }
 
 // circuitsVia returns the addresses for dialling any node through the relay at addrs.
-func circuitsVia(relay peer.ID, addrs []multiaddr.Multiaddr) (circuits []multiaddr.Multiaddr) {
+func circuitsVia(via peer.ID, addrs []multiaddr.Multiaddr) (circuits []multiaddr.Multiaddr) {
 	for _, addr := range addrs {
-		circuits = append(circuits, addr.Encapsulate(address.CircuitVia(relay)))
+		circuits = append(circuits, addr.Encapsulate(address.CircuitVia(via)))
 	}
 	return circuits
 }

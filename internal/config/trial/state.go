@@ -86,6 +86,8 @@ type Options struct {
 	Masters   []string `json:"masters,omitempty"`
 	Connected bool     `json:"connected,omitempty"`
 	Resolves  bool     `json:"resolves,omitempty"`
+	// Relays are the keys of the relays that were connected before the change. One of them must be connected again.
+	Relays []string `json:"relays,omitempty"`
 }
 
 // RunsStages reports whether the trial runs stages on this machine. Only a reboot can undo their effects.

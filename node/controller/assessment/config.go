@@ -37,6 +37,8 @@ type NetworkObserver interface {
 	PeerReachability() map[string]bool
 	// ProbeDNS reports whether the machine's resolver responds.
 	ProbeDNS(context.Context) bool
+	// ReachesRelay reports whether the node is registered with a relay that has one of keys, or need not register.
+	ReachesRelay(keys []string) bool
 }
 
 // ConfigHost restarts the parts of the machine that read the configuration.
@@ -108,6 +110,9 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 		o.FailedCheck = condition.ConfigBrokeDNS.New()
 	} else {
 		o.FailedCheck = lostConnectivity(before, a.Node.PeerReachability())
+	}
+	if len(before.Relays) > 0 && !a.Node.ReachesRelay(before.Relays) {
+		o.FailedCheck = condition.First(o.FailedCheck, condition.ConfigLostRelays.New())
 	}
 	if o.NodeReady {
 		o.FailedCheck = condition.First(o.FailedCheck, o.NodeOutdated)

@@ -90,6 +90,8 @@ type Node interface {
 	ReachablePeers() []string
 	// ProbeDNS reports whether this machine's resolver answers.
 	ProbeDNS(context.Context) bool
+	// ConnectedRelays returns the keys of the relays at which this node is registered.
+	ConnectedRelays() []string
 }
 
 // status is the result of the last evaluation.
@@ -465,6 +467,9 @@ func (c *Controller) beginTrial(ctx context.Context, s *site.Snapshot, want cand
 		}
 	}
 	next.Resolves = !next.Connected && c.Node.ProbeDNS(ctx)
+	if relays := c.Node.ConnectedRelays(); len(relays) > 0 && !plan.Config.DisablesRelays() {
+		next.Relays, next.Deadline = relays, deadline+relayAllowance
+	}
 	if err := c.Store.Begin(plan.File, plan.Text, plan.Local, want.text, next); err != nil {
 		return err
 	}
@@ -519,4 +524,6 @@ const (
 	firstStartDeadline = 20 * time.Minute
 	// reconcileAllowance is added if the reconcile stage has to run as well.
 	reconcileAllowance = 2 * time.Minute
+	// relayAllowance is added if a relay must be reached again, so that a few attempts may fail.
+	relayAllowance = 2 * time.Minute
 )

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -49,6 +50,7 @@ type fixture struct {
 	check               error
 	nodeOutdated        condition.Condition
 	superseded          []string
+	relays              []string // keys of the connected relays
 	others              map[string]bool
 	assessor            *assessment.ConfigAssessor
 }
@@ -98,6 +100,7 @@ func (m machine) Observe(context.Context) assessment.Observation {
 	return assessment.Observation{StateError: unreadableState}
 }
 func (m machine) PeerReachability() map[string]bool    { return m.others }
+func (m machine) ConnectedRelays() []string            { return m.relays }
 func (m machine) ProbeDNS(context.Context) bool        { return true }
 func (m machine) Check(context.Context) error          { return m.check }
 func (m machine) RestartAgent(context.Context) error   { m.restarted++; return nil }
@@ -107,6 +110,10 @@ func (m machine) IsFirstK3sStart() bool                { return m.firstStart }
 func (m machine) Superseded(*config.Config) []string   { return m.superseded }
 func (m machine) IsK3sDown() bool                      { return m.k3sDown }
 func (m machine) ReachablePeers() []string             { return m.peers }
+
+func (m machine) ReachesRelay(keys []string) bool {
+	return slices.ContainsFunc(m.relays, func(key string) bool { return slices.Contains(keys, key) })
+}
 
 func (m machine) Configuration(_ decisions.View, slot string, _ bool) (trial.Document, error) {
 	return m.documents[slot], nil
@@ -447,4 +454,37 @@ func TestConfiguration_AppliesManifestWithoutRestart(t *testing.T) {
 	b.step()
 	require.Equal(t, []condition.Code{condition.ConfigFilesOutdated}, b.step().Codes())
 	require.Equal(t, condition.ConfigFilesOutdated, b.facts().Unapplied.Code)
+}
+
+func TestConfiguration_RollsBackIfRelaysAreLost(t *testing.T) {
+	for name, c := range map[string]struct {
+		text          string
+		before, after []string
+		kept          bool
+	}{
+		"the proxy breaks, or the key is omitted": {text: newText, before: []string{"r1"}},
+		"only a new relay is reached":             {text: newText, before: []string{"r1"}, after: []string{"r2"}},
+		"one of two is reached":                   {text: newText, before: []string{"r1", "r2"}, after: []string{"r2"}, kept: true},
+		"none was reached before":                 {text: newText, kept: true},
+		"the removal is confirmed":                {text: strings.Replace(newText, "p2p:\n", "p2p:\n  relays: []\n", 1), before: []string{"r1"}, kept: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newFixture(t)
+				b.relays = c.before
+				b.decide(1, c.text)
+				b.step()
+				b.runLeases()
+				b.start()
+				b.relays = c.after
+				b.assess(time.Hour)
+				require.Equal(t, c.kept, b.text() == c.text)
+				if !c.kept {
+					b.start()
+					b.step()
+					require.Equal(t, condition.ConfigLostRelays.New(), b.facts().RejectReason)
+				}
+			})
+		})
+	}
 }

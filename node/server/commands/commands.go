@@ -45,6 +45,8 @@ type Commands struct {
 		KnownAddrs() map[peer.ID][]string
 		MDNSLabel() string
 	}
+	// Relays are the public specs of this node's relays.
+	Relays []string
 	// Sites returns the other discovered sites that have this token.
 	Sites interface {
 		Conflicting() []merge.ConflictingSite

@@ -99,6 +99,7 @@ func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
 		Name:            cmp.Or(roles.ToLabel(c.Tokens.Name()), fmt.Sprintf("site-%.8s", genesis.Site)),
 		SnapshotKeyHash: api.HashSnapshotKey(snapshotKey),
 		MDNSLabel:       c.Discovery.MDNSLabel(),
+		Relays:          c.Relays,
 	}
 	for _, id := range site.MembersOf(s.View) {
 		file.Members = append(file.Members, api.SiteMember{

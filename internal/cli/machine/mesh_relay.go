@@ -10,20 +10,20 @@ import (
 	"github.com/muster-edge/muster/node/memory"
 )
 
-func newRelayCommand() *cobra.Command {
-	var opts node.RelayOptions
+func newMeshRelayCommand() *cobra.Command {
+	var opts node.MeshRelayOptions
 	var flags serviceFlags
 	c := &cobra.Command{
-		Use: "relay", Args: cobra.NoArgs,
-		Short: "Run a relay for nodes behind NAT",
+		Use: "mesh-relay", Args: cobra.NoArgs,
+		Short: "Run a relay between the nodes of one site",
 		Long: `Run a relay for nodes that cannot reach each other directly, on a host that all of them
 can reach. The relay reads the token and network_id from the same cloud-config as a
 node, but does not join the site. Relayed traffic is encrypted end to end.
 
 Nodes find the relay through p2p.bootstrap or an address in their token
-(` + "`muster token generate --bootstrap ADDRESS`" + `). A relay is not a tiebreaker for two
-masters; see ` + "`muster witness`" + `.`,
-		Example: "  muster relay --config site.yaml",
+(` + "`muster token generate --bootstrap ADDRESS`" + `). A mesh relay is not a tiebreaker for two
+masters, and does not serve laptops; see ` + "`muster witness` and `muster relay`" + `.`,
+		Example: "  muster mesh-relay --config site.yaml",
 		RunE: func(c *cobra.Command, _ []string) error {
 			cfg, _, log, err := flags.load(c.Context())
 			if err != nil {
@@ -36,10 +36,10 @@ masters; see ` + "`muster witness`" + `.`,
 			opts.Config, opts.Log = cfg, log
 			opts.Ready = func(string) { cmdutil.NotifySystemd(log, "READY=1") }
 			memory.SetLimit()
-			return node.RunRelay(c.Context(), opts)
+			return node.RunMeshRelay(c.Context(), opts)
 		},
 	}
-	flags.add(c, &opts.StateDir, node.DefaultRelayDir, "directory for the relay's identity")
+	flags.add(c, &opts.StateDir, node.DefaultMeshRelayDir, "directory for the relay's identity")
 	c.Flags().IntVar(&opts.Port, "port", node.DefaultPort, "UDP and TCP port to listen on")
 	return c
 }

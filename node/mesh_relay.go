@@ -16,11 +16,11 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// DefaultRelayDir holds a relay's identity. It is separate from the node's, because a machine may run both.
-const DefaultRelayDir = "/usr/local/.muster-relay"
+// DefaultMeshRelayDir holds the identity. It is separate from the node's, because a machine may run both.
+const DefaultMeshRelayDir = "/usr/local/.muster-relay"
 
-// RelayOptions configures [RunRelay].
-type RelayOptions struct {
+// MeshRelayOptions configures [RunMeshRelay].
+type MeshRelayOptions struct {
 	// Config selects the network (token and network_id) and how other relays are discovered (bootstrap and DHT). All
 	// other settings are ignored.
 	Config   *config.Config
@@ -33,11 +33,11 @@ type RelayOptions struct {
 	Log   *slog.Logger
 }
 
-// RunRelay runs a relay until ctx is cancelled. A relay helps the nodes of one network discover each other, and
+// RunMeshRelay runs a mesh relay until ctx is cancelled. It helps the nodes of one network discover each other, and
 // forwards traffic between those that cannot connect directly. It is never a member, holds no ledger, and cannot read
 // the traffic.
-func RunRelay(ctx context.Context, opts RelayOptions) (err error) {
-	opts.StateDir = cmp.Or(opts.StateDir, DefaultRelayDir)
+func RunMeshRelay(ctx context.Context, opts MeshRelayOptions) (err error) {
+	opts.StateDir = cmp.Or(opts.StateDir, DefaultMeshRelayDir)
 	if opts.Log == nil {
 		opts.Log = slog.New(slog.DiscardHandler)
 	}

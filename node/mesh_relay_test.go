@@ -12,7 +12,7 @@ import (
 
 func TestRelay_RequiresTokenAndExclusiveDirectory(t *testing.T) {
 	cfg := &config.Config{P2P: config.P2P{DisableDHT: true}}
-	require.ErrorContains(t, RunRelay(t.Context(), RelayOptions{Config: cfg, StateDir: t.TempDir()}),
+	require.ErrorContains(t, RunMeshRelay(t.Context(), MeshRelayOptions{Config: cfg, StateDir: t.TempDir()}),
 		"p2p.network_token")
 
 	token := testToken(t)
@@ -20,18 +20,18 @@ func TestRelay_RequiresTokenAndExclusiveDirectory(t *testing.T) {
 	dir := t.TempDir()
 	ctx, stop := context.WithCancel(t.Context())
 	ready, done := make(chan string, 1), make(chan error, 1)
-	opts := RelayOptions{
+	opts := MeshRelayOptions{
 		Config: cfg, StateDir: dir, Listen: []netip.Addr{netip.MustParseAddr("127.0.0.1")},
 		Ready: func(id string) { ready <- id },
 	}
-	go func() { done <- RunRelay(ctx, opts) }()
+	go func() { done <- RunMeshRelay(ctx, opts) }()
 	first := <-ready
-	require.ErrorIs(t, RunRelay(t.Context(), opts), ErrAlreadyRunning)
+	require.ErrorIs(t, RunMeshRelay(t.Context(), opts), ErrAlreadyRunning)
 	stop()
 	require.NoError(t, <-done)
 
 	ctx, stop = context.WithCancel(t.Context())
-	go func() { done <- RunRelay(ctx, opts) }()
+	go func() { done <- RunMeshRelay(ctx, opts) }()
 	require.Equal(t, first, <-ready, "its identity stays")
 	stop()
 	require.NoError(t, <-done)

@@ -1,0 +1,72 @@
+package config
+
+import (
+	"errors"
+	"log/slog"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/p2p/witness"
+)
+
+// Relays holds the specs of relays; see [witness.Spec]. Their passes are never printed.
+type Relays []string
+
+// specPass matches a spec up to the end of its pass.
+var specPass = regexp.MustCompile(`(witness1-\w*)\.\w*`)
+
+// Specs parses the specs. It rejects a relay that is listed twice, whose two sessions would keep replacing each other.
+func (r Relays) Specs() (all []witness.Spec, _ error) {
+	for _, text := range r {
+		spec, err := witness.ParseSpec(text)
+		if err != nil {
+			return nil, err
+		}
+		if slices.ContainsFunc(all, func(other witness.Spec) bool { return other.Key() == spec.Key() }) {
+			return nil, errors.New("the relay at " + spec.Address + " is listed twice")
+		}
+		all = append(all, spec)
+	}
+	return all, nil
+}
+
+// Public returns the specs without their passes.
+func (r Relays) Public() []string {
+	all := make([]string, len(r))
+	for i, text := range r {
+		all[i] = specPass.ReplaceAllString(strings.TrimSpace(text), "$1")
+	}
+	return all
+}
+
+func (r Relays) String() string       { return "[" + strings.Join(r.Public(), " ") + "]" }
+func (r Relays) GoString() string     { return r.String() }
+func (r Relays) LogValue() slog.Value { return slog.StringValue(r.String()) }
+
+// DisablesRelays reports whether p2p.relays is an explicit empty list, which confirms that the site is to leave its
+// relays. Omitting the key does not, because that is a likely mistake.
+func (c *Config) DisablesRelays() bool {
+	return len(c.P2P.Relays) == 0 && !c.Origin("p2p.relays").IsDefault()
+}
+
+// noteRelayChange warns about a change that removes every relay without confirmation.
+func noteRelayChange(before, after *Config) string {
+	was, _ := before.P2P.Relays.Specs() // both configurations are valid
+	is, _ := after.P2P.Relays.Specs()
+	isKept := func(old witness.Spec) bool {
+		return slices.ContainsFunc(is, func(s witness.Spec) bool { return s.Key() == old.Key() })
+	}
+	if len(was) == 0 || after.DisablesRelays() || slices.ContainsFunc(was, isKept) {
+		return ""
+	}
+	return "a master that loses all its relays rolls back; add a new relay before you remove the old ones, or " +
+		"confirm with `relays: []`"
+}
+
+func checkRelay(text string) string {
+	if _, err := witness.ParseSpec(text); err != nil {
+		return "must be the line that `muster relay` prints: " + err.Error()
+	}
+	return ""
+}

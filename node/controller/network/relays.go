@@ -1,0 +1,84 @@
+package network
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/relay"
+)
+
+// masterSilence is how long a node other than a master waits for a master before it registers with the relays itself.
+const masterSilence = time.Minute
+
+// RelayRegistrar registers the node with the relays in p2p.relays. Masters always register. Users reach other nodes
+// through a master, so these register only while they see none, which includes nodes without a site.
+type RelayRegistrar struct {
+	Listener RelayListener
+	Node     RelayNode
+
+	masterSeenAt time.Time
+	standby      atomic.Bool // the node has relays, but does not need to register
+}
+
+// RelayListener maintains the connections to the relays; *relay.Listener implements it.
+type RelayListener interface {
+	Register(relay.Registration)
+	Unregister()
+	Status() []relay.Status
+}
+
+// RelayNode is what the registrar needs to know about the node. It must work without a site.
+type RelayNode interface {
+	// MasterPresence reports whether this node is a master, and whether any master is alive.
+	MasterPresence() (isMaster, seesMaster bool)
+	RelayRegistration() relay.Registration
+}
+
+// Info implements [controller.Controller].
+func (*RelayRegistrar) Info() controller.Info {
+	return controller.Info{
+		Name: "relays", Scope: controller.Machine, Period: 10 * time.Second,
+		Description: "Registers a master, or a node that sees no master, with the relays in `p2p.relays`.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (r *RelayRegistrar) Reconcile(context.Context, *site.Snapshot) (all condition.List, _ error) {
+	if len(r.Listener.Status()) == 0 {
+		return nil, nil
+	}
+	isMaster, seesMaster := r.Node.MasterPresence()
+	if seesMaster || r.masterSeenAt.IsZero() {
+		r.masterSeenAt = time.Now()
+	}
+	standby := !isMaster && time.Since(r.masterSeenAt) < masterSilence
+	if r.standby.Store(standby && seesMaster); standby {
+		r.Listener.Unregister()
+		return nil, nil
+	}
+	r.Listener.Register(r.Node.RelayRegistration())
+	for _, s := range r.Listener.Status() {
+		if s.Err != nil {
+			all = append(all, condition.RelayUnreachable.New("relay", s.Relay.Address, "error", sanitize.Line(s.Err.Error())))
+		}
+	}
+	return all, nil
+}
+
+// ConnectedRelays returns the keys of the relays at which the node is registered.
+func (r *RelayRegistrar) ConnectedRelays() (keys []string) {
+	for _, s := range r.Listener.Status() {
+		if s.Connected {
+			keys = append(keys, s.Relay.Key())
+		}
+	}
+	return keys
+}
+
+// IsStandby reports whether the node stays away from its relays because users can reach it through a master.
+func (r *RelayRegistrar) IsStandby() bool { return r.standby.Load() }

@@ -1,0 +1,44 @@
+package network
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/p2p/relay"
+)
+
+type fakeRelayNode struct{ isMaster, seesMaster, registered bool }
+
+func (f *fakeRelayNode) MasterPresence() (bool, bool)          { return f.isMaster, f.seesMaster }
+func (f *fakeRelayNode) RelayRegistration() relay.Registration { return relay.Registration{} }
+func (f *fakeRelayNode) Register(relay.Registration)           { f.registered = true }
+func (f *fakeRelayNode) Unregister()                           { f.registered = false }
+func (f *fakeRelayNode) Status() []relay.Status                { return []relay.Status{{Connected: f.registered}} }
+
+func TestRelayRegistrar_RegistersMastersAndNodesWithoutMaster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := &fakeRelayNode{}
+		r := &RelayRegistrar{Listener: node, Node: node}
+		for i, step := range []struct {
+			after                                     time.Duration
+			isMaster, seesMaster, registered, standby bool
+		}{
+			{}, // a master that is still starting must not pass a configuration trial as a standby
+			{after: masterSilence, registered: true},
+			{seesMaster: true, standby: true},
+			{after: masterSilence - time.Second},
+			{after: time.Second, registered: true},
+			{isMaster: true, seesMaster: true, registered: true},
+		} {
+			time.Sleep(step.after)
+			node.isMaster, node.seesMaster = step.isMaster, step.seesMaster
+			_, err := r.Reconcile(t.Context(), nil)
+			require.NoError(t, err)
+			require.Equal(t, step.registered, node.registered, i)
+			require.Equal(t, step.standby, r.IsStandby(), i)
+		}
+	})
+}

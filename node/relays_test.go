@@ -1,0 +1,85 @@
+package node
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/roles"
+)
+
+func TestRelays_LaptopReachesMasterAndWorkerWhileOneRelayHangs(t *testing.T) {
+	r, ctx, token := relaytest.Start(t), t.Context(), testToken(t)
+	relays := "  relays: [" + r.Spec.String() + "]\n"
+	master := newTestAgent(t, "master", loopbackConfig(token, "", 1)+relays)
+	master.start()
+	master.waitUntil("it is a master", func() bool { return master.status().Role.IsMaster() })
+	worker := newTestAgent(t, "worker", loopbackConfig(token, master.bootstrap(), 1)+relays)
+	worker.start()
+	worker.waitUntil("it is running", func() bool { return worker.phase().Phase == api.PhaseRunning })
+
+	root := master.client()
+	defer root.Close()
+	laptop := remote.Config{Dir: t.TempDir()}
+	key, err := laptop.Key()
+	require.NoError(t, err)
+	user := api.UserRequest{ID: key.ID().String(), Name: "anna", Role: roles.LevelViewer, Hours: 24}
+	master.waitUntil("users can be added", func() bool { return do(root, api.AddUser, user) == nil })
+	listed := func() int {
+		machines, err := relay.Client{Key: key}.List(ctx, r.Spec.Public())
+		require.NoError(t, err)
+		return len(machines)
+	}
+	master.waitUntil("only the master is registered", func() bool { return listed() == 1 && worker.relays.IsStandby() })
+	worker.waitUntil("it knows the user", func() bool { _, ok := worker.LookupUser(roles.NodeID(user.ID)); return ok })
+	require.True(t, observer{master.Agent}.ReachesRelay([]string{r.Spec.Key()}))
+	require.False(t, observer{master.Agent}.ReachesRelay([]string{"another"}))
+
+	onLAN, err := api.Call(ctx, root, api.GetSite, nil)
+	require.NoError(t, err)
+	require.Equal(t, []string{r.Spec.Public()}, onLAN.Relays)
+	onLAN.Relays = append([]string{relaytest.Hung(t)}, onLAN.Relays...)
+	outside := onLAN
+	outside.Members = slices.Clone(onLAN.Members)
+	for i := range outside.Members {
+		outside.Members[i].Addresses = nil
+	}
+	query := func(site api.Site, node string) (string, error) {
+		require.NoError(t, laptop.SaveSite(site))
+		pool := laptop.ClientPool(site.Name)
+		defer pool.Close()
+		status, err := api.Call(ctx, pool.Client(node), api.GetStatus, nil)
+		return status.Hostname, err
+	}
+	requireReached := func(site api.Site) {
+		t.Helper()
+		for node, want := range map[string]string{"": "master", "master": "master", "worker": "worker"} {
+			got, err := query(site, node)
+			require.NoError(t, err)
+			require.Equal(t, want, got)
+		}
+	}
+	requireReached(outside)
+
+	require.NoError(t, do(root, api.RemoveUser, user.ID))
+	master.waitUntil("the relay knows", func() bool { return listed() == 0 })
+	outside.Relays = outside.Relays[1:]
+	_, err = query(outside, "master")
+	requireExit(t, api.ExitRefused, err)
+	require.NoError(t, do(root, api.AddUser, user))
+	master.waitUntil("the relay knows", func() bool { return listed() == 1 })
+	worker.waitUntil("it knows the user", func() bool { _, ok := worker.LookupUser(roles.NodeID(user.ID)); return ok })
+
+	r.Stop()
+	master.waitUntil("it reports the relay", func() bool { return master.has(condition.RelayUnreachable) })
+	requireReached(onLAN)
+	_, err = query(outside, "master")
+	require.ErrorIs(t, err, api.ErrNoAgent)
+	require.ErrorContains(t, err, "Relay "+r.Spec.Address)
+}

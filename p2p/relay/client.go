@@ -1,0 +1,117 @@
+package relay
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"net"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/muster-edge/muster/p2p/address"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/witness"
+)
+
+// Client sends requests to relays, each on its own connection. It is safe for concurrent use. Its errors do not name
+// the relay, and wrap an [Error] if the relay rejected the request.
+type Client struct {
+	// Key identifies the user or the machine. It is required.
+	Key *identity.Identity
+	// Proxy selects an HTTP proxy. Nil means [http.ProxyFromEnvironment].
+	Proxy func(*http.Request) (*url.URL, error)
+	// RootCAs verifies a server that lacks the relay's key, such as a reverse proxy. Nil means the system's CAs.
+	RootCAs *x509.CertPool
+}
+
+// Addrs returns the addresses at which a host with a RelayDialer can call any machine, one for each valid public spec.
+// The host dials them concurrently.
+func Addrs(publicSpecs []string) (all []multiaddr.Multiaddr) {
+	for _, text := range publicSpecs {
+		if relay, err := witness.ParsePublicSpec(text); err == nil {
+			all = append(all, address.CallVia(relay.Public()))
+		}
+	}
+	return all
+}
+
+// List returns the machines at a relay that name c.Key as a caller, in no particular order.
+func (c Client) List(ctx context.Context, publicSpec string) ([]Machine, error) {
+	relay, err := witness.ParsePublicSpec(publicSpec)
+	if err != nil {
+		return nil, err
+	}
+	conn, reply, err := c.request(ctx, relay, hello{Op: opList})
+	if err != nil {
+		return nil, err
+	}
+	_ = conn.Close() // the reply is complete
+	return reply.Machines, nil
+}
+
+// Call returns an unauthenticated byte stream to a machine. ctx bounds only the connection attempt. Call implements
+// [p2p.RelayDialer], which secures the stream.
+func (c Client) Call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, error) {
+	relay, err := witness.ParsePublicSpec(publicSpec)
+	if err != nil {
+		return nil, err
+	}
+	conn, _, err := c.request(ctx, relay, hello{Op: opCall, Machine: machine})
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// request connects to a relay, sends h and reads the reply.
+func (c Client) request(ctx context.Context, relay witness.Spec, h hello) (*conn, reply, error) {
+	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
+	defer cancel() // closes the connection, unless keep was called
+	var keep func() bool
+	conn, pinned, err := c.dial(ctx, relay, func(tcp net.Conn) {
+		keep = context.AfterFunc(ctx, func() { _ = tcp.Close() })
+	})
+	if err != nil {
+		return nil, reply{}, cmp.Or(ctx.Err(), err)
+	}
+	if !pinned {
+		h.Address = relay.Address
+	}
+	r, err := c.exchange(conn, relay, h)
+	if err != nil || !keep() {
+		return nil, reply{}, cmp.Or(ctx.Err(), err)
+	}
+	_ = conn.SetDeadline(time.Time{}) // if it fails, so does the next read
+	return conn, r, nil
+}
+
+// exchange answers the relay's challenge with h.
+func (c Client) exchange(conn *conn, relay witness.Spec, h hello) (r reply, err error) {
+	var ch challenge
+	if err := conn.receive(&ch, maxMessageSize); err != nil {
+		return r, err
+	}
+	h.ID = c.Key.ID()
+	transcript := h.transcript(relay.Key(), ch.Nonce)
+	if h.Signature, err = c.Key.Sign(helloContext, transcript); err != nil {
+		return r, err
+	}
+	if h.Op == opRegister {
+		h.Proof = relay.ProvePass(transcript)
+	}
+	if err := conn.send(h); err != nil {
+		return r, err
+	}
+	limit := maxMessageSize
+	if h.Op == opList {
+		limit = maxListSize
+	}
+	if err = conn.receive(&r, limit); err == nil && r.Error != "" {
+		err = r.Error
+	}
+	return r, err
+}

@@ -1,0 +1,150 @@
+package relay
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-yamux/v5"
+
+	"github.com/muster-edge/muster/p2p/identity"
+)
+
+const (
+	// MaxCallers limits [Registration.Callers].
+	MaxCallers = 256
+	// MaxTagLen limits [Registration.Tag], in bytes.
+	MaxTagLen = 128
+
+	path         = "/relay/1"
+	helloContext = "relay-hello"
+
+	maxMessageSize = 24 << 10 // bytes; fits MaxCallers
+	maxListSize    = 8 << 20  // bytes; fits maxMachines
+
+	// handshakeTimeout bounds everything from the TCP connect to the relay's reply, and a registration update.
+	handshakeTimeout = 20 * time.Second
+	// pingInterval is below the 60 s after which many proxies and NATs drop an idle connection.
+	pingInterval = 55 * time.Second
+	// pingTimeout also bounds each write.
+	pingTimeout = 30 * time.Second
+	// idleTimeout is how long a relay keeps a silent connection. The mesh's own keepalives keep a call open.
+	idleTimeout = 2*pingInterval + 10*time.Second
+
+	// maxCallsPerMachine bounds the calls through one relay to one machine. Both enforce it.
+	maxCallsPerMachine = 64
+)
+
+// Registration is what a machine tells its relays. Their owners can read it.
+type Registration struct {
+	// Callers are the keys that may list and call the machine. The machine still authenticates each call itself.
+	Callers []peer.ID `json:"callers,omitempty"`
+	// Tag lets callers recognise the machine's site. It is printable text, and opaque to the relay.
+	Tag string `json:"tag,omitempty"`
+	// Counter changes when callers should query the machine again. It is opaque to the relay, and need not increase.
+	Counter uint64 `json:"counter,omitempty"`
+}
+
+func (r Registration) isValid() bool { return len(r.Callers) <= MaxCallers && len(r.Tag) <= MaxTagLen }
+
+// Machine is a registered machine, as a relay reports it.
+type Machine struct {
+	ID      peer.ID `json:"id"`
+	Tag     string  `json:"tag,omitempty"`
+	Counter uint64  `json:"counter,omitempty"`
+	// Source is the address from which the machine connected: that of its NAT or proxy, or of a reverse proxy.
+	Source netip.Addr `json:"source,omitzero"`
+}
+
+// challenge is the relay's first message.
+type challenge struct {
+	Nonce string `json:"nonce"`
+}
+
+type operation string
+
+const (
+	opRegister operation = "register"
+	opList     operation = "list"
+	opCall     operation = "call"
+)
+
+// hello is the client's first message. Each connection carries one operation.
+type hello struct {
+	Op operation `json:"op"`
+	ID peer.ID   `json:"id"`
+	// Address is the HOST:PORT that the client dialled, if a CA authenticated the server rather than the pinned key. The
+	// relay rejects addresses other than its own. Otherwise any server with a certificate could claim a relay's key,
+	// and forward the relay's challenge to its own clients.
+	Address   string `json:"address,omitempty"`
+	Signature []byte `json:"signature"`
+
+	Machine      peer.ID      `json:"machine,omitempty"`     // for opCall
+	Proof        []byte       `json:"proof,omitempty"`       // of the pass, for opRegister
+	Registration Registration `json:"registration,omitzero"` // for opRegister
+}
+
+// transcript returns the bytes that the signature and the proof cover.
+func (h hello) transcript(relayKey, nonce string) []byte {
+	return identity.SignedFields(relayKey, nonce, h.Address, string(h.Op), h.ID.String(), h.Machine.String())
+}
+
+// reply answers a hello or a registration update.
+type reply struct {
+	Error    Error     `json:"error,omitempty"`
+	Machines []Machine `json:"machines,omitempty"` // for opList
+}
+
+// Error is a relay's reason for rejecting a request. Any other error means that the relay was not reached.
+type Error string
+
+// The reasons of protocol version 1.
+const (
+	ErrAbsent  Error = "absent"
+	ErrRefused Error = "refused"
+	ErrDenied  Error = "denied"
+	ErrFull    Error = "full"
+	ErrPass    Error = "pass"
+	ErrAddress Error = "address"
+	ErrInvalid Error = "invalid"
+)
+
+func (e Error) Error() string {
+	switch e {
+	case ErrAbsent:
+		return "the machine is not connected to the relay"
+	case ErrRefused:
+		return "the machine does not accept this key"
+	case ErrDenied:
+		return "the relay denies this key (--deny)"
+	case ErrFull:
+		return "the relay has too many connections"
+	case ErrPass:
+		return "the relay rejects the password in p2p.relays"
+	case ErrAddress:
+		return "behind a proxy that terminates TLS, the relay must be dialled at its --address"
+	case ErrInvalid:
+		return "the relay rejects the request; its key may have changed"
+	}
+	return fmt.Sprintf("the relay reports the error %.64q", string(e))
+}
+
+var errTooLong = errors.New("message is too long")
+
+// muxConfig returns the settings of a machine's session, in which the relay opens a stream for each call and the
+// machine opens one for each registration update.
+func muxConfig(isMachine bool) *yamux.Config {
+	c := yamux.DefaultConfig()
+	c.LogOutput, c.ReadBufSize = io.Discard, 0
+	c.EnableKeepAlive, c.KeepAliveInterval, c.ConnectionWriteTimeout = isMachine, pingInterval, pingTimeout
+	// The window is fixed to bound memory, so the round-trip time is not needed.
+	c.MaxStreamWindowSize, c.MeasureRTTInterval = c.InitialStreamWindowSize, 24*time.Hour
+	c.AcceptBacklog, c.MaxIncomingStreams = maxCallsPerMachine, maxCallsPerMachine
+	if !isMachine {
+		c.MaxIncomingStreams = 2 // an update, and the previous one while it closes
+	}
+	return c
+}

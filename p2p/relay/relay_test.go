@@ -1,0 +1,432 @@
+package relay_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/netip"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+	"github.com/stretchr/testify/require"
+	"go.uber.org/goleak"
+
+	"github.com/muster-edge/muster/internal/fetch"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/p2p/witness"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+const echoProtocol = "/test/echo"
+
+func newKey(t testing.TB) *identity.Identity {
+	key, _, err := identity.Open(t.TempDir(), identity.Hardware{ID: "env:test"})
+	require.NoError(t, err)
+	return key
+}
+
+func eventually(t testing.TB, ok func() bool) {
+	t.Helper()
+	require.Eventually(t, ok, time.Minute, 5*time.Millisecond)
+}
+
+func newHost(t testing.TB, cfg p2p.HostConfig) *p2p.Host {
+	cfg.Listen = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
+	host, err := p2p.NewHost(cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, host.Close()) })
+	return host
+}
+
+func only(id peer.ID, status identity.MembershipStatus) func(peer.ID) identity.MembershipStatus {
+	return func(p peer.ID) identity.MembershipStatus {
+		if p == id {
+			return status
+		}
+		return identity.StatusUnknown
+	}
+}
+
+func allMembers(peer.ID) identity.MembershipStatus { return identity.StatusMember }
+
+func echo(s network.Stream) {
+	_, _ = io.Copy(s, s)
+	_ = s.Close()
+}
+
+func register(t testing.TB, client relay.Client, caller peer.ID, specs ...witness.Spec) *relay.Listener {
+	l := relay.NewListener(client, specs, nil)
+	l.SetBackoff(50 * time.Millisecond)
+	l.Register(relay.Registration{Callers: []peer.ID{caller}})
+	t.Cleanup(func() { require.NoError(t, l.Close()) })
+	return l
+}
+
+// startMachine starts a host without a token or a ledger that echoes for one user.
+func startMachine(t testing.TB, client relay.Client, user peer.ID, specs ...witness.Spec) *relay.Listener {
+	l := register(t, client, user, specs...)
+	host := newHost(t, p2p.HostConfig{
+		Identity: client.Key, RelayListener: l, MembershipStatus: only(user, identity.StatusUser),
+	})
+	host.Handle(echoProtocol, p2p.AccessUser, echo)
+	return l
+}
+
+func newLaptop(t testing.TB, key *identity.Identity, dialer p2p.RelayDialer) *p2p.Host {
+	return newHost(t, p2p.HostConfig{Identity: key, RelayDialer: dialer, MembershipStatus: allMembers})
+}
+
+// callAndEcho connects unless it is connected, and sends text to the machine and back.
+func callAndEcho(ctx context.Context, from *p2p.Host, to peer.ID, text []byte, publicSpecs ...string) error {
+	if err := from.Connect(ctx, peer.AddrInfo{ID: to, Addrs: relay.Addrs(publicSpecs)}); err != nil {
+		return err
+	}
+	s, err := from.Open(ctx, to, echoProtocol)
+	if err != nil {
+		return err
+	}
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer s.Close()
+	wg.Go(func() { _, _ = s.Write(text); _ = s.CloseWrite() })
+	echoed, err := io.ReadAll(s)
+	if err == nil && !bytes.Equal(text, echoed) {
+		err = errors.New("the echo differs")
+	}
+	return err
+}
+
+func list(t testing.TB, key *identity.Identity, r *relaytest.Relay) []relay.Machine {
+	machines, err := relay.Client{Key: key}.List(t.Context(), r.Spec.Public())
+	require.NoError(t, err)
+	return machines
+}
+
+func waitListed(t testing.TB, key *identity.Identity, r *relaytest.Relay, n int) {
+	t.Helper()
+	eventually(t, func() bool { return len(list(t, key, r)) == n })
+}
+
+func waitError(t testing.TB, l *relay.Listener) error {
+	t.Helper()
+	eventually(t, func() bool { return l.Status()[0].Err != nil })
+	return l.Status()[0].Err
+}
+
+func TestRelay_ListsAndCallsMachineWithoutToken(t *testing.T) {
+	r, machine, anna, bob := relaytest.Start(t), newKey(t), newKey(t), newKey(t)
+	l := startMachine(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	waitListed(t, anna, r, 1)
+	require.Empty(t, list(t, bob, r))
+
+	laptop := newLaptop(t, anna, relay.Client{Key: anna})
+	large := bytes.Repeat([]byte(rand.Text()), 80_000) // many windows, and more than the witness's read limit
+	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), large, r.Spec.Public()))
+	_, err := relay.Client{Key: bob}.Call(t.Context(), r.Spec.Public(), machine.ID())
+	require.ErrorIs(t, err, relay.ErrRefused)
+	_, err = relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), bob.ID())
+	require.ErrorIs(t, err, relay.ErrAbsent)
+
+	callers := []peer.ID{bob.ID()}
+	for i := range relay.MaxCallers - 1 {
+		callers = append(callers, identitytest.PeerID(t, i))
+	}
+	for counter := range uint64(20) {
+		l.Register(relay.Registration{Callers: callers, Tag: "shop", Counter: counter})
+		eventually(t, func() bool { all := list(t, bob, r); return len(all) == 1 && all[0].Counter == counter })
+	}
+	require.Equal(t, []relay.Machine{
+		{ID: machine.ID(), Tag: "shop", Counter: 19, Source: netip.MustParseAddr("127.0.0.1")},
+	}, list(t, bob, r))
+	require.Empty(t, list(t, anna, r))
+	require.True(t, laptop.IsConnected(machine.ID()), "updates keep the session")
+
+	l.Unregister()
+	waitListed(t, bob, r, 0)
+	require.False(t, l.Status()[0].Connected)
+	l.Register(relay.Registration{Callers: callers})
+	waitListed(t, bob, r, 1)
+}
+
+func TestRelay_KeepsConcurrentCommandsOfOneUser(t *testing.T) {
+	if testing.Short() {
+		t.Skip("waits until duplicate connections would be closed")
+	}
+	t.Parallel()
+	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
+	if machine.ID() > anna.ID() { // the smaller ID closes duplicates
+		machine, anna = anna, machine
+	}
+	startMachine(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	waitListed(t, anna, r, 1)
+	first, second := newLaptop(t, anna, relay.Client{Key: anna}), newLaptop(t, anna, relay.Client{Key: anna})
+	require.NoError(t, callAndEcho(t.Context(), first, machine.ID(), nil, r.Spec.Public()))
+	require.NoError(t, callAndEcho(t.Context(), second, machine.ID(), nil, r.Spec.Public()))
+	require.Never(t, func() bool { return !first.IsConnected(machine.ID()) || !second.IsConnected(machine.ID()) },
+		3*time.Second, 100*time.Millisecond)
+}
+
+func TestRelay_RejectsWrongPassWrongKeyAndDeniedKeys(t *testing.T) {
+	r, anna, stolen := relaytest.Start(t), newKey(t), newKey(t)
+	r.Stop()
+	r.Deny = []peer.ID{stolen.ID()}
+	r.Start()
+	withoutPass, err := witness.ParsePublicSpec(r.Spec.Public())
+	require.NoError(t, err)
+	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: newKey(t)}, anna.ID(), withoutPass)), relay.ErrPass)
+	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: stolen}, anna.ID(), r.Spec)), relay.ErrDenied)
+	require.Empty(t, list(t, anna, r))
+
+	_, err = relay.Client{Key: stolen}.List(t.Context(), r.Spec.Public())
+	require.ErrorIs(t, err, relay.ErrDenied)
+	_, err = relay.Client{Key: stolen}.Call(t.Context(), r.Spec.Public(), anna.ID())
+	require.ErrorIs(t, err, relay.ErrDenied)
+	_, err = relay.Client{Key: anna}.List(t.Context(), witness.Spec{Address: r.Listen}.Public())
+	require.ErrorContains(t, err, "neither the relay's key nor a trusted certificate")
+}
+
+func TestListener_ReturnsAfterRelayStartsLateOrRestarts(t *testing.T) {
+	r, anna := relaytest.Start(t), newKey(t)
+	r.Stop()
+	for range 10 {
+		require.Error(t, waitError(t, register(t, relay.Client{Key: newKey(t)}, anna.ID(), r.Spec)))
+	}
+	for range 2 {
+		r.Start()
+		waitListed(t, anna, r, 10)
+		r.Stop()
+	}
+}
+
+func TestRelay_PrefersNewSessionWhileOldOneLives(t *testing.T) {
+	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
+	old := relay.NewListener(relay.Client{Key: machine}, []witness.Spec{r.Spec}, nil)
+	defer old.Close()
+	old.SetBackoff(1000 * time.Hour)
+	old.Register(relay.Registration{Callers: []peer.ID{anna.ID()}})
+	waitListed(t, anna, r, 1)
+
+	startMachine(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	require.Error(t, waitError(t, old))
+	laptop := newLaptop(t, anna, relay.Client{Key: anna})
+	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), r.Spec.Public()))
+	require.Len(t, list(t, anna, r), 1, "the end of the old session does not remove the new one")
+}
+
+// startProxy starts a proxy that requires a login, and connects every tunnel to target.
+func startProxy(t *testing.T, target string) *url.URL {
+	var tunnels sync.WaitGroup
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		tunnels.Add(1)
+		defer tunnels.Done()
+		client, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			return
+		}
+		defer client.Close()
+		r.Header.Set("Authorization", r.Header.Get("Proxy-Authorization"))
+		if _, password, _ := r.BasicAuth(); r.Method != http.MethodConnect || password != "hunter2" {
+			_, _ = io.WriteString(client, "HTTP/1.1 407\r\n\r\n") // without a reason phrase
+			return
+		}
+		server, err := net.Dial("tcp", target)
+		if err != nil {
+			return
+		}
+		_, _ = io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
+		tunnels.Go(func() { _, _ = io.Copy(server, client); _ = server.Close() })
+		_, _ = io.Copy(client, server)
+	}))
+	t.Cleanup(func() { proxy.Close(); tunnels.Wait() })
+	return &url.URL{Scheme: "http", Host: proxy.Listener.Addr().String(), User: url.UserPassword("shop", "hunter2")}
+}
+
+func TestClient_ConnectsThroughProxyWithLoginAndWithoutDNS(t *testing.T) {
+	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
+	spec, proxy := r.Spec, startProxy(t, r.Listen)
+	spec.Address = "relay.invalid:443"
+	startMachine(t, relay.Client{Key: machine, Proxy: http.ProxyURL(proxy)}, anna.ID(), spec)
+	waitListed(t, anna, r, 1)
+	laptop := newLaptop(t, anna, relay.Client{Key: anna, Proxy: http.ProxyURL(proxy)})
+	require.NoError(t, callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), spec.Public()))
+
+	wrong := *proxy
+	wrong.User = url.UserPassword("shop", "hunter3")
+	_, err := relay.Client{Key: anna, Proxy: http.ProxyURL(&wrong)}.List(t.Context(), spec.Public())
+	require.ErrorIs(t, err, fetch.ProxyError(http.StatusProxyAuthRequired))
+	require.NotContains(t, err.Error(), "hunter")
+}
+
+func TestClient_AcceptsTLSInterceptionOnlyWithTrustedCAAndRelaysOwnAddress(t *testing.T) {
+	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
+	r.Stop()
+	r.Address = "example.com:443" // httptest's certificate is for example.com and its subdomains
+	r.Start()
+	reverse := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "https", Host: r.Listen})
+	reverse.Transport = &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
+	interceptor := httptest.NewTLSServer(reverse)
+	t.Cleanup(interceptor.Close)
+	roots := x509.NewCertPool()
+	roots.AddCert(interceptor.Certificate())
+	proxy := http.ProxyURL(startProxy(t, interceptor.Listener.Addr().String()))
+
+	startMachine(t, relay.Client{Key: machine, Proxy: proxy, RootCAs: roots}, anna.ID(), r.Spec)
+	client := relay.Client{Key: anna, Proxy: proxy, RootCAs: roots}
+	laptop := newLaptop(t, anna, client)
+	eventually(t, func() bool {
+		return callAndEcho(t.Context(), laptop, machine.ID(), []byte("x"), r.Spec.Public()) == nil
+	})
+
+	_, err := relay.Client{Key: anna, Proxy: proxy}.List(t.Context(), r.Spec.Public())
+	require.ErrorContains(t, err, "ca_certs.trusted")
+	_, err = client.List(t.Context(), strings.Replace(r.Spec.Public(), "@", "@evil.", 1))
+	require.ErrorIs(t, err, relay.ErrAddress, "a server that claims the relay's key cannot borrow the user's signature")
+}
+
+// hostileRelay connects every call to one machine, with a key that the machine has named, and records the traffic.
+type hostileRelay struct {
+	client  relay.Client
+	machine peer.ID
+
+	mu       sync.Mutex
+	recorded []byte
+}
+
+func (h *hostileRelay) Call(ctx context.Context, publicSpec string, _ peer.ID) (net.Conn, error) {
+	conn, err := h.client.Call(ctx, publicSpec, h.machine)
+	return recordingConn{conn, h}, err
+}
+
+type recordingConn struct {
+	net.Conn
+	relay *hostileRelay
+}
+
+func (c recordingConn) Write(b []byte) (int, error) {
+	c.relay.mu.Lock()
+	c.relay.recorded = append(c.relay.recorded, b...)
+	c.relay.mu.Unlock()
+	return c.Conn.Write(b)
+}
+
+func TestHostileRelay_CannotReadMisdirectReplayOrGainAccess(t *testing.T) {
+	r, key, anna, accomplice := relaytest.Start(t), newKey(t), newKey(t), newKey(t)
+	secret, err := token.Generate(token.Options{})
+	require.NoError(t, err)
+	machine := newHost(t, p2p.HostConfig{
+		Identity: key, Network: secret.Network(""), MembershipStatus: only(anna.ID(), identity.StatusUser),
+		RelayListener: register(t, relay.Client{Key: key}, accomplice.ID(), r.Spec),
+	})
+	machine.Handle(echoProtocol, p2p.AccessUser, echo)
+	require.Len(t, machine.Paths().LocalAddrs(), 2, "the relay's address is not announced")
+	waitListed(t, accomplice, r, 1)
+	hostile := &hostileRelay{client: relay.Client{Key: accomplice}, machine: key.ID()}
+	ctx, spec, text := t.Context(), r.Spec.Public(), []byte("the site's secret")
+
+	laptop := newLaptop(t, anna, hostile)
+	require.NoError(t, callAndEcho(ctx, laptop, key.ID(), text, spec))
+	require.NoError(t, laptop.Close())
+	eventually(t, func() bool { return !machine.IsConnected(anna.ID()) })
+	recorded := bytes.Clone(hostile.recorded)
+	require.NotContains(t, string(recorded), string(text))
+
+	replay, err := hostile.Call(ctx, spec, "")
+	require.NoError(t, err)
+	_, _ = replay.Write(recorded)
+	_, _ = io.Copy(io.Discard, replay) // until the machine hangs up
+	require.NoError(t, replay.Close())
+	require.False(t, machine.IsConnected(anna.ID()))
+
+	require.ErrorContains(t, callAndEcho(ctx, newLaptop(t, anna, hostile), newKey(t).ID(), text, spec), "peer id mismatch")
+
+	withToken := newHost(t, p2p.HostConfig{Identity: accomplice, Network: secret.Network(""), RelayDialer: hostile})
+	require.ErrorIs(t, callAndEcho(ctx, withToken, key.ID(), text, spec), p2p.ErrClosedByPeer)
+	require.Empty(t, machine.Peers())
+}
+
+// flood delivers calls that send nothing, without the limits of a relay.Listener.
+type flood struct {
+	net.Listener
+	calls chan net.Conn
+}
+
+func (f flood) Accept() (net.Conn, error) {
+	if call, ok := <-f.calls; ok {
+		return call, nil
+	}
+	return f.Listener.Accept()
+}
+
+// Raft runs on connections between members, so these must not compete with calls.
+func TestHostileRelay_CannotBlockNodesWithFloodOfCalls(t *testing.T) {
+	secret, err := token.Generate(token.Options{})
+	require.NoError(t, err)
+	key := newKey(t)
+	calls := flood{relay.NewListener(relay.Client{Key: key}, nil, nil), make(chan net.Conn)}
+	machine := newHost(t, p2p.HostConfig{Identity: key, Network: secret.Network(""), RelayListener: calls})
+	for range 600 { // more than any of the host's limits for unauthenticated connections
+		near, far := net.Pipe()
+		defer far.Close()
+		calls.calls <- near
+	}
+	close(calls.calls)
+	for _, addr := range machine.Addrs() {
+		other := newHost(t, p2p.HostConfig{Identity: newKey(t), Network: secret.Network("")})
+		require.NoError(t, other.Connect(t.Context(), peer.AddrInfo{ID: key.ID(), Addrs: []multiaddr.Multiaddr{addr}}))
+	}
+}
+
+func TestLongRelay_ServesWitnessWhileItsSlotsAreFlooded(t *testing.T) {
+	if testing.Short() {
+		t.Skip("registers 300 machines")
+	}
+	r, anna := relaytest.Start(t), newKey(t)
+	const admitted = 300 // more than one address may hold at the witness
+	r.Server.SetMaxMachines(2 * admitted)
+	key := newKey(t)
+	for i := range admitted {
+		l := register(t, relay.Client{Key: key}, anna.ID(), r.Spec)
+		if key = newKey(t); i%50 == 49 {
+			eventually(t, func() bool { return l.Status()[0].Connected })
+		}
+	}
+	waitListed(t, anna, r, admitted)
+	require.ErrorIs(t, waitError(t, register(t, relay.Client{Key: key}, anna.ID(), r.Spec)), relay.ErrFull)
+
+	target := list(t, anna, r)[0].ID
+	for range relay.MaxCallsPerCaller {
+		call, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), target)
+		require.NoError(t, err)
+		defer call.Close()
+	}
+	_, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), target)
+	require.ErrorIs(t, err, relay.ErrFull)
+
+	votes := witness.NewClient(r.Spec, make([]byte, 32))
+	defer votes.Close()
+	require.NoError(t, votes.Create(t.Context()))
+	response, err := votes.Do(t.Context(), witness.Request{Op: witness.OpVote, From: 1, Term: 1})
+	require.NoError(t, err)
+	require.EqualValues(t, 1, response.Term)
+	require.Len(t, list(t, anna, r), admitted)
+}
