@@ -46,7 +46,7 @@ func TestRelays_LaptopReachesMasterAndWorkerWhileOneRelayHangs(t *testing.T) {
 	require.Equal(t, []string{r.Spec.Public()}, onLAN.Relays)
 	onLAN.Relays = append([]string{relaytest.Hung(t)}, onLAN.Relays...)
 	outside := onLAN
-	outside.Members = slices.Clone(onLAN.Members)
+	outside.Members, outside.MDNSLabel = slices.Clone(onLAN.Members), ""
 	for i := range outside.Members {
 		outside.Members[i].Addresses = nil
 	}

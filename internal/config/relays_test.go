@@ -14,7 +14,7 @@ func TestRelays_AreValidatedAndNeverShowTheirPass(t *testing.T) {
 		return "witness1-" + strings.Repeat(key, 26) + "." + pass + "@r-" + key + ":443"
 	}
 	load := func(relays string) (*Config, error) {
-		c, _, err := Parse("site.yaml", []byte("#cloud-config\np2p:\n  loglevel: info\n"+relays))
+		c, _, err := Parse("site.yaml", []byte("#cloud-config\np2p:\n  loglevel: info\n"+relays), checkTestToken)
 		return c, err
 	}
 	valid := func(relays string) *Config {

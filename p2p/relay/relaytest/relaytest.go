@@ -4,12 +4,12 @@ package relaytest
 import (
 	"context"
 	"log/slog"
-	"net"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/witness"
 )
@@ -73,7 +73,7 @@ func (r *Relay) Stop() {
 
 // Hung returns the public spec of a relay that accepts connections and never responds.
 func Hung(t testing.TB) string {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	listener, err := connlimit.New(1, nil).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
 	return witness.Spec{Address: listener.Addr().String()}.Public()
