@@ -3,6 +3,8 @@ package cli
 import (
 	"fmt"
 	"io"
+	"os"
+	"runtime/debug"
 	"strings"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -17,6 +19,9 @@ import (
 // diskHelper lets the witness help machines on the same network link to unlock their encrypted disks. It requires
 // Linux.
 var diskHelper func(dir string) (witness.DiskUnlocker, error)
+
+// relayGCPercent saves memory at little cost, because a relay's heap is mostly idle connections.
+const relayGCPercent = 25
 
 func newWitnessCommand() *cobra.Command {
 	return asWitnessServer(&cobra.Command{
@@ -71,6 +76,9 @@ func asWitnessServer(c *cobra.Command, port int, printSetting func(io.Writer, wi
 		log, err := cmdutil.NewLogger("text", "info")
 		if err != nil {
 			return err
+		}
+		if os.Getenv("GOGC") == "" {
+			debug.SetGCPercent(relayGCPercent)
 		}
 		server := relay.NewServer(deny, log)
 		defer server.Close()

@@ -20,8 +20,8 @@ import (
 )
 
 const (
-	// The delay before a reconnection is random, up to a limit that doubles from minBackoff to maxBackoff. A session
-	// that lasted stableSession resets the limit.
+	// The delay before a reconnection is random, up to the length of the outage so far, within minBackoff and
+	// maxBackoff. An outage ends only with a session that lasts stableSession.
 	minBackoff    = 10 * time.Second
 	maxBackoff    = 5 * time.Minute
 	stableSession = time.Minute
@@ -131,7 +131,7 @@ func (l *Listener) Close() error {
 
 // maintain stays connected to one relay until ctx is done.
 func (l *Listener) maintain(ctx context.Context, index int, relay witness.Spec) {
-	for limit := l.backoff; ; limit = min(2*limit, maxBackoff) {
+	for outageStart := time.Now(); ; {
 		registration, updated := l.current()
 		conn, _, err := l.client.request(ctx, relay, hello{Op: opRegister, Registration: registration})
 		if err == nil {
@@ -139,10 +139,11 @@ func (l *Listener) maintain(ctx context.Context, index int, relay witness.Spec) 
 			start := time.Now()
 			err = fmt.Errorf("connection lost: %w", l.serve(ctx, conn, updated))
 			if time.Since(start) >= stableSession {
-				limit, err = l.backoff, nil // routine, unless the next attempt fails too
+				outageStart, err = time.Now(), nil // routine, unless the next attempt fails too
 			}
 		}
 		l.setStatus(ctx, index, Status{Relay: relay, Err: err})
+		limit := max(l.backoff, min(time.Since(outageStart), maxBackoff))
 		if process.Sleep(ctx, rand.N(limit)) != nil {
 			return
 		}

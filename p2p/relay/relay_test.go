@@ -425,8 +425,9 @@ func TestLongRelay_ServesWitnessWhileItsSlotsAreFlooded(t *testing.T) {
 	votes := witness.NewClient(r.Spec, make([]byte, 32))
 	defer votes.Close()
 	require.NoError(t, votes.Create(t.Context()))
-	response, err := votes.Do(t.Context(), witness.Request{Op: witness.OpVote, From: 1, Term: 1})
-	require.NoError(t, err)
-	require.EqualValues(t, 1, response.Term)
+	eventually(t, func() bool { // a witness that has just started withholds its vote for one lease
+		response, err := votes.Do(t.Context(), witness.Request{Op: witness.OpVote, From: 1, Term: 1})
+		return err == nil && response.Granted
+	})
 	require.Len(t, list(t, anna, r), admitted)
 }
