@@ -109,6 +109,9 @@ type ConfigurationPlan struct {
 	ID string `json:"id,omitempty"`
 	// Diff is a unified diff of the old and the new text, with known secrets redacted.
 	Diff string `json:"diff,omitempty"`
+	// Baseline is the digest of the text that the new one replaces or, if the site has it already, has replaced. Sites
+	// with different baselines have different settings. It is empty if there is no such text.
+	Baseline string `json:"baseline,omitempty"`
 	// Changes are the keys that differ, each with the restart that it requires.
 	Changes []ConfigurationChange `json:"changes,omitempty"`
 	// IgnoredKeys are the per-node keys in the text. Each node keeps its own values for them.

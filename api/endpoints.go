@@ -23,6 +23,7 @@ var (
 	GetMe        = readOnlyEndpoint[Empty, Me]("GET /v1/me", roles.LevelViewer)
 	GetSite      = readOnlyEndpoint[Empty, Site]("GET /v1/site", roles.LevelViewer)
 	GetStatus    = readOnlyEndpoint[Empty, Status]("GET /v1/status", roles.LevelViewer)
+	GetSummary   = readOnlyEndpoint[Empty, Summary]("GET /v1/summary", roles.LevelViewer)
 	GetNodes     = readOnlyEndpoint[Empty, []Node]("GET /v1/nodes", roles.LevelViewer)
 	GetEvents    = readOnlyEndpoint[Empty, []Event]("GET /v1/events", roles.LevelViewer)  // oldest first
 	GetLedger    = readOnlyEndpoint[string, []Entry]("GET /v1/ledger", roles.LevelViewer) // entries with the given key prefix
@@ -74,6 +75,9 @@ var (
 	AddUser         = auditedEndpoint[UserRequest, User]("POST /v1/users", roles.LevelAdmin)
 	RemoveUser      = auditedEndpoint[string, Empty]("DELETE /v1/users/{id}", roles.LevelAdmin)
 	GetAudit        = readOnlyEndpoint[Empty, []AuditEntry]("GET /v1/audit", roles.LevelAdmin) // oldest first
+
+	// RotateTokenOnce rotates the token unless the last named rotation has the same name, and reports whether it did.
+	RotateTokenOnce = auditedEndpoint[string, bool]("POST /v1/token/rotations/{name}", roles.LevelAdmin)
 )
 
 // Endpoints for local root only.

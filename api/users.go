@@ -19,8 +19,8 @@ type User struct {
 	ID      string            `json:"id"`
 	Name    string            `json:"name"`
 	Role    roles.AccessLevel `json:"role"`
-	Expires time.Time         `json:"expires"`  // approximate: the coordinator counts it down
-	AddedBy string            `json:"added_by"` // hostname of the master that added the user
+	Expires time.Time         `json:"expires,omitzero"` // approximate; zero for a user from p2p.users
+	AddedBy string            `json:"added_by"`         // hostname of the master that added the user
 }
 
 // UserRequest adds a user, or changes a user's role.
@@ -52,6 +52,11 @@ type Site struct {
 	MDNSLabel string `json:"mdns_label,omitempty"`
 	// Relays are the site's p2p.relays without their passwords: witness1-KEY@HOST:PORT.
 	Relays []string `json:"relays,omitempty"`
+	// Key is the token.SiteKey of the site's token. A file from `muster sites add` has no ID and no members until a
+	// machine has proved that it has this key.
+	Key string `json:"key,omitempty"`
+	// Labels are for selectors. They exist only in the file.
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // SiteMember is a node of the site.
@@ -87,7 +92,7 @@ func ParseSite(text []byte) (s Site, err error) {
 	switch {
 	case s.Version != SiteVersion:
 		return Site{}, fmt.Errorf("read site file: unsupported version %d (expected %d)", s.Version, SiteVersion)
-	case s.ID == "" || len(s.Members) == 0:
+	case (s.ID == "") != (len(s.Members) == 0), s.ID == "" && s.Key == "":
 		return Site{}, errors.New("read site file: the site ID or the list of nodes is missing")
 	case !roles.IsLabel(s.Name):
 		return Site{}, fmt.Errorf(
@@ -114,6 +119,9 @@ type AuditEntry struct {
 // WriteUsers writes the site's users as a table.
 func WriteUsers(w io.Writer, all []User) error {
 	return WriteTable(w, []string{"NAME", "ROLE", "EXPIRES", "ADDED-BY", "ID"}, all, func(o User) []string {
+		if o.Expires.IsZero() {
+			return []string{o.Name, string(o.Role), "never", "p2p.users", o.ID}
+		}
 		return []string{o.Name, string(o.Role), o.Expires.Local().Format(time.DateOnly), o.AddedBy, o.ID}
 	})
 }

@@ -68,6 +68,9 @@ func (a *Agent) membershipStatus(id peer.ID) identity.MembershipStatus {
 			return identity.StatusMember
 		}
 	}
+	if _, isUser := a.LookupUser(site.NodeID(id)); isUser {
+		return identity.StatusUser
+	}
 	return identity.StatusUnknown
 }
 

@@ -1,10 +1,18 @@
 package node
 
 import (
+	"context"
 	"fmt"
+	"maps"
+	"math/rand/v2"
+	"reflect"
 	"slices"
+	"time"
 
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller/network"
+	"github.com/muster-edge/muster/node/server/access"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/roles"
@@ -17,14 +25,24 @@ func (a *Agent) initRelays() error {
 		return fmt.Errorf("p2p.relays: %w", err)
 	}
 	a.relayListener = relay.NewListener(relay.Client{Key: a.identity}, specs, a.changed.Notify)
-	a.relays = &network.RelayRegistrar{Listener: a.relayListener, Node: relayNode{a}}
+	a.relays = &network.RelayRegistrar{Listener: a.relayListener, Node: &relayNode{agent: a}}
+	a.configuredUsers = access.ConfiguredUsers(a.opts.Config.P2P.Users)
 	return nil
 }
 
 // relayNode implements [network.RelayNode].
-type relayNode struct{ agent *Agent }
+type relayNode struct {
+	agent *Agent
 
-func (n relayNode) MasterPresence() (isMaster, seesMaster bool) {
+	summary      api.Summary
+	summarizedAt time.Time
+	counter      uint64
+}
+
+// summaryInterval limits how often a change of the site's summary is announced to the relays.
+const summaryInterval = 15 * time.Second
+
+func (n *relayNode) MasterPresence() (isMaster, seesMaster bool) {
 	self, alive := roles.NodeID(n.agent.identity.ID().String()), n.agent.alivePeers()
 	for _, master := range n.agent.LedgerState().Masters() {
 		if master == self {
@@ -37,18 +55,36 @@ func (n relayNode) MasterPresence() (isMaster, seesMaster bool) {
 	return false, seesMaster
 }
 
-// RelayRegistration names the site's users as callers.
-func (n relayNode) RelayRegistration() (r relay.Registration) {
-	m := n.agent.member.Load()
-	if m == nil {
-		return r
+// RelayRegistration names the site's users as callers, or without a site those in the node's configuration.
+func (n *relayNode) RelayRegistration(ctx context.Context) relay.Registration {
+	users := maps.All(n.agent.configuredUsers)
+	if m := n.agent.member.Load(); m != nil {
+		users = roles.All[roles.User](m.ledger.View(), roles.PrefixUser)
 	}
-	for user := range roles.All[roles.User](m.ledger.View(), roles.PrefixUser) {
+	r := relay.Registration{Tag: n.agent.tokens.Current().SiteKey().Tag(), Counter: n.summaryCounter(ctx)}
+	for user := range users {
 		if id, ok := identity.Parse(string(user)); ok {
 			r.Callers = append(r.Callers, id)
 		}
 	}
 	return r
+}
+
+// summaryCounter returns a number that changes with the site's summary. It is random, because a relay could guess the
+// summary from a hash.
+func (n *relayNode) summaryCounter(ctx context.Context) uint64 {
+	if time.Since(n.summarizedAt) < summaryInterval {
+		return n.counter
+	}
+	s, _ := n.agent.summary(ctx, nil) // never fails
+	for i, r := range s.Conditions {  // arguments and messages contain durations
+		s.Conditions[i] = condition.Report{Condition: condition.Condition{Code: r.Code, Node: r.Node}}
+	}
+	if !reflect.DeepEqual(s, n.summary) {
+		n.summary, n.counter = s, uint64(rand.Uint32())
+	}
+	n.summarizedAt = time.Now()
+	return n.counter
 }
 
 // ConnectedRelays implements [configuration.Node].

@@ -16,6 +16,8 @@ type siteState struct {
 	member     atomic.Pointer[siteMember] // nil before there is a ledger
 	joining    atomic.Bool                // the disk holds no site
 	corruption *corruptionReporter
+	// configuredUsers are the users in this machine's p2p.users. They apply only while it has no site.
+	configuredUsers map[roles.NodeID]roles.User
 }
 
 // errAgentStarting is returned until the agent has read its state from disk.
@@ -62,10 +64,12 @@ func (s *siteState) members() *network.MemberSet {
 	return nil
 }
 
-// LookupUser returns the user with the given key ID, from the local copy of the ledger.
+// LookupUser returns the user with the given key ID, from the local copy of the ledger. A machine without a site uses
+// its own configuration.
 func (s *siteState) LookupUser(id roles.NodeID) (roles.User, bool) {
 	if m := s.member.Load(); m != nil {
 		return roles.LookupUser(m.ledger.View(), id)
 	}
-	return roles.User{}, false
+	user, listed := s.configuredUsers[id]
+	return user, listed && s.joining.Load()
 }

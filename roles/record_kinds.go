@@ -47,6 +47,7 @@ var recordKinds = []recordKind{
 	{PrefixSecret, byCoordinatorOrMaster, deletable, handler[Sealed]{validate: checkSecret}},
 	{PrefixDNS, byMaster, deletable, handler[DNS]{validate: checkDNS}},
 	{PrefixUser, byMaster, deletable, handler[User]{validate: checkUser}},
+	{PrefixFormerUser, byMaster, deletable, handler[FormerUser]{validate: checkFormerUser}},
 }
 
 // recordKind is one row of recordKinds.

@@ -176,6 +176,8 @@ func loadRevoked(s *State, e Entry, r *Revoked) {
 // Enrolment counts the rotations of the site's token. The same transaction writes the token to SecretNetworkToken.
 type Enrolment struct {
 	Epoch uint64 `json:"epoch"`
+	// Rotation is the name that a user gave to the last named rotation, so that a repeated request has no effect.
+	Rotation string `json:"rotation,omitempty"`
 }
 
 // checkEnrolment requires that the epoch increases by one, together with a new token.

@@ -13,6 +13,29 @@ const PrefixUser = "user/"
 // UserKey returns the key of a User record.
 func UserKey(id NodeID) string { return PrefixUser + string(id) }
 
+// PrefixFormerUser is the key prefix of the tombstones of removed users.
+const PrefixFormerUser = "former_user/"
+
+// FormerUserKey returns the key of a FormerUser record.
+func FormerUserKey(id NodeID) string { return PrefixFormerUser + string(id) }
+
+// FormerUser is the tombstone of a key that an admin has removed. It overrides p2p.users, so that an older
+// configuration cannot restore the access. Adding the user again deletes it.
+type FormerUser struct{}
+
+// IsFormerUser reports whether a key has a tombstone.
+func IsFormerUser(v View, id NodeID) bool {
+	_, exists := v.Get(FormerUserKey(id))
+	return exists
+}
+
+func checkFormerUser(c change[FormerUser]) error {
+	if _, exists := c.After.Get(UserKey(c.node)); exists {
+		return fmt.Errorf("%s is still a user", c.node)
+	}
+	return c.checkNodeID()
+}
+
 // AccessLevel is a user's RBAC role.
 type AccessLevel string
 
@@ -40,6 +63,8 @@ type User struct {
 	TTLSteps int `json:"ttl_steps"`
 	// AddedBy is the master that added the user.
 	AddedBy NodeID `json:"added_by"`
+	// Configured marks a user from p2p.users, who does not expire and has neither TTLSteps nor AddedBy.
+	Configured bool `json:"configured,omitempty"`
 }
 
 const (
@@ -76,12 +101,17 @@ func checkUser(c change[User]) error {
 			next.Name)
 	case !slices.Contains(AccessLevels, next.Level):
 		return fmt.Errorf("invalid user role %.32q: use viewer, operator or admin", next.Level)
+	case len(c.After.List(PrefixUser)) > MaxUsers:
+		return fmt.Errorf("a site can have at most %d users", MaxUsers)
+	case IsFormerUser(c.After, c.node):
+		return fmt.Errorf("%s was removed; only `muster user add` restores its access", c.node)
+	case next.Configured && !c.isFromCoordinator():
+		return errors.New("only the coordinator may add the users in p2p.users")
+	case next.Configured:
 	case next.TTLSteps < 1 || next.TTLSteps > UserTTLSteps(MaxUserTTL):
 		return fmt.Errorf("a user's access can last at most %d days", MaxUserTTL/(24*time.Hour))
 	case next.AddedBy != c.Author:
 		return errors.New("a user record must name the master that added the user")
-	case len(c.After.List(PrefixUser)) > MaxUsers:
-		return fmt.Errorf("a site can have at most %d users", MaxUsers)
 	}
 	return nil
 }

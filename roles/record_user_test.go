@@ -77,3 +77,24 @@ func TestSnapshotKey_IsReadableByAdminsButNotWorkers(t *testing.T) {
 	f.requireRefused("restricted to masters", f.coordinator, key, sealed(f.master, f.w1))
 	f.requireRefused("restricted to masters", f.coordinator, SecretKey(SecretServerToken), sealed(f.master, "node-anna"))
 }
+
+func TestConfiguredUser_AllowsMergeAndYieldsToTombstone(t *testing.T) {
+	f := newFixture(t)
+	f.put(RoleKey(f.coordinator), RoleRecord{Role: Master})
+	key, tombstone := UserKey("node-laptop"), FormerUserKey("node-laptop")
+	anna := User{Name: "anna", Level: LevelAdmin, Configured: true}
+	f.requireAllowed(f.coordinator, key, anna)
+	f.requireRefused("only the coordinator", f.master, key, anna)
+	f.requireRefused("not a master", f.w1, key, anna)
+	f.requireRefused("not a master", f.w1, tombstone, FormerUser{})
+	f.requireAllowed(f.master, tombstone, FormerUser{})
+
+	f.put(UserKey("node-other"), anna)
+	require.Empty(t, ManualChange(f.fakeView), "two young halves of a site must still merge")
+	f.requireRefused("still a user", f.master, FormerUserKey("node-other"), FormerUser{})
+
+	f.put(tombstone, FormerUser{})
+	f.requireRefused("was removed", f.coordinator, key, anna)
+	require.ErrorContains(t, f.propose(f.w1, txn{}.Del(tombstone)), "not a master")
+	require.NotEmpty(t, ManualChange(f.fakeView), "a merge would drop the tombstone")
+}

@@ -95,7 +95,7 @@ func (f Field) describeChange(before, after *Config) string {
 		return fmt.Sprintf("%d masters instead of %d", after.P2P.Masters(), before.P2P.Masters())
 	}
 	switch was := f.target(before).(type) {
-	case *Args, *[]string, *Relays:
+	case *Args, *[]string, *Relays, *RemoteUsers:
 		return describeListChange(f.redactedValue(before).([]string), f.redactedValue(after).([]string))
 	case *Env:
 		return describeMapChange(*was, *f.target(after).(*Env))

@@ -67,6 +67,7 @@ type P2P struct {
 	Bootstrap    []string // see address.ParseBootstrap
 	DHTBootstrap []string // multiaddrs with a peer ID; empty: the public ones
 	Relays       Relays
+	Users        RemoteUsers
 	DynamicRoles bool
 	LAN          []string // interface names and CIDRs; empty: all
 	VPN          VPN

@@ -179,6 +179,8 @@ func (d *decoder) decodeValue(key string, f *Field, n *tree.Node) {
 		*into = d.decodeList(key, f, n)
 	case *Args:
 		*into = d.decodeList(key, f, n)
+	case *RemoteUsers:
+		*into = d.decodeRemoteUsers(key, n)
 	case *Relays:
 		*into = d.decodeList(key, f, n)
 		if _, err := into.Specs(); err != nil {

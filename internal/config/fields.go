@@ -53,6 +53,8 @@ func (f Field) Type() string {
 		return "duration"
 	case *[]string, *Args, *Relays:
 		return "list of strings"
+	case *RemoteUsers:
+		return "list of maps"
 	case *Env:
 		return "map of strings"
 	case *ChartValues:
@@ -256,6 +258,14 @@ var musterFields = []Field{
 			"after which a master reaches none of its previous relays is rolled back, unless the new value is `[]`.",
 		KairosNote: "Muster only.", checkItem: checkRelay,
 		impact: restartsAgent, target: func(c *Config) any { return &c.P2P.Relays },
+	},
+	{
+		Key: "p2p.users",
+		Description: "[Remote users](../guides/fleet.md#manage-users), each with `name`, `role` (viewer, operator or " +
+			"admin) and the `key` that `muster login` prints. They do not expire. `muster user add` and " +
+			"`muster user remove` override this list. Omitting it changes nothing; `[]` removes its users.",
+		KairosNote: "Muster only.",
+		impact:     changeImpact{restart: always(RestartNone)}, target: func(c *Config) any { return &c.P2P.Users },
 	},
 	{
 		Key: "p2p.loglevel", Default: "info",

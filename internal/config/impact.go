@@ -136,6 +136,8 @@ func (f Field) noteOnChange(before, after *Config) string {
 		return noteDelayedFlags(before, after)
 	case f.Key == "p2p.relays":
 		return noteRelayChange(before, after)
+	case f.Key == "p2p.users" && after.P2P.Users == nil:
+		return "the users keep their access; to remove them, set `users: []`"
 	case f.impact.setByPolicy && after.Origin(f.Key).IsDefault():
 		return "only `muster policy set` changes the site's policy"
 	}

@@ -76,6 +76,9 @@ func (f Field) schema() map[string]any {
 		if f.allowScalar {
 			s["type"] = []string{"array", "string", "null"}
 		}
+	case *RemoteUsers:
+		s["type"] = []string{"array", "null"}
+		s["items"] = map[string]any{"type": "object", "required": []string{"name", "role", "key"}, "maxProperties": 3}
 	case *Env:
 		s["type"], s["additionalProperties"] = []string{"object", "null"}, map[string]any{"type": scalar}
 	case *ChartValues:

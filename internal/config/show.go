@@ -70,6 +70,8 @@ func (f Field) redactedValue(c *Config) any {
 		return at.String()
 	case *Args:
 		return at.Redacted()
+	case *RemoteUsers:
+		return at.Strings()
 	case *Relays:
 		return at.Public()
 	case *Env:

@@ -36,7 +36,7 @@ type RelayListener interface {
 type RelayNode interface {
 	// MasterPresence reports whether this node is a master, and whether any master is alive.
 	MasterPresence() (isMaster, seesMaster bool)
-	RelayRegistration() relay.Registration
+	RelayRegistration(context.Context) relay.Registration
 }
 
 // Info implements [controller.Controller].
@@ -48,7 +48,7 @@ func (*RelayRegistrar) Info() controller.Info {
 }
 
 // Reconcile implements [controller.Controller].
-func (r *RelayRegistrar) Reconcile(context.Context, *site.Snapshot) (all condition.List, _ error) {
+func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (all condition.List, _ error) {
 	if len(r.Listener.Status()) == 0 {
 		return nil, nil
 	}
@@ -61,7 +61,7 @@ func (r *RelayRegistrar) Reconcile(context.Context, *site.Snapshot) (all conditi
 		r.Listener.Unregister()
 		return nil, nil
 	}
-	r.Listener.Register(r.Node.RelayRegistration())
+	r.Listener.Register(r.Node.RelayRegistration(ctx))
 	for _, s := range r.Listener.Status() {
 		if s.Err != nil {
 			all = append(all, condition.RelayUnreachable.New("relay", s.Relay.Address, "error", sanitize.Line(s.Err.Error())))

@@ -1,6 +1,7 @@
 package network
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,11 +13,13 @@ import (
 
 type fakeRelayNode struct{ isMaster, seesMaster, registered bool }
 
-func (f *fakeRelayNode) MasterPresence() (bool, bool)          { return f.isMaster, f.seesMaster }
-func (f *fakeRelayNode) RelayRegistration() relay.Registration { return relay.Registration{} }
-func (f *fakeRelayNode) Register(relay.Registration)           { f.registered = true }
-func (f *fakeRelayNode) Unregister()                           { f.registered = false }
-func (f *fakeRelayNode) Status() []relay.Status                { return []relay.Status{{Connected: f.registered}} }
+func (f *fakeRelayNode) MasterPresence() (bool, bool) { return f.isMaster, f.seesMaster }
+func (f *fakeRelayNode) RelayRegistration(context.Context) relay.Registration {
+	return relay.Registration{}
+}
+func (f *fakeRelayNode) Register(relay.Registration) { f.registered = true }
+func (f *fakeRelayNode) Unregister()                 { f.registered = false }
+func (f *fakeRelayNode) Status() []relay.Status      { return []relay.Status{{Connected: f.registered}} }
 
 func TestRelayRegistrar_RegistersMastersAndNodesWithoutMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -164,6 +164,12 @@ func (s *TokenStore) Tokens() Tokens {
 	return s.current
 }
 
+// Current returns the token that this node uses.
+func (s *TokenStore) Current() token.Token {
+	current, _ := token.Parse(s.Tokens().Current) // it was validated before it was stored
+	return current
+}
+
 // Name returns the network's display name: the name in its token, or else its network_id, which most networks share.
 func (s *TokenStore) Name() string { return cmp.Or(s.configured.Name(), s.networkID) }
 

@@ -46,6 +46,9 @@ func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		if err != nil {
 			return nil, err
 		}
+		if user.Value.Configured {
+			continue
+		}
 		txn = txn.If(e.Key, e.Index)
 		if user.Value.TTLSteps -= steps; user.Value.TTLSteps < 1 {
 			txn, expired = txn.Delete(e.Key), append(expired, user.Value.Name)

@@ -113,6 +113,7 @@ func Handlers(open func() (*Commands, error)) []api.Handler {
 		api.WithoutTimeout(handle(open, api.RestoreSnapshot, (*Commands).RestoreSnapshot)),
 		handle(open, api.GetToken, (*Commands).Token),
 		handle(open, api.RotateToken, (*Commands).RotateToken),
+		handle(open, api.RotateTokenOnce, (*Commands).RotateTokenOnce),
 		handle(open, api.GetKubeconfig, (*Commands).Kubeconfig),
 		handle(open, api.IssueCertificate, (*Commands).IssueCertificate),
 		handle(open, api.GetUsers, (*Commands).Users),

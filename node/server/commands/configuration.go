@@ -304,6 +304,7 @@ func (c *Commands) planConfiguration(
 			}
 		}
 	}
+	result.Baseline = c.baseline(s, before, result.Diff != "")
 	workersNeed, err := c.planWorkerPart(s, before, given)
 	if err != nil {
 		return result, asUsageError(err)
@@ -326,6 +327,18 @@ func (c *Commands) planConfiguration(
 		result.Machines = append(result.Machines, row)
 	}
 	return result, nil
+}
+
+// baseline returns [api.ConfigurationPlan.Baseline]. It covers the masters' settings, so only admins may see it.
+func (c *Commands) baseline(s *site.Snapshot, current string, differs bool) string {
+	if differs {
+		return trial.Digest([]byte(current))
+	}
+	previous, err := c.sharedText(s, s.Configuration.OtherSlot(), true)
+	if err != nil { // there is no previous configuration
+		return ""
+	}
+	return trial.Digest([]byte(previous))
 }
 
 // planWorkerPart verifies the signature of the part that workers receive. It returns the restart that workers need if

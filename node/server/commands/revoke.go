@@ -71,7 +71,7 @@ func (c *Commands) revocationTxn(view decisions.View, id peer.ID, record roles.R
 		return decisions.Txn{}, "", err
 	}
 	rest := slices.DeleteFunc(member.TokenRecipients(view), func(p peer.ID) bool { return p == id })
-	txn, token, err := c.addTokenRotation(view, txn, rest)
+	txn, token, err := c.addTokenRotation(view, txn, rest, "")
 	if err != nil {
 		return decisions.Txn{}, "", err
 	}

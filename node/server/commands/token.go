@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -15,11 +16,29 @@ import (
 
 // RotateToken replaces the site's token and returns the new one.
 func (c *Commands) RotateToken(ctx context.Context, _ api.Empty) (string, error) {
+	return c.rotateToken(ctx, "")
+}
+
+// RotateTokenOnce replaces the site's token, unless the last named rotation has the same name.
+func (c *Commands) RotateTokenOnce(ctx context.Context, name string) (rotated bool, err error) {
+	if !roles.IsLabel(name) {
+		return false, api.UsageError(fmt.Errorf("invalid name %.64q: use lower-case letters, digits and inner hyphens", name))
+	}
+	token, err := c.rotateToken(ctx, name)
+	return token != "", err
+}
+
+// rotateToken returns the new token, or "" if the rotation has a name and was done before.
+func (c *Commands) rotateToken(ctx context.Context, name string) (string, error) {
 	s, err := c.requireMaster("rotate the site's token")
 	if err != nil {
 		return "", err
 	}
-	txn, token, err := c.addTokenRotation(s.View, decisions.Txn{}, member.TokenRecipients(s.View))
+	last, _, err := roles.Read[roles.Enrolment](s.View, roles.KeyEnrolment)
+	if err != nil || (name != "" && last.Value.Rotation == name) {
+		return "", err
+	}
+	txn, token, err := c.addTokenRotation(s.View, decisions.Txn{}, member.TokenRecipients(s.View), name)
 	if err != nil {
 		return "", err
 	}
@@ -53,8 +72,10 @@ func (c *Commands) currentTokens(view decisions.View) (network.Tokens, error) {
 	return t, nil
 }
 
-// addTokenRotation adds the next enrolment epoch to a transaction.
-func (c *Commands) addTokenRotation(view decisions.View, txn decisions.Txn, to []peer.ID) (decisions.Txn, string, error) {
+// addTokenRotation adds the next enrolment epoch to a transaction. name may be empty.
+func (c *Commands) addTokenRotation(
+	view decisions.View, txn decisions.Txn, to []peer.ID, name string,
+) (decisions.Txn, string, error) {
 	old, err := c.currentTokens(view)
 	if err != nil {
 		return txn, "", err
@@ -75,7 +96,7 @@ func (c *Commands) addTokenRotation(view decisions.View, txn decisions.Txn, to [
 	if txn, err = member.AddSecret(view, txn, roles.SecretNetworkToken, secret, to); err != nil {
 		return txn, "", err
 	}
-	record.Value.Epoch = next.Epoch
+	record.Value.Epoch, record.Value.Rotation = next.Epoch, cmp.Or(name, record.Value.Rotation)
 	value, err := record.Encode()
 	if err != nil {
 		return txn, "", err

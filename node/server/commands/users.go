@@ -10,7 +10,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/token"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -24,6 +25,9 @@ func (c *Commands) Users(context.Context, api.Empty) ([]api.User, error) {
 }
 
 func (c *Commands) toAPIUser(id roles.NodeID, user roles.User) api.User {
+	if user.Configured {
+		return api.User{ID: string(id), Name: user.Name, Role: user.Level}
+	}
 	left := time.Duration(user.TTLSteps) * roles.UserTTLStep
 	return api.User{
 		ID: string(id), Name: user.Name, Role: user.Level, AddedBy: c.NodeName(user.AddedBy),
@@ -51,14 +55,23 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, 
 		return api.User{}, err
 	}
 	record.Value = roles.User{Name: req.Name, Level: req.Role, TTLSteps: roles.UserTTLSteps(ttl), AddedBy: s.Self}
-	if err := commit(ctx, c, roles.UserKey(id), record); err != nil {
+	value, err := record.Encode()
+	if err != nil {
+		return api.User{}, err
+	}
+	txn := site.IfUnchanged(s.View, roles.UserKey(id), roles.FormerUserKey(id)).Set(roles.UserKey(id), value)
+	if roles.IsFormerUser(s.View, id) {
+		txn = txn.Delete(roles.FormerUserKey(id))
+	}
+	if err := c.propose(ctx, txn); err != nil {
 		return api.User{}, fmt.Errorf("add user: %w", err)
 	}
 	c.Event("user", fmt.Sprintf("added user %s with the role %s", req.Name, req.Role), requestedBy(ctx))
 	return c.toAPIUser(id, record.Value), nil
 }
 
-// RemoveUser removes a user. Each node closes that key's connections when it receives the change.
+// RemoveUser removes a user, and leaves a tombstone. Each node closes that key's connections when it receives the
+// change. A key that is not a user gets a tombstone too, because an older configuration may list it.
 func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error) {
 	s, err := c.requireMaster("remove a user")
 	if err != nil {
@@ -69,13 +82,22 @@ func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error)
 	if err != nil {
 		return nil, err
 	}
-	if !known {
+	if _, isKey := identity.Parse(id); !isKey {
 		return nil, api.UsageError(fmt.Errorf("there is no user with the ID %.64q; see `muster user list`", id))
 	}
-	if err := c.propose(ctx, decisions.Txn{}.If(key, user.Index).Delete(key)); err != nil {
+	tombstone, err := roles.EncodeRecord(roles.FormerUser{})
+	if err != nil {
+		return nil, err
+	}
+	former := roles.FormerUserKey(roles.NodeID(id))
+	txn := site.IfUnchanged(s.View, key, former).Set(former, tombstone)
+	if known {
+		txn = txn.Delete(key)
+	}
+	if err := c.propose(ctx, txn); err != nil {
 		return nil, fmt.Errorf("remove user: %w", err)
 	}
-	c.Event("user", "removed user "+user.Value.Name, requestedBy(ctx))
+	c.Event("user", "removed user "+cmp.Or(user.Value.Name, id), requestedBy(ctx))
 	return nil, nil
 }
 
@@ -100,6 +122,10 @@ func (c *Commands) Site(context.Context, api.Empty) (api.Site, error) {
 		SnapshotKeyHash: api.HashSnapshotKey(snapshotKey),
 		MDNSLabel:       c.Discovery.MDNSLabel(),
 		Relays:          c.Relays,
+	}
+	tokens, _ := c.currentTokens(s.View) // unknown on a new node; a laptop then keeps the key that it has
+	if current, err := token.Parse(tokens.Current); err == nil {
+		file.Key = string(current.SiteKey())
 	}
 	for _, id := range site.MembersOf(s.View) {
 		file.Members = append(file.Members, api.SiteMember{

@@ -1,0 +1,33 @@
+package api
+
+import (
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// Summary is one node's view of its whole site, for `muster sites`. It is small, because sites may have metered links.
+type Summary struct {
+	// Site is the site's ID, or empty if the node has no site yet.
+	Site string `json:"site"`
+	// Proof shows that the node has the token; see token.Token.ProveSite.
+	Proof    []byte `json:"proof,omitempty"`
+	IsMaster bool   `json:"master"`
+
+	// Healthy means that every node is ready, nothing has halted, and the responding node reports no error.
+	Healthy bool `json:"healthy"`
+	Quorum  bool `json:"quorum"`
+	Nodes   int  `json:"nodes"`
+	Ready   int  `json:"ready"`
+	// Versions counts the nodes by the version of their OS image or, if they have none, of Muster.
+	Versions map[string]int `json:"versions"`
+	// Target is the version that the site rolls out. Rollout is empty if there is none.
+	Target  string        `json:"target,omitempty"`
+	Rollout rollout.Phase `json:"rollout,omitempty"`
+	// Config is the start of the configuration's public digest, which sites with the same configuration share.
+	Config      string             `json:"config,omitempty"`
+	ConfigState ConfigurationState `json:"config_state,omitempty"`
+	// Drift counts the settings that differ from the policy, and the nodes that deviate from the site's configuration.
+	Drift int `json:"drift"`
+	// Conditions are the most severe ones.
+	Conditions condition.Reports `json:"conditions"`
+}

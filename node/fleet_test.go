@@ -1,0 +1,143 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/fleet"
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/roles"
+)
+
+func newLaptop(t *testing.T) (_ remote.Config, key string) {
+	laptop := remote.Config{Dir: t.TempDir()}
+	id, err := laptop.Key()
+	require.NoError(t, err)
+	return laptop, id.ID().String()
+}
+
+// newAgentFromFile returns an agent whose configuration can be replaced.
+func newAgentFromFile(t *testing.T, hostname string, text []byte) *testAgent {
+	a, file := newTestAgent(t, hostname, loopbackConfig(testToken(t), "", 1)), filepath.Join(t.TempDir(), "site.yaml")
+	require.NoError(t, os.WriteFile(file, text, 0o600))
+	a.opts.Load = func(ctx context.Context, overlay map[string][]byte) (*config.Config, error) {
+		c, _, err := config.Load(ctx, config.Sources{Dirs: []string{filepath.Dir(file)}, Overlay: overlay})
+		return c, err
+	}
+	var err error
+	a.opts.Config, err = a.opts.Load(t.Context(), nil)
+	require.NoError(t, err)
+	return a
+}
+
+func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
+	r, ctx, factory := relaytest.Start(t), t.Context(), t.TempDir()
+	anna, annaKey := newLaptop(t)
+	thief, bobKey := newLaptop(t)
+	_, carlKey := newLaptop(t)
+	anna.SharedDir = t.TempDir()
+	thief.SharedDir = anna.SharedDir
+	baseWith := func(users string) string {
+		return "#cloud-config\nk3s: {enabled: false}\np2p:\n  minimum_nodes: 1\n  disable_dht: true\n" +
+			"  vpn: {create: false, use: false}\n  relays: [" + r.Spec.String() + "]\n" + users
+	}
+	admin := func(name, key string) string {
+		return fmt.Sprintf("    - {name: %s, role: admin, key: %s}\n", name, key)
+	}
+	original := baseWith("  users:\n" + admin("anna", annaKey) + admin("bob", bobKey))
+	base, err := fleet.ParseBase(original)
+	require.NoError(t, err)
+	sites, err := fleet.ParseCSV([]byte("name,region\nshop,de\n"))
+	require.NoError(t, err)
+	_, err = fleet.Enrol(anna, sites, base, factory)
+	require.NoError(t, err)
+	text, err := os.ReadFile(filepath.Join(factory, "shop.yaml"))
+	require.NoError(t, err)
+	row := func(laptop remote.Config) fleet.Row {
+		sites, err := fleet.Select(laptop, "region=de")
+		require.NoError(t, err)
+		table := fleet.OpenTable(laptop)
+		require.NoError(t, table.Refresh(ctx, sites, fleet.RefreshOptions{}))
+		return table.Rows(sites)[0]
+	}
+	require.Equal(t, fleet.StateNew, row(anna).State)
+
+	a := newAgentFromFile(t, "box", text)
+	a.start()
+	a.waitUntil("the site is listed", func() bool { return row(anna).State == fleet.StateHealthy })
+	require.Empty(t, roles.ManualChange(a.member.Load().ledger.View()), "a young site can still merge")
+	pool := anna.ClientPool("shop")
+	defer pool.Close()
+	client := pool.Client("")
+	change := func(action, text string) api.ConfigurationPlan {
+		plan, err := api.Call(ctx, client, api.ChangeConfig, api.ConfigurationRequest{Action: action, Text: text})
+		require.NoError(t, err)
+		a.waitUntil("the configuration is good", func() bool {
+			s, err := a.member.Load().watch.Snapshot()
+			return err == nil && s.Configuration.LastGood == s.Configuration.Target
+		})
+		return plan
+	}
+	waitForUsers := func(want ...string) {
+		a.waitUntil(fmt.Sprint("the users are ", want), func() bool {
+			var names []string
+			for _, user := range roles.All[roles.User](a.member.Load().ledger.View(), roles.PrefixUser) {
+				names = append(names, user.Name)
+			}
+			return slices.Equal(want, slices.Sorted(slices.Values(names)))
+		})
+	}
+	require.Empty(t, change(api.ConfigurationApply, original).Diff, "the site's configuration is exactly the base")
+
+	// Carl's removal shows when the undo has taken effect.
+	require.NoError(t, do(client, api.RemoveUser, bobKey))
+	next := baseWith("  users:\n" + admin("anna", annaKey) + admin("carl", carlKey))
+	baseline := change(api.ConfigurationApply, next).Baseline
+	waitForUsers("anna", "carl")
+	require.Equal(t, baseline, change(api.ConfigurationApply, next).Baseline)
+	change(api.ConfigurationUndo, "")
+	waitForUsers("anna")
+	require.Equal(t, fleet.StateRefused, row(thief).State)
+
+	change(api.ConfigurationApply, baseWith(""))
+	require.NoError(t, do(client, api.AddUser, api.UserRequest{ID: bobKey, Name: "bob", Role: roles.LevelViewer, Hours: 1}))
+	waitForUsers("anna", "bob")
+
+	before, err := anna.Site("shop")
+	require.NoError(t, err)
+	for _, want := range []bool{true, false} {
+		rotated, err := api.Call(ctx, client, api.RotateTokenOnce, "after-factory")
+		require.NoError(t, err)
+		require.Equal(t, want, rotated)
+	}
+	require.Equal(t, fleet.StateHealthy, row(anna).State)
+	after, err := anna.Site("shop")
+	require.NoError(t, err)
+	require.NotEqual(t, before.Key, after.Key)
+	require.Equal(t, before.Labels, after.Labels)
+}
+
+func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {
+	laptop, key := newLaptop(t)
+	a := newTestAgent(t, "box", loopbackConfig(testToken(t), "", 3)+"  users: [{name: anna, role: viewer, key: "+key+"}]\n")
+	a.start()
+	a.waitUntil("it searches", func() bool { return a.phase().Phase == api.PhaseSearching })
+	member := api.SiteMember{ID: a.status().ID, Addresses: []string{fmt.Sprintf("127.0.0.1:%d", a.opts.Port)}}
+	require.NoError(t, laptop.SaveSite(api.Site{
+		Version: api.SiteVersion, ID: "none", Name: "shop", Members: []api.SiteMember{member},
+	}))
+	summary, err := laptop.Summary(t.Context(), "shop", waitFor)
+	require.NoError(t, err)
+	require.False(t, summary.Healthy)
+	require.NotEmpty(t, summary.Conditions)
+	require.True(t, a.tokens.Current().SiteKey().Verify(member.ID, "", summary.Proof))
+}
