@@ -168,6 +168,10 @@ func (p *tab) editConfiguration(home, more string) {
 func serve(t *testing.T, site *uitest.Site) (link string, stop func()) {
 	server, err := ui.Listen(site.Start(t))
 	require.NoError(t, err)
+	return run(t, server)
+}
+
+func run(t *testing.T, server *ui.Server) (link string, stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var serving sync.WaitGroup
 	serving.Go(func() {

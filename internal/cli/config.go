@@ -122,7 +122,6 @@ edit and reapply it. It contains the site's secrets, except the token. Add
 }
 
 func newConfigApplyCommand() *cobra.Command {
-	var first, signature, workerSignature string
 	c := configChangeCommand(&cobra.Command{
 		Use: "apply FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CompleteCloudConfigs,
 		Short: "Roll out a new configuration to the site",
@@ -143,32 +142,33 @@ Exit codes: 0 every node applied it or reported why not, 1 a node rolled back,
 		Example: `  muster --site berlin config apply site.yaml --dry-run
   muster --site berlin config apply site.yaml --first kiosk-7 --yes
   muster --site berlin --node kiosk-7 config apply kiosk-7.yaml`,
-	}, func(c *cobra.Command, args []string) (api.ConfigurationRequest, error) {
-		if _, node := cmdutil.Target(c); node != "" && first != "" {
-			return api.ConfigurationRequest{}, cmdutil.UsageError(errors.New("--first and --node cannot be used together"))
-		}
-		text, err := readSiteConfig(c, args[0])
-		if err != nil {
-			return api.ConfigurationRequest{}, err
-		}
-		signed, err := readSignature(c, args[0], ".sig", signature)
-		if err != nil {
-			return api.ConfigurationRequest{}, err
-		}
-		workerSigned, err := readSignature(c, args[0], ".worker.sig", workerSignature)
-		return api.ConfigurationRequest{
-			Action: api.ConfigurationApply, Text: text, Signature: signed, WorkerSignature: workerSigned, Canary: first,
-		}, err
-	})
-	c.Flags().StringVar(&first, "first", "", "`NODE` to use as the canary (default: a worker)")
-	c.Flags().StringVar(&signature, "signature", "",
+	}, applyRequest)
+	c.Flags().String("first", "", "`NODE` to use as the canary (default: a worker)")
+	c.Flags().String("signature", "",
 		"`PATH` of the signature or bundle from cosign sign-blob (default: FILE.sig, if it exists)")
-	c.Flags().StringVar(&workerSignature, "worker-signature", "",
+	c.Flags().String("worker-signature", "",
 		"`PATH` of the signature for the workers' part of the configuration (default: FILE.worker.sig, if it exists)")
 	cmdutil.Complete(c, "first", func(c *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return completeNodes(c, nil, typed)
 	})
 	return c
+}
+
+// applyRequest returns the request for the arguments and flags of `config apply`.
+func applyRequest(c *cobra.Command, args []string) (req api.ConfigurationRequest, err error) {
+	flag := func(name string) string { return c.Flag(name).Value.String() }
+	req.Action, req.Canary = api.ConfigurationApply, flag("first")
+	if _, node := cmdutil.Target(c); node != "" && req.Canary != "" {
+		return req, cmdutil.UsageError(errors.New("--first and --node cannot be used together"))
+	}
+	if req.Text, err = readSiteConfig(c, args[0]); err != nil {
+		return req, err
+	}
+	if req.Signature, err = readSignature(c, args[0], ".sig", flag("signature")); err != nil {
+		return req, err
+	}
+	req.WorkerSignature, err = readSignature(c, args[0], ".worker.sig", flag("worker-signature"))
+	return req, err
 }
 
 // readSiteConfig reads a site configuration, and validates it if this platform can. The site validates it too.

@@ -72,7 +72,11 @@ Then copy site.json to this machine, and choose a name for the site:
 		if site.Name = cmp.Or(name, site.Name); !roles.IsLabel(site.Name) {
 			return cmdutil.UsageError(fmt.Errorf("invalid site name %.64q; use --name with lower-case letters, digits and inner hyphens", site.Name))
 		}
-		if other, err := clientConfig.Site(site.Name); err == nil && other.ID != site.ID && name == "" {
+		other, err := clientConfig.Site(site.Name)
+		if site.Labels == nil {
+			site.Labels = other.Labels
+		}
+		if err == nil && other.ID != site.ID && name == "" {
 			return cmdutil.UsageError(fmt.Errorf("a different site is already named %s; choose another name with --name, "+
 				"or replace it with --name %[1]s", site.Name))
 		}

@@ -64,8 +64,14 @@ func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
 	if do == api.RolloutStop {
 		write = api.WriteRolloutStopped
 	}
-	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
-		return api.Call(ctx, c, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args)})
+	return queryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Rollout, error) {
+		r, err := api.Call(ctx, client, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args)})
+		exit, _ := errors.AsType[*api.ExitError](err)
+		resumesFleet := do == api.RolloutResume && len(args) == 0 && cmdutil.HasSites(c)
+		if resumesFleet && exit != nil && exit.Code == api.ExitUsage { // nothing is paused at this site
+			return api.Call(ctx, client, api.GetRollout, nil)
+		}
+		return r, err
 	}, write)
 }
 
@@ -89,6 +95,7 @@ NODE, hold back only that node; the others do not wait for it.`,
 		return nil
 	}
 	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
+		req := req // --sites runs this concurrently
 		req.Node = optionalArg(args)
 		if duration > 0 {
 			req.Until = time.Now().Add(duration).UTC().Truncate(time.Second)

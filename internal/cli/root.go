@@ -42,12 +42,13 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 		newTokenCommand(), newLoginCommand(), newUserCommand(), newUICommand(), newKubeconfigCommand(),
 		newCredentialCommand(), newForwardCommand(), newPolicyCommand(), newDNSCommand(), newLedgerCommand(),
 		newNodeCommand(), newConfigCommand(), newRebootCommand(), newSiteCommand(), newClusterCommand(), newRolloutCommand(),
-		newImageCommand(),
+		newImageCommand(), newSitesCommand(),
 		newSupportCommand(), newRelayCommand(), newWitnessCommand(), newVersionCommand(),
 	)
 	root.AddCommand(newQueryCommands()...)
 	addLinuxCommands(root)
 	addGroups(root)
+	addFanOut(root)
 	root.InitDefaultHelpCmd() // cobra would add it too late for WrapArgs
 	cmdutil.WrapArgs(root)
 	cmdutil.AddTargetFlags(cmdutil.AllowFlags(root, cmdutil.SiteFlag, cmdutil.NodeFlag))
@@ -56,7 +57,7 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 
 // commandGroups are the sections of `muster --help`.
 var commandGroups = []struct{ title, commands string }{
-	{"Site", "cluster config dns kubeconfig ledger login node policy rollout site token ui user"},
+	{"Site", "cluster config dns kubeconfig ledger login node policy rollout site sites token ui user"},
 	{"Node", "drift events join logs pair reboot reset rollback stages state status support upgrade why"},
 	{"Images and installation", "bundle deploy image install"},
 	{"Services", "agent mesh-relay relay witness"},

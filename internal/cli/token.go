@@ -11,6 +11,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/roles"
 )
 
 func newTokenCommand() *cobra.Command {
@@ -80,15 +81,29 @@ the old one.
 Existing nodes stay in the site and receive the new token automatically; offline
 nodes receive it when they return. They store it on the OEM partition, so they can
 rejoin after a reset.`,
-		Example: "  (umask 077 && muster token rotate > new-token.txt)",
+		Example: `  (umask 077 && muster token rotate > new-token.txt)
+  muster --sites all token rotate --once after-factory`,
 	})
+	once := c.Flags().String("once", "", "do nothing if the last named rotation had this `NAME`, and do not print the token")
 	confirm := cmdutil.AddConfirmFlags(c)
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		const effect = "The site's token will be replaced. New machines and relays will no longer be able to use the old one."
 		if proceed, err := confirmAction(c, confirm, effect); !proceed {
 			return err
 		}
-		return printToken(c, api.RotateToken)
+		if !c.Flags().Changed("once") {
+			return printToken(c, api.RotateToken)
+		}
+		if !roles.IsLabel(*once) {
+			return cmdutil.UsageError(errors.New("--once needs a name of lower-case letters, digits and inner hyphens"))
+		}
+		switch rotated, err := cmdutil.Call(c, api.RotateTokenOnce, *once); {
+		case err != nil:
+			return err
+		case !rotated:
+			return cmdutil.Println(c, "The token was already rotated.")
+		}
+		return cmdutil.Println(c, "The token was rotated. `muster token show` prints it.")
 	}
 	return c
 }

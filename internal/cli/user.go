@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
 )
 
@@ -59,11 +61,15 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 		if req.Name == "" {
 			return cmdutil.UsageError(errors.New("--name is required"))
 		}
+		req := req // --sites runs this concurrently
 		req.ID, req.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
 		cmdutil.RequireMaster(c)
 		added, err := cmdutil.Call(c, api.AddUser, req)
 		if err != nil {
 			return err
+		}
+		if cmdutil.HasSites(c) {
+			return cmdutil.Printf(c, "%s has the %s role.\n", added.Name, added.Role)
 		}
 		site, err := cmdutil.Call(c, api.GetSite, nil)
 		if err != nil {
@@ -80,7 +86,9 @@ to ` + "`muster login FILE`" + ` on that laptop.`,
 func newUserRemoveCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "remove USER", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
-		Short:             "Remove a user by name, or a single key by ID (on a master)",
+		Short: "Remove a user by name, or a single key by ID (on a master)",
+		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
+p2p.users lists it, until you run ` + "`muster user add`" + `.`,
 		Example:           "  muster user remove anna",
 		ValidArgsFunction: completeOne(api.GetUsers, func(u api.User) string { return u.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -88,6 +96,11 @@ func newUserRemoveCommand() *cobra.Command {
 			all, err := cmdutil.Call(c, api.GetUsers, nil)
 			if err != nil {
 				return err
+			}
+			// A key is removed even if it is not a user, because an older configuration may list it.
+			isListed := slices.ContainsFunc(all, func(u api.User) bool { return u.ID == args[0] })
+			if _, isKey := identity.Parse(args[0]); isKey && !isListed {
+				all = append(all, api.User{ID: args[0], Name: "the key"})
 			}
 			found := false
 			for _, u := range all {
@@ -99,6 +112,9 @@ func newUserRemoveCommand() *cobra.Command {
 					return err
 				}
 				fmt.Fprintf(c.OutOrStdout(), "Removed %s (%s).\n", u.Name, u.ID)
+			}
+			if !found && cmdutil.HasSites(c) {
+				return cmdutil.Printf(c, "There is no user %.64q.\n", args[0])
 			}
 			if !found {
 				return cmdutil.UsageError(fmt.Errorf("user %.64q not found; run `muster user list`", args[0]))

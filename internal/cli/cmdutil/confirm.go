@@ -61,6 +61,11 @@ func AddConfirmFlags(c *cobra.Command) *Confirmation {
 	return &f
 }
 
+// ConfirmationOf returns the current values of the flags that [AddConfirmFlags] has added to c.
+func ConfirmationOf(c *cobra.Command) *Confirmation {
+	return &Confirmation{yes: flagValue(c, "yes") == "true", dryRun: flagValue(c, "dry-run") == "true"}
+}
+
 // DryRun reports whether --dry-run is set.
 func (f *Confirmation) DryRun() bool { return f.dryRun }
 

@@ -5,6 +5,7 @@
 package remote
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -24,12 +25,22 @@ import (
 )
 
 // Config is the directory on a user's machine that holds the key and the site files.
-type Config struct{ Dir string }
+type Config struct {
+	Dir string
+	// SharedDir holds the site files instead, if it is set.
+	SharedDir string
+}
+
+// SitesEnv is the environment variable for [Config.SharedDir].
+const SitesEnv = "MUSTER_SITES"
+
+// SitesDir returns the directory of the site files.
+func (cfg Config) SitesDir() string { return cmp.Or(cfg.SharedDir, filepath.Join(cfg.Dir, "sites")) }
 
 // DefaultConfig returns the Config in the current user's configuration directory.
 func DefaultConfig() (Config, error) {
 	dir, err := os.UserConfigDir()
-	return Config{filepath.Join(dir, "muster")}, err
+	return Config{Dir: filepath.Join(dir, "muster"), SharedDir: os.Getenv(SitesEnv)}, err
 }
 
 // Key returns the user's key, generating it on first use. Unlike a node's key it is not bound to hardware, so it can be
@@ -55,7 +66,9 @@ func (cfg Config) Site(name string) (api.Site, error) {
 	if err != nil {
 		return api.Site{}, err
 	}
-	return api.ParseSite(text)
+	site, err := api.ParseSite(text)
+	site.Name = name // the file may have been renamed
+	return site, err
 }
 
 // SnapshotKey returns the key that decrypts a site's sealed snapshots. It queries node, or if node is "" a master,
@@ -108,11 +121,8 @@ func (cfg Config) RefreshSite(ctx context.Context, site, node string) error {
 	if err != nil {
 		return err
 	}
-	isMaster := slices.ContainsFunc(latest.Members, func(m api.SiteMember) bool {
-		return m.Master && m.ID == connection.current.String()
-	})
 	sameSite := latest.Version == api.SiteVersion && latest.ID == old.ID
-	if !isMaster || !sameSite {
+	if !isMaster(latest, connection.current.String()) || !sameSite {
 		return refusedError("%s is not a master of site %s. "+
 			"Use --node to select the node on which you recovered the site", node, site)
 	}
@@ -139,12 +149,19 @@ func (cfg Config) unseal(parts []roles.Sealed) (string, error) {
 	return "", err
 }
 
-// SaveSite writes the site file for s, named after the site.
+// SaveSite writes the site file for s, named after the site. The file is indented, for Git.
 func (cfg Config) SaveSite(s api.Site) error {
+	var text bytes.Buffer
+	if err := api.WriteJSON(&text, s); err != nil {
+		return err
+	}
+	if old, err := os.ReadFile(cfg.sitePath(s.Name)); err == nil && bytes.Equal(old, text.Bytes()) {
+		return nil
+	}
 	if err := os.MkdirAll(filepath.Dir(cfg.sitePath(s.Name)), 0o700); err != nil {
 		return fmt.Errorf("save site %s: %w", s.Name, err)
 	}
-	return durable.WriteJSON(cfg.sitePath(s.Name), s)
+	return durable.WriteFile(cfg.sitePath(s.Name), text.Bytes(), 0o600)
 }
 
 // Sites returns the names of all saved sites.
@@ -156,13 +173,13 @@ func (cfg Config) Sites() []string {
 	return files
 }
 
-func (cfg Config) sitePath(name string) string { return filepath.Join(cfg.Dir, "sites", name+".json") }
+func (cfg Config) sitePath(name string) string { return filepath.Join(cfg.SitesDir(), name+".json") }
 
 // mergeSite returns latest, with missing information filled in from old. A member for which the queried node has no
 // address keeps its old addresses. Addresses with a DNS name are always kept, because they can only have been added by
 // hand.
 func mergeSite(old, latest api.Site) api.Site {
-	latest.Name = old.Name
+	latest.Name, latest.Labels, latest.Key = old.Name, old.Labels, cmp.Or(latest.Key, old.Key)
 	latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash) // a former master cannot read the key
 	if len(latest.Relays) == 0 {                                                 // this master may have a node-only configuration
 		latest.Relays = old.Relays

@@ -23,7 +23,7 @@ func testSite() api.Site {
 }
 
 func TestClientConfig_PersistsKeyAndSites(t *testing.T) {
-	cfg := Config{filepath.Join(t.TempDir(), "muster")}
+	cfg := Config{Dir: filepath.Join(t.TempDir(), "muster")}
 	require.Empty(t, cfg.Sites())
 	key, err := cfg.Key()
 	require.NoError(t, err)
@@ -83,7 +83,7 @@ func TestWithRelays_AddsAddressesThroughOtherNodes(t *testing.T) {
 }
 
 func TestConnection_ReportsUnknownSiteOrNode(t *testing.T) {
-	cfg := Config{t.TempDir()}
+	cfg := Config{Dir: t.TempDir()}
 	for _, c := range []struct{ site, node, why string }{
 		{"hamburg", "", "`muster login FILE`"},
 		{"berlin", "kiosk-9", "unknown node \"kiosk-9\"; the site has kiosk-1 (192.0.2.1:4847) and kiosk-2"},

@@ -49,6 +49,8 @@ type Connection struct {
 	// pinned holds the IDs of the site's nodes, which are the only peers that are accepted. The client has no network
 	// token with which it could authenticate others.
 	pinned atomic.Pointer[map[peer.ID]bool]
+	// candidate replaces the site file, to call a machine that is not trusted yet; see [Config.Claims].
+	candidate *api.Site
 	// browse replaces [multicast.Browse] in tests.
 	browse browseFunc
 
@@ -145,9 +147,9 @@ func (c *Connection) markFailed(id string) {
 
 // connect connects to a reachable node.
 func (c *Connection) connect(ctx context.Context) error {
-	site, err := c.config.Site(c.site)
+	site, err := c.siteFile(ctx)
 	if err != nil {
-		return &api.ExitError{Code: api.ExitUsage, Err: err}
+		return err
 	}
 	nodes := nodesOf(site)
 	pinned := map[peer.ID]bool{}
@@ -192,6 +194,13 @@ func (c *Connection) connect(ctx context.Context) error {
 		c.refreshes.Go(func() { c.refreshSite(host, found.id, site) })
 	}
 	return nil
+}
+
+func (c *Connection) siteFile(ctx context.Context) (api.Site, error) {
+	if c.candidate != nil {
+		return *c.candidate, nil
+	}
+	return c.config.pinnedSite(ctx, c.site)
 }
 
 func (c *Connection) membershipStatus(id peer.ID) identity.MembershipStatus {

@@ -59,7 +59,7 @@ func configWithOneNode(t *testing.T, master bool) Config {
 	member.Master = master
 	known := testSite()
 	known.Members = []api.SiteMember{member}
-	cfg := Config{t.TempDir()}
+	cfg := Config{Dir: t.TempDir()}
 	require.NoError(t, cfg.SaveSite(known))
 	return cfg
 }

@@ -67,9 +67,9 @@ func (cfg Config) Credential(ctx context.Context, site string) (c Credential, er
 
 // renewCredential requests a new credential from a master and saves it.
 func (cfg Config) renewCredential(ctx context.Context, site string) (c Credential, err error) {
-	known, err := cfg.Site(site)
+	known, err := cfg.pinnedSite(ctx, site)
 	if err != nil {
-		return c, &api.ExitError{Code: api.ExitUsage, Err: err}
+		return c, err
 	}
 	file := cfg.credentialPath(site)
 	if c = readCredential(file); c.Site != known.ID { // otherwise keep the port, which is in kubeconfigs

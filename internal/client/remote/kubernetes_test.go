@@ -14,7 +14,7 @@ import (
 )
 
 func TestCredential_IsBoundToSiteID(t *testing.T) {
-	cfg, site := Config{t.TempDir()}, testSite()
+	cfg, site := Config{Dir: t.TempDir()}, testSite()
 	for i := range site.Members {
 		site.Members[i].Addresses = nil // so that nothing is dialled
 	}
@@ -38,7 +38,7 @@ func TestCredential_IsBoundToSiteID(t *testing.T) {
 }
 
 func TestFreePort_IsStableAndSkipsUsedPorts(t *testing.T) {
-	cfg := Config{t.TempDir()}
+	cfg := Config{Dir: t.TempDir()}
 	require.NoError(t, os.Mkdir(filepath.Join(cfg.Dir, "kubernetes"), 0o700))
 	first, err := cfg.freePort("berlin")
 	require.NoError(t, err)

@@ -25,7 +25,7 @@ func startNamedNode(t *testing.T, hostname string, master bool) api.SiteMember {
 func configWithMembers(t *testing.T, label string, members ...api.SiteMember) Config {
 	site := testSite()
 	site.Members, site.MDNSLabel = members, label
-	cfg := Config{t.TempDir()}
+	cfg := Config{Dir: t.TempDir()}
 	require.NoError(t, cfg.SaveSite(site))
 	return cfg
 }

@@ -37,7 +37,7 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 		received = append(received, r.Method+" "+r.URL.Path)
 		return nil
 	})
-	cfg := Config{t.TempDir()}
+	cfg := Config{Dir: t.TempDir()}
 	require.NoError(t, cfg.SaveSite(withLostMaster(worker)))
 	pool := cfg.ClientPool("berlin")
 	defer pool.Close()
@@ -69,7 +69,7 @@ func TestConnection_SendsOnlyStatusRequestsToUnnamedWorker(t *testing.T) {
 func TestConnection_RefusesAmbiguousHostname(t *testing.T) {
 	impostor := startNode(t, testSite())
 	impostor.Hostname = "kiosk-2"
-	cfg := Config{t.TempDir()}
+	cfg := Config{Dir: t.TempDir()}
 	require.NoError(t, cfg.SaveSite(withLostMaster(impostor, api.SiteMember{ID: kiosk2, Hostname: "kiosk-2"})))
 	pool := cfg.ClientPool("berlin")
 	defer pool.Close()
@@ -91,7 +91,7 @@ func TestSnapshotKey_RefusesKeyForgedByWorker(t *testing.T) {
 		"no hash, named node": {answered: genuine, node: "kiosk-9", accepted: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := Config{t.TempDir()}
+			cfg := Config{Dir: t.TempDir()}
 			admin, err := cfg.Key()
 			require.NoError(t, err)
 			sealed, err := secrets.Seal([]byte(c.answered), []peer.ID{admin.ID()})
@@ -130,7 +130,7 @@ func TestSnapshotKey_LearnsHashFromMaster(t *testing.T) {
 	master.Master = true
 	old := testSite()
 	old.Members = []api.SiteMember{master}
-	cfg := Config{t.TempDir()}
+	cfg := Config{Dir: t.TempDir()}
 	require.NoError(t, cfg.SaveSite(old))
 
 	key, err := cfg.SnapshotKey(t.Context(), "berlin", "")
@@ -151,7 +151,7 @@ func TestRefreshSite_TrustsNamedNodeAsNewMaster(t *testing.T) {
 		return "token"
 	})
 	before := withLostMaster(successor)
-	cfg := Config{t.TempDir()}
+	cfg := Config{Dir: t.TempDir()}
 	require.NoError(t, cfg.SaveSite(before))
 
 	successor.Master = true

@@ -124,7 +124,7 @@ func (s *Server) handleAction(w http.ResponseWriter, r *http.Request) {
 	s.notices = append(s.notices, result)
 	last := len(s.notices) - 1
 	s.mu.Unlock()
-	http.Redirect(w, r, s.auth.root+back+"?notice="+strconv.Itoa(last), http.StatusSeeOther)
+	http.Redirect(w, r, s.root+back+"?notice="+strconv.Itoa(last), http.StatusSeeOther)
 }
 
 // callMaster calls an endpoint on a master. A site-wide client finds a master itself, without trusting a worker. If the

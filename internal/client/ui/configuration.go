@@ -48,7 +48,7 @@ func (s *Server) handleSaveDraft(w http.ResponseWriter, r *http.Request) {
 	s.drafts = append(s.drafts, d)
 	last := len(s.drafts) - 1
 	s.mu.Unlock()
-	http.Redirect(w, r, s.auth.root+"do/configure?draft="+strconv.Itoa(last), http.StatusSeeOther)
+	http.Redirect(w, r, s.root+"do/configure?draft="+strconv.Itoa(last), http.StatusSeeOther)
 }
 
 func readDraft(r *http.Request) (draft, error) {

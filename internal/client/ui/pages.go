@@ -25,7 +25,7 @@ var assets embed.FS
 // same binary and never needs them.
 var templates = sync.OnceValue(func() map[string]*template.Template {
 	layout := template.Must(template.ParseFS(assets, "page/layout.html"))
-	all := map[string]*template.Template{}
+	all := map[string]*template.Template{"fleet": template.Must(template.ParseFS(assets, "page/fleet.html"))}
 	for _, name := range []string{
 		"overview", "nodes", "node", "image", "configuration", "editor", "access", "token", "preview",
 	} {
@@ -53,16 +53,18 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /token", s.handleToken)
 	mux.HandleFunc("GET /do/{action}", s.handlePreview)
 	mux.HandleFunc("POST /do/{action}", s.handleAction)
-	mux.HandleFunc("GET /static/{file}", func(w http.ResponseWriter, r *http.Request) {
-		file := r.PathValue("file")
-		if contentTypes[path.Ext(file)] == "" {
-			http.NotFound(w, r)
-			return
-		}
-		w.Header().Set("Content-Type", contentTypes[path.Ext(file)])
-		http.ServeFileFS(w, r, assets, "page/"+file)
-	})
+	mux.HandleFunc("GET /static/{file}", handleStatic)
 	return mux
+}
+
+func handleStatic(w http.ResponseWriter, r *http.Request) {
+	file := r.PathValue("file")
+	if contentTypes[path.Ext(file)] == "" {
+		http.NotFound(w, r)
+		return
+	}
+	w.Header().Set("Content-Type", contentTypes[path.Ext(file)])
+	http.ServeFileFS(w, r, assets, "page/"+file)
 }
 
 // view is the data passed to a template.
@@ -75,6 +77,8 @@ type view struct {
 	Title string
 	// Root is the prefix of all links. Path is the page's path relative to Root, and URL is Path with the query.
 	Root, Path, URL string
+	// SiteName and FleetRoot are set if the site was opened from the fleet page.
+	SiteName, FleetRoot string
 	// NoRefresh disables automatic refresh, for pages that wait for user input.
 	NoRefresh bool
 	Notice    notice
@@ -91,7 +95,8 @@ type notice struct {
 // view fetches the data that all pages share.
 func (s *Server) view(r *http.Request, title string) view {
 	site := s.site.get(r.Context(), s.ctx, &s.queries)
-	v := view{siteState: site.Value, UpdatedAt: site.UpdatedAt, Err: site.Err, Title: title, Root: s.auth.root}
+	v := view{siteState: site.Value, UpdatedAt: site.UpdatedAt, Err: site.Err, Title: title, Root: s.root}
+	v.SiteName, v.FleetRoot = s.siteName, s.fleetRoot
 	v.Path, v.URL = strings.TrimPrefix(r.URL.Path, "/"), strings.TrimPrefix(r.URL.RequestURI(), "/")
 	v.Status.Conditions = mergeConditions(v.Status, s.coordinatorStatus(r.Context(), v.Status))
 	s.mu.Lock()
@@ -123,7 +128,7 @@ func (s *Server) coordinatorStatus(ctx context.Context, member api.Status) api.S
 	return result.Value.Status
 }
 
-func render(w http.ResponseWriter, name string, v view) {
+func render(w http.ResponseWriter, name string, v any) {
 	var page bytes.Buffer
 	if err := templates()[name].Execute(&page, v); err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)

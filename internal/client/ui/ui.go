@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"sync"
 
 	"github.com/muster-edge/muster/api"
@@ -25,6 +26,11 @@ func Run(ctx context.Context, site ClientFunc, browser bool, out io.Writer) erro
 	if err != nil {
 		return err
 	}
+	return s.Run(ctx, browser, out)
+}
+
+// Run is like [Server.Serve], but first prints the URL to out, and opens it if browser is true.
+func (s *Server) Run(ctx context.Context, browser bool, out io.Writer) error {
 	if _, err := fmt.Fprintf(out, "Web UI: %s\nThe link works once, in one browser. Press Ctrl-C to stop.\n",
 		s.URL()); err != nil {
 		return errors.Join(err, s.listener.Close())
@@ -40,8 +46,13 @@ type Server struct {
 	newClient ClientFunc
 	listener  net.Listener
 	auth      *authenticator
+	handler   http.Handler
+	root      string // the path prefix of all pages
 	site      *cachedQuery[siteState]
 	audit     *cachedQuery[[]api.AuditEntry]
+
+	// siteName and fleetRoot are set if the site was opened from the fleet page.
+	siteName, fleetRoot string
 
 	queries sync.WaitGroup
 	ctx     context.Context // bounds the lifetime of all queries
@@ -60,14 +71,18 @@ func Listen(site ClientFunc) (*Server, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for the web UI: %w", err)
 	}
-	s := &Server{
-		newClient: site, listener: listener, auth: newAuthenticator(listener.Addr().String()),
-		details: map[string]*cachedQuery[nodeDetails]{},
-	}
-	s.ctx, s.cancel = context.WithCancel(context.Background())
+	auth := newAuthenticator(listener.Addr().String())
+	s := newServer(context.Background(), site, auth.root)
+	s.listener, s.auth, s.handler = listener, auth, s.routes()
+	return s, nil
+}
+
+func newServer(ctx context.Context, site ClientFunc, root string) *Server {
+	s := &Server{newClient: site, root: root, details: map[string]*cachedQuery[nodeDetails]{}}
+	s.ctx, s.cancel = context.WithCancel(ctx)
 	s.site = &cachedQuery[siteState]{fetch: s.fetchSite}
 	s.audit = &cachedQuery[[]api.AuditEntry]{fetch: s.fetchAudit}
-	return s, nil
+	return s
 }
 
 // URL returns the single-use login URL.
@@ -75,7 +90,7 @@ func (s *Server) URL() string { return s.auth.loginURL() }
 
 // Serve handles requests until ctx is done.
 func (s *Server) Serve(ctx context.Context) error {
-	server := connlimit.NewHTTPServer(s.auth.middleware(s.routes()), nil)
+	server := connlimit.NewHTTPServer(s.auth.middleware(s.handler), nil)
 	stop := context.AfterFunc(ctx, func() {
 		s.cancel()
 		_ = server.Close() // no graceful shutdown: the next poll, in two seconds, fails anyway

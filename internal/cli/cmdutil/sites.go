@@ -1,0 +1,44 @@
+package cmdutil
+
+import (
+	"context"
+	"io"
+	"sync"
+
+	"github.com/spf13/cobra"
+)
+
+// SitesFlag selects several sites.
+const SitesFlag = "sites"
+
+// HasSites reports whether the command was given --sites.
+func HasSites(c *cobra.Command) bool { return c.Flags().Changed(SitesFlag) }
+
+// ForSite returns a stand-in for c that has the same flags, but targets one site and writes to out. Stand-ins may run
+// concurrently. The caller must call release afterwards.
+func ForSite(c *cobra.Command, site string, out io.Writer) (_ *cobra.Command, release func()) {
+	standIn, pool := &cobra.Command{Use: c.Use, Annotations: c.Annotations}, &sitePool{}
+	standIn.Flags().String(SiteFlag, site, "")
+	flagsMu.Lock()
+	defer flagsMu.Unlock()
+	standIn.Flags().AddFlagSet(c.Flags()) // keeps the flag that is already defined
+	standIn.SetIn(c.InOrStdin())
+	standIn.SetOut(out)
+	standIn.SetErr(io.Discard)
+	standIn.SetContext(context.WithValue(c.Context(), sitePoolKey{}, pool))
+	return standIn, func() {
+		if pool.pool != nil {
+			pool.pool.Close()
+		}
+	}
+}
+
+// flagsMu is needed because pflag writes to a flag when it is added to a set.
+var flagsMu sync.Mutex
+
+type inputCacheKey struct{}
+
+// CacheInput makes [ReadInput] read each file only once, so that every site gets the content that was previewed.
+func CacheInput(c *cobra.Command) {
+	c.SetContext(context.WithValue(c.Context(), inputCacheKey{}, new(sync.Map)))
+}

@@ -1,0 +1,97 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/client/fleet"
+)
+
+// sitePlan is what `config apply` would do on one site.
+type sitePlan struct {
+	*siteResult
+	api.ConfigurationPlan
+	state api.ConfigurationState
+}
+
+// isUnsettled reports whether an earlier change is in progress or has halted.
+func (p *sitePlan) isUnsettled() bool {
+	return p.state == api.ConfigurationProgressing || p.state == api.ConfigurationHalted
+}
+
+// planConfig makes a dry run on every site, prints the diff, and returns the sites to change in their order.
+func (f *fanOut) planConfig() (pending []*siteResult, _ error) {
+	req, err := applyRequest(f.command, f.args)
+	if err != nil {
+		return nil, err
+	}
+	req.DryRun = true
+	var plans []*sitePlan
+	for _, r := range f.with(outcomePending) {
+		plans = append(plans, &sitePlan{siteResult: r})
+	}
+	fleet.ForEach(f.command.Context(), plans, func(p *sitePlan) {
+		c, release := cmdutil.ForSite(f.command, p.Site, io.Discard)
+		defer release()
+		cmdutil.RequireMaster(c)
+		current, err := cmdutil.Call(c, api.GetConfig, nil)
+		if p.state = current.State; err == nil {
+			p.ConfigurationPlan, err = cmdutil.Call(c, api.ChangeConfig, req)
+		}
+		p.fail(err)
+	})
+	if err := f.command.Context().Err(); err != nil {
+		return nil, cmdutil.WrapInterrupted(err, "nothing was changed")
+	}
+	plans = slices.DeleteFunc(plans, func(p *sitePlan) bool { return p.Outcome != outcomePending })
+	for i, p := range orderConfigPlans(plans, len(f.results)) {
+		if pending = append(pending, p.siteResult); i == 0 && p.Diff != "" {
+			fmt.Fprintf(f.command.ErrOrStderr(), "Plan for %s:\n", p.Site)
+			err = api.WriteConfigurationPlan(f.command.ErrOrStderr(), p.ConfigurationPlan)
+		}
+	}
+	return pending, err
+}
+
+var (
+	errOwnConfig = errors.New("its configuration differs from the majority's, and would be overwritten. " +
+		"Select only the sites that should get this file")
+	errNoMajority = errors.New("too few of the selected sites respond to tell whether this one has its own " +
+		"configuration. Select fewer sites")
+)
+
+// orderConfigPlans returns the plans to carry out, and sets the outcome of the others. selected also counts the sites
+// that have no plan.
+//
+// A site is changed only if it has the same baseline as most others, because it may need its own proxy or addresses.
+// Sites that are already done vote with the configuration that they had before, so a repeat skips the same sites.
+// Unsettled sites come first, so that a repeat learns their result before it risks another site.
+func orderConfigPlans(plans []*sitePlan, selected int) []*sitePlan {
+	votes, voters := map[string]int{}, 0
+	for _, p := range plans {
+		if p.Baseline != "" {
+			votes[p.Baseline]++
+			voters++
+		}
+	}
+	var unsettled, rest []*sitePlan
+	for _, p := range plans {
+		switch {
+		case p.Diff == "" && !p.isUnsettled():
+			p.Outcome = outcomeUnchanged
+		case p.Diff != "" && 2*len(plans) < selected:
+			p.Outcome, p.Error = outcomeSkipped, errNoMajority.Error()
+		case p.Diff != "" && 2*votes[p.Baseline] <= voters:
+			p.Outcome, p.Error = outcomeSkipped, errOwnConfig.Error()
+		case p.isUnsettled():
+			unsettled = append(unsettled, p)
+		default:
+			rest = append(rest, p)
+		}
+	}
+	return append(unsettled, rest...)
+}

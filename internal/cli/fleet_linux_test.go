@@ -1,0 +1,221 @@
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/fleet"
+)
+
+func (f *simFleet) states(args ...string) (all []fleet.State) {
+	var rows []fleet.Row
+	out := f.require(api.ExitOK, "", append([]string{"sites", "-o", "json"}, args...)...).Stdout
+	require.NoError(f.t, json.Unmarshal([]byte(out), &rows))
+	for _, r := range rows {
+		all = append(all, r.State)
+	}
+	return all
+}
+
+func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
+	f := newSimFleet(t, 2)
+	first := f.token(0)
+	require.NotEqual(t, first.SiteKey(), f.token(1).SiteKey())
+	file := filepath.Join(f.laptop.SitesDir(), "shop-0000.json")
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.NotContains(t, string(text), "muster1-")
+	require.NotContains(t, string(text), f.relay.Spec.String())
+
+	add := func(code int, csv, base, out string) string {
+		return f.require(code, csv, "sites", "add", "-", "--config", f.file(base), "--out", out).Stderr
+	}
+	require.NoError(t, os.Remove(file)) // as after a power cut between the two files
+	add(api.ExitOK, "\ufeffname, region\r\nshop-0000,de\r\nshop-0001,fr\r\n", f.base, f.factory)
+	sites, err := fleet.Select(f.laptop, "region in (de,fr)")
+	require.NoError(t, err)
+	require.Len(t, sites, 2)
+	require.EqualValues(t, first.SiteKey(), sites[0].Key)
+
+	for csv, want := range map[string]string{
+		"": "header", "site\na\n": "header", "name\na\n../b\n": "row 3", "name\na\na\n": "twice", "name\nall\n": "row 2",
+		"name,x\na,b c\n": "invalid label", "name,x,x\na,b,c\n": "twice", "name,x\na\n": "wrong number",
+	} {
+		require.Contains(t, add(api.ExitUsage, csv, f.base, f.factory), want)
+	}
+	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base+"  network_token: "+first.Encode(), f.factory), "remove")
+	require.Contains(t, add(api.ExitUsage, "name\na\n", "#cloud-config\np2p: {dns: true}\n", f.factory), "relays and users")
+	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base, f.laptop.SitesDir()+"/factory"), "contain tokens")
+	require.Len(t, f.laptop.Sites(), 2)
+}
+
+func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
+	f := newSimFleet(t, 3)
+	pinned := f.start(0, 0)
+	f.start(1, 1)
+	clone := f.start(1, 1)
+	foreign := f.start(1, 2) // stolen from one site, and poses as another
+	f.waitForMachines(4)
+	require.Equal(t, []fleet.State{fleet.StateConflict, fleet.StateNew, fleet.StateHealthy}, f.states())
+
+	// The thief knows the site's ID, and waits until the site is offline.
+	stolen := f.start(0, 0)
+	stolen.with(func() { stolen.site = pinned.site })
+	pinned.listener.Unregister()
+	require.Eventually(t, func() bool { return f.states("--sites", "shop-0000")[0] == fleet.StateConflict },
+		time.Minute, 10*time.Millisecond)
+	f.require(api.ExitFailed, f.base+"# secret\n", "--sites", "all", "config", "apply", "-", "--yes")
+	f.require(api.ExitFailed, f.base, "--site", "shop-0000", "config", "apply", "-", "--yes")
+	f.require(api.ExitRefused, f.base, "--site", "shop-0001", "config", "apply", "-", "--yes")
+	for _, m := range []*simMachine{clone, foreign, stolen} {
+		m.with(func() { require.Subset(t, []string{"GET /v1/summary", "GET /v1/site"}, m.requests) })
+	}
+
+	f.require(api.ExitUsage, "", "sites", "accept", "shop-0001", "--yes")
+	f.require(api.ExitOK, "", "sites", "accept", "shop-0001", "--master", clone.id, "--yes")
+	f.require(api.ExitOK, "", "--site", "shop-0001", "config", "status")
+	f.require(api.ExitOK, "", "sites", "accept", "shop-0000", "--yes")
+	require.Equal(t, []fleet.State{fleet.StateHealthy}, f.states("--sites", "shop-0000"))
+
+	f.relay.Stop()
+	require.Equal(t, []fleet.State{fleet.StateHealthy}, f.states("--sites", "shop-0000", "--cached"))
+	require.Equal(t, []fleet.State{fleet.StateUnknown}, f.states("--sites", "shop-0002"))
+}
+
+func TestSites_DoesNotPinThiefWhoClaimsTheSameID(t *testing.T) {
+	f := newSimFleet(t, 1)
+	genuine, stolen := f.start(0, 0), f.start(0, 0)
+	stolen.with(func() { stolen.site = genuine.site })
+	f.waitForMachines(2)
+	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states())
+}
+
+func TestTable_CallsSiteOnlyWhenItsCounterChanges(t *testing.T) {
+	f := newSimFleet(t, 1)
+	m, table := f.start(0, 0), fleet.OpenTable(f.laptop)
+	f.waitForMachines(1)
+	requestsAfterRefresh := func() (n int) {
+		sites, err := fleet.Select(f.laptop, fleet.All)
+		require.NoError(t, err)
+		require.NoError(t, table.Refresh(t.Context(), sites, fleet.RefreshOptions{OnlyChanged: true}))
+		m.with(func() { n = len(m.requests) })
+		return n
+	}
+	first := requestsAfterRefresh()
+	require.Equal(t, first, requestsAfterRefresh())
+	f.register(m, 1)
+	require.Eventually(t, func() bool { return requestsAfterRefresh() > first }, time.Minute, 10*time.Millisecond)
+}
+
+func TestFanOut_ConvergesAfterFailureAndOutage(t *testing.T) {
+	const offline, broken, special = 9, 2, 5
+	f := newSimFleet(t, 10)
+	var machines []*simMachine
+	for i := range offline {
+		machines = append(machines, f.start(i, i))
+	}
+	f.waitForMachines(offline)
+	machines[broken].with(func() { machines[broken].isBroken = true })
+	machines[special].with(func() { machines[special].config += "# has a proxy\n" })
+	next := f.base + "# new\n"
+	apply := func(code int, selector, flag string) (updated []int) {
+		f.require(code, next, "--sites", selector, "config", "apply", "-", flag)
+		for i, m := range machines {
+			m.with(func() {
+				if m.config == next {
+					updated = append(updated, i)
+				}
+			})
+		}
+		return updated
+	}
+	require.Empty(t, apply(api.ExitOK, "all", "--dry-run"))
+	require.Empty(t, apply(api.ExitUsage, "all", "--yes=false"))
+	require.Equal(t, []int{0, 1}, apply(api.ExitFailed, "all", "--yes"))
+	require.Equal(t, []int{0, 1}, apply(api.ExitFailed, "all", "--yes"))
+	machines[broken].with(func() { machines[broken].isBroken = false })
+	require.Equal(t, []int{0, 1, 2, 3, 4, 6, 7, 8}, apply(api.ExitTimeout, "all", "--yes"))
+
+	f.require(api.ExitUsage, "", "--sites", "all", "token", "rotate", "--yes")
+	r := f.require(api.ExitTimeout, "", "--sites", "ring=1", "token", "rotate", "--once", "x", "--yes")
+	require.Contains(t, r.Stderr, "unreached (1): shop-0009")
+	for i, m := range machines {
+		m.with(func() { require.Len(t, m.rotations, i%2) })
+	}
+
+	machines = append(machines, f.start(offline, offline))
+	f.waitForMachines(10)
+	require.NotContains(t, apply(api.ExitRefused, "all", "--yes"), special)
+	require.Len(t, apply(api.ExitOK, simName(special), "--yes"), 10)
+	require.Len(t, apply(api.ExitOK, "all", "--yes"), 10)
+
+	var results []siteResult
+	out := f.require(api.ExitOK, "", "--sites", "shop-000[12]", "config", "status", "-o", "json").Stdout
+	require.NoError(t, json.Unmarshal([]byte(out), &results))
+	require.Len(t, results, 2)
+	require.Contains(t, string(results[1].Result), `"done"`)
+}
+
+func TestFanOut_RejectsAmbiguousUse(t *testing.T) {
+	f := newSimFleet(t, 1)
+	for _, args := range []string{
+		"--sites= status", "--sites nowhere status", "--sites a=b=c status", "--sites [ status", "--sites all reboot",
+		"--sites all --site shop-0000 status", "user remove anna --dry-run", "--sites all ui --site shop-0000",
+	} {
+		f.require(api.ExitUsage, "", strings.Fields(args)...)
+	}
+}
+
+func TestOrderConfigPlans_RetriesUnsettledSitesFirstAndNeedsMajority(t *testing.T) {
+	plan := func(name, diff string, state api.ConfigurationState) *sitePlan {
+		return &sitePlan{&siteResult{Site: name}, api.ConfigurationPlan{Diff: diff, Baseline: "old"}, state}
+	}
+	fresh, halted := plan("a", "+", api.ConfigurationDone), plan("b", "+", api.ConfigurationHalted)
+	running, done := plan("c", "", api.ConfigurationProgressing), plan("d", "", api.ConfigurationDone)
+	require.Equal(t, []*sitePlan{halted, running, fresh}, orderConfigPlans([]*sitePlan{fresh, halted, running, done}, 4))
+	require.Empty(t, orderConfigPlans([]*sitePlan{fresh}, 3))
+}
+
+// BenchmarkSites measures `muster sites` with 1,000 sites. The sites and the relay run in the same process as the
+// command. It counts all loopback traffic, so run it in its own network namespace; see docs/reference/benchmarks.md.
+func BenchmarkSites(b *testing.B) {
+	const sites, offline = 1000, 100
+	f := newSimFleet(b, sites)
+	var machines []*simMachine
+	for i := range sites {
+		machines = append(machines, f.start(i, i))
+	}
+	f.waitForMachines(sites)
+	traffic := func() (bytes float64) {
+		text, err := os.ReadFile("/proc/net/dev")
+		require.NoError(b, err)
+		_, counters, _ := strings.Cut(string(text), "lo:")
+		require.NoError(b, json.Unmarshal([]byte(strings.Fields(counters)[0]), &bytes))
+		return bytes
+	}
+	measure := func(unit string, healthy int, args ...string) {
+		began := time.Now()
+		states := f.states(args...)
+		b.ReportMetric(time.Since(began).Seconds(), unit)
+		problems := f.require(api.ExitOK, "", "sites", "--cached").Stdout
+		require.Equal(b, healthy, sites-slices.Index(states, fleet.StateHealthy), "%s\n%s", unit, problems)
+	}
+	measure("first-contact-s", sites)
+	before := traffic()
+	measure("fresh-s", sites)
+	b.ReportMetric((traffic()-before)/sites/1000, "both-legs-kB/site")
+	measure("cached-s", sites, "--cached")
+	for _, m := range machines[:offline] {
+		m.listener.Unregister()
+	}
+	f.waitForMachines(sites - offline)
+	measure("tenth-offline-s", sites-offline)
+}

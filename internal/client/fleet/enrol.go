@@ -1,0 +1,157 @@
+package fleet
+
+import (
+	"bytes"
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
+)
+
+// ParseCSV parses a list of sites. The header is "name", followed by the keys of labels. An empty cell sets no label.
+func ParseCSV(text []byte) (all []api.Site, _ error) {
+	reader := csv.NewReader(bytes.NewReader(bytes.TrimPrefix(text, []byte("\ufeff")))) // spreadsheets add a BOM
+	records, err := reader.ReadAll()
+	if err != nil {
+		return nil, err
+	}
+	for _, record := range records {
+		for i := range record {
+			record[i] = strings.TrimSpace(record[i])
+		}
+	}
+	if len(records) < 2 || records[0][0] != "name" {
+		return nil, errors.New("expected a comma-separated header that starts with name, and one row per site")
+	}
+	keys, seen := records[0][1:], map[string]bool{}
+	if len(slices.Compact(slices.Sorted(slices.Values(keys)))) < len(keys) {
+		return nil, errors.New("the header lists a label twice")
+	}
+	for row, record := range records[1:] {
+		site := api.Site{Version: api.SiteVersion, Name: record[0], Members: []api.SiteMember{}, Labels: map[string]string{}}
+		for i, value := range record[1:] {
+			if value != "" {
+				site.Labels[keys[i]] = value
+			}
+		}
+		switch _, err := labels.ValidatedSelectorFromSet(site.Labels); {
+		case !roles.IsLabel(site.Name) || site.Name == All:
+			return nil, fmt.Errorf("row %d: invalid name %.64q; use lower-case letters, digits and inner hyphens",
+				row+2, site.Name)
+		case seen[site.Name]:
+			return nil, fmt.Errorf("row %d: %s is listed twice", row+2, site.Name)
+		case err != nil:
+			return nil, fmt.Errorf("row %d: invalid label: %w", row+2, err)
+		}
+		seen[site.Name], all = true, append(all, site)
+	}
+	return all, nil
+}
+
+// Base is the cloud-config that all sites share.
+type Base struct {
+	text   string
+	relays []string // public specs
+}
+
+// cloudConfig holds the keys that enrolment reads. Package config builds only on Linux.
+type cloudConfig struct {
+	Token string `yaml:"p2p.network_token"`
+	P2P   struct {
+		Token  string `yaml:"network_token"`
+		Relays []string
+		Users  []any
+	}
+}
+
+// ParseBase checks that a cloud-config has no token, and that users will be able to reach its sites.
+func ParseBase(text string) (Base, error) {
+	base := Base{text: text}
+	var plain, extended cloudConfig
+	switch {
+	case yaml.Unmarshal([]byte(text), &plain) != nil: // the error may quote a secret
+		return base, errors.New("not a valid cloud-config")
+	case plain.Token != "" || plain.P2P.Token != "":
+		return base, errors.New("remove p2p.network_token, because each site gets its own")
+	case len(plain.P2P.Relays) == 0 || len(plain.P2P.Users) == 0:
+		return base, errors.New("the p2p block needs relays and users, or nobody could reach the sites")
+	case yaml.Unmarshal(base.withToken("x"), &extended) != nil || extended.Token != "x":
+		return base, errors.New("cannot append the token; use a single YAML document in block style")
+	}
+	for _, line := range plain.P2P.Relays {
+		spec, err := witness.ParseSpec(line)
+		if err != nil {
+			return base, fmt.Errorf("p2p.relays: %w", err)
+		}
+		base.relays = append(base.relays, spec.Public())
+	}
+	return base, nil
+}
+
+// withToken appends one line. Nodes remove that line again, so every site's configuration equals the base.
+func (b Base) withToken(text string) []byte {
+	return []byte(strings.TrimSuffix(b.text, "\n") + "\np2p.network_token: " + text + "\n")
+}
+
+// Enrol writes a cloud-config with a new token to dir/NAME.yaml for each site that has no site file, and then its site
+// file. Existing sites only get their labels replaced. It returns the number of new sites, and can be repeated after an
+// interruption.
+func Enrol(cfg remote.Config, sites []api.Site, base Base, dir string) (added int, _ error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return 0, err
+	}
+	for _, site := range sites {
+		existing, err := cfg.Site(site.Name)
+		switch {
+		case err == nil && !maps.Equal(existing.Labels, site.Labels):
+			existing.Labels = site.Labels
+			err = cfg.SaveSite(existing)
+		case errors.Is(err, remote.ErrNoSite):
+			if err = addSite(cfg, site, base, filepath.Join(dir, site.Name+".yaml")); err == nil {
+				added++
+			}
+		}
+		if err != nil {
+			return added, fmt.Errorf("add site %s: %w", site.Name, err)
+		}
+	}
+	return added, nil
+}
+
+// addSite reuses a cloud-config from an earlier run, which may already be on a machine.
+func addSite(cfg remote.Config, site api.Site, base Base, file string) error {
+	text, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		var fresh token.Token
+		if fresh, err = token.Generate(token.Options{Name: site.Name}); err == nil {
+			text = base.withToken(fresh.Encode())
+			err = durable.WriteFile(file, text, 0o600)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	var written cloudConfig
+	_ = yaml.Unmarshal(text, &written) // an invalid file has no token
+	own, err := token.Parse(written.Token)
+	if err != nil || own.Name() != site.Name || !bytes.Equal(text, base.withToken(written.Token)) {
+		return fmt.Errorf("%s exists with other content; remove it or choose another directory", file)
+	}
+	site.Key, site.Relays = string(own.SiteKey()), base.relays
+	return cfg.SaveSite(site)
+}

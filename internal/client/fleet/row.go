@@ -1,0 +1,146 @@
+package fleet
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+// State is the state of a site, as seen from this machine.
+type State string
+
+// The states of a site.
+const (
+	StateConflict State = "conflict" // machines with its token are not the pinned ones
+	StateDegraded State = "degraded" // it responds, and reports a problem
+	StateRefused  State = "refused"  // it does not accept the user's key
+	StateError    State = "error"    // the query failed for another reason
+	StateOffline  State = "offline"  // it responded before
+	StateUnknown  State = "unknown"  // neither the site nor any of its relays responds
+	StateForming  State = "forming"  // machines respond, but none is a master yet
+	StateNew      State = "new"      // it has never responded
+	StateHealthy  State = "healthy"
+)
+
+// States lists all states, the most urgent first.
+var States = []State{
+	StateConflict, StateDegraded, StateRefused, StateError, StateOffline, StateUnknown, StateForming, StateNew, StateHealthy,
+}
+
+// Row is a site as `muster sites -o json` shows it.
+type Row struct {
+	Name   string            `json:"name"`
+	Labels map[string]string `json:"labels,omitempty"`
+	State  State             `json:"state"`
+	Reason string            `json:"reason,omitempty"`
+	// Summary is the last authenticated response, and SeenAt its time. They remain while the site is offline.
+	Summary api.Summary `json:"summary,omitzero"`
+	SeenAt  time.Time   `json:"seen_at,omitzero"`
+	// CheckedAt is the time of the last attempt.
+	CheckedAt time.Time `json:"checked_at,omitzero"`
+}
+
+// IsUp reports whether the pinned site responded to the last attempt.
+func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.SeenAt.Before(r.CheckedAt) }
+
+// IsQuiet reports whether the site is healthy, and has no drift and no change in progress.
+func (r Row) IsQuiet() bool {
+	s := r.Summary
+	isIdle := (s.Rollout == "" || s.Rollout == rollout.PhaseDone) && s.ConfigState != api.ConfigurationProgressing
+	return r.State == StateHealthy && s.Drift == 0 && isIdle
+}
+
+// Cells are the columns of a [Row] that depend on a response. They are empty if there never was one.
+type Cells struct{ Ready, Version, Rollout, Config, Drift, Seen string }
+
+// Cells formats the row for display.
+func (r Row) Cells() (c Cells) {
+	s := r.Summary
+	if r.SeenAt.IsZero() {
+		return c
+	}
+	c.Ready, c.Seen = fmt.Sprintf("%d/%d", s.Ready, s.Nodes), duration.ShortHumanDuration(max(0, time.Since(r.SeenAt)))
+	c.Version = strings.Join(slices.Sorted(maps.Keys(s.Versions)), ",")
+	c.Rollout, c.Config = strings.TrimSpace(s.Target+" "+string(s.Rollout)), s.Config
+	if s.ConfigState == api.ConfigurationProgressing || s.ConfigState == api.ConfigurationHalted {
+		c.Config += " " + string(s.ConfigState)
+	}
+	if s.Drift > 0 {
+		c.Drift = fmt.Sprint(s.Drift)
+	}
+	return c
+}
+
+// LabelText returns the labels in the syntax of a selector.
+func (r Row) LabelText() string { return labels.Set(r.Labels).String() }
+
+// Search returns the rows that contain every word of query, in a column, a label or the code of a condition.
+func Search(rows []Row, query string) []Row {
+	words := strings.Fields(strings.ToLower(query))
+	return slices.DeleteFunc(slices.Clone(rows), func(r Row) bool {
+		c := r.Cells()
+		text := fmt.Sprintln(r.Name, r.LabelText(), r.State, r.Reason, c.Version, c.Rollout, c.Config)
+		for _, report := range r.Summary.Conditions {
+			text += " " + string(report.Code)
+		}
+		text = strings.ToLower(text)
+		return slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })
+	})
+}
+
+// Sort puts problems first, and otherwise sorts by name.
+func Sort(rows []Row) {
+	rank := func(r Row) int {
+		if r.IsQuiet() {
+			return len(States)
+		}
+		return slices.Index(States, r.State)
+	}
+	slices.SortFunc(rows, func(a, b Row) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name)) })
+}
+
+// StateCount is the number of sites in one state.
+type StateCount struct {
+	State State
+	Sites int
+}
+
+// Count counts the rows by state, in the order of [States]. It omits states without sites.
+func Count(rows []Row) (all []StateCount) {
+	counts := map[State]int{}
+	for _, r := range rows {
+		counts[r.State]++
+	}
+	for _, state := range States {
+		if counts[state] > 0 {
+			all = append(all, StateCount{state, counts[state]})
+		}
+	}
+	return all
+}
+
+// WriteRows writes the table of `muster sites`.
+func WriteRows(w io.Writer, rows []Row, wide bool) error {
+	header := []string{"SITE", "STATE", "READY", "VERSION", "ROLLOUT", "CONFIG", "DRIFT", "SEEN", "REASON"}
+	if wide {
+		header = slices.Insert(header, 1, "LABELS")
+	}
+	return api.WriteTable(w, header, rows, func(r Row) []string {
+		c := r.Cells()
+		cells := []string{r.Name, string(r.State), c.Ready, c.Version, c.Rollout, c.Config, c.Drift, c.Seen, r.Reason}
+		if wide {
+			return slices.Insert(cells, 1, r.LabelText())
+		}
+		return cells
+	})
+}

@@ -1,0 +1,77 @@
+// Package fleet works with many sites from one laptop. It creates their configurations and site files ([Enrol]), selects
+// sites ([Select]), tracks their state ([Table]) and changes them in waves ([Waves]).
+//
+// There is no fleet database. The site files are the inventory, each site is the authority on itself, and the table's
+// cache can be deleted at any time.
+package fleet
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/remote"
+)
+
+// Selector reports whether it selects the site with this name and these labels.
+type Selector func(name string, labels map[string]string) bool
+
+// All is the selector for all sites.
+const All = "all"
+
+// ParseSelector parses [All], a Kubernetes label selector with at least one operator, or a comma-separated list of
+// names, which may contain wildcards.
+func ParseSelector(text string) (Selector, error) {
+	switch {
+	case strings.TrimSpace(text) == "": // such as an unset shell variable
+		return nil, errors.New("the selector is empty; use `all` for all sites")
+	case text == All:
+		text = "*"
+	case strings.ContainsAny(text, "=!(<>"):
+		selector, err := labels.Parse(text)
+		if err != nil {
+			return nil, fmt.Errorf("invalid label selector: %w", err)
+		}
+		return func(_ string, of map[string]string) bool { return selector.Matches(labels.Set(of)) }, nil
+	}
+	patterns := strings.Split(strings.ReplaceAll(text, " ", ""), ",")
+	for _, pattern := range patterns {
+		if _, err := path.Match(pattern, ""); err != nil {
+			return nil, fmt.Errorf("invalid selector %.64q: %w", pattern, err)
+		}
+	}
+	return func(name string, _ map[string]string) bool {
+		return slices.ContainsFunc(patterns, func(pattern string) bool {
+			matches, _ := path.Match(pattern, name) // the pattern is valid
+			return matches
+		})
+	}, nil
+}
+
+// Select returns the site files that a selector selects, sorted by name. It fails if there are none. It also fails if
+// any file is invalid, because that site would silently miss a change.
+func Select(cfg remote.Config, text string) (all []api.Site, _ error) {
+	selects, err := ParseSelector(text)
+	if err != nil {
+		return nil, api.UsageError(err)
+	}
+	for _, name := range cfg.Sites() {
+		site, err := cfg.Site(name)
+		if err != nil {
+			return nil, api.UsageError(fmt.Errorf("%s.json in %s: %w", name, cfg.SitesDir(), err))
+		}
+		if selects(name, site.Labels) {
+			all = append(all, site)
+		}
+	}
+	if len(all) == 0 {
+		return nil, api.UsageError(fmt.Errorf("no site in %s matches %.64q; add sites with `muster sites add`",
+			cfg.SitesDir(), text))
+	}
+	return all, nil
+}
