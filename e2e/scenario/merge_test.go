@@ -22,9 +22,14 @@ func TestSiteMerge_UnusedSitesMergeAutomatically(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s = true
+	// Both halves of a factory-made site have these users, so they do not count as a manual change.
+	config.Extra = map[string]any{"p2p.users": []map[string]string{
+		{"name": "anna", "role": "admin", "key": "12D3KooWD3eckifWpRn9wQpMG9R9hX3sD158z7EqHWmweQAJU5SA"},
+	}}
 	s := startSite(t, 2, config)
 	small := s.names()
 	s.waitReady(formTimeout)
+	s.waitOutput(shortTimeout, "anna", "n1", "muster", "user", "list")
 	mergedSite, before := s.siteID("n1"), s.assignments()
 	late := s.others(s.masters()...)
 	require.Len(t, late, 1)

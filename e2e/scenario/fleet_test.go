@@ -1,0 +1,201 @@
+package scenario
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/internal/client/fleet"
+)
+
+// testFleet has one single-node site on each node except the last, which is the laptop. Each node is behind its own
+// symmetric NAT, and nothing is forwarded. The sites reach the second relay only through an HTTP proxy.
+type testFleet struct {
+	*testSite
+	laptop         string
+	base           string
+	killFirstRelay func()
+	proxied        atomic.Int32
+}
+
+func startFleet(t *testing.T, sites int, kubernetes bool, change ...func(*lab.Options)) *testFleet {
+	idle := newConfig(t)
+	idle.NoK3s, idle.JoinOnly = true, true
+	f := &testFleet{laptop: fmt.Sprintf("n%d", sites+1)}
+	f.testSite = startSite(t, sites+1, idle, append(change, func(o *lab.Options) {
+		o.Env = append(o.Env, "HTTPS_PROXY=http://switch.lab:3128", "NO_PROXY=switch.lab:443,10.0.0.0/8")
+		o.NAT = map[string]lab.NAT{}
+		for i := range sites + 1 {
+			o.NAT[fmt.Sprintf("n%d", i+1)] = lab.NATSymmetric
+		}
+	})...)
+	f.serveProxy()
+	first, kill := f.startFleetRelay(t.TempDir(), "443")
+	second, _ := f.startFleetRelay(t.TempDir(), "8443")
+	key := regexp.MustCompile(`12D3Koo\w+`).FindString(f.muster(api.ExitOK, "", "login"))
+	f.killFirstRelay, f.base = kill, fmt.Sprintf(`#cloud-config
+k3s: {enabled: %t}
+p2p:
+  disable_dht: true
+  minimum_nodes: 1
+  relays: [%s, %s]
+  users: [{name: anna, role: admin, key: %s}]
+`, kubernetes, first, second, key)
+	csv := "name,region\n"
+	for _, name := range f.others(f.laptop) {
+		csv += "shop-" + name + ",de\n"
+	}
+	f.run(f.laptop, "sh", "-c", `printf %s "$0" > /tmp/shops.csv`, csv)
+	f.muster(api.ExitOK, f.base, "sites", "add", "/tmp/shops.csv", "--config", "-", "--out", "/tmp/factory")
+	for _, name := range f.others(f.laptop) {
+		f.install(name)
+	}
+	return f
+}
+
+// install gives a node its site's cloud-config and an empty disk.
+func (f *testFleet) install(name string) {
+	text := f.run(f.laptop, "cat", "/tmp/factory/shop-"+name+".yaml")
+	require.NoError(f.t, f.Wipe(f.t.Context(), name))
+	require.NoError(f.t, f.Configure(f.t.Context(), name, []byte(strings.TrimSpace(text)+"\n")))
+	require.NoError(f.t, f.Start(f.t.Context(), name))
+}
+
+// serveProxy serves CONNECT in the switch's network namespace.
+func (f *testFleet) serveProxy() {
+	listener, err := f.ListenSwitch(f.t.Context(), ":3128")
+	require.NoError(f.t, err)
+	address, err := f.SwitchAddr()
+	require.NoError(f.t, err)
+	path, err := f.SwitchNetNS()
+	require.NoError(f.t, err)
+	namespace, err := os.Open(path)
+	require.NoError(f.t, err)
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		runtime.LockOSThread() // the thread ends with the connection's goroutine
+		if unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET) != nil {
+			panic(http.ErrAbortHandler)
+		}
+		upstream, err := net.Dial("tcp", address.String()+":8443")
+		if err != nil {
+			panic(http.ErrAbortHandler)
+		}
+		defer upstream.Close()
+		client, _, err := http.NewResponseController(w).Hijack()
+		if err != nil {
+			return
+		}
+		defer client.Close()
+		f.proxied.Add(1)
+		_, _ = io.WriteString(client, "HTTP/1.1 200 OK\r\n\r\n")
+		go func() { _, _ = io.Copy(upstream, client); _ = upstream.Close() }()
+		_, _ = io.Copy(client, upstream)
+	})}
+	go func() { _ = server.Serve(listener) }()
+	f.t.Cleanup(func() { _, _ = server.Close(), namespace.Close() })
+}
+
+// muster runs a command on the laptop, checks its exit code, and returns its standard output.
+func (f *testFleet) muster(code int, input string, args ...string) string {
+	f.t.Helper()
+	var stdout, stderr strings.Builder
+	err := f.Run(f.t.Context(), f.laptop, lab.Command{
+		Args: append([]string{"muster"}, args...), Stdin: strings.NewReader(input), Stdout: &stdout, Stderr: &stderr,
+	})
+	f.t.Logf("$ muster %s\n%s%s", strings.Join(args, " "), &stderr, &stdout)
+	if code == api.ExitOK {
+		require.NoError(f.t, err)
+	} else {
+		require.ErrorContains(f.t, err, fmt.Sprint("exit status ", code))
+	}
+	return stdout.String()
+}
+
+// waitSites waits until ok is true for each site that the selector selects.
+func (f *testFleet) waitSites(selector, desc string, ok func(fleet.Row) bool) {
+	f.t.Helper()
+	f.eventually(2*readyTimeout, desc, func() error {
+		out, err := f.Exec(f.t.Context(), f.laptop, "muster", "sites", "--sites", selector, "-o", "json")
+		var rows []fleet.Row
+		if err != nil || json.Unmarshal([]byte(out), &rows) != nil {
+			return fmt.Errorf("%q: %w", out, err)
+		}
+		for _, row := range rows {
+			if !ok(row) {
+				return fmt.Errorf("%+v", row)
+			}
+		}
+		return nil
+	})
+	f.muster(api.ExitOK, "", "sites")
+}
+
+func isHealthy(r fleet.Row) bool { return r.State == fleet.StateHealthy }
+
+func TestLongFleet_IsManagedThroughRelays(t *testing.T) {
+	t.Parallel()
+	f := startFleet(t, 3, false, withoutK3sBinary, withImage(buildImage(t, "v1", nil)))
+	next := buildImage(t, "v2", nil)
+	f.waitSites("all", "all sites are healthy", isHealthy)
+	require.Contains(t, f.muster(api.ExitOK, "", "--sites", "region=de", "nodes"), "==> shop-n3 <==")
+	f.muster(api.ExitOK, f.base+"  loglevel: warn\n", "--sites", "all", "config", "apply", "-", "--yes")
+
+	f.killFirstRelay()
+	require.NoError(t, f.Kill(t.Context(), "n3"))
+	changes := [][]string{
+		{"rollout", "pause"}, {"rollout", "resume"}, {"token", "rotate", "--once", "factory"}, {"user", "remove", "bob"},
+	}
+	applyAll := func(code int) {
+		withoutFirst := regexp.MustCompile(`witness1-\S+:443, `).ReplaceAllString(f.base, "")
+		f.muster(code, withoutFirst, "--sites", "all", "config", "apply", "-", "--yes")
+		for _, args := range changes {
+			f.muster(code, "", append(args, "--sites", "all", "--yes")...)
+		}
+	}
+	applyAll(api.ExitTimeout)
+	token := f.run("n1", "muster", "token", "show")
+	require.NoError(t, f.Start(t.Context(), "n3"))
+	f.waitSites("all", "the site is back", isHealthy)
+	applyAll(api.ExitOK)
+	f.muster(api.ExitOK, "", "--sites", "all", "rollout", "resume", "--yes")
+	require.True(t, token == f.run("n1", "muster", "token", "show"), "no token is rotated twice")
+	require.NotZero(t, f.proxied.Load())
+
+	f.startRollout("n1", next, "--soak", "1s")
+	f.waitSites("shop-n1", "the rollout is done", func(r fleet.Row) bool { return r.IsQuiet() && r.Summary.Versions["v2"] == 1 })
+	f.muster(api.ExitOK, "", "--sites", "shop-n1", "rollout", "status")
+
+	require.NoError(t, f.Wipe(t.Context(), "n2"))
+	require.NoError(t, f.Start(t.Context(), "n2"))
+	f.waitSites("shop-n2", "the reset is noticed", func(r fleet.Row) bool { return r.State == fleet.StateConflict })
+	f.muster(api.ExitOK, "", "sites", "accept", "shop-n2", "--yes")
+	f.waitSites("all", "all sites are healthy", isHealthy)
+}
+
+func TestLongFleet_ServesKubectlThroughEitherRelay(t *testing.T) {
+	t.Parallel()
+	f := startFleet(t, 1, true, withHollowPods)
+	f.waitSites("all", "the site is healthy", isHealthy)
+	f.run(f.laptop, "sh", "-c", "muster --site shop-n1 kubeconfig > /tmp/shop")
+	for _, name := range []string{"before", "after"} {
+		f.eventually(readyTimeout, "kubectl works", func() error {
+			_, err := f.Exec(t.Context(), f.laptop, "k3s", "kubectl", "--kubeconfig", "/tmp/shop", "create", "configmap", name)
+			return err
+		})
+		f.killFirstRelay()
+	}
+}
