@@ -15,6 +15,8 @@ import (
 	"github.com/spf13/pflag"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/cli/cmdutil"
 )
 
 var update = flag.Bool("update", false, "rewrite docs/reference/cli.md")
@@ -187,7 +189,9 @@ func checkCommandLine(root *cobra.Command, words []string) error {
 		if name, ok := strings.CutPrefix(word, "--"); ok {
 			name, _, hasValue := strings.Cut(name, "=")
 			flags = append(flags, name)
-			if f := c.Flag(name); f != nil && !hasValue && f.NoOptDefVal == "" {
+			f := c.Flag(name)
+			takesValue := (f != nil && f.NoOptDefVal == "") || name == cmdutil.SitesFlag // it may precede its command
+			if takesValue && !hasValue {
 				i++
 			}
 		} else if word == "-o" {
