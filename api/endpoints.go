@@ -80,6 +80,14 @@ var (
 	RotateTokenOnce = auditedEndpoint[string, bool]("POST /v1/token/rotations/{name}", roles.LevelAdmin)
 )
 
+// Endpoints for diagnosis and repair. The rescue service serves only the first two, so those are frozen.
+var (
+	GetRescue      = readOnlyEndpoint[Empty, Rescue]("GET /v1/rescue", roles.LevelViewer)
+	GetSSHHostKeys = readOnlyEndpoint[Empty, []string]("GET /v1/ssh/host-keys", roles.LevelAdmin)
+	// Any log but the agent's requires an admin; the handler checks that.
+	GetJournal = readOnlyEndpoint[JournalRequest, JournalPage]("GET /v1/journal", roles.LevelOperator)
+)
+
 // Endpoints for local root only.
 var (
 	// The kubeconfig is valid for a year and cannot be revoked.

@@ -49,6 +49,9 @@ func (p factPublisher) Reconcile(ctx context.Context, _ *site.Snapshot) (conditi
 		return condition.IdentityConflict.New().List(), nil
 	}
 	lan, err := a.localAddrs.Interfaces().CheckLAN()
+	if err == nil && lan.IsZero() {
+		lan, err = a.localAddrs.Interfaces().CheckFamilies()
+	}
 	return lan.List(), err
 }
 

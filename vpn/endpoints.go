@@ -25,12 +25,31 @@ func Candidates(addresses []netip.Prefix, port int) []netip.AddrPort {
 
 // LocalPrefixes returns this node's addresses with their prefix lengths. It omits loopback, link-local and overlay
 // addresses, so that the tunnel is never offered as a path to itself.
-func LocalPrefixes() ([]netip.Prefix, error) {
+func LocalPrefixes() (all []netip.Prefix, _ error) {
+	err := visitAddresses(func(_ string, p netip.Prefix) {
+		if p.Addr().IsGlobalUnicast() {
+			all = append(all, p)
+		}
+	})
+	return all, err
+}
+
+// LinkLocalInterfaces returns the names of the interfaces, other than overlays, that have a link-local address.
+func LinkLocalInterfaces() (names []string, _ error) {
+	err := visitAddresses(func(name string, p netip.Prefix) {
+		if p.Addr().IsLinkLocalUnicast() {
+			names = append(names, name)
+		}
+	})
+	return slices.Compact(names), err
+}
+
+// visitAddresses calls visit for each address of each interface that is up, except loopback and overlays.
+func visitAddresses(visit func(interfaceName string, p netip.Prefix)) error {
 	interfaces, err := net.Interfaces()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var all []netip.Prefix
 	for _, i := range interfaces {
 		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || isOverlay(i.Name) {
 			continue
@@ -40,14 +59,12 @@ func LocalPrefixes() ([]netip.Prefix, error) {
 			continue // the interface vanished between the two calls
 		}
 		for _, a := range addresses {
-			p, err := netip.ParsePrefix(a.String())
-			if err != nil || !p.Addr().IsGlobalUnicast() {
-				continue
+			if p, err := netip.ParsePrefix(a.String()); err == nil {
+				visit(i.Name, netip.PrefixFrom(p.Addr().Unmap(), p.Bits()))
 			}
-			all = append(all, netip.PrefixFrom(p.Addr().Unmap(), p.Bits()))
 		}
 	}
-	return all, nil
+	return nil
 }
 
 // isOverlay reports whether an interface is an overlay: the site's, Docker's or another VPN's.

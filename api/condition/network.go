@@ -23,6 +23,24 @@ var (
 		Remedy: "Check that the relay is running and that p2p.relays has the line that it prints. If the network " +
 			"requires a proxy, set HTTPS_PROXY for muster.service.",
 	})
+	RescueFileStale = define(Definition{
+		Code: "RescueFileStale", Severity: Warning,
+		Message: "The rescue file cannot be updated: {error}. In rescue mode, the machine may be unreachable or accept " +
+			"former users.",
+		Remedy: "Check that /oem is writable and has free space.",
+	})
+	LinkLocalOnly = define(Definition{
+		Code: "LinkLocalOnly", Severity: Warning,
+		Message: "This machine has only link-local addresses (on {interfaces}), which Muster does not use, so it " +
+			"cannot reach other nodes.",
+		Remedy: "Provide DHCP, or router advertisements with a global or unique local IPv6 prefix, or set a static address.",
+	})
+	PodEgressUnavailable = define(Definition{
+		Code: "PodEgressUnavailable", Severity: Warning,
+		Message: "This machine has only IPv6 addresses, and pods have only IPv4 addresses ({range}). Its pods cannot " +
+			"reach the LAN, the Internet or upstream DNS servers.",
+		Remedy: "Give the LAN IPv4, or run such pods with hostNetwork: true and dnsPolicy: Default.",
+	})
 	DHCPPending = define(Definition{
 		Code: "DHCPPending", Severity: Pending,
 		Message: "{interface} has no address. In {remaining} this node will fall back to its previous address " +

@@ -80,10 +80,6 @@ func newQueryCommands() []*cobra.Command {
 			Use: "events", Args: cobra.NoArgs,
 			Short: "List this node's events, oldest first",
 		}, queryEndpoint(api.GetEvents), api.WriteEvents),
-		queryCommand(&cobra.Command{
-			Use: "logs", Args: cobra.NoArgs, Aliases: []string{"log"},
-			Short:   "Print the agent's logs from the last six hours",
-			Example: "  muster --site berlin --node kiosk-7 logs | grep -i level=error",
-		}, queryEndpoint(api.GetLog), api.WriteLog),
+		newLogsCommand(),
 	}
 }

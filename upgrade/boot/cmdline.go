@@ -41,8 +41,8 @@ type CommandLine struct {
 // inMemory reports whether the slot file is in the initramfs ([RootInMemory]).
 func (c CommandLine) inMemory() bool { return c.Label == "" && c.URL == "" }
 
-// ParseCommandLine parses the contents of /proc/cmdline. As in the kernel, the last duplicate of a parameter wins.
-func ParseCommandLine(line string) (CommandLine, error) {
+// Parameters returns the parameters in the contents of /proc/cmdline. As in the kernel, the last duplicate wins.
+func Parameters(line string) map[string]string {
 	values := map[string]string{}
 	for _, word := range splitWords(line) {
 		if word == "--" {
@@ -51,6 +51,12 @@ func ParseCommandLine(line string) (CommandLine, error) {
 		key, value, _ := strings.Cut(word, "=")
 		values[key] = value
 	}
+	return values
+}
+
+// ParseCommandLine parses the contents of /proc/cmdline.
+func ParseCommandLine(line string) (CommandLine, error) {
+	values := Parameters(line)
 	_, reset := values["muster.reset"]
 	c := CommandLine{
 		FS: strings.ToLower(values["muster.fs"]), File: values["cos-img/filename"], Slot: values["muster.slot"],

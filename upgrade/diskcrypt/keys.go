@@ -48,6 +48,10 @@ type Keys struct {
 	OEM string // where COS_OEM is mounted
 	// Notify shows a message on the console.
 	Notify func(text string)
+	// Stalled is called if the disk has been locked for StallTimeout without input on a console, unless that is zero. If
+	// it returns, the wait continues.
+	Stalled      func(reason string)
+	StallTimeout time.Duration
 
 	consoles    []string                                 // where a user may type the recovery key
 	openSealer  func() (unlock.Sealer, error)            // the machine's TPM
@@ -96,8 +100,11 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 	status, listening := "waiting for the disk key", false
 	remind := time.NewTimer(k.promptDelay)
 	defer remind.Stop()
+	stalled := k.stallTimer()
 	for {
 		select {
+		case <-stalled:
+			k.Stalled(status)
 		case key := <-keys:
 			err := open(ctx, key)
 			if !errors.Is(err, ErrWrongKey) {
@@ -123,6 +130,7 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 				"(docs/guides/encryption.md).")
 			remind.Reset(reminderInterval)
 		case word := <-typed:
+			stalled = k.stallTimer()
 			key := parseRecoveryKey(word)
 			if err := open(ctx, key); err != nil {
 				k.Notify(err.Error())
@@ -139,6 +147,13 @@ func (k *Keys) unlock(serveCtx context.Context, what string, open openFunc) erro
 			return ctx.Err()
 		}
 	}
+}
+
+func (k *Keys) stallTimer() <-chan time.Time {
+	if k.StallTimeout <= 0 {
+		return nil
+	}
+	return time.After(k.StallTimeout)
 }
 
 // findKey retries until it can send the disk key to keys. It sends the reason for each failure to reasons.

@@ -13,6 +13,7 @@ func AddCommands(root *cobra.Command) {
 	root.AddCommand(
 		newMeshRelayCommand(), newVPNDeviceCommand(), newTiebreakerCommand(), newStateCommand(), newDriftCommand(),
 		newStagesCommand(), newBackgroundCommand(), newFeaturesCommand(), newDiskCommand(), newStagingWorkerCommand(),
+		newRescueCommand(),
 	)
 	for _, c := range []*cobra.Command{
 		newAgentCommand(), newJoinCommand(), newWithdrawCommand(), newPairCommand(), newUpgradeCommand(),

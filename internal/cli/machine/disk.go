@@ -31,6 +31,7 @@ this machine to unlock their own disks.`,
 		RunE: func(c *cobra.Command, args []string) error {
 			p := diskcrypt.New(args[0], args[1], oemDir)
 			p.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
+			rescueWhenStalled(&p.Keys)
 			var owners []string
 			stages, err := config.LoadStages(stageSources(nil))
 			if err == nil {
@@ -59,6 +60,7 @@ this machine to unlock their own disks.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			s := diskcrypt.NewSecrets(oemDir)
 			s.Notify = func(text string) { fmt.Fprintln(c.OutOrStdout(), text) }
+			rescueWhenStalled(&s.Keys)
 			ctx := c.Context()
 			if timeout > 0 {
 				var cancel context.CancelFunc

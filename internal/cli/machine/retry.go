@@ -14,6 +14,7 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade"
+	"github.com/muster-edge/muster/upgrade/diskcrypt"
 )
 
 // newRetryCommand returns the command that muster-recovery.timer runs.
@@ -23,7 +24,8 @@ func newRetryCommand() *cobra.Command {
 		Short: "Reboot a machine that booted into a degraded state (run by muster-recovery.timer)",
 		Long: `Reboot a machine that fell back to the recovery system or could not mount its data
 partition, so that it retries its A/B slots or checks the partition again. The reboot is
-skipped while a user is logged in or an upgrade or reset is in progress.`,
+skipped while a user is logged in or an upgrade or reset is in progress, and for six
+hours while the disk stays locked.`,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if user := loggedInUser("/run/systemd/sessions"); user != "" {
 				fmt.Fprintf(c.OutOrStdout(), "not rebooting: %s is logged in\n", user)
@@ -36,9 +38,12 @@ skipped while a user is logged in or an upgrade or reset is in progress.`,
 				fmt.Fprintln(c.OutOrStdout(), "the data partition is not mounted; rebooting to check it again")
 				return restartMachine(c.Context())
 			}
-			m, _, err := bootedMachine()
+			m, boot, err := bootedMachine()
 			if err != nil {
 				return err
+			}
+			if _, isLocked := diskcrypt.LockedReason(oemDir); isLocked && boot.Slot == upgrade.Recovery {
+				return retryLocked(c)
 			}
 			err = m.RetrySlots(c.Context(), upgrade.Options{})
 			if errors.Is(err, upgrade.ErrRefused) || errors.Is(err, upgrade.ErrBusy) || c.Context().Err() != nil {

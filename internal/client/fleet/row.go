@@ -22,6 +22,7 @@ type State string
 // The states of a site.
 const (
 	StateConflict State = "conflict" // machines with its token are not the pinned ones
+	StateRescue   State = "rescue"   // a machine runs no agent, and waits to be repaired
 	StateDegraded State = "degraded" // it responds, and reports a problem
 	StateRefused  State = "refused"  // it does not accept the user's key
 	StateError    State = "error"    // the query failed for another reason
@@ -34,7 +35,8 @@ const (
 
 // States lists all states, the most urgent first.
 var States = []State{
-	StateConflict, StateDegraded, StateRefused, StateError, StateOffline, StateUnknown, StateForming, StateNew, StateHealthy,
+	StateConflict, StateRescue, StateDegraded, StateRefused, StateError, StateOffline, StateUnknown,
+	StateForming, StateNew, StateHealthy,
 }
 
 // Row is a site as `muster sites -o json` shows it.
@@ -46,6 +48,8 @@ type Row struct {
 	// Summary is the last authenticated response, and SeenAt its time. They remain while the site is offline.
 	Summary api.Summary `json:"summary,omitzero"`
 	SeenAt  time.Time   `json:"seen_at,omitzero"`
+	// Rescues are the nodes in rescue mode.
+	Rescues []RescueRow `json:"rescues,omitempty"`
 	// CheckedAt is the time of the last attempt.
 	CheckedAt time.Time `json:"checked_at,omitzero"`
 }

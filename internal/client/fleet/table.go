@@ -99,9 +99,13 @@ func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptio
 		for _, m := range machines {
 			present += fmt.Sprintf("%s:%d ", m.ID, m.Counter)
 		}
+		rescues := presence.Rescues(site)
+		for _, r := range rescues {
+			present += r.ID.String() + " "
+		}
 		due := e.isDue(present, opts)
 		if due {
-			e = entry{t.check(ctx, site, presence, e.Row), present}
+			e = entry{t.withRescues(ctx, t.check(ctx, site, presence, e.Row), site, rescues), present}
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/vpn"
 )
 
@@ -82,6 +83,27 @@ func (ifs Interfaces) CheckLAN() (condition.Condition, error) {
 		addresses = append(addresses, LinkWith(p.Addr())+" "+p.String())
 	}
 	return condition.LANNotFound.New("lan", ifs.LAN, "addresses", addresses), nil
+}
+
+// CheckFamilies returns a condition if this machine's addresses are all link-local, or are useless to its pods.
+func (ifs Interfaces) CheckFamilies() (condition.Condition, error) {
+	all, err := ifs.All()
+	if err != nil || len(all) > 0 {
+		return checkPodEgress(all, ifs.local.policy()), err
+	}
+	names, err := vpn.LinkLocalInterfaces()
+	if len(names) == 0 {
+		return condition.Condition{}, err
+	}
+	return condition.LinkLocalOnly.New("interfaces", names), nil
+}
+
+func checkPodEgress(own []netip.Prefix, policy roles.Policy) condition.Condition {
+	isIPv6Only := len(own) > 0 && !slices.ContainsFunc(own, func(p netip.Prefix) bool { return p.Addr().Is4() })
+	if pods := policy.KubernetesNetworks()[0]; isIPv6Only && policy.Kubernetes && pods.Addr().Is4() {
+		return condition.PodEgressUnavailable.New("range", pods.String())
+	}
+	return condition.Condition{}
 }
 
 // ChooseLANAddress returns the known address, or else the first that no peer also claims. It prefers IPv4.

@@ -5,6 +5,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/roles"
 )
 
 func prefixes(texts ...string) []netip.Prefix {
@@ -52,4 +55,13 @@ func TestChooseLANAddress_PrefersKnownAddress(t *testing.T) {
 	}
 	_, err := ChooseLANAddress(nil, first.Addr(), neverClaimed)
 	require.Error(t, err)
+}
+
+func TestCheckPodEgress_WarnsOnlyOfIPv4PodsOnIPv6OnlyMachine(t *testing.T) {
+	ipv6, k3s := prefixes("fd00::1/64"), roles.Policy{Kubernetes: true}
+	require.Equal(t, condition.PodEgressUnavailable, checkPodEgress(ipv6, k3s).Code)
+	require.Zero(t, checkPodEgress(prefixes("fd00::1/64", "192.168.1.5/24"), k3s))
+	require.Zero(t, checkPodEgress(nil, k3s))
+	require.Zero(t, checkPodEgress(ipv6, roles.Policy{}))
+	require.Zero(t, checkPodEgress(ipv6, roles.Policy{Kubernetes: true, Pods: netip.MustParsePrefix("fd42::/56")}))
 }

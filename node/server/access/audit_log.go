@@ -99,7 +99,10 @@ func (l *AuditLog) record(r *http.Request, caller *api.Caller, peer, outcome str
 	}
 	e.Target = truncate(e.Target)
 	rejected := outcome == outcomeRefused || outcome == outcomeUsageError
-	readOnly := route.ReadOnly || caller.DryRun || rejected
+	l.add(e, route.ReadOnly || caller.DryRun || rejected)
+}
+
+func (l *AuditLog) add(e api.AuditEntry, readOnly bool) {
 	if err := l.write(e, readOnly); err != nil { // a full disk loses the entry but does not fail the request
 		l.log.Warn("failed to write audit log entry", "peer", e.Peer,
 			"request", strings.Join([]string{e.User, e.Route, e.Target, e.Outcome}, " "), "error", err)

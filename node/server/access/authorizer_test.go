@@ -56,12 +56,13 @@ func TestAuthorizer_EnforcesLevelOfEveryRoute(t *testing.T) {
 		"viola": `GET /v1/me, GET /v1/site, GET /v1/status, GET /v1/nodes, GET /v1/events, GET /v1/ledger, GET /v1/ledger/recovery, GET /v1/policy,
 			GET /v1/dns, GET /v1/rollout, GET /v1/snapshots, GET /v1/restore, GET /v1/users, GET /v1/stats, GET /metrics,
 			GET /v1/configuration, GET /v1/summary,
-			POST /v1/kubernetes/certificate`,
-		"olaf": `GET /v1/log, PUT /v1/dns/{name}, DELETE /v1/dns/{name}, POST /v1/change, POST /v1/reboot, POST /v1/rollout,
+			POST /v1/kubernetes/certificate, GET /v1/rescue`,
+		"olaf": `GET /v1/journal, GET /v1/log, PUT /v1/dns/{name}, DELETE /v1/dns/{name}, POST /v1/change, POST /v1/reboot, POST /v1/rollout,
 			POST /v1/snapshots, POST /v1/out-of-service`,
 		"anna": `PATCH /v1/policy, GET /v1/token, POST /v1/token, POST /v1/token/rotations/{name}, POST /v1/revoke, POST /v1/site/merge,
 			POST /v1/restore, GET /v1/snapshots/key, GET /v1/recovery-key/{node}, DELETE /v1/snapshots/{name}, POST /v1/users, DELETE /v1/users/{id}, GET /v1/audit,
-			GET /v1/configuration/text, POST /v1/configuration, POST /v1/approvals, POST /v1/ledger/confirmation`,
+			GET /v1/configuration/text, POST /v1/configuration, POST /v1/approvals, POST /v1/ledger/confirmation,
+			GET /v1/ssh/host-keys`,
 		"nobody": `GET /v1/kubeconfig, POST /v1/ledger/recover, POST /v1/ledger/follow, POST /v1/site/abandon`,
 	}
 	rank := []string{"stranger", "odd", "viola", "olaf", "anna", "nobody"}

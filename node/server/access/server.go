@@ -35,12 +35,14 @@ type Host interface {
 	RemoveHandler(protocol.ID)
 }
 
-// Server serves the API and the Kubernetes tunnel to remote users.
+// Server serves the API and the tunnels to Kubernetes and SSH to remote users.
 type Server struct {
-	host     Host
-	listener *streamListener
-	server   *api.Server
-	tunnel   *tunnel
+	host       Host
+	listener   *streamListener
+	server     *api.Server
+	tunnel     *tunnel // to Kubernetes
+	ssh        *tunnel
+	authorizer *Authorizer
 
 	// levels are the users' access levels at the last run. downgradedAt is when one of them was removed or reduced.
 	levels       map[roles.NodeID]roles.AccessLevel
@@ -52,12 +54,16 @@ func Serve(host Host, authorizer *Authorizer, log *slog.Logger) *Server {
 	l := &streamListener{
 		limiter: p2p.NewLimiter(maxRequests, maxRequestsPerPeer), streams: make(chan net.Conn), closed: make(chan struct{}),
 	}
-	t := newTunnel(apiServerAddr, log)
+	s := &Server{
+		host: host, listener: l, authorizer: authorizer, tunnel: newTunnel(apiServerAddr, log), ssh: newTunnel(sshAddr, log),
+		server: api.ServeOn(l, &http.Server{
+			Handler: authorizer, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		}, log),
+	}
 	host.Handle(api.Protocol, p2p.AccessUser, l.handleStream)
-	host.Handle(api.KubernetesProtocol, p2p.AccessUser, t.handleStream)
-	return &Server{host: host, listener: l, tunnel: t, server: api.ServeOn(l, &http.Server{
-		Handler: authorizer, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
-	}, log)}
+	host.Handle(api.KubernetesProtocol, p2p.AccessUser, s.tunnel.handleStream)
+	host.Handle(api.SSHProtocol, p2p.AccessUser, s.handleSSH)
+	return s
 }
 
 // interruptDelay exceeds the time that a role change needs to reach Kubernetes's RBAC, so that new connections get the
@@ -68,13 +74,13 @@ const interruptDelay = 15 * time.Second
 func (*Server) Info() controller.Info {
 	return controller.Info{
 		Name: "user-sessions", Scope: controller.Member, Period: 5 * time.Second,
-		Description: "Closes tunnels to Kubernetes after a user's role is removed or reduced.",
+		Description: "Closes tunnels to Kubernetes and SSH after a user's role is removed or reduced.",
 	}
 }
 
 // Reconcile closes all tunnels to Kubernetes after a user's role was removed or reduced. Kubernetes authorizes a
 // request only when it starts, so a shell in a pod would stay open for hours. The affected tunnel cannot be singled
-// out: the session may run through another user's laptop.
+// out: the session may run through another user's laptop. SSH tunnels are closed at once, and only those of that user.
 func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.List, error) {
 	levels := map[roles.NodeID]roles.AccessLevel{}
 	for id, user := range roles.All[roles.User](now.View, roles.PrefixUser) {
@@ -83,6 +89,7 @@ func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.Lis
 	for id, before := range s.levels {
 		if !levels[id].Includes(before) {
 			s.downgradedAt = time.Now()
+			s.ssh.interruptUser(id)
 		}
 	}
 	if s.levels = levels; !s.downgradedAt.IsZero() && time.Since(s.downgradedAt) >= interruptDelay {
@@ -96,7 +103,9 @@ func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.Lis
 func (s *Server) Close() error {
 	s.host.RemoveHandler(api.Protocol)
 	s.host.RemoveHandler(api.KubernetesProtocol)
+	s.host.RemoveHandler(api.SSHProtocol)
 	s.tunnel.close()
+	s.ssh.close()
 	return s.server.Close()
 }
 

@@ -12,16 +12,16 @@ import (
 
 	"github.com/muster-edge/muster/node/k3s/upstream"
 	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/roles"
 )
 
 // apiServerAddr is the loopback address of a master's API server.
 const apiServerAddr = "127.0.0.1:" + upstream.APIPort
 
-// dialTimeout limits the connection to the API server.
+// dialTimeout limits the connection to the target.
 const dialTimeout = 5 * time.Second
 
-// tunnel forwards users' connections to the local API server. Kubernetes authenticates them by their client
-// certificates.
+// tunnel forwards users' connections to a local server, which authenticates them again.
 type tunnel struct {
 	target  string
 	limiter *p2p.Limiter
@@ -47,7 +47,7 @@ func (t *tunnel) handleStream(s network.Stream) {
 	t.wg.Add(1)
 	defer t.wg.Done()
 	if err := t.forward(s); err != nil {
-		t.log.Debug("user connection to Kubernetes failed", "peer", s.Conn().RemotePeer().String(), "error", err)
+		t.log.Debug("tunnel failed", "protocol", string(s.Protocol()), "peer", s.Conn().RemotePeer().String(), "error", err)
 		_ = s.Reset() // signals the failure to the client
 	}
 }
@@ -85,6 +85,17 @@ func (t *tunnel) interrupt() {
 	defer t.mu.Unlock()
 	for _, cancel := range t.conns {
 		cancel()
+	}
+}
+
+// interruptUser resets one user's connections.
+func (t *tunnel) interruptUser(id roles.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for s, cancel := range t.conns {
+		if s.Conn().RemotePeer().String() == string(id) {
+			cancel()
+		}
 	}
 }
 

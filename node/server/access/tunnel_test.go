@@ -129,7 +129,7 @@ func TestAccessServer_ClosesTunnelsAfterRoleDowngrade(t *testing.T) {
 		tun := newTunnel("", slog.New(slog.DiscardHandler))
 		broken := 0
 		tun.conns[nil] = func() { broken++ }
-		s := &Server{tunnel: tun}
+		s := &Server{tunnel: tun, ssh: &tunnel{}}
 		// setLevel sets anna's role in the ledger and reconciles for longer than interruptDelay.
 		setLevel := func(anna roles.AccessLevel) {
 			view := decisions.NewView(1, sitetest.Record(t, roles.UserKey("anna"), 1, roles.User{Level: anna}))

@@ -1,0 +1,32 @@
+package node
+
+import (
+	"context"
+	"slices"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/node/rescue"
+	"github.com/muster-edge/muster/node/server/access"
+)
+
+func (a *Agent) rescueWriter() *rescue.Writer {
+	w := &rescue.Writer{Identity: a.identity, Relays: a.opts.Config.P2P.Relays, Config: a.configStore}
+	if a.bootAssessor != nil {
+		w.OEM = a.opts.OEMDir
+	}
+	return w
+}
+
+// auditEntries returns the audit logs of the agent and of the rescue service, oldest entry first.
+func (a *Agent) auditEntries(context.Context, api.Empty) ([]api.AuditEntry, error) {
+	all, err := a.audit.Entries()
+	if err != nil || a.opts.OEMDir == "" {
+		return all, err
+	}
+	rescued, err := access.NewAuditLog(rescue.AuditDir(a.opts.OEMDir), a.log).Entries()
+	if len(rescued) > 0 {
+		all = append(all, rescued...)
+		slices.SortStableFunc(all, func(a, b api.AuditEntry) int { return a.Time.Compare(b.Time) })
+	}
+	return all, err
+}

@@ -1,0 +1,133 @@
+package rescue
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade/boot"
+)
+
+type onTrial bool
+
+func (o onTrial) OnTrial() bool { return bool(o) }
+
+func newWriter(t *testing.T) *Writer {
+	node, err := identity.FromSeed(make([]byte, 32))
+	require.NoError(t, err)
+	return &Writer{OEM: t.TempDir(), Identity: node, Relays: []string{"relay"}, Config: onTrial(false)}
+}
+
+// write reconciles with one admin, and returns the file.
+func write(t *testing.T, w *Writer, admin string) File {
+	t.Helper()
+	user := roles.User{Name: admin, Level: roles.LevelAdmin}
+	view := decisions.NewView(1, sitetest.Record(t, roles.UserKey(roles.NodeID(admin)), 1, user))
+	conditions, err := w.Reconcile(t.Context(), &site.Snapshot{View: view})
+	require.NoError(t, err)
+	require.Empty(t, conditions)
+	f, _ := Read(w.OEM)
+	return f
+}
+
+// Recovery images are rarely upgraded, so this text may only gain fields.
+func TestWriter_WritesFrozenFormat(t *testing.T) {
+	t.Setenv("HTTPS_PROXY", "http://proxy:3128")
+	t.Setenv("NO_PROXY", "localhost")
+	w := newWriter(t)
+	write(t, w, "anna")
+	text, err := os.ReadFile(Path(w.OEM))
+	require.NoError(t, err)
+	require.JSONEq(t, `{"version": 1, "seed": "pqLjsvUzr6VnwtRZSAIJdgLqBFUNQgbLBfc9UqcLYto=",
+		"tag": "rescue:4kx6nXTN:jgIq76kf36ndWXLiR/+l9bMWli3QB613y4R2L38RkAHkPvrw9qrbxuYh2/Cb0SrlPfQUqi62F8xbAIHS0SkADA",
+		"relays": ["relay"], "proxy": "http://proxy:3128", "no_proxy": "localhost",
+		"users": {"anna": {"name": "anna", "role": "admin"}}}`, string(text))
+}
+
+func TestWriter_RestoresSameKeyAfterCorruption(t *testing.T) {
+	w := newWriter(t)
+	before := write(t, w, "anna")
+	require.NoError(t, os.Truncate(Path(w.OEM), 20))
+	_, err := Read(w.OEM)
+	require.Error(t, err)
+	require.Equal(t, before, write(t, w, "anna"))
+}
+
+func TestWriter_KeepsRelaysButNotUsersDuringConfigurationTrial(t *testing.T) {
+	w := newWriter(t)
+	write(t, w, "anna")
+	w.Relays, w.Config = nil, onTrial(true)
+	f := write(t, w, "bob")
+	require.Equal(t, []string{"relay"}, f.Relays)
+	require.NotContains(t, f.Users, roles.NodeID("anna"))
+
+	w.Config = onTrial(false)
+	for range 2 {
+		write(t, w, "bob")
+		require.NoFileExists(t, Path(w.OEM))
+	}
+}
+
+func TestWriter_OmitsProxyLoginOnEncryptedDisk(t *testing.T) {
+	for proxy, want := range map[string]string{"http://u:S3@cret@proxy:3128": "http://proxy:3128", "u:S3cret@proxy": "proxy"} {
+		t.Setenv("HTTPS_PROXY", proxy)
+		w := newWriter(t)
+		require.Equal(t, proxy, write(t, w, "anna").Proxy)
+		require.NoError(t, os.Mkdir(filepath.Join(w.OEM, boot.SecretsDir), 0o700))
+		require.Equal(t, want, write(t, w, "anna").Proxy)
+	}
+}
+
+func TestWriter_ReportsUnwritableFile(t *testing.T) {
+	w := newWriter(t)
+	require.NoError(t, os.WriteFile(filepath.Dir(Path(w.OEM)), nil, 0o600))
+	conditions, err := w.Reconcile(t.Context(), &site.Snapshot{View: decisions.NewView(1)})
+	require.NoError(t, err)
+	require.Equal(t, condition.RescueFileStale, conditions[0].Code)
+}
+
+// flakyMachine has an agent that responds to the probes at which pattern, repeated, has a plus.
+type flakyMachine struct {
+	state   api.RescueState
+	pattern string
+	probes  int
+}
+
+func (m *flakyMachine) Status() api.Rescue { return api.Rescue{State: m.state} }
+
+func (m *flakyMachine) AgentResponds(context.Context) bool {
+	m.probes++
+	return m.pattern[(m.probes-1)%len(m.pattern)] == '+'
+}
+
+func TestService_IsNeededInRecoveryOrWhileAgentKeepsFailing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		restart := "---" + strings.Repeat("+", probesPerRound)
+		for pattern, want := range map[string]bool{"+": false, restart: false, "-": true, "-+": true} {
+			require.Equal(t, want, isNeeded(t.Context(), &flakyMachine{state: api.RescueAgentDown, pattern: pattern}), pattern)
+		}
+		require.True(t, isNeeded(t.Context(), &flakyMachine{state: api.RescueLocked}))
+	})
+}
+
+func FuzzRescueFile(f *testing.F) {
+	f.Add([]byte(`{"version":1,"seed":"AA==","relays":["x"],"users":{"a":{"role":"admin"}}}`))
+	f.Fuzz(func(_ *testing.T, text []byte) {
+		if file, err := parse(text); err == nil {
+			file.registration()
+			_, _ = identity.FromSeed(file.Seed)
+		}
+	})
+}

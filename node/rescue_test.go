@@ -1,0 +1,92 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/client/fleet"
+	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/node/rescue"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/roles"
+)
+
+type lockedMachine struct{}
+
+func (lockedMachine) AgentResponds(context.Context) bool { return false }
+
+func (lockedMachine) Status() api.Rescue {
+	return api.Rescue{State: api.RescueLocked, Reason: "The disk is locked."}
+}
+
+func TestRescue_MachineWithoutAgentIsListedAndAuditsItsUsers(t *testing.T) {
+	r, ctx, token := relaytest.Start(t), t.Context(), testToken(t)
+	a := newTestAgent(t, "kiosk", loopbackConfig(token, "", 1)+"  relays: ["+r.Spec.String()+"]\n")
+	a.opts.OEMDir, a.opts.Slots = t.TempDir(), trialSlots{}
+	a.opts.Reboot = func(context.Context) error { return errors.New("never") }
+	a.start()
+	a.waitUntil("it is a master", func() bool { return a.status().Role.IsMaster() })
+	root := a.client()
+	defer root.Close()
+	laptop := remote.Config{Dir: t.TempDir()}
+	key, err := laptop.Key()
+	require.NoError(t, err)
+	user := api.UserRequest{ID: key.ID().String(), Name: "olaf", Role: roles.LevelOperator, Hours: 24}
+	a.waitUntil("users can be added", func() bool { return do(root, api.AddUser, user) == nil })
+	a.waitUntil("the rescue file has the user", func() bool { f, _ := rescue.Read(a.opts.OEMDir); return len(f.Users) == 1 })
+	site, err := api.Call(ctx, root, api.GetSite, nil)
+	require.NoError(t, err)
+	site.MDNSLabel = ""
+	require.NoError(t, laptop.SaveSite(site))
+	text, err := os.ReadFile(rescue.Path(a.opts.OEMDir))
+	require.NoError(t, err)
+	require.NotContains(t, string(text), token)
+
+	// The agent keeps running, as if the rescue file were on a stolen copy of the disk.
+	serviceCtx, stop := context.WithCancel(ctx)
+	done := make(chan error, 1)
+	go func() {
+		done <- rescue.Service{OEM: a.opts.OEMDir, Machine: lockedMachine{}, Log: a.log}.Run(serviceCtx)
+	}()
+	defer func() { stop(); require.NoError(t, <-done) }()
+	var found remote.Rescue
+	a.waitUntil("the relay lists the rescue key", func() bool {
+		presence, _ := laptop.Presence(ctx, site)
+		found, err = presence.FindRescue(site, "kiosk")
+		return err == nil
+	})
+	table, sites := fleet.OpenTable(laptop), []api.Site{site}
+	require.NoError(t, table.Refresh(ctx, sites, fleet.RefreshOptions{}))
+	row := table.Rows(sites)[0]
+	require.Equal(t, fleet.StateRescue, row.State)
+	require.Equal(t, api.RescueLocked, row.Rescues[0].State)
+	require.Contains(t, row.Reason, "kiosk: The disk is locked.")
+	require.Equal(t, identity.StatusUnknown, a.membershipStatus(found.ID), "the rescue key has no access to the site")
+
+	connection := laptop.RescueConnection(site, found)
+	defer connection.Close()
+	client := connection.Client()
+	defer client.Close()
+	requireExit(t, api.ExitRefused, do(client, api.GetSSHHostKeys, nil))
+	if tunnel, err := connection.OpenSSH(ctx); err == nil {
+		_, err = io.ReadAll(tunnel)
+		require.Error(t, err)
+	}
+	audit, err := api.Call(ctx, root, api.GetAudit, nil)
+	require.NoError(t, err)
+	require.True(t, slices.ContainsFunc(audit, func(e api.AuditEntry) bool { return e.Route == "SSH" && e.Outcome == "refused" }))
+
+	unknown, err := remote.Config{Dir: t.TempDir()}.Key()
+	require.NoError(t, err)
+	_, err = relay.Client{Key: unknown}.Call(ctx, r.Spec.Public(), found.ID)
+	require.ErrorIs(t, err, relay.ErrRefused)
+}
