@@ -75,6 +75,7 @@ nav:
           - guides/monitoring.md
           - guides/troubleshooting.md
           - guides/debug-node.md
+          - guides/remote-repair.md
   - Reference:
       - reference/cli.md
       - Configuration reference: reference/configuration.md

@@ -39,3 +39,6 @@ func startTPM(ctx context.Context, socket string) error {
 		}
 	}
 }
+
+// ClearTPM erases the TPM's keys, as its firmware menu would. The machine must be off.
+func (m *Machine) ClearTPM() error { return os.RemoveAll(filepath.Dir(m.paths().tpm)) }

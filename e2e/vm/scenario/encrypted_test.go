@@ -397,11 +397,16 @@ func requireLocked(t *testing.T, disk, key, secret string) {
 // setNextBoot selects a slot for the next boot only, like the boot menu.
 func (m *machine) setNextBoot(slot string) {
 	m.t.Helper()
+	m.editBootEnv(func(env *grub.Env) { env.NextEntry = slot })
+}
+
+func (m *machine) editBootEnv(edit func(*grub.Env)) {
+	m.t.Helper()
 	block, err := base64.StdEncoding.DecodeString(m.sh("base64 -w 0 /oem/grubenv"))
 	require.NoError(m.t, err)
 	env, err := grub.DecodeEnv(block)
 	require.NoError(m.t, err)
-	env.NextEntry = slot
+	edit(&env)
 	block, err = env.Encode()
 	require.NoError(m.t, err)
 	m.sh("echo " + base64.StdEncoding.EncodeToString(block) + " | base64 -d | dd of=/oem/grubenv conv=notrunc,fsync status=none")
