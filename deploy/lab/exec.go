@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -70,7 +71,7 @@ func (s *state) runInNamespace(ctx context.Context, n *node, c Command) error {
 	cmd := exec.CommandContext(ctx, path)
 	cmd.Args = c.Args
 	cmd.Dir = "/root"
-	cmd.Env = append(nodeEnviron(n.HardwareID, s.Env), c.Env...)
+	cmd.Env = nodeEnviron(n.HardwareID, slices.Concat(s.Env, n.Env, c.Env))
 	if term := os.Getenv("TERM"); term != "" {
 		cmd.Env = append(cmd.Env, "TERM="+term)
 	}

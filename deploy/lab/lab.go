@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sync/errgroup"
@@ -143,7 +144,7 @@ func (l *Lab) addNodes(
 	for range count {
 		n := &node{Number: len(s.Nodes) + 1, HardwareID: newHardwareID()}
 		n.Name = nodeName(n.Number)
-		n.NAT = l.opts.NAT[n.Name]
+		n.NAT, n.Env = l.opts.NAT[n.Name], l.opts.NodeEnv[n.Name]
 		if err := makeNodeDir(l.NodeDir(n.Name)); err != nil {
 			return err
 		}
@@ -250,7 +251,7 @@ func (l *Lab) task(s *state, n *node) *nodeTask {
 	return &nodeTask{
 		Dir: l.NodeDir(n.Name), Log: l.logPath(n.Name), Addr: n.addr(s.Subnet), Subnet: s.Subnet, NoDHCP: s.NoDHCP,
 		NAT: n.NAT != NATNone, Hostname: l.hostname(n.Name),
-		HardwareID: n.HardwareID, Binary: s.Binary, K3s: s.K3s, Binds: s.Binds, Env: s.Env,
+		HardwareID: n.HardwareID, Binary: s.Binary, K3s: s.K3s, Binds: s.Binds, Env: slices.Concat(s.Env, n.Env),
 	}
 }
 

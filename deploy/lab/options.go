@@ -49,6 +49,8 @@ type Options struct {
 	Image string
 	// Env is added to the agent's environment, as KEY=VALUE.
 	Env []string
+	// NodeEnv is added to Env for the named nodes.
+	NodeEnv map[string][]string
 	// Binds maps paths in every node to host files or directories, which are bind-mounted read-only.
 	Binds map[string]string
 	// Sequential starts each node only after the previous agent responds. Otherwise all agents start at the same time.
@@ -90,6 +92,11 @@ func (o *Options) applyDefaults() error {
 	}
 	for name := range o.NodeConfig {
 		if err := checkNode("configuration for", name); err != nil {
+			return err
+		}
+	}
+	for name := range o.NodeEnv {
+		if err := checkNode("environment for", name); err != nil {
 			return err
 		}
 	}

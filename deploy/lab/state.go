@@ -42,8 +42,9 @@ type state struct {
 type node struct {
 	Name         string        `json:"name"`
 	Number       int           `json:"number"`
-	HardwareID   string        `json:"hardware_id"` // emulates the DMI UUID; survives wipes and reboots
-	Init         processID     `json:"init"`        // its PID 1; zero when the power is off
+	HardwareID   string        `json:"hardware_id"`   // emulates the DMI UUID; survives wipes and reboots
+	Init         processID     `json:"init"`          // its PID 1; zero when the power is off
+	Env          []string      `json:"env,omitempty"` // added to the lab's
 	NAT          NAT           `json:"nat,omitempty"`
 	Router       processID     `json:"router,omitzero"` // stays on when the node is off
 	LinkDown     bool          `json:"link_down,omitempty"`
