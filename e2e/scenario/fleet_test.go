@@ -23,7 +23,7 @@ import (
 )
 
 // testFleet has one single-node site on each node except the last, which is the laptop. Each node is behind its own
-// symmetric NAT, and nothing is forwarded. The sites reach the second relay only through an HTTP proxy.
+// symmetric NAT, and nothing is forwarded. The first site uses an HTTP proxy.
 type testFleet struct {
 	*testSite
 	laptop         string
@@ -37,7 +37,7 @@ func startFleet(t *testing.T, sites int, kubernetes bool, change ...func(*lab.Op
 	idle.NoK3s, idle.JoinOnly = true, true
 	f := &testFleet{laptop: fmt.Sprintf("n%d", sites+1)}
 	f.testSite = startSite(t, sites+1, idle, append(change, func(o *lab.Options) {
-		o.Env = append(o.Env, "HTTPS_PROXY=http://switch.lab:3128", "NO_PROXY=switch.lab:443,10.0.0.0/8")
+		o.NodeEnv = map[string][]string{"n1": {"HTTPS_PROXY=http://switch.lab:3128"}}
 		o.NAT = map[string]lab.NAT{}
 		for i := range sites + 1 {
 			o.NAT[fmt.Sprintf("n%d", i+1)] = lab.NATSymmetric
@@ -85,12 +85,12 @@ func (f *testFleet) serveProxy() {
 	require.NoError(f.t, err)
 	namespace, err := os.Open(path)
 	require.NoError(f.t, err)
-	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		runtime.LockOSThread() // the thread ends with the connection's goroutine
 		if unix.Setns(int(namespace.Fd()), unix.CLONE_NEWNET) != nil {
 			panic(http.ErrAbortHandler)
 		}
-		upstream, err := net.Dial("tcp", address.String()+":8443")
+		upstream, err := net.Dial("tcp", net.JoinHostPort(address.String(), r.URL.Port()))
 		if err != nil {
 			panic(http.ErrAbortHandler)
 		}
@@ -186,16 +186,50 @@ func TestLongFleet_IsManagedThroughRelays(t *testing.T) {
 	f.waitSites("all", "all sites are healthy", isHealthy)
 }
 
-func TestLongFleet_ServesKubectlThroughEitherRelay(t *testing.T) {
+// onLaptop runs a program on the laptop with a site's kubeconfig until it succeeds.
+func (f *testFleet) onLaptop(site string, args ...string) {
+	f.t.Helper()
+	f.eventually(readyTimeout, fmt.Sprintf("%q in %s", args, site), func() error {
+		out, err := f.Exec(f.t.Context(), f.laptop, append([]string{"env", "KUBECONFIG=/tmp/" + site}, args...)...)
+		f.t.Logf("%s: $ %s\n%s%v", site, strings.Join(args, " "), out, err)
+		return err
+	})
+}
+
+// An admin's daily work, first with both relays and then with one.
+func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 1, true, withHollowPods)
-	f.waitSites("all", "the site is healthy", isHealthy)
-	f.run(f.laptop, "sh", "-c", "muster --site shop-n1 kubeconfig > /tmp/shop")
-	for _, name := range []string{"before", "after"} {
-		f.eventually(readyTimeout, "kubectl works", func() error {
-			_, err := f.Exec(t.Context(), f.laptop, "k3s", "kubectl", "--kubeconfig", "/tmp/shop", "create", "configmap", name)
-			return err
-		})
-		f.killFirstRelay()
+	f := startFleet(t, 3, true, withHollowPods, withHelm(t), withImage(buildImage(t, "v1", nil)))
+	sites := []string{"shop-n1", "shop-n2", "shop-n3"}
+	f.waitSites("all", "all sites are healthy", isHealthy)
+	f.run(f.laptop, "helm", "create", "/tmp/web")
+	for _, site := range sites {
+		f.run(f.laptop, "sh", "-c", `muster --site "$0" kubeconfig > "/tmp/$0"`, site)
 	}
+
+	operate := func(version string) {
+		for _, site := range sites {
+			f.onLaptop(site, "helm", "upgrade", "--install", "web", "/tmp/web", "--set", "image.tag="+version, "--wait")
+			f.onLaptop(site, "sh", "-c", `kubectl get deployment web -o wide | grep ":$0"`, version)
+		}
+
+		labelled := strings.Replace(f.base, "enabled: true", "enabled: true, args: [--node-label=round="+version+"]", 1)
+		f.muster(api.ExitOK, labelled, "--sites", "all", "config", "apply", "-", "--yes")
+		for _, site := range sites {
+			f.onLaptop(site, "sh", "-c", `kubectl get nodes -l "round=$0" | grep -w Ready`, version)
+		}
+
+		image := buildImage(t, version, nil)
+		for _, site := range sites {
+			f.muster(api.ExitOK, "", "--site", site, "rollout", "start", image, "--soak", "1s")
+		}
+		f.muster(api.ExitOK, "", "--site", sites[0], "rollout", "watch")
+		f.waitSites("all", "the rollouts are done", func(r fleet.Row) bool {
+			return r.IsQuiet() && r.Summary.Versions[version] == 1
+		})
+	}
+	operate("v2")
+	f.killFirstRelay()
+	operate("v3")
+	require.NotZero(t, f.proxied.Load())
 }
