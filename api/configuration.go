@@ -96,6 +96,9 @@ type ConfigurationRequest struct {
 	WorkerSignature string `json:"worker_signature,omitempty"`
 	// Canary is the name or ID of the node that applies the configuration first.
 	Canary string `json:"canary,omitempty"`
+	// KeepValues keeps the site's applications.values if Text does not have that key. If Text is signed, values cannot be
+	// added to it, and the request is refused instead.
+	KeepValues bool `json:"keep_values,omitempty"`
 	// DryRun returns the plan without applying it.
 	DryRun bool `json:"dry_run,omitempty"`
 	// ExpectedID is the ID of the revision that the user saw when confirming. The request is refused if the revision
@@ -109,8 +112,8 @@ type ConfigurationPlan struct {
 	ID string `json:"id,omitempty"`
 	// Diff is a unified diff of the old and the new text, with known secrets redacted.
 	Diff string `json:"diff,omitempty"`
-	// Baseline is the digest of the text that the new one replaces or, if the site has it already, has replaced. Sites
-	// with different baselines have different settings. It is empty if there is no such text.
+	// Baseline is a digest of the settings that the new text replaces or, if the site has it already, has replaced. It
+	// is empty if there were none. It ignores the applications.values that the request keeps.
 	Baseline string `json:"baseline,omitempty"`
 	// Changes are the keys that differ, each with the restart that it requires.
 	Changes []ConfigurationChange `json:"changes,omitempty"`

@@ -5,6 +5,9 @@ import (
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
+// Limits on a [Summary], much of which comes from the facts of workers.
+const MaxSummaryConditions, MaxSummaryVersions = 5, 8
+
 // Summary is one node's view of its whole site, for `muster sites`. It is small, because sites may have metered links.
 type Summary struct {
 	// Site is the site's ID, or empty if the node has no site yet.
@@ -13,7 +16,7 @@ type Summary struct {
 	Proof    []byte `json:"proof,omitempty"`
 	IsMaster bool   `json:"master"`
 
-	// Healthy means that every node is ready, nothing has halted, and the responding node reports no error.
+	// Healthy means that every node is ready, nothing has halted or failed, and the responding node reports no error.
 	Healthy bool `json:"healthy"`
 	Quorum  bool `json:"quorum"`
 	Nodes   int  `json:"nodes"`
@@ -23,7 +26,11 @@ type Summary struct {
 	// Target is the version that the site rolls out. Rollout is empty if there is none.
 	Target  string        `json:"target,omitempty"`
 	Rollout rollout.Phase `json:"rollout,omitempty"`
-	// Config is the start of the configuration's public digest, which sites with the same configuration share.
+	// Application is the version of the application that is installed, or is being installed. It is empty if there is
+	// none.
+	Application      string                  `json:"application,omitempty"`
+	ApplicationState rollout.ApplicationMode `json:"application_state,omitempty"`
+	// Config is a short digest of the configuration, without applications.values and the masters' other settings.
 	Config      string             `json:"config,omitempty"`
 	ConfigState ConfigurationState `json:"config_state,omitempty"`
 	// Drift counts the settings that differ from the policy, and the nodes that deviate from the site's configuration.

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/roles/rollout"
 )
 
 func newLaptop(t *testing.T) (_ remote.Config, key string) {
@@ -98,11 +99,17 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	}
 	require.Empty(t, change(api.ConfigurationApply, original).Diff, "the site's configuration is exactly the base")
 
+	digest := row(anna).Summary.Config
+	change(api.ConfigurationApply, original+"applications.values: {till: {store: 117}}\n")
+	require.Len(t, digest, 8)
+	require.Equal(t, digest, row(anna).Summary.Config, "every site may have its own values")
+
 	// Carl's removal shows when the undo has taken effect.
 	require.NoError(t, do(client, api.RemoveUser, bobKey))
 	next := baseWith("  users:\n" + admin("anna", annaKey) + admin("carl", carlKey))
 	baseline := change(api.ConfigurationApply, next).Baseline
 	waitForUsers("anna", "carl")
+	require.NotEqual(t, digest, row(anna).Summary.Config)
 	require.Equal(t, baseline, change(api.ConfigurationApply, next).Baseline)
 	change(api.ConfigurationUndo, "")
 	waitForUsers("anna")
@@ -111,6 +118,8 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	change(api.ConfigurationApply, baseWith(""))
 	require.NoError(t, do(client, api.AddUser, api.UserRequest{ID: bobKey, Name: "bob", Role: roles.LevelViewer, Hours: 1}))
 	waitForUsers("anna", "bob")
+	bob, _ := a.LookupUser(roles.NodeID(bobKey))
+	require.True(t, bob.Overrides)
 
 	before, err := anna.Site("shop")
 	require.NoError(t, err)
@@ -140,4 +149,14 @@ func TestConfiguredUser_ReachesMachineWithoutSite(t *testing.T) {
 	require.False(t, summary.Healthy)
 	require.NotEmpty(t, summary.Conditions)
 	require.True(t, a.tokens.Current().SiteKey().Verify(member.ID, "", summary.Proof))
+}
+
+func TestSummarize_ReportsApplication(t *testing.T) {
+	for state, healthy := range map[rollout.ApplicationMode]bool{rollout.ModeTrial: true, rollout.ModeFailed: false} {
+		progress := api.Rollout{Application: &api.RolloutApplication{Version: "v9", State: state}}
+		s := summarize(api.Status{Phase: api.PhaseRunning}, []api.Node{{Ready: true}}, progress, api.Configuration{})
+		require.Equal(t, "v9", s.Application)
+		require.Equal(t, state, s.ApplicationState)
+		require.Equal(t, healthy, s.Healthy, state)
+	}
 }

@@ -8,12 +8,10 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/config/trial"
 	"github.com/muster-edge/muster/roles/rollout"
 )
-
-// Limits on a summary, much of which comes from the facts of workers.
-const maxSummaryConditions, maxSummaryVersions = 5, 8
 
 // summary serves [api.GetSummary]. It works without a site, so that users can see why none forms.
 func (a *Agent) summary(ctx context.Context, _ api.Empty) (api.Summary, error) {
@@ -26,27 +24,62 @@ func (a *Agent) summary(ctx context.Context, _ api.Empty) (api.Summary, error) {
 	status := a.view.status()
 	s := summarize(status, a.view.nodes(), progress, configuration)
 	s.Proof = a.tokens.Current().ProveSite(status.ID, status.Site)
-	if configuration.Revision != nil {
-		s.Config = configuration.Revision.Digest
-	} else if _, text, err := a.configReader.SiteConfig(); err == nil {
-		s.Config, _ = trial.PublicDigest(text) // the agent has loaded this text
-	}
-	s.Config = fmt.Sprintf("%.8s", s.Config)
+	s.Config = a.configDigest(ctx, configuration.ID())
 	return s, nil
 }
 
-func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config api.Configuration) api.Summary {
+// cachedDigest is a result of [Agent.configDigest]. The summary is computed every [summaryInterval].
+type cachedDigest struct{ source, digest string }
+
+// configDigest returns [api.Summary.Config] for the site's revision or, if that is "", for this node's file. It returns
+// "" while the text cannot be read.
+func (a *Agent) configDigest(ctx context.Context, revision string) string {
+	_, text, err := a.configReader.SiteConfig()
+	source := cmp.Or(revision, string(text))
+	if last := a.lastConfigDigest.Load(); last != nil && last.source == source {
+		return last.digest
+	}
+	if revision != "" {
+		text, err = a.revisionText(ctx, revision)
+	}
+	if err == nil {
+		text, _, err = config.WorkerPart("the site's configuration", text) // viewers must not be able to guess secrets
+	}
+	if err != nil {
+		return ""
+	}
+	digest := trial.Digest(config.Canonical(text, false))[:8]
+	a.lastConfigDigest.Store(&cachedDigest{source, digest})
+	return digest
+}
+
+func (a *Agent) revisionText(ctx context.Context, revision string) ([]byte, error) {
+	c, err := a.commands()
+	if err != nil {
+		return nil, err
+	}
+	current, err := c.ConfigurationText(ctx, nil)
+	if err == nil && current.ID != revision {
+		err = fmt.Errorf("revision %s was superseded", revision)
+	}
+	return []byte(current.Text), err
+}
+
+func summarize(status api.Status, nodes []api.Node, progress api.Rollout, configuration api.Configuration) api.Summary {
 	s := api.Summary{
 		Site: status.Site, IsMaster: status.Role.IsMaster(), Quorum: status.Quorum, Nodes: len(nodes),
-		Versions: map[string]int{}, ConfigState: config.State,
+		Versions: map[string]int{}, ConfigState: configuration.State,
 	}
 	if progress.Target.Digest != "" {
 		s.Target, s.Rollout = progress.Target.Version, progress.State
 	}
-	all := slices.Concat(status.Conditions, progress.Conditions, config.Conditions)
+	if app := progress.Application; app != nil {
+		s.Application, s.ApplicationState = app.Version, app.State
+	}
+	all := slices.Concat(status.Conditions, progress.Conditions, configuration.Conditions)
 	for _, n := range nodes {
 		version := fmt.Sprintf("%.64s", cmp.Or(n.ImageVersion, n.Version, "unknown"))
-		if s.Versions[version] > 0 || len(s.Versions) < maxSummaryVersions {
+		if s.Versions[version] > 0 || len(s.Versions) < api.MaxSummaryVersions {
 			s.Versions[version]++
 		}
 		isReported := func(r condition.Report) bool { return r.Node == n.ID }
@@ -63,15 +96,16 @@ func summarize(status api.Status, nodes []api.Node, progress api.Rollout, config
 			s.Drift++
 		}
 	}
-	for _, m := range config.Machines {
+	for _, m := range configuration.Machines {
 		if m.Step == api.ConfigurationLocal || m.Step == api.ConfigurationPartial {
 			s.Drift++
 		}
 	}
-	halted := s.Rollout == rollout.PhaseHalted || config.State == api.ConfigurationHalted
-	s.Healthy = status.Healthy() && s.Ready == s.Nodes && !halted
+	halted := s.Rollout == rollout.PhaseHalted || configuration.State == api.ConfigurationHalted
+	failed := halted || s.ApplicationState == rollout.ModeFailed // it stays failed after `muster rollout stop`
+	s.Healthy = status.Healthy() && s.Ready == s.Nodes && !failed
 	all = slices.Concat(
 		all.WithSeverity(condition.Error), all.WithSeverity(condition.Pending), all.WithSeverity(condition.Warning))
-	s.Conditions = append(condition.Reports{}, all[:min(len(all), maxSummaryConditions)]...)
+	s.Conditions = append(condition.Reports{}, all[:min(len(all), api.MaxSummaryConditions)]...)
 	return s
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -39,6 +40,10 @@ func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 	if steps < 1 {
 		return nil, nil
 	}
+	tombstone, err := roles.EncodeRecord(roles.FormerUser{})
+	if err != nil {
+		return nil, err
+	}
 	var txn decisions.Txn
 	var expired []string
 	for _, e := range s.View.List(roles.PrefixUser) {
@@ -52,6 +57,9 @@ func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		txn = txn.If(e.Key, e.Index)
 		if user.Value.TTLSteps -= steps; user.Value.TTLSteps < 1 {
 			txn, expired = txn.Delete(e.Key), append(expired, user.Value.Name)
+			if user.Value.Overrides {
+				txn = txn.Set(roles.FormerUserKey(roles.NodeID(strings.TrimPrefix(e.Key, roles.PrefixUser))), tombstone)
+			}
 			continue
 		}
 		value, err := user.Encode()

@@ -20,7 +20,7 @@ import (
 )
 
 // UserSync mirrors p2p.users into the ledger. It leaves alone the keys that `muster user add` has added or
-// `muster user remove` has removed.
+// `muster user remove` has removed. Adding a listed key again with its listed role ends that override.
 type UserSync struct {
 	controller.Env
 
@@ -66,7 +66,8 @@ func (u *UserSync) Reconcile(ctx context.Context, s *site.Snapshot) (problems co
 	for _, id := range slices.Sorted(maps.Keys(wanted)) {
 		user := wanted[id]
 		current, exists := roles.LookupUser(s.View, id)
-		isManual := (exists && !current.Configured) || roles.IsFormerUser(s.View, id)
+		isRestored := current.Overrides && current.Level == user.Level
+		isManual := (exists && !current.Configured && !isRestored) || roles.IsFormerUser(s.View, id)
 		if _, valid := identity.Parse(string(id)); !valid {
 			problems = append(problems, condition.ConfigWarning.New("warning", "p2p.users: invalid key for "+user.Name))
 		} else if !isManual && current != user {

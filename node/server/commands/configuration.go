@@ -1,6 +1,7 @@
 package commands
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -192,8 +193,11 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 		return api.ConfigurationPlan{}, err
 	}
 	result, err := c.planConfiguration(ctx, s, given, plan)
-	if err != nil || req.DryRun {
+	if err != nil {
 		return result, err
+	}
+	if result.Baseline = c.baseline(s, req, result.Diff != ""); req.DryRun {
+		return result, nil
 	}
 	if result.Diff == "" && req.Action == api.ConfigurationApply && !isHalted(s) {
 		return result, nil
@@ -229,6 +233,11 @@ func (c *Commands) nextRevision(
 	case api.ConfigurationApply:
 		if given, plan, err = parseConfigurationRequest(req); err != nil {
 			return next, given, plan, err
+		}
+		if keepsValues(req) {
+			if given, err = c.withSiteValues(s, given); err != nil {
+				return next, given, plan, err
+			}
 		}
 		if now.Target != "" && now.LastGood != now.Target { // overwrite an unconfirmed revision, which is no rollback target
 			next.Target = now.Target
@@ -304,7 +313,6 @@ func (c *Commands) planConfiguration(
 			}
 		}
 	}
-	result.Baseline = c.baseline(s, before, result.Diff != "")
 	workersNeed, err := c.planWorkerPart(s, before, given)
 	if err != nil {
 		return result, asUsageError(err)
@@ -329,16 +337,44 @@ func (c *Commands) planConfiguration(
 	return result, nil
 }
 
-// baseline returns [api.ConfigurationPlan.Baseline]. It covers the masters' settings, so only admins may see it.
-func (c *Commands) baseline(s *site.Snapshot, current string, differs bool) string {
-	if differs {
-		return trial.Digest([]byte(current))
+// keepsValues reports whether a request leaves the site's applications.values as they are.
+func keepsValues(req api.ConfigurationRequest) bool {
+	return req.KeepValues && !config.SetsValues([]byte(req.Text))
+}
+
+// withSiteValues returns given with the applications.values that the site uses.
+func (c *Commands) withSiteValues(s *site.Snapshot, given trial.Document) (trial.Document, error) {
+	current, err := c.currentText(s)
+	if err != nil {
+		return given, err
 	}
-	previous, err := c.sharedText(s, s.Configuration.OtherSlot(), true)
+	text, _, err := given.Effective()
+	if err != nil {
+		return given, asUsageError(err)
+	}
+	switch kept, err := config.KeepValues(text, []byte(current)); {
+	case err != nil:
+		return given, fmt.Errorf("%w: %w. Apply the site's own file with --site", api.ErrRefused, err)
+	case bytes.Equal(kept, text):
+		return given, nil
+	case given.Signature != "" && string(kept) != current: // the current text needs no signature
+		return given, fmt.Errorf("%w: the site has its own applications.values, which cannot be added to a signed "+
+			"file. Sign a file with these values, and apply it with --site", api.ErrRefused)
+	default:
+		return trial.Document{Text: kept}, nil
+	}
+}
+
+// baseline returns [api.ConfigurationPlan.Baseline]. It covers the masters' settings, so only admins may see it.
+func (c *Commands) baseline(s *site.Snapshot, req api.ConfigurationRequest, differs bool) string {
+	text, err := c.currentText(s)
+	if !differs {
+		text, err = c.sharedText(s, s.Configuration.OtherSlot(), true)
+	}
 	if err != nil { // there is no previous configuration
 		return ""
 	}
-	return trial.Digest([]byte(previous))
+	return trial.Digest(config.Canonical([]byte(text), !keepsValues(req)))
 }
 
 // planWorkerPart verifies the signature of the part that workers receive. It returns the restart that workers need if

@@ -380,3 +380,38 @@ func TestConfigurationPlan_NamesKeysWithoutEffectOnPackageInstallation(t *testin
 	require.Equal(t, api.ConfigurationPartial, step)
 	require.Equal(t, want.List(), conditions)
 }
+
+func TestChangeConfiguration_KeepsValuesOfEachSite(t *testing.T) {
+	base, next := siteText("a"), siteText("b")
+	baselines := map[bool][]string{}
+	for _, store := range []string{"S3cret-117", "S3cret-118"} {
+		s := newConfigSite(t, "a")
+		s.apply(s.master, base+"applications:\n  values:\n    till: {store: "+store+"}\n")
+		s.complete(s.master, s.worker)
+		request := func(text, signature string, dryRun bool) (api.ConfigurationPlan, error) {
+			return s.master.ChangeConfiguration(t.Context(), api.ConfigurationRequest{
+				Action: api.ConfigurationApply, Text: text, Signature: signature, KeepValues: true, DryRun: dryRun,
+			})
+		}
+		plan, err := request(base, "signed", false)
+		require.NoError(t, err)
+		require.Empty(t, plan.Diff+plan.ID)
+		_, err = request(next, "signed", false)
+		require.ErrorIs(t, err, api.ErrRefused)
+
+		plan, err = request(next+"applications.values: {}\n", "", true)
+		require.NoError(t, err)
+		baselines[false] = append(baselines[false], plan.Baseline)
+
+		plan, err = request(next, "", false)
+		require.NoError(t, err)
+		require.NotContains(t, plan.Diff, "S3cret")
+		baselines[true] = append(baselines[true], plan.Baseline)
+		s.complete(s.master, s.worker)
+		requireSecret(t, s.master.ConfigReader.Current, "b")
+		require.Contains(t, s.master.ConfigReader.Current.Applications.Values["till"].Reveal(), store)
+		require.NotContains(t, s.readable(s.worker), "S3cret")
+	}
+	require.Equal(t, baselines[true][0], baselines[true][1])
+	require.NotEqual(t, baselines[false][0], baselines[false][1], "a file with values would overwrite them")
+}

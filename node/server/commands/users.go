@@ -54,13 +54,17 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, 
 	if err != nil {
 		return api.User{}, err
 	}
-	record.Value = roles.User{Name: req.Name, Level: req.Role, TTLSteps: roles.UserTTLSteps(ttl), AddedBy: s.Self}
+	wasRemoved := roles.IsFormerUser(s.View, id)
+	record.Value = roles.User{
+		Name: req.Name, Level: req.Role, TTLSteps: roles.UserTTLSteps(ttl), AddedBy: s.Self,
+		Overrides: wasRemoved || record.Value.Configured || record.Value.Overrides,
+	}
 	value, err := record.Encode()
 	if err != nil {
 		return api.User{}, err
 	}
 	txn := site.IfUnchanged(s.View, roles.UserKey(id), roles.FormerUserKey(id)).Set(roles.UserKey(id), value)
-	if roles.IsFormerUser(s.View, id) {
+	if wasRemoved {
 		txn = txn.Delete(roles.FormerUserKey(id))
 	}
 	if err := c.propose(ctx, txn); err != nil {
