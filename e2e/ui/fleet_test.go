@@ -33,6 +33,7 @@ func thousandSites() (rows []fleet.Row) {
 			Labels: map[string]string{"region": []string{"de", "fr"}[i%2], "ring": fmt.Sprint(i % 3)},
 			Summary: api.Summary{
 				Nodes: 3, Ready: 3, Versions: map[string]int{"v8": 3}, Target: "v8", Rollout: rollout.PhaseDone, Config: "4f1c09aa",
+				Application: "v8", ApplicationState: rollout.ModeInstalled,
 			},
 		}
 		switch s := &r.Summary; i {
@@ -40,11 +41,13 @@ func thousandSites() (rows []fleet.Row) {
 			r.State, r.Reason, s.Ready = fleet.StateDegraded, "kiosk-2: The node has been unreachable for 12m.", 2
 		case 42, 613:
 			r.State, r.Reason = fleet.StateOffline, "No node responds, directly or through a relay."
-			r.SeenAt = r.SeenAt.Add(-3 * time.Hour)
+			r.CheckedAt, r.SeenAt = r.SeenAt, r.SeenAt.Add(-3*time.Hour)
 		case 300:
 			s.Versions, s.Target, s.Rollout = map[string]int{"v8": 2, "v9": 1}, "v9", rollout.PhaseCanary
 		case 301:
 			s.Drift, s.ConfigState = 1, api.ConfigurationProgressing
+		case 302:
+			s.Target, s.Rollout, s.Application, s.ApplicationState = "v9", rollout.PhaseApplication, "v9", rollout.ModeTrial
 		case 999:
 			r = fleet.Row{Name: r.Name, Labels: r.Labels, State: fleet.StateNew, Reason: "<script>alert(1)</script>"}
 		}
@@ -62,6 +65,7 @@ func TestBrowser_FiltersFleetAndOpensSite(t *testing.T) {
 	link, _ := run(t, server)
 	tab.do(chromedp.Navigate(link))
 	tab.waitForText("996 healthy")
+	tab.waitForText("Rollout of v9: canary.")
 	tab.waitForText("<script>alert(1)</script>")
 	for _, window := range viewports[:2] {
 		call(tab, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{

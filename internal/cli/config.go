@@ -137,6 +137,8 @@ Each node keeps its token and its own settings, such as hostname, role and disk.
 Workers do not receive the settings that only masters need. With --node, that
 node receives the whole file, which may set its hostname and role.
 
+With --sites, each site keeps its applications.values, unless FILE has that key.
+
 Exit codes: 0 every node applied it or reported why not, 1 a node rolled back,
 2 invalid file, 3 interrupted or site unreachable, 4 refused or declined.`,
 		Example: `  muster --site berlin config apply site.yaml --dry-run
@@ -158,6 +160,8 @@ Exit codes: 0 every node applied it or reported why not, 1 a node rolled back,
 func applyRequest(c *cobra.Command, args []string) (req api.ConfigurationRequest, err error) {
 	flag := func(name string) string { return c.Flag(name).Value.String() }
 	req.Action, req.Canary = api.ConfigurationApply, flag("first")
+	req.KeepValues = cmdutil.HasSites(c)
+	req.ExpectedID, _ = c.Context().Value(previewedRevisionKey{}).(*string)
 	if _, node := cmdutil.Target(c); node != "" && req.Canary != "" {
 		return req, cmdutil.UsageError(errors.New("--first and --node cannot be used together"))
 	}
@@ -247,7 +251,7 @@ func configChangeCommand(
 			return err
 		}
 		req.DryRun = false
-		if !req.Local {
+		if !req.Local && req.ExpectedID == nil {
 			req.ExpectedID = new(current.ID())
 		}
 		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {

@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -17,7 +18,6 @@ import (
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
 	"github.com/muster-edge/muster/internal/client/fleet"
 	"github.com/muster-edge/muster/internal/client/remote"
-	"github.com/muster-edge/muster/internal/sanitize"
 )
 
 // The commands that accept --sites. Their RunE must be safe for concurrent use, and a change must be idempotent.
@@ -42,43 +42,46 @@ func addFanOut(root *cobra.Command) {
 		}
 		selector := c.Flags().String(cmdutil.SitesFlag, "", "run on each site that `SELECTOR` selects; see muster sites --help")
 		isChange := slices.Contains(fleetChanges, path)
+		var added []string
 		if isChange && c.Flags().Lookup("yes") == nil {
 			cmdutil.AddConfirmFlags(c)
 			c.Flags().Lookup("yes").Usage = "with --sites, do not prompt for confirmation"
 			c.Flags().Lookup("dry-run").Usage = "with --sites, list the sites, and change nothing"
-			c.RunE = rejectDryRun(c.RunE)
+			added = append(added, "dry-run")
+		}
+		if c.Flags().Lookup("output") == nil {
+			cmdutil.AddOutputFlag(c)
+			c.Flags().Lookup("output").Usage = "with --sites, output format: text, json or yaml"
+			added = append(added, "output")
 		}
 		run := c.RunE
 		c.RunE = func(c *cobra.Command, args []string) error {
-			if !cmdutil.HasSites(c) {
-				return run(c, args)
+			if cmdutil.HasSites(c) {
+				f := &fanOut{command: c, args: args, run: run, path: path, isChange: isChange}
+				return f.execute(*selector)
 			}
-			f := &fanOut{command: c, args: args, run: run, path: path, isChange: isChange}
-			return f.execute(*selector)
+			if i := slices.IndexFunc(added, c.Flags().Changed); i >= 0 { // the command itself would ignore it
+				return cmdutil.UsageError(fmt.Errorf("--%s requires --sites", added[i]))
+			}
+			return run(c, args)
 		}
 	}
 }
 
-// rejectDryRun keeps a command that has no dry run for a single site from ignoring the flag.
-func rejectDryRun(run func(*cobra.Command, []string) error) func(*cobra.Command, []string) error {
-	return func(c *cobra.Command, args []string) error {
-		if cmdutil.ConfirmationOf(c).DryRun() {
-			return cmdutil.UsageError(errors.New("--dry-run requires --sites"))
-		}
-		return run(c, args)
-	}
-}
+// siteTimeout keeps one slow or compromised site from holding up the report. Tests shorten it.
+var siteTimeout = 2 * time.Minute
 
 // outcome is the result of a command on one site.
 type outcome string
 
 const (
-	outcomePending   outcome = "pending" // not attempted
-	outcomeDone      outcome = "done"
-	outcomeUnchanged outcome = "unchanged"
-	outcomeFailed    outcome = "failed"
-	outcomeUnreached outcome = "unreached"
-	outcomeSkipped   outcome = "skipped"
+	outcomePending     outcome = "pending" // not attempted
+	outcomeDone        outcome = "done"
+	outcomeUnchanged   outcome = "unchanged"
+	outcomeFailed      outcome = "failed"
+	outcomeUnreached   outcome = "unreached"
+	outcomeInterrupted outcome = "interrupted" // a change may have taken effect
+	outcomeSkipped     outcome = "skipped"
 )
 
 // siteResult is an element of the output of `--sites SELECTOR -o json`.
@@ -90,19 +93,21 @@ type siteResult struct {
 	Result json.RawMessage `json:"result,omitempty"`
 
 	output string
+	isNew  bool // it has never responded
 }
 
-// fail records an error, if there is one.
-func (r *siteResult) fail(err error) {
+// fail records the error of a call that used ctx, if there is one.
+func (r *siteResult) fail(ctx context.Context, err error) {
 	if err == nil {
 		return
 	}
-	r.Outcome, r.Error = outcomeFailed, sanitize.Line(err.Error())
-	isUnreached := errors.Is(err, api.ErrNoAgent)
-	if exit, ok := errors.AsType[*api.ExitError](err); ok {
-		isUnreached = exit.Code == api.ExitTimeout
-	}
-	if isUnreached {
+	r.Outcome, r.Error = outcomeFailed, fleet.Shorten(err.Error())
+	switch exit, _ := errors.AsType[*api.ExitError](err); {
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		r.Outcome, r.Error = outcomeUnreached, fmt.Sprintf("the site did not respond within %s", siteTimeout)
+	case ctx.Err() != nil:
+		r.Outcome = outcomeInterrupted
+	case exit == nil && errors.Is(err, api.ErrNoAgent), exit != nil && exit.Code == api.ExitTimeout:
 		r.Outcome = outcomeUnreached
 	}
 }
@@ -131,16 +136,17 @@ func (f *fanOut) execute(selector string) error {
 	}
 	pending := f.with(outcomePending)
 	if !f.isChange {
-		fleet.ForEach(c.Context(), pending, func(r *siteResult) { f.runOn(r) })
+		f.runAll(pending)
 		return f.report()
 	}
-	inWaves, order := f.path == "config apply", "all at once"
-	if inWaves {
-		var err error
-		if pending, err = f.planConfig(); err != nil {
+	order, apply := "all at once", func() { f.runAll(pending) }
+	if f.path == "config apply" {
+		plans, err := f.planConfig()
+		if err != nil {
 			return err
 		}
-		order = "one first, and then a tenth at a time"
+		pending = f.with(outcomePending)
+		order, apply = "one first, and then a tenth at a time", func() { fleet.Waves(c.Context(), plans, f.applyConfig) }
 	}
 	f.printGroups(outcomeUnchanged, outcomeSkipped, outcomeUnreached, outcomeFailed)
 	if len(pending) == 0 {
@@ -157,11 +163,7 @@ func (f *fanOut) execute(selector string) error {
 	if err := c.Flags().Set("yes", "true"); err != nil {
 		return err
 	}
-	if inWaves {
-		fleet.Waves(c.Context(), pending, f.runOn)
-	} else {
-		fleet.ForEach(c.Context(), pending, func(r *siteResult) { f.runOn(r) })
-	}
+	apply()
 	return f.report()
 }
 
@@ -175,10 +177,8 @@ func (f *fanOut) prepare() error {
 		return cmdutil.UsageError(errors.New("--sites requires --once NAME, so that a repeat rotates no token twice"))
 	}
 	cmdutil.CacheInput(f.command)
-	if output := flags.Lookup("output"); output != nil {
-		if f.format = cmdutil.Format(output.Value.String()); f.format.IsStructured() {
-			return flags.Set("output", string(cmdutil.FormatJSON))
-		}
+	if f.format = cmdutil.Format(flags.Lookup("output").Value.String()); f.format.IsStructured() {
+		return flags.Set("output", string(cmdutil.FormatJSON))
 	}
 	return nil
 }
@@ -196,6 +196,7 @@ func (f *fanOut) findSites(selector string) error {
 	f.config = cfg
 	for _, row := range table.Rows(sites) {
 		r := &siteResult{Site: row.Name, Outcome: outcomeUnreached, Error: string(row.State) + ": " + row.Reason}
+		r.isNew = row.State == fleet.StateNew
 		switch {
 		case row.IsUp(), row.State == fleet.StateError: // the command itself may work
 			r.Outcome, r.Error = outcomePending, ""
@@ -207,26 +208,38 @@ func (f *fanOut) findSites(selector string) error {
 	return nil
 }
 
-// runOn runs the command on one site, and reports whether it succeeded.
-func (f *fanOut) runOn(r *siteResult) bool {
+// runAll runs the command on all of the sites at once.
+func (f *fanOut) runAll(sites []*siteResult) {
+	fleet.ForEach(f.command.Context(), sites, func(r *siteResult) {
+		ctx, cancel := context.WithTimeout(f.command.Context(), siteTimeout)
+		defer cancel()
+		f.runOn(ctx, r)
+	})
+}
+
+// runOn runs the command on one site.
+func (f *fanOut) runOn(ctx context.Context, r *siteResult) {
 	var out bytes.Buffer
-	c, release := cmdutil.ForSite(f.command, r.Site, &out)
+	c, release := cmdutil.ForSite(ctx, f.command, r.Site, &out)
 	err := f.run(c, f.args)
 	release()
 	r.Outcome, r.output = outcomeDone, out.String()
-	if r.fail(err); json.Valid(out.Bytes()) {
+	if r.fail(ctx, err); json.Valid(out.Bytes()) {
 		r.Result = out.Bytes()
 	}
 	if f.path == "token rotate" && err == nil { // the site file needs the new site key; any later call saves it too
-		_, _ = f.config.Summary(f.command.Context(), r.Site, 10*time.Second)
+		_, _ = f.config.Summary(ctx, r.Site, 10*time.Second)
 	}
 	if f.isChange {
 		headline, _, _ := strings.Cut(r.output, "\n")
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		fmt.Fprintf(f.command.ErrOrStderr(), "%s: %s. %s\n", r.Site, r.Outcome, cmp.Or(r.Error, strings.Trim(headline, "{")))
+		f.progress("%s: %s. %s", r.Site, r.Outcome, cmp.Or(r.Error, fleet.Shorten(strings.Trim(headline, "{"))))
 	}
-	return err == nil
+}
+
+func (f *fanOut) progress(format string, args ...any) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	fmt.Fprintf(f.command.ErrOrStderr(), format+"\n", args...)
 }
 
 func (f *fanOut) with(o outcome) []*siteResult {
@@ -250,11 +263,15 @@ const maxSiteNames = 100
 
 func siteNames(results []*siteResult) string {
 	var names []string
-	for _, r := range results[:min(len(results), maxSiteNames)] {
+	for _, r := range results {
 		names = append(names, r.Site)
 	}
-	if more := len(results) - len(names); more > 0 {
-		names = append(names, fmt.Sprintf("and %d more", more))
+	return joinNames(names)
+}
+
+func joinNames(names []string) string {
+	if more := len(names) - maxSiteNames; more > 0 {
+		return fmt.Sprintf("%s, and %d more", strings.Join(names[:maxSiteNames], ", "), more)
 	}
 	return strings.Join(names, ", ")
 }
@@ -267,7 +284,9 @@ func (f *fanOut) report() error {
 		err = f.format.Encode(f.command.OutOrStdout(), f.results)
 	case !f.isChange:
 		for _, r := range f.results {
-			err = cmp.Or(err, cmdutil.Printf(f.command, "==> %s <==\n%s\n\n", r.Site, strings.TrimSpace(r.output+r.Error)))
+			// The text is indented so that a site cannot forge another one's heading.
+			text := strings.ReplaceAll(strings.TrimSpace(r.output+r.Error), "\n", "\n  ")
+			err = cmp.Or(err, cmdutil.Printf(f.command, "==> %s <==\n  %s\n\n", r.Site, cmp.Or(text, string(r.Outcome))))
 		}
 	}
 	done := len(f.with(outcomeDone)) + len(f.with(outcomeUnchanged))
@@ -278,6 +297,7 @@ func (f *fanOut) report() error {
 	}{
 		{outcomeSkipped, api.ExitRefused},
 		{outcomePending, api.ExitTimeout},
+		{outcomeInterrupted, api.ExitTimeout},
 		{outcomeUnreached, api.ExitTimeout},
 		{outcomeFailed, api.ExitFailed},
 	} {

@@ -1,17 +1,21 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/cli/clitest"
 	"github.com/muster-edge/muster/internal/client/fleet"
 )
 
@@ -44,6 +48,9 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, sites, 2)
 	require.EqualValues(t, first.SiteKey(), sites[0].Key)
+
+	require.FileExists(t, filepath.Join(f.factory, ".gitignore"))
+	require.Contains(t, add(api.ExitOK, "name\nshop-0001\n", f.base+"  dns: true\n", f.factory), "not changed: shop-0001")
 
 	for csv, want := range map[string]string{
 		"": "header", "site\na\n": "header", "name\na\n../b\n": "row 3", "name\na\na\n": "twice", "name\nall\n": "row 2",
@@ -98,6 +105,17 @@ func TestSites_DoesNotPinThiefWhoClaimsTheSameID(t *testing.T) {
 	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states())
 }
 
+func TestSites_DoesNotPinThiefWhoCrowdsOutTheSite(t *testing.T) {
+	f := newSimFleet(t, 2)
+	f.start(0, 0)
+	f.start(1, 0) // stands for the real site, which is not among the machines that are called
+	f.waitForMachines(2)
+	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states("--sites", "shop-0000"))
+	f.require(api.ExitRefused, "", "--site", "shop-0000", "config", "status")
+	f.require(api.ExitOK, "", "sites", "accept", "shop-0000", "--yes")
+	f.require(api.ExitOK, "", "--site", "shop-0000", "config", "status")
+}
+
 func TestTable_CallsSiteOnlyWhenItsCounterChanges(t *testing.T) {
 	f := newSimFleet(t, 1)
 	m, table := f.start(0, 0), fleet.OpenTable(f.laptop)
@@ -118,11 +136,7 @@ func TestTable_CallsSiteOnlyWhenItsCounterChanges(t *testing.T) {
 func TestFanOut_ConvergesAfterFailureAndOutage(t *testing.T) {
 	const offline, broken, special = 9, 2, 5
 	f := newSimFleet(t, 10)
-	var machines []*simMachine
-	for i := range offline {
-		machines = append(machines, f.start(i, i))
-	}
-	f.waitForMachines(offline)
+	machines := f.startAll(offline)
 	machines[broken].with(func() { machines[broken].isBroken = true })
 	machines[special].with(func() { machines[special].config += "# has a proxy\n" })
 	next := f.base + "# new\n"
@@ -164,11 +178,64 @@ func TestFanOut_ConvergesAfterFailureAndOutage(t *testing.T) {
 	require.Contains(t, string(results[1].Result), `"done"`)
 }
 
+func TestFanOut_OverwritesNoSiteWithItsOwnConfiguration(t *testing.T) {
+	f := newSimFleet(t, 9) // most are not installed yet, and do not count
+	machines := f.startAll(3)
+	special, raced := machines[0], machines[2]
+	special.with(func() { special.config += "# has a proxy\n" })
+	apply := func(code int, text string) { f.require(code, text, "--sites", "all", "config", "apply", "-", "--yes") }
+	apply(api.ExitTimeout, f.base)
+	special.with(func() { require.NotEqual(t, f.base, special.config) })
+
+	// A colleague changes the last site after the preview, while the first one is being changed.
+	var changes atomic.Int32
+	machines[1].with(func() {
+		machines[1].before = func(r *http.Request) {
+			if r.Method == http.MethodPost && changes.Add(1) == 2 {
+				raced.with(func() { raced.revision++ })
+			}
+		}
+	})
+	apply(api.ExitFailed, f.base+"# new\n")
+	machines[1].with(func() { require.True(t, machines[1].keptValues) })
+	raced.with(func() { require.Equal(t, f.base, raced.config) })
+}
+
+func TestFanOut_ReportsHangingSiteAndInterruption(t *testing.T) {
+	f := newSimFleet(t, 1)
+	m := f.startAll(1)[0]
+	rotate := func(ctx context.Context, onCall func()) outcome {
+		released := make(chan struct{})
+		defer close(released)
+		m.with(func() {
+			m.before = func(r *http.Request) {
+				if r.Method == http.MethodPost {
+					onCall()
+					<-released
+				}
+			}
+		})
+		var stdout, stderr strings.Builder
+		args := strings.Fields("--sites all token rotate --once x --yes -o json")
+		require.Equal(t, api.ExitTimeout, clitest.RunWithStreams(ctx, strings.NewReader(""), &stdout, &stderr, args...), &stderr)
+		var results []siteResult
+		require.NoError(t, json.Unmarshal([]byte(stdout.String()), &results))
+		return results[0].Outcome
+	}
+	ctx, interrupt := context.WithCancel(t.Context())
+	require.Equal(t, outcomeInterrupted, rotate(ctx, interrupt))
+
+	defer func(normal time.Duration) { siteTimeout = normal }(siteTimeout)
+	siteTimeout = 200 * time.Millisecond
+	require.Equal(t, outcomeUnreached, rotate(t.Context(), func() {}))
+}
+
 func TestFanOut_RejectsAmbiguousUse(t *testing.T) {
 	f := newSimFleet(t, 1)
 	for _, args := range []string{
 		"--sites= status", "--sites nowhere status", "--sites a=b=c status", "--sites [ status", "--sites all reboot",
 		"--sites all --site shop-0000 status", "user remove anna --dry-run", "--sites all ui --site shop-0000",
+		"--sites shop-0000,typo status", "--sites , status", "token rotate -o json",
 	} {
 		f.require(api.ExitUsage, "", strings.Fields(args)...)
 	}
@@ -176,12 +243,12 @@ func TestFanOut_RejectsAmbiguousUse(t *testing.T) {
 
 func TestOrderConfigPlans_RetriesUnsettledSitesFirstAndNeedsMajority(t *testing.T) {
 	plan := func(name, diff string, state api.ConfigurationState) *sitePlan {
-		return &sitePlan{&siteResult{Site: name}, api.ConfigurationPlan{Diff: diff, Baseline: "old"}, state}
+		return &sitePlan{&siteResult{Site: name}, api.ConfigurationPlan{Diff: diff, Baseline: "old"}, state, ""}
 	}
 	fresh, halted := plan("a", "+", api.ConfigurationDone), plan("b", "+", api.ConfigurationHalted)
 	running, done := plan("c", "", api.ConfigurationProgressing), plan("d", "", api.ConfigurationDone)
 	require.Equal(t, []*sitePlan{halted, running, fresh}, orderConfigPlans([]*sitePlan{fresh, halted, running, done}, 4))
-	require.Empty(t, orderConfigPlans([]*sitePlan{fresh}, 3))
+	require.Empty(t, orderConfigPlans([]*sitePlan{fresh}, 2))
 }
 
 // BenchmarkSites measures `muster sites` with 1,000 sites. The sites and the relay run in the same process as the
@@ -189,11 +256,7 @@ func TestOrderConfigPlans_RetriesUnsettledSitesFirstAndNeedsMajority(t *testing.
 func BenchmarkSites(b *testing.B) {
 	const sites, offline = 1000, 100
 	f := newSimFleet(b, sites)
-	var machines []*simMachine
-	for i := range sites {
-		machines = append(machines, f.start(i, i))
-	}
-	f.waitForMachines(sites)
+	machines := f.startAll(sites)
 	traffic := func() (bytes float64) {
 		text, err := os.ReadFile("/proc/net/dev")
 		require.NoError(b, err)

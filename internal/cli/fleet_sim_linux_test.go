@@ -85,6 +85,15 @@ func (f *simFleet) token(site int) token.Token {
 	return parsed
 }
 
+// startAll starts a machine for each of the first n sites, and waits until they are registered.
+func (f *simFleet) startAll(n int) (machines []*simMachine) {
+	for i := range n {
+		machines = append(machines, f.start(i, i))
+	}
+	f.waitForMachines(n)
+	return machines
+}
+
 // waitForMachines waits until the relay lists exactly n machines.
 func (f *simFleet) waitForMachines(n int) {
 	require.Eventually(f.t, func() bool {
@@ -103,8 +112,12 @@ type simMachine struct {
 	site             string
 	config, previous string
 	isBroken         bool // rejects every configuration
+	keptValues       bool
+	revision         uint64
 	rotations        []string
-	requests         []string
+	// before is called before each request is served, without holding mu. It may be nil.
+	before   func(*http.Request)
+	requests []string
 }
 
 func (*simMachine) LookupUser(roles.NodeID) (roles.User, bool) {
@@ -128,6 +141,10 @@ func (f *simFleet) start(own, claimed int) *simMachine {
 		mux.Handle(h.Route, h.Handler)
 	}
 	routes := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var before func(*http.Request)
+		if m.with(func() { before = m.before }); before != nil {
+			before(r)
+		}
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.requests = append(m.requests, r.Method+" "+r.URL.Path)
@@ -151,7 +168,7 @@ func (m *simMachine) with(do func()) {
 }
 
 func (m *simMachine) handlers(secret token.Token) []api.Handler {
-	revision := roles.Revision{Number: 1, Digest: "0123456789ab"}
+	revision := func() *roles.Revision { return &roles.Revision{Number: m.revision + 1, Digest: "0123456789ab"} }
 	return []api.Handler{
 		api.Handle(api.GetSummary, func(context.Context, api.Empty) (api.Summary, error) {
 			return api.Summary{
@@ -164,18 +181,20 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			return api.Site{Version: api.SiteVersion, ID: m.site, Members: members}, nil
 		}),
 		api.Handle(api.GetConfig, func(context.Context, api.Empty) (api.Configuration, error) {
-			return api.Configuration{State: api.ConfigurationDone, Revision: &revision}, nil
+			return api.Configuration{State: api.ConfigurationDone, Revision: revision()}, nil
 		}),
 		api.Handle(api.ChangeConfig, func(_ context.Context, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
-			plan := api.ConfigurationPlan{ID: revision.ID(), Diff: "+new", Baseline: m.config}
+			plan := api.ConfigurationPlan{ID: revision().ID(), Diff: "+new", Baseline: m.config}
 			switch {
+			case req.ExpectedID != nil && *req.ExpectedID != plan.ID:
+				return plan, api.ErrRefused
 			case req.Text == m.config:
 				plan.Diff, plan.Baseline = "", m.previous
 			case req.DryRun:
 			case m.isBroken:
 				return plan, errors.New("broken")
 			default:
-				m.config, m.previous = req.Text, m.config
+				m.config, m.previous, m.keptValues = req.Text, m.config, req.KeepValues
 			}
 			return plan, nil
 		}),

@@ -185,12 +185,16 @@ Sites that already have a site file keep their token, and get the new labels.`,
 		if err != nil {
 			return cmdutil.UsageError(fmt.Errorf("%s: %w", *file, err))
 		}
-		added, err := fleet.Enrol(cfg, sites, base, *out)
+		result, err := fleet.Enrol(cfg, sites, base, *out)
 		if err != nil {
 			return err
 		}
+		if len(result.Outdated) > 0 {
+			fmt.Fprintf(c.ErrOrStderr(), "Warning: these sites' cloud-configs in %s differ from %s, and were not changed: %s. "+
+				"To replace one that is on no machine yet, delete it and its site file.\n", *out, *file, joinNames(result.Outdated))
+		}
 		return cmdutil.Printf(c, "Sites: %d added, %d already known.\nCloud-configs (secret): %s\nSite files (public):    %s\n",
-			added, len(sites)-added, *out, cfg.SitesDir())
+			result.Added, len(sites)-result.Added, *out, cfg.SitesDir())
 	}
 	return c
 }
@@ -230,7 +234,7 @@ receive the site's next configuration. Check the address before you confirm.`,
 			return err
 		}
 		claims := slices.DeleteFunc(cfg.Claims(c.Context(), site, presence), func(claim remote.Claim) bool {
-			return claim.File.ID == "" || (*id != "" && claim.ID.String() != *id)
+			return !claim.IsFromMaster() || (*id != "" && claim.ID.String() != *id)
 		})
 		if len(claims) == 0 {
 			return errors.New("no unknown master with this site's token responds; nothing was changed")
@@ -252,6 +256,6 @@ receive the site's next configuration. Check the address before you confirm.`,
 func writeClaims(w io.Writer, claims []remote.Claim) error {
 	header := []string{"SITE-ID", "NODES", "PUBLIC-IP", "MASTER"}
 	return api.WriteTable(w, header, claims, func(c remote.Claim) []string {
-		return []string{c.File.ID, fmt.Sprint(len(c.File.Members)), c.Source.String(), c.ID.String()}
+		return []string{fleet.Shorten(c.File.ID), fmt.Sprint(len(c.File.Members)), c.Source.String(), c.ID.String()}
 	})
 }

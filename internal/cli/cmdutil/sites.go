@@ -15,8 +15,8 @@ const SitesFlag = "sites"
 func HasSites(c *cobra.Command) bool { return c.Flags().Changed(SitesFlag) }
 
 // ForSite returns a stand-in for c that has the same flags, but targets one site and writes to out. Stand-ins may run
-// concurrently. The caller must call release afterwards.
-func ForSite(c *cobra.Command, site string, out io.Writer) (_ *cobra.Command, release func()) {
+// concurrently. ctx must be derived from c's context. The caller must call release afterwards.
+func ForSite(ctx context.Context, c *cobra.Command, site string, out io.Writer) (_ *cobra.Command, release func()) {
 	standIn, pool := &cobra.Command{Use: c.Use, Annotations: c.Annotations}, &sitePool{}
 	standIn.Flags().String(SiteFlag, site, "")
 	flagsMu.Lock()
@@ -25,7 +25,7 @@ func ForSite(c *cobra.Command, site string, out io.Writer) (_ *cobra.Command, re
 	standIn.SetIn(c.InOrStdin())
 	standIn.SetOut(out)
 	standIn.SetErr(io.Discard)
-	standIn.SetContext(context.WithValue(c.Context(), sitePoolKey{}, pool))
+	standIn.SetContext(context.WithValue(ctx, sitePoolKey{}, pool))
 	return standIn, func() {
 		if pool.pool != nil {
 			pool.pool.Close()

@@ -108,50 +108,82 @@ func (b Base) withToken(text string) []byte {
 	return []byte(strings.TrimSuffix(b.text, "\n") + "\np2p.network_token: " + text + "\n")
 }
 
+// Enrolment is the result of [Enrol].
+type Enrolment struct {
+	// Added counts the new sites.
+	Added int
+	// Outdated names the known sites whose cloud-config in the directory differs from the base.
+	Outdated []string
+}
+
 // Enrol writes a cloud-config with a new token to dir/NAME.yaml for each site that has no site file, and then its site
-// file. Existing sites only get their labels replaced. It returns the number of new sites, and can be repeated after an
-// interruption.
-func Enrol(cfg remote.Config, sites []api.Site, base Base, dir string) (added int, _ error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return 0, err
+// file. Existing sites only get their labels replaced. It can be repeated after an interruption.
+func Enrol(cfg remote.Config, sites []api.Site, base Base, dir string) (result Enrolment, _ error) {
+	if err := makeSecretDir(dir); err != nil {
+		return result, err
 	}
 	for _, site := range sites {
+		file := filepath.Join(dir, site.Name+".yaml")
 		existing, err := cfg.Site(site.Name)
 		switch {
-		case err == nil && !maps.Equal(existing.Labels, site.Labels):
-			existing.Labels = site.Labels
-			err = cfg.SaveSite(existing)
 		case errors.Is(err, remote.ErrNoSite):
-			if err = addSite(cfg, site, base, filepath.Join(dir, site.Name+".yaml")); err == nil {
-				added++
+			if err = addSite(cfg, site, base, file); err == nil {
+				result.Added++
+			}
+		case err == nil:
+			if _, err := base.readToken(file, site.Name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+				result.Outdated = append(result.Outdated, site.Name)
+			}
+			if !maps.Equal(existing.Labels, site.Labels) {
+				existing.Labels = site.Labels
+				err = cfg.SaveSite(existing)
 			}
 		}
 		if err != nil {
-			return added, fmt.Errorf("add site %s: %w", site.Name, err)
+			return result, fmt.Errorf("add site %s: %w", site.Name, err)
 		}
 	}
-	return added, nil
+	return result, nil
+}
+
+// makeSecretDir creates the directory for the cloud-configs. It is often next to the site files, so a new one tells Git
+// to ignore it.
+func makeSecretDir(dir string) error {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(dir, ".gitignore"), []byte("*\n"), 0o600)
 }
 
 // addSite reuses a cloud-config from an earlier run, which may already be on a machine.
 func addSite(cfg remote.Config, site api.Site, base Base, file string) error {
-	text, err := os.ReadFile(file)
+	own, err := base.readToken(file, site.Name)
 	if errors.Is(err, fs.ErrNotExist) {
-		var fresh token.Token
-		if fresh, err = token.Generate(token.Options{Name: site.Name}); err == nil {
-			text = base.withToken(fresh.Encode())
-			err = durable.WriteFile(file, text, 0o600)
+		if own, err = token.Generate(token.Options{Name: site.Name}); err == nil {
+			err = durable.WriteFile(file, base.withToken(own.Encode()), 0o600)
 		}
 	}
 	if err != nil {
 		return err
 	}
+	site.Key, site.Relays = string(own.SiteKey()), base.relays
+	return cfg.SaveSite(site)
+}
+
+// readToken returns the token in a site's cloud-config. It fails unless the file is the base with that token.
+func (b Base) readToken(file, site string) (token.Token, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return token.Token{}, err
+	}
 	var written cloudConfig
 	_ = yaml.Unmarshal(text, &written) // an invalid file has no token
 	own, err := token.Parse(written.Token)
-	if err != nil || own.Name() != site.Name || !bytes.Equal(text, base.withToken(written.Token)) {
-		return fmt.Errorf("%s exists with other content; remove it or choose another directory", file)
+	if err != nil || own.Name() != site || !bytes.Equal(text, b.withToken(written.Token)) {
+		return token.Token{}, fmt.Errorf("%s exists with other content; remove it or choose another directory", file)
 	}
-	site.Key, site.Relays = string(own.SiteKey()), base.relays
-	return cfg.SaveSite(site)
+	return own, nil
 }

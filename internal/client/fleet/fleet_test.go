@@ -1,10 +1,12 @@
 package fleet
 
 import (
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"regexp"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -70,11 +72,12 @@ func TestMetrics_AreDocumentedAndOmitStaleValues(t *testing.T) {
 	now, full := time.Now(), condition.DiskFull.New().Report(nil)
 	summary := api.Summary{
 		Site: "id", Nodes: 3, Versions: map[string]int{"v8": 3}, Rollout: rollout.PhaseDone,
-		Conditions: condition.Reports{full, full},
+		Conditions: condition.Reports{full, full}, Application: "v9", ApplicationState: rollout.ModeTrial,
 	}
 	rows := []Row{
 		{Name: "up", Labels: map[string]string{"ring": "0"}, Summary: summary, SeenAt: now, CheckedAt: now},
 		{Name: "down", Summary: summary, SeenAt: now.Add(-time.Hour), CheckedAt: now},
+		{Name: "cached", Summary: summary, SeenAt: now.Add(-24 * time.Hour), CheckedAt: now.Add(-24 * time.Hour)},
 	}
 	w := httptest.NewRecorder()
 	MetricsHandler(func() ([]Row, error) { return rows, nil }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
@@ -82,6 +85,19 @@ func TestMetrics_AreDocumentedAndOmitStaleValues(t *testing.T) {
 	require.Contains(t, served, `muster_site_up{site="down"} 0`)
 	require.Contains(t, served, `muster_site_nodes{site="up"} 3`)
 	require.NotContains(t, served, `muster_site_nodes{site="down"}`)
+
+	require.Contains(t, served, `muster_site_up{site="cached"} 0`)
+	require.Contains(t, served, `muster_site_application{site="up",state="trial",version="v9"} 1`)
+
+	dashboard, err := os.ReadFile("../../../deploy/monitoring/fleet-dashboard.json")
+	require.NoError(t, err)
+	groupings := regexp.MustCompile(`by \((.*)\) \((\w+)`).FindAllStringSubmatch(string(dashboard), -1)
+	require.NotEmpty(t, groupings)
+	for _, match := range groupings {
+		for label := range strings.SplitSeq(match[1], ", ") {
+			require.Regexp(t, match[2]+`\{.*\b`+label+`=`, served)
+		}
+	}
 
 	names := regexp.MustCompile(`muster_(site|fleet)_\w+`)
 	read := func(path string) []string {
@@ -91,6 +107,29 @@ func TestMetrics_AreDocumentedAndOmitStaleValues(t *testing.T) {
 	}
 	require.Subset(t, names.FindAllString(served, -1), read("deploy/monitoring/fleet-dashboard.json"))
 	require.Subset(t, read("docs/guides/fleet.md"), names.FindAllString(served, -1))
+}
+
+func TestBounded_LimitsWhatSiteCanShow(t *testing.T) {
+	long := "\"} 1\nmuster_site_up{site=\"other\"} 1\n" + strings.Repeat("ä", 10000)
+	lie := api.Summary{
+		Site: long, Nodes: 1, Ready: 1000, Drift: -1, Versions: map[string]int{}, Target: long, Rollout: rollout.Phase(long),
+		Application: long, Config: long,
+	}
+	for i := range 100 {
+		lie.Versions[fmt.Sprint(i, long)] = 1
+		lie.Conditions = append(lie.Conditions, condition.Report{
+			Condition: condition.Condition{Code: condition.Code(fmt.Sprint(i, long))}, Message: long,
+		})
+	}
+	rows := []Row{{Name: "liar", Summary: bounded(lie), SeenAt: time.Now()}}
+	require.Equal(t, "1/1", rows[0].Cells().Ready)
+	var table strings.Builder
+	require.NoError(t, WriteRows(&table, rows, true))
+	require.Less(t, table.Len(), 1000)
+	w := httptest.NewRecorder()
+	MetricsHandler(func() ([]Row, error) { return rows, nil }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/", nil))
+	require.Less(t, w.Body.Len(), 10000)
+	require.Equal(t, 1, strings.Count(w.Body.String(), "\nmuster_site_up{"))
 }
 
 func FuzzParseCSV(f *testing.F) {

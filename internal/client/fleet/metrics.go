@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"net/http"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -34,12 +35,14 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 		drift   = gauge("muster_site_drift", "Number of settings and nodes that deviate from the site.", "site")
 		version = gauge("muster_site_version_nodes", "Number of nodes by version.", "site", "version")
 		rollout = gauge("muster_site_rollout", "1 for the state of the rollout.", "site", "state", "target")
+		app     = gauge("muster_site_application", "1 for the application's version and state.", "site", "state", "version")
 		reports = gauge("muster_site_condition", "Number of the most severe conditions.", "site", "code", "severity")
 	)
 	number := map[bool]float64{true: 1}
 	valid.WithLabelValues().Set(number[stale == nil])
 	for _, r := range rows {
-		up.WithLabelValues(r.Name).Set(number[r.IsUp()])
+		isUp := r.IsUp() && time.Since(r.SeenAt) < 2*MaxAge // the row may be from an old cache, or no longer refreshed
+		up.WithLabelValues(r.Name).Set(number[isUp])
 		state.WithLabelValues(r.Name, string(r.State)).Set(1)
 		for key, value := range r.Labels {
 			label.WithLabelValues(r.Name, key, value).Set(1)
@@ -47,7 +50,7 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 		if !r.SeenAt.IsZero() {
 			seen.WithLabelValues(r.Name).Set(float64(r.SeenAt.Unix()))
 		}
-		if !r.IsUp() { // old values would hide the outage
+		if !isUp { // old values would hide the outage
 			continue
 		}
 		s := r.Summary
@@ -60,6 +63,9 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 		}
 		if s.Rollout != "" {
 			rollout.WithLabelValues(r.Name, string(s.Rollout), s.Target).Set(1)
+		}
+		if s.Application != "" {
+			app.WithLabelValues(r.Name, string(s.ApplicationState), s.Application).Set(1)
 		}
 		for _, c := range s.Conditions {
 			reports.WithLabelValues(r.Name, string(c.Code), string(c.Severity)).Inc()

@@ -55,7 +55,7 @@ type Row struct {
 }
 
 // IsUp reports whether the pinned site responded to the last attempt.
-func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.SeenAt.Before(r.CheckedAt) }
+func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.IsStale() }
 
 // IsQuiet reports whether the site is healthy, and has no drift and no change in progress.
 func (r Row) IsQuiet() bool {
@@ -64,8 +64,11 @@ func (r Row) IsQuiet() bool {
 	return r.State == StateHealthy && s.Drift == 0 && isIdle
 }
 
+// IsStale reports whether the row's summary is from an earlier attempt than the last.
+func (r Row) IsStale() bool { return r.SeenAt.Before(r.CheckedAt) }
+
 // Cells are the columns of a [Row] that depend on a response. They are empty if there never was one.
-type Cells struct{ Ready, Version, Rollout, Config, Drift, Seen string }
+type Cells struct{ Ready, Version, Application, Rollout, Config, Drift, Seen string }
 
 // Cells formats the row for display.
 func (r Row) Cells() (c Cells) {
@@ -74,7 +77,10 @@ func (r Row) Cells() (c Cells) {
 		return c
 	}
 	c.Ready, c.Seen = fmt.Sprintf("%d/%d", s.Ready, s.Nodes), duration.ShortHumanDuration(max(0, time.Since(r.SeenAt)))
-	c.Version = strings.Join(slices.Sorted(maps.Keys(s.Versions)), ",")
+	c.Version = shorten(strings.Join(slices.Sorted(maps.Keys(s.Versions)), ","), maxWordLength)
+	if c.Application = s.Application; s.Application != "" && s.ApplicationState != rollout.ModeInstalled {
+		c.Application += " " + string(s.ApplicationState)
+	}
 	c.Rollout, c.Config = strings.TrimSpace(s.Target+" "+string(s.Rollout)), s.Config
 	if s.ConfigState == api.ConfigurationProgressing || s.ConfigState == api.ConfigurationHalted {
 		c.Config += " " + string(s.ConfigState)
@@ -93,7 +99,7 @@ func Search(rows []Row, query string) []Row {
 	words := strings.Fields(strings.ToLower(query))
 	return slices.DeleteFunc(slices.Clone(rows), func(r Row) bool {
 		c := r.Cells()
-		text := fmt.Sprintln(r.Name, r.LabelText(), r.State, r.Reason, c.Version, c.Rollout, c.Config)
+		text := fmt.Sprintln(r.Name, r.LabelText(), r.State, r.Reason, c.Version, c.Application, c.Rollout, c.Config)
 		for _, report := range r.Summary.Conditions {
 			text += " " + string(report.Code)
 		}
@@ -135,13 +141,15 @@ func Count(rows []Row) (all []StateCount) {
 
 // WriteRows writes the table of `muster sites`.
 func WriteRows(w io.Writer, rows []Row, wide bool) error {
-	header := []string{"SITE", "STATE", "READY", "VERSION", "ROLLOUT", "CONFIG", "DRIFT", "SEEN", "REASON"}
+	header := []string{"SITE", "STATE", "READY", "VERSION", "APP", "ROLLOUT", "CONFIG", "DRIFT", "SEEN", "REASON"}
 	if wide {
 		header = slices.Insert(header, 1, "LABELS")
 	}
 	return api.WriteTable(w, header, rows, func(r Row) []string {
 		c := r.Cells()
-		cells := []string{r.Name, string(r.State), c.Ready, c.Version, c.Rollout, c.Config, c.Drift, c.Seen, r.Reason}
+		cells := []string{
+			r.Name, string(r.State), c.Ready, c.Version, c.Application, c.Rollout, c.Config, c.Drift, c.Seen, r.Reason,
+		}
 		if wide {
 			return slices.Insert(cells, 1, r.LabelText())
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/roles"
 )
 
 // Selector reports whether it selects the site with this name and these labels.
@@ -32,14 +33,14 @@ func ParseSelector(text string) (Selector, error) {
 		return nil, errors.New("the selector is empty; use `all` for all sites")
 	case text == All:
 		text = "*"
-	case strings.ContainsAny(text, "=!(<>"):
+	case isLabelSelector(text):
 		selector, err := labels.Parse(text)
 		if err != nil {
 			return nil, fmt.Errorf("invalid label selector: %w", err)
 		}
 		return func(_ string, of map[string]string) bool { return selector.Matches(labels.Set(of)) }, nil
 	}
-	patterns := strings.Split(strings.ReplaceAll(text, " ", ""), ",")
+	patterns := namePatterns(text)
 	for _, pattern := range patterns {
 		if _, err := path.Match(pattern, ""); err != nil {
 			return nil, fmt.Errorf("invalid selector %.64q: %w", pattern, err)
@@ -53,14 +54,26 @@ func ParseSelector(text string) (Selector, error) {
 	}, nil
 }
 
-// Select returns the site files that a selector selects, sorted by name. It fails if there are none. It also fails if
-// any file is invalid, because that site would silently miss a change.
+func isLabelSelector(text string) bool { return strings.ContainsAny(text, "=!(<>") }
+
+func namePatterns(text string) []string { return strings.Split(strings.ReplaceAll(text, " ", ""), ",") }
+
+// Select returns the site files that a selector selects. It fails if there are none. It also fails if a name is unknown
+// or any file is invalid, because that site would silently miss a change.
 func Select(cfg remote.Config, text string) (all []api.Site, _ error) {
 	selects, err := ParseSelector(text)
 	if err != nil {
 		return nil, api.UsageError(err)
 	}
-	for _, name := range cfg.Sites() {
+	names := cfg.Sites()
+	if text != All && !isLabelSelector(text) {
+		for _, name := range namePatterns(text) {
+			if roles.IsLabel(name) && !slices.Contains(names, name) {
+				return nil, api.UsageError(fmt.Errorf("there is no site %s in %s", name, cfg.SitesDir()))
+			}
+		}
+	}
+	for _, name := range names {
 		site, err := cfg.Site(name)
 		if err != nil {
 			return nil, api.UsageError(fmt.Errorf("%s.json in %s: %w", name, cfg.SitesDir(), err))

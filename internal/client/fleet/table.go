@@ -2,6 +2,7 @@ package fleet
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,8 +26,6 @@ const (
 
 	// A site that no relay lists is dialled only briefly: it may be on this LAN, or refuse the user's key.
 	dialTimeout, absentDialTimeout = 25 * time.Second, 3 * time.Second
-	// maxSummarySize keeps a compromised site from filling the cache, in bytes.
-	maxSummarySize = 128 << 10
 )
 
 // Table holds the last known state of each site. It is safe for concurrent use.
@@ -53,7 +52,12 @@ func OpenTable(cfg remote.Config) *Table {
 	return t
 }
 
-func (t *Table) cachePath() string { return filepath.Join(t.config.Dir, "sites-cache.json") }
+// cachePath depends on the directory of the site files, because two fleets may use the same names.
+func (t *Table) cachePath() string {
+	dir, _ := filepath.Abs(t.config.SitesDir()) // on failure, fleets share a cache
+	sum := sha256.Sum256([]byte(dir))
+	return filepath.Join(t.config.Dir, fmt.Sprintf("sites-cache-%x.json", sum[:4]))
+}
 
 // Rows returns the last known state of each of the sites, in the same order.
 func (t *Table) Rows(sites []api.Site) []Row {
@@ -147,10 +151,7 @@ func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presen
 	if errors.Is(err, api.ErrNoAgent) && len(machines) > 0 { // the many concurrent calls may have delayed this one
 		summary, err = t.query(ctx, site, presence, timeout)
 	}
-	if text, _ := json.Marshal(summary); len(text) > maxSummarySize {
-		summary, err = api.Summary{}, errors.New("the site's response is too large")
-	}
-	if summary.Nodes > 0 {
+	if summary = bounded(summary); summary.Nodes > 0 {
 		row.Summary, row.SeenAt = summary, row.CheckedAt
 	}
 	row.Reason = ""
@@ -173,7 +174,7 @@ func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presen
 	case exit != nil && exit.Code == api.ExitRefused:
 		row.State, row.Reason = StateRefused, "The site or its relay does not accept this machine's key."
 	case !errors.Is(err, api.ErrNoAgent):
-		row.State, row.Reason = StateError, err.Error()
+		row.State, row.Reason = StateError, Shorten(err.Error())
 	case len(site.Relays) > 0 && !relayResponds:
 		row.State, row.Reason = StateUnknown, "None of the site's relays responds."
 	case site.ID == "":
@@ -193,11 +194,10 @@ func (t *Table) query(
 	ctx context.Context, site api.Site, presence remote.Presence, timeout time.Duration,
 ) (api.Summary, error) {
 	if site.ID == "" {
-		claims := t.config.Claims(ctx, site, presence)
-		_, err := t.config.Pin(site, claims)
+		_, claims, err := t.config.FirstContact(ctx, site, presence)
 		switch {
 		case err == nil:
-			return claims[slices.IndexFunc(claims, func(c remote.Claim) bool { return c.File.ID != "" })].Summary, nil
+			return claims[slices.IndexFunc(claims, remote.Claim.IsFromMaster)].Summary, nil
 		case errors.Is(err, api.ErrNoAgent) && len(claims) > 0:
 			return claims[0].Summary, errForming
 		}
@@ -209,7 +209,7 @@ func (t *Table) query(
 	}
 	// While a pinned master responds, only another site is a conflict. Otherwise the ID proves nothing: it is public.
 	for _, claim := range t.config.Claims(ctx, site, presence) {
-		if id := claim.File.ID; id != "" && (id != site.ID || !summary.IsMaster) {
+		if claim.IsFromMaster() && (claim.File.ID != site.ID || !summary.IsMaster) {
 			return summary, remote.ConflictError(site.Name)
 		}
 	}

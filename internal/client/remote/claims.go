@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// listGrace is how long the other relays may take after the first has listed its machines.
+	// listGrace is how long the other relays may take once each site has a relay that has listed its machines.
 	listGrace = 2 * time.Second
 	// maxClaimants limits the machines that are called for one site, because a relay can invent any number.
 	maxClaimants = 8
@@ -45,16 +45,23 @@ func (cfg Config) Presence(ctx context.Context, sites ...api.Site) (Presence, er
 			asked[spec] = true
 			lists.Go(func() {
 				if machines, err := (relay.Client{Key: key}).List(ctx, spec); err == nil {
-					time.AfterFunc(listGrace, cancel)
 					mu.Lock()
 					defer mu.Unlock()
-					all[spec] = machines
+					if all[spec] = machines; !slices.ContainsFunc(sites, all.lacks) {
+						time.AfterFunc(listGrace, cancel)
+					}
 				}
 			})
 		}
 	}
 	lists.Wait()
 	return all, nil
+}
+
+// lacks reports whether a site has relays, and none of them has responded.
+func (p Presence) lacks(site api.Site) bool {
+	hasResponded := func(spec string) bool { _, ok := p[spec]; return ok }
+	return len(site.Relays) > 0 && !slices.ContainsFunc(site.Relays, hasResponded)
 }
 
 // Machines returns the machines that are members of a site or use its tag, sorted by ID. known is false if none of the
@@ -84,6 +91,9 @@ type Claim struct {
 	// File is the machine's site file. It is zero unless the machine is a master.
 	File api.Site
 }
+
+// IsFromMaster reports whether the machine is a master of the site that it reports.
+func (c Claim) IsFromMaster() bool { return c.File.ID != "" }
 
 // Claims calls the machines that use a site's tag but are not in its site file, and returns those that have its token.
 // It sends them nothing but two status requests.
@@ -145,7 +155,7 @@ func Agree(claims []Claim) bool {
 	for _, a := range claims {
 		for _, b := range claims {
 			sitesDiffer := a.Summary.Site != "" && b.Summary.Site != "" && a.Summary.Site != b.Summary.Site
-			isUnknownMaster := a.File.ID != "" && b.File.ID != "" && !isMaster(a.File, b.ID.String())
+			isUnknownMaster := a.IsFromMaster() && b.IsFromMaster() && !isMaster(a.File, b.ID.String())
 			if sitesDiffer || isUnknownMaster {
 				return false
 			}
@@ -161,13 +171,27 @@ func (cfg Config) Pin(site api.Site, claims []Claim) (api.Site, error) {
 	if !Agree(claims) {
 		return site, ConflictError(site.Name)
 	}
-	i := slices.IndexFunc(claims, func(c Claim) bool { return c.File.ID != "" })
+	i := slices.IndexFunc(claims, Claim.IsFromMaster)
 	if i < 0 {
 		return site, fmt.Errorf("%w: no master of the site has responded through a relay yet", api.ErrNoAgent)
 	}
-	site.SnapshotKeyHash = "" // of the site that this one replaces
-	pinned := mergeSite(site, claims[i].File)
-	return pinned, cfg.SaveSite(pinned)
+	file := claims[i].File
+	file.Key, site.SnapshotKeyHash = site.Key, "" // the key is proved; the hash is of the site that this one replaces
+	return cfg.updateSite(site, file, claims[i].ID.String())
+}
+
+// FirstContact pins a site whose file has no members yet, and returns the claims in any case. Besides the errors of
+// [Config.Pin], it fails with [ErrConflict] unless every machine with the site's tag has proved its claim. A thief could
+// otherwise hide the real site behind more machines than are called.
+func (cfg Config) FirstContact(ctx context.Context, site api.Site, presence Presence) (api.Site, []Claim, error) {
+	machines, _ := presence.Machines(site)
+	claims := cfg.Claims(ctx, site, presence)
+	if len(claims) < len(machines) && slices.ContainsFunc(claims, Claim.IsFromMaster) {
+		return site, claims, refusedError("%w, or use its tag: only %d of %d have proved their claim. "+
+			"If this persists, run `muster sites accept %s`", ErrConflict, len(claims), len(machines), site.Name)
+	}
+	site, err := cfg.Pin(site, claims)
+	return site, claims, err
 }
 
 // pinnedSite returns a site file with members. If it has none yet, pinnedSite makes the first contact.
@@ -183,7 +207,8 @@ func (cfg Config) pinnedSite(ctx context.Context, name string) (api.Site, error)
 	if err != nil {
 		return site, err
 	}
-	return cfg.Pin(site, cfg.Claims(ctx, site, presence))
+	site, _, err = cfg.FirstContact(ctx, site, presence)
+	return site, err
 }
 
 // Summary returns the summary of a site, from a master if one responds within dialTimeout. It updates the site file.

@@ -11,10 +11,8 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/muster-edge/muster/api"
@@ -126,7 +124,8 @@ func (cfg Config) RefreshSite(ctx context.Context, site, node string) error {
 		return refusedError("%s is not a master of site %s. "+
 			"Use --node to select the node on which you recovered the site", node, site)
 	}
-	return cfg.SaveSite(mergeSite(old, latest))
+	_, err = cfg.updateSite(old, latest, connection.current.String())
+	return err
 }
 
 func refusedError(format string, args ...any) error {
@@ -149,13 +148,17 @@ func (cfg Config) unseal(parts []roles.Sealed) (string, error) {
 	return "", err
 }
 
-// SaveSite writes the site file for s, named after the site. The file is indented, for Git.
+// SaveSite writes the site file for s, named after the site. The file is indented, for Git. It refuses a file that
+// [Config.Site] could not read, because one such file stops every command on the fleet.
 func (cfg Config) SaveSite(s api.Site) error {
 	var text bytes.Buffer
 	if err := api.WriteJSON(&text, s); err != nil {
 		return err
 	}
-	if old, err := os.ReadFile(cfg.sitePath(s.Name)); err == nil && bytes.Equal(old, text.Bytes()) {
+	if _, err := api.ParseSite(text.Bytes()); err != nil {
+		return fmt.Errorf("save site %.64s: %w", s.Name, err)
+	}
+	if old, _ := durable.ReadFileLimit(cfg.sitePath(s.Name), api.MaxSiteFileSize); bytes.Equal(old, text.Bytes()) {
 		return nil
 	}
 	if err := os.MkdirAll(filepath.Dir(cfg.sitePath(s.Name)), 0o700); err != nil {
@@ -164,39 +167,15 @@ func (cfg Config) SaveSite(s api.Site) error {
 	return durable.WriteFile(cfg.sitePath(s.Name), text.Bytes(), 0o600)
 }
 
-// Sites returns the names of all saved sites.
-func (cfg Config) Sites() []string {
-	files, _ := filepath.Glob(cfg.sitePath("*")) // the pattern is valid
-	for i, file := range files {
-		files[i] = strings.TrimSuffix(filepath.Base(file), ".json")
+// Sites returns the names of all saved sites. It ignores hidden files, which Git repositories and editors have.
+func (cfg Config) Sites() (names []string) {
+	files, _ := os.ReadDir(cfg.SitesDir()) // it does not exist before the first login
+	for _, file := range files {
+		if name, isJSON := strings.CutSuffix(file.Name(), ".json"); isJSON && !strings.HasPrefix(name, ".") {
+			names = append(names, name)
+		}
 	}
-	return files
+	return names
 }
 
 func (cfg Config) sitePath(name string) string { return filepath.Join(cfg.SitesDir(), name+".json") }
-
-// mergeSite returns latest, with missing information filled in from old. A member for which the queried node has no
-// address keeps its old addresses. Addresses with a DNS name are always kept, because they can only have been added by
-// hand.
-func mergeSite(old, latest api.Site) api.Site {
-	latest.Name, latest.Labels, latest.Key = old.Name, old.Labels, cmp.Or(latest.Key, old.Key)
-	latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash) // a former master cannot read the key
-	if len(latest.Relays) == 0 {                                                 // this master may have a node-only configuration
-		latest.Relays = old.Relays
-	}
-	for i := range latest.Members {
-		m := &latest.Members[i]
-		noAddresses := len(m.Addresses) == 0
-		for _, before := range old.Members {
-			if before.ID != m.ID {
-				continue
-			}
-			for _, hostPort := range before.Addresses {
-				if _, err := netip.ParseAddrPort(hostPort); (noAddresses || err != nil) && !slices.Contains(m.Addresses, hostPort) {
-					m.Addresses = append(m.Addresses, hostPort)
-				}
-			}
-		}
-	}
-	return latest
-}

@@ -1,8 +1,10 @@
 package remote
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -104,4 +106,41 @@ func TestConnection_ReportsUnknownSiteOrNode(t *testing.T) {
 		}
 		pool.Close()
 	}
+}
+
+func TestMergeSite_LeavesFileAloneIfNoAddressIsNew(t *testing.T) {
+	old, latest := testSite(), testSite()
+	old.Members[0].Addresses = []string{"192.0.2.2:4847", "[2001:db8::2]:4847", "10.0.0.2:4847"}
+	latest.Members[0].Addresses = []string{"10.0.0.2:4847", "192.0.2.2:4847"}
+	require.Equal(t, old, mergeSite(old, latest))
+}
+
+func TestUpdateSite_IgnoresClaimsOnAnotherSite(t *testing.T) {
+	cfg := Config{Dir: filepath.Join(t.TempDir(), "[fleet]")}
+	victim := testSite()
+	victim.Key = "berlin-key"
+	liar := api.Site{
+		Version: api.SiteVersion, ID: "1ia2", Name: "hamburg", Key: "hamburg-key",
+		Members: []api.SiteMember{{ID: "liar", Master: true}},
+	}
+	require.NoError(t, errors.Join(cfg.SaveSite(victim), cfg.SaveSite(liar)))
+	require.NoError(t, os.WriteFile(filepath.Join(cfg.SitesDir(), ".prettierrc.json"), nil, 0o600))
+	require.Equal(t, []string{"berlin", "hamburg"}, cfg.Sites())
+
+	lie := victim
+	lie.ID, lie.Members = liar.ID, slices.Concat(liar.Members, victim.Members)
+	_, err := cfg.updateSite(liar, lie, "liar")
+	require.NoError(t, err)
+	lie.ID = ""
+	_, err = cfg.updateSite(liar, lie, "liar")
+	require.Error(t, err, "an invalid file would stop every command on the fleet")
+	saved, err := cfg.Site("hamburg")
+	require.NoError(t, err)
+	require.Equal(t, liar, saved)
+
+	alias := victim
+	alias.Name, alias.Members = "alias", victim.Members[1:]
+	alias, err = cfg.updateSite(alias, victim, kiosk1)
+	require.NoError(t, err)
+	require.Equal(t, victim.Members, alias.Members)
 }

@@ -171,7 +171,7 @@ func (c *Connection) connect(ctx context.Context) error {
 	c.relays.reset()
 	search := newSearch(c.host.Paths(), site, c.browse)
 	found, err := c.find(ctx, nodes, search)
-	site = c.config.rememberAddresses(site, search.results())
+	c.config.rememberAddresses(site, search.results())
 	if tried := search.describe(); tried != "" && errors.Is(err, api.ErrNoAgent) {
 		err = fmt.Errorf("%w. %s", err, tried)
 	}
@@ -191,7 +191,7 @@ func (c *Connection) connect(ctx context.Context) error {
 	c.current = found.id
 	if found.Master { // a compromised worker must not rewrite the site file
 		host := c.host
-		c.refreshes.Go(func() { c.refreshSite(host, found.id, site) })
+		c.refreshes.Go(func() { c.refreshSite(host, found.id) })
 	}
 	return nil
 }
@@ -341,7 +341,7 @@ func (c *Connection) notAuthorizedError() error {
 
 // refreshSite saves the site's current members, so that the site stays reachable after all known nodes have been
 // replaced.
-func (c *Connection) refreshSite(host *p2p.Host, master peer.ID, old api.Site) {
+func (c *Connection) refreshSite(host *p2p.Host, master peer.ID) {
 	ctx, cancel := context.WithTimeout(context.Background(), refreshTimeout)
 	defer cancel()
 	client := api.NewRemoteClient(func(ctx context.Context) (net.Conn, error) {
@@ -350,8 +350,12 @@ func (c *Connection) refreshSite(host *p2p.Host, master peer.ID, old api.Site) {
 	defer client.Close()
 	// Ignore errors: the saved member list still works, and the next connection retries.
 	latest, err := api.Call(ctx, client, api.GetSite, nil)
-	if err == nil && latest.Version == api.SiteVersion && len(latest.Members) > 0 {
-		_ = c.config.SaveSite(mergeSite(old, latest))
+	if err != nil || len(latest.Members) == 0 {
+		return
+	}
+	// The file may have changed since the connection was made, for example by `git pull`.
+	if old, err := c.config.Site(c.site); err == nil && isMaster(old, master.String()) {
+		_, _ = c.config.updateSite(old, latest, master.String())
 	}
 }
 

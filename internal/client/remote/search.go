@@ -185,16 +185,16 @@ func (s *search) describe() string {
 	return tried + ", and mDNS on this machine's networks"
 }
 
-// rememberAddresses saves the addresses at which nodes were found, and returns the updated site. It never changes the
-// list of members or their roles. It saves one new address per node, because a host on the LAN can forward any number
-// of its own addresses to a node, and these would displace the real ones.
-func (cfg Config) rememberAddresses(site api.Site, results []searchResult) api.Site {
+// rememberAddresses saves the addresses at which nodes were found. It never changes the list of members or their
+// roles. It saves one new address per node, because a host on the LAN can forward any number of its own addresses to a
+// node, and these would displace the real ones.
+func (cfg Config) rememberAddresses(site api.Site, results []searchResult) {
 	if len(results) == 0 {
-		return site
+		return
 	}
 	latest, err := cfg.Site(site.Name) // another command may have updated it during the search
 	if err != nil || latest.ID != site.ID {
-		return site
+		return
 	}
 	moved := map[peer.ID]bool{}
 	for _, seen := range results {
@@ -205,7 +205,6 @@ func (cfg Config) rememberAddresses(site api.Site, results []searchResult) api.S
 	if len(moved) > 0 {
 		_ = cfg.SaveSite(latest) // the next connection searches again
 	}
-	return latest
 }
 
 // assignAddress adds hostPort to the member id and removes it from all other members. It does nothing if that member

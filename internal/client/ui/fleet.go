@@ -3,9 +3,11 @@ package ui
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"net/http"
 	"slices"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/client/fleet"
 )
 
@@ -61,7 +63,7 @@ type fleetView struct {
 	Root, Search, Selector string
 	State                  fleet.State
 	Err                    error
-	// Counts covers the sites that the selector selects, and Rows those of them that match the search.
+	// Counts covers the sites that match the selector and the search, and Rows those of them that are in State.
 	Counts []fleet.StateCount
 	Rows   []fleet.Row
 	// Matches includes the rows that are not shown.
@@ -76,7 +78,8 @@ func (s *Server) fleetView(r *http.Request, sites Fleet) fleetView {
 	}
 	v.Rows, v.Err = sites.Rows()
 	v.Rows = slices.DeleteFunc(v.Rows, func(row fleet.Row) bool { return !selects(row.Name, row.Labels) })
-	v.Counts, v.Rows = fleet.Count(v.Rows), fleet.Search(v.Rows, v.Search)
+	v.Rows = fleet.Search(v.Rows, v.Search)
+	v.Counts = fleet.Count(v.Rows)
 	if v.State = fleet.State(r.FormValue("state")); v.State != "" {
 		v.Rows = slices.DeleteFunc(v.Rows, func(row fleet.Row) bool { return row.State != v.State })
 	}
@@ -84,6 +87,21 @@ func (s *Server) fleetView(r *http.Request, sites Fleet) fleetView {
 		v.Rows = v.Rows[:min(len(v.Rows), maxFleetRows)]
 	}
 	return v
+}
+
+// Detail returns the text below a site's state. It says why a healthy site is listed before the others, because a
+// narrow window hides the columns that would.
+func (fleetView) Detail(row fleet.Row) string {
+	switch s := row.Summary; {
+	case row.Reason != "", row.IsQuiet(), row.State != fleet.StateHealthy:
+		return row.Reason
+	case s.ConfigState == api.ConfigurationProgressing:
+		return "A configuration change is in progress."
+	case s.Drift > 0:
+		return "Nodes or settings deviate from the site's configuration."
+	default:
+		return fmt.Sprintf("Rollout of %s: %s.", s.Target, s.Rollout)
+	}
 }
 
 // Tone returns the colour of a site's state.

@@ -1,0 +1,52 @@
+package fleet
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/p2p"
+)
+
+// Limits on text from a site, in characters.
+const maxWordLength, maxMessageLength = 40, 500
+
+// Shorten returns a message from a site as one line of limited length.
+func Shorten(message string) string { return shorten(message, maxMessageLength) }
+
+func shorten[T ~string](text T, limit int) T {
+	short := fmt.Sprintf("%.*s", limit, text)
+	if len(short) < len(text) {
+		short += "…"
+	}
+	return T(sanitize.Line(short))
+}
+
+// bounded limits every field of a summary. Otherwise one compromised site could widen every row of the table, fill the
+// cache and Prometheus, or cancel out other sites' failures in a sum.
+func bounded(s api.Summary) api.Summary {
+	count := func(n int) int { return min(max(n, 0), p2p.MaxMembers) }
+	b := api.Summary{
+		Site: shorten(s.Site, maxWordLength), IsMaster: s.IsMaster, Healthy: s.Healthy, Quorum: s.Quorum,
+		Nodes: count(s.Nodes), Ready: count(min(s.Ready, s.Nodes)), Drift: count(s.Drift),
+		Target: shorten(s.Target, maxWordLength), Rollout: shorten(s.Rollout, maxWordLength),
+		Application: shorten(s.Application, maxWordLength), ApplicationState: shorten(s.ApplicationState, maxWordLength),
+		Config: shorten(s.Config, maxWordLength), ConfigState: shorten(s.ConfigState, maxWordLength),
+		Versions: map[string]int{}, Conditions: condition.Reports{},
+	}
+	versions := slices.Sorted(maps.Keys(s.Versions))
+	for _, version := range versions[:min(len(versions), api.MaxSummaryVersions)] {
+		b.Versions[shorten(version, maxWordLength)] += count(s.Versions[version])
+	}
+	for _, r := range s.Conditions[:min(len(s.Conditions), api.MaxSummaryConditions)] {
+		b.Conditions = append(b.Conditions, condition.Report{
+			Condition: condition.Condition{Code: shorten(r.Code, maxMessageLength), Node: Shorten(r.Node)},
+			Hostname:  shorten(r.Hostname, maxWordLength), Severity: shorten(r.Severity, maxWordLength),
+			Message: Shorten(r.Message), Remedy: Shorten(r.Remedy),
+		})
+	}
+	return b
+}

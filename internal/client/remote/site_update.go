@@ -1,0 +1,88 @@
+package remote
+
+import (
+	"bytes"
+	"cmp"
+	"net/netip"
+	"slices"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/durable"
+)
+
+// updateSite saves and returns the site file that results when the master with the ID source reports latest.
+//
+// It ignores nodes and a site key that belong to another site file. A user's key opens many sites, so a compromised
+// master could otherwise have the commands for its own site sent to another.
+func (cfg Config) updateSite(old, latest api.Site, source string) (api.Site, error) {
+	latest = mergeSite(old, latest)
+	var added []string
+	for _, m := range latest.Members {
+		if m.ID != source && !isMember(old, m.ID) {
+			added = append(added, m.ID)
+		}
+	}
+	if latest.Key != old.Key {
+		added = append(added, latest.Key)
+	}
+	for _, other := range cfg.sitesMentioning(added) {
+		if isMember(other, source) { // the same site, perhaps under another name
+			continue
+		}
+		latest.Members = slices.DeleteFunc(latest.Members, func(m api.SiteMember) bool { return isMember(other, m.ID) })
+		if latest.Key == other.Key {
+			latest.Key = old.Key
+		}
+	}
+	return latest, cfg.SaveSite(latest)
+}
+
+// sitesMentioning returns the valid site files that contain any of the words. It does not parse the others, because a
+// fleet has many.
+func (cfg Config) sitesMentioning(words []string) (all []api.Site) {
+	if len(words) == 0 {
+		return nil
+	}
+	for _, name := range cfg.Sites() {
+		text, _ := durable.ReadFileLimit(cfg.sitePath(name), api.MaxSiteFileSize) // an unreadable file mentions nothing
+		if !slices.ContainsFunc(words, func(word string) bool { return bytes.Contains(text, []byte(word)) }) {
+			continue
+		}
+		if site, err := api.ParseSite(text); err == nil {
+			all = append(all, site)
+		}
+	}
+	return all
+}
+
+// mergeSite returns latest, with missing information filled in from old.
+func mergeSite(old, latest api.Site) api.Site {
+	latest.Name, latest.Labels, latest.Key = old.Name, old.Labels, cmp.Or(latest.Key, old.Key)
+	// A former master cannot read the snapshot key, and a master may have a node-only configuration without relays.
+	latest.SnapshotKeyHash = cmp.Or(latest.SnapshotKeyHash, old.SnapshotKeyHash)
+	if len(latest.Relays) == 0 {
+		latest.Relays = old.Relays
+	}
+	latest.Relays = latest.Relays[:min(len(latest.Relays), maxSiteRelays)]
+	latest.Members = slices.Clone(latest.Members)
+	for i, m := range latest.Members {
+		if j := slices.IndexFunc(old.Members, func(before api.SiteMember) bool { return before.ID == m.ID }); j >= 0 {
+			latest.Members[i].Addresses = mergeAddresses(old.Members[j].Addresses, m.Addresses)
+		}
+	}
+	return latest
+}
+
+// mergeAddresses returns the latest addresses of a node, and its old DNS names, which only users add. It returns old if
+// there is no new address: each master knows a different subset, and the file would change in Git after every command.
+func mergeAddresses(old, latest []string) []string {
+	if len(old) > 0 && !slices.ContainsFunc(latest, func(hostPort string) bool { return !slices.Contains(old, hostPort) }) {
+		return old
+	}
+	for _, hostPort := range old {
+		if _, err := netip.ParseAddrPort(hostPort); err != nil && !slices.Contains(latest, hostPort) {
+			latest = append(latest, hostPort)
+		}
+	}
+	return latest
+}
