@@ -76,14 +76,14 @@ func (c Client) request(ctx context.Context, relay witness.Spec, h hello) (*conn
 		keep = context.AfterFunc(ctx, func() { _ = tcp.Close() })
 	})
 	if err != nil {
-		return nil, reply{}, cmp.Or(ctx.Err(), err)
+		return nil, reply{}, shortError{cmp.Or(ctx.Err(), err)}
 	}
 	if !pinned {
 		h.Address = relay.Address
 	}
 	r, err := c.exchange(conn, relay, h)
 	if err != nil || !keep() {
-		return nil, reply{}, cmp.Or(ctx.Err(), err)
+		return nil, reply{}, shortError{cmp.Or(ctx.Err(), err)}
 	}
 	_ = conn.SetDeadline(time.Time{}) // if it fails, so does the next read
 	return conn, r, nil

@@ -2,9 +2,11 @@ package relay
 
 import "time"
 
-const MaxCallsPerCaller = maxCallsPerCaller
+const MaxCallsPerCaller, CallerRate = maxCallsPerCaller, callerRate
 
 // SetBackoff must be called before Register.
 func (l *Listener) SetBackoff(d time.Duration) { l.backoff = d }
 
 func (s *Server) SetMaxMachines(n int) { s.machineSlots.SetLimit(n, 0) }
+
+func (s *Server) Calls() int { return s.callSlots.InUse() }

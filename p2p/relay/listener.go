@@ -137,7 +137,7 @@ func (l *Listener) maintain(ctx context.Context, index int, relay witness.Spec) 
 		if err == nil {
 			l.setStatus(ctx, index, Status{Relay: relay, Connected: true})
 			start := time.Now()
-			err = fmt.Errorf("connection lost: %w", l.serve(ctx, conn, updated))
+			err = fmt.Errorf("connection lost: %w", shortError{l.serve(ctx, conn, updated)})
 			if time.Since(start) >= stableSession {
 				outageStart, err = time.Now(), nil // routine, unless the next attempt fails too
 			}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
+	"regexp"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -42,13 +43,18 @@ const (
 type Registration struct {
 	// Callers are the keys that may list and call the machine. The machine still authenticates each call itself.
 	Callers []peer.ID `json:"callers,omitempty"`
-	// Tag lets callers recognise the machine's site. It is printable text, and opaque to the relay.
+	// Tag lets callers recognise the machine's site. It must match validTag, and is opaque to the relay.
 	Tag string `json:"tag,omitempty"`
 	// Counter changes when callers should query the machine again. It is opaque to the relay, and need not increase.
 	Counter uint64 `json:"counter,omitempty"`
 }
 
-func (r Registration) isValid() bool { return len(r.Callers) <= MaxCallers && len(r.Tag) <= MaxTagLen }
+// validTag allows nothing that JSON would escape, so that no registration can make a list exceed maxListSize.
+var validTag = regexp.MustCompile(`^[\w.:+/=-]*$`)
+
+func (r Registration) isValid() bool {
+	return len(r.Callers) <= MaxCallers && len(r.Tag) <= MaxTagLen && validTag.MatchString(r.Tag)
+}
 
 // Machine is a registered machine, as a relay reports it.
 type Machine struct {
@@ -131,6 +137,12 @@ func (e Error) Error() string {
 	}
 	return fmt.Sprintf("the relay reports the error %.64q", string(e))
 }
+
+// shortError truncates an error that may quote any amount of text from a relay or a proxy.
+type shortError struct{ error }
+
+func (e shortError) Error() string { return fmt.Sprintf("%.400s", e.error) }
+func (e shortError) Unwrap() error { return e.error }
 
 var errTooLong = errors.New("message is too long")
 

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"math"
 	"math/big"
 	"net"
 	"net/http"
@@ -101,6 +102,50 @@ func TestServer_RejectsReplayedOrAlteredHello(t *testing.T) {
 		require.Equal(t, c.want, r.Error, name)
 		require.NoError(t, conn.Close())
 	}
+}
+
+// Anyone with the pass can register machines that name a user. If they made the list too long, it would hide all others.
+func TestList_FitsWhateverMachinesRegister(t *testing.T) {
+	for c := range rune(256) {
+		r := Registration{Tag: strings.Repeat(string(c), MaxTagLen/len(string(c)))}
+		entry, err := json.Marshal(Machine{
+			ID: identitytest.PeerID(t, 1), Tag: r.Tag, Counter: math.MaxUint64,
+			Source: netip.MustParseAddr("ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff"),
+		})
+		require.NoError(t, err)
+		if r.isValid() {
+			require.Less(t, (len(entry)+1)*maxMachines, maxListSize, "%q", c)
+		}
+	}
+}
+
+func TestServer_DropsSilentMachine(t *testing.T) {
+	own := testSpec(t, "a")
+	h := signedHello(t, own, "")
+	synctest.Test(t, func(t *testing.T) {
+		server := NewServer(nil, slog.New(slog.DiscardHandler))
+		defer server.Close()
+		near, far := net.Pipe()
+		pipes := &Listener{calls: make(chan net.Conn, 1)}
+		pipes.ctx, pipes.cancel = context.WithCancel(t.Context())
+		pipes.calls <- far
+		web := &http.Server{Handler: server.Handler([]witness.Spec{own}, nil)}
+		defer web.Close()
+		go func() { _ = web.Serve(pipes) }()
+		dialer := websocket.Dialer{NetDial: func(string, string) (net.Conn, error) { return near, nil }}
+		ws, response, err := dialer.Dial("ws://relay"+path, nil)
+		require.NoError(t, err)
+		require.NoError(t, response.Body.Close())
+		_, err = Client{Key: identitytest.FromSeed(t, 1)}.exchange(newConn(ws), own, h)
+		require.NoError(t, err)
+		go func() { _, _ = io.Copy(io.Discard, near) }() // a router that has forgotten the connection
+
+		time.Sleep(pingInterval + pingTimeout)
+		require.Len(t, server.list(h.Registration.Callers[0]), 1)
+		time.Sleep(idleTimeout)
+		require.Empty(t, server.list(h.Registration.Callers[0]))
+		require.Zero(t, server.machineSlots.InUse())
+	})
 }
 
 func FuzzDecode(f *testing.F) {

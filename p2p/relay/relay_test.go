@@ -396,6 +396,59 @@ func TestHostileRelay_CannotBlockNodesWithFloodOfCalls(t *testing.T) {
 	}
 }
 
+// A stream that the machine has closed gets no more window updates, so a write to it would block forever.
+func TestRelay_FreesCallThatMachineClosesDuringUpload(t *testing.T) {
+	r, machine, anna := relaytest.Start(t), newKey(t), newKey(t)
+	l := register(t, relay.Client{Key: machine}, anna.ID(), r.Spec)
+	waitListed(t, anna, r, 1)
+	call, err := relay.Client{Key: anna}.Call(t.Context(), r.Spec.Public(), machine.ID())
+	require.NoError(t, err)
+	defer call.Close()
+	accepted, err := l.Accept()
+	require.NoError(t, err)
+	var upload sync.WaitGroup
+	defer upload.Wait()
+	upload.Go(func() { _, _ = call.Write(make([]byte, 1<<20)) })
+	_, err = accepted.Read(make([]byte, 1))
+	require.NoError(t, err)
+	require.Never(t, func() bool { return r.Server.Calls() == 0 }, 200*time.Millisecond, 50*time.Millisecond)
+
+	require.NoError(t, accepted.Close())
+	eventually(t, func() bool { return r.Server.Calls() == 0 })
+}
+
+// A machine limits the rate of all calls together, so a viewer could otherwise lock out the admin who would remove them.
+func TestRelay_DelaysCallsOfUserWhoFloodsMachine(t *testing.T) {
+	t.Parallel()
+	r, machine, viewer := relaytest.Start(t), newKey(t), newKey(t)
+	startMachine(t, relay.Client{Key: machine}, viewer.ID(), r.Spec)
+	waitListed(t, viewer, r, 1)
+	start := time.Now()
+	for range relay.MaxCallsPerCaller + relay.CallerRate {
+		call, err := relay.Client{Key: viewer}.Call(t.Context(), r.Spec.Public(), machine.ID())
+		require.NoError(t, err)
+		require.NoError(t, call.Close())
+		eventually(t, func() bool { return r.Server.Calls() == 0 })
+	}
+	require.GreaterOrEqual(t, time.Since(start), time.Second)
+}
+
+func TestHostileRelay_CannotFloodErrorMessages(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if conn, _, err := http.NewResponseController(w).Hijack(); err == nil {
+			_, _ = io.WriteString(conn, strings.Repeat("x", 100_000)+"\r\n\r\n")
+			_ = conn.Close()
+		}
+	}))
+	defer server.Close()
+	client := relay.Client{Key: newKey(t), Proxy: http.ProxyURL(&url.URL{Scheme: "http", Host: server.Listener.Addr().String()})}
+	spec := witness.Spec{Address: "relay.invalid:443"}
+	_, err := client.List(t.Context(), spec.Public())
+	require.ErrorContains(t, err, "xxx")
+	require.Less(t, len(err.Error()), 1000)
+	require.Less(t, len(waitError(t, register(t, client, client.Key.ID(), spec)).Error()), 1000)
+}
+
 func TestLongRelay_ServesWitnessWhileItsSlotsAreFlooded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("registers 300 machines")

@@ -18,14 +18,20 @@ func RescueTag(node *identity.Identity, rescueKey peer.ID) (string, error) {
 	return rescuePrefix(node.ID()) + base64.RawStdEncoding.EncodeToString(signature), err
 }
 
-// IsRescueOf reports whether the machine's key is the rescue key of node.
-func (m Machine) IsRescueOf(node peer.ID) bool {
-	if !strings.HasPrefix(m.Tag, "rescue:") { // most are not, and encoding an ID is slow
-		return false
+// FindRescue returns the machine whose key is the rescue key of node.
+func FindRescue(machines []Machine, node peer.ID) (Machine, bool) {
+	prefix := rescuePrefix(node) // only once, because encoding an ID is slow and anyone with the pass can fill the list
+	for _, m := range machines {
+		text, isOfNode := strings.CutPrefix(m.Tag, prefix)
+		if !isOfNode {
+			continue
+		}
+		signature, err := base64.RawStdEncoding.DecodeString(text)
+		if err == nil && identity.Verify(node, rescueContext, []byte(m.ID.String()), signature) == nil {
+			return m, true
+		}
 	}
-	text, isOfNode := strings.CutPrefix(m.Tag, rescuePrefix(node))
-	signature, err := base64.RawStdEncoding.DecodeString(text)
-	return isOfNode && err == nil && identity.Verify(node, rescueContext, []byte(m.ID.String()), signature) == nil
+	return Machine{}, false
 }
 
 func rescuePrefix(node peer.ID) string { return "rescue:" + identity.ShortID(node) + ":" }

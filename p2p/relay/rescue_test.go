@@ -16,16 +16,20 @@ func TestRescueTag_CannotBeCopiedOrForged(t *testing.T) {
 		require.NoError(t, err)
 		return id
 	}
+	isRescue := func(m Machine, of *identity.Identity) bool {
+		_, found := FindRescue([]Machine{m}, of.ID())
+		return found
+	}
 	node, rescue, attacker := key(1), key(2), key(3)
 	tag, err := RescueTag(node, rescue.ID())
 	require.NoError(t, err)
-	require.LessOrEqual(t, len(tag), MaxTagLen)
-	require.True(t, Machine{ID: rescue.ID(), Tag: tag}.IsRescueOf(node.ID()))
-	require.False(t, Machine{ID: rescue.ID(), Tag: tag}.IsRescueOf(attacker.ID()))
-	require.False(t, Machine{ID: attacker.ID(), Tag: tag}.IsRescueOf(node.ID()))
+	require.True(t, Registration{Tag: tag}.isValid())
+	require.True(t, isRescue(Machine{ID: rescue.ID(), Tag: tag}, node))
+	require.False(t, isRescue(Machine{ID: rescue.ID(), Tag: tag}, attacker))
+	require.False(t, isRescue(Machine{ID: attacker.ID(), Tag: tag}, node))
 
 	forged, err := RescueTag(attacker, attacker.ID())
 	require.NoError(t, err)
 	forged = strings.Replace(forged, rescuePrefix(attacker.ID()), rescuePrefix(node.ID()), 1)
-	require.False(t, Machine{ID: attacker.ID(), Tag: forged}.IsRescueOf(node.ID()))
+	require.False(t, isRescue(Machine{ID: attacker.ID(), Tag: forged}, node))
 }

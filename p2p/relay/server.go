@@ -18,6 +18,7 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-yamux/v5"
+	"golang.org/x/time/rate"
 
 	"github.com/muster-edge/muster/internal/connlimit"
 	"github.com/muster-edge/muster/p2p"
@@ -32,6 +33,8 @@ const (
 	maxCalls    = 2048
 	// maxCallsPerCaller keeps one user from taking all of a machine's calls.
 	maxCallsPerCaller = maxCallsPerMachine / 4
+	// callerRate keeps one user from using up a machine's callRate. Faster calls are delayed.
+	callerRate = callRate / 2
 
 	copyBufferSize = 16 << 10
 )
@@ -53,7 +56,8 @@ type machine struct {
 	session      *yamux.Session
 	source       netip.Addr
 	calls        *p2p.Limiter
-	registration Registration // guarded by Server.mu
+	registration Registration              // guarded by Server.mu
+	rates        map[peer.ID]*rate.Limiter // by caller; guarded by Server.mu
 }
 
 // NewServer returns a relay that rejects every request from the keys in deny.
@@ -165,7 +169,7 @@ func (s *Server) serveMachine(c *conn, h hello) error {
 	defer session.Close()
 	m := &machine{
 		session: session, source: slot.Source, registration: h.Registration,
-		calls: p2p.NewLimiter(maxCallsPerMachine, maxCallsPerCaller),
+		calls: p2p.NewLimiter(maxCallsPerMachine, maxCallsPerCaller), rates: map[peer.ID]*rate.Limiter{},
 	}
 	s.add(h.ID, m)
 	defer s.remove(h.ID, m)
@@ -238,6 +242,19 @@ func (s *Server) lookup(id, caller peer.ID) (*machine, error) {
 	}
 }
 
+// rateOf returns the limiter for one user's calls to a machine.
+func (s *Server) rateOf(m *machine, caller peer.ID) *rate.Limiter {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if m.rates[caller] == nil {
+		if len(m.rates) >= MaxCallers { // the machine keeps changing its callers
+			clear(m.rates)
+		}
+		m.rates[caller] = rate.NewLimiter(callerRate, maxCallsPerCaller)
+	}
+	return m.rates[caller]
+}
+
 // serveCall connects a caller to a machine until either closes the call.
 func (s *Server) serveCall(c *conn, h hello) error {
 	m, err := s.lookup(h.Machine, h.ID)
@@ -256,6 +273,9 @@ func (s *Server) serveCall(c *conn, h hello) error {
 	defer slot.Release()
 	ctx, cancel := context.WithTimeout(s.tasks.Ctx, handshakeTimeout)
 	defer cancel()
+	if s.rateOf(m, h.ID).Wait(ctx) != nil {
+		return ErrFull
+	}
 	stream, err := m.session.OpenStream(ctx)
 	if err != nil {
 		return ErrAbsent
@@ -271,8 +291,9 @@ func (s *Server) serveCall(c *conn, h hello) error {
 	return nil
 }
 
-// forward copies one direction of a call, and then closes dst, which ends the other direction.
+// forward copies one direction of a call, and then closes both ends, because the other direction may be blocked on
+// either. A write to a stream that the machine has closed would never return.
 func forward(dst, src net.Conn) {
 	_, _ = io.CopyBuffer(dst, src, make([]byte, copyBufferSize)) // the ends of the call detect an error themselves
-	_ = dst.Close()
+	_, _ = dst.Close(), src.Close()
 }

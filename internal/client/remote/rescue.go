@@ -22,8 +22,8 @@ type Rescue struct {
 func (p Presence) Rescues(site api.Site) (all []Rescue) {
 	for _, n := range nodesOf(site) {
 		for _, spec := range site.Relays {
-			if i := slices.IndexFunc(p[spec], func(m relay.Machine) bool { return m.IsRescueOf(n.id) }); i >= 0 {
-				all = append(all, Rescue{n.SiteMember, p[spec][i]})
+			if m, found := relay.FindRescue(p[spec], n.id); found {
+				all = append(all, Rescue{n.SiteMember, m})
 				break
 			}
 		}
