@@ -168,7 +168,8 @@ func (c *Connection) connect(ctx context.Context) error {
 			return err
 		}
 	}
-	c.relays.reset()
+	ctx, end := c.relays.begin(ctx)
+	defer end()
 	search := newSearch(c.host.Paths(), site, c.browse)
 	found, err := c.find(ctx, nodes, search)
 	c.config.rememberAddresses(site, search.results())

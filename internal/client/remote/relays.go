@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -19,13 +20,19 @@ import (
 // maxSiteRelays limits the relays that are used from one site file.
 const maxSiteRelays = 8
 
+// refusalGrace is how long a node may take to respond directly once the relays have refused the key. They may lie, or
+// not know a new user yet.
+const refusalGrace = 3 * time.Second
+
 // relayDialer calls nodes through relays, and remembers the results. The host's dial error cannot be used instead: it
 // has no details if another address times out, as LAN addresses do from outside the LAN.
 type relayDialer struct {
 	client relay.Client
 
-	mu      sync.Mutex
-	results map[string]error // by the relay's HOST:PORT
+	mu       sync.Mutex
+	results  map[string]error // by the relay's HOST:PORT
+	pending  int              // calls in progress
+	accepted bool             // a relay has accepted a call
 }
 
 // errCallUnanswered is the result of a successful call. It is reported only if no connection resulted.
@@ -33,6 +40,9 @@ var errCallUnanswered = errors.New("the relay accepted the call, but no connecti
 
 // Call implements [p2p.RelayDialer].
 func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.ID) (net.Conn, error) {
+	d.mu.Lock()
+	d.pending++
+	d.mu.Unlock()
 	conn, err := d.client.Call(ctx, publicSpec, machine)
 	result := err
 	switch {
@@ -44,6 +54,8 @@ func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.
 	_, hostPort, _ := strings.Cut(publicSpec, "@")
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	d.pending--
+	d.accepted = d.accepted || err == nil
 	// Most nodes of a site are absent, so any other result says more.
 	if previous := d.results[hostPort]; previous == nil || errors.Is(previous, relay.ErrAbsent) {
 		d.results[hostPort] = result
@@ -51,10 +63,22 @@ func (d *relayDialer) Call(ctx context.Context, publicSpec string, machine peer.
 	return conn, err
 }
 
-func (d *relayDialer) reset() {
+// begin starts an attempt to connect. The attempt is cancelled after refusalGrace if by then a relay has refused the
+// key and every call has failed. LAN addresses would otherwise keep a removed user waiting until they time out.
+func (d *relayDialer) begin(ctx context.Context) (_ context.Context, end func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.results = map[string]error{}
+	d.results, d.accepted = map[string]error{}, false
+	ctx, cancel := context.WithCancel(ctx)
+	timer := time.AfterFunc(refusalGrace, func() {
+		_, refused := d.describe()
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		if refused && d.pending == 0 && !d.accepted {
+			cancel()
+		}
+	})
+	return ctx, func() { timer.Stop(); cancel() }
 }
 
 // describe returns a sentence without a full stop for each relay that was tried, and whether one refused the key.
