@@ -87,8 +87,8 @@ func (n *relayNode) summaryCounter(ctx context.Context) uint64 {
 	return n.counter
 }
 
-// ConnectedRelays implements [configuration.Node].
-func (m *siteMember) ConnectedRelays() []string { return m.agent.relays.ConnectedRelays() }
+// RecentRelays implements [configuration.Node].
+func (m *siteMember) RecentRelays() []string { return m.agent.relays.RecentRelays() }
 
 // ReachesRelay implements [assessment.NetworkObserver].
 func (o observer) ReachesRelay(keys []string) bool {

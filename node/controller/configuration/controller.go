@@ -90,8 +90,8 @@ type Node interface {
 	ReachablePeers() []string
 	// ProbeDNS reports whether this machine's resolver answers.
 	ProbeDNS(context.Context) bool
-	// ConnectedRelays returns the keys of the relays at which this node is registered.
-	ConnectedRelays() []string
+	// RecentRelays returns the keys of the relays at which this node is registered, or was just before.
+	RecentRelays() []string
 }
 
 // status is the result of the last evaluation.
@@ -467,7 +467,7 @@ func (c *Controller) beginTrial(ctx context.Context, s *site.Snapshot, want cand
 		}
 	}
 	next.Resolves = !next.Connected && c.Node.ProbeDNS(ctx)
-	if relays := c.Node.ConnectedRelays(); len(relays) > 0 && !plan.Config.DisablesRelays() {
+	if relays := c.Node.RecentRelays(); len(relays) > 0 && !plan.Config.DisablesRelays() {
 		next.Relays, next.Deadline = relays, deadline+relayAllowance
 	}
 	if err := c.Store.Begin(plan.File, plan.Text, plan.Local, want.text, next); err != nil {

@@ -100,7 +100,7 @@ func (m machine) Observe(context.Context) assessment.Observation {
 	return assessment.Observation{StateError: unreadableState}
 }
 func (m machine) PeerReachability() map[string]bool    { return m.others }
-func (m machine) ConnectedRelays() []string            { return m.relays }
+func (m machine) RecentRelays() []string               { return m.relays }
 func (m machine) ProbeDNS(context.Context) bool        { return true }
 func (m machine) Check(context.Context) error          { return m.check }
 func (m machine) RestartAgent(context.Context) error   { m.restarted++; return nil }

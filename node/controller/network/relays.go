@@ -2,6 +2,9 @@ package network
 
 import (
 	"context"
+	"maps"
+	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +18,10 @@ import (
 // masterSilence is how long a node other than a master waits for a master before it registers with the relays itself.
 const masterSilence = time.Minute
 
+// relayMemory is how long a relay counts as working after the node was last connected to it. It covers a reconnection,
+// but not an outage, during which configuration changes on the LAN must still succeed.
+const relayMemory = 5 * time.Minute
+
 // RelayRegistrar registers the node with the relays in p2p.relays. Masters always register. Users reach other nodes
 // through a master, so these register only while they see none, which includes nodes without a site.
 type RelayRegistrar struct {
@@ -23,6 +30,9 @@ type RelayRegistrar struct {
 
 	masterSeenAt time.Time
 	standby      atomic.Bool // the node has relays, but does not need to register
+
+	mu          sync.Mutex
+	connectedAt map[string]time.Time // when each relay was last seen connected, by key
 }
 
 // RelayListener maintains the connections to the relays; *relay.Listener implements it.
@@ -62,6 +72,7 @@ func (r *RelayRegistrar) Reconcile(ctx context.Context, _ *site.Snapshot) (all c
 		return nil, nil
 	}
 	r.Listener.Register(r.Node.RelayRegistration(ctx))
+	r.recordConnections()
 	for _, s := range r.Listener.Status() {
 		if s.Err != nil {
 			all = append(all, condition.RelayUnreachable.New("relay", s.Relay.Address, "error", sanitize.Line(s.Err.Error())))
@@ -78,6 +89,26 @@ func (r *RelayRegistrar) ConnectedRelays() (keys []string) {
 		}
 	}
 	return keys
+}
+
+// RecentRelays returns the keys of the relays at which the node is registered, or was within the last few minutes.
+func (r *RelayRegistrar) RecentRelays() []string {
+	r.recordConnections()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.connectedAt, func(_ string, at time.Time) bool { return time.Since(at) > relayMemory })
+	return slices.Sorted(maps.Keys(r.connectedAt))
+}
+
+func (r *RelayRegistrar) recordConnections() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.connectedAt == nil {
+		r.connectedAt = map[string]time.Time{}
+	}
+	for _, key := range r.ConnectedRelays() {
+		r.connectedAt[key] = time.Now()
+	}
 }
 
 // IsStandby reports whether the node stays away from its relays because users can reach it through a master.

@@ -45,3 +45,20 @@ func TestRelayRegistrar_RegistersMastersAndNodesWithoutMaster(t *testing.T) {
 		}
 	})
 }
+
+// Otherwise a configuration that cuts a master off would pass if its trial began during a reconnection.
+func TestRelayRegistrar_RemembersRelayDuringReconnectionButNotOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := &fakeRelayNode{isMaster: true, seesMaster: true}
+		r := &RelayRegistrar{Listener: node, Node: node}
+		require.Empty(t, r.RecentRelays())
+		_, err := r.Reconcile(t.Context(), nil)
+		require.NoError(t, err)
+		node.registered = false
+		time.Sleep(relayMemory)
+		require.Empty(t, r.ConnectedRelays())
+		require.Len(t, r.RecentRelays(), 1)
+		time.Sleep(time.Second)
+		require.Empty(t, r.RecentRelays())
+	})
+}
