@@ -102,6 +102,7 @@ func (r ConfigurationRequest) isDryRun() bool { return r.DryRun }
 
 // Request targets for the audit log.
 func (r ChangeRequest) auditTarget() string  { return joinNonEmpty(string(r.Action), r.Node) }
+func (r JournalRequest) auditTarget() string { return string(r.Source) }
 func (r MergeRequest) auditTarget() string   { return r.Into }
 func (r UserRequest) auditTarget() string    { return joinNonEmpty(r.Name, string(r.Role)) }
 func (r RestoreRequest) auditTarget() string { return r.Snapshot }

@@ -57,6 +57,7 @@ func TestHandle_RecordsAuditTarget(t *testing.T) {
 		`{"action":"start","target":` + string(target) + `}`:  {decodeRequest[RolloutRequest], "start sha256:1"},
 		`{"snapshot":"20261221-031500","confirm":true}`:       {decodeRequest[RestoreRequest], "20261221-031500"},
 		`{"id":"x","name":"anna","role":"admin","hours":1}`:   {decodeRequest[UserRequest], "anna admin"},
+		`{"source":"k3s","cursor":"c"}`:                       {decodeRequest[JournalRequest], "k3s"},
 		`{"confirm":true}`:                                    {decodeRequest[RecoveryRequest], ""},
 	} {
 		var caller Caller

@@ -188,6 +188,9 @@ func (f sshFlags) sshArgs(self, knownHosts, site, node string) (args []string) {
 	}, f.options) {
 		args = append(args, "-o", option)
 	}
+	if f.rescue { // whoever has the disk can be the server, and must not reach what ssh_config forwards, such as gpg-agent
+		args = append(args, "-o", "ClearAllForwardings=yes")
+	}
 	if f.login != "" {
 		args = append(args, "-l", f.login)
 	}

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -15,4 +16,11 @@ func TestSSH_RejectsNodeNamesThatShellOrSSHWouldInterpret(t *testing.T) {
 		require.Equal(t, api.ExitUsage, r.Code, node)
 		require.Contains(t, r.Stderr, "select a node")
 	}
+}
+
+func TestSSH_ForwardsNothingToRescueKeyAndEndsOptions(t *testing.T) {
+	args := sshFlags{rescue: true, options: []string{"ForwardAgent=yes"}}.sshArgs("/muster", "/hosts", "shop", "kiosk")
+	require.Subset(t, args, []string{"ForwardAgent=no", "ClearAllForwardings=yes", "StrictHostKeyChecking=yes"})
+	require.Less(t, slices.Index(args, "ForwardAgent=no"), slices.Index(args, "ForwardAgent=yes"), "the first one wins")
+	require.Equal(t, []string{"--", "kiosk.shop"}, args[len(args)-2:], "the command cannot add options")
 }

@@ -77,12 +77,6 @@ func parse(text []byte) (f File, _ error) {
 	return f, nil
 }
 
-// LookupUser implements [access.Users].
-func (f File) LookupUser(id roles.NodeID) (roles.User, bool) {
-	user, known := f.Users[id]
-	return roles.User{Name: user.Name, Level: user.Role}, known
-}
-
 // proxy selects the agent's proxy, unless the service has one in its own environment.
 func (f File) proxy(r *http.Request) (*url.URL, error) {
 	config := httpproxy.FromEnvironment()

@@ -2,20 +2,28 @@ package rescue
 
 import (
 	"context"
+	"log/slog"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
+	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/identity/identitytest"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/upgrade/boot"
 )
@@ -116,17 +124,64 @@ func TestService_IsNeededInRecoveryOrWhileAgentKeepsFailing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		restart := "---" + strings.Repeat("+", probesPerRound)
 		for pattern, want := range map[string]bool{"+": false, restart: false, "-": true, "-+": true} {
-			require.Equal(t, want, isNeeded(t.Context(), &flakyMachine{state: api.RescueAgentDown, pattern: pattern}), pattern)
+			service := Service{Machine: &flakyMachine{state: api.RescueAgentDown, pattern: pattern}}
+			require.Equal(t, want, service.isNeeded(t.Context()), pattern)
 		}
-		require.True(t, isNeeded(t.Context(), &flakyMachine{state: api.RescueLocked}))
+		require.True(t, Service{Machine: &flakyMachine{state: api.RescueLocked}}.isNeeded(t.Context()))
 	})
+}
+
+func TestService_DropsUserWhomAgentRemovesMeanwhile(t *testing.T) {
+	r, w := relaytest.Start(t), newWriter(t)
+	anna, bob := identitytest.FromSeed(t, 1), identitytest.FromSeed(t, 2)
+	w.Relays = []string{r.Spec.String()}
+	write(t, w, anna.ID().String())
+	service := Service{
+		OEM: w.OEM, Machine: &flakyMachine{state: api.RescueAgentDown, pattern: "-+"},
+		Log: slog.New(slog.DiscardHandler), interval: time.Millisecond,
+	}
+	ctx, stop := context.WithCancel(t.Context())
+	done := make(chan error, 1)
+	go func() { done <- service.Run(ctx) }()
+	defer func() { stop(); require.NoError(t, <-done) }()
+	var machines []relay.Machine
+	waitListed := func(user *identity.Identity) {
+		require.Eventually(t, func() bool {
+			machines, _ = relay.Client{Key: user}.List(ctx, r.Spec.Public()) // retried
+			return len(machines) == 1
+		}, time.Minute, 5*time.Millisecond)
+	}
+	waitListed(anna)
+	laptop, err := p2p.NewHost(p2p.HostConfig{
+		Identity: anna, RelayDialer: relay.Client{Key: anna},
+		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusMember },
+	})
+	require.NoError(t, err)
+	defer laptop.Close()
+	machine := peer.AddrInfo{ID: machines[0].ID, Addrs: relay.Addrs([]string{r.Spec.Public()})}
+	require.NoError(t, laptop.Connect(ctx, machine))
+	client := api.NewRemoteClient(func(ctx context.Context) (net.Conn, error) {
+		stream, err := laptop.Open(ctx, machine.ID, api.Protocol)
+		if err != nil {
+			return nil, err
+		}
+		return p2p.NewStreamConn(stream), nil
+	}, "machine")
+	defer client.Close()
+	_, err = api.Call(ctx, client, api.GetRescue, nil)
+	require.NoError(t, err)
+
+	write(t, w, bob.ID().String())
+	waitListed(bob)
+	_, err = api.Call(ctx, client, api.GetRescue, nil)
+	require.Error(t, err, "an open connection keeps no access")
 }
 
 func FuzzRescueFile(f *testing.F) {
 	f.Add([]byte(`{"version":1,"seed":"AA==","relays":["x"],"users":{"a":{"role":"admin"}}}`))
 	f.Fuzz(func(_ *testing.T, text []byte) {
 		if file, err := parse(text); err == nil {
-			file.registration()
+			(&userList{users: file.Users}).keys()
 			_, _ = identity.FromSeed(file.Seed)
 		}
 	})

@@ -1,13 +1,12 @@
 package rescue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"time"
-
-	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/config"
@@ -16,7 +15,6 @@ import (
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"
-	"github.com/muster-edge/muster/roles"
 )
 
 const (
@@ -37,12 +35,14 @@ type Service struct {
 	OEM     string // the mount point of COS_OEM
 	Machine Machine
 	Log     *slog.Logger
+
+	interval time.Duration // replaces probeInterval in tests
 }
 
 // Run serves the users in the rescue file for as long as the machine has no working agent, and until their SSH sessions
 // have ended. It returns at once if the agent responds.
 func (s Service) Run(ctx context.Context) (err error) {
-	if !isNeeded(ctx, s.Machine) {
+	if !s.isNeeded(ctx) {
 		return nil
 	}
 	f, err := Read(s.OEM)
@@ -57,10 +57,11 @@ func (s Service) Run(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("read the rescue file's relays: %w", err)
 	}
+	users := &userList{oem: s.OEM, users: f.Users}
 	var listener *relay.Listener
 	listener = relay.NewListener(relay.Client{Key: key, Proxy: f.proxy}, specs, func() { s.logErrors(listener) })
 	host, err := p2p.NewHost(p2p.HostConfig{
-		Identity: key, RelayListener: listener, MembershipStatus: f.membershipStatus, Log: s.Log,
+		Identity: key, RelayListener: listener, MembershipStatus: users.membershipStatus, Log: s.Log,
 	})
 	if err != nil {
 		return err
@@ -71,16 +72,20 @@ func (s Service) Run(ctx context.Context) (err error) {
 		api.Handle(api.GetSSHHostKeys, access.SSHHostKeys),
 	})
 	audit := access.NewAuditLog(AuditDir(s.OEM), s.Log)
-	server := access.Serve(host, &access.Authorizer{Users: f, Routes: routes, Log: audit}, s.Log)
+	server := access.Serve(host, &access.Authorizer{Users: users, Routes: routes, Log: audit}, s.Log)
 	defer func() { err = errors.Join(err, server.Close()) }()
 	host.RemoveHandler(api.KubernetesProtocol) // the file's users may be out of date, and SSH asks for a second key
 
 	s.Log.Info("entering rescue mode", "reason", s.Machine.Status().Reason)
-	listener.Register(f.registration())
 	for ctx.Err() == nil {
-		if failedProbes(ctx, s.Machine) == 0 && !server.HasSSHSessions() {
+		listener.Register(relay.Registration{Tag: f.Tag, Callers: users.keys()})
+		if s.failedProbes(ctx) == 0 && !server.HasSSHSessions() {
 			break
 		}
+		// An agent that runs now and then, or has recovered, may have removed a user. That user must not be able to
+		// keep the service and their access alive with an open tunnel.
+		users.reload()
+		server.CloseUnauthorizedSSH()
 	}
 	return nil
 }
@@ -94,39 +99,22 @@ func (s Service) logErrors(listener *relay.Listener) {
 }
 
 // isNeeded reports whether the machine runs the recovery system, or an agent that keeps failing.
-func isNeeded(ctx context.Context, m Machine) bool {
-	if m.Status().State != api.RescueAgentDown {
+func (s Service) isNeeded(ctx context.Context) bool {
+	if s.Machine.Status().State != api.RescueAgentDown {
 		return true
 	}
-	return !m.AgentResponds(ctx) && failedProbes(ctx, m) > maxRestartFailures
+	return !s.Machine.AgentResponds(ctx) && s.failedProbes(ctx) > maxRestartFailures
 }
 
 // failedProbes probes the agent for one round.
-func failedProbes(ctx context.Context, m Machine) (failed int) {
+func (s Service) failedProbes(ctx context.Context) (failed int) {
 	for range probesPerRound {
-		if process.Sleep(ctx, probeInterval) != nil {
+		if process.Sleep(ctx, cmp.Or(s.interval, probeInterval)) != nil {
 			return 0
 		}
-		if !m.AgentResponds(ctx) {
+		if !s.Machine.AgentResponds(ctx) {
 			failed++
 		}
 	}
 	return failed
-}
-
-func (f File) membershipStatus(id peer.ID) identity.MembershipStatus {
-	if _, known := f.Users[roles.NodeID(id.String())]; known {
-		return identity.StatusUser
-	}
-	return identity.StatusUnknown
-}
-
-func (f File) registration() relay.Registration {
-	r := relay.Registration{Tag: f.Tag}
-	for user := range f.Users {
-		if id, ok := identity.Parse(string(user)); ok {
-			r.Callers = append(r.Callers, id)
-		}
-	}
-	return r
 }

@@ -114,7 +114,7 @@ func rescueWhenStalled(k *diskcrypt.Keys) {
 }
 
 // selectRecovery selects the recovery system for the next boot. It takes back this boot's attempt, because a locked
-// disk is not the image's fault.
+// disk is rarely the image's fault; see chargeAttempt.
 func selectRecovery(envPath string, booted boot.CommandLine) error {
 	env, err := grub.ReadEnv(envPath)
 	if err != nil {
@@ -131,13 +131,32 @@ func selectRecovery(envPath string, booted boot.CommandLine) error {
 	return env.Write(envPath)
 }
 
+// chargeAttempt counts the attempt that selectRecovery took back, once the recovery system could unlock the disk. If
+// that keeps happening, the active image lacks a driver for the TPM or the NIC, and GRUB must fall back.
+func chargeAttempt(envPath string) error {
+	env, err := grub.ReadEnv(envPath)
+	if err != nil {
+		return err
+	}
+	if env.Active.ID == "" || env.Active.Tries >= env.TryLimit(env.Active.ID) {
+		return nil
+	}
+	env.Active.Tries++
+	return env.Write(envPath)
+}
+
 // retryLocked reboots a machine that is in the recovery system because of a locked disk, once that would help.
 func retryLocked(c *cobra.Command) error {
 	up, err := host.Uptime()
 	if err != nil {
 		return err
 	}
-	if err := diskcrypt.NewSecrets(oemDir).CheckKey(c.Context()); err != nil && up < lockedRetryInterval {
+	switch err := diskcrypt.NewSecrets(oemDir).CheckKey(c.Context()); {
+	case err == nil:
+		if err := chargeAttempt(filepath.Join(oemDir, boot.EnvironmentFile)); err != nil {
+			fmt.Fprintln(c.ErrOrStderr(), err)
+		}
+	case up < lockedRetryInterval:
 		return cmdutil.Printf(c, "not rebooting: the disk is still locked: %v\n", err)
 	}
 	// If no slot boots, the next recovery boot must not take that for a locked disk.

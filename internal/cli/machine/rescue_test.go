@@ -25,3 +25,21 @@ func TestSelectRecovery_TakesBackOnlyThisBootsAttempt(t *testing.T) {
 	require.Equal(t, grub.SlotRecovery, env.NextEntry)
 	require.Equal(t, []int{2, 1}, []int{env.Active.Tries, env.Passive.Tries})
 }
+
+func TestChargeAttempt_ExhaustsImageThatCannotUnlockWhileRecoveryCan(t *testing.T) {
+	path, active := filepath.Join(t.TempDir(), "grubenv"), strings.Repeat("a", 64)
+	require.NoError(t, grub.CreateEnv(path, grub.Env{MaxTries: 3}))
+	for boots := range 3 {
+		env, err := grub.ReadEnv(path)
+		require.NoError(t, err)
+		require.Equal(t, boots, env.Active.Tries)
+		env.Active = grub.Trial{ID: active, Tries: boots + 1} // as GRUB does
+		require.NoError(t, env.Write(path))
+		require.NoError(t, selectRecovery(path, boot.CommandLine{Slot: boot.SlotActive, Image: active}))
+		require.NoError(t, chargeAttempt(path))
+	}
+	require.NoError(t, chargeAttempt(path)) // the passive slot has stalled
+	env, err := grub.ReadEnv(path)
+	require.NoError(t, err)
+	require.Equal(t, env.TryLimit(active), env.Active.Tries)
+}

@@ -82,6 +82,7 @@ func (*Server) Info() controller.Info {
 // request only when it starts, so a shell in a pod would stay open for hours. The affected tunnel cannot be singled
 // out: the session may run through another user's laptop. SSH tunnels are closed at once, and only those of that user.
 func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.List, error) {
+	s.CloseUnauthorizedSSH()
 	levels := map[roles.NodeID]roles.AccessLevel{}
 	for id, user := range roles.All[roles.User](now.View, roles.PrefixUser) {
 		levels[id] = user.Level
@@ -89,7 +90,6 @@ func (s *Server) Reconcile(_ context.Context, now *site.Snapshot) (condition.Lis
 	for id, before := range s.levels {
 		if !levels[id].Includes(before) {
 			s.downgradedAt = time.Now()
-			s.ssh.interruptUser(id)
 		}
 	}
 	if s.levels = levels; !s.downgradedAt.IsZero() && time.Since(s.downgradedAt) >= interruptDelay {

@@ -49,6 +49,14 @@ func (s *Server) handleSSH(stream network.Stream) {
 	s.ssh.handleStream(stream)
 }
 
+// CloseUnauthorizedSSH closes the SSH tunnels of users who are no longer admins.
+func (s *Server) CloseUnauthorizedSSH() {
+	s.ssh.interruptUnless(func(id roles.NodeID) bool {
+		user, known := s.authorizer.Users.LookupUser(id)
+		return known && user.Level.Includes(roles.LevelAdmin)
+	})
+}
+
 // HasSSHSessions reports whether any SSH tunnel is open.
 func (s *Server) HasSSHSessions() bool {
 	s.ssh.mu.Lock()

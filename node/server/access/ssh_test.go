@@ -12,7 +12,6 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
-	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
@@ -54,13 +53,6 @@ func TestSSHTunnel_IsForAdminsAuditedAtStartAndClosedOnDemotion(t *testing.T) {
 		_, err := s.Read(make([]byte, 1))
 		return err == nil
 	}
-	setLevels := func(bob roles.AccessLevel) {
-		_, err := server.Reconcile(t.Context(), &site.Snapshot{View: decisions.NewView(1,
-			sitetest.Record(t, roles.UserKey(idOf("anna")), 1, roles.User{Level: roles.LevelAdmin}),
-			sitetest.Record(t, roles.UserKey(idOf("bob")), 1, roles.User{Level: bob}))})
-		require.NoError(t, err)
-	}
-	setLevels(roles.LevelAdmin)
 
 	require.False(t, echoes(open("olaf")))
 	require.False(t, server.HasSSHSessions())
@@ -75,7 +67,10 @@ func TestSSHTunnel_IsForAdminsAuditedAtStartAndClosedOnDemotion(t *testing.T) {
 	}
 	require.ElementsMatch(t, []string{"olaf SSH refused", "anna SSH done", "anna SSH done", "bob SSH done"}, audit)
 
-	setLevels(roles.LevelOperator)
+	// No earlier run has seen bob as an admin, as when a machine that accepted its own p2p.users joins a site.
+	users[idOf("bob")] = roles.User{Name: "bob", Level: roles.LevelOperator}
+	_, err = server.Reconcile(t.Context(), &site.Snapshot{View: decisions.NewView(1)})
+	require.NoError(t, err)
 	require.Eventually(t, func() bool { return !echoes(bob) }, time.Minute, time.Millisecond)
 	require.True(t, echoes(anna))
 }

@@ -88,12 +88,12 @@ func (t *tunnel) interrupt() {
 	}
 }
 
-// interruptUser resets one user's connections.
-func (t *tunnel) interruptUser(id roles.NodeID) {
+// interruptUnless resets the connections of the users for which isAllowed returns false.
+func (t *tunnel) interruptUnless(isAllowed func(roles.NodeID) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for s, cancel := range t.conns {
-		if s.Conn().RemotePeer().String() == string(id) {
+		if !isAllowed(roles.NodeID(s.Conn().RemotePeer().String())) {
 			cancel()
 		}
 	}
