@@ -60,6 +60,7 @@ type blobKey struct {
 // pushedImage is an image in the registry.
 type pushedImage struct {
 	repository string // with the tag
+	version    string
 	id         string // digest in hex, as in muster's own files
 }
 
@@ -131,12 +132,12 @@ func (s system) push(t testing.TB, version string, variants ...string) pushedIma
 	ref, err := name.NewTag(server.Listener.Addr().String()+"/"+tag, name.Insecure)
 	require.NoError(t, err)
 	require.NoError(t, remote.Write(ref, img, remote.WithContext(t.Context())))
-	p := pushedImage{repository: tag, id: digest.Hex}
+	p := pushedImage{repository: tag, version: version, id: digest.Hex}
 	testRegistry.pushed[tag] = p
 	return p
 }
 
-// pushIndex pushes a multi-architecture index. The result has the first image's id.
+// pushIndex pushes a multi-architecture index. The result has the first image's version and id.
 func pushIndex(t testing.TB, tag string, all ...pushedImage) pushedImage {
 	t.Helper()
 	server := httptest.NewServer(testRegistry.handler)
@@ -157,7 +158,7 @@ func pushIndex(t testing.TB, tag string, all ...pushedImage) pushedImage {
 		})
 	}
 	require.NoError(t, remote.WriteIndex(at(tag), index, remote.WithContext(t.Context())))
-	return pushedImage{repository: tag, id: all[0].id}
+	return pushedImage{repository: tag, version: all[0].version, id: all[0].id}
 }
 
 func loadImage(t testing.TB, path string) v1.Image {

@@ -3,7 +3,6 @@ package scenario
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -54,8 +53,10 @@ func (m *machine) rollOut(p pushedImage) (state string) {
 }
 
 // requireRolloutHalts rolls out a bad image. Exactly one machine must try it and roll back, and all must report the
-// reason.
-func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad pushedImage, reasons ...condition.Code) {
+// reason. It returns that machine.
+func requireRolloutHalts(
+	t *testing.T, master *machine, machines []*machine, bad pushedImage, reasons ...condition.Code,
+) (canary *machine) {
 	t.Helper()
 	old, boots := master.version(), map[*machine]int{}
 	for _, m := range machines {
@@ -64,16 +65,17 @@ func requireRolloutHalts(t *testing.T, master *machine, machines []*machine, bad
 	require.Equal(t, "halted", master.rollOut(bad))
 	tried := slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool { return m.Boots() == boots[m] })
 	require.Len(t, tried, 1, "one machine tries it, and no other restarts")
-	_, version, _ := strings.Cut(bad.repository, ":")
-	rolledBack := condition.NodeRolledBack.New("node", tried[0].sh("hostname"), "image", version, "previous", old).String()
+	canary = tried[0]
+	rolledBack := condition.NodeRolledBack.New("node", canary.sh("hostname"), "image", bad.version, "previous", old).String()
 	status := master.sh("muster rollout status")
 	require.Contains(t, status, "halted: "+rolledBack)
 	for _, m := range machines {
 		require.Equal(t, old, m.version())
 		why := m.sh(whyCommand)
-		require.Contains(t, why, condition.TargetQuarantined.New("image", version).String())
+		require.Contains(t, why, condition.TargetQuarantined.New("image", bad.version).String())
 		require.Contains(t, why, rolledBack)
 	}
-	requireQuarantined(t, tried[0], old, bad, reasons...)
-	require.Contains(t, status, tried[0].state().FallbackReason.Report(nil).Message)
+	requireQuarantined(t, canary, old, bad, reasons...)
+	require.Contains(t, status, canary.state().FallbackReason.Report(nil).Message)
+	return canary
 }
