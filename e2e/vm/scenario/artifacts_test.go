@@ -95,6 +95,8 @@ func (s system) image(t testing.TB) osImage {
 	}
 	build := exec.Command("nice", args...)
 	build.Env = append(os.Environ(), "OS_KERNEL="+s.kernel, "OS_OUT="+out, "VERSION=v1", "MUSTER_BIN="+muster)
+	// No test applies a bundle. Helm would make every slot a third larger, and the host's binary does not run on arm64.
+	build.Env = append(build.Env, "HELM_BIN=")
 	if s.arch == smoketest.ARM64 {
 		build.Env = append(build.Env, "OS_ARCH=arm64", "K3S_BIN=", "MUSTER_BIN="+buildARM64Binaries(t, muster))
 	}

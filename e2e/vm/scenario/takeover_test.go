@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -20,8 +21,21 @@ import (
 // serverAddress is the machine's static IP.
 const serverAddress = "10.77.0.150"
 
-// minMemoryMiB is slightly more than `muster deploy takeover` requires for the image.
-const minMemoryMiB = 576
+// minMemoryMiB returns slightly more memory than `muster deploy takeover` requires for the image, which it holds both
+// compressed and unpacked.
+func minMemoryMiB(t *testing.T) int {
+	t.Helper()
+	const overheadMiB = 272 // the installer's reserve, and what the firmware and the kernel keep
+	manifest, err := loadImage(t, bareSystem.image(t).layout).Manifest()
+	require.NoError(t, err)
+	size := 0
+	for _, layer := range manifest.Layers {
+		unpacked, err := strconv.Atoi(layer.Annotations[bytesAnnotation])
+		require.NoError(t, err)
+		size += int(layer.Size) + unpacked
+	}
+	return size>>20 + overheadMiB
+}
 
 // A user has only SSH access to a rented Debian server, without console or DHCP. Any failure before the installer
 // writes to the disk must leave Debian intact.
@@ -65,7 +79,7 @@ func TestLongTakeover_ReplacesDebianOverSSH(t *testing.T) {
 func TestLongTakeover_KeepsNodeIdentity(t *testing.T) {
 	parallel(t)
 	r := newRemoteServer(t)
-	debian := r.start(vm.UEFI, minMemoryMiB)
+	debian := r.start(vm.UEFI, minMemoryMiB(t))
 	before := r.join(debian)
 	muster := r.requireTakeover(debian, vm.UEFI)
 	after := muster.status()

@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -135,7 +136,9 @@ func TestUpgrade_FailureReportsCauseAndKeepsSlots(t *testing.T) {
 	before, listing, boots := m.state(), m.sh(slots), m.Boots()
 	requireRefused := func(name, command string, code int, pattern string) {
 		t.Run(name, func(t *testing.T) {
-			out, err := m.try(command)
+			ctx, cancel := context.WithTimeout(t.Context(), upgradeTimeout) // a pull gives up after several one-minute stalls
+			defer cancel()
+			out, err := m.Run(ctx, command)
 			var exit *vm.ExitError
 			require.ErrorAs(t, err, &exit, "%s", out)
 			t.Logf("exit code %d: %s", exit.Code, exit.Output)
