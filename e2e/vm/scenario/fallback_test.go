@@ -100,11 +100,6 @@ func TestFallback_RollsBackUnbootableKernel(t *testing.T) {
 	requireFallback(t, startUpgraded(t, bad), "v1", bad, condition.KernelNotBootable)
 }
 
-func TestFallback_RollsBackOnKernelPanic(t *testing.T) {
-	parallel(t)
-	requireFailedAssessment(t, "panic", "Kernel panic")
-}
-
 func TestFallback_RollsBackWhenInitHangs(t *testing.T) {
 	parallel(t)
 	requireFailedAssessment(t, "hang", "variant hang")

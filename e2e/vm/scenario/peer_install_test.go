@@ -6,22 +6,17 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/e2e/vm"
 )
 
-// The first machine installs the second with its own image, without a netboot server or registry.
-func TestPeerInstall_InstallsSecondMachine(t *testing.T) {
+// The first machine installs two others with its own image, without a netboot server or registry. Needs 6 GiB of memory.
+func TestPeerInstall_InstallsTwoMachines(t *testing.T) {
 	t.Parallel()
-	acquireCapacity(t, 2)
-	requirePeerInstall(t, 1)
-}
-
-// requirePeerInstall makes one machine install the given number of others.
-func requirePeerInstall(t *testing.T, others int) {
+	acquireCapacity(t, 3)
+	const others = 2
 	network := newNetwork(t)
 	first := startFormed(t, vm.Options{Name: testName(t) + "-first", Network: network})
 	// The others are emulated too, including during installation.
@@ -45,7 +40,7 @@ func requirePeerInstall(t *testing.T, others int) {
 			BootOrder: "cn",
 		}))
 	}
-	first.eventually(time.Duration(others)*(installTimeout+readyTimeout), "the others to join", func() bool {
+	first.eventually(others*(installTimeout+readyTimeout), "the others to join", func() bool {
 		return strings.Contains(output(), "exit code")
 	})
 	t.Log(output())

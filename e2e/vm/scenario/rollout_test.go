@@ -36,7 +36,10 @@ func TestRollout_UpgradesThreeVMsAndHaltsOnPanic(t *testing.T) {
 		require.Equal(t, "v2", m.version())
 		require.Equal(t, "v1", m.state().Slots["passive"].Version)
 	}
-	requireRolloutHalts(t, master, machines, bareSystem.push(t, "v3-panic", "panic"), condition.BootAttemptsExhausted)
+	bad := bareSystem.push(t, "v3-panic", "panic")
+	canary := requireRolloutHalts(t, master, machines, bad, condition.BootAttemptsExhausted)
+	require.Contains(t, canary.Console().String(), "Kernel panic")
+	canary.waitReady()
 }
 
 // rollOut starts a rollout on a master and returns its final state: done or halted.

@@ -182,13 +182,6 @@ func TestZeroTouch_TwoFlashedDisksFormSite(t *testing.T) {
 	requireOneSite(t, machines)
 }
 
-// Needs 6 GiB of memory.
-func TestZeroTouch_MachineInstallsTwoPeers(t *testing.T) {
-	t.Parallel()
-	acquireCapacity(t, 3)
-	requirePeerInstall(t, 2)
-}
-
 // The config drive stays attached, as is usual with hypervisors. Needs 2 GiB of memory.
 func TestZeroTouch_ConfigDriveAppliesOnce(t *testing.T) {
 	parallel(t)
