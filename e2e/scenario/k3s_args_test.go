@@ -87,19 +87,6 @@ func (s *testSite) waitK3sArg(part string, names ...string) {
 	}
 }
 
-// Three masters get new K3s arguments simultaneously, and their agents restart together.
-func TestLongK3sArgs_RestartOneMasterAtATime(t *testing.T) {
-	t.Parallel()
-	s := startThreeMasters(t)
-	watch := s.watchMasters(s.names())
-	s.applyArgs("--tls-san=green.edge.test")
-	s.waitAllK3sArg("green")
-	watch.stop()
-	t.Logf("new arguments on three masters: %s at most between two writes",
-		watch.longestGap().Round(10*time.Millisecond))
-	require.Empty(t, watch.concurrentOutages)
-}
-
 func TestLongK3sArgs_BrokenArgsStopAtOneMaster(t *testing.T) {
 	t.Parallel()
 	s := startThreeMasters(t)

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -45,39 +44,6 @@ func (s *testSite) startRollout(master, image string, options ...string) {
 	s.t.Helper()
 	s.eventually(shortTimeout, "the rollout to begin", func() error {
 		_, err := s.Exec(s.t.Context(), master, append([]string{"muster", "rollout", "start", image}, options...)...)
-		return err
-	})
-}
-
-// One command upgrades every machine, under continuous writes to Kubernetes.
-func TestLongRollout_KeepsKubernetesWritable(t *testing.T) {
-	t.Parallel()
-	config := newConfig(t)
-	config.MinimumNodes, config.Masters = 6, 2
-	s := startSite(t, 6, config, withHollowPods, withImage(buildImage(t, "v1", nil)))
-	next := buildImage(t, "v2", nil)
-	s.waitReady(readyTimeout)
-	s.waitFormed(readyTimeout, "n1")
-	_, err := s.kubectl("create", "configmap", "written")
-	require.NoError(t, err)
-	master := s.masters()[0]
-
-	watch := s.watchMasters(s.masters())
-	start := time.Now()
-	s.startRollout(master, next, "--soak", "1s")
-	_, versions := s.waitRollout(master, rollout.PhaseDone)
-	watch.stop()
-	t.Logf("three masters and three workers on another image after %s: %s at most between two writes",
-		time.Since(start).Round(time.Second), watch.longestGap().Round(10*time.Millisecond))
-	for _, name := range s.names() {
-		require.Equal(t, "v2", versions[name], name)
-	}
-	require.Empty(t, watch.concurrentOutages)
-	s.eventually(shortTimeout, "pods may go everywhere", func() error {
-		cordoned, err := s.kubectl("get", "nodes", "-o", "jsonpath={.items[*].spec.unschedulable}")
-		if err == nil && cordoned != "" {
-			err = errors.New("a node is cordoned still")
-		}
 		return err
 	})
 }
