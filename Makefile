@@ -141,10 +141,12 @@ test-long: test test-long-e2e ## run `make test` and the tests that are too slow
 	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
 	CGO_ENABLED=1 $(GO) test -race $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$($(GO) list ./... | grep -E '$(SEQUENTIAL)')
 	$(MAKE) test-edgevpn
+	e2e/bench/prepare
+	$(GO) test -C e2e/bench $(TESTFLAGS) -vet=off ./...
 	@# test-unit runs one round of power cuts under the race detector; this runs all thousand.
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
 	$(GO) test $(TESTFLAGS) -timeout 30m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
-	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' ./e2e/sim
+	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	e2e/vm/prepare
 	$(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$($(GO) list ./... | grep -vE '/e2e/(scenario|systemd|vm/scenario)$$')
@@ -187,17 +189,19 @@ soak: build ## inject random faults into a lab site for D (10m) with SEED (1), a
 
 # VM tests use KVM if it works. Otherwise they fall back to emulation and take hours.
 VMTEST = MUSTER_VM_LOGS=$${MUSTER_VM_LOGS:-$(CURDIR)/build/vm-logs} MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -vet=off
+# e2e-libvirt runs these VM scenarios, and e2e-vm all others.
+PROVISIONING = ^Test(ZeroTouch|Libvirt|ConfigDrive|PeerInstall|ISO|Netboot)_
 
 .PHONY: e2e-vm
-e2e-vm: build ## run all VM scenarios (QEMU), including five power cuts; console logs go to build/vm-logs (MUSTER_VM_LOGS)
+e2e-vm: build ## run the VM scenarios (QEMU) that e2e-libvirt does not, including five power cuts; console logs go to build/vm-logs (MUSTER_VM_LOGS)
 	e2e/vm/prepare
 	@# The budget is two hours; the longer timeout lets a slow host finish. VMs mostly wait, so run three in parallel.
-	$(VMTEST) -timeout 240m -parallel 3 ./e2e/vm/scenario
+	$(VMTEST) -timeout 240m -parallel 3 -skip '$(PROVISIONING)' ./e2e/vm/scenario
 
 .PHONY: e2e-libvirt
 e2e-libvirt: build ## run the zero-touch provisioning scenarios: PXE, ISO, config drive and libvirt
 	e2e/vm/prepare libvirt
-	$(VMTEST) -timeout 240m -parallel 3 -run '^Test(ZeroTouch|Libvirt|ConfigDrive_|PeerInstall_|ISO_|Netboot_)' ./e2e/vm/scenario
+	$(VMTEST) -timeout 240m -parallel 3 -run '$(PROVISIONING)' ./e2e/vm/scenario
 
 .PHONY: e2e-powercut
 e2e-powercut: build ## cut the power N times (50) at random points (SEED) during upgrades

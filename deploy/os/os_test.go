@@ -172,6 +172,9 @@ echo "whole $$" > "$last"; echo public > "$last.pub"
 
 // Each build recreates the rootfs from the packages, so that leftovers from one build cannot make the next one match.
 func TestLongOSBuild_IsReproducible(t *testing.T) {
+	if testing.Short() {
+		t.Skip("building an image needs root and takes minutes")
+	}
 	out, err := exec.Command("./base").Output() // packages to build from
 	require.NoError(t, err)
 	kept, err := filepath.Glob(filepath.Join(filepath.Dir(string(out)), "os-packages-*"))
