@@ -61,24 +61,25 @@ func requireRolloutHalts(
 	t *testing.T, master *machine, machines []*machine, bad pushedImage, reasons ...condition.Code,
 ) (canary *machine) {
 	t.Helper()
-	old, boots := master.version(), map[*machine]int{}
+	old, boots := map[*machine]string{}, map[*machine]int{}
 	for _, m := range machines {
-		boots[m] = m.Boots()
+		old[m], boots[m] = m.version(), m.Boots()
 	}
 	require.Equal(t, "halted", master.rollOut(bad))
 	tried := slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool { return m.Boots() == boots[m] })
 	require.Len(t, tried, 1, "one machine tries it, and no other restarts")
 	canary = tried[0]
-	rolledBack := condition.NodeRolledBack.New("node", canary.sh("hostname"), "image", bad.version, "previous", old).String()
+	rolledBack := condition.NodeRolledBack.New(
+		"node", canary.sh("hostname"), "image", bad.version, "previous", old[canary]).String()
 	status := master.sh("muster rollout status")
 	require.Contains(t, status, "halted: "+rolledBack)
 	for _, m := range machines {
-		require.Equal(t, old, m.version())
+		require.Equal(t, old[m], m.version())
 		why := m.sh(whyCommand)
 		require.Contains(t, why, condition.TargetQuarantined.New("image", bad.version).String())
 		require.Contains(t, why, rolledBack)
 	}
-	requireQuarantined(t, canary, old, bad, reasons...)
+	requireQuarantined(t, canary, old[canary], bad, reasons...)
 	require.Contains(t, status, canary.state().FallbackReason.Report(nil).Message)
 	return canary
 }
