@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -49,8 +50,8 @@ func (p *pullStats) median() (time.Duration, float64) {
 // rollout, and on all machines independently. The last is limited by the uplink.
 func BenchmarkImages(b *testing.B) {
 	rows := []string{
-		"| nodes | changed | single node | independent pulls | rollout | CPU time per node | steal | targets |",
-		"| --- | --- | --- | --- | --- | --- | --- | --- |",
+		"| nodes | changed | single node | independent pulls | rollout | CPU time per node | steal | uplink target | time target |",
+		"| --- | --- | --- | --- | --- | --- | --- | --- | --- |",
 	}
 	before := benchTree(benchFileCount)
 	for _, nodes := range []int{2, 5, 10} {
@@ -106,13 +107,18 @@ func BenchmarkImages(b *testing.B) {
 				if percent == 1 {
 					maxImages = 0.05
 				}
-				verdict := map[bool]string{true: "PASS", false: "FAIL"}[images <= maxImages && elapsed <= one*105/100+2*time.Second]
+				verdicts := map[bool]string{true: "PASS", false: "FAIL"}
+				maxTime := one*105/100 + 2*time.Second
+				timeVerdict := verdicts[elapsed <= maxTime]
+				if runtime.NumCPU() < nodes {
+					timeVerdict = "no verdict"
+				}
 				rows = append(rows, fmt.Sprintf(
 					"| %d | %d %% | %.1f s | %.1f s, %.2f images | %.1f s, %.2f images | %.2f s | %.0f %% | "+
-						"%g images, 1.05 × single node + 2 s: %s |",
+						"%g images: %s | %.1f s: %s |",
 					nodes, percent, one.Seconds(), independent.Seconds(), many, elapsed.Seconds(), images,
 					section.Quantile(used[percent], 0.5).Seconds(), 100*section.Quantile(stolen[percent], 0.5),
-					maxImages, verdict))
+					maxImages, verdicts[images <= maxImages], maxTime.Seconds(), timeVerdict))
 			}
 		})
 	}
@@ -128,8 +134,8 @@ const imagesSectionHeader = `## Image distribution time and bandwidth
 Median time until every node has staged a 20 MB image, and the uplink traffic as a multiple of the image size. The uplink
 runs at 10 Mbit/s and each node's link at 100 Mbit/s.
 
-All nodes share one host with two CPUs, whereas real nodes have their own. Ten nodes therefore take at least five times the
-CPU time per node, however fast the image arrives. If the host is a VM, "steal" is its CPU steal time during the rollout.
+The time target is 1.05 times a single node's time plus 2 s. It assumes one CPU per node, so there is no verdict if the
+host has fewer. If the host is a VM, "steal" is its CPU steal time during the rollout.
 
 `
 
