@@ -114,7 +114,7 @@ test-all: build
 # Packages with little or no concurrency. The race detector would find nothing in them, and a race build takes longer
 # than their tests, so only test-long runs it there. e2e/adversary is listed because the race detector makes it five
 # times slower.
-SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|deploy(/(monitoring|os))?|internal/(cli(/[a-z]+)?|config(/[a-z]+)?|durable)|node/(controller/(application|assessment|checks|configuration|coordinator|disk|failover|kubernetes|member|merge|network|osupgrade|recovery|restart|tiebreaker)|k3s/[a-z]+|server/commands|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/grub|e2e/(adversary|k3sreport|progress|repo|section|sim|soak|ui))$$
+SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|deploy(/(monitoring|os))?|internal/(cli(/[a-z]+)?|config(/[a-z]+)?|durable)|node/(controller/(application|assessment|checks|configuration|coordinator|disk|failover|kubernetes|member|merge|network|osupgrade|recovery|restart|tiebreaker)|k3s/[a-z]+|server/commands|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/grub|e2e/(adversary|charts|k3sreport|progress|repo|section|sim|soak|ui))$$
 
 .PHONY: test-unit
 test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages
@@ -231,6 +231,7 @@ bench: bench-peers $(if $(BENCH_ARGS),,bench-faults bench-scale bench-images ben
 .PHONY: bench-peers
 bench-peers: build ## benchmark against EdgeVPN, Nebula and wireguard-go
 	e2e/bench/run
+	$(MAKE) charts
 
 .PHONY: bench-faults
 bench-faults: build ## benchmark failure detection, elections, replacement, commits, revocation and idle links (80 minutes; BENCH=NAME selects one)
@@ -241,6 +242,7 @@ bench-faults: build ## benchmark failure detection, elections, replacement, comm
 bench-failover: build ## benchmark workload failover after N (5) power cuts of each kind of node (65 minutes; BENCH=TwoMasters, ThreeMasters or Idle selects a part)
 	e2e/prepare
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkFailover$(BENCH)' -benchtime $(or $(N),5)x -timeout 4h -v ./e2e/scenario
+	$(MAKE) charts
 
 .PHONY: bench-scale
 bench-scale: build ## benchmark simultaneous boots of 10, 30 and 60 nodes, N times each (5; 50 minutes)
@@ -256,6 +258,7 @@ bench-bundles: build ## benchmark the uplink traffic of a bundle for 2, 5 and 10
 bench-images: build ## benchmark image distribution to 2, 5 and 10 nodes over a slow uplink, N times each (3; 25 minutes)
 	e2e/prepare
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkImages$$' -benchtime $(or $(N),3)x -timeout 2h -v ./e2e/scenario
+	$(MAKE) charts
 	@# Bytes that one node pulls when 1, 10 and 100 % of an image changed. BENCH_TREES=OLD:NEW also compares two rootfs
 	@# directories.
 	$(GO) test -run '^$$' -bench '^BenchmarkUpgrade$$' -benchtime $(or $(N),3)x ./upgrade/image
@@ -281,12 +284,16 @@ bench-disk: ## benchmark disk unlock time, and encrypted throughput with and wit
 bench-sim: ## benchmark convergence time and traffic of simulated sites of 3 to 1000 nodes
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md $(GO) test -run '^$$' -bench Convergence -benchtime 1x -timeout 2h -v ./e2e/sim
 
+.PHONY: charts
+charts: ## redraw the charts of docs/reference/benchmarks.md from its tables
+	$(GO) test -vet=off ./e2e/charts -run '^TestDocument' -update
+
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (60s)
 	e2e/fuzz $${FUZZTIME:-60s}
 
 .PHONY: docs
-docs: ## generate the reference pages, build the site into build/site and check its links, and write man pages into build/man
+docs: charts ## generate the reference pages, build the site into build/site and check its links, and write man pages into build/man
 	$(GO) test -vet=off ./api/condition ./deploy/monitoring ./internal/cli ./internal/config ./node -run '^TestDocument' -update
 	$(GO) run ./internal/cli/manpages build/man
 	e2e/docs/prepare

@@ -57,6 +57,16 @@ func anchors(document string) []string {
 	return found
 }
 
+func TestBenchmarksDoc_NamesDateHostAndCommandOfTables(t *testing.T) {
+	origin := regexp.MustCompile(`(?m)^\d{4}-\d\d-\d\d.*, on .+\nRepeat:`)
+	for section := range strings.SplitSeq(readFile(t, "docs/reference/benchmarks.md"), "\n## ") {
+		if lastRow := strings.LastIndex(section, "\n|"); lastRow >= 0 {
+			heading, _, _ := strings.Cut(section, "\n")
+			assert.Regexp(t, origin, section[lastRow:], heading)
+		}
+	}
+}
+
 func TestContributingGuide_NamesExistingPackages(t *testing.T) {
 	named := regexp.MustCompile(`go test .*?\./([a-z0-9/]+)`).FindAllStringSubmatch(readFile(t, "CONTRIBUTING.md"), -1)
 	require.NotEmpty(t, named)

@@ -5,13 +5,15 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"regexp"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
 )
 
 // Write replaces the text between a section's markers in the document at path, or appends the section if it is missing.
-// The rest of the document is unchanged.
+// It adds the date, the host and the command. The rest of the document is unchanged.
 func Write(path, name, body, command string) error {
 	raw, err := os.ReadFile(path)
 	if err != nil {
@@ -27,12 +29,22 @@ func Write(path, name, body, command string) error {
 	if !found {
 		return fmt.Errorf("write section %s: %s lacks %s", name, path, end)
 	}
-	document = fmt.Sprintf("%s%s\n%s\n\n%s\nRepeat: `%s`\n%s%s",
-		head, begin, strings.Trim(body, "\n"), time.Now().UTC().Format(time.DateOnly), command, end, tail)
+	document = fmt.Sprintf("%s%s\n%s\n\n%s, on %s.\nRepeat: `%s`\n%s%s", head, begin, strings.Trim(body, "\n"),
+		time.Now().UTC().Format(time.DateOnly), describeHost(), command, end, tail)
 	if err := os.WriteFile(path, []byte(document), 0o644); err != nil {
 		return fmt.Errorf("write section %s: %w", name, err)
 	}
 	return nil
+}
+
+// describeHost returns the number of CPUs and their model, or their architecture if the kernel names no model.
+func describeHost() string {
+	model := runtime.GOARCH
+	info, _ := os.ReadFile("/proc/cpuinfo")
+	if match := regexp.MustCompile(`(?m)^model name\s*: (.+)$`).FindSubmatch(info); match != nil {
+		model = string(match[1])
+	}
+	return fmt.Sprintf("%d × %s", runtime.NumCPU(), model)
 }
 
 // Quantile returns the q-quantile of values by the nearest-rank method, or zero if there are none.

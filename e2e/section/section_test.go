@@ -16,12 +16,12 @@ func TestSectionWrite_ReplacesOnlyItsSection(t *testing.T) {
 	require.NoError(t, Write(path, "b", "new\n", "make b"))
 	require.NoError(t, Write(path, "c", "added", "make c"))
 	require.NoError(t, Write(path, "c", "again", "make c"))
-	day := time.Now().UTC().Format(time.DateOnly)
+	origin := time.Now().UTC().Format(time.DateOnly) + ", on " + describeHost() + "."
 	got, err := os.ReadFile(path)
 	require.NoError(t, err)
 	require.Equal(t,
-		"# Doc\n\n<!-- bench:b:begin -->\nnew\n\n"+day+"\nRepeat: `make b`\n<!-- bench:b:end -->\ntail\n\n"+
-			"<!-- bench:c:begin -->\nagain\n\n"+day+"\nRepeat: `make c`\n<!-- bench:c:end -->\n", string(got))
+		"# Doc\n\n<!-- bench:b:begin -->\nnew\n\n"+origin+"\nRepeat: `make b`\n<!-- bench:b:end -->\ntail\n\n"+
+			"<!-- bench:c:begin -->\nagain\n\n"+origin+"\nRepeat: `make c`\n<!-- bench:c:end -->\n", string(got))
 
 	require.NoError(t, os.WriteFile(path, []byte("<!-- bench:b:begin -->\nhalf"), 0o600))
 	require.ErrorContains(t, Write(path, "b", "new", "make b"), "lacks")
