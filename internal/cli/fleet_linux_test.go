@@ -276,6 +276,9 @@ func BenchmarkSites(b *testing.B) {
 	measure("fresh-s", sites)
 	b.ReportMetric((traffic()-before)/sites/1000, "both-legs-kB/site")
 	measure("cached-s", sites, "--cached")
+	f.relay.AddLatency(100 * time.Millisecond)
+	f.waitForMachines(sites)
+	measure("fresh-100ms-s", sites)
 	for _, m := range machines[:offline] {
 		m.listener.Unregister()
 	}
