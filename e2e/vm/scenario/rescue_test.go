@@ -158,10 +158,11 @@ func TestRescue_UnlocksDiskFromLaptopAfterTPMIsCleared(t *testing.T) {
 	l.editBootEnv(func(env *grub.Env) { env.ExtraCmdline += " muster.rescue_after=45s" })
 	l.powerOff()
 	require.NoError(t, l.ClearTPM())
+	boots := l.Boots()
 	l.powerOn()
 
 	require.Contains(t, l.waitListed(api.RescueLocked), "TPM cannot unseal")
-	require.Equal(t, 3, l.Boots())
+	require.Equal(t, boots+2, l.Boots(), "one boot of the active slot, and one of the recovery system")
 	// The timer would reboot the machine as soon as the disk can be unlocked.
 	require.Contains(t, l.sh("systemctl is-active muster-recovery.timer && muster retry"), "not rebooting")
 	l.sh("systemctl stop muster-recovery.timer")
