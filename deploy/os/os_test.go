@@ -205,7 +205,7 @@ func buildTree(t *testing.T, env ...string) (root, output string, err error) {
 	require.NoError(t, os.CopyFS(here+"/files", os.DirFS("files")))
 	files := map[string]string{
 		here + "/build": readFile(t, "build"), here + "/base": "#!/bin/sh\necho " + base, here + "/adopt": "#!/bin/sh",
-		here + "/muster": "", here + "/muster-init": "", base + ".epoch": "1700000000",
+		here + "/inventory": "#!/bin/sh", here + "/muster": "", here + "/muster-init": "", base + ".epoch": "1700000000",
 		base + "/usr/lib/systemd/systemd": elfHeader(elf.EM_X86_64), base + "/usr/lib/os-release": "ID=debian\n",
 		base + "/etc/pam.d/common-auth": "", base + "/usr/share/systemd/tmp.mount": "",
 	}
