@@ -32,7 +32,7 @@ const (
 	OpStage     Op = "stage"      // run the stage named Target in the image
 	OpOverlay   Op = "overlay"    // mount an overlay on Target, with its upper layer in Source
 	OpCopy      Op = "copy"       // copy the contents of Source, if it exists, to Target
-	OpSeed      Op = "seed"       // copy each of Paths from Source to Target, unless it exists
+	OpSeed      Op = "seed"       // copy each of Paths from Source to Target, unless it already has files
 	OpBind      Op = "bind"       // bind-mount Source on Target
 	OpMachineID Op = "machine-id" // write the machine-id from Source, or its copy in Paths, to Target
 	OpWrite     Op = "write"      // write Options to Target

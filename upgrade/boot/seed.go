@@ -18,8 +18,8 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 )
 
-// seed copies each of paths below root to state as NAME.bind, unless that exists. Each copy is synced and then renamed,
-// so a power failure leaves a complete copy or none. A failed path does not stop the others.
+// seed copies each of paths below root to state as NAME.bind, unless that has files. Each copy is synced and then
+// renamed, so a power failure leaves a complete copy or none. A failed path does not stop the others.
 func seed(root, state string, paths []string) error {
 	if err := os.MkdirAll(state, 0o755); err != nil {
 		return err
@@ -27,7 +27,7 @@ func seed(root, state string, paths []string) error {
 	var failed error
 	for _, p := range paths {
 		name := filepath.Join(state, bindName(p))
-		if _, err := os.Lstat(name); err == nil {
+		if !needsSeed(root+p, name) {
 			continue
 		}
 		if info, err := os.Lstat(root + p); err == nil && info.Mode()&fs.ModeSymlink != 0 && slices.Contains(persistentPaths, p) {
@@ -42,7 +42,7 @@ func seed(root, state string, paths []string) error {
 			err = SyncFS(state)
 		}
 		if err == nil {
-			err = os.Rename(name+".new", name)
+			err = unix.Rename(name+".new", name) // unlike os.Rename, it replaces an empty directory
 		}
 		if err != nil {
 			// Remove the partial copy, which may have filled the disk.
@@ -50,6 +50,26 @@ func seed(root, state string, paths []string) error {
 		}
 	}
 	return errors.Join(failed, SyncFS(state))
+}
+
+// needsSeed reports whether the persistent copy of source is missing, or is empty while source is not. The latter
+// happens when an upgrade adds a package, such as open-iscsi, whose directory was persistent before it had any files.
+func needsSeed(source, persistent string) bool {
+	if _, err := os.Lstat(persistent); err != nil {
+		return true
+	}
+	return peekDir(source) == nil && errors.Is(peekDir(persistent), io.EOF)
+}
+
+// peekDir reads one entry of dir, which may be huge. It returns io.EOF if dir is empty.
+func peekDir(dir string) error {
+	f, err := os.OpenFile(dir, os.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	_, err = f.Readdirnames(1)
+	return err
 }
 
 // SyncFS flushes the file system that contains dir.

@@ -57,6 +57,21 @@ func TestSeed_KeepsExistingCopy(t *testing.T) {
 	require.Equal(t, "machine", string(data))
 }
 
+func TestSeed_FillsEmptyCopyFromLaterImage(t *testing.T) {
+	root, state := t.TempDir(), t.TempDir()
+	require.NoError(t, seed(root, state, []string{"/etc/iscsi"}))
+	require.NoError(t, os.MkdirAll(root+"/etc/iscsi", 0o755))
+	require.NoError(t, os.Chmod(state+"/etc-iscsi.bind", 0o700))
+	require.NoError(t, seed(root, state, []string{"/etc/iscsi"}))
+	info, err := os.Stat(state + "/etc-iscsi.bind")
+	require.NoError(t, err)
+	require.Equal(t, fs.FileMode(0o700), info.Mode().Perm(), "an empty directory in the image changes nothing")
+
+	require.NoError(t, os.WriteFile(root+"/etc/iscsi/iscsid.conf", nil, 0o644))
+	require.NoError(t, seed(root, state, []string{"/etc/iscsi"}))
+	require.FileExists(t, state+"/etc-iscsi.bind/iscsid.conf")
+}
+
 func TestSeed_RedoesInterruptedCopy(t *testing.T) {
 	root, state := t.TempDir(), t.TempDir()
 	require.NoError(t, os.MkdirAll(root+"/opt", 0o755))
