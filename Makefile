@@ -134,7 +134,7 @@ test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, the systemd
 	@# The e2e/systemd containers are mostly idle, so they can share the CPU with the scenarios.
 	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -parallel 3 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
 	e2e/vm/prepare
-	$(VMTEST) -timeout 60m -run '^TestUpgrade_ChangesVersion' ./e2e/vm/scenario
+	$(VMTEST) -timeout 60m -run '^Test(Upgrade_ChangesVersion|OSImage_)' ./e2e/vm/scenario
 
 .PHONY: test-long
 test-long: test test-long-e2e ## run `make test` and the tests that are too slow for every merge

@@ -43,18 +43,19 @@ type system struct {
 	kernel   string // Debian package; defaults to that of `make os-image`, for real hardware
 
 	arch smoketest.Arch // AMD64 if empty
+	env  []string       // further variables for deploy/os/build
 }
 
 // cloudKernel is smaller, and quicker to boot.
 const cloudKernel = "linux-image-cloud-amd64"
 
 var (
-	fullSystem = system{"whole", []string{"test"}, cloudKernel, smoketest.AMD64}
+	fullSystem = system{"whole", []string{"test"}, cloudKernel, smoketest.AMD64, nil}
 	// bareSystem omits K3s, which is half of the image's size.
-	bareSystem     = system{"bare", []string{"test", "k3s-dead"}, cloudKernel, smoketest.AMD64}
-	hardwareSystem = system{"hardware", []string{"test", "k3s-dead"}, "", smoketest.AMD64}
+	bareSystem     = system{"bare", []string{"test", "k3s-dead"}, cloudKernel, smoketest.AMD64, nil}
+	hardwareSystem = system{"hardware", []string{"test", "k3s-dead"}, "", smoketest.AMD64, nil}
 	// armSystem has no K3s, because the fake K3s is built for the host's architecture.
-	armSystem = system{"arm", []string{"test"}, "", smoketest.ARM64}
+	armSystem = system{"arm", []string{"test"}, "", smoketest.ARM64, nil}
 )
 
 // systemFor returns the system with or without K3s.
@@ -100,6 +101,7 @@ func (s system) image(t testing.TB) osImage {
 	if s.arch == smoketest.ARM64 {
 		build.Env = append(build.Env, "OS_ARCH=arm64", "K3S_BIN=", "MUSTER_BIN="+buildARM64Binaries(t, muster))
 	}
+	build.Env = append(build.Env, s.env...)
 	build.Stderr = os.Stderr
 	require.NoError(t, build.Run(), "build the image")
 	if vm.ProbeKernel == "" && s.arch == smoketest.AMD64 { // set once: other systems' machines may be reading it

@@ -1,0 +1,138 @@
+package scenario
+
+import (
+	"io/fs"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/e2e/vm"
+)
+
+// iscsiLoopback exports a RAM disk with the kernel's iSCSI target, and logs in to it with open-iscsi.
+const iscsiLoopback = `set -e
+modprobe iscsi_target_mod
+name=iqn.2026-01.example:disk target=/sys/kernel/config/target
+disk=$target/core/rd_mcp_0/disk portal=$target/iscsi/$name/tpgt_1
+mkdir -p $disk $target/iscsi
+echo rd_pages=256 >$disk/control
+echo 1 >$disk/enable
+mkdir -p $portal/lun/lun_0 $portal/np/127.0.0.1:3260
+ln -s $disk $portal/lun/lun_0/disk
+echo 0 >$portal/attrib/authentication
+echo 1 >$portal/attrib/generate_node_acls
+echo 1 >$portal/enable
+iscsiadm --mode discovery --type sendtargets --portal 127.0.0.1 --login
+udevadm wait --timeout 60 /dev/disk/by-path/ip-127.0.0.1:3260-iscsi-$name-lun-0`
+
+func TestLongCustomImage_RunsAddedPackageAndModule(t *testing.T) {
+	parallel(t)
+	custom := bareSystem
+	custom.name, custom.env = "custom", []string{"OS_PACKAGES=open-iscsi", "OS_MODULES=iscsi_target_mod"}
+	require.Contains(t, checkPackageDatabase(t, custom.image(t).root), "open-iscsi")
+	v2 := custom.push(t, "v2")
+	_, code := tryImage(t, v2)
+	require.Zero(t, code)
+
+	// An upgrade is the harder case, because the machine already has a persistent /etc/iscsi.
+	m := startFormed(t, vm.Options{})
+	m.upgrade(v2)
+	m.rebootWith("muster reboot")
+	m.waitReady()
+	m.waitGood()
+	require.Equal(t, "v2", m.version())
+	t.Log(m.sh(iscsiLoopback))
+	require.Regexp(t, `^iqn\.2016-04\.com\.open-iscsi:[0-9a-f]{12}$`,
+		m.sh("cat /sys/class/iscsi_session/session*/initiatorname"), "the machine must have its own name")
+	require.Empty(t, m.sh("systemctl --failed --no-legend"))
+}
+
+func TestOSImage_MatchesPackageDatabase(t *testing.T) {
+	root := bareSystem.image(t).root
+	sources := checkPackageDatabase(t, root)
+	// Scanners look up advisories by source package.
+	assert.Subset(t, slices.Collect(maps.Values(sources)), []string{"linux", "grub2", "shim"})
+	for _, removed := range []string{"apt", "dpkg", "perl", "perl-base"} {
+		assert.NotContains(t, sources, removed)
+	}
+	// The guides run these on nodes.
+	for _, tool := range []string{"curl", "nano", "ping", "socat", "sudo", "../sbin/cryptsetup", "../sbin/smartctl"} {
+		assert.FileExists(t, filepath.Join(root, "usr/bin", tool))
+	}
+}
+
+// unpackagedBinaries are the programs that deploy/os and the test variants add to Debian's.
+var unpackagedBinaries = []string{"/usr/bin/muster", "/usr/bin/k3s", "/usr/bin/helm"}
+
+// checkPackageDatabase compares dpkg's database with the files below root, in both directions. It returns the source
+// package of each package.
+func checkPackageDatabase(t *testing.T, root string) map[string]string {
+	t.Helper()
+	query := func(args ...string) string {
+		out, err := exec.Command("dpkg-query", append([]string{"--admindir", root + "/var/lib/dpkg"}, args...)...).Output()
+		require.NoError(t, err, "dpkg-query %s", args)
+		return string(out)
+	}
+	sources, owned := map[string]string{}, map[string]bool{}
+	var versions []string
+	for line := range strings.Lines(query("--show", "--showformat", "${Package} ${Version} ${source:Package}\n")) {
+		fields := strings.Fields(line)
+		sources[fields[0]] = fields[2]
+		versions = append(versions, fields[0]+" "+fields[1])
+	}
+
+	lists, err := filepath.Glob(root + "/var/lib/dpkg/info/*.list")
+	require.NoError(t, err)
+	require.Len(t, lists, len(sources))
+	for _, list := range lists {
+		files := 0
+		for _, path := range readLines(t, list) {
+			info, err := os.Lstat(root + path)
+			require.NoError(t, err, "listed in %s", list)
+			if !info.IsDir() {
+				files++
+			}
+			owned[path] = true
+		}
+		assert.Positive(t, files, "%s: the image has nothing of this package", filepath.Base(list))
+	}
+
+	require.NoError(t, filepath.WalkDir(root, func(file string, entry fs.DirEntry, err error) error {
+		if path := strings.TrimPrefix(file, root); err == nil && entry.Type().IsRegular() && isBinary(t, file) {
+			assert.True(t, owned[path] || slices.Contains(unpackagedBinaries, path), "no package owns %s", path)
+		}
+		return err
+	}))
+
+	var recorded []string
+	for _, line := range readLines(t, root+"/usr/lib/muster/packages") {
+		recorded = append(recorded, strings.Join(strings.Fields(line)[:2], " "))
+	}
+	assert.ElementsMatch(t, versions, recorded, "/usr/lib/muster/packages")
+	return sources
+}
+
+// isBinary reports whether a file is an ELF or PE binary: a program, library, module, kernel or boot loader.
+func isBinary(t *testing.T, path string) bool {
+	t.Helper()
+	file, err := os.Open(path)
+	require.NoError(t, err)
+	defer file.Close()
+	magic := make([]byte, 4)
+	_, _ = file.Read(magic) // a shorter file matches neither
+	return string(magic) == "\x7fELF" || string(magic[:2]) == "MZ"
+}
+
+func readLines(t *testing.T, path string) []string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	require.NoError(t, err)
+	return strings.Split(strings.TrimSpace(string(text)), "\n")
+}
