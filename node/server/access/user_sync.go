@@ -66,8 +66,8 @@ func (u *UserSync) Reconcile(ctx context.Context, s *site.Snapshot) (problems co
 	for _, id := range slices.Sorted(maps.Keys(wanted)) {
 		user := wanted[id]
 		current, exists := roles.LookupUser(s.View, id)
-		isRestored := current.Overrides && current.Level == user.Level
-		isManual := (exists && !current.Configured && !isRestored) || roles.IsFormerUser(s.View, id)
+		followsList := current.Configured || (current.Overrides && current.Level == user.Level)
+		isManual := (exists && !followsList) || roles.IsFormerUser(s.View, id)
 		if _, valid := identity.Parse(string(id)); !valid {
 			problems = append(problems, condition.ConfigWarning.New("warning", "p2p.users: invalid key for "+user.Name))
 		} else if !isManual && current != user {
