@@ -81,6 +81,8 @@ func planLayout(size, slot int64, want Sizes) ([]Partition, error) {
 
 // minLayout returns the layout with the smallest persistent partition.
 func minLayout(slot int64, want Sizes) []Partition {
+	// An upgrade needs three slots, and partitions cannot grow. Leave room for later images to be a third larger.
+	stateSize := 3*slot + max(slot, 200*mib)
 	parts := []Partition{
 		{Name: "bios", Size: mib, kind: gpt.BIOSBoot},
 		{Name: "efi", Label: upgrade.LabelGRUB, Size: minEFISize, kind: gpt.EFISystemPartition},
@@ -89,7 +91,7 @@ func minLayout(slot int64, want Sizes) []Partition {
 			Name: "recovery", Label: upgrade.LabelRecovery, Size: 2*slot + 200*mib, kind: gpt.LinuxFilesystem,
 			holdsSlots: true,
 		},
-		{Name: "state", Label: upgrade.LabelState, Size: 3*slot + 200*mib, kind: gpt.LinuxFilesystem, holdsSlots: true},
+		{Name: "state", Label: upgrade.LabelState, Size: stateSize, kind: gpt.LinuxFilesystem, holdsSlots: true},
 		{Name: "persistent", Label: upgrade.LabelPersistent, Size: minPersistentSize, kind: gpt.LinuxFilesystem},
 	}
 	for i, minSize := range map[int]int64{

@@ -125,7 +125,7 @@ func (s foreignSystem) disk(t *testing.T, config string) string {
 	}
 	path := rootfs + ".raw"
 	t.Cleanup(func() { _ = os.Remove(path) })
-	run(muster, "deploy", "disk", "dir:"+rootfs, "--config", "-", "--size", "6G", "--cmdline", cmdline,
+	run(muster, "deploy", "disk", "dir:"+rootfs, "--config", "-", "--size", "8G", "--cmdline", cmdline,
 		"--out", path)
 	return path
 }
