@@ -46,20 +46,20 @@ build-edgevpn: ## build bin/muster-edgevpn, a bridge between a site and an EdgeV
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
 .PHONY: release
-release: build/tools/nfpm ## build static binaries for PLATFORMS, CycloneDX SBOMs, Linux packages and SHA256SUMS in build/release
-	rm -rf build/release
-	GOBIN=$(CURDIR)/build/tools $(GO) install github.com/CycloneDX/cyclonedx-gomod/cmd/cyclonedx-gomod@v1.10.0
-	@# Builds are reproducible for a given commit and Go version: no timestamps, paths or random serial numbers.
+release: ## build and sign a complete release in build/release (needs root and COSIGN_KEY; REGISTRY also pushes the images)
+	VERSION=$(VERSION) PLATFORMS='$(PLATFORMS)' deploy/release/build
+
+.PHONY: release-binaries
+release-binaries: build/tools/nfpm ## build only a release's static binaries for PLATFORMS and its Linux packages, in build/release
+	@# Builds are reproducible for a given commit and Go version: no timestamps or paths.
 	set -e; for platform in $(PLATFORMS); do for program in muster muster-init muster-edgevpn; do \
 		export GOOS=$${platform%/*} GOARCH=$${platform#*/}; out=$(CURDIR)/build/release/$$program-$$GOOS-$$GOARCH; \
 		if [ $$program != muster ] && [ $$GOOS != linux ]; then continue; fi; \
 		if [ $$GOOS = windows ]; then suffix=.exe; else suffix=; fi; \
 		if [ $$program = muster-edgevpn ]; then module=vpn/edgevpn; else module=.; fi; \
 		$(GO) build -C $$module -buildvcs=false -ldflags '$(LDFLAGS) -X main.version=$(VERSION)' -o $$out$$suffix ./cmd/$$program; \
-		build/tools/cyclonedx-gomod app -json -std -noserial -notimestamp -main cmd/$$program -output $$out.cdx.json $$module; \
 		if [ $$program-$$GOOS = muster-linux ]; then deploy/package/build $$out $$GOARCH $(VERSION) build/release; fi; \
 	done; done
-	cd build/release && sha256sum -- * > SHA256SUMS && cat SHA256SUMS
 
 .PHONY: build/tools/nfpm
 build/tools/nfpm:
@@ -74,9 +74,9 @@ relay-image: build ## build the container image muster-relay:VERSION for the hos
 	docker build --file deploy/relay/Dockerfile --tag muster-relay:$(VERSION) bin
 
 .PHONY: os-image
-os-image: build ## build the Muster OS image in build/os, or build/os-arm64 with OS_ARCH=arm64 (needs root; VERSION, K3S_BIN, HELM_BIN, OS_OUT)
+os-image: build ## build the Muster OS image with a K3s release in build/os, or build/os-arm64 with OS_ARCH=arm64 (needs root; docs/guides/os-image.md)
 	set -e; helm=$${HELM_BIN-$$(GOARCH=$(OS_ARCH) e2e/helm/build)}; \
-	HELM_BIN=$$helm VERSION=$(VERSION) MUSTER_BIN=$(CURDIR)/bin/muster deploy/os/build
+	HELM_BIN=$$helm K3S_BIN=$${K3S_BIN:-download} VERSION=$(VERSION) MUSTER_BIN=$(CURDIR)/bin/muster deploy/os/build
 
 .PHONY: demo
 demo: ## run a site with 3 masters, 1 worker and a sample application on this machine (DEMO_EXIT=1 tears it down afterwards)
@@ -137,7 +137,11 @@ test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, the systemd
 	$(VMTEST) -timeout 60m -run '^Test(Upgrade_ChangesVersion|OSImage_)' ./e2e/vm/scenario
 
 .PHONY: test-long
-test-long: test test-long-e2e ## run `make test` and the tests that are too slow for every merge
+test-long: test test-long-e2e test-long-unit ## run `make test` and the tests that are too slow for every merge
+
+.PHONY: test-long-unit
+test-long-unit: build ## run only the long package tests and simulations, and a few VM scenarios
+	e2e/prepare
 	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
 	CGO_ENABLED=1 $(GO) test -race $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$($(GO) list ./... | grep -E '$(SEQUENTIAL)')
 	$(MAKE) test-edgevpn

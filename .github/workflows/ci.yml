@@ -84,21 +84,39 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
+  # Users verify signatures against this file's name and the tag (docs/reference/release.md), so do not move this job.
   release:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: [check, vulncheck, test]
     runs-on: ubuntu-latest
-    timeout-minutes: 30
+    timeout-minutes: 180
+    container:
+      image: debian:12 # the OS image is built from the host's Debian release
+      options: --privileged # mounts and loop devices
     permissions:
-      contents: write
+      contents: write # the release
+      packages: write # the images
+      id-token: write # keyless signatures
     steps:
+      - name: Install prerequisites
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates gh git make
       - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
       - uses: actions/setup-go@v7
         with:
           go-version: ${{ env.GO_VERSION }}
           check-latest: true
           cache: false # release builds do not use a cache
-      - run: make release VERSION="$GITHUB_REF_NAME"
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Log in to the registry
+        run: |
+          mkdir -p ~/.docker
+          auth=$(printf %s "$GITHUB_ACTOR:$GH_TOKEN" | base64 -w0)
+          printf '{"auths": {"ghcr.io": {"auth": "%s"}}}' "$auth" >~/.docker/config.json
+        env:
+          GH_TOKEN: ${{ github.token }}
+      - run: make release VERSION="$GITHUB_REF_NAME" REGISTRY="ghcr.io/$GITHUB_REPOSITORY_OWNER" COSIGN_KEY=keyless
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes build/release/*
         env:
           GH_TOKEN: ${{ github.token }}

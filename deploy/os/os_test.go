@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -272,6 +273,50 @@ func TestOSBuild_EmbedsK3sImages(t *testing.T) {
 	_, output, err = buildTree(t, "K3S_IMAGES="+from+"/own.zip")
 	require.Error(t, err)
 	require.Contains(t, output, "own.zip has an unsupported format")
+}
+
+func TestOSBuild_RequiresChoiceOfK3s(t *testing.T) {
+	for _, k3s := range []string{"", "/missing/k3s"} {
+		root, output, err := buildTree(t, "K3S_BIN="+k3s)
+		require.Error(t, err)
+		require.Contains(t, output, "K3S_BIN")
+		require.NoDirExists(t, root)
+	}
+	root, output, err := buildTree(t, "K3S_BIN=none")
+	require.NoError(t, err, output)
+	require.NoFileExists(t, root+"/usr/bin/kubectl") // installed with K3s; the fake base has a k3s of its own
+}
+
+func TestOSBuild_InstallsDownloadedK3sWithItsImages(t *testing.T) {
+	dir := t.TempDir()
+	archive := "/k3s-airgap-images-" + runtime.GOARCH + ".tar.zst"
+	for name, text := range map[string]string{
+		"/muster": "#!/bin/sh\necho \"$*\" >" + dir + "/arguments\necho " + dir + "/k3s\n", "/muster-init": "",
+		"/k3s": "release", archive: "images",
+	} {
+		require.NoError(t, os.WriteFile(dir+name, []byte(text), 0o755))
+	}
+	root, output, err := buildTree(t, "K3S_BIN=download", "K3S_MIRROR=http://mirror.test", "K3S_VERSION=v1.35.1+k3s1",
+		"MUSTER_BIN="+dir+"/muster")
+	require.NoError(t, err, output)
+	require.Equal(t, "lab download-k3s --platform linux/"+runtime.GOARCH+" --from http://mirror.test v1.35.1+k3s1\n",
+		readFile(t, dir+"/arguments"))
+	require.Equal(t, "release", readFile(t, root+"/usr/bin/k3s"))
+	require.Equal(t, "images", readFile(t, root+"/usr/lib/muster/k3s-images"+archive))
+	require.Contains(t, readFile(t, root+"/usr/lib/os-release"), `"Muster v1"`)
+	require.NoFileExists(t, root+"/etc/motd")
+}
+
+func TestOSBuild_MarksImageWithFakeK3s(t *testing.T) {
+	const marker = "(k3slab)"
+	require.Contains(t, readFile(t, "../../e2e/k3slab/main.go"), marker)
+	k3s := filepath.Join(t.TempDir(), "k3s")
+	require.NoError(t, os.WriteFile(k3s, []byte("\x00%s version %s "+marker), 0o755))
+	root, output, err := buildTree(t, "K3S_BIN="+k3s)
+	require.NoError(t, err, output)
+	require.Contains(t, readFile(t, root+"/usr/lib/os-release"), `"Muster v1-fake-k3s"`)
+	require.Contains(t, readFile(t, root+"/etc/issue"), "fake K3s")
+	require.Contains(t, readFile(t, root+"/etc/motd"), "fake K3s")
 }
 
 // runAdopt runs the adopt script with a fake muster that prints its arguments instead of building an initrd.

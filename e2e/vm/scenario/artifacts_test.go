@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
@@ -98,8 +99,9 @@ func (s system) image(t testing.TB) osImage {
 	build.Env = append(os.Environ(), "OS_KERNEL="+s.kernel, "OS_OUT="+out, "VERSION=v1", "MUSTER_BIN="+muster)
 	// No test applies a bundle. Helm would make every slot a third larger, and the host's binary does not run on arm64.
 	build.Env = append(build.Env, "HELM_BIN=")
+	build.Env = append(build.Env, "K3S_BIN="+cmp.Or(os.Getenv("K3S_BIN"), "fake"))
 	if s.arch == smoketest.ARM64 {
-		build.Env = append(build.Env, "OS_ARCH=arm64", "K3S_BIN=", "MUSTER_BIN="+buildARM64Binaries(t, muster))
+		build.Env = append(build.Env, "OS_ARCH=arm64", "K3S_BIN=none", "MUSTER_BIN="+buildARM64Binaries(t, muster))
 	}
 	build.Env = append(build.Env, s.env...)
 	build.Stderr = os.Stderr

@@ -62,9 +62,7 @@ are reused.`,
 				return cmdutil.UsageError(err)
 			}
 			if err != nil {
-				return fmt.Errorf(
-					"%w; set K3S_BIN=/path/to/k3s to use an existing binary, or leave it unset to build the fake "+
-						"K3s", err)
+				return fmt.Errorf("%w; set K3S_BIN=/path/to/k3s to use an existing binary", err)
 			}
 			fmt.Fprintln(cmd.OutOrStdout(), path)
 			return nil
