@@ -42,6 +42,7 @@ nav:
       - glossary.md
       - CHANGELOG.md
   - Tutorials:
+      - tutorials/quick-start.md
       - tutorials/first-site.md
       - tutorials/failover.md
       - tutorials/upgrade-and-rollback.md
@@ -80,6 +81,7 @@ nav:
       - reference/cli.md
       - Configuration reference: reference/configuration.md
       - reference/bundle.md
+      - reference/release.md
       - reference/conditions.md
       - reference/metrics.md
       - reference/lab.md
