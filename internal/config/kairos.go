@@ -53,7 +53,7 @@ var kairosKeys = []foreignKeys{
 	{Keys: []string{
 		"amt", "argocd", "calico", "certManager", "edgevpn", "flux", "kairosOperator", "kubevirt", "kyverno", "localai",
 		"longhorn", "metallb", "multus", "nginx", "suc",
-	}, Hint: "Kairos bundles are not supported; put manifests in /var/lib/rancher/k3s/server/manifests"},
+	}, Hint: "Kairos bundles are not supported; package the Helm chart with `muster bundle pack`"},
 	{Keys: []string{"cluster", "k0s", "k0s-worker", "providers"}, Hint: hintK3s},
 	{Keys: []string{"debug"}, Hint: "set `p2p.loglevel: debug`"},
 	{Keys: []string{"env"}, Hint: "use a step's `environment` for /etc/environment, or k3s.env for K3s"},
