@@ -5,10 +5,12 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -373,4 +375,24 @@ func (c *container) k3sUnit() string {
 		return "k3s-agent"
 	}
 	return "k3s"
+}
+
+func TestLongPackage_RunsRelayWithoutRoot(t *testing.T) {
+	c := bootHosts(t, 1, "bookworm", "iptables")[0]
+	before := c.installPackage()
+	c.run("sh", "-c", "echo 'RELAY_ARGS=--address r1.example:443' > /etc/default/muster-relay")
+	c.run("systemctl", "enable", "--now", "muster-relay")
+	require.NotEqual(t, "0\n", c.run("stat", "--format=%u", "/proc/"+c.unitProperty("muster-relay", "MainPID")))
+	c.run("bash", "-c", ": </dev/tcp/127.0.0.1/443")
+
+	c.run("systemctl", "restart", "muster-relay")
+	var settings []string
+	c.eventually(time.Minute, "both starts print the setting", func() bool {
+		settings = regexp.MustCompile(`witness1-\S+@r1.example:443`).FindAllString(c.run("journalctl", "-u", "muster-relay"), -1)
+		return len(settings) == 2
+	})
+	require.Equal(t, settings[0], settings[1], "the key survives a restart")
+
+	c.run("rm", "/etc/default/muster-relay")
+	c.purge(before)
 }
