@@ -9,6 +9,10 @@ const (
 	// maxAborted limits the aborted attempts that a node records. It must never forget an abort, so at the limit it
 	// stops accepting new attempts. Reaching the limit takes a day of failures at one attempt every ten seconds.
 	maxAborted = 8192
+	// promiseFanout is how many founders besides the proposer receive each transmission of a promise. If all did, N
+	// founders would exchange N² messages twice a second, and be answered with certificates of N promises each. That
+	// load delays the outcome, which causes further retransmissions.
+	promiseFanout = 8
 )
 
 // attempts holds the undecided attempts by site ID.
@@ -37,6 +41,7 @@ type attempt struct {
 	overdueTicks int    // ticks for which a takeover has been due
 	backoff      int    // ticks to wait for the owner of a higher ballot
 	highestRound uint64 // highest round that preempted this node
+	promisesSent int    // position in the rotation of promiseRecipients
 	yield        bool   // the proposer aborts in favour of another attempt
 }
 
@@ -81,12 +86,31 @@ func (a *attempt) resend() {
 		}
 	}
 	if a.Promise != nil {
-		a.node.broadcast(g.Founders, a.promiseMessage())
+		a.node.broadcast(a.promiseRecipients(), a.promiseMessage())
 	}
 	if a.proposal != nil {
 		a.proposal.sendRequests(a.node, g)
 	}
 	a.advance()
+}
+
+// promiseRecipients returns the proposer and the next promiseFanout live founders. The rotation eventually reaches any
+// founder that knows the outcome. A founder that takes over requests the promises that it lacks.
+func (a *attempt) promiseRecipients() []string {
+	g := a.Genesis
+	others := slices.DeleteFunc(slices.Clone(g.Founders), func(id string) bool {
+		return id == a.node.Self || id == g.Proposer || !a.node.alive[id]
+	})
+	if len(others) <= promiseFanout {
+		return g.Founders
+	}
+	start, _ := slices.BinarySearch(others, a.node.Self) // differs between founders, which spreads the load
+	recipients := []string{g.Proposer}
+	for range promiseFanout {
+		recipients = append(recipients, others[(start+a.promisesSent)%len(others)])
+		a.promisesSent++
+	}
+	return recipients
 }
 
 func (a *attempt) promiseMessage() message {

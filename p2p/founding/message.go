@@ -55,8 +55,8 @@ const (
 
 	// kindPromiseRequest: the proposer requests a founder's promise to Genesis.
 	kindPromiseRequest messageKind = "promise-request"
-	// kindPromised: the sender's promise, broadcast so that any founder can take over from the proposer. It is repeated
-	// until the outcome is known, so it also queries the outcome.
+	// kindPromised: the sender's promise. It also goes to other founders, which may take over from the proposer. It is
+	// repeated until the outcome is known, so it also queries the outcome.
 	kindPromised messageKind = "promised"
 	// kindRefused: the sender will not promise to Site. Reason is human-readable. Genesis is the record that it has
 	// promised to instead, or Certificate the site that it belongs to.

@@ -19,10 +19,10 @@ import (
 
 var simTicks = tickTimeouts{Retry: 2, Reply: 4, Hold: 10, Propose: 4, Stagger: 6, Abort: 12, Stall: 30}
 
-// simIDs are deterministic, sorted peer IDs.
+// simIDs are deterministic, sorted peer IDs. The test vectors depend on the first six, so later ones must sort last.
 var simIDs = func() []string {
 	var ids []string
-	for n := byte(1); n <= 6; n++ {
+	for n := byte(1); n != 0 && len(ids) < len(largeSite); n++ {
 		key, err := libp2pcrypto.UnmarshalEd25519PrivateKey(ed25519.NewKeyFromSeed(bytes.Repeat([]byte{n},
 			ed25519.SeedSize)))
 		if err != nil {
@@ -32,9 +32,11 @@ var simIDs = func() []string {
 		if err != nil {
 			panic(err)
 		}
-		ids = append(ids, id.String())
+		if len(ids) < 6 || id.String() > ids[5] {
+			ids = append(ids, id.String())
+			slices.Sort(ids)
+		}
 	}
-	slices.Sort(ids)
 	return ids
 }()
 
