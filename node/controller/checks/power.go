@@ -1,6 +1,7 @@
 package checks
 
 import (
+	"bytes"
 	"context"
 	"regexp"
 	"strconv"
@@ -39,6 +40,9 @@ func (p *Power) Reconcile(context.Context, *site.Snapshot) (condition.List, erro
 	log, err := p.Host.KernelLog()
 	if err != nil {
 		return nil, nil // a container may not read it
+	}
+	if !bytes.Contains(log, []byte("voltage detected")) {
+		return nil, nil // the pattern has no literal prefix, and takes milliseconds on a full log
 	}
 	matches := undervoltagePattern.FindAllSubmatch(log, -1)
 	up, err := p.Host.Uptime()
