@@ -43,6 +43,7 @@ func ServeDevice(ctx context.Context, name string) error {
 	}
 	log := process.InitDetached()
 	debug.SetGCPercent(deviceGCPercent)
+	debug.FreeOSMemory() // packet buffers that reused the garbage of the program's start would stay resident
 	d, err := openDevice(name, log)
 	answer := replyUp
 	if err != nil {

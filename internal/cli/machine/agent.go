@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
@@ -117,12 +118,22 @@ SIGTERM stops the agent and leaves K3s running.`,
 			if err != nil {
 				return fmt.Errorf("start agent: %w", err)
 			}
-			return agent.Run(c.Context())
+			return runAgent(c.Context(), agent)
 		},
 	}
 	flags.add(c, &opts.StateDir, node.DefaultStateDir, "directory for the node's identity and site state")
 	c.Flags().IntVar(&opts.Port, "port", node.DefaultPort, "UDP and TCP port of the mesh control plane")
 	return c
+}
+
+// runAgent runs the agent, and meanwhile returns the process's unused memory to the kernel.
+func runAgent(ctx context.Context, agent *node.Agent) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var releasing sync.WaitGroup
+	defer releasing.Wait()
+	defer cancel()
+	releasing.Go(func() { memory.ReleasePeriodically(ctx) })
+	return agent.Run(ctx)
 }
 
 // newVPNDeviceCommand returns the hidden command that runs a userspace VPN device.
