@@ -66,7 +66,11 @@ func noteRelayChange(before, after *Config) string {
 
 func checkRelay(text string) string {
 	if _, err := witness.ParseSpec(text); err != nil {
-		return "must be the line that `muster relay` prints: " + err.Error()
+		const want = "must be the line that `muster relay` prints: "
+		if errors.Is(err, witness.ErrNotSpec) { // its text names `muster witness`
+			return want + "witness1-…@HOST:PORT"
+		}
+		return want + err.Error()
 	}
 	return ""
 }

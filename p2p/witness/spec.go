@@ -39,6 +39,9 @@ type Spec struct {
 	pass    [fieldLen]byte // authorizes creating vote states
 }
 
+// ErrNotSpec is returned for text that does not start like a [Spec].
+var ErrNotSpec = errors.New("expected the value that `muster witness` prints (witness1-…@HOST:PORT)")
+
 // ParseSpec parses a witness spec. Errors never include the pass.
 func ParseSpec(text string) (Spec, error) { return parseSpec(text, true) }
 
@@ -49,7 +52,7 @@ func ParsePublicSpec(text string) (Spec, error) { return parseSpec(text, false) 
 func parseSpec(text string, needsPass bool) (Spec, error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), specPrefix)
 	if !ok {
-		return Spec{}, errors.New("expected the value that `muster witness` prints (witness1-…@HOST:PORT)")
+		return Spec{}, ErrNotSpec
 	}
 	key, address, ok := strings.Cut(rest, "@")
 	if !ok {
