@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -38,9 +39,7 @@ With --follow, the command continues after the agent or the machine has restarte
 		case *follow && site != "" && node == "": // another master could respond after a restart
 			return cmdutil.UsageError(errors.New("--follow with --site requires --node"))
 		case isText:
-			return readLog(c, source, *since, *follow, func(lines []string) error {
-				return api.WriteLog(c.OutOrStdout(), lines)
-			})
+			return printLog(c, source, *since, *follow)
 		}
 		all := []string{}
 		collect := func(lines []string) error { all = append(all, lines...); return nil }
@@ -50,6 +49,19 @@ With --follow, the command continues after the agent or the machine has restarte
 		return cmdutil.Print(c, *output, all, api.WriteLog)
 	}
 	return c
+}
+
+// printLog prints a log as text.
+func printLog(c *cobra.Command, source api.LogSource, since time.Duration, follow bool) error {
+	count := 0
+	err := readLog(c, source, since, follow, func(lines []string) error {
+		count += len(lines)
+		return api.WriteLog(c.OutOrStdout(), lines)
+	})
+	if err == nil && count == 0 {
+		fmt.Fprintf(c.ErrOrStderr(), "The %s log has no lines from the last %s.\n", source, since)
+	}
+	return err
 }
 
 // readLog passes each page of a log to emit. If follow is set, it polls until the command is interrupted.

@@ -20,6 +20,8 @@ func TestLogs_ReadsAllPagesAndFollowsUntilRefused(t *testing.T) {
 		switch {
 		case req.Cursor == "" && req.Seconds >= 600 && req.Seconds < 3600:
 			return api.JournalPage{Lines: []string{string(req.Source)}, Cursor: "1", More: true}, nil
+		case req.Source == api.LogKernel:
+			return api.JournalPage{}, nil
 		case req.Cursor == "1":
 			return api.JournalPage{Lines: []string{"second"}, Cursor: "2"}, nil
 		}
@@ -35,4 +37,7 @@ func TestLogs_ReadsAllPagesAndFollowsUntilRefused(t *testing.T) {
 	r = clitest.Run(t, "", "logs", "k3s", "--since", "10m", "-f", "--run-dir", dir)
 	require.Equal(t, "k3s\nsecond\n", r.Stdout)
 	require.Equal(t, api.ExitRefused, r.Code)
+	r = clitest.Run(t, "", "logs", "kernel", "--run-dir", dir)
+	require.Empty(t, r.Stdout)
+	require.Contains(t, r.Stderr, "no lines")
 }
