@@ -31,7 +31,11 @@ var (
 	}
 )
 
-var errSitesWithTarget = cmdutil.UsageError(errors.New("--sites cannot be used with --site, --node or --run-dir"))
+var (
+	errSitesWithTarget  = cmdutil.UsageError(errors.New("--sites cannot be used with --site, --node or --run-dir"))
+	errSitesUnsupported = cmdutil.UsageError(fmt.Errorf("--sites works only with these commands: %s. For one site, use --site NAME",
+		strings.Join(slices.Sorted(slices.Values(slices.Concat(fleetQueries, fleetChanges, []string{"sites", "ui"}))), ", ")))
+)
 
 // addFanOut adds --sites to the commands that accept it.
 func addFanOut(root *cobra.Command) {

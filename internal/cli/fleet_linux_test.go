@@ -17,6 +17,7 @@ import (
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/cli/clitest"
 	"github.com/muster-edge/muster/internal/client/fleet"
+	"github.com/muster-edge/muster/internal/client/remote"
 )
 
 func (f *simFleet) states(args ...string) (all []fleet.State) {
@@ -54,14 +55,52 @@ func TestSitesAdd_IsRepeatableAndKeepsSecretsOutOfSiteFiles(t *testing.T) {
 
 	for csv, want := range map[string]string{
 		"": "header", "site\na\n": "header", "name\na\n../b\n": "row 3", "name\na\na\n": "twice", "name\nall\n": "row 2",
+		"name\n": "no sites", "name;x\na;b\n": "commas",
 		"name,x\na,b c\n": "invalid label", "name,x,x\na,b,c\n": "twice", "name,x\na\n": "wrong number",
 	} {
 		require.Contains(t, add(api.ExitUsage, csv, f.base, f.factory), want)
 	}
 	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base+"  network_token: "+first.Encode(), f.factory), "remove")
-	require.Contains(t, add(api.ExitUsage, "name\na\n", "#cloud-config\np2p: {dns: true}\n", f.factory), "relays and users")
+	require.Contains(t, add(api.ExitUsage, "name\na\n", "#cloud-config\np2p: {dns: true}\n", f.factory), "no relays")
+	withoutUsers, _, _ := strings.Cut(f.base, "  users:")
+	require.Contains(t, add(api.ExitUsage, "name\na\n", withoutUsers, f.factory), "no users")
+	notRelay := strings.Replace(f.base, f.relay.Spec.String(), "r1.example", 1)
+	require.NotContains(t, add(api.ExitUsage, "name\na\n", notRelay, f.factory), "muster witness")
 	require.Contains(t, add(api.ExitUsage, "name\na\n", f.base, f.laptop.SitesDir()+"/factory"), "contain tokens")
 	require.Len(t, f.laptop.Sites(), 2)
+}
+
+func TestSitesAdd_WarnsIfSitesCannotBeManaged(t *testing.T) {
+	f := newSimFleet(t, 1)
+	warnings := func(base string) string {
+		return f.require(api.ExitOK, "name\na\n", "sites", "add", "-", "--config", f.file(base), "--out", t.TempDir()).Stderr
+	}
+	require.Empty(t, warnings(f.base))
+	require.Contains(t, warnings(strings.Replace(f.base, "role: admin", "role: viewer", 1)), "no admin")
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir()) // another laptop
+	require.Contains(t, warnings(f.base), "does not list this machine's key")
+}
+
+func TestSites_ExplainsSelectionMistakes(t *testing.T) {
+	f := newSimFleet(t, 2)
+	for args, want := range map[string]string{
+		"--sites rign!=0 rollout pause --yes": "no site has the label rign; labels in use: ring",
+		"--sites ring=7 status":               "-o wide",
+		"--sites shop-*,ring=0 status":        "without site names",
+		"--sites all logs":                    "--sites works only with",
+		"--site shop-* status":                "use --sites",
+		"--site shpo-0000 status":             "no shpo-0000.json in " + f.laptop.SitesDir(),
+	} {
+		require.Contains(t, f.require(api.ExitUsage, "", strings.Fields(args)...).Stderr, want)
+	}
+	t.Setenv(remote.SitesEnv, t.TempDir())
+	require.Contains(t, f.require(api.ExitUsage, "", "sites").Stderr, remote.SitesEnv)
+}
+
+func TestFanOut_ShowsPolicyWithoutLocalAgent(t *testing.T) {
+	f := newSimFleet(t, 1)
+	f.startAll(1)
+	require.Contains(t, f.require(api.ExitOK, "", "--sites", "all", "policy", "show").Stdout, "==> shop-0000 <==")
 }
 
 func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
@@ -161,6 +200,7 @@ func TestFanOut_ConvergesAfterFailureAndOutage(t *testing.T) {
 	f.require(api.ExitUsage, "", "--sites", "all", "token", "rotate", "--yes")
 	r := f.require(api.ExitTimeout, "", "--sites", "ring=1", "token", "rotate", "--once", "x", "--yes")
 	require.Contains(t, r.Stderr, "unreached (1): shop-0009")
+	require.Contains(t, r.Stderr, "muster --site shop-0001 token show")
 	for i, m := range machines {
 		m.with(func() { require.Len(t, m.rotations, i%2) })
 	}

@@ -198,6 +198,7 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 			}
 			return plan, nil
 		}),
+		api.Handle(api.GetPolicy, func(context.Context, api.Empty) (roles.Policy, error) { return roles.Policy{}, nil }),
 		api.Handle(api.RotateTokenOnce, func(_ context.Context, name string) (bool, error) {
 			m.rotations = append(m.rotations, name)
 			return true, nil

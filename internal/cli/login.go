@@ -63,6 +63,8 @@ Run this as root on a master of the site:
 Then copy site.json to this machine, and choose a name for the site:
 
   muster login site.json --name berlin
+
+For a fleet, add the key to p2p.users instead; see muster sites add --help.
 `, key.ID(), username)
 		}
 		site, err := readSite(c, args[0])

@@ -26,6 +26,9 @@ from the cloud-config when the site is created. After that, only
 		queryEndpoint(api.GetPolicy), api.WritePolicy)
 	// Report drift on standard error, because scripts parse the policy.
 	showPolicy.PostRunE = func(c *cobra.Command, _ []string) error {
+		if cmdutil.HasSites(c) { // c has no single target, and `muster sites` shows the drift
+			return nil
+		}
 		status, err := cmdutil.Call(c, api.GetStatus, nil)
 		for _, report := range status.Conditions {
 			if report.Code == condition.PolicyDrift {

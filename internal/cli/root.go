@@ -2,11 +2,13 @@
 package cli
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/cli/cmdutil"
@@ -36,6 +38,9 @@ Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
 		SilenceUsage:      true,
 	}
 	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedName() == cmdutil.SitesFlag {
+			return errSitesUnsupported
+		}
 		return cmdutil.UsageError(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
 	})
 	root.AddCommand(

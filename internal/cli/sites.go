@@ -38,7 +38,9 @@ func newSitesCommand() *cobra.Command {
 in $` + remote.SitesEnv + `, if it is set. They contain no secrets, and can be shared in Git.
 
 A selector is "all", a list of names with optional wildcards, or a Kubernetes
-label selector. Commands that list --sites in their help accept one too.`,
+label selector. Commands that list --sites in their help accept one too.
+
+To remove a site from the list, delete its file.`,
 		Example: `  muster sites
   muster sites --sites 'region=de,ring!=0' --search DiskFull
   muster sites --listen 127.0.0.1:4852     # serve /metrics for all sites
@@ -185,9 +187,20 @@ Sites that already have a site file keep their token, and get the new labels.`,
 		if err != nil {
 			return cmdutil.UsageError(fmt.Errorf("%s: %w", *file, err))
 		}
+		key, err := cfg.Key()
+		if err != nil {
+			return err
+		}
 		result, err := fleet.Enrol(cfg, sites, base, *out)
 		if err != nil {
 			return err
+		}
+		if !base.HasUser(key.ID().String()) {
+			fmt.Fprintf(c.ErrOrStderr(), "Warning: p2p.users does not list this machine's key, %s, so you cannot reach "+
+				"the new sites from here.\n", key.ID())
+		}
+		if !base.HasAdmin() {
+			fmt.Fprintln(c.ErrOrStderr(), "Warning: p2p.users has no admin, so nobody can configure the new sites remotely.")
 		}
 		if len(result.Outdated) > 0 {
 			fmt.Fprintf(c.ErrOrStderr(), "Warning: these sites' cloud-configs in %s differ from %s, and were not changed: %s. "+

@@ -103,6 +103,9 @@ rejoin after a reset.`,
 		case !rotated:
 			return cmdutil.Println(c, "The token was already rotated.")
 		}
+		if site, _ := cmdutil.Target(c); site != "" {
+			return cmdutil.Printf(c, "The token was rotated. `muster --site %s token show` prints it.\n", site)
+		}
 		return cmdutil.Println(c, "The token was rotated. `muster token show` prints it.")
 	}
 	return c

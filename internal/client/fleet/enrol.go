@@ -35,8 +35,11 @@ func ParseCSV(text []byte) (all []api.Site, _ error) {
 			record[i] = strings.TrimSpace(record[i])
 		}
 	}
-	if len(records) < 2 || records[0][0] != "name" {
-		return nil, errors.New("expected a comma-separated header that starts with name, and one row per site")
+	switch {
+	case len(records) > 0 && records[0][0] != "name": // not quoted, because the wrong file may hold a token
+		return nil, errors.New(`the header must start with "name", in lower case, and use commas, as in "name,region"`)
+	case len(records) < 2:
+		return nil, errors.New("there are no sites; expected a header and one row per site")
 	}
 	keys, seen := records[0][1:], map[string]bool{}
 	if len(slices.Compact(slices.Sorted(slices.Values(keys)))) < len(keys) {
@@ -45,18 +48,23 @@ func ParseCSV(text []byte) (all []api.Site, _ error) {
 	for row, record := range records[1:] {
 		site := api.Site{Version: api.SiteVersion, Name: record[0], Members: []api.SiteMember{}, Labels: map[string]string{}}
 		for i, value := range record[1:] {
-			if value != "" {
-				site.Labels[keys[i]] = value
+			if value == "" {
+				continue
 			}
+			if _, err := labels.ValidatedSelectorFromSet(labels.Set{keys[i]: value}); err != nil {
+				return nil, fmt.Errorf("row %d: invalid label %.64q=%.64q; as in Kubernetes, use at most 63 letters, "+
+					"digits and inner hyphens, underscores or dots", row+2, keys[i], value)
+			}
+			site.Labels[keys[i]] = value
 		}
-		switch _, err := labels.ValidatedSelectorFromSet(site.Labels); {
-		case !roles.IsLabel(site.Name) || site.Name == All:
+		switch {
+		case site.Name == All:
+			return nil, fmt.Errorf("row %d: the name %s is reserved for the selector", row+2, All)
+		case !roles.IsLabel(site.Name):
 			return nil, fmt.Errorf("row %d: invalid name %.64q; use lower-case letters, digits and inner hyphens",
 				row+2, site.Name)
 		case seen[site.Name]:
 			return nil, fmt.Errorf("row %d: %s is listed twice", row+2, site.Name)
-		case err != nil:
-			return nil, fmt.Errorf("row %d: invalid label: %w", row+2, err)
 		}
 		seen[site.Name], all = true, append(all, site)
 	}
@@ -67,6 +75,19 @@ func ParseCSV(text []byte) (all []api.Site, _ error) {
 type Base struct {
 	text   string
 	relays []string // public specs
+	users  []baseUser
+}
+
+type baseUser struct{ Role, Key string }
+
+// HasUser reports whether p2p.users lists the key.
+func (b Base) HasUser(key string) bool {
+	return slices.ContainsFunc(b.users, func(u baseUser) bool { return u.Key == key })
+}
+
+// HasAdmin reports whether p2p.users lists an admin.
+func (b Base) HasAdmin() bool {
+	return slices.ContainsFunc(b.users, func(u baseUser) bool { return u.Role == string(roles.LevelAdmin) })
 }
 
 // cloudConfig holds the keys that enrolment reads. Package config builds only on Linux.
@@ -75,7 +96,7 @@ type cloudConfig struct {
 	P2P   struct {
 		Token  string `yaml:"network_token"`
 		Relays []string
-		Users  []any
+		Users  []baseUser
 	}
 }
 
@@ -88,11 +109,16 @@ func ParseBase(text string) (Base, error) {
 		return base, errors.New("not a valid cloud-config")
 	case plain.Token != "" || plain.P2P.Token != "":
 		return base, errors.New("remove p2p.network_token, because each site gets its own")
-	case len(plain.P2P.Relays) == 0 || len(plain.P2P.Users) == 0:
-		return base, errors.New("the p2p block needs relays and users, or nobody could reach the sites")
+	case len(plain.P2P.Relays) == 0:
+		return base, errors.New("the p2p block has no relays, so nobody could reach the sites. " +
+			"Add the line that `muster relay` prints")
+	case len(plain.P2P.Users) == 0:
+		return base, errors.New("the p2p block has no users, so nobody could reach the sites. " +
+			"Add `users: [{name: NAME, role: admin, key: KEY}]`, with the key that `muster login` prints")
 	case yaml.Unmarshal(base.withToken("x"), &extended) != nil || extended.Token != "x":
 		return base, errors.New("cannot append the token; use a single YAML document in block style")
 	}
+	base.users = plain.P2P.Users
 	for _, line := range plain.P2P.Relays {
 		spec, err := witness.ParseSpec(line)
 		if err != nil {

@@ -23,6 +23,7 @@ import (
 func TestSelector_MatchesNamesOrLabels(t *testing.T) {
 	for text, want := range map[string]bool{
 		"all": true, "shop-7": true, "shop": false, "shop-*": true, "a, shop-?": true, "region": false,
+		"a shop-7":          true,
 		"region=de,ring!=0": true, "region=fr": false, "region in (de,fr)": true, "!region": false, "ring>0": true,
 	} {
 		selects, err := ParseSelector(text)

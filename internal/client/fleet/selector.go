@@ -6,11 +6,14 @@
 package fleet
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
+	"unicode"
 
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -36,7 +39,8 @@ func ParseSelector(text string) (Selector, error) {
 	case isLabelSelector(text):
 		selector, err := labels.Parse(text)
 		if err != nil {
-			return nil, fmt.Errorf("invalid label selector: %w", err)
+			return nil, fmt.Errorf("invalid label selector %.64q; use a form such as 'region=de,ring!=0' or "+
+				"'region in (de,fr)', without site names or wildcards", text)
 		}
 		return func(_ string, of map[string]string) bool { return selector.Matches(labels.Set(of)) }, nil
 	}
@@ -56,16 +60,22 @@ func ParseSelector(text string) (Selector, error) {
 
 func isLabelSelector(text string) bool { return strings.ContainsAny(text, "=!(<>") }
 
-func namePatterns(text string) []string { return strings.Split(strings.ReplaceAll(text, " ", ""), ",") }
+func namePatterns(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
 
 // Select returns the site files that a selector selects. It fails if there are none. It also fails if a name is unknown
-// or any file is invalid, because that site would silently miss a change.
+// or any file is invalid, because that site would silently miss a change, and if a label is unknown.
 func Select(cfg remote.Config, text string) (all []api.Site, _ error) {
 	selects, err := ParseSelector(text)
 	if err != nil {
 		return nil, api.UsageError(err)
 	}
-	names := cfg.Sites()
+	names, labelKeys := cfg.Sites(), map[string]bool{}
+	if len(names) == 0 {
+		return nil, api.UsageError(fmt.Errorf("there are no site files in %s. Set $%s to their directory, or add sites "+
+			"with `muster sites add` or `muster login FILE`", cfg.SitesDir(), remote.SitesEnv))
+	}
 	if text != All && !isLabelSelector(text) {
 		for _, name := range namePatterns(text) {
 			if roles.IsLabel(name) && !slices.Contains(names, name) {
@@ -81,10 +91,32 @@ func Select(cfg remote.Config, text string) (all []api.Site, _ error) {
 		if selects(name, site.Labels) {
 			all = append(all, site)
 		}
+		for key := range site.Labels {
+			labelKeys[key] = true
+		}
+	}
+	if err := checkLabelKeys(text, labelKeys); err != nil {
+		return nil, api.UsageError(err)
 	}
 	if len(all) == 0 {
-		return nil, api.UsageError(fmt.Errorf("no site in %s matches %.64q; add sites with `muster sites add`",
-			cfg.SitesDir(), text))
+		return nil, api.UsageError(fmt.Errorf("no site in %s matches %.64q; `muster sites --cached --all -o wide` "+
+			"lists the names and labels", cfg.SitesDir(), text))
 	}
 	return all, nil
+}
+
+// checkLabelKeys rejects a label selector that names a label which no site has. A typo such as regoin!=de would
+// otherwise select the whole fleet.
+func checkLabelKeys(text string, known map[string]bool) error {
+	if !isLabelSelector(text) {
+		return nil
+	}
+	requirements, err := labels.ParseToRequirements(text)
+	for _, r := range requirements {
+		if !known[r.Key()] {
+			inUse := strings.Join(slices.Sorted(maps.Keys(known)), ", ")
+			return fmt.Errorf("no site has the label %s; labels in use: %s", r.Key(), cmp.Or(inUse, "none"))
+		}
+	}
+	return err
 }

@@ -53,13 +53,16 @@ var ErrNoSite = errors.New("unknown site")
 
 // Site reads the site file with the given name.
 func (cfg Config) Site(name string) (api.Site, error) {
+	if strings.ContainsAny(name, ",*=") {
+		return api.Site{}, fmt.Errorf("%w: %.64q. To select several sites, use --sites", ErrNoSite, name)
+	}
 	if !roles.IsLabel(name) { // also prevents path traversal
 		return api.Site{}, fmt.Errorf("%w: %.64q", ErrNoSite, name)
 	}
 	text, err := durable.ReadFileLimit(cfg.sitePath(name), api.MaxSiteFileSize)
 	if errors.Is(err, fs.ErrNotExist) {
-		return api.Site{}, fmt.Errorf("%w: %s. Run `muster login FILE` with the site file that `muster user add` printed",
-			ErrNoSite, name)
+		return api.Site{}, fmt.Errorf("%w: there is no %s.json in %s. Check the name and $%s, or add the site with "+
+			"`muster login FILE`", ErrNoSite, name, cfg.SitesDir(), SitesEnv)
 	}
 	if err != nil {
 		return api.Site{}, err
