@@ -104,6 +104,12 @@ func checkPackageDatabase(t *testing.T, root string) map[string]string {
 		assert.Positive(t, files, "%s: the image has nothing of this package", filepath.Base(list))
 	}
 
+	for _, word := range strings.Fields(query("--show", "--showformat", "${Conffiles}\n")) {
+		if filepath.IsAbs(word) {
+			assert.True(t, owned[word], "the configuration file %s is missing", word)
+		}
+	}
+
 	require.NoError(t, filepath.WalkDir(root, func(file string, entry fs.DirEntry, err error) error {
 		if path := strings.TrimPrefix(file, root); err == nil && entry.Type().IsRegular() && isBinary(t, file) {
 			assert.True(t, owned[path] || slices.Contains(unpackagedBinaries, path), "no package owns %s", path)
