@@ -104,6 +104,17 @@ func TestFleet_EnrolsSiteAndKeepsStolenAdminKeyOut(t *testing.T) {
 	require.Len(t, digest, 8)
 	require.Equal(t, digest, row(anna).Summary.Config, "every site may have its own values")
 
+	for name, err := range map[string]error{
+		"removal":  do(client, api.RemoveUser, annaKey),
+		"demotion": do(client, api.AddUser, api.UserRequest{ID: annaKey, Name: "anna", Role: roles.LevelViewer, Hours: 1}),
+		"configuration": do(client, api.ChangeConfig, api.ConfigurationRequest{
+			Action: api.ConfigurationApply, Text: baseWith("  users:\n" + admin("anna", carlKey)),
+		}),
+	} {
+		require.ErrorContains(t, err, "your own admin access", name)
+		requireExit(t, api.ExitRefused, err)
+	}
+
 	// Carl's removal shows when the undo has taken effect.
 	require.NoError(t, do(client, api.RemoveUser, bobKey))
 	next := baseWith("  users:\n" + admin("anna", annaKey) + admin("carl", carlKey))

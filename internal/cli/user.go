@@ -88,7 +88,7 @@ func newUserRemoveCommand() *cobra.Command {
 		Use: "remove USER", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
 		Short: "Remove a user by name, or a single key by ID (on a master)",
 		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
-p2p.users lists it, until you run ` + "`muster user add`" + `.`,
+p2p.users lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.`,
 		Example:           "  muster user remove anna",
 		ValidArgsFunction: completeOne(api.GetUsers, func(u api.User) string { return u.Name }),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -103,13 +103,15 @@ p2p.users lists it, until you run ` + "`muster user add`" + `.`,
 				all = append(all, api.User{ID: args[0], Name: "the key"})
 			}
 			found := false
+			var failures error // the caller's own key is refused, which must not spare the user's other keys
 			for _, u := range all {
 				if u.Name != args[0] && u.ID != args[0] {
 					continue
 				}
 				found = true
 				if _, err := cmdutil.Call(c, api.RemoveUser, u.ID); err != nil {
-					return err
+					failures = errors.Join(failures, err)
+					continue
 				}
 				fmt.Fprintf(c.OutOrStdout(), "Removed %s (%s).\n", u.Name, u.ID)
 			}
@@ -119,7 +121,7 @@ p2p.users lists it, until you run ` + "`muster user add`" + `.`,
 			if !found {
 				return cmdutil.UsageError(fmt.Errorf("user %.64q not found; run `muster user list`", args[0]))
 			}
-			return nil
+			return failures
 		},
 	}
 }

@@ -196,6 +196,9 @@ func (c *Commands) ChangeConfiguration(ctx context.Context, req api.Configuratio
 	if err != nil {
 		return result, err
 	}
+	if err := checkKeepsAdmin(ctx, s, given.Text); err != nil {
+		return api.ConfigurationPlan{}, err
+	}
 	if result.Baseline = c.baseline(s, req, result.Diff != ""); req.DryRun {
 		return result, nil
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/token"
@@ -35,6 +36,26 @@ func (c *Commands) toAPIUser(id roles.NodeID, user roles.User) api.User {
 	}
 }
 
+// errLockout refuses a change by which a remote admin would lose that role. Another admin can make the change, and
+// thereby proves that the site remains manageable. On many sites at once, a mistake would otherwise need a visit to each.
+var errLockout = fmt.Errorf("%w: this change would remove your own admin access. Another admin must make it, "+
+	"or root on a master", api.ErrRefused)
+
+// checkKeepsAdmin returns [errLockout] if the caller is an admin through p2p.users, and text would end that.
+func checkKeepsAdmin(ctx context.Context, s *site.Snapshot, text []byte) error {
+	key := api.CallerOf(ctx).Key
+	caller, _ := roles.LookupUser(s.View, key)
+	users := config.RemoteUsersOf(text)
+	if !caller.Configured || users == nil {
+		return nil
+	}
+	isAdmin := func(u config.RemoteUser) bool { return u.Key == string(key) && u.Role == string(roles.LevelAdmin) }
+	if !slices.ContainsFunc(users, isAdmin) {
+		return fmt.Errorf("p2p.users does not list your key as an admin: %w", errLockout)
+	}
+	return nil
+}
+
 // AddUser adds a user, or changes a user's role and expiry.
 func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, error) {
 	s, err := c.requireMaster("add a user")
@@ -49,6 +70,9 @@ func (c *Commands) AddUser(ctx context.Context, req api.UserRequest) (api.User, 
 	if !slices.Contains(roles.AccessLevels, req.Role) || !roles.IsLabel(req.Name) {
 		return api.User{}, api.UsageError(errors.New(
 			"a user needs a role (viewer, operator or admin) and a name of lower-case letters, digits and inner hyphens"))
+	}
+	if id == api.CallerOf(ctx).Key && req.Role != roles.LevelAdmin {
+		return api.User{}, errLockout
 	}
 	record, _, err := roles.Read[roles.User](s.View, roles.UserKey(id))
 	if err != nil {
@@ -88,6 +112,9 @@ func (c *Commands) RemoveUser(ctx context.Context, id string) (api.Empty, error)
 	}
 	if _, isKey := identity.Parse(id); !isKey {
 		return nil, api.UsageError(fmt.Errorf("there is no user with the ID %.64q; see `muster user list`", id))
+	}
+	if roles.NodeID(id) == api.CallerOf(ctx).Key {
+		return nil, errLockout
 	}
 	tombstone, err := roles.EncodeRecord(roles.FormerUser{})
 	if err != nil {
