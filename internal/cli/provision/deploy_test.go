@@ -70,7 +70,9 @@ func TestDeployFlags_ApplyInstallSettings(t *testing.T) {
 		config:   clitest.WriteConfig(t, "#cloud-config\ninstall: {partitions: {state: {size: 4000}}, grub_options: {extra_cmdline: quiet}}\n"),
 		firmware: "both", cmdline: "debug", options: func() (image.Options, error) { return image.Options{}, nil },
 	}
-	o, _, err := f.read(&cobra.Command{}, "dir:/")
+	c := &cobra.Command{}
+	c.SetContext(t.Context())
+	o, _, err := f.read(c, "dir:/")
 	require.NoError(t, err)
 	require.Equal(t, deploy.Sizes{State: 4000 << 20}, o.Sizes)
 	require.Equal(t, "debug quiet", o.ExtraCmdline)
