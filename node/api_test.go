@@ -57,7 +57,8 @@ func requireExit(t *testing.T, code int, err error) {
 }
 
 func TestAgentAPI_HandlesAllDeclaredRoutes(t *testing.T) {
-	var answered, declared []string
+	var declared []string
+	answered := []string{api.GetRescue.Route} // the rescue service serves it in place of the agent
 	for _, h := range (&Agent{metrics: &metrics.MeshServer{}}).apiHandlers() {
 		answered = append(answered, h.Route)
 	}
