@@ -220,10 +220,11 @@ func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 		}
 
 		image := buildImage(t, version, nil)
-		for _, site := range sites {
+		for _, site := range sites[1:] {
 			f.muster(api.ExitOK, "", "--site", site, "rollout", "start", image, "--soak", "1s")
 		}
-		f.muster(api.ExitOK, "", "--site", sites[0], "rollout", "watch")
+		// A separate `rollout watch` would fail if the site's only node were already rebooting.
+		f.muster(api.ExitOK, "", "--site", sites[0], "rollout", "start", image, "--soak", "1s", "--wait")
 		f.waitSites("all", "the rollouts are done", func(r fleet.Row) bool {
 			return r.IsQuiet() && r.Summary.Versions[version] == 1
 		})
