@@ -27,8 +27,9 @@ func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[p
 			return waiting, fmt.Errorf("read Raft configuration: %w", err)
 		}
 		servers := f.Configuration().Servers
-		candidates, absent := probeCandidates(ctx, v.layer.probe, masters, servers, v.contacts.unreachableVoters(), v.raft.LastIndex())
-		step := Plan(servers, v.self, candidates, v.contacts.unreachableVoters(), v.tiebreakerCandidate())
+		unreachable := v.contacts.unreachableVoters()
+		candidates, absent := probeCandidates(ctx, v.layer.probe, masters, servers, unreachable, v.raft.LastIndex())
+		step := planVerified(ctx, v.layer.probe, servers, v.self, candidates, unreachable, v.tiebreakerCandidate())
 		maps.Copy(waiting, step.Waiting)
 		maps.Copy(waiting, absent)
 		if step.Action == NoChange {
@@ -41,6 +42,39 @@ func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[p
 		v.notify()
 	}
 	return waiting, nil
+}
+
+// planVerified is like [Plan], but probes the other voting masters before it removes a voter. After an election, a lost
+// master counts as reachable until the first heartbeat to it has timed out. Removing a vote that quorum needs would
+// stop the ledger for good, because Raft uses a new configuration before it is committed.
+func planVerified(
+	ctx context.Context, probe func(context.Context, peer.ID) (hello, error), servers []raft.Server, self raft.ServerID,
+	candidates []Candidate, unreachable map[raft.ServerID]time.Time, tb Candidate,
+) Step {
+	step := Plan(servers, self, candidates, unreachable, tb)
+	if step.Action != Remove || !hasVote(servers, step.Server) {
+		return step
+	}
+	verified := map[raft.ServerID]time.Time{}
+	maps.Copy(verified, unreachable)
+	for _, s := range servers {
+		_, missing := unreachable[s.ID]
+		id, isMaster := PeerOf(s.ID)
+		isOtherVoter := isMaster && s.Suffrage == raft.Voter && s.ID != self
+		if !isOtherVoter || missing {
+			continue
+		}
+		probeCtx, cancel := context.WithTimeout(ctx, helloTimeout)
+		h, err := probe(probeCtx, id)
+		cancel()
+		if err != nil || raft.ServerID(h.Server) != s.ID {
+			verified[s.ID] = time.Time{}
+		}
+	}
+	if ctx.Err() != nil { // the failed probes say nothing about the voters
+		return Step{Waiting: step.Waiting}
+	}
+	return Plan(servers, self, candidates, verified, tb)
 }
 
 // tiebreakerCandidate returns the desired tiebreaker, if the site has one.

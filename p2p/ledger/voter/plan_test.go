@@ -1,6 +1,8 @@
 package voter
 
 import (
+	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -53,4 +55,41 @@ func TestVoterPlan_NeverLosesQuorum(t *testing.T) {
 	require.Contains(t, step.Waiting, ids[2])
 	step = plan(three, []Candidate{candidate(1, true), candidate(2, true)}, none)
 	require.Equal(t, TransferLeadership, step.Action, "a departing coordinator transfers leadership first")
+}
+
+// No heartbeat has failed yet, as just after an election.
+func TestPlanVerified_KeepsVotesThatQuorumNeeds(t *testing.T) {
+	var masters []raft.Server
+	var candidates []Candidate
+	for i := range 3 {
+		id := identitytest.PeerID(t, i)
+		masters = append(masters, raft.Server{ID: ServerID(id, "1"), Suffrage: raft.Voter})
+		candidates = append(candidates, Candidate{ID: id, Server: ServerID(id, "1"), CaughtUp: true})
+	}
+	tiebreaker := raft.Server{ID: tiebreakerID(1), Suffrage: raft.Voter}
+	withTiebreaker := []raft.Server{masters[0], masters[1], tiebreaker}
+	lost := func(_ context.Context, id peer.ID) (hello, error) {
+		if id == candidates[1].ID {
+			return hello{}, errors.New("no route to host")
+		}
+		return hello{Server: string(ServerID(id, "1"))}, nil
+	}
+	live := func(_ context.Context, id peer.ID) (hello, error) {
+		return hello{Server: string(ServerID(id, "1"))}, nil
+	}
+
+	for name, c := range map[string]struct {
+		servers    []raft.Server
+		candidates []Candidate
+		probe      func(context.Context, peer.ID) (hello, error)
+		removed    raft.ServerID
+	}{
+		"a lost master leaves before the tiebreaker":        {withTiebreaker, candidates[:1], lost, masters[1].ID},
+		"an unresponsive tiebreaker leaves before a master": {withTiebreaker, candidates[:1], live, tiebreaker.ID},
+		"a live master stays while another is lost":         {masters, candidates[:2], lost, ""},
+		"a live master leaves while all are reachable":      {masters, candidates[:2], live, masters[2].ID},
+	} {
+		step := planVerified(t.Context(), c.probe, c.servers, masters[0].ID, c.candidates, nil, Candidate{})
+		require.Equal(t, c.removed, step.Server, name)
+	}
 }
