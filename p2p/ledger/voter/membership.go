@@ -46,7 +46,7 @@ func (v *Voter) Reconcile(ctx context.Context, masters []peer.ID) (waiting map[p
 
 // planVerified is like [Plan], but probes the other voting masters before it removes a voter. After an election, a lost
 // master counts as reachable until the first heartbeat to it has timed out. Removing a vote that quorum needs would
-// stop the ledger for good, because Raft uses a new configuration before it is committed.
+// stop the ledger permanently, because Raft uses a new configuration before it is committed.
 func planVerified(
 	ctx context.Context, probe func(context.Context, peer.ID) (hello, error), servers []raft.Server, self raft.ServerID,
 	candidates []Candidate, unreachable map[raft.ServerID]time.Time, tb Candidate,
@@ -64,9 +64,7 @@ func planVerified(
 		if !isOtherVoter || missing {
 			continue
 		}
-		probeCtx, cancel := context.WithTimeout(ctx, helloTimeout)
-		h, err := probe(probeCtx, id)
-		cancel()
+		h, err := probe(ctx, id)
 		if err != nil || raft.ServerID(h.Server) != s.ID {
 			verified[s.ID] = time.Time{}
 		}
@@ -122,9 +120,7 @@ func probeCandidates(
 			all = append(all, Candidate{ID: id, Server: server.ID, CaughtUp: true})
 			continue
 		}
-		probeCtx, cancel := context.WithTimeout(ctx, helloTimeout)
-		h, err := probe(probeCtx, id)
-		cancel()
+		h, err := probe(ctx, id)
 		p, ok := PeerOf(raft.ServerID(h.Server))
 		switch {
 		case err == nil && ok && p == id:

@@ -170,8 +170,10 @@ func (l *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return conn, err
 }
 
-// probe exchanges hellos with another voter.
+// probe exchanges hellos with another voter. It gives up dialling after helloTimeout.
 func (l *streamLayer) probe(ctx context.Context, id peer.ID) (hello, error) {
+	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
+	defer cancel()
 	conn, remote, err := l.connect(ctx, id, true)
 	if err != nil {
 		return hello{}, err
