@@ -44,13 +44,12 @@ var errLockout = fmt.Errorf("%w: this change would remove your own admin access.
 // checkKeepsAdmin returns [errLockout] if the caller is an admin through p2p.users, and text would end that.
 func checkKeepsAdmin(ctx context.Context, s *site.Snapshot, text []byte) error {
 	key := api.CallerOf(ctx).Key
-	caller, _ := roles.LookupUser(s.View, key)
-	users := config.RemoteUsersOf(text)
-	if !caller.Configured || users == nil {
+	if caller, _ := roles.LookupUser(s.View, key); !caller.Configured {
 		return nil
 	}
+	users := config.RemoteUsersOf(text)
 	isAdmin := func(u config.RemoteUser) bool { return u.Key == string(key) && u.Role == string(roles.LevelAdmin) }
-	if !slices.ContainsFunc(users, isAdmin) {
+	if users != nil && !slices.ContainsFunc(users, isAdmin) {
 		return fmt.Errorf("p2p.users does not list your key as an admin: %w", errLockout)
 	}
 	return nil
