@@ -66,7 +66,7 @@ type User struct {
 	// Configured marks a user from p2p.users, who does not expire and has neither TTLSteps nor AddedBy.
 	Configured bool `json:"configured,omitempty"`
 	// Overrides marks a user who has replaced one from p2p.users, or a tombstone. Expiry then leaves a tombstone,
-	// because p2p.users would otherwise restore the former role for good.
+	// because p2p.users would otherwise restore the former role permanently.
 	Overrides bool `json:"overrides,omitempty"`
 }
 
