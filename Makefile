@@ -102,13 +102,15 @@ test-all: build
 	e2e/prepare
 	e2e/ui/prepare
 	e2e/vm/prepare
+	@mkdir -p build; : >build/test-vm.log
 	@# Run the slowest first-time steps (the fake K3s and the base images) alongside the unit tests. `cat` stops the
-	@# fake's progress line from overwriting the test output.
+	@# fake's progress line from overwriting the test output. The VM starts after lint, when compilation is over and the
+	@# remaining unit tests mostly wait; it must not be niced, or its watchdog fires.
 	if [ -z "$$K3S_BIN" ]; then nice e2e/k3slab/build 2>&1 >/dev/null | cat >&2 & fi; \
 	OS_KERNEL=linux-image-cloud-amd64 nice deploy/os/base >/dev/null & \
 	nice e2e/systemd/prepare >/dev/null & \
-	nice $(MAKE) --no-print-directory lint & lint=$$!; \
-	$(MAKE) test-unit; failed=$$?; wait $$lint || failed=1; wait; exit $$failed
+	{ nice $(MAKE) --no-print-directory lint && $(MAKE) test-vm >build/test-vm.log 2>&1; } & beside=$$!; \
+	$(MAKE) test-unit; failed=$$?; wait $$beside || failed=1; wait; cat build/test-vm.log; exit $$failed
 	$(MAKE) test-e2e
 
 # Packages with little or no concurrency. The race detector would find nothing in them, and a race build takes longer
@@ -128,11 +130,14 @@ test-unit: ## run unit, property and simulation tests, with the race detector on
 	exit $$failed
 
 .PHONY: test-e2e
-test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, the systemd tests, and an upgrade in a VM
+test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, and the systemd tests
 	e2e/prepare
 	e2e/systemd/prepare
 	@# The e2e/systemd containers are mostly idle, so they can share the CPU with the scenarios.
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -parallel 3 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
+	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -parallel 4 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
+
+.PHONY: test-vm
+test-vm: build ## build the OS image, and upgrade and roll back a VM
 	e2e/vm/prepare
 	$(VMTEST) -timeout 60m -run '^Test(Upgrade_ChangesVersion|OSImage_)' ./e2e/vm/scenario
 
