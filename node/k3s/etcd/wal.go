@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"go.etcd.io/etcd/client/pkg/v3/fileutil"
 	"go.etcd.io/etcd/server/v3/storage/wal"
@@ -54,6 +55,10 @@ func CommitAll(dir string) (marked uint64, err error) {
 	fail := func(err error) (uint64, error) {
 		return 0, fmt.Errorf("mark all etcd WAL entries as committed: %w", err)
 	}
+	// The WAL's locks belong to the open file, and closing it releases them. A child process that is forked meanwhile
+	// would keep them until its exec, and the next attempt to lock the WAL would fail.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
 	files, err := walSegments(dir)
 	if err != nil || len(files) == 0 {
 		return fail(errors.Join(err, fmt.Errorf("no WAL in %s", dir)))

@@ -1,11 +1,14 @@
 package etcd
 
 import (
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -47,6 +50,25 @@ func TestCommitAll_MatchesEtcdsOwnOutput(t *testing.T) {
 	marked, err = CommitAll(dir)
 	require.NoError(t, err)
 	require.Zero(t, marked)
+}
+
+// The agent runs commands all the time, and each inherits its open files until exec.
+func TestCommitAll_SucceedsWhileProcessesStart(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var starting sync.WaitGroup
+	defer starting.Wait()
+	defer cancel()
+	for range 4 {
+		starting.Go(func() {
+			for ctx.Err() == nil {
+				_ = exec.Command("true").Run() // only the fork matters
+			}
+		})
+	}
+	for range 100 {
+		_, err := CommitAll(writeWAL(t, map[string][]byte{first: read(t, follower)}))
+		require.NoError(t, err)
+	}
 }
 
 func TestCommitAll_ResumesAfterPowerCut(t *testing.T) {
