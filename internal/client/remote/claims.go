@@ -38,7 +38,7 @@ func (cfg Config) Presence(ctx context.Context, sites ...api.Site) (Presence, er
 	var lists sync.WaitGroup
 	all, asked := Presence{}, map[string]bool{}
 	for _, site := range sites {
-		for _, spec := range site.Relays[:min(len(site.Relays), maxSiteRelays)] {
+		for _, spec := range usedRelays(site) {
 			if asked[spec] {
 				continue
 			}

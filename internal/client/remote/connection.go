@@ -370,7 +370,7 @@ type node struct {
 
 // nodesOf returns the members of a site: first those with a DNS name, then masters, then the rest.
 func nodesOf(site api.Site) (all []node) {
-	calls := relay.Addrs(site.Relays[:min(len(site.Relays), maxSiteRelays)])
+	calls := relay.Addrs(usedRelays(site))
 	for _, m := range site.Members {
 		id, ok := identity.Parse(m.ID)
 		if !ok {

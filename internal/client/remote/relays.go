@@ -13,12 +13,16 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/p2p/relay"
 )
 
 // maxSiteRelays limits the relays that are used from one site file.
 const maxSiteRelays = 8
+
+// usedRelays returns the first maxSiteRelays relays of a site.
+func usedRelays(site api.Site) []string { return site.Relays[:min(len(site.Relays), maxSiteRelays)] }
 
 // refusalGrace is how long a node may take to respond directly once the relays have refused the key. They may lie, or
 // not know a new user yet.

@@ -63,7 +63,7 @@ func mergeSite(old, latest api.Site) api.Site {
 	if len(latest.Relays) == 0 {
 		latest.Relays = old.Relays
 	}
-	latest.Relays = latest.Relays[:min(len(latest.Relays), maxSiteRelays)]
+	latest.Relays = usedRelays(latest)
 	latest.Members = slices.Clone(latest.Members)
 	for i, m := range latest.Members {
 		if j := slices.IndexFunc(old.Members, func(before api.SiteMember) bool { return before.ID == m.ID }); j >= 0 {
