@@ -101,11 +101,12 @@ test: ## run lint and all tests required for a merge, then list the slowest test
 test-all: build
 	e2e/prepare
 	e2e/ui/prepare
+	@# The unit tests need some of the VM tools too, such as swtpm.
 	e2e/vm/prepare
 	@mkdir -p build; : >build/test-vm.log
 	@# Run the slowest first-time steps (the fake K3s and the base images) alongside the unit tests. `cat` stops the
 	@# fake's progress line from overwriting the test output. The VM starts after lint, when compilation is over and the
-	@# remaining unit tests mostly wait; it must not be niced, or its watchdog fires.
+	@# remaining unit tests mostly wait. It is not niced, because a starved guest misses its timeouts.
 	if [ -z "$$K3S_BIN" ]; then nice e2e/k3slab/build 2>&1 >/dev/null | cat >&2 & fi; \
 	OS_KERNEL=linux-image-cloud-amd64 nice deploy/os/base >/dev/null & \
 	nice e2e/systemd/prepare >/dev/null & \

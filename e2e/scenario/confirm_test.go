@@ -17,7 +17,7 @@ import (
 )
 
 // The only master is lost twice. The first recovery is confirmed with an SSH key, the second from an admin's laptop.
-func TestRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
+func TestLongRecovery_OnAWorkerIsFollowedOnceConfirmed(t *testing.T) {
 	t.Parallel()
 	key := filepath.Join(t.TempDir(), "id_ed25519")
 	require.NoError(t, exec.Command("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key).Run())

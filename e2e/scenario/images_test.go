@@ -166,7 +166,7 @@ var insecureRegistries = map[string]any{"upgrade": map[string]any{"allow-insecur
 
 // The registry goes offline after one machine has pulled the changed data. The others get that from their peer, and the
 // rest from their own slots.
-func TestRollout_SurvivesRegistryLossAfterFirstPull(t *testing.T) {
+func TestLongRollout_SurvivesRegistryLossAfterFirstPull(t *testing.T) {
 	t.Parallel()
 	const files = 40
 	config := newConfig(t)
