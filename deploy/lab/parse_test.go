@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/api"
 )
@@ -136,6 +138,34 @@ func TestProcessID_NeverSignalsRecycledPID(t *testing.T) {
 	require.False(t, p.isAlive())
 	require.NoError(t, p.kill(t.Context()), "kill is idempotent")
 	require.Error(t, sleeper.Wait()) // already reaped
+}
+
+// exitMainThreadEnv makes the test binary end its main thread and leave the others running.
+const exitMainThreadEnv = "LAB_TEST_EXIT_MAIN_THREAD"
+
+// Only init functions are certain to run on the main thread.
+func init() {
+	if os.Getenv(exitMainThreadEnv) != "" {
+		unix.RawSyscallNoError(unix.SYS_EXIT, 0, 0, 0)
+	}
+}
+
+// A rebooting node passes through this state when its PID 1 calls exec on another thread.
+func TestProcessID_IsAliveWhileOnlyMainThreadHasExited(t *testing.T) {
+	cmd := exec.CommandContext(t.Context(), "/proc/self/exe")
+	cmd.Env = []string{exitMainThreadEnv + "=1"}
+	require.NoError(t, cmd.Start())
+	p, err := processIDOf(cmd.Process.Pid)
+	require.NoError(t, err)
+	require.Eventually(t, func() bool {
+		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID))
+		return err == nil && strings.Contains(string(status), "(zombie)")
+	}, time.Minute, pollInterval)
+	require.True(t, p.isAlive())
+
+	require.NoError(t, cmd.Process.Kill())
+	require.Eventually(t, func() bool { return !p.isAlive() }, time.Minute, pollInterval, "it is not reaped yet")
+	require.Error(t, cmd.Wait())
 }
 
 func TestLab_SerializesConcurrentCommands(t *testing.T) {

@@ -34,8 +34,7 @@ func (p processID) isAlive() bool {
 	if p.PID == 0 {
 		return false
 	}
-	start, state, err := readStat(p.PID)
-	exited := state == 'Z' || state == 'X'
+	start, exited, err := readStat(p.PID)
 	return err == nil && start == p.Start && !exited
 }
 
@@ -90,25 +89,28 @@ func (p processID) kill(ctx context.Context) error {
 	return nil
 }
 
-// readStat returns start time and state letter of a process from /proc/PID/stat.
-func readStat(pid int) (start uint64, state byte, err error) {
+// readStat returns a process's start time from /proc/PID/stat, and whether all of its threads have exited.
+func readStat(pid int) (start uint64, exited bool, err error) {
 	line, err := os.ReadFile(filepath.Join("/proc", strconv.Itoa(pid), "stat"))
 	if err != nil {
-		return 0, 0, err
+		return 0, false, err
 	}
 	// The second field is the command in parentheses and may itself contain blanks and parentheses.
 	end := bytes.LastIndexByte(line, ')')
 	if end < 0 {
-		return 0, 0, fmt.Errorf("parse /proc/%d/stat", pid)
+		return 0, false, fmt.Errorf("parse /proc/%d/stat", pid)
 	}
-	// What follows begins with field 3, the state (proc_pid_stat(5)); field 22 is the start time.
+	// What follows begins with field 3, the state (proc_pid_stat(5)); field 20 is the number of threads, and field
+	// 22 the start time.
 	fields := strings.Fields(string(line[end+1:]))
-	const stateField, startField = 0, 22 - 3
+	const stateField, threadsField, startField = 0, 20 - 3, 22 - 3
 	if len(fields) <= startField {
-		return 0, 0, fmt.Errorf("parse /proc/%d/stat: %d fields", pid, len(fields))
+		return 0, false, fmt.Errorf("parse /proc/%d/stat: %d fields", pid, len(fields))
 	}
 	start, err = strconv.ParseUint(fields[startField], 10, 64)
-	return start, fields[stateField][0], err
+	// The state is that of the main thread, which is also a zombie while another thread calls exec.
+	mainExited := fields[stateField] == "Z" || fields[stateField] == "X"
+	return start, mainExited && fields[threadsField] == "1", err
 }
 
 // labProcesses finds the processes of the lab in dir by their arguments, as a fallback for lab.json.
