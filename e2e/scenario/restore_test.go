@@ -229,9 +229,9 @@ func TestLongDatastore_RecoversFromCorruption(t *testing.T) {
 	s.waitConfigMapExists("after")
 
 	s.corruptEtcd("member/snap/db", 0, masters...)
-	command := "muster cluster restore " + snapshot.Name + " --yes"
+	command := "muster cluster restore " + snapshot.Name
 	s.waitCondition(readyTimeout, masters[0], condition.DatastoreCorruptRestorable, command)
-	s.run(masters[0], strings.Fields(command)...)
+	s.run(masters[0], strings.Fields(command+" --yes")...)
 	s.waitReady(readyTimeout)
 	s.waitConfigMapExists("before")
 }
