@@ -80,8 +80,7 @@ func (p *planner) planEpoch(masters []roles.NodeID) {
 }
 
 func (p *planner) superviseInit(epoch roles.Epoch, masters []roles.NodeID) {
-	m, known := p.State.Member(epoch.Init)
-	gone := !known || m.Removed || p.State.Roles[epoch.Init] == roles.Worker // it was replaced
+	gone := !slices.Contains(masters, epoch.Init) // it was removed or replaced, or lost its slot before it got a role
 	dead := p.DeadFor(epoch.Init)
 	if !gone && dead == 0 {
 		return

@@ -204,6 +204,15 @@ func TestEpoch_SupersedesRemovedInitMasterImmediately(t *testing.T) {
 	}, plan.Decisions)
 }
 
+// The number of masters was lowered before the init master got its role, so it will never get one.
+func TestEpoch_SupersedesSurplusInitMasterImmediately(t *testing.T) {
+	s := smallSite()
+	delete(s.Roles, "a")
+	s.Policy.AdditionalMasters = 0
+	plan := Next(roles.Input{State: s, Health: alive("a", "b", "c", "w"), Self: "c"})
+	require.Contains(t, plan.Decisions, roles.StartEpoch{N: 2, Init: "b", Supersedes: 1})
+}
+
 func TestEpoch_IsTakenOverOnlyByLiveMaster(t *testing.T) {
 	in := roles.Input{State: smallSite(), Health: alive("c", "w"), Self: "c", ObservedFor: time.Hour}
 	in.Health["a"], in.Health["b"] = roles.Health{DeadFor: time.Hour}, roles.Health{DeadFor: time.Second}

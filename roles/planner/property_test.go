@@ -267,6 +267,9 @@ func (h *stateMachine) checkGone(t *rapid.T, state roles.State) {
 	if m, known := state.Member(id); !known || m.Removed || state.Roles[id] == roles.Worker {
 		return
 	}
+	if state.Roles[id] == roles.None && state.Policy.MasterCount() < h.maxMasters {
+		return // it lost its slot, and cannot have started without a role
+	}
 	require.False(t, h.inService(id), "a live init master is superseded")
 	watched := h.now - max(h.leaderSince, h.lastSeen[id])
 	require.GreaterOrEqual(t, watched, FormationGracePeriod, "an init master is superseded too early")
