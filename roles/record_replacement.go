@@ -67,7 +67,7 @@ func checkReplacement(c change[Replacement]) error {
 	switch {
 	case next.Old == next.Successor:
 		return errors.New("a node cannot replace itself")
-	case next.Survivor != "" && !next.hasValidSurvivor(c.Before):
+	case next.Survivor != "" && !next.hasValidSurvivor(old, c.Before):
 		return fmt.Errorf("%q cannot be the surviving etcd member; the survivor must be a master that shares etcd "+
 			"with the lost member",
 			string(next.Survivor))
@@ -82,9 +82,12 @@ func checkReplacement(c change[Replacement]) error {
 	return nil
 }
 
-// hasValidSurvivor reports whether the survivor is another master, and the lost etcd member is named.
-func (r Replacement) hasValidSurvivor(v View) bool {
-	return r.Survivor != r.Old && r.EtcdMember != "" && slices.Contains(Masters(v), r.Survivor)
+// hasValidSurvivor reports whether the survivor is another master, and the lost etcd member is named. The survivor must
+// be a master only when it is chosen, so that a replacement can finish even if it is removed later.
+func (r Replacement) hasValidSurvivor(old Replacement, v View) bool {
+	alreadyChosen := r.Old == old.Old && r.Survivor == old.Survivor
+	wasMaster := alreadyChosen || slices.Contains(Masters(v), r.Survivor)
+	return r.Survivor != r.Old && r.EtcdMember != "" && wasMaster
 }
 
 // follows reports whether r is a valid transition from old, or a valid first record if created is set.

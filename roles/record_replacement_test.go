@@ -90,6 +90,19 @@ func TestReplacement_RequiresValidSurvivor(t *testing.T) {
 	require.ErrorContains(t, f.proposeReplacement(r), "out of sequence")
 }
 
+// Refusing these steps would block every later decision of the coordinator.
+func TestReplacement_ContinuesAfterSurvivorIsNoLongerMaster(t *testing.T) {
+	f := newFixture(t)
+	r := Replacement{Old: f.master, EtcdMember: "8e", Survivor: f.w1, Successor: f.w2, Step: StepRemove}
+	f.put(KeyReplacement, r)
+	for _, r.Step = range []ReplacementStep{StepRemoved, StepJoin} {
+		require.NoError(t, f.proposeReplacement(r))
+		f.put(KeyReplacement, r)
+	}
+	next := Replacement{Old: r.Successor, EtcdMember: "9f", Survivor: r.Survivor, Step: StepRemove}
+	require.ErrorContains(t, f.proposeReplacement(next), "cannot be the surviving etcd member")
+}
+
 func TestRequest_AuthorizesOnlyMastersAndTheNodeItself(t *testing.T) {
 	f := newFixture(t)
 	of := func(do Request) []byte { return f.json(RequestRecord{Action: do}) }
