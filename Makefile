@@ -155,7 +155,8 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 	$(GO) test -C e2e/bench $(TESTFLAGS) -vet=off ./...
 	@# test-unit runs one round of power cuts under the race detector; this runs all thousand.
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
-	$(GO) test $(TESTFLAGS) -timeout 30m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
+	$(GO) test $(TESTFLAGS) -timeout 60m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
+	$(GO) test $(TESTFLAGS) -timeout 30m -run 'Guarantees|FixedPoint' ./roles/rollout -rapid.checks=10000
 	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	e2e/vm/prepare

@@ -29,6 +29,19 @@ func TestMaxUnavailable_SpeedsUpRolloutOf250Machines(t *testing.T) {
 	require.Greater(t, one, 10*tenth)
 }
 
+// w1 alone runs v2, but that says nothing about w2's platform. If it counted, w1's lease would remove the proof on which
+// the lease depends, and be granted and released forever.
+func TestNext_WaitsForEarlierUpgradeUntilProvenOnItsPlatform(t *testing.T) {
+	s := testSite(withMachine("w1", on("v2")), withMachine("w2", dead))
+	s.machine("w1").Platform, s.machine("w1").Staged, s.machine("w2").Platform = "amd64", "v3", "arm64"
+	s.State.Target, s.State.Staged = Target{Image: Image{Digest: "v3"}, MaxUnavailable: IntOrPercent{Count: 2}}, true
+	s.State = Apply(s.State, GrantUpgrade("w2", Image{Digest: "v2"}), BeginRestart{"w2", 1})
+	require.Empty(t, Next(s))
+
+	s.machine("m1").Platform, s.machine("m1").Running.Digest = "arm64", "v2"
+	require.Equal(t, []Decision{GrantUpgrade("w1", Image{Digest: "v3"})}, Next(s))
+}
+
 func TestWindow_OpensAtLocalTime(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	require.NoError(t, err)

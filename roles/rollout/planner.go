@@ -31,8 +31,8 @@ func Next(s Input) []Decision {
 	p.collectGarbage()
 	// A decision can invalidate an earlier lease: a rollback stops the machines that have not begun. So iterate to a
 	// fixed point.
-	for before := -1; before < len(p.decisions); {
-		before = len(p.decisions)
+	for range maxPasses {
+		before := len(p.decisions)
 		for _, id := range slices.Sorted(maps.Keys(p.State.Leases)) {
 			if lease := p.State.Leases[id]; lease.Kind == KindUpgrade {
 				p.superviseUpgradeLease(id, lease)
@@ -44,9 +44,16 @@ func Next(s Input) []Decision {
 		p.planStaging()
 		p.grantUpgradeLeases()
 		p.planTrial()
+		if len(p.decisions) == before {
+			break
+		}
 	}
 	return p.decisions
 }
+
+// maxPasses is a safeguard that keeps rules that contradict each other from hanging the coordinator. A few passes reach
+// the fixed point.
+const maxPasses = 16
 
 // planner is one run of Next. Each decision is applied as it is made, so that later ones build on it.
 type planner struct {

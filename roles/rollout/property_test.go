@@ -300,6 +300,57 @@ func TestNext_KeepsAvailabilityGuaranteesUnderRandomFaults(t *testing.T) {
 	})
 }
 
+// Histories rarely mix many images, platforms and leases, but nodes can report anything. So this test draws the state
+// directly.
+func TestNext_ReachesFixedPointFromAnyState(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		for range 20 {
+			s := randomSite(t)
+			decisions := Next(s)
+			s.State = Apply(s.State, decisions...)
+			require.Empty(t, Next(s), "after %+v", decisions)
+		}
+	})
+}
+
+// randomSite returns a site in the middle of a rollout, in a state that may be inconsistent.
+func randomSite(t *rapid.T) Input {
+	var images []Image
+	for i := range 3 {
+		image := Image{Digest: fmt.Sprint("d", i), K3sMinor: rapid.IntRange(33, 34).Draw(t, "minor")}
+		images = append(images, image.withPlatforms(platforms[:2*rapid.IntRange(0, 1).Draw(t, "multi-platform")]))
+	}
+	rarely := func(label string) bool { return rapid.IntRange(0, 3).Draw(t, label) == 3 }
+	s := testSite()
+	s.State.Staged, s.State.Undo = true, rarely("undo")
+	s.State.Target = Target{
+		Image: images[0], Intermediate: images[1], MaxUnavailable: IntOrPercent{Count: rapid.IntRange(1, 2).Draw(t, "max")},
+	}
+	for _, m := range s.Machines {
+		m.Model = rapid.SampledFrom([]string{"nuc", "pi"}).Draw(t, "model")
+		m.Platform = rapid.SampledFrom(platforms).Draw(t, "platform")
+		drawImage := func(label string) Image {
+			image, _ := rapid.SampledFrom(images).Draw(t, label).ForPlatform(m.Platform)
+			return image
+		}
+		m.Running, m.Previous, m.Staged = drawImage("running"), drawImage("previous"), drawImage("staged").Digest
+		m.Alive, m.NeedsIntermediate = !rarely("offline"), rarely("needs intermediate")
+		if rarely("unhealthy") {
+			unhealthy(m)
+		}
+		if rarely("request") {
+			requestsReboot(m)
+		}
+		if rarely("leased") {
+			s.State = Apply(s.State, GrantUpgrade(m.ID, drawImage("lease")))
+			if rapid.Bool().Draw(t, "started") {
+				s.State = Apply(s.State, BeginRestart{m.ID, s.State.Fence})
+			}
+		}
+	}
+	return s
+}
+
 // settle clears all failures and rolls out a good image, which every machine must reach.
 func (h *stateMachine) settle(t *rapid.T) {
 	for _, node := range h.nodes {
@@ -313,7 +364,7 @@ func (h *stateMachine) settle(t *rapid.T) {
 	h.advance(t, 60) // let all machines return
 	newest := 0
 	for _, node := range h.nodes {
-		newest = max(newest, node.Running.K3sMinor)
+		newest = max(newest, node.Running.K3sMinor, h.State.Leases[node.ID].K3sMinor) // it may be about to reboot
 		h.commit(Resume{node.ID})
 	}
 	good := Image{Digest: "good", Version: "good", K3sMinor: newest}.withPlatforms(platforms)

@@ -1,6 +1,7 @@
 package rollout
 
 import (
+	"slices"
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
@@ -151,14 +152,19 @@ func (s *Input) isUnavailable(m *Machine) bool {
 // isProven reports whether a machine runs the image successfully: it is healthy and has no lease. If model is set, the
 // machine must be of that model.
 func (s *Input) isProven(digest, model string) bool {
-	for _, m := range s.Machines {
-		_, leased := s.State.Leases[m.ID]
-		proves := m.Running.Digest == digest && m.isHealthy() && !leased
-		if proves && (model == "" || m.Model == model) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(s.Machines, func(m *Machine) bool {
+		return s.proves(m, digest) && (model == "" || m.Model == model)
+	})
+}
+
+// isProvenOnPlatform is like isProven, for the machines of one platform.
+func (s *Input) isProvenOnPlatform(digest, platform string) bool {
+	return slices.ContainsFunc(s.Machines, func(m *Machine) bool { return s.proves(m, digest) && m.Platform == platform })
+}
+
+func (s *Input) proves(m *Machine, digest string) bool {
+	_, leased := s.State.Leases[m.ID]
+	return m.Running.Digest == digest && m.isHealthy() && !leased
 }
 
 // isHealthy reports whether the machine is online and healthy.

@@ -105,8 +105,8 @@ func (c leaseCheck) checkCanary() condition.List {
 		if leased {
 			tried = lease.Subject.ID
 		}
-		if o.Platform != c.m.Platform && c.isProven(tried, "") {
-			continue // the image is proven on that platform
+		if o.Platform != c.m.Platform && c.isProvenOnPlatform(tried, o.Platform) {
+			continue
 		}
 		if leased && lease.Subject.ID != c.image.Digest {
 			return condition.WaitingForEarlierUpgrade.New("node", o.ID, "image", c.image.Version).List()
