@@ -404,7 +404,9 @@ func (n *node) follow() bool {
 	}
 	var eligible []int
 	for _, m := range s.voters() {
-		if m != n && n.w.isConnected(n.index, m.index) && (!voter || m.index == s.coordinator) {
+		// The real follower moves on to the next voter if it cannot open a stream.
+		canOpenStream := m != n && n.known[m.index] && n.w.isConnected(n.index, m.index)
+		if canOpenStream && (!voter || m.index == s.coordinator) {
 			eligible = append(eligible, m.index)
 		}
 	}
