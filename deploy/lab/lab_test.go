@@ -3,6 +3,7 @@ package lab
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"net/http"
@@ -121,9 +122,9 @@ func TestLab_IsolatesNodes(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, out, InitCommand+" "+roleCgroupNode)
 
-	for _, path := range []string{
-		"/etc/x", "/usr/local/x", "/etc/rancher/x", "/tmp/x", "/run/x", "/var/lib/rancher/x", "/x",
-	} {
+	unique := rand.Text() // the host may have any fixed name
+	for _, dir := range []string{"/etc", "/usr/local", "/etc/rancher", "/tmp", "/run", "/var/lib/rancher", "/"} {
+		path := filepath.Join(dir, unique)
 		_, err = l.Exec(ctx, "n1", "touch", path)
 		require.NoError(t, err)
 		_, err = os.Stat(path)
