@@ -42,6 +42,25 @@ func TestNext_WaitsForEarlierUpgradeUntilProvenOnItsPlatform(t *testing.T) {
 	require.Equal(t, []Decision{GrantUpgrade("w1", Image{Digest: "v3"})}, Next(s))
 }
 
+// A master on hold does not block the workers, but its health check can still fail and take it back to the older K3s.
+func TestNext_KeepsWorkersBehindMasterThatCanRollBack(t *testing.T) {
+	v1, v2 := Image{Digest: "v1", K3sMinor: 33}, Image{Digest: "v2", K3sMinor: 34}
+	s := newSimulation(1, 1, v1)
+	master := s.node("m1")
+	master.unhealthy = true
+	s.commit(Start{Target: Target{Image: v2}})
+	for !master.trial {
+		s.tick()
+		require.Less(t, s.lapsed, time.Hour)
+	}
+	s.commit(Hold{"m1", HoldInfo{Reason: byUser("investigating")}})
+	for master.HealthyFor == 0 {
+		s.tick()
+		require.NotContains(t, s.State.Leases, "w1")
+	}
+	require.Equal(t, v1, master.Running)
+}
+
 func TestWindow_OpensAtLocalTime(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	require.NoError(t, err)

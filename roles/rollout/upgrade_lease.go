@@ -77,7 +77,7 @@ func (c leaseCheck) checkVersionSkew() condition.List {
 		ahead = 1
 	}
 	for _, o := range c.masters() {
-		if o != c.m && o.Running.K3sMinor > 0 && c.image.K3sMinor > o.Running.K3sMinor+ahead {
+		if minor := c.guaranteedK3sMinor(o); o != c.m && minor > 0 && c.image.K3sMinor > minor+ahead {
 			required := c.image.K3sMinor - ahead
 			if o.Running.Digest == "" {
 				return condition.WaitingForHostK3s.New("node", o.ID, "minor", required).List()
@@ -86,6 +86,17 @@ func (c leaseCheck) checkVersionSkew() condition.List {
 		}
 	}
 	return nil
+}
+
+// guaranteedK3sMinor returns the oldest K3s minor version that a master may yet run, or 0 if it is unknown. Until its
+// upgrade is complete, the master can roll back to the image in its other slot, even while it is on hold.
+func (s *Input) guaranteedK3sMinor(m *Machine) int {
+	lease := s.State.Leases[m.ID]
+	canRollBack := lease.Kind == KindUpgrade && lease.Started && !s.hasCompletedRestart(m, lease)
+	if canRollBack && m.Previous.K3sMinor > 0 {
+		return min(m.Running.K3sMinor, m.Previous.K3sMinor)
+	}
+	return m.Running.K3sMinor
 }
 
 // checkCanary lets one machine try an image before all others, and then one of each hardware model before the others of
