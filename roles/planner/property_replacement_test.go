@@ -58,11 +58,9 @@ func (h *stateMachine) strandSurvivor(t *rapid.T) {
 		}))
 	}
 	if len(h.etcd) != 2 {
-		t.Skip("etcd has not two members")
+		return // not t.Skip, because a master may have started
 	}
-	h.lose(t, h.pick(t, func(id roles.NodeID, _ *simNode) bool { return h.inService(id) && h.memberOf(id) != "" }))
-	h.newCoordinator(t)
-	h.now += FormationGracePeriod
+	h.loseDuringFormation(t, h.pick(t, func(id roles.NodeID, _ *simNode) bool { return h.inService(id) && h.memberOf(id) != "" }))
 }
 
 // recoverLedger loses the quorum permanently, and recovers on a master that has the cluster's data.

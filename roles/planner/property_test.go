@@ -184,10 +184,17 @@ func (h *stateMachine) loseInit(t *rapid.T) {
 	if h.state.Epoch == nil {
 		t.Skip("nobody initialises")
 	}
-	init := h.state.Epoch.Init
-	h.lose(t, init)
-	h.newCoordinator(t)
-	h.now += FormationGracePeriod
+	h.loseDuringFormation(t, h.state.Epoch.Init)
+}
+
+// loseDuringFormation loses a machine for the grace period, and elects a coordinator if there is a candidate. It never
+// skips: rapid drops skipped actions when it shrinks a failure, so they must not change the state.
+func (h *stateMachine) loseDuringFormation(t *rapid.T, id roles.NodeID) {
+	h.lose(t, id)
+	if slices.ContainsFunc(h.ids(), h.canCoordinate) {
+		h.newCoordinator(t)
+		h.now += FormationGracePeriod
+	}
 }
 
 func (h *stateMachine) boot(t *rapid.T) {
@@ -207,12 +214,13 @@ func (h *stateMachine) wait(t *rapid.T) {
 }
 
 func (h *stateMachine) newCoordinator(t *rapid.T) {
-	h.becomeLeader(h.pick(t, func(id roles.NodeID, _ *simNode) bool {
-		role := h.state.Roles[id]
-		m, known := h.state.Member(id)
-		return (role.IsMaster() || role == roles.None && slices.Contains(h.state.FoundingMasters, id)) && known &&
-			!m.Removed && h.inService(id)
-	}))
+	h.becomeLeader(h.pick(t, func(id roles.NodeID, _ *simNode) bool { return h.canCoordinate(id) }))
+}
+
+func (h *stateMachine) canCoordinate(id roles.NodeID) bool {
+	role := h.state.Roles[id]
+	isVoter := role.IsMaster() || (role == roles.None && slices.Contains(h.state.FoundingMasters, id))
+	return isVoter && h.state.IsMember(id) && h.inService(id)
 }
 
 // next returns the coordinator's plan, after checking the properties of every plan.
@@ -532,7 +540,7 @@ func (h *stateMachine) etcdWasRemoved() bool {
 			corrupt++
 		case r != nil && r.Old == owner && r.Step == roles.StepRemove:
 			leaving++
-			if r.Started {
+			if r.Started || r.Survivor != "" { // neither can be cancelled
 				begun++
 			}
 		}
