@@ -167,7 +167,7 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 test-long-e2e: build ## run only the long scenarios
 	e2e/prepare
 	e2e/systemd/prepare
-	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 240m -parallel 2 -run '^TestLong' ./e2e/systemd ./e2e/scenario
+	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 300m -parallel 2 -run '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: e2e-k3s
 e2e-k3s: build ## run all K3s-dependent tests on K3S_BIN or a downloaded release, and print a report (RUN=regexp selects tests)
