@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -69,7 +70,9 @@ func TestSiteOpen_RunsUntilClosed(t *testing.T) {
 	require.Equal(t, "enrolment is closed\n", closed())
 	require.Equal(t, "enrolment was not open on this node\n", closed())
 
-	resp, err = open(func(func()) { go closed() })
+	var closing sync.WaitGroup
+	resp, err = open(func(func()) { closing.Go(func() { closed() }) })
+	closing.Wait()
 	requireCode(t, api.ExitTimeout, err)
 	require.Empty(t, err.Error(), "the task printed its own error")
 	require.Contains(t, resp, "muster: closed")
