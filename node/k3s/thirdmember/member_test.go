@@ -45,6 +45,12 @@ func (b *fakeWitness) Do(_ context.Context, q witness.Request) (witness.Response
 	return witness.Response{Granted: granted, VoteState: next}, nil
 }
 
+func (b *fakeWitness) hasSoloVoter() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.state.SoloVoter != 0
+}
+
 // fakePeer is an etcd on the other machine.
 type fakePeer struct{ caughtUp bool }
 
@@ -106,7 +112,7 @@ func TestThirdMember_EntersAndLeavesSoloMode(t *testing.T) {
 
 		lead(11, 10)
 		require.Equal(t, uint64(10), s.last(t).Index, "the other machine does not have it yet")
-		for b.state.SoloVoter == 0 {
+		for !b.hasSoloVoter() {
 			m.step(raftpb.Message{Type: raftpb.MsgHeartbeat, From: localID, To: tiebreakerID, Term: 5, Commit: 10})
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -115,7 +121,7 @@ func TestThirdMember_EntersAndLeavesSoloMode(t *testing.T) {
 		require.False(t, soloSince(m).IsZero())
 
 		o.caughtUp = true
-		for i := uint64(12); b.state.SoloVoter != 0; i++ { // the other master commits each entry slightly later
+		for i := uint64(12); b.hasSoloVoter(); i++ { // the other master commits each entry slightly later
 			lead(i, i-1)
 			time.Sleep(10 * time.Millisecond)
 			lead(i, i)
