@@ -15,20 +15,16 @@ import (
 )
 
 // startTwoMachines boots two machines from one disk image on one segment. They differ only in MAC address and by
-// clockOffset.
-func startTwoMachines(t *testing.T, k3s bool, clockOffset time.Duration) (master, worker *machine) {
+// common.ClockOffset, which applies to the second.
+func startTwoMachines(t *testing.T, k3s bool, common vm.Options) (master, worker *machine) {
 	t.Helper()
 	n := newNetwork(t)
 	disk := systemFor(k3s).disk(t, testName(t), siteConfig(t, 2, k3s))
 	var machines []*machine
 	for i := range 2 {
-		opts := vm.Options{
-			Name: fmt.Sprintf("%s-%d", testName(t), i+1), Disk: newOverlay(t, disk), Network: n,
-			ClockOffset: time.Duration(i) * clockOffset,
-		}
-		if k3s {
-			opts.CPUs = 2 // K3s starts too slowly with one
-		}
+		opts := common
+		opts.Name, opts.Disk, opts.Network = fmt.Sprintf("%s-%d", testName(t), i+1), newOverlay(t, disk), n
+		opts.ClockOffset *= time.Duration(i)
 		machines = append(machines, startMachine(t, opts))
 	}
 	for _, m := range machines {
@@ -48,10 +44,10 @@ func startTwoMachines(t *testing.T, k3s bool, clockOffset time.Duration) (master
 	return master, worker
 }
 
-// Emulated machines need almost ten minutes to form a site with Kubernetes, so all such checks share this one. No other
-// machine runs while the K3s server starts, because it times out and restarts if it is too slow.
+// Emulated machines need almost ten minutes to form a site with Kubernetes, so all such checks share this one. The test
+// is not parallel: a starved K3s server restarts, and a worker does not blame its image while the API server is down.
 func TestDiskImage_TwoMachinesBecomeMasterAndWorker(t *testing.T) {
-	master, worker := startTwoMachines(t, true, 0)
+	master, worker := startTwoMachines(t, true, vm.Options{CPUs: 2}) // K3s starts too slowly with one
 	m, w := master.status(), worker.status()
 	require.NotEqual(t, m.ID, w.ID)
 	require.NotEqual(t, m.Address, w.Address)
@@ -63,22 +59,26 @@ func TestDiskImage_TwoMachinesBecomeMasterAndWorker(t *testing.T) {
 		require.Contains(t, node, " Ready ")
 	}
 
-	// Each subtest depends on the previous ones.
-	run := func(name string, subtest func(t *testing.T, master, worker *machine)) bool {
-		return t.Run(name, func(t *testing.T) { subtest(t, master.withT(t), worker.withT(t)) })
+	subtests := []struct {
+		name string
+		run  func(t *testing.T, master, worker *machine)
+	}{
+		{"pods reach each other", requirePodsReachEachOther},
+		{"packets go through the kernel's device", requireKernelDevice},
+		{"a new image is kept while the site is down", requireNoRollbackDuringOutage},
+		{"an image whose K3s never starts is rolled back", requireRollbackOfDeadK3s},
 	}
-	if !run("pods reach each other", requirePodsReachEachOther) ||
-		!run("packets go through the kernel's device", requireKernelDevice) ||
-		!run("a new image is kept while the site is down", requireNoRollbackDuringOutage) {
-		return
+	for _, subtest := range subtests { // each depends on the previous ones
+		if !t.Run(subtest.name, func(t *testing.T) { subtest.run(t, master.withT(t), worker.withT(t)) }) {
+			return
+		}
 	}
-	acquireCapacity(t, 2)
-	t.Parallel() // resumes before the other parallel tests, since it comes first
-	run("an image whose own K3s never starts is refused by the site", func(t *testing.T, master, worker *machine) {
-		bad := bareSystem.push(t, "v3-k3s-dead") // this K3s exits on every start
-		requireRolloutHalts(t, master, []*machine{master, worker}, bad,
-			condition.ComponentFailed, condition.ComponentFailedOnOnlyMaster, condition.ComponentStartFailed)
-	})
+}
+
+func requireRollbackOfDeadK3s(t *testing.T, master, worker *machine) {
+	bad := bareSystem.push(t, "v3-k3s-dead") // this K3s exits on every start
+	requireRolloutHalts(t, master, []*machine{master, worker}, bad,
+		condition.ComponentFailed, condition.ComponentFailedOnOnlyMaster, condition.ComponentStartFailed)
 }
 
 // requireKernelDevice checks that pings succeed while the agents are stopped or restarting.
@@ -140,7 +140,7 @@ func requireNoRollbackDuringOutage(t *testing.T, master, worker *machine) {
 // Runs without Kubernetes, whose certificates are not yet valid for a node whose clock is behind.
 func TestClockSkew_MachinesAnHourApartFormOneSite(t *testing.T) {
 	parallel(t)
-	accurate, skewed := startTwoMachines(t, false, time.Hour)
+	accurate, skewed := startTwoMachines(t, false, vm.Options{ClockOffset: time.Hour})
 	hoursApart := func() float64 {
 		now, err := strconv.ParseInt(skewed.sh("date +%s"), 10, 64)
 		require.NoError(t, err)

@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -9,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/e2e/vm"
 )
 
 // badConfigs are typical mistakes, each added to a working configuration. Each reaches only one machine, which must
@@ -56,12 +56,10 @@ var badConfigs = []struct{ name, stages, reason string }{
 // and the other stays up.
 func TestConfig_RollsBackWhenItBreaksMachine(t *testing.T) {
 	parallel(t)
-	master, worker := startTwoMachines(t, false, 0)
+	const maxResetsPerConfig = 3 // two attempts and the rollback
+	master, worker := startTwoMachines(t, false, vm.Options{MaxResets: maxResetsPerConfig * len(badConfigs)})
 	original := master.sh("muster config show --raw")
 	for _, tc := range badConfigs {
-		if only := os.Getenv("MUSTER_VM_ONLY"); only != "" && !strings.Contains(tc.name, only) {
-			continue
-		}
 		if !t.Run(tc.name, func(t *testing.T) {
 			text := strings.Replace(original, "\nstages:", "\nstages:"+strings.TrimRight(tc.stages, "\n"), 1)
 			requireConfigRollback(t, master.withT(t), worker.withT(t), text, tc.reason)
