@@ -37,9 +37,9 @@ func TestWaitJoined_MeasuresUntilLastAddress(t *testing.T) {
 
 func TestWaitJoined_NamesNodesWithoutAddress(t *testing.T) {
 	for want, have := range map[string][]netip.Addr{
-		"3 nodes known, without address: [1 3]":    addresses("", "10.1.0.1", ""),
+		"3 nodes known, without address: [1 3]":              addresses("", "10.1.0.1", ""),
 		"every node has an address, but some are duplicates": addresses("10.1.0.1", "10.1.0.1"),
-		"0 nodes known, without address: []":       nil,
+		"0 nodes known, without address: []":                 nil,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
