@@ -311,7 +311,7 @@ func (w *Window) recordInstalled(m Machine, secret []byte, s State) error {
 	}
 	waitingFor := s.Conditions.Strings()
 	if !slices.Equal(e.WaitingFor, waitingFor) && len(waitingFor) > 0 {
-		w.notifyOnce(e, "waiting: "+strings.Join(waitingFor, "; "))
+		w.notifyOnce(e, "waiting: "+strings.Join(waitingFor, " "))
 	}
 	e.WaitingFor = waitingFor
 	return w.save()

@@ -162,9 +162,10 @@ func TestNetbootWindow_StopsOfferingToInstalledMachine(t *testing.T) {
 
 	fx.takeMessages()
 	require.NoError(t, w.recordInstalled(m, m.secret, State{
-		Hostname: "n1", Conditions: condition.Reports{{Message: "2 more machines"}},
+		Hostname: "n1", Conditions: condition.Reports{{Message: "2 more machines."}, {Message: "A health check."}},
 	}))
-	require.Equal(t, "n1 installed and booted from its disk\nn1 waiting: 2 more machines", fx.takeMessages())
+	require.Equal(t, "n1 installed and booted from its disk\nn1 waiting: 2 more machines. A health check.",
+		fx.takeMessages())
 	require.False(t, w.poll(""), "the window stays open until the machines have joined")
 	for range 3 { // across server restarts; the last two open new windows
 		require.False(t, w.offer(biosClient(0)))

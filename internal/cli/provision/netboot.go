@@ -194,7 +194,7 @@ func printNetbootSummary(w io.Writer, all []netboot.Installation, machines int, 
 		if err := api.WriteTable(w, header, all, func(m netboot.Installation) []string {
 			return []string{
 				m.Name(), m.MACs[0], string(m.Step), m.Since.Format(time.TimeOnly), strconv.Itoa(m.ConfigFetches),
-				strings.Join(m.WaitingFor, "; "),
+				strings.Join(m.WaitingFor, " "),
 			}
 		}); err != nil {
 			return err
