@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/deploy/smoketest"
+	"github.com/muster-edge/muster/e2e/vm"
 )
 
 func TestLibvirt_CreatesAndDestroysSite(t *testing.T) { requireLibvirtSite(t, bareSystem) }
@@ -34,11 +37,18 @@ func requireLibvirtSite(t *testing.T, s system) {
 	require.NoError(t, os.WriteFile(config, []byte(strings.Replace(siteConfig(t, 2, false),
 		"ssh-ed25519 AAAA keeper", strings.TrimSpace(string(public)), 1)), 0o600))
 
+	image, accelerator := s.image(t), vm.TCG
+	if s.arch == smoketest.AMD64 {
+		accelerator, err = vm.Probe(t.Context(), vm.ProbeKernel)
+		require.NoError(t, err)
+	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute)
 	defer cancel()
 	script := exec.CommandContext(ctx, "unshare", "--mount", "--propagation", "slave", "--net", "--pid", "--fork",
 		"--kill-child", "--mount-proc",
-		repoRoot+"/e2e/vm/libvirt", muster, "ocifile:"+s.image(t).layout, "linux/"+string(s.arch), config, key, dir)
+		repoRoot+"/e2e/vm/libvirt", muster, "ocifile:"+image.layout, "linux/"+string(s.arch), config, key, dir)
+	script.Env = append(os.Environ(), "MUSTER_VM_ACCEL="+string(accelerator))
 	script.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	script.WaitDelay = time.Minute
 	out, err := script.CombinedOutput()
