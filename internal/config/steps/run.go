@@ -278,14 +278,23 @@ func wrapActions(
 	return out
 }
 
-// flattenErrors converts yip's multi-error, whose message starts with a count, to a joined error.
+// flattenErrors converts yip's multi-errors, whose message starts with a count, to joined errors. It also finds them
+// inside joined errors.
 func flattenErrors(err error) error {
-	list, is := err.(interface{ WrappedErrors() []error })
-	if !is {
+	var list []error
+	switch multi := err.(type) {
+	case interface{ WrappedErrors() []error }:
+		list = multi.WrappedErrors()
+	case interface{ Unwrap() []error }:
+		list = multi.Unwrap()
+		if err.Error() != errors.Join(list...).Error() { // from fmt.Errorf, with text that must be kept
+			return err
+		}
+	default:
 		return err
 	}
 	var all []error
-	for _, one := range list.WrappedErrors() {
+	for _, one := range list {
 		all = append(all, flattenErrors(one))
 	}
 	return errors.Join(all...)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+	"github.com/twpayne/go-vfs/v5"
 
 	"github.com/muster-edge/muster/internal/config/tree"
 )
@@ -118,6 +119,20 @@ func TestRunStage_ReportsFailedStepAndContinues(t *testing.T) {
 	require.Contains(t, shell.lines, "more")
 	require.Contains(t, shell.lines, "ok")
 	require.NotContains(t, shell.lines, "never")
+}
+
+func TestRunStage_ReportsEachErrorOnOneLine(t *testing.T) {
+	for name, step := range map[string]string{
+		"files":       `files: [{path: /a, content: x}, {path: /b, content: x}]`,
+		"directories": `directories: [{path: /a}, {path: /b}]`,
+	} {
+		t.Run(name, func(t *testing.T) {
+			files := vfs.NewReadOnlyFS(vfs.NewPathFS(vfs.OSFS, t.TempDir()))
+			err := Runner{FS: files}.RunStage(t.Context(), "boot", parseStages(t, "  boot: [{"+step+"}]"))
+			require.Error(t, err)
+			require.Regexp(t, `^run stage "boot": \w+ /a: operation not permitted\n\w+ /b: `, err.Error())
+		})
+	}
 }
 
 func TestSystemShell_DoesNotWaitForBackgroundProcess(t *testing.T) {
