@@ -128,6 +128,14 @@ func TestMachine_ChangesManifestWithoutRestart(t *testing.T) {
 	require.Equal(t, []int{1, 1}, []int{n.boots, n.k3sStarts})
 }
 
+func TestMachine_RemovesEmptyParentsOfManifestWithoutRestart(t *testing.T) {
+	n := newNode(t, t.TempDir(), writeFile(manifest, "v: 1"))
+	n.apply("", true)
+	require.NoDirExists(t, n.root+"/var/lib/rancher/k3s")
+	require.FileExists(t, n.root+"/var/lib/rancher/.keep")
+	require.Equal(t, 1, n.boots)
+}
+
 func TestMachine_RestartsOnlyK3sForItsFiles(t *testing.T) {
 	n := newNode(t, t.TempDir(), writeFile(registries, "#old"))
 	n.apply(writeFile(registries, "#bad"), false)
