@@ -136,6 +136,14 @@ func TestMachine_RemovesEmptyParentsOfManifestWithoutRestart(t *testing.T) {
 	require.Equal(t, 1, n.boots)
 }
 
+func TestMachine_RemovesTempFileAfterPowerCut(t *testing.T) {
+	const temp = "/etc/rancher/k3s/.registries.yaml.muster-new"
+	n := newNode(t, t.TempDir(), writeFile(registries, "#old"))
+	n.write(temp, "#new")
+	n.boot()
+	require.NoFileExists(t, n.root+temp)
+}
+
 func TestMachine_RestartsOnlyK3sForItsFiles(t *testing.T) {
 	n := newNode(t, t.TempDir(), writeFile(registries, "#old"))
 	n.apply(writeFile(registries, "#bad"), false)

@@ -217,6 +217,17 @@ func (j *journal) writeAtomically(f schema.File) error {
 	return err
 }
 
+// removeTempFiles deletes what a power cut during [journal.writeAtomically] has left behind. After an error, the next
+// boot tries again.
+func (j *journal) removeTempFiles() {
+	all, _ := j.load()
+	for _, rec := range all {
+		if rec.Kind == kindFile && j.resolve(rec.Path) == rec.Path { // root must not follow a symlink that was added since
+			_ = os.Remove(j.path(tempName(rec.Path)))
+		}
+	}
+}
+
 // tempName returns the name under which the next content of a file is written. K3s ignores it.
 func tempName(name string) string {
 	return path.Join(path.Dir(name), "."+path.Base(name)+".muster-new")

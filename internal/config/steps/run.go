@@ -108,6 +108,7 @@ func (r Runner) RunStage(ctx context.Context, name string, s Stages) error {
 func (r Runner) prepareStage(ctx context.Context, name string, stages map[string][]schema.Stage) error {
 	switch name {
 	case "initramfs":
+		r.journal.removeTempFiles() // nothing else writes them this early
 		return r.journal.release(ctx, r.journal.isPresent)
 	case "boot":
 		return r.journal.release(ctx, func(*record) bool { return true })
