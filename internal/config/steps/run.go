@@ -283,15 +283,14 @@ func wrapActions(
 // inside joined errors.
 func flattenErrors(err error) error {
 	var list []error
-	switch multi := err.(type) {
-	case interface{ WrappedErrors() []error }:
+	if multi, ok := err.(interface{ WrappedErrors() []error }); ok {
 		list = multi.WrappedErrors()
-	case interface{ Unwrap() []error }:
-		list = multi.Unwrap()
+	} else if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		list = joined.Unwrap()
 		if err.Error() != errors.Join(list...).Error() { // from fmt.Errorf, with text that must be kept
 			return err
 		}
-	default:
+	} else {
 		return err
 	}
 	var all []error
