@@ -38,7 +38,10 @@ func newPushPullReader(r io.Reader) (io.Reader, error) {
 	if head[0] != typePushPull {
 		return nil, fmt.Errorf("%w: message type %d", errPushPullRejected, head[0])
 	}
-	var announced struct{ Nodes, UserStateLen uint }
+	var announced struct { // all fields of memberlist's pushPullHeader, in its order
+		Nodes, UserStateLen uint
+		Join                bool
+	}
 	// Use memberlist's decoder, because another might parse a different number.
 	if err := codec.NewDecoderBytes(head[1:], &codec.MsgpackHandle{}).Decode(&announced); err != nil {
 		return nil, fmt.Errorf("%w: header: %w", errPushPullRejected, err)

@@ -96,6 +96,8 @@ func FuzzPushPullReader(f *testing.F) {
 	f.Add(pushPullMessage(f, 3, 100))
 	f.Add(pushPullMessage(f, 1<<20, 0))
 	f.Add(append([]byte{9}, make([]byte, pushPullHeadSize)...)) // compressed
+	// The header is an array, and its Join is a string.
+	f.Add(append([]byte{typePushPull, 0x93, 1, 0, 0xa1, 'x'}, make([]byte, pushPullHeadSize)...))
 	f.Fuzz(func(t *testing.T, raw []byte) {
 		r, err := newPushPullReader(bytes.NewReader(raw))
 		if err != nil {
