@@ -107,7 +107,7 @@ func FuzzLayout(f *testing.F) {
 }
 
 func FuzzParse(f *testing.F) {
-	for _, s := range []string{"oci:a/b:c@sha256:0", "dir:/x", "file:", "ocifile:\x00", ":"} {
+	for _, s := range []string{"oci:a/b:c@sha256:0", "dir:/x", "file:", "ocifile:\x00", ":", "0"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -117,6 +117,9 @@ func FuzzParse(f *testing.F) {
 			require.Less(t, len(err.Error()), 4096+len(text))
 			return
 		}
-		require.Equal(t, text, s.String())
+		require.Contains(t, []string{text, "oci:" + text}, s.String())
+		again, err := Parse(s.String())
+		require.NoError(t, err)
+		require.Equal(t, s, again)
 	})
 }
