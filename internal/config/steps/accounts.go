@@ -320,7 +320,7 @@ func writeFiles(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.C
 			errs = append(errs, ensureDirs(l, schema.Stage{Directories: []schema.Directory{above}}, files, c))
 		}
 	}
-	errs = append(errs, plugins.EnsureFiles(l, step, files, c))
+	errs = append(errs, flattenErrors(plugins.EnsureFiles(l, step, files, c)))
 	for _, f := range step.Files {
 		errs = append(errs, restoreSpecialBits(files, f.Path, f.Permissions))
 	}
@@ -329,7 +329,7 @@ func writeFiles(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.C
 
 // downloadFiles fetches the files of a step.
 func downloadFiles(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.Console) error {
-	errs := []error{plugins.Download(l, step, files, c)}
+	errs := []error{flattenErrors(plugins.Download(l, step, files, c))}
 	for _, d := range step.Downloads {
 		errs = append(errs, restoreSpecialBits(files, d.Path, d.Permissions))
 	}

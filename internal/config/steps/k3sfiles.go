@@ -204,7 +204,7 @@ func (j *journal) writeAtomically(f schema.File) error {
 	target := j.resolve(path.Join("/", f.Path))
 	f.Path = tempName(target)
 	temp := j.path(f.Path)
-	err := flattenErrors(writeFiles(nopLogger{}, schema.Stage{Files: []schema.File{f}}, j.files, nil))
+	err := writeFiles(nopLogger{}, schema.Stage{Files: []schema.File{f}}, j.files, nil)
 	if err == nil {
 		err = durable.Sync(temp)
 	}

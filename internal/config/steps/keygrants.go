@@ -110,7 +110,7 @@ func authorizeKeys(l logger.Interface, step schema.Stage, files vfs.FS, c plugin
 			}
 		}
 	}
-	return errors.Join(append(errs, plugins.SSH(l, step, files, c))...)
+	return errors.Join(append(errs, flattenErrors(plugins.SSH(l, step, files, c)))...)
 }
 
 // revokeStaleKeys removes the keys that an earlier configuration added and the current one lacks.

@@ -242,7 +242,7 @@ func ensureDirs(l logger.Interface, step schema.Stage, files vfs.FS, c plugins.C
 		}
 		d.Permissions = cmp.Or(d.Permissions, 0o755)
 	}
-	err := plugins.EnsureDirectories(l, step, files, c)
+	err := flattenErrors(plugins.EnsureDirectories(l, step, files, c))
 	for _, d := range step.Directories { // undo the umask
 		if err == nil {
 			err = files.Chmod(d.Path, fs.FileMode(d.Permissions))
@@ -279,22 +279,15 @@ func wrapActions(
 	return out
 }
 
-// flattenErrors converts yip's multi-errors, whose message starts with a count, to joined errors. It also finds them
-// inside joined errors.
+// flattenErrors converts yip's multi-error, whose message starts with a count, to a joined error. Call it before
+// joining a plugin's error with others.
 func flattenErrors(err error) error {
-	var list []error
-	if multi, ok := err.(interface{ WrappedErrors() []error }); ok {
-		list = multi.WrappedErrors()
-	} else if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		list = joined.Unwrap()
-		if err.Error() != errors.Join(list...).Error() { // from fmt.Errorf, with text that must be kept
-			return err
-		}
-	} else {
+	multi, ok := err.(interface{ WrappedErrors() []error })
+	if !ok {
 		return err
 	}
 	var all []error
-	for _, one := range list {
+	for _, one := range multi.WrappedErrors() {
 		all = append(all, flattenErrors(one))
 	}
 	return errors.Join(all...)
