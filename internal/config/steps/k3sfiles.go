@@ -141,8 +141,8 @@ func (r Runner) SyncK3sFiles(ctx context.Context, s Stages) error {
 	errs := []error{j.release(ctx, func(rec *record) bool {
 		_, rewritten := files[rec.Name]
 		needsBoot := len(j.declared[rec.resource]) > 0 && !rewritten // only a stage can create it again
-		isParent := slices.ContainsFunc(k3sDirs, func(dir string) bool { return isWithin(dir, rec.Name) })
-		return (isParent || isBelowAny(rec.Name, k3sDirs)) && !needsBoot
+		holdsK3sDir := slices.ContainsFunc(k3sDirs, func(dir string) bool { return isWithin(dir, rec.Name) })
+		return (holdsK3sDir || isBelowAny(rec.Name, k3sDirs)) && !needsBoot
 	})}
 	records, err := j.load()
 	if err != nil {
