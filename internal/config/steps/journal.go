@@ -363,6 +363,12 @@ func (j *journal) isPresent(rec *record) bool {
 	return err == nil && j.isPersistent(j.locate(rec.resource))
 }
 
+// isRedirected reports whether a symlink has appeared in a record's path. Root must not follow it, because the owner of
+// any directory in the path could have put it there.
+func (j *journal) isRedirected(rec *record) bool {
+	return j.resolve(rec.Path) != rec.Path
+}
+
 // release restores the selected resources that were removed from the configuration. If it cannot restore a resource, it
 // keeps the record, so that the next call tries again.
 func (j *journal) release(ctx context.Context, selected func(*record) bool) error {
@@ -414,8 +420,7 @@ func (j *journal) restore(ctx context.Context, rec *record) error {
 func (j *journal) restorePath(rec *record) error {
 	name := j.path(rec.Path)
 	info, err := os.Lstat(name)
-	// Root must not follow a symlink that the owner of a directory has put in the path.
-	wasReplaced := j.resolve(rec.Path) != rec.Path || (err == nil && !rec.Kind.matches(info))
+	wasReplaced := j.isRedirected(rec) || (err == nil && !rec.Kind.matches(info))
 	if wasReplaced || !j.isPersistent(rec.Path) {
 		return nil
 	}

@@ -217,13 +217,13 @@ func (j *journal) writeAtomically(f schema.File) error {
 	return err
 }
 
-// removeTempFiles deletes what a power cut during [journal.writeAtomically] has left behind. After an error, the next
-// boot tries again.
+// removeTempFiles deletes what a power cut during [journal.writeAtomically] has left behind. On a volume that is not
+// mounted yet, the temporary file stays until its target is next replaced or removed.
 func (j *journal) removeTempFiles() {
 	all, _ := j.load()
 	for _, rec := range all {
-		if rec.Kind == kindFile && j.resolve(rec.Path) == rec.Path { // root must not follow a symlink that was added since
-			_ = os.Remove(j.path(tempName(rec.Path)))
+		if rec.Kind == kindFile && !j.isRedirected(rec) {
+			_ = os.Remove(j.path(tempName(rec.Path))) // the next boot tries again
 		}
 	}
 }
