@@ -79,7 +79,7 @@ process. Traffic counts both directions on the link, and connections are the age
 with the 95th percentile in brackets.
 
 `, runtime.NumCPU())
-		require.NoError(b, section.Write(path, "Scale", about+text, "make bench-scale"))
+		require.NoError(b, section.Write(path, "Scale", about+text, fmt.Sprintf("make bench-scale N=%d", groups[0].rounds)))
 	}
 }
 
@@ -301,10 +301,17 @@ func scaleTargets(groups []*scaleGroup) string {
 	}
 	check(oneSite == rounds, "a single site always forms; %d of %d", oneSite, rounds)
 	smallest, largest := groups[0], groups[len(groups)-1]
-	slowest := section.Quantile(largest.durations, 1)
-	check(len(largest.durations) == largest.rounds && slowest <= scaleTarget,
-		"%d nodes always have a role within %s; the slowest took %.1f s",
-		largest.machines, scaleTarget, slowest.Seconds())
+	if failed := largest.rounds - len(largest.durations); failed > 0 {
+		check(false, "%d nodes always have a role within %s; %d of %d rounds timed out after %s",
+			largest.machines, scaleTarget, failed, largest.rounds, scaleTimeout)
+	} else {
+		slowest := section.Quantile(largest.durations, 1)
+		check(slowest <= scaleTarget, "%d nodes always have a role within %s; the slowest took %.1f s",
+			largest.machines, scaleTarget, slowest.Seconds())
+	}
+	if len(smallest.durations) == 0 || len(largest.durations) == 0 {
+		return targets // a site that timed out is not sampled
+	}
 	for i, cost := range costMetrics {
 		few, many := section.Quantile(smallest.idle[i], 0.5), section.Quantile(largest.idle[i], 0.5)
 		check(many > 0 && many <= maxCostGrowth*few,
