@@ -40,7 +40,7 @@ var (
 	})
 	DecisionPending = define(Definition{
 		Code: "DecisionPending", Severity: Pending,
-		Message: "The coordinator has not yet assigned the node's {decisions}.",
+		Message: "The coordinator has not yet committed a decision about the node: {decisions}.",
 		Causes:  ledgerOutage,
 	})
 )
