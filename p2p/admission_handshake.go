@@ -20,10 +20,10 @@ var (
 	// ErrAuthFailed means that a peer without an enrolment record did not prove that it knows the token.
 	ErrAuthFailed = errors.New(
 		"authentication failed: the peer is not a member and has a different or replaced token, or a different network_id")
-	// ErrClosedByPeer means that the peer closed the connection before it sent its info. Either it does not know this
-	// node as a member and rejected the proof, or it has revoked this node.
-	ErrClosedByPeer = errors.New(
-		"the peer rejected this node (token, network_id or enrolment epoch differs, or this node is revoked)")
+	// ErrClosedByPeer means that the peer closed the connection before it sent its info. It rejected this node's
+	// proof, has revoked this node, or abandoned the connection, for example because a parallel dial succeeded.
+	ErrClosedByPeer = errors.New("the peer closed the connection during admission " +
+		"(if it never connects, the token, network_id or enrolment epoch differs, or this node is revoked)")
 	// ErrBadProtocol means that the peer uses another protocol or sent a malformed message.
 	ErrBadProtocol = errors.New("the peer is not a Muster node or uses an incompatible protocol version")
 

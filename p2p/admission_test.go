@@ -2,6 +2,7 @@ package p2p
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"encoding/hex"
 	"encoding/json"
@@ -19,6 +20,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
+	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 	"github.com/quic-go/quic-go"
 	"github.com/stretchr/testify/require"
@@ -451,6 +453,46 @@ func TestRefusals_RateLimitsLogging(t *testing.T) {
 	require.NoError(t, ours.Close())
 	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("auth_failed")))
 	require.Contains(t, log.String(), other.ID().String())
+}
+
+// pipeConn is a securedConn over a pipe. It ignores Close, so a handshake can finish after its context is cancelled.
+type pipeConn struct {
+	net.Conn
+	remote peer.ID
+}
+
+func (c pipeConn) RemotePeer() peer.ID      { return c.remote }
+func (c pipeConn) Close() error             { return nil }
+func (c pipeConn) CloseWrite() error        { return nil }
+func (c pipeConn) binding() ([]byte, error) { return []byte("one TLS session"), nil }
+
+func (c pipeConn) RemoteMultiaddr() multiaddr.Multiaddr {
+	return multiaddr.StringCast("/ip4/127.0.0.1/tcp/1")
+}
+
+func (c pipeConn) channel(context.Context, admissionRole) (channel, error) { return c, nil }
+
+// libp2p cancels the other dials of a peer with its own cause once one has succeeded.
+func TestAdmission_CountsSupersededDialAsCancelled(t *testing.T) {
+	network := testToken(t).Network("a")
+	dialer, key := newTestHost(t, network), network.EnrolmentKey()
+	_, listener := newHandshakePair(t)
+	listener.remote, listener.keys.current = dialer.ID(), &key
+	ours, theirs := net.Pipe()
+	defer ours.Close()
+	defer theirs.Close()
+	listened := make(chan error, 1)
+	go func() {
+		_, err := listener.run(theirs)
+		listened <- err
+	}()
+
+	ctx, cancel := context.WithCancelCause(t.Context())
+	cancel(errors.New("concurrent dial successful"))
+	_, err := dialer.gate.admit(ctx, pipeConn{Conn: ours, remote: listener.local}, roleDialer)
+	require.NoError(t, <-listened)
+	require.ErrorIs(t, err, context.Canceled)
+	require.Equal(t, map[string]uint64{"cancelled": 1}, dialer.Refusals().Counts())
 }
 
 // TestAdmission_MatchesVectors pins the wire format for other implementations, and for versions of Muster that run side by
