@@ -458,13 +458,14 @@ func TestRefusals_RateLimitsLogging(t *testing.T) {
 // pipeConn is a securedConn over a pipe. It ignores Close, so a handshake can finish after its context is cancelled.
 type pipeConn struct {
 	net.Conn
-	remote peer.ID
+	remote     peer.ID
+	tlsBinding []byte
 }
 
 func (c pipeConn) RemotePeer() peer.ID      { return c.remote }
 func (c pipeConn) Close() error             { return nil }
 func (c pipeConn) CloseWrite() error        { return nil }
-func (c pipeConn) binding() ([]byte, error) { return []byte("one TLS session"), nil }
+func (c pipeConn) binding() ([]byte, error) { return c.tlsBinding, nil }
 
 func (c pipeConn) RemoteMultiaddr() multiaddr.Multiaddr {
 	return multiaddr.StringCast("/ip4/127.0.0.1/tcp/1")
@@ -479,17 +480,18 @@ func TestAdmission_CountsSupersededDialAsCancelled(t *testing.T) {
 	_, listener := newHandshakePair(t)
 	listener.remote, listener.keys.current = dialer.ID(), &key
 	ours, theirs := net.Pipe()
-	defer ours.Close()
-	defer theirs.Close()
 	listened := make(chan error, 1)
 	go func() {
 		_, err := listener.run(theirs)
+		_ = theirs.Close()
 		listened <- err
 	}()
 
 	ctx, cancel := context.WithCancelCause(t.Context())
 	cancel(errors.New("concurrent dial successful"))
-	_, err := dialer.gate.admit(ctx, pipeConn{Conn: ours, remote: listener.local}, roleDialer)
+	conn := pipeConn{Conn: ours, remote: listener.local, tlsBinding: listener.binding}
+	_, err := dialer.gate.admit(ctx, conn, roleDialer)
+	_ = ours.Close()
 	require.NoError(t, <-listened)
 	require.ErrorIs(t, err, context.Canceled)
 	require.Equal(t, map[string]uint64{"cancelled": 1}, dialer.Refusals().Counts())
