@@ -117,7 +117,7 @@ test-all: build
 # Packages with little or no concurrency. The race detector would find nothing in them, and a race build takes longer
 # than their tests, so only test-long runs it there. e2e/adversary is listed because the race detector makes it five
 # times slower.
-SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|deploy(/(monitoring|os))?|internal/(cli(/[a-z]+)?|config(/[a-z]+)?|durable)|node/(controller/(application|assessment|checks|configuration|coordinator|disk|failover|kubernetes|member|merge|network|osupgrade|recovery|restart|tiebreaker)|k3s/[a-z]+|server/commands|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/grub|e2e/(adversary|charts|k3sreport|progress|repo|section|sim|soak|ui))$$
+SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|deploy(/(monitoring|os))?|cli(/(clitest|cmdutil|labcmd|machine|manpages|provision))?|config(/[a-z]+)?|internal/durable|k3s/[a-z]+|node/(controller/(application|assessment|checks|configuration|coordinator|disk|failover|kubernetes|member|merge|network|osupgrade|recovery|restart|tiebreaker)|server/commands|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/grub|e2e/(adversary|charts|k3sreport|progress|repo|section|sim|soak|ui))$$
 
 .PHONY: test-unit
 test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages
@@ -192,7 +192,7 @@ e2e-rollout: build ## run the rollout and snapshot restore scenarios in the lab,
 .PHONY: e2e-ui
 e2e-ui: ## test the web UI in a browser; screenshots go to build/ui (MUSTER_UI_PICTURES)
 	e2e/ui/prepare
-	MUSTER_UI_PICTURES=$${MUSTER_UI_PICTURES:-$(CURDIR)/build/ui} $(GO) test $(TESTFLAGS) -vet=off ./internal/client/ui ./e2e/ui
+	MUSTER_UI_PICTURES=$${MUSTER_UI_PICTURES:-$(CURDIR)/build/ui} $(GO) test $(TESTFLAGS) -vet=off ./cli/ui ./e2e/ui
 
 .PHONY: soak
 soak: build ## inject random faults into a lab site for D (10m) with SEED (1), and report violations and leaks (KUBERNETES=1 adds K3s)
@@ -305,8 +305,8 @@ fuzz: ## run every fuzz target for FUZZTIME (60s)
 
 .PHONY: docs
 docs: charts ## generate the reference pages, build the site into build/site and check its links, and write man pages into build/man
-	$(GO) test -vet=off ./api/condition ./deploy/monitoring ./internal/cli ./internal/config ./node -run '^TestDocument' -update
-	$(GO) run ./internal/cli/manpages build/man
+	$(GO) test -vet=off ./api/condition ./deploy/monitoring ./cli ./config ./node -run '^TestDocument' -update
+	$(GO) run ./cli/manpages build/man
 	e2e/docs/prepare
 	PYTHONDONTWRITEBYTECODE=1 mkdocs build
 

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
-	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/p2p/identity"
 )
 

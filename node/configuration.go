@@ -6,12 +6,12 @@ import (
 	"fmt"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/configuration"
-	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/p2p/membership"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/client/fleet"
-	"github.com/muster-edge/muster/internal/client/remote"
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"

@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/checks"
 	"github.com/muster-edge/muster/node/controller/kubernetes"
-	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )

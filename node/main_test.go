@@ -21,8 +21,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/p2p/token"
 )
 

@@ -9,7 +9,7 @@ import (
 	"net/netip"
 	"path/filepath"
 
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/discovery"
 	"github.com/muster-edge/muster/p2p/identity"

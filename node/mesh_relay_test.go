@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
 )
 
 func TestRelay_RequiresTokenAndExclusiveDirectory(t *testing.T) {

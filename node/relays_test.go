@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/relay/relaytest"
 	"github.com/muster-edge/muster/roles"

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/client/fleet"
-	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/node/rescue"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/relay"

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/steps"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/steps"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/controller"

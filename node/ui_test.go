@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/client/remote"
-	"github.com/muster-edge/muster/internal/client/ui"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/cli/ui"
 	"github.com/muster-edge/muster/roles"
 )
 

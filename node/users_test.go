@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/client/remote"
+	"github.com/muster-edge/muster/cli/remote"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -4,7 +4,7 @@ package main
 import (
 	"os"
 
-	"github.com/muster-edge/muster/internal/cli"
+	"github.com/muster-edge/muster/cli"
 )
 
 func main() {

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/process"
-	"github.com/muster-edge/muster/node/k3s/release"
+	"github.com/muster-edge/muster/k3s/release"
 )
 
 // agentUnit is the agent's systemd unit.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/k3s/release"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s/release"
 )
 
 // fakeSystemd replaces systemctl and journalctl with scripts, and returns the file that logs the systemctl calls.

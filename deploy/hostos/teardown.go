@@ -9,8 +9,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/vpn"
 )
 

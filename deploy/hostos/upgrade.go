@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/k3s/release"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s/release"
 )
 
 // NodeVersion is a node and its K3s version, which is "" while K3s is not running.

@@ -1,5 +1,5 @@
 // Package installer installs an image on a machine's disk according to its configuration, either unattended or through
-// `muster install`. It connects internal/config, which reads the configuration, with package deploy, which selects and
+// `muster install`. It connects package config, which reads the configuration, with package deploy, which selects and
 // writes the disk.
 //
 // The unattended installer does not exit on errors. It prints the problem and the fix on every console, and retries.
@@ -18,8 +18,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/upgrade/grub"

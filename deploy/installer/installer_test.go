@@ -15,8 +15,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/internal/config"
 )
 
 const siteConfig = "#cloud-config\np2p: {network_token: very-secret-token}\n"

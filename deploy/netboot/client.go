@@ -26,7 +26,7 @@ import (
 var ErrRefused = errors.New("refused")
 
 const (
-	maxConfigSize  = 2 << 20 // matches the limit in internal/config
+	maxConfigSize  = 2 << 20 // matches the limit in package config
 	requestTimeout = 30 * time.Second
 )
 

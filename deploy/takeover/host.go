@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/internal/config"
 	"github.com/muster-edge/muster/internal/host"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/boot"

@@ -15,8 +15,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/deploy"
-	"github.com/muster-edge/muster/internal/config"
 )
 
 // fakeKernel records kexec operations.

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"gopkg.in/yaml.v3"
 
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
 )
 
 // PreservedFile is the cloud-config in /oem with the settings preserved from the previous OS. Like all of /oem, it

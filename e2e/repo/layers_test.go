@@ -21,26 +21,26 @@ type layerRule struct {
 }
 
 // helpers are the leaf packages that every layer may import.
-var helpers = []string{
-	"api/condition", "internal/connlimit", "internal/durable", "internal/fetch", "internal/flock", "internal/host",
-	"internal/imageref", "internal/notify", "internal/process", "internal/progress", "internal/sanitize",
-	"internal/wire", "node/k3s/flags", "node/k3s/upstream",
-}
+var helpers = []string{"internal", "api/condition", "k3s/flags", "k3s/upstream"}
+
+// laptop are the packages that reach a site from a user's computer.
+var laptop = []string{"cli/fleet", "cli/remote", "cli/support", "cli/ui"}
 
 // layerRules are the import directions of docs/explanation/architecture.md.
 var layerRules = []layerRule{
+	{name: "internal holds only leaves", from: []string{"internal"}, only: []string{"internal"}},
 	{name: "helpers import only helpers", from: helpers, only: helpers},
 	{name: "the planners, the data plane and the OS code stand alone", from: []string{"roles", "vpn", "upgrade"}, only: helpers},
 	{name: "the mesh and the API know only the ledger's records", from: []string{"p2p", "api"}, only: with(helpers, "roles")},
-	{name: "the K3s driver does not know the site", from: []string{"node/k3s"}, only: with(helpers, "p2p/witness")},
-	{name: "cloud-config does not know the agent", from: []string{"internal/config"}, only: with(helpers, "p2p/address", "p2p/witness")},
-	{name: "the laptop client builds on every OS", from: []string{"internal/client"}, only: with(helpers, "api", "roles", "p2p")},
+	{name: "the K3s driver does not know the site", from: []string{"k3s"}, only: with(helpers, "p2p/witness")},
+	{name: "cloud-config does not know the agent", from: []string{"config"}, only: with(helpers, "p2p/address", "p2p/witness")},
+	{name: "the laptop client builds on every OS", from: laptop, only: with(helpers, slices.Concat(laptop, []string{"api", "roles", "p2p"})...)},
 	{name: "the snapshot is below the controllers", from: []string{"node/site"}, only: with(helpers, "api", "roles", "p2p")},
 	{name: "controllers are below the agent and its servers", from: []string{"node/controller"}, never: []string{"node!", "node/server"}},
-	{name: "the agent never calls the CLI", from: []string{"node"}, never: []string{"internal/cli", "deploy", "e2e"}},
-	{name: "provisioning does not run the agent", from: []string{"deploy"}, never: []string{"node!", "node/controller", "node/server", "internal/cli", "e2e"}},
-	{name: "the CLI does not import tests", from: []string{"internal/cli"}, never: []string{"e2e"}},
-	{name: "main packages import only their entry point", from: []string{"cmd"}, only: []string{"internal/cli", "upgrade/boot"}},
+	{name: "the agent never calls the CLI", from: []string{"node"}, never: []string{"cli", "deploy", "e2e"}},
+	{name: "provisioning does not run the agent", from: []string{"deploy"}, never: []string{"node!", "node/controller", "node/server", "cli", "e2e"}},
+	{name: "the CLI does not import tests", from: []string{"cli"}, never: []string{"e2e"}},
+	{name: "main packages import only their entry point", from: []string{"cmd"}, only: []string{"cli", "upgrade/boot"}},
 }
 
 func with(patterns []string, more ...string) []string { return slices.Concat(patterns, more) }

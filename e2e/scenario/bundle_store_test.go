@@ -21,7 +21,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/deploy/lab"
-	"github.com/muster-edge/muster/node/k3s/upstream"
+	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )

@@ -25,8 +25,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/muster-edge/muster/deploy/lab"
-	"github.com/muster-edge/muster/node/k3s/helm"
-	"github.com/muster-edge/muster/node/k3s/kubeapi"
+	"github.com/muster-edge/muster/k3s/helm"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 )
 

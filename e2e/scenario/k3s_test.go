@@ -23,8 +23,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/deploy/lab"
-	"github.com/muster-edge/muster/node/k3s/flags"
-	"github.com/muster-edge/muster/node/k3s/upstream"
+	"github.com/muster-edge/muster/k3s/flags"
+	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 func TestK3sConformance_CommandLine(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/k3s"
 )
 
 // All masters get a new OS under continuous writes to Kubernetes, keeping only the data that `muster deploy takeover`

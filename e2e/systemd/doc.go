@@ -1,3 +1,3 @@
-// Package systemd tests node/k3s and deploy/systemd against real systemd and D-Bus, in a container booted from a
+// Package systemd tests k3s and deploy/systemd against real systemd and D-Bus, in a container booted from a
 // minimal Debian. It requires root and cleans up after itself.
 package systemd

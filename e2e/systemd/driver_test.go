@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/k3s"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 
 	"github.com/coreos/go-systemd/v22/daemon"
 
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/release"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/release"
 )
 
 // TestMain is also the entry point of the helpers in the container: the fake K3s, and the driver, which runs one

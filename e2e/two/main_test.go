@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/muster-edge/muster/node/k3s/admin"
-	"github.com/muster-edge/muster/node/k3s/thirdmember"
+	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/k3s/thirdmember"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 

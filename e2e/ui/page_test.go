@@ -1,5 +1,5 @@
 // Package ui_test tests `muster ui` in Chromium: with narrow and wide viewports, light and dark themes, keyboard only,
-// and without JavaScript. The fake sites come from internal/client/ui/uitest.
+// and without JavaScript. The fake sites come from cli/ui/uitest.
 package ui_test
 
 import (
@@ -16,8 +16,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/client/ui"
-	"github.com/muster-edge/muster/internal/client/ui/uitest"
+	"github.com/muster-edge/muster/cli/ui"
+	"github.com/muster-edge/muster/cli/ui/uitest"
 )
 
 // axe is the accessibility checker (testdata/README.md).

@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/muster-edge/muster/node/k3s/upstream"
+	"github.com/muster-edge/muster/k3s/upstream"
 )
 
 const (

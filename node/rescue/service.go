@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/server/access"
 	"github.com/muster-edge/muster/p2p"

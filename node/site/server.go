@@ -4,7 +4,7 @@ import (
 	"net"
 	"slices"
 
-	"github.com/muster-edge/muster/node/k3s/upstream"
+	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/roles"
 )
 

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/trial"
 )
 
 const cosignTestdata = "../../upgrade/image/testdata/cosign/"

@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/imageshare"
-	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/bundle"

@@ -7,8 +7,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 

@@ -16,10 +16,10 @@ import (
 	"os"
 	"strings"
 
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/release"
 	"github.com/muster-edge/muster/node/bundlestore"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/release"
 	"github.com/muster-edge/muster/node/memory"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"

@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/upgrade"

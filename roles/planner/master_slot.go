@@ -170,7 +170,7 @@ func (p masterSlot) survivor(requested bool) roles.NodeID {
 
 // otherVoter returns the other master if it and the unreachable holder are etcd's only two voters. That can happen
 // while the control plane forms, and it blocks all writes and joins. Every acknowledged write is on both disks, and the
-// survivor keeps its whole log (node/k3s/etcd), so it can continue alone without data loss. Once the control plane has
+// survivor keeps its whole log (k3s/etcd), so it can continue alone without data loss. Once the control plane has
 // formed, a user must request that. In all other or doubtful cases otherVoter returns "".
 func (p masterSlot) otherVoter(requested bool) roles.NodeID {
 	if p.State.IsFormed() && !requested {

@@ -1,1 +1,1 @@
-../../../node/k3s/etcd/check.go
+../../../k3s/etcd/check.go

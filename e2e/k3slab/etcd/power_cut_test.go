@@ -1,4 +1,4 @@
-// Package etcd tests node/k3s/etcd, symlinked here, against a real etcd, which the main module does not include.
+// Package etcd tests k3s/etcd, symlinked here, against a real etcd, which the main module does not include.
 package etcd
 
 import (

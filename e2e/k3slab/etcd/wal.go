@@ -1,1 +1,1 @@
-../../../node/k3s/etcd/wal.go
+../../../k3s/etcd/wal.go

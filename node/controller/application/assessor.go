@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/k3s/helm"
+	"github.com/muster-edge/muster/k3s/helm"
 )
 
 type verdict int

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/k3s/helm"
+	"github.com/muster-edge/muster/k3s/helm"
 )
 
 // workload returns a workload that is ready if all of its pods are.

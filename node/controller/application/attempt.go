@@ -10,7 +10,7 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/process"
-	"github.com/muster-edge/muster/node/k3s/helm"
+	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )

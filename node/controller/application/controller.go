@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/controller"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/helm"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"

@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/k3s/helm"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"

@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"

@@ -12,9 +12,9 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/connlimit"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/node/controller"
-	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles/rollout"
 )

@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/bundlestore"
-	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/image"

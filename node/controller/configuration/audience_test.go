@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/roles"
 )
 

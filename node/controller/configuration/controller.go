@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/tree"
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/internal/sanitize"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"

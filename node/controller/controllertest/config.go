@@ -3,8 +3,8 @@ package controllertest
 import (
 	"context"
 
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/trial"
 )
 
 // ConfigDir is a [trial.Node] that loads its configuration from a directory, and accepts every document.

@@ -1,6 +1,6 @@
 package controllertest
 
-import "github.com/muster-edge/muster/node/k3s"
+import "github.com/muster-edge/muster/k3s"
 
 // K3s is a K3s whose state the test sets.
 type K3s k3s.State

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/config/trial"
-	"github.com/muster-edge/muster/node/k3s/flags"
+	"github.com/muster-edge/muster/config/trial"
+	"github.com/muster-edge/muster/k3s/flags"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"

@@ -3,7 +3,7 @@ package failover
 import (
 	"time"
 
-	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/k3s/admin"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/k3s/admin"
 )
 
 func TestDecide_ChoosesNextStep(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/controller"
-	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/k3s/admin"
 )
 
 // maxReadGap limits how much of the time between two reads of a Lease counts as observed. During a longer gap this

@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/muster-edge/muster/node/k3s/kubeapi"
+	"github.com/muster-edge/muster/k3s/kubeapi"
 )
 
 // The only Site object that is used.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 	"github.com/muster-edge/muster/p2p/ledger/generations"

@@ -18,10 +18,10 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/wire"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/member"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/address"
 	"github.com/muster-edge/muster/roles"

@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/controller"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger"
 )

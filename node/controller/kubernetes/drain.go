@@ -8,8 +8,8 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/admin"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"

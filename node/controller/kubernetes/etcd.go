@@ -14,9 +14,9 @@ import (
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/controller"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 )
 

@@ -12,9 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/admin"
 	"github.com/muster-edge/muster/node/controller/controllertest"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/admin"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )

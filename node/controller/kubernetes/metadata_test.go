@@ -8,11 +8,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/k3s/flags"
+	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/node/controller/controllertest"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/admin"
-	"github.com/muster-edge/muster/node/k3s/flags"
-	"github.com/muster-edge/muster/node/k3s/upstream"
 	"github.com/muster-edge/muster/node/site"
 )
 

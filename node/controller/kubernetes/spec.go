@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/vpn"
 )

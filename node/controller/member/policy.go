@@ -3,8 +3,8 @@ package member
 import (
 	"encoding/json"
 
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/node/k3s"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"

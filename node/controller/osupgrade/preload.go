@@ -6,9 +6,9 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
-	"github.com/muster-edge/muster/node/k3s"
 	"github.com/muster-edge/muster/upgrade"
 )
 

@@ -19,8 +19,8 @@ import (
 
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/internal/process"
-	"github.com/muster-edge/muster/node/k3s/admin"
-	"github.com/muster-edge/muster/node/k3s/thirdmember"
+	"github.com/muster-edge/muster/k3s/admin"
+	"github.com/muster-edge/muster/k3s/thirdmember"
 	"github.com/muster-edge/muster/p2p/witness"
 )
 

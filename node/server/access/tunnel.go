@@ -10,7 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 
-	"github.com/muster-edge/muster/node/k3s/upstream"
+	"github.com/muster-edge/muster/k3s/upstream"
 	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/roles"
 )

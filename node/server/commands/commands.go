@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/failover"
 	"github.com/muster-edge/muster/node/controller/member"

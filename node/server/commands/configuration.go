@@ -15,8 +15,8 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
-	"github.com/muster-edge/muster/internal/config/trial"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/trial"
 	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"

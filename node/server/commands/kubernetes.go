@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/node/controller/merge"
-	"github.com/muster-edge/muster/node/k3s"
 )
 
 // Cluster is the Kubernetes operations that commands use. *admin.Cluster implements it.

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
-	"github.com/muster-edge/muster/node/k3s"
-	"github.com/muster-edge/muster/node/k3s/release"
-	"github.com/muster-edge/muster/node/k3s/snapshot"
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/release"
+	"github.com/muster-edge/muster/k3s/snapshot"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )

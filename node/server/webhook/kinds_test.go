@@ -12,7 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
 )
 
 // A kind that cannot be configured would never be sent, and a configurable kind that no code records would never

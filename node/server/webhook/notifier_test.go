@@ -24,7 +24,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/internal/config"
+	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/fetch"
 	"github.com/muster-edge/muster/internal/fetch/fetchtest"
 )

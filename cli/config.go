@@ -1,0 +1,361 @@
+package cli
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/cli/cmdutil"
+)
+
+// localConfig holds the configuration operations that run locally. They are nil on platforms that cannot run a node.
+var localConfig struct {
+	show  func(c *cobra.Command, files []string) error
+	check func(name string, text []byte) error
+}
+
+func newConfigCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "config",
+		Short: "Create, validate and roll out configuration",
+		Long: `Create and validate cloud-configs, and change the configuration of a running site.
+
+apply, status and undo act on the whole site; run them on a master or with
+--site. Add --node to act on a single node.`,
+		Example: `  muster config init --out site.yaml
+  muster --site berlin config show > site.yaml
+  muster --site berlin config apply site.yaml`,
+	}
+	parent.AddCommand(newConfigInitCommand(), newConfigApplyCommand(), newConfigShowCommand(),
+		queryCommand(&cobra.Command{
+			Use: "status", Args: cobra.NoArgs,
+			Short: "Show the site's configuration revision and each node's progress",
+		}, queryEndpoint(api.GetConfig), api.WriteConfiguration),
+		configChangeCommand(&cobra.Command{
+			Use: "undo", Args: cobra.NoArgs,
+			Short: "Roll back to the previous configuration",
+			Long: `Roll the site back to its previous configuration. As with apply, a canary node
+tests it before the other nodes apply it. With --node, only that node rolls back.`,
+		}, func(*cobra.Command, []string) (api.ConfigurationRequest, error) {
+			return api.ConfigurationRequest{Action: api.ConfigurationUndo}, nil
+		}),
+		newConfigResumeCommand())
+	return parent
+}
+
+func newConfigResumeCommand() *cobra.Command {
+	return cmdutil.AllowRemote(&cobra.Command{
+		Use: "resume", Args: cobra.NoArgs,
+		Short: "Resume site-wide configuration updates on a node",
+		Long: `A node whose configuration was edited locally, or applied with --node, ignores
+site-wide changes until you run this command on it, or with --site and --node.`,
+		Example: "  muster --site berlin --node kiosk-4 config resume",
+		RunE: func(c *cobra.Command, _ []string) error {
+			if site, node := cmdutil.Target(c); site != "" && node == "" {
+				return cmdutil.UsageError(errors.New("--node is required with --site"))
+			}
+			local, err := cmdutil.Call(c, api.GetStatus, nil)
+			if err != nil {
+				return err
+			}
+			req := api.ConfigurationRequest{Action: api.ConfigurationResume, Local: true}
+			if _, err := cmdutil.Call(c, api.ChangeConfig, req); err != nil {
+				return err
+			}
+			return cmdutil.Printf(c,
+				"%s is queued to apply the site's configuration. Run `muster config status` to see its progress.\n",
+				local.Hostname)
+		},
+	})
+}
+
+func newConfigShowCommand() *cobra.Command {
+	var files []string
+	var raw bool
+	c := cmdutil.AllowRemote(&cobra.Command{
+		Use: "show", Args: cobra.NoArgs,
+		Short: "Print the configuration of this machine or of the site",
+		Long: `Print this machine's effective configuration: all files merged, with the origin
+of each value and with secrets redacted.
+
+With --site or --raw, print the site's file as it was applied, so that you can
+edit and reapply it. It contains the site's secrets, except the token. Add
+--node for that node's file. Workers omit the settings that only masters need.`,
+		Example: `  muster config show
+  muster --site berlin config show > site.yaml`,
+	})
+	c.Flags().StringArrayVar(&files, "config", nil,
+		"read `FILE` instead of this machine's configuration, and do not fetch config_url; may be repeated")
+	c.Flags().BoolVar(&raw, "raw", false, "print the site's file as it was applied, including secrets")
+	c.MarkFlagsMutuallyExclusive("config", "raw")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		site, node := cmdutil.Target(c)
+		switch {
+		case files != nil && c.Flags().Changed("site"):
+			return cmdutil.UsageError(errors.New("--config and --site cannot be used together"))
+		case files == nil && (site != "" || raw):
+			printed, err := cmdutil.Call(c, api.GetConfigText, nil)
+			if err != nil {
+				return err
+			}
+			text := printed.Text
+			if node != "" {
+				text = printed.Local
+			}
+			_, err = io.WriteString(c.OutOrStdout(), text)
+			return err
+		case localConfig.show == nil:
+			return cmdutil.UsageError(errors.New("--site is required on this operating system"))
+		}
+		return localConfig.show(c, files)
+	}
+	return c
+}
+
+func newConfigApplyCommand() *cobra.Command {
+	c := configChangeCommand(&cobra.Command{
+		Use: "apply FILE", Args: cobra.ExactArgs(1), ValidArgsFunction: cmdutil.CompleteCloudConfigs,
+		Short: "Roll out a new configuration to the site",
+		Long: `Replace the site's configuration with FILE (- for standard input). The command
+first shows the diff and what each node must restart.
+
+One node, the canary, applies the configuration first. If it fails its health
+check, it rolls back and the other nodes are not changed. Otherwise they apply it
+one at a time. Offline nodes catch up later; locally edited nodes are skipped.
+Ctrl-C stops the command, not the rollout.
+
+Each node keeps its token and its own settings, such as hostname, role and disk.
+Workers do not receive the settings that only masters need. With --node, that
+node receives the whole file, which may set its hostname and role.
+
+With --sites, each site keeps its applications.values, unless FILE has that key.
+
+Exit codes: 0 every node applied it or reported why not, 1 a node rolled back,
+2 invalid file, 3 interrupted or site unreachable, 4 refused or declined.`,
+		Example: `  muster --site berlin config apply site.yaml --dry-run
+  muster --site berlin config apply site.yaml --first kiosk-7 --yes
+  muster --site berlin --node kiosk-7 config apply kiosk-7.yaml`,
+	}, applyRequest)
+	c.Flags().String("first", "", "`NODE` to use as the canary (default: a worker)")
+	c.Flags().String("signature", "",
+		"`PATH` of the signature or bundle from cosign sign-blob (default: FILE.sig, if it exists)")
+	c.Flags().String("worker-signature", "",
+		"`PATH` of the signature for the workers' part of the configuration (default: FILE.worker.sig, if it exists)")
+	cmdutil.Complete(c, "first", func(c *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
+		return completeNodes(c, nil, typed)
+	})
+	return c
+}
+
+// applyRequest returns the request for the arguments and flags of `config apply`.
+func applyRequest(c *cobra.Command, args []string) (req api.ConfigurationRequest, err error) {
+	flag := func(name string) string { return c.Flag(name).Value.String() }
+	req.Action, req.Canary = api.ConfigurationApply, flag("first")
+	req.KeepValues = cmdutil.HasSites(c)
+	req.ExpectedID, _ = c.Context().Value(previewedRevisionKey{}).(*string)
+	if _, node := cmdutil.Target(c); node != "" && req.Canary != "" {
+		return req, cmdutil.UsageError(errors.New("--first and --node cannot be used together"))
+	}
+	if req.Text, err = readSiteConfig(c, args[0]); err != nil {
+		return req, err
+	}
+	if req.Signature, err = readSignature(c, args[0], ".sig", flag("signature")); err != nil {
+		return req, err
+	}
+	req.WorkerSignature, err = readSignature(c, args[0], ".worker.sig", flag("worker-signature"))
+	return req, err
+}
+
+// readSiteConfig reads a site configuration, and validates it if this platform can. The site validates it too.
+func readSiteConfig(c *cobra.Command, name string) (string, error) {
+	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
+	if name == "-" {
+		name = "standard input"
+	}
+	switch {
+	case err != nil:
+		return "", cmdutil.UsageError(fmt.Errorf("read configuration: %w", err))
+	case len(text) > api.MaxRequestSize:
+		return "", cmdutil.UsageError(fmt.Errorf(
+			"%s is larger than %d KB; put large files into the image, or download them in a stage",
+			name, api.MaxRequestSize>>10))
+	case localConfig.check != nil:
+		err = localConfig.check(name, text)
+	}
+	return string(text), err
+}
+
+// readSignature returns the signature of a configuration, "" if there is none.
+func readSignature(c *cobra.Command, of, suffix, name string) (string, error) {
+	required := name != ""
+	if !required {
+		if of == "-" {
+			return "", nil
+		}
+		name = of + suffix
+	}
+	text, err := cmdutil.ReadInput(c, name, api.MaxRequestSize)
+	if errors.Is(err, fs.ErrNotExist) && !required {
+		return "", nil
+	}
+	if err != nil {
+		return "", cmdutil.UsageError(fmt.Errorf("read signature: %w", err))
+	}
+	return string(bytes.TrimSpace(text)), nil
+}
+
+// configChangeCommand makes c change a configuration: it shows the plan, asks for confirmation, applies the change and
+// waits.
+func configChangeCommand(
+	c *cobra.Command, buildRequest func(*cobra.Command, []string) (api.ConfigurationRequest, error),
+) *cobra.Command {
+	output := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
+	confirm := cmdutil.AddConfirmFlags(c)
+	c.RunE = func(c *cobra.Command, args []string) error {
+		req, err := buildRequest(c, args)
+		if err != nil {
+			return err
+		}
+		if _, node := cmdutil.Target(c); node != "" {
+			req.Local = true
+		}
+		cmdutil.RequireMaster(c)
+		current, err := cmdutil.Call(c, api.GetConfig, nil)
+		if err != nil {
+			return err
+		}
+		req.DryRun = true
+		plan, err := cmdutil.Call(c, api.ChangeConfig, req)
+		if err != nil {
+			return err
+		}
+		if confirm.DryRun() {
+			return cmdutil.Print(c, *output, plan, api.WriteConfigurationPlan)
+		}
+		if req.Action == api.ConfigurationApply && plan.Diff == "" && current.State != api.ConfigurationHalted {
+			return reportUnchanged(c, current, req.Local, *output)
+		}
+		if err := api.WriteConfigurationPlan(c.ErrOrStderr(), plan); err != nil {
+			return err
+		}
+		if proceed, err := confirm.Ask(c); !proceed {
+			return err
+		}
+		req.DryRun = false
+		if !req.Local && req.ExpectedID == nil {
+			req.ExpectedID = new(current.ID())
+		}
+		if plan, err = cmdutil.Call(c, api.ChangeConfig, req); err != nil {
+			return err
+		}
+		return watchConfig(c, plan.ID, req.Local, *output)
+	}
+	return c
+}
+
+// reportUnchanged finishes a command that has nothing to change. It waits for a rollout that is still in progress, so
+// that a rerun of a pipeline has the same outcome as the first run.
+func reportUnchanged(c *cobra.Command, current api.Configuration, local bool, output cmdutil.Format) error {
+	switch {
+	case current.State == api.ConfigurationProgressing && !local:
+		return watchConfig(c, current.ID(), false, output)
+	case output.IsStructured():
+		return output.Encode(c.OutOrStdout(), current)
+	}
+	return cmdutil.Println(c, "The configuration is unchanged.")
+}
+
+// watchConfig shows the rollout of a revision until every machine has applied it or reported why not. With local, it
+// watches only the target machine.
+func watchConfig(c *cobra.Command, id string, local bool, output cmdutil.Format) error {
+	w := watcher[api.Configuration]{
+		subject: "the configuration change", hint: "Run `muster config status` to see its progress",
+		endpoint: api.GetConfig, print: printConfigProgress,
+		isDone: func(current api.Configuration) bool {
+			return (current.ID() == id && current.IsFinished()) || isSuperseded(current, id)
+		},
+	}
+	if local {
+		status, err := cmdutil.Call(c, api.GetStatus, nil)
+		if err != nil {
+			return err
+		}
+		return watchMachine(c, w, status.ID, id, output)
+	}
+	current, err := w.watch(c)
+	if err == nil && (output.IsStructured() || current.State != api.ConfigurationHalted) { // otherwise the error has all the details
+		err = cmdutil.Print(c, output, current, api.WriteConfiguration)
+	}
+	switch {
+	case err != nil:
+		return err
+	case isSuperseded(current, id):
+		return fmt.Errorf("this change was superseded by %s", api.DescribeRevision(*current.Revision))
+	case current.State == api.ConfigurationHalted:
+		return errors.New(current.Conditions.Paragraph())
+	}
+	return nil
+}
+
+// isSuperseded reports whether the site has a later revision than id. It compares revision numbers, because a different
+// ID may only mean that the responding node lags behind.
+func isSuperseded(current api.Configuration, id string) bool {
+	before, _, _ := strings.Cut(id, "-")
+	number, err := strconv.ParseUint(before, 10, 64)
+	return err == nil && current.Revision != nil && current.Revision.Number > number
+}
+
+// watchMachine is watchConfig for a single machine.
+func watchMachine(c *cobra.Command, w watcher[api.Configuration], machine, id string, output cmdutil.Format) error {
+	machineStatus := func(current api.Configuration) (m api.ConfigurationMachine) {
+		if i := slices.IndexFunc(current.Machines, func(m api.ConfigurationMachine) bool { return m.ID == machine }); i >= 0 {
+			m = current.Machines[i]
+		}
+		if m.Step != api.ConfigurationTesting && m.Current != id && m.Rejected != id { // the status still refers to the previous configuration
+			m.Step, m.Conditions = api.ConfigurationWaiting, nil
+		}
+		return m
+	}
+	w.print = func(out io.Writer, current api.Configuration, printed map[string]string) error {
+		return printChange(out, printed, machine, machineStatus(current).Describe())
+	}
+	w.isDone = func(current api.Configuration) bool {
+		m := machineStatus(current)
+		return m.Step != api.ConfigurationTesting && m.Step != api.ConfigurationWaiting
+	}
+	current, err := w.watch(c)
+	m := machineStatus(current)
+	switch {
+	case err != nil:
+		return err
+	case m.Current != id:
+		return fmt.Errorf("%s rolled back to its previous configuration: %s", m.Hostname, m.Conditions.Paragraph())
+	case output.IsStructured():
+		return output.Encode(c.OutOrStdout(), m)
+	}
+	applied := "the configuration"
+	if slices.ContainsFunc(m.Conditions, func(r condition.Report) bool { return r.Code != condition.ConfigOverridden }) {
+		applied = "only a part of the configuration"
+	}
+	return cmdutil.Printf(c,
+		"%s applied %s. It ignores site-wide changes until you run `muster config resume`.\n", m.Hostname, applied)
+}
+
+func printConfigProgress(w io.Writer, current api.Configuration, printed map[string]string) (err error) {
+	for _, m := range current.Machines {
+		err = errors.Join(err, printChange(w, printed, m.ID, m.Describe()))
+	}
+	if current.State == api.ConfigurationProgressing && len(current.Conditions) > 0 {
+		err = errors.Join(err, printChange(w, printed, "application", current.Conditions.Paragraph()))
+	}
+	return err
+}

@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/cli/clitest"
+)
+
+const otherConfig = "#cloud-config\nk3s:\n  enabled: true\n"
+
+func TestConfigApply_ShowsPlanConfirmsAndWaits(t *testing.T) {
+	s := &clitest.FakeSite{Text: "#cloud-config\n"}
+	at := clitest.ServeFakeSite(t, s)
+	file := clitest.WriteConfig(t, otherConfig)
+	require.NoError(t, os.WriteFile(file+".sig", []byte("MEUC\n"), 0o600))
+
+	r := clitest.Run(t, "", append(at, "config", "apply", "--dry-run", file)...)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.Contains(t, r.Stdout, "+#cloud-config")
+	require.Contains(t, r.Stdout, "kiosk-1: K3s restarts\nkiosk-2: unreachable: "+condition.ConfigDeferred.New().String()+"\n")
+
+	r = clitest.Run(t, "", append(at, "config", "apply", file)...)
+	require.Equal(t, api.ExitUsage, r.Code, "without a terminal, --yes is required")
+	require.Contains(t, r.Stderr, "--yes")
+	clitest.FakeTerminal(t)
+	r = clitest.Run(t, "no\n", append(at, "config", "apply", file)...)
+	require.Equal(t, api.ExitRefused, r.Code)
+	require.Contains(t, r.Stderr, "nothing was changed")
+	require.Empty(t, s.Requests)
+
+	s.Steps = []api.ConfigurationStep{api.ConfigurationTesting, api.ConfigurationApplied}
+	r = clitest.Run(t, "yes\n", append(at, "config", "apply", "--first", "kiosk-1", file)...)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.Contains(t, r.Stderr, "kiosk-1: testing\n")
+	require.Contains(t, r.Stderr, "kiosk-1: applied\n")
+	require.Contains(t, r.Stdout, "revision 7 (anna")
+	none := ""
+	require.Equal(t, []api.ConfigurationRequest{{
+		Action: api.ConfigurationApply, Text: otherConfig, Signature: "MEUC", Canary: "kiosk-1", ExpectedID: &none,
+	}}, s.Requests)
+
+	r = clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-")...)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.Equal(t, "The configuration is unchanged.\n", r.Stdout)
+	require.Len(t, s.Requests, 1, "apply is idempotent")
+	r = clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-o", "json", "-")...)
+	require.True(t, json.Valid([]byte(r.Stdout)))
+}
+
+func TestConfigApply_ExitsWithOneAfterRollback(t *testing.T) {
+	s := &clitest.FakeSite{Text: "#cloud-config\n"}
+	at := clitest.ServeFakeSite(t, s)
+	s.Steps = []api.ConfigurationStep{api.ConfigurationRejected}
+	r := clitest.Run(t, otherConfig, append(at, "config", "apply", "--yes", "-")...)
+	require.Equal(t, api.ExitFailed, r.Code)
+	require.Contains(t, r.Stderr, "muster: "+condition.ConfigHalted.New("node", "kiosk-1").Report(nil).Message+" "+
+		condition.ConfigLostAllMasters.New().String())
+
+	s.Steps = []api.ConfigurationStep{api.ConfigurationApplied}
+	r = clitest.Run(t, "", append(at, "config", "undo", "--yes")...)
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	require.Equal(t, "7-777777777777", *s.Requests[1].ExpectedID, "the request replaces the revision that was shown")
+}
+
+func TestConfigApply_RejectsInvalidConfigLocally(t *testing.T) {
+	s := &clitest.FakeSite{}
+	at := clitest.ServeFakeSite(t, s)
+	for text, want := range map[string]string{
+		"#cloud-config\np2p:\n  network_tokn: x\n":                    "network_token",
+		"#cloud-config\n" + strings.Repeat("# more\n", 10_000):        "is larger than 64 kb",
+		"#cloud-config\np2p:\n  network_token: redacted\n":            "token",
+		"#cloud-config\nusers: [{name: ops, ssh_authorized_keys: }\n": "yaml",
+	} {
+		r := clitest.Run(t, text, append(at, "config", "apply", "--yes", "-")...)
+		require.Equal(t, api.ExitUsage, r.Code, r.Stderr)
+		require.Contains(t, strings.ToLower(r.Stderr), want)
+	}
+	r := clitest.Run(t, "", append(at, "config", "apply", "--yes", "--signature", "/nowhere", clitest.WriteConfig(t, otherConfig))...)
+	require.Equal(t, api.ExitUsage, r.Code)
+	require.Empty(t, s.Requests)
+}
+
+func TestConfigCommands_ShowStatusAndResume(t *testing.T) {
+	s := &clitest.FakeSite{Text: otherConfig}
+	at := clitest.ServeFakeSite(t, s)
+	require.Equal(t, otherConfig, clitest.Run(t, "", append(at, "config", "show", "--raw")...).Stdout)
+	require.Contains(t, clitest.Run(t, "", append(at, "config", "show", "--config", clitest.WriteConfig(t, otherConfig))...).Stdout, "enabled: true # ")
+	require.Contains(t, clitest.Run(t, "", append(at, "config", "status")...).Stdout, "No site-wide configuration is set")
+	r := clitest.Run(t, "", append(at, "config", "resume")...)
+	require.Contains(t, r.Stdout, "kiosk-1 is queued to apply the site's configuration")
+	require.Equal(t, []api.ConfigurationRequest{{Action: api.ConfigurationResume, Local: true}}, s.Requests)
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "config", "resume").Stderr, "--node is required")
+}
+
+func TestConfigInit_WritesValidConfigWithNewToken(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "site.yaml")
+	require.Equal(t, api.ExitOK, clitest.Run(t, "", "config", "init", "--out", file).Code)
+	written, err := os.ReadFile(file)
+	require.NoError(t, err)
+	info, err := os.Stat(file)
+	require.NoError(t, err)
+	require.Equal(t, os.FileMode(0o600), info.Mode())
+
+	printed := clitest.Run(t, "", "config", "init").Stdout
+	require.NotEqual(t, string(written), printed, "each run generates a new token")
+	for _, text := range []string{string(written), printed} {
+		r := clitest.Run(t, text, "config", "validate", "-")
+		require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	}
+
+	require.Equal(t, api.ExitRefused, clitest.Run(t, "", "config", "init", "--out", file).Code)
+	after, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.Equal(t, written, after)
+}

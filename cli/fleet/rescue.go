@@ -1,0 +1,56 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/sanitize"
+)
+
+// maxRescues limits the machines in rescue mode that are called for one site.
+const maxRescues = 16
+
+// RescueRow is a node in rescue mode.
+type RescueRow struct {
+	ID       string `json:"id"`
+	Hostname string `json:"hostname"`
+	api.Rescue
+	// Source is the address from which the machine connects, according to the relay.
+	Source netip.Addr `json:"source,omitzero"`
+}
+
+// withRescues adds the machines in rescue mode to a row. A relay's word is not enough, so each one must respond.
+func (t *Table) withRescues(ctx context.Context, row Row, site api.Site, listed []remote.Rescue) Row {
+	found := make([]RescueRow, min(len(listed), maxRescues))
+	var calls sync.WaitGroup
+	for i := range found {
+		calls.Go(func() {
+			r := listed[i]
+			if status, err := t.config.RescueStatus(ctx, site, r); err == nil {
+				status.State = api.RescueState(fmt.Sprintf("%.32s", sanitize.Line(string(status.State))))
+				status.Reason = fmt.Sprintf("%.400s", sanitize.Line(status.Reason))
+				found[i] = RescueRow{ID: r.Member.ID, Hostname: r.Member.Hostname, Rescue: status, Source: r.Source}
+			}
+		})
+	}
+	calls.Wait()
+	row.Rescues = slices.DeleteFunc(found, func(r RescueRow) bool { return r.ID == "" })
+	if len(row.Rescues) == 0 || row.State == StateConflict {
+		return row
+	}
+	var reasons []string
+	for _, r := range row.Rescues {
+		reasons = append(reasons, r.Hostname+": "+r.Reason)
+	}
+	if row.State != StateOffline { // a compromised worker must not hide the site's own problem
+		reasons = append(reasons, row.Reason)
+	}
+	row.State, row.Reason = StateRescue, strings.TrimSpace(strings.Join(reasons, " "))
+	return row
+}

@@ -1,0 +1,259 @@
+package fleet
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/durable"
+	"github.com/muster-edge/muster/internal/process"
+)
+
+const (
+	// MaxAge is the age at which a response is renewed even if the relays report no change.
+	MaxAge = time.Hour
+	// listInterval is how often a [Monitor] asks the relays.
+	listInterval = 15 * time.Second
+
+	// A site that no relay lists is dialled only briefly: it may be on this LAN, or refuse the user's key.
+	dialTimeout, absentDialTimeout = 25 * time.Second, 3 * time.Second
+)
+
+// Table holds the last known state of each site. It is safe for concurrent use.
+type Table struct {
+	config remote.Config
+
+	mu      sync.Mutex
+	entries map[string]entry // by name
+}
+
+// entry is a row with what the relays reported when it was checked.
+type entry struct {
+	Row
+	// Presence lists the site's machines at the relays, each with its counter.
+	Presence string `json:"presence"`
+}
+
+// OpenTable returns a table with the rows that earlier commands have cached.
+func OpenTable(cfg remote.Config) *Table {
+	t := &Table{config: cfg}
+	if text, err := os.ReadFile(t.cachePath()); err != nil || json.Unmarshal(text, &t.entries) != nil || t.entries == nil {
+		t.entries = map[string]entry{}
+	}
+	return t
+}
+
+// cachePath depends on the directory of the site files, because two fleets may use the same names.
+func (t *Table) cachePath() string {
+	dir, _ := filepath.Abs(t.config.SitesDir()) // on failure, fleets share a cache
+	sum := sha256.Sum256([]byte(dir))
+	return filepath.Join(t.config.Dir, fmt.Sprintf("sites-cache-%x.json", sum[:4]))
+}
+
+// Rows returns the last known state of each of the sites, in the same order.
+func (t *Table) Rows(sites []api.Site) []Row {
+	rows := make([]Row, len(sites))
+	for i, site := range sites {
+		rows[i] = t.entry(site).Row
+	}
+	return rows
+}
+
+func (t *Table) entry(site api.Site) entry {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e, cached := t.entries[site.Name]
+	if !cached {
+		e.State, e.Reason = StateUnknown, "The site has not been checked yet."
+	}
+	e.Name, e.Labels = site.Name, site.Labels
+	return e
+}
+
+// RefreshOptions limit the calls of [Table.Refresh].
+type RefreshOptions struct {
+	// OnlyChanged skips the sites that responded within [MaxAge], if the relays report no change since.
+	OnlyChanged bool
+	// MinAge skips the sites that were checked more recently, unless they have joined or left the relays.
+	MinAge time.Duration
+	// Progress is called after each site. It may be nil.
+	Progress func(done, total int)
+}
+
+// Refresh calls the sites and caches their rows. It pins those that respond for the first time.
+func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptions) error {
+	presence, err := t.config.Presence(ctx, sites...)
+	if err != nil {
+		return err
+	}
+	done, changed := 0, false
+	ForEach(ctx, sites, func(site api.Site) {
+		e := t.entry(site)
+		machines, _ := presence.Machines(site)
+		present := ""
+		for _, m := range machines {
+			present += fmt.Sprintf("%s:%d ", m.ID, m.Counter)
+		}
+		rescues := presence.Rescues(site)
+		for _, r := range rescues {
+			present += r.ID.String() + " "
+		}
+		due := e.isDue(present, opts)
+		if due {
+			e = entry{t.withRescues(ctx, t.check(ctx, site, presence, e.Row), site, rescues), present}
+		}
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if due && ctx.Err() == nil { // an interrupted call says nothing about the site
+			t.entries[site.Name], changed = e, true
+		}
+		if done++; opts.Progress != nil {
+			opts.Progress(done, len(sites))
+		}
+	})
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if changed {
+		_ = durable.WriteJSON(t.cachePath(), t.entries) // the table works without a cache
+	}
+	return ctx.Err()
+}
+
+func (e entry) isDue(present string, opts RefreshOptions) bool {
+	age := time.Since(e.CheckedAt)
+	if age < 0 || age >= MaxAge || (present == "") != (e.Presence == "") {
+		return true
+	}
+	isSettled := e.IsUp() && e.State != StateConflict
+	isUnchanged := present != "" && present == e.Presence && isSettled
+	return age >= opts.MinAge && (!opts.OnlyChanged || !isUnchanged)
+}
+
+// check returns the row that follows last.
+func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presence, last Row) Row {
+	row := last
+	row.CheckedAt = time.Now().UTC()
+	machines, relayResponds := presence.Machines(site)
+	timeout := dialTimeout
+	if len(site.Relays) > 0 && len(machines) == 0 {
+		timeout = absentDialTimeout
+	}
+	summary, err := t.query(ctx, site, presence, timeout)
+	if errors.Is(err, api.ErrNoAgent) && len(machines) > 0 { // the many concurrent calls may have delayed this one
+		summary, err = t.query(ctx, site, presence, timeout)
+	}
+	if summary = bounded(summary); summary.Nodes > 0 {
+		row.Summary, row.SeenAt = summary, row.CheckedAt
+	}
+	row.Reason = ""
+	if len(summary.Conditions) > 0 {
+		first := summary.Conditions[0]
+		first.Remedy = ""
+		row.Reason = first.String()
+	}
+	switch exit, _ := errors.AsType[*api.ExitError](err); {
+	case errors.Is(err, errForming):
+		row.State, row.Summary.Site = StateForming, ""
+	case err == nil && summary.Healthy && summary.IsMaster:
+		row.State = StateHealthy
+	case err == nil && summary.IsMaster:
+		row.State = StateDegraded
+	case err == nil:
+		row.State, row.Reason = StateDegraded, "Only a worker responds. "+row.Reason
+	case errors.Is(err, remote.ErrConflict):
+		row.State, row.Reason = StateConflict, err.Error()
+	case exit != nil && exit.Code == api.ExitRefused:
+		row.State, row.Reason = StateRefused, "The site or its relay does not accept this machine's key."
+	case !errors.Is(err, api.ErrNoAgent):
+		row.State, row.Reason = StateError, Shorten(err.Error())
+	case len(site.Relays) > 0 && !relayResponds:
+		row.State, row.Reason = StateUnknown, "None of the site's relays responds."
+	case site.ID == "":
+		row.State, row.Reason = StateNew, "No machine with the site's token responds to this key."
+	case len(machines) > 0:
+		row.State, row.Reason = StateOffline, "A relay lists the site, but the site does not respond."
+	default:
+		row.State, row.Reason = StateOffline, "No node responds, directly or through a relay."
+	}
+	return row
+}
+
+var errForming = errors.New("the site has no master yet")
+
+// query returns a site's summary. With [errForming] or [remote.ErrConflict], the summary may be set too.
+func (t *Table) query(
+	ctx context.Context, site api.Site, presence remote.Presence, timeout time.Duration,
+) (api.Summary, error) {
+	if site.ID == "" {
+		_, claims, err := t.config.FirstContact(ctx, site, presence)
+		switch {
+		case err == nil:
+			return claims[slices.IndexFunc(claims, remote.Claim.IsFromMaster)].Summary, nil
+		case errors.Is(err, api.ErrNoAgent) && len(claims) > 0:
+			return claims[0].Summary, errForming
+		}
+		return api.Summary{}, err
+	}
+	summary, err := t.config.Summary(ctx, site.Name, timeout)
+	if updated, err := t.config.Site(site.Name); err == nil { // a master may have reported new members
+		site = updated
+	}
+	// While a pinned master responds, only another site is a conflict. Otherwise the ID proves nothing: it is public.
+	for _, claim := range t.config.Claims(ctx, site, presence) {
+		if claim.IsFromMaster() && (claim.File.ID != site.ID || !summary.IsMaster) {
+			return summary, remote.ConflictError(site.Name)
+		}
+	}
+	return summary, err
+}
+
+// Monitor keeps a table up to date for the sites that a selector selects.
+type Monitor struct {
+	Table    *Table
+	Selector string
+	// MinAge is the minimum time between two calls to one site.
+	MinAge time.Duration
+
+	mu    sync.Mutex
+	sites []api.Site
+	err   error
+}
+
+// Run reads the site files and asks the relays again and again, until ctx is done.
+func (m *Monitor) Run(ctx context.Context) {
+	for {
+		sites, err := Select(m.Table.config, m.Selector)
+		m.mu.Lock()
+		if m.err = err; err == nil { // a file may be in the middle of a merge
+			m.sites = sites
+		}
+		sites = m.sites
+		m.mu.Unlock()
+		if err := m.Table.Refresh(ctx, sites, RefreshOptions{OnlyChanged: true, MinAge: m.MinAge}); err != nil {
+			m.mu.Lock()
+			m.err = err
+			m.mu.Unlock()
+		}
+		if process.Sleep(ctx, listInterval) != nil {
+			return
+		}
+	}
+}
+
+// Rows returns the current rows, problems first. The error says why they may be incomplete or out of date.
+func (m *Monitor) Rows() ([]Row, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	rows := m.Table.Rows(m.sites)
+	Sort(rows)
+	return rows, m.err
+}

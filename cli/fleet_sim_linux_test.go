@@ -1,0 +1,207 @@
+package cli
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/node/server/access"
+	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/p2p/relay"
+	"github.com/muster-edge/muster/p2p/relay/relaytest"
+	"github.com/muster-edge/muster/p2p/token"
+	"github.com/muster-edge/muster/p2p/witness"
+	"github.com/muster-edge/muster/roles"
+)
+
+// simFleet is a laptop with site files and a real relay. Its machines have real hosts, and fake API handlers.
+type simFleet struct {
+	t       testing.TB
+	relay   *relaytest.Relay
+	laptop  remote.Config
+	key     *identity.Identity
+	factory string
+	base    string
+}
+
+func newSimFleet(t testing.TB, sites int) *simFleet {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	t.Setenv(remote.SitesEnv, t.TempDir())
+	f := &simFleet{t: t, relay: relaytest.Start(t), factory: t.TempDir()}
+	var err error
+	f.laptop, err = remote.DefaultConfig()
+	require.NoError(t, err)
+	f.key, err = f.laptop.Key()
+	require.NoError(t, err)
+	f.base = fmt.Sprintf("#cloud-config\np2p:\n  relays: [%s]\n  users: [{name: anna, role: admin, key: %s}]\n",
+		f.relay.Spec.String(), f.key.ID())
+	csv := "name,ring\n"
+	for i := range sites {
+		csv += fmt.Sprintf("%s,%d\n", simName(i), i%2)
+	}
+	f.require(api.ExitOK, csv, "sites", "add", "-", "--config", f.file(f.base), "--out", f.factory)
+	return f
+}
+
+func simName(i int) string { return fmt.Sprintf("shop-%04d", i) }
+
+func (f *simFleet) file(text string) string {
+	name := filepath.Join(f.t.TempDir(), "base.yaml")
+	require.NoError(f.t, os.WriteFile(name, []byte(text), 0o600))
+	return name
+}
+
+// require runs a command, and checks its exit code.
+func (f *simFleet) require(code int, stdin string, args ...string) clitest.Result {
+	f.t.Helper()
+	var stdout, stderr strings.Builder
+	got := clitest.RunWithStreams(f.t.Context(), strings.NewReader(stdin), &stdout, &stderr, args...)
+	require.Equal(f.t, code, got, "%v\n%s%s", args, &stdout, &stderr)
+	return clitest.Result{Code: got, Stdout: stdout.String(), Stderr: stderr.String()}
+}
+
+func (f *simFleet) token(site int) token.Token {
+	text, err := os.ReadFile(filepath.Join(f.factory, simName(site)+".yaml"))
+	require.NoError(f.t, err)
+	parsed, err := token.Parse(regexp.MustCompile(`muster1-\w+`).FindString(string(text)))
+	require.NoError(f.t, err)
+	return parsed
+}
+
+// startAll starts a machine for each of the first n sites, and waits until they are registered.
+func (f *simFleet) startAll(n int) (machines []*simMachine) {
+	for i := range n {
+		machines = append(machines, f.start(i, i))
+	}
+	f.waitForMachines(n)
+	return machines
+}
+
+// waitForMachines waits until the relay lists exactly n machines.
+func (f *simFleet) waitForMachines(n int) {
+	require.Eventually(f.t, func() bool {
+		listed, err := relay.Client{Key: f.key}.List(f.t.Context(), f.relay.Spec.Public())
+		return err == nil && len(listed) == n
+	}, 5*time.Minute, 20*time.Millisecond)
+}
+
+// simMachine is the only master of a site.
+type simMachine struct {
+	id       string
+	listener *relay.Listener
+	tag      string
+
+	mu               sync.Mutex
+	site             string
+	config, previous string
+	isBroken         bool // rejects every configuration
+	keptValues       bool
+	revision         uint64
+	rotations        []string
+	// before is called before each request is served, without holding mu. It may be nil.
+	before   func(*http.Request)
+	requests []string
+}
+
+func (*simMachine) LookupUser(roles.NodeID) (roles.User, bool) {
+	return roles.User{Name: "anna", Level: roles.LevelAdmin}, true
+}
+
+// start starts a machine that has the token of site own, and uses the tag of site claimed.
+func (f *simFleet) start(own, claimed int) *simMachine {
+	dir, log, secret := f.t.TempDir(), slog.New(slog.DiscardHandler), f.token(own)
+	key, _, err := identity.Open(dir, identity.Hardware{ID: "env:test"})
+	require.NoError(f.t, err)
+	m := &simMachine{id: key.ID().String(), site: rand.Text(), config: f.base, tag: f.token(claimed).SiteKey().Tag()}
+	m.listener = relay.NewListener(relay.Client{Key: key}, []witness.Spec{f.relay.Spec}, nil)
+	host, err := p2p.NewHost(p2p.HostConfig{
+		Identity: key, RelayListener: m.listener,
+		MembershipStatus: func(peer.ID) identity.MembershipStatus { return identity.StatusUser },
+	})
+	require.NoError(f.t, err)
+	mux := http.NewServeMux()
+	for _, h := range m.handlers(secret) {
+		mux.Handle(h.Route, h.Handler)
+	}
+	routes := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var before func(*http.Request)
+		if m.with(func() { before = m.before }); before != nil {
+			before(r)
+		}
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.requests = append(m.requests, r.Method+" "+r.URL.Path)
+		mux.ServeHTTP(w, r)
+	})
+	server := access.Serve(host, &access.Authorizer{Users: m, Routes: routes, Log: access.NewAuditLog(dir, log)}, log)
+	f.t.Cleanup(func() { require.NoError(f.t, errors.Join(server.Close(), host.Close())) })
+	f.register(m, 0)
+	return m
+}
+
+func (f *simFleet) register(m *simMachine, counter uint64) {
+	m.listener.Register(relay.Registration{Callers: []peer.ID{f.key.ID()}, Tag: m.tag, Counter: counter})
+}
+
+// with calls do while no request is being served.
+func (m *simMachine) with(do func()) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	do()
+}
+
+func (m *simMachine) handlers(secret token.Token) []api.Handler {
+	revision := func() *roles.Revision { return &roles.Revision{Number: m.revision + 1, Digest: "0123456789ab"} }
+	return []api.Handler{
+		api.Handle(api.GetSummary, func(context.Context, api.Empty) (api.Summary, error) {
+			return api.Summary{
+				Site: m.site, Proof: secret.ProveSite(m.id, m.site), IsMaster: true, Healthy: true, Quorum: true,
+				Nodes: 1, Ready: 1, Versions: map[string]int{"v8": 1}, Config: "4f1c09aa",
+			}, nil
+		}),
+		api.Handle(api.GetSite, func(context.Context, api.Empty) (api.Site, error) {
+			members := []api.SiteMember{{ID: m.id, Hostname: "box", Master: true}}
+			return api.Site{Version: api.SiteVersion, ID: m.site, Members: members}, nil
+		}),
+		api.Handle(api.GetConfig, func(context.Context, api.Empty) (api.Configuration, error) {
+			return api.Configuration{State: api.ConfigurationDone, Revision: revision()}, nil
+		}),
+		api.Handle(api.ChangeConfig, func(_ context.Context, req api.ConfigurationRequest) (api.ConfigurationPlan, error) {
+			plan := api.ConfigurationPlan{ID: revision().ID(), Diff: "+new", Baseline: m.config}
+			switch {
+			case req.ExpectedID != nil && *req.ExpectedID != plan.ID:
+				return plan, api.ErrRefused
+			case req.Text == m.config:
+				plan.Diff, plan.Baseline = "", m.previous
+			case req.DryRun:
+			case m.isBroken:
+				return plan, errors.New("broken")
+			default:
+				m.config, m.previous, m.keptValues = req.Text, m.config, req.KeepValues
+			}
+			return plan, nil
+		}),
+		api.Handle(api.GetPolicy, func(context.Context, api.Empty) (roles.Policy, error) { return roles.Policy{}, nil }),
+		api.Handle(api.RotateTokenOnce, func(_ context.Context, name string) (bool, error) {
+			m.rotations = append(m.rotations, name)
+			return true, nil
+		}),
+	}
+}

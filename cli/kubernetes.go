@@ -1,0 +1,146 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/remote"
+)
+
+func newKubeconfigCommand() *cobra.Command {
+	return cmdutil.AllowFlags(&cobra.Command{
+		Use: "kubeconfig", Args: cobra.NoArgs,
+		Short: "Print a kubeconfig for the site",
+		Long: `Print a kubeconfig for the site's Kubernetes cluster.
+
+On a master, this is the admin kubeconfig; a worker refuses with exit code 4. It
+points to the site's virtual IP if there is one, and otherwise to this master's
+address. Only nodes can reach a mesh address.
+
+With --site, kubectl connects through Muster with your user's role: a viewer can
+read, an operator can also delete and scale, and an admin has full access.`,
+		Example: `  (umask 077 && muster kubeconfig > site.kubeconfig)
+  muster --site berlin kubeconfig > ~/.kube/berlin
+  kubectl --kubeconfig ~/.kube/berlin get pods -A`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			text, err := kubeconfig(c)
+			if err != nil {
+				return err
+			}
+			_, err = io.WriteString(c.OutOrStdout(), text)
+			return err
+		},
+	}, cmdutil.SiteFlag, cmdutil.RunDirFlag)
+}
+
+// kubeconfig returns the kubeconfig of the local master or, with --site, a kubeconfig with which this machine can reach
+// that site.
+func kubeconfig(c *cobra.Command) (string, error) {
+	site, _ := cmdutil.Target(c)
+	if site == "" {
+		return cmdutil.Call(c, api.GetKubeconfig, nil)
+	}
+	clientConfig, err := remote.DefaultConfig()
+	if err != nil {
+		return "", err
+	}
+	executable, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	return clientConfig.Kubeconfig(c.Context(), site, executable, "--site", site, credentialCommand)
+}
+
+// Hidden commands that kubectl starts, directly or indirectly.
+const (
+	credentialCommand = "kubernetes-credential"
+	forwardCommand    = "kubernetes-forward"
+)
+
+// newCredentialCommand returns kubectl's exec credential plugin. It also starts the port forwarder, which kubectl
+// connects to afterwards.
+func newCredentialCommand() *cobra.Command {
+	return cmdutil.AllowFlags(&cobra.Command{
+		Use: credentialCommand, Args: cobra.NoArgs, Hidden: true,
+		Short: "Print an exec credential for kubectl",
+		RunE: func(c *cobra.Command, _ []string) error {
+			site, _ := cmdutil.Target(c)
+			clientConfig, err := remote.DefaultConfig()
+			if err != nil {
+				return err
+			}
+			credential, err := clientConfig.Credential(c.Context(), site)
+			if err != nil {
+				return err
+			}
+			if conn, err := net.Dial("tcp", credential.Address()); err == nil {
+				_ = conn.Close() // the forwarder is running
+			} else if err := startForward(c.Context(), site); err != nil {
+				conn, dialErr := net.Dial("tcp", credential.Address())
+				if dialErr != nil {
+					return err
+				}
+				_ = conn.Close() // another kubectl started it first
+			}
+			return api.WriteJSON(c.OutOrStdout(), map[string]any{
+				"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
+				"status": map[string]any{
+					"expirationTimestamp":   credential.Expires.UTC().Format(time.RFC3339),
+					"clientCertificateData": credential.Certificate.Certificate, "clientKeyData": credential.Key,
+				},
+			})
+		},
+	}, cmdutil.SiteFlag)
+}
+
+// startForward starts the forwarder as a detached process, which outlives kubectl and serves later calls.
+func startForward(ctx context.Context, site string) error {
+	executable, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	forward := exec.Command(executable, "--site", site, forwardCommand)
+	forward.SysProcAttr = detached()
+	stdout, err := forward.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := forward.Start(); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = forward.Process.Kill() })()
+	problem, err := io.ReadAll(stdout) // the forwarder closes stdout once it is listening
+	if len(problem) > 0 {
+		err = errors.New(string(problem))
+	}
+	return cmp.Or(err, ctx.Err())
+}
+
+func newForwardCommand() *cobra.Command {
+	return cmdutil.AllowFlags(&cobra.Command{
+		Use: forwardCommand, Args: cobra.NoArgs, Hidden: true,
+		Short: "Forward kubectl's connections to a site",
+		RunE: func(c *cobra.Command, _ []string) error {
+			site, _ := cmdutil.Target(c)
+			clientConfig, err := remote.DefaultConfig()
+			if err != nil {
+				return err
+			}
+			if err = clientConfig.Forward(c.Context(), site, func() { _ = os.Stdout.Close() }); err != nil {
+				fmt.Fprint(os.Stdout, err) // read by startForward
+			}
+			return err
+		},
+	}, cmdutil.SiteFlag)
+}

@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/cli/cmdutil"
+)
+
+func TestLogin_PrintsCommandForMaster(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	r := clitest.Run(t, "", "login")
+	require.Equal(t, api.ExitOK, r.Code, r.Stderr)
+	id := regexp.MustCompile(`key of this machine is (12D3Koo\w+)`).FindStringSubmatch(r.Stdout)
+	require.NotNil(t, id)
+	require.Contains(t, r.Stdout, "muster user add "+id[1]+" --name ")
+	require.Equal(t, r.Stdout, clitest.Run(t, "", "login").Stdout, "the key is reused")
+
+	site := `{"version":1,"id":"5a17e","name":"site-5a17e","members":[{"id":"12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1"}]}`
+	r = clitest.Run(t, site, "login", "-", "--name", "berlin")
+	require.Equal(t, api.ExitFailed, r.Code)
+	require.Contains(t, r.Stderr, "saved the site file")
+	require.Equal(t, "berlin\n", clitest.Run(t, "", "__complete", "nodes", "--site", "").Stdout[:7])
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodes").Stderr, "site berlin: cannot reach the agent on kiosk-1")
+	t.Setenv(cmdutil.SiteEnv, "berlin")
+	require.Contains(t, clitest.Run(t, "", "--node", "kiosk-9", "why").Stderr, "kiosk-1")
+
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "{}", "login", "-").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, site, "login", "-", "--name", "../berlin").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "login", "nowhere.json").Code)
+}
+
+// A local command must reject --site rather than act on this machine.
+func TestSiteFlag_IsRejectedByLocalCommands(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	for _, args := range [][]string{
+		{"--site", "berlin", "reset", "--yes"},
+		{"state", "--site", "berlin"},
+		{"--site", "berlin", "upgrade", "dir:/nowhere"},
+		{"--site", "berlin", "node", "leave", "--yes"},
+		{"--node", "kiosk-7", "state"},
+	} {
+		r := clitest.Run(t, "", args...)
+		require.Equal(t, api.ExitUsage, r.Code, args)
+		require.Contains(t, r.Stderr, "runs only on the local machine", args)
+	}
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "reboot").Stderr, "--node is required")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "rollout", "start", "oci:box").Stderr, "`muster login FILE`")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodez").Stderr, "did you mean")
+	require.Contains(t, clitest.Run(t, "", "--node", "kiosk-7", "nodes").Stderr, "--node requires --site")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodes").Stderr, "`muster login FILE`")
+}
+
+func TestDayDuration_AcceptsDays(t *testing.T) {
+	for text, want := range map[string]time.Duration{"90d": 90 * 24 * time.Hour, "36h": 36 * time.Hour, "1h30m": 90 * time.Minute} {
+		var d dayDuration
+		require.NoError(t, d.Set(text))
+		require.Equal(t, want, time.Duration(d))
+	}
+	d := dayDuration(48 * time.Hour)
+	require.Equal(t, "2d", d.String())
+	for _, text := range []string{"", "d", "-1d", "1.5d", "99999d", "soon"} {
+		require.Error(t, d.Set(text), text)
+	}
+}
+
+func TestChanges_DoNotReadStatusFromWorker(t *testing.T) {
+	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
+	// Nothing is reachable, so the error shows whether the worker was dialled.
+	site := `{"version":1,"id":"5a17e","name":"berlin","members":[
+		{"id":"12D3KooWGzh1c4XDGNWQ1QC8NRMQHQk7tHkPhjYNDsqYtfKZ9zpq","hostname":"kiosk-1","master":true},
+		{"id":"12D3KooWHFrmLWTTDD4NodngtRMEVYgxrsDMp4F9iSwYntZ9WjHa","hostname":"kiosk-2"}]}`
+	clitest.Run(t, site, "login", "-")
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "nodes").Stderr, "kiosk-2")
+	for _, args := range [][]string{
+		{"config", "apply", "--yes", "-"},
+		{"config", "show"},
+		{"user", "remove", "anna"},
+		{"token", "show"},
+		{"node", "revoke", "kiosk-3", "--yes"},
+	} {
+		r := clitest.Run(t, "#cloud-config\np2p: {loglevel: warn}\n", append([]string{"--site", "berlin"}, args...)...)
+		require.Equal(t, api.ExitFailed, r.Code, args)
+		require.Contains(t, r.Stderr, "needs a master", args)
+		require.NotContains(t, r.Stderr, "kiosk-2", args)
+	}
+
+	require.Contains(t, clitest.Run(t, "", "--site", "berlin", "--node", "kiosk-2", "login").Stderr, "cannot reach the agent on kiosk-2")
+	require.Equal(t, api.ExitUsage, clitest.Run(t, "", "--site", "berlin", "login").Code)
+	require.Equal(t, api.ExitUsage, clitest.Run(t, site, "--site", "berlin", "--node", "kiosk-2", "login", "-").Code)
+}

@@ -1,0 +1,91 @@
+package cli
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/process"
+)
+
+func newLogsCommand() *cobra.Command {
+	c := cmdutil.AllowRemote(&cobra.Command{
+		Use: "logs [agent|k3s|kernel]", Args: cobra.MaximumNArgs(1), Aliases: []string{"log"},
+		ValidArgs: []string{string(api.LogAgent), string(api.LogK3s), string(api.LogKernel)},
+		Short:     "Print the log of a node's agent, K3s or kernel",
+		Long: `Print a log from a node's journal, oldest line first. The default is the agent's log.
+The logs of K3s and the kernel may contain secrets, and require the role admin.
+
+With --follow, the command continues after the agent or the machine has restarted.`,
+		Example: `  muster --site berlin --node kiosk-7 logs | grep -i level=error
+  muster --site berlin --node kiosk-7 logs k3s --since 10m -f`,
+	})
+	since := c.Flags().Duration("since", 6*time.Hour, "start with the lines of the last `DURATION`")
+	follow := c.Flags().BoolP("follow", "f", false, "keep printing new lines")
+	output := cmdutil.AddOutputFlag(c)
+	c.RunE = func(c *cobra.Command, args []string) error {
+		source, isText := cmp.Or(api.LogSource(optionalArg(args)), api.LogAgent), *output == cmdutil.FormatText
+		site, node := cmdutil.Target(c)
+		switch {
+		case *since < 0:
+			return cmdutil.UsageError(errors.New("--since must not be negative"))
+		case *follow && !isText:
+			return cmdutil.UsageError(errors.New("--follow prints only text"))
+		case *follow && site != "" && node == "": // another master could respond after a restart
+			return cmdutil.UsageError(errors.New("--follow with --site requires --node"))
+		case isText:
+			return printLog(c, source, *since, *follow)
+		}
+		all := []string{}
+		collect := func(lines []string) error { all = append(all, lines...); return nil }
+		if err := readLog(c, source, *since, false, collect); err != nil {
+			return err
+		}
+		return cmdutil.Print(c, *output, all, api.WriteLog)
+	}
+	return c
+}
+
+// printLog prints a log as text.
+func printLog(c *cobra.Command, source api.LogSource, since time.Duration, follow bool) error {
+	count := 0
+	err := readLog(c, source, since, follow, func(lines []string) error {
+		count += len(lines)
+		return api.WriteLog(c.OutOrStdout(), lines)
+	})
+	if err == nil && count == 0 {
+		fmt.Fprintf(c.ErrOrStderr(), "The %s log has no lines from the last %s.\n", source, since)
+	}
+	return err
+}
+
+// readLog passes each page of a log to emit. If follow is set, it polls until the command is interrupted.
+func readLog(c *cobra.Command, source api.LogSource, since time.Duration, follow bool, emit func([]string) error) error {
+	req, start, printed := api.JournalRequest{Source: source}, time.Now().Add(-since), map[string]string{}
+	for responded := false; ; {
+		req.Seconds = int64(time.Since(start) / time.Second)
+		page, err := cmdutil.Call(c, api.GetJournal, req)
+		_, isRejected := errors.AsType[*api.ExitError](err)
+		switch {
+		case follow && c.Context().Err() != nil:
+			return nil
+		case err == nil:
+			req.Cursor, responded = page.Cursor, true
+			clear(printed)
+			err = emit(page.Lines)
+		case follow && responded && !isRejected:
+			err = printChange(c.ErrOrStderr(), printed, "", describeOutage(err))
+		}
+		if err != nil || (!follow && !page.More) {
+			return err
+		}
+		if !page.More {
+			_ = process.Sleep(c.Context(), watchInterval) // the next call notices an interruption
+		}
+	}
+}

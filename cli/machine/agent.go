@@ -1,0 +1,232 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/coreos/go-systemd/v22/daemon"
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/bootstage"
+	"github.com/muster-edge/muster/config/trial"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/controller/assessment"
+	"github.com/muster-edge/muster/node/memory"
+	"github.com/muster-edge/muster/node/staging"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+func newAgentCommand() *cobra.Command {
+	var opts node.Options
+	var flags serviceFlags
+	c := &cobra.Command{
+		Use: "agent", Args: cobra.NoArgs,
+		Short: "Run the node agent",
+		Long: `Run the node agent in the foreground. systemd starts it at boot.
+
+The agent reads the cloud-config from /oem, /usr/local/cloud-config, /etc/muster and the
+kernel command line, joins or bootstraps the site, and runs K3s in the node's role.
+SIGTERM stops the agent and leaves K3s running.`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			store := newConfigStore(c)
+			start := store.RecordStart(trial.StartedByAgent)
+			cfg, warnings, log, err := flags.load(c.Context())
+			if err != nil && store.OnTrial() { // an older image may not support a key
+				reason := condition.ConfigNotLoadable.New("error", sanitize.Line(err.Error()))
+				if _, err := store.Rollback(reason); err != nil {
+					return err
+				}
+				cfg, warnings, log, err = flags.load(c.Context())
+			}
+			if err == nil && start != nil {
+				log.Error("failed to record agent start; configuration rollback may not work", "error", start)
+			}
+			if err == nil && cfg.Incomplete() {
+				if err := node.RestoreHostResolver(); err != nil { // it may still point to an agent that was killed
+					log.Warn("failed to restore host DNS resolver", "error", err)
+				}
+				timeout := remoteConfigTimeout
+				if _, err := os.Stat(filepath.Join(opts.StateDir, "ledger", "ledger.json")); err == nil {
+					timeout = memberConfigTimeout
+				}
+				cfg, warnings, log, err = flags.loadWithRetry(c.Context(), log, timeout)
+			}
+			if err != nil {
+				return errors.Join(err, node.RestoreHostResolver())
+			}
+			opts.Warnings = warnings
+			opts.Slots = upgrade.Local()
+			if cfg.P2P.NetworkToken == "" && cfg.Incomplete() {
+				return errors.New(
+					"config_url could not be fetched, and the local configuration has no p2p.network_token")
+			}
+			if cfg.P2P.NetworkToken == "" && !cfg.IsStandalone() {
+				if err := assessment.MarkGoodWithoutSite(opts.Slots, cmdutil.RunDir(c)); err != nil {
+					log.Error("failed to mark running image as good", "error", err)
+				}
+				return cmdutil.UsageError(errors.New("the configuration has no p2p.network_token; set it to join " +
+					"a site, or set k3s.enabled: true for a standalone cluster. Run `muster config show` to see the " +
+					"loaded configuration"))
+			}
+			if isDataMissing(cmdutil.RunDir(c)) {
+				// The data partition did not mount, which indicates a disk fault, so record a successful boot. The
+				// exception is an image on trial, which may be the cause of the failed mount.
+				onTrial, err := opts.Slots.IsOnTrial()
+				if err == nil && !onTrial {
+					err = opts.Slots.MarkBooted(0)
+				}
+				if err != nil {
+					log.Error("failed to record successful boot", "error", err)
+				}
+				return cmdutil.UsageError(errors.New("the data partition (COS_PERSISTENT on /usr/local) is not " +
+					"mounted, so the agent would join as a new node. Run `muster state` to see the cause, or `muster " +
+					"reset` to erase and recreate the file system"))
+			}
+			opts.Config, opts.Log, opts.ConfigStore = cfg, log, store
+			opts.Load = func(ctx context.Context, overrides map[string][]byte) (*config.Config, error) {
+				src := cmdutil.ConfigSources(flags.files)
+				src.Fetcher, src.Overlay = nil, overrides
+				cfg, _, err := config.Load(ctx, src)
+				return cfg, err
+			}
+			if len(flags.files) == 0 {
+				src := stageSources(nil)
+				src.Trust = nil // the agent has installed the CAs
+				opts.Files = bootstage.Machine{Sources: src, Store: store, RunDir: cmdutil.RunDir(c)}
+			}
+			opts.VerifyConfig = func(given trial.Document) error {
+				return cmdutil.WrapInvalid(staging.VerifyConfig(cfg, given))
+			}
+			opts.Supervisor, err = newSupervisor(log)
+			if err != nil {
+				return err
+			}
+			opts.RunDir, opts.OEMDir, opts.KeepHostname = cmdutil.RunDir(c), "/oem", hostos.Local().IsJoined()
+			memory.SetLimit()
+			agent, err := node.New(opts)
+			if err != nil {
+				return fmt.Errorf("start agent: %w", err)
+			}
+			return runAgent(c.Context(), agent)
+		},
+	}
+	flags.add(c, &opts.StateDir, node.DefaultStateDir, "directory for the node's identity and site state")
+	c.Flags().IntVar(&opts.Port, "port", node.DefaultPort, "UDP and TCP port of the mesh control plane")
+	return c
+}
+
+// runAgent runs the agent, and meanwhile returns the process's unused memory to the kernel.
+func runAgent(ctx context.Context, agent *node.Agent) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var releasing sync.WaitGroup
+	defer releasing.Wait()
+	defer cancel()
+	releasing.Go(func() { memory.ReleasePeriodically(ctx) })
+	return agent.Run(ctx)
+}
+
+// newVPNDeviceCommand returns the hidden command that runs a userspace VPN device.
+func newVPNDeviceCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: node.VPNDeviceCommand + " INTERFACE", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error { return node.ServeVPNDevice(c.Context(), args[0]) },
+	}
+}
+
+// newTiebreakerCommand returns the hidden command that runs the proxy for etcd's third member.
+func newTiebreakerCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: node.TiebreakerProxyCommand + " FILE", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error { return node.ServeTiebreakerProxy(c.Context(), args[0]) },
+	}
+}
+
+// serviceFlags holds the flags shared by long-running commands.
+type serviceFlags struct {
+	files     []string
+	logFormat string
+}
+
+func (s *serviceFlags) add(c *cobra.Command, stateDir *string, dir, purpose string) {
+	c.Flags().StringArrayVar(&s.files, "config", nil,
+		"read this cloud-config instead of the machine's own (repeatable)")
+	c.Flags().StringVar(stateDir, "state-dir", dir, purpose)
+	c.Flags().StringVar(&s.logFormat, "log-format", "text", "log format: text or json")
+}
+
+// loadWithRetry reloads the configuration until it is complete or timeout expires.
+func (s *serviceFlags) loadWithRetry(
+	ctx context.Context, log *slog.Logger, timeout time.Duration,
+) (*config.Config, []string, *slog.Logger, error) {
+	for start := time.Now(); ; {
+		log.Warn("waiting for config_url server", "reason", "no cached copy")
+		select {
+		case <-ctx.Done():
+			return nil, nil, nil, ctx.Err()
+		case <-time.After(remoteConfigRetryInterval):
+		}
+		cfg, warnings, log, err := s.load(ctx)
+		if err != nil || !cfg.Incomplete() || time.Since(start) >= timeout {
+			return cfg, warnings, log, err
+		}
+	}
+}
+
+const (
+	// remoteConfigTimeout is how long a machine without a site waits for its config_url server. The network comes up
+	// after the agent, and a site bootstrapped without that configuration may keep the wrong policy permanently.
+	remoteConfigTimeout = 5 * time.Minute
+	// memberConfigTimeout replaces remoteConfigTimeout on a member whose config_url has changed since its last start.
+	// It is shorter, because the node is unavailable to its site while it waits.
+	memberConfigTimeout       = time.Minute
+	remoteConfigRetryInterval = 5 * time.Second
+)
+
+// load loads the configuration, creates the logger and logs the configuration's warnings.
+func (s *serviceFlags) load(ctx context.Context) (*config.Config, []string, *slog.Logger, error) {
+	src := cmdutil.ConfigSources(s.files)
+	src.Trust = config.InstallCACerts
+	cfg, found, err := config.Load(ctx, src)
+	if invalid, ok := errors.AsType[*config.InvalidError](err); ok && invalid.Remote {
+		return nil, nil, nil, err // not a usage error: the next start may fetch a valid one
+	}
+	if err != nil {
+		return nil, nil, nil, cmdutil.WrapInvalid(err)
+	}
+	log, err := cmdutil.NewLogger(s.logFormat, cfg.P2P.LogLevel)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	var warnings []string
+	for _, w := range found {
+		log.Warn("configuration has a warning", "warning", w.String())
+		warnings = append(warnings, w.String())
+	}
+	return cfg, warnings, log, nil
+}
+
+// isDataMissing reports whether muster-init replaced the persistent partition with in-memory storage.
+func isDataMissing(runDir string) bool {
+	_, err := os.Stat(filepath.Join(runDir, "no-persistent"))
+	return err == nil
+}
+
+// newSupervisor returns a Supervisor that notifies systemd, if systemd started this process.
+func newSupervisor(log *slog.Logger) (node.Supervisor, error) {
+	interval, err := daemon.SdWatchdogEnabled(false)
+	if err != nil {
+		return node.Supervisor{}, fmt.Errorf("read systemd watchdog settings: %w", err)
+	}
+	return node.Supervisor{Notify: func(state string) { cmdutil.NotifySystemd(log, state) }, WatchdogTimeout: interval}, nil
+}

@@ -1,0 +1,106 @@
+package machine
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/node"
+	"github.com/muster-edge/muster/node/staging"
+)
+
+func newConfigValidateCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "validate FILE...", Args: cobra.MinimumNArgs(1),
+		Short: "Validate cloud-config files",
+		Long: `Validate cloud-config files ("-" reads standard input). Errors are reported with file,
+line and column, and the exit code is 2. For a valid file, a summary of the resulting
+machine is printed: logins, hostname, addresses, role and Kubernetes settings.
+
+Validation is safe for untrusted files: it runs no commands, fetches nothing and does
+not change this machine.`,
+		Example:           "  muster config validate site.yaml",
+		ValidArgsFunction: cmdutil.CompleteCloudConfigs,
+		RunE: func(c *cobra.Command, args []string) error {
+			for _, name := range args {
+				if err := validateFile(c, name); err != nil {
+					return err
+				}
+			}
+			return nil
+		},
+	}
+}
+
+func newConfigSchemaCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "schema", Args: cobra.NoArgs, Short: "Print the JSON schema of the cloud-config",
+		RunE: func(c *cobra.Command, _ []string) error {
+			_, err := c.OutOrStdout().Write(append(config.Schema(), '\n'))
+			return err
+		},
+	}
+}
+
+// PrintMergedConfig prints this machine's configuration, or that of files, as the agent reads it.
+func PrintMergedConfig(c *cobra.Command, files []string) error {
+	src := cmdutil.ConfigSources(files)
+	if len(files) > 0 {
+		src.Fetcher = nil // the files may be untrusted, and config_url can carry this machine's serial numbers
+	}
+	cfg, warnings, err := config.Load(c.Context(), src)
+	if err != nil {
+		return cmdutil.WrapInvalid(err)
+	}
+	for _, w := range warnings {
+		fmt.Fprintln(c.ErrOrStderr(), "warning:", w)
+	}
+	_, err = c.OutOrStdout().Write(cfg.Redacted())
+	return err
+}
+
+// CheckSiteConfig validates a site-wide configuration. The site validates it too, but does not know the file name for
+// its messages.
+func CheckSiteConfig(name string, text []byte) error {
+	if _, err := config.CheckNode(name, text); err != nil {
+		return cmdutil.WrapInvalid(err)
+	}
+	cfg, _, err := config.Parse(name, text, nil)
+	if err == nil {
+		_, err = staging.PolicyFromConfig(cfg, false) // with an invalid policy, no image could be installed
+	}
+	return cmdutil.WrapInvalid(err)
+}
+
+func validateFile(c *cobra.Command, name string) error {
+	name, data, err := cmdutil.ReadConfig(c, name)
+	if err != nil {
+		return err
+	}
+	cfg, err := cmdutil.ParseConfig(c, name, data)
+	if err != nil {
+		return err
+	}
+	for _, warning := range cfg.PasswordWarnings() {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, warning)
+	}
+	if here, err := cmdutil.Call(c, api.GetStatus, nil); err == nil && here.Site != "" { // otherwise this machine is not in a site
+		if warning := node.RenameWarning(cfg.Hostname, here.ID, here.Hostname); !warning.IsZero() {
+			fmt.Fprintln(c.ErrOrStderr(), "warning: on this machine:", warning)
+		}
+	}
+	if inSite := cfg.P2P.NetworkToken != ""; inSite && cfg.K3s.Enabled && !cfg.UsesMesh() {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: %s: %s\n", name, offMeshWarning)
+	}
+	return cmdutil.PrintOutcomes(c.OutOrStdout(), name+": valid", cfg)
+}
+
+// offMeshWarning describes the risk of running Kubernetes outside the VPN: K3s signs a server certificate for any
+// address that an agent names (its ServingKubeletCert). It is not one of the loader's warnings, because a running site
+// cannot change the setting and would report it forever.
+const offMeshWarning = "Kubernetes runs on the LAN, not over the VPN. A token holder on that LAN can impersonate " +
+	"a master and take over the cluster. Leave p2p.vpn.use and p2p.vpn.create on " +
+	"unless you trust every device on the LAN"

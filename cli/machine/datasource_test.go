@@ -1,0 +1,54 @@
+package machine
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/config/steps"
+)
+
+func TestImportDatasource_AppliesConfigDrive(t *testing.T) {
+	dir, oem := t.TempDir(), t.TempDir()
+	medium := filepath.Join(dir, "medium")
+	runTool(t, "mformat", "-C", "-i", medium, "-f", "1440", "-v", "CIDATA", "::")
+	put := func(text string) {
+		from := clitest.WriteConfig(t, text)
+		runTool(t, "mcopy", "-o", "-i", medium, from, "::user-data")
+	}
+	src, dataDir := config.Sources{Dirs: []string{oem}}, filepath.Join(oem, "95_userdata")
+	var resp bytes.Buffer
+	take := func() error { return importDatasource(t.Context(), &resp, medium, dataDir, src, steps.Runner{}) }
+	lines := func(name string) int {
+		text, _ := os.ReadFile(filepath.Join(dir, name)) // a missing file has no lines
+		return bytes.Count(text, []byte("\n"))
+	}
+
+	stages := "\nstages:\n  initramfs: [{commands: [echo >>" + dir + "/early]}]\n" +
+		"  boot: [{commands: [echo >>" + dir + "/boot]}]\n"
+	put("#cloud-config\nhostname: till" + stages)
+	require.NoError(t, take())
+	require.Contains(t, resp.String(), dataDir)
+	require.Contains(t, resp.String(), "name        till (fixed, so use this file for one machine only)\n")
+	require.Equal(t, 1, lines("early"), "missed stages run now")
+	require.Zero(t, lines("boot"), "later stages do not run yet")
+	require.NoError(t, take())
+	require.Equal(t, 1, lines("early"), "a second import repeats no step")
+
+	put("#!/bin/sh\n")
+	var exit *api.ExitError
+	require.ErrorAs(t, take(), &exit)
+	require.Equal(t, api.ExitUsage, exit.Code)
+	c, _, err := config.Load(t.Context(), src)
+	require.NoError(t, err)
+	require.Equal(t, "till", c.Hostname, "a rejected drive changes nothing")
+
+	put("#cloud-config\np2p: {rolle: master}" + stages)
+	require.ErrorContains(t, take(), dataDir+"/userdata.yaml:2:7: p2p.rolle: unknown key; did you mean role?")
+}

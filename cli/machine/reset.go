@@ -1,0 +1,149 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/deploy/hostos"
+	"github.com/muster-edge/muster/roles"
+	"github.com/muster-edge/muster/upgrade"
+)
+
+// leaveTimeout is how long the site has to release a node that is being reset.
+const leaveTimeout = 2 * time.Minute
+
+// planTimeout is how long the agent has to plan a membership change.
+const planTimeout = 5 * time.Second
+
+func newResetCommand() *cobra.Command {
+	var cancel bool
+	var confirm *cmdutil.Confirmation
+	c := &cobra.Command{
+		Use: "reset", Args: cobra.NoArgs,
+		Short: "Factory reset this machine and rejoin as a new node",
+		Long: `Erase this machine's data (COS_PERSISTENT: workloads, Kubernetes state and the node's
+identity) and rejoin the site as a new node. The configuration in /oem is kept. The
+machine reboots into the recovery system to erase the data, and resumes after a power
+failure.
+
+The node first leaves its site. If the site refuses or does not respond within two
+minutes, the reset continues; remove the old node with ` + "`muster node remove`" + `.
+
+A machine that was added with ` + "`muster join`" + ` does not reboot, and loses only its site and
+Kubernetes state.`,
+		Example: `  muster reset
+  muster reset --yes       # in a script
+  muster reset --cancel    # before the machine has rebooted`,
+		RunE: func(c *cobra.Command, _ []string) error {
+			m, boot, err := bootedMachine()
+			if errors.Is(err, upgrade.ErrNotBooted) && hostos.Local().IsJoined() {
+				if cancel { // a reset takes effect at once here, so only the request to leave can be pending
+					return cancelLeave(c)
+				}
+				return resetHostOS(c, confirm)
+			}
+			if errors.Is(err, upgrade.ErrNotBooted) {
+				return errors.New("this machine was not booted from a Muster A/B slot; to reset it manually, run " +
+					"`muster node leave` and `systemctl stop muster`, remove /usr/local/.muster, and start the service " +
+					"again")
+			}
+			if err != nil {
+				return err
+			}
+			if cancel {
+				if err := m.CancelReset(upgrade.Options{}); err != nil {
+					return cmdutil.OSError(err)
+				}
+				_, err := fmt.Fprintln(c.OutOrStdout(), "the reset is cancelled")
+				return errors.Join(err, cancelLeave(c))
+			}
+			if boot.Slot == upgrade.Recovery && boot.Reset && !confirm.DryRun() { // confirmed before the reboot
+				progress := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+				progress.Report("erase COS_PERSISTENT", 0, 0)
+				err := m.Reset(c.Context(), upgrade.Options{Progress: progress.ShowProgress})
+				progress.Close()
+				if err != nil {
+					return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the data may be partly erased. Run "+
+						"`muster reset` again to finish"))
+				}
+				return restartMachine(c.Context())
+			}
+			if !confirm.Confirmed() {
+				lost := "All data on COS_PERSISTENT (/usr/local) of this machine will be lost. /oem is kept."
+				if m.IsEncrypted() {
+					lost += " The disk is encrypted, and the recovery key cannot restore the data."
+				}
+				fmt.Fprintln(c.ErrOrStderr(), lost+leaveWarning(c))
+				if proceed, err := confirm.AskTyped(c, "reset"); !proceed {
+					return err
+				}
+			}
+			if err := m.RequestReset(upgrade.Options{}); err != nil {
+				return cmdutil.OSError(err)
+			}
+			leaveSite(c)
+			if err := c.Context().Err(); err != nil {
+				return cmdutil.WrapInterrupted(err, "the reset is still scheduled for the next boot. Run `muster "+
+					"reset --cancel` to cancel it")
+			}
+			return restartMachine(c.Context())
+		},
+	}
+	confirm = cmdutil.AddConfirmFlags(c)
+	c.Flags().BoolVar(&cancel, "cancel", false, "cancel a reset that is scheduled for the next boot")
+	c.MarkFlagsMutuallyExclusive("cancel", "yes")
+	c.MarkFlagsMutuallyExclusive("cancel", "dry-run")
+	return c
+}
+
+// resetHostOS resets a node that was set up by `muster join`. It needs no reboot.
+func resetHostOS(c *cobra.Command, confirm *cmdutil.Confirmation) error {
+	if !confirm.Confirmed() {
+		lost := "This machine's site and Kubernetes state will be lost. Local volumes are kept." + leaveWarning(c)
+		fmt.Fprintln(c.ErrOrStderr(), lost)
+		if proceed, err := confirm.AskTyped(c, "reset"); !proceed {
+			return err
+		}
+	}
+	leaveSite(c)
+	err := cmdutil.WrapInterrupted(resetSiteState(c), "run `muster reset` again to finish")
+	// Start the agent even after an error, or the machine would be offline until its next reboot.
+	return errors.Join(err, hostos.StartAgent(context.WithoutCancel(c.Context())))
+}
+
+func isRefused(err error) bool {
+	exit, ok := errors.AsType[*api.ExitError](err)
+	return ok && exit.Code == api.ExitRefused
+}
+
+// leaveWarning returns a warning if the site would refuse to let this node leave.
+func leaveWarning(c *cobra.Command) string {
+	_, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave}, planTimeout)
+	if !isRefused(err) {
+		return ""
+	}
+	return "\nWarning: the site would refuse to let this node leave: " + err.Error()
+}
+
+// leaveSite asks the site to remove this node. The reset proceeds even if the site does not respond.
+func leaveSite(c *cobra.Command) {
+	req := api.ChangeRequest{Action: roles.RequestLeave, Confirm: true}
+	if _, err := cmdutil.RunChange(c, req, leaveTimeout); err != nil {
+		fmt.Fprintf(c.ErrOrStderr(), "warning: failed to leave the site: %v\n", err)
+	}
+}
+
+// cancelLeave cancels the request made by leaveSite.
+func cancelLeave(c *cobra.Command) error {
+	_, err := cmdutil.RunChange(c, api.ChangeRequest{Action: roles.RequestLeave, Confirm: true, Cancel: true}, planTimeout)
+	if isRefused(err) {
+		return fmt.Errorf("%w; the node is already leaving the site. Run `muster reset` to rejoin as a new node", err)
+	}
+	return nil // there is no site to notify
+}

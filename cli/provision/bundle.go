@@ -1,0 +1,191 @@
+package provision
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/internal/progress"
+	"github.com/muster-edge/muster/upgrade/bundle"
+	"github.com/muster-edge/muster/upgrade/bundle/pack"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+func newBundleCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use: "bundle", Short: "Package an application for a rollout",
+		Long: `A bundle is one OCI index with Helm charts, their container images and optionally the OS
+image. Show one with ` + "`muster image inspect`" + `, and deploy it with ` + "`muster rollout start`.",
+	}
+	parent.AddCommand(newBundlePackCommand())
+	return parent
+}
+
+func newBundlePackCommand() *cobra.Command {
+	var out imageOutput
+	var version string
+	c := &cobra.Command{
+		Use: "pack FILE --out PATH", Args: cobra.ExactArgs(1),
+		Short: "Build a bundle from charts, manifests and images",
+		Long: `Build the bundle that FILE describes, and print its digest. Paths are relative to FILE:
+
+  version: v9
+  system: oci:registry.example/os:v8       # optional; without it, the OS is unchanged
+  platforms: [linux/amd64]
+  charts:                                  # installed in this order
+    - {name: mqtt, namespace: shop, chart: mosquitto-2.4.1.tgz, values: mqtt.yaml}
+    - {name: till, namespace: shop, chart: ./till}
+    - {name: extra, namespace: shop, manifests: ./yaml}
+  images: [registry.example/toolbox:3]     # in addition to those that the charts use
+
+The charts are rendered to find their images, with helm from PATH or HELM_BIN. The same
+input yields the same digest. An existing layout is updated, and its layers are not
+downloaded again. --key verifies the OS image; sign the bundle itself with cosign.`,
+		Example: `  muster bundle pack bundle.yaml --out shop-v9.tar
+  muster bundle pack bundle.yaml --out build/bundle
+  crane push build/bundle registry.example/shop:v9
+  cosign sign --key cosign.key registry.example/shop:v9`,
+	}
+	output, imageOptions := cmdutil.AddOutputFlag(c), cmdutil.AddSourceFlags(c)
+	out.addTo(c)
+	c.Flags().StringVar(&version, "version", "", "version of the bundle (default: the version in FILE)")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if out.isEmpty() {
+			return missingError(c, "FILE and --out")
+		}
+		spec, err := pack.Load(args[0])
+		if err != nil {
+			return cmdutil.UsageError(err)
+		}
+		if spec.Version = cmp.Or(version, spec.Version); spec.Version == "" {
+			return cmdutil.UsageError(fmt.Errorf("%s has no version; add one, such as `version: v1`, or use --version", args[0]))
+		}
+		var o pack.Options
+		if o.Images, err = imageOptions(); err != nil {
+			return err
+		}
+		o.Helm = pack.HelmProgram{Path: cmp.Or(os.Getenv("HELM_BIN"), "helm"), Insecure: o.Images.Insecure}
+		meter := cmdutil.StartMeter(c.Context(), c.ErrOrStderr())
+		o.Images.Progress = meter.ShowProgress
+		digest, err := out.write(func(layout, archive string) (string, error) {
+			o.Layout, o.Archive = layout, archive
+			digest, err := pack.Pack(c.Context(), spec, o)
+			return digest.String(), err
+		})
+		meter.Close()
+		switch {
+		case errors.Is(err, pack.ErrSpec), errors.Is(err, bundle.ErrInvalid):
+			return cmdutil.UsageError(err)
+		case errors.Is(err, image.ErrPlatform): // the usual hint names a flag that this command lacks
+			return fmt.Errorf("%w; check `platforms` in %s, or list an unused image in `skip_images`", err, args[0])
+		case err != nil:
+			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "the bundle was not written"))
+		case output.IsStructured():
+			return output.Encode(c.OutOrStdout(), map[string]string{"digest": digest})
+		}
+		return cmdutil.Println(c, digest)
+	}
+	return c
+}
+
+// bundleInfo is the output of `muster image inspect` for a bundle. It omits the charts' values, which may be secret.
+type bundleInfo struct {
+	Ref         string            `json:"ref"`
+	Digest      string            `json:"digest"`
+	Version     string            `json:"version"`
+	Platforms   []string          `json:"platforms"`
+	System      map[string]string `json:"system"`
+	Application string            `json:"application"`
+	Rollback    bool              `json:"rollback"`
+	Bytes       int64             `json:"bytes"` // of the application, for all platforms
+	Verified    bool              `json:"verified"`
+	Charts      []bundlePart      `json:"charts"`
+	Images      []bundlePart      `json:"images"`
+}
+
+// bundlePart is a chart or an image.
+type bundlePart struct {
+	Name      string `json:"name"`
+	Namespace string `json:"namespace,omitempty"`
+	Digest    string `json:"digest"`
+	Bytes     int64  `json:"bytes"`
+}
+
+// inspectBundle describes a bundle. It returns [bundle.ErrNotBundle] for any other image.
+func inspectBundle(ctx context.Context, ref string, o image.Options) (bundleInfo, error) {
+	source, err := image.Parse(ref)
+	if err != nil {
+		return bundleInfo{}, err
+	}
+	b, err := bundle.Open(ctx, source, o)
+	if err != nil {
+		return bundleInfo{}, err
+	}
+	app := b.Application
+	info := bundleInfo{
+		Ref: ref, Digest: b.Digest.String(), Version: app.Version, Platforms: app.Platforms, System: b.System,
+		Application: app.Digest.String(), Rollback: app.Rollback, Verified: o.Key != nil,
+		Charts: []bundlePart{}, Images: []bundlePart{},
+	}
+	for _, d := range app.Blobs(app.Platforms...) {
+		info.Bytes += d.Size
+	}
+	for _, c := range app.Charts {
+		info.Charts = append(info.Charts, bundlePart{c.Name, c.Namespace, c.Archive.Digest.String(), c.Archive.Size})
+	}
+	for _, i := range app.Images {
+		part := bundlePart{Name: i.Name, Digest: i.Manifest.Digest.String()}
+		for _, d := range (&bundle.Application{Images: []bundle.Image{i}}).Blobs(app.Platforms...) {
+			part.Bytes += d.Size
+		}
+		info.Images = append(info.Images, part)
+	}
+	return info, b.Close()
+}
+
+func (b bundleInfo) print(out io.Writer) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "bundle\t%s\nversion\t%s\nplatforms\t%s\n", b.Digest, b.Version, strings.Join(b.Platforms, ", "))
+	if len(b.System) == 0 {
+		fmt.Fprintln(w, "system\tnone (the OS is unchanged)")
+	}
+	for _, platform := range b.Platforms {
+		if digest := b.System[platform]; digest != "" {
+			fmt.Fprintf(w, "system\t%s (%s)\n", digest, platform)
+		}
+	}
+	rollback := "automatic"
+	if !b.Rollback {
+		rollback = "disabled"
+	}
+	fmt.Fprintf(w, "size\t%s, without the OS image\nrollback\t%s\nverified\t%s\n", progress.FormatBytes(b.Bytes), rollback,
+		formatVerified(b.Verified))
+	if len(b.Charts) > 0 {
+		fmt.Fprintln(w, "\nCHART\tNAMESPACE\tDIGEST\tSIZE")
+	}
+	for _, c := range b.Charts {
+		fmt.Fprintf(w, "%s\t%s\t%.19s\t%s\n", c.Name, c.Namespace, c.Digest, progress.FormatBytes(c.Bytes))
+	}
+	if len(b.Images) > 0 {
+		fmt.Fprintln(w, "\nIMAGE\tDIGEST\tSIZE")
+	}
+	for _, i := range b.Images {
+		fmt.Fprintf(w, "%s\t%.19s\t%s\n", i.Name, i.Digest, progress.FormatBytes(i.Bytes))
+	}
+	return w.Flush()
+}
+
+func formatVerified(verified bool) string {
+	if verified {
+		return "yes"
+	}
+	return "no (use --key to verify the signature)"
+}

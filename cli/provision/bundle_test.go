@@ -1,0 +1,59 @@
+package provision
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/clitest"
+	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
+	"github.com/muster-edge/muster/upgrade/image"
+)
+
+func TestBundlePack_WritesWhatInspectShows(t *testing.T) {
+	t.Setenv("HELM_BIN", "/nonexistent/helm") // plain manifests need none
+	dir := t.TempDir()
+	write := func(name, text string) string {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		return filepath.Join(dir, name)
+	}
+	write("pod.yaml", "{apiVersion: v1, kind: Pod, spec: {containers: [{image: web}]}}")
+	spec := write("bundle.yaml", "charts: [{name: web, namespace: shop, manifests: pod.yaml}]\n"+
+		"images: [{name: web, from: 'ocifile:"+bundletest.ImageLayout(t, []string{image.DefaultPlatform()})+"'}]")
+	archive := filepath.Join(dir, "new", "shop.tar")
+	packed := clitest.Run(t, "", "bundle", "pack", spec, "--out", archive, "--version", "v9")
+	require.Equal(t, api.ExitOK, packed.Code, packed.Stderr)
+	require.Contains(t, packed.Stderr, "docker.io/library/web:latest", "progress")
+
+	var info bundleInfo
+	shown := clitest.Run(t, "", "image", "inspect", "ocifile:"+archive, "-o", "json")
+	require.NoError(t, json.Unmarshal([]byte(shown.Stdout), &info), shown.Stderr)
+	require.Equal(t, packed.Stdout, info.Digest+"\n")
+	require.Equal(t, "v9", info.Version)
+	require.Equal(t, "shop", info.Charts[0].Namespace)
+	require.Less(t, info.Images[0].Bytes, info.Bytes)
+	require.Contains(t, clitest.Run(t, "", "image", "inspect", "ocifile:"+archive).Stdout, "docker.io/library/web:latest")
+
+	key := write("cosign.pub", string(bundletest.NewKey(t).Public))
+	require.Equal(t, api.ExitRefused, clitest.Run(t, "", "image", "inspect", "ocifile:"+archive, "--key", key).Code)
+
+	for _, args := range [][]string{
+		{"bundle", "pack", spec, "--version", "v9"},
+		{"bundle", "pack", spec, "--out", archive},
+		{"bundle", "pack", spec + ".missing", "--out", archive},
+		{"bundle", "pack", spec, "--version", "v9", "--out", dir + "/registry.example/shop:v9"},
+		{"bundle", "pack", spec, "--version", "v9", "--out", dir + "/shop.tar.gz"},
+		{"image", "check", "ocifile:" + archive},
+	} {
+		require.Equal(t, api.ExitUsage, clitest.Run(t, "", args...).Code, args)
+	}
+	write("Chart.yaml", "")
+	needsHelm := write("helm.yaml", "{version: v1, charts: [{name: a, namespace: b, chart: .}]}")
+	failed := clitest.Run(t, "", "bundle", "pack", needsHelm, "--out", archive)
+	require.Equal(t, api.ExitFailed, failed.Code)
+	require.Contains(t, failed.Stderr, "HELM_BIN")
+}

@@ -1,0 +1,161 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/roles/rollout"
+)
+
+func newRolloutCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "rollout",
+		Short: "Roll out an OS image or a bundle to the whole site",
+		Long: `Upgrade every node of the site to a new OS image. The image is staged on all
+nodes first. Then a canary reboots into it, followed by the masters one at a time
+and then the workers. Offline nodes catch up when they return.
+
+A node that fails its health check rolls back automatically, and the rollout
+halts.
+
+A bundle (see muster bundle pack) adds an application, which is installed last.
+If it fails its health check, the previous application is restored.`,
+		Example: `  muster rollout start registry.example/os:v8
+  muster rollout watch
+  muster rollout undo`,
+	}
+	status := queryCommand(&cobra.Command{
+		Use: "status", Args: cobra.NoArgs,
+		Short: "Show the target, the application and each node's progress",
+	}, queryEndpoint(api.GetRollout), api.WriteRollout)
+	history := queryCommand(&cobra.Command{
+		Use: "history", Args: cobra.NoArgs,
+		Short: "List the site's rollouts, oldest first",
+	}, func(ctx context.Context, c *api.Client, _ []string) ([]rollout.HistoryEntry, error) {
+		r, err := api.Call(ctx, c, api.GetRollout, nil)
+		return r.History, err
+	}, api.WriteRolloutHistory)
+	parent.AddCommand(newRolloutStartCommand(), status, cmdutil.AllowRemote(newRolloutWatchCommand()), newRolloutPauseCommand(),
+		rolloutChangeCommand(&cobra.Command{
+			Use: "resume [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
+			Short: "Resume a paused or halted rollout, or one paused node (on a master)",
+		}, api.RolloutResume),
+		rolloutChangeCommand(&cobra.Command{
+			Use: "undo", Args: cobra.NoArgs,
+			Short: "Roll back to the previous OS image and application (on a master)",
+		}, api.RolloutUndo),
+		rolloutChangeCommand(&cobra.Command{
+			Use: "stop", Args: cobra.NoArgs,
+			Short: "Stop the rollout and leave each node on its current image (on a master)",
+		}, api.RolloutStop), history)
+	return parent
+}
+
+// rolloutChangeCommand makes c request a rollout action and print the resulting status.
+func rolloutChangeCommand(c *cobra.Command, do string) *cobra.Command {
+	write := api.WriteRollout
+	if do == api.RolloutStop {
+		write = api.WriteRolloutStopped
+	}
+	return queryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Rollout, error) {
+		r, err := api.Call(ctx, client, api.ChangeRollout, api.RolloutRequest{Action: do, Node: optionalArg(args)})
+		exit, _ := errors.AsType[*api.ExitError](err)
+		resumesFleet := do == api.RolloutResume && len(args) == 0 && cmdutil.HasSites(c)
+		if resumesFleet && exit != nil && exit.Code == api.ExitUsage { // nothing is paused at this site
+			return api.Call(ctx, client, api.GetRollout, nil)
+		}
+		return r, err
+	}, write)
+}
+
+func newRolloutPauseCommand() *cobra.Command {
+	req := api.RolloutRequest{Action: api.RolloutPause}
+	var duration time.Duration
+	c := &cobra.Command{
+		Use: "pause [NODE]", Args: cobra.MaximumNArgs(1), ValidArgsFunction: completeNodes,
+		Short: "Pause the rollout, or hold back one node (on a master)",
+		Long: `Pause the rollout. Nodes that are already rebooting finish their upgrade. With
+NODE, hold back only that node; the others do not wait for it.`,
+		Example: `  muster rollout pause --for 8h --reason "open day"
+  muster rollout pause kiosk-7`,
+	}
+	c.Flags().StringVar(&req.Reason, "reason", "", "reason to show in the rollout's status")
+	c.Flags().DurationVar(&duration, "for", 0, "resume automatically after this duration (default: never)")
+	c.PreRunE = func(c *cobra.Command, _ []string) error {
+		if c.Flags().Changed("for") && duration <= 0 {
+			return cmdutil.UsageError(errors.New("--for must be a positive duration, such as 8h"))
+		}
+		return nil
+	}
+	return queryCommand(c, func(ctx context.Context, c *api.Client, args []string) (api.Rollout, error) {
+		req := req // --sites runs this concurrently
+		req.Node = optionalArg(args)
+		if duration > 0 {
+			req.Until = time.Now().Add(duration).UTC().Truncate(time.Second)
+		}
+		return api.Call(ctx, c, api.ChangeRollout, req)
+	}, api.WriteRollout)
+}
+
+func newRolloutWatchCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "watch", Args: cobra.NoArgs,
+		Short: "Follow the rollout until it finishes",
+		Long: `Print each node's progress until the rollout finishes.
+
+Exit codes: 0 every online node runs the image or reported why not, and a bundle's
+application is healthy; 1 the rollout halted, after any rollback of the application;
+3 the command was interrupted (for example by this node's reboot) and the rollout
+continues.`,
+	}
+	output := cmdutil.AddOutputFlag(c)
+	c.RunE = func(c *cobra.Command, _ []string) error { return watchRollout(c, *output) }
+	return c
+}
+
+// watchRollout shows a rollout's progress until it finishes.
+func watchRollout(c *cobra.Command, output cmdutil.Format) error {
+	current, err := watcher[api.Rollout]{
+		subject: "the rollout", hint: "Run `muster rollout watch` on any node to follow it",
+		endpoint: api.GetRollout, print: printRolloutProgress, isDone: api.Rollout.IsFinished,
+	}.watch(c)
+	if err != nil {
+		return err
+	}
+	return printRolloutResult(c, current, output)
+}
+
+func printRolloutProgress(w io.Writer, current api.Rollout, printed map[string]string) error {
+	if current.IsFinished() {
+		return nil // the result follows
+	}
+	state := api.WithConditions(string(current.State), current.Conditions)
+	err := printChange(w, printed, "", fmt.Sprintf("%s: %s", current.Target.Version, state))
+	for _, m := range current.Machines {
+		node := m.Hostname
+		if m.ImageVersion != "" { // it has A/B slots
+			node += " (" + m.ImageVersion + ")"
+		}
+		msg := fmt.Sprintf("%s: %s", node, m.Step)
+		err = errors.Join(err, printChange(w, printed, m.ID, api.WithConditions(msg, m.Conditions)))
+	}
+	return err
+}
+
+func printRolloutResult(c *cobra.Command, r api.Rollout, output cmdutil.Format) error {
+	if err := cmdutil.Print(c, output, r, api.WriteRollout); err != nil || r.State == rollout.PhaseDone {
+		return err
+	}
+	halted := errors.New("the rollout has halted")
+	if output.IsStructured() { // text output has just shown the cause
+		halted = fmt.Errorf("%w: %s", halted, r.Conditions.Paragraph())
+	}
+	return &api.ExitError{Code: api.ExitFailed, Err: halted}
+}

@@ -1,0 +1,99 @@
+// Package cli is the muster command line: the root command, and the commands that run on every operating system.
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+)
+
+// Main runs the command that args name and returns its exit code.
+func Main(args []string) int { return cmdutil.Run(NewRootCommand(), args) }
+
+// NewRootCommand returns the muster command with all of its subcommands.
+func NewRootCommand() *cobra.Command {
+	root := &cobra.Command{
+		Use:   "muster",
+		Short: "Turn identical machines into a K3s cluster",
+		Long: `Muster turns identical machines into a K3s cluster, called a site. Boot them with
+the same cloud-config: they discover each other, assign roles and addresses, set
+up an encrypted mesh and start K3s.
+
+Exit codes: 0 success, 1 failure, 2 usage or configuration error, 3 timeout,
+4 refused by policy.`,
+		Example: `  muster config init --out site.yaml            # configure a new site
+  muster lab up --nodes 3 --config site.yaml    # try it on this machine
+  muster why                                    # on a node: show what is wrong
+  muster --site berlin nodes                    # from a laptop, after muster login`,
+		PersistentPreRunE: cmdutil.CheckTargetFlags,
+		Version:           api.Version,
+		SilenceErrors:     true,
+		SilenceUsage:      true,
+	}
+	root.SetFlagErrorFunc(func(c *cobra.Command, err error) error {
+		if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok && unknown.GetSpecifiedName() == cmdutil.SitesFlag {
+			return errSitesUnsupported
+		}
+		return cmdutil.UsageError(fmt.Errorf("%w; see `%s --help`", err, c.CommandPath()))
+	})
+	root.AddCommand(
+		newTokenCommand(), newLoginCommand(), newUserCommand(), newUICommand(), newKubeconfigCommand(),
+		newCredentialCommand(), newForwardCommand(), newPolicyCommand(), newDNSCommand(), newLedgerCommand(),
+		newNodeCommand(), newConfigCommand(), newRebootCommand(), newSiteCommand(), newClusterCommand(), newRolloutCommand(),
+		newImageCommand(), newSitesCommand(),
+		newSupportCommand(), newRelayCommand(), newWitnessCommand(), newVersionCommand(), newSSHCommand(),
+	)
+	root.AddCommand(newQueryCommands()...)
+	addLinuxCommands(root)
+	addGroups(root)
+	addFanOut(root)
+	root.InitDefaultHelpCmd() // cobra would add it too late for WrapArgs
+	cmdutil.WrapArgs(root)
+	cmdutil.AddTargetFlags(cmdutil.AllowFlags(root, cmdutil.SiteFlag, cmdutil.NodeFlag))
+	return root
+}
+
+// commandGroups are the sections of `muster --help`.
+var commandGroups = []struct{ title, commands string }{
+	{"Site", "cluster config dns kubeconfig ledger login node policy rollout site sites token ui user"},
+	{"Node", "drift events join logs pair reboot reset rollback ssh stages state status support upgrade why"},
+	{"Images and installation", "bundle deploy image install"},
+	{"Services", "agent mesh-relay relay witness"},
+	{"Lab", "lab"},
+	{"Other", "version"},
+}
+
+// addGroups assigns root's commands to their groups. It omits groups that have no commands on this platform.
+func addGroups(root *cobra.Command) {
+	for _, group := range commandGroups {
+		names := strings.Fields(group.commands)
+		for _, c := range root.Commands() {
+			if !slices.Contains(names, c.Name()) {
+				continue
+			}
+			if !root.ContainsGroup(group.title) {
+				root.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})
+			}
+			c.GroupID = group.title
+		}
+	}
+	root.SetHelpCommandGroupID("Other")
+	root.SetCompletionCommandGroupID("Other")
+}
+
+func newVersionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Args: cobra.NoArgs,
+		Short: "Print the Muster version",
+		RunE: func(c *cobra.Command, _ []string) error {
+			return cmdutil.Printf(c, "muster version %s\n", api.Version)
+		},
+	}
+}

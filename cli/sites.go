@@ -1,0 +1,274 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/fleet"
+	"github.com/muster-edge/muster/cli/remote"
+	"github.com/muster-edge/muster/internal/connlimit"
+)
+
+const (
+	// maxFullTable is the number of sites above which the table omits the quiet ones.
+	maxFullTable = 30
+	// metricsMinAge is the minimum time between two calls to a site for the fleet's metrics.
+	metricsMinAge = 5 * time.Minute
+	maxScrapers   = 16
+	maxCSVSize    = 8 << 20
+)
+
+func newSitesCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "sites", Args: cobra.NoArgs,
+		Short: "List all sites, problems first",
+		Long: `List the sites that this machine has site files for, problems first. The files are
+in $` + remote.SitesEnv + `, if it is set. They contain no secrets, and can be shared in Git.
+
+A selector is "all", a list of names with optional wildcards, or a Kubernetes
+label selector. Commands that list --sites in their help accept one too.
+
+To remove a site from the list, delete its file.`,
+		Example: `  muster sites
+  muster sites --sites 'region=de,ring!=0' --search DiskFull
+  muster sites --listen 127.0.0.1:4852     # serve /metrics for all sites
+  muster --sites 'shop-00*' rollout status`,
+	}
+	output := cmdutil.AddOutputFlag(c, cmdutil.FormatWide)
+	selector := c.Flags().String(cmdutil.SitesFlag, fleet.All, "`SELECTOR` of the sites to list")
+	search := c.Flags().String("search", "", "list only the sites whose row contains these `WORDS`")
+	all := c.Flags().Bool("all", false, "also list the healthy sites of a large fleet")
+	cached := c.Flags().Bool("cached", false, "print the last known state without calling any site")
+	listen := c.Flags().String("listen", "", "serve Prometheus metrics at `HOST:PORT`, without authentication")
+	c.RunE = func(c *cobra.Command, _ []string) error {
+		cfg, sites, err := selectSites(*selector)
+		if err != nil {
+			return err
+		}
+		table := fleet.OpenTable(cfg)
+		if *listen != "" {
+			return serveFleetMetrics(c, &fleet.Monitor{Table: table, Selector: *selector, MinAge: metricsMinAge}, *listen)
+		}
+		if !*cached {
+			if err := table.Refresh(c.Context(), sites, fleet.RefreshOptions{Progress: siteProgress(c)}); err != nil {
+				return cmdutil.WrapInterrupted(err, "nothing was changed")
+			}
+		}
+		rows := fleet.Search(table.Rows(sites), *search)
+		fleet.Sort(rows)
+		return cmdutil.Print(c, *output, rows, func(w io.Writer, rows []fleet.Row) error {
+			return writeSites(w, rows, *all || *search != "", *output == cmdutil.FormatWide)
+		})
+	}
+	c.AddCommand(newSitesAddCommand(), newSitesAcceptCommand())
+	return c
+}
+
+func selectSites(selector string) (remote.Config, []api.Site, error) {
+	cfg, err := remote.DefaultConfig()
+	if err != nil {
+		return cfg, nil, err
+	}
+	sites, err := fleet.Select(cfg, selector)
+	return cfg, sites, err
+}
+
+// siteProgress returns a progress function that shows a counter on a terminal.
+func siteProgress(c *cobra.Command) func(done, total int) {
+	if !cmdutil.IsTerminal(c.ErrOrStderr()) {
+		return nil
+	}
+	return func(done, total int) {
+		line := fmt.Sprintf("Checked %d of %d sites", done, total)
+		if done == total {
+			line = strings.Repeat(" ", len(line))
+		}
+		fmt.Fprint(c.ErrOrStderr(), line, "\r")
+	}
+}
+
+func writeSites(w io.Writer, rows []fleet.Row, all, wide bool) error {
+	shown, counts := rows, []string{}
+	if !all && len(rows) > maxFullTable {
+		shown = slices.DeleteFunc(slices.Clone(rows), fleet.Row.IsQuiet)
+	}
+	for _, count := range fleet.Count(rows) {
+		counts = append(counts, fmt.Sprintf(", %d %s", count.Sites, count.State))
+	}
+	footer := fmt.Sprintf("\nSites: %d in total%s.", len(rows), strings.Join(counts, ""))
+	if hidden := len(rows) - len(shown); hidden > 0 {
+		footer += fmt.Sprintf(" --all lists %d more.", hidden)
+	}
+	if err := fleet.WriteRows(w, shown, wide); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(w, footer)
+	return err
+}
+
+func serveFleetMetrics(c *cobra.Command, monitor *fleet.Monitor, address string) error {
+	listener, err := connlimit.New(maxScrapers, nil).Listen(c.Context(), "tcp", address)
+	if err != nil {
+		return fmt.Errorf("serve metrics: %w", err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", fleet.MetricsHandler(monitor.Rows))
+	server := connlimit.NewHTTPServer(mux, nil)
+	ctx, cancel := context.WithCancel(c.Context())
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer cancel()
+	running.Go(func() {
+		monitor.Run(ctx)
+		_ = server.Close() // Prometheus retries
+	})
+	fmt.Fprintf(c.ErrOrStderr(), "Serving http://%s/metrics. Press Ctrl-C to stop.\n", listener.Addr())
+	if err := server.Serve(listener); ctx.Err() == nil {
+		return fmt.Errorf("serve metrics: %w", err)
+	}
+	return nil
+}
+
+func newSitesAddCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "add CSV --config FILE --out DIR", Args: cobra.ExactArgs(1),
+		Short: "Create a cloud-config and a site file for each site in a CSV file",
+		Long: `Create a cloud-config and a site file for each row of CSV (- for standard input).
+The first column is "name". The other columns are labels.
+
+FILE is the cloud-config that all sites share. It needs p2p.relays and p2p.users,
+and has no token. Each site gets a copy with its own token in DIR/NAME.yaml. Keep
+these files secret, and delete them once the machines are installed.
+
+Sites that already have a site file keep their token, and get the new labels.`,
+		Example:           "  muster sites add shops.csv --config base.yaml --out factory/",
+		ValidArgsFunction: cobra.FixedCompletions([]string{"csv"}, cobra.ShellCompDirectiveFilterFileExt),
+	}
+	file := c.Flags().String("config", "", "cloud-config `FILE` that all sites share (required)")
+	out := c.Flags().String("out", "", "`DIR` for the sites' cloud-configs (required)")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		cfg, err := remote.DefaultConfig()
+		switch {
+		case err != nil:
+			return err
+		case *file == "" || *out == "":
+			return cmdutil.UsageError(errors.New("--config and --out are required"))
+		case isInside(*out, cfg.SitesDir()):
+			return cmdutil.UsageError(fmt.Errorf("--out must be outside %s, because its files contain tokens", cfg.SitesDir()))
+		}
+		list, err := cmdutil.ReadInput(c, args[0], maxCSVSize)
+		if err == nil && len(list) > maxCSVSize {
+			err = fmt.Errorf("%s is larger than %d MB", args[0], maxCSVSize>>20)
+		}
+		if err != nil {
+			return cmdutil.UsageError(err)
+		}
+		sites, err := fleet.ParseCSV(list)
+		if err != nil {
+			return cmdutil.UsageError(fmt.Errorf("%s: %w", args[0], err))
+		}
+		text, err := readSiteConfig(c, *file)
+		if err != nil {
+			return err
+		}
+		base, err := fleet.ParseBase(text)
+		if err != nil {
+			return cmdutil.UsageError(fmt.Errorf("%s: %w", *file, err))
+		}
+		key, err := cfg.Key()
+		if err != nil {
+			return err
+		}
+		result, err := fleet.Enrol(cfg, sites, base, *out)
+		if err != nil {
+			return err
+		}
+		if !base.HasUser(key.ID().String()) {
+			fmt.Fprintf(c.ErrOrStderr(), "Warning: p2p.users does not list this machine's key, %s, so you cannot reach "+
+				"the new sites from here.\n", key.ID())
+		}
+		if !base.HasAdmin() {
+			fmt.Fprintln(c.ErrOrStderr(), "Warning: p2p.users has no admin, so nobody can configure the new sites remotely.")
+		}
+		if len(result.Outdated) > 0 {
+			fmt.Fprintf(c.ErrOrStderr(), "Warning: these sites' cloud-configs in %s differ from %s, and were not changed: %s. "+
+				"To replace one that is on no machine yet, delete it and its site file.\n", *out, *file, joinNames(result.Outdated))
+		}
+		return cmdutil.Printf(c, "Sites: %d added, %d already known.\nCloud-configs (secret): %s\nSite files (public):    %s\n",
+			result.Added, len(sites)-result.Added, *out, cfg.SitesDir())
+	}
+	return c
+}
+
+// isInside reports whether path is dir or below it. It does not follow symbolic links.
+func isInside(path, dir string) bool {
+	path, _ = filepath.Abs(path) // on failure, Rel fails too
+	dir, _ = filepath.Abs(dir)
+	relative, err := filepath.Rel(dir, path)
+	return err == nil && filepath.IsLocal(relative)
+}
+
+func newSitesAcceptCommand() *cobra.Command {
+	c := &cobra.Command{
+		Use: "accept NAME", Args: cobra.ExactArgs(1),
+		Short: "Trust other machines as a site, after a conflict",
+		Long: `List the machines that have a site's token but are not in its site file, and
+replace the site's members with them. Use it after you have reinstalled a site.
+
+A thief who has one of the site's machines is listed in the same way, and would
+receive the site's next configuration. Check the address before you confirm.`,
+		Example: "  muster sites accept shop-0007 --dry-run",
+	}
+	id := c.Flags().String("master", "", "`ID` of the master to trust, if several sites respond")
+	confirm := cmdutil.AddConfirmFlags(c)
+	c.RunE = func(c *cobra.Command, args []string) error {
+		cfg, err := remote.DefaultConfig()
+		if err != nil {
+			return err
+		}
+		site, err := cfg.Site(args[0])
+		if err != nil {
+			return cmdutil.UsageError(err)
+		}
+		presence, err := cfg.Presence(c.Context(), site)
+		if err != nil {
+			return err
+		}
+		claims := slices.DeleteFunc(cfg.Claims(c.Context(), site, presence), func(claim remote.Claim) bool {
+			return !claim.IsFromMaster() || (*id != "" && claim.ID.String() != *id)
+		})
+		if len(claims) == 0 {
+			return errors.New("no unknown master with this site's token responds; nothing was changed")
+		}
+		if !remote.Agree(claims) {
+			return errors.Join(writeClaims(c.OutOrStdout(), claims), cmdutil.UsageError(errors.New("select one with --master")))
+		}
+		if proceed, err := confirmPlan(c, confirm, cmdutil.FormatText, claims, writeClaims); !proceed {
+			return err
+		}
+		if site, err = cfg.Pin(site, claims); err != nil {
+			return err
+		}
+		return cmdutil.Printf(c, "%s now refers to site %s.\n", site.Name, site.ID)
+	}
+	return c
+}
+
+func writeClaims(w io.Writer, claims []remote.Claim) error {
+	header := []string{"SITE-ID", "NODES", "PUBLIC-IP", "MASTER"}
+	return api.WriteTable(w, header, claims, func(c remote.Claim) []string {
+		return []string{fleet.Shorten(c.File.ID), fmt.Sprint(len(c.File.Members)), c.Source.String(), c.ID.String()}
+	})
+}

@@ -1,0 +1,204 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/cli/remote"
+)
+
+// sshStopTimeout is how long ssh may take to restore the terminal after an interruption.
+const sshStopTimeout = 5 * time.Second
+
+// shellSafeName matches the node names that can be a part of ssh's ProxyCommand.
+var shellSafeName = regexp.MustCompile(`^\w[\w.-]*$`)
+
+// sshFlags are the flags of `muster ssh`.
+type sshFlags struct {
+	login, identity    string
+	options            []string
+	tty, rescue, stdio bool
+}
+
+func newSSHCommand() *cobra.Command {
+	var flags sshFlags
+	c := cmdutil.AllowFlags(&cobra.Command{
+		Use: "ssh [COMMAND...]", Args: cobra.ArbitraryArgs,
+		Short: "Log in to a node, or run a command there, without an open port",
+		Long: `Run this machine's ssh through the site's tunnel. It requires the role admin, and an SSH
+login on the node. The node records the session in its audit log, and supplies its host
+key through the tunnel. The exit code is that of ssh.
+
+With --rescue, connect to a machine that runs no agent: it is in the recovery system, its
+disk is locked, or its agent keeps failing. ` + "`muster sites`" + ` lists such machines.
+
+For ssh's configuration, the host is named NODE.SITE. Agent and X11 forwarding are off.`,
+		Example: `  muster --site berlin --node kiosk-7 ssh -l ops
+  muster --site berlin --node kiosk-7 ssh --rescue -l ops sudo muster state
+  scp -o ProxyCommand='muster --site berlin --node %h ssh --stdio' os.tar ops@kiosk-7:`,
+		RunE: func(c *cobra.Command, args []string) error { return flags.run(c, args) },
+	}, cmdutil.SiteFlag, cmdutil.NodeFlag)
+	f := c.Flags()
+	f.SetInterspersed(false) // later flags belong to COMMAND
+	f.StringVarP(&flags.login, "login", "l", "", "log in as `USER` (default: as configured for ssh)")
+	f.StringVarP(&flags.identity, "identity", "i", "", "use the private SSH key in `FILE`")
+	f.StringArrayVar(&flags.options, "ssh-option", nil, "pass `KEY=VALUE` to ssh -o (repeatable)")
+	f.BoolVarP(&flags.tty, "tty", "t", false, "allocate a terminal for COMMAND")
+	f.BoolVar(&flags.rescue, "rescue", false, "connect to the rescue service instead of the agent")
+	f.BoolVar(&flags.stdio, "stdio", false, "connect standard input and output to the SSH server, as a ProxyCommand")
+	return c
+}
+
+func (f sshFlags) run(c *cobra.Command, command []string) error {
+	switch site, node := cmdutil.Target(c); {
+	case site == "" || !shellSafeName.MatchString(node):
+		return cmdutil.UsageError(errors.New("select a node with --site and --node; see `muster ssh --help`"))
+	case f.stdio && len(command) > 0:
+		return cmdutil.UsageError(errors.New("--stdio takes no command"))
+	}
+	connection, err := f.connect(c)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+	client := connection.Client()
+	hostKeys, err := api.Call(c.Context(), client, api.GetSSHHostKeys, nil) // also explains a refusal
+	client.Close()
+	switch {
+	case errors.Is(err, api.ErrNoAgent) && !f.rescue:
+		return fmt.Errorf("%w. If the machine is in rescue mode, add --rescue", err)
+	case err != nil:
+		return err
+	case f.stdio:
+		return pipeSSH(c, connection)
+	}
+	_ = connection.Close() // ssh's ProxyCommand makes its own
+	return f.runSSH(c, hostKeys, command)
+}
+
+func (f sshFlags) connect(c *cobra.Command) (*remote.Connection, error) {
+	name, node := cmdutil.Target(c)
+	cfg, err := remote.DefaultConfig()
+	if err != nil {
+		return nil, err
+	}
+	if !f.rescue {
+		return cfg.Connection(name, node), nil
+	}
+	site, err := cfg.Site(name)
+	if err != nil {
+		return nil, cmdutil.UsageError(err)
+	}
+	presence, err := cfg.Presence(c.Context(), site)
+	if err != nil {
+		return nil, err
+	}
+	rescue, err := presence.FindRescue(site, node)
+	if err != nil {
+		return nil, err
+	}
+	if !f.stdio {
+		others := "no other node of the site is connected"
+		if sources := presence.Sources(site); len(sources) > 0 {
+			others = "the site connects from " + strings.Trim(fmt.Sprint(sources), "[]")
+		}
+		fmt.Fprintf(c.ErrOrStderr(), "%s connects from %s, and %s. Enter no secret if the machine or its disk may "+
+			"have been stolen.\n", node, rescue.Source, others)
+	}
+	return cfg.RescueConnection(site, rescue), nil
+}
+
+// pipeSSH connects standard input and output to the node's SSH server, until the server closes the connection.
+func pipeSSH(c *cobra.Command, connection *remote.Connection) error {
+	conn, err := connection.OpenSSH(c.Context())
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(c.Context())
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	defer cancel()
+	context.AfterFunc(ctx, func() { _ = conn.Close() })
+	sender.Go(func() {
+		_, _ = io.Copy(conn, cmdutil.Interruptible(ctx, c.InOrStdin())) // the other direction reports a failure
+		_ = conn.CloseWrite()
+	})
+	received, err := io.Copy(c.OutOrStdout(), conn)
+	switch {
+	case err == nil || ctx.Err() != nil: // ssh ends its ProxyCommand with SIGHUP
+		return nil
+	case received == 0:
+		return errors.New("the node closed the tunnel. Either no SSH server listens on its 127.0.0.1:22, or its " +
+			"audit log is full for today")
+	}
+	return fmt.Errorf("the tunnel was interrupted: %w", err)
+}
+
+// runSSH runs ssh, which accepts only hostKeys.
+func (f sshFlags) runSSH(c *cobra.Command, hostKeys, command []string) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	knownHosts, err := os.CreateTemp("", "muster-known-hosts-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(knownHosts.Name())
+	for _, key := range hostKeys {
+		_, writeErr := fmt.Fprintln(knownHosts, "*", key)
+		err = errors.Join(err, writeErr)
+	}
+	if err := errors.Join(err, knownHosts.Close()); err != nil {
+		return err
+	}
+	site, node := cmdutil.Target(c)
+	ssh := exec.CommandContext(c.Context(), "ssh", slices.Concat(f.sshArgs(self, knownHosts.Name(), site, node), command)...)
+	ssh.Stdin, ssh.Stdout, ssh.Stderr = c.InOrStdin(), c.OutOrStdout(), c.ErrOrStderr()
+	ssh.Cancel, ssh.WaitDelay = func() error { return ssh.Process.Signal(os.Interrupt) }, sshStopTimeout
+	err = ssh.Run()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.Exited() {
+		return &api.ExitError{Code: exit.ExitCode(), Err: errors.New("")} // ssh has printed the reason
+	}
+	return err
+}
+
+// sshArgs returns ssh's arguments, up to the destination.
+func (f sshFlags) sshArgs(self, knownHosts, site, node string) (args []string) {
+	quote := func(path string) string { return `"` + strings.ReplaceAll(path, "%", "%%") + `"` }
+	// ssh uses the first value of each option, so the user's configuration cannot override these.
+	for _, option := range slices.Concat([]string{
+		fmt.Sprintf("ProxyCommand=%s ssh --site=%s --node=%s --rescue=%t --stdio", quote(self), site, node, f.rescue),
+		"UserKnownHostsFile=" + quote(knownHosts), "StrictHostKeyChecking=yes", "UpdateHostKeys=no",
+		"ControlPath=none", // a shared connection may lead to the machine's previous boot
+		"ForwardAgent=no", "ForwardX11=no",
+	}, f.options) {
+		args = append(args, "-o", option)
+	}
+	if f.rescue { // whoever has the disk can be the server, and must not reach what ssh_config forwards, such as gpg-agent
+		args = append(args, "-o", "ClearAllForwardings=yes")
+	}
+	if f.login != "" {
+		args = append(args, "-l", f.login)
+	}
+	if f.identity != "" {
+		args = append(args, "-i", f.identity)
+	}
+	if f.tty {
+		args = append(args, "-t")
+	}
+	return append(args, "--", node+"."+site)
+}

@@ -1,0 +1,26 @@
+package cli
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/clitest"
+)
+
+func TestSSH_RejectsNodeNamesThatShellOrSSHWouldInterpret(t *testing.T) {
+	for _, node := range []string{"", "a;reboot", "$(id)", "-oProxyCommand=id", "a b", "%h"} {
+		r := clitest.Run(t, "", "--site=shop", "--node="+node, "ssh", "ls", "-l")
+		require.Equal(t, api.ExitUsage, r.Code, node)
+		require.Contains(t, r.Stderr, "select a node")
+	}
+}
+
+func TestSSH_ForwardsNothingToRescueKeyAndEndsOptions(t *testing.T) {
+	args := sshFlags{rescue: true, options: []string{"ForwardAgent=yes"}}.sshArgs("/muster", "/hosts", "shop", "kiosk")
+	require.Subset(t, args, []string{"ForwardAgent=no", "ClearAllForwardings=yes", "StrictHostKeyChecking=yes"})
+	require.Less(t, slices.Index(args, "ForwardAgent=no"), slices.Index(args, "ForwardAgent=yes"), "the first one wins")
+	require.Equal(t, []string{"--", "kiosk.shop"}, args[len(args)-2:], "the command cannot add options")
+}

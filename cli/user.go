@@ -1,0 +1,150 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
+	"github.com/muster-edge/muster/p2p/identity"
+	"github.com/muster-edge/muster/roles"
+)
+
+func newUserCommand() *cobra.Command {
+	parent := &cobra.Command{
+		Use:   "user",
+		Short: "Manage remote users and view the audit log",
+		Long: `A user accesses the site remotely, with a key, a role (RBAC) and an expiry date.
+
+  viewer    reads everything except secrets
+  operator  also reboots and replaces nodes, edits DNS records and pauses rollouts
+  admin     also manages nodes and users, starts rollouts and reads secrets`,
+	}
+	list := queryCommand(&cobra.Command{
+		Use: "list", Aliases: []string{"ls"}, Args: cobra.NoArgs,
+		Short: "List the site's users",
+	}, queryEndpoint(api.GetUsers), api.WriteUsers)
+	audit := queryCommand(&cobra.Command{
+		Use: "audit", Args: cobra.NoArgs,
+		Short: "Print this node's audit log",
+		Long: `Print the API requests that this node received, including denied ones. Each node
+keeps its own log for 30 days. Repeated reads are recorded once an hour. Requests
+from the local root user are recorded only if they change something.`,
+	}, queryEndpoint(api.GetAudit), api.WriteAudit)
+	parent.AddCommand(
+		cmdutil.AllowRemote(newUserAddCommand()), cmdutil.AllowRemote(newUserRemoveCommand()), list, audit,
+	)
+	return parent
+}
+
+func newUserAddCommand() *cobra.Command {
+	req, ttl := api.UserRequest{Role: roles.LevelViewer}, dayDuration(90*24*time.Hour)
+	c := &cobra.Command{
+		Use: "add ID --name NAME", Args: cobra.ExactArgs(1),
+		Short: "Add a user, or update a user's role and expiry (on a master)",
+		Long: `Add a user, or update a user's role and expiry. ID is the key that ` + "`muster login`" + `
+prints on the user's laptop. The output is a site file without secrets; pass it
+to ` + "`muster login FILE`" + ` on that laptop.`,
+		Example: "  muster user add 12D3KooW… --name anna --role viewer --ttl 90d > berlin.json",
+	}
+	c.Flags().StringVar(&req.Name, "name", "", "`NAME` of the user (required)")
+	c.Flags().StringVar((*string)(&req.Role), "role", string(req.Role), "`ROLE` of the user: viewer, operator or admin")
+	c.Flags().Var(&ttl, "ttl", "how long the access lasts, at most one year")
+	cmdutil.CompleteChoices(c, "role", "viewer", "operator", "admin")
+	c.RunE = func(c *cobra.Command, args []string) error {
+		if req.Name == "" {
+			return cmdutil.UsageError(errors.New("--name is required"))
+		}
+		req := req // --sites runs this concurrently
+		req.ID, req.Hours = args[0], int((time.Duration(ttl)+time.Hour-1)/time.Hour)
+		cmdutil.RequireMaster(c)
+		added, err := cmdutil.Call(c, api.AddUser, req)
+		if err != nil {
+			return err
+		}
+		if cmdutil.HasSites(c) {
+			return cmdutil.Printf(c, "%s has the %s role.\n", added.Name, added.Role)
+		}
+		site, err := cmdutil.Call(c, api.GetSite, nil)
+		if err != nil {
+			return err
+		}
+		fmt.Fprintf(c.ErrOrStderr(),
+			"%s has the %s role until %s. Pass the site file below to `muster login FILE` on the laptop.\n",
+			added.Name, added.Role, added.Expires.Local().Format(time.DateOnly))
+		return api.WriteJSON(c.OutOrStdout(), site)
+	}
+	return c
+}
+
+func newUserRemoveCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "remove USER", Aliases: []string{"rm"}, Args: cobra.ExactArgs(1),
+		Short: "Remove a user by name, or a single key by ID (on a master)",
+		Long: `Remove a user by name, or a single key by ID. The key stays removed even if
+p2p.users lists it, until you run ` + "`muster user add`" + `. You cannot remove your own key.`,
+		Example:           "  muster user remove anna",
+		ValidArgsFunction: completeOne(api.GetUsers, func(u api.User) string { return u.Name }),
+		RunE: func(c *cobra.Command, args []string) error {
+			cmdutil.RequireMaster(c)
+			all, err := cmdutil.Call(c, api.GetUsers, nil)
+			if err != nil {
+				return err
+			}
+			// A key is removed even if it is not a user, because an older configuration may list it.
+			isListed := slices.ContainsFunc(all, func(u api.User) bool { return u.ID == args[0] })
+			if _, isKey := identity.Parse(args[0]); isKey && !isListed {
+				all = append(all, api.User{ID: args[0], Name: "the key"})
+			}
+			found := false
+			var failures error // the caller's own key is refused, which must not spare the user's other keys
+			for _, u := range all {
+				if u.Name != args[0] && u.ID != args[0] {
+					continue
+				}
+				found = true
+				if _, err := cmdutil.Call(c, api.RemoveUser, u.ID); err != nil {
+					failures = errors.Join(failures, err)
+					continue
+				}
+				fmt.Fprintf(c.OutOrStdout(), "Removed %s (%s).\n", u.Name, u.ID)
+			}
+			if !found && cmdutil.HasSites(c) {
+				return cmdutil.Printf(c, "There is no user %.64q.\n", args[0])
+			}
+			if !found {
+				return cmdutil.UsageError(fmt.Errorf("user %.64q not found; run `muster user list`", args[0]))
+			}
+			return failures
+		},
+	}
+}
+
+// dayDuration is a duration that may be given in days.
+type dayDuration time.Duration
+
+func (d *dayDuration) Set(text string) error {
+	if count, whole := strings.CutSuffix(text, "d"); whole {
+		n, err := strconv.ParseUint(count, 10, 16)
+		*d = dayDuration(time.Duration(n) * 24 * time.Hour)
+		return err
+	}
+	parsed, err := time.ParseDuration(text)
+	*d = dayDuration(parsed)
+	return err
+}
+
+func (d *dayDuration) String() string {
+	if day := dayDuration(24 * time.Hour); *d > 0 && *d%day == 0 {
+		return fmt.Sprintf("%dd", *d/day)
+	}
+	return time.Duration(*d).String()
+}
+
+func (*dayDuration) Type() string { return "duration" }

@@ -1,0 +1,150 @@
+package config
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"regexp"
+	"slices"
+	"strings"
+
+	"gopkg.in/yaml.v3"
+
+	"github.com/muster-edge/muster/config/tree"
+)
+
+// keyValuesOmitted marks a cloud-config from which [WorkerPart] has removed the charts' values.
+const keyValuesOmitted = "applications.values_omitted"
+
+// Applications configures the charts of the site's bundle.
+type Applications struct {
+	Bundle        string // [oci:]NAME or ocifile:PATH
+	Values        ChartValues
+	ValuesOmitted bool // see WorkerPart
+}
+
+// ChartValues holds a Helm values file for each chart, by the chart's name in the bundle. Comments, indentation and
+// the order of keys do not change that text.
+type ChartValues map[string]Secret
+
+// redacted returns the charts' names, each with "redacted" as its value.
+func (v ChartValues) redacted() map[string]string {
+	out := make(map[string]string, len(v))
+	for name := range v {
+		out[name] = redacted
+	}
+	return out
+}
+
+// chartNamePattern matches the names that Helm accepts for a release.
+var chartNamePattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]{0,51}[a-z0-9])?$`)
+
+func (d *decoder) decodeChartValues(key string, n *tree.Node) ChartValues {
+	if n.Kind != tree.Map {
+		d.Errorf(n.Origin, key, "must be a map from chart names to values, got %s", n.TypeName())
+		return nil
+	}
+	all := ChartValues{}
+	for _, e := range n.Entries {
+		below := key + "." + tree.SafeKey(e.Key)
+		switch {
+		case !chartNamePattern.MatchString(e.Key):
+			d.Errorf(e.Origin, below, "must be the name of a chart in the bundle, such as my-app")
+		case !e.Value.IsNull() && e.Value.Kind != tree.Map:
+			d.Errorf(e.Value.Origin, below, "must be a map of Helm values, got %s", e.Value.TypeName())
+		case len(e.Value.Entries) > 0:
+			text, err := yaml.Marshal(e.Value.Sorted().YAML())
+			if err != nil { // the message may quote a value
+				d.Errorf(e.Value.Origin, below, "cannot be encoded as YAML")
+			}
+			all[e.Key] = Secret(text)
+		}
+	}
+	return all
+}
+
+// SetsValues reports whether a cloud-config has applications.values, even if that is an empty map.
+func SetsValues(text []byte) bool {
+	return parseRaw("", text).Get("applications").Get("values").Is(tree.Map)
+}
+
+// ErrValuesOmitted means that a cloud-config is a worker's copy, which lacks the site's values.
+var ErrValuesOmitted = errors.New("this master does not have the site's applications.values")
+
+// KeepValues returns next with the applications.values of current. It returns current itself if nothing else differs,
+// apart from comments and layout. Both texts must be valid, and next must not set values.
+func KeepValues(next, current []byte) ([]byte, error) {
+	root := parseRaw("", current)
+	values := root.Get("applications").Get("values")
+	switch omitted, _ := findMark(root, keyValuesOmitted); {
+	case omitted != "":
+		return nil, ErrValuesOmitted
+	case !values.Is(tree.Map) || values.IsZero():
+		return next, nil
+	case bytes.Equal(Canonical(next, false), Canonical(current, false)):
+		return current, nil
+	}
+	own := &tree.Node{Kind: tree.Map}
+	own.Set("applications.values", tree.Origin{}, values)
+	block, err := encode(own.YAML())
+	if err != nil {
+		return nil, err
+	}
+	merged, err := Merge(next, block)
+	// Appending keeps the comments, and so the diff short. It does not work for every layout.
+	appended := slices.Concat(bytes.TrimSuffix(next, []byte("\n")), bytes.TrimPrefix(block, []byte(Headers[0])))
+	if err == nil && tree.Equal(parseRaw("", appended), parseRaw("", merged)) {
+		return appended, nil
+	}
+	return merged, err
+}
+
+// Canonical returns a form of a valid cloud-config that does not depend on comments, indentation or the order of keys.
+// It is only for comparisons. Unless withValues is set, it does not depend on applications.values either.
+func Canonical(text []byte, withValues bool) []byte {
+	root := parseRaw("", text)
+	if root == nil {
+		return text
+	}
+	if !withValues {
+		rest := &tree.Node{Kind: tree.Map}
+		if block := root.Get("applications"); block != nil {
+			rest.Entries = slices.DeleteFunc(block.Entries, func(e tree.Entry) bool {
+				return e.Key == "values" || "applications."+e.Key == keyValuesOmitted
+			})
+		}
+		root.Set("applications", root.Origin, rest)
+	}
+	canonical, err := encode(root.Sorted().YAML())
+	if err != nil {
+		return text
+	}
+	return canonical
+}
+
+// valueMark ends a line that [MaskSecrets] hides entirely. YAML does not allow this character.
+const valueMark = "\x00"
+
+// MarkValues prepares a cloud-config for a diff that [MaskSecrets] redacts. It marks the lines of applications.values,
+// because any of them may hold a secret, whatever its key is called.
+func MarkValues(text string) string {
+	root := parseRaw("", []byte(text))
+	block := root.Get("applications")
+	values := block.Get("values")
+	if !values.Is(tree.Map) {
+		return text
+	}
+	first, end := values.Origin.Line, math.MaxInt
+	for _, e := range slices.Concat(root.Entries, block.Entries) {
+		if e.Origin.Line > first {
+			end = min(end, e.Origin.Line)
+		}
+	}
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if number := i + 1; number >= first && number < end && line != "" {
+			lines[i] += valueMark
+		}
+	}
+	return strings.Join(lines, "\n")
+}

@@ -1,0 +1,72 @@
+package config
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/muster-edge/muster/config/tree"
+)
+
+// RemoteUser is an entry of p2p.users. Key is the public key that `muster login` prints.
+type RemoteUser struct{ Name, Role, Key string }
+
+// RemoteUsers is the value of p2p.users. It is nil if the key is omitted, which is not the same as an empty list.
+type RemoteUsers []RemoteUser
+
+// maxRemoteUsers leaves half of a site's user records for `muster user add`.
+const maxRemoteUsers = 32
+
+var (
+	remoteUserName  = regexp.MustCompile(`^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$`)
+	remoteUserRoles = []string{"viewer", "operator", "admin"}
+)
+
+// RemoteUsersOf returns the p2p.users of a site's configuration, which must be valid.
+func RemoteUsersOf(text []byte) RemoteUsers {
+	n := parseRaw("", text).Get("p2p").Get("users")
+	if !n.Is(tree.List) {
+		return nil
+	}
+	return new(decoder).decodeRemoteUsers("p2p.users", n)
+}
+
+func (d *decoder) decodeRemoteUsers(key string, n *tree.Node) RemoteUsers {
+	if n.Kind != tree.List || len(n.Items) > maxRemoteUsers {
+		d.Errorf(n.Origin, key, "must be a list of at most %d users", maxRemoteUsers)
+		return nil
+	}
+	all := RemoteUsers{}
+	for i, item := range n.Items {
+		path := fmt.Sprintf("%s[%d]", key, i)
+		name, role, id := item.Get("name"), item.Get("role"), item.Get("key")
+		if slices.Contains([]*tree.Node{name, role, id}, nil) || len(item.Entries) != 3 {
+			d.Errorf(item.Origin, path, "must be a map with exactly the keys name, role and key")
+			continue
+		}
+		switch decoded, err := peer.Decode(id.Text); {
+		case !remoteUserName.MatchString(name.Text) || name.Text == "root":
+			d.Errorf(name.Origin, path+".name", "must be lower-case letters, digits and inner hyphens, and not root")
+		case !slices.Contains(remoteUserRoles, role.Text):
+			d.Errorf(role.Origin, path+".role", "must be %s", formatChoices(remoteUserRoles))
+		case err != nil || decoded.String() != id.Text:
+			d.Errorf(id.Origin, path+".key", "must be the key that `muster login` prints")
+		case slices.ContainsFunc(all, func(u RemoteUser) bool { return u.Key == id.Text }):
+			d.Errorf(id.Origin, path+".key", "is listed twice")
+		default:
+			all = append(all, RemoteUser{Name: name.Text, Role: role.Text, Key: id.Text})
+		}
+	}
+	return all
+}
+
+// Strings describes each user.
+func (users RemoteUsers) Strings() []string {
+	all := []string{}
+	for _, u := range users {
+		all = append(all, fmt.Sprintf("%s (%s, %s)", u.Name, u.Role, u.Key))
+	}
+	return all
+}

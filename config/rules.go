@@ -1,0 +1,345 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/template"
+	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/k3s/flags"
+)
+
+// defaults returns the static defaults. applyRules sets those that depend on other keys.
+func defaults() *Config {
+	return &Config{
+		P2P: P2P{
+			NetworkID:     "kairos",
+			LogLevel:      "info",
+			MinimumNodes:  2,
+			ReplaceAfter:  15 * time.Minute,
+			FailoverAfter: 5 * time.Second,
+			DynamicRoles:  true,
+			VPN:           VPN{Create: true, Use: true, Port: 51820},
+			Auto:          Auto{Enable: true, HA: HA{MasterNodes: 2}},
+		},
+		Upgrade: Upgrade{HealthDeadline: 10 * time.Minute, Tries: 2},
+		Notify:  Notify{Events: defaultEvents},
+		Install: Install{Auto: true, Device: "auto", Reboot: true},
+		origins: make(map[string]Origin),
+	}
+}
+
+// reservedPorts maps the UDP ports that are always in use on a node to their users.
+var reservedPorts = map[int]string{4847: "the mesh", 8472: "K3s", 53: "the mesh DNS", 4850: "disk unlocking"}
+
+// applyRules sets derived values and rejects contradictory combinations of keys.
+func (d *decoder) applyRules() {
+	r := rules{&d.Report, d.config, d.siteWide}
+	r.applyHostname()
+	r.applyMesh()
+	r.applyK3s()
+	r.applyKubeVIP()
+	r.checkMeshRange()
+	r.checkUpgrade()
+	r.checkInstall()
+	r.checkLogins()
+	steps.WarnUnauthenticated(r.Report, "config_url", d.config.root.Get("config_url"))
+	p := d.config.P2P
+	likelyShared := p.NetworkToken != "" && p.MinimumNodes > 1 && d.config.Hostname == ""
+	steps.Lint(r.Report, d.config.Stages(), d.siteWide || likelyShared)
+	if d.config.IsStandalone() {
+		d.config.makeStandalone()
+	}
+}
+
+// rules implements the cross-key rules. Later rules depend on values that earlier ones set.
+type rules struct {
+	*tree.Report
+	config   *Config
+	siteWide bool // see decoder
+}
+
+// isSet reports whether the key was set explicitly.
+func (r rules) isSet(key string) bool { _, ok := r.config.origins[key]; return ok }
+
+func (r rules) applyHostname() {
+	c := r.config
+	if template.IsTemplate(c.Hostname) {
+		r.renderHostname()
+	}
+	c.Hostname = strings.ToLower(c.Hostname)
+}
+
+func (r rules) applyMesh() {
+	c := r.config
+	switch c.P2P.Role {
+	case "auto", "none":
+		c.P2P.Role = ""
+	case "control-plane", "server":
+		c.P2P.Role = "master"
+	}
+	switch c.P2P.LogLevel {
+	case "trace":
+		c.P2P.LogLevel = "debug"
+	case "dpanic", "panic", "fatal":
+		c.P2P.LogLevel = "error"
+	}
+	c.P2P.NetworkToken = Secret(strings.TrimSpace(c.P2P.NetworkToken.Reveal()))
+	if block := r.config.root.Get("p2p"); block.Is(tree.Map) && !r.isSet("p2p.network_token") {
+		// Do not warn if only p2p.lan is set, because it also selects the NIC of a standalone machine.
+		if onlyLAN := len(block.Entries) == 1 && r.isSet("p2p.lan"); !onlyLAN {
+			r.Warnf(block.Origin, "p2p", "has no effect: p2p.network_token is not set, so this machine does "+
+				"not join a mesh")
+		}
+	}
+
+	if dht := "p2p.dht_enabled"; r.isSet(dht) {
+		if r.isSet("p2p.disable_dht") && c.P2P.DisableDHT == c.P2P.dhtEnabled {
+			r.Errorf(c.Origin(dht), dht, "contradicts p2p.disable_dht")
+		}
+		c.P2P.DisableDHT = !c.P2P.dhtEnabled
+	}
+	c.P2P.dhtEnabled = !c.P2P.DisableDHT
+
+	ha := &c.P2P.Auto.HA
+	count := "p2p.auto.ha.master_nodes"
+	if !r.isSet("p2p.auto.ha.enable") {
+		ha.Enable = r.isSet(count)
+	} else if !ha.Enable && r.isSet(count) {
+		r.Warnf(c.Origin(count), count, "has no effect: p2p.auto.ha.enable is false")
+	}
+	switch total := c.P2P.Masters(); {
+	case total == 2 && c.P2P.Witness == "" && !c.P2P.VPN.Create:
+		r.Errorf(c.Origin(count), count, "two masters require p2p.witness when p2p.vpn.create is false, because "+
+			"they cannot host the tiebreaker without the VPN")
+	case total != 2 && total%2 == 0:
+		r.Errorf(c.Origin(count), count, "counts additional masters, so %d means %d in total, which tolerates no more "+
+			"failures than %d masters do; use %d or %d", ha.MasterNodes, total, total-1, total-2, total)
+	}
+
+	if total := c.P2P.Masters(); c.P2P.Witness != "" && total != 2 {
+		r.Warnf(c.Origin("p2p.witness"), "p2p.witness", "has no effect: a witness is only used with two "+
+			"masters, not %d", total)
+	}
+
+	if c.P2P.JoinOnly && r.isSet("p2p.minimum_nodes") && c.P2P.MinimumNodes == 1 {
+		r.Errorf(c.Origin("p2p.join_only"), "p2p.join_only",
+			"contradicts p2p.minimum_nodes: 1, which bootstraps a single-node site")
+	}
+	mayFound := r.isSet("p2p.network_token") && !c.P2P.JoinOnly
+	if c.P2P.Role == "master" && mayFound && !r.isSet("p2p.minimum_nodes") {
+		r.Warnf(c.Origin("p2p.role"), "p2p.role",
+			"bootstrapping a site requires two machines by default; for a single-node cluster, add "+
+				"p2p.minimum_nodes: 1")
+	}
+	if !c.P2P.Auto.Enable && c.P2P.Role == "" && r.isSet("p2p.network_token") {
+		r.Warnf(c.Origin("p2p.auto.enable"), "p2p.auto.enable", "this node gets no role unless p2p.role is set")
+	}
+	if vpn := &c.P2P.VPN; !vpn.Create {
+		if vpn.Use && r.isSet("p2p.vpn.use") {
+			r.Errorf(c.Origin("p2p.vpn.use"), "p2p.vpn.use", "requires the VPN, but p2p.vpn.create is false")
+		}
+		vpn.Use = false
+	}
+	if holder := reservedPorts[c.P2P.VPN.Port]; holder != "" {
+		r.Errorf(c.Origin("p2p.vpn.port"), "p2p.vpn.port", "UDP port %d is used by %s; choose another port",
+			c.P2P.VPN.Port, holder)
+	}
+}
+
+func (r rules) applyK3s() {
+	c := r.config
+	if !r.isSet("k3s.enabled") {
+		c.K3s.Enabled = c.P2P.NetworkToken != ""
+	}
+	if c.K3sAgent.Enabled && c.P2P.NetworkToken == "" {
+		r.Warnf(c.Origin("k3s-agent.enabled"), "k3s-agent.enabled", "has no effect without p2p.network_token, "+
+			"because the site assigns the worker role; to join an external cluster, see docs/reference/kairos.md")
+	}
+	r.checkK3sArgs("k3s.args", flags.Server, c.K3s.Args)
+	r.checkK3sArgs("k3s-agent.args", flags.Agent, c.K3sAgent.Args)
+	r.checkProxies()
+	if c.K3s.Enabled { // otherwise the user manages K3s
+		r.checkK3sFiles("write_files", c.root.Get("write_files"))
+		r.checkK3sFiles("stages", c.root.Get("stages"))
+		r.warnK3sConflicts()
+	}
+	c.K3s.SHA256 = strings.ToLower(c.K3s.SHA256)
+	switch {
+	case c.K3s.URL != "" && c.K3s.SHA256 == "":
+		r.Errorf(c.Origin("k3s.url"), "k3s.url", "requires k3s.sha256 to verify the download")
+	case c.K3s.SHA256 != "" && c.K3s.URL == "":
+		r.Warnf(c.Origin("k3s.sha256"), "k3s.sha256", "has no effect: k3s.url is not set")
+	}
+}
+
+// checkProxies warns if a proxy is set only for masters or only for workers, because the nodes in the other role cannot
+// pull images.
+func (r rules) checkProxies() {
+	c := r.config
+	if (c.P2P.NetworkToken == "" && !r.siteWide) || c.P2P.Role != "" { // the machine's role is known
+		return
+	}
+	proxied := func(env Env) bool {
+		for name := range env {
+			if name = strings.ToUpper(name); strings.HasSuffix(name, "_PROXY") && !strings.HasSuffix(name, "NO_PROXY") {
+				return true
+			}
+		}
+		return false
+	}
+	const masters, workers = "k3s.env", "k3s-agent.env"
+	switch onMasters, onWorkers := proxied(c.K3s.Env), proxied(c.K3sAgent.Env); {
+	case onMasters && !onWorkers:
+		r.Warnf(c.Origin(masters), masters, "sets a proxy only on masters, but workers also pull images; set "+
+			"it in %s too", workers)
+	case onWorkers && !onMasters && !c.K3s.FromSite:
+		r.Warnf(c.Origin(workers), workers, "sets a proxy only on workers, but masters also pull images; set "+
+			"it in %s too", masters)
+	}
+}
+
+func (r rules) applyKubeVIP() {
+	v, enable, eip := &r.config.KubeVIP, "kubevip.enable", "kubevip.eip"
+	if v.EIP.IsValid() && (!v.EIP.IsGlobalUnicast() || v.EIP.Zone() != "") {
+		r.Errorf(r.config.Origin(eip), eip, "must be a unicast address on the masters' network")
+	}
+	switch {
+	case !r.isSet(enable):
+		v.Enable = v.EIP.IsValid()
+	case v.Enable && !v.EIP.IsValid():
+		r.Errorf(r.config.Origin(enable), enable, "requires kubevip.eip")
+	case !v.Enable && v.EIP.IsValid():
+		r.Warnf(r.config.Origin(eip), eip, "has no effect: kubevip.enable is false")
+		v.EIP = netip.Addr{}
+	}
+}
+
+// checkMeshRange rejects a range that conflicts with the rest of the configuration.
+func (r rules) checkMeshRange() {
+	const key = "p2p.vpn.range"
+	c := r.config
+	mesh := c.P2P.VPN.Range
+	if !mesh.IsValid() {
+		return
+	}
+	if hosts, nodes := 1<<(32-mesh.Bits())-2, max(c.P2P.MinimumNodes, c.P2P.Masters()); hosts < nodes {
+		r.Errorf(c.Origin(key), key, "has %d addresses, fewer than the site's %d initial nodes", hosts, nodes)
+	}
+	if c.P2P.Role == "worker" { // its configuration may omit the cluster's networks
+		return
+	}
+	words, _ := flags.SplitArgs(c.K3s.Args) // checkK3sArgs reports the error
+	parsedFlags, _ := flags.Parse(words)
+	for _, flag := range slices.Sorted(maps.Keys(networkFlags)) {
+		network, err := netip.ParsePrefix(cmp.Or(last(flags.Values(parsedFlags, flag)), flags.SharedDefaults[flag]))
+		if err == nil && mesh.Overlaps(network) {
+			r.Errorf(c.Origin(key), key, "overlaps %s, which K3s uses (%s); choose another range",
+				network, flags.WithDashes(flag))
+		}
+	}
+}
+
+func (r rules) checkInstall() {
+	if reboot := "install.reboot"; r.config.Install.PowerOff && r.config.Install.Reboot && r.isSet(reboot) {
+		r.Warnf(r.config.Origin(reboot), reboot, "has no effect: install.poweroff is true")
+	}
+	encrypted := "install.encrypted_partitions"
+	if len(r.config.Install.EncryptedPartitions) > 0 && !r.config.hasRecoveryKey() {
+		r.Warnf(r.config.Origin(encrypted), encrypted, "has no effect: protecting the recovery key requires an "+
+			"ssh-ed25519 or ssh-rsa key; add one to ssh_authorized_keys")
+	}
+	cmdline := "install.grub_options.extra_cmdline"
+	for word := range strings.FieldsSeq(r.config.Install.ExtraCmdline) {
+		if name, _, _ := strings.Cut(word, "="); strings.HasPrefix(name, "rd.") {
+			r.Warnf(r.config.Origin(cmdline), cmdline, "%s has no effect: Muster's initramfs does not support it",
+				tree.SafeKey(name))
+		}
+	}
+}
+
+// checkUpgrade rejects upgrade.follow without a signing key: anyone who could move the tag would control what all sites
+// run.
+func (r rules) checkUpgrade() {
+	c := r.config
+	if key := "upgrade.follow"; r.isSet(key) && c.root.Get("cosign-key") == nil && !r.siteWide {
+		r.Errorf(c.Origin(key), key, "requires cosign-key, because automatic upgrades must be signed")
+	}
+}
+
+// makeStandalone configures a single-node cluster on the LAN address, like Kairos's quickstart.
+func (c *Config) makeStandalone() {
+	p := defaults().P2P
+	p.NetworkID, p.LogLevel, p.LAN = c.P2P.NetworkID, c.P2P.LogLevel, c.P2P.LAN
+	p.MinimumNodes, p.DisableDHT, p.dhtEnabled, p.VPN = 1, true, false, VPN{}
+	c.P2P = p
+}
+
+// renderHostname renders a hostname template. If there is no machine to render it for, or rendering fails, the system's
+// host name is kept.
+func (r rules) renderHostname() {
+	c := r.config
+	var name string
+	err := template.ErrUnresolved
+	if c.stages.Machine != nil {
+		if name, err = c.stages.Machine().RenderHostname(c.Hostname); err == nil && checkHostname(name) != "" {
+			err = errors.New(checkHostname(name))
+		}
+		if err != nil {
+			r.Warnf(c.Origin("hostname"), "hostname", "has no effect: the value %s", err)
+		}
+	}
+	if c.Hostname = name; err != nil {
+		c.Hostname = ""
+		delete(c.origins, "hostname")
+	}
+}
+
+// allowsLogin reports whether any user can log in, or with byKey, log in with an SSH key. It returns true if the stages
+// are invalid.
+func (c *Config) allowsLogin(byKey bool) bool {
+	keys, err := c.Stages().SSHKeys()
+	if len(keys) > 0 || err != nil { // an error was already reported
+		return true
+	}
+	stages, _ := c.Stages().Steps() // as above
+	for _, steps := range stages {
+		for _, step := range steps {
+			for _, user := range step.Users {
+				if !byKey && user.PasswordHash != "" {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// hasRecoveryKey reports whether the configuration has an SSH key to which the recovery key can be encrypted. Sources
+// such as github:NAME do not qualify, because they need the network.
+func (c *Config) hasRecoveryKey() bool {
+	keys, err := c.Stages().SSHKeys()
+	return err != nil || slices.ContainsFunc(keys, func(key string) bool {
+		return strings.Contains(key, "ssh-ed25519 ") || strings.Contains(key, "ssh-rsa ")
+	})
+}
+
+// checkLogins warns if SSH hardening leaves no user who can log in over SSH.
+func (r rules) checkLogins() {
+	if !r.config.Stages().SSHHardened() || r.config.allowsLogin(true) {
+		return
+	}
+	key := "install.ssh_hardening"
+	by := r.config.root.Get("install").Get("ssh_hardening")
+	if by == nil {
+		key = "ssh_pwauth"
+		by = r.config.root.Get(key)
+	}
+	r.Warnf(by.Origin, key, "no user can log in over SSH; add ssh_authorized_keys to a user")
+}

@@ -1,0 +1,188 @@
+// Package steps converts a cloud-config to steps and runs them with yip. The steps come from the stages block, from
+// cloud-init keys, and from the settings that Kairos's installer would apply once. The package also validates steps
+// before they reach a machine.
+package steps
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/mudler/yip/pkg/schema"
+	"gopkg.in/yaml.v3"
+
+	"github.com/muster-edge/muster/config/template"
+	"github.com/muster-edge/muster/config/tree"
+)
+
+// Stages holds the steps of a configuration, from the stages block, the cloud-init keys and the install block. The zero
+// value has no steps.
+type Stages struct {
+	Root       *tree.Node              // all files, merged
+	CloudInit  []*tree.Node            // each file's cloud-init keys, in load order
+	Machine    func() template.Machine // data for templates; nil when only validating
+	Unreadable bool                    // not all files could be read
+	Incomplete bool                    // a file was skipped or a server was unreachable
+}
+
+// StageSummary lists the names of a stage's steps.
+type StageSummary struct {
+	Stage string   `json:"stage"` // as written, "boot.before" included
+	Steps []string `json:"steps"` // in source order; an unnamed step appears as "step 2"
+}
+
+// List returns a summary of each stage, sorted by name.
+func (s Stages) List() ([]StageSummary, error) {
+	all := []StageSummary{}
+	stages, err := s.Steps()
+	for _, name := range slices.Sorted(maps.Keys(stages)) {
+		one := StageSummary{Stage: name, Steps: []string{}}
+		for i, step := range stages[name] {
+			one.Steps = append(one.Steps, cmp.Or(step.Name, fmt.Sprintf("step %d", i+1)))
+		}
+		all = append(all, one)
+	}
+	return all, err
+}
+
+// StageEqual reports whether a stage, including its .before and .after phases, has the same steps in s and other.
+func (s Stages) StageEqual(other Stages, name string) bool {
+	a, err := s.Steps()
+	b, err2 := other.Steps()
+	return err == nil && err2 == nil && !slices.ContainsFunc(stageSuffixes, func(part string) bool {
+		return len(a[name+part])+len(b[name+part]) > 0 && !reflect.DeepEqual(a[name+part], b[name+part])
+	})
+}
+
+// StageDigest identifies the steps of a stage, including its .before and .after phases.
+func (s Stages) StageDigest(name string) string {
+	stages, _ := s.Steps() // Check reports invalid stages
+	var all []schema.Stage
+	for _, part := range stageSuffixes {
+		all = append(all, stages[name+part]...)
+	}
+	return digest(all)
+}
+
+// Steps returns the steps by stage. It returns an error if a step does not match yip's schema.
+func (s Stages) Steps() (map[string][]schema.Stage, error) {
+	stages := s.expandCloudInit()
+	if mounts := s.mountsStep(); len(mounts.Environment) > 0 {
+		stages["rootfs"] = append(stages["rootfs"], mounts)
+	}
+	var written map[string][]schema.Stage
+	if block := s.Root.Get("stages"); block != nil && block.YAML().Decode(&written) != nil {
+		return nil, errInvalidStep
+	}
+	for name, steps := range written {
+		for i := range steps {
+			steps[i].Hostname = s.renderHostname(steps[i].Hostname)
+		}
+		stages[name] = append(stages[name], steps...)
+	}
+	for _, name := range slices.Sorted(maps.Keys(stages)) {
+		if part, _, _ := strings.Cut(name, "."); slices.Contains(PreNetworkStages, part) {
+			for i := range stages[name] {
+				if later, found := deferKeyFetch(&stages[name][i]); found {
+					stages["network"] = append(stages["network"], later)
+				}
+			}
+		}
+	}
+	return stages, nil
+}
+
+// PreNetworkStages are the stages that run before the network is up, in order.
+var PreNetworkStages = []string{"rootfs", "initramfs", "fs", "boot"}
+
+// deferKeyFetch removes key sources such as github:NAME from a step, and returns a step that fetches them once the
+// network is up. Otherwise users without another key could not log in (kairos#3626).
+func deferKeyFetch(step *schema.Stage) (later schema.Stage, found bool) {
+	fetched := map[string][]string{}
+	others := func(name string, keys []string) (rest []string) {
+		for _, key := range keyLines(keys) {
+			if isKeySource(key) {
+				fetched[name] = append(fetched[name], key)
+			} else {
+				rest = append(rest, key)
+			}
+		}
+		return rest
+	}
+	for name, keys := range step.SSHKeys {
+		step.SSHKeys[name] = others(name, keys)
+	}
+	for name, user := range step.Users {
+		user.SSHAuthorizedKeys = others(name, user.SSHAuthorizedKeys)
+		step.Users[name] = user
+	}
+	return schema.Stage{
+		Name: step.Name, SSHKeys: fetched, If: step.If, IfFiles: step.IfFiles, Node: step.Node, OnlyIfOs: step.OnlyIfOs,
+		OnlyIfOsVersion: step.OnlyIfOsVersion, OnlyIfArch: step.OnlyIfArch, OnlyIfServiceManager: step.OnlyIfServiceManager,
+	}, len(fetched) > 0
+}
+
+// Hostname returns the host name that unconditional steps set, or "".
+func (s Stages) Hostname() (name string) {
+	stages, _ := s.Steps() // Check reports invalid stages
+	for _, stage := range slices.Sorted(maps.Keys(stages)) {
+		for _, step := range stages[stage] {
+			if step.If == "" && step.Node == "" && len(step.IfFiles) == 0 {
+				name = cmp.Or(step.Hostname, name)
+			}
+		}
+	}
+	return name
+}
+
+// SSHKeys returns the authorized_keys entries of all users, including sources such as github:NAME.
+func (s Stages) SSHKeys() (keys []string, err error) {
+	stages, err := s.Steps()
+	for _, stage := range slices.Sorted(maps.Keys(stages)) {
+		for _, step := range stages[stage] {
+			for _, user := range slices.Sorted(maps.Keys(step.Users)) {
+				keys = append(keys, step.Users[user].SSHAuthorizedKeys...)
+			}
+			for _, user := range slices.Sorted(maps.Keys(step.SSHKeys)) {
+				keys = append(keys, step.SSHKeys[user]...)
+			}
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys), err
+}
+
+// LoginConfig returns a cloud-config that only creates the users and authorizes their SSH keys. It contains no secrets.
+func (s Stages) LoginConfig() ([]byte, error) {
+	stages, err := s.Steps()
+	if err != nil {
+		return nil, err
+	}
+	logins := map[string][]schema.Stage{}
+	for name, steps := range stages {
+		for _, step := range steps {
+			if len(step.Users)+len(step.SSHKeys) == 0 {
+				continue
+			}
+			users := map[string]schema.User{}
+			for userName, user := range step.Users {
+				users[userName] = schema.User{
+					Groups: user.Groups, PrimaryGroup: user.PrimaryGroup, UID: user.UID, Shell: user.Shell, Homedir: user.Homedir,
+					SSHAuthorizedKeys: user.SSHAuthorizedKeys,
+				}
+			}
+			logins[name] = append(logins[name], schema.Stage{
+				Name: "logins", If: step.If, Node: step.Node, IfFiles: step.IfFiles, Users: users, SSHKeys: step.SSHKeys,
+			})
+		}
+	}
+	text, err := yaml.Marshal(map[string]any{"stages": logins})
+	return append([]byte("#cloud-config\n"), text...), err
+}
+
+// errInvalidStep is returned for stages that [Check] rejects.
+var errInvalidStep = errors.New("invalid step definition")

@@ -1,0 +1,168 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/config/steps"
+	"github.com/muster-edge/muster/config/template"
+	"github.com/muster-edge/muster/config/tree"
+	"github.com/muster-edge/muster/internal/sanitize"
+	"github.com/muster-edge/muster/k3s/flags"
+)
+
+// SummaryLine is one line of a configuration's summary.
+type SummaryLine struct{ What, Text string }
+
+// Summary describes the machine that the configuration would produce. It exposes problems in valid files, such as
+// having no user who can log in. It contains no secrets.
+func (c *Config) Summary() []SummaryLine {
+	result, err := c.Stages().DryRun()
+	for i, file := range result.NetworkFiles {
+		if !strings.HasPrefix(file, "/etc/systemd/") {
+			result.NetworkFiles[i] += " (ignored by Muster's image)"
+		}
+	}
+	users, addresses := describeLogins(result.Users), cmp.Or(strings.Join(result.NetworkFiles, ", "), "DHCP")
+	if err != nil {
+		users, addresses = err.Error(), "unknown"
+	}
+	all := []SummaryLine{
+		{"login", users},
+		{"name", c.describeHostname()},
+		{"addresses", addresses},
+		{"site", c.describeSite()},
+		{"Kubernetes", c.describeKubernetes()},
+		{"disk", c.describeDisk()},
+	}
+	const maxListed = 5
+	for _, reason := range result.Failures[:min(len(result.Failures), maxListed)] {
+		all = append(all, SummaryLine{"error", reason})
+	}
+	if more := len(result.Failures) - maxListed; more > 0 {
+		all = append(all, SummaryLine{"error", fmt.Sprintf("%d more", more)})
+	}
+	skipped := c.Stages().SkippedByDryRun()
+	if c.ConfigURL != "" {
+		skipped = append(skipped, "the remote configuration at config_url")
+	}
+	if len(skipped) > 0 {
+		all = append(all, SummaryLine{"unchecked", strings.Join(skipped, ", ")})
+	}
+	for i := range all { // they contain text from the configuration
+		all[i].Text = sanitize.Line(all[i].Text)
+	}
+	return all
+}
+
+// describeDisk describes whether a new machine encrypts its disk, and if not, why.
+func (c *Config) describeDisk() string {
+	switch {
+	case len(c.Install.EncryptedPartitions) == 0:
+		return "not encrypted: install.encrypted_partitions is not set"
+	case !c.hasRecoveryKey():
+		return "not encrypted: no user has an ssh-ed25519 or ssh-rsa key for the recovery key"
+	}
+	return "data and configuration are encrypted on first boot"
+}
+
+func describeLogins(users []steps.User) string {
+	var all []string
+	root := false
+	for _, p := range users {
+		root = root || p.Admin
+		var by []string
+		if p.SSHKey {
+			by = append(by, "SSH key")
+		}
+		if p.SSHPassword {
+			by = append(by, "password")
+		} else if p.ConsolePassword {
+			by = append(by, "password (console only)")
+		}
+		text := p.Name + " with " + strings.Join(by, " or ")
+		if !slices.Contains([]string{"sh", "bash"}, path.Base(p.Shell)) {
+			text += ", if the image has " + p.Shell
+		}
+		if p.Admin && p.Name != "root" {
+			text += ", has sudo"
+		}
+		all = append(all, text)
+	}
+	if len(all) > 0 && !root {
+		all = append(all, "no user has root access (add one to the admin group)")
+	}
+	return cmp.Or(strings.Join(all, "; "), "none: no user has a password or a usable SSH key")
+}
+
+func (c *Config) describeHostname() string {
+	name := c.Stages().Hostname()
+	if written := c.root.Get("hostname"); written != nil { // the agent's host name overrides that of steps
+		name = written.Text
+	}
+	switch {
+	case template.IsTemplate(name):
+		return name + " (rendered on each machine)"
+	case name != "":
+		return strings.ToLower(name) + " (fixed, so use this file for one machine only)"
+	}
+	return "the system's hostname if set, otherwise muster-xxxxxxxx from the node ID"
+}
+
+func (c *Config) describeSite() string {
+	p := c.P2P
+	switch {
+	case c.IsStandalone():
+		return "none: p2p.network_token is not set, so the machine is a standalone cluster"
+	case p.NetworkToken == "":
+		return "none: p2p.network_token is not set"
+	case p.JoinOnly:
+		return "joins an existing site and never bootstraps one"
+	}
+	masters := "1 master"
+	if n := p.Masters(); n > 1 {
+		masters = fmt.Sprintf("%d masters", n)
+	}
+	founded := "on its own"
+	if n := max(p.MinimumNodes, p.Masters()); n > 1 {
+		founded = fmt.Sprintf("once %d machines are online", n)
+	}
+	text := fmt.Sprintf("joins the site with this token, or bootstraps it %s; %s in total", founded, masters)
+	if p.Role != "" {
+		text += "; this node is a " + p.Role
+	}
+	return text
+}
+
+func (c *Config) describeKubernetes() string {
+	if !c.K3s.Enabled {
+		return "disabled (k3s.enabled)"
+	}
+	text := "K3s"
+	for _, of := range []struct {
+		nodes string
+		args  Args
+	}{{"masters", c.K3s.Args}, {"workers", c.K3sAgent.Args}} {
+		words, _ := flags.SplitArgs(of.args) // already validated
+		parsedFlags, _ := flags.Parse(words)
+		var names []string // values may be secret
+		for _, flag := range parsedFlags {
+			if name := tree.SafeKey(flags.WithDashes(flag.Name)); !slices.Contains(names, name) {
+				names = append(names, name)
+			}
+		}
+		if len(names) > 0 {
+			text += "; " + of.nodes + " use " + strings.Join(names, ", ")
+		}
+	}
+	if c.KubeVIP.EIP.IsValid() {
+		text += "; API server VIP " + c.KubeVIP.EIP.String()
+	}
+	if c.P2P.NetworkToken != "" && !c.UsesMesh() {
+		text += "; runs on the LAN, so nodes need stable addresses"
+	}
+	return text
+}

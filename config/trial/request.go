@@ -1,0 +1,132 @@
+package trial
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"github.com/muster-edge/muster/config"
+	"github.com/muster-edge/muster/internal/durable"
+)
+
+// requestFile holds a node-specific configuration until its trial begins.
+const requestFile = "request.json"
+
+// Document is a configuration as the user submitted it.
+type Document struct {
+	Text []byte `json:"text"`
+	// Signature is the output of `cosign sign-blob` for Text, or "".
+	Signature string `json:"signature,omitempty"`
+	// WorkerSignature is the signature of the text's worker part, if that differs from the text.
+	WorkerSignature string `json:"worker_signature,omitempty"`
+	// Name becomes [Version.Name] of a node-specific configuration.
+	Name string `json:"name,omitempty"`
+	// NodeOnly marks a node-specific configuration, which may set the host name and role.
+	NodeOnly bool `json:"node_only,omitempty"`
+}
+
+// Effective returns the part of the text that applies. removed lists the keys for which each machine keeps its own
+// value.
+func (doc Document) Effective() (text []byte, removed []string, err error) {
+	if doc.NodeOnly {
+		return config.ForNode(documentName, doc.Text)
+	}
+	text, _, removed, err = config.SplitLocal(documentName, doc.Text)
+	return text, removed, err
+}
+
+// WorkerPart returns what workers may read of a site's text, with the signature that they verify. removed reports
+// whether that is less than the text ([config.WorkerPart]).
+func (doc Document) WorkerPart() (part Document, removed bool, err error) {
+	text, removed, err := config.WorkerPart(documentName, doc.Text)
+	if err != nil || !removed {
+		return Document{Text: text, Signature: doc.Signature}, false, err
+	}
+	return Document{Text: text, Signature: doc.WorkerSignature}, true, nil
+}
+
+// PublicDigest returns the digest of a text's worker part. It excludes the rest because every member can read the
+// digest, and a digest of the full text would let a worker brute-force the masters' secrets.
+func PublicDigest(text []byte) (string, error) {
+	part, _, err := config.WorkerPart(documentName, text)
+	return Digest(part), err
+}
+
+// documentName is used in errors about a configuration that has no file yet.
+const documentName = "the configuration"
+
+// maxPackedSize leaves space in a ledger record for the keys of 150 members.
+const maxPackedSize = 16 << 10
+
+// Pack compresses the document for the ledger. It returns an error if the result is too large.
+func (doc Document) Pack() ([]byte, error) {
+	text, err := json.Marshal(doc)
+	if err != nil {
+		return nil, err
+	}
+	var packed bytes.Buffer
+	w := gzip.NewWriter(&packed)
+	if _, err = w.Write(text); err == nil {
+		err = w.Close()
+	}
+	if err == nil && packed.Len() > maxPackedSize {
+		err = fmt.Errorf("the compressed size of %d bytes exceeds the site's limit of %d; put large files in the OS "+
+			"image or download them from a URL",
+			packed.Len(), maxPackedSize)
+	}
+	return packed.Bytes(), err
+}
+
+// Unpack reverses [Document.Pack].
+func Unpack(packed []byte) (doc Document, err error) {
+	r, err := gzip.NewReader(bytes.NewReader(packed))
+	if err == nil {
+		var text []byte
+		if text, err = io.ReadAll(io.LimitReader(r, 2*config.MaxSize)); err == nil {
+			err = json.Unmarshal(text, &doc)
+		}
+	}
+	if err != nil {
+		return Document{}, fmt.Errorf("read site configuration: %w", err)
+	}
+	return doc, nil
+}
+
+// SetPending stores a node-specific configuration to apply.
+func (st *Store) SetPending(doc Document) error {
+	if err := os.MkdirAll(st.dir, 0o700); err != nil {
+		return fmt.Errorf("save pending configuration: %w", err)
+	}
+	if err := durable.WriteJSON(st.path(requestFile), doc); err != nil {
+		return fmt.Errorf("save pending configuration: %w", err)
+	}
+	return nil
+}
+
+// Pending returns the pending node-specific configuration. ok is false if there is none.
+func (st *Store) Pending() (doc Document, ok bool, err error) {
+	text, err := os.ReadFile(st.path(requestFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return doc, false, nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &doc)
+	}
+	if err != nil {
+		return doc, false, fmt.Errorf("read pending configuration: %w", err)
+	}
+	return doc, true, nil
+}
+
+// ClearPending removes the pending configuration, once it is on trial or rejected.
+func (st *Store) ClearPending() error {
+	if err := os.Remove(st.path(requestFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove pending configuration: %w", err)
+	}
+	return nil
+}

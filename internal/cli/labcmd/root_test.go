@@ -1,8 +1,0 @@
-package labcmd_test
-
-import (
-	"github.com/muster-edge/muster/internal/cli"
-	"github.com/muster-edge/muster/internal/cli/clitest"
-)
-
-func init() { clitest.NewRoot = cli.NewRootCommand }

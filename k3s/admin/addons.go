@@ -1,0 +1,231 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+	"github.com/muster-edge/muster/k3s/upstream"
+)
+
+const (
+	// addonReplicas is how many pods of an add-on run if there are enough nodes.
+	addonReplicas = 2
+	// replicasAnnotation is the replica count that Muster last set. Any other count is a user's.
+	replicasAnnotation = "muster/replicas"
+
+	systemDeployments = "/apis/apps/v1/namespaces/" + systemNamespace + "/deployments/"
+	systemAutoscalers = "/apis/autoscaling/v2/namespaces/" + systemNamespace + "/horizontalpodautoscalers"
+	systemCharts      = "/apis/helm.cattle.io/v1/namespaces/" + systemNamespace + "/helmcharts/"
+	systemChartConfig = "/apis/helm.cattle.io/v1/namespaces/" + systemNamespace + "/helmchartconfigs"
+)
+
+// traefikValues is the content of Muster's HelmChartConfig. One with any other content is a user's.
+const traefikValues = `# Written by Muster. It leaves this object alone once you change these values.
+deployment:
+  replicas: 2
+topologySpreadConstraints:
+- maxSkew: 1
+  topologyKey: kubernetes.io/hostname
+  whenUnsatisfiable: DoNotSchedule
+  nodeTaintsPolicy: Honor
+  labelSelector:
+    matchLabels:
+      app.kubernetes.io/name: traefik
+`
+
+// ReplicateAddons gives K3s's CoreDNS and Traefik two replicas if two Nodes can run them, and otherwise one. It leaves
+// an add-on alone that a user has scaled, replaced or disabled. With rebalance, it also evicts one of two pods that share
+// a node.
+func (c *Cluster) ReplicateAddons(ctx context.Context, rebalance bool) error {
+	return c.withClient(k3s.Server, func(client apiClient) error {
+		var nodes []nodeObject
+		err := forEach(ctx, client, "/api/v1/nodes", "application/json", func(n nodeObject) { nodes = append(nodes, n) })
+		if err != nil {
+			return fmt.Errorf("list the Nodes: %w", err)
+		}
+		replicate := func(name string, scale func(context.Context, deployment, int) (bool, error)) error {
+			d, found, err := client.findAddon(ctx, name)
+			if !found {
+				return err
+			}
+			suitable := slices.DeleteFunc(slices.Clone(nodes), func(n nodeObject) bool { return !d.fits(n) })
+			replicated, err := scale(ctx, d, max(1, min(len(suitable), addonReplicas)))
+			if err == nil && replicated && rebalance {
+				err = c.newEvictor(client, client).rebalance(ctx, d, suitable)
+			}
+			if err != nil {
+				return fmt.Errorf("replicate the add-on %s: %w", name, err)
+			}
+			return nil
+		}
+		return errors.Join(
+			replicate(upstream.CoreDNS, client.scaleCoreDNS), replicate(upstream.Traefik, client.scaleTraefik))
+	})
+}
+
+// findAddon returns a Deployment in kube-system, unless it does not exist or has an autoscaler.
+func (c apiClient) findAddon(ctx context.Context, name string) (d deployment, found bool, err error) {
+	type autoscaler struct {
+		Spec struct{ ScaleTargetRef struct{ Name string } }
+	}
+	autoscaled := false
+	if err = c.getJSON(ctx, systemDeployments+name, &d); err == nil {
+		err = forEach(ctx, c, systemAutoscalers, "application/json", func(a autoscaler) {
+			autoscaled = autoscaled || a.Spec.ScaleTargetRef.Name == name
+		})
+	}
+	return d, err == nil && !autoscaled, ignoreStatus(err, http.StatusNotFound)
+}
+
+// scaleCoreDNS sets the replica count, and reports whether Muster had already set it to two.
+func (c apiClient) scaleCoreDNS(ctx context.Context, d deployment, replicas int) (replicated bool, err error) {
+	isBundled := d.Metadata.Annotations[upstream.AddonAnnotation] == upstream.CoreDNS
+	if !isBundled || strconv.Itoa(d.Spec.Replicas) != cmp.Or(d.Metadata.Annotations[replicasAnnotation], "1") {
+		return false, nil
+	}
+	if d.Spec.Replicas == replicas {
+		return replicas == addonReplicas, nil
+	}
+	err = c.sendJSON(ctx, http.MethodPatch, systemDeployments+upstream.CoreDNS, map[string]any{
+		"metadata": map[string]any{
+			"resourceVersion": d.Metadata.ResourceVersion,
+			"annotations":     map[string]string{replicasAnnotation: strconv.Itoa(replicas)},
+		},
+		"spec": map[string]int{"replicas": replicas},
+	})
+	return false, ignoreStatus(err, http.StatusConflict)
+}
+
+// scaleTraefik creates or deletes Muster's HelmChartConfig, and reports whether it was in effect already. Scaling the
+// Deployment would last only until the chart's next upgrade.
+func (c apiClient) scaleTraefik(ctx context.Context, d deployment, replicas int) (replicated bool, err error) {
+	var chart struct{ Spec struct{ Chart string } }
+	err = c.getJSON(ctx, systemCharts+upstream.Traefik, &chart)
+	if err != nil || !strings.Contains(chart.Spec.Chart, upstream.BundledChartDir) {
+		return false, ignoreStatus(err, http.StatusNotFound)
+	}
+	var config struct {
+		Metadata struct{ UID string }
+		Spec     struct {
+			ValuesContent string
+			Values        map[string]any
+			ValuesSecrets []any
+		}
+	}
+	const path = systemChartConfig + "/" + upstream.Traefik
+	err = c.getJSON(ctx, path, &config)
+	if kubeapi.IsStatus(err, http.StatusNotFound) && replicas == addonReplicas && d.Spec.Replicas == 1 {
+		return false, ignoreStatus(c.sendJSON(ctx, http.MethodPost, systemChartConfig, map[string]any{
+			"apiVersion": "helm.cattle.io/v1", "kind": "HelmChartConfig",
+			"metadata": map[string]string{"name": upstream.Traefik},
+			"spec":     map[string]string{"valuesContent": traefikValues},
+		}), http.StatusConflict)
+	}
+	hasOtherValues := len(config.Spec.Values) > 0 || len(config.Spec.ValuesSecrets) > 0
+	switch {
+	case err != nil:
+		return false, ignoreStatus(err, http.StatusNotFound)
+	case config.Spec.ValuesContent != traefikValues, hasOtherValues, d.Spec.Replicas != addonReplicas:
+		return false, nil
+	case replicas < addonReplicas:
+		return false, c.Delete(ctx, path, config.Metadata.UID)
+	}
+	return true, nil
+}
+
+// rebalance evicts one of two ready pods that share a node, if another node can run it now. The Deployment's topology
+// spread constraint keeps the replacement off the first node.
+func (e evictor) rebalance(ctx context.Context, d deployment, suitable []nodeObject) error {
+	if d.Spec.Template.Spec.Affinity != nil { // fits does not evaluate it
+		return nil
+	}
+	var selector []string
+	for key, value := range d.Spec.Selector.MatchLabels {
+		selector = append(selector, key+"="+value)
+	}
+	var list struct{ Items []pod }
+	query := url.Values{"labelSelector": {strings.Join(selector, ",")}, "fieldSelector": {notTerminated}}
+	if err := e.pods.getJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
+		return err
+	}
+	pods := list.Items
+	if len(pods) != addonReplicas || pods[0].Spec.NodeName != pods[1].Spec.NodeName {
+		return nil
+	}
+	hasTarget := slices.ContainsFunc(suitable, func(n nodeObject) bool {
+		return n.Metadata.Name != pods[0].Spec.NodeName && !slices.ContainsFunc(n.Spec.Taints, nodeTaint.isTransient)
+	})
+	if !hasTarget || !pods[0].isReady() || !pods[1].isReady() {
+		return nil
+	}
+	return e.evict(ctx, pods[:1])
+}
+
+// deployment is the subset of a Deployment that this package reads.
+type deployment struct {
+	Metadata struct {
+		ResourceVersion string
+		Annotations     map[string]string
+	}
+	Spec struct {
+		Replicas int
+		Selector struct{ MatchLabels map[string]string }
+		Template struct {
+			Spec struct {
+				NodeName     string
+				NodeSelector map[string]string
+				Affinity     map[string]any
+				Tolerations  []toleration
+			}
+		}
+	}
+}
+
+// isTransient reports whether Kubernetes set the taint, because the Node is starting, down, cordoned or under pressure.
+func (t nodeTaint) isTransient() bool {
+	return strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/")
+}
+
+// fits reports whether the Deployment's pods can run on a Node while that is healthy. A Node that is down still counts,
+// so that its replica returns with it.
+func (d deployment) fits(n nodeObject) bool {
+	spec := d.Spec.Template.Spec
+	if spec.NodeName != "" {
+		return spec.NodeName == n.Metadata.Name
+	}
+	for key, value := range spec.NodeSelector {
+		if n.Metadata.Labels[key] != value {
+			return false
+		}
+	}
+	return !slices.ContainsFunc(n.Spec.Taints, func(t nodeTaint) bool {
+		tolerated := slices.ContainsFunc(spec.Tolerations, func(o toleration) bool { return o.tolerates(t) })
+		return !tolerated && !t.isTransient() && t.Effect != "PreferNoSchedule"
+	})
+}
+
+func (c apiClient) sendJSON(ctx context.Context, method, path string, object any) error {
+	body, err := json.Marshal(object)
+	if err == nil {
+		_, err = c.Do(ctx, method, path, body)
+	}
+	return err
+}
+
+// ignoreStatus returns nil if err is a response with one of the codes, and otherwise err.
+func ignoreStatus(err error, codes ...int) error {
+	if slices.ContainsFunc(codes, func(code int) bool { return kubeapi.IsStatus(err, code) }) {
+		return nil
+	}
+	return err
+}

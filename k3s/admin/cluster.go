@@ -1,0 +1,79 @@
+// Package admin performs administrative operations on a K3s cluster, such as removing etcd members, draining and
+// deleting nodes, and managing RBAC. Its callers decide when.
+//
+// It calls the local API server and etcd with the node's own credentials. Package k3s runs them.
+package admin
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+)
+
+// Cluster performs operations on the local node's cluster. Most of them require a server. The zero value is ready to
+// use, and is safe for concurrent use.
+type Cluster struct {
+	// Root is prepended to K3s's paths. Tests set it to a temporary directory.
+	Root string
+	// propagationDelay replaces defaultPropagationDelay in tests.
+	propagationDelay time.Duration
+
+	mu sync.Mutex
+	// etcd is reused between calls, because a TLS handshake costs more than the requests.
+	etcd *etcdClient
+}
+
+// Close closes the cached etcd connections.
+func (c *Cluster) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.etcd != nil {
+		c.etcd.close()
+		c.etcd = nil
+	}
+}
+
+func (c *Cluster) openEtcdClient() (*etcdClient, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.etcd == nil {
+		client, err := openEtcd(c.Root)
+		if err != nil {
+			return nil, err
+		}
+		c.etcd = client
+	}
+	return c.etcd, nil
+}
+
+// requestTimeout limits one request to the API server.
+const requestTimeout = 6 * time.Second
+
+// apiClient adds this package's requests to a Kubernetes client.
+type apiClient struct{ *kubeapi.Client }
+
+// withClient calls fn with a client that uses the node's credentials for role.
+func (c *Cluster) withClient(role k3s.Role, fn func(apiClient) error) error {
+	return c.withKubeconfig(k3s.KubeconfigPath(role), fn)
+}
+
+func (c *Cluster) withKubeconfig(path string, fn func(apiClient) error) error {
+	client, err := kubeapi.Open(c.Root+path, requestTimeout)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return fn(apiClient{client})
+}
+
+// IsServing reports whether the local API server is ready now, whereas [k3s.State] may be ten seconds old. It returns
+// false if ctx is done.
+func (c *Cluster) IsServing(ctx context.Context) bool {
+	return c.withClient(k3s.Server, func(client apiClient) error {
+		_, err := client.Get(ctx, "/readyz")
+		return err
+	}) == nil
+}

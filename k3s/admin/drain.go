@@ -1,0 +1,257 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/upstream"
+)
+
+// soleReplicaDelay is how long a drain keeps a Service's only pod. A second one is not listed until it has an address,
+// which it may still lack after the previous node's restart.
+const soleReplicaDelay = 10 * time.Second
+
+// DrainState is what one drain keeps between its steps.
+type DrainState struct {
+	Start time.Time
+	// Patience is how long after Start the drain protects Services. Then it evicts all remaining pods at once.
+	Patience time.Duration
+
+	// replicated holds the Services that have had several pods since Start.
+	replicated map[string]bool
+}
+
+// Drain performs one step of `kubectl drain` on the local Node and returns the pods that remain. It evicts only pods
+// that are recreated elsewhere, so not DaemonSet, static or unmanaged pods. The node's own credentials suffice.
+//
+// The replicas behind a Service leave one at a time, each while another serves. Such a step takes a few seconds.
+func (c *Cluster) Drain(
+	ctx context.Context, role k3s.Role, node string, state *DrainState,
+) (remaining []string, err error) {
+	err = c.withClient(role, func(client apiClient) error {
+		if err := client.cordon(ctx, node, true); err != nil {
+			return err
+		}
+		pods, err := client.listPods(ctx, node)
+		if err != nil {
+			return err
+		}
+		var replicas, others []pod
+		for _, p := range pods {
+			if !p.isEvictable() {
+				continue
+			}
+			remaining = append(remaining, p.Metadata.Name)
+			switch {
+			case !p.Metadata.DeletionTimestamp.IsZero():
+			case p.isServingReplica() && time.Since(state.Start) < state.Patience:
+				replicas = append(replicas, p)
+			default:
+				others = append(others, p)
+			}
+		}
+		return errors.Join(client.evictAll(ctx, others), c.evictReplicas(ctx, role, client, replicas, state))
+	})
+	if err != nil {
+		return remaining, fmt.Errorf("drain Node %s: %w", node, err)
+	}
+	return remaining, nil
+}
+
+// evictReplicas evicts the replicas that their Services can spare.
+func (c *Cluster) evictReplicas(
+	ctx context.Context, role k3s.Role, client apiClient, replicas []pod, state *DrainState,
+) error {
+	if len(replicas) == 0 {
+		return nil
+	}
+	kubeconfig := k3s.KubeconfigPath(role)
+	if role == k3s.Agent { // a kubelet may not read EndpointSlices
+		kubeconfig = upstream.KubeProxyKubeconfig
+	}
+	return c.withKubeconfig(kubeconfig, func(endpoints apiClient) error {
+		e := c.newEvictor(client, endpoints)
+		services, err := e.backends(ctx, replicas)
+		if err != nil {
+			return err
+		}
+		spare, unprotected := state.choose(replicas, services)
+		return errors.Join(client.evictAll(ctx, unprotected), e.evict(ctx, spare))
+	})
+}
+
+// choose returns at most one spare replica per Service, and the replicas that gain nothing from waiting.
+func (s *DrainState) choose(replicas []pod, services backends) (spare, unprotected []pod) {
+	if s.replicated == nil {
+		s.replicated = map[string]bool{}
+	}
+	for service, pods := range services {
+		s.replicated[service] = s.replicated[service] || len(pods) > 1
+	}
+	var busy []string
+	for _, p := range replicas {
+		own, dependents := services.servicesOf(p), services.dependents(p)
+		switch {
+		case len(own) == 0:
+			unprotected = append(unprotected, p)
+		case slices.ContainsFunc(own, func(service string) bool { return slices.Contains(busy, service) }):
+		case len(dependents) == 0:
+			spare, busy = append(spare, p), append(busy, own...)
+		case slices.ContainsFunc(dependents, func(service string) bool { return s.replicated[service] }):
+			// Another replica is on its way.
+		case time.Since(s.Start) >= soleReplicaDelay:
+			unprotected = append(unprotected, p)
+		}
+	}
+	return spare, unprotected
+}
+
+// DNSStarting reports whether cluster DNS has pods and none of them is ready. Only a server may call it.
+func (c *Cluster) DNSStarting(ctx context.Context) (starting bool, err error) {
+	var pods, ready int
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		var list struct{ Items []pod }
+		query := url.Values{"labelSelector": {upstream.DNSPodSelector}}
+		if err := client.getJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
+			return err
+		}
+		pods = len(list.Items)
+		for _, p := range list.Items {
+			if p.isReady() {
+				ready++
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return false, fmt.Errorf("list the cluster DNS pods: %w", err)
+	}
+	return pods > 0 && ready == 0, nil
+}
+
+// Uncordon makes the local Node schedulable again if Drain cordoned it.
+func (c *Cluster) Uncordon(ctx context.Context, role k3s.Role, node string) error {
+	err := c.withClient(role, func(client apiClient) error { return client.cordon(ctx, node, false) })
+	if err != nil {
+		return fmt.Errorf("uncordon Node %s: %w", node, err)
+	}
+	return nil
+}
+
+// cordon patches the Node only if it needs to change, conditional on the resourceVersion that it read.
+func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
+	path := "/api/v1/nodes/" + url.PathEscape(name)
+	body, err := c.Get(ctx, path)
+	if err != nil {
+		return err
+	}
+	var node struct {
+		Metadata struct {
+			ResourceVersion string
+			Annotations     map[string]string
+		}
+		Spec struct{ Unschedulable bool }
+	}
+	if err := json.Unmarshal(body, &node); err != nil {
+		return fmt.Errorf("read Node %s: %w", name, err)
+	}
+	_, ours := node.Metadata.Annotations[k3s.CordonAnnotation]
+	var mark, unschedulable any // null deletes
+	switch {
+	case on && node.Spec.Unschedulable, !on && !ours:
+		return nil
+	case on:
+		mark, unschedulable = time.Now().UTC().Format(time.RFC3339), true
+	}
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]any{
+			"resourceVersion": node.Metadata.ResourceVersion, "annotations": map[string]any{k3s.CordonAnnotation: mark},
+		},
+		"spec": map[string]any{"unschedulable": unschedulable},
+	})
+	if err == nil {
+		_, err = c.Do(ctx, http.MethodPatch, path, patch)
+	}
+	return err
+}
+
+// pod is the subset of a Pod that this package reads.
+type pod struct {
+	Metadata struct {
+		Name, Namespace      string
+		UID, ResourceVersion string
+		DeletionTimestamp    time.Time
+		OwnerReferences      []ownerReference
+	}
+	Spec struct {
+		NodeName    string
+		Tolerations []toleration
+		Volumes     []map[string]any // a name, and the source under its type
+	}
+	Status struct{ Conditions conditions }
+}
+
+type ownerReference struct {
+	Kind       string
+	Controller bool
+}
+
+// isEvictable reports whether a controller recreates the pod on another node. Static pods are owned by the Node.
+func (p pod) isEvictable() bool {
+	return slices.ContainsFunc(p.Metadata.OwnerReferences, func(o ownerReference) bool {
+		return o.Controller && o.Kind != "DaemonSet" && o.Kind != "Node"
+	})
+}
+
+const notTerminated = "status.phase!=Succeeded,status.phase!=Failed"
+
+// listPods returns the pods on a node that have not terminated.
+func (c apiClient) listPods(ctx context.Context, node string) ([]pod, error) {
+	query := url.Values{"fieldSelector": {"spec.nodeName=" + node + "," + notTerminated}}
+	body, err := c.Get(ctx, "/api/v1/pods?"+query.Encode())
+	if err != nil {
+		return nil, err
+	}
+	var list struct{ Items []pod }
+	if err := json.Unmarshal(body, &list); err != nil {
+		return nil, fmt.Errorf("list the pods on Node %s: %w", node, err)
+	}
+	return list.Items, nil
+}
+
+// isReady reports whether the pod is ready and not terminating.
+func (p pod) isReady() bool {
+	return p.Status.Conditions.ready("status") == statusTrue && p.Metadata.DeletionTimestamp.IsZero()
+}
+
+// isServingReplica reports whether the pod belongs to a Deployment and is ready, or would be without an [evictor].
+func (p pod) isServingReplica() bool {
+	return p.isControlledBy("ReplicaSet") && (p.isReady() || p.Status.Conditions.ready("reason") == withdrawnReason)
+}
+
+func (c apiClient) evictAll(ctx context.Context, pods []pod) (errs error) {
+	for _, p := range pods {
+		errs = errors.Join(errs, ignoreBlockedEviction(c.evict(ctx, p, nil)))
+	}
+	return errs
+}
+
+// evict requests an eviction. options are its DeleteOptions.
+func (c apiClient) evict(ctx context.Context, p pod, options map[string]any) error {
+	return c.sendJSON(ctx, http.MethodPost, p.path()+"/eviction", map[string]any{
+		"apiVersion": "policy/v1", "kind": "Eviction", "deleteOptions": options,
+		"metadata": map[string]string{"name": p.Metadata.Name, "namespace": p.Metadata.Namespace},
+	})
+}
+
+// ignoreBlockedEviction returns nil if a PodDisruptionBudget blocks an eviction for now, or the pod has changed or gone.
+func ignoreBlockedEviction(err error) error {
+	return ignoreStatus(err, http.StatusTooManyRequests, http.StatusConflict, http.StatusNotFound)
+}

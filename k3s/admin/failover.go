@@ -1,0 +1,210 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+)
+
+// The reason and message of the Ready conditions that [Cluster.MarkLost] sets.
+const (
+	lostReason  = "MusterNodeLost"
+	lostMessage = "The node is offline and its kubelet does not respond."
+)
+
+// unreachableTaint is what Kubernetes puts on a Node whose Ready condition is Unknown, along with a NoSchedule taint of
+// the same key.
+var unreachableTaint = nodeTaint{Key: "node.kubernetes.io/unreachable", Effect: "NoExecute"}
+
+// NodeStatus is what Kubernetes knows about a node's liveness.
+type NodeStatus struct {
+	// Unreachable means that the Ready condition is Unknown. MarkedLost means that [Cluster.MarkLost] made it so.
+	Unreachable, MarkedLost bool
+	// Tainted means that the controller manager has reacted, so the scheduler avoids the node.
+	Tainted bool
+	// RenewedAt is the last renewal of the node's Lease, by the kubelet's clock.
+	RenewedAt time.Time
+	// RenewInterval is the time between two renewals by a healthy kubelet.
+	RenewInterval time.Duration
+}
+
+func nodePath(name string) string { return "/api/v1/nodes/" + url.PathEscape(name) }
+
+// NodeStatus reads a node's Node and Lease from the datastore, so it fails without quorum. The error has the status 404
+// if the node has not registered.
+func (c *Cluster) NodeStatus(ctx context.Context, name string) (NodeStatus, error) {
+	var node nodeObject
+	var lease struct {
+		Spec struct {
+			RenewTime            time.Time
+			LeaseDurationSeconds int32
+		}
+	}
+	err := c.withClient(k3s.Server, func(client apiClient) error {
+		leasePath := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/" + url.PathEscape(name)
+		if err := client.getJSON(ctx, leasePath, &lease); err != nil {
+			return err
+		}
+		return client.getJSON(ctx, nodePath(name), &node)
+	})
+	if err != nil {
+		return NodeStatus{}, fmt.Errorf("read the status of Node %s: %w", name, err)
+	}
+	return NodeStatus{
+		Unreachable: node.isUnreachable(),
+		MarkedLost:  node.Status.Conditions.ready("reason") == lostReason,
+		Tainted:     node.hasTaint(nodeTaint{Key: unreachableTaint.Key, Effect: "NoSchedule"}),
+		RenewedAt:   lease.Spec.RenewTime,
+		// The kubelet's nodeLeaseRenewIntervalFraction.
+		RenewInterval: time.Duration(lease.Spec.LeaseDurationSeconds) * time.Second / 4,
+	}, nil
+}
+
+func (n *nodeObject) isUnreachable() bool {
+	return n.Status.Conditions.ready("status") == statusUnknown
+}
+
+func (n *nodeObject) hasTaint(taint nodeTaint) bool {
+	return slices.ContainsFunc(n.Spec.Taints, taint.replaces)
+}
+
+// replaces reports whether two taints have the same key and effect.
+func (t nodeTaint) replaces(other nodeTaint) bool { return t.taint().Replaces(other.taint()) }
+
+// MarkLost does what the node lifecycle controller does after its grace period: it sets Ready to False on the node's
+// pods, which removes their endpoints, and to Unknown on the Node, which makes that controller taint it. A kubelet that
+// is alive or returns reverts both without Muster's help.
+//
+// The pods come first. That controller marks pods only when it changes the Node itself, so it would not complete an
+// attempt that stopped after the Node. The Node's lastHeartbeatTime stays, because a change would count as a heartbeat.
+func (c *Cluster) MarkLost(ctx context.Context, name string) error {
+	err := c.withClient(k3s.Server, func(client apiClient) error {
+		var node nodeObject
+		if err := client.getJSON(ctx, nodePath(name), &node); err != nil {
+			return err
+		}
+		isReady := func(p pod) bool { return p.Status.Conditions.ready("status") == statusTrue }
+		_, err := client.changePods(ctx, name, isReady, func(p pod) error {
+			notReady := p.Status.Conditions.withReady(statusFalse, lostReason, lostMessage)
+			return client.setConditions(ctx, p.path(), p.Metadata.ResourceVersion, notReady)
+		})
+		if err != nil {
+			return err
+		}
+		if err := client.withdrawEndpoints(ctx, name); err != nil || node.isUnreachable() {
+			return err
+		}
+		unknown := node.Status.Conditions.withReady(statusUnknown, lostReason, lostMessage)
+		return client.setConditions(ctx, nodePath(name), node.Metadata.ResourceVersion, unknown)
+	})
+	if err != nil {
+		return fmt.Errorf("mark Node %s as lost: %w", name, err)
+	}
+	return nil
+}
+
+// withdrawEndpoints marks a node's endpoints as not ready. The EndpointSlice controller derives the same from the pods,
+// but it has no leader for about 30 seconds if the lost node was that leader. It resyncs any slice that another client
+// changes, so a false alarm leaves nothing behind.
+func (c apiClient) withdrawEndpoints(ctx context.Context, node string) error {
+	type endpointSlice struct {
+		Metadata struct {
+			Name, Namespace, ResourceVersion string
+			Labels                           map[string]string
+		}
+		Endpoints []map[string]any // with all fields, because a merge patch replaces the whole list
+	}
+	var changed []endpointSlice
+	err := forEach(ctx, c, "/apis/discovery.k8s.io/v1/endpointslices", "application/json", func(slice endpointSlice) {
+		isChanged := false
+		for _, endpoint := range slice.Endpoints {
+			if state, _ := endpoint["conditions"].(map[string]any); endpoint["nodeName"] == node && state["serving"] == true {
+				state["ready"], state["serving"], isChanged = false, false, true
+			}
+		}
+		if isChanged && followsPods(slice.Metadata.Labels) {
+			changed = append(changed, slice)
+		}
+	})
+	if err != nil {
+		return err
+	}
+	for _, slice := range changed {
+		path := endpointSlicesPath(slice.Metadata.Namespace) + "/" + url.PathEscape(slice.Metadata.Name)
+		err := c.sendJSON(ctx, http.MethodPatch, path, map[string]any{
+			"metadata": map[string]any{"resourceVersion": slice.Metadata.ResourceVersion}, "endpoints": slice.Endpoints,
+		})
+		// A conflict shows that the controller is running.
+		if err := ignoreStatus(err, http.StatusConflict, http.StatusNotFound); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// EvictStateless deletes the pods of a lost node that can safely run twice, and returns their names even with an error.
+// Like Kubernetes's taint-based eviction, it keeps their grace periods and ignores PodDisruptionBudgets: the pods are
+// unavailable already, and a budget would only block their replacements.
+func (c *Cluster) EvictStateless(ctx context.Context, name string) (evicted []string, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		isDue := func(p pod) bool { return p.failsOver() && p.Metadata.DeletionTimestamp.IsZero() }
+		evicted, err = client.changePods(ctx, name, isDue, func(p pod) error {
+			return client.Delete(ctx, p.path(), p.Metadata.UID)
+		})
+		return err
+	})
+	if err != nil {
+		return evicted, fmt.Errorf("evict the stateless pods of Node %s: %w", name, err)
+	}
+	return evicted, nil
+}
+
+// changePods calls change for the selected pods of a node, and returns the names of those for which it succeeded.
+func (c apiClient) changePods(
+	ctx context.Context, node string, selected func(pod) bool, change func(pod) error,
+) (changed []string, firstErr error) {
+	pods, err := c.listPods(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range pods {
+		if !selected(p) {
+			continue
+		}
+		err := change(p)
+		_, responded := errors.AsType[*kubeapi.StatusError](err)
+		switch {
+		case err == nil:
+			changed = append(changed, p.name())
+		case !responded: // each further request would time out too
+			return changed, err
+		case firstErr == nil && !kubeapi.IsStatus(err, http.StatusNotFound):
+			firstErr = err
+		}
+	}
+	return changed, firstErr
+}
+
+// StrandedPods returns the stateful pods that [Cluster.SetOutOfService] would release from a node.
+func (c *Cluster) StrandedPods(ctx context.Context, name string) (stranded []string, err error) {
+	err = c.withClient(k3s.Server, func(client apiClient) error {
+		pods, err := client.listPods(ctx, name)
+		for _, p := range pods {
+			if p.isStranded() {
+				stranded = append(stranded, p.name())
+			}
+		}
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the stateful pods of Node %s: %w", name, err)
+	}
+	return stranded, nil
+}

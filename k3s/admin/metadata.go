@@ -1,0 +1,214 @@
+package admin
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/flags"
+)
+
+// The annotations in which a Node records what it got from the configuration. They change in the same request as the
+// labels and taints, and a snapshot restores them together. The kubelet can write them, so they authorise nothing.
+const (
+	labelsAnnotation  = "muster/labels"
+	taintsAnnotation  = "muster/taints"
+	refusedAnnotation = "muster/refused-taints"
+)
+
+// ownerLabel returns the label that marks a taint as Muster's. NodeRestriction keeps a kubelet from setting it.
+func ownerLabel(taint flags.Taint) string {
+	sum := sha256.Sum256([]byte(taint.String()))
+	return fmt.Sprintf("muster.node-restriction.kubernetes.io/taint-%x", sum[:12])
+}
+
+// nodeObject is the subset of a Node that holds its labels, taints and conditions.
+type nodeObject struct {
+	Metadata struct {
+		Name, ResourceVersion string
+		Labels, Annotations   map[string]string
+	}
+	Spec   struct{ Taints []nodeTaint }
+	Status struct{ Conditions conditions }
+}
+
+type nodeTaint struct {
+	Key       string `json:"key"`
+	Value     string `json:"value,omitempty"`
+	Effect    string `json:"effect"`
+	TimeAdded string `json:"timeAdded,omitempty"`
+}
+
+func (t nodeTaint) taint() flags.Taint {
+	return flags.Taint{Key: t.Key, Value: t.Value, Effect: t.Effect}
+}
+
+// updateNode applies edit to a Node. It writes only if edit changed something, and fails if the Node changed meanwhile.
+func (c *Cluster) updateNode(ctx context.Context, role k3s.Role, name string, edit func(*nodeObject)) error {
+	return c.withClient(role, func(client apiClient) error {
+		path := "/api/v1/nodes/" + url.PathEscape(name)
+		var before nodeObject
+		if err := client.getJSON(ctx, path, &before); err != nil {
+			return err
+		}
+		after := nodeObject{Status: before.Status}
+		after.Metadata.Labels, after.Metadata.Annotations = map[string]string{}, map[string]string{}
+		maps.Copy(after.Metadata.Labels, before.Metadata.Labels)
+		maps.Copy(after.Metadata.Annotations, before.Metadata.Annotations)
+		after.Spec.Taints = slices.Clone(before.Spec.Taints)
+		edit(&after)
+
+		labels := mergePatch(before.Metadata.Labels, after.Metadata.Labels)
+		annotations := mergePatch(before.Metadata.Annotations, after.Metadata.Annotations)
+		patch := map[string]any{"metadata": map[string]any{
+			"resourceVersion": before.Metadata.ResourceVersion, "labels": labels, "annotations": annotations,
+		}}
+		if !slices.Equal(before.Spec.Taints, after.Spec.Taints) {
+			patch["spec"] = map[string]any{"taints": after.Spec.Taints}
+		} else if len(labels)+len(annotations) == 0 {
+			return nil
+		}
+		body, err := json.Marshal(patch)
+		if err == nil {
+			_, err = client.Do(ctx, http.MethodPatch, path, body)
+		}
+		return err
+	})
+}
+
+// mergePatch returns the JSON merge patch between two maps.
+func mergePatch(before, after map[string]string) map[string]any {
+	patch := map[string]any{}
+	for key := range before {
+		if _, kept := after[key]; !kept {
+			patch[key] = nil
+		}
+	}
+	for key, value := range after {
+		if old, had := before[key]; !had || old != value {
+			patch[key] = value
+		}
+	}
+	return patch
+}
+
+// annotate sets an annotation, or removes it if value is empty.
+func (n *nodeObject) annotate(key, value string) {
+	if n.Metadata.Annotations[key] = value; value == "" {
+		delete(n.Metadata.Annotations, key)
+	}
+}
+
+// TaintStatus is the outcome of the last [Cluster.SyncTaints] for a Node.
+type TaintStatus struct {
+	// Applied are the configured taints that the Node has received. Refused are those that the node may not change.
+	Applied, Refused []flags.Taint
+}
+
+// SyncLabels gives the local Node these labels, and removes those of an earlier call unless someone has changed their
+// value. It uses the kubelet's credentials even on a server, so it cannot set a label that would fail at registration.
+func (c *Cluster) SyncLabels(ctx context.Context, name string, labels map[string]string) (status TaintStatus, err error) {
+	err = c.updateNode(ctx, k3s.Agent, name, func(n *nodeObject) {
+		for label := range strings.SplitSeq(n.Metadata.Annotations[labelsAnnotation], ",") {
+			if key, value, _ := strings.Cut(label, "="); n.Metadata.Labels[key] == value {
+				delete(n.Metadata.Labels, key)
+			}
+		}
+		var record []string
+		for _, key := range slices.Sorted(maps.Keys(labels)) {
+			n.Metadata.Labels[key] = labels[key]
+			record = append(record, key+"="+labels[key])
+		}
+		n.annotate(labelsAnnotation, strings.Join(record, ","))
+		status.Applied = flags.ParseTaints(n.Metadata.Annotations[taintsAnnotation])
+		status.Refused = flags.ParseTaints(n.Metadata.Annotations[refusedAnnotation])
+	})
+	if err != nil {
+		return status, fmt.Errorf("set the labels of Node %s: %w", name, err)
+	}
+	return status, nil
+}
+
+// TaintRequest is the taints that a node's configuration lists, and how far the node is trusted.
+//
+// Kubernetes denies a kubelet changes to its taints, so that a compromised node cannot attract pods that are meant to
+// avoid it. A worker may therefore add a taint, but it can remove only one that Muster owns and the site does not
+// require.
+type TaintRequest struct {
+	Taints []flags.Taint
+	// Trusted is set for a master, which holds the cluster's admin credentials anyway.
+	Trusted bool
+	// Known are the taints in the site's configuration. Muster takes ownership of them even if the Node already has
+	// them, as it does if it registered with them. Required is the subset that no configuration rollout is removing.
+	Known, Required []flags.Taint
+}
+
+// SyncTaints applies the changes since the last request to a Node. Only a server may call it. A taint that someone else
+// has removed stays removed: some, such as Cilium's, are meant to last only until an add-on is ready.
+func (c *Cluster) SyncTaints(ctx context.Context, name string, r TaintRequest) error {
+	if err := c.updateNode(ctx, k3s.Server, name, r.apply); err != nil {
+		return fmt.Errorf("set the taints of Node %s: %w", name, err)
+	}
+	return nil
+}
+
+func (r TaintRequest) apply(n *nodeObject) {
+	previous := flags.ParseTaints(n.Metadata.Annotations[taintsAnnotation])
+	var applied, refused []flags.Taint
+	for _, taint := range previous {
+		switch {
+		case slices.Contains(r.Taints, taint):
+			applied = append(applied, taint)
+		case !r.remove(n, taint):
+			applied, refused = append(applied, taint), append(refused, taint)
+		}
+	}
+	for _, taint := range r.Taints {
+		switch {
+		case slices.Contains(previous, taint):
+		case r.add(n, taint):
+			applied = append(applied, taint)
+		default:
+			refused = append(refused, taint)
+		}
+	}
+	n.annotate(taintsAnnotation, flags.FormatTaints(applied))
+	n.annotate(refusedAnnotation, flags.FormatTaints(refused))
+}
+
+// remove reports whether the Node is without the taint afterwards.
+func (r TaintRequest) remove(n *nodeObject, taint flags.Taint) bool {
+	if i := slices.IndexFunc(n.Spec.Taints, func(t nodeTaint) bool { return t.taint() == taint }); i >= 0 {
+		_, owned := n.Metadata.Labels[ownerLabel(taint)]
+		if removable := owned && !slices.Contains(r.Required, taint); !removable && !r.Trusted {
+			return false
+		}
+		n.Spec.Taints = slices.Delete(n.Spec.Taints, i, i+1)
+	}
+	delete(n.Metadata.Labels, ownerLabel(taint))
+	return true
+}
+
+// add reports whether the Node has the taint afterwards.
+func (r TaintRequest) add(n *nodeObject, taint flags.Taint) bool {
+	wanted := nodeTaint{Key: taint.Key, Value: taint.Value, Effect: taint.Effect}
+	i := slices.IndexFunc(n.Spec.Taints, func(t nodeTaint) bool { return taint.Replaces(t.taint()) })
+	switch {
+	case i < 0:
+		n.Spec.Taints = append(n.Spec.Taints, wanted)
+	case !r.Trusted && !slices.Contains(r.Known, taint):
+		return n.Spec.Taints[i].taint() == taint // an admin may have set it, so it does not become Muster's
+	case n.Spec.Taints[i].taint() != taint:
+		delete(n.Metadata.Labels, ownerLabel(n.Spec.Taints[i].taint()))
+		n.Spec.Taints[i] = wanted
+	}
+	n.Metadata.Labels[ownerLabel(taint)] = ""
+	return true
+}

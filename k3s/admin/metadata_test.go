@@ -1,0 +1,114 @@
+package admin
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"pgregory.net/rapid"
+
+	"github.com/muster-edge/muster/k3s"
+	"github.com/muster-edge/muster/k3s/flags"
+	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
+)
+
+const testNodeKey = "n1"
+
+func TestSyncLabels_RemovesOnlyItsOwn(t *testing.T) {
+	api := &kubeapitest.Server{}
+	api.Put(t, testNodeKey, `{"metadata": {"name": "n1", "labels": {"zone": "hall", "manual": "1"}}}`)
+	c := newTestCluster(t, k3s.Agent, api)
+	sync := func(labels, want map[string]string) {
+		t.Helper()
+		_, err := c.SyncLabels(t.Context(), "n1", labels)
+		require.NoError(t, err)
+		var n nodeObject
+		require.True(t, api.Get(t, testNodeKey, &n))
+		require.Equal(t, want, n.Metadata.Labels)
+	}
+	sync(map[string]string{"zone": "hall", "a": ""}, map[string]string{"zone": "hall", "a": "", "manual": "1"})
+	sync(map[string]string{"a": "2"}, map[string]string{"a": "2", "manual": "1"})
+	sync(nil, map[string]string{"manual": "1"})
+	api.FailWrites(500)
+	sync(nil, map[string]string{"manual": "1"})
+}
+
+func TestSyncTaints_KeepsOtherTaints(t *testing.T) {
+	api := &kubeapitest.Server{}
+	api.Put(t, testNodeKey, `{"metadata": {"name": "n1"},
+		"spec": {"taints": [{"key": "manual", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}]}}`)
+	c := newTestCluster(t, k3s.Server, api)
+	manual := nodeTaint{Key: "manual", Effect: "NoExecute", TimeAdded: "2026-01-01T00:00:00Z"}
+	sync := func(taints string, want ...nodeTaint) {
+		t.Helper()
+		require.NoError(t, c.SyncTaints(t.Context(), "n1", TaintRequest{Taints: flags.ParseTaints(taints)}))
+		var n nodeObject
+		require.True(t, api.Get(t, testNodeKey, &n))
+		require.Equal(t, want, n.Spec.Taints)
+	}
+	sync("camera=yes:NoSchedule", manual, nodeTaint{Key: "camera", Value: "yes", Effect: "NoSchedule"})
+	sync("camera=no:NoSchedule", manual, nodeTaint{Key: "camera", Value: "no", Effect: "NoSchedule"})
+	sync("", manual)
+}
+
+func nodeWithTaints(list string) *nodeObject {
+	n := &nodeObject{}
+	n.Metadata.Labels, n.Metadata.Annotations = map[string]string{}, map[string]string{}
+	for _, t := range flags.ParseTaints(list) {
+		n.Spec.Taints = append(n.Spec.Taints, nodeTaint{Key: t.Key, Value: t.Value, Effect: t.Effect})
+	}
+	return n
+}
+
+func TestTaintRequest_RemovesTaintFromRegistrationOnlyWithAuthority(t *testing.T) {
+	const text = "a:NoSchedule"
+	taints := flags.ParseTaints(text)
+	for name, c := range map[string]struct {
+		authority TaintRequest
+		refused   string
+	}{
+		"master":               {TaintRequest{Trusted: true, Required: taints}, ""},
+		"leaving the site":     {TaintRequest{Known: taints}, ""},
+		"required by the site": {TaintRequest{Known: taints, Required: taints}, text},
+		"only the worker says": {TaintRequest{}, text},
+	} {
+		n, claim := nodeWithTaints(text), c.authority
+		claim.Taints = taints
+		claim.apply(n)
+		c.authority.apply(n)
+		require.Equal(t, c.refused, n.Metadata.Annotations[refusedAnnotation], name)
+		require.Equal(t, c.refused == "", len(n.Spec.Taints) == 0, name)
+
+		n.Spec.Taints = nil // the remedy
+		c.authority.apply(n)
+		require.Equal(t, nodeWithTaints(""), n, name)
+	}
+}
+
+func TestTaintRequest_LeavesStartupTaintRemoved(t *testing.T) {
+	n, r := nodeWithTaints(""), TaintRequest{Taints: flags.ParseTaints("node.cilium.io/agent-not-ready:NoExecute")}
+	r.apply(n)
+	n.Spec.Taints = nil
+	r.apply(n)
+	require.Empty(t, n.Spec.Taints)
+}
+
+// The worker controls its requests and its annotations.
+func TestTaintRequest_NeverLetsWorkerShedTaint(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		list := rapid.Custom(func(t *rapid.T) []flags.Taint {
+			all := flags.ParseTaints("admin=1:NoSchedule,site=1:NoSchedule,own:NoExecute")
+			all = append(all, flags.ParseTaints("admin=2:NoSchedule,site=2:NoSchedule")...)
+			return flags.ParseTaints(flags.FormatTaints(rapid.SliceOf(rapid.SampledFrom(all)).Draw(t, "taints")))
+		})
+		n, site := nodeWithTaints("admin=1:NoSchedule,site=1:NoSchedule"), flags.ParseTaints("site=1:NoSchedule")
+		protected := slices.Clone(n.Spec.Taints)
+		for range 6 {
+			if rapid.Bool().Draw(t, "forge") {
+				n.annotate(taintsAnnotation, flags.FormatTaints(list.Draw(t, "record")))
+			}
+			TaintRequest{Taints: list.Draw(t, "request"), Known: site, Required: site}.apply(n)
+			require.Subset(t, n.Spec.Taints, protected)
+		}
+	})
+}

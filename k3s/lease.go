@@ -1,0 +1,81 @@
+package k3s
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+)
+
+const (
+	// leaseDuration is the time after which Kubernetes considers a node unreachable.
+	leaseDuration = 40 * time.Second
+	// writeProbeInterval is the delay between test writes while the lease is stale.
+	writeProbeInterval = 30 * time.Second
+)
+
+// leaseMonitor watches this node's Lease, which the kubelet renews every ten seconds while Kubernetes accepts writes.
+type leaseMonitor struct {
+	renewTime  string    // by the kubelet's clock
+	observedAt time.Time // when renewTime was first read
+	lastProbe  time.Time // time of the last test write
+	diagnosis  condition.Condition
+}
+
+// check returns the reason why the kubelet has let its lease expire. An API server that cannot read the lease has no
+// datastore, which is an error.
+func (l *leaseMonitor) check(
+	ctx context.Context, c *kubeapi.Client, role Role, node string,
+) (condition.Condition, error) {
+	path := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/" + url.PathEscape(node)
+	body, err := c.Get(ctx, path)
+	if isClientError(err) {
+		return condition.Condition{}, nil // the kubelet has not created it yet
+	}
+	if err != nil {
+		return condition.Condition{}, err
+	}
+	var now struct {
+		Spec struct {
+			RenewTime            string
+			LeaseDurationSeconds int
+		}
+	}
+	if err := json.Unmarshal(body, &now); err != nil {
+		return condition.Condition{}, fmt.Errorf("read the lease of Node %s: %w", node, err)
+	}
+	if now.Spec.RenewTime != l.renewTime || l.observedAt.IsZero() {
+		*l = leaseMonitor{renewTime: now.Spec.RenewTime, observedAt: time.Now()}
+	}
+	// The kubelet can be configured to renew less often (nodeLeaseDurationSeconds).
+	if time.Since(l.observedAt) < max(leaseDuration, time.Duration(now.Spec.LeaseDurationSeconds)*time.Second) {
+		return condition.Condition{}, nil
+	}
+	if time.Since(l.lastProbe) >= writeProbeInterval {
+		l.lastProbe, l.diagnosis = time.Now(), diagnoseStaleLease(ctx, c, role, path)
+	}
+	return l.diagnosis, nil
+}
+
+// diagnoseStaleLease tests whether the lease can be written, by setting an annotation that has no effect.
+func diagnoseStaleLease(ctx context.Context, c *kubeapi.Client, role Role, lease string) condition.Condition {
+	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {"muster/tried": %q}}}`, time.Now().UTC().Format(time.RFC3339))
+	_, err := c.Do(ctx, http.MethodPatch, lease, patch)
+	if err == nil {
+		return condition.KubeletUnresponsive.New("unit", shortUnitName(role))
+	}
+	reason := firstLine(err.Error())
+	if statusErr, ok := errors.AsType[*kubeapi.StatusError](err); ok {
+		reason = statusErr.Reason()
+	}
+	if kubeapi.IsWebhookFailure(reason) {
+		return condition.AdmissionWebhookFailed.New("error", reason)
+	}
+	return condition.KubernetesWriteFailed.New("error", reason)
+}

@@ -1,0 +1,121 @@
+package k3s
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/k3s/kubeapi"
+)
+
+// CordonAnnotation marks a Node that Muster cordoned for a drain. Muster never removes a cordon without it.
+const CordonAnnotation = "muster/cordoned"
+
+// nodeResyncInterval is the time between full reads of the Node. A watch alone misses changes after a snapshot restore,
+// which moves resource versions backwards.
+const nodeResyncInterval = 5 * time.Minute
+
+// node is the subset of the local Node object that this package reads.
+type node struct {
+	fetchedAt time.Time // time of the last full read
+
+	Metadata struct {
+		ResourceVersion string
+		Annotations     map[string]string
+	}
+	Spec   struct{ Taints []struct{ Key string } }
+	Status struct {
+		NodeInfo   struct{ BootID string }
+		Conditions []struct{ Type, Status, Message string }
+	}
+}
+
+// readNode returns the current Node. The object is 4 kB and changes every five minutes, so if it is known, readNode
+// first uses a short watch to check for changes.
+func readNode(ctx context.Context, c *kubeapi.Client, name string, known node) (node, error) {
+	if version := known.Metadata.ResourceVersion; version != "" && time.Since(known.fetchedAt) < nodeResyncInterval {
+		changes := url.Values{
+			"watch": {"true"}, "timeoutSeconds": {"1"}, // 0 means no timeout
+			"fieldSelector": {"metadata.name=" + name}, "resourceVersion": {version},
+		}
+		events, err := c.Get(ctx, "/api/v1/nodes?"+changes.Encode())
+		var statusErr *kubeapi.StatusError // the API server keeps only a few minutes of history
+		if err != nil && !errors.As(err, &statusErr) {
+			return node{}, err
+		}
+		if err == nil && len(events) == 0 {
+			return known, nil
+		}
+	}
+	body, err := c.Get(ctx, "/api/v1/nodes/"+url.PathEscape(name))
+	if err != nil {
+		return node{}, err
+	}
+	now := node{fetchedAt: time.Now()}
+	if err := json.Unmarshal(body, &now); err != nil {
+		return node{}, fmt.Errorf("read Node %s: %w", name, err)
+	}
+	return now, nil
+}
+
+// bootID returns the kernel's ID of the current boot.
+func bootID() (string, error) {
+	id, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	return strings.TrimSpace(string(id)), err
+}
+
+// checkReady returns the reason why the Node is not Ready. It ignores a status from before the current boot, which
+// remains for most of a minute after a reboot.
+func (n node) checkReady(name, boot string) condition.Condition {
+	if id := n.Status.NodeInfo.BootID; id != "" && id != boot {
+		return condition.KubeNodeNotReported.New("name", name)
+	}
+	for _, c := range n.Status.Conditions {
+		switch {
+		case c.Type == "Ready" && c.Status == "True":
+			return condition.Condition{}
+		case c.Type == "Ready":
+			return condition.KubeNodeNotReady.New("name", name, "reason", firstLine(c.Message))
+		}
+	}
+	return condition.KubeNodeNotReported.New("name", name)
+}
+
+// checkPressure detects a Node that lacks memory, disk space or process IDs for pods.
+func (n node) checkPressure(name string) condition.Condition {
+	for _, c := range n.Status.Conditions {
+		if strings.HasSuffix(c.Type, "Pressure") && c.Status == "True" {
+			return condition.KubeNodePressure.New("name", name, "reason", firstLine(c.Message))
+		}
+	}
+	return condition.Condition{}
+}
+
+// Taints that Kubernetes sets. Users' taints have other names and are intentional.
+const (
+	taintUnschedulable = "node.kubernetes.io/unschedulable"
+	taintUninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
+	taintPrefix        = "node.kubernetes.io/"
+)
+
+// checkTaints detects a Node on which no pods are scheduled.
+func (n node) checkTaints(name string) condition.Condition {
+	for _, taint := range n.Spec.Taints {
+		switch _, ours := n.Metadata.Annotations[CordonAnnotation]; {
+		case taint.Key == taintUnschedulable && ours:
+		case taint.Key == taintUnschedulable:
+			return condition.KubeNodeCordoned.New("name", name)
+		case taint.Key == taintUninitialized:
+			return condition.KubeNodeUninitialized.New("name", name, "taint", taintUninitialized)
+		case strings.HasPrefix(taint.Key, taintPrefix):
+			return condition.KubeNodeTainted.New("name", name, "taint", firstLine(taint.Key))
+		}
+	}
+	return condition.Condition{}
+}
