@@ -81,32 +81,39 @@ func (l *Lab) status(ctx context.Context, s *state, n *node) NodeStatus {
 
 // ListNodes returns the node list of one agent, as `muster nodes -o json` prints it there.
 func (l *Lab) ListNodes(ctx context.Context, name string) ([]api.Node, error) {
-	_, n, err := l.findNode(name)
-	if err != nil {
-		return nil, err
-	}
-	return listNodes(ctx, n)
+	return Call(ctx, l, name, api.GetNodes, nil)
 }
 
-// agentDir holds the agent's socket in a node. The lab queries it directly: starting `muster nodes` for every node and
-// poll accounted for most of the host's load while waiting for a site.
-const agentDir = "/run/muster"
+// Call sends a request to the API of a node's agent, as local root. It returns ErrNodeDown if the node is powered off,
+// and gives up after ten seconds. Waits should poll this way: each run of `muster` costs about 0.1 s of CPU time.
+func Call[Req, Resp any](ctx context.Context, l *Lab, name string, e api.Endpoint[Req, Resp], req Req) (resp Resp, err error) {
+	_, n, err := l.findNode(name)
+	if err != nil {
+		return resp, err
+	}
+	return callAgent(ctx, n, e, req)
+}
 
-// listNodes returns the node list of n's agent.
 func listNodes(ctx context.Context, n *node) ([]api.Node, error) {
+	return callAgent(ctx, n, api.GetNodes, nil)
+}
+
+func callAgent[Req, Resp any](ctx context.Context, n *node, e api.Endpoint[Req, Resp], req Req) (resp Resp, err error) {
 	if !n.Init.isAlive() {
-		return nil, fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
+		return resp, fmt.Errorf("%s: %w", n.Name, ErrNodeDown)
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, agentTimeout, errors.New("the agent is not responding"))
 	defer cancel()
 	agent := agentClient(n)
 	defer agent.Close()
-	rows, err := api.Call(ctx, agent, api.GetNodes, nil)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", n.Name, cmp.Or(context.Cause(ctx), err))
+	if resp, err = api.Call(ctx, agent, e, req); err != nil {
+		err = fmt.Errorf("%s: %w", n.Name, cmp.Or(context.Cause(ctx), err))
 	}
-	return rows, nil
+	return resp, err
 }
+
+// agentDir holds the agent's socket in a node.
+const agentDir = "/run/muster"
 
 func agentClient(n *node) *api.Client {
 	return api.NewClient(fmt.Sprintf("/proc/%d/root%s", n.Init.PID, agentDir))
