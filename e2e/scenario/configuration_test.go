@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
@@ -27,9 +26,10 @@ func (s *testSite) applyConfig(node string, text []byte, flags ...string) (outpu
 	return out.String(), err
 }
 
-func (s *testSite) configStatus(via string) (status api.Configuration) {
+func (s *testSite) configStatus(via string) api.Configuration {
 	s.t.Helper()
-	require.NoError(s.t, json.Unmarshal([]byte(s.run(via, "muster", "config", "status", "-o", "json")), &status))
+	status, err := lab.Call(s.t.Context(), s.Lab, via, api.GetConfig, nil)
+	require.NoError(s.t, err)
 	return status
 }
 

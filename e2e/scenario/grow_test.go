@@ -45,7 +45,7 @@ func TestLongMasters_ScaleFromOneToThreeAndBack(t *testing.T) {
 func (s *testSite) waitMasters(via string, want int) {
 	s.t.Helper()
 	s.eventually(2*readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
-		tiebreaker := s.run(via, "muster", "ledger", "get", "tiebreaker")
+		tiebreaker := s.tiebreaker(via)
 		isActive := strings.Contains(tiebreaker, "etcd_member") && !strings.Contains(tiebreaker, "exposed")
 		if now := len(s.masters()); now != want || isActive != (want == 2) {
 			return fmt.Errorf("there are %d, and %s", now, tiebreaker)

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -23,9 +24,11 @@ import (
 	"github.com/stretchr/testify/require"
 	"github.com/vishvananda/netlink"
 	"gopkg.in/yaml.v3"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/deploy/lab"
+	"github.com/muster-edge/muster/p2p/token"
 )
 
 // These are upper bounds. An idle host needs about a tenth of them.
@@ -76,9 +79,9 @@ type cloudConfig struct {
 // newConfig returns a configuration with only a new token.
 func newConfig(t testing.TB) cloudConfig {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), binaries.muster, "token", "generate").Output()
-	require.NoError(t, err, "generate a token")
-	return cloudConfig{Token: strings.TrimSpace(string(out))}
+	generated, err := token.Generate(token.Options{})
+	require.NoError(t, err)
+	return cloudConfig{Token: generated.Encode()}
 }
 
 func (c cloudConfig) yaml(t testing.TB) []byte {
@@ -185,13 +188,16 @@ func buildImage(t testing.TB, version string, files map[string]string) (ref stri
 	all := filepath.Join(os.TempDir(), fmt.Sprintf("muster-images-%d", os.Getpid()), t.Name())
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(all)) })
 	dir := filepath.Join(all, version)
-	features, err := exec.CommandContext(t.Context(), binaries.muster, "features").Output()
+	features, err := binaryFeatures()
 	require.NoError(t, err)
 	content := map[string]string{"usr/lib/muster/features": string(features)}
 	maps.Copy(content, files)
 	require.NoError(t, lab.WriteImage(dir, version, content))
 	return "dir:" + dir
 }
+
+// binaryFeatures returns the output of `muster features`.
+var binaryFeatures = sync.OnceValues(func() ([]byte, error) { return exec.Command(binaries.muster, "features").Output() })
 
 // crashingAgent returns an agent binary that starts and then exits. It is the image's placeholder binary with one byte
 // appended, because nodes run the lab's binary if their image has the unmodified placeholder.
@@ -328,8 +334,7 @@ func (s *testSite) requireExit(code int, name string, args ...string) string {
 
 // status returns the status that a node's agent reports.
 func (s *testSite) status(name string) (api.Status, error) {
-	var status api.Status
-	return status, s.runJSON(name, &status, "muster", "status", "-o", "json")
+	return lab.Call(s.t.Context(), s.Lab, name, api.GetStatus, nil)
 }
 
 // decision is one row of `muster ledger get -o json`.
@@ -340,11 +345,22 @@ type decision struct {
 }
 
 // ledger returns a node's ledger entries under a prefix.
-func (s *testSite) ledger(name, prefix string) ([]decision, error) {
-	var rows []decision
-	return rows, s.runJSON(name, &rows, "muster", "ledger", "get", prefix, "-o", "json")
+func (s *testSite) ledger(name, prefix string) (rows []decision, err error) {
+	return lab.Call(s.t.Context(), s.Lab, name, api.Endpoint[string, []decision](api.GetLedger), prefix)
 }
 
+// tiebreaker returns a node's copy of the ledger's tiebreaker record as JSON, or "" if there is none.
+func (s *testSite) tiebreaker(name string) string {
+	s.t.Helper()
+	rows, err := s.ledger(name, "tiebreaker")
+	require.NoError(s.t, err)
+	if len(rows) == 0 {
+		return ""
+	}
+	return string(rows[0].Value)
+}
+
+// runJSON runs a command in a node and decodes its output. To poll an agent, use [lab.Call] instead.
 func (s *testSite) runJSON(name string, v any, args ...string) error {
 	out, err := s.Exec(s.t.Context(), name, args...)
 	if err != nil {
@@ -452,10 +468,13 @@ func (s *testSite) waitWhy(timeout time.Duration, name string, parts ...string) 
 	s.t.Helper()
 	var why string
 	s.eventually(timeout, fmt.Sprintf("why in %s names %q", name, parts), func() error {
-		var err error
-		if why, err = s.Why(s.t.Context(), name); err != nil {
+		status, err := s.status(name)
+		if err != nil {
 			return err
 		}
+		var out strings.Builder
+		require.NoError(s.t, api.WriteWhy(&out, status))
+		why = out.String()
 		for _, part := range parts {
 			if !strings.Contains(why, part) {
 				return fmt.Errorf("%q is not in:\n%s", part, why)
@@ -495,44 +514,23 @@ func (s *testSite) waitNodeDeleted(hostname string) {
 	})
 }
 
-// kubeNodes returns the Kubernetes Nodes by name, from the first ready master.
+// kubeNodes returns the Kubernetes Nodes by name.
 func (s *testSite) kubeNodes() (map[string]kubeNode, error) {
-	var list struct {
-		Items []struct {
-			Metadata struct {
-				Name   string            `json:"name"`
-				Labels map[string]string `json:"labels"`
-			} `json:"metadata"`
-			Status struct {
-				Addresses []struct {
-					Type    string `json:"type"`
-					Address string `json:"address"`
-				} `json:"addresses"`
-				Conditions []struct {
-					Type   string `json:"type"`
-					Status string `json:"status"`
-				} `json:"conditions"`
-			} `json:"status"`
-		} `json:"items"`
-	}
-	out, err := s.kubectl("get", "nodes", "-o", "json")
-	if err != nil {
-		return nil, err
-	}
-	if err := json.Unmarshal([]byte(out), &list); err != nil {
+	var list corev1.NodeList
+	if err := s.kubeGet("/api/v1/nodes", &list); err != nil {
 		return nil, err
 	}
 	nodes := map[string]kubeNode{}
 	for _, item := range list.Items {
-		n := kubeNode{Name: item.Metadata.Name, Labels: item.Metadata.Labels}
+		n := kubeNode{Name: item.Name, Labels: item.Labels}
 		for _, a := range item.Status.Addresses {
-			if a.Type == "InternalIP" && n.InternalIP == "" {
+			if a.Type == corev1.NodeInternalIP && n.InternalIP == "" {
 				n.InternalIP = a.Address
 			}
 		}
-		for _, c := range item.Status.Conditions {
-			n.Ready = n.Ready || c.Type == "Ready" && c.Status == "True"
-		}
+		n.Ready = slices.ContainsFunc(item.Status.Conditions, func(c corev1.NodeCondition) bool {
+			return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+		})
 		nodes[n.Name] = n
 	}
 	return nodes, nil
@@ -684,11 +682,11 @@ func (s *testSite) paths(from string) map[string]string {
 		byID[row.ID] = name
 	}
 	all := map[string]string{}
-	var rows []struct{ ID, Path string }
-	require.NoError(s.t, s.runJSON(from, &rows, "muster", "nodes", "-o", "json"))
+	rows, err := s.ListNodes(s.t.Context(), from)
+	require.NoError(s.t, err)
 	for _, row := range rows {
 		if name := byID[row.ID]; name != from {
-			all[name] = row.Path
+			all[name] = string(row.Path)
 		}
 	}
 	return all

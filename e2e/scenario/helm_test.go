@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -21,10 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
-
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/k3s/helm"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
@@ -81,22 +76,11 @@ func newHelmRig(t *testing.T) *helmRig {
 	single.MinimumNodes = 1
 	s := startSite(t, 1, single, withHollowPods)
 	s.waitReady(readyTimeout)
-	config, err := clientcmd.BuildConfigFromFlags("", filepath.Join(s.NodeDir("n1"), "etc-rancher/k3s/k3s.yaml"))
-	require.NoError(t, err)
-	netNS := s.rows()["n1"].NetNS
-	config.Dial = func(ctx context.Context, network, address string) (conn net.Conn, err error) {
-		err = lab.InNetNS(netNS, func() error {
-			conn, err = new(net.Dialer).DialContext(ctx, network, address)
-			return err
-		})
-		return conn, err
-	}
-	server, err := url.Parse(config.Host)
+	server, err := url.Parse(localAPIServer)
 	require.NoError(t, err)
 	proxy := httputil.NewSingleHostReverseProxy(server)
 	proxy.ErrorHandler = func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) }
-	proxy.Transport, err = rest.TransportFor(config)
-	require.NoError(t, err)
+	proxy.Transport = s.apiClient("n1").Transport
 
 	r := &helmRig{t: t, binary: helmBinary(t), upstream: proxy, claims: map[string]string{}}
 	r.archive = filepath.Join(t.TempDir(), "chart")

@@ -2,15 +2,9 @@ package scenario
 
 import (
 	"context"
-	"crypto/tls"
-	"crypto/x509"
-	"encoding/base64"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,10 +13,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
-	"gopkg.in/yaml.v3"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/internal/process"
 )
 
@@ -189,7 +181,7 @@ func patchConfigMap(ctx context.Context, client *http.Client, n int) error {
 func apiRequest(ctx context.Context, client *http.Client, method, path, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, method, "https://127.0.0.1:6443"+path, strings.NewReader(body))
+	request, err := http.NewRequestWithContext(ctx, method, localAPIServer+path, strings.NewReader(body))
 	if err != nil {
 		return err
 	}
@@ -244,48 +236,4 @@ func (w *masterWatch) longestGap() time.Duration {
 func (w *masterWatch) stop() {
 	w.cancel()
 	w.wg.Wait()
-}
-
-// apiClient returns an admin client that connects to a master's API server from that master.
-func (s *testSite) apiClient(name string) *http.Client {
-	s.t.Helper()
-	text, err := os.ReadFile(filepath.Join(s.NodeDir(name), "etc-rancher", "k3s", "k3s.yaml"))
-	require.NoError(s.t, err)
-	var config struct {
-		Clusters []struct {
-			Cluster struct {
-				CA string `yaml:"certificate-authority-data"`
-			}
-		}
-		Users []struct {
-			User struct {
-				Certificate string `yaml:"client-certificate-data"`
-				Key         string `yaml:"client-key-data"`
-			}
-		}
-	}
-	require.NoError(s.t, yaml.Unmarshal(text, &config))
-	decode := func(data string) []byte {
-		pem, err := base64.StdEncoding.DecodeString(data)
-		require.NoError(s.t, err)
-		return pem
-	}
-	user := config.Users[0].User
-	certificate, err := tls.X509KeyPair(decode(user.Certificate), decode(user.Key))
-	require.NoError(s.t, err)
-	roots := x509.NewCertPool()
-	require.True(s.t, roots.AppendCertsFromPEM(decode(config.Clusters[0].Cluster.CA)))
-	network := s.rows()[name].NetNS
-	transport := &http.Transport{
-		TLSClientConfig: &tls.Config{Certificates: []tls.Certificate{certificate}, RootCAs: roots},
-		DialContext: func(ctx context.Context, _, address string) (conn net.Conn, err error) {
-			err = lab.InNetNS(network, func() (err error) {
-				conn, err = (&net.Dialer{}).DialContext(ctx, "tcp4", address)
-				return err
-			})
-			return conn, err
-		},
-	}
-	s.t.Cleanup(transport.CloseIdleConnections)
-	return &http.Client{Transport: transport}
 }

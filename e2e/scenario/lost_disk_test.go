@@ -32,7 +32,7 @@ func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 	s.eventually(shortTimeout, "n2 has no conditions", func() error { return s.checkNoConditions("n2") })
 	s.waitWhy(shortTimeout, "n2", "Fault tolerance: either master")
 
-	vote := func() string { return s.run("n1", "muster", "ledger", "get", "tiebreaker") }
+	vote := func() string { return s.tiebreaker("n1") }
 	former, formerVote := s.rows()["n2"].Hostname, vote()
 	require.NoError(t, s.Wipe(t.Context(), "n2"))
 	s.waitFaultTolerance("n1", func(t api.FaultTolerance) bool { return t == api.FaultTolerance{Masters: 2, Online: 1} })

@@ -2,7 +2,6 @@ package scenario
 
 import (
 	_ "embed"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -77,29 +76,14 @@ func (s *testSite) podAddresses() (map[string]string, error) {
 		}
 		s.podsDeployed = true
 	}
-	out, err := s.kubectl("get", "pods", "--selector", "app=echo", "--output", "json")
+	pods, err := s.pods("default", "app=echo")
 	if err != nil {
 		return nil, err
 	}
-	var list struct {
-		Items []struct {
-			Metadata struct{ DeletionTimestamp string }
-			Spec     struct{ NodeName string }
-			Status   struct {
-				PodIP      string
-				Conditions []struct{ Type, Status string }
-			}
-		}
-	}
-	if err := json.Unmarshal([]byte(out), &list); err != nil {
-		return nil, err
-	}
 	addresses := map[string]string{}
-	for _, pod := range list.Items {
-		for _, c := range pod.Status.Conditions {
-			if c.Type == "Ready" && c.Status == "True" && pod.Metadata.DeletionTimestamp == "" {
-				addresses[pod.Spec.NodeName] = pod.Status.PodIP
-			}
+	for _, pod := range pods {
+		if isPodReady(pod) {
+			addresses[pod.Spec.NodeName] = pod.Status.PodIP
 		}
 	}
 	if len(addresses) == 0 {

@@ -29,13 +29,7 @@ func TestLongReboot_DrainsAndUncordonsNode(t *testing.T) {
 		}
 	}
 	// A newly Ready Node keeps its taint briefly, which would send all pods elsewhere.
-	s.eventually(readyTimeout, "a worker that pods may go to", func() error {
-		taints, err := s.kubectl("get", "node", name, "-o", "jsonpath={.spec.taints}")
-		if err == nil && taints != "" {
-			err = errors.New(taints)
-		}
-		return err
-	})
+	s.waitUntainted(name)
 	s.eventually(shortTimeout, "a deployment", func() error {
 		_, err := s.kubectl("create", "deployment", "web", "--image", "web", "--replicas", "6")
 		if err != nil && strings.Contains(err.Error(), "already exists") {

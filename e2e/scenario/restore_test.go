@@ -17,9 +17,10 @@ import (
 )
 
 // snapshots returns a node's snapshots, newest first.
-func (s *testSite) snapshots(name string) (all []api.Snapshot) {
+func (s *testSite) snapshots(name string) []api.Snapshot {
 	s.t.Helper()
-	require.NoError(s.t, s.runJSON(name, &all, "muster", "cluster", "snapshot", "list", "-o", "json"))
+	all, err := lab.Call(s.t.Context(), s.Lab, name, api.GetSnapshots, nil)
+	require.NoError(s.t, err)
 	return all
 }
 

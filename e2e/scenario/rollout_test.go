@@ -12,12 +12,13 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // rollout returns the rollout status from a master.
 func (s *testSite) rollout(master string) (now api.Rollout, err error) {
-	return now, s.runJSON(master, &now, "muster", "rollout", "status", "-o", "json")
+	return lab.Call(s.t.Context(), s.Lab, master, api.GetRollout, nil)
 }
 
 // waitRollout waits until the rollout is in a state, and returns each node's image version by name.

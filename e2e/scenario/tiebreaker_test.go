@@ -20,7 +20,7 @@ func TestThirdVote_IsReplacedAfterAMasterLeaves(t *testing.T) {
 	s := startSite(t, 3, config)
 	s.waitReady(formTimeout)
 	masters := s.masters()
-	vote := func() string { return s.run(masters[0], "muster", "ledger", "get", "tiebreaker") }
+	vote := func() string { return s.tiebreaker(masters[0]) }
 	s.eventually(shortTimeout, "the third vote exists", func() error {
 		if now := vote(); !strings.Contains(now, "stored") {
 			return errors.New(now)

@@ -70,14 +70,7 @@ func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 	w := s.startWriter(two...)
 	for _, want := range []int{3, 2} {
 		s.run(two[0], "muster", "policy", "set", fmt.Sprintf("master_nodes=%d", want-1))
-		s.eventually(2*readyTimeout, fmt.Sprintf("there are %d masters", want), func() error {
-			tiebreaker := s.run(two[0], "muster", "ledger", "get", "tiebreaker")
-			isActive := strings.Contains(tiebreaker, "etcd_member") && !strings.Contains(tiebreaker, "exposed")
-			if now := len(s.masters()); now != want || isActive != (want == 2) {
-				return fmt.Errorf("there are %d, and %s", now, tiebreaker)
-			}
-			return s.checkNoConditions(s.names()...)
-		})
+		s.waitMasters(two[0], want)
 		t.Logf("nothing was written for %.1f s at most while the site came to %d masters", w.takeLongestGap().Seconds(), want)
 	}
 	w.requireNoLostWrites(s.masters()...)
@@ -92,7 +85,7 @@ func TestLongTwoMasters_ScaleToOneRemovesTiebreaker(t *testing.T) {
 	w := s.startWriter("n1", "n2")
 	s.run("n1", "muster", "policy", "set", "master_nodes=0")
 	s.eventually(readyTimeout, "there is one master, and no third vote", func() error {
-		tiebreaker := s.run("n1", "muster", "ledger", "get", "tiebreaker")
+		tiebreaker := s.tiebreaker("n1")
 		if now := len(s.masters()); now != 1 || strings.Contains(tiebreaker, "stored") {
 			return fmt.Errorf("there are %d, and %s", now, tiebreaker)
 		}
@@ -154,7 +147,7 @@ func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
 	t.Parallel()
 	s := startTwoMasters(t, false)
 	storeNode, other := "n1", "n2"
-	if out := s.run("n1", "muster", "ledger", "get", "tiebreaker"); !strings.Contains(out, s.assignments()["n1"].ID) {
+	if out := s.tiebreaker("n1"); !strings.Contains(out, s.assignments()["n1"].ID) {
 		storeNode, other = other, storeNode
 	}
 	w := s.startWriter("n1", "n2")
@@ -229,7 +222,7 @@ func (s *testSite) serveWitness(server *witness.Server, port int) (spec string, 
 }
 
 func (s *testSite) checkTiebreakerActive() error {
-	if out := s.run("n1", "muster", "ledger", "get", "tiebreaker", "-o", "json"); !strings.Contains(out, "etcd_member") {
+	if out := s.tiebreaker("n1"); !strings.Contains(out, "etcd_member") {
 		return errors.New(out)
 	}
 	return s.checkNoConditions("n1", "n2")

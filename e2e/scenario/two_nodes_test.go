@@ -3,11 +3,15 @@ package scenario
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // Two machines with the same configuration form a working site and survive a power cut. The same site then covers agent
@@ -79,6 +83,7 @@ func (s *testSite) checkBasics(config cloudConfig) {
 		})
 	}
 	s.requireNoSecrets(s.secrets(config, master))
+	s.requireJSONOutput(master)
 
 	require.NoError(t, s.Restart(t.Context()))
 	s.waitReady(readyTimeout)
@@ -86,6 +91,36 @@ func (s *testSite) checkBasics(config cloudConfig) {
 	s.waitKubeReady(readyTimeout)
 	s.waitDNSRecords(before)
 	s.requireNoSecrets(s.secrets(config, master))
+}
+
+// requireJSONOutput asserts that the commands which scripts use print what the API returns. All other scenarios poll
+// the API directly.
+func (s *testSite) requireJSONOutput(master string) {
+	s.t.Helper()
+	s.run(master, "muster", "cluster", "snapshot")
+	requireSameOutput(s, master, "status", api.GetStatus, nil, func(v api.Status) any { return []any{v.ID, v.Site, v.Role} })
+	requireSameOutput(s, master, "nodes", api.GetNodes, nil, func(v []api.Node) any { return len(v) })
+	requireSameOutput(s, master, "ledger get role/", api.GetLedger, "role/", func(v []api.Entry) any { return v })
+	requireSameOutput(s, master, "rollout status", api.GetRollout, nil, func(v api.Rollout) any { return v })
+	requireSameOutput(s, master, "config status", api.GetConfig, nil, func(v api.Configuration) any { return v })
+	requireSameOutput(s, master, "cluster snapshot list", api.GetSnapshots, nil, func(v []api.Snapshot) any { return v })
+}
+
+// requireSameOutput compares a command's JSON output with an endpoint's response. stable selects the parts that do not
+// change with every request.
+func requireSameOutput[Req, Resp any](
+	s *testSite, node, command string, endpoint api.Endpoint[Req, Resp], request Req, stable func(Resp) any,
+) {
+	s.t.Helper()
+	s.eventually(shortTimeout, "`muster "+command+"` prints the API's response", func() error {
+		var printed Resp
+		require.NoError(s.t, s.runJSON(node, &printed, strings.Fields("muster "+command+" -o json")...))
+		response, err := lab.Call(s.t.Context(), s.Lab, node, endpoint, request)
+		if err == nil && !reflect.DeepEqual(stable(printed), stable(response)) {
+			err = fmt.Errorf("it prints %+v, and the response is %+v", printed, response)
+		}
+		return err
+	})
 }
 
 // waitDNSRecords waits until every node's system resolver resolves foo.bar and all node names.

@@ -1,7 +1,6 @@
 package scenario
 
 import (
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
@@ -47,27 +47,11 @@ type workloadPod struct {
 
 // workloadPods returns the pods that are not terminating, by workload.
 func (s *testSite) workloadPods() (map[string]workloadPod, error) {
-	out, err := s.kubectl("get", "pods", "--selector", "workload", "--output", "json")
-	if err != nil {
-		return nil, err
-	}
-	type podCondition struct{ Type, Status string }
-	var list struct {
-		Items []struct {
-			Metadata struct {
-				UID, DeletionTimestamp string
-				Labels                 map[string]string
-			}
-			Spec   struct{ NodeName string }
-			Status struct{ Conditions []podCondition }
-		}
-	}
-	err = json.Unmarshal([]byte(out), &list)
+	list, err := s.pods("default", "workload")
 	pods := map[string]workloadPod{}
-	for _, p := range list.Items {
-		if p.Metadata.DeletionTimestamp == "" {
-			ready := slices.Contains(p.Status.Conditions, podCondition{"Ready", "True"})
-			pods[p.Metadata.Labels["workload"]] = workloadPod{p.Metadata.UID, p.Spec.NodeName, ready}
+	for _, p := range list {
+		if p.DeletionTimestamp == nil {
+			pods[p.Labels["workload"]] = workloadPod{string(p.UID), p.Spec.NodeName, isPodReady(p)}
 		}
 	}
 	return pods, err
@@ -96,9 +80,10 @@ func (s *testSite) nodesRunning(workload string) []string {
 func (s *testSite) waitUntainted(hostname string) {
 	s.t.Helper()
 	s.eventually(readyTimeout, hostname+" has no taints", func() error {
-		taints, err := s.kubectl("get", "node", hostname, "--output", "jsonpath={.spec.taints}")
-		if err == nil && taints != "" {
-			err = fmt.Errorf("it has %s", taints)
+		var node corev1.Node
+		err := s.kubeGet("/api/v1/nodes/"+hostname, &node)
+		if err == nil && len(node.Spec.Taints) > 0 {
+			err = fmt.Errorf("it has %v", node.Spec.Taints)
 		}
 		return err
 	})

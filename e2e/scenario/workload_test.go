@@ -2,7 +2,6 @@ package scenario
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -13,8 +12,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // serverManifest returns a Deployment of the test server, and a Service of the same name on port 8080 and nodePort.
@@ -57,34 +54,12 @@ type replica struct {
 }
 
 // replicas returns the pods that a label selector matches.
-func (s *testSite) replicas(namespace, selector string) ([]replica, error) {
-	out, err := s.kubectl("--namespace", namespace, "get", "pods", "--selector", selector, "--output", "json")
-	if err != nil {
-		return nil, err
+func (s *testSite) replicas(namespace, selector string) (all []replica, err error) {
+	pods, err := s.pods(namespace, selector)
+	for _, pod := range pods {
+		all = append(all, replica{Name: pod.Name, Node: pod.Spec.NodeName, IP: pod.Status.PodIP, Ready: isPodReady(pod)})
 	}
-	type podCondition struct{ Type, Status string }
-	var list struct {
-		Items []struct {
-			Metadata struct{ Name, DeletionTimestamp string }
-			Spec     struct{ NodeName string }
-			Status   struct {
-				PodIP      string
-				Conditions []podCondition
-			}
-		}
-	}
-	if err := json.Unmarshal([]byte(out), &list); err != nil {
-		return nil, err
-	}
-	var all []replica
-	for _, pod := range list.Items {
-		ready := slices.Contains(pod.Status.Conditions, podCondition{"Ready", "True"})
-		all = append(all, replica{
-			Name: pod.Metadata.Name, Node: pod.Spec.NodeName, IP: pod.Status.PodIP,
-			Ready: ready && pod.Metadata.DeletionTimestamp == "",
-		})
-	}
-	return all, nil
+	return all, err
 }
 
 // waitReplicas waits until a label selector matches exactly count pods, all of them ready, and returns them.
@@ -134,14 +109,13 @@ func (s *testSite) probeFromLAN(ctx context.Context, host string, port int, path
 
 // startProbe requests a URL from a network namespace, until ctx is done.
 func (s *testSite) startProbe(ctx context.Context, netNS, url string) *requestProbe {
+	dial := dialFrom(netNS)
 	client := &http.Client{Timeout: requestTimeout, Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext: func(ctx context.Context, network, address string) (conn net.Conn, err error) {
-			err = lab.InNetNS(netNS, func() error {
-				conn, err = (&net.Dialer{Timeout: requestTimeout}).DialContext(ctx, network, address)
-				return err
-			})
-			return conn, err
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, requestTimeout) // a dial outlives its request
+			defer cancel()
+			return dial(ctx, network, address)
 		},
 	}}
 	p := &requestProbe{}
