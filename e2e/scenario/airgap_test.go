@@ -52,7 +52,7 @@ func TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
 			next := buildImage(t, "v2", files)
 			// The lab sizes the disk for three slots of the first image.
 			first := buildImage(t, "v1", map[string]string{"usr/lib/padding": strings.Repeat("\x00", size/2)})
-			s := startSite(t, 3, config, withImage(first))
+			s := startSite(t, 3, config, withRealPods, withImage(first))
 			s.waitReady(readyTimeout)
 			s.waitFormed(readyTimeout, "n1")
 			require.NoError(t, s.apply(dnsProbe))

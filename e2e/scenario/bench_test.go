@@ -323,7 +323,7 @@ func BenchmarkMasterReplaced(b *testing.B) {
 	const replaceAfter = 20 * time.Second
 	config := newConfig(b)
 	config.Masters, config.MinimumNodes, config.ReplaceAfter = 2, 4, replaceAfter
-	s := startSite(b, 4, config, withHollowPods)
+	s := startSite(b, 4, config)
 	s.waitReady(readyTimeout)
 	s.waitFormed(readyTimeout, "n1")
 	var elapsed []time.Duration
@@ -347,7 +347,7 @@ func BenchmarkIdleWithRelay(b *testing.B) {
 	const window = time.Minute
 	config := newConfig(b)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, 4, []string{"/dns4/n1.lab/udp/4847/quic-v1"}
-	s := startSite(b, 4, config, withoutK3sBinary, func(o *lab.Options) {
+	s := startSite(b, 4, config, withoutK3sBinary, func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n3": lab.NATSymmetric, "n4": lab.NATSymmetric}
 	})
 	s.waitReady(formTimeout)

@@ -59,7 +59,7 @@ func TestLongBundle_UpgradesAirGappedSiteFromUSBDriveAndRollsBack(t *testing.T) 
 	config.Extra = map[string]any{
 		"cosign-key": string(key.Public), "upgrade": map[string]any{"health_deadline": deadline.String()},
 	}
-	s := startSite(t, 5, config, withHelm(t), withImage(buildImage(t, "os1", nil)))
+	s := startSite(t, 5, config, withRealPods, withHelm(t), withImage(buildImage(t, "os1", nil)))
 	_, system := packImage(t, buildImage(t, "os2", nil))
 	busybox, err := layout.Write(t.TempDir(), empty.Index)
 	require.NoError(t, err)

@@ -8,8 +8,6 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // mediaSources is the input of `muster bundle pack`: a chart, and plain manifests with their own namespace and CRD.
@@ -76,7 +74,7 @@ func TestLongMediaBundle_StartsWithoutOperator(t *testing.T) {
 	}
 	config := newConfig(t)
 	config.MinimumNodes = 1
-	s := startSite(t, 1, config, withHelm(t), func(o *lab.Options) { o.Image = "ocifile:" + dir + "/shop.tar" })
+	s := startSite(t, 1, config, withRealPods, withHelm(t), func(o *siteOptions) { o.Image = "ocifile:" + dir + "/shop.tar" })
 	s.waitApplication("n1", "v9")
 	for query, want := range map[string]string{
 		"-n shop deployment/till -o jsonpath={.status.readyReplicas}": "1",

@@ -9,7 +9,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/muster-edge/muster/api/condition"
-	"github.com/muster-edge/muster/deploy/lab"
 	"github.com/muster-edge/muster/roles/rollout"
 	"github.com/muster-edge/muster/upgrade/bundle/bundletest"
 	"github.com/muster-edge/muster/upgrade/image/imagetest"
@@ -66,7 +65,7 @@ func TestLongInitialBundle_StartsWithoutOperatorAndOnlyVolumesPreventMerge(t *te
 	small := large
 	large.MinimumNodes, large.Extra = 2, map[string]any{"applications": map[string]any{"bundle": build("v0", "", "")}}
 	small.MinimumNodes, small.Extra = 1, map[string]any{"applications": map[string]any{"bundle": build("v1", "", tillVolume)}}
-	s := startSite(t, 1, small, withHollowPods, withHelm(t), func(o *lab.Options) { o.Binds = map[string]string{dir: dir} })
+	s := startSite(t, 1, small, withHelm(t), func(o *siteOptions) { o.Binds = map[string]string{dir: dir} })
 	s.waitApplication("n1", "v1")
 	kept := s.siteID("n1")
 	require.NoError(t, s.Kill(t.Context(), "n1"))

@@ -196,7 +196,7 @@ func TestLongBundle_PodsStartWithoutRegistry(t *testing.T) {
 		"cosign-key":  string(key.Public),
 		"write_files": []map[string]any{{"path": upstream.RegistriesFile, "content": userRegistries}},
 	}
-	s := startSite(t, 2, config)
+	s := startSite(t, 2, config, withRealPods)
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 	s.startRollout(master, s.copyBundle(master, b), "--soak", "1s")

@@ -43,9 +43,9 @@ func (s *testSite) waitEtcdMembers(timeout time.Duration, names ...string) {
 }
 
 // startCluster starts a site and waits until its control plane has formed.
-func startCluster(t *testing.T, nodes, masters int, config cloudConfig) *testSite {
+func startCluster(t *testing.T, nodes, masters int, config cloudConfig, change ...siteOption) *testSite {
 	t.Helper()
-	s := startSite(t, nodes, config)
+	s := startSite(t, nodes, config, change...)
 	s.waitConverged(readyTimeout, masters, true)
 	s.waitFormed(shortTimeout, "n1")
 	return s
@@ -145,7 +145,7 @@ func TestLongMaster_ReportsChangedLANAddress(t *testing.T) {
 	t.Parallel()
 	config := fourNodeHAConfig(t)
 	config.VPN = map[string]any{"create": true, "use": false}
-	s := startCluster(t, 4, 3, config)
+	s := startCluster(t, 4, 3, config, withRealPods) // flannel uses the address too
 	moved, via := s.byRole()["master/ha"][0], s.byRole()["master/clusterinit"][0]
 	hostname := s.assignments()[moved].Hostname
 	lease, err := s.NodeAddr(moved)

@@ -25,7 +25,7 @@ func TestDiskUnlock_TwoMastersUseWitnessOnLink(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.Masters, config.NoK3s = 1, true
-	s := startSite(t, 2, config, func(o *lab.Options) { o.Config = nil })
+	s := startSite(t, 2, config, func(o *siteOptions) { o.Config = nil })
 	for _, name := range s.names() {
 		s.lockDisk(name)
 	}

@@ -49,7 +49,7 @@ func TestLongDoS_MastersStayWithinResourceLimits(t *testing.T) {
 	config := fourNodeHAConfig(t)
 	config.DNS = true
 	s := &attackedSite{
-		testSite: startSite(t, 4, config, func(o *lab.Options) { o.Binds = map[string]string{attackBinary: binary} }),
+		testSite: startSite(t, 4, config, withRealPods, func(o *siteOptions) { o.Binds = map[string]string{attackBinary: binary} }),
 		token:    config.Token, mesh: map[string]netip.Addr{},
 	}
 	s.waitConverged(readyTimeout, 3, true)

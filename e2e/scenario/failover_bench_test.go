@@ -36,7 +36,7 @@ type downtime struct {
 var downtimeTargets = downtime{vip: 25 * time.Second, byName: 25 * time.Second, single: time.Minute}
 
 func BenchmarkFailoverTwoMasters(b *testing.B) {
-	s := startTwoMasters(b, true)
+	s := startTwoMasters(b, true, withRealPods)
 	added, err := s.Add(b.Context(), 1)
 	require.NoError(b, err)
 	require.NoError(b, s.Configure(b.Context(), added[0], s.config.yaml(b)))
@@ -47,7 +47,7 @@ func BenchmarkFailoverTwoMasters(b *testing.B) {
 func BenchmarkFailoverThreeMasters(b *testing.B) {
 	config := newConfig(b)
 	config.Masters, config.MinimumNodes = 2, 4
-	benchmarkFailover(b, startSite(b, 4, config), "Three masters and a worker")
+	benchmarkFailover(b, startSite(b, 4, config, withRealPods), "Three masters and a worker")
 }
 
 // benchmarkFailover cuts the power of a worker, a master and the leader N times each, and then that of the leader with
@@ -317,7 +317,7 @@ func BenchmarkFailoverIdle(b *testing.B) {
 	const window = time.Minute
 	config := newConfig(b)
 	config.Masters, config.MinimumNodes, config.KubeVIP = 2, 4, map[string]any{"eip": labVIP}
-	s := startSite(b, 4, config)
+	s := startSite(b, 4, config, withRealPods)
 	s.waitHealthy()
 	time.Sleep(window) // the add-ons start
 	roles := map[string]string{}

@@ -39,7 +39,7 @@ func TestLongFleetRelay_ReachesSiteAndRollsBackLossOfRelays(t *testing.T) {
 	config.NoK3s, config.MinimumNodes = true, 1
 	laptop := newConfig(t)
 	laptop.NoK3s, laptop.JoinOnly = true, true
-	s := startSite(t, 2, config, withoutK3sBinary, withNodeConfig(t, "n2", laptop), func(o *lab.Options) {
+	s := startSite(t, 2, config, withoutK3sBinary, withNodeConfig(t, "n2", laptop), func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n1": lab.NATSymmetric, "n2": lab.NATSymmetric}
 	})
 	first, killFirst := s.startFleetRelay(t.TempDir(), "443")

@@ -32,11 +32,11 @@ type testFleet struct {
 	proxied        atomic.Int32
 }
 
-func startFleet(t *testing.T, sites int, kubernetes bool, change ...func(*lab.Options)) *testFleet {
+func startFleet(t *testing.T, sites int, kubernetes bool, change ...siteOption) *testFleet {
 	idle := newConfig(t)
 	idle.NoK3s, idle.JoinOnly = true, true
 	f := &testFleet{laptop: fmt.Sprintf("n%d", sites+1)}
-	f.testSite = startSite(t, sites+1, idle, append(change, func(o *lab.Options) {
+	f.testSite = startSite(t, sites+1, idle, append(change, func(o *siteOptions) {
 		o.NodeEnv = map[string][]string{"n1": {"HTTPS_PROXY=http://switch.lab:3128"}}
 		o.NAT = map[string]lab.NAT{}
 		for i := range sites + 1 {
@@ -199,7 +199,7 @@ func (f *testFleet) onLaptop(site string, args ...string) {
 // An admin's daily work, first with both relays and then with one.
 func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 3, true, withHollowPods, withHelm(t), withImage(buildImage(t, "v1", nil)))
+	f := startFleet(t, 3, true, withHelm(t), withImage(buildImage(t, "v1", nil)))
 	sites := []string{"shop-n1", "shop-n2", "shop-n3"}
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	f.run(f.laptop, "helm", "create", "/tmp/web")

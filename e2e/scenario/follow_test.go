@@ -174,7 +174,7 @@ func TestLongRollout_FollowsSiteResource(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
-	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)), withHollowPods)
+	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)))
 	s.waitReady(readyTimeout)
 	master := s.masters()[0]
 

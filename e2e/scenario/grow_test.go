@@ -21,7 +21,7 @@ func TestLongMasters_ScaleFromOneToThreeAndBack(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
-	s := startSite(t, 3, config, withHollowPods)
+	s := startSite(t, 3, config)
 	s.waitReady(readyTimeout)
 	first := s.masters()[0]
 	require.NoError(t, s.checkSQLite(first))
@@ -83,7 +83,7 @@ func TestLongEtcdMigration_SurvivesPowerCuts(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 1
-	s := startSite(t, 1, config, withHollowPods)
+	s := startSite(t, 1, config)
 	s.waitReady(readyTimeout)
 	w := s.startWriter("n1")
 	s.eventually(shortTimeout, "somebody writes", func() error { return w.checkCountAbove(100) })

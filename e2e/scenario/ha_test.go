@@ -23,7 +23,7 @@ func haConfig(t *testing.T, minimumNodes int) cloudConfig {
 
 func TestLongHA_FormsFromFourSimultaneousNodes(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 4, haConfig(t, 4))
+	s := startSite(t, 4, haConfig(t, 4), withRealPods)
 	s.waitReady(readyTimeout)
 	s.waitKubeReady(readyTimeout)
 	s.requireHA(4)

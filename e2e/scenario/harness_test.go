@@ -124,26 +124,39 @@ type testSite struct {
 	t testing.TB
 	// lastErr is the result of the latest poll.
 	lastErr error
+	// hasRealPods is set by withRealPods.
+	hasRealPods bool
 	// podsDeployed is set once waitPodConnectivity has deployed its pods.
 	podsDeployed bool
 }
 
+// siteOptions are the settings of a test's site that are not in its cloud-config.
+type siteOptions struct {
+	lab.Options
+	hasRealPods bool
+}
+
+type siteOption func(*siteOptions)
+
 // startSite starts nodes with the same configuration, without waiting for them. On failure, each node's `muster why` is
 // logged last, so that it survives log truncation in CI.
-func startSite(t testing.TB, nodes int, config cloudConfig, change ...func(*lab.Options)) *testSite {
+func startSite(t testing.TB, nodes int, config cloudConfig, change ...siteOption) *testSite {
 	t.Helper()
-	opts := lab.Options{Nodes: nodes, Config: config.yaml(t), Binary: binaries.muster, K3s: binaries.k3s}
+	opts := siteOptions{Options: lab.Options{Nodes: nodes, Config: config.yaml(t), Binary: binaries.muster, K3s: binaries.k3s}}
 	for _, fn := range change {
 		fn(&opts)
 	}
-	s := &testSite{t: t}
+	if !opts.hasRealPods {
+		opts.Env = append(opts.Env, "K3SLAB_HOLLOW=1")
+	}
+	s := &testSite{t: t, hasRealPods: opts.hasRealPods}
 	var why string
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("last wait: %v\n%s", s.lastErr, why)
 		}
 	})
-	s.Lab = lab.NewForTest(t.Context(), t, opts)
+	s.Lab = lab.NewForTest(t.Context(), t, opts.Options)
 	s.teardownOnExit()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -169,10 +182,10 @@ func (s *testSite) teardownOnExit() {
 }
 
 // withNodeConfig overrides one node's configuration.
-func withNodeConfig(t testing.TB, name string, c cloudConfig) func(*lab.Options) {
+func withNodeConfig(t testing.TB, name string, c cloudConfig) siteOption {
 	t.Helper()
 	raw := c.yaml(t)
-	return func(o *lab.Options) {
+	return func(o *siteOptions) {
 		if o.NodeConfig == nil {
 			o.NodeConfig = map[string][]byte{}
 		}
@@ -209,9 +222,9 @@ func crashingAgent(t testing.TB) string {
 }
 
 // withImage boots the nodes from slots with that image. They can be upgraded to any other image of the test.
-func withImage(ref string) func(*lab.Options) {
+func withImage(ref string) siteOption {
 	all := filepath.Dir(strings.TrimPrefix(ref, "dir:"))
-	return func(o *lab.Options) {
+	return func(o *siteOptions) {
 		o.Image = ref
 		if o.Binds == nil {
 			o.Binds = map[string]string{}
@@ -220,7 +233,7 @@ func withImage(ref string) func(*lab.Options) {
 	}
 }
 
-func withoutK3sBinary(o *lab.Options) { o.K3s = "" }
+func withoutK3sBinary(o *siteOptions) { o.K3s = "" }
 
 // helmBinary returns the path of HELM_BIN, or of a Helm that is built from source. The first build takes minutes, so
 // only tests named TestLong… may call it.
@@ -240,19 +253,20 @@ func helmBinary(t testing.TB) string {
 }
 
 // withHelm installs [helmBinary] in the nodes.
-func withHelm(t testing.TB) func(*lab.Options) {
+func withHelm(t testing.TB) siteOption {
 	t.Helper()
 	path := helmBinary(t)
-	return func(o *lab.Options) { o.Helm = path }
+	return func(o *siteOptions) { o.Helm = path }
 }
 
-// withHollowPods makes the fake K3s simulate pods, which would otherwise cause most of the load.
-func withHollowPods(o *lab.Options) { o.Env = append(o.Env, "K3SLAB_HOLLOW=1") }
+// withRealPods makes the fake K3s run containerd, flannel, kube-proxy and CoreDNS. By default it simulates pods, because
+// real ones cause much of the load. A real K3s always runs real pods.
+func withRealPods(o *siteOptions) { o.hasRealPods = true }
 
-func withSequentialStart(o *lab.Options) { o.Sequential = true }
+func withSequentialStart(o *siteOptions) { o.Sequential = true }
 
-func withBridge(name string) func(*lab.Options) {
-	return func(o *lab.Options) { o.Bridge = name }
+func withBridge(name string) siteOption {
+	return func(o *siteOptions) { o.Bridge = name }
 }
 
 // collectWhy returns every node's status and `muster why` output.

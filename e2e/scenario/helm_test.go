@@ -74,7 +74,7 @@ type helmRig struct {
 func newHelmRig(t *testing.T) *helmRig {
 	single := newConfig(t)
 	single.MinimumNodes = 1
-	s := startSite(t, 1, single, withHollowPods)
+	s := startSite(t, 1, single)
 	s.waitReady(readyTimeout)
 	server, err := url.Parse(localAPIServer)
 	require.NoError(t, err)

@@ -24,11 +24,11 @@ type mastersSite struct {
 	config cloudConfig
 }
 
-func startThreeMasters(t *testing.T) *mastersSite {
+func startThreeMasters(t *testing.T, change ...siteOption) *mastersSite {
 	t.Helper()
 	config := newConfig(t)
 	config.Masters, config.MinimumNodes = 2, 3
-	s := &mastersSite{startSite(t, 3, config), config}
+	s := &mastersSite{startSite(t, 3, config, change...), config}
 	s.waitReady(readyTimeout)
 	s.waitKubeReady(readyTimeout)
 	s.waitFormed(readyTimeout, "n1")
@@ -120,7 +120,7 @@ func TestLongK3sArgs_BrokenArgsStopAtOneMaster(t *testing.T) {
 // An agent crash affects neither K3s nor the mesh, which carries etcd's and flannel's traffic.
 func TestLongKubeAPI_StaysWritableWhileAgentsCrash(t *testing.T) {
 	t.Parallel()
-	s := startThreeMasters(t)
+	s := startThreeMasters(t, withRealPods)
 	s.waitPodConnectivity()
 	watch := s.watchMasters(s.names())
 	for i := range 9 { // every 20 s for three minutes

@@ -32,7 +32,7 @@ type conformance struct {
 }
 
 func newConformance(t *testing.T) *conformance {
-	s := startSite(t, 2, cloudConfig{}, func(o *lab.Options) { o.Config = nil })
+	s := startSite(t, 2, cloudConfig{}, withRealPods, func(o *siteOptions) { o.Config = nil })
 	return &conformance{testSite: s, root: t}
 }
 

@@ -56,9 +56,9 @@ func (l *masterLoss) measure() {
 func BenchmarkMasterLost(b *testing.B) {
 	config := newConfig(b)
 	config.Masters = 2
-	three := startSite(b, 3, config)
+	three := startSite(b, 3, config, withRealPods)
 	three.waitReady(readyTimeout)
-	two := startTwoMasters(b, true)
+	two := startTwoMasters(b, true, withRealPods)
 	ofTwo, ofThree := two.startWriter(two.names()...), three.startWriter(three.names()...)
 	losses := []*masterLoss{
 		{name: "power cut: etcd leader, two masters", writer: ofTwo, leader: true, inject: (*writer).cutPower},

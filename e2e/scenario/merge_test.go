@@ -88,8 +88,7 @@ var mergeNodeCount = func() int {
 	return 20
 }()
 
-// Machines boot together on two switches that are connected only after each side has formed a cluster. Pods are hollow
-// because there are many machines.
+// Machines boot together on two switches that are connected only after each side has formed a cluster.
 func TestLongSiteMerge_JoinedSwitchesBecomeOneSite(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -103,7 +102,7 @@ func TestLongSiteMerge_JoinedSwitchesBecomeOneSite(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			config := newConfig(t)
 			config.Masters, config.MinimumNodes = 2, 3
-			s := startSite(t, mergeNodeCount, config, withHollowPods)
+			s := startSite(t, mergeNodeCount, config)
 			all := s.names()
 			halves := [][]string{all[:mergeNodeCount/2], all[mergeNodeCount/2:]}
 			require.NoError(t, s.Kill(t.Context(), all...))

@@ -34,7 +34,7 @@ func TestSite_KubernetesUsesLANWhenVPNUseIsOff(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.VPN = map[string]any{"create": true, "use": false}
-	s := startSite(t, 2, config)
+	s := startSite(t, 2, config, withRealPods)
 	s.waitReady(readyTimeout)
 	s.requireKubernetesOnLAN()
 	assignments := s.assignments()
@@ -46,7 +46,7 @@ func TestSite_FormsWithoutVPN(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.VPN = map[string]any{"create": false}
-	s := startSite(t, 2, config)
+	s := startSite(t, 2, config, withRealPods)
 	s.waitReady(readyTimeout)
 	s.requireKubernetesOnLAN()
 	for _, name := range []string{"n1", "n2"} {

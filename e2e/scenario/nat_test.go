@@ -31,7 +31,7 @@ func startNATSite(t *testing.T, nodes int, nat map[string]lab.NAT) *testSite {
 	t.Helper()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, nodes, []string{"/dns4/n1.lab/udp/4847/quic-v1"}
-	s := startSite(t, nodes, config, withoutK3sBinary, func(o *lab.Options) { o.NAT = nat })
+	s := startSite(t, nodes, config, withoutK3sBinary, func(o *siteOptions) { o.NAT = nat })
 	s.waitReady(formTimeout)
 	return s
 }

@@ -33,7 +33,7 @@ func TestLongLAN_OverlapWithPodCIDRBlocksBootstrap(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 2
-	s := startSite(t, 1, config)
+	s := startSite(t, 1, config, withRealPods)
 	s.run("n1", "ip", "addr", "add", "10.42.0.11/23", "dev", "eth0")
 	_, err := s.Add(t.Context(), 1)
 	require.NoError(t, err)
@@ -53,7 +53,7 @@ func TestLongLAN_SkipsAddressSharedByAllNodes(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.VPN = 3, map[string]any{"create": false}
-	s := startSite(t, 2, config, withHollowPods)
+	s := startSite(t, 2, config)
 	for _, name := range []string{"n1", "n2"} { // one NIC suffices: only the order matters
 		own, err := s.NodeAddr(name)
 		require.NoError(t, err)

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/stretchr/testify/require"
+
 	"github.com/muster-edge/muster/deploy/lab"
 )
 
@@ -20,6 +22,7 @@ var podsManifest string
 // exercises pods, DNS and the pod network, which a Ready Node does not guarantee.
 func (s *testSite) waitPodConnectivity(names ...string) {
 	s.t.Helper()
+	require.True(s.t, s.hasRealPods, "simulated pods have no network: start the site withRealPods")
 	if len(names) == 0 {
 		names = s.names()
 	}
@@ -106,7 +109,7 @@ func TestPods_ReachEachOtherThroughRelay(t *testing.T) {
 	config.MinimumNodes, config.Bootstrap = 3, []string{"/dns4/n1.lab/udp/4847/quic-v1"}
 	worker := config
 	worker.Role = "worker"
-	s := startSite(t, 3, config, withNodeConfig(t, "n2", worker), withNodeConfig(t, "n3", worker), func(o *lab.Options) {
+	s := startSite(t, 3, config, withRealPods, withNodeConfig(t, "n2", worker), withNodeConfig(t, "n3", worker), func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n2": lab.NATSymmetric, "n3": lab.NATSymmetric}
 	})
 	s.waitReady(readyTimeout)

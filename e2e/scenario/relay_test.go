@@ -49,7 +49,7 @@ func TestRelay_SiteFormsThroughDedicatedRelay(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.NoK3s, config.MinimumNodes, config.Bootstrap = true, 3, []string{"/dns4/switch.lab/udp/4847/quic-v1"}
-	s := startSite(t, 3, config, withoutK3sBinary, func(o *lab.Options) {
+	s := startSite(t, 3, config, withoutK3sBinary, func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n1": lab.NATRestricted, "n2": lab.NATSymmetric, "n3": lab.NATSymmetric}
 	})
 	relay := s.startRelay(config)

@@ -29,7 +29,7 @@ func TestRemoteAccess_EnforcesUserPermissions(t *testing.T) {
 	config.NoK3s, config.MinimumNodes = true, 3
 	laptop := newConfig(t) // a different token; its agent is killed below
 	laptop.NoK3s, laptop.JoinOnly = true, true
-	s := startSite(t, 4, config, withoutK3sBinary, withNodeConfig(t, "n4", laptop), func(o *lab.Options) {
+	s := startSite(t, 4, config, withoutK3sBinary, withNodeConfig(t, "n4", laptop), func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n4": lab.NATSymmetric}
 	})
 	nodes := []string{"n1", "n2", "n3"}
@@ -109,7 +109,7 @@ func TestLongRemoteAccess_KubectlFollowsCurrentRole(t *testing.T) {
 	config.MinimumNodes = 2
 	laptop := newConfig(t)
 	laptop.NoK3s, laptop.JoinOnly = true, true
-	s := startSite(t, 3, config, withNodeConfig(t, "n3", laptop), func(o *lab.Options) {
+	s := startSite(t, 3, config, withRealPods, withNodeConfig(t, "n3", laptop), func(o *siteOptions) {
 		o.NAT = map[string]lab.NAT{"n3": lab.NATSymmetric}
 	})
 	nodes := []string{"n1", "n2"}

@@ -47,7 +47,7 @@ func (s *testSite) waitEtcdSize(timeout time.Duration, master string, members in
 // its demotion before starting K3s, wipes, and becomes a worker (complaints 18, 19, 22).
 func TestReplacement_LostMasterReturnsAsWorker(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 4, fastReplaceConfig(t))
+	s := startSite(t, 4, fastReplaceConfig(t), withRealPods)
 	s.waitReady(readyTimeout)
 	s.waitFormed(readyTimeout, "n1")
 	before := s.assignments()

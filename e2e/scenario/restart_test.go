@@ -31,7 +31,7 @@ func (s *testSite) freezeCoordinator(before siteState) {
 
 func TestBlackout_SiteRecoversUnchanged(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 4, fourNodeHAConfig(t))
+	s := startSite(t, 4, fourNodeHAConfig(t), withRealPods)
 	before := s.waitConverged(readyTimeout, 3, true)
 	init := s.nodeWith(before.Epoch.Init)
 	members := s.etcdMemberIDs(init)
@@ -102,7 +102,7 @@ func (s *testSite) checkAgentRestarts() {
 // to the wrong node.
 func TestLongBlackout_MastersSurviveSwappedAddresses(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 4, fourNodeHAConfig(t))
+	s := startSite(t, 4, fourNodeHAConfig(t), withRealPods)
 	before := s.waitConverged(readyTimeout, 3, true)
 	one, other := s.nodeWith(before.Epoch.Init), s.byRole()["master/ha"][0]
 	members := s.etcdMemberIDs(one)
@@ -123,11 +123,7 @@ func TestLongBlackout_MastersSurviveSwappedAddresses(t *testing.T) {
 // The blackout also took out the router, so the machines get neither addresses nor routes.
 func TestLongBlackout_SiteRecoversWithoutRouter(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 3, func() cloudConfig {
-		config := fourNodeHAConfig(t)
-		config.MinimumNodes = 3
-		return config
-	}())
+	s := startSite(t, 3, haConfig(t, 3), withRealPods)
 	before := s.waitConverged(readyTimeout, 3, true)
 	one := s.nodeWith(before.Epoch.Init)
 	previous, err := s.NodeAddr(one)

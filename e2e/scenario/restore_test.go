@@ -45,7 +45,7 @@ func TestLongRestore_RevertsClusterToSnapshot(t *testing.T) {
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 5, 2
 	config.K3s = map[string]any{"args": []string{"--etcd-s3", "--etcd-s3-endpoint=127.0.0.1:9", "--etcd-s3-bucket=none"}}
-	s := startSite(t, 5, config, withHollowPods)
+	s := startSite(t, 5, config)
 	s.waitReady(readyTimeout)
 	s.waitFormed(readyTimeout, "n1")
 	masters, workers := s.masters(), s.byRole()["worker"]
@@ -92,7 +92,7 @@ func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
-	s := startSite(t, 3, config, withHollowPods)
+	s := startSite(t, 3, config)
 	s.waitReady(readyTimeout)
 	master, workers := s.masters()[0], s.byRole()["worker"]
 	s.requireExit(api.ExitRefused, workers[0], "muster", "cluster", "snapshot", "key")
@@ -165,7 +165,7 @@ func TestLongRestore_RollbackRevertsMigratedDatastore(t *testing.T) {
 	config := newConfig(t)
 	config.MinimumNodes = 2
 	config.Extra = map[string]any{"upgrade": map[string]any{"health_deadline": "20s"}}
-	s := startSite(t, 2, config, withHollowPods, withImage(buildImage(t, "v1", nil)), func(o *lab.Options) {
+	s := startSite(t, 2, config, withImage(buildImage(t, "v1", nil)), func(o *siteOptions) {
 		o.Binds[filepath.Dir(binaries.k3s)] = filepath.Dir(binaries.k3s)
 	})
 	s.waitReady(readyTimeout)
@@ -208,7 +208,7 @@ exit 1
 // corrupt, `why` names the restore command.
 func TestLongDatastore_RecoversFromCorruption(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 4, fourNodeHAConfig(t), withHollowPods)
+	s := startSite(t, 4, fourNodeHAConfig(t))
 	s.waitReady(readyTimeout)
 	s.waitFormed(readyTimeout, "n1")
 	before, masters := s.assignments(), s.masters()

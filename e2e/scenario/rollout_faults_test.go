@@ -311,7 +311,7 @@ func TestLongRollout_SharesRebootLockWithK3sRestarts(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 4, 2
-	s := &mastersSite{startSite(t, 4, config, withHollowPods, withImage(buildImage(t, "v1", nil))), config}
+	s := &mastersSite{startSite(t, 4, config, withImage(buildImage(t, "v1", nil))), config}
 	next := buildImage(t, "v2", nil)
 	s.waitReady(readyTimeout)
 	s.waitFormed(readyTimeout, "n1")
@@ -378,7 +378,7 @@ func TestLongRollout_RevertsWorkerWithNewerK3s(t *testing.T) {
 	_, err := osimage.Pack(t.Context(), osimage.PackOptions{Root: strings.TrimPrefix(ref, "dir:"), Out: layout})
 	require.NoError(t, err)
 	first := "ocifile:" + layout
-	s := startSite(t, 2, config, withHollowPods, withImage(ref), func(o *lab.Options) {
+	s := startSite(t, 2, config, withImage(ref), func(o *siteOptions) {
 		o.Image = first
 		o.Binds[filepath.Dir(binaries.k3s)] = filepath.Dir(binaries.k3s)
 	})

@@ -19,7 +19,7 @@ func TestLongRollout_DropsNoRequests(t *testing.T) {
 	const nodePort = 30080
 	config := haConfig(t, 4)
 	config.KubeVIP = map[string]any{"eip": labVIP}
-	s := startSite(t, 4, config, withImage(buildImage(t, "v1", nil)))
+	s := startSite(t, 4, config, withRealPods, withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)
 	s.waitReady(readyTimeout)
 	s.waitDNSOnTwoNodes()

@@ -142,7 +142,7 @@ func TestLongRollout_ImageBlockingIngressStopsAtFirstMachine(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
-	s := startSite(t, 3, config, withHollowPods, withImage(buildImage(t, "v1", nil)))
+	s := startSite(t, 3, config, withImage(buildImage(t, "v1", nil)))
 	s.waitReady(readyTimeout)
 	master, workers := s.masters()[0], s.byRole()["worker"]
 	s.startRollout(master, buildImage(t, "closed", nil), "--soak", "1s")

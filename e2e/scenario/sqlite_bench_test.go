@@ -24,7 +24,7 @@ import (
 func BenchmarkSQLitePowerCut(b *testing.B) {
 	config := newConfig(b)
 	config.MinimumNodes = 1
-	s := startSite(b, 1, config, withHollowPods)
+	s := startSite(b, 1, config)
 	s.waitReady(readyTimeout)
 	s.cutPower("n1")
 	disk := moveToLoopDisk(b, filepath.Join(s.NodeDir("n1"), "var-lib-rancher"))

@@ -5,14 +5,12 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/muster-edge/muster/deploy/lab"
 )
 
 // Kairos's quickstart: K3s on one machine, without a token or peers.
 func TestStandalone_RunsK3sWithoutToken(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, newConfig(t), func(o *lab.Options) { o.Config = []byte("#cloud-config\nk3s: {enabled: true}\n") })
+	s := startSite(t, 1, newConfig(t), func(o *siteOptions) { o.Config = []byte("#cloud-config\nk3s: {enabled: true}\n") })
 	s.waitReady(readyTimeout)
 	require.Equal(t, map[string][]string{"master": {"n1"}}, s.byRole())
 	s.requireKubernetesOnLAN()
@@ -23,7 +21,7 @@ func TestLongStandalone_BecomesSiteWithToken(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.JoinOnly = true
-	s := startSite(t, 2, config, func(o *lab.Options) {
+	s := startSite(t, 2, config, func(o *siteOptions) {
 		o.NodeConfig = map[string][]byte{"n1": []byte("#cloud-config\nk3s: {enabled: true}\n")}
 	})
 	s.waitReady(readyTimeout, "n1")

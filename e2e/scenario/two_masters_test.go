@@ -64,7 +64,7 @@ func (w *writer) measurePause(desc string, inject, repair func() error) time.Dur
 // A site grows from two masters to three and back, under continuous writes.
 func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, false, func(o *lab.Options) { o.Nodes = 3 })
+	s := startTwoMasters(t, false, func(o *siteOptions) { o.Nodes = 3 })
 	two := s.masters()
 	require.Len(t, two, 2)
 	w := s.startWriter(two...)
@@ -80,7 +80,7 @@ func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 // needs neither the other machine nor the tiebreaker.
 func TestLongTwoMasters_ScaleToOneRemovesTiebreaker(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, true, withHollowPods)
+	s := startTwoMasters(t, true)
 	s.waitEtcdSize(shortTimeout, "n1", 3)
 	w := s.startWriter("n1", "n2")
 	s.run("n1", "muster", "policy", "set", "master_nodes=0")
@@ -170,7 +170,7 @@ func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
 }
 
 // startTwoMasters starts two masters and, optionally, a witness that both can reach.
-func startTwoMasters(t testing.TB, hasWitness bool, change ...func(*lab.Options)) *mastersSite {
+func startTwoMasters(t testing.TB, hasWitness bool, change ...siteOption) *mastersSite {
 	t.Helper()
 	config := newConfig(t)
 	config.Masters = 1
@@ -180,7 +180,7 @@ func startTwoMasters(t testing.TB, hasWitness bool, change ...func(*lab.Options)
 		s.eventually(readyTimeout, "the third vote counts", s.checkTiebreakerActive)
 		return &mastersSite{s, config}
 	}
-	s := startSite(t, 2, config, append(change, func(o *lab.Options) { o.Config = nil })...)
+	s := startSite(t, 2, config, append(change, func(o *siteOptions) { o.Config = nil })...)
 	config.Witness = s.startWitness()
 	for _, name := range []string{"n1", "n2"} {
 		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))

@@ -25,7 +25,7 @@ func TestTwoNodes_BecomeMasterAndWorker(t *testing.T) {
 		"args": []string{"--node-label=edge.test/color=blue"}, "env": map[string]string{"EDGE_TEST": "one"},
 		"embedded_registry": true,
 	}
-	s := startSite(t, 2, config)
+	s := startSite(t, 2, config, withRealPods)
 	s.waitReady(readyTimeout)
 	s.checkBasics(config)
 	s.checkAgentRestarts()

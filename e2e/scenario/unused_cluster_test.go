@@ -22,7 +22,7 @@ func TestLongSiteMerge_TellsK3sFromUsers(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.Masters = 2, 1 // with several servers, K3s's controllers hold leases
-	s := startSite(t, 2, config, withHollowPods)
+	s := startSite(t, 2, config)
 	s.waitReady(readyTimeout)
 	s.waitFormed(readyTimeout, "n1")
 	s.eventually(readyTimeout, "Helm has installed Traefik", func() error {
