@@ -148,6 +148,9 @@ func (l *Lab) addNodes(
 		if err := makeNodeDir(l.NodeDir(n.Name)); err != nil {
 			return err
 		}
+		if err := l.loadSaved(ctx, n); err != nil {
+			return err
+		}
 		config, ok := perNode[n.Name]
 		if !ok {
 			config = common

@@ -556,6 +556,23 @@ func TestCloneState_CopiesPersistentData(t *testing.T) {
 	require.Equal(t, 2, ExitCode(l.CloneState(ctx, "n1", "n1")))
 }
 
+func TestSave_OtherLabStartsWithSameDataAndHardware(t *testing.T) {
+	first, saved := labUp(t, Options{Until: MilestoneSeen}), t.TempDir()
+	const describe = `echo "$MUSTER_HARDWARE_ID"; stat -c '%a %s %y' /usr/local/identity`
+	want, err := first.Exec(t.Context(), "n1", "sh", "-ec", "umask 077; echo secret >/usr/local/identity; "+describe)
+	require.NoError(t, err)
+	require.NoError(t, first.Save(t.Context(), saved))
+	_, err = first.Exec(t.Context(), "n1", "true")
+	require.ErrorIs(t, err, ErrNodeDown)
+	require.NoError(t, first.Down(t.Context()))
+
+	second := labUp(t, Options{Nodes: 2, Saved: saved, Until: MilestoneSeen})
+	got, err := second.Exec(t.Context(), "n1", "sh", "-ec", describe)
+	require.NoError(t, err)
+	require.Equal(t, want, got)
+	require.NoFileExists(t, filepath.Join(second.NodeDir("n2"), "usr-local", "identity"), "n2 was not saved")
+}
+
 func TestLabLogs_FollowsAgent(t *testing.T) {
 	l := labUp(t, Options{Until: MilestoneSeen})
 	var once strings.Builder

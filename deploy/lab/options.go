@@ -47,6 +47,9 @@ type Options struct {
 	// selects a slot on each boot. It uses only the image's metadata, and its muster and k3s binaries unless they are
 	// stubs ([WriteImage]). If empty, nodes have no OS image.
 	Image string
+	// Saved is a directory written by [Lab.Save]. The nodes that it contains start with their saved data and hardware
+	// IDs, as if they had been moved to this lab's LAN.
+	Saved string
 	// Env is added to the agent's environment, as KEY=VALUE.
 	Env []string
 	// NodeEnv is added to Env for the named nodes.

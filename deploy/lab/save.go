@@ -1,0 +1,45 @@
+package lab
+
+import (
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"github.com/muster-edge/muster/internal/process"
+)
+
+// Save powers off all nodes and copies them into dir, which must exist. Any number of labs can then start from that
+// copy with [Options.Saved].
+func (l *Lab) Save(ctx context.Context, dir string) error {
+	return l.update(ctx, func(s *state) error {
+		if err := s.powerOff(ctx, s.Nodes); err != nil {
+			return err
+		}
+		if err := copyExactly(ctx, filepath.Join(l.dir, "nodes"), filepath.Join(dir, "nodes")); err != nil {
+			return fmt.Errorf("save the lab: %w", err)
+		}
+		return s.save(dir)
+	})
+}
+
+// loadSaved gives a new node the data and hardware ID of its namesake in Options.Saved, if there is one.
+func (l *Lab) loadSaved(ctx context.Context, n *node) error {
+	if l.opts.Saved == "" {
+		return nil
+	}
+	saved, err := loadState(l.opts.Saved)
+	if err != nil || n.Number > len(saved.Nodes) {
+		return err
+	}
+	n.HardwareID = saved.Nodes[n.Number-1].HardwareID
+	if err := copyExactly(ctx, filepath.Join(l.opts.Saved, "nodes", n.Name), l.NodeDir(n.Name)); err != nil {
+		return fmt.Errorf("load the saved data of %s: %w", n.Name, err)
+	}
+	return nil
+}
+
+// copyExactly copies a directory. Unlike copyTree it keeps holes, and modification times, which K3s compares with
+// those in its datastore.
+func copyExactly(ctx context.Context, from, to string) error {
+	return process.Run(ctx, "cp", "--archive", "--sparse=always", "--reflink=auto", "--no-target-directory", from, to)
+}
