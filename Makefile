@@ -135,7 +135,7 @@ test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, and the sys
 	e2e/prepare
 	e2e/systemd/prepare
 	@# The e2e/systemd containers are mostly idle, so they can share the CPU with the scenarios.
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -parallel 4 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
+	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: test-vm
 test-vm: build ## build the OS image, and upgrade and roll back a VM
@@ -167,7 +167,7 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 test-long-e2e: build ## run only the long scenarios
 	e2e/prepare
 	e2e/systemd/prepare
-	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 300m -parallel 2 -run '^TestLong' ./e2e/systemd ./e2e/scenario
+	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -v -count=1 -timeout 300m -run '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: e2e-k3s
 e2e-k3s: build ## run all K3s-dependent tests on K3S_BIN or a downloaded release, and print a report (RUN=regexp selects tests)
@@ -185,7 +185,7 @@ test-edgevpn: ## build muster-edgevpn and test it against the real EdgeVPN (need
 .PHONY: e2e-rollout
 e2e-rollout: build ## run the rollout and snapshot restore scenarios in the lab, then in VMs
 	e2e/prepare
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 90m -parallel 2 -run '^Test(Long)?(Rollout|Restore_(Reverts|RollbackReverts))' ./e2e/scenario
+	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 90m -run '^Test(Long)?(Rollout|Restore_(Reverts|RollbackReverts))' ./e2e/scenario
 	e2e/vm/prepare
 	$(VMTEST) -timeout 60m -run '^Test(Rollout|DiskImage_TwoMachines)' ./e2e/vm/scenario
 

@@ -7,6 +7,9 @@
 // Tests named TestLong… are too slow for every merge; `make test-long` runs them. `make bench-faults` runs the
 // benchmarks.
 //
+// A scheduler starts as many sites as the host's cores can run (scheduler_test.go). A scenario that needs an idle host
+// does not call t.Parallel. The fake K3s simulates pods unless a site is started withRealPods.
+//
 // Tests wait for conditions, with deadlines that suit a busy host, and never assert on speed. A failed test prints the
 // tail of every agent's log and each node's `muster why`.
 package scenario

@@ -199,7 +199,7 @@ func (f *testFleet) onLaptop(site string, args ...string) {
 // An admin's daily work, first with both relays and then with one.
 func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 3, true, withHelm(t), withImage(buildImage(t, "v1", nil)))
+	f := startFleet(t, 3, true, withK3sServers(3), withHelm(t), withImage(buildImage(t, "v1", nil)))
 	sites := []string{"shop-n1", "shop-n2", "shop-n3"}
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	f.run(f.laptop, "helm", "create", "/tmp/web")

@@ -21,7 +21,7 @@ func TestLongMasters_ScaleFromOneToThreeAndBack(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3
-	s := startSite(t, 3, config)
+	s := startSite(t, 3, config, withK3sServers(3))
 	s.waitReady(readyTimeout)
 	first := s.masters()[0]
 	require.NoError(t, s.checkSQLite(first))

@@ -77,7 +77,7 @@ func startGuideSite(t *testing.T) *guideSite {
 	generate.Dir, generate.Env = g.keyDir, append(os.Environ(), "COSIGN_PASSWORD=")
 	out, err := generate.CombinedOutput()
 	require.NoError(t, err, "%s", out)
-	g.testSite = startSite(t, 4, laptop, withRealPods, withHelm(t), func(o *siteOptions) {
+	g.testSite = startSite(t, 4, laptop, withRealPods, withK3sServers(1), withHelm(t), func(o *siteOptions) {
 		o.NodeConfig = g.kioskConfigs()
 		o.Binds = map[string]string{
 			"/etc/ssl/certs/guides.pem": caFile, "/usr/local/bin/crane": crane, "/usr/local/bin/cosign": cosign,

@@ -73,7 +73,7 @@ func TestHA_AssignsRolesToSixSimultaneousNodes(t *testing.T) {
 func TestLongHA_WaitsForEnoughNodes(t *testing.T) {
 	t.Parallel()
 	config := haConfig(t, 0)
-	s := startSite(t, 2, config)
+	s := startSite(t, 2, config, withK3sServers(3))
 	for _, name := range []string{"n1", "n2"} {
 		tooFew := s.waitCondition(shortTimeout, name, condition.TooFewNodes, "Start 1 more")
 		require.Equal(t, "3", tooFew.Args["masters"])

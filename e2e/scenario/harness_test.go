@@ -126,6 +126,8 @@ type testSite struct {
 	lastErr error
 	// hasRealPods is set by withRealPods.
 	hasRealPods bool
+	// releaseCPU ends the site's turn before the test does.
+	releaseCPU func()
 	// podsDeployed is set once waitPodConnectivity has deployed its pods.
 	podsDeployed bool
 }
@@ -134,22 +136,26 @@ type testSite struct {
 type siteOptions struct {
 	lab.Options
 	hasRealPods bool
+	k3sServers  int // for the scheduler
 }
 
 type siteOption func(*siteOptions)
 
-// startSite starts nodes with the same configuration, without waiting for them. On failure, each node's `muster why` is
-// logged last, so that it survives log truncation in CI.
+// startSite waits until the scheduler has room for the site, and then starts nodes with the same configuration, without
+// waiting for them. On failure, each node's `muster why` is logged last, so that it survives log truncation in CI.
 func startSite(t testing.TB, nodes int, config cloudConfig, change ...siteOption) *testSite {
 	t.Helper()
 	opts := siteOptions{Options: lab.Options{Nodes: nodes, Config: config.yaml(t), Binary: binaries.muster, K3s: binaries.k3s}}
+	if !config.NoK3s {
+		opts.k3sServers = min(nodes, 1+config.Masters)
+	}
 	for _, fn := range change {
 		fn(&opts)
 	}
 	if !opts.hasRealPods {
 		opts.Env = append(opts.Env, "K3SLAB_HOLLOW=1")
 	}
-	s := &testSite{t: t, hasRealPods: opts.hasRealPods}
+	s := &testSite{t: t, hasRealPods: opts.hasRealPods, releaseCPU: reserveCPU(t, &opts)}
 	var why string
 	t.Cleanup(func() {
 		if t.Failed() {

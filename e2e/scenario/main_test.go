@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -25,6 +26,10 @@ func TestMain(m *testing.M) {
 	if err := findBinaries(); err != nil {
 		fmt.Fprintln(os.Stderr, "scenario:", err)
 		os.Exit(1)
+	}
+	// The scheduler limits the load, so it must see every scenario. -parallel still overrides this default.
+	if err := flag.Set("test.parallel", "1000"); err != nil {
+		panic(err)
 	}
 	os.Exit(m.Run())
 }

@@ -52,6 +52,7 @@ func (s *testSite) isDead(observer, target string) (bool, error) {
 // In a 2|3 partition the majority keeps committing and the minority reports lost quorum. After healing, all nodes have
 // the majority's commits and unchanged assignments.
 func TestPartition_MajorityCommitsAndSiteHeals(t *testing.T) {
+	t.Parallel()
 	s := startFiveNodeMesh(t)
 	before := s.assignments()
 	masters := s.masters()
@@ -153,6 +154,7 @@ func TestCoordinator_FreezeCostsOnlyLeadership(t *testing.T) {
 // One master has 30 % loss and 200 ms delay each way, and a worker's link flaps. Commits still succeed, and the site
 // converges afterwards.
 func TestLedger_CommitsOverLossyAndFlappingLinks(t *testing.T) {
+	t.Parallel()
 	s := startFiveNodeMesh(t)
 	masters := s.masters()
 	bad, flapping := masters[2], s.others(masters...)[0]
@@ -182,6 +184,7 @@ func TestLedger_CommitsOverLossyAndFlappingLinks(t *testing.T) {
 // A coordinator with a full disk cannot apply its decisions, yet Raft's preallocated log would let it lead forever. It
 // must transfer leadership, report the problem, and recover once there is disk space.
 func TestCoordinator_TransfersLeadershipOnFullDisk(t *testing.T) {
+	t.Parallel()
 	s := startFiveNodeMesh(t)
 	full := s.coordinator()
 	// Move the state directory to a small file system while the agent is stopped.

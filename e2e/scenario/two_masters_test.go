@@ -64,7 +64,7 @@ func (w *writer) measurePause(desc string, inject, repair func() error) time.Dur
 // A site grows from two masters to three and back, under continuous writes.
 func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, false, func(o *siteOptions) { o.Nodes = 3 })
+	s := startTwoMasters(t, false, withK3sServers(3), func(o *siteOptions) { o.Nodes = 3 })
 	two := s.masters()
 	require.Len(t, two, 2)
 	w := s.startWriter(two...)
