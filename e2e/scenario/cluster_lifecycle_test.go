@@ -75,7 +75,7 @@ func (s *testSite) waitConfigMapExists(name string) {
 // A worker replaces a live master. Then a master is removed, and later revoked as stolen.
 func TestLongCluster_AdminReplacesRemovesAndRevokesNodes(t *testing.T) {
 	t.Parallel()
-	s := startCluster(t, 4, 3, fourNodeHAConfig(t))
+	s := startFormed(t, threeMastersAndWorker)
 	before := s.assignments()
 	worker, old := s.byRole()["worker"][0], s.byRole()["master/ha"][0]
 	via := s.byRole()["master/clusterinit"][0]

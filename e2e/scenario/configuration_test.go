@@ -150,13 +150,8 @@ func TestLongConfigApply_AllMachinesConverge(t *testing.T) {
 func TestLongMasterSettings_ReachWorkerOnlyAfterPromotion(t *testing.T) {
 	t.Parallel()
 	const secret = "S3-SECRET-FOR-MASTERS"
-	config := newConfig(t)
-	config.Masters, config.MinimumNodes = 2, 4
-	s := startSite(t, 4, config)
-	s.waitReady(readyTimeout)
-	s.waitKubeReady(readyTimeout)
-	masters, worker := s.masters(), s.byRole()["worker"][0]
-	s.waitFormed(readyTimeout, masters[0])
+	s := startFormed(t, threeMastersAndWorker)
+	config, masters, worker := s.config, s.masters(), s.byRole()["worker"][0]
 
 	config.K3s = map[string]any{"args": []string{"--etcd-s3-secret-key=" + secret, "--tls-san=green.edge.test"}}
 	out, err := s.applyConfig(masters[0], config.yaml(t))
@@ -180,15 +175,8 @@ func (s *testSite) runWithStdin(node, text string, command ...string) {
 // The masters get plausible but invalid K3s arguments while a client writes to Kubernetes continuously.
 func TestLongConfigApply_BadK3sArgsStopAtOneNode(t *testing.T) {
 	t.Parallel()
-	config := newConfig(t)
-	config.Masters, config.MinimumNodes = 2, 4
-	s := startSite(t, 4, config)
-	s.waitReady(readyTimeout)
-	s.waitKubeReady(readyTimeout)
-	masters, worker := s.masters(), s.byRole()["worker"][0]
-	s.waitFormed(readyTimeout, masters[0])
-	_, err := s.kubectl("create", "configmap", "written")
-	require.NoError(t, err)
+	s := startFormed(t, threeMastersAndWorker)
+	config, masters, worker := s.config, s.masters(), s.byRole()["worker"][0]
 	watch := s.watchMasters(masters)
 	with := func(block string, args ...string) []byte {
 		c := config

@@ -131,7 +131,7 @@ func TestLongCrash_LateInitMasterWipesAndRejoins(t *testing.T) {
 
 func TestLongCrash_AfterReadyChangesNothing(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 4, fourNodeHAConfig(t))
+	s := startFormed(t, threeMastersAndWorker)
 	before := s.waitConverged(readyTimeout, 3, true)
 	members := s.etcdMemberIDs(s.nodeWith(before.Epoch.Init))
 	require.Len(t, members, 3)

@@ -8,7 +8,8 @@
 // benchmarks.
 //
 // A scheduler starts as many sites as the host's cores can run (scheduler_test.go). A scenario that needs an idle host
-// does not call t.Parallel. The fake K3s simulates pods unless a site is started withRealPods.
+// does not call t.Parallel. The fake K3s simulates pods unless a site is started withRealPods. startFormed saves the
+// time that several masters need to form a cluster.
 //
 // Tests wait for conditions, with deadlines that suit a busy host, and never assert on speed. A failed test prints the
 // tail of every agent's log and each node's `muster why`.

@@ -36,7 +36,7 @@ type downtime struct {
 var downtimeTargets = downtime{vip: 25 * time.Second, byName: 25 * time.Second, single: time.Minute}
 
 func BenchmarkFailoverTwoMasters(b *testing.B) {
-	s := startTwoMasters(b, true, withRealPods)
+	s := formSite(b, twoMasters(true), withRealPods)
 	added, err := s.Add(b.Context(), 1)
 	require.NoError(b, err)
 	require.NoError(b, s.Configure(b.Context(), added[0], s.config.yaml(b)))

@@ -204,7 +204,7 @@ func withNodeConfig(t testing.TB, name string, c cloudConfig) siteOption {
 func buildImage(t testing.TB, version string, files map[string]string) (ref string) {
 	t.Helper()
 	// All images of a test share a directory, so that nodes also see those built later.
-	all := filepath.Join(os.TempDir(), fmt.Sprintf("muster-images-%d", os.Getpid()), t.Name())
+	all := filepath.Join(sharedDir, "images", t.Name())
 	t.Cleanup(func() { require.NoError(t, os.RemoveAll(all)) })
 	dir := filepath.Join(all, version)
 	features, err := binaryFeatures()

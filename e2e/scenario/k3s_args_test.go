@@ -18,25 +18,6 @@ import (
 	"github.com/muster-edge/muster/internal/process"
 )
 
-// mastersSite is a site of masters whose K3s arguments the test changes.
-type mastersSite struct {
-	*testSite
-	config cloudConfig
-}
-
-func startThreeMasters(t *testing.T, change ...siteOption) *mastersSite {
-	t.Helper()
-	config := newConfig(t)
-	config.Masters, config.MinimumNodes = 2, 3
-	s := &mastersSite{startSite(t, 3, config, change...), config}
-	s.waitReady(readyTimeout)
-	s.waitKubeReady(readyTimeout)
-	s.waitFormed(readyTimeout, "n1")
-	_, err := s.kubectl("create", "configmap", "written")
-	require.NoError(t, err)
-	return s
-}
-
 // configure sets the K3s arguments of all masters, effective at their agents' next start.
 func (s *mastersSite) configure(args ...string) {
 	s.t.Helper()
@@ -81,7 +62,7 @@ func (s *testSite) waitK3sArg(part string, names ...string) {
 
 func TestLongK3sArgs_BrokenArgsStopAtOneMaster(t *testing.T) {
 	t.Parallel()
-	s := startThreeMasters(t)
+	s := startFormed(t, threeMasters)
 	watch := s.watchMasters(s.names())
 
 	// These arguments prevent K3s from starting. The first master fails, and the others do not restart.
@@ -120,7 +101,7 @@ func TestLongK3sArgs_BrokenArgsStopAtOneMaster(t *testing.T) {
 // An agent crash affects neither K3s nor the mesh, which carries etcd's and flannel's traffic.
 func TestLongKubeAPI_StaysWritableWhileAgentsCrash(t *testing.T) {
 	t.Parallel()
-	s := startThreeMasters(t, withRealPods)
+	s := formSite(t, threeMasters, withRealPods)
 	s.waitPodConnectivity()
 	watch := s.watchMasters(s.names())
 	for i := range 9 { // every 20 s for three minutes
@@ -150,6 +131,7 @@ type masterWatch struct {
 
 func (s *testSite) watchMasters(masters []string) *masterWatch {
 	s.t.Helper()
+	s.createConfigMap("written")
 	ctx, cancel := context.WithCancel(s.t.Context())
 	w := &masterWatch{cancel: cancel, down: map[string]bool{}, lastWrite: time.Now()}
 	s.t.Cleanup(w.stop)

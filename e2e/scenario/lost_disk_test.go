@@ -86,7 +86,7 @@ func (s *testSite) waitFaultTolerance(name string, matches func(api.FaultToleran
 // before continuing with it. The lost master wipes when it returns.
 func TestLongTwoMasters_RecoverFromStaleMaster(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, true)
+	s := startFormed(t, twoMasters(true))
 	w := s.startWriter("n1", "n2")
 	s.createConfigMap("both")
 	s.eventually(shortTimeout, "n2 has noted that it has everything", func() error { return s.setLastInSync("n2", time.Now()) })
@@ -120,7 +120,7 @@ func TestLongTwoMasters_RecoverFromStaleMaster(t *testing.T) {
 // stop until it returns; then the new master catches up and either may fail.
 func TestLongTwoMasters_WipedMasterRejoinsSurvivor(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, true)
+	s := startFormed(t, twoMasters(true))
 	w := s.startWriter("n1", "n2")
 	former := s.rows()["n2"].Hostname
 	require.NoError(t, s.Wipe(t.Context(), "n2"))

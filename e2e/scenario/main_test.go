@@ -19,6 +19,9 @@ var binaries struct {
 	isFake bool // k3s is the fake K3s
 }
 
+// sharedDir holds files that outlive a test, or that its nodes must see.
+var sharedDir string
+
 func TestMain(m *testing.M) {
 	if plan := os.Getenv(attack.PlanEnv); plan != "" { // in a node: see dos_test.go
 		os.Exit(attack.Main(plan))
@@ -31,7 +34,12 @@ func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "1000"); err != nil {
 		panic(err)
 	}
-	os.Exit(m.Run())
+	var err error
+	if sharedDir, err = os.MkdirTemp("", "muster-scenario-"); err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(sharedDir)
+	m.Run()
 }
 
 // findBinaries reads MUSTER_BIN and K3S_BIN, and prints which K3s the tests use.

@@ -32,8 +32,7 @@ func (s *testSite) recoverLedger(name string, args ...string) recoveryPlan {
 // recovers from the survivor, and later one lost master returns.
 func TestLongQuorumLoss_IsReportedAndRecoveredFromSurvivor(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 4, fourNodeHAConfig(t))
-	s.waitConverged(readyTimeout, 3, true)
+	s := startFormed(t, threeMastersAndWorker)
 	masters, worker := s.masters(), s.byRole()["worker"][0]
 	survivor, lost := masters[0], masters[1:]
 	before := s.assignments()

@@ -208,9 +208,7 @@ exit 1
 // corrupt, `why` names the restore command.
 func TestLongDatastore_RecoversFromCorruption(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 4, fourNodeHAConfig(t))
-	s.waitReady(readyTimeout)
-	s.waitFormed(readyTimeout, "n1")
+	s := startFormed(t, threeMastersAndWorker)
 	before, masters := s.assignments(), s.masters()
 	s.createConfigMap("before")
 	s.run(masters[0], "muster", "cluster", "snapshot")

@@ -140,10 +140,7 @@ func TestRevoke_NodeCannotRejoin(t *testing.T) {
 // register a node.
 func TestLongRevoke_InvalidatesK3sAgentToken(t *testing.T) {
 	t.Parallel()
-	config := newConfig(t)
-	config.Masters = 2
-	s := startSite(t, 4, config)
-	s.waitReady(readyTimeout)
+	s := startFormed(t, threeMastersAndWorker)
 	masters, stolen := s.masters(), s.byRole()["worker"][0]
 	token := func(name, key string) string {
 		full := s.k3sConfig(name)[key].(string)

@@ -309,14 +309,9 @@ func TestLongRollout_SurvivesBlackout(t *testing.T) {
 // rollout, and no node stays cordoned.
 func TestLongRollout_SharesRebootLockWithK3sRestarts(t *testing.T) {
 	t.Parallel()
-	config := newConfig(t)
-	config.MinimumNodes, config.Masters = 4, 2
-	s := &mastersSite{startSite(t, 4, config, withImage(buildImage(t, "v1", nil))), config}
+	s := startFormed(t, threeMastersAndWorker, withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)
-	s.waitReady(readyTimeout)
-	s.waitFormed(readyTimeout, "n1")
 	for _, args := range [][]string{
-		{"create", "configmap", "written"},
 		{"create", "deployment", "web", "--image", "web"},
 		{"create", "poddisruptionbudget", "never", "--selector", "app=web", "--max-unavailable", "0"},
 	} {

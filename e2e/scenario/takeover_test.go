@@ -17,9 +17,7 @@ import (
 // preserves. e2e/vm/scenario covers the rest of a takeover.
 func TestLongTakeover_RollingTakeoverKeepsMasters(t *testing.T) {
 	t.Parallel()
-	config := fourNodeHAConfig(t)
-	config.MinimumNodes = 3
-	s := startCluster(t, 3, 3, config)
+	s := startFormed(t, threeMasters)
 	before, members := s.waitConverged(readyTimeout, 3, true), s.etcdMemberIDs("n1")
 	w := s.startWriter(s.names()...)
 	for _, name := range s.names() {

@@ -22,7 +22,7 @@ import (
 // A two-master site loses first one master, then the other. Writes to Kubernetes continue.
 func TestLongTwoMasters_SurviveLossOfEither(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, true)
+	s := formSite(t, twoMasters(true))
 	w := s.startWriter("n1", "n2")
 	for _, lost := range []string{"n2", "n1"} {
 		t.Logf("without %s nothing was written for %.1f s", lost, w.cutPower(lost).Seconds())
@@ -64,7 +64,7 @@ func (w *writer) measurePause(desc string, inject, repair func() error) time.Dur
 // A site grows from two masters to three and back, under continuous writes.
 func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, false, withK3sServers(3), func(o *siteOptions) { o.Nodes = 3 })
+	s := formSite(t, siteShape{nodes: 3, masters: 2}, withK3sServers(3))
 	two := s.masters()
 	require.Len(t, two, 2)
 	w := s.startWriter(two...)
@@ -80,7 +80,7 @@ func TestLongTwoMasters_ScaleToThreeAndBack(t *testing.T) {
 // needs neither the other machine nor the tiebreaker.
 func TestLongTwoMasters_ScaleToOneRemovesTiebreaker(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, true)
+	s := startFormed(t, twoMasters(true))
 	s.waitEtcdSize(shortTimeout, "n1", 3)
 	w := s.startWriter("n1", "n2")
 	s.run("n1", "muster", "policy", "set", "master_nodes=0")
@@ -106,7 +106,7 @@ func TestLongRollout_UpgradesTwoMastersWithoutLostWrites(t *testing.T) {
 	for _, hasWitness := range []bool{true, false} {
 		t.Run(fmt.Sprintf("witness %v", hasWitness), func(t *testing.T) {
 			t.Parallel()
-			s := startTwoMasters(t, hasWitness, withImage(buildImage(t, "v1", nil)))
+			s := startFormed(t, twoMasters(hasWitness), withImage(buildImage(t, "v1", nil)))
 			next := buildImage(t, "v2", nil)
 			w := s.startWriter("n1", "n2")
 			s.startRollout("n1", next, "--soak", "1s")
@@ -124,9 +124,7 @@ func TestLongK3sArgs_RestartTwoMastersOneAtATime(t *testing.T) {
 	for _, hasWitness := range []bool{true, false} {
 		t.Run(fmt.Sprintf("witness %v", hasWitness), func(t *testing.T) {
 			t.Parallel()
-			s := startTwoMasters(t, hasWitness)
-			_, err := s.kubectl("create", "configmap", "written")
-			require.NoError(t, err)
+			s := startFormed(t, twoMasters(hasWitness))
 			w, watch := s.startWriter("n1", "n2"), s.watchMasters(s.names())
 			s.applyArgs("--tls-san=green.edge.test")
 			s.waitAllK3sArg("green")
@@ -145,7 +143,7 @@ func TestLongK3sArgs_RestartTwoMastersOneAtATime(t *testing.T) {
 // permanently, one command on the other recovers the site.
 func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
 	t.Parallel()
-	s := startTwoMasters(t, false)
+	s := startFormed(t, twoMasters(false))
 	storeNode, other := "n1", "n2"
 	if out := s.tiebreaker("n1"); !strings.Contains(out, s.assignments()["n1"].ID) {
 		storeNode, other = other, storeNode
@@ -167,28 +165,6 @@ func TestLongTwoMasters_FailOverWithoutWitness(t *testing.T) {
 	require.NoError(t, s.Wipe(t.Context(), storeNode))
 	require.NoError(t, s.Start(t.Context(), storeNode))
 	w.requireNoLostWrites(other)
-}
-
-// startTwoMasters starts two masters and, optionally, a witness that both can reach.
-func startTwoMasters(t testing.TB, hasWitness bool, change ...siteOption) *mastersSite {
-	t.Helper()
-	config := newConfig(t)
-	config.Masters = 1
-	if !hasWitness {
-		s := startSite(t, 2, config, change...)
-		s.waitReady(readyTimeout)
-		s.eventually(readyTimeout, "the third vote counts", s.checkTiebreakerActive)
-		return &mastersSite{s, config}
-	}
-	s := startSite(t, 2, config, append(change, func(o *siteOptions) { o.Config = nil })...)
-	config.Witness = s.startWitness()
-	for _, name := range []string{"n1", "n2"} {
-		require.NoError(t, s.Configure(t.Context(), name, config.yaml(t)))
-	}
-	require.NoError(t, s.Restart(t.Context(), "n1", "n2"))
-	s.waitReady(readyTimeout)
-	s.eventually(readyTimeout, "the third vote counts", s.checkTiebreakerActive)
-	return &mastersSite{s, config}
 }
 
 // startWitness runs a witness that all nodes can reach, and returns its spec.
