@@ -14,7 +14,7 @@ export GOFLAGS := $(GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 TESTFLAGS ?= -v -count=1 -timeout 20m
 D ?= 10m
 SEED ?= 1
-# Only the long tests need Helm. Building it first keeps the build out of their timeouts.
+# Building Helm first keeps the build out of their timeouts.
 WITH_HELM = HELM_BIN=$${HELM_BIN:-$$(e2e/helm/build)}
 
 .PHONY: help
@@ -135,7 +135,7 @@ test-e2e: build ## run the lab scenarios on K3S_BIN or the fake K3s, and the sys
 	e2e/prepare
 	e2e/systemd/prepare
 	@# The e2e/systemd containers are mostly idle, so they can share the CPU with the scenarios.
-	MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
+	$(WITH_HELM) MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test $(TESTFLAGS) -vet=off -timeout 45m -p 2 -skip '^TestLong' ./e2e/systemd ./e2e/scenario
 
 .PHONY: test-vm
 test-vm: build ## build the OS image, and upgrade and roll back a VM

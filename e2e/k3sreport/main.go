@@ -45,7 +45,6 @@ var conformance = batch{scenarios, time.Hour, []string{"TestK3sConformance_Comma
 var longScenarios = []batch{
 	{scenarios, time.Hour, []string{"TestLongK3sDownload_VerifiesChecksum"}},
 	{"./e2e/systemd", time.Hour, []string{"TestLongJoin_DownloadsK3s"}},
-	{scenarios, time.Hour, []string{"TestLongRestore_WorkerRecoversOnlyMasterFromBackup"}},
 	{scenarios, time.Hour, []string{"TestLongMasters_ScaleFromOneToThreeAndBack"}},
 	{scenarios, time.Hour, []string{"TestLongTwoMasters_SurviveLossOfEither"}},
 	{scenarios, time.Hour, []string{"TestLongSiteMerge_JoinedSwitchesBecomeOneSite"}},

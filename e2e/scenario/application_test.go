@@ -106,7 +106,7 @@ func allAt(version string) string {
 	return fmt.Sprintf("agent=%s agent=%[1]s db=%[1]s web=%[1]s", version)
 }
 
-func TestLongApplication_RollsBackWithoutAnOperator(t *testing.T) {
+func TestApplication_RollsBackWithoutAnOperator(t *testing.T) {
 	t.Parallel()
 	const deadline = 40 * time.Second
 	config, dir := newConfig(t), t.TempDir()

@@ -70,7 +70,7 @@ func configFactory(t *testing.T, base cloudConfig) func(level string, failingSta
 	}
 }
 
-func TestLongConfigApply_BadConfigStopsAtOneMachine(t *testing.T) {
+func TestConfigApply_BadConfigStopsAtOneMachine(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes, config.NoK3s = 2, true

@@ -146,7 +146,7 @@ func (f *testFleet) waitSites(selector, desc string, ok func(fleet.Row) bool) {
 
 func isHealthy(r fleet.Row) bool { return r.State == fleet.StateHealthy }
 
-func TestLongFleet_IsManagedThroughRelays(t *testing.T) {
+func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, 3, false, withoutK3sBinary, withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)

@@ -241,8 +241,7 @@ func withImage(ref string) siteOption {
 
 func withoutK3sBinary(o *siteOptions) { o.K3s = "" }
 
-// helmBinary returns the path of HELM_BIN, or of a Helm that is built from source. The first build takes minutes, so
-// only tests named TestLong… may call it.
+// helmBinary returns the path of HELM_BIN, or of a Helm that is built from source. The first build takes minutes.
 func helmBinary(t testing.TB) string {
 	t.Helper()
 	path := os.Getenv("HELM_BIN")

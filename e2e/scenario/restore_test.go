@@ -88,7 +88,7 @@ func TestLongRestore_RevertsClusterToSnapshot(t *testing.T) {
 // The only master's disk is lost. A worker holds an encrypted backup; given the key, it restores the backup and becomes
 // the master. The lost machine returns with an empty disk, and the site grows to two masters. The test starts on
 // SQLite, under steady writes.
-func TestLongRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
+func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	t.Parallel()
 	config := newConfig(t)
 	config.MinimumNodes = 3

@@ -102,6 +102,40 @@ func (s *testSite) failoverEvents(name string) (messages []string) {
 	return messages
 }
 
+// A worker loses power. Its stateless pod moves without an operator. Its StatefulSet's pod stays until an admin confirms
+// that the node is off.
+func TestWorkloadFailover_MovesPodsOffLostWorker(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 2, newConfig(t))
+	s.waitReady(readyTimeout)
+	master, worker, assignments := s.masters()[0], s.byRole()["worker"][0], s.assignments()
+	masterHost, workerHost := assignments[master].Hostname, assignments[worker].Hostname
+	readyOn := func(hostname string, workloads ...string) func(map[string]workloadPod) bool {
+		return func(pods map[string]workloadPod) bool {
+			isElsewhere := func(name string) bool { return !pods[name].Ready || pods[name].Node != hostname }
+			return !slices.ContainsFunc(workloads, isElsewhere)
+		}
+	}
+	s.waitUntainted(workerHost)
+	s.deployOn(workerHost, "Deployment", "web", "")
+	s.deployOn(workerHost, "StatefulSet", "db", "")
+	initial := s.waitWorkloads("both pods run on the worker", readyOn(workerHost, "web", "db"))
+	outOfService := []string{"muster", "node", "out-of-service", workerHost, "--yes"}
+	s.requireExit(api.ExitRefused, master, outOfService...)
+
+	s.cutPower(worker)
+	s.waitCondition(readyTimeout, master, condition.StatefulPodsStranded, "default/db-0", "out-of-service "+workerHost)
+	moved := s.waitWorkloads("web runs on the master", readyOn(masterHost, "web"))
+	require.Equal(t, initial["db"].UID, moved["db"].UID, "Kubernetes's own timeout would have evicted both pods")
+	require.NotEmpty(t, s.failoverEvents(master))
+
+	s.run(master, outOfService...)
+	s.waitWorkloads("db runs on the master", readyOn(masterHost, "db"))
+	require.NoError(t, s.Start(t.Context(), worker))
+	s.waitUntainted(workerHost)
+	s.waitNoCondition(shortTimeout, master, condition.NodeOutOfService)
+}
+
 // One worker loses 10 % of its packets for ten minutes, and keeps its pod. Meanwhile the other one has faults that must
 // evict nothing, is partitioned, and is finally powered off.
 func TestLongWorkloadFailover_MovesOnlyWhatIsSafe(t *testing.T) {
