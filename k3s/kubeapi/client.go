@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
@@ -87,10 +88,10 @@ func (c *Client) GetAs(ctx context.Context, path, accept string) ([]byte, error)
 
 // Delete deletes the object at path only if it has this UID.
 func (c *Client) Delete(ctx context.Context, path, uid string) error {
-	options := map[string]any{
-		"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": map[string]string{"uid": uid},
-	}
-	body, err := json.Marshal(options)
+	body, err := json.Marshal(metav1.DeleteOptions{
+		TypeMeta:      metav1.TypeMeta{APIVersion: "v1", Kind: "DeleteOptions"},
+		Preconditions: metav1.NewUIDPreconditions(uid),
+	})
 	if err == nil {
 		_, err = c.Do(ctx, http.MethodDelete, path, body)
 	}
