@@ -2,12 +2,15 @@ package k3s
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/kubeapi"
@@ -22,7 +25,7 @@ const (
 
 // leaseMonitor watches this node's Lease, which the kubelet renews every ten seconds while Kubernetes accepts writes.
 type leaseMonitor struct {
-	renewTime  string    // by the kubelet's clock
+	renewTime  time.Time // by the kubelet's clock
 	observedAt time.Time // when renewTime was first read
 	lastProbe  time.Time // time of the last test write
 	diagnosis  condition.Condition
@@ -34,27 +37,21 @@ func (l *leaseMonitor) check(
 	ctx context.Context, c *kubeapi.Client, role Role, node string,
 ) (condition.Condition, error) {
 	path := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/" + url.PathEscape(node)
-	body, err := c.Get(ctx, path)
+	var lease coordinationv1.Lease
+	err := c.GetJSON(ctx, path, &lease)
 	if isClientError(err) {
 		return condition.Condition{}, nil // the kubelet has not created it yet
 	}
 	if err != nil {
 		return condition.Condition{}, err
 	}
-	var now struct {
-		Spec struct {
-			RenewTime            string
-			LeaseDurationSeconds int
-		}
-	}
-	if err := json.Unmarshal(body, &now); err != nil {
-		return condition.Condition{}, fmt.Errorf("read the lease of Node %s: %w", node, err)
-	}
-	if now.Spec.RenewTime != l.renewTime || l.observedAt.IsZero() {
-		*l = leaseMonitor{renewTime: now.Spec.RenewTime, observedAt: time.Now()}
+	renewTime := ptr.Deref(lease.Spec.RenewTime, metav1.MicroTime{}).Time
+	if !renewTime.Equal(l.renewTime) || l.observedAt.IsZero() {
+		*l = leaseMonitor{renewTime: renewTime, observedAt: time.Now()}
 	}
 	// The kubelet can be configured to renew less often (nodeLeaseDurationSeconds).
-	if time.Since(l.observedAt) < max(leaseDuration, time.Duration(now.Spec.LeaseDurationSeconds)*time.Second) {
+	configured := time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second
+	if time.Since(l.observedAt) < max(leaseDuration, configured) {
 		return condition.Condition{}, nil
 	}
 	if time.Since(l.lastProbe) >= writeProbeInterval {

@@ -2,13 +2,13 @@ package k3s
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"net/url"
 	"os"
 	"strings"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/kubeapi"
@@ -21,25 +21,17 @@ const CordonAnnotation = "muster/cordoned"
 // which moves resource versions backwards.
 const nodeResyncInterval = 5 * time.Minute
 
-// node is the subset of the local Node object that this package reads.
+// node is the local Node object.
 type node struct {
-	fetchedAt time.Time // time of the last full read
+	corev1.Node
 
-	Metadata struct {
-		ResourceVersion string
-		Annotations     map[string]string
-	}
-	Spec   struct{ Taints []struct{ Key string } }
-	Status struct {
-		NodeInfo   struct{ BootID string }
-		Conditions []struct{ Type, Status, Message string }
-	}
+	fetchedAt time.Time // time of the last full read
 }
 
 // readNode returns the current Node. The object is 4 kB and changes every five minutes, so if it is known, readNode
 // first uses a short watch to check for changes.
 func readNode(ctx context.Context, c *kubeapi.Client, name string, known node) (node, error) {
-	if version := known.Metadata.ResourceVersion; version != "" && time.Since(known.fetchedAt) < nodeResyncInterval {
+	if version := known.ResourceVersion; version != "" && time.Since(known.fetchedAt) < nodeResyncInterval {
 		changes := url.Values{
 			"watch": {"true"}, "timeoutSeconds": {"1"}, // 0 means no timeout
 			"fieldSelector": {"metadata.name=" + name}, "resourceVersion": {version},
@@ -53,13 +45,9 @@ func readNode(ctx context.Context, c *kubeapi.Client, name string, known node) (
 			return known, nil
 		}
 	}
-	body, err := c.Get(ctx, "/api/v1/nodes/"+url.PathEscape(name))
-	if err != nil {
-		return node{}, err
-	}
 	now := node{fetchedAt: time.Now()}
-	if err := json.Unmarshal(body, &now); err != nil {
-		return node{}, fmt.Errorf("read Node %s: %w", name, err)
+	if err := c.GetJSON(ctx, "/api/v1/nodes/"+url.PathEscape(name), &now.Node); err != nil {
+		return node{}, err
 	}
 	return now, nil
 }
@@ -78,9 +66,9 @@ func (n node) checkReady(name, boot string) condition.Condition {
 	}
 	for _, c := range n.Status.Conditions {
 		switch {
-		case c.Type == "Ready" && c.Status == "True":
+		case c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue:
 			return condition.Condition{}
-		case c.Type == "Ready":
+		case c.Type == corev1.NodeReady:
 			return condition.KubeNodeNotReady.New("name", name, "reason", firstLine(c.Message))
 		}
 	}
@@ -90,7 +78,7 @@ func (n node) checkReady(name, boot string) condition.Condition {
 // checkPressure detects a Node that lacks memory, disk space or process IDs for pods.
 func (n node) checkPressure(name string) condition.Condition {
 	for _, c := range n.Status.Conditions {
-		if strings.HasSuffix(c.Type, "Pressure") && c.Status == "True" {
+		if strings.HasSuffix(string(c.Type), "Pressure") && c.Status == corev1.ConditionTrue {
 			return condition.KubeNodePressure.New("name", name, "reason", firstLine(c.Message))
 		}
 	}
@@ -99,7 +87,6 @@ func (n node) checkPressure(name string) condition.Condition {
 
 // Taints that Kubernetes sets. Users' taints have other names and are intentional.
 const (
-	taintUnschedulable = "node.kubernetes.io/unschedulable"
 	taintUninitialized = "node.cloudprovider.kubernetes.io/uninitialized"
 	taintPrefix        = "node.kubernetes.io/"
 )
@@ -107,9 +94,9 @@ const (
 // checkTaints detects a Node on which no pods are scheduled.
 func (n node) checkTaints(name string) condition.Condition {
 	for _, taint := range n.Spec.Taints {
-		switch _, ours := n.Metadata.Annotations[CordonAnnotation]; {
-		case taint.Key == taintUnschedulable && ours:
-		case taint.Key == taintUnschedulable:
+		switch _, ours := n.Annotations[CordonAnnotation]; {
+		case taint.Key == corev1.TaintNodeUnschedulable && ours:
+		case taint.Key == corev1.TaintNodeUnschedulable:
 			return condition.KubeNodeCordoned.New("name", name)
 		case taint.Key == taintUninitialized:
 			return condition.KubeNodeUninitialized.New("name", name, "taint", taintUninitialized)

@@ -117,7 +117,7 @@ func TestObserver_ReportsNodeState(t *testing.T) {
 		},
 		"nonsense": {
 			Agent, nil, serve("[1"),
-			State{Unready: condition.APIServerUnreachable.New("error", "read Node muster-2: unexpected end of JSON input")},
+			State{Unready: condition.APIServerUnreachable.New("error", "read /api/v1/nodes/muster-2: unexpected end of JSON input")},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -156,7 +156,7 @@ func TestObserver_ReportsUnreadyWhileLeaseIsStale(t *testing.T) {
 		return o.observe(t.Context(), Agent, "muster-2")
 	}
 	require.True(t, observe(0).NodeReady, "the kubelet has yet to make its lease")
-	renew(`"renewTime": "12:00:00"`)
+	renew(`"renewTime": "2026-01-01T12:00:00.000000Z"`)
 	require.True(t, observe(0).NodeReady)
 	require.True(t, observe(leaseDuration/2).NodeReady, "an election may keep it from one renewal")
 	s := observe(leaseDuration / 2)
@@ -177,15 +177,15 @@ func TestObserver_ReportsUnreadyWhileLeaseIsStale(t *testing.T) {
 	reject(webhook)
 	require.Equal(t, condition.AdmissionWebhookFailed.New("error", webhook), observe(writeProbeInterval).Unready)
 
-	renew(`"renewTime": "12:00:50"`)
+	renew(`"renewTime": "2026-01-01T12:00:50.000000Z"`)
 	require.True(t, observe(0).NodeReady)
-	renew(`"renewTime": "12:00:50", "leaseDurationSeconds": 300`)
+	renew(`"renewTime": "2026-01-01T12:00:50.000000Z", "leaseDurationSeconds": 300`)
 	require.True(t, observe(4*time.Minute).NodeReady, "this kubelet renews it every 75 seconds")
 	require.False(t, observe(time.Minute).NodeReady)
 
 	api.setResponses(&api.lease, respondWith(500))
 	require.Equal(t, condition.APIServerUnreachable, observe(0).Unready.Code, "one without its datastore knows nothing")
-	renew(`"renewTime": "12:00:50"`)
+	renew(`"renewTime": "2026-01-01T12:00:50.000000Z"`)
 	require.True(t, observe(time.Hour).NodeReady, "nobody could renew it meanwhile")
 }
 
@@ -311,7 +311,7 @@ func TestObserver_ReportsOversizedResponse(t *testing.T) {
 	api.setResponses(&api.node, serve(`{"a":"`+strings.Repeat("x", kubeapi.MaxResponseSize)+`"}`))
 	o := &observer{root: m.root, timeout: observeTimeout}
 	defer o.close()
-	require.Contains(t, o.observe(t.Context(), Agent, "muster-2").Unready.Args["error"], "read Node muster-2")
+	require.Contains(t, o.observe(t.Context(), Agent, "muster-2").Unready.Args["error"], "read /api/v1/nodes/muster-2")
 }
 
 func FuzzNode(f *testing.F) {

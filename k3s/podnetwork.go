@@ -3,7 +3,6 @@ package k3s
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/netip"
 	"net/url"
@@ -15,6 +14,9 @@ import (
 
 	"github.com/miekg/dns"
 	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/kubeapi"
@@ -157,59 +159,35 @@ type backend struct {
 
 // serviceBackends returns the Service with this cluster IP ("" if there is none) and its ready endpoints.
 func serviceBackends(ctx context.Context, c *kubeapi.Client, address netip.Addr) (service string, pods []backend, err error) {
-	var services struct {
-		Items []struct {
-			Metadata struct{ Name, Namespace string }
-		}
-	}
+	var services corev1.ServiceList
 	by := url.Values{"fieldSelector": {"spec.clusterIP=" + address.String()}}
-	if err := getJSON(ctx, c, "/api/v1/services?"+by.Encode(), &services); err != nil || len(services.Items) == 0 {
+	if err := c.GetJSON(ctx, "/api/v1/services?"+by.Encode(), &services); err != nil || len(services.Items) == 0 {
 		return "", nil, err
 	}
-	found := services.Items[0].Metadata
-	var slices struct {
-		Items []struct {
-			Ports []struct {
-				Port     uint16
-				Protocol string
-			}
-			Endpoints []struct {
-				Addresses  []string
-				NodeName   string
-				Conditions struct{ Ready *bool }
-			}
-		}
-	}
-	by = url.Values{"labelSelector": {"kubernetes.io/service-name=" + found.Name}}
+	found := services.Items[0]
+	var slices discoveryv1.EndpointSliceList
+	by = url.Values{"labelSelector": {discoveryv1.LabelServiceName + "=" + found.Name}}
 	path := "/apis/discovery.k8s.io/v1/namespaces/" + url.PathEscape(found.Namespace) + "/endpointslices?" + by.Encode()
-	if err := getJSON(ctx, c, path, &slices); err != nil {
+	if err := c.GetJSON(ctx, path, &slices); err != nil {
 		return "", nil, err
 	}
 	for _, slice := range slices.Items {
 		port := uint16(53)
 		for _, p := range slice.Ports {
-			if p.Protocol == "UDP" {
-				port = p.Port
+			if ptr.Deref(p.Protocol, "") == corev1.ProtocolUDP {
+				port = uint16(ptr.Deref(p.Port, 0))
 			}
 		}
 		for _, e := range slice.Endpoints {
+			nodeName := firstLine(ptr.Deref(e.NodeName, ""))
 			for _, text := range e.Addresses {
-				at, err := netip.ParseAddr(text)
-				if ready := e.Conditions.Ready; err == nil && (ready == nil || *ready) {
-					pods = append(pods, backend{netip.AddrPortFrom(at, port), cmp.Or(firstLine(e.NodeName), at.String())})
+				if at, err := netip.ParseAddr(text); err == nil && ptr.Deref(e.Conditions.Ready, true) {
+					pods = append(pods, backend{netip.AddrPortFrom(at, port), cmp.Or(nodeName, at.String())})
 				}
 			}
 		}
 	}
 	return found.Namespace + "/" + found.Name, pods, nil
-}
-
-func getJSON(ctx context.Context, c *kubeapi.Client, path string, into any) error {
-	body, err := c.Get(ctx, path)
-	if err == nil {
-		err = json.Unmarshal(body, into)
-	}
-	return err
 }
 
 // readProcInt returns the integer in a /proc file, or -1 if it cannot be read.

@@ -92,7 +92,8 @@ func TestDiagnoseDNS_IdentifiesCause(t *testing.T) {
 		"the pod here is silent": {service, local, condition.ClusterDNSUnresponsive.New("server", server)},
 		"only pods may connect":  {service: service, slices: slice(refuses, true)},
 		"nonsense": {
-			"[", "", condition.ClusterDNSUnreachable.New("server", server, "error", "unexpected end of JSON input"),
+			"[", "", condition.ClusterDNSUnreachable.New("server", server, "error",
+				"read /api/v1/services?fieldSelector=spec.clusterIP%3D127.0.0.77: unexpected end of JSON input"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
