@@ -12,6 +12,12 @@ import (
 	"strconv"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
+	autoscalingv2 "k8s.io/api/autoscaling/v2"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/upstream"
@@ -53,13 +59,13 @@ func (c *Cluster) ReplicateAddons(ctx context.Context, rebalance bool) error {
 		if err != nil {
 			return fmt.Errorf("list the Nodes: %w", err)
 		}
-		replicate := func(name string, scale func(context.Context, deployment, int) (bool, error)) error {
+		replicate := func(name string, scale func(context.Context, deployment, int32) (bool, error)) error {
 			d, found, err := client.findAddon(ctx, name)
 			if !found {
 				return err
 			}
 			suitable := slices.DeleteFunc(slices.Clone(nodes), func(n nodeObject) bool { return !d.fits(n) })
-			replicated, err := scale(ctx, d, max(1, min(len(suitable), addonReplicas)))
+			replicated, err := scale(ctx, d, int32(max(1, min(len(suitable), addonReplicas))))
 			if err == nil && replicated && rebalance {
 				err = c.newEvictor(client, client).rebalance(ctx, d, suitable)
 			}
@@ -75,12 +81,9 @@ func (c *Cluster) ReplicateAddons(ctx context.Context, rebalance bool) error {
 
 // findAddon returns a Deployment in kube-system, unless it does not exist or has an autoscaler.
 func (c apiClient) findAddon(ctx context.Context, name string) (d deployment, found bool, err error) {
-	type autoscaler struct {
-		Spec struct{ ScaleTargetRef struct{ Name string } }
-	}
 	autoscaled := false
-	if err = c.getJSON(ctx, systemDeployments+name, &d); err == nil {
-		err = forEach(ctx, c, systemAutoscalers, "application/json", func(a autoscaler) {
+	if err = c.GetJSON(ctx, systemDeployments+name, &d); err == nil {
+		err = forEach(ctx, c, systemAutoscalers, "application/json", func(a autoscalingv2.HorizontalPodAutoscaler) {
 			autoscaled = autoscaled || a.Spec.ScaleTargetRef.Name == name
 		})
 	}
@@ -88,57 +91,58 @@ func (c apiClient) findAddon(ctx context.Context, name string) (d deployment, fo
 }
 
 // scaleCoreDNS sets the replica count, and reports whether Muster had already set it to two.
-func (c apiClient) scaleCoreDNS(ctx context.Context, d deployment, replicas int) (replicated bool, err error) {
-	isBundled := d.Metadata.Annotations[upstream.AddonAnnotation] == upstream.CoreDNS
-	if !isBundled || strconv.Itoa(d.Spec.Replicas) != cmp.Or(d.Metadata.Annotations[replicasAnnotation], "1") {
+func (c apiClient) scaleCoreDNS(ctx context.Context, d deployment, replicas int32) (replicated bool, err error) {
+	isBundled := d.Annotations[upstream.AddonAnnotation] == upstream.CoreDNS
+	if !isBundled || strconv.Itoa(int(d.replicas())) != cmp.Or(d.Annotations[replicasAnnotation], "1") {
 		return false, nil
 	}
-	if d.Spec.Replicas == replicas {
+	if d.replicas() == replicas {
 		return replicas == addonReplicas, nil
 	}
 	err = c.sendJSON(ctx, http.MethodPatch, systemDeployments+upstream.CoreDNS, map[string]any{
 		"metadata": map[string]any{
-			"resourceVersion": d.Metadata.ResourceVersion,
-			"annotations":     map[string]string{replicasAnnotation: strconv.Itoa(replicas)},
+			"resourceVersion": d.ResourceVersion,
+			"annotations":     map[string]string{replicasAnnotation: strconv.Itoa(int(replicas))},
 		},
-		"spec": map[string]int{"replicas": replicas},
+		"spec": map[string]int32{"replicas": replicas},
 	})
 	return false, ignoreStatus(err, http.StatusConflict)
 }
 
 // scaleTraefik creates or deletes Muster's HelmChartConfig, and reports whether it was in effect already. Scaling the
 // Deployment would last only until the chart's next upgrade.
-func (c apiClient) scaleTraefik(ctx context.Context, d deployment, replicas int) (replicated bool, err error) {
+func (c apiClient) scaleTraefik(ctx context.Context, d deployment, replicas int32) (replicated bool, err error) {
 	var chart struct{ Spec struct{ Chart string } }
-	err = c.getJSON(ctx, systemCharts+upstream.Traefik, &chart)
+	err = c.GetJSON(ctx, systemCharts+upstream.Traefik, &chart)
 	if err != nil || !strings.Contains(chart.Spec.Chart, upstream.BundledChartDir) {
 		return false, ignoreStatus(err, http.StatusNotFound)
 	}
 	var config struct {
-		Metadata struct{ UID string }
-		Spec     struct {
+		metav1.ObjectMeta `json:"metadata"`
+
+		Spec struct {
 			ValuesContent string
 			Values        map[string]any
 			ValuesSecrets []any
 		}
 	}
 	const path = systemChartConfig + "/" + upstream.Traefik
-	err = c.getJSON(ctx, path, &config)
-	if kubeapi.IsStatus(err, http.StatusNotFound) && replicas == addonReplicas && d.Spec.Replicas == 1 {
-		return false, ignoreStatus(c.sendJSON(ctx, http.MethodPost, systemChartConfig, map[string]any{
+	err = c.GetJSON(ctx, path, &config)
+	if kubeapi.IsStatus(err, http.StatusNotFound) && replicas == addonReplicas && d.replicas() == 1 {
+		return false, c.create(ctx, systemChartConfig, map[string]any{
 			"apiVersion": "helm.cattle.io/v1", "kind": "HelmChartConfig",
 			"metadata": map[string]string{"name": upstream.Traefik},
 			"spec":     map[string]string{"valuesContent": traefikValues},
-		}), http.StatusConflict)
+		})
 	}
 	hasOtherValues := len(config.Spec.Values) > 0 || len(config.Spec.ValuesSecrets) > 0
 	switch {
 	case err != nil:
 		return false, ignoreStatus(err, http.StatusNotFound)
-	case config.Spec.ValuesContent != traefikValues, hasOtherValues, d.Spec.Replicas != addonReplicas:
+	case config.Spec.ValuesContent != traefikValues, hasOtherValues, d.replicas() != addonReplicas:
 		return false, nil
 	case replicas < addonReplicas:
-		return false, c.Delete(ctx, path, config.Metadata.UID)
+		return false, c.Delete(ctx, path, string(config.UID))
 	}
 	return true, nil
 }
@@ -150,12 +154,12 @@ func (e evictor) rebalance(ctx context.Context, d deployment, suitable []nodeObj
 		return nil
 	}
 	var selector []string
-	for key, value := range d.Spec.Selector.MatchLabels {
+	for key, value := range ptr.Deref(d.Spec.Selector, metav1.LabelSelector{}).MatchLabels {
 		selector = append(selector, key+"="+value)
 	}
 	var list struct{ Items []pod }
 	query := url.Values{"labelSelector": {strings.Join(selector, ",")}, "fieldSelector": {notTerminated}}
-	if err := e.pods.getJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
+	if err := e.pods.GetJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
 		return err
 	}
 	pods := list.Items
@@ -163,7 +167,7 @@ func (e evictor) rebalance(ctx context.Context, d deployment, suitable []nodeObj
 		return nil
 	}
 	hasTarget := slices.ContainsFunc(suitable, func(n nodeObject) bool {
-		return n.Metadata.Name != pods[0].Spec.NodeName && !slices.ContainsFunc(n.Spec.Taints, nodeTaint.isTransient)
+		return n.Name != pods[0].Spec.NodeName && !slices.ContainsFunc(n.Spec.Taints, isTransient)
 	})
 	if !hasTarget || !pods[0].isReady() || !pods[1].isReady() {
 		return nil
@@ -171,28 +175,13 @@ func (e evictor) rebalance(ctx context.Context, d deployment, suitable []nodeObj
 	return e.evict(ctx, pods[:1])
 }
 
-// deployment is the subset of a Deployment that this package reads.
-type deployment struct {
-	Metadata struct {
-		ResourceVersion string
-		Annotations     map[string]string
-	}
-	Spec struct {
-		Replicas int
-		Selector struct{ MatchLabels map[string]string }
-		Template struct {
-			Spec struct {
-				NodeName     string
-				NodeSelector map[string]string
-				Affinity     map[string]any
-				Tolerations  []toleration
-			}
-		}
-	}
-}
+// deployment is the Deployment of an add-on.
+type deployment struct{ appsv1.Deployment }
+
+func (d deployment) replicas() int32 { return ptr.Deref(d.Spec.Replicas, 0) }
 
 // isTransient reports whether Kubernetes set the taint, because the Node is starting, down, cordoned or under pressure.
-func (t nodeTaint) isTransient() bool {
+func isTransient(t corev1.Taint) bool {
 	return strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/")
 }
 
@@ -201,16 +190,15 @@ func (t nodeTaint) isTransient() bool {
 func (d deployment) fits(n nodeObject) bool {
 	spec := d.Spec.Template.Spec
 	if spec.NodeName != "" {
-		return spec.NodeName == n.Metadata.Name
+		return spec.NodeName == n.Name
 	}
 	for key, value := range spec.NodeSelector {
-		if n.Metadata.Labels[key] != value {
+		if n.Labels[key] != value {
 			return false
 		}
 	}
-	return !slices.ContainsFunc(n.Spec.Taints, func(t nodeTaint) bool {
-		tolerated := slices.ContainsFunc(spec.Tolerations, func(o toleration) bool { return o.tolerates(t) })
-		return !tolerated && !t.isTransient() && t.Effect != "PreferNoSchedule"
+	return !slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
+		return !isTolerated(t, spec.Tolerations) && !isTransient(t) && t.Effect != corev1.TaintEffectPreferNoSchedule
 	})
 }
 

@@ -64,7 +64,7 @@ func (a *addonCluster) replicate(t *testing.T) []string {
 func (a *addonCluster) coreDNSReplicas(t *testing.T) int {
 	var d deployment
 	require.True(t, a.Get(t, coreDNSKey, &d))
-	return d.Spec.Replicas
+	return int(d.replicas())
 }
 
 func TestReplicateAddons_FollowsSuitableNodes(t *testing.T) {
@@ -83,6 +83,13 @@ func TestReplicateAddons_FollowsSuitableNodes(t *testing.T) {
 	a.Delete("nodes/n2")
 	require.Equal(t, []string{"PATCH " + coreDNSKey, "DELETE " + traefikConfigKey}, a.replicate(t))
 	require.Equal(t, 1, a.coreDNSReplicas(t))
+}
+
+func TestReplicateAddons_ReadsNodeWithUnparsableFields(t *testing.T) {
+	a := newAddonCluster(t)
+	a.Put(t, "nodes/n2", `{"metadata": {"managedFields": [{"time": "10000-01-01T01:00:00Z"}]},
+		"status": {"capacity": {"cpu": "not parsed"}}}`)
+	require.Contains(t, a.replicate(t), "PATCH "+coreDNSKey)
 }
 
 func TestReplicateAddons_LeavesUsersChoicesAlone(t *testing.T) {

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	rbacv1 "k8s.io/api/rbac/v1"
+
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -25,7 +27,7 @@ func (c *Cluster) ClusterAdminBindings(ctx context.Context) (all []string, err e
 		for _, kind := range []string{"ClusterRoleBinding", "RoleBinding"} {
 			if err := forEach(ctx, client, rbacPath+strings.ToLower(kind)+"s", "application/json", func(b binding) {
 				if others := b.unmanagedSubjects(); b.RoleRef.Kind == "ClusterRole" && roles[b.RoleRef.Name] && len(others) > 0 {
-					name := strings.TrimPrefix(b.Metadata.Namespace+"/"+b.Metadata.Name, "/")
+					name := strings.TrimPrefix(b.Namespace+"/"+b.Name, "/")
 					all = append(all, fmt.Sprintf("%s %.100s (%.200s)", kind, name, strings.Join(others, ", ")))
 				}
 			}); err != nil {
@@ -43,15 +45,11 @@ func (c *Cluster) ClusterAdminBindings(ctx context.Context) (all []string, err e
 // wildcardRoles returns cluster-admin and all equivalent ClusterRoles. An admin may have copied it or extended another
 // role: `view` aggregates the rules of every ClusterRole with a certain label.
 func (c apiClient) wildcardRoles(ctx context.Context) (map[string]bool, error) {
-	type role struct {
-		Metadata struct{ Name string }
-		Rules    []struct{ APIGroups, Resources, Verbs []string }
-	}
 	all := map[string]bool{clusterAdmin: true}
-	return all, forEach(ctx, c, clusterRolesPath, "application/json", func(r role) {
+	return all, forEach(ctx, c, clusterRolesPath, "application/json", func(r rbacv1.ClusterRole) {
 		for _, rule := range r.Rules {
 			if slices.Contains(rule.APIGroups, "*") && slices.Contains(rule.Resources, "*") && slices.Contains(rule.Verbs, "*") {
-				all[r.Metadata.Name] = true
+				all[r.Name] = true
 			}
 		}
 	})
@@ -60,10 +58,10 @@ func (c apiClient) wildcardRoles(ctx context.Context) (map[string]bool, error) {
 // unmanagedSubjects returns the binding's subjects that neither Muster nor K3s added. It also applies to the
 // bindings that they created, because users can add subjects to those.
 func (b binding) unmanagedSubjects() (all []string) {
-	admins := b.Metadata.Namespace == "" && b.Metadata.Name == adminBinding
+	admins := b.Namespace == "" && b.Name == adminBinding
 	for _, s := range b.Subjects {
-		boundByMuster := admins && s.Kind == "User" && strings.HasPrefix(s.Name, userPrefix)
-		if boundByMuster || s.boundByK3s() {
+		boundByMuster := admins && s.Kind == rbacv1.UserKind && strings.HasPrefix(s.Name, userPrefix)
+		if boundByMuster || boundByK3s(s) {
 			continue
 		}
 		all = append(all, s.Kind+" "+strings.TrimPrefix(s.Namespace+"/"+s.Name, "/"))
@@ -73,9 +71,9 @@ func (b binding) unmanagedSubjects() (all []string) {
 
 // boundByK3s reports whether K3s itself binds the subject to cluster-admin: its administrator's group, and the accounts
 // that install its bundled charts. The account of any other chart is listed, because adding a HelmChart creates one.
-func (s subject) boundByK3s() bool {
-	if s.Kind == "ServiceAccount" {
+func boundByK3s(s rbacv1.Subject) bool {
+	if s.Kind == rbacv1.ServiceAccountKind {
 		return s.Namespace == systemNamespace && slices.Contains(upstream.BundledChartAccounts, s.Name)
 	}
-	return s.Kind == "Group" && s.Name == "system:masters"
+	return s.Kind == rbacv1.GroupKind && s.Name == "system:masters"
 }

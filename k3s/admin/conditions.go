@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"maps"
 	"net/http"
 	"slices"
@@ -47,11 +46,7 @@ func (all conditions) withReady(status, reason, message string) conditions {
 
 // setConditions replaces the conditions of the object at path. It fails if the object has changed since version.
 func (c apiClient) setConditions(ctx context.Context, path, version string, all conditions) error {
-	patch, err := json.Marshal(map[string]any{
+	return c.sendJSON(ctx, http.MethodPatch, path+"/status", map[string]any{
 		"metadata": map[string]any{"resourceVersion": version}, "status": map[string]any{"conditions": all},
 	})
-	if err == nil {
-		_, err = c.Do(ctx, http.MethodPatch, path+"/status", patch)
-	}
-	return err
 }

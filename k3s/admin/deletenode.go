@@ -2,11 +2,12 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi"
@@ -44,7 +45,8 @@ func nodePasswordPath(node string) string {
 func (c apiClient) deleteExisting(ctx context.Context, confirm func(context.Context) error, paths ...string) error {
 	found := map[string]string{} // UIDs by path
 	for _, path := range paths {
-		object, err := c.getMeta(ctx, path)
+		var object metav1.PartialObjectMetadata
+		err := c.GetJSON(ctx, path, &object)
 		if kubeapi.IsStatus(err, http.StatusNotFound) {
 			continue
 		}
@@ -54,7 +56,7 @@ func (c apiClient) deleteExisting(ctx context.Context, confirm func(context.Cont
 		if err != nil {
 			return err
 		}
-		found[path] = object.UID
+		found[path] = string(object.UID)
 	}
 	if len(found) == 0 {
 		return nil
@@ -88,30 +90,17 @@ const finalizerTimeout = time.Minute
 
 // checkDeleted returns an error while an object is being deleted.
 func (c apiClient) checkDeleted(ctx context.Context, path, uid string) error {
-	object, err := c.getMeta(ctx, path)
+	var object metav1.PartialObjectMetadata
+	err := c.GetJSON(ctx, path, &object)
 	if kubeapi.IsStatus(err, http.StatusNotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if object.UID == uid && time.Since(object.DeletionTimestamp) < finalizerTimeout {
+	isFinalizing := object.DeletionTimestamp != nil && time.Since(object.DeletionTimestamp.Time) < finalizerTimeout
+	if string(object.UID) == uid && isFinalizing {
 		return fmt.Errorf("%s is being deleted", path)
 	}
 	return nil
-}
-
-// objectMeta is the subset of an object's metadata that this package reads.
-type objectMeta struct {
-	UID               string
-	DeletionTimestamp time.Time
-}
-
-func (c apiClient) getMeta(ctx context.Context, path string) (objectMeta, error) {
-	body, err := c.Get(ctx, path)
-	var object struct{ Metadata objectMeta }
-	if err == nil {
-		err = json.Unmarshal(body, &object)
-	}
-	return object.Metadata, err
 }

@@ -2,13 +2,15 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
 	"slices"
 	"time"
+
+	policyv1 "k8s.io/api/policy/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/upstream"
@@ -48,9 +50,9 @@ func (c *Cluster) Drain(
 			if !p.isEvictable() {
 				continue
 			}
-			remaining = append(remaining, p.Metadata.Name)
+			remaining = append(remaining, p.Name)
 			switch {
-			case !p.Metadata.DeletionTimestamp.IsZero():
+			case p.DeletionTimestamp != nil:
 			case p.isServingReplica() && time.Since(state.Start) < state.Patience:
 				replicas = append(replicas, p)
 			default:
@@ -119,7 +121,7 @@ func (c *Cluster) DNSStarting(ctx context.Context) (starting bool, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		var list struct{ Items []pod }
 		query := url.Values{"labelSelector": {upstream.DNSPodSelector}}
-		if err := client.getJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
+		if err := client.GetJSON(ctx, "/api/v1/namespaces/"+systemNamespace+"/pods?"+query.Encode(), &list); err != nil {
 			return err
 		}
 		pods = len(list.Items)
@@ -147,22 +149,11 @@ func (c *Cluster) Uncordon(ctx context.Context, role k3s.Role, node string) erro
 
 // cordon patches the Node only if it needs to change, conditional on the resourceVersion that it read.
 func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
-	path := "/api/v1/nodes/" + url.PathEscape(name)
-	body, err := c.Get(ctx, path)
-	if err != nil {
+	var node nodeObject
+	if err := c.GetJSON(ctx, nodePath(name), &node); err != nil {
 		return err
 	}
-	var node struct {
-		Metadata struct {
-			ResourceVersion string
-			Annotations     map[string]string
-		}
-		Spec struct{ Unschedulable bool }
-	}
-	if err := json.Unmarshal(body, &node); err != nil {
-		return fmt.Errorf("read Node %s: %w", name, err)
-	}
-	_, ours := node.Metadata.Annotations[k3s.CordonAnnotation]
+	_, ours := node.Annotations[k3s.CordonAnnotation]
 	var mark, unschedulable any // null deletes
 	switch {
 	case on && node.Spec.Unschedulable, !on && !ours:
@@ -170,44 +161,17 @@ func (c apiClient) cordon(ctx context.Context, name string, on bool) error {
 	case on:
 		mark, unschedulable = time.Now().UTC().Format(time.RFC3339), true
 	}
-	patch, err := json.Marshal(map[string]any{
+	return c.sendJSON(ctx, http.MethodPatch, nodePath(name), map[string]any{
 		"metadata": map[string]any{
-			"resourceVersion": node.Metadata.ResourceVersion, "annotations": map[string]any{k3s.CordonAnnotation: mark},
+			"resourceVersion": node.ResourceVersion, "annotations": map[string]any{k3s.CordonAnnotation: mark},
 		},
 		"spec": map[string]any{"unschedulable": unschedulable},
 	})
-	if err == nil {
-		_, err = c.Do(ctx, http.MethodPatch, path, patch)
-	}
-	return err
-}
-
-// pod is the subset of a Pod that this package reads.
-type pod struct {
-	Metadata struct {
-		Name, Namespace      string
-		UID, ResourceVersion string
-		DeletionTimestamp    time.Time
-		OwnerReferences      []ownerReference
-	}
-	Spec struct {
-		NodeName    string
-		Tolerations []toleration
-		Volumes     []map[string]any // a name, and the source under its type
-	}
-	Status struct{ Conditions conditions }
-}
-
-type ownerReference struct {
-	Kind       string
-	Controller bool
 }
 
 // isEvictable reports whether a controller recreates the pod on another node. Static pods are owned by the Node.
 func (p pod) isEvictable() bool {
-	return slices.ContainsFunc(p.Metadata.OwnerReferences, func(o ownerReference) bool {
-		return o.Controller && o.Kind != "DaemonSet" && o.Kind != "Node"
-	})
+	return metav1.GetControllerOf(&p) != nil && !p.isControlledBy("DaemonSet", "Node")
 }
 
 const notTerminated = "status.phase!=Succeeded,status.phase!=Failed"
@@ -215,20 +179,16 @@ const notTerminated = "status.phase!=Succeeded,status.phase!=Failed"
 // listPods returns the pods on a node that have not terminated.
 func (c apiClient) listPods(ctx context.Context, node string) ([]pod, error) {
 	query := url.Values{"fieldSelector": {"spec.nodeName=" + node + "," + notTerminated}}
-	body, err := c.Get(ctx, "/api/v1/pods?"+query.Encode())
-	if err != nil {
-		return nil, err
-	}
 	var list struct{ Items []pod }
-	if err := json.Unmarshal(body, &list); err != nil {
-		return nil, fmt.Errorf("list the pods on Node %s: %w", node, err)
+	if err := c.GetJSON(ctx, "/api/v1/pods?"+query.Encode(), &list); err != nil {
+		return nil, err
 	}
 	return list.Items, nil
 }
 
 // isReady reports whether the pod is ready and not terminating.
 func (p pod) isReady() bool {
-	return p.Status.Conditions.ready("status") == statusTrue && p.Metadata.DeletionTimestamp.IsZero()
+	return p.Status.Conditions.ready("status") == statusTrue && p.DeletionTimestamp == nil
 }
 
 // isServingReplica reports whether the pod belongs to a Deployment and is ready, or would be without an [evictor].
@@ -243,11 +203,12 @@ func (c apiClient) evictAll(ctx context.Context, pods []pod) (errs error) {
 	return errs
 }
 
-// evict requests an eviction. options are its DeleteOptions.
-func (c apiClient) evict(ctx context.Context, p pod, options map[string]any) error {
-	return c.sendJSON(ctx, http.MethodPost, p.path()+"/eviction", map[string]any{
-		"apiVersion": "policy/v1", "kind": "Eviction", "deleteOptions": options,
-		"metadata": map[string]string{"name": p.Metadata.Name, "namespace": p.Metadata.Namespace},
+// evict requests an eviction. options may be nil.
+func (c apiClient) evict(ctx context.Context, p pod, options *metav1.DeleteOptions) error {
+	return c.sendJSON(ctx, http.MethodPost, p.path()+"/eviction", policyv1.Eviction{
+		TypeMeta:      metav1.TypeMeta{APIVersion: "policy/v1", Kind: "Eviction"},
+		ObjectMeta:    metav1.ObjectMeta{Name: p.Name, Namespace: p.Namespace},
+		DeleteOptions: options,
 	})
 }
 

@@ -9,6 +9,11 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
 	"github.com/muster-edge/muster/internal/process"
 )
 
@@ -30,7 +35,7 @@ func endpointSlicesPath(namespace string) string {
 
 // followsPods reports whether Kubernetes derives the EndpointSlice with these labels from the readiness of pods.
 func followsPods(labels map[string]string) bool {
-	return labels["endpointslice.kubernetes.io/managed-by"] == "endpointslice-controller.k8s.io"
+	return labels[discoveryv1.LabelManagedBy] == "endpointslice-controller.k8s.io"
 }
 
 // backends maps each Service to its pods, and those to whether they serve. Names are "namespace/name".
@@ -75,30 +80,25 @@ func (c *Cluster) newEvictor(pods, endpoints apiClient) evictor {
 
 // backends reads the Services in the pods' namespaces.
 func (e evictor) backends(ctx context.Context, pods []pod) (backends, error) {
-	type endpointSlice struct {
-		Metadata  struct{ Labels map[string]string }
-		Endpoints []struct {
-			TargetRef  struct{ Name string }
-			Conditions struct{ Serving, Terminating bool }
-		}
-	}
 	namespaces := map[string]bool{}
 	for _, p := range pods {
-		namespaces[p.Metadata.Namespace] = true
+		namespaces[p.Namespace] = true
 	}
 	all := backends{}
 	for namespace := range namespaces {
-		err := forEach(ctx, e.endpoints, endpointSlicesPath(namespace), "application/json", func(slice endpointSlice) {
-			if !followsPods(slice.Metadata.Labels) {
+		path := endpointSlicesPath(namespace)
+		err := forEach(ctx, e.endpoints, path, "application/json", func(slice discoveryv1.EndpointSlice) {
+			if !followsPods(slice.Labels) {
 				return
 			}
-			service := namespace + "/" + slice.Metadata.Labels["kubernetes.io/service-name"]
+			service := namespace + "/" + slice.Labels[discoveryv1.LabelServiceName]
 			if all[service] == nil {
 				all[service] = map[string]bool{}
 			}
 			for _, endpoint := range slice.Endpoints {
-				serving := endpoint.Conditions.Serving && !endpoint.Conditions.Terminating
-				all[service][namespace+"/"+endpoint.TargetRef.Name] = serving
+				serving := ptr.Deref(endpoint.Conditions.Serving, false) && !ptr.Deref(endpoint.Conditions.Terminating, false)
+				target := ptr.Deref(endpoint.TargetRef, corev1.ObjectReference{})
+				all[service][namespace+"/"+target.Name] = serving
 			}
 		})
 		if err != nil {
@@ -115,7 +115,7 @@ func (e evictor) backends(ctx context.Context, pods []pod) (backends, error) {
 // cleanup. Those syncs are ten seconds apart, so one of two attempts in a row is undisturbed.
 func (e evictor) evict(ctx context.Context, pods []pod) (err error) {
 	pods, err = filterPods(pods, func(p pod) (bool, error) {
-		err := e.pods.evict(ctx, p, map[string]any{"dryRun": []string{"All"}})
+		err := e.pods.evict(ctx, p, &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
 		return err == nil, ignoreBlockedEviction(err)
 	})
 	for attempt := 0; attempt < 2 && len(pods) > 0; attempt++ {
@@ -130,7 +130,7 @@ func (e evictor) evict(ctx context.Context, pods []pod) (err error) {
 func (e evictor) attempt(ctx context.Context, pods []pod) (reverted []pod, err error) {
 	pods, withdrawErr := filterPods(pods, func(p pod) (bool, error) {
 		notReady := p.Status.Conditions.withReady(statusFalse, withdrawnReason, withdrawnMessage)
-		err := e.pods.setConditions(ctx, p.path(), p.Metadata.ResourceVersion, notReady)
+		err := e.pods.setConditions(ctx, p.path(), p.ResourceVersion, notReady)
 		return err == nil, ignoreStatus(err, http.StatusNotFound, http.StatusConflict)
 	})
 	services, err := e.awaitPropagation(ctx, pods)
@@ -140,15 +140,14 @@ func (e evictor) attempt(ctx context.Context, pods []pod) (reverted []pod, err e
 	errs := withdrawErr
 	for _, p := range pods {
 		var now pod
-		err := e.pods.getJSON(ctx, p.path(), &now)
+		err := e.pods.GetJSON(ctx, p.path(), &now)
 		switch {
 		case err != nil:
 		case len(services.dependents(p)) > 0: // another node is being drained too
 		case now.isReady():
 			reverted = append(reverted, now)
 		case !services.isServing(p):
-			unchanged := map[string]string{"resourceVersion": now.Metadata.ResourceVersion}
-			err = e.pods.evict(ctx, p, map[string]any{"preconditions": unchanged})
+			err = e.pods.evict(ctx, p, metav1.NewRVDeletionPrecondition(now.ResourceVersion))
 		}
 		errs = errors.Join(errs, ignoreBlockedEviction(err))
 	}

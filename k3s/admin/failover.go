@@ -9,6 +9,11 @@ import (
 	"slices"
 	"time"
 
+	coordinationv1 "k8s.io/api/coordination/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
@@ -21,7 +26,7 @@ const (
 
 // unreachableTaint is what Kubernetes puts on a Node whose Ready condition is Unknown, along with a NoSchedule taint of
 // the same key.
-var unreachableTaint = nodeTaint{Key: "node.kubernetes.io/unreachable", Effect: "NoExecute"}
+var unreachableTaint = corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}
 
 // NodeStatus is what Kubernetes knows about a node's liveness.
 type NodeStatus struct {
@@ -41,18 +46,13 @@ func nodePath(name string) string { return "/api/v1/nodes/" + url.PathEscape(nam
 // if the node has not registered.
 func (c *Cluster) NodeStatus(ctx context.Context, name string) (NodeStatus, error) {
 	var node nodeObject
-	var lease struct {
-		Spec struct {
-			RenewTime            time.Time
-			LeaseDurationSeconds int32
-		}
-	}
+	var lease coordinationv1.Lease
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		leasePath := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/" + url.PathEscape(name)
-		if err := client.getJSON(ctx, leasePath, &lease); err != nil {
+		if err := client.GetJSON(ctx, leasePath, &lease); err != nil {
 			return err
 		}
-		return client.getJSON(ctx, nodePath(name), &node)
+		return client.GetJSON(ctx, nodePath(name), &node)
 	})
 	if err != nil {
 		return NodeStatus{}, fmt.Errorf("read the status of Node %s: %w", name, err)
@@ -60,10 +60,10 @@ func (c *Cluster) NodeStatus(ctx context.Context, name string) (NodeStatus, erro
 	return NodeStatus{
 		Unreachable: node.isUnreachable(),
 		MarkedLost:  node.Status.Conditions.ready("reason") == lostReason,
-		Tainted:     node.hasTaint(nodeTaint{Key: unreachableTaint.Key, Effect: "NoSchedule"}),
-		RenewedAt:   lease.Spec.RenewTime,
+		Tainted:     node.hasTaint(corev1.Taint{Key: unreachableTaint.Key, Effect: corev1.TaintEffectNoSchedule}),
+		RenewedAt:   ptr.Deref(lease.Spec.RenewTime, metav1.MicroTime{}).UTC(),
 		// The kubelet's nodeLeaseRenewIntervalFraction.
-		RenewInterval: time.Duration(lease.Spec.LeaseDurationSeconds) * time.Second / 4,
+		RenewInterval: time.Duration(ptr.Deref(lease.Spec.LeaseDurationSeconds, 0)) * time.Second / 4,
 	}, nil
 }
 
@@ -71,12 +71,14 @@ func (n *nodeObject) isUnreachable() bool {
 	return n.Status.Conditions.ready("status") == statusUnknown
 }
 
-func (n *nodeObject) hasTaint(taint nodeTaint) bool {
-	return slices.ContainsFunc(n.Spec.Taints, taint.replaces)
+func (n *nodeObject) hasTaint(taint corev1.Taint) bool {
+	return slices.ContainsFunc(n.Spec.Taints, matchesTaint(taint))
 }
 
-// replaces reports whether two taints have the same key and effect.
-func (t nodeTaint) replaces(other nodeTaint) bool { return t.taint().Replaces(other.taint()) }
+// matchesTaint returns a test for the taints with the same key and effect.
+func matchesTaint(taint corev1.Taint) func(corev1.Taint) bool {
+	return func(other corev1.Taint) bool { return taint.MatchTaint(&other) }
+}
 
 // MarkLost does what the node lifecycle controller does after its grace period: it sets Ready to False on the node's
 // pods, which removes their endpoints, and to Unknown on the Node, which makes that controller taint it. A kubelet that
@@ -87,13 +89,13 @@ func (t nodeTaint) replaces(other nodeTaint) bool { return t.taint().Replaces(ot
 func (c *Cluster) MarkLost(ctx context.Context, name string) error {
 	err := c.withClient(k3s.Server, func(client apiClient) error {
 		var node nodeObject
-		if err := client.getJSON(ctx, nodePath(name), &node); err != nil {
+		if err := client.GetJSON(ctx, nodePath(name), &node); err != nil {
 			return err
 		}
 		isReady := func(p pod) bool { return p.Status.Conditions.ready("status") == statusTrue }
 		_, err := client.changePods(ctx, name, isReady, func(p pod) error {
 			notReady := p.Status.Conditions.withReady(statusFalse, lostReason, lostMessage)
-			return client.setConditions(ctx, p.path(), p.Metadata.ResourceVersion, notReady)
+			return client.setConditions(ctx, p.path(), p.ResourceVersion, notReady)
 		})
 		if err != nil {
 			return err
@@ -102,7 +104,7 @@ func (c *Cluster) MarkLost(ctx context.Context, name string) error {
 			return err
 		}
 		unknown := node.Status.Conditions.withReady(statusUnknown, lostReason, lostMessage)
-		return client.setConditions(ctx, nodePath(name), node.Metadata.ResourceVersion, unknown)
+		return client.setConditions(ctx, nodePath(name), node.ResourceVersion, unknown)
 	})
 	if err != nil {
 		return fmt.Errorf("mark Node %s as lost: %w", name, err)
@@ -115,10 +117,8 @@ func (c *Cluster) MarkLost(ctx context.Context, name string) error {
 // changes, so a false alarm leaves nothing behind.
 func (c apiClient) withdrawEndpoints(ctx context.Context, node string) error {
 	type endpointSlice struct {
-		Metadata struct {
-			Name, Namespace, ResourceVersion string
-			Labels                           map[string]string
-		}
+		metav1.ObjectMeta `json:"metadata"`
+
 		Endpoints []map[string]any // with all fields, because a merge patch replaces the whole list
 	}
 	var changed []endpointSlice
@@ -129,7 +129,7 @@ func (c apiClient) withdrawEndpoints(ctx context.Context, node string) error {
 				state["ready"], state["serving"], isChanged = false, false, true
 			}
 		}
-		if isChanged && followsPods(slice.Metadata.Labels) {
+		if isChanged && followsPods(slice.Labels) {
 			changed = append(changed, slice)
 		}
 	})
@@ -137,9 +137,9 @@ func (c apiClient) withdrawEndpoints(ctx context.Context, node string) error {
 		return err
 	}
 	for _, slice := range changed {
-		path := endpointSlicesPath(slice.Metadata.Namespace) + "/" + url.PathEscape(slice.Metadata.Name)
+		path := endpointSlicesPath(slice.Namespace) + "/" + url.PathEscape(slice.Name)
 		err := c.sendJSON(ctx, http.MethodPatch, path, map[string]any{
-			"metadata": map[string]any{"resourceVersion": slice.Metadata.ResourceVersion}, "endpoints": slice.Endpoints,
+			"metadata": map[string]any{"resourceVersion": slice.ResourceVersion}, "endpoints": slice.Endpoints,
 		})
 		// A conflict shows that the controller is running.
 		if err := ignoreStatus(err, http.StatusConflict, http.StatusNotFound); err != nil {
@@ -154,9 +154,9 @@ func (c apiClient) withdrawEndpoints(ctx context.Context, node string) error {
 // unavailable already, and a budget would only block their replacements.
 func (c *Cluster) EvictStateless(ctx context.Context, name string) (evicted []string, err error) {
 	err = c.withClient(k3s.Server, func(client apiClient) error {
-		isDue := func(p pod) bool { return p.failsOver() && p.Metadata.DeletionTimestamp.IsZero() }
+		isDue := func(p pod) bool { return p.failsOver() && p.DeletionTimestamp == nil }
 		evicted, err = client.changePods(ctx, name, isDue, func(p pod) error {
-			return client.Delete(ctx, p.path(), p.Metadata.UID)
+			return client.Delete(ctx, p.path(), string(p.UID))
 		})
 		return err
 	})

@@ -127,12 +127,12 @@ func TestMarkLost_ChangesNodeOnlyAfterAllPods(t *testing.T) {
 
 	var p pod
 	require.NoError(t, json.Unmarshal([]byte(f.bodies["namespaces/shop/pods/db/status"]), &p))
-	require.Equal(t, "3", p.Metadata.ResourceVersion)
+	require.Equal(t, "3", p.ResourceVersion)
 	require.Equal(t, statusFalse, p.Status.Conditions.ready("status"))
 	require.Equal(t, map[string]any{"type": "Gate", "status": "True", "new": 1.0}, p.Status.Conditions[1])
 	var node nodeObject
 	require.NoError(t, json.Unmarshal([]byte(f.bodies["nodes/n1/status"]), &node))
-	require.Equal(t, "7", node.Metadata.ResourceVersion)
+	require.Equal(t, "7", node.ResourceVersion)
 	require.True(t, node.isUnreachable())
 	require.Equal(t, "2026-01-01T00:00:00Z", node.Status.Conditions.ready("lastHeartbeatTime"))
 }

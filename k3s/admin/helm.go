@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/muster-edge/muster/k3s/kubeapi"
 	"github.com/muster-edge/muster/k3s/upstream"
 )
@@ -20,21 +22,20 @@ func isHelm(manager string) bool { return strings.HasPrefix(strings.ToLower(mana
 
 // release returns the release that Helm wrote the object for, or the zero value.
 func (o object) release() helmRelease {
-	m := o.Metadata
 	// Controllers copy a Deployment's annotations to its ReplicaSets.
-	if !slices.ContainsFunc(m.ManagedFields, func(f struct{ Manager string }) bool { return isHelm(f.Manager) }) {
+	if !slices.ContainsFunc(o.ManagedFields, func(f metav1.ManagedFieldsEntry) bool { return isHelm(f.Manager) }) {
 		return helmRelease{}
 	}
-	if m.Labels["owner"] == "helm" { // the release record
-		return helmRelease{m.Namespace, m.Labels["name"]}
+	if o.Labels["owner"] == "helm" { // the release record
+		return helmRelease{o.Namespace, o.Labels["name"]}
 	}
-	return helmRelease{m.Annotations["meta.helm.sh/release-namespace"], m.Annotations["meta.helm.sh/release-name"]}
+	return helmRelease{o.Annotations["meta.helm.sh/release-namespace"], o.Annotations["meta.helm.sh/release-name"]}
 }
 
 // isBundledRelease reports whether the object is the record of a release that Muster has installed from a bundle.
 // Package k3s/helm sets the label.
 func (o object) isBundledRelease() bool {
-	return o.Metadata.Labels["owner"] == "helm" && o.Metadata.Labels["muster/chart"] != ""
+	return o.Labels["owner"] == "helm" && o.Labels["muster/chart"] != ""
 }
 
 // dropChartReleases deletes the releases that K3s installed for a HelmChart. A HelmChart that a user created counts as
@@ -44,11 +45,12 @@ func (c apiClient) dropChartReleases(ctx context.Context, releases map[helmRelea
 		return nil
 	}
 	type helmChart struct {
-		Metadata struct{ Name, Namespace string }
-		Spec     struct{ TargetNamespace string }
+		metav1.ObjectMeta `json:"metadata"`
+
+		Spec struct{ TargetNamespace string }
 	}
 	err := forEach(ctx, c, upstream.HelmChartsPath, "application/json", func(chart helmChart) {
-		delete(releases, helmRelease{cmp.Or(chart.Spec.TargetNamespace, chart.Metadata.Namespace), chart.Metadata.Name})
+		delete(releases, helmRelease{cmp.Or(chart.Spec.TargetNamespace, chart.Namespace), chart.Name})
 	})
 	if kubeapi.IsStatus(err, http.StatusNotFound) { // --disable-helm-controller
 		return nil

@@ -3,13 +3,14 @@ package admin
 import (
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/flags"
@@ -29,57 +30,45 @@ func ownerLabel(taint flags.Taint) string {
 	return fmt.Sprintf("muster.node-restriction.kubernetes.io/taint-%x", sum[:12])
 }
 
-// nodeObject is the subset of a Node that holds its labels, taints and conditions.
+// nodeObject is a Node without the quantities in its status, which a worker can write; see [kubeapi.Decode].
 type nodeObject struct {
-	Metadata struct {
-		Name, ResourceVersion string
-		Labels, Annotations   map[string]string
-	}
-	Spec   struct{ Taints []nodeTaint }
+	metav1.ObjectMeta `json:"metadata"`
+
+	Spec   corev1.NodeSpec
 	Status struct{ Conditions conditions }
 }
 
-type nodeTaint struct {
-	Key       string `json:"key"`
-	Value     string `json:"value,omitempty"`
-	Effect    string `json:"effect"`
-	TimeAdded string `json:"timeAdded,omitempty"`
-}
-
-func (t nodeTaint) taint() flags.Taint {
-	return flags.Taint{Key: t.Key, Value: t.Value, Effect: t.Effect}
+// flagTaint converts a taint to the form in which it is configured.
+func flagTaint(t corev1.Taint) flags.Taint {
+	return flags.Taint{Key: t.Key, Value: t.Value, Effect: string(t.Effect)}
 }
 
 // updateNode applies edit to a Node. It writes only if edit changed something, and fails if the Node changed meanwhile.
 func (c *Cluster) updateNode(ctx context.Context, role k3s.Role, name string, edit func(*nodeObject)) error {
 	return c.withClient(role, func(client apiClient) error {
-		path := "/api/v1/nodes/" + url.PathEscape(name)
+		path := nodePath(name)
 		var before nodeObject
-		if err := client.getJSON(ctx, path, &before); err != nil {
+		if err := client.GetJSON(ctx, path, &before); err != nil {
 			return err
 		}
 		after := nodeObject{Status: before.Status}
-		after.Metadata.Labels, after.Metadata.Annotations = map[string]string{}, map[string]string{}
-		maps.Copy(after.Metadata.Labels, before.Metadata.Labels)
-		maps.Copy(after.Metadata.Annotations, before.Metadata.Annotations)
+		after.Labels, after.Annotations = map[string]string{}, map[string]string{}
+		maps.Copy(after.Labels, before.Labels)
+		maps.Copy(after.Annotations, before.Annotations)
 		after.Spec.Taints = slices.Clone(before.Spec.Taints)
 		edit(&after)
 
-		labels := mergePatch(before.Metadata.Labels, after.Metadata.Labels)
-		annotations := mergePatch(before.Metadata.Annotations, after.Metadata.Annotations)
+		labels := mergePatch(before.Labels, after.Labels)
+		annotations := mergePatch(before.Annotations, after.Annotations)
 		patch := map[string]any{"metadata": map[string]any{
-			"resourceVersion": before.Metadata.ResourceVersion, "labels": labels, "annotations": annotations,
+			"resourceVersion": before.ResourceVersion, "labels": labels, "annotations": annotations,
 		}}
 		if !slices.Equal(before.Spec.Taints, after.Spec.Taints) {
 			patch["spec"] = map[string]any{"taints": after.Spec.Taints}
 		} else if len(labels)+len(annotations) == 0 {
 			return nil
 		}
-		body, err := json.Marshal(patch)
-		if err == nil {
-			_, err = client.Do(ctx, http.MethodPatch, path, body)
-		}
-		return err
+		return client.sendJSON(ctx, http.MethodPatch, path, patch)
 	})
 }
 
@@ -101,8 +90,8 @@ func mergePatch(before, after map[string]string) map[string]any {
 
 // annotate sets an annotation, or removes it if value is empty.
 func (n *nodeObject) annotate(key, value string) {
-	if n.Metadata.Annotations[key] = value; value == "" {
-		delete(n.Metadata.Annotations, key)
+	if n.Annotations[key] = value; value == "" {
+		delete(n.Annotations, key)
 	}
 }
 
@@ -116,19 +105,19 @@ type TaintStatus struct {
 // value. It uses the kubelet's credentials even on a server, so it cannot set a label that would fail at registration.
 func (c *Cluster) SyncLabels(ctx context.Context, name string, labels map[string]string) (status TaintStatus, err error) {
 	err = c.updateNode(ctx, k3s.Agent, name, func(n *nodeObject) {
-		for label := range strings.SplitSeq(n.Metadata.Annotations[labelsAnnotation], ",") {
-			if key, value, _ := strings.Cut(label, "="); n.Metadata.Labels[key] == value {
-				delete(n.Metadata.Labels, key)
+		for label := range strings.SplitSeq(n.Annotations[labelsAnnotation], ",") {
+			if key, value, _ := strings.Cut(label, "="); n.Labels[key] == value {
+				delete(n.Labels, key)
 			}
 		}
 		var record []string
 		for _, key := range slices.Sorted(maps.Keys(labels)) {
-			n.Metadata.Labels[key] = labels[key]
+			n.Labels[key] = labels[key]
 			record = append(record, key+"="+labels[key])
 		}
 		n.annotate(labelsAnnotation, strings.Join(record, ","))
-		status.Applied = flags.ParseTaints(n.Metadata.Annotations[taintsAnnotation])
-		status.Refused = flags.ParseTaints(n.Metadata.Annotations[refusedAnnotation])
+		status.Applied = flags.ParseTaints(n.Annotations[taintsAnnotation])
+		status.Refused = flags.ParseTaints(n.Annotations[refusedAnnotation])
 	})
 	if err != nil {
 		return status, fmt.Errorf("set the labels of Node %s: %w", name, err)
@@ -160,7 +149,7 @@ func (c *Cluster) SyncTaints(ctx context.Context, name string, r TaintRequest) e
 }
 
 func (r TaintRequest) apply(n *nodeObject) {
-	previous := flags.ParseTaints(n.Metadata.Annotations[taintsAnnotation])
+	previous := flags.ParseTaints(n.Annotations[taintsAnnotation])
 	var applied, refused []flags.Taint
 	for _, taint := range previous {
 		switch {
@@ -185,30 +174,30 @@ func (r TaintRequest) apply(n *nodeObject) {
 
 // remove reports whether the Node is without the taint afterwards.
 func (r TaintRequest) remove(n *nodeObject, taint flags.Taint) bool {
-	if i := slices.IndexFunc(n.Spec.Taints, func(t nodeTaint) bool { return t.taint() == taint }); i >= 0 {
-		_, owned := n.Metadata.Labels[ownerLabel(taint)]
+	if i := slices.IndexFunc(n.Spec.Taints, func(t corev1.Taint) bool { return flagTaint(t) == taint }); i >= 0 {
+		_, owned := n.Labels[ownerLabel(taint)]
 		if removable := owned && !slices.Contains(r.Required, taint); !removable && !r.Trusted {
 			return false
 		}
 		n.Spec.Taints = slices.Delete(n.Spec.Taints, i, i+1)
 	}
-	delete(n.Metadata.Labels, ownerLabel(taint))
+	delete(n.Labels, ownerLabel(taint))
 	return true
 }
 
 // add reports whether the Node has the taint afterwards.
 func (r TaintRequest) add(n *nodeObject, taint flags.Taint) bool {
-	wanted := nodeTaint{Key: taint.Key, Value: taint.Value, Effect: taint.Effect}
-	i := slices.IndexFunc(n.Spec.Taints, func(t nodeTaint) bool { return taint.Replaces(t.taint()) })
+	wanted := corev1.Taint{Key: taint.Key, Value: taint.Value, Effect: corev1.TaintEffect(taint.Effect)}
+	i := slices.IndexFunc(n.Spec.Taints, matchesTaint(wanted))
 	switch {
 	case i < 0:
 		n.Spec.Taints = append(n.Spec.Taints, wanted)
 	case !r.Trusted && !slices.Contains(r.Known, taint):
-		return n.Spec.Taints[i].taint() == taint // an admin may have set it, so it does not become Muster's
-	case n.Spec.Taints[i].taint() != taint:
-		delete(n.Metadata.Labels, ownerLabel(n.Spec.Taints[i].taint()))
+		return flagTaint(n.Spec.Taints[i]) == taint // an admin may have set it, so it does not become Muster's
+	case flagTaint(n.Spec.Taints[i]) != taint:
+		delete(n.Labels, ownerLabel(flagTaint(n.Spec.Taints[i])))
 		n.Spec.Taints[i] = wanted
 	}
-	n.Metadata.Labels[ownerLabel(taint)] = ""
+	n.Labels[ownerLabel(taint)] = ""
 	return true
 }

@@ -3,8 +3,11 @@ package admin
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/k3s"
@@ -24,7 +27,7 @@ func TestSyncLabels_RemovesOnlyItsOwn(t *testing.T) {
 		require.NoError(t, err)
 		var n nodeObject
 		require.True(t, api.Get(t, testNodeKey, &n))
-		require.Equal(t, want, n.Metadata.Labels)
+		require.Equal(t, want, n.Labels)
 	}
 	sync(map[string]string{"zone": "hall", "a": ""}, map[string]string{"zone": "hall", "a": "", "manual": "1"})
 	sync(map[string]string{"a": "2"}, map[string]string{"a": "2", "manual": "1"})
@@ -38,24 +41,25 @@ func TestSyncTaints_KeepsOtherTaints(t *testing.T) {
 	api.Put(t, testNodeKey, `{"metadata": {"name": "n1"},
 		"spec": {"taints": [{"key": "manual", "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}]}}`)
 	c := newTestCluster(t, k3s.Server, api)
-	manual := nodeTaint{Key: "manual", Effect: "NoExecute", TimeAdded: "2026-01-01T00:00:00Z"}
-	sync := func(taints string, want ...nodeTaint) {
+	added := metav1.NewTime(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Local())
+	manual := corev1.Taint{Key: "manual", Effect: "NoExecute", TimeAdded: &added}
+	sync := func(taints string, want ...corev1.Taint) {
 		t.Helper()
 		require.NoError(t, c.SyncTaints(t.Context(), "n1", TaintRequest{Taints: flags.ParseTaints(taints)}))
 		var n nodeObject
 		require.True(t, api.Get(t, testNodeKey, &n))
 		require.Equal(t, want, n.Spec.Taints)
 	}
-	sync("camera=yes:NoSchedule", manual, nodeTaint{Key: "camera", Value: "yes", Effect: "NoSchedule"})
-	sync("camera=no:NoSchedule", manual, nodeTaint{Key: "camera", Value: "no", Effect: "NoSchedule"})
+	sync("camera=yes:NoSchedule", manual, corev1.Taint{Key: "camera", Value: "yes", Effect: "NoSchedule"})
+	sync("camera=no:NoSchedule", manual, corev1.Taint{Key: "camera", Value: "no", Effect: "NoSchedule"})
 	sync("", manual)
 }
 
 func nodeWithTaints(list string) *nodeObject {
 	n := &nodeObject{}
-	n.Metadata.Labels, n.Metadata.Annotations = map[string]string{}, map[string]string{}
+	n.Labels, n.Annotations = map[string]string{}, map[string]string{}
 	for _, t := range flags.ParseTaints(list) {
-		n.Spec.Taints = append(n.Spec.Taints, nodeTaint{Key: t.Key, Value: t.Value, Effect: t.Effect})
+		n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: t.Key, Value: t.Value, Effect: corev1.TaintEffect(t.Effect)})
 	}
 	return n
 }
@@ -76,7 +80,7 @@ func TestTaintRequest_RemovesTaintFromRegistrationOnlyWithAuthority(t *testing.T
 		claim.Taints = taints
 		claim.apply(n)
 		c.authority.apply(n)
-		require.Equal(t, c.refused, n.Metadata.Annotations[refusedAnnotation], name)
+		require.Equal(t, c.refused, n.Annotations[refusedAnnotation], name)
 		require.Equal(t, c.refused == "", len(n.Spec.Taints) == 0, name)
 
 		n.Spec.Taints = nil // the remedy

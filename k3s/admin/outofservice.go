@@ -7,12 +7,16 @@ import (
 	"net/url"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/muster-edge/muster/k3s"
 )
 
 // outOfServiceTaint makes Kubernetes force-delete a Node's pods and detach its volumes
 // (kubernetes.io/docs/concepts/cluster-administration/node-shutdown).
-var outOfServiceTaint = nodeTaint{Key: "node.kubernetes.io/out-of-service", Value: "nodeshutdown", Effect: "NoExecute"}
+var outOfServiceTaint = corev1.Taint{
+	Key: corev1.TaintNodeOutOfService, Value: "nodeshutdown", Effect: corev1.TaintEffectNoExecute,
+}
 
 // outOfServiceLabel marks the Nodes from which Muster must remove that taint. NodeRestriction keeps a kubelet from
 // changing it.
@@ -29,7 +33,7 @@ func (c *Cluster) SetOutOfService(ctx context.Context, name string) error {
 			refusal = ErrNodeReporting
 			return
 		}
-		n.Metadata.Labels[outOfServiceLabel] = ""
+		n.Labels[outOfServiceLabel] = ""
 		if !n.hasTaint(outOfServiceTaint) {
 			n.Spec.Taints = append(n.Spec.Taints, outOfServiceTaint)
 		}
@@ -47,17 +51,17 @@ func (c *Cluster) ReturnToService(ctx context.Context) (returned, remaining []st
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		var list struct{ Items []nodeObject }
 		query := url.Values{"labelSelector": {outOfServiceLabel}}
-		if err := client.getJSON(ctx, "/api/v1/nodes?"+query.Encode(), &list); err != nil {
+		if err := client.GetJSON(ctx, "/api/v1/nodes?"+query.Encode(), &list); err != nil {
 			return err
 		}
 		var errs error
 		for _, node := range list.Items {
-			name := node.Metadata.Name
+			name := node.Name
 			isBack, err := client.hasRecovered(ctx, node)
 			if isBack {
 				err = c.updateNode(ctx, k3s.Server, name, func(n *nodeObject) {
-					delete(n.Metadata.Labels, outOfServiceLabel)
-					n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, outOfServiceTaint.replaces)
+					delete(n.Labels, outOfServiceLabel)
+					n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, matchesTaint(outOfServiceTaint))
 				})
 			}
 			if errs = errors.Join(errs, err); isBack && err == nil {
@@ -81,7 +85,7 @@ func (c apiClient) hasRecovered(ctx context.Context, node nodeObject) (bool, err
 	if !node.hasTaint(outOfServiceTaint) { // an admin has removed it
 		return true, nil
 	}
-	pods, err := c.listPods(ctx, node.Metadata.Name)
+	pods, err := c.listPods(ctx, node.Name)
 	if err != nil {
 		return false, err
 	}

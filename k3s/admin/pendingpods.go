@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -11,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/sanitize"
@@ -44,30 +45,25 @@ func (c *Cluster) DiagnosePendingPods(ctx context.Context) (all condition.List, 
 	return all, nil
 }
 
-// event is the subset of an Event that this package reads.
-type event struct {
-	InvolvedObject struct{ Namespace, Name string }
-	Message        string
-	LastTimestamp  time.Time
-	Source         struct{ Host string }
-}
-
 // recentEvents returns the latest events with this reason, at most one per key.
-func (c apiClient) recentEvents(ctx context.Context, reason string, keyOf func(event) string) ([]event, error) {
+func (c apiClient) recentEvents(
+	ctx context.Context, reason string, keyOf func(corev1.Event) string,
+) ([]corev1.Event, error) {
 	query := url.Values{"fieldSelector": {"reason=" + reason}, "limit": {"500"}}
 	body, err := c.Get(ctx, "/api/v1/events?"+query.Encode())
 	if err != nil {
 		return nil, err
 	}
-	var list struct{ Items []event }
-	if err := json.Unmarshal(sanitize.JSON(body, sanitize.Line), &list); err != nil {
+	var list corev1.EventList
+	if err := kubeapi.Decode(sanitize.JSON(body, sanitize.Line), &list); err != nil {
 		return nil, fmt.Errorf("read events: %w", err)
 	}
-	slices.SortFunc(list.Items, func(a, b event) int { return b.LastTimestamp.Compare(a.LastTimestamp) })
-	var latest []event
+	slices.SortFunc(list.Items, func(a, b corev1.Event) int { return b.LastTimestamp.Compare(a.LastTimestamp.Time) })
+	var latest []corev1.Event
 	seen := map[string]bool{}
 	for _, e := range list.Items {
-		if key := keyOf(e); !seen[key] && time.Since(e.LastTimestamp) < maxEventAge && len(latest) < maxEvents {
+		isCurrent := time.Since(e.LastTimestamp.Time) < maxEventAge
+		if key := keyOf(e); !seen[key] && isCurrent && len(latest) < maxEvents {
 			seen[key] = true
 			latest = append(latest, e)
 		}
@@ -80,18 +76,15 @@ var sandboxID = regexp.MustCompile(` for sandbox "[0-9a-f]{64}"`)
 
 // sandboxFailures returns a condition for each node that cannot create pod sandboxes.
 func (c apiClient) sandboxFailures(ctx context.Context) (condition.List, error) {
-	latest, err := c.recentEvents(ctx, "FailedCreatePodSandBox", func(e event) string { return e.Source.Host })
+	latest, err := c.recentEvents(ctx, "FailedCreatePodSandBox", func(e corev1.Event) string { return e.Source.Host })
 	var all condition.List
 	for _, e := range latest {
-		var p struct {
-			Metadata struct{ CreationTimestamp time.Time }
-			Status   struct{ Phase, PodIP string }
-		}
-		err := c.getJSON(ctx, podsPath(e)+"/"+url.PathEscape(e.InvolvedObject.Name), &p)
-		if err != nil || p.Status.Phase != "Pending" || p.Status.PodIP != "" {
+		var p pod
+		err := c.GetJSON(ctx, podsPath(e)+"/"+url.PathEscape(e.InvolvedObject.Name), &p)
+		if err != nil || p.Status.Phase != corev1.PodPending || p.Status.PodIP != "" {
 			continue // the pod has started or was deleted
 		}
-		if time.Since(p.Metadata.CreationTimestamp) < podStartGracePeriod {
+		if time.Since(p.CreationTimestamp.Time) < podStartGracePeriod {
 			continue
 		}
 		reason := e.Message
@@ -116,7 +109,7 @@ const probePod = `{"metadata": {"generateName": "muster-trial-"}, "spec": {
 
 // webhookFailures returns a condition for each namespace in which an unavailable webhook rejects pods.
 func (c apiClient) webhookFailures(ctx context.Context) (condition.List, error) {
-	latest, err := c.recentEvents(ctx, "FailedCreate", func(e event) string {
+	latest, err := c.recentEvents(ctx, "FailedCreate", func(e corev1.Event) string {
 		return fmt.Sprint(strings.Contains(e.Message, "webhook"), e.InvolvedObject.Namespace)
 	})
 	var all condition.List
@@ -134,6 +127,6 @@ func (c apiClient) webhookFailures(ctx context.Context) (condition.List, error) 
 	return all, err
 }
 
-func podsPath(e event) string {
+func podsPath(e corev1.Event) string {
 	return "/api/v1/namespaces/" + url.PathEscape(e.InvolvedObject.Namespace) + "/pods"
 }

@@ -3,43 +3,61 @@ package admin
 import (
 	"net/url"
 	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 )
 
-// toleration is a Pod's toleration of taints.
-type toleration struct {
-	Key, Operator, Value, Effect string
-	TolerationSeconds            int64
+// pod is a Pod without its containers, whose quantities a worker can write; see [kubeapi.Decode].
+type pod struct {
+	metav1.ObjectMeta `json:"metadata"`
+
+	Spec struct {
+		NodeName    string
+		Tolerations []corev1.Toleration
+		Volumes     []map[string]any // a name, and the source under its type
+	}
+	Status struct {
+		Phase      corev1.PodPhase
+		PodIP      string
+		Conditions conditions
+	}
 }
 
 // defaultToleration is the one that the DefaultTolerationSeconds admission plugin adds to a pod that has none.
-var defaultToleration = toleration{
-	Key: unreachableTaint.Key, Operator: "Exists", Effect: unreachableTaint.Effect, TolerationSeconds: 300,
+var defaultToleration = corev1.Toleration{
+	Key: unreachableTaint.Key, Operator: corev1.TolerationOpExists, Effect: unreachableTaint.Effect,
+	TolerationSeconds: new(int64(300)),
 }
 
-func (t toleration) tolerates(taint nodeTaint) bool {
+func isDefaultToleration(t corev1.Toleration) bool {
+	return t.MatchToleration(&defaultToleration) && ptr.Equal(t.TolerationSeconds, defaultToleration.TolerationSeconds)
+}
+
+func tolerates(t corev1.Toleration, taint corev1.Taint) bool {
 	matchesKey := t.Key == "" || t.Key == taint.Key
 	matchesEffect := t.Effect == "" || t.Effect == taint.Effect
-	matchesValue := t.Operator == "Exists" || t.Value == taint.Value
+	matchesValue := t.Operator == corev1.TolerationOpExists || t.Value == taint.Value
 	return matchesKey && matchesEffect && matchesValue
 }
 
 // localVolumeTypes hold nothing that a pod on another node could write to as well.
 var localVolumeTypes = []string{"configMap", "downwardAPI", "emptyDir", "hostPath", "image", "projected", "secret"}
 
-func (p pod) name() string { return p.Metadata.Namespace + "/" + p.Metadata.Name }
+func (p pod) name() string { return p.Namespace + "/" + p.Name }
 
 func (p pod) path() string {
-	return "/api/v1/namespaces/" + url.PathEscape(p.Metadata.Namespace) + "/pods/" + url.PathEscape(p.Metadata.Name)
+	return "/api/v1/namespaces/" + url.PathEscape(p.Namespace) + "/pods/" + url.PathEscape(p.Name)
 }
 
 func (p pod) isControlledBy(kinds ...string) bool {
-	return slices.ContainsFunc(p.Metadata.OwnerReferences, func(o ownerReference) bool {
-		return o.Controller && slices.Contains(kinds, o.Kind)
-	})
+	owner := metav1.GetControllerOf(&p)
+	return owner != nil && slices.Contains(kinds, owner.Kind)
 }
 
-func (p pod) tolerates(taint nodeTaint) bool {
-	return slices.ContainsFunc(p.Spec.Tolerations, func(t toleration) bool { return t.tolerates(taint) })
+func isTolerated(taint corev1.Taint, by []corev1.Toleration) bool {
+	return slices.ContainsFunc(by, func(t corev1.Toleration) bool { return tolerates(t, taint) })
 }
 
 // isStateful reports whether a second copy of the pod could corrupt data. Unknown volume types count as shared.
@@ -57,13 +75,13 @@ func (p pod) isStateful() bool {
 // failsOver reports whether the pod may be evicted from a lost node before its toleration expires. Only replicas are
 // known to be interchangeable: an eviction counts against a Job's backoff limit, and an operator has its own rules.
 func (p pod) failsOver() bool {
-	hasOwnToleration := slices.ContainsFunc(p.Spec.Tolerations, func(t toleration) bool {
-		return t.tolerates(unreachableTaint) && t != defaultToleration
+	hasOwnToleration := slices.ContainsFunc(p.Spec.Tolerations, func(t corev1.Toleration) bool {
+		return tolerates(t, unreachableTaint) && !isDefaultToleration(t)
 	})
 	return p.isControlledBy("ReplicaSet", "ReplicationController") && !p.isStateful() && !hasOwnToleration
 }
 
 // isStranded reports whether the pod leaves a lost node only once that is out of service.
 func (p pod) isStranded() bool {
-	return p.isStateful() && p.isEvictable() && !p.tolerates(outOfServiceTaint)
+	return p.isStateful() && p.isEvictable() && !isTolerated(outOfServiceTaint, p.Spec.Tolerations)
 }

@@ -13,6 +13,9 @@ import (
 	"slices"
 	"strings"
 
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi"
 )
@@ -62,21 +65,26 @@ func (c *Cluster) SyncRBAC(ctx context.Context, usersByLevel map[string][]User) 
 	err = c.withClient(k3s.Server, func(client apiClient) error {
 		errs := client.ensureRoles(ctx)
 		for _, b := range managedBindings {
-			wanted := binding{RoleRef: roleRef{Kind: "ClusterRole", Name: b.role}, Subjects: []subject{}}
-			wanted.Metadata.Name = b.name
+			// The API server fills in the API groups, so without them no binding would match.
+			wanted := binding{
+				ObjectMeta: metav1.ObjectMeta{Name: b.name},
+				RoleRef:    rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: b.role},
+				Subjects:   []rbacv1.Subject{},
+			}
 			for _, u := range usersByLevel[b.level] {
-				wanted.Subjects = append(wanted.Subjects, subject{Kind: "User", Name: kubeUserName(u.ID)})
+				user := rbacv1.Subject{APIGroup: rbacv1.GroupName, Kind: rbacv1.UserKind, Name: kubeUserName(u.ID)}
+				wanted.Subjects = append(wanted.Subjects, user)
 			}
 			if b.name == adminBinding {
-				wanted.Metadata.Annotations = adminAnnotations(usersByLevel[b.level])
+				wanted.Annotations = adminAnnotations(usersByLevel[b.level])
 			}
 			existing, same, err := client.ensureBinding(ctx, wanted)
 			if errs = errors.Join(errs, err); err == nil && !same {
 				changed = append(changed, b.name)
 			}
-			for key, name := range existing.Metadata.Annotations {
+			for key, name := range existing.Annotations {
 				id, ours := strings.CutPrefix(key, adminAnnotationPrefix)
-				if _, still := wanted.Metadata.Annotations[key]; ours && !still {
+				if _, still := wanted.Annotations[key]; ours && !still {
 					former = append(former, User{ID: id, Name: name})
 				}
 			}
@@ -120,7 +128,7 @@ func (c apiClient) ensureRoles(ctx context.Context) error {
 		var o object
 		err := json.Unmarshal(role, &o)
 		if err == nil {
-			_, err = c.Get(ctx, clusterRolesPath+"/"+url.PathEscape(o.Metadata.Name))
+			_, err = c.Get(ctx, clusterRolesPath+"/"+url.PathEscape(o.Name))
 		}
 		if kubeapi.IsStatus(err, http.StatusNotFound) {
 			_, err = c.Do(ctx, http.MethodPost, clusterRolesPath, role)
@@ -131,38 +139,16 @@ func (c apiClient) ensureRoles(ctx context.Context) error {
 }
 
 // binding is a ClusterRoleBinding, or a RoleBinding if it has a namespace.
-type binding struct {
-	APIVersion string `json:"apiVersion"`
-	Kind       string `json:"kind"`
-	Metadata   struct {
-		Name        string            `json:"name"`
-		Namespace   string            `json:"namespace,omitempty"`
-		UID         string            `json:"uid,omitempty"`
-		Annotations map[string]string `json:"annotations,omitempty"`
-	} `json:"metadata"`
-	RoleRef  roleRef   `json:"roleRef"`
-	Subjects []subject `json:"subjects"`
-}
+type binding rbacv1.ClusterRoleBinding
 
-type roleRef struct {
-	Kind string `json:"kind"`
-	Name string `json:"name"`
-}
-
-type subject struct {
-	Kind      string `json:"kind"`
-	Name      string `json:"name"`
-	Namespace string `json:"namespace,omitempty"`
-}
-
-func (s subject) compare(o subject) int {
+func compareSubjects(s, o rbacv1.Subject) int {
 	return cmp.Or(cmp.Compare(s.Kind, o.Kind), cmp.Compare(s.Namespace, o.Namespace), cmp.Compare(s.Name, o.Name))
 }
 
 // ensureBinding updates a binding to match wanted and returns its previous state. It keeps other annotations.
 func (c apiClient) ensureBinding(ctx context.Context, wanted binding) (existing binding, same bool, err error) {
-	path := clusterRoleBindingsPath + "/" + url.PathEscape(wanted.Metadata.Name)
-	err = c.getJSON(ctx, path, &existing)
+	path := clusterRoleBindingsPath + "/" + url.PathEscape(wanted.Name)
+	err = c.GetJSON(ctx, path, &existing)
 	switch {
 	case kubeapi.IsStatus(err, http.StatusNotFound):
 		return existing, false, c.createBinding(ctx, wanted)
@@ -172,55 +158,47 @@ func (c apiClient) ensureBinding(ctx context.Context, wanted binding) (existing 
 		return existing, true, nil
 	case existing.RoleRef == wanted.RoleRef:
 		change := map[string]any{"subjects": wanted.Subjects}
-		if len(wanted.Metadata.Annotations) > 0 { // a null patch would delete all annotations
-			change["metadata"] = map[string]any{"annotations": wanted.Metadata.Annotations}
+		if len(wanted.Annotations) > 0 { // a null patch would delete all annotations
+			change["metadata"] = map[string]any{"annotations": wanted.Annotations}
 		}
-		return existing, false, c.patchBinding(ctx, wanted.Metadata.Name, change)
+		return existing, false, c.patchBinding(ctx, wanted.Name, change)
 	}
 	// roleRef is immutable, so the binding must be recreated. Clear its subjects first, so that it grants nothing even
 	// if the deletion is blocked.
-	err = c.patchBinding(ctx, wanted.Metadata.Name, map[string]any{
-		"subjects": []subject{}, "metadata": map[string]any{"finalizers": nil},
+	err = c.patchBinding(ctx, wanted.Name, map[string]any{
+		"subjects": []rbacv1.Subject{}, "metadata": map[string]any{"finalizers": nil},
 	})
 	if err == nil {
-		err = c.Delete(ctx, path, existing.Metadata.UID)
+		err = c.Delete(ctx, path, string(existing.UID))
 	}
 	if err != nil {
 		return existing, false, err
 	}
 	annotations := map[string]string{}
-	maps.Copy(annotations, existing.Metadata.Annotations)
-	maps.Copy(annotations, wanted.Metadata.Annotations)
-	wanted.Metadata.Annotations = annotations
+	maps.Copy(annotations, existing.Annotations)
+	maps.Copy(annotations, wanted.Annotations)
+	wanted.Annotations = annotations
 	return existing, false, c.createBinding(ctx, wanted)
 }
 
 func (c apiClient) createBinding(ctx context.Context, b binding) error {
 	b.APIVersion, b.Kind = "rbac.authorization.k8s.io/v1", "ClusterRoleBinding"
-	body, err := json.Marshal(b)
-	if err == nil {
-		_, err = c.Do(ctx, http.MethodPost, clusterRoleBindingsPath, body)
-	}
-	return err
+	return c.sendJSON(ctx, http.MethodPost, clusterRoleBindingsPath, b)
 }
 
 func (c apiClient) patchBinding(ctx context.Context, name string, change map[string]any) error {
-	body, err := json.Marshal(change)
-	if err == nil {
-		_, err = c.Do(ctx, http.MethodPatch, clusterRoleBindingsPath+"/"+url.PathEscape(name), body)
-	}
-	return err
+	return c.sendJSON(ctx, http.MethodPatch, clusterRoleBindingsPath+"/"+url.PathEscape(name), change)
 }
 
 // matches reports whether the binding equals wanted, ignoring extra annotations.
 func (b binding) matches(wanted binding) bool {
-	for key, value := range wanted.Metadata.Annotations {
-		if b.Metadata.Annotations[key] != value {
+	for key, value := range wanted.Annotations {
+		if b.Annotations[key] != value {
 			return false
 		}
 	}
 	have, want := slices.Clone(b.Subjects), slices.Clone(wanted.Subjects)
-	slices.SortFunc(have, subject.compare)
-	slices.SortFunc(want, subject.compare)
+	slices.SortFunc(have, compareSubjects)
+	slices.SortFunc(want, compareSubjects)
 	return b.RoleRef == wanted.RoleRef && slices.Equal(have, want)
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	rbacv1 "k8s.io/api/rbac/v1"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi/kubeapitest"
@@ -25,9 +26,7 @@ func TestManagedRoles_LetOnlyAdminsCreatePods(t *testing.T) {
 			require.Contains(t, []string{"view", "muster:site-viewer", "muster:site-operator"}, b.role)
 		}
 	}
-	var own []struct {
-		Rules []struct{ Resources, Verbs []string }
-	}
+	var own []rbacv1.ClusterRole
 	require.NoError(t, json.Unmarshal(managedRoles, &own))
 	require.Len(t, own, 2)
 	for _, role := range own {
@@ -48,9 +47,10 @@ func TestSyncRBAC_RepairsTamperedBinding(t *testing.T) {
 	anna := User{ID: "12D3anna", Name: "anna"}
 	for name, text := range map[string]string{
 		"another role": `{"metadata": {"finalizers": ["example.com/never"], "annotations": {"admin.muster-edge.github.io/12D3bert": "bert"}},
-			"roleRef": {"kind": "ClusterRole", "name": "view"}, "subjects": [{"kind": "User", "name": "muster:12D3bert"}]}`,
+			"roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "view"},
+			"subjects": [{"kind": "User", "name": "muster:12D3bert"}]}`,
 		"other people": `{"metadata": {"annotations": {"admin.muster-edge.github.io/12D3bert": "bert", "example.com/x": "y"}},
-			"roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [
+			"roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"}, "subjects": [
 			{"kind": "Group", "name": "system:authenticated"}, {"kind": "User", "name": "muster:12D3anna"}]}`,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -62,8 +62,8 @@ func TestSyncRBAC_RepairsTamperedBinding(t *testing.T) {
 			require.Equal(t, []User{{ID: "12D3bert", Name: "bert"}}, former)
 			var now binding
 			require.True(t, objects.Get(t, "clusterrolebindings/"+adminBinding, &now))
-			require.Equal(t, roleRef{Kind: "ClusterRole", Name: "cluster-admin"}, now.RoleRef)
-			require.Equal(t, []subject{{Kind: "User", Name: "muster:12D3anna"}}, now.Subjects)
+			require.Equal(t, rbacv1.RoleRef{APIGroup: rbacv1.GroupName, Kind: "ClusterRole", Name: "cluster-admin"}, now.RoleRef)
+			require.Equal(t, []rbacv1.Subject{{APIGroup: rbacv1.GroupName, Kind: "User", Name: "muster:12D3anna"}}, now.Subjects)
 
 			changed, former, err = c.SyncRBAC(t.Context(), map[string][]User{"admin": {anna}})
 			require.NoError(t, err)
@@ -77,20 +77,31 @@ func TestSyncRBAC_RepairsTamperedBinding(t *testing.T) {
 	}
 }
 
+func TestSyncRBAC_KeepsBindingWithServerDefaults(t *testing.T) {
+	c, objects := newRBACFixture(t)
+	objects.Put(t, "clusterrolebindings/muster:viewer", `{
+		"roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "view"},
+		"subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "muster:12D3anna"}]}`)
+	changed, _, err := c.SyncRBAC(t.Context(), map[string][]User{"viewer": {{ID: "12D3anna"}}})
+	require.NoError(t, err)
+	require.NotContains(t, changed, "muster:viewer")
+}
+
 func TestSyncRBAC_KeepsOtherAnnotations(t *testing.T) {
 	for _, role := range []string{"view", "edit"} {
 		c, objects := newRBACFixture(t)
 		objects.Put(t, "clusterrolebindings/muster:viewer", `{"metadata": {"annotations": {"example.com/x": "y"}},
-			"roleRef": {"kind": "ClusterRole", "name": "`+role+`"}, "subjects": [{"kind": "User", "name": "eve"}]}`)
-		objects.Put(t, "clusterrolebindings/muster:admin", `{"metadata": {}, "roleRef": {"kind": "ClusterRole", "name": "`+role+`"}}`)
+			"roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "`+role+`"},
+			"subjects": [{"kind": "User", "name": "eve"}]}`)
+		objects.Put(t, "clusterrolebindings/muster:admin", `{"metadata": {}, "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "`+role+`"}}`)
 		_, _, err := c.SyncRBAC(t.Context(), map[string][]User{"admin": {{ID: "12D3anna", Name: "anna"}}})
 		require.NoError(t, err)
 		var now binding
 		objects.Get(t, "clusterrolebindings/muster:viewer", &now)
-		require.Equal(t, map[string]string{"example.com/x": "y"}, now.Metadata.Annotations)
+		require.Equal(t, map[string]string{"example.com/x": "y"}, now.Annotations)
 		require.Empty(t, now.Subjects)
 		objects.Get(t, "clusterrolebindings/muster:admin", &now)
-		require.Equal(t, "anna", now.Metadata.Annotations[adminAnnotationPrefix+"12D3anna"])
+		require.Equal(t, "anna", now.Annotations[adminAnnotationPrefix+"12D3anna"])
 	}
 }
 

@@ -2,13 +2,15 @@ package admin
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
+
+	admissionv1 "k8s.io/api/admissionregistration/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/kubeapi"
@@ -31,9 +33,9 @@ func (c *Cluster) UserResources(ctx context.Context) (found []string, err error)
 		var bundled []helmRelease
 		for _, res := range resources {
 			if err := client.forEachObject(ctx, res, func(o object) {
-				name := res.Kind + " " + strings.TrimPrefix(o.Metadata.Namespace+"/"+o.Metadata.Name, "/")
+				name := res.Kind + " " + strings.TrimPrefix(o.Namespace+"/"+o.Name, "/")
 				switch release := o.release(); {
-				case o.Metadata.Name == freezePolicy, len(found) == maxUserResources: // the former is SetWriteFreeze's
+				case o.Name == freezePolicy, len(found) == maxUserResources: // the former is SetWriteFreeze's
 				case res.Name == "persistentvolumes", res.Name == "persistentvolumeclaims", o.writtenByUser():
 					found = append(found, name)
 				case o.isBundledRelease():
@@ -64,9 +66,9 @@ func (c *Cluster) UserResources(ctx context.Context) (found []string, err error)
 
 // apiResource is a resource type of the API server.
 type apiResource struct {
-	Name, Kind string
-	Verbs      []string
-	path       string // of its list
+	metav1.APIResource
+
+	path string // of its list
 }
 
 // ephemeralResources are the resources in which components record their own activity.
@@ -75,13 +77,8 @@ var ephemeralResources = []string{"events", "leases"}
 // listResources returns the resource types that can be created and listed. It skips unavailable aggregated APIs; their
 // APIService object shows whether a user or K3s added them.
 func (c apiClient) listResources(ctx context.Context) ([]apiResource, error) {
-	var groups struct {
-		Groups []struct {
-			Name             string
-			PreferredVersion struct{ GroupVersion string }
-		}
-	}
-	if err := c.getJSON(ctx, "/apis", &groups); err != nil {
+	var groups metav1.APIGroupList
+	if err := c.GetJSON(ctx, "/apis", &groups); err != nil {
 		return nil, err
 	}
 	paths := []string{"/api/v1"}
@@ -90,44 +87,26 @@ func (c apiClient) listResources(ctx context.Context) ([]apiResource, error) {
 	}
 	var all []apiResource
 	for _, path := range paths {
-		var list struct{ Resources []apiResource }
-		err := c.getJSON(ctx, path, &list)
+		var list metav1.APIResourceList
+		err := c.GetJSON(ctx, path, &list)
 		if kubeapi.IsStatus(err, http.StatusServiceUnavailable) || kubeapi.IsStatus(err, http.StatusNotFound) {
 			continue
 		}
 		if err != nil {
 			return nil, err
 		}
-		for _, res := range list.Resources {
+		for _, res := range list.APIResources {
 			if slices.Contains(res.Verbs, "list") && slices.Contains(res.Verbs, "create") &&
 				!slices.Contains(ephemeralResources, res.Name) {
-				res.path = path + "/" + res.Name
-				all = append(all, res)
+				all = append(all, apiResource{res, path + "/" + res.Name})
 			}
 		}
 	}
 	return all, nil
 }
 
-func (c apiClient) getJSON(ctx context.Context, path string, out any) error {
-	body, err := c.Get(ctx, path)
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(body, out); err != nil {
-		return fmt.Errorf("read %s: %w", path, err)
-	}
-	return nil
-}
-
-// object is the subset of any object that this package reads.
-type object struct {
-	Metadata struct {
-		Name, Namespace     string
-		Labels, Annotations map[string]string
-		ManagedFields       []struct{ Manager string }
-	}
-}
+// object is the metadata of any object.
+type object struct{ metav1.PartialObjectMetadata }
 
 // metadataList is the Accept header that requests only metadata.
 const metadataList = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
@@ -145,10 +124,10 @@ func forEach[T any](ctx context.Context, c apiClient, path, accept string, fn fu
 			return err
 		}
 		var list struct {
-			Metadata struct{ Continue string }
+			Metadata metav1.ListMeta
 			Items    []T
 		}
-		if err := json.Unmarshal(body, &list); err != nil {
+		if err := kubeapi.Decode(body, &list); err != nil {
 			return fmt.Errorf("read %s: %w", path, err)
 		}
 		for _, o := range list.Items {
@@ -165,7 +144,7 @@ const systemNamespace = "kube-system"
 
 // writtenByUser reports whether a user wrote any field of the object. An unknown field manager is treated as a user.
 func (o object) writtenByUser() bool {
-	for _, field := range o.Metadata.ManagedFields {
+	for _, field := range o.ManagedFields {
 		if !o.writtenBySystem(field.Manager) {
 			return true
 		}
@@ -186,8 +165,8 @@ func (o object) writtenBySystem(manager string) bool {
 		return true
 	case isHelm(manager):
 		// UserResources evaluates a release as a whole. Hooks and the CRDs of a chart's crds directory name no release.
-		isPartOfRelease := o.release() != helmRelease{} || o.Metadata.Annotations["helm.sh/hook"] != ""
-		return isPartOfRelease || o.Metadata.Namespace == systemNamespace || o.Metadata.Namespace == ""
+		isPartOfRelease := o.release() != helmRelease{} || o.Annotations["helm.sh/hook"] != ""
+		return isPartOfRelease || o.Namespace == systemNamespace || o.Namespace == ""
 	}
 	return false
 }
@@ -210,25 +189,11 @@ func (c *Cluster) SetWriteFreeze(ctx context.Context, frozen bool) error {
 		if !frozen {
 			return client.remove(ctx, bindingsPath+"/"+freezePolicy, policiesPath+"/"+freezePolicy)
 		}
-		anything := map[string]any{
-			"apiGroups": []string{"*"}, "apiVersions": []string{"*"}, "resources": []string{"*/*"},
-			"operations": []string{"CREATE", "UPDATE", "DELETE"},
-		}
-		policy := map[string]any{
-			"failurePolicy":    "Fail",
-			"matchConstraints": map[string]any{"resourceRules": []any{anything}},
-			"matchConditions":  []any{map[string]string{"name": "a-person", "expression": userRequestExpr}},
-			"validations": []any{map[string]string{
-				"expression": "false",
-				"message": "this site is about to merge into another site with the same token, " +
-					"so changes made now would be lost; try again in a minute",
-			}},
-		}
-		binding := map[string]any{"policyName": freezePolicy, "validationActions": []string{"Deny"}}
-		if err := client.create(ctx, policiesPath, "ValidatingAdmissionPolicy", policy); err != nil {
+		policy, binding := freezeObjects()
+		if err := client.create(ctx, policiesPath, policy); err != nil {
 			return err
 		}
-		return client.create(ctx, bindingsPath, "ValidatingAdmissionPolicyBinding", binding)
+		return client.create(ctx, bindingsPath, binding)
 	})
 	if err != nil {
 		return fmt.Errorf("block or unblock user writes to the Kubernetes API: %w", err)
@@ -236,19 +201,39 @@ func (c *Cluster) SetWriteFreeze(ctx context.Context, frozen bool) error {
 	return nil
 }
 
-// create creates an object named freezePolicy unless it exists.
-func (c apiClient) create(ctx context.Context, path, kind string, spec map[string]any) error {
-	body, err := json.Marshal(map[string]any{
-		"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
-		"metadata": map[string]string{"name": freezePolicy}, "spec": spec,
-	})
-	if err == nil {
-		_, err = c.Do(ctx, http.MethodPost, path, body)
+// freezeObjects returns the policy named freezePolicy, and its binding.
+func freezeObjects() (
+	policy admissionv1.ValidatingAdmissionPolicy, binding admissionv1.ValidatingAdmissionPolicyBinding,
+) {
+	anyWrite := admissionv1.RuleWithOperations{
+		Operations: []admissionv1.OperationType{admissionv1.Create, admissionv1.Update, admissionv1.Delete},
+		Rule:       admissionv1.Rule{APIGroups: []string{"*"}, APIVersions: []string{"*"}, Resources: []string{"*/*"}},
 	}
-	if kubeapi.IsStatus(err, http.StatusConflict) {
-		return nil
+	policy.SetGroupVersionKind(admissionv1.SchemeGroupVersion.WithKind("ValidatingAdmissionPolicy"))
+	policy.Name = freezePolicy
+	policy.Spec = admissionv1.ValidatingAdmissionPolicySpec{
+		FailurePolicy: new(admissionv1.Fail),
+		MatchConstraints: &admissionv1.MatchResources{
+			ResourceRules: []admissionv1.NamedRuleWithOperations{{RuleWithOperations: anyWrite}},
+		},
+		MatchConditions: []admissionv1.MatchCondition{{Name: "a-person", Expression: userRequestExpr}},
+		Validations: []admissionv1.Validation{{
+			Expression: "false",
+			Message: "this site is about to merge into another site with the same token, " +
+				"so changes made now would be lost; try again in a minute",
+		}},
 	}
-	return err
+	binding.SetGroupVersionKind(admissionv1.SchemeGroupVersion.WithKind("ValidatingAdmissionPolicyBinding"))
+	binding.Name = freezePolicy
+	binding.Spec = admissionv1.ValidatingAdmissionPolicyBindingSpec{
+		PolicyName: freezePolicy, ValidationActions: []admissionv1.ValidationAction{admissionv1.Deny},
+	}
+	return policy, binding
+}
+
+// create creates an object unless it exists.
+func (c apiClient) create(ctx context.Context, path string, object any) error {
+	return ignoreStatus(c.sendJSON(ctx, http.MethodPost, path, object), http.StatusConflict)
 }
 
 // remove deletes objects, ignoring missing ones.

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/k3s"
 	"github.com/muster-edge/muster/k3s/upstream"
@@ -176,8 +177,8 @@ func TestWrittenByUser_TreatsUnknownManagerAsUser(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%q", manager), func(t *testing.T) {
 			var o object
-			o.Metadata.Namespace = "default"
-			o.Metadata.ManagedFields = append(o.Metadata.ManagedFields, struct{ Manager string }{manager})
+			o.Namespace = "default"
+			o.ManagedFields = append(o.ManagedFields, metav1.ManagedFieldsEntry{Manager: manager})
 			require.Equal(t, isUser, o.writtenByUser())
 		})
 	}
