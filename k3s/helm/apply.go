@@ -126,16 +126,16 @@ func (s *session) prune(ctx context.Context, o object, owner ID) error {
 	if err != nil {
 		return err
 	}
-	var live struct{ Metadata metav1.ObjectMeta }
-	if err := s.get(ctx, path, &live); err != nil {
+	var live metav1.PartialObjectMetadata
+	if err := s.api.GetJSON(ctx, path, &live); err != nil {
 		return err
 	}
-	notes := live.Metadata.Annotations
+	notes := live.Annotations
 	isOwned := owner == ID{notes[ownerNamespace], notes[ownerName]}
 	if !isOwned || notes[resourcePolicy] == keepPolicy || slices.Contains(keptKinds, o.groupKind()) {
 		return nil
 	}
-	options := fmt.Sprintf(`{"preconditions":{"uid":%q},"propagationPolicy":"Background"}`, live.Metadata.UID)
+	options := fmt.Sprintf(`{"preconditions":{"uid":%q},"propagationPolicy":"Background"}`, live.UID)
 	_, err = s.api.Do(ctx, http.MethodDelete, path, []byte(options)) // by default, a Job's pods would be orphaned
 	return err
 }
@@ -183,7 +183,7 @@ func isCollectable(claim metav1.ObjectMeta, objects []object) bool {
 
 // retainVolumes sets the reclaim policy Retain on the volumes of a namespace's collectable claims.
 func (s *session) retainVolumes(ctx context.Context, namespace string, objects []object) error {
-	type claim struct {
+	type claim struct { // without the status, whose quantities a kubelet can write
 		Metadata metav1.ObjectMeta
 		Spec     struct{ VolumeName string }
 	}
@@ -269,7 +269,7 @@ func (s *session) awaitEstablished(ctx context.Context, paths []string) error {
 	const interval, attempts = 250 * time.Millisecond, 120
 	for attempt := 0; len(paths) > 0 && attempt < attempts; {
 		var crd liveObject
-		if err := s.get(ctx, paths[0], &crd); err != nil {
+		if err := s.api.GetJSON(ctx, paths[0], &crd); err != nil {
 			return err
 		}
 		if crd.notReadyReason(kindCRD) == "" {

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strconv"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
@@ -144,11 +145,11 @@ func (s *session) objects(ctx context.Context, r *record) ([]object, error) {
 	if r == nil {
 		return nil, nil
 	}
-	var secret struct{ Data struct{ Release []byte } }
-	if err := s.get(ctx, r.path(), &secret); err != nil {
+	var secret corev1.Secret
+	if err := s.api.GetJSON(ctx, r.path(), &secret); err != nil {
 		return nil, err
 	}
-	objects, err := decodeRecord(secret.Data.Release, r.Metadata.Namespace)
+	objects, err := decodeRecord(secret.Data["release"], r.Metadata.Namespace)
 	if err != nil {
 		return nil, fmt.Errorf("read Helm's record %s: %w", r.Metadata.Name, err)
 	}

@@ -39,7 +39,7 @@ func (c *Client) Check(ctx context.Context, charts []Chart) error {
 // that are not defined yet. A chart that requires the cluster's APIs or objects gets a second attempt with it.
 func (s *session) render(ctx context.Context, chart Chart, flags ...string) ([]object, error) {
 	var version struct{ GitVersion string }
-	if err := s.get(ctx, "/version", &version); err != nil {
+	if err := s.api.GetJSON(ctx, "/version", &version); err != nil {
 		return nil, err
 	}
 	out, err := s.run(ctx, renderTimeout, "template", chart,

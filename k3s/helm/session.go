@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -14,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/yaml"
 
@@ -28,19 +28,13 @@ type session struct {
 	*Client
 
 	api       *kubeapi.Client
-	binary    string                   // set by findHelm
-	resources map[string][]apiResource // by API version
-}
-
-// apiResource is an entry of the API server's discovery document.
-type apiResource struct {
-	Name, Kind string
-	Namespaced bool
+	binary    string                          // set by findHelm
+	resources map[string][]metav1.APIResource // by API version
 }
 
 func (c *Client) open() (*session, error) {
 	api, err := kubeapi.Open(c.Kubeconfig, requestTimeout)
-	return &session{Client: c, api: api, resources: map[string][]apiResource{}}, err
+	return &session{Client: c, api: api, resources: map[string][]metav1.APIResource{}}, err
 }
 
 func (s *session) findHelm(ctx context.Context) (err error) {
@@ -126,11 +120,11 @@ func (s *session) locate(ctx context.Context, o object) (objectPath string, hasS
 	}
 	resources, known := s.resources[base]
 	if !known {
-		var list struct{ Resources []apiResource }
-		if err := s.get(ctx, base, &list); err != nil && !isAbsent(err) {
+		var list metav1.APIResourceList
+		if err := s.api.GetJSON(ctx, base, &list); err != nil && !isAbsent(err) {
 			return "", false, err
 		}
-		resources, s.resources[base] = list.Resources, list.Resources
+		resources, s.resources[base] = list.APIResources, list.APIResources
 	}
 	for _, r := range resources {
 		switch {
@@ -161,17 +155,6 @@ func ignoreAbsent(err error) error {
 	return err
 }
 
-func (s *session) get(ctx context.Context, path string, into any) error {
-	body, err := s.api.Get(ctx, path)
-	if err != nil {
-		return err
-	}
-	if err := json.Unmarshal(body, into); err != nil {
-		return fmt.Errorf("read %s: %w", path, err)
-	}
-	return nil
-}
-
 // patch applies a JSON merge patch to an object, if that exists.
 func (s *session) patch(ctx context.Context, path, patch string) error {
 	_, err := s.api.Do(ctx, http.MethodPatch, path, []byte(patch))
@@ -193,10 +176,10 @@ func list[T any](ctx context.Context, s *session, path, selector, accept string)
 			return nil, err
 		}
 		var page struct {
-			Metadata struct{ Continue string }
+			Metadata metav1.ListMeta
 			Items    []T
 		}
-		if err := json.Unmarshal(body, &page); err != nil {
+		if err := kubeapi.Decode(body, &page); err != nil {
 			return nil, fmt.Errorf("read %s: %w", path, err)
 		}
 		if all = append(all, page.Items...); page.Metadata.Continue == "" {

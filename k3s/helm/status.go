@@ -93,7 +93,7 @@ func (c *Client) Observe(ctx context.Context, chart Chart) ([]Object, error) {
 func (s *session) observe(ctx context.Context, path, kind string, values string, state *Object) error {
 	var live liveObject
 	// A custom resource may use the names of these fields for other types.
-	if err := s.get(ctx, path, &live); err != nil {
+	if err := s.api.GetJSON(ctx, path, &live); err != nil {
 		if _, isOtherType := errors.AsType[*json.UnmarshalTypeError](err); !isOtherType {
 			return err
 		}
@@ -135,8 +135,7 @@ func (c *Client) DeletePod(ctx context.Context, pod Pod) error {
 	return ignoreAbsent(s.api.Delete(ctx, "/api/v1/namespaces/"+pod.Namespace+"/pods/"+pod.Name, pod.UID))
 }
 
-// liveObject has the fields of all kinds that determine readiness. Kubernetes's own types, and so the kstatus library,
-// would add megabytes to the binary.
+// liveObject has the fields of all kinds that determine readiness, so that one type serves custom resources too.
 type liveObject struct {
 	Metadata metav1.ObjectMeta
 	Spec     struct {
