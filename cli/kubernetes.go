@@ -9,9 +9,10 @@ import (
 	"net"
 	"os"
 	"os/exec"
-	"time"
 
 	"github.com/spf13/cobra"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	clientauthv1 "k8s.io/client-go/pkg/apis/clientauthentication/v1"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
@@ -93,11 +94,12 @@ func newCredentialCommand() *cobra.Command {
 				}
 				_ = conn.Close() // another kubectl started it first
 			}
-			return api.WriteJSON(c.OutOrStdout(), map[string]any{
-				"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
-				"status": map[string]any{
-					"expirationTimestamp":   credential.Expires.UTC().Format(time.RFC3339),
-					"clientCertificateData": credential.Certificate.Certificate, "clientKeyData": credential.Key,
+			return api.WriteJSON(c.OutOrStdout(), clientauthv1.ExecCredential{
+				TypeMeta: metav1.TypeMeta{APIVersion: clientauthv1.SchemeGroupVersion.String(), Kind: "ExecCredential"},
+				Status: &clientauthv1.ExecCredentialStatus{
+					ExpirationTimestamp:   &metav1.Time{Time: credential.Expires},
+					ClientCertificateData: credential.Certificate.Certificate,
+					ClientKeyData:         credential.Key,
 				},
 			})
 		},
