@@ -8,19 +8,17 @@ import (
 	"strings"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/roles/rollout"
 )
 
 // siteObject is a Site as the API server returns it.
 type siteObject struct {
-	Metadata struct {
-		UID         string            `json:"uid"`
-		Generation  int64             `json:"generation"`
-		Annotations map[string]string `json:"annotations"`
-	} `json:"metadata"`
-	Spec   siteSpec   `json:"spec"`
-	Status siteStatus `json:"status"`
+	Metadata metav1.ObjectMeta `json:"metadata"`
+	Spec     siteSpec          `json:"spec"`
+	Status   siteStatus        `json:"status"`
 }
 
 // siteSpec is the desired state.
@@ -45,7 +43,7 @@ type nodeStatus struct {
 	Reason  string       `json:"reason"`
 }
 
-// kubeCondition is a metav1.Condition.
+// kubeCondition is a metav1.Condition with its time as text, because the CRD admits formats that metav1.Time rejects.
 type kubeCondition struct {
 	Type               string `json:"type"`
 	Status             string `json:"status"`
@@ -64,7 +62,7 @@ type revision struct {
 
 func (o siteObject) revision() revision {
 	sum := sha256.Sum256([]byte(o.Spec.Image + "\n" + o.Spec.Window))
-	return revision{o.Metadata.UID, o.Metadata.Generation, hex.EncodeToString(sum[:4])}
+	return revision{string(o.Metadata.UID), o.Metadata.Generation, hex.EncodeToString(sum[:4])}
 }
 
 func (r revision) String() string { return fmt.Sprintf("%s/%d/%s", r.uid, r.generation, r.specHash) }
