@@ -132,7 +132,7 @@ type Spec struct {
 	Args        []string
 	Env         map[string]string
 	ReplaceArgs bool
-	// NoProxy lists the networks and domains that bypass a proxy set in Env.
+	// NoProxy lists the networks and domains that bypass a proxy set in Env. It takes effect at the next start.
 	NoProxy []string
 	// CABundleHash identifies the additional CAs that the machine trusts. K3s reads them only at startup.
 	CABundleHash string
