@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 set -eu
 echo "muster-takeover $(uname -sm)"
 read -r size || exit 0

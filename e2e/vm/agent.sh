@@ -1,4 +1,5 @@
 # Guest agent. Reads one script per line from the virtio port ("ID BASE64"), runs it, and replies "ID CODE BASE64".
+# shellcheck shell=sh
 modprobe -q virtio_console 2>/dev/null
 find_port() {
 	for name in /sys/class/virtio-ports/*/name; do
