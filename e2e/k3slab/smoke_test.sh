@@ -55,6 +55,7 @@ start() { # start I server|agent ARGS...: with an /etc/rancher and /var/lib/ranc
   rm -f "$dir/pid"
   if [ -e "$dir/log" ]; then mv "$dir/log" "$dir/log.$SECONDS"; fi
   mkdir -p /etc/rancher /var/lib/rancher # mount points
+  # shellcheck disable=SC2016 # expanded by the inner shell
   ip netns exec "$prefix-n$i" unshare --uts bash -c '
     hostname "n$1"
     mount --bind "$2/etc" /etc/rancher
