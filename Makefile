@@ -225,7 +225,8 @@ bench-vm: build ## benchmark boot phases, and an upgrade against dd (updates doc
 	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md $(VMTEST) -timeout 60m -run '^$$' -bench . -benchtime 1x ./e2e/vm/scenario
 
 .PHONY: lint
-lint: ## run golangci-lint with go vet, staticcheck and gofumpt (.golangci.yaml); LINTFLAGS=--fix also formats
+lint: ## run shellcheck, and golangci-lint with go vet, staticcheck and gofumpt (.golangci.yaml); LINTFLAGS=--fix also formats
+	e2e/shellcheck
 	$(GO) run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0 run $(LINTFLAGS)
 
 .PHONY: vulncheck

@@ -19,7 +19,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  # Without root, as on a contributor's laptop.
+  # Without root, as on a contributor's laptop. The runner's image includes shellcheck.
   check:
     runs-on: ubuntu-latest
     timeout-minutes: 30
