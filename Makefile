@@ -1,4 +1,4 @@
-# Muster. `make help` lists the targets.
+# Muster. `make help` lists the targets, and `make -C e2e/bench` the benchmarks.
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
@@ -20,6 +20,7 @@ WITH_HELM = HELM_BIN=$${HELM_BIN:-$$(e2e/helm/build)}
 .PHONY: help
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /\1\t/' | column -t -s $$'\t'
+	@echo; echo 'For the benchmarks, run: make -C e2e/bench'
 
 .PHONY: build
 build: ## build the static binaries bin/muster and bin/muster-init
@@ -219,11 +220,6 @@ e2e-powercut: build ## cut the power N times (50) at random points (SEED) during
 	e2e/vm/prepare
 	MUSTER_POWERCUTS=$(or $(N),50) MUSTER_SEED=$(SEED) $(VMTEST) -timeout 0 -run '^TestPowerCut_IntactSlot' ./e2e/vm/scenario
 
-.PHONY: bench-vm
-bench-vm: build ## benchmark boot phases, and an upgrade against dd (updates docs/reference/benchmarks.md)
-	e2e/vm/prepare
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md $(VMTEST) -timeout 60m -run '^$$' -bench . -benchtime 1x ./e2e/vm/scenario
-
 .PHONY: lint
 lint: ## run shellcheck, and golangci-lint with go vet, staticcheck and gofumpt (.golangci.yaml); LINTFLAGS=--fix also formats
 	e2e/shellcheck
@@ -236,65 +232,6 @@ vulncheck: ## run govulncheck on the release binaries; fails on findings not acc
 	GOOS=linux $(GO) build -o build/vulncheck/ ./cmd/muster ./cmd/muster-init
 	GOOS=linux $(GO) build -C vpn/edgevpn -o $(CURDIR)/build/vulncheck/ ./cmd/muster-edgevpn
 	GOVULNCHECK='build/tools/govulncheck $(if $(VULNDB),-db $(VULNDB))' e2e/vulncheck docs/reference/dependencies.md build/vulncheck/*
-
-.PHONY: bench
-bench: bench-peers $(if $(BENCH_ARGS),,bench-faults bench-scale bench-images bench-bundles bench-sim) ## run the peers, faults, scale, images, bundles and sim benchmarks (hours; updates docs/reference/benchmarks.md); with BENCH_ARGS, only bench-peers
-
-.PHONY: bench-peers
-bench-peers: build ## benchmark against EdgeVPN, Nebula and wireguard-go
-	e2e/bench/run
-	$(MAKE) charts
-
-.PHONY: bench-faults
-bench-faults: build ## benchmark failure detection, elections, replacement, commits, revocation and idle links (80 minutes; BENCH=NAME selects one)
-	e2e/prepare
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '$(or $(BENCH),.)' -skip '^Benchmark(Scale|Images|MasterLost|Failover.*)$$' -benchtime 20x -timeout 2h -v ./e2e/scenario
-
-.PHONY: bench-failover
-bench-failover: build ## benchmark workload failover after N (5) power cuts of each kind of node (65 minutes; BENCH=TwoMasters, ThreeMasters or Idle selects a part)
-	e2e/prepare
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkFailover$(BENCH)' -benchtime $(or $(N),5)x -timeout 4h -v ./e2e/scenario
-	$(MAKE) charts
-
-.PHONY: bench-scale
-bench-scale: build ## benchmark simultaneous boots of 10, 30 and 60 nodes, N times each (5; 50 minutes)
-	e2e/prepare
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkScale$$' -benchtime $(or $(N),5)x -timeout 4h -v ./e2e/scenario
-
-.PHONY: bench-bundles
-bench-bundles: build ## benchmark the uplink traffic of a bundle for 2, 5 and 10 nodes, N times each (3; 3 minutes)
-	e2e/prepare
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkBundles$$' -benchtime $(or $(N),3)x -timeout 30m -v ./e2e/scenario
-
-.PHONY: bench-images
-bench-images: build ## benchmark image distribution to 2, 5 and 10 nodes over a slow uplink, N times each (3; 25 minutes)
-	e2e/prepare
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkImages$$' -benchtime $(or $(N),3)x -timeout 2h -v ./e2e/scenario
-	$(MAKE) charts
-	@# Bytes that one node pulls when 1, 10 and 100 % of an image changed. BENCH_TREES=OLD:NEW also compares two rootfs
-	@# directories.
-	$(GO) test -run '^$$' -bench '^BenchmarkUpgrade$$' -benchtime $(or $(N),3)x ./upgrade/image
-
-.PHONY: bench-two
-bench-two: bench-masters bench-etcd ## benchmark two-node failover: bench-masters on K3S_BIN or the fake K3s, then bench-etcd (80 minutes)
-
-.PHONY: bench-etcd
-bench-etcd: ## benchmark two-node etcd failover under write load, with N power cuts and N link failures (100; 50 minutes)
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md $(GO) test -run '^$$' -bench . -benchtime $(or $(N),100)x -timeout 4h -v ./e2e/two
-
-.PHONY: bench-masters
-bench-masters: build ## benchmark the loss of one of two or three masters under write load, N times (20; 30 minutes)
-	e2e/prepare
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md MUSTER_BIN=$(CURDIR)/bin/muster K3S_BIN=$${K3S_BIN:-$$(e2e/k3slab/build)} $(GO) test -run '^$$' -bench '^BenchmarkMasterLost$$' -benchtime $(or $(N),20)x -timeout 4h -v ./e2e/scenario
-
-.PHONY: bench-disk
-bench-disk: ## benchmark disk unlock time, and encrypted throughput with and without AES instructions (10 minutes; needs Debian's user-mode-linux)
-	$(GO) test -run '^$$' -bench '^BenchmarkColdStart$$' -benchtime 100x -timeout 1h ./upgrade/unlock
-	$(GO) test -run '^$$' -bench '^BenchmarkDisk$$' -benchtime $(or $(N),5)x ./upgrade/diskcrypt
-
-.PHONY: bench-sim
-bench-sim: ## benchmark convergence time and traffic of simulated sites of 3 to 1000 nodes
-	MUSTER_BENCH_OUT=$(CURDIR)/docs/reference/benchmarks.md $(GO) test -run '^$$' -bench Convergence -benchtime 1x -timeout 2h -v ./e2e/sim
 
 .PHONY: charts
 charts: ## redraw the charts of docs/reference/benchmarks.md from its tables

@@ -119,9 +119,9 @@ func describeCommit(ctx context.Context, root string) string {
 
 func repeatCommand(args []string) string {
 	if len(args) == 0 {
-		return "make bench-peers"
+		return "make -C e2e/bench peers"
 	}
-	return fmt.Sprintf("make bench-peers BENCH_ARGS=%q", strings.Join(args, " "))
+	return fmt.Sprintf("make -C e2e/bench peers BENCH_ARGS=%q", strings.Join(args, " "))
 }
 
 func parseNames(name, list string, known []string) ([]string, error) {

@@ -22,7 +22,7 @@ func TestBenchFlags_DefaultToAllMeasurements(t *testing.T) {
 	require.Equal(t, 10, config.IdleNodes)
 	require.Equal(t, 20*time.Second, config.Idle.Settle)
 	require.Equal(t, time.Minute, config.Idle.Window)
-	require.Equal(t, "make bench-peers", config.Repeat)
+	require.Equal(t, "make -C e2e/bench peers", config.Repeat)
 
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
@@ -39,7 +39,7 @@ func TestBenchFlags_NarrowRunAndRecordCommand(t *testing.T) {
 	require.Equal(t, []string{"muster"}, config.PeerNames)
 	require.Equal(t, []int{20}, config.EdgeVPNNodes)
 	require.Equal(t, "/tmp/x.md", config.Out)
-	require.Equal(t, `make bench-peers BENCH_ARGS="--only idle,throughput --peers muster --edgevpn-nodes 20 --out /tmp/x.md"`,
+	require.Equal(t, `make -C e2e/bench peers BENCH_ARGS="--only idle,throughput --peers muster --edgevpn-nodes 20 --out /tmp/x.md"`,
 		config.Repeat)
 }
 

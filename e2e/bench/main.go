@@ -1,6 +1,6 @@
-// Command bench measures Muster and comparable tools in a single run and writes the tables of docs/reference/benchmarks.md. `make
-// bench` runs it as root. Targets are reported, not enforced: the exit code is 0 if all measurements completed, 1 if
-// not, and 2 for a usage error.
+// Command bench measures Muster and comparable tools in a single run and writes the tables of docs/reference/benchmarks.md.
+// `make -C e2e/bench peers` runs it as root. Targets are reported, not enforced: the exit code is 0 if all
+// measurements completed, 1 if not, and 2 for a usage error.
 package main
 
 import (

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-edge/muster/e2e/section"
 )
 
-// Each benchmark below is a separate section of docs/reference/benchmarks.md, so that it can be rerun alone. `make bench-faults`
-// runs each -benchtime times, and writes the sections to the file MUSTER_BENCH_OUT, if set.
+// Each benchmark below is a separate section of docs/reference/benchmarks.md, so that it can be rerun alone.
+// `make -C e2e/bench faults` runs each -benchtime times, and writes the sections to the file MUSTER_BENCH_OUT, if set.
 
 // faultRows are the rows of each benchmark's table.
 var faultRows = struct {
@@ -46,7 +46,7 @@ func reportFault(b *testing.B, desc string, runs int, result, target string, met
 		"\n"
 	b.Logf("\n%s", table)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, name, table, "make bench-faults BENCH="+name))
+		require.NoError(b, section.Write(path, name, table, "make -C e2e/bench faults BENCH="+name))
 	}
 }
 

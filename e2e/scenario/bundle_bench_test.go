@@ -54,7 +54,7 @@ func BenchmarkBundles(b *testing.B) {
 	}
 	fmt.Print(table) // a parent benchmark's log is not shown
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "Bundles", table, "make bench-bundles"))
+		require.NoError(b, section.Write(path, "Bundles", table, "make -C e2e/bench bundles"))
 	}
 }
 

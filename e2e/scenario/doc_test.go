@@ -4,7 +4,7 @@
 //	make test-e2e
 //	MUSTER_BIN=… K3S_BIN=$(e2e/k3slab/build) go test -v -run 'TestSingleNode_FormsSiteWithMinimumOfOne' ./e2e/scenario
 //
-// Tests named TestLong… are too slow for every merge; `make test-long` runs them. `make bench-faults` runs the
+// Tests named TestLong… are too slow for every merge; `make test-long` runs them. `make -C e2e/bench faults` runs the
 // benchmarks.
 //
 // A scheduler starts as many sites as the host's cores can run (scheduler_test.go). A scenario that needs an idle host

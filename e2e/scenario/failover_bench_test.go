@@ -80,7 +80,7 @@ func benchmarkFailover(b *testing.B, s *testSite, title string) {
 	fmt.Print("\n" + body)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
 		name := strings.TrimPrefix(b.Name(), "Benchmark")
-		command := fmt.Sprintf("make bench-failover BENCH=%s N=%d", strings.TrimPrefix(name, "Failover"), b.N)
+		command := fmt.Sprintf("make -C e2e/bench failover BENCH=%s N=%d", strings.TrimPrefix(name, "Failover"), b.N)
 		require.NoError(b, section.Write(path, name, body, command))
 	}
 }

@@ -125,7 +125,7 @@ func BenchmarkImages(b *testing.B) {
 	table := imagesSectionHeader + strings.Join(rows, "\n") + "\n"
 	b.Logf("\n%s", table)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "Images", table, "make bench-images"))
+		require.NoError(b, section.Write(path, "Images", table, "make -C e2e/bench images"))
 	}
 }
 

@@ -93,7 +93,7 @@ func BenchmarkMasterLost(b *testing.B) {
 		writesOfTwo, writesOfThree, readsOfTwo, readsOfThree, resumes, survives)
 	b.Log("\n" + body.String())
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "MasterLost", body.String(), fmt.Sprintf("make bench-masters N=%d", b.N)))
+		require.NoError(b, section.Write(path, "MasterLost", body.String(), fmt.Sprintf("make -C e2e/bench masters N=%d", b.N)))
 	}
 }
 

@@ -57,7 +57,7 @@ var costMetrics = [...]struct{ what, format string }{
 	{"connections", "%.0f"},
 }
 
-// BenchmarkScale powers on many machines at once: `make bench-scale`.
+// BenchmarkScale powers on many machines at once: `make -C e2e/bench scale`.
 func BenchmarkScale(b *testing.B) {
 	groups := []*scaleGroup{{machines: 10}, {machines: 30}, {machines: 60}}
 	for b.Loop() {
@@ -79,7 +79,7 @@ process. Traffic counts both directions on the link, and connections are the age
 with the 95th percentile in brackets.
 
 `, runtime.NumCPU())
-		require.NoError(b, section.Write(path, "Scale", about+text, fmt.Sprintf("make bench-scale N=%d", groups[0].rounds)))
+		require.NoError(b, section.Write(path, "Scale", about+text, fmt.Sprintf("make -C e2e/bench scale N=%d", groups[0].rounds)))
 	}
 }
 

@@ -65,7 +65,7 @@ func BenchmarkSQLitePowerCut(b *testing.B) {
 		section.Quantile(lostTime, 0.5).Seconds(), section.Quantile(lostTime, 1).Seconds())
 	b.Log(lostWrites, "\n"+body)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "SQLitePowerCut", body, "make bench-faults BENCH=SQLitePowerCut"))
+		require.NoError(b, section.Write(path, "SQLitePowerCut", body, "make -C e2e/bench faults BENCH=SQLitePowerCut"))
 	}
 }
 

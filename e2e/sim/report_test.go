@@ -13,8 +13,8 @@ import (
 	"github.com/muster-edge/muster/e2e/section"
 )
 
-// BenchmarkConvergence generates the table of virtual time and traffic by site size in docs/reference/benchmarks.md. `make
-// bench-sim` runs it. It writes the section if MUSTER_BENCH_OUT names the file.
+// BenchmarkConvergence generates the table of virtual time and traffic by site size in docs/reference/benchmarks.md.
+// `make -C e2e/bench sim` runs it. It writes the section if MUSTER_BENCH_OUT names the file.
 func BenchmarkConvergence(b *testing.B) {
 	const (
 		rounds     = 20
@@ -59,7 +59,7 @@ func BenchmarkConvergence(b *testing.B) {
 	table.WriteString(verdict)
 	b.Logf("\n%s", table.String())
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "simulation", reportHeader+"\n"+table.String(), "make bench-sim"))
+		require.NoError(b, section.Write(path, "simulation", reportHeader+"\n"+table.String(), "make -C e2e/bench sim"))
 	}
 }
 

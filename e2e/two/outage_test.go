@@ -90,7 +90,7 @@ func BenchmarkEitherMachineLost(b *testing.B) {
 		w.verify(), maxDowntime, slowest.Seconds(), verdict)
 	b.Log("\n" + body.String())
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, "Two", body.String(), fmt.Sprintf("make bench-etcd N=%d", b.N)))
+		require.NoError(b, section.Write(path, "Two", body.String(), fmt.Sprintf("make -C e2e/bench etcd N=%d", b.N)))
 	}
 }
 

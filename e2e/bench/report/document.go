@@ -8,7 +8,7 @@ import (
 const preamble = `# Benchmarks
 
 Each table comes from a single run that measured the peers sequentially on the same machine. Absolute figures vary with
-the machine and its load, so compare ratios. ` + "`make bench`" + ` rewrites only the text between the markers.
+the machine and its load, so compare ratios. ` + "`make -C e2e/bench peers`" + ` rewrites only the text between the markers.
 `
 
 // Replace replaces the text between a section's markers, or appends the section if it is absent. An empty document gets

@@ -38,7 +38,7 @@ func bench(t *testing.T) (Config, *bytes.Buffer) {
 	printed := new(bytes.Buffer)
 	return Config{
 		Muster: filepath.Join(dir, "muster"), PeersDir: peers, Cache: filepath.Join(dir, "cache"),
-		Out: filepath.Join(dir, "BENCHMARKS.md"), Commit: "abc1234", Repeat: "make bench",
+		Out: filepath.Join(dir, "BENCHMARKS.md"), Commit: "abc1234", Repeat: "make -C e2e/bench peers",
 		Measurements: Measurements, PeerNames: []string{"veth"},
 		Nodes: []int{3}, EdgeVPNNodes: []int{3}, IdleNodes: 3,
 		Idle:       idle.Options{Window: time.Second},
@@ -61,7 +61,7 @@ func TestSuite_WritesTablesAndSummary(t *testing.T) {
 	for _, name := range Measurements {
 		require.Contains(t, string(document), "<!-- bench:"+name+":begin -->")
 	}
-	require.Contains(t, string(document), "Repeat: `make bench`")
+	require.Contains(t, string(document), "Repeat: `make -C e2e/bench peers`")
 	require.Contains(t, string(document), " at abc1234, on ")
 	require.Regexp(t, `\| veth +\| [0-9.]+ `, string(document))
 	require.True(t, strings.HasSuffix(printed.String(), "\nbench: targets met=0 missed=0\n"), printed.String())

@@ -227,6 +227,6 @@ func writeSection(b *testing.B, name, text string) {
 	b.Helper()
 	b.Logf("\n%s", text)
 	if path := os.Getenv("MUSTER_BENCH_OUT"); path != "" {
-		require.NoError(b, section.Write(path, name, text, "make bench-vm"))
+		require.NoError(b, section.Write(path, name, text, "make -C e2e/bench vm"))
 	}
 }
