@@ -115,20 +115,15 @@ test-all: build
 	$(MAKE) test-unit; failed=$$?; wait $$beside || failed=1; wait; cat build/test-vm.log; exit $$failed
 	$(MAKE) test-e2e
 
-# Packages with little or no concurrency. The race detector would find nothing in them, and a race build takes longer
-# than their tests, so only test-long runs it there. e2e/adversary is listed because the race detector makes it five
-# times slower.
-SEQUENTIAL = ^github.com/muster-edge/muster/(api(/condition)?|roles(/[a-z]+)?|deploy(/(monitoring|os))?|cli(/(clitest|cmdutil|labcmd|machine|manpages|provision))?|config(/[a-z]+)?|internal/durable|k3s/[a-z]+|node/(controller/(application|assessment|checks|configuration|coordinator|disk|failover|kubernetes|member|merge|network|osupgrade|recovery|restart|tiebreaker)|server/commands|site)|p2p/(facts|identity|token|ledger/(decisions|replica|secrets))|upgrade/grub|e2e/(adversary|charts|k3sreport|progress|repo|section|sim|soak|ui))$$
-
 .PHONY: test-unit
-test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages
+test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages (e2e/packages)
 	@# A fixed seed keeps failures reproducible; test-long uses random seeds. `make lint` runs go vet. Go's test cache
 	@# does not track the scripts that tests run, so their checksum is linked into the test binaries.
 	scripts=$$(git ls-files | grep -vE '\.(go|md)$$' | xargs cat | sha256sum | cut -c1-16); \
-	packages=$$($(GO) list ./... | grep -vE '/e2e/(scenario|systemd|vm/scenario)$$'); failed=0; export RAPID_SEED=1; \
+	sequential=$$(e2e/packages sequential) && concurrent=$$(e2e/packages concurrent) || exit; failed=0; export RAPID_SEED=1; \
 	flags="$(filter-out -count=1,$(TESTFLAGS)) -vet=off -skip ^TestLong -ldflags=-X=scripts.sum=$$scripts"; \
-	$(GO) test $$flags $$(grep -E '$(SEQUENTIAL)' <<<"$$packages") || failed=1; \
-	CGO_ENABLED=1 $(GO) test -race $$flags $$(grep -vE '$(SEQUENTIAL)' <<<"$$packages") || failed=1; \
+	$(GO) test $$flags $$sequential || failed=1; \
+	CGO_ENABLED=1 $(GO) test -race $$flags $$concurrent || failed=1; \
 	exit $$failed
 
 .PHONY: test-e2e
@@ -150,7 +145,7 @@ test-long: test test-long-e2e test-long-unit ## run `make test` and the tests th
 test-long-unit: build ## run only the long package tests and simulations, and a few VM scenarios
 	e2e/prepare
 	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
-	CGO_ENABLED=1 $(GO) test -race $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$($(GO) list ./... | grep -E '$(SEQUENTIAL)')
+	packages=$$(e2e/packages sequential) && CGO_ENABLED=1 $(GO) test -race $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$packages
 	$(MAKE) test-edgevpn
 	e2e/bench/prepare
 	$(GO) test -C e2e/bench $(TESTFLAGS) -vet=off ./...
@@ -161,7 +156,7 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
 	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
 	e2e/vm/prepare
-	$(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$($(GO) list ./... | grep -vE '/e2e/(scenario|systemd|vm/scenario)$$')
+	packages=$$(e2e/packages unit) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
 	$(VMTEST) -timeout 45m -run '^Test(ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine)' ./e2e/vm/scenario
 
 .PHONY: test-long-e2e
