@@ -1,6 +1,8 @@
 package repo
 
 import (
+	"errors"
+	"flag"
 	"fmt"
 	"go/ast"
 	"go/parser"
@@ -20,7 +22,10 @@ const module = "github.com/muster-edge/muster"
 
 // TestMain runs the tests in the repository's root, to which all paths are relative.
 func TestMain(m *testing.M) {
-	if err := os.Chdir("../.."); err != nil {
+	// Go's test cache would miss the change of directory, look for the tests' inputs in e2e/repo, and report a stale
+	// pass. Without a log of the inputs, it does not store the result.
+	flag.Parse()
+	if err := errors.Join(flag.Set("test.testlogfile", ""), os.Chdir("../..")); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
