@@ -118,10 +118,9 @@ test-all: build
 .PHONY: test-unit
 test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages (e2e/packages)
 	@# A fixed seed keeps failures reproducible; test-long uses random seeds. `make lint` runs go vet. Go's test cache
-	@# does not track the scripts that tests run, so their checksum is linked into the test binaries.
-	scripts=$$(git ls-files | grep -vE '\.(go|md)$$' | xargs cat | sha256sum | cut -c1-16); \
+	@# skips unchanged packages (internal/testcache).
 	sequential=$$(e2e/packages sequential) && concurrent=$$(e2e/packages concurrent) || exit; failed=0; export RAPID_SEED=1; \
-	flags="$(filter-out -count=1,$(TESTFLAGS)) -vet=off -skip ^TestLong -ldflags=-X=scripts.sum=$$scripts"; \
+	flags="$(filter-out -count=1,$(TESTFLAGS)) -vet=off -skip ^TestLong"; \
 	$(GO) test $$flags $$sequential || failed=1; \
 	CGO_ENABLED=1 $(GO) test -race $$flags $$concurrent || failed=1; \
 	exit $$failed

@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/muster-edge/muster/internal/testcache"
 	"github.com/muster-edge/muster/upgrade/image"
 )
 
@@ -77,6 +78,8 @@ func buildFiles(dir string) (map[string]string, error) {
 
 func newFakeImage(t *testing.T) *fakeImage {
 	t.Helper()
+	testcache.DependOn(t, "../cmd/muster-init", "../upgrade/grub/mkimage", "../upgrade/grub/embedded.cfg",
+		"../upgrade/grub/modules") // the inputs of buildFiles
 	f := &fakeImage{files: map[string]string{
 		"boot/vmlinuz": "a kernel", "etc/os-release": "IMAGE_ID=fake\nIMAGE_VERSION=1\n", "sbin/init": "#!",
 		"sbin/mkfs.ext4": "#!",

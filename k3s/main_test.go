@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/testcache"
 )
 
 // delayedExit lets goroutines finish before the leak check. goleak waits only half a second, which is too short on a
@@ -141,8 +142,11 @@ type machine struct {
 	bin string
 }
 
+const fakeSystemctl = "../deploy/lab/systemctl"
+
 func newMachine(t *testing.T) *machine {
 	t.Helper()
+	testcache.DependOn(t, fakeSystemctl)
 	m := &machine{t: t, root: t.TempDir()}
 	m.bin = filepath.Join(m.root, "usr/bin")
 	installFake(t, filepath.Join(m.bin, "k3s"))
@@ -157,7 +161,7 @@ func (m *machine) options() Options {
 
 // systemctl runs the lab's fake systemctl, which starts K3s from the unit file as systemd would.
 func (m *machine) systemctl(ctx context.Context, args ...string) (string, error) {
-	return process.Output(ctx, "env", append([]string{"LAB_ROOT=" + m.root, "../deploy/lab/systemctl"}, args...)...)
+	return process.Output(ctx, "env", append([]string{"LAB_ROOT=" + m.root, fakeSystemctl}, args...)...)
 }
 
 func (m *machine) journal(context.Context, string) (string, error) {

@@ -23,6 +23,7 @@ import (
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/internal/testcache"
 	"github.com/muster-edge/muster/node/server/metrics"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -122,6 +123,7 @@ func TestAlertRules_PassPromtoolTests(t *testing.T) {
 	config := strings.Replace(readFile(t, "prometheus.yaml"), "kubernetes_sd_configs:\n      - role: node\n", "static_configs: []\n", 1)
 	file := filepath.Join(t.TempDir(), "prometheus.yaml")
 	require.NoError(t, os.WriteFile(file, []byte(strings.Replace(config, "rule_files: [rules.yaml]\n", "", 1)), 0o644))
+	testcache.DependOn(t, "rules.yaml", "rules_test.yaml")
 	for _, args := range []string{"check config " + file, "check rules rules.yaml", "test rules rules_test.yaml"} {
 		out, err := exec.CommandContext(t.Context(), "promtool", strings.Fields(args)...).CombinedOutput()
 		require.NoError(t, err, "promtool %s (e2e/prepare installs it): %s", args, out)

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/testcache"
 )
 
 // newTree creates the parts of a rootfs that the variants modify.
@@ -47,6 +49,7 @@ func readFile(t *testing.T, path string) string {
 func applyVariant(t *testing.T, variant string) string {
 	t.Helper()
 	root := newTree(t)
+	testcache.DependOn(t, "variants/"+variant)
 	out, err := exec.Command("variants/"+variant, root).CombinedOutput()
 	require.NoError(t, err, "%s", out)
 	return root
@@ -155,6 +158,7 @@ if [ "$1" = -y ]; then grep -q '^whole' "$last"; exit; fi
 [ ! -e "$last" ] || exit 1
 echo "whole $$" > "$last"; echo public > "$last.pub"
 `), 0o755))
+	testcache.DependOn(t, "files/usr/lib/muster/ssh-host-key")
 	key := filepath.Join(t.TempDir(), "key")
 	run := func() string {
 		cmd := exec.Command("files/usr/lib/muster/ssh-host-key", key)
@@ -319,6 +323,14 @@ func TestOSBuild_MarksImageWithFakeK3s(t *testing.T) {
 	require.Contains(t, readFile(t, root+"/etc/motd"), "fake K3s")
 }
 
+func adoptCommand(t *testing.T, root, muster string) *exec.Cmd {
+	t.Helper()
+	testcache.DependOn(t, "adopt", "adopted", "../systemd", "../../upgrade/grub/mkimage")
+	cmd := exec.Command("./adopt", root, "1.0")
+	cmd.Env = append(os.Environ(), "MUSTER_BIN="+muster)
+	return cmd
+}
+
 // runAdopt runs the adopt script with a fake muster that prints its arguments instead of building an initrd.
 func runAdopt(t *testing.T, root string) (string, error) {
 	t.Helper()
@@ -326,9 +338,7 @@ func runAdopt(t *testing.T, root string) (string, error) {
 	script := "#!/bin/sh\n[ \"$1\" = features ] && echo 2 || echo \"$*\"\n"
 	require.NoError(t, os.WriteFile(bin+"/muster", []byte(script), 0o755))
 	require.NoError(t, os.WriteFile(bin+"/muster-init", nil, 0o755))
-	cmd := exec.Command("./adopt", root, "1.0")
-	cmd.Env = append(os.Environ(), "MUSTER_BIN="+bin+"/muster")
-	out, err := cmd.CombinedOutput()
+	out, err := adoptCommand(t, root, bin+"/muster").CombinedOutput()
 	return string(out), err
 }
 
@@ -371,9 +381,7 @@ func TestAdopt_InstallsArm64Binary(t *testing.T) {
 	bin := t.TempDir()
 	put(bin+"/muster", "#!/bin/sh\necho \"$*\"\n")
 	run := func() string {
-		cmd := exec.Command("./adopt", root, "1.0")
-		cmd.Env = append(os.Environ(), "MUSTER_BIN="+bin+"/muster")
-		out, _ := cmd.CombinedOutput() // only the output matters
+		out, _ := adoptCommand(t, root, bin+"/muster").CombinedOutput() // only the output matters
 		return string(out)
 	}
 	require.Contains(t, run(), bin+"/arm64/muster not found; run `make build` first (with OS_ARCH=arm64 to cross-compile)")

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/muster-edge/muster/deploy"
+	"github.com/muster-edge/muster/internal/testcache"
 )
 
 // fakeQEMU replaces QEMU with a script, and returns the file to which the script writes its PID.
@@ -33,6 +34,7 @@ func transcript(t *testing.T, name string) string {
 	t.Helper()
 	path, err := filepath.Abs(filepath.Join("testdata", name+".txt"))
 	require.NoError(t, err)
+	testcache.DependOn(t, path)
 	return "cat " + path + "\nexec sleep 1000"
 }
 

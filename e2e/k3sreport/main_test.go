@@ -12,9 +12,12 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/testcache"
 )
 
 func TestBatch_ReportsEveryTestOutcome(t *testing.T) {
+	testcache.DependOn(t, "testdata/sample")
 	run := func(timeout time.Duration, tests ...string) (rows []string) {
 		for _, r := range (batch{"./testdata/sample", timeout, tests}).run(nil, io.Discard, io.Discard) {
 			rows = append(rows, r.name+" | "+string(r.outcome)+" | "+strings.TrimSuffix(r.failure, " [recovered, repanicked]"))

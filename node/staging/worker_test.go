@@ -20,6 +20,7 @@ import (
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/config"
 	"github.com/muster-edge/muster/internal/process"
+	"github.com/muster-edge/muster/internal/testcache"
 	"github.com/muster-edge/muster/node/bundlestore"
 	"github.com/muster-edge/muster/upgrade"
 	"github.com/muster-edge/muster/upgrade/image"
@@ -54,6 +55,7 @@ var client = Client{Log: slog.New(slog.DiscardHandler)}
 
 // useMachine gives the test's workers a booted machine without disks, with this cloud-config.
 func useMachine(t *testing.T, cloudConfig string) {
+	testcache.DependOn(t, cosignTestdata, cosign3Testdata) // read by the workers
 	dir := t.TempDir()
 	t.Setenv(machineEnv, dir)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "config.yaml"), []byte("#cloud-config\n"+cloudConfig), 0o600))

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/muster-edge/muster/internal/testcache"
 )
 
 // memoryDisk records the offsets of writes. If fail is set, the write with that number fails.
@@ -40,6 +42,7 @@ func (d *memoryDisk) Sync() error { return nil }
 
 func loaderFiles(t *testing.T) (boot, core []byte) {
 	dir := t.TempDir()
+	testcache.DependOn(t, "mkimage", "embedded.cfg", "modules")
 	runTool(t, "./mkimage", dir)
 	boot, err := os.ReadFile(filepath.Join(dir, "boot.img"))
 	require.NoError(t, err)
