@@ -140,6 +140,14 @@ test-vm: build ## build the OS image, and upgrade and roll back a VM
 .PHONY: test-long
 test-long: test test-long-e2e test-long-unit ## run `make test` and the tests that are too slow for every merge
 
+.PHONY: test-long-properties
+test-long-properties: ## run only the long property tests and simulations, which need no root
+	$(GO) test $(TESTFLAGS) -timeout 60m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
+	$(GO) test $(TESTFLAGS) -timeout 30m -run 'Guarantees|FixedPoint' ./roles/rollout -rapid.checks=10000
+	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
+	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
+	packages=$$(e2e/packages simulated) && $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
+
 .PHONY: test-long-unit
 test-long-unit: build ## run only the long package tests and simulations, and a few VM scenarios
 	e2e/prepare
@@ -150,12 +158,9 @@ test-long-unit: build ## run only the long package tests and simulations, and a 
 	$(GO) test -C e2e/bench $(TESTFLAGS) -vet=off ./...
 	@# test-unit runs one round of power cuts under the race detector; this runs all thousand.
 	$(GO) test $(TESTFLAGS) -vet=off -run '^TestSlots_StayBootableAfterPowerCut' ./upgrade
-	$(GO) test $(TESTFLAGS) -timeout 60m -run KeepsGuarantees ./roles/planner -rapid.checks=20000
-	$(GO) test $(TESTFLAGS) -timeout 30m -run 'Guarantees|FixedPoint' ./roles/rollout -rapid.checks=10000
-	MUSTER_SIM_SEEDS=$${MUSTER_SIM_SEEDS:-200} $(GO) test $(TESTFLAGS) -timeout 60m -run 'UnderFaults|OverlappingViews|ClockSkew|Deterministic' -skip '^TestLong' ./e2e/sim
-	MUSTER_SIM_SEEDS=20 $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestSim_SimultaneousBoot' ./e2e/sim
+	$(MAKE) test-long-properties
 	e2e/vm/prepare
-	packages=$$(e2e/packages unit) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
+	packages=$$(e2e/packages unsimulated) && $(WITH_HELM) $(GO) test $(TESTFLAGS) -timeout 30m -run '^TestLong' $$packages
 	$(VMTEST) -timeout 45m -run '^Test(ClockSkew_|BIOS_Boots|Netboot_InstallsEmptyMachine)' ./e2e/vm/scenario
 
 .PHONY: test-long-e2e
