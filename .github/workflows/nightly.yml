@@ -1,4 +1,4 @@
-# Checks that do not block a merge: the scenarios on a real K3s release, one of the long suites, and govulncheck.
+# Checks that do not block a merge: the long suites, fuzzing, the scenarios on a real K3s release, and govulncheck.
 name: nightly
 
 on:
@@ -7,7 +7,7 @@ on:
   workflow_dispatch:
     inputs:
       day:
-        description: Day whose long suite to run
+        description: Day whose suite of the rotation to run
         type: choice
         options: [today, Mon, Tue, Wed, Thu, Fri, Sat, Sun]
 
@@ -19,15 +19,21 @@ env:
   GO_VERSION: 1.26.x
 
 jobs:
-  k3s:
+  # One job per suite, because a hosted runner stops a job after six hours. Each name but `rotation` is a make target.
+  long:
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: [test-long-properties, fuzz, test-long-e2e, e2e-k3s, rotation]
     runs-on: ubuntu-latest
     timeout-minutes: 360
     container:
       image: debian:12
-      options: --privileged # namespaces and mounts
+      options: --privileged # namespaces, mounts, loop devices, KVM
     steps:
+      # A cache that was saved with zstd is not found without it, so install zstd before the first restore.
       - name: Install prerequisites
-        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates curl git make
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates curl git make zstd
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
@@ -36,44 +42,33 @@ jobs:
       # The checkout is owned by the runner's user, and Git refuses to read a repository that another
       # user owns.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make e2e-k3s
-
-  # The long suites take turns, because a hosted runner stops a job after six hours. For the same reason, `make test-long`
-  # is split over two days.
-  long:
-    runs-on: ubuntu-latest
-    timeout-minutes: 355
-    container:
-      image: debian:12
-      options: --privileged # namespaces, mounts, loop devices, KVM
-    steps:
-      - name: Install prerequisites
-        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates curl git make
-      - uses: actions/checkout@v7
-      - uses: actions/setup-go@v7
+      - name: Keep the fuzzing corpus between runs
+        if: matrix.suite == 'fuzz'
+        uses: actions/cache@v6
         with:
-          go-version: ${{ env.GO_VERSION }}
-          check-latest: true
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          path: ~/.cache/go-build/fuzz
+          key: fuzz-${{ github.run_id }} # a cache is immutable, so each run saves a new one
+          restore-keys: fuzz-
       - run: e2e/prepare
-      - name: Run the day's suite
-        timeout-minutes: 335 # leaves time to upload the logs
+      - name: Run the suite
+        timeout-minutes: 345 # leaves time to upload the logs
         env:
+          SUITE: ${{ matrix.suite }}
           DAY: ${{ inputs.day || 'today' }}
+          FUZZTIME: 10s
         run: |
           [ "$DAY" != today ] || DAY=$(date -u +%a)
-          case $DAY in
-          Mon) make test test-long-unit ;;
-          Tue) make test-long-e2e ;;
-          Wed) make e2e-vm ;;
-          Thu) make e2e-libvirt ;;
-          Fri | Sun) make soak D=30m KUBERNETES=1 SEED="$GITHUB_RUN_NUMBER" ;;
-          Sat) make fuzz ;;
+          case $SUITE/$DAY in
+          rotation/Mon) make test test-long-unit ;;
+          rotation/Wed) make e2e-vm ;;
+          rotation/Thu) make e2e-libvirt ;;
+          rotation/*) make soak D=30m KUBERNETES=1 SEED="$GITHUB_RUN_NUMBER" ;;
+          *) make "$SUITE" ;;
           esac
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
-          name: logs
+          name: logs-${{ matrix.suite }}
           if-no-files-found: ignore
           path: |
             build/test.log
