@@ -63,8 +63,9 @@ jobs:
       image: debian:12
       options: --privileged # namespaces, mounts, loop devices, KVM
     steps:
+      # A cache that was saved with zstd is not found without it, so install zstd before the restore.
       - name: Install prerequisites
-        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates curl git make
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates curl git make zstd
       - uses: actions/checkout@v7
       - uses: actions/setup-go@v7
         with:
