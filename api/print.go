@@ -128,7 +128,7 @@ func WriteStatus(w io.Writer, s Status) error {
 		rows = append(rows, []string{"health", "healthy"})
 	}
 	for _, c := range s.Conditions {
-		rows = append(rows, []string{string(c.Severity), string(c.Code) + ": " + c.String()})
+		rows = append(rows, []string{string(c.Severity), c.Title() + ": " + c.String()})
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, r := range rows {
@@ -146,7 +146,7 @@ func WriteWhy(w io.Writer, s Status) error {
 	}
 	for _, c := range s.Conditions {
 		b.paragraph()
-		heading := fmt.Sprintf("%s: %s", c.Severity, c.Code)
+		heading := fmt.Sprintf("%s: %s", c.Severity, c.Title())
 		if c.Hostname != "" {
 			heading += " (" + c.Hostname + ")"
 		}
@@ -154,7 +154,7 @@ func WriteWhy(w io.Writer, s Status) error {
 		if c.Remedy != "" {
 			b.line("  %s", oneLine.Replace(c.Remedy))
 		}
-		if url := c.Code.URL(); url != "" && c.Severity != condition.Pending {
+		if url := c.Type.URL(); url != "" && c.Severity != condition.Pending {
 			b.line("  See %s", url)
 		}
 	}

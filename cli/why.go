@@ -16,13 +16,14 @@ func newWhyCommand() *cobra.Command {
 	c := &cobra.Command{
 		Use: "why", Args: cobra.NoArgs,
 		Short: "Show what is wrong or pending on this node, and how to fix it",
-		Long: `Show the conditions of this node and of its site, each with its severity, code,
-message and remedy.
+		Long: `Show the conditions of this node and of its site, each with its severity, type,
+reason, message and remedy. In scripts, match the type and the severity. Reasons
+and messages can change in any release.
 
 The exit code is 0 if the node is healthy, and 1 if it is not running or has a
 condition with the severity "error".`,
 		Example: `  muster why
-  muster why -o json | jq -r '.[].code'`,
+  muster why -o json | jq -r '.[].type'`,
 	}
 	output := cmdutil.AddOutputFlag(cmdutil.AllowRemote(c))
 	c.RunE = func(c *cobra.Command, _ []string) error {

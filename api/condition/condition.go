@@ -1,12 +1,13 @@
 // Package condition defines everything that can be wrong or pending on a node or in a site.
 //
-// Controllers and planners return a [Condition]: a [Code] and its arguments. That is also all that facts and ledger
-// records carry, so a peer cannot choose the severity or the remedy that a user sees. Each code has one [Definition].
+// Controllers and planners return a [Condition]: a [Code] and its arguments. Facts and ledger records carry no text and
+// no severity, so a peer cannot choose the severity or the remedy that a user sees. Each code has one [Definition].
 // [List.RootCauses] applies the definitions for the API: it drops conditions that are only consequences of others, and
 // renders the rest.
 //
-// Code and tests branch on codes, never on messages. Codes are stable; the wording is not. docs/reference/conditions.md is
-// generated from the definitions, and is the golden file for the wording.
+// As in Kubernetes, users see a type and a reason. The [Type] is one of a short, stable list. The reason is the code,
+// and is not promised to alerts and scripts. Muster's own code and tests branch on codes, never on messages. Before you
+// rename a code, check whether another version reads it from a fact, the ledger, the disk or the log.
 //
 // The package is pure, so that planners can use it.
 package condition
@@ -19,12 +20,15 @@ import (
 	"time"
 )
 
-// Code identifies a kind of condition, for example "QuorumLost".
+// Code is the detailed reason of a condition, for example "EtcdFull".
 type Code string
 
 // Condition is one occurrence of a code. The zero value is no condition.
 type Condition struct {
-	Code Code `json:"code"`
+	// Type follows from Code. It is sent and stored, at about 30 bytes, for versions that do not know the code. Only
+	// the type of a [Report] has been validated.
+	Type Type `json:"type,omitempty"`
+	Code Code `json:"reason"`
 	// Node is the ID of the node that the condition is about. It is empty for the reporting node and for the site.
 	Node string `json:"node,omitempty"`
 	// Args are the values of the placeholders in the code's message and remedy.
@@ -35,7 +39,7 @@ type Condition struct {
 // log/slog. A duration is rounded for display, and a []string is joined with commas. The tests in e2e/repo check each
 // call against the definition.
 func (code Code) New(args ...any) Condition {
-	c := Condition{Code: code}
+	c := Condition{Type: definitions[code].Type, Code: code}
 	for pair := range slices.Chunk(args, 2) {
 		if c.Args == nil {
 			c.Args = map[string]string{}
@@ -121,6 +125,7 @@ func (c Condition) String() string { return c.Report(nil).Text() }
 // Limits of [Condition.Bounded].
 const (
 	maxArgs    = 8
+	maxTypeLen = 32 // bytes
 	maxNameLen = 64 // bytes of a code, a node ID or the name of an argument
 )
 
@@ -130,7 +135,9 @@ func (c Condition) Bounded(limit int) Condition {
 	if c.IsZero() {
 		return Condition{}
 	}
-	bounded := Condition{Code: Code(truncate(string(c.Code), maxNameLen)), Node: truncate(c.Node, maxNameLen)}
+	bounded := Condition{
+		Type: truncate(c.Type, maxTypeLen), Code: truncate(c.Code, maxNameLen), Node: truncate(c.Node, maxNameLen),
+	}
 	names := slices.Sorted(maps.Keys(c.Args))
 	names = names[:min(len(names), maxArgs)]
 	slices.SortStableFunc(names, func(a, b string) int { return len(c.Args[a]) - len(c.Args[b]) })
@@ -145,7 +152,9 @@ func (c Condition) Bounded(limit int) Condition {
 	return bounded
 }
 
-func truncate(s string, limit int) string { return strings.ToValidUTF8(s[:min(len(s), limit)], "") }
+func truncate[S ~string](s S, limit int) S {
+	return S(strings.ToValidUTF8(string(s[:min(len(s), limit)]), ""))
+}
 
 // List is a set of conditions in the order in which they were found.
 type List []Condition

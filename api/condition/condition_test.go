@@ -1,6 +1,7 @@
 package condition
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -30,19 +31,47 @@ func withDefinitions(t *testing.T, all ...Definition) {
 }
 
 func TestReport_RendersArgumentsAndHostnames(t *testing.T) {
-	withDefinitions(t, Definition{Code: "Down", Severity: Error, Message: "Down for {time}: {error}.", Remedy: "Start {@peers}."})
+	withDefinitions(t, Definition{
+		Code: "Down", Type: TypeNodeUnreachable, Severity: Error,
+		Message: "Down for {time}: {error}.", Remedy: "Start {@peers}.",
+	})
 	c := Code("Down").New("time", 15*time.Minute, "error", errors.New("{time}"), "peers", []string{"a", "b"}).About("c")
 	r := c.Report(strings.ToUpper)
 	require.Equal(t, "C: Down for 15m: {time}. Start A, B.", r.String())
 	require.Equal(t, Error, r.Severity)
-	require.Equal(t, referenceURL+"#down", r.URL)
+	require.Equal(t, referenceURL+"#nodeunreachable", r.URL)
+	require.Equal(t, "NodeUnreachable/Down", r.Title())
 }
 
 func TestReport_ShowsUnknownCodeAsWarning(t *testing.T) {
 	r := Code("FromTheFuture").New("disk", "sda").Report(nil)
 	require.Equal(t, Warning, r.Severity)
 	require.Equal(t, `FromTheFuture disk="sda"`, r.Text())
-	require.Empty(t, r.URL)
+}
+
+func TestReport_UsesTypeOfPeerOnlyForUnknownCode(t *testing.T) {
+	for wire, want := range map[string]Type{
+		`{"type":"QuorumLost","reason":"DiskFull"}`:         TypeResourcePressure,
+		`{"reason":"DiskFull"}`:                             TypeResourcePressure,
+		`{"type":"HardwareFault","reason":"FromTheFuture"}`: TypeHardwareFault,
+		`{"type":"Invented","reason":"FromTheFuture"}`:      TypeUnknown,
+		`{"reason":"FromTheFuture"}`:                        TypeUnknown,
+	} {
+		var c Condition
+		require.NoError(t, json.Unmarshal([]byte(wire), &c))
+		assert.Equal(t, want, c.Bounded(100).Report(nil).Type, wire)
+	}
+}
+
+func TestCondition_KeepsTypeForVersionThatLacksCode(t *testing.T) {
+	wire, err := json.Marshal(Undervoltage.New().Bounded(100))
+	require.NoError(t, err)
+	require.JSONEq(t, `{"type":"HardwareFault","reason":"Undervoltage"}`, string(wire))
+
+	withDefinitions(t)
+	var c Condition
+	require.NoError(t, json.Unmarshal(wire, &c))
+	require.Equal(t, TypeHardwareFault, c.Report(nil).Type)
 }
 
 func TestReport_SuppressesConsequences(t *testing.T) {
@@ -61,7 +90,7 @@ func TestReport_SuppressesConsequences(t *testing.T) {
 	} {
 		var got List
 		for _, r := range c.in.RootCauses(nil) {
-			got = append(got, r.Condition)
+			got = append(got, Condition{Code: r.Code, Node: r.Node})
 		}
 		assert.Equal(t, c.want, got, name)
 	}
@@ -109,7 +138,7 @@ func TestBounded_CutsOnlyLongValues(t *testing.T) {
 }
 
 func FuzzBounded(f *testing.F) {
-	f.Add(`{"code":"ControllerFailed","node":"n","args":{"controller":"ä","error":"{error}"}}`, uint8(3))
+	f.Add(`{"type":"AgentDegraded","reason":"ControllerFailed","node":"n","args":{"controller":"ä","error":"{error}"}}`, uint8(3))
 	f.Fuzz(func(t *testing.T, text string, limit uint8) {
 		var c Condition
 		if json.Unmarshal([]byte(text), &c) != nil {
@@ -119,6 +148,8 @@ func FuzzBounded(f *testing.F) {
 		require.LessOrEqual(t, len(c.Args), maxArgs)
 		require.LessOrEqual(t, len(strings.Join(slices.Collect(maps.Values(c.Args)), "")), int(limit))
 		require.True(t, utf8.ValidString(c.String()))
+		require.LessOrEqual(t, len(c.Type), maxTypeLen)
+		require.True(t, c.IsZero() || c.Report(nil).Type.IsDefined())
 	})
 }
 
@@ -142,12 +173,39 @@ func TestDefinitions_AreWellFormed(t *testing.T) {
 	}
 }
 
+func TestTypes_MatchDefinitions(t *testing.T) {
+	used := map[Type]bool{TypeUnknown: true}
+	for _, d := range Definitions() {
+		assert.True(t, d.Type.IsDefined() && d.Type != TypeUnknown, "%s needs a type from type.go", d.Code)
+		used[d.Type] = true
+		if namesake := Type(d.Code); namesake.IsDefined() {
+			assert.Equal(t, namesake, d.Type, "%s is named like another type", d.Code)
+		}
+	}
+	for _, conditionType := range Types() {
+		assert.True(t, used[conditionType], "no definition has the type %s", conditionType)
+		assert.Regexp(t, `^[A-Z][A-Za-z]+$`, conditionType)
+		assert.LessOrEqual(t, len(conditionType), maxTypeLen, conditionType)
+	}
+}
+
 const documentHeader = `# Conditions
 
 <!-- Generated from api/condition by "make docs". Do not edit. -->
 
-A condition is something that is wrong or pending on a node or in its site. ` + "`muster why`" + `, ` + "`muster status`" + `, the web UI and
-the metric ` + "`muster_condition`" + ` show them. Scripts and alerts should match the code, which is stable, and not the wording.
+A condition is something that is wrong or pending on a node or in its site. ` + "`muster why`, `muster status`" + `, the web UI,
+webhooks and the metric ` + "`muster_condition`" + ` show them. Each has a *type*, which says what is affected, a *reason*, which
+says why, and a *severity*. Text output shows ` + "`Type/Reason`" + `, or one name if they are the same.
+
+## Compatibility
+
+Select on ` + "`type` and `severity`" + ` in alerts and scripts. Their values are stable, and the [changelog](../CHANGELOG.md)
+records every new or removed type. Reasons, arguments, messages and remedies can change in any release.
+
+A type can have reasons of several severities, so select on both. While a site runs two versions, a node reports a
+reason that it does not know as a warning, with the type that the other node gave it.
+
+## Severities
 
 | Severity | Meaning |
 |---|---|
@@ -155,26 +213,57 @@ the metric ` + "`muster_condition`" + ` show them. Scripts and alerts should mat
 | pending | An operation is in progress, or waits for something that is expected to happen. |
 | warning | Everything works, but something needs attention. |
 
-Words in braces stand for the condition's arguments. [Troubleshooting](../guides/troubleshooting.md) has the longer procedures.
+## Types
+
+Each type's section lists only the reasons that have a remedy. Words in braces stand for the condition's arguments.
+[Troubleshooting](../guides/troubleshooting.md) has the longer procedures.
+
+| Type | Severities | Meaning |
+|---|---|---|
 `
+
+// severitiesOf returns the severities of the type's codes, as text.
+func severitiesOf(conditionType Type) string {
+	found := map[string]bool{}
+	for _, d := range Definitions() {
+		if d.Type != conditionType {
+			continue
+		}
+		found[string(d.Severity)] = true
+		if d.NodeLocal {
+			found[string(Warning)] = true
+		}
+	}
+	return cmp.Or(strings.Join(slices.Sorted(maps.Keys(found)), ", "), string(Warning))
+}
+
+// remediesOf returns a list item for each of the type's codes that has a remedy.
+func remediesOf(conditionType Type) string {
+	var list strings.Builder
+	for _, d := range Definitions() {
+		if d.Type != conditionType || d.Remedy == "" {
+			continue
+		}
+		severity := string(d.Severity)
+		if d.NodeLocal {
+			severity += "; a warning on other nodes"
+		}
+		fmt.Fprintf(&list, "- **%s** (%s): %s\n  *Remedy:* %s\n", d.Code, severity, d.Message, d.Remedy)
+	}
+	return strings.ReplaceAll(list.String(), "{@", "{")
+}
 
 func TestDocument_MatchesDefinitions(t *testing.T) {
 	var doc strings.Builder
 	doc.WriteString(documentHeader)
-	for _, d := range Definitions() {
-		fmt.Fprintf(&doc, "\n## %s\n\n**%s:** %s\n", d.Code, d.Severity, strings.ReplaceAll(d.Message, "{@", "{"))
-		if d.NodeLocal {
-			doc.WriteString("\nOther nodes report it as a warning.\n")
-		}
-		if d.Remedy != "" {
-			fmt.Fprintf(&doc, "\nRemedy: %s\n", strings.ReplaceAll(d.Remedy, "{@", "{"))
-		}
-		var causes []string
-		for _, cause := range d.Causes {
-			causes = append(causes, fmt.Sprintf("[%s](#%s)", cause, strings.ToLower(string(cause))))
-		}
-		if causes != nil {
-			fmt.Fprintf(&doc, "\nSuppressed by: %s.\n", strings.Join(causes, ", "))
+	for _, name := range Types() {
+		anchor := strings.ToLower(string(name))
+		fmt.Fprintf(&doc, "| [%s](#%s) | %s | %s |\n", name, anchor, severitiesOf(name), typeMeanings[name])
+	}
+	for _, name := range Types() {
+		fmt.Fprintf(&doc, "\n### %s\n\n%s\n", name, typeMeanings[name])
+		if remedies := remediesOf(name); remedies != "" {
+			doc.WriteString("\n" + remedies)
 		}
 	}
 	const path = "../../docs/reference/conditions.md"

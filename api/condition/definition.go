@@ -5,7 +5,6 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strings"
 )
 
 // Severity is the importance of a condition.
@@ -27,6 +26,7 @@ const (
 // the same condition is shown on that node and on others.
 type Definition struct {
 	Code     Code
+	Type     Type
 	Severity Severity
 	Message  string
 	// Remedy is the next step for the user. It is empty if none is needed, or if the code does not establish the cause.
@@ -74,17 +74,6 @@ func (c Condition) severity() Severity {
 func (code Code) IsDefined() bool {
 	_, defined := definitions[code]
 	return defined
-}
-
-// referenceURL is the page that documents every code.
-const referenceURL = "https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md"
-
-// URL returns the address of the code's entry in the reference, or "" if this version does not define the code.
-func (code Code) URL() string {
-	if !code.IsDefined() {
-		return ""
-	}
-	return referenceURL + "#" + strings.ToLower(string(code))
 }
 
 // IsSiteWide reports whether the code is about the site, and not about one node.

@@ -3,29 +3,29 @@ package condition
 // Conditions of the workloads on a lost node.
 var (
 	WorkloadsFailedOver = define(Definition{
-		Code: "WorkloadsFailedOver", Severity: Warning,
+		Code: "WorkloadsFailedOver", Type: TypeWorkloadFailover, Severity: Warning,
 		Message: "The node is offline and its kubelet is silent, so its pods get no traffic and the stateless ones " +
 			"were evicted.",
 		Remedy: "Check its power and its network.",
 	})
 	FailoverSuspended = define(Definition{
-		Code: "FailoverSuspended", Severity: Warning, SiteWide: true,
+		Code: "FailoverSuspended", Type: TypeWorkloadFailover, Severity: Warning, SiteWide: true,
 		Message: "{count} nodes became unreachable at about the same time, and {remaining} remain. The network may " +
 			"be at fault, so their pods are left to Kubernetes's own timeouts.",
 		Remedy: "Check the network and the power. `muster nodes` shows which nodes are offline.",
 	})
 	FailoverFailed = define(Definition{
-		Code: "FailoverFailed", Severity: Warning,
+		Code: "FailoverFailed", Type: TypeWorkloadFailover, Severity: Warning,
 		Message: "The failover of the node's workloads failed and will be retried: {error}.",
 	})
 	StatefulPodsStranded = define(Definition{
-		Code: "StatefulPodsStranded", Severity: Warning,
+		Code: "StatefulPodsStranded", Type: TypeWorkloadFailover, Severity: Warning,
 		Message: "Stateful pods stay on the unreachable node, because they may still be running there: {pods} " +
 			"({count} in total).",
 		Remedy: "Bring the node back, or power it off and run `muster node out-of-service {name}` on a master.",
 	})
 	NodeOutOfService = define(Definition{
-		Code: "NodeOutOfService", Severity: Warning,
+		Code: "NodeOutOfService", Type: TypeWorkloadFailover, Severity: Warning,
 		Message: "Node {name} is out of service. It gets pods again once it is Ready and its stateful pods are gone.",
 		Remedy:  "Power it on. If it will not return, run `muster node remove {name}` on a master.",
 	})

@@ -4,74 +4,74 @@ package condition
 // so {name} and {names} are hostnames followed by the last characters of the node ID.
 var (
 	JoinOnly = define(Definition{
-		Code: "JoinOnly", Severity: Pending,
+		Code: "JoinOnly", Type: TypeSiteForming, Severity: Pending,
 		Message: "The node is join_only, so it is waiting for other nodes to bootstrap a site.",
 	})
 	JoinOnlyNodeExcluded = define(Definition{
-		Code: "JoinOnlyNodeExcluded", Severity: Pending,
+		Code: "JoinOnlyNodeExcluded", Type: TypeSiteForming, Severity: Pending,
 		Message: "{name} is excluded from the site bootstrap, because it is join_only.",
 	})
 	ConflictingNodeExcluded = define(Definition{
-		Code: "ConflictingNodeExcluded", Severity: Warning,
+		Code: "ConflictingNodeExcluded", Type: TypeIdentityConflict, Severity: Warning,
 		Message: "{name} is excluded from the site bootstrap, because two running machines use its identity key.",
 	})
 	PolicyMismatch = define(Definition{
-		Code: "PolicyMismatch", Severity: Error,
+		Code: "PolicyMismatch", Type: TypeConfigInvalid, Severity: Error,
 		Message: "{name} is configured with a different site policy than this node: {differences}.",
 		Remedy:  "Correct one of the two configurations.",
 	})
 	TooFewNodes = define(Definition{
-		Code: "TooFewNodes", Severity: Pending,
+		Code: "TooFewNodes", Type: TypeSiteForming, Severity: Pending,
 		Message: "Bootstrapping the site requires {required} nodes (minimum_nodes: {minimum}, masters: {masters}). " +
 			"Present: {names}.",
 		Remedy: "Start {missing} more with the same token.",
 	})
 	TooFewMasters = define(Definition{
-		Code: "TooFewMasters", Severity: Pending,
+		Code: "TooFewMasters", Type: TypeSiteForming, Severity: Pending,
 		Message: "Only {eligible} of {required} required masters are present ({names}). The other nodes have the " +
 			"static role worker. Nodes present: {present}.",
 	})
 	TooFewStaticMasters = define(Definition{
-		Code: "TooFewStaticMasters", Severity: Pending,
+		Code: "TooFewStaticMasters", Type: TypeSiteForming, Severity: Pending,
 		Message: "Only {eligible} of {required} required masters are present ({names}). The other nodes do not have " +
 			"the static role master, and p2p.auto.enable is false. Nodes present: {present}.",
 	})
 	FounderLimitReached = define(Definition{
-		Code: "FounderLimitReached", Severity: Pending,
+		Code: "FounderLimitReached", Type: TypeSiteForming, Severity: Pending,
 		Message: "{limit} other nodes are bootstrapping the site, which is the maximum. This node will join " +
 			"afterwards.",
 	})
 	FounderNetworkConflict = define(Definition{
-		Code: "FounderNetworkConflict", Severity: Error,
+		Code: "FounderNetworkConflict", Type: TypeAddressConflict, Severity: Error,
 		Message: "The site cannot be bootstrapped, because the K3s network {network} contains {address}, which " +
 			"{name} uses or must reach.",
 		Remedy: "Set k3s.args: [{flag}={free}] on all machines. Any unused network will do.",
 	})
 	MeshRangeRejected = define(Definition{
-		Code: "MeshRangeRejected", Severity: Error,
+		Code: "MeshRangeRejected", Type: TypeAddressConflict, Severity: Error,
 		Message: "The configured mesh range {range} cannot be used.",
 		Remedy:  "Change p2p.vpn.range on all machines, or remove it.",
 	})
 	NoMeshRange = define(Definition{
-		Code: "NoMeshRange", Severity: Error,
+		Code: "NoMeshRange", Type: TypeAddressConflict, Severity: Error,
 		Message: "All default mesh ranges conflict with the networks of the initial nodes. The last one tried was " +
 			"{range}.",
 		Remedy: "Set p2p.vpn.range to an unused network on all machines.",
 	})
 	RangeOverlapsCluster = define(Definition{
-		Code: "RangeOverlapsCluster", Severity: Error,
+		Code: "RangeOverlapsCluster", Type: TypeAddressConflict, Severity: Error,
 		Message: "The range {range} overlaps {network}, which K3s uses for pods or services.",
 	})
 	RangeOverlapsLAN = define(Definition{
-		Code: "RangeOverlapsLAN", Severity: Error,
+		Code: "RangeOverlapsLAN", Type: TypeAddressConflict, Severity: Error,
 		Message: "The range {range} overlaps {network}, a network of {name}.",
 	})
 	RangeContainsVIP = define(Definition{
-		Code: "RangeContainsVIP", Severity: Error,
+		Code: "RangeContainsVIP", Type: TypeAddressConflict, Severity: Error,
 		Message: "The range {range} contains the virtual IP {address}.",
 	})
 	RangeContainsAddress = define(Definition{
-		Code: "RangeContainsAddress", Severity: Error,
+		Code: "RangeContainsAddress", Type: TypeAddressConflict, Severity: Error,
 		Message: "The range {range} contains the address {address}, which {name} has or must reach.",
 	})
 )
@@ -79,56 +79,56 @@ var (
 // Conditions of a site bootstrap in progress.
 var (
 	NoPeers = define(Definition{
-		Code: "NoPeers", Severity: Pending,
+		Code: "NoPeers", Type: TypeSiteForming, Severity: Pending,
 		Message: "No other node with this token and network_id \"{network_id}\" responds (mDNS: {mdns}, DHT: {dht}, " +
 			"bootstrap addresses: {bootstrap}).",
 		Remedy: "Check that the nodes have the same token, and share a LAN or a reachable p2p.bootstrap address.",
 		Causes: []Code{TokenReplaced, RevokedByPeer, LANNotFound, DHCPFallbackFailed},
 	})
 	FoundingSettling = define(Definition{
-		Code: "FoundingSettling", Severity: Pending,
+		Code: "FoundingSettling", Type: TypeSiteForming, Severity: Pending,
 		Message: "{present} nodes are present. Waiting {remaining} for more before bootstrapping the site.",
 	})
 	FoundingRollCall = define(Definition{
-		Code: "FoundingRollCall", Severity: Pending,
+		Code: "FoundingRollCall", Type: TypeSiteForming, Severity: Pending,
 		Message: "{pending} of the {total} nodes that were invited to bootstrap the site have not responded yet. " +
 			"Nodes that do not respond will be left out.",
 	})
 	FoundingProposalInvalid = define(Definition{
-		Code: "FoundingProposalInvalid", Severity: Error,
+		Code: "FoundingProposalInvalid", Type: TypeSiteForming, Severity: Error,
 		Message: "The node's own bootstrap proposal is invalid: {error}.",
 	})
 	PromisePending = define(Definition{
-		Code: "PromisePending", Severity: Pending,
+		Code: "PromisePending", Type: TypeSiteForming, Severity: Pending,
 		Message: "The node has not accepted the bootstrap proposal yet.",
 	})
 	PromiseRefused = define(Definition{
-		Code: "PromiseRefused", Severity: Pending,
+		Code: "PromiseRefused", Type: TypeSiteForming, Severity: Pending,
 		Message: "The node rejected the bootstrap proposal with the reason \"{reason}\".",
 	})
 	PromiserUnreachable = define(Definition{
-		Code: "PromiserUnreachable", Severity: Pending,
+		Code: "PromiserUnreachable", Type: TypeSiteForming, Severity: Pending,
 		Message: "The node is unreachable and has not accepted the bootstrap proposal. The attempt will be aborted " +
 			"unless it comes back online.",
 	})
 	ProposerUnreachable = define(Definition{
-		Code: "ProposerUnreachable", Severity: Pending,
+		Code: "ProposerUnreachable", Type: TypeSiteForming, Severity: Pending,
 		Message: "The node that proposed the bootstrap is unreachable. The other nodes will finish or abort the " +
 			"attempt.",
 	})
 	FoundingVotesPending = define(Definition{
-		Code: "FoundingVotesPending", Severity: Pending,
+		Code: "FoundingVotesPending", Type: TypeSiteForming, Severity: Pending,
 		Message: "The initial masters are voting on the bootstrap of site {site}.",
 	})
 	FoundingStalled = define(Definition{
-		Code: "FoundingStalled", Severity: Error,
+		Code: "FoundingStalled", Type: TypeSiteForming, Severity: Error,
 		Message: "The bootstrap of site {site} can be neither finished nor aborted: {online} of {total} initial " +
 			"masters are online, and {required} are required. Unreachable: {@masters}.",
 		Remedy: "Bring them back online. If they are permanently lost, run `muster site abandon` on the other " +
 			"initial nodes.",
 	})
 	FoundedWithoutNode = define(Definition{
-		Code: "FoundedWithoutNode", Severity: Pending,
+		Code: "FoundedWithoutNode", Type: TypeJoinPending, Severity: Pending,
 		Message: "Site {site} was bootstrapped without this node, which is waiting to be admitted.",
 	})
 )
@@ -136,31 +136,31 @@ var (
 // Conditions of a node that joins a site.
 var (
 	EnrolmentPending = define(Definition{
-		Code: "EnrolmentPending", Severity: Pending,
+		Code: "EnrolmentPending", Type: TypeJoinPending, Severity: Pending,
 		Message: "Waiting for site {site} to admit the node.",
 	})
 	EnrolmentRefused = define(Definition{
-		Code: "EnrolmentRefused", Severity: Pending,
+		Code: "EnrolmentRefused", Type: TypeJoinPending, Severity: Pending,
 		Message: "The node has not been admitted yet: {error}.",
 	})
 	RevokedByPeer = define(Definition{
-		Code: "RevokedByPeer", Severity: Error,
+		Code: "RevokedByPeer", Type: TypeMembershipLost, Severity: Error,
 		Message: "{@peer} reports that this node was revoked.",
 		Remedy: "Run `muster ledger get revoked/` on a master to see why. To use the machine again, wipe its state " +
 			"directory and give it the site's new token.",
 		Causes: []Code{NodeRevoked},
 	})
 	TokenReplaced = define(Definition{
-		Code: "TokenReplaced", Severity: Error,
+		Code: "TokenReplaced", Type: TypeMembershipLost, Severity: Error,
 		Message: "{@peer} reports that this node's token was replaced and is no longer accepted.",
 		Remedy:  "Run `muster token show` on a master, and put the current token into the cloud-config.",
 	})
 	FirstEntryPending = define(Definition{
-		Code: "FirstEntryPending", Severity: Pending,
+		Code: "FirstEntryPending", Type: TypeSiteForming, Severity: Pending,
 		Message: "The ledger has no entry yet. A quorum of the masters {@masters} must be online.",
 	})
 	LedgerSyncPending = define(Definition{
-		Code: "LedgerSyncPending", Severity: Pending,
+		Code: "LedgerSyncPending", Type: TypeJoinPending, Severity: Pending,
 		Message: "Waiting for a copy of the ledger from one of the masters ({@masters}).",
 	})
 )

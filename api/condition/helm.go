@@ -3,24 +3,24 @@ package condition
 // Progress of the coordinator's application controller.
 var (
 	ChartApplying = define(Definition{
-		Code: "ChartApplying", Severity: Pending,
+		Code: "ChartApplying", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Helm is applying chart {chart} of {version}.",
 	})
 	ApplicationSoaking = define(Definition{
-		Code: "ApplicationSoaking", Severity: Pending,
+		Code: "ApplicationSoaking", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The application {version} is ready. It is accepted when it has run for {soak} without a container restart.",
 	})
 	ApplicationAwaitsNode = define(Definition{
-		Code: "ApplicationAwaitsNode", Severity: Pending,
+		Code: "ApplicationAwaitsNode", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The assessment of {version} waits for {@node}, which is offline or restarting.",
 		Remedy:  "If the node is lost, run `muster node remove {@node}`.",
 	})
 	ApplicationAwaitsBundle = define(Definition{
-		Code: "ApplicationAwaitsBundle", Severity: Pending,
+		Code: "ApplicationAwaitsBundle", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The coordinator cannot apply {version} until it has downloaded the bundle.",
 	})
 	ApplicationAwaitsValues = define(Definition{
-		Code: "ApplicationAwaitsValues", Severity: Pending,
+		Code: "ApplicationAwaitsValues", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The application is not applied until the coordinator can decrypt the site's values.",
 	})
 )
@@ -28,24 +28,24 @@ var (
 // Reasons why an application is not healthy, or has failed its trial. The ledger stores them.
 var (
 	ChartInvalid = define(Definition{
-		Code: "ChartInvalid", Severity: Warning,
+		Code: "ChartInvalid", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Chart {chart} does not render with the site's values: {error}.",
 		Remedy:  "Correct the chart, or `applications.values.{chart}` in the site's configuration.",
 	})
 	ChartFailed = define(Definition{
-		Code: "ChartFailed", Severity: Warning,
+		Code: "ChartFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Helm could not apply chart {chart}: {error}.",
 	})
 	ChartNotReady = define(Definition{
-		Code: "ChartNotReady", Severity: Pending,
+		Code: "ChartNotReady", Type: TypeApplicationDegraded, Severity: Pending,
 		Message: "The {object} of chart {chart} is not ready: {reason}.",
 	})
 	PodNotReady = define(Definition{
-		Code: "PodNotReady", Severity: Pending,
+		Code: "PodNotReady", Type: TypeApplicationDegraded, Severity: Pending,
 		Message: "Pod {namespace}/{pod} of chart {chart} is not ready: {reason}.",
 	})
 	PodRestarted = define(Definition{
-		Code: "PodRestarted", Severity: Warning,
+		Code: "PodRestarted", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Pod {namespace}/{pod} of chart {chart} keeps restarting (restarts: {restarts}, last exit: {exit}).",
 	})
 )
@@ -53,28 +53,28 @@ var (
 // Conditions of the site's values, and of releases that no bundle manages any more.
 var (
 	ValuesOnTrial = define(Definition{
-		Code: "ValuesOnTrial", Severity: Pending,
+		Code: "ValuesOnTrial", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The coordinator is checking the application with the new configuration.",
 	})
 	ValuesRejected = define(Definition{
-		Code: "ValuesRejected", Severity: Warning,
+		Code: "ValuesRejected", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The application failed with the values of configuration {revision}, and uses the previous values.",
 		Remedy: "Run `muster config apply` with a fixed configuration, or `muster config undo` to return to the " +
 			"previous one.",
 	})
 	ValuesLost = define(Definition{
-		Code: "ValuesLost", Severity: Warning,
+		Code: "ValuesLost", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The application is not updated or repaired, because the coordinator does not have the site's " +
 			"values.",
 		Remedy: "Run `muster config apply` with your copy of the site's configuration file.",
 	})
 	ValuesUnused = define(Definition{
-		Code: "ValuesUnused", Severity: Warning,
+		Code: "ValuesUnused", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "The values for {names} have no effect, because {version} has no such chart (it has: {charts}).",
 		Remedy:  "Correct the names under `applications.values`, unless they are for a later bundle.",
 	})
 	ReleasesOrphaned = define(Definition{
-		Code: "ReleasesOrphaned", Severity: Warning,
+		Code: "ReleasesOrphaned", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "These Helm releases are still installed, but are not part of {version}: {releases}.",
 		Remedy:  "Muster never uninstalls a release. Run `helm uninstall --namespace NAMESPACE NAME` to remove one.",
 	})

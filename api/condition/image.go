@@ -3,76 +3,76 @@ package condition
 // Conditions of staging an OS image. The node keeps running its current image and retries, so none is an error.
 var (
 	ImageStaging = define(Definition{
-		Code: "ImageStaging", Severity: Pending,
+		Code: "ImageStaging", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Staging image {image}: {progress}.",
 	})
 	ImagePreloading = define(Definition{
-		Code: "ImagePreloading", Severity: Pending,
+		Code: "ImagePreloading", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "K3s is importing the container images of the staged OS image.",
 	})
 	ImageSourceUnknown = define(Definition{
-		Code: "ImageSourceUnknown", Severity: Warning,
+		Code: "ImageSourceUnknown", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot be staged, because the site has no source for it.",
 		Remedy:  "Install it with `muster upgrade IMAGE`.",
 	})
 	ImagePolicyInvalid = define(Definition{
-		Code: "ImagePolicyInvalid", Severity: Warning,
+		Code: "ImagePolicyInvalid", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot be staged, because its reference or the signature policy is invalid: {error}.",
 	})
 	ImageSignatureRejected = define(Definition{
-		Code: "ImageSignatureRejected", Severity: Warning,
+		Code: "ImageSignatureRejected", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} failed signature verification: {error}.",
 		Remedy:  "Use an image that is signed for the `cosign-key` of the nodes.",
 	})
 	ImageNotFound = define(Definition{
-		Code: "ImageNotFound", Severity: Warning,
+		Code: "ImageNotFound", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} was not found at its source: {error}.",
 	})
 	ImageCorrupt = define(Definition{
-		Code: "ImageCorrupt", Severity: Warning,
+		Code: "ImageCorrupt", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} was corrupted at its source or in transit: {error}.",
 		Remedy:  "Push the image again, or use another mirror.",
 	})
 	ImageUnbootable = define(Definition{
-		Code: "ImageUnbootable", Severity: Warning,
+		Code: "ImageUnbootable", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot run on this machine: {error}.",
 		Remedy:  "Check the image with `muster image check IMAGE`, and build it for this machine's architecture.",
 	})
 	ImageTooLarge = define(Definition{
-		Code: "ImageTooLarge", Severity: Warning,
+		Code: "ImageTooLarge", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} does not fit on the slot partition: {error}.",
 		Remedy:  "Use a smaller image, or reinstall on a larger disk with `muster install`.",
 	})
 	ImageCacheFull = define(Definition{
-		Code: "ImageCacheFull", Severity: Warning,
+		Code: "ImageCacheFull", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "There is not enough disk space for image {image}: {error}.",
 		Remedy:  "Free disk space on that file system.",
 	})
 	// The registry conditions have no remedy, because their error argument already says what was tried and what to do
 	// next.
 	RegistryUnreachable = define(Definition{
-		Code: "RegistryUnreachable", Severity: Warning,
+		Code: "RegistryUnreachable", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot be pulled from a registry or a peer: {error}.",
 	})
 	RegistryUntrusted = define(Definition{
-		Code: "RegistryUntrusted", Severity: Warning,
+		Code: "RegistryUntrusted", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The TLS connection to the registry of image {image} failed: {error}.",
 	})
 	RegistryAccessDenied = define(Definition{
-		Code: "RegistryAccessDenied", Severity: Warning,
+		Code: "RegistryAccessDenied", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Access to image {image} was denied: {error}.",
 	})
 	StagingBusy = define(Definition{
-		Code: "StagingBusy", Severity: Pending,
+		Code: "StagingBusy", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Staging of image {image} is waiting for another operation on the OS slots: {error}.",
 	})
 	StagingWorkerKilled = define(Definition{
-		Code: "StagingWorkerKilled", Severity: Warning,
+		Code: "StagingWorkerKilled", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Staging image {image} was interrupted: {error}.",
 		Remedy:  "Check `journalctl -k` for an out-of-memory kill.",
 	})
 	StagingFailed = define(Definition{
-		Code: "StagingFailed", Severity: Warning,
+		Code: "StagingFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Image {image} cannot be staged: {error}.",
 	})
 )
@@ -80,17 +80,17 @@ var (
 // Conditions of images on USB drives.
 var (
 	USBImageAvailable = define(Definition{
-		Code: "USBImageAvailable", Severity: Pending,
+		Code: "USBImageAvailable", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "A USB drive in {@node} has image {image}. It is not installed automatically.",
 		Remedy:  "To install it, run `muster rollout start {source}` on a master.",
 	})
 	USBImageUnverified = define(Definition{
-		Code: "USBImageUnverified", Severity: Pending,
+		Code: "USBImageUnverified", Type: TypeUpdateUnavailable, Severity: Pending,
 		Message: "{@node} reports image {image} on a USB drive, but images on a worker's drive cannot be verified.",
 		Remedy:  "To install the image, plug the drive into a master.",
 	})
 	USBImageRejected = define(Definition{
-		Code: "USBImageRejected", Severity: Warning,
+		Code: "USBImageRejected", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image on the USB drive cannot be imported: {error}.",
 		Remedy:  "To retry, plug the drive in again.",
 	})
@@ -99,48 +99,48 @@ var (
 // Reasons why a site does not roll out the image that a tag or the Site resource specifies.
 var (
 	ReleasePolicyInvalid = define(Definition{
-		Code: "ReleasePolicyInvalid", Severity: Warning,
+		Code: "ReleasePolicyInvalid", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The signed release policy is invalid: {error}.",
 		Remedy:  "Sign the image again with a higher `seq`. If `seq` itself is invalid, delete that signature.",
 	})
 	ReleaseSignatureUnreadable = define(Definition{
-		Code: "ReleaseSignatureUnreadable", Severity: Warning,
+		Code: "ReleaseSignatureUnreadable", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image is held, because a signature that may hold it is unreadable: {error}.",
 		Remedy:  "The site retries every ten minutes. If the signature is damaged, delete it and sign the image again.",
 	})
 	ReleasePolicyMissing = define(Definition{
-		Code: "ReleasePolicyMissing", Severity: Warning,
+		Code: "ReleasePolicyMissing", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image is not signed for the channel {channel}.",
 		Remedy:  "Run `cosign sign -a channel={channel} -a seq=1`.",
 	})
 	ReleasePolicyOutdated = define(Definition{
-		Code: "ReleasePolicyOutdated", Severity: Warning,
+		Code: "ReleasePolicyOutdated", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The release policy's sequence number is {sequence}, but this site has already seen {latest}.",
 	})
 	ReleasePolicyExpired = define(Definition{
-		Code: "ReleasePolicyExpired", Severity: Warning,
+		Code: "ReleasePolicyExpired", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The release policy expired on {date}.",
 	})
 	ReleaseHeld = define(Definition{
-		Code: "ReleaseHeld", Severity: Pending,
+		Code: "ReleaseHeld", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "The publisher has put the release on hold: {reason}.",
 	})
 	ReleaseNeedsNewerImage = define(Definition{
-		Code: "ReleaseNeedsNewerImage", Severity: Warning,
+		Code: "ReleaseNeedsNewerImage", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The image requires {minimum} or newer, but {@node} runs {current}.",
 		Remedy:  "Run `muster rollout start` with an intermediate image.",
 	})
 	TagFollowFailed = define(Definition{
-		Code: "TagFollowFailed", Severity: Warning,
+		Code: "TagFollowFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The coordinator cannot check the image tag {tag} for updates: {error}.",
 	})
 	SiteResourceReplaced = define(Definition{
-		Code: "SiteResourceReplaced", Severity: Warning,
+		Code: "SiteResourceReplaced", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The Site object is ignored, because its UID differs from that of the last one applied.",
 		Remedy:  "To apply it, run `kubectl annotate site site --overwrite {annotation}`.",
 	})
 	SiteResourceRestored = define(Definition{
-		Code: "SiteResourceRestored", Severity: Warning,
+		Code: "SiteResourceRestored", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The Site object is ignored, because it is older than generation {generation}, which was already " +
 			"applied. The datastore was probably restored from a snapshot.",
 		Remedy: "To apply it, run `kubectl annotate site site --overwrite {annotation}`.",
@@ -150,20 +150,20 @@ var (
 // Conditions of the node's bundle store, and of the mirror that serves it to containerd.
 var (
 	ApplicationStaging = define(Definition{
-		Code: "ApplicationStaging", Severity: Pending,
+		Code: "ApplicationStaging", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Staging application {version}: {progress}.",
 	})
 	ApplicationStagingFailed = define(Definition{
-		Code: "ApplicationStagingFailed", Severity: Warning,
+		Code: "ApplicationStagingFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Application {version} cannot be staged: {error}.",
 	})
 	BundleMirrorFailed = define(Definition{
-		Code: "BundleMirrorFailed", Severity: Warning,
+		Code: "BundleMirrorFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The node cannot serve the application's container images on {address}: {error}.",
 		Remedy:  "Stop the program that uses this port. `ss -ltnp` shows it.",
 	})
 	ImagesNotInBundle = define(Definition{
-		Code: "ImagesNotInBundle", Severity: Warning,
+		Code: "ImagesNotInBundle", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "containerd keeps requesting images that no bundle on this node contains: {images}.",
 		Remedy:  "If the site cannot reach their registry, add them to `images` in bundle.yaml and roll out a new bundle.",
 	})

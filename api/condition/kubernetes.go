@@ -3,14 +3,15 @@ package condition
 // Conditions of the cluster's etcd.
 var (
 	EtcdFull = define(Definition{
-		Code: "EtcdFull", Severity: Error, SiteWide: true,
+		Code: "EtcdFull", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
 		Message: "Kubernetes accepts no writes because etcd has reached its size limit. " +
 			"The masters compact and defragment it every two minutes.",
 		Remedy: "If it fills up again, delete unused objects, " +
 			"or add `--etcd-arg=quota-backend-bytes=8589934592` to k3s.args on all masters.",
 	})
 	EtcdQuorumLost = define(Definition{
-		Code: "EtcdQuorumLost", Severity: Error, SiteWide: true, Causes: []Code{QuorumLost, EtcdFull},
+		Code: "EtcdQuorumLost", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
+		Causes: []Code{QuorumLost, EtcdFull},
 		Message: "Kubernetes accepts no writes because etcd has lost quorum. " +
 			"It needs {needed} of its {total} members, and K3s is not running on {@nodes}.",
 		Remedy: "Run `muster why` on {@nodes}.",
@@ -23,52 +24,52 @@ var etcdOutage = []Code{EtcdFull, EtcdQuorumLost}
 // Reasons why the agent does not start K3s.
 var (
 	NodeRemoved = define(Definition{
-		Code: "NodeRemoved", Severity: Error,
+		Code: "NodeRemoved", Type: TypeMembershipLost, Severity: Error,
 		Message: "The node was removed from the site and runs none of its services.",
 		Remedy:  "Run `muster reset` on it to rejoin as a new node.",
 	})
 	K3sNotStarted = define(Definition{
-		Code: "K3sNotStarted", Severity: Pending,
+		Code: "K3sNotStarted", Type: TypeNodeStarting, Severity: Pending,
 		Message: "The agent has not tried to start K3s yet.",
 	})
 	K3sStartFailed = define(Definition{
-		Code: "K3sStartFailed", Severity: Error,
+		Code: "K3sStartFailed", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "K3s cannot be started: {error}.",
 	})
 	RoleUnconfirmed = define(Definition{
-		Code: "RoleUnconfirmed", Severity: Pending,
+		Code: "RoleUnconfirmed", Type: TypeNodeStarting, Severity: Pending,
 		Message: "Waiting for a master ({@masters}) to confirm that this node's role is still current. The node will " +
 			"continue without confirmation after {timeout}.",
 	})
 	K3sTokenPending = define(Definition{
-		Code: "K3sTokenPending", Severity: Pending,
+		Code: "K3sTokenPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "Waiting for the coordinator ({@coordinator}) to share the encrypted K3s {token} token with this " +
 			"node.",
 		Causes: ledgerOutage,
 	})
 	APIServerPending = define(Definition{
-		Code: "APIServerPending", Severity: Pending,
+		Code: "APIServerPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "Waiting for the API server of a master ({@masters}), so that this node can join the cluster.",
 	})
 	MasterAddressChanged = define(Definition{
-		Code: "MasterAddressChanged", Severity: Error,
+		Code: "MasterAddressChanged", Type: TypeControlPlaneDegraded, Severity: Error,
 		Message: "This master joined etcd with the address {previous} and now has {current}. " +
 			"The other masters still use the previous address.",
 		Remedy: "Give it the previous address with a DHCP reservation or the previous p2p.vpn.use, " +
 			"or run `muster node replace {name}` on another master.",
 	})
 	DatastoreMismatch = define(Definition{
-		Code: "DatastoreMismatch", Severity: Error,
+		Code: "DatastoreMismatch", Type: TypeConfigInvalid, Severity: Error,
 		Message: "This node's configuration selects a different datastore than the site's: {difference}.",
 		Remedy:  "Set p2p.auto.ha.external_db as on the other masters.",
 	})
 	DatastoreMissing = define(Definition{
-		Code: "DatastoreMissing", Severity: Error,
+		Code: "DatastoreMissing", Type: TypeDataCorrupt, Severity: Error,
 		Message: "This master's Kubernetes data is missing, and no other master has a copy.",
 		Remedy:  "Restore /var/lib/rancher/k3s from a backup.",
 	})
 	RestoreWaitingForMaster = define(Definition{
-		Code: "RestoreWaitingForMaster", Severity: Pending,
+		Code: "RestoreWaitingForMaster", Type: TypeRecovering, Severity: Pending,
 		Message: "This master will restore the snapshot {snapshot} once K3s has stopped on {@masters}.",
 	})
 )
@@ -76,38 +77,38 @@ var (
 // Conditions of a master's datastore and its backups.
 var (
 	DatastoreCorruptRejoining = define(Definition{
-		Code: "DatastoreCorruptRejoining", Severity: Error,
+		Code: "DatastoreCorruptRejoining", Type: TypeDataCorrupt, Severity: Error,
 		Message: "K3s cannot start: {error}. This master will discard its data and rejoin the other masters.",
 	})
 	DatastoreCorruptRestorable = define(Definition{
-		Code: "DatastoreCorruptRestorable", Severity: Error,
+		Code: "DatastoreCorruptRestorable", Type: TypeDataCorrupt, Severity: Error,
 		Message: "K3s cannot start: {error}. No other master is serving.",
 		Remedy:  "Run `muster cluster restore {snapshot}` to restore the newest snapshot, taken at {time}.",
 	})
 	DatastoreCorruptNoSnapshot = define(Definition{
-		Code: "DatastoreCorruptNoSnapshot", Severity: Error,
+		Code: "DatastoreCorruptNoSnapshot", Type: TypeDataCorrupt, Severity: Error,
 		Message: "K3s cannot start: {error}. No other master is serving, and this master has no snapshot.",
 		Remedy: "Look for a snapshot on the other masters, " +
 			"or run `muster cluster restore FILE` with one that you keep elsewhere.",
 	})
 	DatastoreTooNew = define(Definition{
-		Code: "DatastoreTooNew", Severity: Error,
+		Code: "DatastoreTooNew", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: datastoreTooNewMessage,
 		Remedy:  "Run `muster rollback` or `muster upgrade` to boot an image with the newer K3s version.",
 	})
 	DatastoreTooNewRestorable = define(Definition{
-		Code: "DatastoreTooNewRestorable", Severity: Error,
+		Code: "DatastoreTooNewRestorable", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: datastoreTooNewMessage,
 		Remedy: "Boot an image with the newer K3s version, or run `muster cluster restore {snapshot}` to return the " +
 			"whole cluster to its state before the upgrade.",
 	})
 	BackupNodeUnapproved = define(Definition{
-		Code: "BackupNodeUnapproved", Severity: Warning,
+		Code: "BackupNodeUnapproved", Type: TypeBackupUnavailable, Severity: Warning,
 		Message: "No other node keeps a backup of this master's datastore, because none is approved ({@nodes}).",
 		Remedy:  "If you recognise one of these nodes, run `muster node approve NODE`.",
 	})
 	BackupStale = define(Definition{
-		Code: "BackupStale", Severity: Warning,
+		Code: "BackupStale", Type: TypeBackupUnavailable, Severity: Warning,
 		Message: "The backup of this master's datastore on {@store} dates from {time}, and that node does not accept " +
 			"newer ones.",
 		Remedy: "Run `muster why` and `muster logs` on {@store}.",
@@ -119,34 +120,34 @@ const datastoreTooNewMessage = "K3s is not serving. A newer K3s version has modi
 // Conditions of the tiebreaker of a site with two masters.
 var (
 	TiebreakerStateLost = define(Definition{
-		Code: "TiebreakerStateLost", Severity: Warning,
+		Code: "TiebreakerStateLost", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The tiebreaker on {@store} lost its state. It will be recreated automatically after both masters " +
 			"are serving.",
 	})
 	EtcdBehindOfflineMaster = define(Definition{
-		Code: "EtcdBehindOfflineMaster", Severity: Error,
+		Code: "EtcdBehindOfflineMaster", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: "{@master} accepted Kubernetes writes that were not replicated to this master.",
 		Remedy: "Power on {@master}. If it is permanently lost, run `muster ledger recover` to see what can be " +
 			"recovered.",
 		Causes: []Code{QuorumLostInOverlap},
 	})
 	WitnessRequired = define(Definition{
-		Code: "WitnessRequired", Severity: Error,
+		Code: "WitnessRequired", Type: TypeTiebreakerDegraded, Severity: Error,
 		Message: "Without {@master}, this master needs the witness at {address}, which does not respond: {error}.",
 		Remedy: "Bring {@master} or the witness back online. If the witness has a new address, run " +
 			"`muster policy set witness=LINE` on this master, with the line that `muster witness` prints.",
 	})
 	WitnessAddressPending = define(Definition{
-		Code: "WitnessAddressPending", Severity: Warning,
+		Code: "WitnessAddressPending", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "This master uses the witness at {address}. The policy is updated once the ledger has quorum.",
 	})
 	WitnessAddressOutdated = define(Definition{
-		Code: "WitnessAddressOutdated", Severity: Warning,
+		Code: "WitnessAddressOutdated", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The witness responds at {address}, but not at {recorded}, which is its address in the policy.",
 		Remedy:  "If it has moved, run `muster policy set witness=LINE` with the line that `muster witness` prints.",
 	})
 	WitnessUnreachable = define(Definition{
-		Code: "WitnessUnreachable", Severity: Warning,
+		Code: "WitnessUnreachable", Type: TypeTiebreakerDegraded, Severity: Warning,
 		Message: "The witness at {address} has not responded for {duration}: {error}. " +
 			"If a master fails now, writes stop until the master or the witness is back.",
 		Remedy: "Check the witness, or run `muster policy set witness=LINE` to set its new address or use another one.",
@@ -156,93 +157,94 @@ var (
 // Reasons why K3s on a node is not ready.
 var (
 	K3sUnmanaged = define(Definition{
-		Code: "K3sUnmanaged", Severity: Pending,
+		Code: "K3sUnmanaged", Type: TypeNodeStarting, Severity: Pending,
 		Message: "K3s keeps running while the agent determines this node's role.",
 	})
 	K3sStatusUnknown = define(Definition{
-		Code: "K3sStatusUnknown", Severity: Pending, Causes: etcdOutage,
+		Code: "K3sStatusUnknown", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
 		Message: "The status of K3s is unknown: {error}.",
 	})
 	K3sNotRunning = define(Definition{
-		Code: "K3sNotRunning", Severity: Pending,
+		Code: "K3sNotRunning", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "K3s is not running and will be started again shortly.",
 		Remedy:  "Run `journalctl -u {unit}` to see why it exited.",
 	})
 	K3sStarting = define(Definition{
-		Code: "K3sStarting", Severity: Pending,
+		Code: "K3sStarting", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "K3s is starting and has no certificates yet.",
 	})
 	K3sExited = define(Definition{
-		Code: "K3sExited", Severity: Pending,
+		Code: "K3sExited", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "K3s exited and is starting again. Last error: {error}.",
 		Remedy:  k3sExitRemedy,
 	})
 	K3sCrashLooping = define(Definition{
-		Code: "K3sCrashLooping", Severity: Error,
+		Code: "K3sCrashLooping", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "K3s exited {count} times in a row. Last error: {error}.",
 		Remedy:  k3sExitRemedy,
 	})
 	K3sCertificateRejected = define(Definition{
-		Code: "K3sCertificateRejected", Severity: Error,
+		Code: "K3sCertificateRejected", Type: TypeClockSkew, Severity: Error,
 		Message: "K3s exits because a certificate is not valid according to this node's clock. Last error: {error}.",
 		Remedy:  setClockRemedy + " Run `journalctl -u {unit}` for the full log.",
 	})
 	K3sUnresponsive = define(Definition{
-		Code: "K3sUnresponsive", Severity: Error,
+		Code: "K3sUnresponsive", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "K3s is running but does not respond.",
 		Remedy:  restartK3sRemedy,
 	})
 	K3sClusterMismatch = define(Definition{
-		Code: "K3sClusterMismatch", Severity: Error,
+		Code: "K3sClusterMismatch", Type: TypeDataCorrupt, Severity: Error,
 		Message: "K3s runs a cluster with the CA {actual}, but the site's cluster has the CA {expected}.",
 		Remedy:  "Restore a snapshot of the site's cluster. Run `muster cluster snapshot list` to list them.",
 	})
 	APIServerNotReady = define(Definition{
-		Code: "APIServerNotReady", Severity: Pending, Causes: etcdOutage,
+		Code: "APIServerNotReady", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
 		Message: "This node's API server is not ready: {error}.",
 	})
 	APIServerUnreachable = define(Definition{
-		Code: "APIServerUnreachable", Severity: Pending, Causes: append([]Code{QuorumLost}, etcdOutage...),
+		Code: "APIServerUnreachable", Type: TypeKubernetesNotReady, Severity: Pending,
+		Causes:  append([]Code{QuorumLost}, etcdOutage...),
 		Message: "No API server responds to this node: {error}.",
 	})
 	APIServerCertificateExpired = define(Definition{
-		Code: "APIServerCertificateExpired", Severity: Error,
+		Code: "APIServerCertificateExpired", Type: TypeClockSkew, Severity: Error,
 		Message: "This node's clock is past {time}, when the API server's certificate expires.",
 		Remedy:  setClockRemedy + " Otherwise the server needs a new certificate.",
 	})
 	APIServerCertificateNotYetValid = define(Definition{
-		Code: "APIServerCertificateNotYetValid", Severity: Error,
+		Code: "APIServerCertificateNotYetValid", Type: TypeClockSkew, Severity: Error,
 		Message: "This node's clock is before {time}, when the API server's certificate becomes valid.",
 		Remedy:  setClockRemedy,
 	})
 	KubeNodeNotRegistered = define(Definition{
-		Code: "KubeNodeNotRegistered", Severity: Pending, Causes: etcdOutage,
+		Code: "KubeNodeNotRegistered", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
 		Message: "Node {name} has not registered with Kubernetes yet.",
 	})
 	KubeNodeNotReported = define(Definition{
-		Code: "KubeNodeNotReported", Severity: Pending, Causes: etcdOutage,
+		Code: "KubeNodeNotReported", Type: TypeKubernetesNotReady, Severity: Pending, Causes: etcdOutage,
 		Message: "Node {name} has not reported its status since the machine booted.",
 	})
 	KubeNodeNotReady = define(Definition{
-		Code: "KubeNodeNotReady", Severity: Pending,
+		Code: "KubeNodeNotReady", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "Node {name} is not Ready: {reason}.",
 	})
 	KubeletUnresponsive = define(Definition{
-		Code: "KubeletUnresponsive", Severity: Error,
+		Code: "KubeletUnresponsive", Type: TypeKubernetesNotReady, Severity: Error,
 		Message: "The kubelet does not renew its lease, although Kubernetes accepts writes.",
 		Remedy:  restartK3sRemedy,
 	})
 	KubernetesWriteFailed = define(Definition{
-		Code: "KubernetesWriteFailed", Severity: Error, Causes: etcdOutage,
+		Code: "KubernetesWriteFailed", Type: TypeDatastoreUnavailable, Severity: Error, Causes: etcdOutage,
 		Message: "Kubernetes accepts no writes: {error}.",
 	})
 	AdmissionWebhookFailed = define(Definition{
-		Code: "AdmissionWebhookFailed", Severity: Error,
+		Code: "AdmissionWebhookFailed", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: "Kubernetes rejects writes because an admission webhook is unavailable: {error}.",
 		Remedy:  webhookRemedy,
 	})
 	DatastoreCorrupt = define(Definition{
-		Code: "DatastoreCorrupt", Severity: Error,
+		Code: "DatastoreCorrupt", Type: TypeDataCorrupt, Severity: Error,
 		Causes:  []Code{DatastoreCorruptRejoining, DatastoreCorruptRestorable, DatastoreCorruptNoSnapshot},
 		Message: "K3s cannot start: {error}. Last error from K3s: {exit_error}.",
 	})
@@ -260,103 +262,103 @@ const (
 // Problems of a node that is Ready.
 var (
 	ClockSkew = define(Definition{
-		Code: "ClockSkew", Severity: Warning,
+		Code: "ClockSkew", Type: TypeClockSkew, Severity: Warning,
 		Message: "This node's clock differs from a master's clock by {offset} (negative if it is behind).",
 		Remedy:  "Configure a time server for both.",
 	})
 	KubeNodePressure = define(Definition{
-		Code: "KubeNodePressure", Severity: Error,
+		Code: "KubeNodePressure", Type: TypeResourcePressure, Severity: Error,
 		Message: "Node {name} is evicting pods and not starting new ones: {reason}.",
 	})
 	KubeNodeCordoned = define(Definition{
-		Code: "KubeNodeCordoned", Severity: Warning,
+		Code: "KubeNodeCordoned", Type: TypePodsNotStarting, Severity: Warning,
 		Message: "Node {name} gets no new pods because it was cordoned.",
 		Remedy:  "Run `kubectl uncordon {name}`.",
 	})
 	KubeNodeUninitialized = define(Definition{
-		Code: "KubeNodeUninitialized", Severity: Error,
+		Code: "KubeNodeUninitialized", Type: TypePodsNotStarting, Severity: Error,
 		Message: "Node {name} gets no pods because no cloud controller has initialised it.",
 		Remedy: "Install your cloud's controller, or remove disable-cloud-controller from k3s.args " +
 			"and run `kubectl taint node {name} {taint}-`.",
 	})
 	KubeNodeTainted = define(Definition{
-		Code: "KubeNodeTainted", Severity: Warning,
+		Code: "KubeNodeTainted", Type: TypePodsNotStarting, Severity: Warning,
 		Message: "Node {name} gets no new pods because it has the taint {taint}.",
 		Remedy:  "Run `kubectl describe node {name}` to see why.",
 	})
 	KubeNodeNotUpdated = define(Definition{
-		Code: "KubeNodeNotUpdated", Severity: Warning,
+		Code: "KubeNodeNotUpdated", Type: TypeAgentDegraded, Severity: Warning,
 		Message: "The Node's labels and taints cannot be updated: {error}.",
 	})
 	KubeTaintsPending = define(Definition{
-		Code: "KubeTaintsPending", Severity: Pending,
+		Code: "KubeTaintsPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "The node waits for the coordinator to update its taints.",
 	})
 	KubeTaintRefused = define(Definition{
-		Code: "KubeTaintRefused", Severity: Warning,
+		Code: "KubeTaintRefused", Type: TypeConfigDrift, Severity: Warning,
 		Message: "A worker may not change or remove its taint {taint}, because the site's configuration requires it " +
 			"or Muster did not add it.",
 		Remedy: "Run `kubectl taint node {name} {taint}-`.",
 	})
 	K3sSettingConflict = define(Definition{
-		Code: "K3sSettingConflict", Severity: Warning,
+		Code: "K3sSettingConflict", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "The K3s setting {flag} is set in {first} and in {second}, and K3s does not merge the values.",
 		Remedy:  "Remove one of them, or add + to the key of a list in the later file.",
 	})
 	IPForwardingDisabled = define(Definition{
-		Code: "IPForwardingDisabled", Severity: Error,
+		Code: "IPForwardingDisabled", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node have no connectivity because IP forwarding is disabled.",
 		Remedy:  "Run `sysctl -w net.ipv4.ip_forward=1`, and remove the setting that disabled it from /etc/sysctl.d.",
 	})
 	ConntrackTableFull = define(Definition{
-		Code: "ConntrackTableFull", Severity: Error,
+		Code: "ConntrackTableFull", Type: TypeResourcePressure, Severity: Error,
 		Message: "This node drops new connections because its conntrack table is limited to {limit} entries.",
 		Remedy: "Run `sysctl -w net.netfilter.nf_conntrack_max={recommended}`, which lasts until K3s restarts. " +
 			"To keep the limit, add `--kube-proxy-arg=conntrack-min={recommended}` to {args_key}.",
 	})
 	InotifyLimitReached = define(Definition{
-		Code: "InotifyLimitReached", Severity: Error,
+		Code: "InotifyLimitReached", Type: TypeResourcePressure, Severity: Error,
 		Message: "Pods may fail to start on this node because it has reached an inotify limit.",
 		Remedy:  "Run `sysctl -w {sysctl}={recommended}`, and add the setting to /etc/sysctl.d.",
 	})
 	ClusterDNSUnreachable = define(Definition{
-		Code: "ClusterDNSUnreachable", Severity: Error,
+		Code: "ClusterDNSUnreachable", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node cannot resolve names because {server} does not respond. " +
 			"Its endpoints cannot be listed: {error}.",
 	})
 	ClusterDNSNotReady = define(Definition{
-		Code: "ClusterDNSNotReady", Severity: Error,
+		Code: "ClusterDNSNotReady", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods cannot resolve names because no pod of the Service {service} is ready.",
 		Remedy:  "Run `kubectl get pods -A -o wide` to see why.",
 	})
 	ClusterDNSUnresponsive = define(Definition{
-		Code: "ClusterDNSUnresponsive", Severity: Error,
+		Code: "ClusterDNSUnresponsive", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node cannot resolve names because {server} does not respond, " +
 			"although its pod runs here. Either a firewall on this node drops its packets, or the pod hangs.",
 	})
 	PodNetworkUnreachable = define(Definition{
-		Code: "PodNetworkUnreachable", Severity: Error,
+		Code: "PodNetworkUnreachable", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node cannot reach pods on {name}.",
 		Remedy: "Run `systemctl restart {unit}` to restore flannel's routes. " +
 			"If that does not help, allow flannel's packets (UDP port 8472) in the firewall.",
 	})
 	KubeProxyRulesMissing = define(Definition{
-		Code: "KubeProxyRulesMissing", Severity: Error,
+		Code: "KubeProxyRulesMissing", Type: TypePodNetworkUnavailable, Severity: Error,
 		Message: "Pods on this node reach other pods but no Services. " +
 			"The firewall rules of kube-proxy are missing, for example after `iptables -F`.",
 		Remedy: "Run `systemctl restart {unit}` to restore them.",
 	})
 	PodSandboxFailed = define(Definition{
-		Code: "PodSandboxFailed", Severity: Error,
+		Code: "PodSandboxFailed", Type: TypePodsNotStarting, Severity: Error,
 		Message: "Pods do not start on {name}: {error}.",
 	})
 	PodAddressesExhausted = define(Definition{
-		Code: "PodAddressesExhausted", Severity: Error,
+		Code: "PodAddressesExhausted", Type: TypePodsNotStarting, Severity: Error,
 		Message: "Pods do not start on {name} because deleted pods still hold its pod IP addresses: {error}.",
 		Remedy:  "Run `muster reboot` on {name} to release them.",
 	})
 	PodAdmissionFailed = define(Definition{
-		Code: "PodAdmissionFailed", Severity: Error,
+		Code: "PodAdmissionFailed", Type: TypePodsNotStarting, Severity: Error,
 		Message: "No pod can be created in namespace {namespace} because an admission webhook is unavailable: {error}.",
 		Remedy:  webhookRemedy,
 	})
@@ -365,31 +367,31 @@ var (
 // Changes that K3s picks up only when it starts. The messages also serve as the reason of the restart's event.
 var (
 	K3sVersionChanged = define(Definition{
-		Code: "K3sVersionChanged", Severity: Pending,
+		Code: "K3sVersionChanged", Type: TypeRestartPending, Severity: Pending,
 		Message: "Switching to K3s {version} requires a restart of K3s.",
 	})
 	K3sConfigChanged = define(Definition{
-		Code: "K3sConfigChanged", Severity: Pending,
+		Code: "K3sConfigChanged", Type: TypeRestartPending, Severity: Pending,
 		Message: "The changed K3s configuration requires a restart of K3s.",
 	})
 	K3sAddressChanged = define(Definition{
-		Code: "K3sAddressChanged", Severity: Pending,
+		Code: "K3sAddressChanged", Type: TypeRestartPending, Severity: Pending,
 		Message: "This node's new address requires a restart of K3s.",
 	})
 	K3sAgentTokenChanged = define(Definition{
-		Code: "K3sAgentTokenChanged", Severity: Pending,
+		Code: "K3sAgentTokenChanged", Type: TypeRestartPending, Severity: Pending,
 		Message: "The new agent token requires a restart of K3s.",
 	})
 	K3sCertificatesExpiring = define(Definition{
-		Code: "K3sCertificatesExpiring", Severity: Pending,
+		Code: "K3sCertificatesExpiring", Type: TypeRestartPending, Severity: Pending,
 		Message: "Renewing the expiring certificates requires a restart of K3s.",
 	})
 	K3sMigrationPending = define(Definition{
-		Code: "K3sMigrationPending", Severity: Pending,
+		Code: "K3sMigrationPending", Type: TypeRestartPending, Severity: Pending,
 		Message: "Migrating from SQLite to etcd, so that other masters can join, requires a restart of K3s.",
 	})
 	KubeNodeDeleted = define(Definition{
-		Code: "KubeNodeDeleted", Severity: Pending,
+		Code: "KubeNodeDeleted", Type: TypeRestartPending, Severity: Pending,
 		Message: "Registering this node's deleted Node object again requires a restart of K3s.",
 	})
 )

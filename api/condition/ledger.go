@@ -3,7 +3,7 @@ package condition
 // Conditions of the ledger.
 var (
 	QuorumLost = define(Definition{
-		Code: "QuorumLost", Severity: Error, SiteWide: true,
+		Code: "QuorumLost", Type: TypeQuorumLost, Severity: Error, SiteWide: true,
 		Message: "Quorum is lost: {required} of {total} masters are required. Unreachable: {@nodes}. " +
 			"Running workloads are not affected.",
 		Remedy: "Check that these masters are powered on and reachable from this node; quorum needs {missing} more. " +
@@ -12,20 +12,20 @@ var (
 		Causes: []Code{QuorumLostInOverlap},
 	})
 	QuorumLostInOverlap = define(Definition{
-		Code: "QuorumLostInOverlap", Severity: Error, SiteWide: true,
+		Code: "QuorumLostInOverlap", Type: TypeQuorumLost, Severity: Error, SiteWide: true,
 		Message: "Quorum is lost. Unreachable: {@nodes}. This node's network {network} overlaps the mesh range " +
 			"{range}, and nodes cannot connect if the LAN address of one is the mesh address of another.",
 		Remedy: "Check that the masters are running, and give every node a LAN address that is not among the mesh " +
 			"addresses that `muster nodes` lists.",
 	})
 	LedgerUnreachable = define(Definition{
-		Code: "LedgerUnreachable", Severity: Error,
+		Code: "LedgerUnreachable", Type: TypeLedgerUnavailable, Severity: Error,
 		Message: "No master is reachable, so this node receives no ledger updates. Running workloads are not affected.",
 		Remedy:  "Check this node's network, and the power and the network of {@masters}.",
 		Causes:  []Code{QuorumLost, LANNotFound, NodeRevoked},
 	})
 	DatastoreUnreachable = define(Definition{
-		Code: "DatastoreUnreachable", Severity: Error, SiteWide: true,
+		Code: "DatastoreUnreachable", Type: TypeDatastoreUnavailable, Severity: Error, SiteWide: true,
 		Message: "The Kubernetes datastore exists only on unreachable masters.",
 		Remedy: "Only if you have confirmed that they are permanently lost, restore a backup: " +
 			"run `muster cluster snapshot list` and " +
@@ -34,16 +34,16 @@ var (
 		Causes: []Code{QuorumLostInOverlap},
 	})
 	CoordinatorElection = define(Definition{
-		Code: "CoordinatorElection", Severity: Pending, SiteWide: true,
+		Code: "CoordinatorElection", Type: TypeLedgerUnavailable, Severity: Pending, SiteWide: true,
 		Message: "The masters are electing a coordinator.",
 	})
 	LedgerSuperseded = define(Definition{
-		Code: "LedgerSuperseded", Severity: Pending,
+		Code: "LedgerSuperseded", Type: TypeRecovering, Severity: Pending,
 		Message: "A recovery replaced this node's ledger (generation {current}) with generation {new}. The node will " +
 			"switch to the new ledger as soon as it reaches a master that has it.",
 	})
 	LedgerBehind = define(Definition{
-		Code: "LedgerBehind", Severity: Warning,
+		Code: "LedgerBehind", Type: TypeLedgerUnavailable, Severity: Warning,
 		Message: "This node's ledger is at index {index}, behind the workers at {available}. It accepts entries only " +
 			"from masters, and none is reachable.",
 	})
@@ -55,27 +55,27 @@ var ledgerOutage = []Code{QuorumLost, LedgerUnreachable}
 // Conditions of the ledger's voters.
 var (
 	VoterNotResponding = define(Definition{
-		Code: "VoterNotResponding", Severity: Pending,
+		Code: "VoterNotResponding", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The master will become a ledger voter once its Raft server responds.",
 	})
 	VoterCatchingUp = define(Definition{
-		Code: "VoterCatchingUp", Severity: Pending,
+		Code: "VoterCatchingUp", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The master will become a voter once it has caught up with the ledger.",
 	})
 	VoterStillRequired = define(Definition{
-		Code: "VoterStillRequired", Severity: Pending,
+		Code: "VoterStillRequired", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node is no longer a master, but its vote is still required for a quorum.",
 	})
 	VoterAwaitsWitness = define(Definition{
-		Code: "VoterAwaitsWitness", Severity: Pending,
+		Code: "VoterAwaitsWitness", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The master will become a ledger voter once the witness responds.",
 	})
 	VoterRemovalAwaitsWitness = define(Definition{
-		Code: "VoterRemovalAwaitsWitness", Severity: Pending,
+		Code: "VoterRemovalAwaitsWitness", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node is no longer a master, but remains a ledger voter until the witness responds.",
 	})
 	VoterAwaitsTiebreaker = define(Definition{
-		Code: "VoterAwaitsTiebreaker", Severity: Pending,
+		Code: "VoterAwaitsTiebreaker", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The master will become a ledger voter once there is a tiebreaker.",
 	})
 )

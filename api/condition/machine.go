@@ -3,42 +3,42 @@ package condition
 // Conditions of the machine's hardware.
 var (
 	DiskTooSlow = define(Definition{
-		Code: "DiskTooSlow", Severity: Warning,
+		Code: "DiskTooSlow", Type: TypeHardwareFault, Severity: Warning,
 		Message: "The disk is too slow for a master: a small write takes {latency}, and etcd needs 10ms. " +
 			"That causes leader elections and K3s restarts.",
 		Remedy: "Use an SSD, or move the master role to another machine.",
 	})
 	MemoryLow = define(Definition{
-		Code: "MemoryLow", Severity: Warning,
+		Code: "MemoryLow", Type: TypeResourcePressure, Severity: Warning,
 		Message: "Memory is low: {free_mib} of {total_mib} MiB are available. Processes may hang or be killed.",
 		Remedy:  "Run fewer pods on this node.",
 	})
 	MasterMemoryLow = define(Definition{
-		Code: "MasterMemoryLow", Severity: Warning,
+		Code: "MasterMemoryLow", Type: TypeResourcePressure, Severity: Warning,
 		Message: "Memory is low for a master: {free_mib} of {total_mib} MiB are available. Processes may hang or be killed.",
 		Remedy:  "Move the master role to a machine with at least 2 GiB.",
 	})
 	Undervoltage = define(Definition{
-		Code: "Undervoltage", Severity: Warning,
+		Code: "Undervoltage", Type: TypeHardwareFault, Severity: Warning,
 		Message: "The power supply is too weak: the voltage dropped {count} times, most recently {ago} ago. " +
 			"That can disconnect disks and hang the machine.",
 		Remedy: "Use the board manufacturer's power supply, and a powered hub for disks.",
 	})
 	TimeSyncPending = define(Definition{
-		Code: "TimeSyncPending", Severity: Pending,
+		Code: "TimeSyncPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "K3s will create the cluster when the clock is synchronised, or after {timeout}.",
 	})
 	FilesystemFailed = define(Definition{
-		Code: "FilesystemFailed", Severity: Error,
+		Code: "FilesystemFailed", Type: TypeHardwareFault, Severity: Error,
 		Message: "The file system of {path} had an error and cannot be written. The machine will reboot to check it.",
 	})
 	FilesystemFailedAgain = define(Definition{
-		Code: "FilesystemFailedAgain", Severity: Error,
+		Code: "FilesystemFailedAgain", Type: TypeHardwareFault, Severity: Error,
 		Message: "The file system of {path} had an error and cannot be written. A reboot {ago} ago did not fix it.",
 		Remedy:  "Check `dmesg`. Replace the disk, or try `systemctl reboot` again.",
 	})
 	DiskFailed = define(Definition{
-		Code: "DiskFailed", Severity: Error,
+		Code: "DiskFailed", Type: TypeHardwareFault, Severity: Error,
 		Message: "Neither {path} nor /oem can be written after a disk error. The machine will reboot one day after " +
 			"its last boot.",
 		Remedy: "Check `dmesg`. Run `systemctl reboot` to reboot sooner.",
@@ -48,25 +48,25 @@ var (
 // Conditions of disk encryption.
 var (
 	RecoveryKeyNotStored = define(Definition{
-		Code: "RecoveryKeyNotStored", Severity: Warning,
+		Code: "RecoveryKeyNotStored", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The site does not have this disk's recovery key. " +
 			"The file is too large, or differs from the one that the node registered.",
 		Remedy: "Keep a copy of {path} elsewhere.",
 	})
 	UnlockPeersUnreachable = define(Definition{
-		Code: "UnlockPeersUnreachable", Severity: Warning,
+		Code: "UnlockPeersUnreachable", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "No unlock peer responds on the local link, so the disk will stay locked at the next boot.",
 		Remedy: "Connect the machines without VLAN tags and allow UDP port 4850, " +
 			"or keep the recovery key at hand (docs/guides/encryption.md).",
 	})
 	UnlockWitnessUnreachable = define(Definition{
-		Code: "UnlockWitnessUnreachable", Severity: Warning,
+		Code: "UnlockWitnessUnreachable", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The witness does not respond on the local link. If the other master is lost, the disk will stay " +
 			"locked at the next boot.",
 		Remedy: "Start the witness on this link, and allow UDP port 4850.",
 	})
 	WitnessKeyRevocationPending = define(Definition{
-		Code: "WitnessKeyRevocationPending", Severity: Warning,
+		Code: "WitnessKeyRevocationPending", Type: TypeDiskUnlockAtRisk, Severity: Warning,
 		Message: "The witness can still unlock the disk of {@nodes}, which left the site. The witness is " +
 			"unreachable, so the key cannot be revoked: {error}.",
 		Remedy: "Start the witness, or delete its directory.",

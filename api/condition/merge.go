@@ -3,80 +3,80 @@ package condition
 // Conditions of two sites with the same token.
 var (
 	SiteConflict = define(Definition{
-		Code: "SiteConflict", Severity: Error,
+		Code: "SiteConflict", Type: TypeSiteConflict, Severity: Error,
 		Message: "Site {other} ({@nodes}) has the same token as this node's site {site}. New nodes join neither.",
 		Remedy: "A new site that is not in use merges automatically within a minute. Otherwise run `muster site " +
 			"merge --into SITE` on a master of the site that you want to discard.",
 	})
 	SiteConflictAfterRecovery = define(Definition{
-		Code: "SiteConflictAfterRecovery", Severity: Error,
+		Code: "SiteConflictAfterRecovery", Type: TypeSiteConflict, Severity: Error,
 		Message: "The site was recovered twice. This node has ledger generation {generation}, but generation " +
 			"{other} also exists ({@nodes}).",
 		Remedy: "Reset the nodes of the generation that you want to discard.",
 	})
 	SiteConflictBlocksJoin = define(Definition{
-		Code: "SiteConflictBlocksJoin", Severity: Error,
+		Code: "SiteConflictBlocksJoin", Type: TypeSiteConflict, Severity: Error,
 		Message: "The node cannot choose a site to join, because {count} sites have its token: {sites}.",
 		Remedy:  "Merge or reset all but one.",
 	})
 	MergePending = define(Definition{
-		Code: "MergePending", Severity: Pending,
+		Code: "MergePending", Type: TypeSiteMerging, Severity: Pending,
 		Message: "This site is not in use yet, so it is about to merge into site {site}, which has the same token.",
 	})
 	MergeAwaitsReplacement = define(Definition{
-		Code: "MergeAwaitsReplacement", Severity: Pending,
+		Code: "MergeAwaitsReplacement", Type: TypeSiteMerging, Severity: Pending,
 		Message: "The merge is waiting for a node replacement or removal to finish.",
 	})
 	MergeAwaitsReboot = define(Definition{
-		Code: "MergeAwaitsReboot", Severity: Pending,
+		Code: "MergeAwaitsReboot", Type: TypeSiteMerging, Severity: Pending,
 		Message: "The merge is waiting for a node to finish rebooting.",
 	})
 	MergeAwaitsApplication = define(Definition{
-		Code: "MergeAwaitsApplication", Severity: Pending,
+		Code: "MergeAwaitsApplication", Type: TypeSiteMerging, Severity: Pending,
 		Message: "The merge is waiting for the application's health check, to see whether it creates volumes.",
 	})
 	MergeAwaitsAPIServer = define(Definition{
-		Code: "MergeAwaitsAPIServer", Severity: Pending,
+		Code: "MergeAwaitsAPIServer", Type: TypeSiteMerging, Severity: Pending,
 		Message: "The merge is waiting for this node's API server, to check that the cluster is not in use.",
 	})
 	MergeUsageCheckFailed = define(Definition{
-		Code: "MergeUsageCheckFailed", Severity: Pending,
+		Code: "MergeUsageCheckFailed", Type: TypeSiteMerging, Severity: Pending,
 		Message: "The merge is delayed, because the check for user-created Kubernetes resources failed: {error}.",
 	})
 	MergeAwaitsConsent = define(Definition{
-		Code: "MergeAwaitsConsent", Severity: Pending,
+		Code: "MergeAwaitsConsent", Type: TypeSiteMerging, Severity: Pending,
 		Message: "The merge is waiting for the other site to accept it: {error}.",
 	})
 	MergeFreezesAPI = define(Definition{
-		Code: "MergeFreezesAPI", Severity: Pending,
+		Code: "MergeFreezesAPI", Type: TypeSiteMerging, Severity: Pending,
 		Message: "The Kubernetes API rejects changes by users while the merge is prepared.",
 	})
 	MergeLacksSigners = define(Definition{
-		Code: "MergeLacksSigners", Severity: Warning,
+		Code: "MergeLacksSigners", Type: TypeSiteMerging, Severity: Warning,
 		Message: "More than half of the masters must sign the merge, and {online} of {total} are online.",
 		Remedy:  "Power {@master} on, or run `muster node remove {@master}`.",
 	})
 	MergeAwaitsSignatures = define(Definition{
-		Code: "MergeAwaitsSignatures", Severity: Pending,
+		Code: "MergeAwaitsSignatures", Type: TypeSiteMerging, Severity: Pending,
 		Message: "This site has been merged. Waiting for a majority of its masters to sign the merge record.",
 	})
 	MergeUnverified = define(Definition{
-		Code: "MergeUnverified", Severity: Error,
+		Code: "MergeUnverified", Type: TypeMembershipLost, Severity: Error,
 		Message: "Site {site} reports that this site was merged into it. This node cannot verify that, because too " +
 			"few masters that it knows have signed the merge record.",
 		Remedy: "Run `muster reset` to rejoin as a new node.",
 	})
 	MergeTargetUnreachable = define(Definition{
-		Code: "MergeTargetUnreachable", Severity: Pending,
+		Code: "MergeTargetUnreachable", Type: TypeSiteMerging, Severity: Pending,
 		Message: "This site has been merged. The node will join site {site} as soon as it discovers one of its nodes.",
 		Remedy:  "To start over as a new node instead, run `muster reset`.",
 	})
 	MergeAwaitsHealthCheck = define(Definition{
-		Code: "MergeAwaitsHealthCheck", Severity: Pending,
+		Code: "MergeAwaitsHealthCheck", Type: TypeSiteMerging, Severity: Pending,
 		Message: "The node will join site {site} once its image has passed the health check.",
 	})
 	MergeEnrolmentRefused = define(Definition{
-		Code: "MergeEnrolmentRefused", Severity: Pending,
+		Code: "MergeEnrolmentRefused", Type: TypeSiteMerging, Severity: Pending,
 		Message: "This site has been merged, but site {site} has not admitted the node yet: {error}.",
 	})
 )

@@ -3,67 +3,67 @@ package condition
 // Conditions of the machine's own networks.
 var (
 	LANNotFound = define(Definition{
-		Code: "LANNotFound", Severity: Error,
+		Code: "LANNotFound", Type: TypeNetworkDegraded, Severity: Error,
 		Message: "p2p.lan is {lan}, but this machine has no address there, so no other node can reach it. " +
 			"Its addresses are: {addresses}.",
 		Remedy: "Correct p2p.lan, or connect that network.",
 	})
 	KubernetesRangeConflict = define(Definition{
-		Code: "KubernetesRangeConflict", Severity: Warning,
+		Code: "KubernetesRangeConflict", Type: TypeAddressConflict, Severity: Warning,
 		Message: "The K3s network {range} ({flag}) contains {address}, which this node uses or must reach.",
 		Remedy:  "Change the conflicting address. {flag} in k3s.args cannot be changed after the site is bootstrapped.",
 	})
 	KubernetesRangeBlocksK3s = define(Definition{
-		Code: "KubernetesRangeBlocksK3s", Severity: Error,
+		Code: "KubernetesRangeBlocksK3s", Type: TypeAddressConflict, Severity: Error,
 		Message: "K3s is not started, because its range {range} would make the address {address} unreachable.",
 	})
 	RelayUnreachable = define(Definition{
-		Code: "RelayUnreachable", Severity: Warning,
+		Code: "RelayUnreachable", Type: TypeRemoteAccessDegraded, Severity: Warning,
 		Message: "Users cannot reach the node through the relay {relay}: {error}.",
 		Remedy: "Check that the relay is running and that p2p.relays has the line that it prints. If the network " +
 			"requires a proxy, set HTTPS_PROXY for muster.service.",
 	})
 	RescueFileStale = define(Definition{
-		Code: "RescueFileStale", Severity: Warning,
+		Code: "RescueFileStale", Type: TypeRemoteAccessDegraded, Severity: Warning,
 		Message: "The rescue file cannot be updated: {error}. In rescue mode, the machine may be unreachable or accept " +
 			"former users.",
 		Remedy: "Check that /oem is writable and has free space.",
 	})
 	LinkLocalOnly = define(Definition{
-		Code: "LinkLocalOnly", Severity: Warning,
+		Code: "LinkLocalOnly", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "This machine has only link-local addresses (on {interfaces}), which Muster does not use, so it " +
 			"cannot reach other nodes.",
 		Remedy: "Provide DHCP, or router advertisements with a global or unique local IPv6 prefix, or set a static address.",
 	})
 	PodEgressUnavailable = define(Definition{
-		Code: "PodEgressUnavailable", Severity: Warning,
+		Code: "PodEgressUnavailable", Type: TypePodNetworkUnavailable, Severity: Warning,
 		Message: "This machine has only IPv6 addresses, and pods have only IPv4 addresses ({range}). Its pods cannot " +
 			"reach the LAN, the Internet or upstream DNS servers.",
 		Remedy: "Give the LAN IPv4, or run such pods with hostNetwork: true and dnsPolicy: Default.",
 	})
 	DHCPPending = define(Definition{
-		Code: "DHCPPending", Severity: Pending,
+		Code: "DHCPPending", Type: TypeNetworkDegraded, Severity: Pending,
 		Message: "{interface} has no address. In {remaining} this node will fall back to its previous address " +
 			"{address}.",
 	})
 	DHCPFallbackActive = define(Definition{
-		Code: "DHCPFallbackActive", Severity: Warning,
+		Code: "DHCPFallbackActive", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "{interface} did not get a DHCP lease. This node is using its previous address {address}.",
 	})
 	DHCPFallbackFailed = define(Definition{
-		Code: "DHCPFallbackFailed", Severity: Error,
+		Code: "DHCPFallbackFailed", Type: TypeNetworkDegraded, Severity: Error,
 		Message: "{interface} did not get a DHCP lease, and another machine now uses its previous address " +
 			"{address}.",
 		Remedy: "Check the DHCP server.",
 	})
 	DuplicateAddress = define(Definition{
-		Code: "DuplicateAddress", Severity: Warning,
+		Code: "DuplicateAddress", Type: TypeAddressConflict, Severity: Warning,
 		Message: "Another machine on {interface} ({mac}) also uses the address {address}, so each receives packets " +
 			"that are meant for the other.",
 		Remedy: "Give one of them another address.",
 	})
 	DNSResolutionLost = define(Definition{
-		Code: "DNSResolutionLost", Severity: Warning,
+		Code: "DNSResolutionLost", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "DNS names no longer resolve on this machine, but they do on {@peer}.",
 		Remedy:  "Check /etc/resolv.conf and the DNS servers in it.",
 	})
@@ -72,28 +72,28 @@ var (
 // Conditions of the mesh and the VIP.
 var (
 	PathMTUTooLow = define(Definition{
-		Code: "PathMTUTooLow", Severity: Warning,
+		Code: "PathMTUTooLow", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "The path to {@peers} drops packets of {mtu} bytes. The mesh uses smaller packets, which reduces " +
 			"throughput.",
 		Remedy: "Set an MTU of at least {mtu} on every NIC, VLAN, VPN and uplink along the path.",
 	})
 	PathPacketLoss = define(Definition{
-		Code: "PathPacketLoss", Severity: Warning,
+		Code: "PathPacketLoss", Type: TypeNetworkDegraded, Severity: Warning,
 		Message: "The path to {@peers} loses some large packets, which slows down every transfer.",
 		Remedy:  "Replace the cable, switch port or NIC of the machine for which all other nodes report this.",
 	})
 	WireGuardKeyConflict = define(Definition{
-		Code: "WireGuardKeyConflict", Severity: Warning,
+		Code: "WireGuardKeyConflict", Type: TypeIdentityConflict, Severity: Warning,
 		Message: "{@claimant} claims the WireGuard key of {@owner}, and is excluded from the mesh.",
 		Remedy:  "Wipe the state directory of {@claimant}.",
 	})
 	NodeRevoked = define(Definition{
-		Code: "NodeRevoked", Severity: Error,
+		Code: "NodeRevoked", Type: TypeMembershipLost, Severity: Error,
 		Message: "This node was revoked (reason: {reason}). No other node accepts its connections.",
 		Remedy:  "To reuse the machine, wipe its state directory and give it the site's new token.",
 	})
 	VIPUnconfirmed = define(Definition{
-		Code: "VIPUnconfirmed", Severity: Error,
+		Code: "VIPUnconfirmed", Type: TypeVIPUnavailable, Severity: Error,
 		Message: "This node cannot renew its lease on the VIP {address}, which needs a quorum of masters: {error}.",
 		Causes:  ledgerOutage,
 	})
@@ -102,15 +102,15 @@ var (
 // Conditions of tokens and notifications.
 var (
 	TokenFileUnreadable = define(Definition{
-		Code: "TokenFileUnreadable", Severity: Warning,
+		Code: "TokenFileUnreadable", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "{path} cannot be read, so the token in the configuration applies: {error}.",
 	})
 	TokenFileForeign = define(Definition{
-		Code: "TokenFileForeign", Severity: Warning,
+		Code: "TokenFileForeign", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "{path} holds the token of another site, so the token in the configuration applies.",
 	})
 	WebhookFailing = define(Definition{
-		Code: "WebhookFailing", Severity: Warning,
+		Code: "WebhookFailing", Type: TypeNotificationsFailing, Severity: Warning,
 		Message: "Notifications cannot be delivered to the webhook (notify.webhook): {error}.",
 	})
 )

@@ -3,68 +3,68 @@ package condition
 // Conditions of the agent itself.
 var (
 	ControllerFailed = define(Definition{
-		Code: "ControllerFailed", Severity: Error,
+		Code: "ControllerFailed", Type: TypeAgentDegraded, Severity: Error,
 		Message: "The {controller} controller failed and will retry: {error}.",
 	})
 	ControllerLacksQuorum = define(Definition{
-		Code: "ControllerLacksQuorum", Severity: Error, Causes: ledgerOutage,
+		Code: "ControllerLacksQuorum", Type: TypeLedgerUnavailable, Severity: Error, Causes: ledgerOutage,
 		Message: "The {controller} controller cannot write to the ledger and will retry: {error}.",
 	})
 	ControllerLacksSpace = define(Definition{
-		Code: "ControllerLacksSpace", Severity: Error, Causes: []Code{DiskFull},
+		Code: "ControllerLacksSpace", Type: TypeResourcePressure, Severity: Error, Causes: []Code{DiskFull},
 		Message: "The {controller} controller ran out of space and will retry: {error}.",
 	})
 	LedgerRecordUnreadable = define(Definition{
-		Code: "LedgerRecordUnreadable", Severity: Error,
+		Code: "LedgerRecordUnreadable", Type: TypeDataCorrupt, Severity: Error,
 		Message: "A ledger record cannot be decoded, so most controllers are paused: {error}.",
 	})
 	DiskFull = define(Definition{
-		Code: "DiskFull", Severity: Error,
+		Code: "DiskFull", Type: TypeResourcePressure, Severity: Error,
 		Message: "The disk is full: {error}.",
 		Remedy:  "Free some disk space.",
 	})
 	StateWriteFailed = define(Definition{
-		Code: "StateWriteFailed", Severity: Error,
+		Code: "StateWriteFailed", Type: TypeAgentDegraded, Severity: Error,
 		Message: "The state directory cannot be written: {error}.",
 		Causes:  []Code{FilesystemFailed, FilesystemFailedAgain, DiskFailed},
 	})
 	LedgerCorrupt = define(Definition{
-		Code: "LedgerCorrupt", Severity: Error,
+		Code: "LedgerCorrupt", Type: TypeDataCorrupt, Severity: Error,
 		Message: "{file} is corrupt: {reason}. The node does not take part in its site, because its votes may be " +
 			"lost. Running workloads are not affected.",
 		Remedy: "If the disk is healthy, stop the agent and wipe {directory}, so that the machine joins as a new node. " +
 			"If it was a master, run `muster node replace NAME` on another master.",
 	})
 	FoundingRecordCorrupt = define(Definition{
-		Code: "FoundingRecordCorrupt", Severity: Warning,
+		Code: "FoundingRecordCorrupt", Type: TypeDataCorrupt, Severity: Warning,
 		Message: "{file} is corrupt: {reason}. An initial node that was offline cannot learn the result of the site " +
 			"bootstrap from this node.",
 	})
 	IdentityConflict = define(Definition{
-		Code: "IdentityConflict", Severity: Error, NodeLocal: true,
+		Code: "IdentityConflict", Type: TypeIdentityConflict, Severity: Error, NodeLocal: true,
 		Message: "Another running machine has this node's key.",
 		Remedy:  "Shut down one of the two machines, or wipe its state directory.",
 	})
 	IdentityConflictSource = define(Definition{
-		Code: "IdentityConflictSource", Severity: Warning,
+		Code: "IdentityConflictSource", Type: TypeIdentityConflict, Severity: Warning,
 		Message: "The duplicate identity key was detected on an incoming connection: {error}.",
 	})
 	CloudConfigStageFailed = define(Definition{
-		Code: "CloudConfigStageFailed", Severity: Warning,
+		Code: "CloudConfigStageFailed", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "The cloud-config stage {stage} failed, and the node continues without it: {error}.",
 	})
 	HostnameIgnored = define(Definition{
-		Code: "HostnameIgnored", Severity: Warning,
+		Code: "HostnameIgnored", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The hostname {hostname} has no effect. The node keeps the name {name} in the site, in Kubernetes " +
 			"and in DNS.",
 		Remedy: "To join under the new name, run `muster reset`, which deletes the node's data.",
 	})
 	ConfigWarning = define(Definition{
-		Code: "ConfigWarning", Severity: Warning,
+		Code: "ConfigWarning", Type: TypeConfigInvalid, Severity: Warning,
 		Message: "Configuration: {warning}",
 	})
 	PolicyDrift = define(Definition{
-		Code: "PolicyDrift", Severity: Warning,
+		Code: "PolicyDrift", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The node's configuration differs from the site's policy, which takes precedence: {difference}.",
 		Remedy:  "See `muster policy show`.",
 	})
@@ -72,44 +72,52 @@ var (
 
 // Conditions that describe a phase, for when no more specific condition explains why the node is not running.
 var (
-	PhaseStarting   = definePhase("PhaseStarting", "The agent is loading its identity and its state.")
-	PhaseSearching  = definePhase("PhaseSearching", "Searching for nodes with the same token and network_id.")
-	PhaseFounding   = definePhase("PhaseFounding", "Bootstrapping a site with other nodes.")
-	PhaseEnrolling  = definePhase("PhaseEnrolling", "Asking a site for admission.")
-	PhaseJoining    = definePhase("PhaseJoining", "Waiting for the coordinator to assign a role and an address.")
-	PhaseConnecting = definePhase("PhaseConnecting", "Connecting to the mesh.")
-	PhaseInstalling = definePhase("PhaseInstalling", "Kubernetes is starting.")
-	PhaseUnready    = definePhase("PhaseUnready", "Waiting for Kubernetes to become Ready again.")
-	PhaseBlocked    = define(Definition{
-		Code: "PhaseBlocked", Severity: Error,
+	PhaseStarting = definePhase("PhaseStarting", TypeNodeStarting,
+		"The agent is loading its identity and its state.")
+	PhaseSearching = definePhase("PhaseSearching", TypeSiteForming,
+		"Searching for nodes with the same token and network_id.")
+	PhaseFounding = definePhase("PhaseFounding", TypeSiteForming,
+		"Bootstrapping a site with other nodes.")
+	PhaseEnrolling = definePhase("PhaseEnrolling", TypeJoinPending,
+		"Asking a site for admission.")
+	PhaseJoining = definePhase("PhaseJoining", TypeNodeStarting,
+		"Waiting for the coordinator to assign a role and an address.")
+	PhaseConnecting = definePhase("PhaseConnecting", TypeNodeStarting,
+		"Connecting to the mesh.")
+	PhaseInstalling = definePhase("PhaseInstalling", TypeNodeStarting,
+		"Kubernetes is starting.")
+	PhaseUnready = definePhase("PhaseUnready", TypeKubernetesNotReady,
+		"Waiting for Kubernetes to become Ready again.")
+	PhaseBlocked = define(Definition{
+		Code: "PhaseBlocked", Type: TypeAgentDegraded, Severity: Error,
 		Message: "The node cannot continue without intervention.",
 	})
 )
 
-func definePhase(code Code, message string) Code {
-	return define(Definition{Code: code, Severity: Pending, Message: message})
+func definePhase(code Code, t Type, message string) Code {
+	return define(Definition{Code: code, Type: t, Severity: Pending, Message: message})
 }
 
 // Conditions of other nodes.
 var (
 	NodeUnreachable = define(Definition{
-		Code: "NodeUnreachable", Severity: Warning,
+		Code: "NodeUnreachable", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "The node has been unreachable for {duration}.",
 		Remedy:  "Check its power and its network.",
 	})
 	NodeNotSeen = define(Definition{
-		Code: "NodeNotSeen", Severity: Warning,
+		Code: "NodeNotSeen", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "The node has been unreachable since this agent started.",
 		Remedy:  "Check its power and its network.",
 	})
 	FounderUnreachable = define(Definition{
-		Code: "FounderUnreachable", Severity: Warning,
+		Code: "FounderUnreachable", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "This initial master has not started in its role yet, and has been unreachable for {duration}.",
 		Remedy:  "Check its power and its network.",
 	})
 	// PeerK3sFailing quotes the peer's condition, so that a peer cannot make this node unhealthy or hide its conditions.
 	PeerK3sFailing = define(Definition{
-		Code: "PeerK3sFailing", Severity: Warning,
+		Code: "PeerK3sFailing", Type: TypeKubernetesNotReady, Severity: Warning,
 		Message: "K3s keeps failing. The node reports: {report}",
 	})
 )

@@ -3,37 +3,37 @@ package condition
 // Conditions of a master that is unreachable.
 var (
 	OnlyMasterLost = define(Definition{
-		Code: "OnlyMasterLost", Severity: Error,
+		Code: "OnlyMasterLost", Type: TypeQuorumLost, Severity: Error,
 		Message: "The only master is lost, and is not replaced automatically.",
 		Remedy:  "Power it on. If it is permanently lost, restore a backup with `muster cluster restore`.",
 	})
 	RebootedMasterMissing = define(Definition{
-		Code: "RebootedMasterMissing", Severity: Pending,
+		Code: "RebootedMasterMissing", Type: TypeControlPlaneDegraded, Severity: Pending,
 		Message: "The master has rebooted and is not back yet.",
 		Remedy:  "If it is permanently lost, run `muster node replace {@node}`.",
 	})
 	ReplacementScheduled = define(Definition{
-		Code: "ReplacementScheduled", Severity: Warning,
+		Code: "ReplacementScheduled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master has been unreachable for {duration}. After {timeout} another node is promoted to " +
 			"replace it.",
 		Remedy: "Check its power and its network.",
 	})
 	ReplacementManual = define(Definition{
-		Code: "ReplacementManual", Severity: Warning,
+		Code: "ReplacementManual", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master is unreachable. {@successor} would replace it after {timeout}, but p2p.dynamic_roles is " +
 			"false.",
 		Remedy: "Run `muster node replace {@node}`.",
 	})
 	ReplacementDisabled = define(Definition{
-		Code: "ReplacementDisabled", Severity: Warning,
+		Code: "ReplacementDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The master is unreachable. It would be replaced after {timeout}, but p2p.dynamic_roles is false.",
 	})
 	ReplacementBlocked = define(Definition{
-		Code: "ReplacementBlocked", Severity: Warning,
+		Code: "ReplacementBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The master is unreachable and cannot be replaced now.",
 	})
 	EtcdPairBroken = define(Definition{
-		Code: "EtcdPairBroken", Severity: Error,
+		Code: "EtcdPairBroken", Type: TypeDatastoreUnavailable, Severity: Error,
 		Message: "The master is unreachable. It and {@other} were the only etcd members, so etcd accepts no writes.",
 		Remedy:  "Power it on, or run `muster node remove {@node}` to continue with the other master alone.",
 	})
@@ -42,40 +42,40 @@ var (
 // Conditions of a replacement or removal that is requested or in progress.
 var (
 	RequestBlocked = define(Definition{
-		Code: "RequestBlocked", Severity: Warning,
+		Code: "RequestBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The {request} request for the node is blocked.",
 	})
 	DemotionBlocked = define(Definition{
-		Code: "DemotionBlocked", Severity: Warning,
+		Code: "DemotionBlocked", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The master should become a worker, because the site's master count is {total}, but the demotion is " +
 			"blocked.",
 	})
 	RejoinBlocked = define(Definition{
-		Code: "RejoinBlocked", Severity: Error,
+		Code: "RejoinBlocked", Type: TypeDataCorrupt, Severity: Error,
 		Message: "The master's datastore is corrupt. It will rejoin once the other masters can run the cluster " +
 			"without it.",
 	})
 	RemovalAwaitsStop = define(Definition{
-		Code: "RemovalAwaitsStop", Severity: Pending,
+		Code: "RemovalAwaitsStop", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node is leaving its role ({reason}). Kubernetes must stop on it first.",
 	})
 	RemovalInProgress = define(Definition{
-		Code: "RemovalInProgress", Severity: Pending,
+		Code: "RemovalInProgress", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node is leaving its role ({reason}). A master is removing it from the cluster.",
 	})
 	SurvivorUnreachable = define(Definition{
-		Code: "SurvivorUnreachable", Severity: Error,
+		Code: "SurvivorUnreachable", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "The node is leaving its role ({reason}), but {@survivor} has the only copy of etcd's data and is " +
 			"unreachable.",
 		Remedy: "Power {@survivor} on.",
 	})
 	SuccessorJoining = define(Definition{
-		Code: "SuccessorJoining", Severity: Pending,
+		Code: "SuccessorJoining", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node is replacing {@old}, and is not a Ready master yet.",
 		Remedy:  "To promote another node instead, run `muster node replace {@node}`.",
 	})
 	SuccessorBlocked = define(Definition{
-		Code: "SuccessorBlocked", Severity: Error,
+		Code: "SuccessorBlocked", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "{@successor} cannot join etcd while this master is unreachable.",
 		Remedy:  "Power it on, or run `muster node remove {@node}`.",
 	})
@@ -84,68 +84,68 @@ var (
 // Reasons why a node cannot be replaced or removed now. They accompany a condition above, or explain a refusal.
 var (
 	NotMaster = define(Definition{
-		Code: "NotMaster", Severity: Warning,
+		Code: "NotMaster", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "Only a master can be replaced, and the node's role is {role}.",
 	})
 	LastMaster = define(Definition{
-		Code: "LastMaster", Severity: Warning,
+		Code: "LastMaster", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The node is the only master, so the cluster would be lost with it.",
 	})
 	InitMasterBusy = define(Definition{
-		Code: "InitMasterBusy", Severity: Pending,
+		Code: "InitMasterBusy", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "The node is initialising the cluster.",
 	})
 	MasterRebooting = define(Definition{
-		Code: "MasterRebooting", Severity: Pending,
+		Code: "MasterRebooting", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "{@master} is rebooting.",
 		Remedy:  "Wait until it is back.",
 	})
 	NoSuccessor = define(Definition{
-		Code: "NoSuccessor", Severity: Warning,
+		Code: "NoSuccessor", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "No online worker can replace the master.",
 	})
 	TiebreakerRequired = define(Definition{
-		Code: "TiebreakerRequired", Severity: Pending,
+		Code: "TiebreakerRequired", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "The remaining masters need a tiebreaker first.",
 	})
 	EtcdQuorumRequired = define(Definition{
-		Code: "EtcdQuorumRequired", Severity: Error,
+		Code: "EtcdQuorumRequired", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "The etcd cluster has no quorum.",
 		Remedy: "Bring another master back. If none will return, run `muster ledger recover` on a master with " +
 			"intact data.",
 	})
 	EtcdMemberReachable = define(Definition{
-		Code: "EtcdMemberReachable", Severity: Pending,
+		Code: "EtcdMemberReachable", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "Not all other masters have reported the node's etcd member as unreachable yet.",
 	})
 	EtcdLossUnconfirmed = define(Definition{
-		Code: "EtcdLossUnconfirmed", Severity: Pending,
+		Code: "EtcdLossUnconfirmed", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "The etcd members on all other online masters have reported the node unreachable for {duration}. " +
 			"{timeout} is required.",
 	})
 	EtcdSurvivorPending = define(Definition{
-		Code: "EtcdSurvivorPending", Severity: Pending,
+		Code: "EtcdSurvivorPending", Type: TypeRoleChangeBlocked, Severity: Pending,
 		Message: "The node and {@other} were the only etcd members. The other master will continue alone once the " +
 			"node has been unreachable for {timeout}.",
 	})
 	LastEtcdCopy = define(Definition{
-		Code: "LastEtcdCopy", Severity: Error,
+		Code: "LastEtcdCopy", Type: TypeRoleChangeBlocked, Severity: Error,
 		Message: "No other master's etcd responds, so the node may have the only copy of the data.",
 		Remedy: "Power it on. If its disk is lost, run `muster ledger recover` on another master to see what can be " +
 			"recovered.",
 	})
 	RemovalRequiresQuorum = define(Definition{
-		Code: "RemovalRequiresQuorum", Severity: Warning,
+		Code: "RemovalRequiresQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "{online} of {total} masters are online, which is not a quorum.",
 		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
 	})
 	RemovalLosesQuorum = define(Definition{
-		Code: "RemovalLosesQuorum", Severity: Warning,
+		Code: "RemovalLosesQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "{online} of the {total} other masters are online, which is not a quorum.",
 		Remedy:  "If the others are permanently lost, run `muster ledger recover`.",
 	})
 	RemovalLosesEtcdQuorum = define(Definition{
-		Code: "RemovalLosesEtcdQuorum", Severity: Warning,
+		Code: "RemovalLosesEtcdQuorum", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "Without the node, {serving} of {total} etcd members respond, which is not a quorum.",
 	})
 )

@@ -16,9 +16,17 @@ type Report struct {
 	Severity Severity `json:"severity"`
 	Message  string   `json:"message"`
 	Remedy   string   `json:"remedy,omitempty"`
-	// URL is [Code.URL], for scripts. A client that displays a link computes it from the code instead, so that a node
+	// URL is [Type.URL], for scripts. A client that displays a link computes it from the type instead, so that a node
 	// cannot choose its target.
 	URL string `json:"url,omitempty"`
+}
+
+// Title returns "Type/Reason", or one name if they are the same.
+func (r Report) Title() string {
+	if string(r.Type) == string(r.Code) {
+		return string(r.Type)
+	}
+	return string(r.Type) + "/" + string(r.Code)
 }
 
 // Text returns the message and the remedy.
@@ -47,7 +55,8 @@ func (c Condition) Report(names Names) Report {
 	if c.IsZero() {
 		return Report{}
 	}
-	r := Report{Condition: c, Hostname: names.of(c.Node), Severity: c.severity(), URL: c.Code.URL()}
+	c.Type = c.resolveType()
+	r := Report{Condition: c, Hostname: names.of(c.Node), Severity: c.severity(), URL: c.Type.URL()}
 	d, known := definitions[c.Code]
 	if known {
 		r.Message, r.Remedy = c.expand(d.Message, names), c.expand(d.Remedy, names)
@@ -138,6 +147,11 @@ func (rs Reports) Find(code Code) (Report, bool) {
 func (rs Reports) Has(code Code) bool {
 	_, found := rs.Find(code)
 	return found
+}
+
+// HasType reports whether there is a report of this type.
+func (rs Reports) HasType(t Type) bool {
+	return slices.ContainsFunc(rs, func(r Report) bool { return r.Type == t })
 }
 
 // WithSeverity returns the reports that have one of these severities.

@@ -3,69 +3,69 @@ package condition
 // Conditions of the restart sequence, in its order.
 var (
 	RestartQueued = define(Definition{
-		Code: "RestartQueued", Severity: Pending,
+		Code: "RestartQueued", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for the coordinator to grant the node a restart lease ({kind}).",
 		Causes:  ledgerOutage,
 	})
 	RebootNeedsNoLease = define(Definition{
-		Code: "RebootNeedsNoLease", Severity: Pending,
+		Code: "RebootNeedsNoLease", Type: TypeRestartPending, Severity: Pending,
 		Message: "The node belongs to no site, so it needs no restart lease.",
 	})
 	RestartAwaitsQuorum = define(Definition{
-		Code: "RestartAwaitsQuorum", Severity: Pending, Causes: ledgerOutage,
+		Code: "RestartAwaitsQuorum", Type: TypeRestartPending, Severity: Pending, Causes: ledgerOutage,
 		Message: "The masters cannot grant a restart lease without quorum. K3s keeps running until they can.",
 	})
 	RestartAwaitsReplacement = define(Definition{
-		Code: "RestartAwaitsReplacement", Severity: Pending,
+		Code: "RestartAwaitsReplacement", Type: TypeRestartPending, Severity: Pending,
 		Message: "The restart is waiting until the replacement of a master is complete.",
 	})
 	RestartAwaitsPeers = define(Definition{
-		Code: "RestartAwaitsPeers", Severity: Pending,
+		Code: "RestartAwaitsPeers", Type: TypeRestartPending, Severity: Pending,
 		Message: "The reboot is waiting until the agent has discovered its peers.",
 	})
 	RestartAwaitsTiebreaker = define(Definition{
-		Code: "RestartAwaitsTiebreaker", Severity: Pending,
+		Code: "RestartAwaitsTiebreaker", Type: TypeRestartPending, Severity: Pending,
 		Message: "The reboot is waiting until the tiebreaker has moved to the other master.",
 	})
 	RestartAwaitsVIP = define(Definition{
-		Code: "RestartAwaitsVIP", Severity: Pending,
+		Code: "RestartAwaitsVIP", Type: TypeRestartPending, Severity: Pending,
 		Message: "The restart is waiting until the virtual IP has moved to another master.",
 	})
 	RestartHookFailed = define(Definition{
-		Code: "RestartHookFailed", Severity: Pending,
+		Code: "RestartHookFailed", Type: TypeRestartPending, Severity: Pending,
 		Message: "The reboot is waiting for the restart hook, which failed and is retried every minute: {error}.",
 	})
 	Draining = define(Definition{
-		Code: "Draining", Severity: Pending,
+		Code: "Draining", Type: TypeRestartPending, Severity: Pending,
 		Message: "The node is draining (timeout: {timeout}). Pods left: {count}, including {pods}.",
 	})
 	DrainFailed = define(Definition{
-		Code: "DrainFailed", Severity: Pending,
+		Code: "DrainFailed", Type: TypeRestartPending, Severity: Pending,
 		Message: "The node's pods could not be evicted: {error}.",
 	})
 	DrainAwaitsDNS = define(Definition{
-		Code: "DrainAwaitsDNS", Severity: Pending,
+		Code: "DrainAwaitsDNS", Type: TypeRestartPending, Severity: Pending,
 		Message: "The drain is waiting until cluster DNS is ready on another node.",
 	})
 	RestartAwaitsLeader = define(Definition{
-		Code: "RestartAwaitsLeader", Severity: Pending,
+		Code: "RestartAwaitsLeader", Type: TypeRestartPending, Severity: Pending,
 		Message: "The reboot is waiting until another master has become the coordinator: {error}.",
 	})
 	Rebooting = define(Definition{
-		Code: "Rebooting", Severity: Pending,
+		Code: "Rebooting", Type: TypeRestartPending, Severity: Pending,
 		Message: "The node is rebooting.",
 	})
 	AgentRestarting = define(Definition{
-		Code: "AgentRestarting", Severity: Pending,
+		Code: "AgentRestarting", Type: TypeRestartPending, Severity: Pending,
 		Message: "The agent is restarting to load a new configuration.",
 	})
 	RebootFailed = define(Definition{
-		Code: "RebootFailed", Severity: Warning,
+		Code: "RebootFailed", Type: TypeRestartPending, Severity: Warning,
 		Message: "The reboot failed and was abandoned: {error}.",
 		Remedy:  "Run `muster reboot` to request it again.",
 	})
 	RestartRecovering = define(Definition{
-		Code: "RestartRecovering", Severity: Pending,
+		Code: "RestartRecovering", Type: TypeRestartPending, Severity: Pending,
 		Message: "The node has restarted, and holds its restart lease until it is healthy.",
 	})
 )
@@ -73,53 +73,53 @@ var (
 // Reasons why a node does not get a restart lease of any kind.
 var (
 	WaitingForRestore = define(Definition{
-		Code: "WaitingForRestore", Severity: Pending,
+		Code: "WaitingForRestore", Type: TypeRestartPending, Severity: Pending,
 		Message: "No node restarts until the cluster is restored from a snapshot.",
 	})
 	WaitingForReplacement = define(Definition{
-		Code: "WaitingForReplacement", Severity: Pending,
+		Code: "WaitingForReplacement", Type: TypeRestartPending, Severity: Pending,
 		Message: "No node restarts until master {@node} is replaced ({reason}).",
 	})
 	WaitingForReplication = define(Definition{
-		Code: "WaitingForReplication", Severity: Pending,
+		Code: "WaitingForReplication", Type: TypeRestartPending, Severity: Pending,
 		Message: "Only {@node} has the latest Kubernetes writes. No node restarts until both masters have them.",
 	})
 	WaitingForReboot = define(Definition{
-		Code: "WaitingForReboot", Severity: Pending,
+		Code: "WaitingForReboot", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for the planned restart of {@node}.",
 	})
 	WaitingForConfigTrial = define(Definition{
-		Code: "WaitingForConfigTrial", Severity: Pending,
+		Code: "WaitingForConfigTrial", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for a new configuration to pass its health check on {@node}.",
 		Remedy:  "Run `muster config status` for its progress.",
 	})
 	WaitingForK3sRestart = define(Definition{
-		Code: "WaitingForK3sRestart", Severity: Pending,
+		Code: "WaitingForK3sRestart", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for K3s on {@node} to restart.",
 	})
 	WaitingForK3sRecovery = define(Definition{
-		Code: "WaitingForK3sRecovery", Severity: Pending,
+		Code: "WaitingForK3sRecovery", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for K3s on {@node} to become healthy after its restart.",
 		Remedy:  "Run `muster why` on {@node}.",
 	})
 	WaitingForUnhealthyNode = define(Definition{
-		Code: "WaitingForUnhealthyNode", Severity: Pending,
+		Code: "WaitingForUnhealthyNode", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for {@node} to become healthy after its restart.",
 		Remedy:  "Run `muster why` on {@node}. To continue without it, run `muster node remove {@node}`.",
 	})
 	WaitingForOfflineNode = define(Definition{
-		Code: "WaitingForOfflineNode", Severity: Pending,
+		Code: "WaitingForOfflineNode", Type: TypeRestartPending, Severity: Pending,
 		Message: "Waiting for {@node} to return from its restart.",
 		Remedy:  "If it is lost, run `muster node remove {@node}`.",
 	})
 	ImageFailedOnPeer = define(Definition{
-		Code: "ImageFailedOnPeer", Severity: Warning,
+		Code: "ImageFailedOnPeer", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} rebooted into the same image and rolled back.",
 		Remedy: "Run `muster state` on {@node} for the cause, or `muster reboot --force` to try the image on this " +
 			"node.",
 	})
 	ConfigFailedOnPeer = define(Definition{
-		Code: "ConfigFailedOnPeer", Severity: Warning,
+		Code: "ConfigFailedOnPeer", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} applied the same configuration and rolled back.",
 		Remedy:  "Run `muster config status` for the cause.",
 	})

@@ -3,43 +3,43 @@ package condition
 // Conditions of the site's policy, and of the assignment of addresses and names.
 var (
 	PolicyInvalid = define(Definition{
-		Code: "PolicyInvalid", Severity: Error,
+		Code: "PolicyInvalid", Type: TypeConfigInvalid, Severity: Error,
 		Message: "The site policy is invalid: {error}.",
 	})
 	FactsPending = define(Definition{
-		Code: "FactsPending", Severity: Pending,
+		Code: "FactsPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "The node has not published its status yet.",
 	})
 	MeshRangeOverlap = define(Definition{
-		Code: "MeshRangeOverlap", Severity: Warning,
+		Code: "MeshRangeOverlap", Type: TypeAddressConflict, Severity: Warning,
 		Message: "The node's network {network} overlaps the mesh range {range}. That is harmless as long as no host " +
 			"there has the mesh address of a node.",
 		Remedy: "Keep the mesh addresses that `muster nodes` lists, and the next ones, unused on that network.",
 	})
 	MeshAddressConflict = define(Definition{
-		Code: "MeshAddressConflict", Severity: Error, NodeLocal: true,
+		Code: "MeshAddressConflict", Type: TypeAddressConflict, Severity: Error, NodeLocal: true,
 		Message: "The node has or must reach the address {address} outside the mesh, but that is also the mesh " +
 			"address of {@owner}: the network overlaps the mesh range {range}.",
 		Remedy: "Give that host another address. Or remove {@owner} from the site and reset it, so that it joins " +
 			"with a new mesh address.",
 	})
 	AddressBlockedByOverlap = define(Definition{
-		Code: "AddressBlockedByOverlap", Severity: Error, NodeLocal: true,
+		Code: "AddressBlockedByOverlap", Type: TypeAddressConflict, Severity: Error, NodeLocal: true,
 		Message: "The node gets no address, because its network overlaps the mesh range {range}: it has or must " +
 			"reach {address}, which the mesh needs too.",
 		Remedy: "Give that host another address, or move the node to another network.",
 	})
 	AddressUnavailable = define(Definition{
-		Code: "AddressUnavailable", Severity: Error, NodeLocal: true,
+		Code: "AddressUnavailable", Type: TypeAddressConflict, Severity: Error, NodeLocal: true,
 		Message: "The node gets no address: {error}.",
 	})
 	AddressRequiresApproval = define(Definition{
-		Code: "AddressRequiresApproval", Severity: Error, NodeLocal: true,
+		Code: "AddressRequiresApproval", Type: TypeJoinPending, Severity: Error, NodeLocal: true,
 		Message: "The node gets no address, because the rest of {range} is reserved for approved nodes.",
 		Remedy:  "If you recognise the machine, run `muster node approve {id}` on a master.",
 	})
 	DecisionPending = define(Definition{
-		Code: "DecisionPending", Severity: Pending,
+		Code: "DecisionPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "The coordinator has not yet committed a decision about the node: {decisions}.",
 		Causes:  ledgerOutage,
 	})
@@ -48,69 +48,69 @@ var (
 // Conditions of the assignment of roles.
 var (
 	StaticRoleUnknown = define(Definition{
-		Code: "StaticRoleUnknown", Severity: Error, NodeLocal: true,
+		Code: "StaticRoleUnknown", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The static role \"{role}\" is unknown.",
 		Remedy:  "Use master or worker.",
 	})
 	StaticRoleRequired = define(Definition{
-		Code: "StaticRoleRequired", Severity: Error, NodeLocal: true,
+		Code: "StaticRoleRequired", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The node gets no role, because p2p.auto.enable is false and it has no static role.",
 	})
 	StaticWorkerIsFounder = define(Definition{
-		Code: "StaticWorkerIsFounder", Severity: Error, NodeLocal: true,
+		Code: "StaticWorkerIsFounder", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The node cannot have p2p.role set to worker, because it is one of the site's initial masters.",
 	})
 	StaticMasterStandby = define(Definition{
-		Code: "StaticMasterStandby", Severity: Warning,
+		Code: "StaticMasterStandby", Type: TypeConfigDrift, Severity: Warning,
 		Message: "The node has p2p.role set to master, but is a worker. It will be promoted first when the site " +
 			"needs another master.",
 	})
 	StaticMasterAwaitsInit = define(Definition{
-		Code: "StaticMasterAwaitsInit", Severity: Pending,
+		Code: "StaticMasterAwaitsInit", Type: TypeSiteForming, Severity: Pending,
 		Message: "The node has p2p.role set to master. It will become a master once the cluster is initialised.",
 	})
 	StaticMasterSurplus = define(Definition{
-		Code: "StaticMasterSurplus", Severity: Error, NodeLocal: true,
+		Code: "StaticMasterSurplus", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The node cannot have p2p.role set to master, because the site already has all its masters " +
 			"({total}): {@masters}.",
 	})
 	FoundingMasterSurplus = define(Definition{
-		Code: "FoundingMasterSurplus", Severity: Error, NodeLocal: true,
+		Code: "FoundingMasterSurplus", Type: TypeConfigInvalid, Severity: Error, NodeLocal: true,
 		Message: "The node is one of the initial masters, but the site already has all its masters ({total}).",
 	})
 	RoleChangeRequiresReset = define(Definition{
-		Code: "RoleChangeRequiresReset", Severity: Warning,
+		Code: "RoleChangeRequiresReset", Type: TypeRoleChangeBlocked, Severity: Warning,
 		Message: "The node has the role {role} and should have {wanted} ({reason}). A role cannot change while the " +
 			"node holds cluster data.",
 		Remedy: "Run `muster reset` on it.",
 	})
 	EtcdMigrationPending = define(Definition{
-		Code: "EtcdMigrationPending", Severity: Pending,
+		Code: "EtcdMigrationPending", Type: TypeRoleChanging, Severity: Pending,
 		Message: "Other masters can join once this master has migrated its datastore from SQLite to etcd. The " +
 			"migration restarts K3s, so it is waiting for the restart lease.",
 	})
 	MasterSlotUnfilled = define(Definition{
-		Code: "MasterSlotUnfilled", Severity: Warning,
+		Code: "MasterSlotUnfilled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The site needs another master, but a candidate is not eligible for promotion.",
 	})
 	PromotionRequiresApproval = define(Definition{
-		Code: "PromotionRequiresApproval", Severity: Warning,
+		Code: "PromotionRequiresApproval", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "Promotion of {@nodes} requires approval.",
 		Remedy:  "If you recognise the machine, run `muster node approve NODE` on a master.",
 	})
 	PromotionRequiresSettings = define(Definition{
-		Code: "PromotionRequiresSettings", Severity: Warning,
+		Code: "PromotionRequiresSettings", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "Promotion of {@nodes} requires the same K3s server settings and the same datastore as on the " +
 			"masters.",
 		Remedy: "See docs/guides/operations.md.",
 	})
 	PromotionRequiresUpgrade = define(Definition{
-		Code: "PromotionRequiresUpgrade", Severity: Warning,
+		Code: "PromotionRequiresUpgrade", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "Promotion of {@nodes} requires a newer version of Muster in both OS slots.",
 		Remedy:  "Upgrade to a newer image.",
 	})
 	PromotionDisabled = define(Definition{
-		Code: "PromotionDisabled", Severity: Warning,
+		Code: "PromotionDisabled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{@worker} could be promoted to fill a master vacancy, but p2p.dynamic_roles is false.",
 		Remedy:  "Run `muster reset` on that node to promote it.",
 	})
@@ -119,78 +119,78 @@ var (
 // Conditions of the initialisation of the cluster, and of its control plane.
 var (
 	InitMasterUnavailable = define(Definition{
-		Code: "InitMasterUnavailable", Severity: Error,
+		Code: "InitMasterUnavailable", Type: TypeSiteForming, Severity: Error,
 		Message: "No master can initialise the cluster now. The masters are {@masters}.",
 	})
 	InitMasterUnreachable = define(Definition{
-		Code: "InitMasterUnreachable", Severity: Pending,
+		Code: "InitMasterUnreachable", Type: TypeSiteForming, Severity: Pending,
 		Message: "The master that initialises the cluster has been unreachable for {duration}. Another master will " +
 			"take over after {timeout}.",
 	})
 	InitMasterLost = define(Definition{
-		Code: "InitMasterLost", Severity: Error,
+		Code: "InitMasterLost", Type: TypeSiteForming, Severity: Error,
 		Message: "The master that initialises the cluster is lost, and no other master is online to take over.",
 	})
 	ControlPlaneForming = define(Definition{
-		Code: "ControlPlaneForming", Severity: Pending,
+		Code: "ControlPlaneForming", Type: TypeSiteForming, Severity: Pending,
 		Message: "The control plane is forming: {ready} of {total} masters are Ready.",
 	})
 	ControlPlaneDegraded = define(Definition{
-		Code: "ControlPlaneDegraded", Severity: Warning,
+		Code: "ControlPlaneDegraded", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The control plane is degraded: {ready} of {total} masters are Ready.",
 		Causes:  []Code{QuorumLost},
 	})
 	MasterSlotsOpen = define(Definition{
-		Code: "MasterSlotsOpen", Severity: Warning,
+		Code: "MasterSlotsOpen", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{open} of {total} master roles are unassigned.",
 	})
 	MasterSlotsRequireNodes = define(Definition{
-		Code: "MasterSlotsRequireNodes", Severity: Warning,
+		Code: "MasterSlotsRequireNodes", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "{open} of {total} master roles are unassigned, and too few workers can be promoted.",
 		Remedy:  "Add nodes to the site: {missing} more.",
 	})
 	ReadinessPending = define(Definition{
-		Code: "ReadinessPending", Severity: Pending,
+		Code: "ReadinessPending", Type: TypeKubernetesNotReady, Severity: Pending,
 		Message: "The node is not Ready in Kubernetes yet.",
 		Causes:  []Code{K3sCrashLooping, K3sStartFailed, EtcdFull, EtcdQuorumLost},
 	})
 	ClusterCAMismatch = define(Definition{
-		Code: "ClusterCAMismatch", Severity: Error, NodeLocal: true,
+		Code: "ClusterCAMismatch", Type: TypeDataCorrupt, Severity: Error, NodeLocal: true,
 		Message: "The node runs a Kubernetes cluster whose CA is not the site's.",
 		Remedy:  "Run `muster reset` on it.",
 		Causes:  []Code{K3sClusterMismatch},
 	})
 	ClusterRestoring = define(Definition{
-		Code: "ClusterRestoring", Severity: Pending,
+		Code: "ClusterRestoring", Type: TypeRecovering, Severity: Pending,
 		Message: "The cluster is being restored from snapshot {snapshot} on {@master}.",
 		Remedy:  "To stop that, run `muster cluster restore --cancel`.",
 	})
 	RestoreSourceUnreachable = define(Definition{
-		Code: "RestoreSourceUnreachable", Severity: Error,
+		Code: "RestoreSourceUnreachable", Type: TypeRecoveryBlocked, Severity: Error,
 		Message: "The cluster is being restored from a snapshot on {@master}, which is unreachable.",
 		Remedy:  "Power it on, or run `muster cluster restore --cancel` on another master.",
 	})
 	TiebreakerKeyExposed = define(Definition{
-		Code: "TiebreakerKeyExposed", Severity: Pending,
+		Code: "TiebreakerKeyExposed", Type: TypeTiebreakerDegraded, Severity: Pending,
 		Message: "A former master knows the tiebreaker's key. The tiebreaker will be replaced once both masters are " +
 			"online.",
 	})
 	TiebreakerMovesToWitness = define(Definition{
-		Code: "TiebreakerMovesToWitness", Severity: Pending,
+		Code: "TiebreakerMovesToWitness", Type: TypeTiebreakerDegraded, Severity: Pending,
 		Message: "The tiebreaker will move to the witness {witness} once both masters are online.",
 	})
 	TiebreakerMovesToMaster = define(Definition{
-		Code: "TiebreakerMovesToMaster", Severity: Pending,
+		Code: "TiebreakerMovesToMaster", Type: TypeTiebreakerDegraded, Severity: Pending,
 		Message: "The tiebreaker will move to {@master} once both masters are online.",
 	})
 	VIPWithoutCandidate = define(Definition{
-		Code: "VIPWithoutCandidate", Severity: Error,
+		Code: "VIPWithoutCandidate", Type: TypeVIPUnavailable, Severity: Error,
 		Message: "No master can hold the virtual IP {address}, because no online master has a network interface for " +
 			"it.",
 		Remedy: "Check kubevip.interface.",
 	})
 	VIPMovePending = define(Definition{
-		Code: "VIPMovePending", Severity: Pending,
+		Code: "VIPMovePending", Type: TypeVIPUnavailable, Severity: Pending,
 		Message: "The virtual IP {address} will move in {remaining}, when the lease of its last holder expires.",
 	})
 )
@@ -198,55 +198,55 @@ var (
 // Reasons why a node may not start Kubernetes, or must wipe its data.
 var (
 	NotMember = define(Definition{
-		Code: "NotMember", Severity: Error,
+		Code: "NotMember", Type: TypeMembershipLost, Severity: Error,
 		Message: "The node is not a member of the site.",
 	})
 	KubernetesDisabled = define(Definition{
-		Code: "KubernetesDisabled", Severity: Warning,
+		Code: "KubernetesDisabled", Type: TypeNodeStarting, Severity: Warning,
 		Message: "Kubernetes is disabled (k3s.enabled: false).",
 	})
 	EpochPending = define(Definition{
-		Code: "EpochPending", Severity: Pending,
+		Code: "EpochPending", Type: TypeSiteForming, Severity: Pending,
 		Message: "No master has been chosen to initialise the cluster yet.",
 		Causes:  ledgerOutage,
 	})
 	ClusterInitPending = define(Definition{
-		Code: "ClusterInitPending", Severity: Pending,
+		Code: "ClusterInitPending", Type: TypeSiteForming, Severity: Pending,
 		Message: "Waiting for {@master} to initialise the cluster and publish its CA hash (epoch {epoch}).",
 	})
 	InitRolePending = define(Definition{
-		Code: "InitRolePending", Severity: Pending,
+		Code: "InitRolePending", Type: TypeSiteForming, Severity: Pending,
 		Message: "The node is chosen to initialise the cluster (epoch {epoch}), but still has the role {role}.",
 	})
 	InitMasterChanged = define(Definition{
-		Code: "InitMasterChanged", Severity: Pending,
+		Code: "InitMasterChanged", Type: TypeSiteForming, Severity: Pending,
 		Message: "{@master} has taken over initialising the cluster (epoch {epoch}).",
 	})
 	ClusterCleanupPending = define(Definition{
-		Code: "ClusterCleanupPending", Severity: Pending,
+		Code: "ClusterCleanupPending", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node has the new role {role}. It will start Kubernetes once the masters have removed its old " +
 			"state from the cluster.",
 	})
 	StoppedForReplacement = define(Definition{
-		Code: "StoppedForReplacement", Severity: Pending,
+		Code: "StoppedForReplacement", Type: TypeRoleChanging, Severity: Pending,
 		Message: "Kubernetes does not run on the node, because it is being replaced ({reason}).",
 	})
 	StoppedForRestore = define(Definition{
-		Code: "StoppedForRestore", Severity: Pending,
+		Code: "StoppedForRestore", Type: TypeRecovering, Severity: Pending,
 		Message: "Kubernetes does not run on the node, because the cluster is being restored from snapshot " +
 			"{snapshot} on {@master} ({reason}).",
 	})
 	WipeAfterRemoval = define(Definition{
-		Code: "WipeAfterRemoval", Severity: Pending,
+		Code: "WipeAfterRemoval", Type: TypeMembershipLost, Severity: Pending,
 		Message: "The node was removed from the site, so it will wipe its cluster data.",
 	})
 	WipeAfterNewEpoch = define(Definition{
-		Code: "WipeAfterNewEpoch", Severity: Pending,
+		Code: "WipeAfterNewEpoch", Type: TypeRecovering, Severity: Pending,
 		Message: "The node's data is from an earlier cluster (epoch {old}, now {epoch}). It will wipe the data " +
 			"before it joins.",
 	})
 	WipeAfterRoleChange = define(Definition{
-		Code: "WipeAfterRoleChange", Severity: Pending,
+		Code: "WipeAfterRoleChange", Type: TypeRoleChanging, Severity: Pending,
 		Message: "The node has the new role {role}. It will wipe the data of its previous role before it joins.",
 	})
 )

@@ -3,24 +3,24 @@ package condition
 // Phases of a rollout.
 var (
 	RolloutPaused = define(Definition{
-		Code: "RolloutPaused", Severity: Pending,
+		Code: "RolloutPaused", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "The rollout is paused.",
 	})
 	RolloutHalted = define(Definition{
-		Code: "RolloutHalted", Severity: Warning,
+		Code: "RolloutHalted", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The rollout is halted.",
 	})
 	RolloutRollingBack = define(Definition{
-		Code: "RolloutRollingBack", Severity: Pending,
+		Code: "RolloutRollingBack", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "All upgraded nodes are rolling back to their previous image.",
 		Remedy:  "Run `muster rollout resume` to continue with {image}.",
 	})
 	RolloutUndone = define(Definition{
-		Code: "RolloutUndone", Severity: Pending,
+		Code: "RolloutUndone", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "The rollout was undone.",
 	})
 	MasterNotStaged = define(Definition{
-		Code: "MasterNotStaged", Severity: Warning,
+		Code: "MasterNotStaged", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "No node reboots until master {@node} has staged {image}.",
 	})
 )
@@ -28,39 +28,39 @@ var (
 // Reasons why a rollout halts. The ledger stores them, followed by the cause that the node reported.
 var (
 	NodeRolledBack = define(Definition{
-		Code: "NodeRolledBack", Severity: Warning,
+		Code: "NodeRolledBack", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} rolled back from {image} to {previous}.",
 	})
 	NodeRefusedImage = define(Definition{
-		Code: "NodeRefusedImage", Severity: Warning,
+		Code: "NodeRefusedImage", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} rejected {image} before booting it.",
 	})
 	HaltedByRollback = define(Definition{
-		Code: "HaltedByRollback", Severity: Warning,
+		Code: "HaltedByRollback", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The node could not determine that the image caused the failure.",
 		Remedy: "Run `muster state` on {@node} for details. " +
 			"Run `muster rollout resume` to continue, or `muster rollout undo` to roll back the upgraded nodes.",
 	})
 	HaltedByFaultyImage = define(Definition{
-		Code: "HaltedByFaultyImage", Severity: Warning,
+		Code: "HaltedByFaultyImage", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "The image is faulty on that hardware model.",
 		Remedy: "Run `muster rollout start` with a fixed image, `muster rollout resume` to continue on other models, " +
 			"or `muster rollout undo` to roll back the upgraded nodes.",
 	})
 	UpgradeStuck = define(Definition{
-		Code: "UpgradeStuck", Severity: Warning,
+		Code: "UpgradeStuck", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{@node} has not been healthy since it rebooted into {image}.",
 		Remedy: "Check the node. If it is lost, run `muster node remove {@node}`. " +
 			"To continue without it, run `muster rollout pause {@node}` and `muster rollout resume`.",
 	})
 	TargetLacksMasterArchitecture = define(Definition{
-		Code: "TargetLacksMasterArchitecture", Severity: Warning,
+		Code: "TargetLacksMasterArchitecture", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{image} has no build for master {@node} ({platform}). That master would stay on K3s 1.{minor}, and " +
 			"workers must not run a newer version.",
 		Remedy: "Run `muster rollout start` with an image for both architectures.",
 	})
 	TargetSkipsK3sVersion = define(Definition{
-		Code: "TargetSkipsK3sVersion", Severity: Warning,
+		Code: "TargetSkipsK3sVersion", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "{image} has K3s 1.{minor}, but the masters run 1.{current}.",
 		Remedy:  "Roll out an image with K3s 1.{next} first.",
 	})
@@ -69,24 +69,24 @@ var (
 // Reasons why a node or the whole rollout is on hold. The ledger stores them.
 var (
 	PausedByUser = define(Definition{
-		Code: "PausedByUser", Severity: Pending,
+		Code: "PausedByUser", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "Paused by a user: {reason}.",
 	})
 	PausedBySiteResource = define(Definition{
-		Code: "PausedBySiteResource", Severity: Pending,
+		Code: "PausedBySiteResource", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "The Site resource in Kubernetes sets `paused`.",
 	})
 	TooManyHolds = define(Definition{
-		Code: "TooManyHolds", Severity: Warning,
+		Code: "TooManyHolds", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "Too many nodes are on hold.",
 		Remedy:  "Resume or remove some of them, then run `muster rollout resume`.",
 	})
 	LeaseUnused = define(Definition{
-		Code: "LeaseUnused", Severity: Warning,
+		Code: "LeaseUnused", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "The node had the restart lease for {duration} and did not reboot.",
 	})
 	HoldExpires = define(Definition{
-		Code: "HoldExpires", Severity: Pending,
+		Code: "HoldExpires", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The hold ends on {time}.",
 	})
 )
@@ -94,46 +94,46 @@ var (
 // Reasons why a rollout skips a node.
 var (
 	NodeHeld = define(Definition{
-		Code: "NodeHeld", Severity: Pending,
+		Code: "NodeHeld", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The node is on hold and keeps its current image.",
 		Remedy:  "Run `muster rollout resume {@node}` to include it again.",
 	})
 	UpgradeNeedsMembership = define(Definition{
-		Code: "UpgradeNeedsMembership", Severity: Pending,
+		Code: "UpgradeNeedsMembership", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The node is not a member of this site.",
 	})
 	UpgradeNeedsOSImage = define(Definition{
-		Code: "UpgradeNeedsOSImage", Severity: Pending,
+		Code: "UpgradeNeedsOSImage", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The node does not run from an OS image.",
 	})
 	NodeNotSelected = define(Definition{
-		Code: "NodeNotSelected", Severity: Pending,
+		Code: "NodeNotSelected", Type: TypeUpgradeSkipped, Severity: Pending,
 		Message: "The node does not have the labels that the rollout selects.",
 	})
 	NoRollbackImage = define(Definition{
-		Code: "NoRollbackImage", Severity: Warning,
+		Code: "NoRollbackImage", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "The node has no other good image to roll back to.",
 	})
 	RollbackImagePredatesBundles = define(Definition{
-		Code: "RollbackImagePredatesBundles", Severity: Warning,
+		Code: "RollbackImagePredatesBundles", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "The node does not roll back to {image}, whose version of Muster cannot manage a site with an application.",
 	})
 	IntermediateImageMissing = define(Definition{
-		Code: "IntermediateImageMissing", Severity: Warning,
+		Code: "IntermediateImageMissing", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "The node runs {current}, which is too old to upgrade directly to {image}, and the rollout has no " +
 			"intermediate image.",
 	})
 	TargetLacksArchitecture = define(Definition{
-		Code: "TargetLacksArchitecture", Severity: Warning,
+		Code: "TargetLacksArchitecture", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "{image} has no build for the node's architecture ({platform}).",
 	})
 	TargetDowngradesK3s = define(Definition{
-		Code: "TargetDowngradesK3s", Severity: Warning,
+		Code: "TargetDowngradesK3s", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "K3s 1.{current} has migrated the datastore, and 1.{minor} cannot read it.",
 		Remedy:  "Roll out an image with K3s 1.{current}.",
 	})
 	TargetQuarantined = define(Definition{
-		Code: "TargetQuarantined", Severity: Warning,
+		Code: "TargetQuarantined", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "{image} is quarantined for the node's hardware model.",
 	})
 )
@@ -141,53 +141,53 @@ var (
 // Progress of a node's upgrade.
 var (
 	UpgradeQueued = define(Definition{
-		Code: "UpgradeQueued", Severity: Pending,
+		Code: "UpgradeQueued", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node is next.",
 	})
 	UpgradeAboutToReboot = define(Definition{
-		Code: "UpgradeAboutToReboot", Severity: Pending,
+		Code: "UpgradeAboutToReboot", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node is about to reboot.",
 	})
 	UpgradeRebooting = define(Definition{
-		Code: "UpgradeRebooting", Severity: Pending,
+		Code: "UpgradeRebooting", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node has not returned from its reboot yet.",
 	})
 	UpgradeRebooted = define(Definition{
-		Code: "UpgradeRebooted", Severity: Pending,
+		Code: "UpgradeRebooted", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node has just returned from its reboot.",
 	})
 	UpgradeRolledBack = define(Definition{
-		Code: "UpgradeRolledBack", Severity: Pending,
+		Code: "UpgradeRolledBack", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node has rolled back, and is checking the health of its previous image.",
 	})
 	UpgradeNotHealthy = define(Definition{
-		Code: "UpgradeNotHealthy", Severity: Pending,
+		Code: "UpgradeNotHealthy", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node is not healthy.",
 	})
 	UpgradeSoaking = define(Definition{
-		Code: "UpgradeSoaking", Severity: Pending,
+		Code: "UpgradeSoaking", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node must stay healthy for {duration}.",
 	})
 	UpgradeCatchingUp = define(Definition{
-		Code: "UpgradeCatchingUp", Severity: Pending,
+		Code: "UpgradeCatchingUp", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node's K3s 1.{minor} is incompatible with the masters, so it will upgrade to their image " +
 			"before it starts K3s.",
 	})
 	UpgradeDeferred = define(Definition{
-		Code: "UpgradeDeferred", Severity: Pending,
+		Code: "UpgradeDeferred", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node is unreachable. It will be upgraded when it is back online.",
 	})
 	NodeJustDiscovered = define(Definition{
-		Code: "NodeJustDiscovered", Severity: Pending,
+		Code: "NodeJustDiscovered", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node has just become reachable.",
 	})
 	NoCauseReported = define(Definition{
-		Code: "NoCauseReported", Severity: Pending,
+		Code: "NoCauseReported", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The node reports no cause.",
 		Remedy:  "Run `muster why` on {@node}.",
 	})
 	NodeBlocksIngress = define(Definition{
-		Code: "NodeBlocksIngress", Severity: Warning,
+		Code: "NodeBlocksIngress", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "A firewall on {@node} has dropped inbound traffic on muster0 since the node rebooted into {image}.",
 		Remedy:  "Run `muster rollout undo` to roll back the image.",
 	})
@@ -196,49 +196,49 @@ var (
 // Reasons why a node does not get the restart lease for an upgrade.
 var (
 	WaitingForStaging = define(Definition{
-		Code: "WaitingForStaging", Severity: Pending,
+		Code: "WaitingForStaging", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for all nodes to stage the image.",
 	})
 	WaitingForWindow = define(Definition{
-		Code: "WaitingForWindow", Severity: Pending,
+		Code: "WaitingForWindow", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for the maintenance window, which opens on {time}.",
 	})
 	WaitingForCanary = define(Definition{
-		Code: "WaitingForCanary", Severity: Pending,
+		Code: "WaitingForCanary", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for {@node} to try {image} first.",
 	})
 	WaitingForEarlierUpgrade = define(Definition{
-		Code: "WaitingForEarlierUpgrade", Severity: Pending,
+		Code: "WaitingForEarlierUpgrade", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for {@node} to finish an earlier upgrade before any node tries {image}.",
 	})
 	WaitingForIntermediateImage = define(Definition{
-		Code: "WaitingForIntermediateImage", Severity: Pending,
+		Code: "WaitingForIntermediateImage", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for {@node} to upgrade to {image} first.",
 	})
 	WaitingForMasterUpgrade = define(Definition{
-		Code: "WaitingForMasterUpgrade", Severity: Pending,
+		Code: "WaitingForMasterUpgrade", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node} to finish its upgrade.",
 	})
 	WaitingForMasterK3s = define(Definition{
-		Code: "WaitingForMasterK3s", Severity: Pending,
+		Code: "WaitingForMasterK3s", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node} to run K3s 1.{minor}.",
 	})
 	WaitingForHostK3s = define(Definition{
-		Code: "WaitingForHostK3s", Severity: Pending,
+		Code: "WaitingForHostK3s", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node}, a package install that rollouts do not upgrade, to run K3s 1.{minor}.",
 		Remedy:  "Run `muster join --k3s VERSION` on {@node}.",
 	})
 	WaitingForOfflineMaster = define(Definition{
-		Code: "WaitingForOfflineMaster", Severity: Pending,
+		Code: "WaitingForOfflineMaster", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node}, which is unreachable.",
 		Remedy:  "Start it, or run `muster node remove {@node}`.",
 	})
 	WaitingForUnhealthyMaster = define(Definition{
-		Code: "WaitingForUnhealthyMaster", Severity: Pending,
+		Code: "WaitingForUnhealthyMaster", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for master {@node} to become healthy.",
 	})
 	MaxUnavailableReached = define(Definition{
-		Code: "MaxUnavailableReached", Severity: Pending,
+		Code: "MaxUnavailableReached", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "{unavailable} of {workers} workers are unavailable, which is the limit.",
 	})
 )
@@ -246,27 +246,27 @@ var (
 // Conditions of an OS upgrade on one node.
 var (
 	UpgradePending = define(Definition{
-		Code: "UpgradePending", Severity: Pending,
+		Code: "UpgradePending", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The upgrade to {version} is not complete.",
 	})
 	UpgradeImageLost = define(Definition{
-		Code: "UpgradeImageLost", Severity: Pending,
+		Code: "UpgradeImageLost", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The staged image is no longer on the disk, so the node will fetch it again.",
 	})
 	UpgradeNotArmed = define(Definition{
-		Code: "UpgradeNotArmed", Severity: Warning,
+		Code: "UpgradeNotArmed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "The staged image could not be selected for the next boot: {error}.",
 	})
 	ManualUpgrade = define(Definition{
-		Code: "ManualUpgrade", Severity: Warning,
+		Code: "ManualUpgrade", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "An operator installed another image on the node.",
 	})
 	ManualRollback = define(Definition{
-		Code: "ManualRollback", Severity: Warning,
+		Code: "ManualRollback", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "An operator rolled the node back to its previous image.",
 	})
 	K3sAwaitsMasterVersion = define(Definition{
-		Code: "K3sAwaitsMasterVersion", Severity: Pending,
+		Code: "K3sAwaitsMasterVersion", Type: TypeNodeStarting, Severity: Pending,
 		Message: "K3s will start once the node knows which K3s version the masters run.",
 	})
 )
@@ -274,73 +274,73 @@ var (
 // The application's part in a rollout.
 var (
 	ApplicationNotStaged = define(Definition{
-		Code: "ApplicationNotStaged", Severity: Pending,
+		Code: "ApplicationNotStaged", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Waiting for {@node} to stage application {version}.",
 	})
 	ApplicationAwaitsOS = define(Definition{
-		Code: "ApplicationAwaitsOS", Severity: Pending,
+		Code: "ApplicationAwaitsOS", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The application is installed after {@node} has upgraded its OS.",
 	})
 	ApplicationLacksOS = define(Definition{
-		Code: "ApplicationLacksOS", Severity: Warning,
+		Code: "ApplicationLacksOS", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "Application {version} is not installed, because its OS image is quarantined and no node runs it.",
 		Remedy:  "Run `muster rollout start` with a fixed bundle.",
 	})
 	ApplicationRejected = define(Definition{
-		Code: "ApplicationRejected", Severity: Warning,
+		Code: "ApplicationRejected", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} failed its health check.",
 	})
 	ApplicationLacksPlatform = define(Definition{
-		Code: "ApplicationLacksPlatform", Severity: Warning,
+		Code: "ApplicationLacksPlatform", Type: TypeRolloutHalted, Severity: Warning,
 		Message: "Bundle {version} has no container images for {@node} ({platform}).",
 		Remedy:  "Add the platform to `platforms` in bundle.yaml, and pack the bundle again.",
 	})
 	ApplicationNeedsKubernetes = define(Definition{
-		Code: "ApplicationNeedsKubernetes", Severity: Warning,
+		Code: "ApplicationNeedsKubernetes", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The application is staged but not installed, because the site runs no Kubernetes.",
 	})
 	ApplicationOnTrial = define(Definition{
-		Code: "ApplicationOnTrial", Severity: Pending,
+		Code: "ApplicationOnTrial", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "Application {version} is being installed and checked.",
 	})
 	ApplicationTrialFailed = define(Definition{
-		Code: "ApplicationTrialFailed", Severity: Warning,
+		Code: "ApplicationTrialFailed", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} failed its health check. {reason}",
 	})
 	ApplicationRollingBack = define(Definition{
-		Code: "ApplicationRollingBack", Severity: Pending,
+		Code: "ApplicationRollingBack", Type: TypeRolloutProgressing, Severity: Pending,
 		Message: "The site is rolling back to application {version}.",
 	})
 	ApplicationRolledBack = define(Definition{
-		Code: "ApplicationRolledBack", Severity: Warning,
+		Code: "ApplicationRolledBack", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The site runs application {version} again.",
 		Remedy: "Run `muster rollout start` with a fixed bundle, `muster rollout resume` to try again, " +
 			"or `muster rollout stop` to keep {version}.",
 	})
 	ApplicationRollbackOverdue = define(Definition{
-		Code: "ApplicationRollbackOverdue", Severity: Warning,
+		Code: "ApplicationRollbackOverdue", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "The rollback to application {version} has missed its deadline, and continues.",
 		Remedy:  "Inspect the application's pods with kubectl, or run `muster rollout start` with a fixed bundle.",
 	})
 	ApplicationCannotRollBack = define(Definition{
-		Code: "ApplicationCannotRollBack", Severity: Warning,
+		Code: "ApplicationCannotRollBack", Type: TypeApplicationDegraded, Severity: Warning,
 		Message: "Application {version} stays installed: the site has no earlier one to return to, " +
 			"or a bundle sets `rollback: false`.",
 		Remedy: "Run `muster rollout start` with another bundle. If the site's values made it fail, correct them and run " +
 			"`muster rollout resume`.",
 	})
 	BundleUndone = define(Definition{
-		Code: "BundleUndone", Severity: Pending,
+		Code: "BundleUndone", Type: TypeRolloutPaused, Severity: Pending,
 		Message: "The rollout of {version} was undone.",
 		Remedy:  "Run `muster rollout resume` to continue with {version}.",
 	})
 	InitialBundleFailed = define(Definition{
-		Code: "InitialBundleFailed", Severity: Warning,
+		Code: "InitialBundleFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Cannot start the bundle of the cloud-config or the installation media: {error}.",
 		Remedy:  "The coordinator retries. To use another bundle, run `muster rollout start`.",
 	})
 	TargetNotExamined = define(Definition{
-		Code: "TargetNotExamined", Severity: Warning,
+		Code: "TargetNotExamined", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "An older version of Muster started the rollout, and its application, if any, cannot be fetched: {error}.",
 		Remedy:  "The coordinator retries. To end that, run `muster rollout start` or `muster rollout stop`.",
 	})

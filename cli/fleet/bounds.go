@@ -43,8 +43,10 @@ func bounded(s api.Summary) api.Summary {
 	}
 	for _, r := range s.Conditions[:min(len(s.Conditions), api.MaxSummaryConditions)] {
 		b.Conditions = append(b.Conditions, condition.Report{
-			Condition: condition.Condition{Code: shorten(r.Code, maxMessageLength), Node: Shorten(r.Node)},
-			Hostname:  shorten(r.Hostname, maxWordLength), Severity: shorten(r.Severity, maxWordLength),
+			Condition: condition.Condition{
+				Type: shorten(r.Type, maxWordLength), Code: shorten(r.Code, maxMessageLength), Node: Shorten(r.Node),
+			},
+			Hostname: shorten(r.Hostname, maxWordLength), Severity: shorten(r.Severity, maxWordLength),
 			Message: Shorten(r.Message), Remedy: Shorten(r.Remedy),
 		})
 	}

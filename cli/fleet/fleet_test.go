@@ -119,7 +119,8 @@ func TestBounded_LimitsWhatSiteCanShow(t *testing.T) {
 	for i := range 100 {
 		lie.Versions[fmt.Sprint(i, long)] = 1
 		lie.Conditions = append(lie.Conditions, condition.Report{
-			Condition: condition.Condition{Code: condition.Code(fmt.Sprint(i, long))}, Message: long,
+			Condition: condition.Condition{Type: condition.Type(long), Code: condition.Code(fmt.Sprint(i, long))},
+			Message:   long,
 		})
 	}
 	rows := []Row{{Name: "liar", Summary: bounded(lie), SeenAt: time.Now()}}

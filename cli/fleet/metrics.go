@@ -36,7 +36,8 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 		version = gauge("muster_site_version_nodes", "Number of nodes by version.", "site", "version")
 		rollout = gauge("muster_site_rollout", "1 for the state of the rollout.", "site", "state", "target")
 		app     = gauge("muster_site_application", "1 for the application's version and state.", "site", "state", "version")
-		reports = gauge("muster_site_condition", "Number of the most severe conditions.", "site", "code", "severity")
+		reports = gauge("muster_site_condition", "Number of the most severe conditions.",
+			"site", "type", "reason", "severity")
 	)
 	number := map[bool]float64{true: 1}
 	valid.WithLabelValues().Set(number[stale == nil])
@@ -68,7 +69,7 @@ func newRegistry(rows []Row, stale error) *prometheus.Registry {
 			app.WithLabelValues(r.Name, string(s.ApplicationState), s.Application).Set(1)
 		}
 		for _, c := range s.Conditions {
-			reports.WithLabelValues(r.Name, string(c.Code), string(c.Severity)).Inc()
+			reports.WithLabelValues(r.Name, string(c.Type), string(c.Code), string(c.Severity)).Inc()
 		}
 	}
 	return registry

@@ -94,14 +94,14 @@ func (r Row) Cells() (c Cells) {
 // LabelText returns the labels in the syntax of a selector.
 func (r Row) LabelText() string { return labels.Set(r.Labels).String() }
 
-// Search returns the rows that contain every word of query, in a column, a label or the code of a condition.
+// Search returns the rows that contain every word of query, in a column, a label or the title of a condition.
 func Search(rows []Row, query string) []Row {
 	words := strings.Fields(strings.ToLower(query))
 	return slices.DeleteFunc(slices.Clone(rows), func(r Row) bool {
 		c := r.Cells()
 		text := fmt.Sprintln(r.Name, r.LabelText(), r.State, r.Reason, c.Version, c.Application, c.Rollout, c.Config)
 		for _, report := range r.Summary.Conditions {
-			text += " " + string(report.Code)
+			text += " " + report.Title()
 		}
 		text = strings.ToLower(text)
 		return slices.ContainsFunc(words, func(word string) bool { return !strings.Contains(text, word) })

@@ -158,7 +158,7 @@ func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presen
 	if len(summary.Conditions) > 0 {
 		first := summary.Conditions[0]
 		first.Remedy = ""
-		row.Reason = first.String()
+		row.Reason = string(first.Type) + ": " + first.String()
 	}
 	switch exit, _ := errors.AsType[*api.ExitError](err); {
 	case errors.Is(err, errForming):

@@ -448,7 +448,7 @@ func TestStateCommand_PrintsStableJSON(t *testing.T) {
 	}
 	require.JSONEq(t, `{"booted":"active",
 		"slots":{"active":`+slot("v1", true)+`,"passive":`+slot("v0", false)+`,"recovery":`+slot("recovery", false)+`},
-		"quarantined":[{"id":"`+testID("2")+`","model":"ACME box","reason":{"code":"AgentUnresponsive"},"since":"2026-11-25T03:40:00Z"}],
+		"quarantined":[{"id":"`+testID("2")+`","model":"ACME box","reason":{"type":"AgentDegraded","reason":"AgentUnresponsive"},"since":"2026-11-25T03:40:00Z"}],
 		"last_upgrade":null,"problems":[]}`, r.Stdout)
 
 	r = clitest.Run(t, "", "state", "--verify")

@@ -51,7 +51,8 @@ func TestUIPages_ShowOfflineMasterDuringRollout(t *testing.T) {
 	home := b.get("")
 	require.Equal(t, []string{"kiosk-2 is unreachable"}, home.texts("h1"))
 	require.Contains(t, home.texts("small"), "warning NodeUnreachable on kiosk-2")
-	require.Contains(t, home.texts("small"), "pending CoordinatorElection", "a site-wide condition names no node")
+	require.Contains(t, home.texts("small"), "pending LedgerUnavailable/CoordinatorElection",
+		"a site-wide condition names no node")
 	require.Contains(t, home.texts("table")[0], "unreachable")
 	require.Contains(t, b.get("nodes").text(), "4 min ago")
 	image := b.get("image")
@@ -152,7 +153,7 @@ func TestUIPages_HaveNoInlineOrThirdPartyContent(t *testing.T) {
 }
 
 func isConditionURL(link string) bool {
-	return slices.ContainsFunc(condition.Definitions(), func(d condition.Definition) bool { return d.Code.URL() == link })
+	return slices.ContainsFunc(condition.Types(), func(t condition.Type) bool { return t.URL() == link })
 }
 
 func TestUIPages_ShowSeverityAndLinkOfConditions(t *testing.T) {
@@ -162,8 +163,9 @@ func TestUIPages_ShowSeverityAndLinkOfConditions(t *testing.T) {
 		"image": condition.NodeRolledBack, "configuration": condition.ConfigOverridden,
 	} {
 		page := b.get(path)
-		require.Contains(t, page.text(), string(code.Severity())+" "+string(code), path)
-		require.Contains(t, page.attributes("href"), code.URL(), path)
+		report := condition.Condition{Code: code}.Report(nil)
+		require.Contains(t, page.text(), string(report.Severity)+" "+report.Title(), path)
+		require.Contains(t, page.attributes("href"), report.URL, path)
 	}
 }
 

@@ -253,11 +253,6 @@ const (
 	toneBad  tone = "bad"
 )
 
-// siteConflicts are the codes that indicate two sites with one token (split brain).
-var siteConflicts = []condition.Code{
-	condition.SiteConflict, condition.SiteConflictAfterRecovery, condition.SiteConflictBlocksJoin,
-}
-
 // Summary returns the site's overall health in one sentence.
 func (s siteState) Summary() badge {
 	var offline, unhealthy []string
@@ -272,7 +267,7 @@ func (s siteState) Summary() badge {
 	switch {
 	case s.Status.Site != "" && !s.Status.Quorum:
 		return badge{"The site has lost quorum", toneBad}
-	case slices.ContainsFunc(siteConflicts, s.Status.Conditions.Has):
+	case s.Status.Conditions.HasType(condition.TypeSiteConflict):
 		return badge{"Another site has the same token", toneBad}
 	case s.Rollout.State == rollout.PhaseHalted:
 		return badge{"The rollout has halted", toneBad}

@@ -28,7 +28,7 @@ Every node serves Prometheus metrics at ` + "`/metrics`" + ` on port %d of its m
 
 const metricsFooter = `
 The agent also exports the standard ` + "`go_*` and `process_*`" + ` metrics. Metrics with a ` + "`peer`" + ` label have one series for
-each other node, so consider dropping them on large sites. [Conditions](conditions.md) lists the values of ` + "`code`" + `.
+each other node, so consider dropping them on large sites. [Conditions](conditions.md) lists the values of ` + "`type`" + `.
 
 ## Alerts
 `

@@ -75,13 +75,19 @@ func TestQueries_UseOnlyServedMetrics(t *testing.T) {
 	}
 }
 
-func TestQueries_NameOnlyDefinedCodes(t *testing.T) {
-	patterns := findAll(`code=~?\\?"([^"\\]+)`, readFile(t, "rules.yaml")+readFile(t, "dashboard.json"))
-	require.NotEmpty(t, patterns)
-	for _, pattern := range patterns {
-		code := regexp.MustCompile("^(?:" + pattern + ")$")
-		matches := func(d condition.Definition) bool { return code.MatchString(string(d.Code)) }
-		require.True(t, slices.ContainsFunc(condition.Definitions(), matches), pattern)
+// A query that selects on a reason would silently stop matching after an upgrade. It may still display the reason.
+func TestQueries_SelectConditionsOnlyByTypeAndSeverity(t *testing.T) {
+	queries := readFile(t, "rules.yaml") + readFile(t, "dashboard.json") + readFile(t, "fleet-dashboard.json")
+	selectors := findAll(`muster_(?:site_)?condition\{([^}]*)\}`, queries)
+	require.NotEmpty(t, selectors)
+	for _, selector := range selectors {
+		labels := findAll(`(\w+)\s*(?:=|!=|!~)`, selector)
+		require.Subset(t, []string{"type", "severity", "instance", "site"}, labels, selector)
+		for _, alternatives := range findAll(`type\s*[=!~]+\s*\\?["']([^"'\\]*)`, selector) {
+			for name := range strings.SplitSeq(alternatives, "|") {
+				require.Contains(t, condition.Types(), condition.Type(name), selector)
+			}
+		}
 	}
 }
 
@@ -105,9 +111,9 @@ func readAlerts(t *testing.T) (all []alert) {
 const docsURL = "https://github.com/muster-edge/muster/blob/main/docs/"
 
 func TestAlerts_HaveSeverityAndRunbook(t *testing.T) {
-	runbooks := []string{docsURL + "guides/monitoring.md"}
-	for _, d := range condition.Definitions() {
-		runbooks = append(runbooks, d.Code.URL())
+	runbooks := []string{docsURL + "guides/monitoring.md", docsURL + "guides/troubleshooting.md"}
+	for _, conditionType := range condition.Types() {
+		runbooks = append(runbooks, conditionType.URL())
 	}
 	for _, r := range readAlerts(t) {
 		require.Regexp(t, `^Muster([A-Z][a-z]+)+$`, r.Alert)

@@ -1,4 +1,5 @@
-# Alerts for a Muster site. docs/reference/conditions.md explains the codes that they name.
+# Alerts for a Muster site. docs/reference/conditions.md explains the condition types that they name.
+# Select conditions only by type and severity, because reasons can change in any release.
 # After a change, run `go test ./deploy/monitoring -update` to regenerate kubernetes.yaml and docs/reference/metrics.md.
 groups:
   - name: muster
@@ -33,9 +34,9 @@ groups:
           summary: "{{ or $labels.node $labels.instance }} cannot continue without intervention."
           description: &conditions >-
             Run `muster why` on the node. Its conditions:
-            {{- range query (printf "muster_condition{instance=%q,severity!='warning'}" $labels.instance) | sortByLabel "code" }}
-            {{ .Labels.code }}{{ end }}
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#phaseblocked
+            {{- range query (printf "muster_condition{instance=%q,severity!='warning'}" $labels.instance) | sortByLabel "type" }}
+            {{ .Labels.type }}/{{ .Labels.reason }}{{ end }}
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
 
       - alert: MusterNodeNotReady
         expr: muster_ready == 0 unless on (instance) muster_phase{phase="blocked"}
@@ -45,10 +46,10 @@ groups:
         annotations:
           summary: "{{ or $labels.node $labels.instance }} is not healthy in its role."
           description: *conditions
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#phaseunready
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#kubernetesnotready
 
       - alert: MusterSiteConflict
-        expr: max without (instance, node) (muster_condition{code=~"SiteConflict.*"}) > 0
+        expr: max without (instance, node, reason, severity) (muster_condition{type="SiteConflict"}) > 0
         for: 5m
         labels:
           severity: critical
@@ -73,9 +74,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Application {{ $labels.version }} failed its health check (ApplicationTrialFailed)."
+          summary: "Application {{ $labels.version }} failed its health check (ApplicationDegraded)."
           description: "{{ $labels.reason }} Run `muster rollout status` to see whether the site has rolled back."
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationtrialfailed
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
 
       - alert: MusterImageOnTrial
         expr: muster_image_good == 0
@@ -83,9 +84,9 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "The image of {{ or $labels.node $labels.instance }} has not passed its health check for an hour (ImageOnTrial)."
+          summary: "The image of {{ or $labels.node $labels.instance }} has not passed its health check for an hour (HealthCheckPending)."
           description: Each boot is an attempt. After two attempts the node rolls back to the previous image.
-          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#imageontrial
+          runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#healthcheckpending
 
       - alert: MusterNoMetrics
         expr: absent(muster_ready)

@@ -51,10 +51,10 @@ tests:
     input_series:
       - {series: 'muster_phase{job="muster",instance="10.1.0.4:4848",phase="blocked"}', values: "1x60"}
       - {series: 'muster_ready{job="muster",instance="10.1.0.4:4848"}', values: "0x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",code="LedgerCorrupt",severity="error"}', values: "1x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",code="DiskFull",severity="error"}', values: "1x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",code="PolicyDrift",severity="warning"}', values: "1x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",code="EtcdFull",severity="error"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",type="DataCorrupt",reason="LedgerCorrupt",severity="error"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",type="ResourcePressure",reason="DiskFull",severity="error"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.4:4848",type="ConfigDrift",reason="PolicyDrift",severity="warning"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",type="DatastoreUnavailable",reason="EtcdFull",severity="error"}', values: "1x60"}
     alert_rule_test:
       - {eval_time: 30m, alertname: MusterNodeNotReady}
       - eval_time: 30m
@@ -63,8 +63,8 @@ tests:
           - exp_labels: {severity: critical, job: muster, instance: "10.1.0.4:4848", phase: blocked}
             exp_annotations:
               summary: 10.1.0.4:4848 cannot continue without intervention.
-              description: "Run `muster why` on the node. Its conditions: DiskFull LedgerCorrupt"
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#phaseblocked
+              description: "Run `muster why` on the node. Its conditions: DataCorrupt/LedgerCorrupt ResourcePressure/DiskFull"
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/guides/troubleshooting.md
 
   - name: a healthy site is quiet while it rolls out an image
     interval: 1m
@@ -74,7 +74,7 @@ tests:
       - {series: 'muster_image_good{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x10 1x60"}
       - {series: 'muster_ledger_quorum{job="muster",instance="10.1.0.1:4848"}', values: "1x10 _x5 0x0 1x60"}
       - {series: 'muster_rollout{job="muster",instance="10.1.0.1:4848",state="masters"}', values: "1x70"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",code="ImageOnTrial",severity="pending"}', values: "_x15 1x10"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",type="HealthCheckPending",reason="ImageOnTrial",severity="pending"}', values: "_x15 1x10"}
     alert_rule_test:
       - {eval_time: 30m, alertname: MusterQuorumLost}
       - {eval_time: 30m, alertname: MusterNodeDown}
@@ -95,20 +95,20 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: muster, version: v9, reason: Pod web-1 restarted.}
             exp_annotations:
-              summary: Application v9 failed its health check (ApplicationTrialFailed).
+              summary: Application v9 failed its health check (ApplicationDegraded).
               description: Pod web-1 restarted. Run `muster rollout status` to see whether the site has rolled back.
-              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationtrialfailed
+              runbook_url: https://github.com/muster-edge/muster/blob/main/docs/reference/conditions.md#applicationdegraded
 
   - name: a site conflict that two nodes report is one alert
     interval: 1m
     input_series:
-      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",code="SiteConflict",severity="error"}', values: "1x60"}
-      - {series: 'muster_condition{job="muster",instance="10.1.0.2:4848",code="SiteConflict",severity="error"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.1:4848",type="SiteConflict",reason="SiteConflict",severity="error"}', values: "1x60"}
+      - {series: 'muster_condition{job="muster",instance="10.1.0.2:4848",type="SiteConflict",reason="SiteConflictBlocksJoin",severity="error"}', values: "1x60"}
     alert_rule_test:
       - eval_time: 30m
         alertname: MusterSiteConflict
         exp_alerts:
-          - exp_labels: {severity: critical, job: muster, code: SiteConflict}
+          - exp_labels: {severity: critical, job: muster, type: SiteConflict}
             exp_annotations:
               summary: Two sites have the same token (SiteConflict).
               description: The cluster is split (split brain), and new machines join neither site. Choose the site to keep, and run `muster site merge` on a master of the other.

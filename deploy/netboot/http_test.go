@@ -153,7 +153,7 @@ sanboot --no-describe --drive 0x80 || goto again
 
 func FuzzMachineRequest(f *testing.F) {
 	f.Add("/configuration", `{"uuid":"u","macs":["52:54:00:4d:55:01"],"recipient":"age1","proof":"AA=="}`)
-	f.Add("/installed", `{"macs":["52:54:00:4d:55:01"],"secret":"AA==","joined":true,"conditions":[{"code":"X","message":"x"}]}`)
+	f.Add("/installed", `{"macs":["52:54:00:4d:55:01"],"secret":"AA==","joined":true,"conditions":[{"type":"X","reason":"X","message":"x"}]}`)
 	f.Add("/written", `null`)
 	f.Add("/written", `{"macs":["52:54:00:4d:55:01"],"declined":"it holds data"}`)
 	s := testServer(f, 1)

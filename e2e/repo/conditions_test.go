@@ -2,6 +2,7 @@ package repo
 
 import (
 	"go/ast"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -67,5 +68,17 @@ func TestConditions_AreRaisedWithTheirArguments(t *testing.T) {
 	}
 	for code := range want {
 		assert.True(t, raised[code], "condition %s is defined but never raised", code)
+	}
+}
+
+// Reasons have no anchor in the reference, so TestDocs_LinksResolve would not notice that one was renamed.
+func TestDocs_LinkConditionsToTheirType(t *testing.T) {
+	link := regexp.MustCompile("\\[`(\\w+)`\\]\\([^)]*conditions\\.md#(\\w+)\\)")
+	for _, file := range documents(t) {
+		for _, match := range link.FindAllStringSubmatch(readFile(t, file), -1) {
+			name, anchor := match[1], match[2]
+			typeOrReason := condition.Condition{Type: condition.Type(name), Code: condition.Code(name)}
+			assert.Equal(t, strings.ToLower(string(typeOrReason.Report(nil).Type)), anchor, "%s: %s", file, match[0])
+		}
 	}
 }

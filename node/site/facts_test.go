@@ -108,7 +108,7 @@ func TestDecodeFacts_RejectsInvalidFacts(t *testing.T) {
 }
 
 func TestDecodeFacts_SanitizesControlCharacters(t *testing.T) {
-	f, err := DecodeFacts(facts.Fact{Body: []byte(`{"condition":{"code":"DiskFull","args":{"error":"full\n\u001b[AThis node is healthy."}}}`)})
+	f, err := DecodeFacts(facts.Fact{Body: []byte(`{"condition":{"reason":"DiskFull","args":{"error":"full\n\u001b[AThis node is healthy."}}}`)})
 	require.NoError(t, err)
 	require.Equal(t, "full [AThis node is healthy.", f.Condition.Args["error"])
 }

@@ -31,6 +31,7 @@ func TestCause_FitsItsLimitWhateverANodeReports(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.OneOf(rapid.String(), rapid.StringMatching(`[<"a]{0,700}`))
 		c := condition.Condition{
+			Type: condition.Type(text.Draw(t, "type")),
 			Code: condition.Code(text.Draw(t, "code")), Node: "another node", Args: rapid.MapOf(text, text).Draw(t, "args"),
 		}
 		for _, cause := range (&Machine{ID: "w1"}).cause(c) {

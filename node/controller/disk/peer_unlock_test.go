@@ -100,7 +100,7 @@ func TestPeerUnlock_WarnsAboutUnreachablePeers(t *testing.T) {
 			time.Sleep(step.after)
 			l.peers, l.present = step.neighbours, step.here
 			require.NoError(t, n.checkPeers(t.Context(), step.running, helper), step.what)
-			require.Equal(t, condition.Condition{Code: step.want}.List(), n.warnings, step.what)
+			require.Equal(t, step.want.New().List(), n.warnings, step.what)
 		}
 		greeted := l.discoveries
 		require.NoError(t, n.checkPeers(t.Context(), nil, helper))

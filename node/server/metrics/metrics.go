@@ -67,7 +67,8 @@ var (
 	descGeneration   = prometheus.NewDesc("muster_ledger_generation", "Number of ledger recoveries in this site.", nil, nil)
 	descCoordinator  = prometheus.NewDesc("muster_coordinator", "1 while this node is the coordinator (Raft leader).", nil, nil)
 	descCondition    = prometheus.NewDesc("muster_condition",
-		"Number of conditions that the node reports, by code and severity.", []string{"code", "severity"}, nil)
+		"Number of conditions that the node reports, by type, reason and severity.",
+		[]string{"type", "reason", "severity"}, nil)
 	descBlocking = prometheus.NewDesc("muster_blocking_conditions",
 		"Number of errors and pending conditions that the node reports.", nil, nil)
 	descRollout = prometheus.NewDesc("muster_rollout",
@@ -107,7 +108,7 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descPhase, 1, string(s.Phase))
 	gauge(descPhaseSeconds, time.Since(s.PhaseSince).Seconds())
 	for labels, n := range countConditions(s.Conditions) {
-		gauge(descCondition, float64(n), string(labels.code), string(labels.severity))
+		gauge(descCondition, float64(n), string(labels.conditionType), string(labels.code), string(labels.severity))
 	}
 	gauge(descBlocking, float64(len(s.Conditions.Blocking())))
 	gauge(descPeers, float64(s.Connected))
@@ -147,8 +148,9 @@ func (sample collector) Collect(ch chan<- prometheus.Metric) {
 const unknownCode condition.Code = "Unknown"
 
 type conditionLabels struct {
-	code     condition.Code
-	severity condition.Severity
+	conditionType condition.Type
+	code          condition.Code
+	severity      condition.Severity
 }
 
 func countConditions(reports condition.Reports) map[conditionLabels]int {
@@ -157,7 +159,7 @@ func countConditions(reports condition.Reports) map[conditionLabels]int {
 		if !r.Code.IsDefined() {
 			r.Code = unknownCode
 		}
-		counts[conditionLabels{r.Code, r.Severity}]++
+		counts[conditionLabels{r.Type, r.Code, r.Severity}]++
 	}
 	return counts
 }

@@ -11,10 +11,15 @@ import (
 func TestCountConditions_PeersCannotCreateLabelValues(t *testing.T) {
 	reports := condition.List{
 		{Code: "Invented"},
-		{Code: "AlsoInvented"},
+		{Type: "Invented", Code: "AlsoInvented"},
+		{Type: condition.TypeHardwareFault, Code: "FromTheFuture"},
 		{Code: condition.NodeUnreachable, Node: "a"},
 		{Code: condition.NodeUnreachable, Node: "b"},
 	}.RootCauses(nil)
-	want := map[conditionLabels]int{{unknownCode, condition.Warning}: 2, {condition.NodeUnreachable, condition.Warning}: 2}
+	want := map[conditionLabels]int{
+		{condition.TypeUnknown, unknownCode, condition.Warning}:                       2,
+		{condition.TypeHardwareFault, unknownCode, condition.Warning}:                 1,
+		{condition.TypeNodeUnreachable, condition.NodeUnreachable, condition.Warning}: 2,
+	}
 	require.Equal(t, want, countConditions(reports))
 }
