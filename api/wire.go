@@ -14,6 +14,8 @@ type Event struct {
 	Kind    string    `json:"kind"`
 	Message string    `json:"message"`
 	Reason  string    `json:"reason,omitempty"`
+	// Conditions are those that the event announces, so that scripts need not parse Message and Reason.
+	Conditions condition.Reports `json:"conditions,omitempty"`
 }
 
 // DNSRecord is a record as `muster dns list -o json` shows it.

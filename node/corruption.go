@@ -21,7 +21,7 @@ func (r *corruptionReporter) report(corrupt *durable.CorruptError, c condition.C
 		return
 	}
 	r.Log.Error("corrupt state file", "error", corrupt)
-	r.Event("state-corrupt", "state file "+corrupt.File+" is corrupt", corrupt.Reason)
+	r.Event("state-corrupt", "state file "+corrupt.File+" is corrupt", corrupt.Reason, c)
 	r.Changed()
 }
 

@@ -3,6 +3,7 @@ package node
 import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -12,9 +13,12 @@ import (
 // agentEnv implements [controller.Agent].
 type agentEnv struct{ agent *Agent }
 
-func (e agentEnv) Event(kind, message, reason string) { e.agent.events.add(kind, message, reason) }
-func (e agentEnv) Changed()                           { e.agent.changed.Notify() }
-func (e agentEnv) NodeName(id roles.NodeID) string    { return site.NameOf(id, e.agent.nameOf) }
+func (e agentEnv) Event(kind, message, reason string, conditions ...condition.Condition) {
+	e.agent.events.add(kind, message, reason, condition.List(conditions).Explain(e.agent.env().Names())...)
+}
+
+func (e agentEnv) Changed()                        { e.agent.changed.Notify() }
+func (e agentEnv) NodeName(id roles.NodeID) string { return site.NameOf(id, e.agent.nameOf) }
 
 // Names implements [webhook.Node].
 func (e agentEnv) Names() (siteID, node string) {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/internal/durable"
 	"github.com/muster-edge/muster/node/server/webhook"
 	"github.com/muster-edge/muster/p2p/identity"
@@ -47,8 +48,8 @@ func openEventLog(path string) (*eventLog, error) {
 }
 
 // add records an event. It ignores write errors, such as a full disk.
-func (l *eventLog) add(kind, what, reason string) {
-	e := api.Event{Time: time.Now().UTC(), Kind: kind, Message: what, Reason: reason}
+func (l *eventLog) add(kind, what, reason string, conditions ...condition.Report) {
+	e := api.Event{Time: time.Now().UTC(), Kind: kind, Message: what, Reason: reason, Conditions: conditions}
 	if l.notifier != nil {
 		l.notifier.Enqueue(e)
 	}

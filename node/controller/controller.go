@@ -95,8 +95,9 @@ func (e Env) Names() condition.Names {
 
 // Agent is the part of the agent that every controller may use. Its methods are safe for concurrent use.
 type Agent interface {
-	// Event adds to the node's event log, and notifies webhooks. The kinds are listed in package config.
-	Event(kind, message, reason string)
+	// Event adds to the node's event log, and notifies webhooks. The kinds are listed in package config. conditions
+	// are those that the event announces, if any.
+	Event(kind, message, reason string, conditions ...condition.Condition)
 	// Changed makes the loop run all controllers and publish the node's facts again.
 	Changed()
 	// NodeName returns the name by which users know a node.

@@ -4,12 +4,16 @@ import (
 	"log/slog"
 	"slices"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 )
 
 // LogDecisions records each committed decision in the log and as an event of the given kind.
-func LogDecisions(log *slog.Logger, event func(kind, desc, reason string), kind string, descriptions ...string) {
+func LogDecisions(
+	log *slog.Logger, event func(kind, desc, reason string, conditions ...condition.Condition), kind string,
+	descriptions ...string,
+) {
 	for _, desc := range descriptions {
 		log.Info("decided", "decision", desc)
 		event(kind, desc, "")

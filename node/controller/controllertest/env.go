@@ -5,13 +5,17 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/roles"
 )
 
 // Event is an event that a controller recorded.
-type Event struct{ Kind, Message, Reason string }
+type Event struct {
+	Kind, Message, Reason string
+	Conditions            condition.List
+}
 
 // Agent is a [controller.Agent] that records its calls. The zero value is ready, and names each node by its ID.
 type Agent struct {
@@ -32,10 +36,10 @@ func (a *Agent) Env(ledger site.Proposer) controller.Env {
 }
 
 // Event implements [controller.Agent].
-func (a *Agent) Event(kind, message, reason string) {
+func (a *Agent) Event(kind, message, reason string, conditions ...condition.Condition) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.events = append(a.events, Event{kind, message, reason})
+	a.events = append(a.events, Event{kind, message, reason, conditions})
 }
 
 // Changed implements [controller.Agent].

@@ -71,14 +71,17 @@ func (e *EventEmitter) observeNodes(s *site.Snapshot, silent bool) {
 		}
 		f, _ := s.Facts(m.ID)
 		state, what, reason := nodeOnline, "is back online", ""
+		var cause condition.Condition
 		switch {
 		case !h.Alive:
 			state, what = nodeOffline, "has been unreachable for "+condition.FormatDuration(offlineEventDelay)
+			cause = condition.NodeUnreachable.New("duration", h.DeadFor)
 		case f.Phase == api.PhaseBlocked:
 			state, what, reason = nodeBlocked, "is blocked", f.Condition.Report(e.Names()).Text()
+			cause = f.Condition
 		}
 		if state != e.nodes[m.ID] && !silent {
-			e.Event("site", e.NodeName(m.ID)+" "+what, reason)
+			e.Event("site", e.NodeName(m.ID)+" "+what, reason, cause.About(string(m.ID)).List()...)
 		}
 		e.nodes[m.ID] = state
 	}
@@ -100,7 +103,8 @@ func (e *EventEmitter) observeRollout(s *site.Snapshot, silent bool) {
 		state.phase, what = report.Phase, "has halted"
 	}
 	if state != e.rollout && !silent {
-		e.Event("site", fmt.Sprintf("the rollout of %s %s", state.target, what), report.Conditions.Explain(view.Name).Paragraph())
+		e.Event("site", fmt.Sprintf("the rollout of %s %s", state.target, what),
+			report.Conditions.Explain(view.Name).Paragraph(), report.Conditions...)
 	}
 	e.rollout = state
 }

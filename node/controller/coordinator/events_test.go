@@ -50,9 +50,11 @@ func TestEventEmitter_ReportsEachChangeOnce(t *testing.T) {
 		run()
 		time.Sleep(time.Second)
 		run("b has been unreachable for 5m: ")
+		require.Equal(t, []condition.Code{condition.NodeUnreachable}, agent.Events()[0].Conditions.Codes())
 
 		b.Publish(func(f *site.Facts) { f.Phase, f.Condition = api.PhaseBlocked, condition.IdentityConflict.New() })
 		run("box is blocked: " + condition.IdentityConflict.New().String())
+		require.Equal(t, []condition.Code{condition.IdentityConflict}, agent.Events()[1].Conditions.Codes())
 		b.Publish(func(*site.Facts) {})
 		run("box is back online: ")
 

@@ -51,7 +51,9 @@ func (f *rbacFixture) run() {
 
 func (f *rbacFixture) State() k3s.State { return k3s.State{Serving: !f.apiDown} }
 
-func (f *rbacFixture) Event(_, what, reason string) { f.events = append(f.events, what+": "+reason) }
+func (f *rbacFixture) Event(_, what, reason string, _ ...condition.Condition) {
+	f.events = append(f.events, what+": "+reason)
+}
 
 func (f *rbacFixture) TransferLeadership(context.Context, peer.ID) error { return nil }
 

@@ -195,7 +195,7 @@ func (s *Detector) Report(conflicts condition.List) {
 		if !slices.ContainsFunc(before, c.Equal) {
 			msg := c.Report(s.Names()).Text()
 			s.Log.Error("site conflict", "reason", msg)
-			s.Event("conflict", "SiteConflict: another site has the same network token", msg)
+			s.Event("conflict", "SiteConflict: another site has the same network token", msg, c)
 		}
 	}
 	if len(before) > 0 && len(conflicts) == 0 {

@@ -89,6 +89,8 @@ type payloadData struct {
 	Node    string `json:"node"`
 	Message string `json:"message"`
 	Reason  string `json:"reason,omitempty"`
+
+	Conditions condition.Reports `json:"conditions,omitempty"`
 }
 
 // New returns a Notifier. It sends nothing until [Notifier.Run].
@@ -204,7 +206,7 @@ func (n *Notifier) persistIncoming() {
 			continue
 		}
 		site, node := n.Node.Names()
-		text, err := json.Marshal(payload{e.Kind, e.Time, payloadData{site, node, e.Message, e.Reason}})
+		text, err := json.Marshal(payload{e.Kind, e.Time, payloadData{site, node, e.Message, e.Reason, e.Conditions}})
 		if err != nil {
 			continue // strings and a time always encode
 		}

@@ -171,6 +171,18 @@ func TestNotifier_SendsStandardWebhook(t *testing.T) {
 	})
 }
 
+func TestNotifier_SendsTypeAndReasonOfConditions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		item := newFixture(t)
+		defer item.started()()
+		item.Enqueue(api.Event{Kind: "site", Conditions: condition.Undervoltage.New().List().Explain(nil)})
+		synctest.Wait()
+		_, body := item.takeRequests()
+		require.Len(t, body, 1)
+		require.Contains(t, body[0], `"conditions":[{"type":"HardwareFault","reason":"Undervoltage","severity":"warning"`)
+	})
+}
+
 func TestNotifier_SendsSiteWideEventsOnlyOnCoordinator(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		item := newFixture(t)
