@@ -243,6 +243,7 @@ fuzz: ## run every fuzz target for FUZZTIME (60s)
 .PHONY: docs
 docs: charts ## generate the reference pages, build the site into build/site and check its links, and write man pages into build/man
 	$(GO) test -vet=off ./api/condition ./deploy/monitoring ./cli ./config ./node -run '^TestDocument' -update
+	$(GO) test -vet=off ./e2e/repo -run '^TestSurface' -update
 	$(GO) run ./cli/manpages build/man
 	e2e/docs/prepare
 	PYTHONDONTWRITEBYTECODE=1 mkdocs build
