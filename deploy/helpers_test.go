@@ -82,12 +82,10 @@ func newFakeImage(t *testing.T) *fakeImage {
 		"../upgrade/grub/modules") // the inputs of buildFiles
 	f := &fakeImage{files: map[string]string{
 		"boot/vmlinuz": "a kernel", "etc/os-release": "IMAGE_ID=fake\nIMAGE_VERSION=1\n", "sbin/init": "#!",
-		"sbin/mkfs.ext4": "#!",
+		"sbin/mkfs.ext4": "#!", "usr/lib/modules/1/modules.builtin": "loop.ko ext4.ko overlay.ko tun.ko",
 	}}
 	maps.Copy(f.files, builtFiles)
-	for _, dir := range []string{
-		"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "root", "home", "usr/lib/modules/1",
-	} {
+	for _, dir := range []string{"oem", "usr/local", "proc", "sys", "dev", "run", "tmp", "var", "root", "home"} {
 		f.files[dir+"/.keep"] = ""
 	}
 	return f

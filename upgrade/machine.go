@@ -25,14 +25,12 @@ type Machine struct {
 	loader   loaderDevices
 	slotSize int64 // bytes; 0 is SlotSize of the image
 	check    func(tree, platform string) []contract.Violation
-	start    startFunc
 }
 
 // Local returns the machine that this process runs on.
 func Local() *Machine {
 	m := &Machine{
-		check: contract.Check, start: contract.Start,
-		Root: "/", OEM: "/oem", Run: "/run/muster", Model: hardwareModel("/sys/class/dmi/id"),
+		Root: "/", OEM: "/oem", Run: "/run/muster", Model: hardwareModel("/sys/class/dmi/id"), check: contract.Check,
 	}
 	boot, _ := m.Booted() // operations that need it report the error
 	f := deviceFinder{sysfs: "/sys/class/block", linkDir: "/dev/disk", bootDevice: boot.StateDevice}

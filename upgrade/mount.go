@@ -137,18 +137,15 @@ func (v volume) checkpoint(ctx context.Context) error {
 }
 
 // WithSlot mounts the slot file while fn runs.
-func WithSlot(path string, writable bool, fn func(dir string) error) error {
-	return withSlot(path, writable, func(v volume) error { return fn(v.dir()) })
-}
-
-// withSlot uses direct I/O. Otherwise the data would be cached twice, as files in the slot and as the slot file, and
+//
+// It uses direct I/O. Otherwise the data would be cached twice, as files in the slot and as the slot file, and
 // would evict the pods' page cache.
 //
 // A slot is unusable until it is complete, so write order does not matter (nobarrier). WithLoop flushes the disk once
 // at the end. Every additional flush would delay etcd's writes to the same disk.
-func withSlot(path string, writable bool, fn func(volume) error) error {
+func WithSlot(path string, writable bool, fn func(dir string) error) error {
 	return WithLoop(path, writable, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO}, func(device string) error {
-		return withMount(device, writable, fn, "nobarrier")
+		return withMount(device, writable, func(v volume) error { return fn(v.dir()) }, "nobarrier")
 	})
 }
 

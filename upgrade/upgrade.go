@@ -97,7 +97,7 @@ func (m *Machine) upgrade(ctx context.Context, img Image, boot Boot, store metad
 				return store.writeEnv(env, after)
 			}
 		}
-		t := transition{volume: v, o: o, root: m.Root, size: m.slotSize, check: m.contractCheck(), startCheck: m.start}
+		t := transition{volume: v, o: o, root: m.Root, size: m.slotSize, check: m.contractCheck()}
 		return v.writable(ctx, func() error {
 			to, err := t.stage(ctx, img)
 			if violations, ok := errors.AsType[contractError](err); ok && o.Stage {

@@ -16,7 +16,6 @@ import (
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/grub"
 	"github.com/muster-edge/muster/upgrade/image"
-	"github.com/muster-edge/muster/upgrade/sandbox"
 )
 
 var bootedActive = Boot{Slot: Active, Image: imageID("v1")}
@@ -539,12 +538,12 @@ func FuzzReadIdentity(f *testing.F) {
 // reboot.
 func TestUpgrade_QuarantinesUnbootableImageWhenStaging(t *testing.T) {
 	_, m := bootFresh(t, bootedActive)
-	starts := 0
-	m.start = func(_ context.Context, tree sandbox.Tree, platform string) ([]contract.Violation, []contract.Note, error) {
-		starts++
+	checks := 0
+	m.check = func(tree, platform string) []contract.Violation {
+		checks++
 		require.Equal(t, "linux/amd64", platform)
-		require.FileExists(t, filepath.Join(tree.Dir, "usr/bin/muster"))
-		return []contract.Violation{{Path: "/bin/sh", Reason: "is missing"}}, nil, nil
+		require.FileExists(t, filepath.Join(tree, "usr/bin/muster"))
+		return []contract.Violation{{Path: "/bin/sh", Reason: "is missing"}}
 	}
 	for _, o := range []Options{{}, {Stage: true}} {
 		_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, o)
@@ -555,12 +554,12 @@ func TestUpgrade_QuarantinesUnbootableImageWhenStaging(t *testing.T) {
 	_, err := m.Upgrade(t.Context(), &fakeImage{version: "v2"}, Options{Stage: true})
 	require.ErrorIs(t, err, ErrRefused)
 	require.ErrorContains(t, err, condition.ImageContractViolated.New("violations", "/bin/sh: is missing").String())
-	require.Equal(t, 2, starts)
+	require.Equal(t, 2, checks)
 	state, err := m.State(t.Context(), false)
 	require.NoError(t, err)
 	require.Equal(t, imageID("v2"), state.Quarantined[0].ID)
 
-	m.start = nil
+	m.check = nil
 	_, err = m.Upgrade(t.Context(), &fakeImage{version: "v3"}, Options{Stage: true})
 	require.NoError(t, err, "a fixed image is accepted")
 }

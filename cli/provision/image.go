@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -17,7 +16,6 @@ import (
 	"github.com/muster-edge/muster/upgrade/bundle"
 	"github.com/muster-edge/muster/upgrade/contract"
 	"github.com/muster-edge/muster/upgrade/image"
-	"github.com/muster-edge/muster/upgrade/sandbox"
 )
 
 func newImageCheckCommand() *cobra.Command {
@@ -28,9 +26,8 @@ func newImageCheckCommand() *cobra.Command {
 init, agent, os-release and boot loader. Each problem is printed on one line, and the
 exit code is 1. Notes do not prevent booting.
 
-Key binaries, such as systemd, muster and K3s, are test-run in a read-only sandbox
-without network access; other architectures need qemu-user-static. Images other than
-dir: are unpacked in TMPDIR, which requires root.`,
+The check only reads files; to boot the image, use ` + "`muster image try`" + `. Images other
+than dir: are unpacked in TMPDIR, which requires root.`,
 		Example: `  muster image check dir:build/root
   muster image check registry.example/os:v8 --key cosign.pub`,
 	}
@@ -58,15 +55,8 @@ dir: are unpacked in TMPDIR, which requires root.`,
 			return cmdutil.OSError(err)
 		}
 		missing := contract.Check(root, img.options.Platform)
-		img.progress.Report("test binaries", 0, 0)
-		broken, more, err := contract.Start(c.Context(), sandbox.Tree{Dir: root}, img.options.Platform)
-		if err != nil {
-			return cmdutil.OSError(cmdutil.WrapInterrupted(err, "nothing was written"))
-		}
 		img.progress.Close()
-		// Remove duplicates, because both checks report binaries for the wrong architecture.
-		broken = slices.DeleteFunc(broken, func(m contract.Violation) bool { return slices.Contains(missing, m) })
-		return reportCheck(c, img, append(missing, broken...), append(notes, more...))
+		return reportCheck(c, img, missing, notes)
 	})
 	return c
 }
@@ -124,8 +114,7 @@ func openError(err error) error {
 // finding is an entry in the JSON output of `muster image check`.
 type finding struct {
 	contract.Violation
-	Note     bool `json:"note,omitempty"`     // does not prevent the image from booting
-	Untested bool `json:"untested,omitempty"` // the check was skipped
+	Note bool `json:"note,omitempty"` // does not prevent the image from booting
 }
 
 // reportCheck prints the violations and notes. Any violation results in exit code 1.
@@ -136,7 +125,7 @@ func reportCheck(c *cobra.Command, img openedImage, missing []contract.Violation
 			all = append(all, finding{Violation: m})
 		}
 		for _, n := range notes {
-			all = append(all, finding{contract.Violation{Path: n.Path, Reason: n.Text}, true, n.Skipped})
+			all = append(all, finding{contract.Violation{Path: n.Path, Reason: n.Text}, true})
 		}
 		if err := img.output.Encode(c.OutOrStdout(), all); err != nil {
 			return err
@@ -153,11 +142,7 @@ func reportCheck(c *cobra.Command, img openedImage, missing []contract.Violation
 		return fmt.Errorf("%s cannot be booted by Muster; problems found: %d", img.ref, len(missing))
 	}
 	if !img.output.IsStructured() {
-		verdict := "passed"
-		if slices.ContainsFunc(notes, func(n contract.Note) bool { return n.Skipped }) {
-			verdict = "passed, but some checks were skipped"
-		}
-		fmt.Fprintf(c.OutOrStdout(), "%s: %s\n", img.ref, verdict)
+		fmt.Fprintf(c.OutOrStdout(), "%s: passed\n", img.ref)
 	}
 	return nil
 }

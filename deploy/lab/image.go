@@ -64,8 +64,7 @@ func isStub(path string) bool {
 	return err == nil && info.Size() <= int64(len(stubBinary()))
 }
 
-// stubBinary returns an executable that immediately exits with status 0. A node runs an image's binaries before it
-// trusts the image.
+// stubBinary returns an executable that immediately exits with status 0.
 func stubBinary() string {
 	const at, address = elfHeaderSize + 56, 0x10000
 	code := map[string]string{

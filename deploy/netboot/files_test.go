@@ -46,6 +46,7 @@ func newTree(t *testing.T) string {
 			oem usr/local proc sys dev run tmp var root home
 		echo init | cpio -o -H newc --quiet >boot/initrd; mv init usr/bin/muster; ln -s usr/sbin sbin
 		echo "a kernel" | gzip >boot/vmlinuz; printf 'IMAGE_ID=fake\nIMAGE_VERSION=1\n' >etc/os-release
+		echo loop.ko ext4.ko overlay.ko tun.ko >usr/lib/modules/1/modules.builtin
 		printf 'MZ%58s@\0\0\0PE\0\0d\206' '' >usr/lib/muster/grub/BOOTX64.EFI # as much as says that it is for amd64
 		for file in usr/lib/muster/grub/boot.img usr/lib/muster/grub/core.img \
 			usr/sbin/init usr/sbin/mkfs.ext4 usr/lib/systemd/system/muster-netboot.service; do echo x >$file; chmod +x $file; done`, "sh", tree).CombinedOutput()

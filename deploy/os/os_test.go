@@ -83,9 +83,7 @@ func TestOSVariants_InjectTheirNamedFaults(t *testing.T) {
 		"\nExecStart=/bin/false\n")
 
 	for _, name := range []string{"hang", "panic"} {
-		output, err := exec.Command(filepath.Join(applyVariant(t, name), "usr/lib/systemd/systemd"), "--version").Output()
-		require.NoError(t, err)
-		require.NotEmpty(t, strings.TrimSpace(string(output)), "the image must pass the binary check")
+		require.Contains(t, readFile(t, filepath.Join(applyVariant(t, name), "usr/lib/systemd/systemd")), "variant "+name)
 	}
 
 	head := readFile(t, filepath.Join(applyVariant(t, "broken-kernel"), "boot/vmlinuz"))

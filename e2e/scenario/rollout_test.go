@@ -49,7 +49,7 @@ func (s *testSite) startRollout(master, image string, options ...string) {
 	})
 }
 
-// An image whose agent cannot be executed is rejected up front. One whose agent crashes is tried by one machine, which
+// An image that lacks its dynamic linker is rejected up front. One whose agent crashes is tried by one machine, which
 // rolls back automatically. A fixed image reaches all machines.
 func TestRollout_BadImageStopsAtFirstMachine(t *testing.T) {
 	t.Parallel()

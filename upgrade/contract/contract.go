@@ -1,7 +1,7 @@
 // Package contract checks a root file system against the image contract (docs/reference/os.md): what an OS image must contain
 // for a machine to boot it, assess it and roll it back.
 //
-// [Check] inspects the files and [Start] runs the essential programs in a sandbox; both report violations as [Violation].
+// [Check] reports each [Violation]. It only reads files, and runs none of the image's programs.
 // [Notes] lists problems that do not prevent a boot, such as a machine identity left by the build, and [Tidy] fixes
 // those that have only one correct fix. [MissingModules] and [Firewalls] also apply to a running host.
 package contract
@@ -67,26 +67,20 @@ func Check(root, platform string) []Violation {
 	}
 	c := &checker{root: r, want: *want}
 	c.checkKernel()
+	c.checkModules(requiredModules)
 	c.checkLinks()
-	c.requireAny([]string{"usr/lib/systemd/systemd", "sbin/init"}, "required as PID 1", c.root.checkExecutable)
+	c.requireAny([]string{systemdPath, "sbin/init"}, "required as PID 1", c.root.checkExecutable)
 	if err := c.checkBinary("usr/bin/muster"); errors.Is(err, unix.ENOENT) {
 		c.failf("usr/bin/muster", "is missing; run `deploy/os/adopt ROOTFS VERSION` from Muster's source tree to "+
 			"install Muster and move the kernel into place")
 	} else if err != nil {
 		c.failf("usr/bin/muster", "%s", describeError(err))
 	}
-	// K3s is optional, and may be a script.
-	if err := c.checkPlatform(image.ELFPlatform(r.head(k3sPath))); err != nil {
-		c.failf(k3sPath, "%s", err)
-	}
+	c.checkK3s()
+	c.checkPrograms()
 	c.checkRelease()
-	if c.root.checkExecutable("usr/lib/systemd/systemd") == nil { // other init systems do not use units
-		for _, unit := range requiredUnits {
-			if !isUnitEnabled(r, unit, unitDir) {
-				c.failf(path.Join(unitDir, unit), "is missing or not enabled; link it from a *.wants directory in "+
-					"/usr/lib/systemd/system (upgrades do not update /etc/systemd)")
-			}
-		}
+	if r.hasSystemd() { // other init systems do not use units
+		c.checkUnits()
 	}
 	c.checkLoaders()
 	for _, name := range requiredDirs {

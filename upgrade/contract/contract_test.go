@@ -23,18 +23,6 @@ import (
 
 var builtInit []byte
 
-// noopSource is a program that does nothing. Given the argument "true", it prints the version of coreutils' true.
-const noopSource = `package main
-
-import "os"
-
-func main() {
-	if len(os.Args) > 1 && os.Args[1] == "true" {
-		println("true (GNU coreutils) 9.7")
-	}
-}
-`
-
 // buildInit returns a Go binary whose build information has the path of muster-init.
 func buildInit(t testing.TB) []byte {
 	t.Helper()
@@ -45,7 +33,7 @@ func buildInit(t testing.TB) []byte {
 	require.NoError(t, os.MkdirAll(filepath.Join(dir, "cmd/muster-init"), 0o755))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte("module example.com/os\n\ngo 1.26\n"), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "cmd/muster-init/main.go"),
-		[]byte(noopSource), 0o600))
+		[]byte("package main\n\nfunc main() {}\n"), 0o600))
 	build := exec.Command("go", "build", "-ldflags=-s -w", "-o", "init", "./cmd/muster-init")
 	build.Dir, build.Env = dir, append(os.Environ(), "CGO_ENABLED=0", "GOARCH=amd64", "GOFLAGS=", "GOWORK=off")
 	out, err := build.CombinedOutput()
@@ -149,6 +137,8 @@ func completeTree(t testing.TB, exe []byte) string {
 		"usr/bin/muster": string(elfHeader(amd64)), "usr/lib/os-release": "IMAGE_ID=box\nIMAGE_VERSION='v7'\n",
 		"usr/lib/muster/grub/boot.img": "x", "usr/lib/muster/grub/core.img": "x",
 		"usr/lib/muster/grub/BOOTX64.EFI": fakeEFIBinary(pe.IMAGE_FILE_MACHINE_AMD64), "usr/sbin/mkfs.ext4": "x",
+		"bin/sh": "x", "bin/mount": "x", "bin/umount": "x", "bin/systemctl": "x", "usr/sbin/modprobe": "x",
+		"usr/lib/modules/6.1.0-56/modules.builtin":                       strings.Join(testModules, ".ko\n") + ".ko\n",
 		"usr/lib/systemd/system/multi-user.target.wants/muster.service":  "x",
 		"usr/lib/systemd/system/timers.target.wants/muster-health.timer": "x",
 	} {
@@ -209,11 +199,11 @@ func TestContractCheck_ReportsEachViolation(t *testing.T) {
 			require.NoError(t, os.Symlink("vmlinuz-6.1.0-56", root+"/boot/vmlinuz"))
 		}, Violation{"/boot/vmlinuz", "must be a regular file, not a symlink" + kernelHint}},
 		"directory replaces a symlink": {func(t *testing.T, root string) {
-			write("usr/bin/sh", nil)(t, root)
-			write("bin/tool", nil)(t, root)
+			write("usr/lib64/ld-linux-x86-64.so.2", nil)(t, root)
+			write("lib64/libtool.so", nil)(t, root)
 		}, Violation{
-			"/bin", "is a directory instead of a symlink to usr/bin, so /bin/sh is missing; in the rootfs, run " +
-				"`cp -a bin/. usr/bin/ && rm -r bin && ln -s usr/bin bin`",
+			"/lib64", "is a directory instead of a symlink to usr/lib64, so /lib64/ld-linux-x86-64.so.2 is missing; " +
+				"in the rootfs, run `cp -a lib64/. usr/lib64/ && rm -r lib64 && ln -s usr/lib64 lib64`",
 		}},
 		"modules":    {gone("usr/lib/modules"), Violation{"/usr/lib/modules/6.1.0-56", "is missing"}},
 		"initrd":     {gone("boot/initrd"), Violation{"/boot/initrd", "is missing"}},

@@ -23,6 +23,28 @@ func gzipped(t testing.TB, data []byte) []byte {
 	return b.Bytes()
 }
 
+func writeFile(t *testing.T, root, name, text string) {
+	t.Helper()
+	path := filepath.Join(root, name)
+	require.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	require.NoError(t, os.RemoveAll(path))
+	require.NoError(t, os.WriteFile(path, []byte(text), 0o755))
+}
+
+func symlink(t *testing.T, root, name, to string) {
+	t.Helper()
+	path := filepath.Join(root, name)
+	require.NoError(t, os.RemoveAll(path))
+	require.NoError(t, os.Symlink(to, path))
+}
+
+func mustRead(t *testing.T, root, name string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(root, name))
+	require.NoError(t, err)
+	return data
+}
+
 // listTree maps each path of a tree to its content, link target or file type.
 func listTree(t testing.TB, root string) map[string]string {
 	t.Helper()

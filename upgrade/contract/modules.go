@@ -84,7 +84,7 @@ var modulesDisabledPattern = regexp.MustCompile(`(?m)^[ \t]*-?kernel[./]modules_
 func (c *checker) checkModules(needs []moduleRequirement) {
 	version := c.modulesVersion()
 	if version == "" {
-		return // Check reports it
+		return // checkKernel reports it
 	}
 	dir := path.Join(modulesDir, version)
 	builtIn, files, err := c.root.listModules(dir)
@@ -141,11 +141,16 @@ func (c *checker) checkModules(needs []moduleRequirement) {
 }
 
 // policyModuleNotes returns a note for each of policyModules that the image's kernel cannot load.
-func (c *checker) policyModuleNotes() (notes []Note) {
-	optional := checker{root: c.root, want: c.want}
+func policyModuleNotes(r *rootDir) (notes []Note) {
+	optional := checker{root: r}
 	optional.checkModules(policyModules)
+	if len(optional.violations) == 0 {
+		return nil
+	}
+	required := checker{root: r}
+	required.checkModules(requiredModules)
 	for _, m := range optional.violations {
-		if !slices.Contains(c.violations, m) { // a cause that affects all modules is reported once
+		if !slices.Contains(required.violations, m) { // Check reports a cause that affects all modules
 			notes = append(notes, Note{Path: m.Path, Text: m.Reason})
 		}
 	}

@@ -18,8 +18,6 @@ import (
 type Note struct {
 	Path string
 	Text string
-	// Skipped is set if a check could not be run.
-	Skipped bool
 
 	fixes []image.Change // changes to apply in a slot; may be empty
 }
@@ -38,7 +36,7 @@ func Notes(root string) ([]Note, error) {
 	return slices.Concat(
 		rootDirNotes(r), runtimeLinkNotes(r), machineFileNotes(r), sshKeyNotes(r), storageNameNotes(r),
 		suspectedIdentityNotes(r), resolverNotes(r), hostsNotes(r), fstabNotes(r), selinuxNotes(r), networkNotes(r),
-		firewallNotes(r), hiddenFileNotes(r),
+		firewallNotes(r), hiddenFileNotes(r), policyModuleNotes(r),
 	), nil
 }
 
