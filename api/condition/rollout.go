@@ -114,10 +114,6 @@ var (
 		Code: "NoRollbackImage", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "The node has no other good image to roll back to.",
 	})
-	RollbackImagePredatesBundles = define(Definition{
-		Code: "RollbackImagePredatesBundles", Type: TypeUpgradeSkipped, Severity: Warning,
-		Message: "The node does not roll back to {image}, whose version of Muster cannot manage a site with an application.",
-	})
 	IntermediateImageMissing = define(Definition{
 		Code: "IntermediateImageMissing", Type: TypeUpgradeSkipped, Severity: Warning,
 		Message: "The node runs {current}, which is too old to upgrade directly to {image}, and the rollout has no " +
@@ -338,10 +334,5 @@ var (
 		Code: "InitialBundleFailed", Type: TypeUpdateUnavailable, Severity: Warning,
 		Message: "Cannot start the bundle of the cloud-config or the installation media: {error}.",
 		Remedy:  "The coordinator retries. To use another bundle, run `muster rollout start`.",
-	})
-	TargetNotExamined = define(Definition{
-		Code: "TargetNotExamined", Type: TypeUpdateUnavailable, Severity: Warning,
-		Message: "An older version of Muster started the rollout, and its application, if any, cannot be fetched: {error}.",
-		Remedy:  "The coordinator retries. To end that, run `muster rollout start` or `muster rollout stop`.",
 	})
 )

@@ -151,9 +151,6 @@ func (s *Snapshot) machine(id roles.NodeID, f *Facts) *rollout.Machine {
 	if m.Request.Kind == rollout.KindK3sRestart && !m.Master {
 		m.Request = rollout.RestartRequest{} // a worker restarts K3s without a lease, and this kind has the highest priority
 	}
-	level := max(f.FeatureLevel, f.RunningLevel) // 0 while the node's facts are unknown
-	m.PredatesBundles = level > 0 && level < rollout.BundleFeatureLevel
-	m.PreviousPredatesBundles = f.Passive.FeatureLevel > 0 && f.Passive.FeatureLevel < rollout.BundleFeatureLevel
 	_, m.Leaving = s.State.Requests[id]
 	if r := s.State.Replacement; r != nil {
 		m.Leaving = m.Leaving || r.Old == id

@@ -168,38 +168,6 @@ func TestFollowedTag_RollsOutNewApplicationWithoutRestart(t *testing.T) {
 	require.Zero(t, s.State.Fence, "no lease was granted")
 }
 
-func TestBundle_InstallsApplicationAfterOlderVersionIsUpgraded(t *testing.T) {
-	bundle := newOS.withApplication("v9")
-	for _, starter := range []string{"older master", "newer master"} {
-		t.Run(starter, func(t *testing.T) {
-			s := newSimulation(1, 1, oldOS)
-			s.node("w1").PredatesBundles = true
-			_, err := userStart(Image{}.withApplication("v9")).ForSite(s.Input)
-			require.ErrorContains(t, err, "w1 runs a version")
-
-			start, err := userStart(bundle).ForSite(s.Input)
-			require.NoError(t, err)
-			if starter == "older master" { // it sees only the OS, and does not set State.Examined
-				start = userStart(newOS)
-				start.OmitsApplication = true
-			}
-			s.commit(start)
-			require.Zero(t, s.State.Target.Application)
-			s.rollOut(start)
-			require.False(t, s.NeedsExamination(), "w1 has not reported its new version")
-			s.node("w1").PredatesBundles = false
-			require.True(t, s.NeedsExamination())
-
-			fence := s.State.Fence
-			s.commit(CompleteTarget{s.State.Target.Digest, bundle})
-			s.rollOut(start) // a repeated revision has no effect
-			require.Equal(t, bundle.Application, s.State.Application.Good)
-			require.Equal(t, fence, s.State.Fence)
-			require.False(t, s.NeedsExamination())
-		})
-	}
-}
-
 func TestInitialBundle_StartsOnceAndCooperatesWithFollowedTag(t *testing.T) {
 	const tag = "oci:registry.example/os:stable"
 	bundle := oldOS.withApplication("v8")
@@ -275,18 +243,4 @@ func TestTrial_DoesNotWaitForeverForRebootingWorker(t *testing.T) {
 		inStepFor(id, requestedRestartTimeout)(&s)
 		require.Equal(t, begins, Apply(s.State, Next(s)...).Application.Mode == ModeTrial, id)
 	}
-}
-
-// An older version cannot write a rollout record with applications, so it could neither coordinate nor upgrade again.
-func TestUndo_SkipsImageThatPredatesBundles(t *testing.T) {
-	s := newSimulation(1, 1, oldOS)
-	s.rollOut(userStart(newOS.withApplication("v9")))
-	s.node("m1").PreviousPredatesBundles = true
-	s.commit(Undo{})
-	for range 60 {
-		s.tick()
-	}
-	require.Equal(t, newOS.Digest, s.node("m1").Running.Digest)
-	require.True(t, MachineProgress(s.Input, "m1").Conditions.Has(condition.RollbackImagePredatesBundles))
-	require.Equal(t, oldOS.Digest, s.node("w1").Running.Digest)
 }

@@ -42,8 +42,6 @@ type (
 		Target           Target
 		Origin, Revision string
 		At               time.Time // wall-clock time, for display only
-		// OmitsApplication means that the target is only the OS of a bundle, see [Start.ForSite].
-		OmitsApplication bool
 	}
 	// ObserveOrigin records an origin's latest revision when that does not change the target.
 	ObserveOrigin struct{ Origin, Revision string }
@@ -110,9 +108,6 @@ func (d Start) apply(s *State) {
 	isFromUser := d.Origin != s.Followed.Tag && d.Origin != OriginCloudConfig
 	if f := s.Followed; isFromUser && f.Reason.IsZero() && f.Image.Digest != "" {
 		setKey(&s.OriginRevisions, f.Tag, f.Image.Digest) // a user's target overrides the followed tag
-	}
-	if s.Examined = d.Target.Digest; d.OmitsApplication {
-		s.Examined = ""
 	}
 	s.ChangesOS = s.ChangesOS && s.Target.Digest == d.Target.Digest
 	s.Target, s.Staged, s.HaltReason, s.HaltedBy, s.Undo = d.Target, false, nil, "", false

@@ -25,8 +25,6 @@ func (s *Input) desiredImage(m *Machine) (image Image, skipReason condition.List
 		return m.Running, nil
 	case s.State.Undo && m.Previous.Digest == "":
 		return m.Running, condition.NoRollbackImage.New().List()
-	case s.State.Undo && m.PreviousPredatesBundles && len(s.State.KeptApplications()) > 0:
-		return m.Running, condition.RollbackImagePredatesBundles.New("image", m.Previous.Version).List()
 	case s.State.Undo:
 		image = m.Previous
 	case target.Matches(m.Running.Digest):

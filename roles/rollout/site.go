@@ -71,9 +71,6 @@ type Machine struct {
 	Applications []string
 	// ApplicationProblem is why the node cannot stage an application.
 	ApplicationProblem condition.Condition
-	// PredatesBundles means that the node runs a version of Muster below [BundleFeatureLevel].
-	// PreviousPredatesBundles means the same for Previous.
-	PredatesBundles, PreviousPredatesBundles bool
 	// Rejected is the digest of an image that the node found faulty.
 	Rejected string
 	// RollbackReason is why the node last rolled back.

@@ -22,8 +22,6 @@ type State struct {
 	// Staged means that the target (or the intermediate image, where one is needed) is staged on every machine that can
 	// stage it. No upgrade restart begins before that.
 	Staged bool `json:"staged,omitempty"`
-	// Examined is the digest of the last target that a version with bundles has resolved, see [Input.NeedsExamination].
-	Examined string `json:"examined,omitempty"`
 	// ChangesOS means that the target is a bundle whose OS image was new to the site. Only then does Undo apply to it.
 	ChangesOS bool `json:"changes_os,omitempty"`
 	// Application is the state of the site's application.

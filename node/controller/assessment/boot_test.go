@@ -298,11 +298,9 @@ func TestInventory_ReportsLowestFeatureLevelOfBothSlots(t *testing.T) {
 			j.inventory.Refresh(t.Context())
 			j.ReportFacts(&f)
 			require.Equal(t, c.want, f.FeatureLevel)
-			require.Equal(t, c.running, max(f.FeatureLevel, f.RunningLevel))
-			f.RunningLevel = 0
 			require.Equal(t, site.Facts{
 				FeatureLevel: c.want, Slot: "active", Image: upgrade.Digest(imageTwo), ImageVersion: "v2",
-				Passive: site.SlotFacts{Image: upgrade.Digest(imageOne), Version: "v1", FeatureLevel: max(1, c.other), Good: true},
+				Passive: site.SlotFacts{Image: upgrade.Digest(imageOne), Version: "v1", Good: true},
 			}, f)
 		})
 	}

@@ -182,12 +182,8 @@ func (inv *Inventory) IsUnencrypted() bool {
 func (inv *Inventory) addFacts(f *site.Facts) {
 	f.Slot, f.Image, f.ImageVersion = inv.boot.Slot, inv.Running(), inv.runningVersion()
 	if other, ok := inv.Other(); ok {
-		f.Passive = site.SlotFacts{
-			Image: other.Digest, Version: other.Version, FeatureLevel: max(1, other.FeatureLevel), Good: other.Good,
-		}
-		if f.Passive.FeatureLevel < f.FeatureLevel {
-			f.RunningLevel, f.FeatureLevel = f.FeatureLevel, f.Passive.FeatureLevel
-		}
+		f.Passive = site.SlotFacts{Image: other.Digest, Version: other.Version, Good: other.Good}
+		f.FeatureLevel = min(f.FeatureLevel, max(1, other.FeatureLevel))
 	}
 	state := inv.snapshot()
 	f.Rollout.Model, f.Rollout.Staged, f.Rollout.RollbackReason = state.Model, inv.Staged(), state.FallbackReason

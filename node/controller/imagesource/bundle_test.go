@@ -24,23 +24,19 @@ type fakeBundleSource struct {
 	fetches int
 }
 
-func (f *fakeBundleSource) StageTarget(context.Context, string, int64) (rollout.Image, error) {
+func (f *fakeBundleSource) ChangeRollout(ctx context.Context, _ api.RolloutRequest) (api.Rollout, error) {
 	f.fetches++
-	return f.image, f.err
-}
-
-func (f *fakeBundleSource) ChangeRollout(ctx context.Context, req api.RolloutRequest) (api.Rollout, error) {
-	found, err := f.StageTarget(ctx, req.Target.Source, 0)
-	if err == nil {
-		s := f.site.Snapshot()
-		_, err = s.CommitRollout(ctx, f.site.Ledger, s.RolloutState.StartInitialBundle(found, time.Now()))
+	if f.err != nil {
+		return api.Rollout{}, f.err
 	}
+	s := f.site.Snapshot()
+	_, err := s.CommitRollout(ctx, f.site.Ledger, s.RolloutState.StartInitialBundle(f.image, time.Now()))
 	return api.Rollout{}, err
 }
 
 // run runs a BundleStarter for an hour, and returns its last conditions.
 func (f *fakeBundleSource) run(t *testing.T, initial string) (found condition.List) {
-	b := &BundleStarter{Env: controllertest.Env(f.site.Ledger), Initial: initial, Stager: f, Rollouts: f}
+	b := &BundleStarter{Env: controllertest.Env(f.site.Ledger), Initial: initial, Rollouts: f}
 	for range 60 {
 		var err error
 		found, err = b.Reconcile(t.Context(), f.site.Snapshot())
@@ -69,19 +65,4 @@ func TestBundleStarter_StartsBundleOfCloudConfigOnce(t *testing.T) {
 		require.Equal(t, shopBundle, f.site.Snapshot().RolloutState.Target.Image)
 		require.Empty(t, roles.ManualChange(f.site.Ledger.View()), "the site may still merge in its first hour")
 	})
-}
-
-func TestBundleStarter_ExaminesTargetOfOlderVersionOnce(t *testing.T) {
-	os := rollout.Image{Digest: "sha256:8", Version: "v8", Source: "oci:shop@sha256:9"}
-	for _, found := range []rollout.Image{os, shopBundle} {
-		synctest.Test(t, func(t *testing.T) {
-			f := &fakeBundleSource{site: controllertest.NewSingleNodeSite(t), image: found}
-			start := rollout.Start{Target: rollout.NewTarget(os), Origin: "command line", Revision: "1", OmitsApplication: true}
-			_, err := f.site.Snapshot().CommitRollout(t.Context(), f.site.Ledger, start, rollout.MarkStaged{})
-			require.NoError(t, err)
-			require.Empty(t, f.run(t, ""))
-			require.Equal(t, 1, f.fetches)
-			require.Equal(t, found, f.site.Snapshot().RolloutState.Target.Image)
-		})
-	}
 }

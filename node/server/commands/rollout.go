@@ -111,11 +111,6 @@ func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.
 	if err != nil {
 		return api.Rollout{}, err
 	}
-	if start, ok := l.(rollout.Start); ok {
-		if l, err = start.ForSite(now); err != nil {
-			return api.Rollout{}, fmt.Errorf("%w: %w", api.ErrRefused, err)
-		}
-	}
 	now.State = rollout.Apply(now.State, l)
 	if start, ok := l.(rollout.Start); ok && start.Target.Digest != "" {
 		if err := checkStartable(now); err != nil {

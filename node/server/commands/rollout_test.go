@@ -137,16 +137,14 @@ func TestChangeRollout_RefusesBundleBeforeAnythingChanges(t *testing.T) {
 	initial.Initial = true
 	for want, c := range map[string]struct {
 		platform string
-		level    int
 		request  api.RolloutRequest
 	}{
-		"no container images for box (linux/arm64)": {"linux/arm64", 2, start(rollout.NewTarget(bundle))},
-		"does not support bundles":                  {"linux/amd64", 1, start(rollout.NewTarget(bundle))},
-		"--only cannot be used":                     {"linux/amd64", 2, start(rollout.Target{Image: bundle, Only: rollout.Selector{"name": "box"}})},
-		"is an OS image, not a bundle":              {"linux/amd64", 2, initial},
+		"no container images for box (linux/arm64)": {"linux/arm64", start(rollout.NewTarget(bundle))},
+		"--only cannot be used":                     {"linux/amd64", start(rollout.Target{Image: bundle, Only: rollout.Selector{"name": "box"}})},
+		"is an OS image, not a bundle":              {"linux/amd64", initial},
 	} {
 		b := controllertest.NewSingleNodeSite(t)
-		b.Publish(func(f *site.Facts) { f.Rollout.Platform, f.FeatureLevel = c.platform, c.level })
+		b.Publish(func(f *site.Facts) { f.Rollout.Platform = c.platform })
 		commands := &Commands{Ledger: &contendedLedger{proposed: b.Ledger}, Agent: new(controllertest.Agent), Watch: b.Watch}
 		_, err := commands.commitRollout(t.Context(), b.Snapshot(), c.request)
 		require.ErrorContains(t, err, want)
