@@ -148,7 +148,7 @@ func isHealthy(r fleet.Row) bool { return r.State == fleet.StateHealthy }
 
 func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	t.Parallel()
-	f := startFleet(t, 3, false, withoutK3sBinary, withImage(buildImage(t, "v1", nil)))
+	f := startFleet(t, 3, false, withoutK3sBinary, withoutQueue, withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	require.Contains(t, f.muster(api.ExitOK, "", "--sites", "region=de", "nodes"), "==> shop-n3 <==")

@@ -136,7 +136,9 @@ type testSite struct {
 type siteOptions struct {
 	lab.Options
 	hasRealPods bool
-	k3sServers  int // for the scheduler
+	// For the scheduler.
+	k3sServers int
+	skipsQueue bool
 }
 
 type siteOption func(*siteOptions)

@@ -11,9 +11,9 @@ import (
 // fixed number of them at a time would either leave the host idle or starve the nodes.
 const (
 	agentCost     = 4  // every node
-	k3sServerCost = 20 // in addition, a master with Kubernetes
+	k3sServerCost = 18 // in addition, a master with Kubernetes
 	k3sAgentCost  = 4  // in addition, a worker with Kubernetes
-	realPodsCost  = 6  // in addition, a node that runs real pods
+	realPodsCost  = 5  // in addition, a node that runs real pods
 )
 
 // cpuCost estimates the load of a site, in percent of one core.
@@ -33,6 +33,10 @@ func withK3sServers(count int) siteOption {
 	return func(o *siteOptions) { o.k3sServers = count }
 }
 
+// withoutQueue starts a site at once, although its cost counts. It is for the few scenarios that mostly wait and take
+// much longer than the others in their suite, which would otherwise end with one of them running alone.
+func withoutQueue(o *siteOptions) { o.skipsQueue = true }
+
 // scheduler decides how many sites run at the same time.
 var scheduler = newCPUScheduler(100 * runtime.GOMAXPROCS(0))
 
@@ -48,11 +52,12 @@ func newCPUScheduler(capacity int) *cpuScheduler {
 	return &cpuScheduler{capacity: capacity, released: sync.NewCond(new(sync.Mutex))}
 }
 
-// acquire waits until the cost fits. A cost above the capacity runs alone. release may be called more than once.
-func (c *cpuScheduler) acquire(cost int) (release func()) {
+// acquire waits until the cost fits, unless skipsQueue is set. A cost above the capacity runs alone. release may be
+// called more than once.
+func (c *cpuScheduler) acquire(cost int, skipsQueue bool) (release func()) {
 	c.released.L.Lock()
 	defer c.released.L.Unlock()
-	for c.used > 0 && c.used+cost > c.capacity {
+	for !skipsQueue && c.used > 0 && c.used+cost > c.capacity {
 		c.released.Wait()
 	}
 	c.used += cost
@@ -72,7 +77,7 @@ func reserveCPU(t testing.TB, o *siteOptions) (release func()) {
 		return func() {}
 	}
 	defer logQueueTime(t, time.Now())
-	release = scheduler.acquire(o.cpuCost())
+	release = scheduler.acquire(o.cpuCost(), o.skipsQueue)
 	t.Cleanup(release)
 	return release
 }
