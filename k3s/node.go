@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/muster-edge/muster/api/condition"
 	"github.com/muster-edge/muster/k3s/kubeapi"
@@ -21,9 +22,14 @@ const CordonAnnotation = "muster/cordoned"
 // which moves resource versions backwards.
 const nodeResyncInterval = 5 * time.Minute
 
-// node is the local Node object.
+// node is the local Node object, without its quantities (see [kubeapi.Decode]).
 type node struct {
-	corev1.Node
+	metav1.ObjectMeta `json:"metadata"`
+	Spec              corev1.NodeSpec
+	Status            struct {
+		Conditions []corev1.NodeCondition
+		NodeInfo   corev1.NodeSystemInfo
+	}
 
 	fetchedAt time.Time // time of the last full read
 }
@@ -46,7 +52,7 @@ func readNode(ctx context.Context, c *kubeapi.Client, name string, known node) (
 		}
 	}
 	now := node{fetchedAt: time.Now()}
-	if err := c.GetJSON(ctx, "/api/v1/nodes/"+url.PathEscape(name), &now.Node); err != nil {
+	if err := c.GetJSON(ctx, "/api/v1/nodes/"+url.PathEscape(name), &now); err != nil {
 		return node{}, err
 	}
 	return now, nil
