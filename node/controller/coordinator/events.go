@@ -78,7 +78,8 @@ func (e *EventEmitter) observeNodes(s *site.Snapshot, silent bool) {
 			cause = condition.NodeUnreachable.New("duration", h.DeadFor)
 		case f.Phase == api.PhaseBlocked:
 			state, what, reason = nodeBlocked, "is blocked", f.Condition.Report(e.Names()).Text()
-			cause = f.Condition
+			// Not the node's own condition: receivers match on type and severity, which a worker must not choose.
+			cause = condition.PhaseBlocked.New()
 		}
 		if state != e.nodes[m.ID] && !silent {
 			e.Event("site", e.NodeName(m.ID)+" "+what, reason, cause.About(string(m.ID)).List()...)

@@ -54,7 +54,7 @@ func TestEventEmitter_ReportsEachChangeOnce(t *testing.T) {
 
 		b.Publish(func(f *site.Facts) { f.Phase, f.Condition = api.PhaseBlocked, condition.IdentityConflict.New() })
 		run("box is blocked: " + condition.IdentityConflict.New().String())
-		require.Equal(t, []condition.Code{condition.IdentityConflict}, agent.Events()[1].Conditions.Codes())
+		require.Equal(t, []condition.Code{condition.PhaseBlocked}, agent.Events()[1].Conditions.Codes())
 		b.Publish(func(*site.Facts) {})
 		run("box is back online: ")
 

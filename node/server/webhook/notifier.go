@@ -28,7 +28,8 @@ import (
 )
 
 const (
-	// maxQueued limits the queue; see [TrimByKind]. Each notification takes about 300 bytes.
+	// maxQueued limits the queue; see [TrimByKind]. A notification takes about 300 bytes, and as much again for each
+	// of its conditions.
 	maxQueued = 100
 	// maxRejections is how often the receiver may reject a notification before it is dropped. At maxBackoff that takes
 	// four days.
