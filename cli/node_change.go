@@ -19,7 +19,7 @@ func newNodeCommand() *cobra.Command {
 		Short: "List and manage the site's nodes (alias: nodes)",
 		Long: `List the site's nodes as this node sees them, or manage them with a subcommand.
 
-REASON is the code of the condition that a node reports; ` + "`muster why`" + ` on that node
+REASON identifies the condition that a node reports; ` + "`muster why`" + ` on that node
 explains it. -o wide adds more columns, including the node's ID and the PATH to it:
 self, direct (over the mesh), relay (through another node), lan (Kubernetes does
 not use the mesh) or none.`,

@@ -20,7 +20,7 @@ var (
 		Message: "The coordinator's API server must respond before user permissions can be applied to Kubernetes.",
 	})
 	FeatureLevelBlocked = define(Definition{
-		Code: "FeatureLevelBlocked", Type: TypeUpgradeSkipped, Severity: Warning,
+		Code: "FeatureLevelBlocked", Type: TypeNodeUnreachable, Severity: Warning,
 		Message: "New features of this version of Muster are disabled until the node, which is offline, is upgraded.",
 		Remedy:  "If it is permanently lost, run `muster node remove {@node}`.",
 	})

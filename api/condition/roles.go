@@ -202,7 +202,7 @@ var (
 		Message: "The node is not a member of the site.",
 	})
 	KubernetesDisabled = define(Definition{
-		Code: "KubernetesDisabled", Type: TypeNodeStarting, Severity: Warning,
+		Code: "KubernetesDisabled", Type: TypeKubernetesNotReady, Severity: Warning,
 		Message: "Kubernetes is disabled (k3s.enabled: false).",
 	})
 	EpochPending = define(Definition{
