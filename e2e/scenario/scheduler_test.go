@@ -25,6 +25,9 @@ func (o *siteOptions) cpuCost() int {
 	if o.hasRealPods {
 		cost += o.Nodes * realPodsCost
 	}
+	if o.k3sServers > 0 && !binaries.isFake {
+		cost *= 2 // a real K3s always runs pods, and more add-ons; this factor is a guess
+	}
 	return cost
 }
 

@@ -17,7 +17,7 @@ import (
 // preserves. e2e/vm/scenario covers the rest of a takeover.
 func TestLongTakeover_RollingTakeoverKeepsMasters(t *testing.T) {
 	t.Parallel()
-	s := startFormed(t, threeMasters)
+	s := formSite(t, threeMasters, withRealPods) // a takeover deletes the state of containerd and the kubelet
 	before, members := s.waitConverged(readyTimeout, 3, true), s.etcdMemberIDs("n1")
 	w := s.startWriter(s.names()...)
 	for _, name := range s.names() {

@@ -22,7 +22,7 @@ import (
 // A two-master site loses first one master, then the other. Writes to Kubernetes continue.
 func TestLongTwoMasters_SurviveLossOfEither(t *testing.T) {
 	t.Parallel()
-	s := formSite(t, twoMasters(true))
+	s := formSite(t, twoMasters(true), withRealPods)
 	w := s.startWriter("n1", "n2")
 	for _, lost := range []string{"n2", "n1"} {
 		t.Logf("without %s nothing was written for %.1f s", lost, w.cutPower(lost).Seconds())
