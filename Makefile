@@ -115,6 +115,10 @@ test-all: build
 	$(MAKE) test-unit; failed=$$?; wait $$beside || failed=1; wait; cat build/test-vm.log; exit $$failed
 	$(MAKE) test-e2e
 
+# The timers of a synctest bubble share one race context, and the detector aborts if two threads use it at the same
+# time (golang/go#78156). It does not need parallel threads to find a race, and packages still run in parallel.
+RACETEST = CGO_ENABLED=1 $(GO) test -race -cpu 1
+
 .PHONY: test-unit
 test-unit: ## run unit, property and simulation tests, with the race detector on concurrent packages (e2e/packages)
 	@# A fixed seed keeps failures reproducible; test-long uses random seeds. `make lint` runs go vet. Go's test cache
@@ -122,7 +126,7 @@ test-unit: ## run unit, property and simulation tests, with the race detector on
 	sequential=$$(e2e/packages sequential) && concurrent=$$(e2e/packages concurrent) || exit; failed=0; export RAPID_SEED=1; \
 	flags="$(filter-out -count=1,$(TESTFLAGS)) -vet=off -skip ^TestLong"; \
 	$(GO) test $$flags $$sequential || failed=1; \
-	CGO_ENABLED=1 $(GO) test -race $$flags $$concurrent || failed=1; \
+	$(RACETEST) $$flags $$concurrent || failed=1; \
 	exit $$failed
 
 .PHONY: test-e2e
@@ -152,7 +156,7 @@ test-long-properties: ## run only the long property tests and simulations, which
 test-long-unit: build ## run only the long package tests and simulations, and a few VM scenarios
 	e2e/prepare
 	cd e2e/k3slab && $(GO) test -count=1 -vet=off ./... && ./smoke_test.sh
-	packages=$$(e2e/packages sequential) && CGO_ENABLED=1 $(GO) test -race $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$packages
+	packages=$$(e2e/packages sequential) && $(RACETEST) $(TESTFLAGS) -vet=off -short -skip '^TestLong' $$packages
 	$(MAKE) test-edgevpn
 	e2e/bench/prepare
 	$(GO) test -C e2e/bench $(TESTFLAGS) -vet=off ./...
