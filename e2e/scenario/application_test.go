@@ -106,12 +106,12 @@ func allAt(version string) string {
 	return fmt.Sprintf("agent=%s agent=%[1]s db=%[1]s web=%[1]s", version)
 }
 
-func TestApplication_RollsBackWithoutAnOperator(t *testing.T) {
+func TestLongApplication_RollsBackWithoutAnOperator(t *testing.T) {
 	t.Parallel()
 	const deadline = 40 * time.Second
 	config, dir := newConfig(t), t.TempDir()
 	config.MinimumNodes, config.Extra = 2, map[string]any{"upgrade": map[string]any{"health_deadline": deadline.String()}}
-	site := startSite(t, 2, config, withRealPods, withoutQueue, withHelm(t), func(o *siteOptions) { o.Binds = map[string]string{dir: dir} })
+	site := startSite(t, 2, config, withRealPods, withHelm(t), func(o *siteOptions) { o.Binds = map[string]string{dir: dir} })
 	site.waitReady(readyTimeout)
 	s := shopSite{site, dir, site.byRole()["master"][0], site.byRole()["worker"][0]}
 	t.Log(s.run(s.master, s.start(s.bundle("v1", "", "", ""), "--wait")...))

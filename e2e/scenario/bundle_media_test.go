@@ -54,7 +54,7 @@ images: [{name: "till:9", from: "ocifile:till.tar"}]
 }
 
 // The disk is built from the output of `muster bundle pack`. The cloud-config names no bundle, and there is no registry.
-func TestLongMediaBundle_StartsWithoutOperator(t *testing.T) {
+func TestMediaBundle_StartsWithoutOperator(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	for name, text := range mediaSources {
