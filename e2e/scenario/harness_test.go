@@ -126,7 +126,7 @@ type testSite struct {
 	lastErr error
 	// hasRealPods is set by withRealPods.
 	hasRealPods bool
-	// releaseCPU ends the site's turn before the test does.
+	// releaseCPU releases the site's CPU reservation before the test ends.
 	releaseCPU func()
 	// podsDeployed is set once waitPodConnectivity has deployed its pods.
 	podsDeployed bool
@@ -143,7 +143,7 @@ type siteOptions struct {
 
 type siteOption func(*siteOptions)
 
-// startSite waits until the scheduler has room for the site, and then starts nodes with the same configuration, without
+// startSite waits until the scheduler admits the site, and then starts nodes with the same configuration, without
 // waiting for them. On failure, each node's `muster why` is logged last, so that it survives log truncation in CI.
 func startSite(t testing.TB, nodes int, config cloudConfig, change ...siteOption) *testSite {
 	t.Helper()

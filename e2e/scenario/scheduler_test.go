@@ -72,7 +72,7 @@ func (c *cpuScheduler) acquire(cost int, skipsQueue bool) (release func()) {
 	})
 }
 
-// reserveCPU waits for the site's turn, and holds it until release is called or the test ends. Benchmarks run alone
+// reserveCPU reserves CPU capacity for a site, and holds it until release is called or the test ends. Benchmarks run alone
 // and do not wait.
 func reserveCPU(t testing.TB, o *siteOptions) (release func()) {
 	t.Helper()
