@@ -95,6 +95,10 @@ func (w *watcher) setApplied(spec Spec, starting bool, joinStatus joinState, app
 	if isNew {
 		if !first {
 			w.resetLocked()
+		} else if starting {
+			// A poll may have seen the K3s that Apply has just started, and taken it for an earlier agent's.
+			w.generation++
+			w.state = State{}
 		}
 		if !first && before.Role != spec.Role {
 			w.crashes = crashLoop{}
