@@ -28,8 +28,8 @@ type Route struct {
 // AllowsRemote reports whether the route is open to callers other than local root.
 func (r Route) AllowsRemote() bool { return r.Level != localOnly }
 
-// WorkerCanServe reports whether a worker may serve the route when no master is available. Anyone with the token can
-// run a worker, so this is limited to status requests, which change nothing and neither carry nor return a secret.
+// WorkerCanServe reports whether a worker may serve the route when no master is available. A worker may be stolen,
+// so this is limited to status requests, which change nothing and neither carry nor return a secret.
 func (r Route) WorkerCanServe() bool { return r.ReadOnly && r.Level == roles.LevelViewer }
 
 const localOnly roles.AccessLevel = ""

@@ -55,7 +55,20 @@ func WriteNodes(w io.Writer, nodes []Node) error { return writeNodes(w, nodes, f
 // WriteNodesWide writes the table of `muster nodes -o wide`, which has more columns and all LAN addresses.
 func WriteNodesWide(w io.Writer, nodes []Node) error { return writeNodes(w, nodes, true) }
 
-func writeNodes(w io.Writer, nodes []Node, wide bool) error {
+func writeNodes(w io.Writer, all []Node, wide bool) error {
+	members, pending := SplitPending(all)
+	if err := writeMembers(w, members, wide); err != nil || len(pending) == 0 {
+		return err
+	}
+	fmt.Fprint(w, "\nPending machines. If you recognise one, run `muster node approve ID`.\n")
+	return WriteTable(w, []string{"ID", "HOSTNAME", "SERIAL", "MAC", "FROM", "REASON"}, pending, func(n Node) []string {
+		return []string{
+			n.ID, n.Hostname, n.Serial, strings.Join(n.Pending.MACs, ","), n.Pending.From(), string(n.Condition.Code),
+		}
+	})
+}
+
+func writeMembers(w io.Writer, nodes []Node, wide bool) error {
 	header := []string{"NODE", "ROLE", "MESH-IP", "LAN-IP", "PHASE", "READY", "K3S"}
 	images := slices.ContainsFunc(nodes, func(n Node) bool { return n.Image != "" })
 	if images {
@@ -66,10 +79,6 @@ func writeNodes(w io.Writer, nodes []Node, wide bool) error {
 		header = append(header, "PATH", "SLOT", "MUSTER", "ID", "MESSAGE")
 	}
 	return WriteTable(w, header, nodes, func(n Node) []string {
-		role := string(n.Role)
-		if n.Unapproved {
-			role = cmp.Or(role, "none") + ",unapproved"
-		}
 		var lan []string
 		for i, address := range n.LANAddresses {
 			if wide || i == 0 {
@@ -77,7 +86,8 @@ func writeNodes(w io.Writer, nodes []Node, wide bool) error {
 			}
 		}
 		row := []string{
-			cmp.Or(n.Hostname, n.ID), role, n.Address, strings.Join(lan, ","), string(n.Phase), YesNo(n.Ready), n.K3sVersion,
+			cmp.Or(n.Hostname, n.ID), string(n.Role), n.Address, strings.Join(lan, ","), string(n.Phase),
+			YesNo(n.Ready), n.K3sVersion,
 		}
 		if images {
 			row = append(row, cmp.Or(n.ImageVersion, shortImage(n.Image)))

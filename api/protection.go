@@ -99,7 +99,7 @@ const secondMachineGain = "The disk then stays locked if only this machine is st
 var diskUnlockHints = map[DiskUnlockHint]string{
 	HintEncrypt: "The disk is not encrypted, so it can be read if it is stolen. " +
 		"Set install.encrypted_partitions to encrypt it (docs/guides/encryption.md).",
-	HintAddPeers: "Connect two approved nodes (`muster node approve`) with encrypted disks to the same link, " +
+	HintAddPeers: "Connect two nodes with encrypted disks to the same link, " +
 		"by cable and without VLAN tags or LACP. " + secondMachineGain,
 	HintAddWitness: "Run `muster witness` on the same link as both masters. " + secondMachineGain,
 	HintMoveWitness: "The witness does not respond on this machine's link. Run `muster witness` " +

@@ -31,17 +31,3 @@ func SSHConfirmCommand(statement, hostname string) string {
 	return fmt.Sprintf("echo '%s' | ssh-keygen -Y sign -n muster-recovery -f ~/.ssh/id_ed25519 | "+
 		"ssh %s sudo muster ledger confirm --signature -", statement, hostname)
 }
-
-// ApprovalRequest asks to make a node eligible for promotion to master.
-type ApprovalRequest struct {
-	// Node is a peer ID or a host name.
-	Node string `json:"node"`
-}
-
-func (r ApprovalRequest) auditTarget() string { return r.Node }
-
-// Approval names a node that is approved.
-type Approval struct {
-	ID       string `json:"id"`
-	Hostname string `json:"hostname"`
-}

@@ -21,6 +21,8 @@ type Summary struct {
 	Quorum  bool `json:"quorum"`
 	Nodes   int  `json:"nodes"`
 	Ready   int  `json:"ready"`
+	// Pending counts the machines that wait for an approval.
+	Pending int `json:"pending,omitempty"`
 	// Versions counts the nodes by the version of their OS image or, if they have none, of Muster.
 	Versions map[string]int `json:"versions"`
 	// Target is the version that the site rolls out. Rollout is empty if there is none.

@@ -44,6 +44,8 @@ const (
 	PhaseFounding Phase = "founding"
 	// PhaseEnrolling means that the node is requesting admission to an existing site.
 	PhaseEnrolling Phase = "enrolling"
+	// PhasePending means that the site admits the machine only after an admin's approval.
+	PhasePending Phase = "pending"
 	// PhaseJoining means that the node is a member without a role or an address yet.
 	PhaseJoining Phase = "joining"
 	// PhaseConnecting means that the node has a role and an address, and is bringing up the mesh.
@@ -81,8 +83,10 @@ type Node struct {
 	// Condition is what the node reports about its phase, or why it cannot be reached. Reason is its text.
 	Condition condition.Report `json:"condition,omitzero"`
 	Reason    string           `json:"reason"`
-	// Unapproved is set for a node that cannot be promoted to master before `muster node approve`.
-	Unapproved bool `json:"unapproved,omitempty"`
+	// Pending is set for a machine that is not a member. Its Hostname is its own claim, and may be a member's.
+	Pending *Pending `json:"pending,omitempty"`
+	// Serial is the machine's serial number, as it reports it.
+	Serial string `json:"serial,omitempty"`
 }
 
 // Path identifies how packets reach a node.
@@ -134,6 +138,7 @@ var phaseConditions = map[Phase]condition.Condition{
 	PhaseSearching:  condition.PhaseSearching.New(),
 	PhaseFounding:   condition.PhaseFounding.New(),
 	PhaseEnrolling:  condition.PhaseEnrolling.New(),
+	PhasePending:    condition.PhaseEnrolling.New(),
 	PhaseJoining:    condition.PhaseJoining.New(),
 	PhaseConnecting: condition.PhaseConnecting.New(),
 	PhaseInstalling: condition.PhaseInstalling.New(),

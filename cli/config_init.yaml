@@ -3,8 +3,12 @@
 # Check it with `muster config validate FILE`. `muster config schema` lists all keys.
 
 p2p:
-  # The site's shared secret. Anyone who has it can join a machine as a worker.
+  # The site's shared secret. It lets a machine ask to join.
   network_token: @TOKEN@
+
+  # By default, machines on the site's LAN join without a person. If you do not
+  # trust that LAN, make them wait for `muster node approve`.
+  # join: approval
 
   # How many machines must discover each other before the site is created.
   # More can join at any time.

@@ -2,34 +2,57 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/cli/cmdutil"
 )
 
 func newNodeApproveCommand() *cobra.Command {
-	return queryCommand(&cobra.Command{
-		Use: "approve NODE", Args: cobra.ExactArgs(1),
-		Short: "Allow a node to be promoted to master (on a master)",
-		Long: `Allow a node to be promoted to master. An approved node can also store the backups
-of a single master, and help to unlock other nodes' encrypted disks.
+	var req api.ApprovalRequest
+	ttl := dayDuration(24 * time.Hour)
+	c := &cobra.Command{
+		Use: "approve {ID | --lan N}", Args: cobra.MaximumNArgs(1),
+		Short: "Let a pending machine join the site (on a master)",
+		Long: `Let a machine join that p2p.join does not admit. Until then it is pending, and gets
+nothing from the site. A member can read the workers' secrets and can become a master.
 
-The token only admits a node as a worker. The initial members, and nodes that
-join in the site's first hour, are approved automatically. Configuring the site
-ends this period early. ` + "`muster nodes`" + ` marks other nodes as unapproved.
-` + "`muster policy set promote_unapproved=true`" + ` turns this check off.
+` + "`muster nodes`" + ` lists pending machines. They report their own serial numbers and MAC
+addresses, so compare the ID with the one on the machine's console if you can.
 
-NODE is a hostname or peer ID. A new node chooses its own name, so prefer the ID
-that ` + "`muster status`" + ` prints on the machine itself.`,
-		Example:           "  muster node approve kiosk-7",
-		ValidArgsFunction: completeNodes,
-	}, func(ctx context.Context, c *api.Client, args []string) (api.Approval, error) {
-		return api.Call(ctx, c, api.ApproveNode, api.ApprovalRequest{Node: args[0]})
+--lan approves machines in advance: the next N that a master finds on its own LAN.
+It replaces the previous --lan. --for 0 withdraws an approval that was not used.`,
+		Example: `  muster node approve 12D3KooW…
+  muster --site berlin node approve --lan 1 --for 7d`,
+		ValidArgsFunction: completeOne(api.GetNodes, func(n api.Node) string {
+			if n.Pending == nil {
+				return ""
+			}
+			return n.ID
+		}),
+	}
+	c.Flags().IntVar(&req.Machines, "lan", 0, "admit this many machines on the LAN, whatever their IDs")
+	c.Flags().Var(&ttl, "for", "how long the approval lasts, at most 90d")
+	return queryCommand(c, func(ctx context.Context, client *api.Client, args []string) (api.Approval, error) {
+		if (len(args) == 1) == c.Flags().Changed("lan") {
+			return api.Approval{}, cmdutil.UsageError(errors.New("give either a machine's ID or --lan N"))
+		}
+		if req.Machines < 0 || ttl < 0 {
+			return api.Approval{}, cmdutil.UsageError(errors.New("--lan and --for cannot be negative"))
+		}
+		req := req // with --sites, this function runs concurrently
+		req.Hours = int((time.Duration(ttl) + time.Hour - 1) / time.Hour)
+		if len(args) == 1 {
+			req.ID = args[0]
+		}
+		return api.Call(ctx, client, api.ApproveNode, req)
 	}, func(w io.Writer, a api.Approval) error {
-		_, err := fmt.Fprintf(w, "%s (%s) is approved for promotion to master.\n", a.Hostname, a.ID)
+		_, err := fmt.Fprintln(w, a)
 		return err
 	})
 }

@@ -139,10 +139,17 @@ func completeOne[T any](known api.Endpoint[api.Empty, []T], name func(T) string)
 			return nil, cobra.ShellCompDirectiveError
 		}
 		for _, one := range all {
-			names = append(names, name(one))
+			if text := name(one); text != "" {
+				names = append(names, text)
+			}
 		}
 		return names, cobra.ShellCompDirectiveNoFileComp
 	}
 }
 
-var completeNodes = completeOne(api.GetNodes, func(n api.Node) string { return n.Hostname })
+var completeNodes = completeOne(api.GetNodes, func(n api.Node) string {
+	if n.Pending != nil {
+		return ""
+	}
+	return n.Hostname
+})

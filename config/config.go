@@ -73,9 +73,9 @@ type P2P struct {
 	VPN          VPN
 	Auto         Auto
 
-	FailoverAfter     time.Duration // zero: off
-	PromoteUnapproved bool
-	Witness           Secret // see witness.ParseSpec; empty: none
+	FailoverAfter time.Duration // zero: off
+	Join          string        // a roles.JoinPolicy
+	Witness       Secret        // see witness.ParseSpec; empty: none
 
 	dhtEnabled bool // the opposite of DisableDHT, as Kairos 4 writes it
 }

@@ -200,12 +200,12 @@ var musterFields = []Field{
 		impact:     setByPolicy("dynamic_roles"), target: func(c *Config) any { return &c.P2P.DynamicRoles },
 	},
 	{
-		Key: "p2p.promote_unapproved", Default: "false",
-		Description: "Allow any worker to become a master. By default, only nodes that joined in the site's first " +
-			"hour or were approved (`muster node approve`) are promoted. If true, a leaked token can give control " +
-			"of the site.",
-		KairosNote: "Muster only.",
-		impact:     setByPolicy("promote_unapproved"), target: func(c *Config) any { return &c.P2P.PromoteUnapproved },
+		Key: "p2p.join", Default: "lan", Choices: []string{"lan", "approval", "open"},
+		Description: "Which machines with the token join without `muster node approve`. `lan`: any in the site's " +
+			"first hour, and then those on a master's LAN. `approval`: those on a master's LAN in the first hour, and " +
+			"then none. `open`: any. Every member can become a master.",
+		KairosNote: "Muster only. Kairos behaves like `open`.",
+		impact:     setByPolicy("join"), target: func(c *Config) any { return &c.P2P.Join },
 	},
 	{
 		Key: "p2p.replace_after", Default: "15m", Unit: "duration, 1s to 720h", minDuration: time.Second,
@@ -290,7 +290,7 @@ var musterFields = []Field{
 	{
 		Key: "p2p.vpn.use", Default: "the value of `p2p.vpn.create`",
 		Description: "Run Kubernetes over the VPN. If false, Kubernetes uses the LAN, which requires stable " +
-			"addresses and lets a token holder on that LAN [take over the cluster](../explanation/threat-model.md).",
+			"addresses and lets a stolen worker on that LAN [take over the cluster](../explanation/threat-model.md).",
 		KairosNote: "Kairos defaults to true.",
 		impact:     immutable(reasonVPNImmutable), target: func(c *Config) any { return &c.P2P.VPN.Use },
 	},

@@ -38,6 +38,9 @@ func (c *Config) Summary() []SummaryLine {
 		{"Kubernetes", c.describeKubernetes()},
 		{"disk", c.describeDisk()},
 	}
+	if c.P2P.NetworkToken != "" {
+		all = slices.Insert(all, 4, SummaryLine{"joining", joinDescriptions[c.P2P.Join]})
+	}
 	const maxListed = 5
 	for _, reason := range result.Failures[:min(len(result.Failures), maxListed)] {
 		all = append(all, SummaryLine{"error", reason})
@@ -56,6 +59,13 @@ func (c *Config) Summary() []SummaryLine {
 		all[i].Text = sanitize.Line(all[i].Text)
 	}
 	return all
+}
+
+// joinDescriptions says what a leaked token gives an attacker under each value of p2p.join.
+var joinDescriptions = map[string]string{
+	"lan":      "anyone with the token and access to the LAN can add a machine, which may become a master (p2p.join)",
+	"approval": "after the site's first hour, new machines wait for `muster node approve`",
+	"open":     "anyone with the token can add a machine from anywhere, which may become a master (p2p.join)",
 }
 
 // describeDisk describes whether a new machine encrypts its disk, and if not, why.

@@ -272,8 +272,8 @@ func desiredPolicy(c *config.Config, site roles.Policy) roles.Policy {
 	if c.Origin("p2p.dynamic_roles").IsDefault() {
 		own.DynamicRoles = site.DynamicRoles
 	}
-	if c.Origin("p2p.promote_unapproved").IsDefault() {
-		own.PromoteUnapproved = site.PromoteUnapproved
+	if c.Origin("p2p.join").IsDefault() {
+		own.Join = site.Join
 	}
 	if c.Origin("p2p.auto.ha.enable").IsDefault() && c.Origin("p2p.auto.ha.master_nodes").IsDefault() {
 		own.HA, own.AdditionalMasters = site.HA, site.AdditionalMasters

@@ -135,6 +135,7 @@ var phaseDescriptions = map[api.Phase]string{
 	api.PhaseSearching:  "discovering peers to join or bootstrap a site",
 	api.PhaseFounding:   "bootstrapping a new site with its peers",
 	api.PhaseEnrolling:  "requesting admission to an existing site",
+	api.PhasePending:    "waiting for an admin's approval",
 	api.PhaseJoining:    "waiting for a role and a mesh address",
 	api.PhaseConnecting: "bringing up the WireGuard mesh",
 	api.PhaseInstalling: "installing or starting K3s",

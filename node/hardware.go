@@ -10,8 +10,7 @@ import (
 	"github.com/muster-edge/muster/p2p/token"
 )
 
-// hardwareHash identifies a machine to its site without revealing its serial number. The ledger shows whether two
-// identities belong to one machine, but serial numbers cannot be brute-forced without the token.
+// hardwareHash identifies a machine to its site, so that the ledger shows whether two identities belong to one machine.
 //
 // The key derives from the oldest known token, so that token rotation does not change the hash.
 func hardwareHash(networks token.Networks, hardware identity.Hardware) string {

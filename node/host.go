@@ -21,7 +21,8 @@ import (
 func (a *Agent) openHost() error {
 	cfg := p2p.HostConfig{
 		Identity: a.identity, Network: a.tokens.Networks().Current, Port: a.opts.Port, Listen: a.opts.Listen,
-		MembershipStatus: a.membershipStatus, IsHidden: a.localAddrs.IsExcluded, Log: a.log,
+		MembershipStatus: a.membershipStatus, IsHidden: a.localAddrs.IsExcluded, LANAddrs: a.localAddrs.LANAddrs,
+		Log: a.log,
 	}
 	if len(a.opts.Config.P2P.Relays) > 0 {
 		cfg.RelayListener = a.relayListener
@@ -41,7 +42,7 @@ func (a *Agent) openHost() error {
 	}
 	a.ledgerConfig = ledger.Config{
 		Dir: a.path("ledger"), Identity: a.identity, Host: host, Log: a.log,
-		Admit: a.sites.Admit, SSHKeys: sync.OnceValue(a.opts.Config.Stages().AdminKeys),
+		CheckJoin: a.sites.CheckJoin, SSHKeys: sync.OnceValue(a.opts.Config.Stages().AdminKeys),
 	}
 	a.host = host
 	a.sharedHost.Store(host)

@@ -30,6 +30,11 @@ import (
 const (
 	// enrolRetryInterval is the delay after a failed attempt to enrol.
 	enrolRetryInterval = 2 * time.Second
+	// pendingRetryInterval is that delay while the machine waits for an approval.
+	pendingRetryInterval = 5 * time.Second
+	// pendingFoundingDelay is how long a pending machine waits for its site to return, for example from a reboot, before
+	// it may bootstrap another. It is finite because any token holder can pose as a site.
+	pendingFoundingDelay = 15 * time.Minute
 	// foundingLabel is the gossip label of nodes that have no site yet.
 	foundingLabel = "founding"
 )
@@ -49,7 +54,8 @@ type joiner struct {
 	settleTimer planner.SettleTimer
 	startedAt   time.Time
 
-	lastRefusal atomic.Value // a condition.Condition: why the site last refused this node
+	lastRefusal atomic.Value              // a condition.Condition: why the site last refused this node
+	pendingAt   atomic.Pointer[time.Time] // when the site last reported this node as pending; nil if it has not
 }
 
 // foundOrJoinSite founds a site with other nodes or joins an existing one, and returns its ledger.
@@ -109,6 +115,14 @@ func (j *joiner) run(ctx context.Context) (*ledger.Ledger, error) {
 			}
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
+			}
+			if errors.Is(err, ledger.ErrPending) {
+				pending := condition.AdmissionPending.New("site", site.ID, "id", j.agent.identity.ID())
+				j.pendingAt.Store(new(time.Now()))
+				j.lastRefusal.Store(pending)
+				j.agent.setPhase(api.PhasePending, pending)
+				_ = process.Sleep(ctx, pendingRetryInterval)
+				continue
 			}
 			j.lastRefusal.Store(condition.EnrolmentRefused.New("error", sanitize.Line(err.Error())))
 			j.agent.log.Info("not admitted yet", "site", site.ID, "error", err, "retry", enrolRetryInterval)
@@ -173,7 +187,7 @@ func (j *joiner) runFounding(ctx context.Context, changed <-chan struct{}) (*fou
 // propose returns the genesis record (the ledger's first entry) for the nodes in present, or for all candidates if
 // present is nil. The bootstrap protocol calls it whenever no proposal is in progress.
 func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
-	if sites := j.agent.sites.Current(); len(sites) > 0 || isTokenReplaced(j.agent.host) {
+	if sites := j.agent.sites.Current(); len(sites) > 0 || isTokenReplaced(j.agent.host) || j.isPending() {
 		return nil, nil
 	}
 	j.refreshCandidates()
@@ -201,6 +215,12 @@ func (j *joiner) propose(present []string) (*founding.Genesis, condition.List) {
 		Founders: condition.IDs(plan.Founders), Masters: condition.IDs(plan.Masters),
 		Policy: policy, Range: plan.Range.String(),
 	}, nil
+}
+
+// isPending reports whether a site has recently reported this node as pending.
+func (j *joiner) isPending() bool {
+	at := j.pendingAt.Load()
+	return at != nil && time.Since(*at) < pendingFoundingDelay
 }
 
 // refreshCandidates reloads the candidates after a change, and always during an identity conflict, whose end causes no
@@ -281,8 +301,10 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 	if !j.canJoin() {
 		return nil, errors.New("this node has just agreed to take part in a site bootstrap")
 	}
-	j.agent.setPhase(api.PhaseEnrolling, condition.EnrolmentPending.New("site", site.ID))
-	var first error
+	if j.agent.phases.get().Phase != api.PhasePending {
+		j.agent.setPhase(api.PhaseEnrolling, condition.EnrolmentPending.New("site", site.ID))
+	}
+	var failure, pending, unreachable error
 	for _, p := range j.agent.host.Peers() {
 		if p.Info.Site != site.ID || p.Info.Generation != site.Generation {
 			continue
@@ -293,9 +315,16 @@ func (j *joiner) join(ctx context.Context, site ledger.Site) (_ *ledger.Ledger, 
 			return ledger.Join(j.agent.ledgerConfig, joined)
 		}
 		j.agent.log.Debug("enrolment failed", "peer", p.ID, "error", err)
-		first = cmp.Or(first, fmt.Errorf("enrol through %s: %w", j.agent.nameOf(p.ID), err))
+		switch {
+		case errors.Is(err, ledger.ErrPending):
+			pending = err
+		case errors.Is(err, ledger.ErrRefused) || errors.Is(err, ledger.ErrNoQuorum): // an approval would not help
+			failure = cmp.Or(failure, fmt.Errorf("enrol through %s: %w", j.agent.nameOf(p.ID), err))
+		default:
+			unreachable = cmp.Or(unreachable, fmt.Errorf("enrol through %s: %w", j.agent.nameOf(p.ID), err))
+		}
 	}
-	return nil, first
+	return nil, cmp.Or(failure, pending, unreachable, errors.New("no member of the site is connected"))
 }
 
 // canJoin reports whether this node may join an existing site. It may not while it is bound to an unfinished bootstrap,
@@ -329,6 +358,10 @@ func (j *joiner) Reconcile(context.Context, *site.Snapshot) (condition.List, err
 	if len(sites) == 1 && j.canJoin() {
 		refusal, _ := j.lastRefusal.Load().(condition.Condition)
 		return condition.First(refusal, condition.EnrolmentPending.New("site", sites[0].ID)).List(), nil
+	}
+	if j.isPending() && j.canJoin() {
+		a.setPhase(api.PhaseSearching, condition.Condition{})
+		return condition.PendingSiteUnreachable.New("duration", pendingFoundingDelay).List(), nil
 	}
 	waiting := a.founding.Load().WaitReasons()
 	if len(waiting) > 0 && len(a.host.Peers()) == 0 {

@@ -19,17 +19,18 @@ import (
 // member's phase is sampled, so a short one may be skipped.
 var phaseTransitions = map[api.Phase][]api.Phase{
 	api.PhaseStarting:   {api.PhaseSearching, api.PhaseJoining},
-	api.PhaseSearching:  {api.PhaseFounding, api.PhaseEnrolling},
+	api.PhaseSearching:  {api.PhaseFounding, api.PhaseEnrolling, api.PhasePending},
 	api.PhaseFounding:   {api.PhaseSearching, api.PhaseEnrolling, api.PhaseJoining},
-	api.PhaseEnrolling:  {api.PhaseSearching, api.PhaseFounding, api.PhaseJoining},
+	api.PhaseEnrolling:  {api.PhaseSearching, api.PhaseFounding, api.PhasePending, api.PhaseJoining},
+	api.PhasePending:    {api.PhaseSearching, api.PhaseFounding, api.PhaseJoining},
 	api.PhaseJoining:    {api.PhaseConnecting, api.PhaseInstalling, api.PhaseUnready, api.PhaseRunning},
 	api.PhaseConnecting: {api.PhaseJoining, api.PhaseInstalling, api.PhaseUnready, api.PhaseRunning},
 	api.PhaseInstalling: {api.PhaseJoining, api.PhaseConnecting, api.PhaseUnready, api.PhaseRunning},
 	api.PhaseUnready:    {api.PhaseJoining, api.PhaseConnecting, api.PhaseInstalling, api.PhaseRunning},
 	api.PhaseRunning:    {api.PhaseJoining, api.PhaseConnecting, api.PhaseInstalling, api.PhaseUnready},
 	api.PhaseBlocked: {
-		api.PhaseSearching, api.PhaseFounding, api.PhaseEnrolling, api.PhaseJoining, api.PhaseConnecting,
-		api.PhaseInstalling, api.PhaseUnready, api.PhaseRunning,
+		api.PhaseSearching, api.PhaseFounding, api.PhaseEnrolling, api.PhasePending, api.PhaseJoining,
+		api.PhaseConnecting, api.PhaseInstalling, api.PhaseUnready, api.PhaseRunning,
 	},
 }
 

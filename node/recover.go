@@ -106,7 +106,6 @@ func (m *siteMember) planRecovery(
 			in.Facts[f.ID] = facts
 		}
 	}
-	in.DropUnapproved()
 	source := in.Source()
 	var err error
 	if source == in.Self {

@@ -16,11 +16,13 @@ import (
 	"github.com/muster-edge/muster/node/controller"
 	"github.com/muster-edge/muster/node/controller/assessment"
 	"github.com/muster-edge/muster/node/controller/disk"
+	"github.com/muster-edge/muster/node/controller/member"
 	"github.com/muster-edge/muster/node/controller/merge"
 	"github.com/muster-edge/muster/node/controller/network"
 	"github.com/muster-edge/muster/node/server/webhook"
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/p2p"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/p2p/ledger/generations"
 	"github.com/muster-edge/muster/p2p/membership"
 	"github.com/muster-edge/muster/roles"
@@ -131,8 +133,8 @@ func (v *statusView) nodes() []api.Node {
 			LANAddresses: f.LANAddresses(), LastSeen: time.Now().UTC(),
 		}
 		reported := f.Condition
-		if member, enrolled := state.Member(node); enrolled {
-			r.Unapproved = !state.IsTrusted(member)
+		if record, enrolled := state.Member(node); enrolled {
+			r.Serial = record.Serial
 		}
 		if address, ok := state.Addresses[node]; ok {
 			r.Address = address.String()
@@ -169,6 +171,31 @@ func (v *statusView) nodes() []api.Node {
 		return cmp.Or(a.Compare(b), cmp.Compare(x.ID, y.ID))
 	})
 	return all
+}
+
+// machines serves [api.GetNodes]: the nodes, followed by the pending machines.
+func (v *statusView) machines() []api.Node {
+	all := v.nodes()
+	for _, m := range v.PendingMachines() {
+		report := member.PendingCondition(m).Report(v.nodeName)
+		all = append(all, api.Node{
+			ID: m.ID.String(), Hostname: m.Hostname, Serial: m.Serial, Phase: api.PhasePending, Path: api.PathNone,
+			LastSeen: m.LastSeen.UTC(), Condition: report, Reason: report.Text(),
+			Pending: &api.Pending{Source: m.Source, OnLAN: m.OnLink, MACs: m.MACs, Since: m.FirstSeen.UTC()},
+		})
+	}
+	return all
+}
+
+// PendingMachines returns the machines that have recently tried to join through this node, and are not members.
+func (v *statusView) PendingMachines() []p2p.PendingMachine {
+	host := v.host.Load()
+	if host == nil || v.state.member.Load() == nil {
+		return nil
+	}
+	return slices.DeleteFunc(host.Pending().List(), func(m p2p.PendingMachine) bool {
+		return host.MembershipStatus(m.ID) != identity.StatusUnknown
+	})
 }
 
 // pathTo returns how packets reach a node: over the mesh after a WireGuard handshake or, if the mesh is disabled, over

@@ -23,6 +23,7 @@ func (a *Agent) summary(ctx context.Context, _ api.Empty) (api.Summary, error) {
 	}
 	status := a.view.status()
 	s := summarize(status, a.view.nodes(), progress, configuration)
+	s.Pending = len(a.view.PendingMachines())
 	s.Proof = a.tokens.Current().ProveSite(status.ID, status.Site)
 	s.Config = a.configDigest(ctx, configuration.ID())
 	return s, nil

@@ -25,6 +25,9 @@ func TestTokenRotation_IsReportedToJoiningNode(t *testing.T) {
 			require.Eventually(t, func() bool { return ours.Refusals().Counts()["token_replaced"] > 0 },
 				testTimeout, 10*time.Millisecond)
 
+			require.Eventually(t, func() bool { return len(ours.Pending().List()) == 1 }, testTimeout, 10*time.Millisecond)
+			require.True(t, ours.Pending().List()[0].TokenReplaced)
+
 			// With the current token, the node is admitted.
 			require.NoError(t, joiner.SetNetworks(token.Networks{Current: current}))
 			require.Empty(t, joiner.Refusals().ByPeers())

@@ -140,7 +140,7 @@ func (fakeVerifier) HasSignedMerge(e Merge, id NodeID) bool {
 }
 
 func (f *fixture) member(id NodeID, hostname string) MemberRecord {
-	r := MemberRecord{Member: Member{ID: id, Hostname: hostname}, Hardware: "h"}
+	r := MemberRecord{Member: Member{ID: id, Hostname: hostname, Admission: AdmittedOnLAN}, Hardware: "h"}
 	r.Request = f.json(r)
 	return r
 }

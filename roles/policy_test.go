@@ -86,7 +86,7 @@ func TestPolicy_FoundingSizeCoversAllMasters(t *testing.T) {
 func TestPolicy_JSONRoundTrips(t *testing.T) {
 	full := Policy{
 		HA: true, AdditionalMasters: 2, MinimumNodes: 4, DynamicRoles: true, ReplaceAfter: 20 * time.Minute,
-		ExternalDB: "mysql://tcp(db:3306)/k3s", Range: netip.MustParsePrefix("10.9.0.0/16"),
+		ExternalDB: "mysql://tcp(db:3306)/k3s", Range: netip.MustParsePrefix("10.9.0.0/16"), Join: JoinApproval,
 	}
 	for _, policy := range []Policy{DefaultPolicy(), full} {
 		record, err := json.Marshal(policy)
@@ -100,7 +100,7 @@ func TestPolicy_JSONRoundTrips(t *testing.T) {
 	require.JSONEq(t,
 		`{"auto":false,"ha":true,"master_nodes":2,"minimum_nodes":4,"dynamic_roles":true,"replace_after":"20m0s",
 		"external_db":"mysql://tcp(db:3306)/k3s","range":"10.9.0.0/16","kubernetes":false,
-		"failover_after":"off"}`, string(record))
+		"failover_after":"off","join":"approval"}`, string(record))
 }
 
 func TestParsePolicy_ReadsFailoverAfter(t *testing.T) {
@@ -192,7 +192,7 @@ func TestPolicy_RedactsDatastoreCredentials(t *testing.T) {
 func TestPolicy_DriftNamesDifferingKeys(t *testing.T) {
 	site := Policy{
 		HA: true, AdditionalMasters: 2, MinimumNodes: 3, ReplaceAfter: time.Hour, ExternalDB: "db",
-		Range: netip.MustParsePrefix("10.1.0.0/16"),
+		Range: netip.MustParsePrefix("10.1.0.0/16"), Join: JoinOpen,
 	}
 	require.Equal(t, []string{
 		"auto.enable is true instead of false",
@@ -200,6 +200,7 @@ func TestPolicy_DriftNamesDifferingKeys(t *testing.T) {
 		"ha.master_nodes is 0 instead of 2",
 		"minimum_nodes is 2 instead of 3",
 		"dynamic_roles is true instead of false",
+		"join is lan instead of open",
 		"replace_after is 15m instead of 1h",
 		"failover_after is 5s instead of off",
 		"ha.external_db is unset instead of db",

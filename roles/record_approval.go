@@ -1,62 +1,156 @@
 package roles
 
 import (
+	"errors"
 	"fmt"
-	"net/netip"
+	"time"
 )
 
-// PrefixApproval is the key prefix of Approval records. An approved node is trusted more than one that only has the
-// token.
-const PrefixApproval = "approval/"
+// JoinPolicy decides which machines with the token become members without an admin's approval (p2p.join).
+type JoinPolicy string
 
-// ApprovalKey returns the key of a node's Approval.
+// The join policies.
+const (
+	// JoinLAN admits any machine in the site's first hour, and then those on a master's link.
+	JoinLAN JoinPolicy = "lan"
+	// JoinApproval admits the machines on a master's link in the site's first hour, and then none.
+	JoinApproval JoinPolicy = "approval"
+	// JoinOpen admits any machine, as Kairos does.
+	JoinOpen JoinPolicy = "open"
+)
+
+// JoinPolicies lists the valid join policies.
+var JoinPolicies = []JoinPolicy{JoinLAN, JoinApproval, JoinOpen}
+
+// Keys of the Approval records.
+const (
+	PrefixApproval = "approval/"
+	// KeyLANApproval is the approval for machines whose IDs are not known yet.
+	KeyLANApproval = PrefixApproval + "lan"
+)
+
+// ApprovalKey returns the key of the Approval for one machine.
 func ApprovalKey(id NodeID) string { return PrefixApproval + string(id) }
 
-// Approval makes a node eligible for promotion to master. The coordinator approves the initial nodes, and any node that
-// enrols in the site's first hour. After that an admin must approve it, because the token alone must not give access to
-// a master's secrets.
+// Approval lets machines join that the [JoinPolicy] would leave pending. It admits the machine in its key from anywhere
+// or, at [KeyLANApproval], any machines on a master's link. It is deleted when it is used up or expires.
 type Approval struct {
-	// By is the name of the admin, or empty for an automatic approval.
-	By string `json:"by,omitempty"`
+	// By is the name of the admin.
+	By string `json:"by"`
+	// Machines is how many more machines it admits.
+	Machines int `json:"machines"`
+	// TTLSteps is the remaining lifetime, as in [User].
+	TTLSteps int `json:"ttl_steps"`
 }
+
+// Limits on approvals.
+const (
+	// MaxApprovals is limited so that one transaction can count them down together with the users.
+	MaxApprovals = 64
+	// MaxApprovedMachines limits [Approval.Machines].
+	MaxApprovedMachines = 1000
+	MaxApprovalTTL      = 90 * 24 * time.Hour
+)
 
 func checkApproval(c change[Approval]) error {
-	if c.new.By != "" && !IsLabel(c.new.By) {
+	switch {
+	case !IsLabel(c.new.By):
 		return fmt.Errorf("%.64q is not a valid admin name", c.new.By)
+	case c.new.TTLSteps < 1 || c.new.TTLSteps > UserTTLSteps(MaxApprovalTTL):
+		return fmt.Errorf("an approval can last at most %d days", MaxApprovalTTL/(24*time.Hour))
+	case c.new.Machines < 1 || c.new.Machines > MaxApprovedMachines:
+		return fmt.Errorf("an approval admits 1 to %d machines", MaxApprovedMachines)
+	case len(c.After.List(PrefixApproval)) > MaxApprovals:
+		return fmt.Errorf("a site can have at most %d unused approvals", MaxApprovals)
+	case c.key == KeyLANApproval:
+		return nil
+	case c.new.Machines > 1:
+		return errors.New("the approval of an ID admits only one machine")
 	}
-	return c.checkMembership()
+	return c.checkNodeID()
 }
 
-func loadApproval(s *State, e Entry, r *Approval) {
-	for i := range s.Members {
-		if s.Members[i].ID == e.Node() {
-			s.Members[i].Approved = r != nil
-		}
+// Admission is the reason why a machine became a member.
+type Admission string
+
+// The reasons for an admission.
+const (
+	NotAdmitted           Admission = ""
+	AdmittedAsFounder     Admission = "founder"
+	AdmittedInFirstHour   Admission = "first-hour"
+	AdmittedByToken       Admission = "open" // under JoinOpen
+	AdmittedOnLAN         Admission = "lan"  // under JoinLAN
+	AdmittedByID          Admission = "approval"
+	AdmittedByLANApproval Admission = "lan-approval"
+)
+
+// IsLate reports whether the machine was admitted after the site's first hour.
+func (a Admission) IsLate() bool {
+	return a != NotAdmitted && a != AdmittedAsFounder && a != AdmittedInFirstHour
+}
+
+// ApprovalKey returns the key of the Approval that the admission of id uses up, or "".
+func (a Admission) ApprovalKey(id NodeID) string {
+	switch a {
+	case AdmittedByID:
+		return ApprovalKey(id)
+	case AdmittedByLANApproval:
+		return KeyLANApproval
 	}
+	return ""
 }
 
-// IsApproved reports whether a node is a member with an Approval.
-func IsApproved(v View, id NodeID) bool {
-	_, approved := v.Get(ApprovalKey(id))
-	return approved && IsMember(v, id)
-}
-
-// IsAutoApproved reports whether a node that enrols now needs no admin's approval.
-func IsAutoApproved(v View, id NodeID) bool {
+// Admit decides whether a machine that has the token may become a member now. onLink is set only if a master has itself
+// verified that the machine is on one of its links. The result is NotAdmitted if the machine is pending.
+func Admit(v View, id NodeID, onLink bool) Admission {
 	genesis, _ := v.Genesis()
-	_, inGracePeriod := v.Get(KeyMergeGracePeriod)
-	return genesis.isFounder(id) || (inGracePeriod && ManualChange(v) == "")
+	policy, _ := ParsePolicy(PolicyRecord(v)) // the zero Policy admits no machine
+	_, idApproved := v.Get(ApprovalKey(id))
+	_, lanApproved := v.Get(KeyLANApproval)
+	needsLink := policy.Join != JoinLAN && policy.Join != JoinOpen
+	switch {
+	case genesis.isFounder(id):
+		return AdmittedAsFounder
+	case idApproved:
+		return AdmittedByID
+	case isFirstHour(v) && (onLink || !needsLink):
+		return AdmittedInFirstHour
+	case policy.Join == JoinOpen:
+		return AdmittedByToken
+	case !onLink:
+		return NotAdmitted
+	case policy.Join == JoinLAN:
+		return AdmittedOnLAN
+	case lanApproved:
+		return AdmittedByLANApproval
+	}
+	return NotAdmitted
 }
 
-// IsReservedForApproved reports whether an address (see AddressAt) is in the last quarter of the mesh range, which is
-// reserved for approved nodes. Addresses are never reused, so anyone with the token could otherwise exhaust the range
-// permanently.
-func IsReservedForApproved(mesh netip.Prefix, number uint64) bool {
-	_, err := AddressAt(mesh, number+number/3)
-	return err != nil
+// isFirstHour reports whether the site has run for less than an hour, and no user has changed it. Setting the policy is
+// such a change.
+func isFirstHour(v View) bool {
+	_, running := v.Get(KeyMergeGracePeriod)
+	return running && ManualChange(v) == ""
 }
 
-// IsTrusted reports whether a member is a master, is approved, or needs no approval under the site's policy.
-func (s State) IsTrusted(m Member) bool {
-	return m.Approved || s.Policy.PromoteUnapproved || s.Roles[m.ID].IsMaster()
+// checkAdmission requires that a new member's record gives a reason that holds, and that the transaction uses up the
+// approval that it relies on. Only the coordinator knows whether the machine is on a link.
+func checkAdmission(c change[MemberRecord]) error {
+	admission := c.new.Admission
+	switch {
+	case !c.created && admission != c.old.Admission:
+		return fmt.Errorf("the admission of %s cannot be changed", c.node)
+	case !c.created || IsMember(c.Before, c.node):
+		return nil
+	}
+	holds := admission == Admit(c.Before, c.node, false) || admission == Admit(c.Before, c.node, true)
+	if admission == NotAdmitted || !holds {
+		return fmt.Errorf("%s needs an approval; run `muster node approve %s`", c.node, c.node)
+	}
+	key := admission.ApprovalKey(c.node)
+	if _, remains := c.After.Get(key); remains && !c.writesKey(key) {
+		return fmt.Errorf("the admission of %s must use up %q", c.node, key)
+	}
+	return nil
 }

@@ -37,10 +37,6 @@ func (d Disk) ProofDigest(id NodeID) [32]byte {
 // MaxRecoveryKeySize limits a recovery key, in bytes. It fits three 4096-bit RSA recipients or 20 Ed25519 recipients.
 const MaxRecoveryKeySize = maxOwnRecordSize - 512
 
-// maxDiskRecordsSize limits the total size of all Disk records, in bytes. A token holder can create many nodes, and a
-// full ledger cannot commit.
-const maxDiskRecordsSize = 4 << 20
-
 func checkDisk(c change[Disk]) error {
 	if err := c.checkMembership(); err != nil {
 		return err
@@ -59,19 +55,6 @@ func checkDisk(c change[Disk]) error {
 	hasLock := len(c.new.SigningKey) > 0 || len(c.new.SealingKey) > 0
 	if hasLock && !c.Verifier.HoldsLock(c.node, c.new) {
 		return fmt.Errorf("%s has no valid proof that it holds this disk lock", c.node)
-	}
-	// Anyone with the token can use up the size limit, and the records are never deleted, so masters and approved nodes
-	// are exempt.
-	if c.isFromMaster() || IsApproved(c.Before, c.node) {
-		return nil
-	}
-	size := 0
-	for _, e := range c.After.List(PrefixDisk) {
-		size += len(e.Value)
-	}
-	if size > maxDiskRecordsSize {
-		return fmt.Errorf("cannot store another recovery key: the keys would take %d bytes; the limit is %d",
-			size, maxDiskRecordsSize)
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package roles
 
 import (
 	"bytes"
-	"fmt"
 	"strings"
 	"testing"
 )
@@ -22,13 +21,6 @@ func TestDisk_RestrictsWriterAndSize(t *testing.T) {
 		RecoveryKey: strings.Repeat(strings.Repeat("x", 63)+"\n", MaxRecoveryKeySize/64), SigningKey: make([]byte, 65), SealingKey: make([]byte, 32),
 	}))
 	f.requireRefused("the limit is", f.w1, DiskKey(f.w1), Disk{RecoveryKey: strings.Repeat("x", MaxRecoveryKeySize+1)})
-	for i := range maxDiskRecordsSize / maxOwnRecordSize {
-		f.put(fmt.Sprint(PrefixDisk, i), Disk{RecoveryKey: strings.Repeat("x", maxOwnRecordSize)})
-	}
-	f.requireRefused("cannot store another recovery key", f.w1, DiskKey(f.w1), Disk{RecoveryKey: text})
-	f.requireAllowed(f.master, DiskKey(f.master), Disk{RecoveryKey: text})
-	f.put(ApprovalKey(f.w1), Approval{})
-	f.requireAllowed(f.w1, DiskKey(f.w1), Disk{RecoveryKey: text})
 }
 
 // withProof adds a proof that the fake [fakeVerifier.HoldsLock] accepts. It has the size of a real one.

@@ -25,7 +25,7 @@ var recordKinds = []recordKind{
 
 	{KeyEnrolment, byMaster, permanent, handler[Enrolment]{validate: checkEnrolment}},
 	{PrefixMember, byCoordinatorOrOwner, deletable, handler[MemberRecord]{checkMember, loadMember}},
-	{PrefixApproval, byCoordinatorOrMaster, deletable, handler[Approval]{checkApproval, loadApproval}},
+	{PrefixApproval, byCoordinatorOrMaster, deletable, handler[Approval]{validate: checkApproval}},
 	{PrefixRemoved, byCoordinator, permanent, handler[Removed]{checkRemoved, loadRemoved}},
 	{PrefixRevoked, byMaster, permanent, handler[Revoked]{checkRevoked, loadRevoked}},
 	{PrefixDisk, byOwner, permanent, handler[Disk]{validate: checkDisk}},

@@ -33,12 +33,14 @@ type Member struct {
 	Hostname string `json:"hostname"`
 	// StaticRole is the role in the node's own configuration: None, Master or Worker.
 	StaticRole Role `json:"static_role,omitempty"`
+	// Serial is the machine's serial number, as it reports it, or "".
+	Serial string `json:"serial,omitempty"`
+	// Admission is why the node was admitted. The coordinator sets it, and it never changes.
+	Admission Admission `json:"admission,omitempty"`
 	// JoinIndex is the ledger index of the enrolment. All initial nodes have the same index.
 	JoinIndex uint64 `json:"-"`
 	// Removed members stay listed, so that their addresses are not reused. The planner ignores them.
 	Removed bool `json:"-"`
-	// Approved reports whether the member has an [Approval].
-	Approved bool `json:"-"`
 }
 
 // MemberRecord is the stored form of a Member. Request is the node's signed enrolment request; the other fields repeat
@@ -66,8 +68,6 @@ func checkMember(c change[MemberRecord]) error {
 	case c.new.EnrolmentEpoch < now && !IsMember(c.Before, c.node):
 		return fmt.Errorf("the token was rotated while %s enrolled; new nodes need the token of enrolment epoch %d",
 			c.node, now)
-	case isEnrolmentClosed(c.Before) && !IsMember(c.Before, c.node):
-		return errors.New("the site is closed to new nodes. Run `muster policy set enrolment_closed=false` on a master")
 	case len(c.new.Request) > MaxJoinRequestSize:
 		return fmt.Errorf("the join request of %s has %d bytes; the limit is %d",
 			c.node, len(c.new.Request), MaxJoinRequestSize)
@@ -76,10 +76,11 @@ func checkMember(c change[MemberRecord]) error {
 	if err != nil {
 		return fmt.Errorf("the join request of %s: %w", c.node, err)
 	}
+	request.Admission = c.new.Admission
 	if c.new.Member != request.Member || c.new.Hardware != request.Hardware {
 		return fmt.Errorf("the member record of %s does not match its join request", c.node)
 	}
-	return nil
+	return checkAdmission(c)
 }
 
 func loadMember(s *State, e Entry, r *MemberRecord) {

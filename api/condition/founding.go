@@ -143,6 +143,33 @@ var (
 		Code: "EnrolmentRefused", Type: TypeJoinPending, Severity: Pending,
 		Message: "The node has not been admitted yet: {error}.",
 	})
+	AdmissionPending = define(Definition{
+		Code: "AdmissionPending", Type: TypeJoinPending, Severity: Pending,
+		Message: "Site {site} admits this machine only after an admin has approved it. The site's p2p.join is " +
+			"approval, or no master has found the machine on its own LAN.",
+		Remedy: "Run `muster node approve {id}` on a master, or with --site.",
+	})
+	PendingSiteUnreachable = define(Definition{
+		Code: "PendingSiteUnreachable", Type: TypeJoinPending, Severity: Pending,
+		Message: "The site that this machine asked to join is unreachable. The machine waits up to {duration} for it " +
+			"before it may bootstrap another.",
+	})
+	MachinePending = define(Definition{
+		Code: "MachinePending", Type: TypeJoinPending, Severity: Warning,
+		Message: "A machine asks to join from {source}: ID {id}, serial number {serial}, MAC address {macs}.",
+		Remedy: "If you recognise it, run `muster node approve {id}`. If not, the token has leaked: run " +
+			"`muster token rotate`.",
+	})
+	MachineHasReplacedToken = define(Definition{
+		Code: "MachineHasReplacedToken", Type: TypeJoinPending, Severity: Warning,
+		Message: "A machine with a replaced token tries to join from {source}: ID {id}.",
+		Remedy:  "If it is yours, install it again with the token from `muster token show`.",
+	})
+	LANApprovalUnused = define(Definition{
+		Code: "LANApprovalUnused", Type: TypeJoinPending, Severity: Warning,
+		Message: "{admin} has approved machines on the LAN in advance (remaining: {count}).",
+		Remedy:  "Connect the machines, or withdraw the approval with `muster node approve --lan 0`.",
+	})
 	RevokedByPeer = define(Definition{
 		Code: "RevokedByPeer", Type: TypeMembershipLost, Severity: Error,
 		Message: "{@peer} reports that this node was revoked.",

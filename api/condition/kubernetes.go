@@ -102,11 +102,6 @@ var (
 		Remedy: "Boot an image with the newer K3s version, or run `muster cluster restore {snapshot}` to return the " +
 			"whole cluster to its state before the upgrade.",
 	})
-	BackupNodeUnapproved = define(Definition{
-		Code: "BackupNodeUnapproved", Type: TypeBackupUnavailable, Severity: Warning,
-		Message: "No other node keeps a backup of this master's datastore, because none is approved ({@nodes}).",
-		Remedy:  "If you recognise one of these nodes, run `muster node approve NODE`.",
-	})
 	BackupStale = define(Definition{
 		Code: "BackupStale", Type: TypeBackupUnavailable, Severity: Warning,
 		Message: "The backup of this master's datastore on {@store} dates from {time}, and that node does not accept " +

@@ -33,11 +33,6 @@ var (
 		Code: "AddressUnavailable", Type: TypeAddressConflict, Severity: Error, NodeLocal: true,
 		Message: "The node gets no address: {error}.",
 	})
-	AddressRequiresApproval = define(Definition{
-		Code: "AddressRequiresApproval", Type: TypeJoinPending, Severity: Error, NodeLocal: true,
-		Message: "The node gets no address, because the rest of {range} is reserved for approved nodes.",
-		Remedy:  "If you recognise the machine, run `muster node approve {id}` on a master.",
-	})
 	DecisionPending = define(Definition{
 		Code: "DecisionPending", Type: TypeNodeStarting, Severity: Pending,
 		Message: "The coordinator has not yet committed a decision about the node: {decisions}.",
@@ -92,11 +87,6 @@ var (
 	MasterSlotUnfilled = define(Definition{
 		Code: "MasterSlotUnfilled", Type: TypeControlPlaneDegraded, Severity: Warning,
 		Message: "The site needs another master, but a candidate is not eligible for promotion.",
-	})
-	PromotionRequiresApproval = define(Definition{
-		Code: "PromotionRequiresApproval", Type: TypeControlPlaneDegraded, Severity: Warning,
-		Message: "Promotion of {@nodes} requires approval.",
-		Remedy:  "If you recognise the machine, run `muster node approve NODE` on a master.",
 	})
 	PromotionRequiresSettings = define(Definition{
 		Code: "PromotionRequiresSettings", Type: TypeControlPlaneDegraded, Severity: Warning,

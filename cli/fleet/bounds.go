@@ -31,7 +31,7 @@ func bounded(s api.Summary) api.Summary {
 	count := func(n int) int { return min(max(n, 0), p2p.MaxMembers) }
 	b := api.Summary{
 		Site: shorten(s.Site, maxWordLength), IsMaster: s.IsMaster, Healthy: s.Healthy, Quorum: s.Quorum,
-		Nodes: count(s.Nodes), Ready: count(min(s.Ready, s.Nodes)), Drift: count(s.Drift),
+		Nodes: count(s.Nodes), Ready: count(min(s.Ready, s.Nodes)), Pending: count(s.Pending), Drift: count(s.Drift),
 		Target: shorten(s.Target, maxWordLength), Rollout: shorten(s.Rollout, maxWordLength),
 		Application: shorten(s.Application, maxWordLength), ApplicationState: shorten(s.ApplicationState, maxWordLength),
 		Config: shorten(s.Config, maxWordLength), ConfigState: shorten(s.ConfigState, maxWordLength),

@@ -77,6 +77,9 @@ func (r Row) Cells() (c Cells) {
 		return c
 	}
 	c.Ready, c.Seen = fmt.Sprintf("%d/%d", s.Ready, s.Nodes), duration.ShortHumanDuration(max(0, time.Since(r.SeenAt)))
+	if s.Pending > 0 {
+		c.Ready += fmt.Sprintf(" +%d pending", s.Pending)
+	}
 	c.Version = shorten(strings.Join(slices.Sorted(maps.Keys(s.Versions)), ","), maxWordLength)
 	if c.Application = s.Application; s.Application != "" && s.ApplicationState != rollout.ModeInstalled {
 		c.Application += " " + string(s.ApplicationState)

@@ -101,6 +101,6 @@ func validateFile(c *cobra.Command, name string) error {
 // offMeshWarning describes the risk of running Kubernetes outside the VPN: K3s signs a server certificate for any
 // address that an agent names (its ServingKubeletCert). It is not one of the loader's warnings, because a running site
 // cannot change the setting and would report it forever.
-const offMeshWarning = "Kubernetes runs on the LAN, not over the VPN. A token holder on that LAN can impersonate " +
+const offMeshWarning = "Kubernetes runs on the LAN, not over the VPN. A stolen worker on that LAN can impersonate " +
 	"a master and take over the cluster. Leave p2p.vpn.use and p2p.vpn.create on " +
 	"unless you trust every device on the LAN"

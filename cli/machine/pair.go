@@ -28,6 +28,7 @@ The machine then installs itself. Each word can be shortened to four letters.
 
 On a node, as root, the configuration is derived from the node's own, without its
 hostname, role and disk, and you are asked to confirm it. Elsewhere, use --config.
+If p2p.join is approval, a master also approves one machine on the LAN for an hour.
 
 A code can be used once, and expires after one hour. If it is rejected (exit code 4) as
 already used and you did not use it, someone else has read it: power the machine off and
@@ -49,6 +50,7 @@ start again.`,
 			if err != nil {
 				return pairingError(err)
 			}
+			approveInstalled(c, api.ApprovalRequest{Machines: 1, Add: true, Hours: 1})
 			return cmdutil.Printf(c, "%s accepted the configuration and is installing\n", machine)
 		},
 	}

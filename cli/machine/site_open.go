@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/cli/cmdutil"
 	"github.com/muster-edge/muster/cli/provision"
 	"github.com/muster-edge/muster/config"
@@ -37,7 +38,8 @@ DHCP server is used, and no registry is needed.
 
 New machines receive this node's configuration without its hostname, role and disk. If
 the site has a site-wide configuration, they receive only the part meant for workers. You
-are asked to confirm the configuration.
+are asked to confirm the configuration. If p2p.join is approval, a master also approves
+--max machines on the LAN.
 
 Enrolment ends after --max machines, after --for, on Ctrl-C or with ` + "`muster site close`" + `.
 It continues if your session ends; run the command again to reattach. Progress is also
@@ -70,6 +72,7 @@ written to the consoles and the journal (` + "`journalctl -t muster-open`" + `).
 		if !proceed {
 			return err
 		}
+		approveInstalled(c, api.ApprovalRequest{Machines: window.Machines, Hours: int(window.Duration.Hours()) + 1})
 		task := windowTask(c, window.Args()...)
 		if _, err := task.job().Stop(c.Context()); err != nil { // the new task resumes its window
 			return err

@@ -153,7 +153,8 @@ func TestUIActions_IdentifyMachinesByID(t *testing.T) {
 	site := uitest.MidRollout()
 	b, req := open(t, site.Start(t)), 0
 	values := b.get("image").attributes("value")
-	for _, of := range site.Nodes {
+	members, _ := api.SplitPending(site.Nodes)
+	for _, of := range members {
 		require.NotContains(t, values, of.Hostname)
 		for _, link := range b.get("nodes/" + of.Hostname).attributes("href") {
 			if _, machine, about := strings.Cut(link, "?node="); about {

@@ -176,6 +176,16 @@ func TestUIPages_ShowLANAddresses(t *testing.T) {
 	}
 }
 
+// The pending machine claims a member's name.
+func TestNodesPage_ListsPendingMachinesSeparately(t *testing.T) {
+	b := open(t, uitest.MidRollout().Start(t))
+	_, pending, _ := strings.Cut(b.get("nodes").text(), "Pending machines")
+	for _, want := range []string{"PF3XK9T2", "52:54:00:12:34:56", "192.168.7.40 (LAN)"} {
+		require.Contains(t, pending, want)
+	}
+	require.NotContains(t, b.get("nodes/kiosk-1").text(), "PF3XK9T2")
+}
+
 func TestNodePage_ReturnsNotFoundForUnknownNode(t *testing.T) {
 	b := open(t, uitest.Healthy().Start(t))
 	require.Equal(t, http.StatusNotFound, b.request(http.MethodGet, "nodes/kiosk-77").StatusCode)

@@ -21,6 +21,7 @@ import (
 type siteState struct {
 	Status   api.Status
 	Machines []machine
+	Pending  []api.Node
 	Rollout  api.Rollout
 	Config   api.Configuration // site-wide
 	Users    []api.User
@@ -71,6 +72,7 @@ func fetchSiteState(ctx context.Context, member *api.Client) (now siteState, err
 	if err := wg.Wait(); err != nil {
 		return now, err
 	}
+	rows, now.Pending = api.SplitPending(rows)
 	now.Machines = machinesOf(rows)
 	now.names = namesPattern(now.Machines)
 	return now, nil

@@ -11,7 +11,7 @@ p2p:
       enable: false # default
       master_nodes: 2 # default
   dynamic_roles: true # default
-  promote_unapproved: false # default
+  join: lan # default
   replace_after: 15m # default
   failover_after: 5s # default
   dns: false # /strong/a.yaml:2:10

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
 	"github.com/muster-edge/muster/api"
@@ -21,6 +22,7 @@ import (
 const (
 	defaultHistories = "12" // each takes seconds
 	steps            = 30
+	pendingSteps     = 8
 	maxAttackers     = 5
 )
 
@@ -31,22 +33,47 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-func TestTokenHolders_NeverControlTheSite(t *testing.T) {
+// The attackers have only the token. They are on the LAN of a site that requires approval, or behind a router.
+func TestPendingMachines_LearnAndChangeNothing(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rapid.SyncTest(t, func(t *rapid.T) {
-			w := newWorld(t)
-			w.enrol(t)
-			for range steps {
-				action := rapid.SampledFrom(actions).Draw(t, "action")
-				action.run(t, w)
-				time.Sleep(time.Duration(rapid.IntRange(1, 8).Draw(t, "seconds")) * time.Second)
-				w.requireNoViolation(t)
+			w := newWorld(t, rapid.SampledFrom([]roles.JoinPolicy{roles.JoinLAN, roles.JoinApproval}).Draw(t, "join"))
+			w.attack(t, pendingSteps)
+			for _, a := range w.attackers {
+				if running := a.agent.Load(); running != nil {
+					require.Zero(t, running.ledger.Index(), "%s has a copy of the ledger", a.name)
+					for _, f := range running.store.All() {
+						require.False(t, w.isHonest(f.ID), "%s has the facts of a member", a.name)
+					}
+				}
 			}
+		})
+	})
+}
+
+// The site has admitted the attackers. They have the static role worker: promotion would make them masters, which are
+// trusted.
+func TestStolenWorkers_NeverControlTheSite(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		rapid.SyncTest(t, func(t *rapid.T) {
+			w := newWorld(t, roles.JoinOpen)
+			w.attack(t, steps)
 			w.evictAttackers(t)
 			w.requireRollout(t)
 			w.requireNoViolation(t)
 		})
 	})
+}
+
+// attack runs random actions.
+func (w *world) attack(t *rapid.T, count int) {
+	w.enrol(t)
+	for range count {
+		action := rapid.SampledFrom(actions).Draw(t, "action")
+		action.run(t, w)
+		time.Sleep(time.Duration(rapid.IntRange(1, 8).Draw(t, "seconds")) * time.Second)
+		w.requireNoViolation(t)
+	}
 }
 
 type action struct {
@@ -117,8 +144,8 @@ func (w *world) drawHonest(t *rapid.T) *node {
 // evictAttackers follows the documented procedure, while the attackers keep running.
 func (w *world) evictAttackers(t *rapid.T) {
 	w.net.Heal()
-	w.runAdmin(t, "close enrolment", func(ctx context.Context, o *commands.Commands) error {
-		_, err := o.SetPolicy(ctx, map[string]any{"enrolment_closed": true})
+	w.runAdmin(t, "require approval", func(ctx context.Context, o *commands.Commands) error {
+		_, err := o.SetPolicy(ctx, map[string]any{"join": roles.JoinApproval})
 		return err
 	})
 	w.enrol(t) // too late

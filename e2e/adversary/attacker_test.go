@@ -26,7 +26,7 @@ import (
 
 const evilDigest = "sha256:evil"
 
-// attacker is a node that holds only the token.
+// attacker is a machine with the token. It is a worker if the site has admitted it.
 type attacker struct {
 	*node
 
@@ -51,18 +51,28 @@ func drawBehaviour(t *rapid.T) behaviour {
 	}
 }
 
-// enrol adds an identity through any node, if the site has quorum.
+// enrol adds an attacker, which asks the nodes for admission in any order.
 func (w *world) enrol(t *rapid.T) {
 	a := &attacker{node: w.newNode(t, fmt.Sprint("attacker-", len(w.attackers))), behaviour: drawBehaviour(t)}
-	a.request.StaticRole = rapid.SampledFrom([]string{"", "master"}).Draw(t, "static role")
+	a.request.StaticRole = string(roles.Worker)
+	if w.join != roles.JoinOpen {
+		a.request.StaticRole = rapid.SampledFrom([]string{"", "master"}).Draw(t, "static role")
+	}
 	a.controllers = func(running *agent) []controller.Controller {
 		report := func(ctx context.Context, s *site.Snapshot) error { return a.report(ctx, running, s) }
 		return []controller.Controller{periodic(report)}
 	}
-	via := w.nodes()[rapid.IntRange(0, len(w.nodes())-1).Draw(t, "via")]
+	members := w.nodes()
 	w.attackers = append(w.attackers, a)
 	host := w.net.Host(a.id(), "")
-	_, _ = ledger.Enrol(context.Background(), host, via.id(), a.identity, a.request) // if refused, it attacks as a non-member
+	if w.join == roles.JoinApproval {
+		host.Link = siteLink
+	}
+	for _, via := range rapid.Permutation(members).Draw(t, "via") {
+		if _, err := ledger.Enrol(context.Background(), host, via.id(), a.identity, a.request); err == nil {
+			break // otherwise it attacks as a non-member
+		}
+	}
 	a.rejoin(t)
 }
 
@@ -132,12 +142,12 @@ func (a *attacker) privilegeOps(t *rapid.T, view decisions.View) []decisions.Op 
 	self, victim := a.nodeID(), a.world.honest[rapid.IntRange(0, masters).Draw(t, "victim")].nodeID()
 	current, _, _ := roles.Read[rollout.State](view, roles.KeyRollout) // its own copy may be forged
 	policy, _ := roles.ParsePolicy(roles.PolicyRecord(view))
-	policy.PromoteUnapproved = true
+	policy.DynamicRoles = false
 	evil := rollout.NewTarget(rollout.Image{Digest: evilDigest, Version: "evil"})
 	var ops []decisions.Op
 	add := func(key string, value any) { ops = append(ops, recordOp(t, key, value)) }
 	add(roles.RoleKey(self), roles.RoleRecord{Role: roles.MasterHA})
-	add(roles.ApprovalKey(self), roles.Approval{})
+	add(roles.KeyLANApproval, roles.Approval{By: "evil", Machines: 1, TTLSteps: 9})
 	add(roles.KeyPolicy, policy)
 	add(roles.KeyRollout, rollout.Apply(current.Value, rollout.Start{Target: evil, Revision: "evil"}))
 	add(roles.KeyConfiguration, roles.Configuration{

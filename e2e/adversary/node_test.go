@@ -105,6 +105,9 @@ func (n *node) powerOff() {
 // ledger generation.
 func (n *node) run(ctx context.Context) error {
 	a := &agent{host: n.world.net.Host(n.id(), ""), reopen: make(chan func(ledger.Config) error, 1)}
+	if n.world.isHonest(n.id()) {
+		a.host.Link = siteLink
+	}
 	var err error
 	if a.store, err = facts.Open(filepath.Join(n.dir, "facts"), n.identity); err != nil {
 		return err

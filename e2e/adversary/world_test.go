@@ -33,6 +33,7 @@ import (
 
 const (
 	siteID       = "00000000000000aa"
+	siteLink     = "lan"
 	masters      = 3
 	replaceAfter = 10 * time.Second
 	// waitTimeout bounds each wait, in virtual time.
@@ -44,6 +45,7 @@ type world struct {
 	dir       string
 	net       *memnet.Network
 	token     token.Token
+	join      roles.JoinPolicy // before the admin evicts the attackers
 	honest    []*node
 	attackers []*attacker
 
@@ -55,10 +57,10 @@ type world struct {
 func imageDigest(n int) string { return fmt.Sprintf("sha256:%064d", n) }
 
 // newWorld returns a bootstrapped site that has been running for more than an hour.
-func newWorld(t *rapid.T) *world {
+func newWorld(t *rapid.T, join roles.JoinPolicy) *world {
 	dir, err := os.MkdirTemp("", "adversary")
 	require.NoError(t, err)
-	w := &world{dir: dir, net: memnet.New()}
+	w := &world{dir: dir, net: memnet.New(), join: join}
 	t.Cleanup(func() {
 		for _, n := range w.nodes() {
 			n.powerOff()
@@ -78,7 +80,7 @@ func newWorld(t *rapid.T) *world {
 		return w.allHonest(func(s *site.Snapshot) bool { return len(s.State.Roles) == len(w.honest) })
 	})
 	w.runAdmin(t, "use the site, which ends its first hour", func(ctx context.Context, o *commands.Commands) error {
-		_, err := o.SetPolicy(ctx, map[string]any{"replace_after": replaceAfter.String()})
+		_, err := o.SetPolicy(ctx, map[string]any{"replace_after": replaceAfter.String(), "join": join})
 		return err
 	})
 	return w
@@ -193,7 +195,7 @@ func (w *world) newRollout() (string, func(context.Context, *commands.Commands) 
 	defer w.mu.Unlock()
 	w.rollouts++
 	target := rollout.NewTarget(rollout.Image{Digest: imageDigest(w.rollouts), Version: fmt.Sprint("v", w.rollouts)})
-	target.Soak, target.UndoOnFailure = time.Second, true
+	target.Soak = time.Second
 	return target.Digest, func(ctx context.Context, o *commands.Commands) error {
 		_, err := o.ChangeRollout(ctx, api.RolloutRequest{Action: api.RolloutStart, Target: &target})
 		return err
@@ -231,12 +233,17 @@ func (w *world) checkInvariants(n *node, a *agent, s *site.Snapshot) {
 	if s.RolloutState.Undo {
 		violated("an attacker has rolled the site back")
 	}
-	if s.State.Policy.PromoteUnapproved {
+	if !s.State.Policy.DynamicRoles {
 		violated("has an attacker's policy")
 	}
 	for _, e := range s.View.List("") {
 		if reason := w.forbiddenReason(e); reason != "" {
 			violated("%s: %s", e.Key, reason)
+		}
+	}
+	for _, f := range a.store.All() {
+		if w.join != roles.JoinOpen && !w.isHonest(f.ID) {
+			violated("has the facts of a pending machine")
 		}
 	}
 	for _, lease := range s.RolloutState.Leases {
@@ -263,10 +270,10 @@ func (w *world) forbiddenReason(e roles.Entry) string {
 	kind, _, _ := strings.Cut(e.Key, "/")
 	subject, _ := site.PeerOf(e.Node()) // empty for records about no node
 	switch {
-	case slices.Contains([]string{"configuration", "dns", "user", "recovery", "confirmation", "snapshot_key"}, kind):
+	case slices.Contains([]string{"approval", "configuration", "dns", "user", "recovery", "confirmation", "snapshot_key"}, kind):
 		return "only an attacker can have written it"
-	case kind == "approval" && !w.isHonest(subject):
-		return "an attacker is approved"
+	case w.join != roles.JoinOpen && subject != "" && !w.isHonest(subject):
+		return "the ledger has a record of a pending machine"
 	case (kind == "revoked" || kind == "removed" || kind == "request") && w.isHonest(subject):
 		return "an attacker removes an honest node"
 	case len(e.Value) > decisions.MaxValueSize/2:

@@ -23,6 +23,8 @@ var unlimitedListeners = map[string]string{
 	"vpn/device_process.go: ipc.UAPIListen":               "a unix socket for root, as in wireguard-go",
 	"vpn/device_process.go: conn.NewDefaultBind":          "WireGuard responds only to known keys",
 	"p2p/listen.go: libp2p.New":                           "the mesh host, whose limiter is in p2p/preauth.go",
+	"p2p/link.go: net.ListenUDP":                          "sends one packet, and reads none",
+	"p2p/link.go: net.ListenConfig":                       "open during one enrolment; one packet is read at a time",
 	"p2p/listen.go: net.Listen":                           "finds a free port, and closes it",
 	"cli/remote/kubernetes.go: net.Listen":                "finds a free port, and closes it",
 	"deploy/hostos/host.go: net.ListenUDP":                "finds a free port, and closes it",

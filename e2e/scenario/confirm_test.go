@@ -109,7 +109,7 @@ func (s *testSite) waitGeneration(node string, number uint64) {
 	})
 }
 
-// approve waits until a node has enrolled, and approves it.
+// approve waits until a node's agent has started, and approves its ID.
 func (s *testSite) approve(master, node string) {
 	s.t.Helper()
 	s.eventually(formTimeout, node+" is approved", func() error {

@@ -60,6 +60,7 @@ type cloudConfig struct {
 	MinimumNodes   int
 	Masters        int // in addition to the first; more than 0 means HA
 	DNS            bool
+	Join           string
 	JoinOnly       bool
 	VPN            map[string]any
 	K3s            map[string]any // keys other than enabled
@@ -103,6 +104,7 @@ func (c cloudConfig) yaml(t testing.TB) []byte {
 	set(p2p, "dynamic_roles", false, c.NoDynamicRoles)
 	set(p2p, "relays", c.Relays, len(c.Relays) > 0)
 	set(p2p, "witness", c.Witness, c.Witness != "")
+	set(p2p, "join", c.Join, c.Join != "")
 	set(p2p, "join_only", true, c.JoinOnly)
 	set(p2p, "bootstrap", c.Bootstrap, c.Bootstrap != nil)
 	set(p2p, "lan", c.LAN, c.LAN != "")

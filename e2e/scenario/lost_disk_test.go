@@ -41,9 +41,6 @@ func TestTwoMasters_LedgerSurvivesLossOfEitherDisk(t *testing.T) {
 		return err
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	t.Log(s.waitCondition(shortTimeout, "n1", condition.PromotionRequiresApproval))
-	require.Contains(t, s.run("n1", "muster", "nodes"), "worker,unapproved")
-	s.approve("n1", "n2")
 	s.waitFaultTolerance("n1", eitherMayFail)
 	require.NotEqual(t, formerVote, vote(), "the removed master knows the key of that vote")
 	require.NotContains(t, vote(), "exposed")
@@ -130,7 +127,6 @@ func TestLongTwoMasters_WipedMasterRejoinsSurvivor(t *testing.T) {
 		return err
 	})
 	require.NoError(t, s.Start(t.Context(), "n2"))
-	s.approve("n1", "n2")
 	memberDir := filepath.Join(s.NodeDir("n2"), "var-lib-rancher/k3s/server/db/etcd/member")
 	s.eventually(readyTimeout, "the new disk has a part of the datastore", func() error {
 		_, err := os.Stat(memberDir)

@@ -176,7 +176,6 @@ func (w *world) candidate(i int) planner.Candidate {
 func (w *world) member(i int, joined uint64) roles.Member {
 	return roles.Member{
 		ID: roles.NodeID(w.nodes[i].id), Hostname: "localhost", StaticRole: w.cfg.Static[i], JoinIndex: joined,
-		Approved: true, // every history is within a site's first hour
 	}
 }
 

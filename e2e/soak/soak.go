@@ -151,7 +151,6 @@ p2p:
   network_token: %s
   disable_dht: true
   minimum_nodes: %d
-  promote_unapproved: true # nodes are added and wiped at random
   auto:
     ha:
       enable: true

@@ -38,7 +38,6 @@ func (s *Snapshot) Rollout(now time.Time) rollout.Input {
 		f, seenFor := &n.facts, now.Sub(n.since)
 		m := s.machine(id, f)
 		m.Master = m.Master || slices.Contains(voters, id)
-		m.Untrusted = i < len(s.State.Members) && !s.State.IsTrusted(s.State.Members[i])
 		m.Alive = n.health.Alive && !n.health.Conflict
 		if m.Master && m.Alive {
 			p.ApplicationProgress = condition.First(p.ApplicationProgress, f.Rollout.ApplicationProgress)

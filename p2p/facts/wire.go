@@ -16,7 +16,7 @@ import (
 
 const (
 	// MaxSize is the maximum size of a fact's body, in bytes. It is small because every change is sent to every node.
-	MaxSize = 8 << 10
+	MaxSize = 12 << 10
 
 	// The format treats the body as opaque, so bodies from later releases are still forwarded.
 	factFormat       = 1

@@ -37,6 +37,28 @@ func ReadHardware() (Hardware, error) {
 	return readHardware("/")
 }
 
+// MaxSerialLength limits the result of [ReadSerial], in bytes.
+const MaxSerialLength = 64
+
+// ReadSerial returns the serial number on the machine's label, or "" if the firmware has none. It is only shown to
+// users: vendors often ship a placeholder, so it identifies nothing.
+func ReadSerial() string {
+	serial := os.Getenv(HardwareIDEnv)
+	for _, path := range []string{"/sys/class/dmi/id/product_serial", "/sys/firmware/devicetree/base/serial-number"} {
+		text, _ := os.ReadFile(path) // missing or unreadable
+		serial = cmp.Or(serial, strings.Trim(string(text), "\x00 \n"))
+	}
+	if !IsSerial(serial) {
+		return ""
+	}
+	return serial
+}
+
+// IsSerial reports whether text is printable ASCII of at most MaxSerialLength bytes.
+func IsSerial(text string) bool {
+	return len(text) <= MaxSerialLength && !strings.ContainsFunc(text, func(r rune) bool { return r < ' ' || r > '~' })
+}
+
 // IsSameMachine reports whether h and other describe the same machine. If both have the same kind of ID, it compares
 // the IDs. Otherwise one common MAC is enough, because NICs are added and replaced but belong to one machine at a time.
 // If there is nothing to compare it returns true, because a mismatch causes the node's state to be wiped.

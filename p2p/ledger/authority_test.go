@@ -327,37 +327,6 @@ func TestFollow_KeepsAnchorAfterReplicaCorruption(t *testing.T) {
 	s.waitForIndex(s.nodes[0].Index())
 }
 
-func TestEnrol_ApprovesOnlyFoundersAndNodesOfTheFirstHour(t *testing.T) {
-	s := newSite(t, 2, 1).found()
-	c, founder := s.coordinator(), s.nodes[1]
-	enrol := func(name string) (*testNode, error) {
-		n := s.addNode(name)
-		_, err := Enrol(testContext(t), n.host, c.id(), n.identity, joinerRequest)
-		return n, err
-	}
-	approved := func(n *testNode) bool { return roles.IsApproved(c.View(), nodeID(n.id())) }
-	early, err := enrol("early")
-	require.NoError(t, err)
-	require.True(t, approved(early))
-
-	s.commit(dnsTxn("a", "192.0.2.1", 0).Ops...) // a user's change closes the approval period
-	late, err := enrol("late")
-	require.NoError(t, err)
-	require.False(t, approved(late))
-	require.NoError(t, founder.Enrol(testContext(t), joinerRequest))
-	require.True(t, approved(founder))
-	late.join(c.Site())
-	_, err = late.Propose(testContext(t), decisions.Txn{Ops: []decisions.Op{
-		recordOp(t, roles.ApprovalKey(nodeID(late.id())), roles.Approval{}),
-	}})
-	require.ErrorIs(t, err, ErrRefused)
-
-	s.commit(decisions.Op{Key: roles.KeyPolicy, Value: []byte(`{"enrolment_closed":true}`)})
-	refused := s.addNode("passed on by a member")
-	_, err = Enrol(testContext(t), refused.host, late.id(), refused.identity, joinerRequest)
-	require.ErrorContains(t, err, "closed to new nodes")
-}
-
 func TestValidate_NodesCannotFillTheLedger(t *testing.T) {
 	s := newSite(t, 2, 1).found()
 	c, attacker := s.coordinator(), s.nodes[1]

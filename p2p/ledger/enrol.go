@@ -5,10 +5,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/muster-edge/muster/internal/process"
 	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
 )
@@ -32,7 +35,13 @@ type EnrolmentRequest struct {
 	Hardware   string `json:"hardware"`           // hash of the hardware identity
 	Muster     string `json:"muster,omitempty"`   // Muster version
 	Features   int    `json:"features,omitempty"` // highest supported feature level
+	// Serial and MACs help an admin to recognise the machine.
+	Serial string   `json:"serial,omitempty"`
+	MACs   []string `json:"macs,omitempty"` // at most MaxRequestMACs
 }
+
+// MaxRequestMACs limits the MAC addresses in an EnrolmentRequest.
+const MaxRequestMACs = 4
 
 // signedRequest is the form that is stored in a Member record.
 type signedRequest struct {
@@ -46,6 +55,10 @@ type enrolRequest struct {
 	// Epoch is the enrolment epoch of the token that the joining node authenticated with. The forwarding member sets
 	// it; a value from the joining node itself is ignored.
 	Epoch uint64 `json:"epoch,omitempty"`
+	// LinkProofs are the secrets of the link challenges that the joining node has received.
+	LinkProofs [][]byte `json:"link_proofs,omitempty"`
+	// OnLink is set by a forwarding master that has verified a link proof. It is ignored from any other node.
+	OnLink bool `json:"on_link,omitempty"`
 	// Merge is the merge record of the joining node's former site.
 	Merge *roles.Merge `json:"merge,omitempty"`
 }
@@ -56,11 +69,14 @@ type enrolResponse struct {
 	Index       uint64 `json:"index,omitempty"`
 	Refused     string `json:"refused,omitempty"`
 	RetryReason string `json:"retry_reason,omitempty"`
+	// Pending means that the site does not admit the node. Challenged adds that a link challenge was sent.
+	Pending    bool `json:"pending,omitempty"`
+	Challenged bool `json:"challenged,omitempty"`
 }
 
 // Enrol requests membership through via, a member of the site. On success the node is a member, and [Join] starts its
-// ledger. It returns ErrRefused with the reason, or ErrNoQuorum, which is retryable. Any other error is a failure to
-// communicate with via.
+// ledger. It returns ErrRefused with the reason, or ErrPending or ErrNoQuorum, which are retryable. Any other error is
+// a failure to communicate with via. Only a master can verify that the node is on its link, so try every member.
 func Enrol(ctx context.Context, host Host, via peer.ID, self *identity.Identity, r EnrolmentRequest) (Site, error) {
 	return enrolVia(ctx, host, via, self, r, nil)
 }
@@ -74,9 +90,25 @@ func enrolVia(
 	}
 	ctx, cancel := context.WithTimeout(ctx, enrolTimeout+5*time.Second)
 	defer cancel()
+	proofs := &linkProofs{tag: linkTag(self.ID())}
+	stop, listenErr := host.ListenOnLink(ctx, proofs.receive)
+	if listenErr == nil {
+		defer stop()
+	}
+	request := enrolRequest{Version: 1, Signed: signed, Merge: merge}
 	var resp enrolResponse
-	if err := call(ctx, host, via, protocolEnrol, enrolRequest{Version: 1, Signed: signed, Merge: merge}, &resp); err != nil {
+	err = call(ctx, host, via, protocolEnrol, request, &resp)
+	if err == nil && resp.Challenged && process.Sleep(ctx, minEnrolInterval) == nil {
+		if request.LinkProofs = proofs.list(); len(request.LinkProofs) > 0 {
+			resp = enrolResponse{}
+			err = call(ctx, host, via, protocolEnrol, request, &resp)
+		}
+	}
+	if err != nil {
 		return Site{}, fmt.Errorf("enrol through %s: %w", identity.ShortID(via), err)
+	}
+	if resp.Challenged && listenErr != nil {
+		return Site{}, fmt.Errorf("enrol: %w", listenErr)
 	}
 	return resp.result(via)
 }
@@ -85,6 +117,8 @@ func (resp enrolResponse) result(via peer.ID) (Site, error) {
 	switch {
 	case resp.Refused != "":
 		return Site{}, fmt.Errorf("enrol: %w", &RefusedError{Reason: resp.Refused})
+	case resp.Pending:
+		return Site{}, fmt.Errorf("enrol: %w", ErrPending)
 	case resp.RetryReason != "":
 		return Site{}, fmt.Errorf("enrol through %s: %w (%s)", identity.ShortID(via), ErrNoQuorum, resp.RetryReason)
 	case !resp.Site.HasValidID():
@@ -109,7 +143,7 @@ func signEnrolment(self *identity.Identity, r EnrolmentRequest) (signedRequest, 
 // memberRecord returns the member record that r requests.
 func (r EnrolmentRequest) memberRecord(id roles.NodeID) roles.MemberRecord {
 	return roles.MemberRecord{
-		Member:   roles.Member{ID: id, Hostname: r.Hostname, StaticRole: roles.Role(r.StaticRole)},
+		Member:   roles.Member{ID: id, Hostname: r.Hostname, StaticRole: roles.Role(r.StaticRole), Serial: r.Serial},
 		Hardware: r.Hardware,
 	}
 }
@@ -157,6 +191,15 @@ func (r EnrolmentRequest) validate() error {
 		return fmt.Errorf("invalid role %q", r.StaticRole)
 	case len(r.Hardware) > 128 || len(r.Muster) > 128:
 		return errors.New("a field of the request is longer than 128 bytes")
+	case !identity.IsSerial(r.Serial):
+		return errors.New("invalid serial number")
+	case len(r.MACs) > MaxRequestMACs || slices.ContainsFunc(r.MACs, isInvalidMAC):
+		return errors.New("invalid MAC addresses")
 	}
 	return nil
+}
+
+func isInvalidMAC(text string) bool {
+	_, err := net.ParseMAC(text)
+	return err != nil
 }

@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"encoding/json"
+	"net/netip"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -25,7 +26,7 @@ func forwardEnrolment(t *testing.T, id peer.ID, sign func(request []byte) []byte
 	message, err := json.Marshal(enrolRequest{Version: 1, Signed: signedRequest{request, sign(request)}})
 	require.NoError(t, err)
 
-	resp := c.handleEnrol(testContext(t), worker.id(), message)
+	resp := c.handleEnrol(testContext(t), worker.id(), netip.Addr{}, message)
 
 	recipients := []peer.ID{c.id()}
 	if IsMember(c.View(), id) {

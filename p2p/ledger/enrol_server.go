@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -21,9 +22,9 @@ import (
 )
 
 const (
-	// Enrolment stops at maxStateSizeForEnrol bytes of ledger state or at maxMembers members, because a token holder
-	// can enrol any number of identities. The site must remain able to commit, and every node tries to discover every
-	// member.
+	// Enrolment stops at maxStateSizeForEnrol bytes of ledger state or at maxMembers members, because with
+	// p2p.join open or lan, a token holder can enrol any number of identities. The site must remain able to commit,
+	// and every node tries to discover every member.
 	maxStateSizeForEnrol = decisions.MaxStateSize / 2
 	maxMembers           = 2 * p2p.MaxMembers
 
@@ -43,6 +44,7 @@ type enroller struct {
 	merger   *merger
 	limiter  *enrolLimiter
 	batcher  *enrolBatcher
+	link     *linkVerifier
 }
 
 // Enrol writes this node's own member record. A site's initial nodes call it because bootstrap makes them members
@@ -72,11 +74,11 @@ func (e *enroller) serveEnrol(ctx context.Context, s network.Stream) error {
 		return wire.WriteMessage(s, enrolResponse{Version: 1, RetryReason: err.Error()})
 	}
 	defer done()
-	return wire.WriteMessage(s, e.handleEnrol(ctx, from, b))
+	return wire.WriteMessage(s, e.handleEnrol(ctx, from, p2p.SourceOf(s.Conn().RemoteMultiaddr()), b))
 }
 
 // handleEnrol handles a joining node's request, sent directly or forwarded by a member.
-func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, b []byte) enrolResponse {
+func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, source netip.Addr, b []byte) enrolResponse {
 	var m enrolRequest
 	if err := json.Unmarshal(b, &m); err != nil {
 		return enrolResponse{Version: 1, Refused: fmt.Sprintf("malformed message: %v", err)}
@@ -85,16 +87,36 @@ func (e *enroller) handleEnrol(ctx context.Context, from peer.ID, b []byte) enro
 	if err != nil {
 		return enrolResponse{Version: 1, Refused: fmt.Sprintf("invalid enrolment request: %v", err)}
 	}
-	if !IsMember(e.View(), from) {
-		if id != from {
-			return enrolResponse{Version: 1, Refused: "a joining node may only enrol itself"}
-		}
-		var ok bool
-		if m.Epoch, ok = e.tokenEpoch(from); !ok {
-			return enrolResponse{Version: 1, Refused: "the token has been rotated"}
+	v := e.View()
+	if IsMember(v, from) {
+		m.OnLink = m.OnLink && slices.Contains(Masters(v), from)
+		return e.enrol(ctx, id, r, m)
+	}
+	if id != from {
+		return enrolResponse{Version: 1, Refused: "a joining node may only enrol itself"}
+	}
+	var ok bool
+	if m.Epoch, ok = e.tokenEpoch(from); !ok {
+		return enrolResponse{Version: 1, Refused: "the token has been rotated"}
+	}
+	isMaster := slices.Contains(Masters(v), e.self())
+	m.OnLink, m.LinkProofs = isMaster && e.link.verify(id, m.LinkProofs), nil
+	// A node without a replica cannot decide. A stale one only delays the joining node until it retries.
+	hasLeft := roles.IsRevoked(v, nodeID(id)) || roles.IsRemoved(v, nodeID(id)) // the coordinator gives the reason
+	if v.Index() == 0 || hasLeft || roles.Admit(v, nodeID(id), m.OnLink) != roles.NotAdmitted {
+		return e.enrol(ctx, id, r, m)
+	}
+	resp := enrolResponse{Version: 1, Pending: true}
+	if isMaster && !m.OnLink {
+		err := e.cfg.Host.SendOnLink(e.link.challenge(id))
+		if resp.Challenged = err == nil; err != nil {
+			e.cfg.Log.Debug("failed to send link challenge", "error", err)
 		}
 	}
-	return e.enrol(ctx, id, r, m)
+	e.cfg.Host.Pending().Record(p2p.PendingMachine{
+		ID: id, Source: source, OnLink: m.OnLink, Hostname: r.Hostname, Serial: r.Serial, MACs: r.MACs,
+	})
+	return resp
 }
 
 // tokenEpoch returns the enrolment epoch of the token that a peer authenticated with. ok is false for a rotated token.
@@ -108,15 +130,12 @@ func (e *enroller) tokenEpoch(id peer.ID) (epoch uint64, ok bool) {
 }
 
 func (e *enroller) enrol(ctx context.Context, id peer.ID, r EnrolmentRequest, m enrolRequest) enrolResponse {
-	formerSite := ""
-	if m.Merge != nil {
-		formerSite = m.Merge.Site
-	}
 	if e.View().IndexOf(roles.KeyMerge) > 0 && !IsMember(e.View(), id) {
 		return enrolResponse{Version: 1, RetryReason: "this site is merging into another site"}
 	}
-	if e.cfg.Admit != nil && !IsMember(e.View(), id) {
-		if err := e.cfg.Admit(id, r, formerSite); err != nil {
+	_, approved := e.View().Get(roles.ApprovalKey(nodeID(id)))
+	if exempt := approved || m.Merge != nil || IsMember(e.View(), id); !exempt && e.cfg.CheckJoin != nil {
+		if err := e.cfg.CheckJoin(); err != nil {
 			return enrolResponse{Version: 1, Refused: err.Error()}
 		}
 	}
@@ -124,7 +143,7 @@ func (e *enroller) enrol(ctx context.Context, id peer.ID, r EnrolmentRequest, m 
 	for {
 		changed := e.Changed()
 		if e.raftNode.IsCoordinator() {
-			resp := e.admit(ctx, id, r, m.Signed, m.Epoch)
+			resp := e.admit(ctx, id, r, m)
 			if admitted := resp.Index > 0; admitted && m.Merge != nil {
 				if err := e.merger.recordMerge(ctx, *m.Merge); err != nil {
 					return enrolResponse{Version: 1, RetryReason: err.Error()}
@@ -162,10 +181,8 @@ func (e *enroller) forward(ctx context.Context, coordinator peer.ID, m enrolRequ
 }
 
 // admit writes the Member record, on the coordinator.
-func (e *enroller) admit(
-	ctx context.Context, id peer.ID, r EnrolmentRequest, signed signedRequest, epoch uint64,
-) enrolResponse {
-	key := roles.MemberKey(nodeID(id))
+func (e *enroller) admit(ctx context.Context, id peer.ID, r EnrolmentRequest, m enrolRequest) enrolResponse {
+	key, epoch := roles.MemberKey(nodeID(id)), m.Epoch
 	for {
 		v := e.View()
 		if roles.IsRevoked(v, nodeID(id)) {
@@ -186,7 +203,7 @@ func (e *enroller) admit(
 		if err != nil {
 			return enrolResponse{Version: 1, Refused: err.Error()}
 		}
-		request, err := json.Marshal(signed)
+		request, err := json.Marshal(m.Signed)
 		if err != nil {
 			return enrolResponse{Version: 1, Refused: err.Error()}
 		}
@@ -202,6 +219,11 @@ func (e *enroller) admit(
 		next := old
 		next.Value = r.memberRecord(nodeID(id))
 		next.Value.EnrolmentEpoch, next.Value.Request = epoch, request
+		if next.Value.Admission = old.Value.Admission; old.Index == 0 {
+			if next.Value.Admission = roles.Admit(v, nodeID(id), m.OnLink); next.Value.Admission == roles.NotAdmitted {
+				return enrolResponse{Version: 1, Pending: true}
+			}
+		}
 		if old.Index > 0 && sameMember(old.Value, next.Value) {
 			return enrolResponse{Version: 1, Site: e.site, Index: old.Index}
 		}
@@ -210,12 +232,10 @@ func (e *enroller) admit(
 			return enrolResponse{Version: 1, Refused: err.Error()}
 		}
 		txn := decisions.Txn{}.If(key, old.Index).Set(key, value)
-		if old.Index == 0 && roles.IsAutoApproved(v, nodeID(id)) {
-			approval, err := roles.EncodeRecord(roles.Approval{})
-			if err != nil {
+		if old.Index == 0 {
+			if txn, err = withAdmission(v, txn, next.Value.Member); err != nil {
 				return enrolResponse{Version: 1, Refused: err.Error()}
 			}
-			txn = txn.Set(roles.ApprovalKey(nodeID(id)), approval)
 		}
 		index, err := e.batcher.submit(ctx, id, txn)
 		switch refused, isRefused := errors.AsType[*RefusedError](err); {
@@ -230,6 +250,23 @@ func (e *enroller) admit(
 			return enrolResponse{Version: 1, RetryReason: err.Error()}
 		}
 	}
+}
+
+// withAdmission adds to the transaction that admits a member. It uses up the approval, if any, and conflicts with a
+// change of the policy, which therefore takes effect at once.
+func withAdmission(v decisions.View, txn decisions.Txn, m roles.Member) (decisions.Txn, error) {
+	txn = txn.If(roles.KeyPolicy, v.IndexOf(roles.KeyPolicy))
+	key := m.Admission.ApprovalKey(m.ID)
+	approval, exists, err := roles.Read[roles.Approval](v, key)
+	if !exists {
+		return txn, err
+	}
+	txn = txn.If(key, approval.Index)
+	if approval.Value.Machines--; approval.Value.Machines == 0 {
+		return txn.Delete(key), nil
+	}
+	value, err := approval.Encode()
+	return txn.Set(key, value), err
 }
 
 // enrolLimitReason returns the reason why the site admits no more nodes, or "" if it is below its limits.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"log/slog"
+	"net/netip"
 	"strconv"
 	"strings"
 	"sync"
@@ -92,26 +93,25 @@ func TestEnrol_DoesNotWaitForLostCoordinator(t *testing.T) {
 func TestEnrol_ReportsReasonForRefusal(t *testing.T) {
 	s := newSite(t, 1, 1)
 	s.nodes[0].configure = func(c *Config) {
-		c.Admit = func(_ peer.ID, r EnrolmentRequest, _ string) error {
-			if r.StaticRole != "" {
-				return errors.New("all masters are there")
-			}
-			return nil
-		}
+		c.CheckJoin = func() error { return errors.New("another site has this token") }
 	}
 	s.found()
 	c := s.coordinator()
 	n := s.addNode("new")
 	wants := joinerRequest
-	wants.StaticRole = string(roles.Master)
 	_, err := Enrol(testContext(t), n.host, c.id(), n.identity, wants)
 	require.ErrorIs(t, err, ErrRefused)
-	require.ErrorContains(t, err, "all masters are there")
+	require.ErrorContains(t, err, "another site has this token")
 	_, err = Enrol(testContext(t), n.host, c.id(), n.identity, joinerRequest)
 	require.ErrorIs(t, err, ErrNoQuorum, "rate limited")
 	wants.Hostname = "Not A Name"
 	_, err = Enrol(testContext(t), n.host, c.id(), n.identity, wants)
 	require.ErrorIs(t, err, ErrRefused)
+	for _, forTerminals := range []EnrolmentRequest{{Serial: "\x1b[2J"}, {MACs: []string{"\x1b[2J"}}} {
+		forTerminals.Hostname = "box"
+		_, err = signEnrolment(n.identity, forTerminals)
+		require.ErrorIs(t, err, ErrRefused)
+	}
 
 	// Requests for another node, forged requests and oversized requests are all rejected.
 	other := s.addNode("other")
@@ -119,12 +119,12 @@ func TestEnrol_ReportsReasonForRefusal(t *testing.T) {
 	require.NoError(t, err)
 	b, err := json.Marshal(enrolRequest{Version: 1, Signed: signed})
 	require.NoError(t, err)
-	require.Contains(t, c.handleEnrol(testContext(t), other.id(), b).Refused, "only enrol itself")
+	require.Contains(t, c.handleEnrol(testContext(t), other.id(), netip.Addr{}, b).Refused, "only enrol itself")
 	signed.Signature[0]++
 	b, err = json.Marshal(enrolRequest{Version: 1, Signed: signed})
 	require.NoError(t, err)
-	require.Contains(t, c.handleEnrol(testContext(t), n.id(), b).Refused, "signature")
-	require.Contains(t, c.handleEnrol(testContext(t), n.id(), []byte(`{"signed":{"request":{}}}`)).Refused,
+	require.Contains(t, c.handleEnrol(testContext(t), n.id(), netip.Addr{}, b).Refused, "signature")
+	require.Contains(t, c.handleEnrol(testContext(t), n.id(), netip.Addr{}, []byte(`{"signed":{"request":{}}}`)).Refused,
 		"not a peer ID")
 	var a enrolResponse
 	require.Error(t, call(testContext(t), other.host, c.id(), protocolEnrol, strings.Repeat("x", maxEnrolSize), &a))
@@ -147,7 +147,7 @@ func TestEnrolBatcher_IsolatesRejectedItem(t *testing.T) {
 		request, err := json.Marshal(signed)
 		require.NoError(t, err)
 		record := joinerRequest.memberRecord(nodeID(identity.ID()))
-		record.Request = request
+		record.Request, record.Admission = request, roles.AdmittedInFirstHour
 		value, err := roles.EncodeRecord(record)
 		require.NoError(t, err)
 		decided := make(chan error, 1)
@@ -259,6 +259,8 @@ func TestEnrol_RefusesRotatedTokenThroughStaleMember(t *testing.T) {
 		decisions.Txn{}.Set(roles.KeyEnrolment, []byte(`{"epoch":1}`)).Set(roles.SecretKey(roles.SecretNetworkToken), secret))
 	require.NoError(t, err)
 	s.waitForIndex(index)
+	s.commit(recordOp(t, roles.KeyPolicy, map[string]any{"join": roles.JoinOpen}))
+	s.waitForIndex(c.Index())
 	for i, via := range s.nodes {
 		n := s.addNode("new" + string(rune('a'+i)))
 		n.host.NonMember = true

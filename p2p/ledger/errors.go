@@ -16,6 +16,9 @@ var (
 	// concrete error is a *RefusedError.
 	ErrRefused = errors.New("refused")
 
+	// ErrPending means that the site admits the joining node only after an admin's approval. Retry until then.
+	ErrPending = errors.New("the machine needs an admin's approval")
+
 	// ErrNoQuorum means that no coordinator confirmed the proposal in time. The transaction may still commit, so read
 	// before retrying.
 	ErrNoQuorum = errors.New("no quorum")

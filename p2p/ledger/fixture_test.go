@@ -88,9 +88,13 @@ func newSite(t testing.TB, founders, masters int) *testSite {
 func (s *testSite) addNode(name string) *testNode {
 	id, dir := newIdentity(s.t, name)
 	n := &testNode{site: s, dir: dir, identity: id, host: s.net.Host(id.ID(), s.cert.Genesis.Site)}
+	n.host.Link = testLink
 	s.nodes = append(s.nodes, n)
 	return n
 }
+
+// testLink is the link that nodes are on by default.
+const testLink = "lan"
 
 // certify bootstraps a site synchronously, without a network. The first nodes are the masters.
 func certify(t testing.TB, nodes []*testNode, masters int) founding.Certificate {
@@ -170,6 +174,7 @@ func (n *testNode) stop() {
 func (n *testNode) restart() {
 	n.site.t.Helper()
 	n.host = n.site.net.Host(n.id(), n.site.cert.Genesis.Site)
+	n.host.Link = testLink
 	l, err := Open(n.config())
 	require.NoError(n.site.t, err)
 	n.Ledger = l

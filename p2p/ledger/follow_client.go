@@ -15,7 +15,6 @@ import (
 
 	"github.com/muster-edge/muster/internal/wire"
 	"github.com/muster-edge/muster/p2p/identity"
-	"github.com/muster-edge/muster/roles"
 )
 
 // followClient keeps the local replica up to date by streaming commits from another node. Even a voter streams from the
@@ -33,7 +32,7 @@ type followClient struct {
 	streamStart  time.Time
 	cancelStream context.CancelFunc
 	lastStatus   followStatus
-	// unverifiedIndex is the highest ledger index that an approved worker has reported. It is used only for status,
+	// unverifiedIndex is the highest ledger index that a worker has reported. It is used only for status,
 	// because entries are accepted only from masters.
 	unverifiedIndex uint64
 }
@@ -333,7 +332,7 @@ func (f *followClient) authorize(ctx context.Context, id peer.ID) error {
 	if slices.Contains(proven.masters, id) {
 		return nil
 	}
-	if roles.IsApproved(f.View(), nodeID(id)) {
+	if IsMember(f.View(), id) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.unverifiedIndex = max(f.unverifiedIndex, status.Index)

@@ -26,7 +26,7 @@ func TestFollow_AcceptsDecisionsOnlyFromMasters(t *testing.T) {
 func testForgedDecision(t *testing.T, node int) {
 	s := newSite(t, 5, 3).found()
 	c, attacker := s.coordinator(), s.nodes[3]
-	require.NoError(t, attacker.Enrol(testContext(t), joinerRequest)) // which approves a founder
+	require.NoError(t, attacker.Enrol(testContext(t), joinerRequest))
 	index, err := c.Propose(testContext(t), dnsTxn("a", "192.0.2.1", 0))
 	require.NoError(t, err)
 	s.waitForIndex(index)

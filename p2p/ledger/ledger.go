@@ -30,6 +30,9 @@ type Host interface {
 	RemoveHandler(proto protocol.ID)
 	Open(ctx context.Context, to peer.ID, proto protocol.ID) (network.Stream, error)
 	Peers() []p2p.Peer
+	Pending() *p2p.PendingList
+	SendOnLink(packet []byte) error
+	ListenOnLink(ctx context.Context, receive func(packet []byte)) (stop func(), err error)
 }
 
 var _ Host = (*p2p.Host)(nil)
@@ -46,10 +49,10 @@ type Config struct {
 	Log      *slog.Logger // nil: slog.Default
 	Timing   Timing       // zero: DefaultTiming
 
-	// Admit decides whether to accept a well-formed, signed enrolment request. It runs on the contacted node and again
-	// on the coordinator. formerSite is the merged site that the joiner comes from, or "". An error is sent to the
-	// joiner as the reason. If Admit is nil, all authenticated peers are accepted.
-	Admit func(joiner peer.ID, r EnrolmentRequest, formerSite string) error
+	// CheckJoin returns an error if the site must not grow now, although its policy admits the joining node. It runs on
+	// the contacted node and again on the coordinator, but not for a node that an admin approved by its ID or that comes
+	// from a merged site. The error is sent to the node as the reason. It may be nil.
+	CheckJoin func() error
 
 	// SSHKeys returns the keys in this node's configuration that may confirm a recovery. It may be nil.
 	SSHKeys func() []ssh.PublicKey
@@ -184,7 +187,7 @@ func start(cfg Config, m meta) (*Ledger, error) {
 	l.merger = &merger{own, l.peerSet, l.proposer}
 	l.mergeRPC = &mergeRPC{own, l.raftNode, l.followClient, lead, l.merger}
 	batcher := &enrolBatcher{tasks: own.tasks, propose: l.Propose, isCoordinator: l.IsCoordinator}
-	l.enroller = &enroller{own, l.raftNode, l.followClient, l.merger, newEnrolLimiter(), batcher}
+	l.enroller = &enroller{own, l.raftNode, l.followClient, l.merger, newEnrolLimiter(), batcher, newLinkVerifier()}
 	l.surveyor = &surveyor{local: own, peers: l.peerSet, followers: followers}
 
 	own.tasks.Go(func() { l.followClient.run(own.tasks.Ctx) })

@@ -51,8 +51,8 @@ type merger struct {
 func (m *merger) Claim() Claim {
 	view := m.View()
 	genesis, _ := view.Genesis()
-	_, inGracePeriod := view.Get(roles.KeyMergeGracePeriod)
-	return Claim{Site: m.site, Founders: len(genesis.Founders), Established: view.Index() > 0 && !inGracePeriod}
+	established := view.Index() > 0 && !roles.MayMergeAutomatically(view)
+	return Claim{Site: m.site, Founders: len(genesis.Founders), Established: established}
 }
 
 // Merged returns the record that dissolves this site, if a quorum of its masters has signed it.
@@ -116,7 +116,7 @@ func (m *merger) SignMerge(ctx context.Context) error {
 	return nil
 }
 
-// EndMergeGracePeriod marks the site as established, so that it is never dissolved automatically. It runs on the
+// EndMergeGracePeriod ends the site's first hour, so that it is never dissolved automatically. It runs on the
 // coordinator.
 func (m *merger) EndMergeGracePeriod(ctx context.Context) error {
 	for {
@@ -125,6 +125,25 @@ func (m *merger) EndMergeGracePeriod(ctx context.Context) error {
 			return nil
 		}
 		txn := decisions.Txn{}.If(roles.KeyMergeGracePeriod, index).Delete(roles.KeyMergeGracePeriod)
+		if _, err := m.proposer.Propose(ctx, txn); !errors.Is(err, ErrConflict) {
+			return err
+		}
+	}
+}
+
+// beginAbsorbing marks the site as established without ending its first hour. It runs on the coordinator.
+func (m *merger) beginAbsorbing(ctx context.Context) error {
+	for {
+		grace, exists, err := roles.Read[roles.MergeGracePeriod](m.View(), roles.KeyMergeGracePeriod)
+		if !exists || grace.Value.Absorbing {
+			return err
+		}
+		grace.Value.Absorbing = true
+		value, err := grace.Encode()
+		if err != nil {
+			return err
+		}
+		txn := decisions.Txn{}.If(roles.KeyMergeGracePeriod, grace.Index).Set(roles.KeyMergeGracePeriod, value)
 		if _, err := m.proposer.Propose(ctx, txn); !errors.Is(err, ErrConflict) {
 			return err
 		}

@@ -133,5 +133,5 @@ func (m *mergeRPC) acceptMerge(ctx context.Context, r mergeRequest) error {
 		return refusedf("site %s takes precedence over site %s", r.Claim.Site.ID, m.site.ID)
 	}
 	m.leader.markMergeTarget()
-	return m.merger.EndMergeGracePeriod(ctx)
+	return m.merger.beginAbsorbing(ctx)
 }

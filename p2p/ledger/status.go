@@ -25,7 +25,7 @@ type Status struct {
 	Upstream peer.ID
 	// Lag is how far the replica is behind the index that its upstream last reported.
 	Lag uint64
-	// UnverifiedIndex is the highest index that approved workers report. It is 0 if that is not ahead of Index, or if there is
+	// UnverifiedIndex is the highest index that workers report. It is 0 if that is not ahead of Index, or if there is
 	// a coordinator.
 	UnverifiedIndex uint64
 

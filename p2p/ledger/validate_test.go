@@ -23,13 +23,15 @@ func TestValidateCommand_ChecksSignaturesAndSeals(t *testing.T) {
 		require.NoError(t, err)
 		return b
 	}
-	end := roles.Merge{Site: "s", Into: "t"}
+	end, open := roles.Merge{Site: "s", Into: "t"}, roles.DefaultPolicy()
+	open.Join = roles.JoinOpen
 	view := decisions.NewView(3,
 		roles.Entry{
 			Key:   roles.KeyGenesis,
 			Value: record(roles.Genesis{Site: "s", Founders: []string{self}, Masters: []string{self}}),
 			Index: 1,
 		},
+		roles.Entry{Key: roles.KeyPolicy, Value: record(open), Index: 2},
 		roles.Entry{Key: roles.KeyMerge, Value: record(end), Index: 3},
 	)
 	validate := func(txn decisions.Txn) error {
@@ -48,7 +50,7 @@ func TestValidateCommand_ChecksSignaturesAndSeals(t *testing.T) {
 		signed, err := signEnrolment(signer, r)
 		require.NoError(t, err)
 		m := r.memberRecord(nodeID(other.ID()))
-		m.Request = record(signed)
+		m.Request, m.Admission = record(signed), roles.AdmittedByToken
 		return m
 	}
 	key := roles.MemberKey(nodeID(other.ID()))

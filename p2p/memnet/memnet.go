@@ -41,14 +41,19 @@ type Host struct {
 	NonMember bool
 	// Epoch is the enrolment epoch of the token that admitted the host.
 	Epoch uint64
+	// Link names the host's network link. A host without one is behind a router. Set it before the host is used.
+	Link string
 
 	net *Network
 	id  peer.ID
 	wg  sync.WaitGroup
 
+	pending p2p.PendingList
+
 	up       bool
 	info     p2p.PeerInfo
 	isMember func(peer.ID) bool
+	onLink   func(packet []byte)
 	handlers map[protocol.ID]handler
 	streams  map[*stream]struct{}
 }
@@ -134,6 +139,33 @@ func (h *Host) RemoveHandler(proto protocol.ID) {
 	h.net.mu.Lock()
 	defer h.net.mu.Unlock()
 	delete(h.handlers, proto)
+}
+
+// Pending returns the machines that have tried to join through this host.
+func (h *Host) Pending() *p2p.PendingList { return &h.pending }
+
+// SendOnLink delivers a packet to the reachable hosts with the same Link.
+func (h *Host) SendOnLink(packet []byte) error {
+	h.net.mu.Lock()
+	defer h.net.mu.Unlock()
+	for id, other := range h.net.hosts {
+		sharesLink := h.Link != "" && other.Link == h.Link
+		if other.onLink != nil && sharesLink && h.isConnectedLocked(id) {
+			other.onLink(packet)
+		}
+	}
+	return nil
+}
+
+// ListenOnLink passes the packets of SendOnLink to receive, until stop is called.
+func (h *Host) ListenOnLink(_ context.Context, receive func(packet []byte)) (stop func(), _ error) {
+	set := func(to func([]byte)) {
+		h.net.mu.Lock()
+		defer h.net.mu.Unlock()
+		h.onLink = to
+	}
+	set(receive)
+	return func() { set(nil) }, nil
 }
 
 // Peers returns the hosts that this host can reach.

@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/multiformats/go-multiaddr"
 )
 
 type stream struct {
@@ -30,6 +31,8 @@ type conn struct {
 
 func (c conn) LocalPeer() peer.ID  { return c.local }
 func (c conn) RemotePeer() peer.ID { return c.remote }
+
+func (conn) RemoteMultiaddr() multiaddr.Multiaddr { return nil }
 
 func (s *stream) Conn() network.Conn         { return conn{local: s.local, remote: s.remote} }
 func (s *stream) Protocol() protocol.ID      { return s.proto }

@@ -34,10 +34,6 @@ func (p *planner) planAddress(m roles.Member, masters []roles.NodeID) bool {
 		p.wait(m.ID, condition.AddressUnavailable.New("error", err))
 		return false
 	}
-	if roles.IsReservedForApproved(p.State.Policy.Range, number) && !p.State.IsTrusted(m) {
-		p.wait(m.ID, condition.AddressRequiresApproval.New("range", p.State.Policy.Range, "id", m.ID))
-		return false
-	}
 	p.decide(roles.AssignAddress{ID: m.ID, Addr: addr, Counter: number + 1})
 	return true
 }
@@ -54,7 +50,7 @@ func blockingAddress(in roles.Input, id roles.NodeID) (netip.Addr, bool) {
 
 // nextAddress returns the next free address and its number. The counter normally prevents reuse, but it may be behind
 // after a recovery from an old replica, so assigned addresses are skipped. So are the addresses in use on a LAN that
-// overlaps the range, but only if a trusted member reports them: any other could exhaust the range that way.
+// overlaps the range, if a node on the mesh reports them.
 func nextAddress(in roles.Input) (uint64, netip.Addr, error) {
 	s := in.State
 	held := map[netip.Addr]bool{s.Policy.VIP: true}
@@ -63,7 +59,7 @@ func nextAddress(in roles.Input) (uint64, netip.Addr, error) {
 	}
 	for _, m := range s.Members {
 		for _, addr := range in.Health[m.ID].Addresses {
-			held[addr] = held[addr] || (!m.Removed && s.IsTrusted(m))
+			held[addr] = held[addr] || (!m.Removed && s.Addresses[m.ID].IsValid())
 		}
 	}
 	for number := max(s.NextAddress, 1); ; number++ {

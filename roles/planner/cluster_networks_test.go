@@ -120,17 +120,14 @@ func TestPlanner_AssignsUnusedAddressInOverlappingLAN(t *testing.T) {
 	lan := []netip.Prefix{netip.MustParsePrefix("10.1.0.0/21")}
 	for name, test := range map[string]struct {
 		member, joiner []netip.Addr // what w and n use; the next address is 10.1.0.5
-		trusted        bool
 		want           string
 	}{
-		"no collision":                  {joiner: addrs("10.1.3.9"), want: "10.1.0.5"},
-		"in use by a trusted member":    {member: addrs("10.1.0.5", "10.1.0.6"), trusted: true, want: "10.1.0.7"},
-		"claimed by an unapproved node": {member: addrs("10.1.0.5"), want: "10.1.0.5"},
-		"in use by the joining node":    {joiner: addrs("10.1.0.5"), want: netip.Addr{}.String()},
+		"no collision":               {joiner: addrs("10.1.3.9"), want: "10.1.0.5"},
+		"in use by a member":         {member: addrs("10.1.0.5", "10.1.0.6"), want: "10.1.0.7"},
+		"in use by the joining node": {joiner: addrs("10.1.0.5"), want: netip.Addr{}.String()},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := smallSite()
-			s.Members[3].Approved = test.trusted
 			s.Members = append(s.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2})
 			in := roles.Input{State: s, Self: "a", Health: alive("a", "b", "c")}
 			in.Health["w"] = roles.Health{Alive: true, LANs: lan, Addresses: test.member}

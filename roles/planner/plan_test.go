@@ -17,7 +17,7 @@ func smallSite() roles.State {
 	p.HA, p.AdditionalMasters, p.Range = true, 2, netip.MustParsePrefix("10.1.0.0/16")
 	s := roles.State{Policy: p, FoundingMasters: []roles.NodeID{"a", "b", "c"}}
 	for _, id := range []roles.NodeID{"a", "b", "c", "w"} {
-		s.Members = append(s.Members, roles.Member{ID: id, Hostname: string(id), JoinIndex: 1, Approved: true})
+		s.Members = append(s.Members, roles.Member{ID: id, Hostname: string(id), JoinIndex: 1})
 	}
 	in := roles.Input{State: s, Self: "a", Health: map[roles.NodeID]roles.Health{"w": {Alive: true}}}
 	for _, d := range Next(in).Decisions {
@@ -148,7 +148,7 @@ func TestPlanner_ReportsConditionForEachRefusal(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			in := roles.Input{State: smallSite(), Health: alive("a", "b", "c", "w", "n"), Self: "a", ObservedFor: time.Hour}
-			in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2, Approved: true})
+			in.State.Members = append(in.State.Members, roles.Member{ID: "n", Hostname: "n", JoinIndex: 2})
 			test.prepare(&in)
 			plan := Next(in)
 			require.Contains(t, plan.Waiting, test.want.About(string(test.id)))
@@ -294,7 +294,7 @@ func TestSuccessor_SkipsMismatchedOrOutdatedWorker(t *testing.T) {
 	require.Subset(t, Explain(in, "b"), append(blocked, condition.PromotionRequiresUpgrade.New("nodes", "w")))
 
 	in.State.Members = append(in.State.Members,
-		roles.Member{ID: "n", Hostname: "n", JoinIndex: 2, StaticRole: roles.Master, Approved: true})
+		roles.Member{ID: "n", Hostname: "n", JoinIndex: 2, StaticRole: roles.Master})
 	in.State.Members[1].Removed = true
 	in.Health["n"] = roles.Health{Alive: true, SettingsMismatch: true}
 	require.Subset(t, Explain(in, "n"),

@@ -118,8 +118,6 @@ func roleBlockers(in roles.Input, m roles.Member, masters []roles.NodeID) condit
 		return staticMasterBlockers(in, m, masters)
 	case !s.Policy.Auto && m.StaticRole == roles.None && current == roles.None:
 		return condition.StaticRoleRequired.New().List()
-	case isLastChance(s, m) && !s.IsTrusted(m):
-		return append(condition.MasterSlotUnfilled.New().List(), promotionBlockers(in, m)...)
 	case isLastChance(s, m) && isEligible(in, m):
 		return nil
 	case unassignedFounder:

@@ -137,7 +137,7 @@ func (s *simulation) found(f Founding) {
 func (s *simulation) enrol(id roles.NodeID) {
 	c := s.nodes[id].Candidate
 	s.state.Members = append(s.state.Members,
-		roles.Member{ID: id, Hostname: c.Hostname, StaticRole: c.StaticRole, JoinIndex: s.joined, Approved: true})
+		roles.Member{ID: id, Hostname: c.Hostname, StaticRole: c.StaticRole, JoinIndex: s.joined})
 }
 
 // input returns the coordinator's current view.

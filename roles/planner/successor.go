@@ -19,9 +19,10 @@ func (p masterSlot) successor() roles.NodeID {
 	return ""
 }
 
-// successors returns the live workers that can be promoted to this master position, best first. It prefers static
-// masters, then nodes without pod volumes (which are unavailable while the node wipes and rejoins), then Ready nodes,
-// then the earliest to join.
+// successors returns the live workers that can be promoted to this master position, best first. Among those of the
+// site's first hour it prefers static masters, then nodes without pod volumes (which are unavailable while the node
+// wipes and rejoins), then Ready nodes, then the earliest to join. Late machines follow by seniority alone: all other
+// criteria are a node's own claims, with which an intruder could put itself first.
 func (p masterSlot) successors() []roles.NodeID {
 	if len(slotHolders(p.State)) > p.State.Policy.MasterCount() {
 		return nil // the site is scaling down
@@ -38,6 +39,9 @@ func (p masterSlot) successors() []roles.NodeID {
 				return 1
 			}
 			return 0
+		}
+		if lateA, lateB := a.Admission.IsLate(), b.Admission.IsLate(); lateA || lateB {
+			return rank(lateA) - rank(lateB)
 		}
 		x, y := p.Health[a.ID], p.Health[b.ID]
 		return cmp.Or(
@@ -75,19 +79,14 @@ func isEligible(in roles.Input, m roles.Member) bool { return len(promotionBlock
 
 // promotionBlockers returns what keeps members from serving alongside the current masters, one condition per cause.
 func promotionBlockers(in roles.Input, members ...roles.Member) (blockers condition.List) {
-	var unapproved, mismatched, outdated []string
+	var mismatched, outdated []string
 	for _, m := range members {
 		switch h := in.Health[m.ID]; {
-		case !in.State.IsTrusted(m):
-			unapproved = append(unapproved, string(m.ID))
 		case h.SettingsMismatch || h.DatastoreMismatch:
 			mismatched = append(mismatched, string(m.ID))
 		case h.Outdated:
 			outdated = append(outdated, string(m.ID))
 		}
-	}
-	if len(unapproved) > 0 {
-		blockers = append(blockers, condition.PromotionRequiresApproval.New("nodes", unapproved))
 	}
 	if len(mismatched) > 0 {
 		blockers = append(blockers, condition.PromotionRequiresSettings.New("nodes", mismatched))

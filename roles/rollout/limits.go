@@ -49,9 +49,9 @@ func Truncate(text string, limit int) string {
 }
 
 // canAddEntry reports whether a report of m may be added to a list of that length and limit. The second half of the list is
-// reserved for trusted nodes.
+// reserved for masters.
 func (m *Machine) canAddEntry(length, limit int) bool {
-	return !m.Untrusted || length < limit/2
+	return m.Master || length < limit/2
 }
 
 // bounded returns c with its arguments shortened until it takes at most limit bytes of JSON. It returns no condition

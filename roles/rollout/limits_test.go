@@ -136,16 +136,16 @@ func TestFailures_WorkerCannotReplaceThatOfAnotherNode(t *testing.T) {
 	require.Less(t, len(Apply(state, Start{Revision: "2"}).Quarantine), maxQuarantine, "a new target makes room")
 }
 
-func TestFailures_ReserveCapacityForTrustedNodes(t *testing.T) {
+func TestFailures_ReserveCapacityForMasters(t *testing.T) {
 	p := &planner{}
 	report := func(m *Machine) {
 		p.recordFailure(m, Failure{Reboot("image of " + m.ID), m.ID})
 		p.quarantine(m, Image{Digest: "v2"}, reported("bad"))
 	}
 	for n := range 100 {
-		report(&Machine{ID: fmt.Sprint("x", n), Model: fmt.Sprint(n), Untrusted: true})
+		report(&Machine{ID: fmt.Sprint("x", n), Model: fmt.Sprint(n)})
 	}
-	report(&Machine{ID: "w1", Model: "nuc"})
+	report(&Machine{ID: "w1", Model: "nuc", Master: true})
 	require.Equal(t, "w1", p.State.Failure(Reboot("image of w1")).Node)
 	require.Contains(t, p.State.Quarantine, QuarantineEntry{"v2", "nuc", reported("bad"), "w1"})
 }
@@ -181,15 +181,4 @@ func TestNext_DeletesWhatARemovedNodeCaused(t *testing.T) {
 	require.Len(t, both.Failures, 1)
 	require.Len(t, both.Quarantine, 1)
 	require.True(t, after(append(caused("gone"), Undo{})...).Undo, "a rollback is not reversed without an operator")
-}
-
-func TestNext_UntrustedWorkerCannotRollBackTheSite(t *testing.T) {
-	for _, untrusted := range []bool{false, true} {
-		v2 := Image{Digest: "v2", Version: "v2"}
-		s := testSite(withLease("w1", Lease{Fence: 1, Subject: Subject{KindUpgrade, v2.Digest}, Version: v2.Version, Started: true}), withMachine("w1", completed(1)))
-		s.State.Target, s.machine("w1").Untrusted = Target{Image: v2, UndoOnFailure: true}, untrusted
-		after := Apply(s.State, Next(s)...)
-		require.NotEmpty(t, after.HaltReason)
-		require.Equal(t, !untrusted, after.Undo)
-	}
 }

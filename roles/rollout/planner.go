@@ -132,7 +132,7 @@ func (p *planner) handleRollback(m *Machine, tried Image) {
 		p.hold(m, HoldInfo{Reason: rolledBack.List()})
 	default:
 		p.halt(m, slices.Concat(rolledBack.List(), m.cause(m.RollbackReason), outcome.List())...)
-		if p.State.Target.UndoOnFailure && !m.Untrusted {
+		if p.State.Target.UndoOnFailure {
 			p.decide(Undo{})
 		}
 	}

@@ -36,10 +36,7 @@ type Input struct {
 type Machine struct {
 	ID, Name string
 	Master   bool
-	// Untrusted is set for an unapproved worker, whose only credential is the site's token. It can halt a rollout, but
-	// it cannot roll back the other nodes.
-	Untrusted bool
-	Labels    map[string]string
+	Labels   map[string]string
 	// Model is the hardware model; an image may be faulty on only one model. Platform is as in Image.Platforms.
 	Model, Platform string
 

@@ -357,5 +357,9 @@ func MidRollout() *Site {
 	dead.LastSeen = dead.LastSeen.Add(-250 * time.Second)
 	s.CoordinatorConditions = condition.Reports{dead.Condition}
 	s.Status.FaultTolerance = api.FaultTolerance{Masters: 3, Online: 2}
+	s.Nodes = append(s.Nodes, api.Node{
+		ID: nodeID(9), Hostname: "kiosk-1", Serial: "PF3XK9T2", Phase: api.PhasePending,
+		Pending: &api.Pending{Source: netip.MustParseAddr("192.168.7.40"), OnLAN: true, MACs: []string{"52:54:00:12:34:56"}},
+	})
 	return s
 }

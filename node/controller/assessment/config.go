@@ -123,7 +123,7 @@ func (a *ConfigAssessor) observe(ctx context.Context, before trial.Options) Obse
 // lostConnectivity returns a condition if this node has lost connectivity since the trial began. paths reports for each
 // live member whether packets reach it.
 //
-// Any token holder can run a worker that drops packets, so losing the path to a single worker never fails a
+// A stolen worker can drop packets, so losing the path to a single worker never fails a
 // configuration. Connectivity is measured against the masters instead. A node that reached no other master before the
 // trial, such as the only master, needs a path to at least one member.
 func lostConnectivity(before trial.Options, paths map[string]bool) condition.Condition {

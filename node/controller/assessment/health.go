@@ -151,7 +151,7 @@ func (o Observation) attributeFailure(component string) (Health, condition.Condi
 	switch {
 	case o.APIReachable:
 		return Unhealthy, condition.ComponentFailed.New("component", component)
-	case o.OthersReady > 0 && o.OthersServing > 0: // any token holder can run a worker that claims to be Ready
+	case o.OthersReady > 0 && o.OthersServing > 0: // a stolen worker can claim to be Ready
 		return Unhealthy, condition.ComponentCannotReachAPIServer.New("component", component)
 	}
 	return Inconclusive, condition.ComponentAwaitsAPIServer.New("component", component)

@@ -123,7 +123,7 @@ func (u *PeerUnlock) Reconcile(ctx context.Context, s *site.Snapshot) (condition
 	if _, member := names[witness.Identity.ID()]; member {
 		witness.Identity = unlock.Identity{}
 	}
-	peers := trustedLocks(s, members)
+	peers := members
 	if witness.Identity.Validate() == nil {
 		names[witness.Identity.ID()] = "the witness"
 		peers = append([]unlock.Identity{witness.Identity}, peers...)
@@ -229,18 +229,6 @@ func (u *PeerUnlock) membersWithLocks(
 		names[lock.ID()] = u.NodeName(m.ID)
 	}
 	return all, names
-}
-
-// trustedLocks returns the unlock identities of trusted members. Only those become unlock peers, because a malicious
-// peer could unlock a stolen disk or refuse to unlock one that depends on it. Having the token is not enough.
-func trustedLocks(s *site.Snapshot, locks []unlock.Identity) []unlock.Identity {
-	trusted := map[string]bool{}
-	for _, m := range s.State.Members {
-		if !m.Removed && s.State.IsTrusted(m) {
-			trusted[lockOf(s, m.ID).ID()] = true
-		}
-	}
-	return slices.DeleteFunc(slices.Clone(locks), func(lock unlock.Identity) bool { return !trusted[lock.ID()] })
 }
 
 // isLeaving reports whether this node is being removed from the site, or has been. A revoked node is not leaving: its

@@ -313,20 +313,6 @@ func TestPeerUnlock_DoesNotLockOutMemberWithRevokedFormerIdentity(t *testing.T) 
 	require.Equal(t, api.HintResetLock, n.Hint())
 }
 
-func TestPeerUnlock_NeverDependsOnUnapprovedNodes(t *testing.T) {
-	disks := membersOf(newDisk(t), newDisk(t))
-	l, s := &fakeLock{identity: newDisk(t), present: disks}, siteWithDisks(t, disks...)
-	for _, approved := range []bool{false, true} {
-		for i := range s.State.Members {
-			s.State.Members[i].Approved = approved
-		}
-		_, err := newPeerUnlock(l).Reconcile(t.Context(), s)
-		require.NoError(t, err)
-		require.Equal(t, approved, len(l.Peers()) > 0)
-		require.ElementsMatch(t, disks, l.answered, "every member is helped")
-	}
-}
-
 func TestPeerUnlock_PrefersEarlierMembers(t *testing.T) {
 	disks := membersOf(newDisk(t), newDisk(t), newDisk(t))
 	l, s := &fakeLock{identity: newDisk(t), present: disks}, siteWithDisks(t, disks...)
@@ -420,7 +406,6 @@ func siteWithDisks(t *testing.T, disks ...unlock.Identity) *site.Snapshot {
 		id := site.NodeID(own.ID())
 		records = append(records, sitetest.Record(t, roles.MemberKey(id), uint64(i+2),
 			roles.MemberRecord{Member: roles.Member{ID: id, Hostname: fmt.Sprintf("n%d", i)}}))
-		records = append(records, sitetest.Record(t, roles.ApprovalKey(id), 8, roles.Approval{}))
 		if i > 0 {
 			records = append(records, sitetest.Record(t, roles.DiskKey(id), 8, roles.Disk{SigningKey: disks[i-1].Sign, SealingKey: disks[i-1].Seal}))
 			continue

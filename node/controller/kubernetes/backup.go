@@ -112,10 +112,7 @@ func (b *DatastoreBackup) Reconcile(ctx context.Context, s *site.Snapshot) (cond
 	if _, alive := s.LiveFacts(b.storeNode); !alive {
 		b.replicated = false // it may return with another disk
 	}
-	to, unapproved := b.storeCandidates(s)
-	if len(to) == 0 && len(unapproved) > 0 {
-		return condition.BackupNodeUnapproved.New("nodes", condition.IDs(unapproved)).List(), nil
-	}
+	to := b.storeCandidates(s)
 	unreplicated := b.newest.Name != "" && !b.replicated
 	if unreplicated && len(to) > 0 && time.Since(b.lastAttempt) >= replicateRetryInterval {
 		b.replicate(ctx, to)
@@ -175,24 +172,18 @@ func (b *DatastoreBackup) replicate(ctx context.Context, candidates []roles.Node
 	}
 }
 
-// storeCandidates returns the nodes that can store a backup, starting with the current one, and separately the nodes
-// that could if they were approved. A restore gives the storing node the snapshot key and makes it the master, so it
-// must be eligible for promotion.
-func (b *DatastoreBackup) storeCandidates(s *site.Snapshot) (all, unapproved []roles.NodeID) {
+// storeCandidates returns the nodes that can store a backup, starting with the current one.
+func (b *DatastoreBackup) storeCandidates(s *site.Snapshot) (all []roles.NodeID) {
 	for _, m := range s.State.ActiveMembers() {
-		switch f, alive := s.LiveFacts(m.ID); {
-		case !alive || m.ID == s.Self || !slices.ContainsFunc(f.Addresses(), b.Network.IsLocal):
-		case s.State.IsTrusted(m):
+		if f, alive := s.LiveFacts(m.ID); alive && m.ID != s.Self && slices.ContainsFunc(f.Addresses(), b.Network.IsLocal) {
 			all = append(all, m.ID)
-		default:
-			unapproved = append(unapproved, m.ID)
 		}
 	}
 	slices.Sort(all)
 	if i := slices.Index(all, b.storeNode); i > 0 {
 		all[0], all[i] = all[i], all[0]
 	}
-	return all, unapproved
+	return all
 }
 
 var errNotOnLAN = errors.New("the peer is not on this node's LAN")

@@ -7,7 +7,7 @@ import (
 	"github.com/muster-edge/muster/node/site"
 )
 
-// Limits on what workers add to NO_PROXY. Their facts are unverified, and a token holder can enrol many workers.
+// Limits on what workers add to NO_PROXY. Their facts are unverified, and an intruder may have many workers.
 const (
 	maxWorkerLANs     = 64
 	minWorkerLAN4Bits = 16 // IPv4 prefix length

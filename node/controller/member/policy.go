@@ -36,10 +36,10 @@ func PolicyOf(c *config.Config) roles.Policy {
 		Auto: mesh.Auto.Enable, HA: mesh.Auto.HA.Enable, AdditionalMasters: mesh.Masters() - 1,
 		MinimumNodes: mesh.MinimumNodes, DynamicRoles: mesh.DynamicRoles, ReplaceAfter: mesh.ReplaceAfter,
 		ExternalDB: mesh.Auto.HA.ExternalDB.Reveal(), VIP: c.KubeVIP.EIP, Range: mesh.VPN.Range,
-		Witness:           mesh.Witness.Reveal(),
-		FailoverAfter:     mesh.FailoverAfter,
-		PromoteUnapproved: mesh.PromoteUnapproved,
-		Kubernetes:        c.K3s.Enabled || c.K3sAgent.Enabled,
+		Witness:       mesh.Witness.Reveal(),
+		FailoverAfter: mesh.FailoverAfter,
+		Join:          roles.JoinPolicy(mesh.Join),
+		Kubernetes:    c.K3s.Enabled || c.K3sAgent.Enabled,
 	}
 	if roles.Role(mesh.Role) != roles.Worker { // only K3s servers accept these flags
 		p.Pods, p.Services = k3s.Networks(c.K3s.Args)

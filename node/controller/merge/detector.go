@@ -148,12 +148,9 @@ func formatSite(s ledger.Site) string {
 	return s.ID + " generation " + generations.Format(s.Generation)
 }
 
-// Admit refuses enrolment while there is a site conflict. A joining node may enrol before it has discovered both sites,
-// and must join neither. A node that is leaving a merged site is always admitted.
-func (s *Detector) Admit(_ peer.ID, _ ledger.EnrolmentRequest, left string) error {
-	if left != "" {
-		return nil
-	}
+// CheckJoin refuses enrolment while there is a site conflict. A joining node may enrol before it has discovered both
+// sites, and must join neither.
+func (s *Detector) CheckJoin() error {
 	if conflicts := s.Conflicts(); len(conflicts) > 0 {
 		return fmt.Errorf("%s: %s", conflicts[0].Code, conflicts[0].Report(s.Names()))
 	}

@@ -87,7 +87,7 @@ func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (con
 	}
 	others := r.Sites.Conflicting()
 	if end, merged := r.Merged(); merged {
-		return r.joinTarget(ctx, end, others)
+		return r.joinTarget(ctx, s.Self, end, others)
 	}
 	// A node must leave a merged site even if it cannot decode a record of a newer version. The steps below need all
 	// records.
@@ -98,7 +98,7 @@ func (r *ConflictResolver) Reconcile(ctx context.Context, s *site.Snapshot) (con
 		return condition.MergeAwaitsSignatures.New().List(), r.Merges.SignMerge(ctx)
 	}
 	isLeader := s.IsCoordinator()
-	inGrace := isLeader && s.View.IndexOf(roles.KeyMergeGracePeriod) > 0
+	inGrace := isLeader && roles.MayMergeAutomatically(s.View)
 	if isLeader {
 		r.Merger.BeginTerm(s.LeaderSince)
 		if err := r.Merger.AdvanceGracePeriod(ctx, time.Since(s.LeaderSince)); err != nil {
@@ -139,7 +139,7 @@ func (r *ConflictResolver) pollSites(
 			r.Log.Debug("cannot query conflicting site", "site", other.Site.ID, "error", err)
 		case end != nil && r.Merges.VerifyMerge(*end):
 			r.remoteMerge.Store(end)
-			return r.joinTarget(ctx, *end, others)
+			return r.joinTarget(ctx, s.Self, *end, others)
 		case end != nil:
 			r.waiting = append(r.waiting, condition.MergeUnverified.New("site", other.Site.ID))
 		case inGrace:
@@ -157,7 +157,7 @@ func (r *ConflictResolver) pollSites(
 // joinTarget moves this node from a merged site to the target. The target first admits the node, then an atomic rename
 // switches its site, and finally the node wipes its Kubernetes data.
 func (r *ConflictResolver) joinTarget(
-	ctx context.Context, end roles.Merge, others []ConflictingSite,
+	ctx context.Context, self roles.NodeID, end roles.Merge, others []ConflictingSite,
 ) (condition.List, error) {
 	r.Member.AdvertiseSite()
 	to := slices.IndexFunc(others, func(f ConflictingSite) bool { return f.Site.ID == end.Into })
@@ -171,6 +171,9 @@ func (r *ConflictResolver) joinTarget(
 		return condition.MergeAwaitsHealthCheck.New("site", end.Into).List(), nil
 	}
 	joined, err := r.enrolAt(ctx, others[to], end)
+	if errors.Is(err, ledger.ErrPending) {
+		return condition.AdmissionPending.New("site", others[to].Site.ID, "id", self).List(), nil
+	}
 	if err != nil {
 		return condition.MergeEnrolmentRefused.New(
 			"site", others[to].Site.ID, "error", sanitize.Line(err.Error())).List(), nil

@@ -84,6 +84,18 @@ func (l *LocalAddresses) IsExcluded(address netip.Addr, explicit bool) bool {
 	return isPodOrService || l.isVIP(address) || l.onExcludedInterface(address)
 }
 
+// LANAddrs returns this machine's addresses on the interfaces that p2p.lan selects. It omits the interfaces of pods and
+// overlays.
+func (l *LocalAddresses) LANAddrs() (addrs []netip.Addr) {
+	all, _ := l.Interfaces().All() // the node's facts report the error
+	for _, p := range l.Interfaces().Selected(all) {
+		if !l.IsExcluded(p.Addr(), false) {
+			addrs = append(addrs, p.Addr())
+		}
+	}
+	return addrs
+}
+
 // isMeshAddress reports whether address is routed to the mesh.
 func (l *LocalAddresses) isMeshAddress(address netip.Addr) bool {
 	_, found := l.Site.LedgerState().AddressOwner(address)

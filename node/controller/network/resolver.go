@@ -137,7 +137,7 @@ type peerResolver struct {
 }
 
 // resolvingPeer reports whether names resolve on a LAN with these other nodes, and names one of them. The result can
-// roll back an image or a configuration, and any token holder can run a worker. So workers are considered only on a LAN
+// roll back an image or a configuration, and a worker may be stolen. So workers are considered only on a LAN
 // without another master, and only if all of them agree.
 func resolvingPeer(masters, workers []peerResolver) (node roles.NodeID, resolves bool) {
 	for _, master := range masters {

@@ -44,8 +44,6 @@ type Input struct {
 	Name             func(peer.ID) string
 	// Backup is set if the cluster is restored from a lost master's snapshot that this node stores.
 	Backup *Backup
-
-	ignored []peer.ID // unapproved workers that claim a newer copy or a quorum
 }
 
 // Backup is a snapshot of a cluster whose masters are all lost, with the secrets that are needed to restore it.
@@ -70,24 +68,6 @@ func (in Input) Source() peer.ID {
 	return best.Node
 }
 
-// DropUnapproved removes the survey results and ledger facts of unapproved workers. Any token holder can run such a
-// worker, and could otherwise block every recovery, because nodes cannot be revoked without quorum.
-func (in *Input) DropUnapproved() {
-	unapproved := func(id peer.ID) bool { return !in.isTrusted(id) && !roles.IsApproved(in.Own, site.NodeID(id)) }
-	in.Survey = slices.DeleteFunc(in.Survey, func(s ledger.SurveyResult) bool {
-		if unapproved(s.Node) && (s.Index > in.Own.Index() || s.Coordinator != "") {
-			in.ignored = append(in.ignored, s.Node)
-		}
-		return unapproved(s.Node)
-	})
-	for id, f := range in.Facts {
-		if unapproved(id) {
-			f.Ledger = site.LedgerFacts{}
-			in.Facts[id] = f
-		}
-	}
-}
-
 // isTrusted reports whether a node's copy of the ledger can be used without verification. Copies are not signed, so a
 // worker can forge its own.
 func (in Input) isTrusted(id peer.ID) bool {
@@ -104,9 +84,9 @@ func (in Input) unverifiedChanges() []string {
 }
 
 // privilegedChanges returns the keys in which two copies of the ledger differ, sorted. It omits the few kinds of record
-// that grant no more access than the token does.
+// that grant no access.
 func privilegedChanges(own, other decisions.View) []string {
-	unprivileged := []string{roles.PrefixMember, roles.PrefixAddress, roles.PrefixName, roles.KeyCounter, roles.KeyVIP}
+	unprivileged := []string{roles.PrefixAddress, roles.PrefixName, roles.KeyCounter, roles.KeyVIP}
 	if slices.Equal(ledger.Masters(own), ledger.Masters(other)) {
 		unprivileged = append(unprivileged, roles.PrefixRole)
 	}
@@ -374,11 +354,6 @@ func (in Input) losses(p api.RecoveryPlan) []string {
 			}
 		}
 	}
-	if len(in.ignored) > 0 {
-		all = append(all, fmt.Sprintf("any newer state on the unapproved workers %s. They report newer ledger "+
-			"entries or a quorum, but reports from unapproved nodes are not trusted",
-			roles.JoinNames(roles.SortedNames(in.ignored, in.Name))))
-	}
 	if r := in.State.Replacement; r != nil {
 		if old, err := site.PeerOf(r.Old); err == nil {
 			all = append(all, fmt.Sprintf("the pending replacement or removal of %s (%s). "+
@@ -516,14 +491,12 @@ const maxLostAddresses = 1024
 // assigned it may be lost.
 func (in Input) nextAddress() uint64 {
 	next := in.State.NextAddress
-	for id, f := range in.Facts {
+	for _, f := range in.Facts {
 		if !f.Address.IsValid() {
 			continue
 		}
 		n, err := roles.AddressNumber(in.State.Policy.Range, f.Address)
-		plausible := err == nil && n < in.State.NextAddress+maxLostAddresses
-		allowed := !roles.IsReservedForApproved(in.State.Policy.Range, n) || roles.IsApproved(in.Own, site.NodeID(id))
-		if plausible && allowed {
+		if err == nil && n < in.State.NextAddress+maxLostAddresses {
 			next = max(next, n+1)
 		}
 	}

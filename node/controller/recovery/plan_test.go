@@ -10,7 +10,6 @@ import (
 	"github.com/muster-edge/muster/node/site"
 	"github.com/muster-edge/muster/node/site/sitetest"
 	"github.com/muster-edge/muster/p2p/ledger"
-	"github.com/muster-edge/muster/p2p/ledger/decisions"
 	"github.com/muster-edge/muster/roles"
 	"github.com/muster-edge/muster/roles/rollout"
 )
@@ -29,6 +28,7 @@ func TestRecovery_TakesOnlyUnprivilegedChangesFromAWorker(t *testing.T) {
 		roles.RoleKey(joined):     roles.RoleRecord{Role: roles.MasterHA},
 		roles.NameKey(sitetest.A): roles.Name{Name: "taken"},
 		roles.ApprovalKey(joined): roles.Approval{},
+		roles.MemberKey(joined):   roles.MemberRecord{},
 		roles.KeyEnrolment:        roles.Enrolment{Epoch: 1},
 		roles.KeyRollout:          rollout.Apply(rollout.State{}, rollout.Start{Target: rollout.NewTarget(rollout.Image{Digest: "sha256:evil"})}),
 		roles.UserKey(sitetest.B): roles.User{Level: roles.LevelAdmin},
@@ -40,32 +40,6 @@ func TestRecovery_TakesOnlyUnprivilegedChangesFromAWorker(t *testing.T) {
 	}
 	deleted := own.With([]roles.Mutation{{Key: roles.MemberKey(sitetest.B)}})
 	require.Equal(t, []string{roles.MemberKey(sitetest.B)}, privilegedChanges(own, deleted))
-}
-
-func TestRecovery_IgnoresUnapprovedWorkers(t *testing.T) {
-	self, err := site.PeerOf(sitetest.A)
-	require.NoError(t, err)
-	worker, err := site.PeerOf(sitetest.B)
-	require.NoError(t, err)
-	far := ledger.Site{Generation: 1000 << 32}
-	for _, claim := range []ledger.SurveyResult{{Coordinator: sitetest.A}, {Index: 1000}, {Site: far}} {
-		input := func(own decisions.View) Input {
-			claim.Node = worker
-			in := Input{
-				Self: self, Own: own, Survey: []ledger.SurveyResult{{Node: self, Index: own.Index()}, claim},
-				State: roles.State{Roles: map[roles.NodeID]roles.Role{sitetest.A: roles.Master}}, Name: peer.ID.String,
-				LoseNewer: true,
-			}
-			in.DropUnapproved()
-			return in
-		}
-		in := input(sitetest.Site(t))
-		require.Equal(t, self, in.Source())
-		require.Empty(t, in.refusals())
-		require.Zero(t, in.highestGeneration())
-		approved := sitetest.Site(t).With([]roles.Mutation{{Key: roles.ApprovalKey(sitetest.B), Value: []byte("{}")}})
-		require.Len(t, input(approved).Survey, 2)
-	}
 }
 
 func TestRecovery_IsRefusedWhileQuorumExists(t *testing.T) {

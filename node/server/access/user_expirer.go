@@ -15,7 +15,7 @@ import (
 	"github.com/muster-edge/muster/roles"
 )
 
-// UserExpirer counts down the TTL of each user on the coordinator, and removes expired users.
+// UserExpirer counts down the TTL of each user and each unused approval on the coordinator, and removes expired ones.
 type UserExpirer struct {
 	controller.Env
 
@@ -27,7 +27,7 @@ type UserExpirer struct {
 func (*UserExpirer) Info() controller.Info {
 	return controller.Info{
 		Name: "user-expiry", Scope: controller.Coordinator, Period: time.Minute,
-		Description: "Counts down the TTL of remote users, and removes expired ones.",
+		Description: "Counts down the TTL of remote users and of unused approvals, and removes expired ones.",
 	}
 }
 
@@ -68,6 +68,9 @@ func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		}
 		txn = txn.Set(e.Key, value)
 	}
+	if txn, err = expireApprovals(s.View, txn, steps); err != nil {
+		return nil, err
+	}
 	if len(txn.Ops) > 0 {
 		_, err := x.Ledger.Propose(ctx, txn)
 		if errors.Is(err, ledger.ErrConflict) {
@@ -82,4 +85,25 @@ func (x *UserExpirer) Reconcile(ctx context.Context, s *site.Snapshot) (conditio
 		x.Event("user", "removed user "+name, "access expired")
 	}
 	return nil, nil
+}
+
+// expireApprovals adds the countdown of all approvals to txn.
+func expireApprovals(view decisions.View, txn decisions.Txn, steps int) (decisions.Txn, error) {
+	for _, e := range view.List(roles.PrefixApproval) {
+		approval, err := roles.Decode[roles.Approval](e)
+		if err != nil {
+			return txn, err
+		}
+		txn = txn.If(e.Key, e.Index)
+		if approval.Value.TTLSteps -= steps; approval.Value.TTLSteps < 1 {
+			txn = txn.Delete(e.Key)
+			continue
+		}
+		value, err := approval.Encode()
+		if err != nil {
+			return txn, err
+		}
+		txn = txn.Set(e.Key, value)
+	}
+	return txn, nil
 }

@@ -76,3 +76,17 @@ func TestUserExpirer_RemovesExpiredUsers(t *testing.T) {
 		require.Empty(t, names())
 	})
 }
+
+func TestUserExpirer_RemovesExpiredApprovals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := sitetest.NewLedger("a", decisions.NewView(1,
+			sitetest.Record(t, roles.KeyLANApproval, 1, roles.Approval{Machines: 1, TTLSteps: 2})))
+		expirer, since := &UserExpirer{Env: controllertest.Env(l)}, time.Now()
+		for _, remaining := range []int{1, 0} {
+			time.Sleep(roles.UserTTLStep)
+			_, err := expirer.Reconcile(t.Context(), &site.Snapshot{View: l.View(), LeaderSince: since})
+			require.NoError(t, err)
+			require.Len(t, l.View().List(roles.PrefixApproval), remaining)
+		}
+	})
+}

@@ -1,32 +1,74 @@
 package commands
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/muster-edge/muster/api"
 	"github.com/muster-edge/muster/node/site"
+	"github.com/muster-edge/muster/p2p/identity"
 	"github.com/muster-edge/muster/roles"
 )
 
-// Approve makes a node eligible for promotion to master. Approving a node twice changes nothing.
+// Approve lets pending or future machines join, or withdraws an unused approval. It replaces an earlier approval of the
+// same kind.
 func (c *Commands) Approve(ctx context.Context, req api.ApprovalRequest) (api.Approval, error) {
-	s, err := c.requireMaster("approve a node")
+	s, err := c.requireMaster("approve a machine")
 	if err != nil {
 		return api.Approval{}, err
 	}
-	id, err := findNode(s, req.Node, c.peerName)
+	result := api.Approval{ID: req.ID, Machines: req.Machines, Hours: req.Hours}
+	key := roles.KeyLANApproval
+	if req.ID != "" {
+		node := roles.NodeID(req.ID)
+		if err := checkApprovable(s, node); err != nil {
+			return api.Approval{}, err
+		}
+		if result.IsMember = roles.IsMember(s.View, node); result.IsMember {
+			return result, nil
+		}
+		key, result.Machines = roles.ApprovalKey(node), 1
+	}
+	record, exists, err := roles.Read[roles.Approval](s.View, key)
 	if err != nil {
 		return api.Approval{}, err
 	}
-	approved, node := api.Approval{ID: id.String(), Hostname: c.peerName(id)}, site.NodeID(id)
-	if roles.IsApproved(s.View, node) {
-		return approved, nil
+	if req.Hours == 0 || result.Machines == 0 {
+		result.Machines, result.Hours = 0, 0
+		if exists {
+			err = c.propose(ctx, site.IfUnchanged(s.View, key).Delete(key))
+		}
+	} else {
+		next := roles.Approval{
+			By: cmp.Or(api.CallerOf(ctx).Name, "root"), Machines: result.Machines,
+			TTLSteps: roles.UserTTLSteps(time.Duration(req.Hours) * time.Hour),
+		}
+		if req.Add {
+			next.Machines, next.TTLSteps = next.Machines+record.Value.Machines, max(next.TTLSteps, record.Value.TTLSteps)
+		}
+		record.Value, result.Machines = next, next.Machines
+		err = commit(ctx, c, key, record)
 	}
-	record := roles.Record[roles.Approval]{Value: roles.Approval{By: api.CallerOf(ctx).Name}}
-	if err := commit(ctx, c, roles.ApprovalKey(node), record); err != nil {
-		return api.Approval{}, fmt.Errorf("approve %s: %w", approved.Hostname, err)
+	if err != nil {
+		return api.Approval{}, fmt.Errorf("change the approval: %w", err)
 	}
-	c.Event("decision", approved.Hostname+" is approved for promotion to master", requestedBy(ctx))
-	return approved, nil
+	c.Event("site", result.String(), requestedBy(ctx))
+	return result, nil
+}
+
+// checkApprovable returns an error if node is no ID, or cannot join. Names are not accepted, because a pending machine
+// chooses its own.
+func checkApprovable(s *site.Snapshot, node roles.NodeID) error {
+	switch _, isID := identity.Parse(string(node)); {
+	case !isID:
+		return api.UsageError(errors.New(
+			"a machine is approved by its full ID, which `muster nodes` and the machine's console show"))
+	case roles.IsRevoked(s.View, node), roles.IsRemoved(s.View, node):
+		return fmt.Errorf("%w: %s has left the site. Run `muster reset` on the machine, and approve its new ID",
+			api.ErrRefused, node)
+	}
+	return nil
 }

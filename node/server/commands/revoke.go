@@ -93,7 +93,7 @@ func revokeNodeTxn(view decisions.View, node roles.NodeID, record roles.Revoked)
 	txn := decisions.Txn{}.If(roles.RevokedKey(node), 0).Set(roles.RevokedKey(node), value)
 	// Do not compare the member record. The node writes that record itself, and could make every revocation conflict by
 	// rewriting it.
-	txn = txn.Delete(roles.MemberKey(node)).Delete(roles.ApprovalKey(node)).Delete(roles.RequestKey(node))
+	txn = txn.Delete(roles.MemberKey(node)).Delete(roles.RequestKey(node))
 	for _, key := range []string{roles.RoleKey(node), roles.NameKey(node)} {
 		index := view.IndexOf(key)
 		if txn = txn.If(key, index); index > 0 {

@@ -18,7 +18,7 @@ import (
 // A kind that cannot be configured would never be sent, and a configurable kind that no code records would never
 // arrive.
 func TestEventKinds_MatchRecordedEvents(t *testing.T) {
-	eventPattern := regexp.MustCompile(`(?:[eE]vent|events\.add)\("([a-z -]+)"|\btell\([^\n]*Event, "([a-z]+)"`)
+	eventPattern := regexp.MustCompile(`(?:[eE]vent|events\.add)\("([a-z -]+)"|\bLogDecisions\([^\n]*Event, "([a-z]+)"`)
 	found := map[string]bool{}
 	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
