@@ -52,8 +52,8 @@ type Site struct {
 	MDNSLabel string `json:"mdns_label,omitempty"`
 	// Relays are the site's p2p.relays without their passwords: witness1-KEY@HOST:PORT.
 	Relays []string `json:"relays,omitempty"`
-	// Key is the token.SiteKey of the site's token. A file from `muster sites add` has no ID and no members until a
-	// machine has proved that it has this key.
+	// Key is the token.SiteKey of the site's token. A file from `muster sites add` has no ID and no members until
+	// `muster sites accept` adds those of a master that has proved that it has this key.
 	Key string `json:"key,omitempty"`
 	// Labels are for selectors. They exist only in the file.
 	Labels map[string]string `json:"labels,omitempty"`

@@ -97,7 +97,7 @@ type siteResult struct {
 	Result json.RawMessage `json:"result,omitempty"`
 
 	output string
-	isNew  bool // it has never responded
+	isNew  bool // it has not been accepted
 }
 
 // fail records the error of a call that used ctx, if there is one.
@@ -200,12 +200,14 @@ func (f *fanOut) findSites(selector string) error {
 	f.config = cfg
 	for _, row := range table.Rows(sites) {
 		r := &siteResult{Site: row.Name, Outcome: outcomeUnreached, Error: string(row.State) + ": " + row.Reason}
-		r.isNew = row.State == fleet.StateNew
+		r.isNew = row.State == fleet.StateNew || row.State == fleet.StateUnconfirmed
 		switch {
 		case row.IsUp(), row.State == fleet.StateError: // the command itself may work
 			r.Outcome, r.Error = outcomePending, ""
 		case row.State == fleet.StateConflict, row.State == fleet.StateRefused:
 			r.Outcome = outcomeFailed
+		case row.State == fleet.StateUnconfirmed:
+			r.Outcome = outcomeSkipped
 		}
 		f.results = append(f.results, r)
 	}

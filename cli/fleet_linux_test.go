@@ -105,7 +105,7 @@ func TestFanOut_ShowsPolicyWithoutLocalAgent(t *testing.T) {
 
 func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
 	f := newSimFleet(t, 3)
-	pinned := f.start(0, 0)
+	pinned := f.startAll(1)[0]
 	f.start(1, 1)
 	clone := f.start(1, 1)
 	foreign := f.start(1, 2) // stolen from one site, and poses as another
@@ -121,14 +121,13 @@ func TestSites_SendsNoSecretToStolenOrClonedMachine(t *testing.T) {
 	f.require(api.ExitFailed, f.base+"# secret\n", "--sites", "all", "config", "apply", "-", "--yes")
 	f.require(api.ExitFailed, f.base, "--site", "shop-0000", "config", "apply", "-", "--yes")
 	f.require(api.ExitRefused, f.base, "--site", "shop-0001", "config", "apply", "-", "--yes")
-	for _, m := range []*simMachine{clone, foreign, stolen} {
-		m.with(func() { require.Subset(t, []string{"GET /v1/summary", "GET /v1/site"}, m.requests) })
-	}
+	f.requireOnlyStatusRequests(clone, foreign, stolen)
 
-	f.require(api.ExitUsage, "", "sites", "accept", "shop-0001", "--yes")
-	f.require(api.ExitOK, "", "sites", "accept", "shop-0001", "--master", clone.id, "--yes")
-	f.require(api.ExitOK, "", "--site", "shop-0001", "config", "status")
-	f.require(api.ExitOK, "", "sites", "accept", "shop-0000", "--yes")
+	// A reinstalled site looks the same as the thief, so only its name replaces a site.
+	f.accept(api.ExitRefused, "all")
+	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states("--sites", "shop-0000"))
+	f.waitForMachines(4)
+	f.accept(api.ExitOK, "shop-0000")
 	require.Equal(t, []fleet.State{fleet.StateHealthy}, f.states("--sites", "shop-0000"))
 
 	f.relay.Stop()
@@ -142,6 +141,8 @@ func TestSites_DoesNotPinThiefWhoClaimsTheSameID(t *testing.T) {
 	stolen.with(func() { stolen.site = genuine.site })
 	f.waitForMachines(2)
 	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states())
+	f.accept(api.ExitRefused, "shop-0000")
+	f.require(api.ExitRefused, "", "--site", "shop-0000", "config", "status")
 }
 
 func TestSites_DoesNotPinThiefWhoCrowdsOutTheSite(t *testing.T) {
@@ -150,15 +151,13 @@ func TestSites_DoesNotPinThiefWhoCrowdsOutTheSite(t *testing.T) {
 	f.start(1, 0) // stands for the real site, which is not among the machines that are called
 	f.waitForMachines(2)
 	require.Equal(t, []fleet.State{fleet.StateConflict}, f.states("--sites", "shop-0000"))
+	f.accept(api.ExitRefused, "shop-0000")
 	f.require(api.ExitRefused, "", "--site", "shop-0000", "config", "status")
-	f.require(api.ExitOK, "", "sites", "accept", "shop-0000", "--yes")
-	f.require(api.ExitOK, "", "--site", "shop-0000", "config", "status")
 }
 
 func TestTable_CallsSiteOnlyWhenItsCounterChanges(t *testing.T) {
 	f := newSimFleet(t, 1)
-	m, table := f.start(0, 0), fleet.OpenTable(f.laptop)
-	f.waitForMachines(1)
+	m, table := f.startAll(1)[0], fleet.OpenTable(f.laptop)
 	requestsAfterRefresh := func() (n int) {
 		sites, err := fleet.Select(f.laptop, fleet.All)
 		require.NoError(t, err)
@@ -207,6 +206,8 @@ func TestFanOut_ConvergesAfterFailureAndOutage(t *testing.T) {
 
 	machines = append(machines, f.start(offline, offline))
 	f.waitForMachines(10)
+	require.NotContains(t, apply(api.ExitRefused, "all", "--yes"), offline)
+	f.accept(api.ExitOK, "all")
 	require.NotContains(t, apply(api.ExitRefused, "all", "--yes"), special)
 	require.Len(t, apply(api.ExitOK, simName(special), "--yes"), 10)
 	require.Len(t, apply(api.ExitOK, "all", "--yes"), 10)
@@ -311,7 +312,6 @@ func BenchmarkSites(b *testing.B) {
 		problems := f.require(api.ExitOK, "", "sites", "--cached").Stdout
 		require.Equal(b, healthy, sites-slices.Index(states, fleet.StateHealthy), "%s\n%s", unit, problems)
 	}
-	measure("first-contact-s", sites)
 	before := traffic()
 	measure("fresh-s", sites)
 	b.ReportMetric((traffic()-before)/sites/1000, "both-legs-kB/site")

@@ -85,13 +85,30 @@ func (f *simFleet) token(site int) token.Token {
 	return parsed
 }
 
-// startAll starts a machine for each of the first n sites, and waits until they are registered.
+// startAll starts a machine for each of the first n sites, and accepts them.
 func (f *simFleet) startAll(n int) (machines []*simMachine) {
+	var names []string
 	for i := range n {
-		machines = append(machines, f.start(i, i))
+		machines, names = append(machines, f.start(i, i)), append(names, simName(i))
 	}
 	f.waitForMachines(n)
+	f.accept(api.ExitOK, strings.Join(names, ","))
 	return machines
+}
+
+func (f *simFleet) accept(code int, selector string) clitest.Result {
+	f.t.Helper()
+	return f.require(code, "", "sites", "accept", selector, "--yes")
+}
+
+// requireOnlyStatusRequests checks that the machines have received nothing but the requests for their claims.
+func (f *simFleet) requireOnlyStatusRequests(machines ...*simMachine) {
+	f.t.Helper()
+	for _, m := range machines {
+		m.with(func() {
+			require.Subset(f.t, []string{api.GetSummary.Route, api.GetSite.Route, api.GetNodes.Route}, m.requests)
+		})
+	}
 }
 
 // waitForMachines waits until the relay lists exactly n machines.
@@ -179,6 +196,9 @@ func (m *simMachine) handlers(secret token.Token) []api.Handler {
 		api.Handle(api.GetSite, func(context.Context, api.Empty) (api.Site, error) {
 			members := []api.SiteMember{{ID: m.id, Hostname: "box", Master: true}}
 			return api.Site{Version: api.SiteVersion, ID: m.site, Members: members}, nil
+		}),
+		api.Handle(api.GetNodes, func(context.Context, api.Empty) ([]api.Node, error) {
+			return []api.Node{{ID: m.id, Serial: "SN-" + m.id}, {ID: "pending", Serial: "SN-pending"}}, nil
 		}),
 		api.Handle(api.GetConfig, func(context.Context, api.Empty) (api.Configuration, error) {
 			return api.Configuration{State: api.ConfigurationDone, Revision: revision()}, nil

@@ -98,9 +98,9 @@ func (f sshFlags) connect(c *cobra.Command) (*remote.Connection, error) {
 	if !f.rescue {
 		return cfg.Connection(name, node), nil
 	}
-	site, err := cfg.Site(name)
+	site, err := cfg.PinnedSite(name)
 	if err != nil {
-		return nil, cmdutil.UsageError(err)
+		return nil, err
 	}
 	presence, err := cfg.Presence(c.Context(), site)
 	if err != nil {

@@ -34,9 +34,9 @@ node names, addresses and IDs, so review it before you publish it.`,
 			if err != nil {
 				return err
 			}
-			known, err := clientConfig.Site(site)
+			known, err := clientConfig.PinnedSite(site)
 			if err != nil {
-				return cmdutil.UsageError(err)
+				return err
 			}
 			pool := clientConfig.ClientPool(site)
 			defer pool.Close()

@@ -21,21 +21,22 @@ type State string
 
 // The states of a site.
 const (
-	StateConflict State = "conflict" // machines with its token are not the pinned ones
-	StateRescue   State = "rescue"   // a machine runs no agent, and waits to be repaired
-	StateDegraded State = "degraded" // it responds, and reports a problem
-	StateRefused  State = "refused"  // it does not accept the user's key
-	StateError    State = "error"    // the query failed for another reason
-	StateOffline  State = "offline"  // it responded before
-	StateUnknown  State = "unknown"  // neither the site nor any of its relays responds
-	StateForming  State = "forming"  // machines respond, but none is a master yet
-	StateNew      State = "new"      // it has never responded
-	StateHealthy  State = "healthy"
+	StateConflict    State = "conflict"    // machines with its token are not the pinned ones
+	StateRescue      State = "rescue"      // a machine runs no agent, and waits to be repaired
+	StateDegraded    State = "degraded"    // it responds, and reports a problem
+	StateRefused     State = "refused"     // it does not accept the user's key
+	StateError       State = "error"       // the query failed for another reason
+	StateUnconfirmed State = "unconfirmed" // a master responds, but no user has accepted it
+	StateOffline     State = "offline"     // it responded before
+	StateUnknown     State = "unknown"     // neither the site nor any of its relays responds
+	StateForming     State = "forming"     // machines respond, but none is a master yet
+	StateNew         State = "new"         // it is not accepted, and does not respond
+	StateHealthy     State = "healthy"
 )
 
 // States lists all states, the most urgent first.
 var States = []State{
-	StateConflict, StateRescue, StateDegraded, StateRefused, StateError, StateOffline, StateUnknown,
+	StateConflict, StateRescue, StateDegraded, StateRefused, StateError, StateUnconfirmed, StateOffline, StateUnknown,
 	StateForming, StateNew, StateHealthy,
 }
 
@@ -55,7 +56,7 @@ type Row struct {
 }
 
 // IsUp reports whether the pinned site responded to the last attempt.
-func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.IsStale() }
+func (r Row) IsUp() bool { return r.Summary.Site != "" && !r.IsStale() && r.State != StateUnconfirmed }
 
 // IsQuiet reports whether the site is healthy, and has no drift and no change in progress.
 func (r Row) IsQuiet() bool {

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -89,7 +89,7 @@ type RefreshOptions struct {
 	Progress func(done, total int)
 }
 
-// Refresh calls the sites and caches their rows. It pins those that respond for the first time.
+// Refresh calls the sites and caches their rows.
 func (t *Table) Refresh(ctx context.Context, sites []api.Site, opts RefreshOptions) error {
 	presence, err := t.config.Presence(ctx, sites...)
 	if err != nil {
@@ -163,6 +163,9 @@ func (t *Table) check(ctx context.Context, site api.Site, presence remote.Presen
 	switch exit, _ := errors.AsType[*api.ExitError](err); {
 	case errors.Is(err, errForming):
 		row.State, row.Summary.Site = StateForming, ""
+	case err == nil && site.ID == "":
+		row.State = StateUnconfirmed
+		row.Reason = strings.TrimSpace("Run `muster sites accept " + site.Name + "`. " + row.Reason)
 	case err == nil && summary.Healthy && summary.IsMaster:
 		row.State = StateHealthy
 	case err == nil && summary.IsMaster:
@@ -194,18 +197,19 @@ func (t *Table) query(
 	ctx context.Context, site api.Site, presence remote.Presence, timeout time.Duration,
 ) (api.Summary, error) {
 	if site.ID == "" {
-		_, claims, err := t.config.FirstContact(ctx, site, presence)
-		switch {
-		case err == nil:
-			return claims[slices.IndexFunc(claims, remote.Claim.IsFromMaster)].Summary, nil
-		case errors.Is(err, api.ErrNoAgent) && len(claims) > 0:
-			return claims[0].Summary, errForming
+		contact := t.config.Contact(ctx, site, presence)
+		master, err := contact.Master()
+		if errors.Is(err, api.ErrNoAgent) && len(contact.Claims) > 0 {
+			return contact.Claims[0].Summary, errForming
 		}
-		return api.Summary{}, err
+		return master.Summary, err
 	}
 	summary, err := t.config.Summary(ctx, site.Name, timeout)
 	if updated, err := t.config.Site(site.Name); err == nil { // a master may have reported new members
 		site = updated
+	}
+	if summary.IsMaster && summary.Site != "" && summary.Site != site.ID {
+		return summary, remote.ConflictError(site.Name)
 	}
 	// While a pinned master responds, only another site is a conflict. Otherwise the ID proves nothing: it is public.
 	for _, claim := range t.config.Claims(ctx, site, presence) {

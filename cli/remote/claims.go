@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/muster-edge/muster/api"
+	"github.com/muster-edge/muster/p2p"
 	"github.com/muster-edge/muster/p2p/relay"
 	"github.com/muster-edge/muster/p2p/token"
 )
@@ -88,18 +89,23 @@ func (p Presence) Machines(site api.Site) (all []relay.Machine, known bool) {
 type Claim struct {
 	relay.Machine
 	Summary api.Summary
-	// File is the machine's site file. It is zero unless the machine is a master.
-	File api.Site
+	// File is the machine's site file, and Serials are the serial numbers that it reports for the members. Both are
+	// zero unless the machine is a master.
+	File    api.Site
+	Serials []string
 }
 
 // IsFromMaster reports whether the machine is a master of the site that it reports.
 func (c Claim) IsFromMaster() bool { return c.File.ID != "" }
 
 // Claims calls the machines that use a site's tag but are not in its site file, and returns those that have its token.
-// It sends them nothing but two status requests.
 func (cfg Config) Claims(ctx context.Context, site api.Site, presence Presence) []Claim {
 	machines, _ := presence.Machines(site)
 	machines = slices.DeleteFunc(machines, func(m relay.Machine) bool { return isMember(site, m.ID.String()) })
+	return cfg.claims(ctx, site, machines)
+}
+
+func (cfg Config) claims(ctx context.Context, site api.Site, machines []relay.Machine) []Claim {
 	claims := make([]Claim, min(len(machines), maxClaimants))
 	var calls sync.WaitGroup
 	for i := range claims {
@@ -109,7 +115,8 @@ func (cfg Config) Claims(ctx context.Context, site api.Site, presence Presence) 
 	return slices.DeleteFunc(claims, func(c Claim) bool { return c.ID == "" })
 }
 
-// claim returns the zero Claim unless the machine responds and has the site's token.
+// claim returns the zero Claim unless the machine responds and has the site's token. Its three status requests are
+// all that a machine outside the site file ever receives.
 func (cfg Config) claim(ctx context.Context, site api.Site, machine relay.Machine) Claim {
 	ctx, cancel := context.WithTimeout(ctx, nodeDialTimeout)
 	defer cancel()
@@ -124,9 +131,22 @@ func (cfg Config) claim(ctx context.Context, site api.Site, machine relay.Machin
 		return Claim{}
 	}
 	claim := Claim{Machine: machine, Summary: summary}
-	if file, err := api.Call(ctx, client, api.GetSite, nil); err == nil && file.Version == api.SiteVersion {
-		if summary.IsMaster && file.ID == summary.Site && isMaster(file, id) {
-			claim.File = file
+	if !summary.IsMaster {
+		return claim
+	}
+	file, err := api.Call(ctx, client, api.GetSite, nil)
+	isOwnFile := file.Version == api.SiteVersion && file.ID == summary.Site
+	if err != nil || !isOwnFile || !isMaster(file, id) {
+		return claim
+	}
+	nodes, err := api.Call(ctx, client, api.GetNodes, nil)
+	if err != nil {
+		return claim
+	}
+	claim.File = file
+	for _, n := range nodes[:min(len(nodes), p2p.MaxMembers)] {
+		if isMember(file, n.ID) {
+			claim.Serials = append(claim.Serials, cmp.Or(n.Serial, "unknown"))
 		}
 	}
 	return claim
@@ -140,22 +160,60 @@ func isMaster(site api.Site, id string) bool {
 	return slices.ContainsFunc(site.Members, func(m api.SiteMember) bool { return m.ID == id && m.Master })
 }
 
-// ErrConflict means that machines with a site's token are not those in its site file, or report different sites.
-var ErrConflict = errors.New("unknown machines have this site's token")
+// ErrConflict means that the machines with a site's token contradict its site file, or each other.
+var ErrConflict = errors.New("the site's identity is in doubt")
 
 // ConflictError returns [ErrConflict] with its causes and the remedy.
 func ConflictError(name string) error {
 	return refusedError("%w: a machine was reset or stolen, or the cloud-config was used twice. "+
-		"Run `muster sites accept %s` to see them", ErrConflict, name)
+		"Run `muster sites accept %s --dry-run` to see the machines", ErrConflict, name)
 }
 
-// Agree reports whether the claims come from one site. Equal IDs are not enough, because they are public: each master
+// Contact is the result of calling the machines that the relays list for a site.
+type Contact struct {
+	Claims []Claim
+
+	site   api.Site
+	listed int
+}
+
+// Contact calls the machines that the relays list for a site, including those in its site file. It saves nothing.
+func (cfg Config) Contact(ctx context.Context, site api.Site, presence Presence) Contact {
+	machines, _ := presence.Machines(site)
+	return Contact{Claims: cfg.claims(ctx, site, machines), site: site, listed: len(machines)}
+}
+
+// Master returns the claim of a master. It fails with [api.ErrNoAgent] if there is none, and with [ErrConflict] if the
+// site is contested: the claims are from several sites, or a listed machine has not proved its claim. A thief could
+// otherwise hide the real site behind more machines than are called.
+func (c Contact) Master() (Claim, error) {
+	i := slices.IndexFunc(c.Claims, Claim.IsFromMaster)
+	switch {
+	case !agree(c.Claims):
+		return Claim{}, ConflictError(c.site.Name)
+	case i < 0:
+		return Claim{}, fmt.Errorf("%w: no master of the site has responded through a relay yet", api.ErrNoAgent)
+	case len(c.Claims) < c.listed:
+		return Claim{}, refusedError("%w: only %d of the %d machines that the relays list for it have proved that "+
+			"they have its token. Try again in a few minutes", ErrConflict, len(c.Claims), c.listed)
+	}
+	return c.Claims[i], nil
+}
+
+// IsPinned reports whether a master in the site file has responded with the ID in that file.
+func (c Contact) IsPinned() bool {
+	return slices.ContainsFunc(c.Claims, func(claim Claim) bool {
+		return claim.File.ID == c.site.ID && isMaster(c.site, claim.ID.String())
+	})
+}
+
+// agree reports whether the claims come from one site. Equal IDs are not enough, because they are public: each master
 // must also name the others as masters.
-func Agree(claims []Claim) bool {
+func agree(claims []Claim) bool {
 	for _, a := range claims {
 		for _, b := range claims {
 			sitesDiffer := a.Summary.Site != "" && b.Summary.Site != "" && a.Summary.Site != b.Summary.Site
-			isUnknownMaster := a.IsFromMaster() && b.IsFromMaster() && !isMaster(a.File, b.ID.String())
+			isUnknownMaster := a.IsFromMaster() && b.Summary.IsMaster && !isMaster(a.File, b.ID.String())
 			if sitesDiffer || isUnknownMaster {
 				return false
 			}
@@ -164,51 +222,40 @@ func Agree(claims []Claim) bool {
 	return true
 }
 
-// Pin saves the ID and the members of the one site that the claims report. From then on, the site file decides which
-// machines are trusted, and the token does not. It fails with [ErrConflict], or with [api.ErrNoAgent] if no claim is
-// from a master.
-func (cfg Config) Pin(site api.Site, claims []Claim) (api.Site, error) {
-	if !Agree(claims) {
-		return site, ConflictError(site.Name)
+// Pin saves the ID and the members that [Contact.Master] reports. From then on those machines receive the site's
+// secrets, so call it only after a user has accepted them.
+//
+// It refuses the ID of another site file, because a signature for one of the sites would be valid for both.
+func (cfg Config) Pin(contact Contact) error {
+	master, err := contact.Master()
+	if err != nil {
+		return err
 	}
-	i := slices.IndexFunc(claims, Claim.IsFromMaster)
-	if i < 0 {
-		return site, fmt.Errorf("%w: no master of the site has responded through a relay yet", api.ErrNoAgent)
+	site, file := contact.site, master.File
+	for _, other := range cfg.sitesMentioning([]string{file.ID}) {
+		if other.ID == file.ID && other.Name != site.Name {
+			return refusedError("%w: it reports the same ID as site %s. Check the machines of both",
+				ErrConflict, other.Name)
+		}
 	}
-	file := claims[i].File
-	file.Key, site.SnapshotKeyHash = site.Key, "" // the key is proved; the hash is of the site that this one replaces
-	return cfg.updateSite(site, file, claims[i].ID.String())
+	file.Key = site.Key                         // only this key is proved
+	site.ID, site.SnapshotKeyHash = file.ID, "" // the hash is of the site that this one replaces
+	_, err = cfg.updateSite(site, file, master.ID.String())
+	return err
 }
 
-// FirstContact pins a site whose file has no members yet, and returns the claims in any case. Besides the errors of
-// [Config.Pin], it fails with [ErrConflict] unless every machine with the site's tag has proved its claim. A thief could
-// otherwise hide the real site behind more machines than are called.
-func (cfg Config) FirstContact(ctx context.Context, site api.Site, presence Presence) (api.Site, []Claim, error) {
-	machines, _ := presence.Machines(site)
-	claims := cfg.Claims(ctx, site, presence)
-	if len(claims) < len(machines) && slices.ContainsFunc(claims, Claim.IsFromMaster) {
-		return site, claims, refusedError("%w, or use its tag: only %d of %d have proved their claim. "+
-			"If this persists, run `muster sites accept %s`", ErrConflict, len(claims), len(machines), site.Name)
-	}
-	site, err := cfg.Pin(site, claims)
-	return site, claims, err
-}
-
-// pinnedSite returns a site file with members. If it has none yet, pinnedSite makes the first contact.
-func (cfg Config) pinnedSite(ctx context.Context, name string) (api.Site, error) {
+// PinnedSite is like [Config.Site], but refuses a site that no user has accepted. Every [Connection] gets its peers
+// from here, except those that ask for a [Claim] or call a pinned node in rescue mode.
+func (cfg Config) PinnedSite(name string) (api.Site, error) {
 	site, err := cfg.Site(name)
-	if err != nil {
-		return site, &api.ExitError{Code: api.ExitUsage, Err: err}
+	switch {
+	case err != nil:
+		return site, api.UsageError(err)
+	case site.ID == "":
+		return site, refusedError("the site has not been accepted yet. Once it is running, run "+
+			"`muster sites accept %s`", name)
 	}
-	if site.ID != "" {
-		return site, nil
-	}
-	presence, err := cfg.Presence(ctx, site)
-	if err != nil {
-		return site, err
-	}
-	site, _, err = cfg.FirstContact(ctx, site, presence)
-	return site, err
+	return site, nil
 }
 
 // Summary returns the summary of a site, from a master if one responds within dialTimeout. It updates the site file.
@@ -225,7 +272,7 @@ func (cfg Config) Summary(ctx context.Context, site string, dialTimeout time.Dur
 	ctx, cancel = context.WithTimeout(ctx, nodeDialTimeout)
 	defer cancel()
 	summary, err := api.Call(ctx, client, api.GetSummary, nil)
-	// Anyone with the token can run a worker, so only the site file says who is a master.
+	// Any node can claim to be a master, so only the site file says who is a master.
 	known, readErr := cfg.Site(site)
 	summary.IsMaster = isMaster(known, connection.current.String())
 	return summary, cmp.Or(err, readErr)

@@ -131,7 +131,10 @@ func TestUpdateSite_IgnoresClaimsOnAnotherSite(t *testing.T) {
 	lie.ID, lie.Members = liar.ID, slices.Concat(liar.Members, victim.Members)
 	_, err := cfg.updateSite(liar, lie, "liar")
 	require.NoError(t, err)
-	lie.ID = ""
+	lie.ID = victim.ID
+	_, err = cfg.updateSite(liar, lie, "liar")
+	require.ErrorIs(t, err, ErrConflict)
+	lie.ID, lie.Members = liar.ID, nil
 	_, err = cfg.updateSite(liar, lie, "liar")
 	require.Error(t, err, "an invalid file would stop every command on the fleet")
 	saved, err := cfg.Site("hamburg")

@@ -147,7 +147,7 @@ func (c *Connection) markFailed(id string) {
 
 // connect connects to a reachable node.
 func (c *Connection) connect(ctx context.Context) error {
-	site, err := c.siteFile(ctx)
+	site, err := c.siteFile()
 	if err != nil {
 		return err
 	}
@@ -197,11 +197,11 @@ func (c *Connection) connect(ctx context.Context) error {
 	return nil
 }
 
-func (c *Connection) siteFile(ctx context.Context) (api.Site, error) {
+func (c *Connection) siteFile() (api.Site, error) {
 	if c.candidate != nil {
 		return *c.candidate, nil
 	}
-	return c.config.pinnedSite(ctx, c.site)
+	return c.config.PinnedSite(c.site)
 }
 
 func (c *Connection) membershipStatus(id peer.ID) identity.MembershipStatus {

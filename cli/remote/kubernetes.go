@@ -67,7 +67,7 @@ func (cfg Config) Credential(ctx context.Context, site string) (c Credential, er
 
 // renewCredential requests a new credential from a master and saves it.
 func (cfg Config) renewCredential(ctx context.Context, site string) (c Credential, err error) {
-	known, err := cfg.pinnedSite(ctx, site)
+	known, err := cfg.PinnedSite(site)
 	if err != nil {
 		return c, err
 	}

@@ -13,8 +13,12 @@ import (
 // updateSite saves and returns the site file that results when the master with the ID source reports latest.
 //
 // It ignores nodes and a site key that belong to another site file. A user's key opens many sites, so a compromised
-// master could otherwise have the commands for its own site sent to another.
+// master could otherwise have the commands for its own site sent to another. For the same reason it refuses
+// another ID, with which that master would obtain the user's signature for another site.
 func (cfg Config) updateSite(old, latest api.Site, source string) (api.Site, error) {
+	if latest.ID != old.ID {
+		return old, ConflictError(old.Name)
+	}
 	latest = mergeSite(old, latest)
 	var added []string
 	for _, m := range latest.Members {
@@ -49,6 +53,7 @@ func (cfg Config) sitesMentioning(words []string) (all []api.Site) {
 			continue
 		}
 		if site, err := api.ParseSite(text); err == nil {
+			site.Name = name // the file may have been renamed
 			all = append(all, site)
 		}
 	}

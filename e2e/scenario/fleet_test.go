@@ -144,12 +144,25 @@ func (f *testFleet) waitSites(selector, desc string, ok func(fleet.Row) bool) {
 	f.muster(api.ExitOK, "", "sites")
 }
 
+// accept repeats `muster sites accept` until it succeeds. A site is contested for as long as a relay lists a machine
+// that does not respond, such as one that was just powered off.
+func (f *testFleet) accept(selector string) {
+	f.t.Helper()
+	f.eventually(2*readyTimeout, selector+" is accepted", func() error {
+		_, err := f.Exec(f.t.Context(), f.laptop, "muster", "sites", "accept", selector, "--yes")
+		return err
+	})
+}
+
 func isHealthy(r fleet.Row) bool { return r.State == fleet.StateHealthy }
 
 func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, 3, false, withoutK3sBinary, withoutQueue, withImage(buildImage(t, "v1", nil)))
 	next := buildImage(t, "v2", nil)
+	f.waitSites("all", "all sites respond", func(r fleet.Row) bool { return r.State == fleet.StateUnconfirmed })
+	f.muster(api.ExitRefused, f.base, "--site", "shop-n1", "config", "apply", "-", "--dry-run")
+	f.accept("region=de")
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	require.Contains(t, f.muster(api.ExitOK, "", "--sites", "region=de", "nodes"), "==> shop-n3 <==")
 	f.muster(api.ExitOK, f.base+"  loglevel: warn\n", "--sites", "all", "config", "apply", "-", "--yes")
@@ -182,7 +195,7 @@ func TestFleet_IsManagedThroughRelays(t *testing.T) {
 	require.NoError(t, f.Wipe(t.Context(), "n2"))
 	require.NoError(t, f.Start(t.Context(), "n2"))
 	f.waitSites("shop-n2", "the reset is noticed", func(r fleet.Row) bool { return r.State == fleet.StateConflict })
-	f.muster(api.ExitOK, "", "sites", "accept", "shop-n2", "--yes")
+	f.accept("shop-n2")
 	f.waitSites("all", "all sites are healthy", isHealthy)
 }
 
@@ -201,6 +214,7 @@ func TestLongFleet_IsOperatedThroughEitherRelay(t *testing.T) {
 	t.Parallel()
 	f := startFleet(t, 3, true, withK3sServers(3), withHelm(t), withImage(buildImage(t, "v1", nil)))
 	sites := []string{"shop-n1", "shop-n2", "shop-n3"}
+	f.accept("all")
 	f.waitSites("all", "all sites are healthy", isHealthy)
 	f.run(f.laptop, "helm", "create", "/tmp/web")
 	for _, site := range sites {
