@@ -45,7 +45,8 @@ key through the tunnel. The exit code is that of ssh.
 With --rescue, connect to a machine that runs no agent: it is in the recovery system, its
 disk is locked, or its agent keeps failing. ` + "`muster sites`" + ` lists such machines.
 
-For ssh's configuration, the host is named NODE.SITE. Agent and X11 forwarding are off.`,
+For ssh's configuration, the host is named NODE.SITE. Agent and X11 forwarding are off.
+Ports are forwarded only with --ssh-option ClearAllForwardings=no.`,
 		Example: `  muster --site berlin --node kiosk-7 ssh -l ops
   muster --site berlin --node kiosk-7 ssh --rescue -l ops sudo muster state
   scp -o ProxyCommand='muster --site berlin --node %h ssh --stdio' os.tar ops@kiosk-7:`,
@@ -188,9 +189,9 @@ func (f sshFlags) sshArgs(self, knownHosts, site, node string) (args []string) {
 	}, f.options) {
 		args = append(args, "-o", option)
 	}
-	if f.rescue { // whoever has the disk can be the server, and must not reach what ssh_config forwards, such as gpg-agent
-		args = append(args, "-o", "ClearAllForwardings=yes")
-	}
+	// A compromised node must not reach what ssh_config forwards to every host, such as gpg-agent. This follows
+	// f.options, so that the user can turn it off.
+	args = append(args, "-o", "ClearAllForwardings=yes")
 	if f.login != "" {
 		args = append(args, "-l", f.login)
 	}
