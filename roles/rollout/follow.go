@@ -20,7 +20,8 @@ type TagState struct {
 	Tag string `json:"tag"`
 	// Image is the image that the tag points to.
 	Image Image `json:"image"`
-	// Sequence is the highest release policy sequence seen. Older policies are rejected.
+	// Sequence is the highest release policy sequence seen. Older policies are rejected. A new site has seen none,
+	// so only [ReleasePolicy.Expires] limits how old its first release can be.
 	Sequence uint64 `json:"sequence"`
 	// HeldSequence is the highest sequence of a hold. A release needs a higher one, or a registry could lift the hold by
 	// serving only the release with the same sequence.
