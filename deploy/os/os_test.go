@@ -2,7 +2,9 @@
 package osimage_test
 
 import (
+	"crypto/sha256"
 	"debug/elf"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -289,15 +291,22 @@ func TestOSBuild_RequiresChoiceOfK3s(t *testing.T) {
 	require.NoFileExists(t, root+"/usr/bin/kubectl") // installed with K3s; the fake base has a k3s of its own
 }
 
-func TestOSBuild_InstallsDownloadedK3sWithItsImages(t *testing.T) {
-	dir := t.TempDir()
-	archive := "/k3s-airgap-images-" + runtime.GOARCH + ".tar.zst"
+// fakeDownload returns a directory with a K3s release, and a muster that claims to have downloaded it.
+func fakeDownload(t *testing.T) (dir, archive string) {
+	t.Helper()
+	dir = t.TempDir()
+	archive = "/k3s-airgap-images-" + runtime.GOARCH + ".tar.zst"
 	for name, text := range map[string]string{
 		"/muster": "#!/bin/sh\necho \"$*\" >" + dir + "/arguments\necho " + dir + "/k3s\n", "/muster-init": "",
 		"/k3s": "release", archive: "images",
 	} {
 		require.NoError(t, os.WriteFile(dir+name, []byte(text), 0o755))
 	}
+	return dir, archive
+}
+
+func TestOSBuild_InstallsDownloadedK3sWithItsImages(t *testing.T) {
+	dir, archive := fakeDownload(t)
 	root, output, err := buildTree(t, "K3S_BIN=download", "K3S_MIRROR=http://mirror.test", "K3S_VERSION=v1.35.1+k3s1",
 		"MUSTER_BIN="+dir+"/muster")
 	require.NoError(t, err, output)
@@ -307,6 +316,24 @@ func TestOSBuild_InstallsDownloadedK3sWithItsImages(t *testing.T) {
 	require.Equal(t, "images", readFile(t, root+"/usr/lib/muster/k3s-images"+archive))
 	require.Contains(t, readFile(t, root+"/usr/lib/os-release"), `"Muster v1"`)
 	require.NoFileExists(t, root+"/etc/motd")
+}
+
+func TestOSBuild_VerifiesDownloadAgainstGivenChecksums(t *testing.T) {
+	dir, _ := fakeDownload(t)
+	line := func(content string) string { return fmt.Sprintf("%x  name\n", sha256.Sum256([]byte(content))) }
+	for checksums, isComplete := range map[string]bool{
+		line("release") + line("images"): true,
+		line("release") + line("other"):  false,
+		line("other") + line("images"):   false,
+	} {
+		require.NoError(t, os.WriteFile(dir+"/checksums", []byte(checksums), 0o600))
+		root, output, err := buildTree(t, "K3S_BIN=download", "K3S_CHECKSUMS="+dir+"/checksums", "MUSTER_BIN="+dir+"/muster")
+		require.Equal(t, isComplete, err == nil, output)
+		if !isComplete {
+			require.Contains(t, output, dir+"/checksums")
+			require.NoDirExists(t, root)
+		}
+	}
 }
 
 func TestOSBuild_MarksImageWithFakeK3s(t *testing.T) {
