@@ -81,6 +81,31 @@ func TestSitesAdd_WarnsIfSitesCannotBeManaged(t *testing.T) {
 	require.Contains(t, warnings(f.base), "does not list this machine's key")
 }
 
+func TestSitesAdd_AddsDefaultsThatBaseDoesNotSet(t *testing.T) {
+	f := newSimFleet(t, 1)
+	const defaults = "  disable_dht: true\n"
+	bare := strings.Replace(f.base, defaults, "", 1)
+	add := func(code int, name, base string) string {
+		return f.require(code, "name\n"+name, "sites", "add", "-", "--config", f.file(base), "--out", f.factory).Stderr
+	}
+	written := func(name string) string {
+		text, err := os.ReadFile(filepath.Join(f.factory, name+".yaml"))
+		require.NoError(t, err)
+		withoutToken, _, _ := strings.Cut(string(text), "p2p.network_token")
+		return withoutToken
+	}
+	require.Contains(t, add(api.ExitOK, "bare", bare), "disable_dht: true")
+	require.Equal(t, f.base, written("bare"))
+	require.Empty(t, add(api.ExitOK, "bare", f.base), "the user has followed the warning")
+
+	for name, own := range map[string]string{"nested": "  disable_dht: false\n", "dotted": "p2p.dht_enabled: true\n"} {
+		require.Empty(t, add(api.ExitOK, name, bare+own))
+		require.Equal(t, bare+own, written(name))
+	}
+	flow := strings.NewReplacer("p2p:\n", "p2p: {", "]\n  users", "], users", "}]\n", "}]}\n").Replace(bare)
+	require.Contains(t, add(api.ExitUsage, "flow", flow), "cannot extend")
+}
+
 func TestSites_ExplainsSelectionMistakes(t *testing.T) {
 	f := newSimFleet(t, 2)
 	for args, want := range map[string]string{

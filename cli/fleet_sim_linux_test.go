@@ -50,8 +50,8 @@ func newSimFleet(t testing.TB, sites int) *simFleet {
 	require.NoError(t, err)
 	f.key, err = f.laptop.Key()
 	require.NoError(t, err)
-	f.base = fmt.Sprintf("#cloud-config\np2p:\n  relays: [%s]\n  users: [{name: anna, role: admin, key: %s}]\n",
-		f.relay.Spec.String(), f.key.ID())
+	f.base = fmt.Sprintf("#cloud-config\np2p:\n  disable_dht: true\n"+
+		"  relays: [%s]\n  users: [{name: anna, role: admin, key: %s}]\n", f.relay.Spec.String(), f.key.ID())
 	csv := "name,ring\n"
 	for i := range sites {
 		csv += fmt.Sprintf("%s,%d\n", simName(i), i%2)

@@ -152,6 +152,8 @@ FILE is the cloud-config that all sites share. It needs p2p.relays and p2p.users
 and has no token. Each site gets a copy with its own token in DIR/NAME.yaml. Keep
 these files secret, and delete them once the machines are installed.
 
+Unless FILE says otherwise, the copies turn the public DHT off.
+
 Sites that already have a site file keep their token, and get the new labels.`,
 		Example:           "  muster sites add shops.csv --config base.yaml --out factory/",
 		ValidArgsFunction: cobra.FixedCompletions([]string{"csv"}, cobra.ShellCompDirectiveFilterFileExt),
@@ -201,6 +203,10 @@ Sites that already have a site file keep their token, and get the new labels.`,
 		}
 		if !base.HasAdmin() {
 			fmt.Fprintln(c.ErrOrStderr(), "Warning: p2p.users has no admin, so nobody can configure the new sites remotely.")
+		}
+		if result.Added > 0 && len(base.Added) > 0 {
+			fmt.Fprintf(c.ErrOrStderr(), "Warning: the new sites also get `%s` under p2p. Add the same to %s, "+
+				"or `muster config apply` with that file will undo it.\n", strings.Join(base.Added, "` and `"), *file)
 		}
 		if len(result.Outdated) > 0 {
 			fmt.Fprintf(c.ErrOrStderr(), "Warning: these sites' cloud-configs in %s differ from %s, and were not changed: %s. "+

@@ -73,6 +73,9 @@ func ParseCSV(text []byte) (all []api.Site, _ error) {
 
 // Base is the cloud-config that all sites share.
 type Base struct {
+	// Added holds the lines that [ParseBase] has added to the p2p block, without their indentation.
+	Added []string
+
 	text   string
 	relays []string // public specs
 	users  []baseUser
@@ -100,7 +103,8 @@ type cloudConfig struct {
 	}
 }
 
-// ParseBase checks that a cloud-config has no token, and that users will be able to reach its sites.
+// ParseBase checks that a cloud-config has no token, and that users will be able to reach its sites. It adds
+// the settings for a fleet that the cloud-config does not set itself.
 func ParseBase(text string) (Base, error) {
 	base := Base{text: text}
 	var plain, extended cloudConfig
@@ -126,7 +130,52 @@ func ParseBase(text string) (Base, error) {
 		}
 		base.relays = append(base.relays, spec.Public())
 	}
-	return base, nil
+	return base, base.addDefaults()
+}
+
+// fleetDefaults are the lines of the p2p block that a fleet's sites get, unless the base sets one of the keys.
+var fleetDefaults = []struct {
+	line string
+	keys []string
+}{
+	// Users come through relays, so the public DHT would only help a token holder to find the site.
+	{"disable_dht: true", []string{"disable_dht", "dht_enabled", "dht_bootstrap"}},
+}
+
+// addDefaults inserts the missing fleetDefaults at the start of the p2p block, and keeps the rest of the text as it is.
+func (b *Base) addDefaults() error {
+	var root struct {
+		P2P    yaml.Node
+		Dotted map[string]any `yaml:",inline"`
+	}
+	var block map[string]any
+	if yaml.Unmarshal([]byte(b.text), &root) != nil || root.P2P.Decode(&block) != nil { // the errors may quote a secret
+		return errors.New("not a valid cloud-config")
+	}
+	isSet := func(key string) bool {
+		_, nested := block[key]
+		_, dotted := root.Dotted["p2p."+key]
+		return nested || dotted
+	}
+	for _, d := range fleetDefaults {
+		if !slices.ContainsFunc(d.keys, isSet) {
+			b.Added = append(b.Added, d.line)
+		}
+	}
+	if len(b.Added) == 0 {
+		return nil
+	}
+	lines := strings.SplitAfter(b.text, "\n")
+	isBlockStyle := root.P2P.Kind == yaml.MappingNode && root.P2P.Style&yaml.FlowStyle == 0
+	if !isBlockStyle || root.P2P.Content[0].Line > len(lines) { // YAML has other line breaks too
+		return fmt.Errorf("cannot extend the p2p block; add `%s` to it", strings.Join(b.Added, "` and `"))
+	}
+	first := root.P2P.Content[0]
+	for i, line := range b.Added {
+		lines = slices.Insert(lines, first.Line-1+i, strings.Repeat(" ", first.Column-1)+line+"\n")
+	}
+	b.text = strings.Join(lines, "")
+	return nil
 }
 
 // withToken appends one line. Nodes remove that line again, so every site's configuration equals the base.
