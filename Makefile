@@ -47,8 +47,9 @@ build-edgevpn: ## build bin/muster-edgevpn, a bridge between a site and an EdgeV
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64
 
 .PHONY: release
-release: ## build and sign a complete release in build/release (needs root and COSIGN_KEY; REGISTRY also pushes the images)
+release: ## build a complete release in build/release (needs root; COSIGN_KEY also signs it, and REGISTRY pushes the images)
 	VERSION=$(VERSION) PLATFORMS='$(PLATFORMS)' deploy/release/build
+	$(if $(COSIGN_KEY),deploy/release/sign)
 
 .PHONY: release-binaries
 release-binaries: build/tools/nfpm ## build only a release's static binaries for PLATFORMS and its Linux packages, in build/release

@@ -85,8 +85,9 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: bash .ci/run
 
-  # Users verify signatures against this file's name and the tag (docs/reference/release.md), so do not move this job.
-  release:
+  # A release takes three jobs, so that the build's many dependencies can neither sign nor write to the repository.
+  # docs/reference/release.md lists the repository settings that they rely on.
+  build:
     if: startsWith(github.ref, 'refs/tags/v')
     needs: [check, vulncheck, test]
     runs-on: ubuntu-latest
@@ -95,15 +96,18 @@ jobs:
       image: debian:12 # the OS image is built from the host's Debian release
       options: --privileged # mounts and loop devices
     permissions:
-      contents: write # the release
+      contents: read
       packages: write # the images
-      id-token: write # keyless signatures
+    outputs:
+      checksums: ${{ steps.digests.outputs.checksums }}
+      images: ${{ steps.digests.outputs.images }}
     steps:
       - name: Install prerequisites
-        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates gh git make
+        run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git make
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - run: deploy/release/pin --check # the next job would refuse to sign
       - uses: actions/setup-go@v7
         with:
           go-version: ${{ env.GO_VERSION }}
@@ -117,7 +121,80 @@ jobs:
           printf '{"auths": {"ghcr.io": {"auth": "%s"}}}' "$auth" >~/.docker/config.json
         env:
           GH_TOKEN: ${{ github.token }}
-      - run: make release VERSION="$GITHUB_REF_NAME" REGISTRY="ghcr.io/$GITHUB_REPOSITORY_OWNER" COSIGN_KEY=keyless
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --generate-notes build/release/*
+      - run: make release VERSION="$GITHUB_REF_NAME" REGISTRY="ghcr.io/$GITHUB_REPOSITORY_OWNER"
+        env:
+          K3S_CHECKSUMS: deploy/release/k3s.sha256
+      - name: Pass on the digests
+        id: digests
+        run: |
+          echo "checksums=$(base64 -w0 build/release/SHA256SUMS)" >>"$GITHUB_OUTPUT"
+          echo "images=$(base64 -w0 build/release/images.txt)" >>"$GITHUB_OUTPUT"
+      - uses: actions/upload-artifact@v7
+        with:
+          name: release-files
+          path: build/release
+          compression-level: 0
+          retention-days: 30 # as long as the next job can wait for approval
+
+  # Users verify signatures against this file's name and the tag (docs/reference/release.md), so do not move this job.
+  # It receives only digests, and runs nothing that the build produced.
+  sign:
+    needs: build
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    environment: release
+    permissions:
+      contents: read
+      id-token: write # keyless signatures
+      packages: write # the images' signatures
+      attestations: write # provenance
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - run: deploy/release/pin --check
+      # Go builds cosign, and verifies its source against the checksum database.
+      - uses: actions/setup-go@v7
+        with:
+          go-version: ${{ env.GO_VERSION }}
+          check-latest: true
+          cache: false # other jobs can write to the cache
+      - name: Sign the digests
+        run: |
+          mkdir -p build/release
+          base64 -d <<<"$CHECKSUMS" >build/release/SHA256SUMS
+          base64 -d <<<"$IMAGES" >build/release/images.txt
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$GH_TOKEN"
+          COSIGN_KEY=keyless REGISTRY="ghcr.io/$GITHUB_REPOSITORY_OWNER" deploy/release/sign
+        env:
+          CHECKSUMS: ${{ needs.build.outputs.checksums }}
+          IMAGES: ${{ needs.build.outputs.images }}
+          GH_TOKEN: ${{ github.token }}
+      - name: List the files and images for the provenance
+        run: sed -E 's/(.+):.+@sha256:(.+)/\2  \1/' build/release/images.txt | cat build/release/SHA256SUMS - >subjects
+      - uses: actions/attest@v4
+        with:
+          subject-checksums: subjects
+      - uses: actions/upload-artifact@v7
+        with:
+          name: release-signature
+          path: build/release/SHA256SUMS.sigstore.json
+
+  publish:
+    needs: [build, sign]
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    permissions:
+      contents: write # the release
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: release-{files,signature}
+          merge-multiple: true
+      - name: Check that these are the files that were signed
+        run: base64 -d <<<"$CHECKSUMS" | cmp - SHA256SUMS && sha256sum --check --strict SHA256SUMS
+        env:
+          CHECKSUMS: ${{ needs.build.outputs.checksums }}
+      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes ./*
         env:
           GH_TOKEN: ${{ github.token }}
