@@ -1,10 +1,13 @@
-# flannel runs under this name; it writes each node's part of the pod network to its Node.
+# Every node has this identity, for flannel, network policies and the tunnel (manifests/rolebindings.yaml, k3s#11478).
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata: {name: "system:k3s-controller"}
 rules:
-- {apiGroups: [""], resources: [nodes], verbs: [get, list, watch, patch, update]}
+- {apiGroups: [""], resources: [nodes], verbs: [get, list, watch]}
 - {apiGroups: [""], resources: [nodes/status], verbs: [patch]}
+- {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+- {apiGroups: [networking.k8s.io], resources: [networkpolicies], verbs: [list, watch]}
+- {apiGroups: [""], resources: [endpoints, pods], verbs: [get, list, watch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
