@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -31,52 +30,34 @@ const (
 
 	systemDeployments = "/apis/apps/v1/namespaces/" + systemNamespace + "/deployments/"
 	systemAutoscalers = "/apis/autoscaling/v2/namespaces/" + systemNamespace + "/horizontalpodautoscalers"
-	systemCharts      = "/apis/helm.cattle.io/v1/namespaces/" + systemNamespace + "/helmcharts/"
-	systemChartConfig = "/apis/helm.cattle.io/v1/namespaces/" + systemNamespace + "/helmchartconfigs"
 )
 
-// traefikValues is the content of Muster's HelmChartConfig. One with any other content is a user's.
-const traefikValues = `# Written by Muster. It leaves this object alone once you change these values.
-deployment:
-  replicas: 2
-topologySpreadConstraints:
-- maxSkew: 1
-  topologyKey: kubernetes.io/hostname
-  whenUnsatisfiable: DoNotSchedule
-  nodeTaintsPolicy: Honor
-  labelSelector:
-    matchLabels:
-      app.kubernetes.io/name: traefik
-`
-
-// ReplicateAddons gives K3s's CoreDNS and Traefik two replicas if two Nodes can run them, and otherwise one. It leaves
-// an add-on alone that a user has scaled, replaced or disabled. With rebalance, it also evicts one of two pods that share
-// a node.
-func (c *Cluster) ReplicateAddons(ctx context.Context, rebalance bool) error {
-	return c.withClient(k3s.Server, func(client apiClient) error {
-		var nodes []nodeObject
-		err := forEach(ctx, client, "/api/v1/nodes", "application/json", func(n nodeObject) { nodes = append(nodes, n) })
-		if err != nil {
-			return fmt.Errorf("list the Nodes: %w", err)
+// ReplicateCoreDNS gives K3s's CoreDNS two replicas if two Nodes can run them, and otherwise one. It does nothing if a
+// user has scaled, replaced or disabled it. With rebalance, it also evicts one of two pods that share a node.
+func (c *Cluster) ReplicateCoreDNS(ctx context.Context, rebalance bool) error {
+	err := c.withClient(k3s.Server, func(client apiClient) error {
+		d, found, err := client.findAddon(ctx, upstream.CoreDNS)
+		if !found {
+			return err
 		}
-		replicate := func(name string, scale func(context.Context, deployment, int32) (bool, error)) error {
-			d, found, err := client.findAddon(ctx, name)
-			if !found {
-				return err
+		var suitable []nodeObject
+		if err := forEach(ctx, client, "/api/v1/nodes", "application/json", func(n nodeObject) {
+			if d.fits(n) {
+				suitable = append(suitable, n)
 			}
-			suitable := slices.DeleteFunc(slices.Clone(nodes), func(n nodeObject) bool { return !d.fits(n) })
-			replicated, err := scale(ctx, d, int32(max(1, min(len(suitable), addonReplicas))))
-			if err == nil && replicated && rebalance {
-				err = c.newEvictor(client, client).rebalance(ctx, d, suitable)
-			}
-			if err != nil {
-				return fmt.Errorf("replicate the add-on %s: %w", name, err)
-			}
-			return nil
+		}); err != nil {
+			return err
 		}
-		return errors.Join(
-			replicate(upstream.CoreDNS, client.scaleCoreDNS), replicate(upstream.Traefik, client.scaleTraefik))
+		replicated, err := client.scaleCoreDNS(ctx, d, int32(max(1, min(len(suitable), addonReplicas))))
+		if err != nil || !replicated || !rebalance {
+			return err
+		}
+		return c.newEvictor(client, client).rebalance(ctx, d, suitable)
 	})
+	if err != nil {
+		return fmt.Errorf("replicate CoreDNS: %w", err)
+	}
+	return nil
 }
 
 // findAddon returns a Deployment in kube-system, unless it does not exist or has an autoscaler.
@@ -107,44 +88,6 @@ func (c apiClient) scaleCoreDNS(ctx context.Context, d deployment, replicas int3
 		"spec": map[string]int32{"replicas": replicas},
 	})
 	return false, ignoreStatus(err, http.StatusConflict)
-}
-
-// scaleTraefik creates or deletes Muster's HelmChartConfig, and reports whether it was in effect already. Scaling the
-// Deployment would last only until the chart's next upgrade.
-func (c apiClient) scaleTraefik(ctx context.Context, d deployment, replicas int32) (replicated bool, err error) {
-	var chart struct{ Spec struct{ Chart string } }
-	err = c.GetJSON(ctx, systemCharts+upstream.Traefik, &chart)
-	if err != nil || !strings.Contains(chart.Spec.Chart, upstream.BundledChartDir) {
-		return false, ignoreStatus(err, http.StatusNotFound)
-	}
-	var config struct {
-		metav1.ObjectMeta `json:"metadata"`
-
-		Spec struct {
-			ValuesContent string
-			Values        map[string]any
-			ValuesSecrets []any
-		}
-	}
-	const path = systemChartConfig + "/" + upstream.Traefik
-	err = c.GetJSON(ctx, path, &config)
-	if kubeapi.IsStatus(err, http.StatusNotFound) && replicas == addonReplicas && d.replicas() == 1 {
-		return false, c.create(ctx, systemChartConfig, map[string]any{
-			"apiVersion": "helm.cattle.io/v1", "kind": "HelmChartConfig",
-			"metadata": map[string]string{"name": upstream.Traefik},
-			"spec":     map[string]string{"valuesContent": traefikValues},
-		})
-	}
-	hasOtherValues := len(config.Spec.Values) > 0 || len(config.Spec.ValuesSecrets) > 0
-	switch {
-	case err != nil:
-		return false, ignoreStatus(err, http.StatusNotFound)
-	case config.Spec.ValuesContent != traefikValues, hasOtherValues, d.replicas() != addonReplicas:
-		return false, nil
-	case replicas < addonReplicas:
-		return false, c.Delete(ctx, path, string(config.UID))
-	}
-	return true, nil
 }
 
 // rebalance evicts one of two ready pods that share a node, if another node can run it now. The Deployment's topology

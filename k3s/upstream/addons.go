@@ -37,17 +37,6 @@ const (
 	AddonAnnotation = "objectset.rio.cattle.io/owner-name"
 )
 
-// Traefik is the name of the ingress controller's HelmChart and Deployment in kube-system. The HelmChart's URL contains
-// BundledChartDir. Its chart does set a replica count, from deployment.replicas. A HelmChartConfig of the same name
-// overrides the chart's values, and any change to it runs `helm upgrade`.
-//
-// Source: docs.k3s.io/add-ons/helm; manifests/traefik.yaml, read for 2024; pkg/controllers/chart/chart.go in
-// k3s-io/helm-controller, read for 2023.
-const (
-	Traefik         = "traefik"
-	BundledChartDir = "/static/charts/"
-)
-
 // AirGapArchives matches the archives of a K3s release with the images of its add-ons. Each server applies its own
 // release's add-on manifests to the whole cluster when it starts, so every node needs the new archive first.
 //

@@ -19,11 +19,12 @@ const (
 // largeSite is a number of nodes beyond which one more or fewer rarely affects the placement of two replicas.
 const largeSite = 8
 
-// AddonReplicas keeps cluster DNS and the ingress controller on two nodes.
+// AddonReplicas keeps cluster DNS on two nodes. It leaves Traefik alone: each replica can read all Secrets, and each
+// change to its chart runs a job with cluster-admin rights.
 type AddonReplicas struct {
 	K3s     K3s
 	Cluster interface {
-		ReplicateAddons(ctx context.Context, rebalance bool) error
+		ReplicateCoreDNS(ctx context.Context, rebalance bool) error
 	}
 
 	shape     siteShape
@@ -42,7 +43,7 @@ type siteShape struct {
 func (*AddonReplicas) Info() controller.Info {
 	return controller.Info{
 		Name: "addon-replicas", Scope: controller.Coordinator, Period: 5 * time.Second,
-		Description: "Runs CoreDNS and Traefik on two nodes, unless a user has scaled or configured them.",
+		Description: "Runs CoreDNS on two nodes, unless a user has scaled or replaced it.",
 	}
 }
 
@@ -59,7 +60,7 @@ func (a *AddonReplicas) Reconcile(ctx context.Context, s *site.Snapshot) (condit
 		return nil, nil
 	}
 	a.nextCheck, a.interval = time.Now().Add(a.interval), min(2*a.interval, maxAddonInterval)
-	return nil, a.Cluster.ReplicateAddons(ctx, !a.shape.restarting)
+	return nil, a.Cluster.ReplicateCoreDNS(ctx, !a.shape.restarting)
 }
 
 func shapeOf(s *site.Snapshot) siteShape {

@@ -14,7 +14,7 @@ import (
 
 type addonChecks int
 
-func (n *addonChecks) ReplicateAddons(context.Context, bool) error {
+func (n *addonChecks) ReplicateCoreDNS(context.Context, bool) error {
 	*n++
 	return nil
 }
