@@ -34,6 +34,7 @@ var recordKinds = []recordKind{
 	{PrefixAddress, byCoordinator, permanent, handler[Address]{checkAddress, loadAddress}},
 	{PrefixName, byCoordinator, deletable, handler[Name]{checkName, loadName}},
 	{PrefixRole, byCoordinator, deletable, handler[RoleRecord]{checkRole, loadRole}},
+	{PrefixTaints, byCoordinator, deletable, handler[Taints]{validate: checkTaints}},
 
 	{KeyEpoch, byInitNode, permanent, handler[Epoch]{checkEpoch, loadEpoch}},
 	{KeyReplacement, byCoordinator, deletable, handler[Replacement]{checkReplacement, loadReplacement}},

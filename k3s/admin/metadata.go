@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"crypto/sha256"
 	"fmt"
 	"maps"
 	"net/http"
@@ -23,12 +22,6 @@ const (
 	taintsAnnotation  = "muster/taints"
 	refusedAnnotation = "muster/refused-taints"
 )
-
-// ownerLabel returns the label that marks a taint as Muster's. NodeRestriction keeps a kubelet from setting it.
-func ownerLabel(taint flags.Taint) string {
-	sum := sha256.Sum256([]byte(taint.String()))
-	return fmt.Sprintf("muster.node-restriction.kubernetes.io/taint-%x", sum[:12])
-}
 
 // nodeObject is a Node without the quantities in its status, which a worker can write; see [kubeapi.Decode].
 type nodeObject struct {
@@ -137,20 +130,24 @@ type TaintRequest struct {
 	// Known are the taints in the site's configuration. Muster takes ownership of them even if the Node already has
 	// them, as it does if it registered with them. Required is the subset that no configuration rollout is removing.
 	Known, Required []flags.Taint
+	// Owned is the result of the last [Cluster.SyncTaints] for the node. The caller must keep it where no worker can
+	// write, which excludes the Node.
+	Owned []flags.Taint
 }
 
 // SyncTaints applies the changes since the last request to a Node. Only a server may call it. A taint that someone else
 // has removed stays removed: some, such as Cilium's, are meant to last only until an add-on is ready.
-func (c *Cluster) SyncTaints(ctx context.Context, name string, r TaintRequest) error {
-	if err := c.updateNode(ctx, k3s.Server, name, r.apply); err != nil {
-		return fmt.Errorf("set the taints of Node %s: %w", name, err)
+// It returns the taints that Muster owns afterwards, which are among r.Taints and r.Required.
+func (c *Cluster) SyncTaints(ctx context.Context, name string, r TaintRequest) (owned []flags.Taint, err error) {
+	if err := c.updateNode(ctx, k3s.Server, name, func(n *nodeObject) { owned = r.apply(n) }); err != nil {
+		return nil, fmt.Errorf("set the taints of Node %s: %w", name, err)
 	}
-	return nil
+	return owned, nil
 }
 
-func (r TaintRequest) apply(n *nodeObject) {
+func (r TaintRequest) apply(n *nodeObject) (owned []flags.Taint) {
 	previous := flags.ParseTaints(n.Annotations[taintsAnnotation])
-	var applied, refused []flags.Taint
+	var applied, refused, claimed []flags.Taint
 	for _, taint := range previous {
 		switch {
 		case slices.Contains(r.Taints, taint):
@@ -162,7 +159,9 @@ func (r TaintRequest) apply(n *nodeObject) {
 	for _, taint := range r.Taints {
 		switch {
 		case slices.Contains(previous, taint):
-		case r.add(n, taint):
+		case r.claim(n, taint):
+			applied, claimed = append(applied, taint), append(claimed, taint)
+		case n.indexOfTaint(taint) >= 0:
 			applied = append(applied, taint)
 		default:
 			refused = append(refused, taint)
@@ -170,34 +169,41 @@ func (r TaintRequest) apply(n *nodeObject) {
 	}
 	n.annotate(taintsAnnotation, flags.FormatTaints(applied))
 	n.annotate(refusedAnnotation, flags.FormatTaints(refused))
+	for _, taint := range applied {
+		isOurs := slices.Contains(claimed, taint) || slices.Contains(r.Owned, taint)
+		if isOurs && n.indexOfTaint(taint) >= 0 {
+			owned = append(owned, taint)
+		}
+	}
+	return owned
+}
+
+func (n *nodeObject) indexOfTaint(taint flags.Taint) int {
+	return slices.IndexFunc(n.Spec.Taints, func(t corev1.Taint) bool { return flagTaint(t) == taint })
 }
 
 // remove reports whether the Node is without the taint afterwards.
 func (r TaintRequest) remove(n *nodeObject, taint flags.Taint) bool {
-	if i := slices.IndexFunc(n.Spec.Taints, func(t corev1.Taint) bool { return flagTaint(t) == taint }); i >= 0 {
-		_, owned := n.Labels[ownerLabel(taint)]
-		if removable := owned && !slices.Contains(r.Required, taint); !removable && !r.Trusted {
+	if i := n.indexOfTaint(taint); i >= 0 {
+		if removable := slices.Contains(r.Owned, taint) && !slices.Contains(r.Required, taint); !removable && !r.Trusted {
 			return false
 		}
 		n.Spec.Taints = slices.Delete(n.Spec.Taints, i, i+1)
 	}
-	delete(n.Labels, ownerLabel(taint))
 	return true
 }
 
-// add reports whether the Node has the taint afterwards.
-func (r TaintRequest) add(n *nodeObject, taint flags.Taint) bool {
+// claim sets the taint and reports true, unless the Node has one with that key and effect that an admin may have set.
+func (r TaintRequest) claim(n *nodeObject, taint flags.Taint) bool {
 	wanted := corev1.Taint{Key: taint.Key, Value: taint.Value, Effect: corev1.TaintEffect(taint.Effect)}
 	i := slices.IndexFunc(n.Spec.Taints, matchesTaint(wanted))
 	switch {
 	case i < 0:
 		n.Spec.Taints = append(n.Spec.Taints, wanted)
 	case !r.Trusted && !slices.Contains(r.Known, taint):
-		return flagTaint(n.Spec.Taints[i]) == taint // an admin may have set it, so it does not become Muster's
+		return false
 	case flagTaint(n.Spec.Taints[i]) != taint:
-		delete(n.Labels, ownerLabel(flagTaint(n.Spec.Taints[i])))
 		n.Spec.Taints[i] = wanted
 	}
-	n.Labels[ownerLabel(taint)] = ""
 	return true
 }

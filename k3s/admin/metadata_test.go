@@ -43,9 +43,13 @@ func TestSyncTaints_KeepsOtherTaints(t *testing.T) {
 	c := newTestCluster(t, k3s.Server, api)
 	added := metav1.NewTime(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Local())
 	manual := corev1.Taint{Key: "manual", Effect: "NoExecute", TimeAdded: &added}
+	var owned []flags.Taint
 	sync := func(taints string, want ...corev1.Taint) {
 		t.Helper()
-		require.NoError(t, c.SyncTaints(t.Context(), "n1", TaintRequest{Taints: flags.ParseTaints(taints)}))
+		var err error
+		owned, err = c.SyncTaints(t.Context(), "n1", TaintRequest{Taints: flags.ParseTaints(taints), Owned: owned})
+		require.NoError(t, err)
+		require.Equal(t, taints, flags.FormatTaints(owned))
 		var n nodeObject
 		require.True(t, api.Get(t, testNodeKey, &n))
 		require.Equal(t, want, n.Spec.Taints)
@@ -78,7 +82,7 @@ func TestTaintRequest_RemovesTaintFromRegistrationOnlyWithAuthority(t *testing.T
 	} {
 		n, claim := nodeWithTaints(text), c.authority
 		claim.Taints = taints
-		claim.apply(n)
+		c.authority.Owned = claim.apply(n)
 		c.authority.apply(n)
 		require.Equal(t, c.refused, n.Annotations[refusedAnnotation], name)
 		require.Equal(t, c.refused == "", len(n.Spec.Taints) == 0, name)
@@ -107,11 +111,14 @@ func TestTaintRequest_NeverLetsWorkerShedTaint(t *testing.T) {
 		})
 		n, site := nodeWithTaints("admin=1:NoSchedule,site=1:NoSchedule"), flags.ParseTaints("site=1:NoSchedule")
 		protected := slices.Clone(n.Spec.Taints)
+		var owned []flags.Taint
 		for range 6 {
 			if rapid.Bool().Draw(t, "forge") {
 				n.annotate(taintsAnnotation, flags.FormatTaints(list.Draw(t, "record")))
 			}
-			TaintRequest{Taints: list.Draw(t, "request"), Known: site, Required: site}.apply(n)
+			request := list.Draw(t, "request")
+			owned = TaintRequest{Taints: request, Known: site, Required: site, Owned: owned}.apply(n)
+			require.Subset(t, slices.Concat(request, site), owned, "the ledger record stays small")
 			require.Subset(t, n.Spec.Taints, protected)
 		}
 	})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -28,9 +29,11 @@ const taintSyncInterval = 5 * time.Second
 
 // TaintSync changes the taints of the nodes that request it, within the limits of [admin.TaintRequest].
 type TaintSync struct {
+	controller.Env
+
 	K3s     K3s
 	Cluster interface {
-		SyncTaints(ctx context.Context, name string, r admin.TaintRequest) error
+		SyncTaints(ctx context.Context, name string, r admin.TaintRequest) (owned []flags.Taint, err error)
 	}
 	Secrets interface {
 		Configuration(view decisions.View, slot string, isMaster bool) (trial.Document, error)
@@ -61,6 +64,11 @@ func (t *TaintSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.
 	maps.DeleteFunc(t.syncedAt, func(_ roles.NodeID, at time.Time) bool { return time.Since(at) >= taintSyncInterval })
 	siteTaints := sync.OnceValues(func() (admin.TaintRequest, error) { return t.siteTaints(s) })
 	var all error
+	for id := range roles.All[roles.Taints](s.View, roles.PrefixTaints) {
+		if s.State.Roles[id] != roles.Worker {
+			all = errors.Join(all, t.recordOwned(ctx, s, id, nil))
+		}
+	}
 	for id, role := range s.State.Roles {
 		f, alive := s.LiveFacts(id)
 		if !alive || f.Kubernetes.TaintRequest == nil {
@@ -76,11 +84,44 @@ func (t *TaintSync) Reconcile(ctx context.Context, s *site.Snapshot) (condition.
 			return nil, err
 		}
 		request.Taints, request.Trusted = flags.ParseTaints(f.Kubernetes.TaintRequest.Taints), role.IsMaster()
-		if err := t.Cluster.SyncTaints(ctx, s.State.Names[id], request); !kubeapi.IsStatus(err, http.StatusNotFound) {
-			all = errors.Join(all, err)
-		}
+		all = errors.Join(all, t.sync(ctx, s, id, request))
 	}
 	return nil, all
+}
+
+// sync changes the Node first, and then the ledger. In the other order, a worker could make the first step fail, and so
+// come to own a taint that an admin sets later.
+func (t *TaintSync) sync(ctx context.Context, s *site.Snapshot, id roles.NodeID, request admin.TaintRequest) error {
+	record, _, err := roles.Read[roles.Taints](s.View, roles.TaintsKey(id))
+	if err != nil {
+		return err
+	}
+	request.Owned = flags.ParseTaints(record.Value.Owned)
+	owned, err := t.Cluster.SyncTaints(ctx, s.State.Names[id], request)
+	switch {
+	case kubeapi.IsStatus(err, http.StatusNotFound):
+		return nil
+	case err != nil, request.Trusted, flags.FormatTaints(owned) == record.Value.Owned:
+		return err
+	}
+	return t.recordOwned(ctx, s, id, owned)
+}
+
+// recordOwned commits the taints that Muster owns on a node, or deletes the record if there are none.
+func (t *TaintSync) recordOwned(ctx context.Context, s *site.Snapshot, id roles.NodeID, owned []flags.Taint) error {
+	key := roles.TaintsKey(id)
+	value, err := roles.EncodeRecord(roles.Taints{Owned: flags.FormatTaints(owned)})
+	if err != nil {
+		return err
+	}
+	txn := site.IfUnchanged(s.View, key).Set(key, value)
+	if len(owned) == 0 {
+		txn = site.IfUnchanged(s.View, key).Delete(key)
+	}
+	if _, err := t.Ledger.Propose(ctx, txn); err != nil {
+		return fmt.Errorf("record the taints of %s: %w", t.NodeName(id), err)
+	}
+	return nil
 }
 
 // siteTaints returns a request with the taints that the site's configuration gives workers. During a rollout a worker
