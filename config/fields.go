@@ -351,7 +351,9 @@ var musterFields = []Field{
 	{
 		Key: "k3s.embedded_registry", Default: "false",
 		Description: "Enable K3s's embedded registry mirror. Each node lists the mirrored registries in " +
-			"`/etc/rancher/k3s/registries.yaml` and connects to the others on TCP port 5001.",
+			"`/etc/rancher/k3s/registries.yaml` and connects to the others on TCP port 5001. Any node can then " +
+			"answer for any image tag, so a site with this setting refuses bundles, and a site with an application " +
+			"ignores it.",
 		impact: restartsServers, target: func(c *Config) any { return &c.K3s.EmbeddedRegistry },
 	},
 	{

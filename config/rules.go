@@ -25,6 +25,7 @@ func defaults() *Config {
 			ReplaceAfter:  15 * time.Minute,
 			FailoverAfter: 5 * time.Second,
 			DynamicRoles:  true,
+			Join:          "lan",
 			VPN:           VPN{Create: true, Use: true, Port: 51820},
 			Auto:          Auto{Enable: true, HA: HA{MasterNodes: 2}},
 		},
@@ -164,6 +165,10 @@ func (r rules) applyK3s() {
 	}
 	r.checkK3sArgs("k3s.args", flags.Server, c.K3s.Args)
 	r.checkK3sArgs("k3s-agent.args", flags.Agent, c.K3sAgent.Args)
+	if c.K3s.EmbeddedRegistry && c.Applications.Bundle != "" {
+		r.WarnSeveref(c.Origin("k3s.embedded_registry"), "k3s.embedded_registry", "the site will refuse "+
+			"applications.bundle, because any node could replace its images; remove one of the two")
+	}
 	r.checkProxies()
 	if c.K3s.Enabled { // otherwise the user manages K3s
 		r.checkK3sFiles("write_files", c.root.Get("write_files"))

@@ -51,7 +51,7 @@ func (s Spec) render() ([]byte, error) {
 	if s.NodeIP.IsValid() {
 		c["advertise-address"] = s.NodeIP.String()
 	}
-	if s.EmbeddedRegistry {
+	if s.EmbeddedRegistry && s.Mirror == "" {
 		c["embedded-registry"] = true
 	}
 	return c.encode()

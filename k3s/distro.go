@@ -123,7 +123,9 @@ type Spec struct {
 	LANInterface      string
 	DatastoreEndpoint string
 	TLSSANs           []string
-	EmbeddedRegistry  bool
+	// EmbeddedRegistry is ignored while there is a Mirror. K3s would ask its peers first, so any node could answer for
+	// the mirror's tags.
+	EmbeddedRegistry bool
 	// Mirror is the URL of a registry that containerd tries first for every image, or empty. Setting it requires a
 	// restart; clearing it takes effect at the next start.
 	Mirror string

@@ -73,3 +73,9 @@ func TestWriteRegistries_FollowsEditsAndKeepsPasswordsPrivate(t *testing.T) {
 		require.EqualValues(t, 0o600, info.Mode().Perm())
 	}
 }
+
+func TestSpecRender_DisablesEmbeddedRegistryWithMirror(t *testing.T) {
+	text, err := with(joiningServer(), func(s *Spec) { s.EmbeddedRegistry, s.Mirror = true, testMirror }).render()
+	require.NoError(t, err)
+	require.NotContains(t, string(text), "embedded-registry")
+}

@@ -53,6 +53,8 @@ type Commands struct {
 	}
 	// FetchImage downloads and stages the image at source. rate limits the download in bytes per second; 0 is no limit.
 	FetchImage func(ctx context.Context, source string, rate int64) (rollout.Image, error)
+	// EmbeddedRegistry is k3s.embedded_registry, which all masters share.
+	EmbeddedRegistry bool
 	// ConfigStore has this machine's configuration. ConfigReader plans a change to it.
 	ConfigStore  *trial.Store
 	ConfigReader *trial.Planner

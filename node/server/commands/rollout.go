@@ -113,6 +113,11 @@ func (c *Commands) commitRollout(ctx context.Context, s *site.Snapshot, req api.
 	}
 	now.State = rollout.Apply(now.State, l)
 	if start, ok := l.(rollout.Start); ok && start.Target.Digest != "" {
+		// The bundle would disable that registry, and K3s does not let masters do so one at a time.
+		if c.EmbeddedRegistry && !start.Target.Application.IsZero() {
+			return api.Rollout{}, fmt.Errorf("%w: k3s.embedded_registry would let any node replace the bundle's "+
+				"images. Remove it from the site's configuration first", api.ErrRefused)
+		}
 		if err := checkStartable(now); err != nil {
 			return api.Rollout{}, err
 		}

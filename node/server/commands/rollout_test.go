@@ -151,3 +151,13 @@ func TestChangeRollout_RefusesBundleBeforeAnythingChanges(t *testing.T) {
 		require.Zero(t, b.Snapshot().RolloutState)
 	}
 }
+
+func TestChangeRollout_RefusesBundleWithEmbeddedRegistry(t *testing.T) {
+	bundle := rollout.NewTarget(rollout.Image{Digest: "sha256:9", Application: rollout.Application{Digest: "sha256:a"}})
+	b := controllertest.NewSingleNodeSite(t)
+	c := &Commands{Ledger: &contendedLedger{proposed: b.Ledger}, Watch: b.Watch, EmbeddedRegistry: true}
+	_, err := c.commitRollout(t.Context(), b.Snapshot(), api.RolloutRequest{Action: api.RolloutStart, Target: &bundle})
+	require.ErrorIs(t, err, api.ErrRefused)
+	require.ErrorContains(t, err, "k3s.embedded_registry")
+	require.Zero(t, b.Snapshot().RolloutState)
+}
