@@ -454,7 +454,8 @@ var musterFields = []Field{
 	{
 		Key: "applications.values", Secret: true,
 		Description: "The site's Helm values for each chart, by its name in the bundle. They override the bundle's " +
-			"values. After `muster config apply`, only masters can read them. A change upgrades the affected charts " +
+			"values. After `muster config apply`, only masters receive them, but every node can read those " +
+			"that a chart puts into a pod's spec. A change upgrades the affected charts " +
 			"and restarts no node. If the application then fails, it returns to the previous values.",
 		KairosNote: "Muster only.",
 		impact:     restartsNothing, target: func(c *Config) any { return &c.Applications.Values },

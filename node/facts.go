@@ -84,6 +84,7 @@ func (m *siteMember) reportFacts(f *site.Facts) {
 	}
 	m.k3s.ReportFacts(f)
 	m.nodeMetadata.ReportFacts(f)
+	m.policies.ReportFacts(f)
 	m.configuration.ReportFacts(f)
 	m.tiebreaker.ReportFacts(f)
 	m.backups.ReportFacts(f)

@@ -54,6 +54,7 @@ type siteMember struct {
 	nodeMetadata  *kubernetes.NodeMetadata
 	vip           *network.VIP
 	failover      *failover.Controller
+	policies      *coordinator.AdmissionPolicies
 	drainer       *kubernetes.NodeDrainer
 	k3sRestarter  *kubernetes.Restarter
 	osUpgrade     *osupgrade.Controller

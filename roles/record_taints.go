@@ -6,8 +6,8 @@ const PrefixTaints = "taints/"
 // TaintsKey returns the key of a node's Taints.
 func TaintsKey(id NodeID) string { return PrefixTaints + string(id) }
 
-// Taints lists the taints that the coordinator gave a worker's Node, and that the worker may therefore ask it to remove.
-// The Node cannot hold that list, because K3s lets every worker write to it.
+// Taints lists the taints that the coordinator gave a worker's Node, and that the worker may therefore ask it to
+// remove. The Node cannot hold that list, because K3s lets every worker write to it.
 type Taints struct {
 	Owned string `json:"owned"` // separated by commas
 }

@@ -83,6 +83,7 @@ func TestLongRollout_AirGappedK3sUpgradeKeepsClusterDNS(t *testing.T) {
 				longest, time.Since(start).Round(time.Second))
 
 			require.NotEqual(t, before, s.coreDNSImage())
+			s.waitPoliciesEnforced()
 			pulls, err := s.kubectl("get", "events", "--namespace=kube-system", "--field-selector=reason=Pulling",
 				"--output=jsonpath={.items[*].message}")
 			require.NoError(t, err)

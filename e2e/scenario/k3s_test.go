@@ -215,6 +215,13 @@ func (c *conformance) checkNodes() {
 	c.check("KubeletReadsDropIns", "pkg/daemons/agent/agent.go", func(c *conformance) {
 		c.waitFor(shortTimeout, "77 77", "{.items[*].status.capacity.pods}", "nodes")
 	})
+	c.check("AgentsMayPatchTheStatusOfAllNodes", "manifests/rolebindings.yaml", func(c *conformance) {
+		rules, err := c.kubectlOn(agentNode, "--kubeconfig", k3sAgentDir+"k3scontroller.kubeconfig",
+			"auth", "can-i", "--list")
+		require.NoError(c.t, err)
+		require.Regexp(c.t, `(?m)^nodes/status .*\[patch\]$`, rules)
+		require.Regexp(c.t, `(?m)^nodes .*\[get list watch\]$`, rules)
+	})
 	c.check("NodePasswordIsHashedInASecret", "pkg/nodepassword/nodepassword.go", func(c *conformance) {
 		require.NotEmpty(c.t, c.read(agentNode, "/etc/rancher/node/password"))
 		c.waitFor(shortTimeout, "k3s.cattle.io/node-password", "{.type}", "--namespace=kube-system", "secret", upstream.NodePasswordSecret(agentNode))

@@ -89,6 +89,7 @@ func TestReplacement_LostMasterReturnsAsWorker(t *testing.T) {
 	s.requireOneEpoch()
 	require.Contains(t, s.agentLog(lost), "Kubernetes data wiped")
 	s.waitPodConnectivity()
+	s.waitPoliciesEnforced()
 }
 
 // A master lost before the control plane has formed is replaced after the grace period, and the site forms (complaint

@@ -141,6 +141,7 @@ func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	require.Equal(t, []string{"before"}, known)
 	require.NoError(t, s.checkSQLite(backupNode))
 	backedUp.requireNoLostWrites(backupNode)
+	s.waitPoliciesEnforced()
 
 	w = s.startWriter(backupNode)
 	require.NoError(t, s.Start(t.Context(), master))
@@ -156,6 +157,7 @@ func TestRestore_WorkerRecoversOnlyMasterFromBackup(t *testing.T) {
 	require.Equal(t, before.CAHash, s.requireOneEpoch().CAHash)
 	backedUp.requireNoLostWrites(s.masters()...)
 	w.requireNoLostWrites(s.masters()...)
+	s.waitPoliciesEnforced()
 }
 
 // The only master boots an image with a newer K3s, which migrates the datastore and then crash-loops. The previous K3s

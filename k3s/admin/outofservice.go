@@ -18,8 +18,8 @@ var outOfServiceTaint = corev1.Taint{
 	Key: corev1.TaintNodeOutOfService, Value: "nodeshutdown", Effect: corev1.TaintEffectNoExecute,
 }
 
-// outOfServiceLabel marks the Nodes from which Muster must remove that taint. NodeRestriction keeps a kubelet from
-// changing it.
+// outOfServiceLabel marks the Nodes from which Muster must remove that taint. NodeRestriction and agentPolicy keep
+// a worker from changing it.
 const outOfServiceLabel = "muster.node-restriction.kubernetes.io/out-of-service"
 
 // ErrNodeReporting means that Kubernetes does not consider a node unreachable.

@@ -14,9 +14,10 @@ type pod struct {
 	metav1.ObjectMeta `json:"metadata"`
 
 	Spec struct {
-		NodeName    string
-		Tolerations []corev1.Toleration
-		Volumes     []map[string]any // a name, and the source under its type
+		NodeName     string
+		NodeSelector map[string]string
+		Tolerations  []corev1.Toleration
+		Volumes      []map[string]any // a name, and the source under its type
 	}
 	Status struct {
 		Phase      corev1.PodPhase

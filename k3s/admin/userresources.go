@@ -20,6 +20,9 @@ import (
 // maxUserResources limits the result of UserResources. One object is enough to show that the cluster is in use.
 const maxUserResources = 20
 
+// ownPolicies are Muster's admission policies. Kubernetes writes their status under a name that looks like a user's.
+var ownPolicies = []string{freezePolicy, agentPolicy, helmJobPolicy}
+
 // UserResources lists up to maxUserResources objects that users created, such as "Deployment default/shop". It omits
 // what K3s deploys, including manifests from the image or the cloud-config, and the charts of a bundle. It includes
 // every PersistentVolume and claim, which may hold user data.
@@ -35,7 +38,7 @@ func (c *Cluster) UserResources(ctx context.Context) (found []string, err error)
 			if err := client.forEachObject(ctx, res, func(o object) {
 				name := res.Kind + " " + strings.TrimPrefix(o.Namespace+"/"+o.Name, "/")
 				switch release := o.release(); {
-				case o.Name == freezePolicy, len(found) == maxUserResources: // the former is SetWriteFreeze's
+				case slices.Contains(ownPolicies, o.Name), len(found) == maxUserResources:
 				case res.Name == "persistentvolumes", res.Name == "persistentvolumeclaims", o.writtenByUser():
 					found = append(found, name)
 				case o.isBundledRelease():
@@ -115,9 +118,14 @@ func (c apiClient) forEachObject(ctx context.Context, res apiResource, fn func(o
 	return forEach(ctx, c, res.path, metadataList, fn)
 }
 
-// forEach reads a list in pages, so that responses stay below kubeapi.MaxResponseSize.
+// forEach reads a list in pages, so that responses stay below kubeapi.MaxResponseSize. path may have a query.
 func forEach[T any](ctx context.Context, c apiClient, path, accept string, fn func(T)) error {
-	query := url.Values{"limit": {"250"}}
+	path, selectors, _ := strings.Cut(path, "?")
+	query, err := url.ParseQuery(selectors)
+	if err != nil {
+		return err
+	}
+	query.Set("limit", "250")
 	for {
 		body, err := c.GetAs(ctx, path+"?"+query.Encode(), accept)
 		if err != nil {
@@ -174,8 +182,8 @@ func (o object) writtenBySystem(manager string) bool {
 // freezePolicy is the admission policy that rejects writes by users. Cluster components are not affected.
 const (
 	freezePolicy = "muster-site-merge"
-	policiesPath = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies"
-	bindingsPath = "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings"
+	policiesPath = admissionPath + "validatingadmissionpolicies"
+	bindingsPath = admissionPath + "validatingadmissionpolicybindings"
 )
 
 // userRequestExpr is a CEL expression that is true for the admin kubeconfig and for every user that is not a component.

@@ -6,6 +6,25 @@ package upstream
 // Source: pkg/daemons/control/deps/deps.go (genClientCerts), read for about v1.34; manifests/ccm.yaml, read for 2024.
 const CloudControllerUser = "k3s-cloud-controller-manager"
 
+// ControllerUser is an identity that all nodes share. It may read all pods, and patch the status of every Node, which
+// includes labels and annotations. NodeRestriction does not apply to it. Its only writes are flannel's, to flannel's
+// annotations and the NetworkUnavailable condition. K3s exits if they fail for 30 seconds.
+//
+// Source: manifests/rolebindings.yaml as changed for v1.32 (k3s#11478); pkg/agent/flannel/setup.go, read for about
+// v1.36; pkg/subnet/kube/kube.go in flannel v0.27.4.
+const ControllerUser = "system:k3s-controller"
+
+// ControlPlaneLabel is "true" on the Node of each server. A kubelet cannot set it.
+//
+// Source: pkg/server/server.go (setNodeLabelsAndAnnotations). Read for: undated.
+const ControlPlaneLabel = "node-role.kubernetes.io/control-plane"
+
+// HelmJobPattern matches the names of the Jobs that install and delete a HelmChart. Their account is bound to
+// cluster-admin. Their pods may run on any node, tolerate no taint, and remain after they complete.
+//
+// Source: pkg/controllers/chart/chart.go (job, jobName) in k3s-io/helm-controller v0.17.7.
+const HelmJobPattern = "^helm-(install|delete)-"
+
 // HelmChartsPath lists the HelmChart resources. K3s installs each as a Helm release of the same name, in
 // spec.targetNamespace or else in the resource's namespace.
 //

@@ -43,6 +43,7 @@ type Controller struct {
 	Network        LocalNetwork
 	Gate           Gate
 	Stages         Stages
+	Policies       AdmissionPolicies
 	// FilesDigest becomes [k3s.Spec.FilesDigest].
 	FilesDigest string
 
@@ -75,6 +76,12 @@ type Mesh interface {
 type Gate interface {
 	// K3sBlockedReason returns the reason why K3s must not start yet.
 	K3sBlockedReason(*site.Snapshot) condition.Condition
+}
+
+// AdmissionPolicies installs the policies that limit a compromised worker.
+type AdmissionPolicies interface {
+	// IsSettled reports whether they are in the cluster that this node initialises, or will not be soon.
+	IsSettled() bool
 }
 
 // Stages runs the stages of the cloud-config.

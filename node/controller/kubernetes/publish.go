@@ -20,6 +20,9 @@ func (c *Controller) publishCluster(ctx context.Context, s *site.Snapshot, state
 	case state.CAHash == "" || !state.Serving || !s.State.Roles[s.Self].IsMaster():
 		return nil
 	case epoch.CAHash == "" && isInit:
+		if !c.Policies.IsSettled() {
+			return nil // workers join as soon as the hash is committed
+		}
 		return c.commitCAHash(ctx, s, state.CAHash)
 	case state.CAHash != epoch.CAHash:
 		return nil

@@ -1,0 +1,88 @@
+# A template for policies.go, which depends on the order of the documents.
+#
+# K3s exits if flannel cannot write to its Node, so this policy denies what is known to be harmful and allows the rest.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata: {name: muster-agent-identity}
+spec:
+  failurePolicy: Fail # otherwise a request could pass by exceeding the cost limit
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [UPDATE], resources: [nodes, nodes/status]}]
+  matchConditions:
+  - {name: shared-identity, expression: 'request.userInfo.username == "{{.ControllerUser}}"'}
+  variables:
+  - {name: annotations, expression: 'object.metadata.?annotations.orValue({})'}
+  - {name: oldAnnotations, expression: 'oldObject.metadata.?annotations.orValue({})'}
+  - {name: conditions, expression: 'object.status.?conditions.orValue([])'}
+  - {name: oldConditions, expression: 'oldObject.status.?conditions.orValue([])'}
+  - {name: nodeIPs, expression: 'variables.oldAnnotations[?"k3s.io/internal-ip"].orValue("").split(",")'}
+  validations:
+  # An owner that does not exist makes the garbage collector delete the Node, and K3s then removes its etcd member.
+  - message: K3s's agents may not change the labels, owners or finalizers of a Node
+    expression: >-
+      object.metadata.?labels == oldObject.metadata.?labels &&
+      object.metadata.?ownerReferences == oldObject.metadata.?ownerReferences &&
+      object.metadata.?finalizers == oldObject.metadata.?finalizers
+  # K3s sets flannel's "-overwrite" annotations as the kubelet.
+  - message: K3s's agents may not change the annotations of Kubernetes, K3s or Muster
+    expression: >-
+      [variables.annotations, variables.oldAnnotations].all(annotations, annotations.all(key,
+        variables.annotations[?key] == variables.oldAnnotations[?key] ||
+        !key.matches(r"^muster/|(^|\.)(kubernetes|k3s|k3s\.cattle)\.io/|^flannel\..*-overwrite$")))
+  # The other conditions taint the Node while they are true.
+  - message: K3s's agents may not change the readiness of a Node
+    expression: >-
+      variables.conditions.filter(c, c.type == "Ready") == variables.oldConditions.filter(c, c.type == "Ready") &&
+      variables.conditions.all(c, c.status != "True" || c in variables.oldConditions ||
+        !(c.type in ["DiskPressure", "MemoryPressure", "PIDPressure", "NetworkUnavailable"]))
+  - message: K3s's agents may not change what the kubelet reports
+    expression: >-
+      object.status.?addresses == oldObject.status.?addresses &&
+      object.status.?daemonEndpoints == oldObject.status.?daemonEndpoints &&
+      object.status.?allocatable == oldObject.status.?allocatable &&
+      object.status.?nodeInfo == oldObject.status.?nodeInfo
+  # Off the mesh, flannel may choose another address of the NIC, so the rule holds only once it has chosen the Node's.
+  - message: K3s's agents may not move flannel's endpoint away from the address of the Node
+    expression: >-
+      ["flannel.alpha.coreos.com/public-ip", "flannel.alpha.coreos.com/public-ipv6"].all(key,
+        !(variables.oldAnnotations[?key].orValue("none") in variables.nodeIPs) ||
+        (key in variables.annotations && variables.annotations[?key] in
+          [variables.oldAnnotations[?key], variables.oldAnnotations[?(key + "-overwrite")]]))
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata: {name: muster-agent-identity}
+spec: {policyName: muster-agent-identity, validationActions: [Deny]}
+---
+# This changes the pods, because K3s would undo a change to their Job. It lists the masters' taints, because a pod that
+# tolerated every taint could be scheduled to a master that is down.
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicy
+metadata: {name: muster-helm-jobs}
+spec:
+  failurePolicy: Fail
+  reinvocationPolicy: Never
+  matchConstraints:
+    resourceRules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]
+    objectSelector: {matchExpressions: [{key: batch.kubernetes.io/job-name, operator: Exists}]}
+  matchConditions:
+  - name: helm-job
+    expression: 'object.metadata.labels["batch.kubernetes.io/job-name"].matches("{{.HelmJobPattern}}")'
+  mutations:
+  - patchType: JSONPatch
+    jsonPatch:
+      expression: >-
+        (has(object.spec.nodeSelector) ? [] : [JSONPatch{op: "add", path: "/spec/nodeSelector", value: {}}]) +
+        [JSONPatch{op: "add", path: "/spec/nodeSelector/" + jsonpatch.escapeKey("{{.ControlPlaneLabel}}"),
+          value: "true"}]
+  - patchType: JSONPatch
+    jsonPatch:
+      expression: >-
+        (has(object.spec.tolerations) ? [] : [JSONPatch{op: "add", path: "/spec/tolerations", value: []}]) +
+        [{{range $i, $taint := .Taints}}{{if $i}}, {{end}}{{printf "%q" $taint.Key}}{{end}}].map(key,
+          JSONPatch{op: "add", path: "/spec/tolerations/-", value: {"key": string(key), "operator": "Exists"}})
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingAdmissionPolicyBinding
+metadata: {name: muster-helm-jobs}
+spec: {policyName: muster-helm-jobs}

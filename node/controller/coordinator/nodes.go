@@ -1,0 +1,62 @@
+package coordinator
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/muster-edge/muster/api/condition"
+	"github.com/muster-edge/muster/node/controller"
+	"github.com/muster-edge/muster/node/site"
+)
+
+const (
+	// maxNodeCheckInterval is the time between two listings of the Nodes in a site that does not change.
+	maxNodeCheckInterval = time.Minute
+	// maxReportedNodes limits the conditions, because a worker can register any number of Nodes.
+	maxReportedNodes = 5
+)
+
+// NodeMonitor reports Nodes that are not members of the site. K3s lets any agent register further names.
+type NodeMonitor struct {
+	K3s     K3s
+	Cluster interface {
+		NodeNames(context.Context) ([]string, error)
+	}
+
+	checks     recheck
+	nonMembers condition.List
+}
+
+// Info implements [controller.Controller].
+func (*NodeMonitor) Info() controller.Info {
+	return controller.Info{
+		Name: "node-monitor", Scope: controller.Coordinator, Period: 10 * time.Second,
+		Description: "Reports Kubernetes Nodes that are not members of the site.",
+	}
+}
+
+// Reconcile implements [controller.Controller].
+func (m *NodeMonitor) Reconcile(ctx context.Context, s *site.Snapshot) (condition.List, error) {
+	// A restore brings back former Nodes, and deletes them before it ends.
+	if !s.State.Policy.Kubernetes || !m.K3s.State().Serving || s.State.Restore.InProgress() {
+		m.checks, m.nonMembers = recheck{}, nil
+		return nil, nil
+	}
+	if !m.checks.isDue(s, maxNodeCheckInterval) {
+		return m.nonMembers, nil
+	}
+	names, err := m.Cluster.NodeNames(ctx)
+	if err != nil {
+		return m.nonMembers, err
+	}
+	known := slices.AppendSeq(slices.Clone(s.State.RevokedNames), maps.Values(s.State.Names))
+	m.nonMembers = nil
+	for _, name := range names {
+		if !slices.Contains(known, name) && len(m.nonMembers) < maxReportedNodes {
+			m.nonMembers = append(m.nonMembers, condition.KubeNodeNotMember.New("name", name))
+		}
+	}
+	return m.nonMembers, nil
+}
